@@ -126,7 +126,7 @@ impl Handler for Stack {
         }
         let response = if long_running && response.status().is_success() {
             let counted = self.api.metrics.long_running(&labels);
-            response.map(|body| ending::until(body, self.api.shutdown.clone(), counted, at_end))
+            response.map(|body| ending::until(body, self.api.shutdown.child_token(), counted, at_end))
         } else if whole && gzip {
             compression::compressed(response)
         } else {

@@ -6,11 +6,10 @@ mod listeners;
 mod tls;
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use hyper::body::Incoming;
+use litek8s_daemon::accept::{self, Accepted};
 use tokio::net::TcpListener;
-use tokio::sync::Semaphore;
 use tokio_rustls::TlsAcceptor;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
@@ -25,6 +24,7 @@ use crate::response::Response;
 
 /// The most connections open at a time. Further ones wait in the accept queue of the kernel.
 const MAX_CONNECTIONS: usize = 16_384;
+
 /// Answers requests.
 pub trait Handler: Send + Sync + 'static {
     /// Answers one request of a connection.
@@ -44,6 +44,13 @@ pub struct Drain {
     pub end: CancellationToken,
 }
 
+impl Drain {
+    /// The same steps for one connection. Each poll of a token takes its lock, which connections should not share.
+    fn child(&self) -> Self {
+        Self { begin: self.begin.child_token(), end: self.end.child_token() }
+    }
+}
+
 /// Serves connections of a listener until `drain` begins. `tasks` has the tasks of the connections.
 pub async fn serve<H: Handler>(
     listener: TcpListener,
@@ -53,34 +60,13 @@ pub async fn serve<H: Handler>(
     tasks: TaskTracker,
 ) {
     let acceptor = TlsAcceptor::from(tls);
-    let room = Arc::new(Semaphore::new(MAX_CONNECTIONS));
-    loop {
-        let permit = tokio::select! {
-            () = drain.begin.cancelled() => return,
-            permit = room.clone().acquire_owned() => permit,
-        };
-        let Ok(permit) = permit else { return };
-        let accepted = tokio::select! {
-            () = drain.begin.cancelled() => return,
-            accepted = listener.accept() => accepted,
-        };
-        match accepted {
-            Ok((stream, from)) => {
-                let (acceptor, handler, drain) = (acceptor.clone(), handler.clone(), drain.clone());
-                tasks.spawn(async move {
-                    let _permit = permit;
-                    let end = drain.end.clone();
-                    tokio::select! {
-                        () = end.cancelled() => {}
-                        () = connection::connection(stream, from, acceptor, handler, drain) => {}
-                    }
-                });
-            }
-            Err(error) => {
-                // Usually the process is out of file descriptors. Wait until some are closed.
-                tracing::warn!(%error, "cannot accept a connection");
-                tokio::time::sleep(Duration::from_millis(100)).await;
-            }
-        }
-    }
+    accept::each(listener, MAX_CONNECTIONS, &drain.begin, |Accepted { stream, from, permit }| {
+        let (acceptor, handler, drain) = (acceptor.clone(), handler.clone(), drain.child());
+        tasks.spawn(async move {
+            let _permit = permit;
+            let end = drain.end.clone();
+            end.run_until_cancelled(connection::connection(stream, from, acceptor, handler, drain)).await;
+        });
+    })
+    .await;
 }

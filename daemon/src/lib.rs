@@ -1,5 +1,6 @@
 //! What all daemons share: logs, shutdown, metrics, health, files and PKI. Nothing here knows Kubernetes objects.
 
+pub mod accept;
 pub mod backoff;
 pub mod files;
 pub mod health;

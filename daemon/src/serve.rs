@@ -15,6 +15,7 @@ use hyper_util::rt::{TokioIo, TokioTimer};
 use tokio::net::TcpListener;
 use tokio_util::sync::CancellationToken;
 
+use crate::accept::{self, Accepted};
 use crate::health;
 use crate::metrics::{CONTENT_TYPE, Metrics};
 
@@ -24,8 +25,6 @@ const CHECK: &str = "work";
 const CONNECTIONS: usize = 64;
 /// The time limit for the head of a request.
 const PATIENCE: Duration = Duration::from_secs(10);
-/// The pause after a connection could not be accepted.
-const PAUSE: Duration = Duration::from_millis(100);
 
 /// Whether a daemon is ready, and if not, why. Clones share the state.
 #[derive(Debug, Clone)]
@@ -85,20 +84,10 @@ pub async fn serve(
     readiness: Readiness,
     shutdown: CancellationToken,
 ) {
-    let room = Arc::new(tokio::sync::Semaphore::new(CONNECTIONS));
-    loop {
-        let accepted = tokio::select! {
-            accepted = async { (room.clone().acquire_owned().await, listener.accept().await) } => accepted,
-            () = shutdown.cancelled() => return,
-        };
-        let (Ok(place), Ok((stream, _))) = accepted else {
-            // The process may be out of file descriptors, for example. That passes, so try again after a pause.
-            tokio::time::sleep(PAUSE).await;
-            continue;
-        };
+    accept::each(listener, CONNECTIONS, &shutdown, |Accepted { stream, permit, .. }| {
         let (metrics, readiness, shutdown) = (metrics.clone(), readiness.clone(), shutdown.clone());
         tokio::spawn(async move {
-            let _place = place;
+            let _permit = permit;
             let service = service_fn(|request: Request<Incoming>| {
                 let response = answer(request.uri(), &metrics, &readiness);
                 async move { Ok::<_, Infallible>(response) }
@@ -113,7 +102,8 @@ pub async fn serve(
                 () = shutdown.cancelled() => {}
             }
         });
-    }
+    })
+    .await;
 }
 
 /// The response for one path.

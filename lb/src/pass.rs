@@ -1,13 +1,13 @@
 //! Accepts a limited number of connections and passes each to the first server that accepts it. When one side ends, the
 //! other side is ended too.
 
-use std::sync::Arc;
 use std::time::Duration;
 
+use litek8s_daemon::accept::{self, Accepted};
 use litek8s_daemon::servers::ServerUrl;
 use socket2::{SockRef, TcpKeepalive};
 use tokio::net::{TcpListener, TcpStream};
-use tokio::sync::{Semaphore, mpsc, watch};
+use tokio::sync::{mpsc, watch};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
@@ -25,8 +25,6 @@ const USER_TIMEOUT: Duration = Duration::from_secs(10);
 const KEEPALIVE: Duration = Duration::from_secs(30);
 /// How long connections may continue after a shutdown was requested.
 const DRAIN: Duration = Duration::from_secs(5);
-/// The pause after a connection could not be accepted.
-const PAUSE: Duration = Duration::from_millis(100);
 
 /// What every connection shares.
 #[derive(Clone)]
@@ -40,25 +38,15 @@ pub(crate) struct Passing {
 /// Accepts and passes connections until `shutdown` is cancelled. After that, open connections have a few seconds to end
 /// by themselves.
 pub(crate) async fn serve(listener: TcpListener, passing: Passing, shutdown: CancellationToken) {
-    let room = Arc::new(Semaphore::new(CONNECTIONS));
     let (tasks, stop) = (TaskTracker::new(), CancellationToken::new());
-    loop {
-        let accepted = tokio::select! {
-            accepted = async { (room.clone().acquire_owned().await, listener.accept().await) } => accepted,
-            () = shutdown.cancelled() => break,
-        };
-        let (Ok(place), Ok((client, _))) = accepted else {
-            // The process may be out of file descriptors, for example. That passes, so try again after a pause.
-            tokio::time::sleep(PAUSE).await;
-            continue;
-        };
+    accept::each(listener, CONNECTIONS, &shutdown, |Accepted { stream, permit, .. }| {
         let (passing, stop) = (passing.clone(), stop.clone());
         tasks.spawn(async move {
-            let _place = place;
-            passing.pass(client, stop).await;
+            let _permit = permit;
+            passing.pass(stream, stop).await;
         });
-    }
-    drop(listener);
+    })
+    .await;
     tasks.close();
     if tokio::time::timeout(DRAIN, tasks.wait()).await.is_err() {
         stop.cancel();

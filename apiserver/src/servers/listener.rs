@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures::future::BoxFuture;
+use litek8s_daemon::accept::{self, Accepted};
 use tokio::io::BufStream;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{Semaphore, mpsc};
@@ -40,21 +41,7 @@ pub(crate) async fn serve(
     stop: CancellationToken,
 ) {
     let (tasks, room) = (TaskTracker::new(), Arc::new(Semaphore::new(MOST_CONNECTIONS)));
-    let strangers = Arc::new(Semaphore::new(MOST_STRANGERS));
-    loop {
-        let Ok(stranger) = strangers.clone().acquire_owned().await else { break };
-        let accepted = tokio::select! {
-            () = stop.cancelled() => break,
-            accepted = listener.accept() => accepted,
-        };
-        let (stream, from) = match accepted {
-            Ok(accepted) => accepted,
-            Err(error) => {
-                tracing::warn!(%error, "cannot accept a server's connection");
-                tokio::time::sleep(Duration::from_millis(100)).await;
-                continue;
-            }
-        };
+    accept::each(listener, MOST_STRANGERS, &stop, |Accepted { stream, from, permit: stranger }| {
         let (tls, answering, stop, room) = (tls.clone(), answering.clone(), stop.clone(), room.clone());
         tasks.spawn(async move {
             let serving = async {
@@ -71,7 +58,8 @@ pub(crate) async fn serve(
                 tracing::debug!(%from, %error, "a server's connection ended");
             }
         });
-    }
+    })
+    .await;
     tasks.close();
     tasks.wait().await;
 }
