@@ -164,7 +164,8 @@ impl Authorizer {
             return refuse(format!("node {node:?} is not allowed to modify taints"));
         }
         // Every other node would route traffic for these networks to this node.
-        if differs(old.unwrap_or(&Value::Null), new, "/spec/podCIDRs") {
+        let networks = ["/spec/podCIDR", "/spec/podCIDRs"];
+        if networks.iter().any(|field| differs(old.unwrap_or(&Value::Null), new, field)) {
             return refuse(format!("node {node:?} is not allowed to choose its pod networks"));
         }
         if differs(old.unwrap_or(&Value::Null), new, "/metadata/ownerReferences") {
@@ -174,12 +175,10 @@ impl Authorizer {
     }
 }
 
-/// Whether the lists at a JSON pointer differ; an absent list equals an empty one.
+/// Whether the values at a JSON pointer differ; an absent list equals an empty one.
 fn differs(old: &Value, new: &Value, pointer: &str) -> bool {
-    let list = |object: &'_ Value| {
-        object.pointer(pointer).and_then(Value::as_array).filter(|list| !list.is_empty()).cloned()
-    };
-    list(old) != list(new)
+    let is_set = |value: &&Value| !value.is_null() && !value.as_array().is_some_and(Vec::is_empty);
+    old.pointer(pointer).filter(is_set) != new.pointer(pointer).filter(is_set)
 }
 
 /// Whether only administrators may set a label on a Node.

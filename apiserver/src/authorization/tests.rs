@@ -268,6 +268,9 @@ fn a_node_does_not_say_what_it_is_chosen_by_or_deleted_with() {
     assert_eq!(check(None, &networked).unwrap_err().code, 403);
     assert_eq!(check(Some(&plain), &networked).unwrap_err().code, 403);
     assert!(check(Some(&networked), &networked).is_ok(), "what the controller gave may stay");
+    let mut widened = networked.clone();
+    widened["spec"]["podCIDR"] = json!("0.0.0.0/0");
+    assert_eq!(check(Some(&networked), &widened).unwrap_err().code, 403);
     let mut owned = plain.clone();
     owned["metadata"]["ownerReferences"] = json!([{"kind": "ConfigMap", "name": "none", "uid": "u"}]);
     assert_eq!(check(Some(&plain), &owned).unwrap_err().code, 403);

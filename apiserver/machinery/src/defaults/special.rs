@@ -17,7 +17,7 @@ pub(super) enum Special {
     ClaimTemplates,
     /// In a LimitRange for containers, `default` defaults to `max`, and `defaultRequest` to `default`, then to `min`.
     ContainerLimits,
-    /// `podCIDR` and the first of `podCIDRs` are the same: each defaults to the other.
+    /// `podCIDR` and the first of `podCIDRs` are the same: each defaults to the other, and if they differ, `podCIDR` wins.
     PodCidrs,
     /// `stringData` of a Secret is encoded into `data`.
     StringData,
@@ -96,7 +96,9 @@ fn container_limits(item: &mut Map<String, Value>) {
 fn pod_cidrs(spec: &mut Map<String, Value>) {
     let first = |spec: &Map<String, Value>| spec.get("podCIDRs")?.get(0).cloned();
     match (spec.get("podCIDR").filter(|cidr| !cidr.is_null()).cloned(), first(spec)) {
-        (Some(cidr), None) => spec.insert("podCIDRs".to_owned(), Value::Array(vec![cidr])),
+        (Some(cidr), first) if first.as_ref() != Some(&cidr) => {
+            spec.insert("podCIDRs".to_owned(), Value::Array(vec![cidr]))
+        }
         (None, Some(cidr)) => spec.insert("podCIDR".to_owned(), cidr),
         _ => None,
     };

@@ -215,6 +215,8 @@ fn one_range_of_a_node_is_all_of_them() {
     let spec = |spec: Value| defaulted("core/v1.Node", json!({"spec": spec}))["spec"].clone();
     assert_eq!(spec(json!({"podCIDR": "10.1.0.0/24"}))["podCIDRs"], json!(["10.1.0.0/24"]));
     assert_eq!(spec(json!({"podCIDRs": ["10.1.0.0/24", "fd00::/64"]}))["podCIDR"], "10.1.0.0/24");
+    let differing = json!({"podCIDR": "10.2.0.0/24", "podCIDRs": ["10.1.0.0/24", "fd00::/64"]});
+    assert_eq!(spec(differing)["podCIDRs"], json!(["10.2.0.0/24"]));
 }
 
 #[test]
