@@ -3,13 +3,15 @@
 //! consistent view.
 //!
 //! An object is left unchanged if one of its owners has a kind that is not served, or exists in another namespace.
+//! The latter is reported by an Event.
 
-use litek8s_store::{Command, Object, ObjectKey, OwnerReference, View};
-use serde_json::Value;
+use litek8s_store::{Command, GroupResource, Object, ObjectKey, OwnerReference, View};
+use serde_json::{Value, json};
 
 use super::decide::Facts;
 use super::edit;
 use super::removal::{Propagation, remove};
+use super::subject::namespace_key;
 use crate::endpoints::metadata;
 use crate::registry::Table;
 
@@ -27,10 +29,13 @@ fn has_finalizer(object: &Object, finalizer: &str) -> bool {
     object.meta.is_terminating() && object.meta.finalizers.iter().any(|f| f == finalizer)
 }
 
+fn group(owner: &OwnerReference) -> &str {
+    owner.api_version.split_once('/').map_or("", |(group, _)| group)
+}
+
 /// The key of an owner; `None` when its kind is not served, or when it cannot own an object in that namespace.
 pub(super) fn owner_key(table: &Table, dependent: &ObjectKey, owner: &OwnerReference) -> Option<ObjectKey> {
-    let group = owner.api_version.split_once('/').map_or("", |(group, _)| group);
-    let served = table.by_kind(group, "", &owner.kind)?;
+    let served = table.by_kind(group(owner), "", &owner.kind)?;
     if served.resource.namespaced && dependent.namespace.is_empty() {
         return None;
     }
@@ -46,12 +51,17 @@ enum Owner {
     Waiting,
     /// It does not exist, or another object has its name.
     Gone,
-    /// It cannot be determined.
+    /// It belongs to a namespace that the dependent is not in.
+    Elsewhere,
+    /// Its kind is not served.
     Unknown,
 }
 
 fn classify(facts: &Facts<'_>, dependent: &Object, owner: &OwnerReference) -> Owner {
-    let Some(key) = owner_key(facts.table, &dependent.key, owner) else { return Owner::Unknown };
+    let Some(key) = owner_key(facts.table, &dependent.key, owner) else {
+        let served = facts.table.by_kind(group(owner), "", &owner.kind).is_some();
+        return if served { Owner::Elsewhere } else { Owner::Unknown };
+    };
     match facts.view.get(&key) {
         Some(found) if found.meta.uid == owner.uid => {
             if owner.block_owner_deletion && has_finalizer(found, FOREGROUND) {
@@ -61,7 +71,7 @@ fn classify(facts: &Facts<'_>, dependent: &Object, owner: &OwnerReference) -> Ow
             }
         }
         _ if facts.view.list(&key.resource, None).any(|object| object.meta.uid == owner.uid) => {
-            Owner::Unknown
+            Owner::Elsewhere
         }
         _ => Owner::Gone,
     }
@@ -86,6 +96,9 @@ fn by_owners(facts: &Facts<'_>, object: &Object) -> Option<Command> {
     let owners: Vec<(&OwnerReference, Owner)> =
         object.meta.owners.iter().map(|owner| (owner, classify(facts, object, owner))).collect();
     let any = |wanted: Owner| owners.iter().any(|(_, owner)| *owner == wanted);
+    if let Some((owner, _)) = owners.iter().find(|(_, state)| *state == Owner::Elsewhere) {
+        return warn_of_namespace(facts, object, owner);
+    }
     if any(Owner::Unknown) {
         return None;
     }
@@ -113,6 +126,35 @@ fn by_owners(facts: &Facts<'_>, object: &Object) -> Option<Command> {
         Propagation::Background
     };
     remove(facts, object, propagation)
+}
+
+/// Creates the Event `OwnerRefInvalidNamespace`. Its name follows from the object, which so has one at a time.
+fn warn_of_namespace(facts: &Facts<'_>, object: &Object, owner: &OwnerReference) -> Option<Command> {
+    let own = &*object.key.namespace;
+    let namespace = if own.is_empty() { "default" } else { own };
+    let name = format!("{}.owner-namespace", object.meta.uid);
+    let key = ObjectKey::new(GroupResource::new("", "events"), namespace, &name);
+    if facts.view.get(&key).is_some() || facts.view.get(&namespace_key(namespace))?.meta.is_terminating() {
+        return None;
+    }
+    let value = edit::value(object)?;
+    let mut involved = json!({"apiVersion": value["apiVersion"], "kind": value["kind"],
+        "name": &*object.key.name, "uid": object.meta.uid});
+    if !own.is_empty() {
+        involved["namespace"] = json!(own);
+    }
+    let message = format!(
+        "ownerRef [{}/{}, namespace: {own}, name: {}, uid: {}] does not exist in namespace {own:?}",
+        owner.api_version, owner.kind, owner.name, owner.uid
+    );
+    let (now, component) = (metadata::time(facts.now), "garbage-collector-controller");
+    let event = json!({
+        "apiVersion": "v1", "kind": "Event", "metadata": metadata::fresh(&key, facts.now),
+        "involvedObject": involved, "type": "Warning", "reason": "OwnerRefInvalidNamespace", "message": message,
+        "count": 1, "firstTimestamp": now, "lastTimestamp": now,
+        "source": {"component": component}, "reportingComponent": component, "reportingInstance": "",
+    });
+    Some(Command::Create { key, object: event.to_string().into(), claims: Vec::new() })
 }
 
 /// Removes the references to the owners with these UIDs and keeps the object.

@@ -187,6 +187,13 @@ fn unknown_kinds_and_owners_in_other_namespaces_delete_nothing() {
     world.map("of-far", &[owner("far")]);
     world.put("v1", "Node", "", "node", json!({"metadata": {"ownerReferences": [owner("far")]}}));
     world.settle();
+    let event = |name: &str| world.get("v1", "Event", "default", &format!("uid-{name}.owner-namespace"));
+    assert_eq!(event("of-unknown"), None);
+    for name in ["of-far", "node"] {
+        let event = event(name).unwrap();
+        assert_eq!(event["involvedObject"]["name"], name);
+        assert_eq!([&event["type"], &event["reason"]], ["Warning", "OwnerRefInvalidNamespace"]);
+    }
     assert!(world.has("of-unknown") && world.has("of-far"));
     assert!(world.get("v1", "Node", "", "node").is_some());
 }
