@@ -7,6 +7,7 @@ mod documents;
 mod every_kind;
 mod limits;
 mod lists;
+mod refusals;
 mod subresources;
 mod watches;
 mod writes;

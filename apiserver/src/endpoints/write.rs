@@ -137,6 +137,13 @@ impl<'a> Writing<'a> {
             let schema = served.resource.schema.get();
             errors.retain(|error| !ratchet::is_old(schema, error, object, old));
         }
+        // An object that was stored before a rule existed can still get its status and lose its finalizers.
+        if let Some(old) = old.filter(|_| !served.resource.custom && all_known && !errors.is_empty())
+            && !desired_differs(old, object, served.resource.has_status)
+        {
+            let stored = validate::object(&served.resource, old, None);
+            errors.retain(|error| !stored.contains(error));
+        }
         errors.extend(scale::misscaled(&served.resource, object));
         // CEL rules assume that the object has the types of its schema, so they run only if it does.
         let blocked = served.resource.custom && errors.iter().any(|error| blocks_rules(error.kind));

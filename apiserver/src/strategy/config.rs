@@ -1,14 +1,14 @@
-//! ConfigMaps and Secrets: the size limit of their values, and the type of a Secret.
+//! ConfigMaps and Secrets: the size limit of their values, the type of a Secret and the keys that it demands.
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use litek8s_machinery::field::FieldError;
-use serde_json::Value;
+use serde_json::{Map, Value};
 
 use super::{Strategy, WriteContext};
 use crate::response::Failure;
 
-/// The most that the values of one object may hold, in bytes.
+/// The most that the values of one object may hold, in bytes, unless `--max-object-bytes` is raised.
 const MAX_SIZE: usize = 1024 * 1024;
 
 /// The behaviour of ConfigMaps and Secrets.
@@ -28,7 +28,7 @@ impl Strategy for Config {
         Ok(())
     }
 
-    fn validate(&self, _: &WriteContext<'_>, object: &Value, _: Option<&Value>) -> Vec<FieldError> {
+    fn validate(&self, cx: &WriteContext<'_>, object: &Value, old: Option<&Value>) -> Vec<FieldError> {
         let mut errors = Vec::new();
         let mut size = 0;
         for (field, encoded) in [("data", self.secret), ("binaryData", true)] {
@@ -47,8 +47,14 @@ impl Strategy for Config {
                 }
             }
         }
-        if size > MAX_SIZE {
-            errors.push(FieldError::too_long(if self.secret { "data" } else { "" }, MAX_SIZE));
+        // The ratio of the defaults, which leaves room for base64 and the metadata.
+        let limit = MAX_SIZE.max(cx.api.max_object / 3 * 2);
+        if size > limit {
+            errors.push(FieldError::too_long(if self.secret { "data" } else { "" }, limit));
+        }
+        // A Secret that was stored without its keys can still lose its finalizers.
+        if self.secret && old.is_none_or(|old| type_errors(old).is_empty()) {
+            errors.extend(type_errors(object));
         }
         errors
     }
@@ -65,5 +71,34 @@ impl Config {
         if kind.as_str().unwrap_or_default().is_empty() {
             *kind = Value::from("Opaque");
         }
+    }
+}
+
+/// What a Secret lacks for its type. No error shows anything of its values.
+fn type_errors(secret: &Value) -> Vec<FieldError> {
+    let data = &secret["data"];
+    let absent = |key: &&str| data.get(*key).is_none();
+    let is_empty = |value: &Value| value.as_str().is_none_or(str::is_empty);
+    let required = |key: &str| FieldError::required(format!("data[{key}]"), "");
+    let (login, account) = (["username", "password"], "kubernetes.io/service-account.name");
+    match secret["type"].as_str().and_then(|name| name.strip_prefix("kubernetes.io/")) {
+        Some("tls") => ["tls.crt", "tls.key"].into_iter().filter(absent).map(required).collect(),
+        Some("basic-auth") if login.iter().all(absent) => login.map(required).into(),
+        Some("ssh-auth") if is_empty(&data["ssh-privatekey"]) => vec![required("ssh-privatekey")],
+        Some("service-account-token") if is_empty(&secret["metadata"]["annotations"][account]) => {
+            vec![FieldError::required(format!("metadata.annotations[{account}]"), "")]
+        }
+        Some(name @ ("dockercfg" | "dockerconfigjson")) => {
+            let key = format!(".{name}");
+            let Some(text) = data[&key].as_str() else { return vec![required(&key)] };
+            let bytes = STANDARD.decode(text).unwrap_or_default();
+            // Go's parser takes `null` for an object, and tolerates invalid UTF-8.
+            if serde_json::from_str::<Option<Map<String, Value>>>(&String::from_utf8_lossy(&bytes)).is_ok() {
+                return Vec::new();
+            }
+            let path = format!("data[{key}]");
+            vec![FieldError::invalid(path, "<secret contents redacted>", "must be a JSON object")]
+        }
+        _ => Vec::new(),
     }
 }

@@ -113,7 +113,7 @@ enum Rule {
     Name(NameRule),
     Qualified,
     Labels,
-    OneOf(Vec<&'static str>),
+    OneOf(&'static str, Vec<&'static str>),
     Enum(Vec<&'static str>),
     Immutable,
     ImmutableOnceSet,
@@ -191,7 +191,10 @@ impl Rule {
                 _ => NameRule::Subdomain,
             }),
             "labels" => Self::Labels,
-            "one-of" => Self::OneOf(argument.split('|').collect()),
+            "one-of" => {
+                let (noun, names) = argument.split_once(' ')?;
+                Self::OneOf(noun, names.split('|').collect())
+            }
             "enum" => Self::Enum(argument.split('|').collect()),
             "immutable" => Self::Immutable,
             "immutable-once-set" => Self::ImmutableOnceSet,
@@ -236,7 +239,7 @@ impl Rule {
                     errors.push(FieldError::forbidden(path, detail));
                 }
             }
-            (Self::OneOf(names), Some(value)) => one_of(names, value, path, errors),
+            (Self::OneOf(noun, names), Some(value)) => one_of(noun, names, value, path, errors),
             (Self::Call(call), value) => call.run(value, before.flatten(), object, path, errors),
             (_, None) => {}
             (Self::Each(rule), Some(value)) => {
@@ -292,13 +295,16 @@ fn is_empty(value: &Value) -> bool {
 }
 
 /// Checks that exactly one of these fields is set, as for the source of a volume or the action of a probe.
-fn one_of(names: &[&'static str], value: &Value, path: &Path<'_>, errors: &mut Vec<FieldError>) {
+fn one_of(noun: &str, names: &[&'static str], value: &Value, path: &Path<'_>, errors: &mut Vec<FieldError>) {
     let mut there = names.iter().filter(|name| value.get(**name).is_some_and(|value| !value.is_null()));
     if there.next().is_none() {
-        errors.push(FieldError::required(path, format!("must specify one of: {}", names.join(", "))));
+        errors.push(FieldError::required(path, format!("must specify a {noun} type")));
     }
     for extra in there {
-        errors.push(FieldError::forbidden(path.child(extra), "may not specify more than 1 of these fields"));
+        errors.push(FieldError::forbidden(
+            path.child(extra),
+            format!("may not specify more than 1 {noun} type"),
+        ));
     }
 }
 
@@ -319,6 +325,23 @@ fn unique(keys: &[&'static str], list: &Value, path: &Path<'_>, errors: &mut Vec
             _ => {
                 let fields = keys.iter().map(|&key| key.to_owned()).zip(this);
                 errors.push(FieldError::duplicate(here, fields.collect::<Value>()));
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn every_row_is_understood_and_a_choice_names_all_fields_of_its_type() {
+        for line in TABLE.lines().filter(|line| !line.starts_with('#')) {
+            let (ty, rest) = line.split_once(' ').unwrap();
+            let schema = TypeName::find(ty).expect(line).schema();
+            if let Rule::OneOf(_, mut names) = Row::parse(rest).expect(line).rule {
+                names.sort_unstable();
+                assert!(schema.properties.keys().map(|name| &**name).eq(names), "{line}");
             }
         }
     }

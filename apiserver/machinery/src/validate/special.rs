@@ -2,6 +2,8 @@
 
 mod naming;
 mod network;
+mod relation;
+mod update;
 mod workload;
 
 use serde_json::Value;
@@ -65,6 +67,30 @@ pub(super) enum Check {
     EventNamespace,
     /// The ranges of a ServiceCIDR: at most one for each IP family.
     ServiceCidrs,
+    /// An environment variable has a value or exactly one source.
+    EnvironmentValue,
+    /// Each item of `envFrom` has exactly one source.
+    EnvironmentSources,
+    /// No request exceeds its limit.
+    RequestsWithinLimits,
+    /// Only a rolling update has bounds, and they let it make progress.
+    DeploymentStrategy,
+    /// A DaemonSet is updated either in place or with a surge.
+    DaemonSetBounds,
+    /// A PodDisruptionBudget has at most one bound.
+    BudgetBound,
+    /// The minimum of an autoscaler does not exceed its maximum.
+    ReplicaBounds,
+    /// A Node keeps its pod networks and provider ID once it has them.
+    NodeUpdate,
+    /// A StatefulSet keeps what gives its pods their identity.
+    StatefulSetUpdate,
+    /// A PersistentVolumeClaim keeps what selects its volume.
+    ClaimUpdate,
+    /// A PersistentVolume keeps its source and mode.
+    VolumeUpdate,
+    /// A StorageClass keeps its parameters and reclaim policy.
+    StorageClassUpdate,
 }
 
 impl Check {
@@ -96,6 +122,18 @@ impl Check {
             "int-or-percent" => Self::IntOrPercent,
             "domain-path" => Self::DomainPath,
             "event-namespace" => Self::EventNamespace,
+            "environment-value" => Self::EnvironmentValue,
+            "environment-sources" => Self::EnvironmentSources,
+            "requests-within-limits" => Self::RequestsWithinLimits,
+            "deployment-strategy" => Self::DeploymentStrategy,
+            "daemon-set-bounds" => Self::DaemonSetBounds,
+            "budget-bound" => Self::BudgetBound,
+            "replica-bounds" => Self::ReplicaBounds,
+            "node-update" => Self::NodeUpdate,
+            "stateful-set-update" => Self::StatefulSetUpdate,
+            "claim-update" => Self::ClaimUpdate,
+            "volume-update" => Self::VolumeUpdate,
+            "storage-class-update" => Self::StorageClassUpdate,
             _ => return None,
         })
     }
@@ -149,6 +187,18 @@ impl Check {
             Self::IntOrPercent => workload::int_or_percent(value, path, errors),
             Self::DomainPath => naming::domain_path(value, path, errors),
             Self::EventNamespace => naming::event_namespace(value, path, errors),
+            Self::EnvironmentValue => relation::environment_value(value, path, errors),
+            Self::EnvironmentSources => relation::environment_sources(value, path, errors),
+            Self::RequestsWithinLimits => relation::requests_within_limits(value, path, errors),
+            Self::DeploymentStrategy => relation::deployment_strategy(value, path, errors),
+            Self::DaemonSetBounds => relation::daemon_set_bounds(value, path, errors),
+            Self::BudgetBound => relation::budget_bound(value, path, errors),
+            Self::ReplicaBounds => relation::replica_bounds(value, path, errors),
+            Self::NodeUpdate => update::node(value, before, path, errors),
+            Self::StatefulSetUpdate => update::stateful_set(value, before, path, errors),
+            Self::ClaimUpdate => update::claim(value, before, path, errors),
+            Self::VolumeUpdate => update::volume(value, before, path, errors),
+            Self::StorageClassUpdate => update::storage_class(value, before, path, errors),
             Self::ClusterIp => {
                 let was = before.and_then(Value::as_str).unwrap_or("");
                 let kind = object.get("spec").and_then(|spec| spec.get("type")).and_then(Value::as_str);
