@@ -33,6 +33,7 @@ use http::HeaderMap;
 use http_body_util::{BodyExt, LengthLimitError, Limited};
 use litek8s_machinery::gvk::{GroupKind, GroupResource};
 use litek8s_machinery::status::{Reason, Status};
+use litek8s_store::View;
 
 use crate::api::Api;
 use crate::extensions;
@@ -48,7 +49,7 @@ pub(crate) use selection::Selection;
 pub(crate) use write::Writing;
 pub(crate) use write::unproposed;
 
-/// The largest accepted request body, in bytes.
+/// The largest accepted request body, in bytes, unless twice `--max-object-bytes` is more.
 pub const MAX_BODY: usize = 3 * 1024 * 1024;
 
 /// Answers a request for a resource, a discovery document or an OpenAPI document.
@@ -86,9 +87,19 @@ pub(crate) struct Call<'a> {
     pub(crate) served: Arc<Served>,
     /// The negotiated form and encoding of the response.
     pub(crate) output: Output,
+    /// Whether the request has passed a read barrier already.
+    pub(crate) caught_up: bool,
 }
 
 impl Call<'_> {
+    /// The state on which an attempt at a write is based; the first is number 0.
+    async fn view_for(&self, attempt: usize) -> Result<View, Failure> {
+        if self.caught_up && attempt == 0 {
+            return Ok(self.api.replica.view());
+        }
+        newest(&self.api.replica).await
+    }
+
     /// The namespace in the path; empty for cluster-scoped resources.
     pub(crate) fn namespace(&self) -> &str {
         if self.served.resource.namespaced { &self.ctx.info.namespace } else { "" }
@@ -133,13 +144,16 @@ where
 {
     let info = &ctx.info;
     let find = || api.registry.get(&info.api_group, &info.api_version, &info.resource);
-    let served = match find() {
+    // An outdated schema would silently prune the fields that were added through another server.
+    let prunes = matches!(info.verb.as_str(), "create" | "update" | "patch");
+    let served = match find().filter(|served| !(prunes && served.resource.custom)) {
         Some(served) => served,
         None => {
             extensions::look_again(api, &info.api_group, &info.resource).await?;
             find().ok_or_else(Status::unknown_resource)?
         }
     };
+    let caught_up = prunes && served.resource.custom;
     check_path(&served, info)?;
     let verbs: &[_] = if info.subresource.is_empty() {
         &served.resource.verbs
@@ -153,9 +167,9 @@ where
     if let Some(text) = &served.resource.deprecation {
         ctx.warnings.add(&**text);
     }
-    let call = Call { api, ctx, headers, served: served.clone(), output: output? };
+    let call = Call { api, ctx, headers, served: served.clone(), output: output?, caught_up };
     let reads = matches!(info.verb.as_str(), "get" | "list" | "watch");
-    let body = if reads { Bytes::new() } else { read_body(body).await? };
+    let body = if reads { Bytes::new() } else { read_body(body, MAX_BODY.max(2 * api.max_object)).await? };
     match (info.subresource.as_str(), info.verb.as_str()) {
         ("" | "status" | "finalize" | "ephemeralcontainers" | "resize" | "approval", "get") => {
             get::get(&call).await
@@ -210,15 +224,15 @@ pub(crate) fn check_path(served: &Served, info: &RequestInfo) -> Result<(), Fail
     if fits { Ok(()) } else { not_allowed() }
 }
 
-async fn read_body<B>(body: B) -> Result<Bytes, Failure>
+async fn read_body<B>(body: B, limit: usize) -> Result<Bytes, Failure>
 where
     B: hyper::body::Body<Data = Bytes> + Send + 'static,
     B::Error: Into<BoxError>,
 {
-    match Limited::new(body, MAX_BODY).collect().await {
+    match Limited::new(body, limit).collect().await {
         Ok(collected) => Ok(collected.to_bytes()),
         Err(error) if error.is::<LengthLimitError>() => {
-            Err(Status::request_entity_too_large(format!("limit is {MAX_BODY}")))
+            Err(Status::request_entity_too_large(format!("limit is {limit}")))
         }
         Err(error) => Err(Status::bad_request(format!("the body could not be read: {error}"))),
     }

@@ -81,7 +81,7 @@ where
     else {
         return response::status(&Status::unknown_resource(), output);
     };
-    let call = Call { api, ctx, headers: &parts.headers, served, output };
+    let call = Call { api, ctx, headers: &parts.headers, served, output, caught_up: false };
     match answer(&call, &body).await {
         Ok(object) => response::value(StatusCode::CREATED, output, &object),
         Err(status) => response::status(&status, output),

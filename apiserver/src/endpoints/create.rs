@@ -11,7 +11,7 @@ use serde_json::Value;
 
 use super::options::WriteOptions;
 use super::write::{ATTEMPTS, Writing, Written, rejected};
-use super::{Call, input, metadata, reads};
+use super::{Call, input, metadata};
 use crate::admission::{self, Attributes, Operation};
 use crate::response::{Failure, Response};
 use crate::strategy::Change;
@@ -48,8 +48,8 @@ pub(crate) async fn create_object(
     let generate = metadata::text(&object, "generateName").to_owned();
     let generated = metadata::text(&object, "name").is_empty() && !generate.is_empty();
     let mut names_left = NAMES;
-    for _ in 0..ATTEMPTS {
-        let view = reads::newest(&call.api.replica).await?;
+    for attempt in 0..ATTEMPTS {
+        let view = call.view_for(attempt).await?;
         let mut new = object.clone();
         if generated {
             metadata::set(&mut new, "name", Some(Value::from(random_name(&generate))));

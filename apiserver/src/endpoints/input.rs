@@ -57,9 +57,14 @@ pub(crate) struct Raw {
     pub(crate) duplicates: Vec<String>,
 }
 
+/// The limits for decoding a body, whose size was checked when it was read.
+fn limits(body: &[u8]) -> Limits {
+    Limits { bytes: MAX_BODY.max(body.len()), ..Limits::default() }
+}
+
 /// Decodes a body.
 pub(crate) fn raw(coding: Coding, body: &Bytes) -> Result<Raw, String> {
-    let limits = Limits { bytes: MAX_BODY, ..Limits::default() };
+    let limits = limits(body);
     let decoded = match coding {
         Coding::Json => decode::from_json(body, &limits),
         Coding::Yaml => from_yaml(body, &limits),
@@ -86,7 +91,7 @@ pub(crate) fn from_yaml(body: &[u8], limits: &Limits) -> Result<Decoded, DecodeE
 
 /// The first duplicate key of a YAML document; runs on a large stack like [`from_yaml`].
 pub(super) fn yaml_duplicate(body: &[u8]) -> Option<String> {
-    on_large_stack(|| decode::yaml_duplicate(body, &Limits::default())).flatten()
+    on_large_stack(|| decode::yaml_duplicate(body, &limits(body))).flatten()
 }
 
 /// The type that the body's object must have: the subresource's kind if it has its own (Scale, Binding), otherwise

@@ -109,7 +109,14 @@ impl Internal<'_> {
 
     fn call<'b>(&'b self, served: &Arc<Served>, ctx: &'b RequestContext) -> Call<'b> {
         static NO_HEADERS: std::sync::LazyLock<HeaderMap> = std::sync::LazyLock::new(HeaderMap::new);
-        Call { api: self.api, ctx, headers: &NO_HEADERS, served: served.clone(), output: Output::JSON }
+        Call {
+            api: self.api,
+            ctx,
+            headers: &NO_HEADERS,
+            served: served.clone(),
+            output: Output::JSON,
+            caught_up: false,
+        }
     }
 
     fn writing<'b>(&self, call: &'b Call<'b>) -> Writing<'b> {

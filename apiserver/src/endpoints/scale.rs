@@ -52,8 +52,8 @@ pub(crate) async fn scale(call: &Call<'_>, verb: &str, body: &Bytes) -> Result<R
         (if kind == Kind::Apply { Change::Apply(patch.value) } else { Change::Patch(patch) }, options)
     };
     let writing = Writing::new(call, options);
-    for _ in 0..ATTEMPTS {
-        let view = reads::newest(&call.api.replica).await?;
+    for attempt in 0..ATTEMPTS {
+        let view = call.view_for(attempt).await?;
         let current = view.get(&call.served.object_key(call.namespace(), call.name()));
         let shown = show(&call.served.value(current.ok_or_else(|| call.not_found())?)?, &paths);
         let mut wanted = change.of(&writing, &shown)?;

@@ -15,7 +15,7 @@ use super::create::{create_object, match_namespace};
 use super::generation::{desired_differs, is_no_op};
 use super::options::WriteOptions;
 use super::write::{ATTEMPTS, Writing, Written, rejected};
-use super::{Call, input, metadata, reads};
+use super::{Call, input, metadata};
 use crate::admission::{self, Operation};
 use crate::authorization::Attributes;
 use crate::response::{Failure, Response};
@@ -52,8 +52,8 @@ pub(crate) async fn change(
 ) -> Result<Written, Failure> {
     let call = writing.call;
     let key = call.served.object_key(call.namespace(), call.name());
-    for _ in 0..ATTEMPTS {
-        let view = reads::newest(&call.api.replica).await?;
+    for attempt in 0..ATTEMPTS {
+        let view = call.view_for(attempt).await?;
         let Some(current) = view.get(&key) else {
             if !create {
                 return Err(call.not_found());

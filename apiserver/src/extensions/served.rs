@@ -5,7 +5,7 @@ use std::collections::hash_map::DefaultHasher;
 use std::hash::{Hash, Hasher};
 use std::sync::{Arc, Mutex, PoisonError};
 
-use litek8s_store::{GroupResource, ObjectKey};
+use litek8s_store::{GroupResource, Object, ObjectKey};
 use serde_json::Value;
 use tokio_util::sync::CancellationToken;
 
@@ -23,6 +23,9 @@ const CHANGES: usize = 1000;
 #[derive(Default)]
 pub(super) struct Serving {
     prints: Mutex<BTreeMap<String, u64>>,
+    /// The revision of each definition that was last examined. It has its own lock, so that writes of custom objects
+    /// do not wait while another definition is compiled.
+    revisions: Mutex<BTreeMap<String, u64>>,
 }
 
 impl Serving {
@@ -31,10 +34,23 @@ impl Serving {
     /// It reads the newest state under a lock, so after concurrent writes the last call leaves the newest state
     /// served.
     pub(super) fn refresh(&self, api: &Api, name: &str) {
-        let mut prints = self.prints.lock().unwrap_or_else(PoisonError::into_inner);
         let (group, _, plural) = DEFINITIONS;
         let key = ObjectKey::new(GroupResource::new(group, plural), "", name);
+        let revisions = || self.revisions.lock().unwrap_or_else(PoisonError::into_inner);
+        if api.replica.view().get(&key).is_some_and(|stored| revisions().get(name) == Some(&stored.revision))
+        {
+            return;
+        }
+        let mut prints = self.prints.lock().unwrap_or_else(PoisonError::into_inner);
         let stored = api.replica.view().get(&key).cloned();
+        Self::serve(api, &mut prints, name, stored.as_deref());
+        match stored {
+            Some(stored) => revisions().insert(name.to_owned(), stored.revision),
+            None => revisions().remove(name),
+        };
+    }
+
+    fn serve(api: &Api, prints: &mut BTreeMap<String, u64>, name: &str, stored: Option<&Object>) {
         let definition = stored.and_then(|object| serde_json::from_slice::<Value>(&object.json).ok());
         let Some(definition) = definition.filter(|d| is_condition_true(d, "Established")) else {
             prints.remove(name);
@@ -111,11 +127,10 @@ pub(crate) async fn follow(api: Arc<Api>, stop: CancellationToken) {
     }
 }
 
-/// Serves a resource that this server does not know yet but that is in the store: another server may already have
-/// told the client that it is established.
+/// Serves a resource as its newest definition says, after a read barrier: another server may already have told the
+/// client that it is established, or that it has a new schema. The core group has no definitions.
 pub(crate) async fn look_again(api: &Api, group: &str, resource: &str) -> Result<(), Failure> {
-    let leads = api.replica.leadership().borrow().leader;
-    let Some(strategy) = strategy(api).filter(|_| !leads && !group.is_empty()) else { return Ok(()) };
+    let Some(strategy) = strategy(api).filter(|_| !group.is_empty()) else { return Ok(()) };
     let view = newest(&api.replica).await?;
     let name = format!("{resource}.{group}");
     let (of, _, plural) = DEFINITIONS;

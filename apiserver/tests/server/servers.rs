@@ -389,6 +389,22 @@ async fn a_definition_that_one_server_established_every_server_serves() {
         let object = json!({"apiVersion": "example.org/v1", "kind": kind, "metadata": {"name": "a"}});
         let made = there.post(&format!("/apis/example.org/v1/{plural}"), &object).await;
         assert_eq!(made.code, StatusCode::CREATED, "{}", made.text());
+
+        // Whoever has seen the hash of a new schema at one server can write its fields at the other.
+        let hash = |index: &Value| index["paths"]["apis/example.org/v1"]["serverRelativeURL"].clone();
+        let before = hash(&here.get("/openapi/v3").await.json());
+        assert!(before.is_string());
+        let change = json!([{"op": "add", "path": "/spec/versions/0/schema/openAPIV3Schema/properties",
+            "value": {"added": {"type": "string"}}}]);
+        let patcher = here.with_content("application/json-patch+json");
+        let changed =
+            patcher.send(Method::PATCH, &format!("{path}/{plural}.example.org"), Some(&change)).await;
+        assert_eq!(changed.code, StatusCode::OK, "{}", changed.text());
+        here.until("/openapi/v3", |index| hash(index) != before).await;
+        let object =
+            json!({"apiVersion": "example.org/v1", "kind": kind, "metadata": {"name": "b"}, "added": "kept"});
+        let made = there.post(&format!("/apis/example.org/v1/{plural}"), &object).await;
+        assert_eq!(made.json()["added"], "kept", "{}", made.text());
     }
     two.stop().await;
     one.stop().await;

@@ -289,3 +289,26 @@ async fn a_bundle_that_somebody_injected_stays_when_an_apply_gives_its_webhook_u
         spec.conversion.webhookClientConfig: Forbidden: should not be set when strategy is not set to Webhook";
     assert_eq!((refused.code, refused.body["message"].as_str()), (422, Some(why)));
 }
+
+#[tokio::test]
+async fn a_write_is_pruned_by_the_schema_that_another_server_has_just_stored() {
+    use litek8s_store::{Command, GroupResource, ObjectKey, Precondition};
+
+    let server = Server::start().await;
+    let definition = json!({"metadata": {"name": "notes.example.org"}, "spec": {
+        "group": "example.org", "scope": "Cluster", "names": {"plural": "notes", "kind": "Note"},
+        "versions": [{"name": "v1", "served": true, "storage": true,
+            "schema": {"openAPIV3Schema": {"type": "object"}}}]}});
+    let mut stored =
+        server.post("/apis/apiextensions.k8s.io/v1/customresourcedefinitions", definition).await.body;
+    // Nothing follows the store in this test, as on a server that has not got round to it yet.
+    stored["spec"]["versions"][0]["schema"]["openAPIV3Schema"]["properties"] =
+        json!({"added": {"type": "string"}});
+    let resource = GroupResource::new("apiextensions.k8s.io", "customresourcedefinitions");
+    let (key, object) = (ObjectKey::new(resource, "", "notes.example.org"), stored.to_string().into());
+    let update = Command::Update { key, object, precondition: Precondition::default(), claims: Vec::new() };
+    server.api.replica.propose(update, None).await.unwrap();
+    let note = json!({"metadata": {"name": "a"}, "added": "kept"});
+    let made = server.post("/apis/example.org/v1/notes", note).await;
+    assert_eq!(made.body["added"], "kept", "{}", made.text);
+}
