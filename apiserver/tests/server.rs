@@ -23,6 +23,8 @@ mod crowding;
 mod definitions;
 #[path = "server/flow_control.rs"]
 mod flow_control;
+#[path = "server/limits.rs"]
+mod limits;
 #[path = "server/losses.rs"]
 mod losses;
 #[path = "server/metrics.rs"]
@@ -37,6 +39,8 @@ mod servers;
 mod storage;
 #[path = "server/streams.rs"]
 mod streams;
+#[path = "server/tokens.rs"]
+mod tokens;
 
 use client::{Client, Running, json_of};
 use http::{Method, StatusCode};

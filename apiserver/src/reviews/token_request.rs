@@ -15,6 +15,10 @@ use crate::service_account::{Bound, Claims, ISSUER, Reference};
 const DEFAULT_LIFE: i64 = 3_600;
 /// The range of lifetimes that can be requested, in seconds.
 const LIFE: std::ops::RangeInclusive<i64> = 600..=1 << 32;
+/// The lifetime that the token volume of every pod asks for, in seconds.
+const PROJECTED_LIFE: i64 = 3_607;
+/// How long such a token is really valid, for programs that never read it again (KEP-1205).
+const EXTENDED_LIFE: i64 = 365 * 24 * 3_600;
 
 /// Signs a token as the request's spec asks for, fills defaults into the spec, and returns the status.
 pub(super) fn issue(
@@ -45,15 +49,20 @@ pub(super) fn issue(
     let bound = bound(view, info, &spec["boundObjectRef"])?;
     let now = api.clock.now();
     let id = uuid::Uuid::new_v4().to_string();
-    let claims = Claims::new(
+    let mut claims = Claims::new(
         (&info.namespace, reference(account)),
         bound,
         audiences.clone(),
         (now.as_second(), life),
         id,
     );
-    let token = api.issuer.sign(&claims).map_err(Status::internal)?;
+    // The answer names the end that was asked for, so that an extended token is replaced in time as well.
     let ends = jiff::Timestamp::from_second(claims.exp).map_err(Status::internal)?;
+    if life == PROJECTED_LIFE && claims.kubernetes.pod.is_some() && audiences.iter().all(|a| a == ISSUER) {
+        claims.kubernetes.warnafter = Some(claims.exp);
+        claims.exp = claims.iat + EXTENDED_LIFE;
+    }
+    let token = api.issuer.sign(&claims).map_err(Status::internal)?;
     request["spec"]["audiences"] = json!(audiences);
     request["spec"]["expirationSeconds"] = json!(life);
     request["metadata"]["name"] = json!(info.name);

@@ -41,6 +41,9 @@ pub struct KubernetesClaims {
     pub secret: Option<Reference>,
     /// The ServiceAccount.
     pub serviceaccount: Reference,
+    /// When an extended token should have been replaced, in Unix seconds.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub warnafter: Option<i64>,
 }
 
 /// An object by name and uid.
@@ -86,6 +89,7 @@ impl Claims {
                 pod: bound.pod,
                 secret: bound.secret,
                 serviceaccount: account,
+                warnafter: None,
             },
         }
     }

@@ -111,6 +111,22 @@ async fn failures_count_as_the_policy_says_and_dry_runs_need_consent() {
 }
 
 #[tokio::test]
+async fn a_replaced_ca_bundle_counts_from_the_next_request_on() {
+    let server = Server::start().await;
+    let (hooks, other) = (Hooks::start(|_, _| allow()).await, Hooks::start(|_, _| allow()).await);
+    server.hooks(VALIDATING, "v", vec![hook(&hooks, "x", json!({}))]).await;
+    // This leaves an open connection, which must not outlive the bundle that it was verified with.
+    assert_eq!(server.try_map("before").await.code, 201);
+    for (bundle, code) in [(&other.bundle, 500), (&hooks.bundle, 201)] {
+        let change = json!([{"op": "replace", "path": "/webhooks/0/clientConfig/caBundle", "value": bundle}]);
+        let changed = server.patch(&format!("{VALIDATING}/v"), "application/json-patch+json", change).await;
+        assert_eq!(changed.code, 200, "{}", changed.text);
+        let answer = server.try_map("after").await;
+        assert_eq!((answer.code, answer.text.contains("tls: ")), (code, code == 500), "{}", answer.text);
+    }
+}
+
+#[tokio::test]
 async fn a_slow_webhook_is_given_up() {
     let server = Server::start().await;
     let hooks = Hooks::start(|_, _| json!({"wait": true})).await;
