@@ -177,7 +177,7 @@ async fn keep(options: Options, told: CancellationToken) -> anyhow::Result<()> {
                     break;
                 }
                 let until = shutdown.child_token();
-                let renewal = tokio::spawn(end_for_renewal(source.clone(), until.clone()));
+                let renewal = tokio::spawn(end_for_renewal(RENEWAL, source.clone(), until.clone()));
                 let watching = source.clone().watch_over(events.clone(), until.clone());
                 let watching = tokio::spawn(watching);
                 let said = session::Said { outgoing: &mut outgoing, lease: &lease, anew: &anew };
@@ -227,10 +227,10 @@ async fn keep(options: Options, told: CancellationToken) -> anyhow::Result<()> {
 }
 
 /// Ends the session once two thirds of the certificate's lifetime have passed. The next session begins with a new
-/// certificate.
-async fn end_for_renewal(source: Source, session: CancellationToken) {
+/// certificate. The certificate is looked at once in each `interval`.
+pub(crate) async fn end_for_renewal(interval: Duration, source: Source, session: CancellationToken) {
     loop {
-        tokio::time::sleep(RENEWAL).await;
+        tokio::time::sleep(interval).await;
         if source.renewal_due() {
             session.cancel();
             return;

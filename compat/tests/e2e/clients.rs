@@ -4,7 +4,9 @@
 use std::fs::File;
 
 use anyhow::{Context, Result, ensure};
-use litek8s_compat::{Cluster, Kubectl, tool};
+use litek8s_compat::{Cluster, Kubectl, eventually, tool};
+
+use crate::workloads::rolled_out;
 
 const SAMPLES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/samples");
 const JAVASCRIPT_CLIENT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/clients/node/client.mjs");
@@ -114,10 +116,8 @@ fn chart_life(kubectl: &Kubectl, helm: &Kubectl) -> Result<()> {
     let tried = helm.ok(&["install", "web", chart, "--dry-run=server"])?;
     ensure!(tried.contains("kind: Deployment"), "{tried}");
     ensure!(kubectl.ok(&["get", "deploy", "-o", "name"])?.is_empty(), "a dry run left something");
-    helm.ok(&["install", "web", chart])?;
-    ensure!(replicas()? == "1");
-    helm.ok(&["upgrade", "web", chart, "--set", "replicaCount=2"])?;
-    ensure!(replicas()? == "2");
+    waits_for_pods(kubectl, helm, &["install", "web", chart], 1)?;
+    waits_for_pods(kubectl, helm, &["upgrade", "web", chart, "--set", "replicaCount=2"], 2)?;
     helm.ok(&["rollback", "web", "1"])?;
     ensure!(replicas()? == "1");
     let history = helm.ok(&["history", "web"])?;
@@ -126,4 +126,20 @@ fn chart_life(kubectl: &Kubectl, helm: &Kubectl) -> Result<()> {
     let left = kubectl.ok(&["get", "deploy,service,serviceaccount,secret", "-o", "name"])?;
     ensure!(!left.contains("/web"), "left behind: {left}");
     Ok(())
+}
+
+/// Runs Helm with `--wait`: it goes on while one of the `count` pods is not ready, and succeeds once all are.
+fn waits_for_pods(kubectl: &Kubectl, helm: &Kubectl, arguments: &[&str], count: usize) -> Result<()> {
+    std::thread::scope(|scope| {
+        let waiting = scope.spawn(|| helm.ok(&[arguments, &["--wait", "--timeout=90s"]].concat()));
+        eventually("the pods of the chart", || {
+            let pods = kubectl.ok(&["get", "pods", "-o", "name"])?;
+            ensure!(pods.lines().count() == count, "{pods}");
+            Ok(())
+        })?;
+        let release = helm.ok(&["status", "web"])?;
+        ensure!(release.contains("STATUS: pending-"), "{release}");
+        rolled_out(kubectl, "deployment/web")?;
+        waiting.join().ok().context("the thread of Helm panicked")?.map(drop)
+    })
 }

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
-use litek8s_compat::{Kubectl, eventually};
+use litek8s_compat::{Kubectl, eventually, within};
 use serde_json::Value;
 
 use crate::dev_cluster::{Started, left_of};
@@ -61,6 +61,19 @@ fn agents_go_on(kubectl: &Kubectl) -> Result<()> {
         let silent = before.iter().find(|(name, renewed)| now.get(*name) == Some(renewed));
         ensure!(silent.is_none(), "{silent:?}");
         Ok(())
+    })
+}
+
+/// Waits until the Endpoints and the EndpointSlice `kubernetes` list the same `count` addresses, and returns them.
+fn endpoints(kubectl: &Kubectl, count: usize) -> Result<String> {
+    // The Lease of a dead server counts for 15 s.
+    within(2 * GUARD, &format!("{count} endpoints of the API"), || {
+        let get =
+            |kind, output| kubectl.ok(&["get", kind, "kubernetes", "-o", output, "--request-timeout=3s"]);
+        let listed = get("endpoints", "jsonpath={.subsets[*].addresses[*].ip}")?;
+        let sliced = get("endpointslice", "jsonpath={.endpoints[*].addresses[*]}")?;
+        ensure!(listed == sliced && listed.split_whitespace().count() == count, "{listed} and {sliced}");
+        Ok(listed)
     })
 }
 
@@ -134,6 +147,7 @@ async fn three_servers_survive_the_loss_of_each_leader_in_turn() -> Result<()> {
         Ok(())
     })?;
     write(&kubectl, "before")?;
+    let addresses = endpoints(&kubectl, 3)?;
 
     // After the leader was killed, the others continue with everything that was acknowledged.
     let first = leader(&started)?;
@@ -147,12 +161,14 @@ async fn three_servers_survive_the_loss_of_each_leader_in_turn() -> Result<()> {
         ensure!(now != first, "still {now}");
         Ok(())
     })?;
+    endpoints(&kubectl, 2)?;
     dev(&started, &["start", &first])?;
     eventually("the first is back", || {
         let all = servers(&started)?;
         ensure!(all.iter().any(|(name, role)| *name == first && role == "voter"), "{all:?}");
         Ok(())
     })?;
+    ensure!(endpoints(&kubectl, 3)? == addresses);
 
     // The leader is disconnected from the other servers and the clients. The majority continues, and the old leader
     // follows it after the connection is restored.

@@ -23,7 +23,7 @@ fn ready() -> Value {
 }
 
 /// Waits until a rollout is complete, while reporting new pods as ready.
-fn rolled_out(kubectl: &Kubectl, what: &str) -> Result<()> {
+pub(crate) fn rolled_out(kubectl: &Kubectl, what: &str) -> Result<()> {
     eventually(&format!("the rollout of {what}"), || {
         report(kubectl, &ready())?;
         let told = kubectl.ok(&["rollout", "status", what, "--watch=false"])?;
