@@ -41,9 +41,7 @@ impl KeyPair {
         }
         let mut private = [0; 32];
         aws_lc_rs::rand::fill(&mut private).map_err(|_| KeyError::Random)?;
-        // The clamping of X25519 private keys (RFC 7748, section 5).
-        private[0] &= 248;
-        private[31] = private[31] & 127 | 64;
+        let private = PrivateKey(private).clamped();
         if let Some(directory) = path.parent() {
             files::private_directory(directory).map_err(fail)?;
         }

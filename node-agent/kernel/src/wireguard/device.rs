@@ -13,7 +13,7 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use litek8s_plan::mesh::{KEEPALIVE, MeshOp, ObservedDevice};
 use litek8s_plan::{AllowedIp, PeerKey};
 use netlink_packet_wireguard::{
-    WireguardAttribute, WireguardPeer, WireguardPeerAttribute, WireguardPeerFlags,
+    WireguardAttribute, WireguardDeviceFlags, WireguardPeer, WireguardPeerAttribute, WireguardPeerFlags,
 };
 use rtnetlink::packet_core::{NLM_F_CREATE, NLM_F_EXCL};
 use rtnetlink::packet_route::RouteNetlinkMessage;
@@ -36,6 +36,16 @@ pub struct WireguardDevice {
 /// A private key. It has no `Debug` or `Display` output that shows it.
 pub struct PrivateKey(pub [u8; 32]);
 
+impl PrivateKey {
+    /// The key as X25519 uses it and the kernel stores it (RFC 7748, section 5).
+    pub fn clamped(&self) -> [u8; 32] {
+        let mut key = self.0;
+        key[0] &= 248;
+        key[31] = key[31] & 127 | 64;
+        key
+    }
+}
+
 impl fmt::Debug for PrivateKey {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("PrivateKey(..)")
@@ -44,7 +54,8 @@ impl fmt::Debug for PrivateKey {
 
 impl WireguardDevice {
     /// Creates the device `name` inside `namespace`, or opens the existing one, sets its private key and sets it up.
-    /// Needs a tokio runtime.
+    /// A device that had another key loses its peers: they do not know the new key yet, or know it as that of another
+    /// node, whose sessions this one would take. Needs a tokio runtime.
     ///
     /// # Errors
     /// When the kernel has no WireGuard support, or a link of another kind has the name.
@@ -62,10 +73,14 @@ impl WireguardDevice {
             other => other?,
         }
         let device = Self { name: name.to_owned(), rtnl, wireguard };
-        let what = || format!("wg set {name} private-key");
-        device.wireguard.set(name, vec![WireguardAttribute::PrivateKey(key.0)], what).await?;
-        let index = link_named(&device.rtnl, name).await?.index;
-        let up = LinkUnspec::new_with_index(index).up().build();
+        let link = link_named(&device.rtnl, name).await?;
+        let key = WireguardAttribute::PrivateKey(key.clamped());
+        let observed = device.wireguard.dump(&link).await?.unwrap_or_default();
+        if !observed.iter().any(|attributes| attributes.contains(&key)) {
+            let attributes = vec![WireguardAttribute::Flags(WireguardDeviceFlags::ReplacePeers), key];
+            device.wireguard.set(name, attributes, || format!("wg set {name} private-key")).await?;
+        }
+        let up = LinkUnspec::new_with_index(link.index).up().build();
         device.set_link(up, || format!("link set {name} up")).await?;
         Ok(device)
     }

@@ -46,6 +46,12 @@ async fn a_network_moves_between_peers_one_change_at_a_time() {
 
     device.apply(&MeshOp::RemovePeer(key(east))).await.unwrap();
     assert_eq!(device.observe().await.unwrap().peers.len(), 1);
+
+    // The next agent finds the peers, unless it has another key.
+    for (private, peers) in [(private, 1), (PrivateKey([7; 32]), 0)] {
+        let reopened = WireguardDevice::create(&node.place.netns, "litek8s-wg", &private).await.unwrap();
+        assert_eq!(reopened.observe().await.unwrap().peers.len(), peers);
+    }
     device.remove().await.unwrap();
     assert!(!node.place.sh("ip link").contains("litek8s-wg"));
 }
