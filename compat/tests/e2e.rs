@@ -66,6 +66,8 @@ mod scale;
 mod soak;
 #[path = "e2e/strangers.rs"]
 mod strangers;
+#[path = "e2e/underlays.rs"]
+mod underlays;
 #[path = "e2e/vips.rs"]
 mod vips;
 #[path = "e2e/workloads.rs"]

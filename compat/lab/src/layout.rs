@@ -3,6 +3,7 @@
 
 use std::fmt;
 use std::fs;
+use std::net::IpAddr;
 use std::path::PathBuf;
 use std::str::FromStr;
 
@@ -34,11 +35,20 @@ pub struct Layout {
     pub nodes: u8,
     /// The routers with nodes behind them; the first one is `home-1`.
     pub homes: Vec<Home>,
+    /// Whether the machines have no IPv4 addresses. Pods have both families all the same.
+    pub ipv6_only: bool,
 }
 
 impl Default for Layout {
     fn default() -> Self {
-        Self { servers: 1, witness: false, servers_are_nodes: false, nodes: 0, homes: Vec::new() }
+        Self {
+            servers: 1,
+            witness: false,
+            servers_are_nodes: false,
+            nodes: 0,
+            homes: Vec::new(),
+            ipv6_only: false,
+        }
     }
 }
 
@@ -56,6 +66,15 @@ pub struct Home {
     pub behind: Option<u8>,
     /// The packets that the router never forwards, in either direction.
     pub drops: Option<Part>,
+    /// Whether the nodes also have public IPv6 addresses, behind the router's stateful firewall.
+    pub ipv6: bool,
+}
+
+impl Home {
+    /// Whether the router translates addresses of the family of `address`.
+    pub(crate) fn translates(&self, address: IpAddr) -> bool {
+        address.is_ipv4() && self.nat != Nat::Firewall
+    }
 }
 
 /// The kinds of NAT.
@@ -131,7 +150,12 @@ impl Layout {
         ensure!(self.all_nodes() <= MOST_NODES, "more than {MOST_NODES} nodes");
         ensure!(self.homes.len() <= usize::from(MOST_HOMES), "more than {MOST_HOMES} homes");
         for (home, number) in self.homes.iter().zip(1u8..) {
+            ensure!(
+                home.ipv6 || !self.ipv6_only,
+                "home-{number} has no address with ipv6Only: give it ipv6: true"
+            );
             let Some(behind) = home.behind else { continue };
+            ensure!(!home.ipv6, "home-{number} has ipv6, which home-{behind} before it does not route");
             let outer = usize::from(behind).checked_sub(1).and_then(|index| self.homes.get(index));
             let outer = outer
                 .with_context(|| format!("home-{number} is behind home-{behind}, which is not there"))?;
@@ -232,6 +256,8 @@ mod tests {
             ("homes: [{node: 1}]", "node"),
             ("homes: [{behind: 2}]", "home-2"),
             ("homes: [{behind: 1}]", "home-1"),
+            ("ipv6Only: true\nhomes: [{}]", "ipv6: true"),
+            ("homes: [{}, {behind: 1, ipv6: true}]", "does not route"),
             ("homes: [{}, {behind: 1}, {behind: 2}]", "two layers"),
         ] {
             let error = format!("{:#}", read(text).unwrap_err());

@@ -51,7 +51,20 @@ pub(crate) fn rules(home: &Home) -> String {
     if home.nat == Nat::FullCone {
         text.push_str(&cone());
     }
+    if home.ipv6 {
+        text.push_str(&firewall_v6(home));
+    }
     text
+}
+
+/// IPv6 is not translated, but connections from outside are dropped (RFC 6092).
+fn firewall_v6(home: &Home) -> String {
+    let lossy = home.drops.map(|part| format!("{} drop;", part.matches())).unwrap_or_default();
+    format!(
+        "\ntable ip6 {TABLE} {{
+chain inward {{ type filter hook forward priority filter; {lossy} iifname eth0 ct state new drop; }}
+}}"
+    )
 }
 
 /// Full cone NAT: all packets to a port go to the node that first sent from it. Linux has no such NAT, so a map from

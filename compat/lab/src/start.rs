@@ -1,7 +1,7 @@
 //! Starts the processes of a cluster that are not running, and waits until they are ready.
 
 use std::fs;
-use std::net::{IpAddr, TcpListener};
+use std::net::{IpAddr, SocketAddr, TcpListener};
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -10,7 +10,6 @@ use tokio::time::Instant;
 
 use crate::process::{Launch, launch};
 use crate::state::{Directory, State, write_private};
-use crate::topology::server_address;
 use crate::up::Wanted;
 use crate::{Disk, Member, Process, Role, ServerClock, host_port, logs, network, ready};
 
@@ -79,13 +78,13 @@ pub(crate) fn start_server(
         drop(host_port::listen(directory, state)?);
     }
     let text = |path: PathBuf| path.display().to_string();
-    let address = server_address(member);
+    let address = wanted.topology.server_address(member);
     let arguments = [
         "apiserver",
         "--data-dir",
         &text(directory.server_data(member)),
         "--listen",
-        &format!("{address}:{PORT}"),
+        &SocketAddr::new(address, PORT).to_string(),
         "--advertise-address",
         &address.to_string(),
         "--node-name",
@@ -107,7 +106,7 @@ pub(crate) fn start_server(
     let mut others = wanted.topology.servers().filter(|other| other != member);
     // After its machine has lost all data, the first server joins the others as well.
     if let Some(other) = others.find(|other| token(other).exists()) {
-        let url = format!("https://{}:{PORT}", server_address(&other));
+        let url = url(wanted, &other);
         arguments.extend(["--server".to_owned(), url, "--token-file".to_owned(), text(token(&other))]);
     } else if !alone {
         arguments.push("--cluster-init".to_owned());
@@ -123,17 +122,17 @@ pub(crate) fn start_witness(wanted: &Wanted, directory: &Directory, state: &mut 
         return Ok(());
     }
     let text = |path: PathBuf| path.display().to_string();
-    let address = server_address(&member);
+    let address = wanted.topology.server_address(&member);
     let arguments = [
         "witness",
         "--data-dir",
         &text(directory.server_data(&member)),
         "--listen",
-        &format!("{address}:{RAFT_PORT}"),
+        &SocketAddr::new(address, RAFT_PORT).to_string(),
         "--node-name",
         &name,
         "--server",
-        &first_url(),
+        &url(wanted, &Member::Server),
         "--token-file",
         &text(directory.server_data(&Member::Server).join("server-token")),
     ];
@@ -157,7 +156,7 @@ async fn start_lb(wanted: &Wanted, directory: &Directory, state: &mut State) -> 
     let token = token.display().to_string();
     let mut arguments = ["lb", "--listen", &address, "--token-file", &token].map(str::to_owned).to_vec();
     for member in wanted.topology.servers() {
-        arguments.extend(["--server".to_owned(), format!("https://{}:{PORT}", server_address(&member))]);
+        arguments.extend(["--server".to_owned(), url(wanted, &member)]);
     }
     start(wanted, directory, state, Role::Lb, &place, arguments, Some(listener))
 }
@@ -193,9 +192,9 @@ async fn until_member(directory: &Directory, state: &State, member: &Member) -> 
     joined.await.with_context(|| format!("{name} does not join"))
 }
 
-/// The first server's URL on the LAN.
-fn first_url() -> String {
-    format!("https://{}:{PORT}", server_address(&Member::Server))
+/// A server's URL on the LAN.
+fn url(wanted: &Wanted, server: &Member) -> String {
+    format!("https://{}", SocketAddr::new(wanted.topology.server_address(server), PORT))
 }
 
 /// Starts the agents that are not running, and waits until every node is ready.
@@ -244,7 +243,7 @@ pub(crate) fn start_agent(
     let arguments = [
         "agent",
         "--join",
-        &first_url(),
+        &url(wanted, &Member::Server),
         "--token-file",
         &directory.server_data(&Member::Server).join("agent-token").display().to_string(),
         "--node-name",

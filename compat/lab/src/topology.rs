@@ -3,7 +3,7 @@
 //! ```text
 //!            lan (bridges without addresses)
 //!            br-lan 192.0.2.0/24      br-public 203.0.113.0/24      br-home-i: the network behind a router
-//!                   fd00:192::/64               2001:db8:113::/64
+//!                   2001:db8:192::/64           2001:db8:113::/64
 //!   server ── eth0 .250, server-2 ── eth0 .249, …, witness ── eth0 .245
 //!   node-i ── eth0 .i ──┘                └── eth1 of node-i (no address but VIPs)
 //!   home-i ── eth0 .(100+i) ── NAT ── eth1 .1 ── nodes .2, .3, … of 10.99.0.0/24, which every home has
@@ -12,8 +12,8 @@
 //! ```
 //!
 //! A home with other homes behind it represents a provider's network and uses 100.64.0.0/24. A home whose router only
-//! filters uses the public addresses 198.18.i.0/24. Homes have no IPv6. All other members have an IPv6 address that
-//! ends in the same number as their IPv4 address. On a machine without IPv6, only the IPv4 half is built.
+//! filters uses the public addresses 198.18.i.0/24. A home with IPv6 uses 2001:db8:99:i::/64. IPv6 addresses end in the
+//! same number as their IPv4 counterparts. On a machine without IPv6, only the IPv4 half is built.
 
 mod ways;
 
@@ -28,7 +28,7 @@ use crate::{Cable, ClusterName, Member, Segment};
 const FIRST_SERVER: u8 = 250;
 /// The last byte of the default router's address on both segments.
 const ROUTER: u8 = 254;
-const ROUTER_LAN: Ipv4Addr = Ipv4Addr::new(192, 0, 2, ROUTER);
+const ROUTER_LAN: Ipv4Addr = lan(ROUTER);
 const ROUTER_PUBLIC: Ipv4Addr = Ipv4Addr::new(203, 0, 113, ROUTER);
 /// The last byte of a home's address is this number plus the home's own.
 const BEFORE_HOMES: u8 = 100;
@@ -184,14 +184,34 @@ impl Topology {
         }
     }
 
+    /// Whether a member has addresses and routes of the family of `address`.
+    fn has_family(&self, member: &Member, address: IpAddr) -> bool {
+        if address.is_ipv4() {
+            return !self.layout.ipv6_only;
+        }
+        match (member, self.segment(member)) {
+            (&Member::Home(home), _) | (_, Some(Segment::Home(home))) => {
+                self.home(home).is_some_and(|home| home.ipv6)
+            }
+            _ => true,
+        }
+    }
+
+    /// The address at which a server or the witness listens.
+    pub(crate) fn server_address(&self, member: &Member) -> IpAddr {
+        let number = server_number(member);
+        if self.layout.ipv6_only { lan_v6(number).into() } else { lan(number).into() }
+    }
+
     /// The initial addresses of a member.
     pub fn addresses(&self, member: &Member) -> Vec<Interface> {
-        match member {
+        let on_lan = |number| vec![interface("eth0", lan(number), PREFIX), long("eth0", lan_v6(number))];
+        let at_home = |device, home, number| {
+            vec![interface(device, self.inside(home, number), PREFIX), long(device, inside_v6(home, number))]
+        };
+        let mut addresses = match member {
             Member::Lan | Member::Pod(_) => Vec::new(),
-            Member::Server | Member::Peer(_) | Member::Witness => {
-                let own = server_address(member);
-                vec![interface("eth0", own, PREFIX), long("eth0", lan_v6(own.octets()[3]))]
-            }
+            Member::Server | Member::Peer(_) | Member::Witness => on_lan(server_number(member)),
             Member::Outside => vec![
                 interface("eth0", ROUTER_LAN, PREFIX),
                 interface("eth1", ROUTER_PUBLIC, PREFIX),
@@ -201,24 +221,22 @@ impl Topology {
                 Interface { device: "lo", address: IpNet::from(IpAddr::V6(FAR_CLIENT_V6)) },
             ],
             Member::Node(number) => match self.home_of(*number) {
-                Some((home, place)) => vec![interface("eth0", self.inside(home, place + 2), PREFIX)],
-                None => vec![
-                    interface("eth0", Ipv4Addr::new(192, 0, 2, *number), PREFIX),
-                    long("eth0", lan_v6(*number)),
-                ],
+                Some((home, place)) => at_home("eth0", home, place + 2),
+                None => on_lan(*number),
             },
             Member::Home(number) => {
                 let last = BEFORE_HOMES + number;
                 let outer = self.home(*number).and_then(|home| home.behind);
-                let outer = outer.map_or(Ipv4Addr::new(192, 0, 2, last), |outer| self.inside(outer, last));
+                let outer = outer.map_or(lan(last), |outer| self.inside(outer, last));
                 // With a prefix length of 32, homes have no neighbours: there is a router between any two of them, as
                 // on the internet.
-                vec![
-                    Interface { device: "eth0", address: host(outer) },
-                    interface("eth1", self.inside(*number, 1), PREFIX),
-                ]
+                let outer =
+                    vec![Interface { device: "eth0", address: host(outer) }, long("eth0", lan_v6(last))];
+                [outer, at_home("eth1", *number, 1)].concat()
             }
-        }
+        };
+        addresses.retain(|interface| self.has_family(member, interface.address.addr()));
+        addresses
     }
 
     /// The addresses at which other members of its segment reach a member.
@@ -230,15 +248,16 @@ impl Topology {
     /// A member's routes, except those that belong to its addresses.
     pub fn routes(&self, member: &Member) -> Vec<Route> {
         let to_all = |via: IpAddr| Route { to: everywhere(via), via: Some(via), device: "eth0" };
-        match (member, self.segment(member)) {
+        let mut routes = match (member, self.segment(member)) {
             (Member::Outside, _) => {
-                let firewalls = self.homes().filter(|(_, _, home)| home.nat == Nat::Firewall);
-                let routes = firewalls.flat_map(|(router, number, _)| {
-                    let to = interface("eth1", self.inside(number, 0), PREFIX).address;
-                    self.reached_at(&router).into_iter().map(move |via| Route {
-                        to,
-                        via: Some(via),
-                        device: "eth0",
+                let routes = self.homes().flat_map(|(router, number, home)| {
+                    let routed = self.reached_at(&router).into_iter().filter(|via| !home.translates(*via));
+                    routed.map(move |via| {
+                        let to = match via {
+                            IpAddr::V4(_) => interface("eth1", self.inside(number, 0), PREFIX).address,
+                            IpAddr::V6(_) => within(inside_v6(number, 0)),
+                        };
+                        Route { to, via: Some(via), device: "eth0" }
                     })
                 });
                 routes.collect()
@@ -247,13 +266,21 @@ impl Topology {
             (Member::Home(_), Some(segment)) => {
                 let router =
                     if let Segment::Home(outer) = segment { self.inside(outer, 1) } else { ROUTER_LAN };
-                vec![Route { to: host(router), via: None, device: "eth0" }, to_all(router.into())]
+                vec![
+                    Route { to: host(router), via: None, device: "eth0" },
+                    to_all(router.into()),
+                    to_all(lan_v6(ROUTER).into()),
+                ]
             }
-            (_, Some(Segment::Home(home))) => vec![to_all(self.inside(home, 1).into())],
+            (_, Some(Segment::Home(home))) => {
+                vec![to_all(self.inside(home, 1).into()), to_all(inside_v6(home, 1).into())]
+            }
             (_, Some(Segment::Lan | Segment::Public)) => {
                 vec![to_all(ROUTER_LAN.into()), to_all(lan_v6(ROUTER).into())]
             }
-        }
+        };
+        routes.retain(|route| self.has_family(member, route.to.addr()));
+        routes
     }
 
     /// The initial sysctls of a member. They are set explicitly, because a new namespace inherits some of the host's
@@ -289,11 +316,11 @@ pub(crate) fn namespace_prefix(name: &ClusterName) -> String {
     format!("litek8s-{name}-")
 }
 
-/// The LAN address of a server or the witness. For other members it is that of the first server.
-pub(crate) fn server_address(member: &Member) -> Ipv4Addr {
+/// The number that the addresses of a server or the witness end in. For other members it is that of the first server.
+fn server_number(member: &Member) -> u8 {
     let witness = if *member == Member::Witness { MOST_SERVERS + 1 } else { 1 };
     let number = if let Member::Peer(number) = member { *number } else { witness };
-    Ipv4Addr::new(192, 0, 2, FIRST_SERVER + 1 - number)
+    FIRST_SERVER + 1 - number
 }
 
 /// The address of a node's bridge for pods of another CNI plugin.
@@ -312,8 +339,17 @@ pub(crate) fn pod_v6(node: u8, number: u8) -> Ipv6Addr {
     Ipv6Addr::new(0xfd44, 0, 0, node.into(), 0, 0, 0, last(number))
 }
 
+/// An IPv6 address on the network of a home.
+fn inside_v6(home: u8, number: u8) -> Ipv6Addr {
+    Ipv6Addr::new(0x2001, 0xdb8, 0x99, last(home), 0, 0, 0, last(number))
+}
+
+const fn lan(number: u8) -> Ipv4Addr {
+    Ipv4Addr::new(192, 0, 2, number)
+}
+
 fn lan_v6(number: u8) -> Ipv6Addr {
-    Ipv6Addr::new(0xfd00, last(192), 0, 0, 0, 0, 0, last(number))
+    Ipv6Addr::new(0x2001, 0xdb8, last(192), 0, 0, 0, 0, last(number))
 }
 
 /// Converts a number to an IPv6 group with the same digits: 254 becomes `:254`.
@@ -377,11 +413,11 @@ mod tests {
 
     #[test]
     fn addresses_of_ipv6_end_like_those_of_ipv4() {
-        assert_eq!(lan_v6(254).to_string(), "fd00:192::254");
+        assert_eq!(lan_v6(254).to_string(), "2001:db8:192::254");
         let addresses = topology(12).reached_at(&Member::Node(12));
         assert_eq!(
             addresses.iter().map(IpAddr::to_string).collect::<Vec<_>>(),
-            ["192.0.2.12", "fd00:192::12"]
+            ["192.0.2.12", "2001:db8:192::12"]
         );
     }
 

@@ -48,12 +48,12 @@ impl Place {
         for node in 1..=3u8 {
             for other in (1..=3u8).filter(|other| *other != node) {
                 let line = format!(
-                    "ip route add 10.44.{other}.0/24 via 192.0.2.{other}; ip route add fd44:0:0:{other}::/64 via fd00:192::{other}"
+                    "ip route add 10.44.{other}.0/24 via 192.0.2.{other}; ip route add fd44:0:0:{other}::/64 via 2001:db8:192::{other}"
                 );
                 cluster.run(&Member::Node(node), &["sh", "-c", &line])?;
             }
             let line = format!(
-                "ip route add 10.44.{node}.0/24 via 192.0.2.{node}; ip route add fd44:0:0:{node}::/64 via fd00:192::{node}"
+                "ip route add 10.44.{node}.0/24 via 192.0.2.{node}; ip route add fd44:0:0:{node}::/64 via 2001:db8:192::{node}"
             );
             cluster.run(&Member::Outside, &["sh", "-c", &line])?;
         }

@@ -165,6 +165,22 @@ async fn homes_that_cannot_reach_each_other_are_relayed_until_they_can() -> Resu
         Ok(())
     })?;
 
+    // M22: a node that forwards for a Service replaces the client's address by one that the other end allows.
+    let service = format!(
+        "table ip service {{
+            chain arriving {{ type nat hook prerouting priority dstnat; tcp dport 30080 dnat to {}:80; }}
+            chain leaving {{ type nat hook postrouting priority srcnat; ct status dnat masquerade; }}
+        }}",
+        mesh.address(&other)?
+    );
+    mesh.cluster.run(&one, &["nft", &service])?;
+    ensure!(mesh.cluster.answer(&Member::Home(1), "http://10.99.0.2:30080/")? == "node-2");
+
+    // M17, M20: a relayed machine reboots and has lost its sessions. Nothing else is restarted.
+    mesh.switch_off(&other)?;
+    mesh.dev(&["start", "node-2"])?;
+    pulse.answers_within(GUARD)?;
+
     mesh.dev(&["forward", "home-1"])?;
     mesh.goes(&one, &other, "direct")?;
     pulse.lives()?;
@@ -248,7 +264,8 @@ async fn a_home_whose_router_shows_everybody_another_port_is_reached_directly() 
     mesh.dev(&["start", "node-1"])?;
     pulse.lives()?;
     mesh.goes(&one, &other, "direct")?;
-    mesh.all_ask()
+    mesh.all_ask()?;
+    mesh.cluster.passed()
 }
 
 /// Machines with public addresses: packet loss on one path makes that pair use a relay, and a machine that restarts

@@ -15,7 +15,7 @@ const FOUR: &str = "203.0.113.10";
 const SIX: &str = "2001:db8:113::10";
 const NODES: [(&str, &str); 3] = [("node-1", "192.0.2.1"), ("node-2", "192.0.2.2"), ("node-3", "192.0.2.3")];
 const NODES_V6: [(&str, &str); 3] =
-    [("node-1", "fd00:192::1"), ("node-2", "fd00:192::2"), ("node-3", "fd00:192::3")];
+    [("node-1", "2001:db8:192::1"), ("node-2", "2001:db8:192::2"), ("node-3", "2001:db8:192::3")];
 
 /// A cluster with responders, and a dual-stack Service `web` whose VIPs are in place.
 async fn serving(name: &str, nodes: usize, addresses: &[&str]) -> Result<(Cluster, Vec<Background>)> {

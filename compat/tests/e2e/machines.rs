@@ -102,7 +102,7 @@ async fn what_is_wrong_with_a_machine_or_its_network_concerns_no_other_pair() ->
     is(&mesh, &three, "NetworkUnavailable", "True", "")?;
     let seen = mesh.says(&two, "peers")?;
     let endpoint = seen["node-1"]["endpoint"].as_str().unwrap_or_default();
-    ensure!(["192.0.2.1:51820", "[fd00:192::1]:51820"].contains(&endpoint), "{seen}");
+    ensure!(["192.0.2.1:51820", "[2001:db8:192::1]:51820"].contains(&endpoint), "{seen}");
     pulse.lives()?;
     mesh.goes(&one, &two, "direct")?;
     mesh.cluster.lab.kill(Role::Agent, &three)?;

@@ -25,7 +25,7 @@ mod punch;
 mod navigator;
 
 pub use addresses::{pod_side, probe_address};
-pub use candidates::{Surroundings, aims};
+pub use candidates::{Surroundings, aims, is_private};
 pub use compile::{Rejected, compile};
 pub use desired::{Device, Mesh, MeshPeer, MeshRoute, Missing};
 pub use diff::{MeshOp, ObservedDevice, ObservedPeer, diff};

@@ -15,6 +15,7 @@ use crab_nat::{InternetProtocol, PortMapping, PortMappingOptions, TimeoutConfig,
 use igd_next::aio::tokio::search_gateway;
 use igd_next::{AddPortError, PortMappingProtocol, SearchOptions};
 use litek8s_kernel::{Netns, Overlay};
+use litek8s_plan::mesh::is_private;
 use litek8s_tunnel::KeyPair;
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
@@ -50,7 +51,7 @@ impl Mapping {
         let (tell, told) = watch::channel(None);
         let nonce = nonce(key);
         let own = addresses.iter().find_map(|address| match address {
-            IpAddr::V4(own) if super::owner::is_private(*address) => Some(*own),
+            IpAddr::V4(own) if is_private(*address) => Some(*own),
             IpAddr::V4(_) | IpAddr::V6(_) => None,
         });
         let task = tokio::spawn(async move {

@@ -6,9 +6,9 @@ use std::net::{IpAddr, SocketAddr};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use ipnet::IpNet;
-use litek8s_crds::{Candidate, CandidateKind, Candidates, Endpoint, NatClass, PathState, names};
+use litek8s_crds::{Candidate, CandidateKind, Candidates, Endpoint, NatClass, names};
 use litek8s_plan::PeerKey;
-use litek8s_plan::mesh::{MeshTask, Navigator, ObservedDevice, Own, Rejected, Surroundings};
+use litek8s_plan::mesh::{MeshTask, Navigator, ObservedDevice, Own, Rejected, Surroundings, is_private};
 use tokio::sync::{mpsc, watch};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
@@ -321,6 +321,7 @@ impl<'a> Owner<'a> {
                 let surroundings = Surroundings {
                     inner: self.nodes.pod_cidrs().collect(),
                     own: around.iter().map(|(address, _)| address.addr()).collect(),
+                    node_ips: self.means.addresses.iter().copied().collect(),
                     links: around.iter().map(|(address, _)| IpNet::trunc(address)).collect(),
                     external: external.collect(),
                     resolved: self.resolver.found.borrow().clone(),
@@ -377,7 +378,7 @@ impl<'a> Owner<'a> {
             self.carry_out(tasks);
         }
         let around = self.navigator.as_ref().map(|navigator| navigator.surroundings().own.clone());
-        if let Some((nat, seen)) = self.scout.look(&self.others(), &around.unwrap_or_default(), self.nat) {
+        if let Some((nat, seen)) = self.scout.look(&self.observers(), &around.unwrap_or_default(), self.nat) {
             if nat != self.nat {
                 tracing::info!(nat = nat.reason(), "what is between this node and others");
                 self.nat = nat;
@@ -446,7 +447,7 @@ impl<'a> Owner<'a> {
                 MeshTask::Probe { from, to, number, size, .. } => {
                     self.probes.ask(from, to, number, size.min(self.device.mtu));
                 }
-                MeshTask::Discover { peer, port } => self.scout.discover(&peer, port, &self.others()),
+                MeshTask::Discover { peer, port } => self.scout.discover(&peer, port, &self.observers()),
                 MeshTask::Open { peer, ports, to } => {
                     if let Some(key) = self.key_of(&peer) {
                         self.scout.call_shortly(key, ports, to);
@@ -465,21 +466,8 @@ impl<'a> Owner<'a> {
         self.navigator.iter().flat_map(Navigator::paths).find(|path| path.peer == peer).map(|path| path.key)
     }
 
-    /// Nodes that can report how they see this node: those with a working direct path through another network. Nodes
-    /// that are not behind a NAT or firewall come first.
-    fn others(&self) -> Vec<(PeerKey, SocketAddr)> {
-        let Some(navigator) = &self.navigator else { return Vec::new() };
-        let links = &navigator.surroundings().links;
-        let far = |at: &SocketAddr| !links.iter().any(|link| link.contains(&at.ip()));
-        let direct = navigator.paths().filter(|path| path.state == PathState::Direct);
-        let mut others: Vec<_> = direct
-            .filter_map(|path| {
-                let at = self.device.peers.get(&path.key)?.endpoint.filter(far)?;
-                Some((path.nat != NatClass::Open, path.key, at))
-            })
-            .collect();
-        others.sort();
-        others.into_iter().map(|(_, key, at)| (key, at)).collect()
+    fn observers(&self) -> Vec<(PeerKey, SocketAddr)> {
+        self.navigator.as_ref().map(Navigator::observers).unwrap_or_default()
     }
 
     /// Applies the desired state: device, addresses, routes and filter.
@@ -535,15 +523,4 @@ impl<'a> Owner<'a> {
 /// The current time in seconds since 1970.
 fn seconds() -> u64 {
     SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_secs()
-}
-
-/// Whether an address is valid only in its own network: RFC 1918, RFC 6598 and RFC 4193.
-pub(super) fn is_private(address: IpAddr) -> bool {
-    match address {
-        IpAddr::V4(address) => {
-            let [first, second, ..] = address.octets();
-            address.is_private() || first == 100 && second & 0xc0 == 64
-        }
-        IpAddr::V6(address) => address.is_unique_local(),
-    }
 }

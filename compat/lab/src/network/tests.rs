@@ -61,10 +61,10 @@ async fn members_reach_each_other_and_pods_reach_outside_through_their_node() {
         (&Member::Outside, "192.0.2.2"),
         (&node, &address.addr().to_string()),
         (&pod, "192.0.2.1"),
-        (&node, "fd00:192::2"),
+        (&node, "2001:db8:192::2"),
         (&node, "2001:db8:51::1"),
-        (&Member::Outside, "fd00:192::2"),
-        (&pod, "fd00:192::1"),
+        (&Member::Outside, "2001:db8:192::2"),
+        (&pod, "2001:db8:192::1"),
     ] {
         assert!(built.pings(from, to), "{from} does not reach {to}");
     }

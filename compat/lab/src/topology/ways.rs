@@ -5,7 +5,6 @@ use std::net::{IpAddr, Ipv4Addr};
 use anyhow::{Context, Result, bail, ensure};
 
 use super::Topology;
-use crate::layout::Nat;
 use crate::{Member, Segment};
 
 impl Topology {
@@ -27,13 +26,16 @@ impl Topology {
 
     /// The source addresses that packets of a member, or of the nodes behind it, have outside.
     pub(crate) fn seen_as(&self, member: &Member) -> Vec<IpAddr> {
+        let mut addresses = self.reached_at(member);
         if let Member::Home(number) = member
-            && self.home(*number).is_some_and(|home| home.nat == Nat::Firewall)
+            && let Some(home) = self.home(*number)
         {
+            addresses.retain(|address| home.translates(*address));
             let inside = |node: &Member| self.segment(node) == Some(Segment::Home(*number));
-            return self.nodes().filter(inside).flat_map(|node| self.reached_at(&node)).collect();
+            let inside = self.nodes().filter(inside).flat_map(|node| self.reached_at(&node));
+            addresses.extend(inside.filter(|address| !home.translates(*address)));
         }
-        self.reached_at(member)
+        addresses
     }
 
     /// The two ends on the innermost segment that packets between two members cross: the members themselves, or the

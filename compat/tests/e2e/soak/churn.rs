@@ -136,7 +136,7 @@ impl Churn {
             nodes.iter().map(|&node| (format!("node-{node}"), self.address_on(node))).collect();
         let ready: Vec<(&str, &str)> = ready.iter().map(|(node, ip)| (node.as_str(), ip.as_str())).collect();
         let long: Vec<(String, String)> =
-            nodes.iter().map(|node| (format!("node-{node}"), format!("fd00:192::{node}"))).collect();
+            nodes.iter().map(|node| (format!("node-{node}"), format!("2001:db8:192::{node}"))).collect();
         let long: Vec<(&str, &str)> = long.iter().map(|(node, ip)| (node.as_str(), ip.as_str())).collect();
         cluster.kubectl.apply(&list(&[object, endpoints(&name, &ready), long_endpoints(&name, &long)]))?;
         self.services.insert(key, (addresses, nodes));

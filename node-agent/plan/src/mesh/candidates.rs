@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr};
 
 use ipnet::IpNet;
-use litek8s_crds::{Candidate, CandidateKind, Candidates, Endpoint};
+use litek8s_crds::{Candidate, CandidateKind, Candidates, Endpoint, NatClass};
 
 /// What a node knows about the networks around it.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -13,6 +13,8 @@ pub struct Surroundings {
     pub inner: BTreeSet<IpNet>,
     /// The node's own addresses.
     pub own: BTreeSet<IpAddr>,
+    /// Those of them that it offers to other nodes (`--node-ip`).
+    pub node_ips: BTreeSet<IpAddr>,
     /// The networks of the node's links.
     pub links: BTreeSet<IpNet>,
     /// The public addresses at which other nodes see this node.
@@ -51,6 +53,33 @@ impl Surroundings {
             && candidates.addresses(CandidateKind::Lan).any(|address| self.on_a_link(address))
     }
 
+    /// Where to ask a peer, which is reached at `endpoint`, how it sees this node; `None` for a neighbour, which sees no
+    /// NAT. NATs translate IPv4, so a peer that is reached by IPv6 is asked at its public IPv4 address if it has one.
+    pub fn observer(
+        &self,
+        endpoint: SocketAddr,
+        candidates: &Candidates,
+        nat: NatClass,
+    ) -> Option<SocketAddr> {
+        let public = [CandidateKind::Announced, CandidateKind::External];
+        let public = candidates.iter().filter(|candidate| public.contains(&candidate.kind));
+        let mut public = public.flat_map(|candidate| self.addresses(candidate));
+        let ipv4 = public.find(|at| at.is_ipv4() && self.usable(*at) && self.has_family(*at));
+        let answers = endpoint.is_ipv6() && matches!(nat, NatClass::Open | NatClass::Unknown);
+        (!self.on_a_link(endpoint)).then(|| ipv4.filter(|_| answers).unwrap_or(endpoint))
+    }
+
+    /// Whether this node can send to addresses of that family. Before its own addresses are known, it may.
+    fn has_family(&self, address: SocketAddr) -> bool {
+        let mut outer = self.own.iter().filter(|own| !self.inner.iter().any(|inner| inner.contains(*own)));
+        self.own.is_empty() || outer.any(|own| own.is_ipv4() == address.is_ipv4())
+    }
+
+    /// Whether a router may lead to a private address: this node is itself in a private network of that family.
+    fn may_route(&self, address: SocketAddr) -> bool {
+        self.node_ips.iter().any(|own| is_private(*own) && own.is_ipv4() == address.is_ipv4())
+    }
+
     fn on_a_link(&self, address: SocketAddr) -> bool {
         self.links.iter().any(|network| network.contains(&address.ip()))
     }
@@ -71,8 +100,9 @@ impl Surroundings {
 ///
 /// In a common LAN the peer's LAN address comes first, with the peer's own port, so that no router has to hairpin the
 /// packets. Between two nodes behind the same public address that address comes last, because few routers support
-/// hairpinning. LAN addresses of another site are not tried, since they may belong to another host here. IPv6 comes
-/// before IPv4, because it has no NAT.
+/// hairpinning. Just before it come private addresses on none of our links, as in another subnet of a cloud's network.
+/// Those of another site are not tried, since they may belong to another host here. IPv6 comes before IPv4, because it
+/// has no NAT.
 pub fn aims(
     around: &Surroundings,
     candidates: &Candidates,
@@ -86,8 +116,10 @@ pub fn aims(
     let mut rank = |kind: CandidateKind, address: SocketAddr| {
         let hairpin = around.external.contains(&address.ip());
         let lan = kind == CandidateKind::Lan;
-        if around.usable(address) && (!lan || around.on_a_link(address) && !elsewhere) {
-            ranked.insert((hairpin, !lan, kind, address.is_ipv4(), address));
+        let routed = lan && !around.on_a_link(address);
+        let foreign = lan && elsewhere || routed && !around.may_route(address);
+        if around.usable(address) && around.has_family(address) && !foreign {
+            ranked.insert((hairpin, routed, !lan, kind, address.is_ipv4(), address));
         }
     };
     for candidate in candidates.iter() {
@@ -107,6 +139,17 @@ pub fn aims(
     aims
 }
 
+/// Whether an address is valid only in its own network: RFC 1918, RFC 6598 and RFC 4193.
+pub fn is_private(address: IpAddr) -> bool {
+    match address {
+        IpAddr::V4(address) => {
+            let [first, second, ..] = address.octets();
+            address.is_private() || first == 100 && second & 0xc0 == 64
+        }
+        IpAddr::V6(address) => address.is_unique_local(),
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -116,7 +159,8 @@ mod tests {
         let addresses = |all: &[&str]| all.iter().map(|text| text.parse().unwrap()).collect();
         Surroundings {
             inner: networks(&["10.42.0.0/16", "10.43.0.0/16", "fd00:42::/48"]),
-            own: addresses(&["192.168.1.5", "10.0.0.9"]),
+            own: addresses(&["192.168.1.5", "10.0.0.9", "2001:db8:1::5"]),
+            node_ips: addresses(&["192.168.1.5"]),
             links: networks(&["192.168.1.0/24"]),
             external: addresses(&["198.51.100.1"]),
             resolved: BTreeMap::from([("home.example.org".to_owned(), addresses(&["203.0.113.9"]))]),
@@ -166,7 +210,21 @@ mod tests {
     fn a_lan_address_of_another_place_is_not_tried() {
         let all = [(CandidateKind::Lan, "192.168.1.6:51820"), (CandidateKind::External, "203.0.113.7:51820")];
         assert_eq!(tried(&all, &[]), ["203.0.113.7:51820"]);
-        assert_eq!(tried(&[(CandidateKind::Lan, "172.16.0.4:51820")], &[]), [""; 0], "no link leads there");
+    }
+
+    #[test]
+    fn another_subnet_is_tried_only_from_a_private_network() {
+        let all = [(CandidateKind::Lan, "172.16.0.4:51820"), (CandidateKind::External, "198.51.100.1:4000")];
+        assert_eq!(tried(&all, &[]), ["172.16.0.4:51820", "198.51.100.1:4000"]);
+        let public = Surroundings { node_ips: ["203.0.113.5".parse().unwrap()].into(), ..around() };
+        assert_eq!(aims(&public, &candidates(&all[..1]), []), [], "providers take that for a scan");
+    }
+
+    #[test]
+    fn a_family_that_only_pods_have_is_not_tried() {
+        let own = ["192.168.1.5", "fd00:42::1"].map(|own| own.parse().unwrap()).into();
+        let all = candidates(&[(CandidateKind::External, "[2001:db8::7]:51820")]);
+        assert_eq!(aims(&Surroundings { own, ..around() }, &all, []), []);
     }
 
     #[test]

@@ -8,7 +8,7 @@ use std::net::{IpAddr, SocketAddr};
 use ipnet::IpNet;
 use litek8s_crds::{CandidateKind, NatClass, PathState, PeerReports, Punch, Punches, Route, Routes};
 
-use super::candidates::{Surroundings, aims};
+use super::candidates::{Surroundings, aims, is_private};
 use super::compile::{Rejected, compile};
 use super::desired::{Mesh, Missing};
 use super::diff::ObservedDevice;
@@ -501,6 +501,21 @@ impl Navigator {
     /// The route to a peer's pods. Until the API has listed the Nodes, it is the one that an earlier agent saved.
     fn route<'a>(&'a self, name: &str, pair: &'a Pair) -> &'a Route {
         if self.listed { pair.path.route() } else { self.routes.to(name).unwrap_or(&Route::Direct) }
+    }
+
+    /// The nodes that can report how they see this one, and where to ask them: those with a working direct path through
+    /// another network, the ones without NAT or firewall first. Their answers are compared, so all are of one realm:
+    /// public addresses if there are any, and of those the ones of IPv4.
+    pub fn observers(&self) -> Vec<(PeerKey, SocketAddr)> {
+        let observer = |(name, member): (&String, &Member)| {
+            let path = &self.pairs.get(name)?.path;
+            let endpoint = path.endpoint().filter(|_| path.state() == PathState::Direct)?;
+            let at = self.around.observer(endpoint, &member.node.candidates, member.nat)?;
+            Some(((is_private(at.ip()), at.is_ipv6()), member.nat != NatClass::Open, member.node.key, at))
+        };
+        let all: BTreeSet<_> = self.members.iter().filter_map(observer).collect();
+        let best = all.first().map(|(realm, ..)| *realm);
+        all.into_iter().filter(|(realm, ..)| Some(*realm) == best).map(|(.., key, at)| (key, at)).collect()
     }
 
     /// The paths to all peers.

@@ -1,0 +1,76 @@
+//! The mesh on other networks than IPv4 with NATs: IPv6 alone, homes with both families, and routed private networks.
+
+use std::net::SocketAddr;
+
+use anyhow::{Context, Result, ensure};
+use litek8s_compat::within;
+use litek8s_lab::{Home, Layout, Member, Nat};
+
+use super::homes::{GUARD, Mesh};
+
+/// Waits for a direct path, and returns the endpoint at which one node reaches the other.
+fn endpoint(mesh: &Mesh, from: &Member, to: &Member) -> Result<SocketAddr> {
+    mesh.goes(from, to, "direct").with_context(|| format!("{from} and {to}"))?;
+    within(GUARD, "an endpoint", || {
+        let peers = mesh.says(from, "peers")?;
+        Ok(peers[to.to_string()]["endpoint"].as_str().with_context(|| peers.to_string())?.parse()?)
+    })
+}
+
+/// No machine has an IPv4 address: the servers replicate, the agents join and WireGuard runs over IPv6. Pods use IPv4.
+#[tokio::test]
+async fn a_cluster_needs_no_ipv4_between_its_machines() -> Result<()> {
+    let [one, two] = [1, 2].map(Member::Node);
+    let home = Home { nodes: 1, ipv6: true, ..Home::default() };
+    let layout =
+        Layout { servers: 2, witness: true, ipv6_only: true, homes: vec![home; 2], ..Layout::homes() };
+    let mesh = Mesh::up("meshsix", layout, &[one.clone(), two.clone()]).await?;
+    mesh.cluster.kubectl.ok(&["label", "node", "server-2", "litek8s.dev/relay=false"])?;
+    let pulse = mesh.pulse(&one, &two)?;
+    ensure!(endpoint(&mesh, &one, &two)?.is_ipv6());
+    mesh.dev(&["cut", "home-1", "home-2"])?;
+    mesh.goes(&one, &two, "via server")?;
+    pulse.lives()?;
+    mesh.dev(&["heal", "home-1", "home-2"])?;
+    mesh.goes(&one, &two, "direct")?;
+    pulse.lives()?;
+    mesh.all_ask()?;
+    mesh.cluster.passed()
+}
+
+/// Two homes whose NATs defeat hole punching meet by IPv6. They also reach the server by IPv6, and still have to learn
+/// about their NATs for the third home, which has only IPv4.
+#[tokio::test]
+async fn each_pair_of_homes_uses_the_family_that_connects_it() -> Result<()> {
+    let nodes = [1, 2, 3].map(Member::Node);
+    let [one, two, three] = &nodes;
+    let both = Home { nodes: 1, nat: Nat::Random, ipv6: true, ..Home::default() };
+    let homes = vec![both.clone(), both, Home { nodes: 1, ..Home::default() }];
+    let mesh = Mesh::up("meshdual", Layout { homes, ..Layout::homes() }, &nodes).await?;
+    ensure!(endpoint(&mesh, one, two)?.is_ipv6());
+    ensure!(endpoint(&mesh, one, three)?.is_ipv4());
+    ensure!(endpoint(&mesh, two, three)?.is_ipv4());
+    mesh.all_ask()?;
+    mesh.cluster.passed()
+}
+
+/// Private addresses with a router between them, as in the subnets of a cloud's network or the VLANs of a site. There
+/// is no relay, and no third node that could tell the two where it sees them.
+#[tokio::test]
+async fn nodes_of_a_routed_private_network_reach_each_other() -> Result<()> {
+    let nodes = [1, 2].map(Member::Node);
+    let layout = Layout { homes: vec![Home { nodes: 2, ..Home::default() }], ..Layout::default() };
+    let mesh = Mesh::up("meshrouted", layout, &nodes).await?;
+    for (node, address) in nodes.iter().zip(["10.99.0.2", "10.99.0.3"]) {
+        mesh.switch_off(node)?;
+        let alone = "ip -4 addr flush dev eth0 && ip addr add $0/32 dev eth0 &&
+            ip route add default via 10.99.0.1 dev eth0 onlink";
+        mesh.cluster.run(node, &["sh", "-c", alone, address])?;
+    }
+    for node in &nodes {
+        mesh.dev(&["start", &node.to_string()])?;
+    }
+    mesh.all_ask()?;
+    ensure!(endpoint(&mesh, &nodes[0], &nodes[1])?.to_string() == "10.99.0.3:51820");
+    mesh.cluster.passed()
+}
