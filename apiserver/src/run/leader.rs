@@ -127,13 +127,14 @@ struct Term {
 type Part = fn(Term) -> BoxFuture<'static, ()>;
 
 /// The tasks of every term, with their names in the logs. If one fails, the others continue.
-const PARTS: [(&str, Part); 9] = [
+const PARTS: [(&str, Part); 10] = [
     ("cluster-role-aggregation", |t| {
         Box::pin(authorization::aggregate_cluster_roles(t.api.replica.clone(), t.term, t.over))
     }),
     ("lifecycle", |t| Box::pin(lifecycle::run(t.api, t.term, t.over))),
     ("reconcile", |t| Box::pin(reconcile::run(t.api, t.term, t.over))),
     ("servers", |t| Box::pin(servers::publish(t.api, t.term, t.over))),
+    ("server-nodes", |t| Box::pin(servers::label_nodes(t.api, t.term, t.over))),
     ("members", |t| Box::pin(servers::converge(t.api, t.term, t.over))),
     ("flow-control", |t| Box::pin(flow_control::keep(t.api, t.term, t.over))),
     ("certificates", |t| Box::pin(certificates::run(t.api, t.authority, t.term, t.over))),

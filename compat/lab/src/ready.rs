@@ -7,7 +7,7 @@ use std::time::Duration;
 use anyhow::{Context, Result, bail};
 use k8s_openapi::api::coordination::v1::Lease;
 use k8s_openapi::api::core::v1::Node;
-use kube::api::{ListParams, Patch, PatchParams};
+use kube::api::ListParams;
 use kube::config::{KubeConfigOptions, Kubeconfig};
 use kube::{Api, Client, Config};
 use litek8s_crds::names;
@@ -54,15 +54,6 @@ pub(crate) async fn serves_kinds(client: &Client) -> Result<()> {
             bail!("{plural} are not served yet");
         }
     }
-    Ok(())
-}
-
-/// Labels a node as part of the control plane, as an installer does: a node may not set that label on itself. Such a
-/// node is a relay.
-pub(crate) async fn mark_server(client: &Client, node: &str) -> Result<()> {
-    let labels = serde_json::json!({"metadata": {"labels": {names::LABEL_CONTROL_PLANE: ""}}});
-    let nodes = Api::<Node>::all(client.clone());
-    nodes.patch_metadata(node, &PatchParams::default(), &Patch::Merge(&labels)).await?;
     Ok(())
 }
 

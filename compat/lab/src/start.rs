@@ -213,14 +213,6 @@ pub(crate) async fn start_agents(wanted: &Wanted, directory: &Directory, state: 
         }
     });
     ready.await.context("not every node is ready")?;
-    let servers: Vec<String> = wanted.topology.servers().map(|server| server.to_string()).collect();
-    let marked = until(state, directory, Role::Agent, &names, async || {
-        for server in names.iter().filter(|name| servers.contains(name)) {
-            ready::mark_server(&client, server).await?;
-        }
-        Ok(())
-    });
-    marked.await.context("a server's node cannot be marked as one")?;
     wanted.progress.say(format!("{} agents ready", names.len()));
     Ok(())
 }
