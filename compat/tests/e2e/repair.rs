@@ -9,6 +9,7 @@ use litek8s_lab::Member;
 use serde_json::Value;
 
 use super::manifests::{config, endpoints, list, network, service};
+use super::questions::vip;
 
 const VIP: &str = "203.0.113.10";
 
@@ -66,6 +67,16 @@ async fn what_others_remove_comes_back() -> Result<()> {
         let listed = cluster.run(&node, look)?;
         ensure!(listed.contains(sign), "{foreign} was undone:\n{listed}");
     }
+    // A program that keeps removing our rules is named by the doctor.
+    let _rival = cluster.start(
+        &node,
+        &["sh", "-c", "for _ in $(seq 3000); do ip rule del priority 20001; sleep 0.02; done"],
+    )?;
+    eventually("the doctor's finding", || {
+        let (text, _) = vip(&cluster, &["doctor"])?;
+        ensure!(text.contains("Undone"), "{text}");
+        Ok(())
+    })?;
     cluster.passed()
 }
 

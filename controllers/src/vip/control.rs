@@ -64,14 +64,14 @@ async fn work(
         before = now;
         let objects = caches.objects();
         let started = Instant::now();
-        let decision = {
+        let (decision, nodes) = {
             let mut facts = gather::facts(&objects, &executor.manager, now);
             if !startup_taint {
                 facts.nodes.iter_mut().for_each(|node| node.freed = None);
             }
-            decide(&facts, &memory.unwrap_or_else(|| Memory::recall(&facts)))
+            (decide(&facts, &memory.unwrap_or_else(|| Memory::recall(&facts))), facts.nodes)
         };
-        executor.metrics.decided(&decision, started.elapsed());
+        executor.metrics.decided(&nodes, &decision, started.elapsed());
         tracing::debug!("{decision}");
         memory = Some(decision.memory.clone());
         let retry = tokio::select! {

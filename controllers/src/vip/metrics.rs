@@ -8,6 +8,7 @@ use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::histogram::Histogram;
 
 use super::decision::{Decision, NoteKind};
+use super::facts::NodeFact;
 use super::report::AddressState;
 use crate::metrics::counter;
 
@@ -51,9 +52,9 @@ impl VipMetrics {
     }
 
     /// Records a decision and how long it took.
-    pub(crate) fn decided(&self, decision: &Decision, took: Duration) {
+    pub(crate) fn decided(&self, nodes: &[NodeFact], decision: &Decision, took: Duration) {
         self.seconds.observe(took.as_secs_f64());
-        self.state.set(state(decision));
+        self.state.set(state(decision).into_iter().chain([eligibility(nodes)]).collect());
     }
 
     /// Counts an Event.
@@ -84,6 +85,25 @@ impl VipMetrics {
     pub(crate) fn ended(&self) {
         self.state.set(Vec::new());
     }
+}
+
+/// The nodes, each by the gravest reason why it gets no VIPs.
+fn eligibility(nodes: &[NodeFact]) -> GaugeFamily {
+    let mut counts = BTreeMap::new();
+    for node in nodes {
+        let states = [
+            ("dead", node.dead.is_some()),
+            ("ineligible", node.unfit.is_some()),
+            ("no_agent", node.mute.is_some()),
+            ("degraded", !node.unserved.is_empty()),
+            ("eligible", true),
+        ];
+        let gravest = states.iter().position(|(_, holds)| *holds);
+        for (at, (state, _)) in states.into_iter().enumerate() {
+            *counts.entry(state).or_default() += i64::from(Some(at) == gravest);
+        }
+    }
+    counted("litek8s_vip_nodes", "Nodes, by whether they can take VIPs", &["state"], counts)
 }
 
 /// The gauges that describe a decision.
@@ -206,7 +226,8 @@ mod tests {
         facts.services = vec![service("web", &listed, &[("a", 1)]), service("idle", &["203.0.113.20"], &[])];
         let (registry, decision) = (Metrics::default(), decide(&facts, &Memory::default()));
         let metrics = VipMetrics::new(&registry);
-        metrics.decided(&decision, Duration::from_millis(1));
+        facts.nodes[0].dead = Some("no answer".into());
+        metrics.decided(&facts.nodes, &decision, Duration::from_millis(1));
         metrics.noted(NoteKind::VipMoved);
         let text = registry.encode().unwrap();
         for line in [
@@ -218,6 +239,8 @@ mod tests {
             "litek8s_vip_services{state=\"unplaced\"} 2",
             "litek8s_vip_node_addresses{node=\"a\"} 2",
             "litek8s_vip_node_capacity 127",
+            "litek8s_vip_nodes{state=\"dead\"} 1",
+            "litek8s_vip_nodes{state=\"degraded\"} 0",
             "litek8s_vip_held_moves 0",
             "litek8s_vip_config_accepted 1",
             "litek8s_vip_network_addresses{network=\"public\"} 253",

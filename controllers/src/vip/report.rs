@@ -245,7 +245,7 @@ pub(crate) fn service(table: &Table<'_>, allocator: &Allocator<'_>) -> ServiceRe
         .filter_map(|seat| Some((seat, seat.outcome.as_ref().err()?)))
         .map(|(seat, refusal)| format!("{}: {}, {refusal}", seat.text, refusal.reason()))
         .collect();
-    let verdict = if total == 0 {
+    let mut verdict = if total == 0 {
         let message = "the Service lists no address in externalIPs";
         Verdict::new(false, "NoAddresses", message)
     } else if !refused.is_empty() {
@@ -257,6 +257,11 @@ pub(crate) fn service(table: &Table<'_>, allocator: &Allocator<'_>) -> ServiceRe
     } else {
         Verdict::new(true, "Ready", format!("{total}/{total} in place on their nodes"))
     };
+    // Without any other endpoint, the refusals say so already.
+    if table.endpoints.nowhere > 0 && refused.len() < total {
+        verdict.message +=
+            &format!("; endpoints ignored for lack of a nodeName: {}", table.endpoints.nowhere);
+    }
     let addresses = table.seats.iter().map(|seat| AddressReport {
         text: seat.text.clone(),
         node: seat.node().map(str::to_owned),

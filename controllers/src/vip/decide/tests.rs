@@ -691,3 +691,11 @@ fn a_decision_explains_itself() {
         assert!(text.lines().any(|found| found == line), "{line}\n---\n{text}");
     }
 }
+
+#[test]
+fn an_endpoint_without_a_node_is_reported_beside_those_that_are_used() {
+    let mut facts = web(&[10], &[("a", 2)], &[], 127);
+    facts.services[0].endpoints[1].node = None;
+    let message = decide(&facts, &Memory::default()).services.remove(0).verdict.message;
+    assert!(message.starts_with("1/1 placed") && message.ends_with("lack of a nodeName: 1"), "{message}");
+}
