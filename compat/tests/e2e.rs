@@ -48,6 +48,8 @@ mod machines;
 mod manifests;
 #[path = "e2e/mesh.rs"]
 mod mesh;
+#[path = "e2e/mesh_gateways.rs"]
+mod mesh_gateways;
 #[path = "e2e/nemesis.rs"]
 mod nemesis;
 #[path = "e2e/node_death.rs"]

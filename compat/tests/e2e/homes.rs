@@ -18,6 +18,9 @@ pub(crate) const GUARD: Duration = Duration::from_secs(100);
 /// The file in an agent's state directory that holds its WireGuard private key.
 pub(crate) const KEY: &str = "wireguard.key";
 
+/// The condition of a Node that describes its NAT.
+pub(crate) const BEHIND_NAT: &str = "litek8s.dev/BehindNAT";
+
 const SERVER: Member = Member::Server;
 
 /// A cluster with a pod on some of its nodes. Each pod answers with its own name, which is that of its node.
@@ -36,7 +39,7 @@ impl Mesh {
         Ok(mesh)
     }
 
-    fn address(&self, node: &Member) -> Result<IpAddr> {
+    pub(crate) fn address(&self, node: &Member) -> Result<IpAddr> {
         let pod = self.pods.iter().find(|(on, _)| on == node);
         pod.map(|(_, pod)| pod.address).with_context(|| format!("no pod on {node}"))
     }
@@ -83,6 +86,18 @@ impl Mesh {
                 let routes = self.says(from, "routes")?;
                 ensure!(routes[to.to_string()] == way, "{from}: {routes}; {}", self.says(from, "peers")?);
             }
+            Ok(())
+        })
+    }
+
+    /// Waits until a condition of a node has this status, and `words` in its reason or message.
+    pub(crate) fn is(&self, node: &Member, kind: &str, status: &str, words: &str) -> Result<()> {
+        within(GUARD, kind, || {
+            let object = self.cluster.kubectl.json(&["get", "node", &node.to_string()])?;
+            let mut conditions = object["status"]["conditions"].as_array().into_iter().flatten();
+            let found = conditions.find(|condition| condition["type"] == kind).context("not there")?;
+            let said = format!("{} {}", found["reason"], found["message"]);
+            ensure!(found["status"] == status && said.contains(words), "{found}");
             Ok(())
         })
     }
@@ -154,7 +169,7 @@ fn home(nat: Nat) -> Home {
 #[tokio::test]
 async fn homes_that_cannot_reach_each_other_are_relayed_until_they_can() -> Result<()> {
     let (one, other) = (Member::Node(1), Member::Node(2));
-    let layout = Layout { homes: vec![home(Nat::Random), home(Nat::Random)], ..Layout::homes() };
+    let layout = Layout { homes: vec![home(Nat::Random), home(Nat::FullyRandom)], ..Layout::homes() };
     let mesh = Mesh::up("meshrelay", layout, &[one.clone(), other.clone(), SERVER]).await?;
     mesh.all_ask()?;
     mesh.goes(&one, &other, "via server")?;
@@ -162,8 +177,19 @@ async fn homes_that_cannot_reach_each_other_are_relayed_until_they_can() -> Resu
     let pulse = mesh.pulse(&one, &other)?;
     eventually("relayed bytes", || {
         ensure!(mesh.measures(&SERVER, "litek8s_overlay_relayed_bytes_total")? > 0.0);
+        for name in
+            ["receive_bytes_total", "transmit_bytes_total", "last_handshake_age_seconds", "direct", "relayed"]
+        {
+            ensure!(mesh.measures(&one, &format!("litek8s_overlay_peer_{name}"))? > 0.0, "{name}");
+        }
         Ok(())
     })?;
+    mesh.is(&one, BEHIND_NAT, "True", "port not kept; no mapping")?;
+    let tree = Command::new(mesh.cluster.program())
+        .arg("tree")
+        .env("KUBECONFIG", mesh.cluster.lab.kubeconfig())
+        .output()?;
+    ensure!(String::from_utf8_lossy(&tree.stdout).contains("to node-2 via server"), "{tree:?}");
 
     // M22: a node that forwards for a Service replaces the client's address by one that the other end allows.
     let service = format!(
@@ -183,6 +209,10 @@ async fn homes_that_cannot_reach_each_other_are_relayed_until_they_can() -> Resu
 
     mesh.dev(&["forward", "home-1"])?;
     mesh.goes(&one, &other, "direct")?;
+    eventually("nothing to be relayed", || {
+        ensure!(mesh.measures(&one, "litek8s_overlay_peer_relayed")? == 0.0);
+        Ok(())
+    })?;
     pulse.lives()?;
     mesh.dev(&["cut", "home-1", "home-2"])?;
     pulse.answers_within(GUARD)?;
@@ -217,6 +247,7 @@ async fn homes_that_cannot_reach_each_other_are_relayed_until_they_can() -> Resu
     mesh.cluster.lab.kill(Role::Agent, &one)?;
     mesh.dev(&["start", "node-1"])?;
     mesh.goes(&one, &other, "direct")?;
+    mesh.is(&one, BEHIND_NAT, "True", "the router mapped port")?;
     pulse.lives()?;
     mesh.all_ask()?;
     mesh.cluster.passed()
@@ -259,6 +290,7 @@ async fn a_home_whose_router_shows_everybody_another_port_is_reached_directly() 
     let pulse = mesh.pulse(&one, &other)?;
     mesh.goes(&one, &other, "direct")?;
     pulse.lives()?;
+    mesh.is(&other, BEHIND_NAT, "True", "; port kept")?;
     // An agent that restarts continues to use the hole, as it knows through which port it was punched.
     mesh.cluster.lab.kill(Role::Agent, &one)?;
     mesh.dev(&["start", "node-1"])?;

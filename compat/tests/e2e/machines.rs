@@ -3,7 +3,7 @@
 
 use std::process::Command;
 
-use anyhow::{Context, Result, ensure};
+use anyhow::{Result, ensure};
 use litek8s_compat::{Background, within};
 use litek8s_lab::{Layout, Member, Role, RunningPod};
 
@@ -16,18 +16,7 @@ const HOLE: &str = "table inet hole { chain arriving { type filter hook prerouti
 /// An address on the nodes' network that no machine has.
 const NOBODYS: &str = "192.0.2.77";
 
-/// Waits until a condition of a node has this status, and a reason if one is given.
-fn is(mesh: &Mesh, node: &Member, kind: &str, status: &str, reason: &str) -> Result<()> {
-    within(GUARD, kind, || {
-        let object = mesh.cluster.kubectl.json(&["get", "node", &node.to_string()])?;
-        let mut conditions = object["status"]["conditions"].as_array().into_iter().flatten();
-        let found = conditions.find(|condition| condition["type"] == kind).context("not there")?;
-        ensure!(found["status"] == status && (reason.is_empty() || found["reason"] == reason), "{found}");
-        Ok(())
-    })
-}
-
-/// Starts the agent of a node with a declared endpoint that leads nowhere.
+/// Starts the agent of a node on another port, with a declared endpoint that leads nowhere.
 fn start_misinformed(mesh: &Mesh, node: &Member) -> Result<Background> {
     let lab = &mesh.cluster.lab;
     let (state, topology) = (lab.state_dir(node), lab.topology());
@@ -46,6 +35,8 @@ fn start_misinformed(mesh: &Mesh, node: &Member) -> Result<Background> {
         &addresses.join(","),
         "--node-external-ip",
         NOBODYS,
+        "--wireguard-port",
+        "51821",
         "--state-dir",
         &state.display().to_string(),
     ];
@@ -98,8 +89,8 @@ async fn what_is_wrong_with_a_machine_or_its_network_concerns_no_other_pair() ->
     mesh.cluster.kubectl.ok(&["delete", "node", "node-3"])?;
     std::fs::copy(key(&one), key(&three))?;
     mesh.dev(&["start", "node-3"])?;
-    is(&mesh, &three, "litek8s.dev/MeshConflict", "True", "SameWireGuardKey")?;
-    is(&mesh, &three, "NetworkUnavailable", "True", "")?;
+    mesh.is(&three, "litek8s.dev/MeshConflict", "True", "SameWireGuardKey")?;
+    mesh.is(&three, "NetworkUnavailable", "True", "")?;
     let seen = mesh.says(&two, "peers")?;
     let endpoint = seen["node-1"]["endpoint"].as_str().unwrap_or_default();
     ensure!(["192.0.2.1:51820", "[2001:db8:192::1]:51820"].contains(&endpoint), "{seen}");
@@ -108,8 +99,8 @@ async fn what_is_wrong_with_a_machine_or_its_network_concerns_no_other_pair() ->
     mesh.cluster.lab.kill(Role::Agent, &three)?;
     std::fs::remove_file(key(&three))?;
     mesh.dev(&["start", "node-3"])?;
-    is(&mesh, &three, "litek8s.dev/MeshConflict", "False", "NoConflict")?;
-    is(&mesh, &three, "NetworkUnavailable", "False", "")?;
+    mesh.is(&three, "litek8s.dev/MeshConflict", "False", "NoConflict")?;
+    mesh.is(&three, "NetworkUnavailable", "False", "")?;
     mesh.goes(&one, &three, "direct")?;
 
     // Another program's device has the mesh's device name, and is removed later.
@@ -119,9 +110,9 @@ async fn what_is_wrong_with_a_machine_or_its_network_concerns_no_other_pair() ->
             ip -n $0 link del litek8s-wg; ip -n $0 link add litek8s-wg type bridge && exit; done 2>/dev/null; exit 1";
     let netns = mesh.cluster.lab.topology().namespace(&three);
     ensure!(Command::new("sh").args(["-c", take, &netns]).status()?.success());
-    is(&mesh, &three, "NetworkUnavailable", "True", "")?;
+    mesh.is(&three, "NetworkUnavailable", "True", "")?;
     mesh.cluster.run(&three, &["ip", "link", "del", "litek8s-wg"])?;
-    is(&mesh, &three, "NetworkUnavailable", "False", "")?;
+    mesh.is(&three, "NetworkUnavailable", "False", "")?;
     mesh.goes(&one, &three, "direct")?;
 
     // M26: two machines that know only wrong declared endpoints of each other connect nevertheless.
@@ -130,7 +121,7 @@ async fn what_is_wrong_with_a_machine_or_its_network_concerns_no_other_pair() ->
     let _agents = [start_misinformed(&mesh, &one)?, start_misinformed(&mesh, &two)?];
     within(GUARD, "the wrong address", || {
         let offered = mesh.says(&one, "endpoint")?.to_string();
-        ensure!(offered.contains(NOBODYS), "{offered}");
+        ensure!(offered.contains(&format!("{NOBODYS}:51821")), "{offered}");
         Ok(())
     })?;
     mesh.all_ask()?;

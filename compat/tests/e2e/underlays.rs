@@ -1,12 +1,12 @@
-//! The mesh on other networks than IPv4 with NATs: IPv6 alone, homes with both families, and routed private networks.
+//! The mesh on less usual networks: IPv6 alone, homes with both families, routed private networks, and no UDP at all.
 
 use std::net::SocketAddr;
 
 use anyhow::{Context, Result, ensure};
 use litek8s_compat::within;
-use litek8s_lab::{Home, Layout, Member, Nat};
+use litek8s_lab::{Home, Layout, Member, Nat, Part};
 
-use super::homes::{GUARD, Mesh};
+use super::homes::{BEHIND_NAT, GUARD, Mesh};
 
 /// Waits for a direct path, and returns the endpoint at which one node reaches the other.
 fn endpoint(mesh: &Mesh, from: &Member, to: &Member) -> Result<SocketAddr> {
@@ -72,5 +72,23 @@ async fn nodes_of_a_routed_private_network_reach_each_other() -> Result<()> {
     }
     mesh.all_ask()?;
     ensure!(endpoint(&mesh, &nodes[0], &nodes[1])?.to_string() == "10.99.0.3:51820");
+    mesh.cluster.passed()
+}
+
+/// A node whose UDP is dropped says so, and joins the mesh when that ends. Its peer is behind a full cone NAT.
+#[tokio::test]
+async fn a_node_without_udp_says_what_to_do() -> Result<()> {
+    let nodes = [1, 2].map(Member::Node);
+    let [blocked, cone] = &nodes;
+    let home = Home { nodes: 1, ..Home::default() };
+    let homes = vec![Home { drops: Some(Part::Udp), ..home.clone() }, Home { nat: Nat::FullCone, ..home }];
+    let mesh = Mesh::up("meshnoudp", Layout { homes, ..Layout::homes() }, &nodes).await?;
+    mesh.is(blocked, BEHIND_NAT, "True", "UDPBlocked")?;
+    mesh.is(cone, BEHIND_NAT, "False", "Open")?;
+    mesh.goes(blocked, cone, "unreachable")?;
+    mesh.cluster.run(&Member::Home(1), &["nft", "flush chain ip dev-home lossy"])?;
+    mesh.goes(blocked, cone, "direct")?;
+    mesh.is(blocked, BEHIND_NAT, "True", "EndpointIndependent")?;
+    mesh.all_ask()?;
     mesh.cluster.passed()
 }

@@ -1,6 +1,7 @@
 //! The mesh controller's decision: the route of each node to every other node.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use litek8s_crds::{Route, Routes};
 
@@ -54,10 +55,10 @@ pub fn decide(nodes: &[NodeFact]) -> Decision {
     let members: Vec<usize> = (0..nodes.len()).filter(|place| inside(*place)).collect();
     let peers = members.len().saturating_sub(1);
     let listed = peers <= Routes::LISTED_IN_FULL;
-    let mut routes: Vec<BTreeMap<String, Route>> = vec![BTreeMap::new(); nodes.len()];
-    let mut standbys: BTreeMap<String, BTreeMap<String, Route>> = BTreeMap::new();
+    let names: Vec<Arc<str>> = nodes.iter().map(|node| node.name.as_str().into()).collect();
+    let via = |place: usize| Route::Via(names[place].clone());
+    let (mut routes, mut standbys) = (vec![Vec::new(); nodes.len()], vec![Vec::new(); nodes.len()]);
     let mut pairs = Pairs::default();
-    let via = |place: usize| Route::Via(nodes[place].name.clone());
     for (at, &a) in members.iter().enumerate() {
         for &b in &members[at + 1..] {
             let (there, back) = match way(&links, a, b, &mut pairs) {
@@ -67,27 +68,31 @@ pub fn decide(nodes: &[NodeFact]) -> Decision {
                     if first == second
                         && let Some(next) = standby(&links, a, b, first)
                     {
-                        for (from, to) in [(a, b), (b, a)] {
-                            let of = standbys.entry(nodes[from].name.clone()).or_default();
-                            of.insert(nodes[to].name.clone(), via(next));
-                        }
+                        standbys[a].push((names[b].clone(), via(next)));
+                        standbys[b].push((names[a].clone(), via(next)));
                     }
                     (via(first), via(second))
                 }
                 Way::Unreachable => (Route::Unreachable, Route::Unreachable),
             };
-            routes[a].insert(nodes[b].name.clone(), there);
-            routes[b].insert(nodes[a].name.clone(), back);
+            routes[a].push((names[b].clone(), there));
+            routes[b].push((names[a].clone(), back));
         }
     }
-    let named = |(place, routes): (usize, _)| (nodes[place].name.clone(), Routes::new(routes, peers));
-    let written = routes.into_iter().enumerate().filter(|(place, _)| inside(*place)).map(named).collect();
-    let conflicts = conflicts.into_iter().map(|(place, found)| (nodes[place].name.clone(), found)).collect();
-    let standbys = standbys.into_iter().map(|(name, relays)| (name, Routes::of(relays))).collect();
-    Decision { routes: written, standbys, conflicts, pairs }
+    let name = |place: usize| nodes[place].name.clone();
+    let routes = routes.into_iter().enumerate().filter(|(place, _)| inside(*place));
+    let standbys = standbys.into_iter().enumerate().filter(|(_, relays)| !relays.is_empty());
+    Decision {
+        routes: routes
+            .map(|(place, all)| (name(place), Routes::new(BTreeMap::from_iter(all), peers)))
+            .collect(),
+        standbys: standbys.map(|(place, all)| (name(place), Routes::of(BTreeMap::from_iter(all)))).collect(),
+        conflicts: conflicts.into_iter().map(|(place, found)| (name(place), found)).collect(),
+        pairs,
+    }
 }
 
-fn way(links: &Links<'_>, a: usize, b: usize, pairs: &mut Pairs) -> Way {
+fn way(links: &Links, a: usize, b: usize, pairs: &mut Pairs) -> Way {
     if links.direct(a, b) {
         pairs.direct += 1;
         return Way::Direct;

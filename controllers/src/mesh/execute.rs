@@ -143,7 +143,7 @@ mod tests {
     }
 
     fn decision() -> Decision {
-        let routes = Routes::new([("b".to_owned(), Route::Direct)].into(), 1);
+        let routes = Routes::new([("b".into(), Route::Direct)].into(), 1);
         Decision { routes: [("a".to_owned(), routes)].into(), ..Decision::default() }
     }
 

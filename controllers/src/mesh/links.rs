@@ -1,19 +1,20 @@
 //! The nodes' reports and present routes as tables by node index: a thousand nodes make half a million pairs, too many
 //! for lookups by name.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, HashMap};
 
 use litek8s_crds::{PathState, Route};
 
 use super::facts::NodeFact;
 
 /// What is known about each pair of nodes.
-pub(super) struct Links<'a> {
-    pub(super) nodes: &'a [NodeFact],
+pub(super) struct Links {
     /// What node `a` reports about node `b`, at index `a * nodes + b`.
     states: Vec<PathState>,
-    /// The relay that node `a` presently uses to reach node `b`, by `(a, b)`.
-    told: BTreeMap<(usize, usize), usize>,
+    /// The hash of each node's name.
+    pub(super) hashes: Vec<u64>,
+    /// For each node: the peers that it presently reaches through a relay, in ascending order, and that relay.
+    told: Vec<Vec<(usize, usize)>>,
     /// The relays over which node `a` does not reach node `b`, by `(a, b)`.
     failed: BTreeMap<(usize, usize), Vec<usize>>,
     /// The nodes that may relay, in ascending order.
@@ -21,16 +22,16 @@ pub(super) struct Links<'a> {
     is_relay: Vec<bool>,
 }
 
-impl<'a> Links<'a> {
+impl Links {
     /// Tables over `nodes`; only those for which `inside` holds are in the mesh.
-    pub(super) fn new(nodes: &'a [NodeFact], inside: impl Fn(usize) -> bool) -> Self {
-        let places: BTreeMap<&str, usize> =
+    pub(super) fn new(nodes: &[NodeFact], inside: impl Fn(usize) -> bool) -> Self {
+        let places: HashMap<&str, usize> =
             nodes.iter().enumerate().map(|(place, node)| (node.name.as_str(), place)).collect();
         let size = nodes.len();
         let mut links = Self {
-            nodes,
             states: Vec::with_capacity(size * size),
-            told: BTreeMap::new(),
+            hashes: nodes.iter().map(|node| hash(&node.name)).collect(),
+            told: vec![Vec::new(); size],
             failed: BTreeMap::new(),
             relays: Vec::new(),
             is_relay: vec![false; size],
@@ -56,17 +57,18 @@ impl<'a> Links<'a> {
             }
             for (peer, route) in node.routes.iter() {
                 if let (Some(&other), Route::Via(relay)) = (places.get(peer), route)
-                    && let Some(&relay) = places.get(relay.as_str())
+                    && let Some(&relay) = places.get(&**relay)
                 {
-                    links.told.insert((place, other), relay);
+                    links.told[place].push((other, relay));
                 }
             }
+            links.told[place].sort_unstable();
         }
         links
     }
 
     fn state(&self, from: usize, to: usize) -> PathState {
-        self.states[from * self.nodes.len() + to]
+        self.states[from * self.hashes.len() + to]
     }
 
     pub(super) fn is_relay(&self, place: usize) -> bool {
@@ -98,6 +100,13 @@ impl<'a> Links<'a> {
 
     /// The relay over which `from` was last told to reach `to`.
     pub(super) fn told(&self, from: usize, to: usize) -> Option<usize> {
-        self.told.get(&(from, to)).copied()
+        let told = &self.told[from];
+        told.binary_search_by_key(&to, |(peer, _)| *peer).ok().map(|at| told[at].1)
     }
+}
+
+/// FNV-1a with 64 bits. The result must be the same on every server and in every release.
+fn hash(name: &str) -> u64 {
+    name.bytes()
+        .fold(0xcbf2_9ce4_8422_2325, |hash, byte| (hash ^ u64::from(byte)).wrapping_mul(0x0100_0000_01b3))
 }

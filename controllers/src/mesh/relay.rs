@@ -10,22 +10,22 @@ use super::links::Links;
 pub(super) type Hops = (usize, usize);
 
 /// A relay that both ends reach, and through which their probes arrive.
-pub(super) fn one_hop(links: &Links<'_>, a: usize, b: usize) -> Option<usize> {
+pub(super) fn one_hop(links: &Links, a: usize, b: usize) -> Option<usize> {
     choose(links, a, b, |relay| !links.fails(a, b, relay) && !links.fails(b, a, relay))
 }
 
 /// A relay that both ends reach, even if probes through it were lost: when nothing else is left, it may have recovered.
-pub(super) fn last_resort(links: &Links<'_>, a: usize, b: usize) -> Option<usize> {
+pub(super) fn last_resort(links: &Links, a: usize, b: usize) -> Option<usize> {
     choose(links, a, b, |_| true)
 }
 
 /// The relay that replaces `first` when it fails. The ends know it in advance, and switch to it before the controller
 /// decides.
-pub(super) fn standby(links: &Links<'_>, a: usize, b: usize, first: usize) -> Option<usize> {
+pub(super) fn standby(links: &Links, a: usize, b: usize, first: usize) -> Option<usize> {
     choose(links, a, b, |relay| relay != first && !links.fails(a, b, relay) && !links.fails(b, a, relay))
 }
 
-fn choose(links: &Links<'_>, a: usize, b: usize, trusted: impl Fn(usize) -> bool) -> Option<usize> {
+fn choose(links: &Links, a: usize, b: usize, trusted: impl Fn(usize) -> bool) -> Option<usize> {
     let usable = |relay: &usize| {
         ![a, b].contains(relay) && links.direct(a, *relay) && links.direct(*relay, b) && trusted(*relay)
     };
@@ -41,12 +41,12 @@ fn choose(links: &Links<'_>, a: usize, b: usize, trusted: impl Fn(usize) -> bool
     {
         return Some(told);
     }
-    let ends = leaf.map_or_else(|| pair(links, a, b), |leaf| hash(&links.nodes[leaf].name));
+    let ends = leaf.map_or_else(|| pair(links, a, b), |leaf| links.hashes[leaf]);
     best(links, ends, links.relays.iter().copied().filter(usable))
 }
 
 /// Two relays that forward to each other, each of which is reached by one end.
-pub(super) fn two_hops(links: &Links<'_>, a: usize, b: usize) -> Option<Hops> {
+pub(super) fn two_hops(links: &Links, a: usize, b: usize) -> Option<Hops> {
     let second = |first: usize| {
         let second = one_hop(links, first, b)?;
         let agreed = links.direct(first, second) && one_hop(links, second, a) == Some(first);
@@ -64,20 +64,14 @@ pub(super) fn two_hops(links: &Links<'_>, a: usize, b: usize) -> Option<Hops> {
     })
 }
 
-fn best(links: &Links<'_>, ends: u64, relays: impl Iterator<Item = usize>) -> Option<usize> {
-    relays.max_by_key(|relay| (mixed(ends ^ hash(&links.nodes[*relay].name)), *relay))
+fn best(links: &Links, ends: u64, relays: impl Iterator<Item = usize>) -> Option<usize> {
+    relays.max_by_key(|relay| (mixed(ends ^ links.hashes[*relay]), *relay))
 }
 
 /// A hash of both names that does not depend on their order.
-fn pair(links: &Links<'_>, a: usize, b: usize) -> u64 {
-    let (a, b) = (hash(&links.nodes[a].name), hash(&links.nodes[b].name));
+fn pair(links: &Links, a: usize, b: usize) -> u64 {
+    let (a, b) = (links.hashes[a], links.hashes[b]);
     mixed(a.min(b)) ^ a.max(b)
-}
-
-/// FNV-1a with 64 bits. The result must be the same on every server and in every release.
-fn hash(name: &str) -> u64 {
-    name.bytes()
-        .fold(0xcbf2_9ce4_8422_2325, |hash, byte| (hash ^ u64::from(byte)).wrapping_mul(0x0100_0000_01b3))
 }
 
 /// The finalizer of SplitMix64: every bit of the result depends on every bit of the value.

@@ -4,6 +4,7 @@
 use std::collections::BTreeMap;
 use std::fmt;
 use std::str::FromStr;
+use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
@@ -18,7 +19,7 @@ pub enum Route {
     #[default]
     Direct,
     /// Through the WireGuard entry of this relay, which forwards to the peer or to another relay.
-    Via(String),
+    Via(Arc<str>),
     /// No path works. The peer's own entry keeps the pod networks, in case a packet gets through.
     Unreachable,
 }
@@ -33,9 +34,9 @@ impl Route {
     }
 }
 
-/// A node's routes to its peers, by name.
+/// A node's routes to its peers, by name. Names are shared, because each is in the routes of all other nodes.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Routes(BTreeMap<String, Route>);
+pub struct Routes(BTreeMap<Arc<str>, Route>);
 
 impl Routes {
     /// The number of peers up to which all routes are listed. Above it, direct ones are omitted.
@@ -43,16 +44,16 @@ impl Routes {
 
     /// The routes of a node with this many peers. If there are more than [`LISTED_IN_FULL`](Self::LISTED_IN_FULL),
     /// direct routes are replaced by one entry for [`DEFAULT_PEER`].
-    pub fn new(mut routes: BTreeMap<String, Route>, peers: usize) -> Self {
+    pub fn new(mut routes: BTreeMap<Arc<str>, Route>, peers: usize) -> Self {
         if peers > Self::LISTED_IN_FULL {
             routes.retain(|_, route| *route != Route::Direct);
-            routes.insert(DEFAULT_PEER.to_owned(), Route::Direct);
+            routes.insert(DEFAULT_PEER.into(), Route::Direct);
         }
         Self(routes)
     }
 
     /// Routes to some peers only, without a default for the others.
-    pub fn of(routes: BTreeMap<String, Route>) -> Self {
+    pub fn of(routes: BTreeMap<Arc<str>, Route>) -> Self {
         Self(routes)
     }
 
@@ -63,7 +64,7 @@ impl Routes {
 
     /// The listed routes, including that of [`DEFAULT_PEER`].
     pub fn iter(&self) -> impl Iterator<Item = (&str, &Route)> {
-        self.0.iter().map(|(peer, route)| (peer.as_str(), route))
+        self.0.iter().map(|(peer, route)| (&**peer, route))
     }
 }
 
@@ -79,7 +80,7 @@ pub fn relays(labels: &BTreeMap<String, String>) -> bool {
 
 impl fmt::Display for Routes {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&text(&self.0))
+        f.write_str(&text(&self.iter().collect::<BTreeMap<_, _>>()))
     }
 }
 
@@ -87,7 +88,7 @@ impl FromStr for Routes {
     type Err = Unreadable;
 
     fn from_str(text: &str) -> Result<Self, Unreadable> {
-        by_node(text).map(Self)
+        Ok(Self(by_node(text)?.into_iter().map(|(peer, route)| (peer.into(), route)).collect()))
     }
 }
 
@@ -108,9 +109,7 @@ impl TryFrom<String> for Route {
         match (text.as_str(), text.strip_prefix("via ")) {
             ("direct", _) => Ok(Self::Direct),
             ("unreachable", _) => Ok(Self::Unreachable),
-            (_, Some(relay)) if relay != DEFAULT_PEER && names_a_node(relay) => {
-                Ok(Self::Via(relay.to_owned()))
-            }
+            (_, Some(relay)) if relay != DEFAULT_PEER && names_a_node(relay) => Ok(Self::Via(relay.into())),
             _ => Err(format!("{text:.80?} is no route: direct, via <relay> or unreachable")),
         }
     }

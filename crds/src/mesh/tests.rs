@@ -85,7 +85,7 @@ fn reports_and_routes_are_written_as_documented() {
     let text = r#"{"cloud":"direct","home-b":"via cloud","home-c":"unreachable"}"#;
     let routes: Routes = text.parse().unwrap();
     assert_eq!(routes.to_string(), text);
-    assert_eq!(routes.to("home-b"), Some(&Route::Via("cloud".to_owned())));
+    assert_eq!(routes.to("home-b"), Some(&Route::Via("cloud".into())));
     assert_eq!(routes.to("nobody"), None);
 }
 
@@ -100,9 +100,8 @@ fn above_64_peers_only_what_is_not_plainly_direct_is_listed() {
     let read: PeerReports = written.parse().unwrap();
     assert_eq!((read.state("node-8"), read.state("node-7")), (PathState::Direct, PathState::Unreachable));
 
-    let mut routes: BTreeMap<String, Route> =
-        (0..100).map(|n| (format!("node-{n}"), Route::Direct)).collect();
-    routes.insert("node-7".to_owned(), Route::Via("r".to_owned()));
+    let mut routes: BTreeMap<_, _> = (0..100).map(|n| (format!("node-{n}").into(), Route::Direct)).collect();
+    routes.insert("node-7".into(), Route::Via("r".into()));
     assert_eq!(Routes::new(routes, 100).to_string(), r#"{"*":"direct","node-7":"via r"}"#);
 }
 

@@ -31,6 +31,8 @@ mod packets;
 mod probe;
 #[path = "namespaces/prober.rs"]
 mod prober;
+#[path = "namespaces/relay.rs"]
+mod relay;
 #[path = "namespaces/repair.rs"]
 mod repair;
 #[path = "namespaces/scratch.rs"]

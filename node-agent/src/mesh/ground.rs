@@ -36,7 +36,9 @@ impl Ground {
     /// # Errors
     /// The first change that was refused.
     pub(super) async fn settle(&mut self, mesh: &Mesh) -> Result<(), String> {
-        let mut done = self.settle_peers(mesh).await;
+        // The filter comes first: a peer that gets an endpoint sends its handshake at once, and the next one only five
+        // seconds later, so the port of a punched hole has to be in place.
+        let mut done = self.settle_filter(mesh).await.and(self.settle_peers(mesh).await);
         if self.laid.as_ref().is_none_or(|(device, routes)| *device != mesh.device || *routes != mesh.routes)
         {
             let link = self.settle_link(mesh).await;
@@ -46,13 +48,17 @@ impl Ground {
             self.laid = whole.then(|| (mesh.device.clone(), mesh.routes.clone()));
             done = done.and(link);
         }
-        let stays = mesh.missing == Missing::Nodes && matches!(self.overlay.relayed().await, Ok(Some(_)));
-        if self.filter.as_ref() != Some(&mesh.filter) && !stays {
-            let filtered = self.overlay.filter(&mesh.filter).await;
-            self.filter = filtered.is_ok().then(|| mesh.filter.clone());
-            done = done.and(self.report("filter", filtered));
-        }
         done
+    }
+
+    async fn settle_filter(&mut self, mesh: &Mesh) -> Result<(), String> {
+        let stays = mesh.missing == Missing::Nodes && matches!(self.overlay.relayed().await, Ok(Some(_)));
+        if stays || self.filter.as_ref() == Some(&mesh.filter) {
+            return Ok(());
+        }
+        let filtered = self.overlay.filter(&mesh.filter).await;
+        self.filter = filtered.is_ok().then(|| mesh.filter.clone());
+        self.report("filter", filtered)
     }
 
     async fn settle_peers(&self, mesh: &Mesh) -> Result<(), String> {

@@ -53,7 +53,7 @@ impl MeshMetrics {
             let peer = || vec![path.peer.to_owned()];
             direct.push((peer(), i64::from(path.state == PathState::Direct)));
             if let Route::Via(relay) = path.route {
-                relayed.push((vec![path.peer.to_owned(), relay.clone()], 1));
+                relayed.push((vec![path.peer.to_owned(), relay.to_string()], 1));
             }
             times.extend(path.rtt.map(|rtt| (peer(), signed(rtt))));
             if let Some(found) = device.peers.get(&path.key) {

@@ -198,7 +198,7 @@ impl<'a> Owner<'a> {
         self.says.send_if_modified(|says| {
             let before = says.clone();
             self.judge(says);
-            says.behind(self.nat);
+            says.behind(self.nat, self.seen_at.iter().all(|at| at.port() == self.means.port), granted);
             says.annotations.extend(annotations);
             *says != before
         });
@@ -310,6 +310,12 @@ impl<'a> Owner<'a> {
     /// kernel.
     async fn look_around(&mut self) {
         let now = self.now();
+        // The scout cannot find this out, as it has nobody to ask then.
+        if self.introduced && matches!(self.nat, NatClass::Unknown | NatClass::UdpBlocked) {
+            let blocked = self.navigator.as_ref().is_some_and(Navigator::is_udp_blocked);
+            self.nat = if blocked { NatClass::UdpBlocked } else { NatClass::Unknown };
+            self.introduce();
+        }
         let Some(navigator) = &mut self.navigator else { return };
         match self.ground.overlay.around().await {
             Ok(around) => {
@@ -375,7 +381,13 @@ impl<'a> Owner<'a> {
             let Some(navigator) = &mut self.navigator else { return };
             let tasks = navigator.poll(now, &self.device);
             self.metrics.seen(&self.device, navigator);
-            self.carry_out(tasks);
+            // Probes are timed from now. The packets of hole punching wait for the device and the filter, which have to
+            // be ready for the answers.
+            let (probes, punches) =
+                tasks.into_iter().partition(|task| matches!(task, MeshTask::Probe { .. }));
+            self.carry_out(probes);
+            self.settle().await;
+            self.carry_out(punches);
         }
         let around = self.navigator.as_ref().map(|navigator| navigator.surroundings().own.clone());
         if let Some((nat, seen)) = self.scout.look(&self.observers(), &around.unwrap_or_default(), self.nat) {
@@ -449,6 +461,7 @@ impl<'a> Owner<'a> {
                 }
                 MeshTask::Discover { peer, port } => self.scout.discover(&peer, port, &self.observers()),
                 MeshTask::Open { peer, ports, to } => {
+                    tracing::info!(peer, port = ports.0, %to, "punching a hole");
                     if let Some(key) = self.key_of(&peer) {
                         self.scout.call_shortly(key, ports, to);
                     }

@@ -48,9 +48,22 @@ impl Says {
         self.conditions.insert(NETWORK_UNAVAILABLE, ("True", "NoWireGuard", error.to_owned()));
     }
 
-    /// Reports what kind of NAT the node is behind.
-    pub(crate) fn behind(&mut self, nat: NatClass) {
-        let said = (nat.status(), nat.reason(), nat.message().to_owned());
+    /// Reports what kind of NAT the node is behind, whether it keeps WireGuard's port, and the port that the router has
+    /// mapped on request.
+    pub(crate) fn behind(&mut self, nat: NatClass, port_kept: bool, mapped: Option<u16>) {
+        let port = match nat {
+            NatClass::Easy if port_kept => "; port kept",
+            NatClass::Easy | NatClass::Hard => "; port not kept",
+            NatClass::Unknown | NatClass::Open | NatClass::Firewalled | NatClass::UdpBlocked => "",
+        };
+        let mapping = match mapped {
+            Some(port) => format!("; the router mapped port {port} on request"),
+            None if matches!(nat, NatClass::Easy | NatClass::Hard) => {
+                "; no mapping by PCP, NAT-PMP or UPnP".to_owned()
+            }
+            None => String::new(),
+        };
+        let said = (nat.status(), nat.reason(), format!("{}{port}{mapping}", nat.message()));
         self.conditions.insert(names::CONDITION_BEHIND_NAT, said);
     }
 }

@@ -146,7 +146,7 @@ fn pairs_spread_over_the_relays() {
     }
     let decision = mesh.settle();
     for relay in ["r1", "r2", "r3"] {
-        let via = Route::Via(relay.to_owned());
+        let via = Route::Via(relay.into());
         let all = decision.routes.values().flat_map(Routes::iter);
         let count = all.filter(|(_, route)| **route == via).count() / 2;
         assert!((450..730).contains(&count), "{relay} has {count} of 1770 pairs");
@@ -228,7 +228,7 @@ fn a_thousand_nodes_are_decided_within_the_target() {
 /// leads to the previous node, as WireGuard's allowed IPs demand.
 fn travel(decision: &Decision, from: &str, to: &str) -> Result<Vec<String>, String> {
     let next = |at: &str, to: &str| match decision.routes[at].to(to) {
-        Some(Route::Via(relay)) => relay.clone(),
+        Some(Route::Via(relay)) => relay.to_string(),
         _ => to.to_owned(),
     };
     let mut passed = vec![from.to_owned()];

@@ -122,7 +122,7 @@ fn own_entry(facts: &MeshFacts, node: &MeshNode) -> MeshPeer {
 /// cannot be used.
 fn carrier<'a>(facts: &MeshFacts, nodes: &BTreeMap<&str, &'a MeshNode>, node: &'a MeshNode) -> &'a MeshNode {
     match facts.routes.get(&node.name) {
-        Some(Route::Via(relay)) => nodes.get(relay.as_str()).copied().unwrap_or(node),
+        Some(Route::Via(relay)) => nodes.get(&**relay).copied().unwrap_or(node),
         Some(Route::Direct | Route::Unreachable) | None => node,
     }
 }

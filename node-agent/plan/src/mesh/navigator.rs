@@ -6,7 +6,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr};
 
 use ipnet::IpNet;
-use litek8s_crds::{CandidateKind, NatClass, PathState, PeerReports, Punch, Punches, Route, Routes};
+use litek8s_crds::{
+    CandidateKind, NatClass, PathState, PeerReport, PeerReports, Punch, Punches, Route, Routes,
+};
 
 use super::candidates::{Surroundings, aims, is_private};
 use super::compile::{Rejected, compile};
@@ -20,9 +22,6 @@ use crate::{Family, PeerKey};
 
 /// How often attempts at hole punching are polled while one is active, in milliseconds.
 const PUNCHING: u64 = 50;
-/// How far in the future, in seconds, the epoch of another node's attempt may be. The first epoch of an agent is its
-/// start time.
-const FUTURE: u64 = 24 * 60 * 60;
 
 /// Another node of the mesh, and what its agent reports.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -251,7 +250,7 @@ impl Navigator {
                 let rewritten = self.punched.remove(name);
                 Pair {
                     path: Path::new(now, self.known.state(name), idle),
-                    puncher: Puncher::new(now, self.epoch, rewritten.is_some()),
+                    puncher: Puncher::new(now, self.epoch + now / 1000, rewritten.is_some()),
                     hushed: false,
                     rewritten,
                 }
@@ -260,7 +259,7 @@ impl Navigator {
             if self.listed {
                 let before = pair.path.route().clone();
                 pair.path.on(now, PathEvent::Route(self.routes.to(name).cloned().unwrap_or_default()));
-                let standby = standbys.to(name).and_then(Route::relay).map(str::to_owned);
+                let standby = standbys.to(name).and_then(Route::relay).map(Into::into);
                 pair.path.on(now, PathEvent::Standby(standby));
                 self.changed |= *pair.path.route() != before;
             }
@@ -311,7 +310,7 @@ impl Navigator {
     /// Records that one of the packets which a peer sent to many ports has arrived at `port`.
     pub fn hit(&mut self, now: u64, peer: &str, port: u16) -> Vec<MeshTask> {
         let mut tasks = Vec::new();
-        if let Some(facts) = self.punch_facts(now, peer)
+        if let Some(facts) = self.punch_facts(peer)
             && let Some(pair) = self.pairs.get_mut(peer)
         {
             let effects = pair.puncher.hit(port, &facts);
@@ -326,7 +325,7 @@ impl Navigator {
         self.looked = Some(now);
         let names: Vec<String> = self.pairs.keys().cloned().collect();
         for name in names {
-            if let Some(facts) = self.punch_facts(now, &name)
+            if let Some(facts) = self.punch_facts(&name)
                 && let Some(pair) = self.pairs.get_mut(&name)
             {
                 let effects = pair.puncher.poll(now, &facts);
@@ -371,12 +370,11 @@ impl Navigator {
 
     /// The facts for an attempt. Another node's report is checked for plausibility, so that it cannot make this node
     /// send packets to arbitrary addresses.
-    fn punch_facts(&self, now: u64, peer: &str) -> Option<PunchFacts> {
+    fn punch_facts(&self, peer: &str) -> Option<PunchFacts> {
         let (pair, member) = (self.pairs.get(peer)?, self.members.get(peer)?);
-        let latest = self.epoch.saturating_add(now / 1000).saturating_add(FUTURE);
         // Port 0 means that the port is unknown.
         let usable = |at: &SocketAddr| self.around.usable(SocketAddr::new(at.ip(), at.port().max(1)));
-        let theirs = member.punches.of(&self.own.name).filter(|theirs| theirs.epoch <= latest);
+        let theirs = member.punches.of(&self.own.name);
         let theirs = theirs.map(|theirs| Punch { at: theirs.at.filter(usable), ..theirs.clone() });
         // On a common LAN no attempt is needed. It would replace the endpoint that works as soon as the LAN does.
         let beside = self.around.beside(&member.node.candidates);
@@ -403,7 +401,7 @@ impl Navigator {
     }
 
     fn punch(&mut self, now: u64, peer: &str, effects: Vec<PunchEffect>, tasks: &mut Vec<MeshTask>) {
-        let at = self.punch_facts(now, peer).and_then(|facts| facts.theirs?.at);
+        let at = self.punch_facts(peer).and_then(|facts| facts.theirs?.at);
         let (Some(pair), Some(member)) = (self.pairs.get_mut(peer), self.members.get(peer)) else { return };
         let other = member.nat;
         for effect in effects {
@@ -516,6 +514,17 @@ impl Navigator {
         let all: BTreeSet<_> = self.members.iter().filter_map(observer).collect();
         let best = all.first().map(|(realm, ..)| *realm);
         all.into_iter().filter(|(realm, ..)| Some(*realm) == best).map(|(.., key, at)| (key, at)).collect()
+    }
+
+    /// Whether UDP seems not to leave this node's network: no path to a public address works, although other nodes
+    /// reach a peer without NAT at such an address.
+    pub fn is_udp_blocked(&self) -> bool {
+        let public = |report: &PeerReport| report.endpoint.is_some_and(|at| !is_private(at.ip()));
+        let others_reach =
+            |peer| self.members.values().any(|other| other.reports.of(peer).is_some_and(public));
+        let mut open = self.paths().filter(|path| matches!(path.nat, NatClass::Open | NatClass::Unknown));
+        !self.pairs.values().any(|pair| public(&pair.path.report()))
+            && open.any(|path| path.state == PathState::Unreachable && others_reach(path.peer))
     }
 
     /// The paths to all peers.

@@ -9,6 +9,7 @@
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
+use std::sync::Arc;
 
 use litek8s_crds::{PathState, PeerReport, Route};
 
@@ -85,7 +86,7 @@ pub enum PathEvent {
     /// The controller's route to the peer's pods.
     Route(Route),
     /// The relay to use if that of the route fails, before the controller knows about the failure.
-    Standby(Option<String>),
+    Standby(Option<Arc<str>>),
     /// Whether nothing may be sent to the peer because hole punching is in progress.
     Hush(bool),
     /// The state that an earlier agent reported. It counts until probes show more.
@@ -133,9 +134,9 @@ pub struct Path {
     /// The current route to the peer's pods, and when it began.
     route: (Route, u64),
     /// The route and the standby relay that the controller determined.
-    told: (Route, Option<String>),
+    told: (Route, Option<Arc<str>>),
     /// Failed relays, and until when each is reported.
-    blamed: BTreeMap<String, u64>,
+    blamed: BTreeMap<Arc<str>, u64>,
 }
 
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -219,7 +220,7 @@ impl Path {
         PeerReport {
             state: self.state,
             endpoint: self.counters.endpoint.filter(|_| self.state == PathState::Direct),
-            failed: self.blamed.keys().cloned().collect(),
+            failed: self.blamed.keys().map(ToString::to_string).collect(),
         }
     }
 

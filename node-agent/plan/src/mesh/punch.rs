@@ -85,7 +85,10 @@ pub enum PunchEffect {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Puncher {
     step: Step,
+    /// Identifies the current or last attempt. The leading end chooses it.
     epoch: u64,
+    /// The last attempt of the other end that this one took part in.
+    followed: Option<u64>,
     attempt: usize,
     /// The local port of the current attempt.
     port: u16,
@@ -113,7 +116,7 @@ impl Puncher {
     /// [`Rewrite`](PunchEffect::Rewrite) of an earlier agent is in effect.
     pub fn new(now: u64, epoch: u64, rewritten: bool) -> Self {
         let step = Step::Idle(now + PAUSES[0]);
-        Self { step, epoch, attempt: 0, port: PORTS.0, at: None, rewritten }
+        Self { step, epoch, followed: None, attempt: 0, port: PORTS.0, at: None, rewritten }
     }
 
     /// What to announce in the own Node; `None` if no attempt is in progress.
@@ -178,11 +181,13 @@ impl Puncher {
         if !worthwhile(facts.own, facts.other) {
             return Vec::new();
         }
-        let called = facts.theirs.as_ref().map(|theirs| theirs.epoch).filter(|epoch| *epoch > self.epoch);
-        let epoch = match (facts.leads, called) {
-            (true, _) if now >= until => self.epoch.max(called.unwrap_or_default()).saturating_add(1),
-            (false, Some(epoch)) => epoch,
-            _ => return Vec::new(),
+        let epoch = match &facts.theirs {
+            _ if facts.leads && now >= until => self.epoch.saturating_add(1),
+            // The epochs of two agents come from different clocks and starts: they are never ordered.
+            Some(theirs) if !facts.leads && self.followed != Some(theirs.epoch) => {
+                *self.followed.insert(theirs.epoch)
+            }
+            Some(_) | None => return Vec::new(),
         };
         (self.epoch, self.at, self.step) = (epoch, None, Step::Ready(now));
         self.port = PORTS.0 + u16::try_from(epoch % PORTS.1).unwrap_or_default() * OPENED_PORTS;

@@ -13,6 +13,8 @@ use crate::wireguard::Device;
 use crate::world::{Annotations, Inner, Payload};
 
 pub(crate) const PORT: u16 = 51820;
+/// When the first agent started, in seconds since 1970. Others started hours later, as machines are set up one by one.
+const EPOCH: u64 = 1_800_000_000;
 
 /// What an agent does in the simulated world.
 pub(crate) enum Act {
@@ -94,7 +96,7 @@ impl Agent {
             around,
             candidates: vec![Candidate { kind, endpoint: Endpoint::Address(at) }],
             device: Device::default(),
-            navigator: begin(own, 0, &Annotations::default(), Rewritten::new()),
+            navigator: begin(own, EPOCH + 3600 * (id as u64 % 3), &Annotations::default(), Rewritten::new()),
             rewritten: BTreeMap::new(),
             said: BTreeMap::new(),
             mtus: BTreeMap::new(),
@@ -114,7 +116,7 @@ impl Agent {
     pub(crate) fn begin_anew(&mut self, now: u64, memory: &[Annotations]) {
         let own = self.navigator.own().clone();
         let said = &memory[id(&own.name)];
-        self.navigator = begin(own, now, said, self.navigator.punched());
+        self.navigator = begin(own, EPOCH + 3 * 3600 + now, said, self.navigator.punched());
         self.take_in(now, memory);
     }
 

@@ -6,6 +6,8 @@ pub(crate) mod agreement;
 pub(crate) mod flapping;
 #[path = "invariants/loops.rs"]
 pub(crate) mod loops;
+#[path = "invariants/punched.rs"]
+pub(crate) mod punched;
 #[path = "invariants/silence.rs"]
 pub(crate) mod silence;
 #[path = "invariants/undisturbed.rs"]

@@ -3,7 +3,7 @@
 use std::net::Ipv4Addr;
 
 use crate::invariants::silence::Silence;
-use crate::invariants::{agreement, flapping, loops};
+use crate::invariants::{agreement, flapping, loops, punched};
 use crate::nat::{Router, Rules};
 use crate::world::{Fault, World};
 
@@ -17,6 +17,7 @@ pub(crate) fn run(seed: u64) -> Vec<String> {
     let mut world = build(seed);
     let mut silence = Silence::default();
     world.run(SETTLE, |world| silence.look(world));
+    let relayed = punched::broken(&world);
     let happened = 2 + usize::try_from(world.random.below(2)).unwrap();
     let mut events = Vec::new();
     for _ in 0..happened {
@@ -33,6 +34,7 @@ pub(crate) fn run(seed: u64) -> Vec<String> {
     let end = world.now + 2 * PAUSE;
     world.run(end, |world| silence.look(world));
     let found = [
+        relayed,
         silence.broken(),
         loops::broken(&world),
         flapping::broken(&world, happened),

@@ -41,7 +41,7 @@ fn allowed(mesh: &Mesh, number: u8) -> Vec<String> {
 }
 
 fn via(node: u8, relay: u8) -> (String, Route) {
-    (format!("node-{node}"), Route::Via(format!("node-{relay}")))
+    (format!("node-{node}"), Route::Via(format!("node-{relay}").into()))
 }
 
 #[test]

@@ -219,7 +219,7 @@ fn nothing_is_sent_to_a_hushed_peer() {
 #[test]
 fn a_relay_that_does_not_forward_is_reported_for_a_while_or_until_it_does() {
     let mut link = Link::new(PathState::Unreachable, INTERVAL, CUT);
-    link.path.on(0, PathEvent::Route(Route::Via("r".to_owned())));
+    link.path.on(0, PathEvent::Route(Route::Via("r".into())));
     link.run(6000);
     assert_eq!(link.path.report().failed, ["r".to_owned()].into());
     link.world = |_, way, _| (way == ProbeWay::Pods).then_some(20);
@@ -228,7 +228,7 @@ fn a_relay_that_does_not_forward_is_reported_for_a_while_or_until_it_does() {
     assert_eq!(link.path.state(), PathState::Unreachable, "which says nothing of the direct path");
     link.world = CUT;
     link.run(20_000);
-    link.path.on(link.now, PathEvent::Route(Route::Via("s".to_owned())));
+    link.path.on(link.now, PathEvent::Route(Route::Via("s".into())));
     link.world = |_, way, _| (way == ProbeWay::Pods).then_some(20);
     link.run(21_000);
     assert_eq!(link.path.report().failed, ["r".to_owned()].into());
