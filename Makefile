@@ -18,9 +18,10 @@ test: ## Run every test (root: the tests make network namespaces)
 	@scripts/test.sh
 
 .PHONY: test-vm
-test-vm: ## Run the tests that need Debian's kernel, in a virtual machine
+test-vm: ## Test with the kernel's WireGuard in a virtual machine: the devices, then whole clusters
 	@scripts/tools.sh vm
 	@scripts/vm.sh
+	@scripts/vm.sh --clusters
 
 .PHONY: soak
 soak: ## Let everything happen to virtual IPs for a long time: STEPS=3600 (a day and more of it), SEED=7 repeats a run
@@ -50,9 +51,10 @@ fix: ## Rewrite what verify would refuse and a tool can mend
 	@scripts/fix.sh
 
 .PHONY: bench
-bench: tools ## Measure against the targets, results in bench/results/
+bench: ## Measure against the targets, results in bench/results/
+	@scripts/tools.sh bench
 	@cargo build --release -p litek8s -p litek8s-bench
-	@cargo run --release -q -p litek8s-bench -- --binary "$$(scripts/target-dir.sh)/release/litek8s" $(BENCH_ARGS)
+	@built=$$(scripts/target-dir.sh)/release; "$$built/litek8s-bench" --binary "$$built/litek8s" $(BENCH_ARGS)
 
 .PHONY: tools
 tools: ## Bring pinned kubectl, Helm and the Debian tools into place

@@ -1,7 +1,8 @@
 #!/usr/bin/env bash
-# Runs the tests that need a kernel with WireGuard: all test targets of the name `vm`, in a virtual machine with Debian's
-# kernel and no disk and no network. vm.sh [WORDS FOR THE TEST HARNESS]. What the machine said stays in .tools/vm/console.log.
-# By software emulation: slow, and the same wherever this runs.
+# Runs tests with the kernel's WireGuard, in a virtual machine with Debian's kernel and no disk and no network. By software
+# emulation: slow, and the same wherever this runs. What the machine said stays in .tools/vm/console.log.
+#   vm.sh [FILTER…]              all test targets of the name `vm`
+#   vm.sh --clusters [FILTER…]   the end-to-end tests of the mesh, with a release build (or LITEK8S_BIN)
 set -euo pipefail
 cd "$(dirname "$0")/.."
 . scripts/say.sh
@@ -12,6 +13,13 @@ patience=300 # seconds from power on to the end
 modules=(wireguard veth bridge br_netfilter tun nf_tables nf_conntrack nf_conntrack_netlink
     nft_ct nft_chain_nat nft_nat nft_masq nft_reject_inet nft_fib_inet nft_objref)
 programs=(sh mount modprobe ip ping nft sysctl wg)
+target=vm memory=1024 threads=2
+if [ "${1:-}" = --clusters ]; then
+    shift
+    [ $# != 0 ] || set -- homes:: machines:: underlays:: mesh::nodes mesh_gateways::
+    target=e2e memory=4096 threads=1 patience=3600
+    programs+=(awk conntrack grep kill seq ss tr xargs)
+fi
 vm=.tools/vm
 release=$(basename "$vm"/lib/modules/*)
 [ -e "$vm/boot/vmlinuz-$release" ] || die "no kernel in $vm: scripts/tools.sh vm"
@@ -24,24 +32,35 @@ root=$scratch/root
 bring() { # PROGRAM [TARGET]
     local library target=${2:-$1}
     install -D "$1" "$root$target"
-    { ldd "$1" || true; } 2>/dev/null | grep -o '/[^ ]*' | while read -r library; do
+    { ldd "$1" 2>/dev/null | grep -o '/[^ ]*' || true; } | while read -r library; do
         [ -e "$root$library" ] || install -D "$library" "$root$library"
     done
 }
 
 say "building"
-cargo test --quiet --no-run --workspace --test vm --message-format json-render-diagnostics >"$scratch/built"
+cargo test --quiet --no-run --workspace --test "$target" --message-format json-render-diagnostics >"$scratch/built"
 sed -n '/"kind":\["test"\]/s/.*"executable":"\([^"]*\)".*/\1/p' "$scratch/built" >"$scratch/tests"
-[ -s "$scratch/tests" ] || die "no test target of the name vm"
+[ -s "$scratch/tests" ] || die "no test target of the name $target"
+if [ "$target" = e2e ]; then
+    # Emulated, a debug build would miss the deadlines of its own probes.
+    [ -n "${LITEK8S_BIN:-}" ] || cargo build --quiet --release -p litek8s
+    binary=${LITEK8S_BIN:-$(scripts/target-dir.sh)/release/litek8s}
+fi
 
 say "making the initial file system for Linux $release"
-mkdir -p "$root"/{proc,sys,dev,run,tmp,usr/{bin,sbin,lib,lib64}}
+mkdir -p "$root"/{proc,sys,dev,run,tmp,var,usr/{bin,sbin,lib,lib64}}
 ln -s usr/bin usr/sbin usr/lib usr/lib64 "$root"
+ln -s ../run "$root/var"
 for program in "${programs[@]}"; do
-    path=$(command -v "$program") || die "no $program: scripts/tools.sh vm"
+    path=$(type -P "$program") || die "no $program: scripts/tools.sh vm"
     bring "$path"
 done
 while read -r test; do bring "$test" "/tests/$(basename "$test")"; done <"$scratch/tests"
+if [ "$target" = e2e ]; then
+    bring "$binary" /usr/bin/litek8s
+    bring "$(pwd -P)/.tools/bin/kubectl"
+    bring "$(pwd -P)/.tools/bin/miniupnpd"
+fi
 # A client of an API does not start without certificate authorities.
 install -D -m 644 {,"$root"}/etc/ssl/certs/ca-certificates.crt
 for module in "${modules[@]}"; do
@@ -54,12 +73,12 @@ done
 cp "$vm/lib/modules/$release"/modules.{builtin,builtin.modinfo,order} "$root/lib/modules/$release/"
 depmod -b "$root" "$release"
 install scripts/vm-init.sh "$root/init"
-echo "$*" >"$root/arguments"
+echo "--test-threads $threads $*" >"$root/arguments"
 (cd "$root" && find . | cpio -o -H newc --quiet) >"$scratch/initramfs"
 
 say "booting"
 status=0
-timeout --foreground "$patience" qemu-system-x86_64 -accel tcg,thread=multi -cpu max -smp 2 -m 1024 -nodefaults -no-reboot \
+timeout --foreground "$patience" qemu-system-x86_64 -accel tcg,thread=multi -cpu max -smp 2 -m "$memory" -nodefaults -no-reboot \
     -display none -serial stdio -serial "file:$scratch/said" -kernel "$vm/boot/vmlinuz-$release" -initrd "$scratch/initramfs" \
     -append "console=ttyS0 quiet loglevel=4 panic=-1" </dev/null | sed -u 's/\r$//' | tee "$vm/console.log" || status=$?
 [ "$status" != 124 ] || die "the machine did not end within $patience s: $vm/console.log"

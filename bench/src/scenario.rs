@@ -14,6 +14,7 @@ mod scale;
 mod throughput;
 mod vip;
 mod watch_list;
+mod wireguard_go;
 
 pub(crate) use api::api;
 pub(crate) use ha::ha;

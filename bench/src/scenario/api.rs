@@ -85,7 +85,12 @@ const RECORDED: Known = Known {
 pub(crate) async fn api(report: &mut Report, binary: &Path, options: &Options) -> anyhow::Result<()> {
     let known = match options.reference.target()? {
         Some(peer) => {
-            eprintln!("reference server");
+            let version: serde_json::Value =
+                serde_json::from_slice(&peer.connect().await?.get("/version").await?)?;
+            report.note(format!(
+                "The reference server is {}.",
+                version["gitVersion"].as_str().unwrap_or("unnamed")
+            ));
             reference(&peer, options).await?
         }
         None => RECORDED,

@@ -13,8 +13,8 @@ use crate::client::{Connection, Target as Peer};
 use crate::latency::Latencies;
 use crate::scenario::api::JSON;
 
-/// How many events all watchers together receive.
-const EVENTS: usize = 10_000;
+/// How many changes are made: enough that the 99th percentile is not that of the single slowest one.
+const CHANGES: usize = 100;
 /// The pause between two changes, per watcher: long enough that the events of one change do not delay the next.
 const APART: Duration = Duration::from_micros(200);
 
@@ -23,11 +23,10 @@ const APART: Duration = Duration::from_micros(200);
 /// # Errors
 /// When a watch breaks or a change does not arrive within 30 s.
 pub(super) async fn run(peer: &Peer, path: &str, watchers: usize) -> anyhow::Result<Latencies> {
-    let changes = EVENTS / watchers;
     // The watched objects are named by this prefix and a number.
     let prefix = format!("fanout-{watchers}-");
     let apart = APART * u32::try_from(watchers)?;
-    let (seen, mut arrivals) = mpsc::channel(EVENTS);
+    let (seen, mut arrivals) = mpsc::channel(CHANGES * watchers);
     let watch = format!("{path}?watch=true&resourceVersion={}", revision(peer, path).await?);
     let mut tasks = Vec::new();
     for _ in 0..watchers {
@@ -53,18 +52,18 @@ pub(super) async fn run(peer: &Peer, path: &str, watchers: usize) -> anyhow::Res
         }));
     }
     let mut writer = peer.connect().await?;
-    let mut sent = Vec::with_capacity(changes);
-    for number in 0..changes {
+    let mut sent = Vec::with_capacity(CHANGES);
+    for number in 0..CHANGES {
         sent.push(Instant::now());
         let body = format!(r#"{{"metadata":{{"name":"{prefix}{number}"}}}}"#);
         writer.call(Method::POST, path, JSON, Bytes::from(body)).await?;
         tokio::time::sleep(apart).await;
     }
     let mut delays = Latencies::default();
-    while delays.count() < changes * watchers {
+    while delays.count() < CHANGES * watchers {
         let (number, at) = tokio::time::timeout(Duration::from_secs(30), arrivals.recv())
             .await
-            .with_context(|| format!("{} of {} events after 30 s", delays.count(), changes * watchers))?
+            .with_context(|| format!("{} of {} events after 30 s", delays.count(), CHANGES * watchers))?
             .context("every watch ended")?;
         let begin: &Instant = sent.get(number).context("an event of an object nobody wrote")?;
         delays.record(at.duration_since(*begin));

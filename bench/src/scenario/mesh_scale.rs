@@ -7,7 +7,7 @@ use std::time::Instant;
 
 use anyhow::ensure;
 use litek8s_controllers::mesh::{Decision, NodeFact, decide};
-use litek8s_crds::{PathState, PeerReport, PeerReports};
+use litek8s_crds::{PathState, PeerReport, PeerReports, Routes};
 
 use crate::latency::Latencies;
 use crate::report::{Report, Target};
@@ -61,15 +61,24 @@ pub(crate) fn mesh_scale(report: &mut Report) -> anyhow::Result<()> {
         node.reports = PeerReports::new(said);
     }
     let after = decide(&nodes);
-    let changed: Vec<usize> = nodes
-        .iter()
-        .filter_map(|node| after.routes.get(&node.name).filter(|routes| **routes != node.routes))
-        .map(|routes| routes.to_string().len())
-        .collect();
-    report.add("a relay ends: Nodes that are written", changed.len() as f64, "Nodes", Target::None, None);
+    // A watch sends the whole Node for each write: one by its agent, and one by the controller.
+    let (mut writes, mut bytes) = (0.0, 0);
+    for node in &nodes {
+        let length =
+            |of: &BTreeMap<String, Routes>| of.get(&node.name).map_or(0, |routes| routes.to_string().len());
+        let rerouted = after.routes.get(&node.name) != Some(&node.routes);
+        for (written, decision) in [(node.name != *gone, &decision), (rerouted, &after)] {
+            if written {
+                writes += 1.0;
+                bytes +=
+                    node.reports.to_string().len() + length(&decision.routes) + length(&decision.standbys);
+            }
+        }
+    }
+    report.add("a relay ends: writes to Nodes", writes, "writes", Target::None, None);
     report.add(
-        "a relay ends: routes that each agent reads",
-        size(changed.iter().sum()),
+        "a relay ends: annotations that each agent's watch carries",
+        size(bytes),
         "KiB",
         Target::None,
         None,

@@ -1,5 +1,5 @@
 //! Throughput and CPU cost of one TCP connection between pods, directly and through a relay, compared with an
-//! unencrypted connection between the nodes themselves.
+//! unencrypted connection between the nodes themselves, and with one through wireguard-go.
 
 use std::io::{Read, Write};
 use std::net::{IpAddr, SocketAddr, TcpListener, TcpStream};
@@ -13,6 +13,7 @@ use crate::client::Target as Peer;
 use crate::report::{Report, Target};
 use crate::scenario::mesh::{ONE, OTHER, until};
 use crate::scenario::objects::HANG;
+use crate::scenario::wireguard_go::WireguardGo;
 
 /// The size of each write, in bytes.
 const BLOCK: usize = 64 * 1024;
@@ -53,6 +54,10 @@ async fn measure(report: &mut Report, lab: &Lab, span: Duration) -> anyhow::Resu
     let outside =
         lab.topology().reached_at(&OTHER).into_iter().next().context("a node without an address")?;
     add(report, "between nodes, not encrypted", carry(lab, (&ONE, &OTHER, outside), span)?);
+    let reference = WireguardGo::between(lab, [&ONE, &OTHER]).await?;
+    report.note(format!("The reference is {}.", reference.version));
+    add(report, "between nodes, by wireguard-go", carry(lab, (&ONE, &OTHER, WireguardGo::address(1)), span)?);
+    drop(reference);
     until(&mut connection, "direct").await?;
     let pods = (&one.member, &other.member, other.address);
     add(report, "between pods, directly", carry(lab, pods, span)?);

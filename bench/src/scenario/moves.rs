@@ -122,7 +122,7 @@ async fn deaths(report: &mut Report, lab: &Lab, connection: &mut Connection) -> 
         lab.revive().await?;
     }
     let name = format!("{DEATHS} nodes that died");
-    for (what, part, target) in [("p50", 50, Target::AtMost(3_000.0)), ("p99", 99, Target::AtMost(5_000.0))] {
+    for (what, part, target) in [("p50", 50, Target::AtMost(3_000.0)), ("p99", 99, Target::AtMost(3_000.0))] {
         report.add(format!("{name}: VIP unanswered, {what}"), gaps.percentile(part), "ms", target, None);
     }
     report.add(format!("{name}: overlap"), count(overlap), "ms", Target::AtMost(0.0), None);

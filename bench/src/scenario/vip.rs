@@ -58,7 +58,7 @@ pub(super) fn responder(lab: &Lab, node: &Member, binary: &Path) -> anyhow::Resu
 }
 
 /// A command in a member's network namespace; it is killed when its handle is dropped.
-fn exec(lab: &Lab, member: &Member, program: &str) -> anyhow::Result<Command> {
+pub(super) fn exec(lab: &Lab, member: &Member, program: &str) -> anyhow::Result<Command> {
     let mut command = Command::from(lab.command(member, program)?);
     command.kill_on_drop(true);
     Ok(command)
