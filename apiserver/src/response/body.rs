@@ -178,7 +178,8 @@ impl hyper::body::Body for ListBody {
         if let Some(head) = this.head.take() {
             frame.extend_from_slice(&head);
         }
-        while frame.len() < FRAME {
+        // A frame that outgrows its buffer is copied, and takes a second write: TLS buffers no more than `FRAME` either.
+        while frame.is_empty() || frame.len() + this.items.as_slice().first().map_or(0, Item::len) < FRAME {
             let Some(item) = this.items.next() else {
                 if let Some(tail) = this.tail.take() {
                     frame.extend_from_slice(&tail);
