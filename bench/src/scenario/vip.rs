@@ -20,8 +20,9 @@ use crate::scenario::objects::{self, FULL, HANG, PORT};
 const NODE: Member = Member::Node(1);
 /// How often each figure is measured; the median is reported.
 const RUNS: usize = 5;
-/// The time after which a started agent has released the memory that it only needed for its start.
-const AT_REST: Duration = Duration::from_secs(8);
+/// The time after which a started agent has released the memory that only its start needed, and has done all of its
+/// periodic work since.
+const AT_REST: Duration = Duration::from_secs(70);
 
 /// Starts a cluster of one node, measures it, and removes it.
 ///
