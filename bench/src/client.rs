@@ -13,10 +13,15 @@ use hyper::client::conn::http1::SendRequest;
 use rustls::pki_types::pem::PemObject as _;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName};
 use serde::Deserialize;
+use tokio::io::{AsyncBufReadExt as _, AsyncWriteExt as _, BufReader};
+use tokio::net::TcpStream;
 
 /// Size of the read buffer, in bytes. rustls alone reads 4 KiB at a time; with large responses the benchmark would then
 /// measure the client.
 const READ: usize = 64 * 1024;
+
+/// A TLS connection.
+pub(crate) type Stream = tokio_rustls::client::TlsStream<BufReader<TcpStream>>;
 
 /// The address of an API server and the credentials to use.
 #[derive(Clone)]
@@ -112,11 +117,7 @@ impl Target {
     /// # Errors
     /// When the server cannot be reached or its certificate is not trusted.
     pub(crate) async fn connect(&self) -> anyhow::Result<Connection> {
-        let stream = tokio::net::TcpStream::connect((self.host.as_str(), self.port)).await?;
-        stream.set_nodelay(true)?;
-        let stream = tokio::io::BufReader::with_capacity(READ, stream);
-        let name = ServerName::try_from(self.host.clone())?;
-        let stream = tokio_rustls::TlsConnector::from(self.tls.clone()).connect(name, stream).await?;
+        let stream = self.dial(READ).await?;
         let (sender, connection) =
             hyper::client::conn::http1::handshake(hyper_util::rt::TokioIo::new(stream)).await?;
         let driver = tokio::spawn(async move {
@@ -124,6 +125,33 @@ impl Target {
             let _ = connection.await;
         });
         Ok(Connection { sender, driver, target: self.clone() })
+    }
+
+    /// Opens a watch on a connection of its own, and returns the connection behind the status line. With a thousand
+    /// watches, an HTTP client would take a good part of the cores that it shares with the server.
+    ///
+    /// # Errors
+    /// When the server cannot be reached or refuses.
+    pub(crate) async fn watch(&self, path: &str) -> anyhow::Result<Stream> {
+        let mut stream = self.dial(0).await?;
+        let token = self.token.as_ref().map(|token| format!("authorization: Bearer {token}\r\n"));
+        let request =
+            format!("GET {path} HTTP/1.1\r\nhost: {}\r\n{}\r\n", self.host, token.unwrap_or_default());
+        stream.write_all(request.as_bytes()).await?;
+        stream.flush().await?;
+        let mut status = String::new();
+        stream.read_line(&mut status).await?;
+        anyhow::ensure!(status.starts_with("HTTP/1.1 200"), "GET {path}: {}", status.trim());
+        Ok(stream)
+    }
+
+    /// Connects with a read buffer of this many bytes.
+    async fn dial(&self, buffer: usize) -> anyhow::Result<Stream> {
+        let stream = TcpStream::connect((self.host.as_str(), self.port)).await?;
+        stream.set_nodelay(true)?;
+        let name = ServerName::try_from(self.host.clone())?;
+        let stream = BufReader::with_capacity(buffer, stream);
+        Ok(tokio_rustls::TlsConnector::from(self.tls.clone()).connect(name, stream).await?)
     }
 }
 

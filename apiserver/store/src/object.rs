@@ -92,7 +92,7 @@ impl Object {
     /// the object's own `kind`.
     pub fn before_metadata(&self, field: &[u8]) -> Option<Range<usize>> {
         let before = self.json.get(..self.version_at)?;
-        let start = before.windows(field.len()).rposition(|window| window == field)?;
+        let start = memchr::memmem::rfind(before, field)?;
         Some(start..start + field.len())
     }
 

@@ -211,7 +211,7 @@ async fn figures(peer: &Peer, options: &Options, meter: Meter) -> anyhow::Result
         let create = throughput::create(&path, connections);
         creates.push(throughput(peer, connections, span, create, meter).await?);
     }
-    let watches = fanout::quiet(peer, "/api/v1/secrets", WATCHERS[1]).await?;
+    let watches = fanout::open(peer, "/api/v1/secrets", WATCHERS[1]).await?;
     let watched = throughput(peer, 64, span, throughput::create(&path, watches.len()), meter).await?;
     drop(watches);
     for connections in CONNECTIONS {

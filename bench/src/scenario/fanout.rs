@@ -1,15 +1,15 @@
 //! Fan-out latency: how long a change takes from the writer's request until each of many watchers has read the event.
 
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use anyhow::Context;
 use bytes::Bytes;
 use http::Method;
-use http_body_util::BodyExt as _;
-use hyper::body::Incoming;
-use tokio::sync::mpsc;
+use memchr::memmem::Finder;
+use tokio::io::AsyncReadExt as _;
 
-use crate::client::{Connection, Target as Peer};
+use crate::client::{Stream, Target as Peer};
 use crate::latency::Latencies;
 use crate::scenario::api::JSON;
 
@@ -26,31 +26,9 @@ pub(super) async fn run(peer: &Peer, path: &str, watchers: usize) -> anyhow::Res
     // The watched objects are named by this prefix and a number.
     let prefix = format!("fanout-{watchers}-");
     let apart = APART * u32::try_from(watchers)?;
-    let (seen, mut arrivals) = mpsc::channel(CHANGES * watchers);
-    let watch = format!("{path}?watch=true&resourceVersion={}", revision(peer, path).await?);
-    let mut tasks = Vec::new();
-    for _ in 0..watchers {
-        let mut connection = peer.connect().await?;
-        let mut body = connection.send(Method::GET, &watch, "", Bytes::new()).await?.into_body();
-        let (seen, prefix) = (seen.clone(), prefix.clone());
-        tasks.push(tokio::spawn(async move {
-            // Dropping the connection would end its watch.
-            let _connection = connection;
-            let mut buffer = Vec::new();
-            while let Some(Ok(frame)) = body.frame().await {
-                let now = Instant::now();
-                buffer.extend_from_slice(frame.data_ref().map_or(&[][..], |data| &data[..]));
-                while let Some(end) = buffer.iter().position(|&byte| byte == b'\n') {
-                    let line: Vec<u8> = buffer.drain(..=end).collect();
-                    if let Some(number) = number(&line, prefix.as_bytes())
-                        && seen.send((number, now)).await.is_err()
-                    {
-                        return;
-                    }
-                }
-            }
-        }));
-    }
+    let name = Arc::new(Finder::new(&format!(r#""name":"{prefix}"#)).into_owned());
+    let watches = open(peer, path, watchers).await?.into_iter();
+    let tasks: Vec<_> = watches.map(|watch| tokio::spawn(arrivals(watch, name.clone()))).collect();
     let mut writer = peer.connect().await?;
     let mut sent = Vec::with_capacity(CHANGES);
     for number in 0..CHANGES {
@@ -60,33 +38,40 @@ pub(super) async fn run(peer: &Peer, path: &str, watchers: usize) -> anyhow::Res
         tokio::time::sleep(apart).await;
     }
     let mut delays = Latencies::default();
-    while delays.count() < CHANGES * watchers {
-        let (number, at) = tokio::time::timeout(Duration::from_secs(30), arrivals.recv())
-            .await
-            .with_context(|| format!("{} of {} events after 30 s", delays.count(), CHANGES * watchers))?
-            .context("every watch ended")?;
-        let begin: &Instant = sent.get(number).context("an event of an object nobody wrote")?;
-        delays.record(at.duration_since(*begin));
+    for task in tasks {
+        let ended = tokio::time::timeout(Duration::from_secs(30), task).await;
+        let (arrived, _watch) = ended.context("a watch lacks events after 30 s")???;
+        arrived.iter().zip(&sent).for_each(|(at, begin)| delays.record(at.duration_since(*begin)));
     }
-    tasks.iter().for_each(tokio::task::JoinHandle::abort);
     Ok(delays)
 }
 
-/// Opens watches on a collection that does not change. They end when the returned values are dropped.
+/// When the event of each change, which is known by `name`, was read. The watch is returned open, because closing it
+/// would delay the last event of others.
+async fn arrivals(mut watch: Stream, name: Arc<Finder<'static>>) -> anyhow::Result<(Vec<Instant>, Stream)> {
+    let (mut arrived, mut buffer) = (Vec::with_capacity(CHANGES), Vec::with_capacity(1024));
+    while arrived.len() < CHANGES {
+        anyhow::ensure!(
+            watch.read_buf(&mut buffer).await? > 0,
+            "a watch ended after {} events",
+            arrived.len()
+        );
+        let lines = memchr::memrchr(b'\n', &buffer).map_or(0, |end| end + 1);
+        arrived.extend(name.find_iter(&buffer[..lines]).map(|_| Instant::now()));
+        buffer.drain(..lines);
+    }
+    Ok((arrived, watch))
+}
+
+/// Opens watches on a collection. They end when the returned values are dropped.
 ///
 /// # Errors
 /// When the server refuses one.
-pub(super) async fn quiet(
-    peer: &Peer,
-    path: &str,
-    watchers: usize,
-) -> anyhow::Result<Vec<(Connection, Incoming)>> {
+pub(super) async fn open(peer: &Peer, path: &str, watchers: usize) -> anyhow::Result<Vec<Stream>> {
     let watch = format!("{path}?watch=true&resourceVersion={}", revision(peer, path).await?);
     let mut open = Vec::new();
     for _ in 0..watchers {
-        let mut connection = peer.connect().await?;
-        let body = connection.send(Method::GET, &watch, "", Bytes::new()).await?.into_body();
-        open.push((connection, body));
+        open.push(peer.watch(&watch).await?);
     }
     Ok(open)
 }
@@ -96,10 +81,4 @@ async fn revision(peer: &Peer, path: &str) -> anyhow::Result<String> {
     let list: serde_json::Value = serde_json::from_slice(&body)?;
     let revision = list.pointer("/metadata/resourceVersion").and_then(serde_json::Value::as_str);
     Ok(revision.context("a list without a resourceVersion")?.to_owned())
-}
-
-fn number(line: &[u8], prefix: &[u8]) -> Option<usize> {
-    let at = line.windows(prefix.len()).position(|window| window == prefix)? + prefix.len();
-    let digits = line[at..].iter().take_while(|byte| byte.is_ascii_digit()).count();
-    std::str::from_utf8(&line[at..at + digits]).ok()?.parse().ok()
 }
