@@ -247,7 +247,12 @@ async fn homes_that_cannot_reach_each_other_are_relayed_until_they_can() -> Resu
     mesh.cluster.lab.kill(Role::Agent, &one)?;
     mesh.dev(&["start", "node-1"])?;
     mesh.goes(&one, &other, "direct")?;
-    mesh.is(&one, BEHIND_NAT, "True", "the router mapped port")?;
+    // The status of the condition changes by itself, once the node has found that the mapping lets everybody in.
+    eventually("the mapping to be reported", || {
+        let conditions = &mesh.cluster.kubectl.json(&["get", "node", "node-1"])?["status"]["conditions"];
+        ensure!(conditions.to_string().contains("the router mapped port"), "{conditions}");
+        Ok(())
+    })?;
     pulse.lives()?;
     mesh.all_ask()?;
     mesh.cluster.passed()
