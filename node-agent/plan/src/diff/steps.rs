@@ -5,7 +5,8 @@
 //! set, does it activate what was added to interval maps with several columns (`nft_set_commit_update`). An element
 //! that moves into such a map, or within it, would be missing for some microseconds, and a connection that starts then
 //! gets no answer for a second. So new elements are added first, beside the old ones. Where the two would overlap, the
-//! map for all networks assigns the mark meanwhile.
+//! map for all networks assigns the mark meanwhile. The opposite order is not relied on either: on Linux 7.3 packets
+//! lost their mark when one transaction moved an element out of such a map.
 
 use ipnet::IpNet;
 
@@ -25,6 +26,9 @@ pub(super) fn between(desired: Option<&Table>, there: Option<&Table>) -> Vec<Tab
         // for all destinations.
         let egress = [names.egress_marks, names.egress_marks_default];
         add(egress, false, desired, there, [&mut first, &mut second]);
+        for maps in [ingress, egress] {
+            widen(maps, desired, there, &mut first);
+        }
     }
     let mut steps = Vec::new();
     if first != *there {
@@ -81,6 +85,23 @@ fn add(
     bridged
 }
 
+/// Adds to the table `first` the new elements for all networks, for each subject that has some in `map` so far.
+fn widen([map, all]: [&str; 2], desired: &Table, there: &Table, first: &mut Table) {
+    let (Some(old), Some(wanted), Some(set)) =
+        (there.sets.get(map), desired.sets.get(all), first.sets.get_mut(all))
+    else {
+        return;
+    };
+    for subject in old.elements.keys().filter_map(|key| key.get(..1)) {
+        if let Some(value) = wanted.elements.get(subject)
+            && wanted.same_shape(set)
+            && given(value, desired, there)
+        {
+            set.elements.entry(subject.to_vec()).or_insert_with(|| value.clone());
+        }
+    }
+}
+
 /// Whether the mark that the element assigns means the same before and after.
 fn given(value: &Value, desired: &Table, there: &Table) -> bool {
     mark_of(value).map(mark_chain).is_some_and(|chain| {
@@ -130,7 +151,7 @@ mod tests {
         compile(&Facts { mask: 0x7f, vips: vec![vip], interfaces, ..Facts::default() }).desired.nft.unwrap()
     }
 
-    /// Whether a connection is marked while additions to interval maps are not active yet.
+    /// Whether a connection is marked while the removals of a transaction are active and its additions are not.
     fn marked(maps: [&str; 2], subject: IpAddr, other: IpAddr, before: &Table, after: &Table) -> bool {
         let kept = after.sets[maps[0]]
             .elements
@@ -139,7 +160,8 @@ mod tests {
         let specific = kept
             .filter_map(parts)
             .any(|(found, network)| found == Part::from(subject) && network.contains(&other));
-        specific || after.sets[maps[1]].elements.contains_key(&vec![Part::from(subject)])
+        let whole = |table: &&Table| table.sets[maps[1]].elements.contains_key(&vec![Part::from(subject)]);
+        specific || [before, after].iter().all(whole)
     }
 
     fn way(sources: (&[usize], &[usize])) -> Vec<Table> {
