@@ -133,7 +133,8 @@ impl Target {
     /// # Errors
     /// When the server cannot be reached or refuses.
     pub(crate) async fn watch(&self, path: &str) -> anyhow::Result<Stream> {
-        let mut stream = self.dial(0).await?;
+        // Events are small: every read bypasses a buffer of this size.
+        let mut stream = self.dial(1).await?;
         let token = self.token.as_ref().map(|token| format!("authorization: Bearer {token}\r\n"));
         let request =
             format!("GET {path} HTTP/1.1\r\nhost: {}\r\n{}\r\n", self.host, token.unwrap_or_default());
