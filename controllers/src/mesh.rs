@@ -23,4 +23,4 @@ pub(crate) use control::run;
 pub use decide::{Decision, decide};
 pub use facts::NodeFact;
 pub(crate) use metrics::MeshMetrics;
-pub use pod_cidrs::{PodNetworks, allocate};
+pub use pod_cidrs::PodNetworks;

@@ -10,8 +10,9 @@ use tokio_util::task::TaskTracker;
 use super::caches::Caches;
 use super::decide::decide;
 use super::execute::Executor;
+use super::gather;
 use super::metrics::MeshMetrics;
-use super::{gather, pod_cidrs};
+use super::pod_cidrs::Allocator;
 use crate::changes::settled;
 use crate::options::Settings;
 
@@ -53,16 +54,17 @@ async fn work(
         () = shutdown.cancelled() => return Ok(()),
         synced = caches.synced() => synced?,
     }
+    let mut allocator = Allocator::default();
     let mut pause = PAUSE.0;
     loop {
         let nodes = caches.nodes();
         let facts = gather::facts(&nodes);
         let started = Instant::now();
-        let (networks, decision) = (pod_cidrs::allocate(&facts, &settings.pod_networks), decide(&facts));
-        metrics.decided(&decision, pod_cidrs::without(&facts, &networks), started.elapsed());
+        let (allocation, decision) = (allocator.allocate(&nodes, &settings.pod_networks), decide(&facts));
+        metrics.decided(&decision, allocation.lacking, started.elapsed());
         let failed = tokio::select! {
             () = shutdown.cancelled() => return Ok(()),
-            failed = executor.execute(&networks, &decision, &nodes, Timestamp::now()) => failed,
+            failed = executor.execute(&allocation.networks, &decision, &nodes, Timestamp::now()) => failed,
         };
         metrics.failed(failed);
         let wait = if failed > 0 { pause } else { RESYNC };

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use ipnet::IpNet;
 use k8s_openapi::api::core::v1::Node;
 use kube::ResourceExt;
 use litek8s_crds::{names, relays};
@@ -20,20 +21,25 @@ pub(crate) fn facts(nodes: &[Arc<Node>]) -> Vec<NodeFact> {
 fn fact(node: &Node) -> NodeFact {
     let annotation = |name: &str| node.annotations().get(name).map(String::as_str).unwrap_or_default();
     let key = annotation(names::ANNOTATION_WIREGUARD_PUBLIC_KEY);
+    NodeFact {
+        name: node.name_any(),
+        created: node.metadata.creation_timestamp.as_ref().map(|time| time.0.as_second()).unwrap_or_default(),
+        key: Some(key.to_owned()).filter(|key| !key.is_empty()),
+        pod_cidrs: pod_cidrs(node),
+        relay: relays(node.labels()),
+        reports: annotation(names::ANNOTATION_WIREGUARD_PEERS).parse().unwrap_or_default(),
+        routes: annotation(names::ANNOTATION_WIREGUARD_ROUTES).parse().unwrap_or_default(),
+    }
+}
+
+/// The pod networks of a Node.
+pub(super) fn pod_cidrs(node: &Node) -> Vec<IpNet> {
     let spec = node.spec.as_ref();
     let listed = spec.and_then(|spec| spec.pod_cidrs.as_ref()).into_iter().flatten();
     let mut pod_cidrs: Vec<_> = listed.filter_map(|cidr| cidr.parse().ok()).collect();
     let first = spec.and_then(|spec| spec.pod_cidr.as_deref()).and_then(|cidr| cidr.parse().ok());
     pod_cidrs.extend(first.filter(|first| !pod_cidrs.contains(first)));
-    NodeFact {
-        name: node.name_any(),
-        created: node.metadata.creation_timestamp.as_ref().map(|time| time.0.as_second()).unwrap_or_default(),
-        key: Some(key.to_owned()).filter(|key| !key.is_empty()),
-        pod_cidrs,
-        relay: relays(node.labels()),
-        reports: annotation(names::ANNOTATION_WIREGUARD_PEERS).parse().unwrap_or_default(),
-        routes: annotation(names::ANNOTATION_WIREGUARD_ROUTES).parse().unwrap_or_default(),
-    }
+    pod_cidrs
 }
 
 #[cfg(test)]

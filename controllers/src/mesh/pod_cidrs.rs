@@ -3,10 +3,13 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
+use std::sync::Arc;
 
 use ipnet::IpNet;
+use k8s_openapi::api::core::v1::Node;
+use kube::ResourceExt;
 
-use super::facts::NodeFact;
+use super::gather;
 
 /// The networks from which pod networks are allocated.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -33,27 +36,55 @@ impl PodNetworks {
     }
 }
 
-/// How many nodes still have no pod network after `given` is applied.
-pub(super) fn without(nodes: &[NodeFact], given: &BTreeMap<String, Vec<IpNet>>) -> usize {
-    nodes.iter().filter(|node| node.pod_cidrs.is_empty()).count() - given.len()
+/// Allocates pod networks, and remembers them until the Nodes show them.
+///
+/// A pod network cannot be changed once it is written, and the Nodes alone do not tell which are free: the cache lags
+/// behind the controller's own writes, and a write that seemed to fail may still be applied.
+#[derive(Debug, Default)]
+pub(super) struct Allocator {
+    /// By the Node's UID.
+    promised: BTreeMap<Option<String>, Vec<IpNet>>,
 }
 
-/// New pod networks by node name, for the nodes that have none. A node missing from the result gets none: all are
-/// taken.
-pub fn allocate(nodes: &[NodeFact], from: &PodNetworks) -> BTreeMap<String, Vec<IpNet>> {
-    let taken: Vec<IpNet> = nodes.iter().flat_map(|node| node.pod_cidrs.iter().copied()).collect();
-    let mut parts: Vec<Parts> =
-        from.clusters.iter().filter_map(|cluster| Parts::new(*cluster, from, &taken)).collect();
-    let mut without: Vec<&NodeFact> = nodes.iter().filter(|node| node.pod_cidrs.is_empty()).collect();
-    without.sort_by_key(|node| (node.created, &node.name));
-    let mut given = BTreeMap::new();
-    for node in without {
-        let free: Option<Vec<u64>> = parts.iter().map(Parts::free).collect();
-        let Some(free) = free.filter(|free| !free.is_empty()) else { break };
-        let networks = parts.iter_mut().zip(free).map(|(parts, number)| parts.take(number)).collect();
-        given.insert(node.name.clone(), networks);
+/// The result for the Nodes that show no pod network.
+#[derive(Debug, Default)]
+pub(super) struct Allocation {
+    /// The networks to write, by node name.
+    pub(super) networks: BTreeMap<String, Vec<IpNet>>,
+    /// The number of Nodes for which none is left.
+    pub(super) lacking: usize,
+}
+
+impl Allocator {
+    /// Serves the oldest Node first. `nodes` includes those being deleted, whose pods may still run.
+    pub(super) fn allocate(&mut self, nodes: &[Arc<Node>], from: &PodNetworks) -> Allocation {
+        let mut without: Vec<_> = nodes.iter().filter(|node| gather::pod_cidrs(node).is_empty()).collect();
+        without.sort_by_key(|node| (&node.metadata.creation_timestamp, &node.metadata.name));
+        self.promised =
+            without.iter().filter_map(|node| self.promised.remove_entry(&node.metadata.uid)).collect();
+        let shown = nodes.iter().flat_map(|node| gather::pod_cidrs(node));
+        let taken: Vec<IpNet> = shown.chain(self.promised.values().flatten().copied()).collect();
+        let mut parts: Vec<Parts> =
+            from.clusters.iter().filter_map(|cluster| Parts::new(*cluster, from, &taken)).collect();
+        let mut allocation = Allocation::default();
+        for node in without.into_iter().filter(|node| node.metadata.deletion_timestamp.is_none()) {
+            let promised = self.promised.get(&node.metadata.uid).cloned();
+            let Some(networks) = promised.or_else(|| take_one_of_each(&mut parts)) else {
+                allocation.lacking += 1;
+                continue;
+            };
+            self.promised.insert(node.uid(), networks.clone());
+            allocation.networks.insert(node.name_any(), networks);
+        }
+        allocation
     }
-    given
+}
+
+/// A free network of every address family, or none at all.
+fn take_one_of_each(families: &mut [Parts]) -> Option<Vec<IpNet>> {
+    let free: Option<Vec<u64>> = families.iter().map(Parts::free).collect();
+    let free = free.filter(|free| !free.is_empty())?;
+    Some(families.iter_mut().zip(free).map(|(parts, number)| parts.take(number)).collect())
 }
 
 /// A cluster network, divided into equal pod networks that are numbered from 0.
@@ -114,18 +145,27 @@ fn bits(address: IpAddr) -> u128 {
 
 #[cfg(test)]
 mod tests {
+    use serde_json::{Value, json};
+
     use super::*;
 
-    fn node(name: &str, cidrs: &[&str]) -> NodeFact {
-        NodeFact {
-            name: name.to_owned(),
-            pod_cidrs: cidrs.iter().map(|cidr| cidr.parse().unwrap()).collect(),
-            ..NodeFact::default()
-        }
+    fn node(name: &str, cidrs: &[&str]) -> Value {
+        json!({"metadata": {"name": name, "uid": name}, "spec": {"podCIDRs": cidrs}})
     }
 
-    fn given(nodes: &[NodeFact], from: &PodNetworks) -> Vec<String> {
-        let each = allocate(nodes, from).into_iter();
+    fn with(mut node: Value, timestamp: &str) -> Value {
+        node["metadata"][timestamp] = json!("2000-01-01T00:00:00Z");
+        node
+    }
+
+    fn given(nodes: &[Value], from: &PodNetworks) -> Vec<String> {
+        given_by(&mut Allocator::default(), nodes, from)
+    }
+
+    fn given_by(allocator: &mut Allocator, nodes: &[Value], from: &PodNetworks) -> Vec<String> {
+        let nodes: Vec<_> =
+            nodes.iter().map(|node| Arc::new(serde_json::from_value(node.clone()).unwrap())).collect();
+        let each = allocator.allocate(&nodes, from).networks.into_iter();
         each.map(|(name, networks)| {
             format!("{name} {}", networks.iter().map(ToString::to_string).collect::<Vec<_>>().join(" "))
         })
@@ -143,8 +183,29 @@ mod tests {
 
     #[test]
     fn the_older_node_comes_first() {
-        let nodes = [NodeFact { created: 9, ..node("a", &[]) }, node("b", &[])];
+        let nodes = [with(node("a", &[]), "creationTimestamp"), node("b", &[])];
         assert_eq!(given(&nodes, &PodNetworks::default()), ["a 10.42.1.0/24", "b 10.42.0.0/24"]);
+    }
+
+    #[test]
+    fn a_network_is_taken_before_its_node_shows_it() {
+        let mut allocator = Allocator::default();
+        let mut given = |nodes: &[Value]| given_by(&mut allocator, nodes, &PodNetworks::default());
+        assert_eq!(given(&[node("b", &[])]), ["b 10.42.0.0/24"]);
+        // `a` was created in the same second, and comes first by name.
+        assert_eq!(given(&[node("a", &[]), node("b", &[])]), ["a 10.42.1.0/24", "b 10.42.0.0/24"]);
+        // `b` is gone, which frees a lower network than that of `a`.
+        assert_eq!(given(&[node("a", &[]), node("c", &[])]), ["a 10.42.1.0/24", "c 10.42.0.0/24"]);
+        // Somebody else was faster with `c`.
+        let nodes = [node("a", &["10.42.1.0/24"]), node("c", &["10.42.9.0/24"]), node("d", &[])];
+        assert_eq!(given(&nodes), ["d 10.42.0.0/24"]);
+    }
+
+    #[test]
+    fn a_node_that_is_being_deleted_keeps_its_network_and_gets_none() {
+        let leaving = |node| with(node, "deletionTimestamp");
+        let nodes = [leaving(node("a", &["10.42.0.0/24"])), leaving(node("b", &[])), node("c", &[])];
+        assert_eq!(given(&nodes, &PodNetworks::default()), ["c 10.42.1.0/24"]);
     }
 
     #[test]
