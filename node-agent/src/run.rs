@@ -130,7 +130,7 @@ async fn keep(options: Options, told: CancellationToken) -> anyhow::Result<()> {
     let owner = tokio::spawn(owner.run(monitor, heard, shutdown.clone()));
     // The tasks beside the owner end with it, for whatever reason it ended.
     let beside = shutdown.child_token();
-    let (networks, known) = watch::channel(Vec::new());
+    let (networks, known) = watch::channel(None);
     // On a node with a kubelet, the container runtime connects the pods.
     let pods = match &options.cni_config_dir {
         _ if identity.registers => {

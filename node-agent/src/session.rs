@@ -85,7 +85,7 @@ pub(crate) struct Means<'a> {
     pub(crate) prober: &'a Arc<Prober>,
     pub(crate) services: &'a Services,
     /// Receives this node's pod networks.
-    pub(crate) networks: &'a watch::Sender<Vec<IpNet>>,
+    pub(crate) networks: &'a watch::Sender<Option<Vec<IpNet>>>,
     pub(crate) mesh: &'a MeshEnds,
     /// Whether the machine is shutting down.
     pub(crate) stopping: &'a watch::Receiver<bool>,

@@ -202,5 +202,13 @@ async fn the_network_plugin_speaks_cni() -> Result<()> {
     ensure!(!tables.contains("litek8s-pods"), "{tables}");
     let again = first.done("ADD", "a", json!({"cniVersion": "1.0.0"}))?;
     ensure!(first_address(&again) != first_address(&added), "an address rests before it is given again");
+
+    // The network of a deleted Node may go to another, so no further pod gets an address of it. The agent registers
+    // anew, and finds all networks taken.
+    let all = json!({"apiVersion": "v1", "kind": "Node", "metadata": {"name": "all"}, "spec": {"podCIDR": "10.42.0.0/16"}});
+    cluster.kubectl.apply(&all.to_string())?;
+    cluster.kubectl.ok(&["delete", "node", "node-1"])?;
+    eventually("the plugin to have no network", || first.refused("STATUS", "", none()))?;
+    ensure!(second.refused("ADD", "b", none())? == 50);
     cluster.passed()
 }

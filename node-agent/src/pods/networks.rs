@@ -6,27 +6,19 @@ use futures::StreamExt;
 use ipnet::IpNet;
 use k8s_openapi::api::core::v1::Node;
 use kube::runtime::WatchStreamExt;
-use kube::runtime::watcher::{self, watcher};
+use kube::runtime::watcher::watch_object;
 use kube::{Api, Client};
 use tokio::sync::watch;
 
 /// Reports the Node's pod networks and all their changes, without end. While the API is away, the last ones remain
-/// valid.
-pub(crate) async fn follow(client: Client, node: String, tell: watch::Sender<Vec<IpNet>>) {
-    let own = watcher::Config::default().fields(&format!("metadata.name={node}"));
-    let events = watcher(Api::<Node>::all(client), own).default_backoff().applied_objects();
-    let mut nodes = std::pin::pin!(events);
+/// valid. Without a Node there are none, because another node may get them.
+pub(crate) async fn follow(client: Client, node: String, tell: watch::Sender<Option<Vec<IpNet>>>) {
+    let mut nodes = std::pin::pin!(watch_object(Api::<Node>::all(client), &node).default_backoff());
     while let Some(node) = nodes.next().await {
         // Errors of the Node watch are already logged by the mesh's watch.
         let Ok(node) = node else { continue };
-        let networks = of(&node);
-        tell.send_if_modified(|known| {
-            let news = !networks.is_empty() && *known != networks;
-            if news {
-                *known = networks;
-            }
-            news
-        });
+        let networks = node.as_ref().map(of).unwrap_or_default();
+        tell.send_if_modified(|known| known.replace(networks) != *known);
     }
 }
 

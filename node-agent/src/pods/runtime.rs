@@ -33,12 +33,12 @@ const LOOK: Duration = Duration::from_secs(5);
 /// that, so that pods can start while the agent is away.
 pub(crate) async fn configure(
     directory: PathBuf,
-    mut networks: watch::Receiver<Vec<IpNet>>,
+    mut networks: watch::Receiver<Option<Vec<IpNet>>>,
     shutdown: CancellationToken,
 ) {
     let mut failing = false;
     loop {
-        let known = networks.borrow_and_update().clone();
+        let known = networks.borrow_and_update().clone().unwrap_or_default();
         let kept = keep(&directory, &known).await;
         if let Err(error) = &kept
             && !failing

@@ -48,14 +48,14 @@ struct Stored {
 struct Pods {
     cables: Cables,
     file: PathBuf,
-    networks: watch::Receiver<Vec<IpNet>>,
+    networks: watch::Receiver<Option<Vec<IpNet>>>,
     stored: Stored,
 }
 
 /// Handles the requests of plugins until `shutdown`. Pods stay connected after that.
 pub(crate) async fn serve(
     state_dir: PathBuf,
-    networks: watch::Receiver<Vec<IpNet>>,
+    networks: watch::Receiver<Option<Vec<IpNet>>>,
     shutdown: CancellationToken,
 ) {
     match open(&state_dir, networks).await {
@@ -66,7 +66,7 @@ pub(crate) async fn serve(
 
 async fn open(
     state_dir: &Path,
-    networks: watch::Receiver<Vec<IpNet>>,
+    networks: watch::Receiver<Option<Vec<IpNet>>>,
 ) -> anyhow::Result<(UnixListener, Pods)> {
     files::private_directory(state_dir)?;
     let file = state_dir.join(FILE);
@@ -150,8 +150,7 @@ impl Pods {
     }
 
     async fn answer(&mut self, question: Question) -> Answer {
-        let known = self.networks.borrow_and_update().clone();
-        if !known.is_empty() {
+        if let Some(known) = self.networks.borrow_and_update().clone() {
             self.stored.networks = known;
         }
         match question {
