@@ -53,11 +53,12 @@ pub(crate) fn give<'a>(facts: &'a Facts, memory: &Memory) -> Cow<'a, Facts> {
     }
     order.sort_by_key(|(service, ..)| (service.created, &service.key));
     let networks = networks::judge(facts, memory);
-    let mut holders: BTreeMap<IpAddr, &VipService> = BTreeMap::new();
+    // An address has two holders for a moment if a VipAddress of a deleted Service was created late.
+    let mut holders: BTreeMap<IpAddr, Vec<&VipService>> = BTreeMap::new();
     let mut placed: BTreeMap<&VipService, Vec<IpAddr>> = BTreeMap::new();
     for address in facts.addresses.iter().filter(|address| address.managed) {
         let Some(ip) = address.ip() else { continue };
-        holders.insert(ip, &address.spec.service);
+        holders.entry(ip).or_default().push(&address.spec.service);
         placed.entry(&address.spec.service).or_default().push(ip);
     }
     let mut taken = Taken::new(facts, &networks);
@@ -76,7 +77,7 @@ pub(crate) fn give<'a>(facts: &'a Facts, memory: &Memory) -> Cow<'a, Facts> {
             let stays = |ip: &IpAddr| {
                 cidr::family(*ip) == family
                     && !kept.contains(ip)
-                    && holders.get(ip).is_none_or(|holder| **holder == service.key)
+                    && holders.get(ip).is_none_or(|holders| holders.contains(&&service.key))
                     && is_of(facts, &networks, service, unnamed, *ip)
             };
             if let Some(ip) = before.iter().copied().find(stays) {

@@ -63,6 +63,19 @@ fn a_service_that_names_no_address_gets_the_lowest_free_one_and_keeps_it() {
 }
 
 #[test]
+fn an_address_stays_when_a_deleted_service_turns_out_to_have_had_it() {
+    let pool = ["203.0.113.20-203.0.113.22"];
+    let mut before = world(&["gone"], &pool);
+    settle(&mut before, &mut Memory::default());
+    for at in [0, 1] {
+        let (mut facts, mut memory) = (world(&["web"], &pool), Memory::default());
+        settle(&mut facts, &mut memory);
+        facts.addresses.insert(at, before.addresses[0].clone());
+        assert_eq!(given(&give(&facts, &memory)), memory.given);
+    }
+}
+
+#[test]
 fn an_address_stays_without_endpoints_without_a_pool_and_without_its_network() {
     let mut facts = world(&["web"], &["203.0.113.20/32"]);
     let mut memory = Memory::default();
