@@ -34,7 +34,7 @@ use crate::join::Join;
 use crate::metrics::{RequestLabels, dry_run as requested_dry_run};
 use crate::request::{Annotations, RequestContext, RequestInfo, UserInfo, Warnings};
 use crate::response::{self, Output, Response};
-use crate::server::Handler;
+use crate::server::{Drain, Handler};
 
 const AUDIT_ID: HeaderName = HeaderName::from_static("audit-id");
 const FLOW_SCHEMA: HeaderName = HeaderName::from_static("x-kubernetes-pf-flowschema-uid");
@@ -62,6 +62,8 @@ pub struct Stack {
     pub flow_control: FlowControl,
     /// The timeout of requests that are not long-running.
     pub request_timeout: Duration,
+    /// Ends connections and long-running requests.
+    pub drain: Drain,
 }
 
 impl Handler for Stack {
@@ -126,7 +128,7 @@ impl Handler for Stack {
         }
         let response = if long_running && response.status().is_success() {
             let counted = self.api.metrics.long_running(&labels);
-            response.map(|body| ending::until(body, self.api.shutdown.child_token(), counted, at_end))
+            response.map(|body| ending::until(body, self.drain.begin.clone(), counted, at_end))
         } else if whole && gzip {
             compression::compressed(response)
         } else {

@@ -134,6 +134,7 @@ impl Server {
         let seats = options.max_requests_inflight.saturating_add(options.max_mutating_requests_inflight);
         let flow_control = FlowControl::new(&api.replica, seats, &api.metrics);
         let stack = Stack {
+            drain: Drain::default(),
             api,
             in_process: InProcess::default(),
             join: Join { authority, tokens },
@@ -177,13 +178,14 @@ impl Server {
             }
             None => None,
         };
-        let (drain, connections, background) = (Drain::default(), TaskTracker::new(), TaskTracker::new());
+        let (drain, connections, background) = (stack.drain.clone(), TaskTracker::new(), TaskTracker::new());
         for listener in listeners {
             if let Ok(address) = listener.local_addr() {
                 tracing::info!(%address, "serving");
             }
+            let stop = stack.api.shutdown.clone();
             let serving =
-                server::serve(listener, tls.clone(), stack.clone(), drain.clone(), connections.clone());
+                server::serve(listener, tls.clone(), stack.clone(), stop, drain.clone(), connections.clone());
             background.spawn(serving);
         }
         let stop = CancellationToken::new();
@@ -263,14 +265,14 @@ async fn stop_in_order(
     servers::leave(api).await;
     servers::hand_over(api).await;
     stop.cancel();
-    drain.begin.cancel();
+    drain.begin.raise();
     api.shutdown.cancel();
     connections.close();
     let grace = Duration::from_secs(options.shutdown_grace);
     if tokio::time::timeout(grace, connections.wait()).await.is_err() {
         tracing::warn!(open = connections.len(), "requests did not end in time");
     }
-    drain.end.cancel();
+    drain.end.raise();
     connections.wait().await;
     api.streams.ended().await;
 }

@@ -9,6 +9,7 @@ use std::sync::Arc;
 
 use hyper::body::Incoming;
 use litek8s_daemon::accept::{self, Accepted};
+use litek8s_raft::Signal;
 use tokio::net::TcpListener;
 use tokio_rustls::TlsAcceptor;
 use tokio_util::sync::CancellationToken;
@@ -35,37 +36,33 @@ pub trait Handler: Send + Sync + 'static {
     ) -> impl Future<Output = Response> + Send;
 }
 
-/// The two steps of a shutdown.
+/// The two steps in which connections end at a shutdown.
 #[derive(Debug, Clone, Default)]
 pub struct Drain {
-    /// Accepts no new connections. Open ones end after the requests that they are serving.
-    pub begin: CancellationToken,
+    /// Connections end after the requests that they are serving.
+    pub begin: Signal,
     /// Ends all remaining connections at once.
-    pub end: CancellationToken,
+    pub end: Signal,
 }
 
-impl Drain {
-    /// The same steps for one connection. Each poll of a token takes its lock, which connections should not share.
-    fn child(&self) -> Self {
-        Self { begin: self.begin.child_token(), end: self.end.child_token() }
-    }
-}
-
-/// Serves connections of a listener until `drain` begins. `tasks` has the tasks of the connections.
+/// Accepts connections until `stop`, and serves them until `drain` ends them. `tasks` has their tasks.
 pub async fn serve<H: Handler>(
     listener: TcpListener,
     tls: Arc<rustls::ServerConfig>,
     handler: Arc<H>,
+    stop: CancellationToken,
     drain: Drain,
     tasks: TaskTracker,
 ) {
     let acceptor = TlsAcceptor::from(tls);
-    accept::each(listener, MAX_CONNECTIONS, &drain.begin, |Accepted { stream, from, permit }| {
-        let (acceptor, handler, drain) = (acceptor.clone(), handler.clone(), drain.child());
+    accept::each(listener, MAX_CONNECTIONS, &stop, |Accepted { stream, from, permit }| {
+        let (acceptor, handler, drain) = (acceptor.clone(), handler.clone(), drain.clone());
         tasks.spawn(async move {
             let _permit = permit;
-            let end = drain.end.clone();
-            end.run_until_cancelled(connection::connection(stream, from, acceptor, handler, drain)).await;
+            tokio::select! {
+                () = drain.end.raised() => {}
+                () = connection::connection(stream, from, acceptor, handler, drain.clone()) => {}
+            }
         });
     })
     .await;

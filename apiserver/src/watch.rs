@@ -11,6 +11,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
+use litek8s_raft::Listener;
 use litek8s_store::{Object, Revision};
 use tokio::time::{Instant, Sleep};
 
@@ -63,7 +64,9 @@ pub(crate) struct Watch {
     end_of_existing: bool,
     cursor: Revision,
     /// Wakes only for events of the resource.
-    changes: tokio::sync::watch::Receiver<Revision>,
+    changes: Listener,
+    /// Whether there may be events after the cursor that `changes` will not announce.
+    behind: bool,
     /// The resource, and a notification to check whether it is still served: a changed definition ends its watches.
     served: Arc<Served>,
     registry: tokio::sync::watch::Receiver<()>,
@@ -77,7 +80,7 @@ pub(crate) struct Watch {
 impl Watch {
     /// A watch that has sent nothing yet.
     pub(crate) fn new(api: Arc<Api>, plan: WatchPlan) -> Self {
-        let changes = api.replica.changes(&plan.served.key);
+        let changes = api.replica.listen(&plan.served.key);
         let bookmark_at = plan.bookmarks.then(|| next_bookmark(plan.deadline)).flatten();
         Self {
             served: plan.served.clone(),
@@ -89,6 +92,7 @@ impl Watch {
             end_of_existing: plan.end_of_existing,
             cursor: plan.cursor,
             changes,
+            behind: true,
             timer: Box::pin(tokio::time::sleep_until(bookmark_at.unwrap_or(plan.deadline))),
             bookmark_at,
             deadline: plan.deadline,
@@ -112,11 +116,11 @@ impl Watch {
             self.write_existing(&mut out);
         }
         while out.is_empty() && !self.ended {
-            let behind = self.write_events(&mut out);
-            if behind || !out.is_empty() || self.ended {
-                continue;
+            if self.behind {
+                self.behind = self.write_events(&mut out);
+            } else {
+                self.wait(&mut out).await;
             }
-            self.wait(&mut out).await;
         }
         (!out.is_empty()).then(|| out.freeze())
     }
@@ -139,8 +143,6 @@ impl Watch {
 
     /// Writes events after the cursor. Returns true if more events are waiting.
     fn write_events(&mut self, out: &mut BytesMut) -> bool {
-        // Marked before the view is taken, so that an event in between wakes the watch once more.
-        self.changes.mark_unchanged();
         let view = self.api.replica.view();
         let events = match view.events_of(&self.served.key, self.cursor, BATCH) {
             Ok(events) => events,
@@ -173,7 +175,7 @@ impl Watch {
         // Only the resources of a CustomResourceDefinition can change.
         let custom = self.served.resource.custom;
         tokio::select! {
-            changed = self.changes.changed() => self.ended = changed.is_err(),
+            () = self.changes.next() => self.behind = true,
             _ = self.registry.changed(), if custom => {
                 if !self.api.registry.still_serves(&self.served) {
                     while self.write_events(out) {}
@@ -192,7 +194,7 @@ impl Watch {
         }
         if self.bookmark_at.is_some() {
             // Other resources may have changed meanwhile. Move the cursor to the newest revision before it is sent.
-            self.write_events(out);
+            self.behind = self.write_events(out);
             if self.ended {
                 return;
             }

@@ -14,6 +14,7 @@ use openraft::storage::{ApplyResponder, EntryResponder, RaftSnapshotBuilder, Raf
 use tokio::sync::watch;
 
 use crate::config::Flushing;
+use crate::signal::Signal;
 use crate::snapshot::{SnapshotFile, Snapshots, State};
 use crate::types::{Answer, LogId, Snapshot, SnapshotMeta, StoredMembership, TypeConfig};
 
@@ -26,10 +27,26 @@ const BATCH: usize = 256;
 pub(crate) struct Published {
     view: RwLock<View>,
     revision: watch::Sender<Revision>,
-    /// One channel for each resource that has been subscribed to.
-    resources: RwLock<BTreeMap<GroupResource, watch::Sender<Revision>>>,
+    /// Every resource that has been subscribed to.
+    resources: RwLock<BTreeMap<GroupResource, Subscribers>>,
     /// The index of the last entry applied, plus one; 0 if none was.
     applied: AtomicU64,
+}
+
+/// Those who wait for changes to the objects of one resource.
+#[derive(Clone)]
+pub(crate) struct Subscribers {
+    /// The revision of the last change.
+    pub(crate) revision: watch::Sender<Revision>,
+    pub(crate) signal: Signal,
+}
+
+impl Subscribers {
+    fn wake(&self, revision: Revision) {
+        if raise(&self.revision, revision) {
+            self.signal.raise();
+        }
+    }
 }
 
 impl Published {
@@ -54,11 +71,13 @@ impl Published {
         self.revision.subscribe()
     }
 
-    /// A channel with the revision of the last change to objects of `resource`.
-    pub(crate) fn changes(&self, resource: &GroupResource) -> watch::Receiver<Revision> {
+    pub(crate) fn subscribers(&self, resource: &GroupResource) -> Subscribers {
         let mut resources = self.resources.write().unwrap_or_else(PoisonError::into_inner);
-        let sender = resources.entry(resource.clone());
-        sender.or_insert_with(|| watch::Sender::new(self.view().revision())).subscribe()
+        let none = || Subscribers {
+            revision: watch::Sender::new(self.view().revision()),
+            signal: Signal::default(),
+        };
+        resources.entry(resource.clone()).or_insert_with(none).clone()
     }
 
     fn publish(&self, view: View, applied: Option<LogId>) {
@@ -72,17 +91,17 @@ impl Published {
         match view.events_after(before, usize::MAX) {
             Ok(events) => {
                 let changed = events.iter().filter_map(|event| resources.get(&event.object.key.resource));
-                changed.for_each(|sender| raise(sender, view.revision()));
+                changed.for_each(|subscribers| subscribers.wake(view.revision()));
             }
             // After a snapshot of another server the events are unknown, so every resource may have changed.
-            Err(_) => resources.values().for_each(|sender| raise(sender, view.revision())),
+            Err(_) => resources.values().for_each(|subscribers| subscribers.wake(view.revision())),
         }
     }
 }
 
-/// Wakes the subscribers if the revision is a new one.
-fn raise(sender: &watch::Sender<Revision>, revision: Revision) {
-    sender.send_if_modified(|present| std::mem::replace(present, revision) != revision);
+/// Wakes the subscribers if the revision is a new one, and returns whether it is.
+fn raise(sender: &watch::Sender<Revision>, revision: Revision) -> bool {
+    sender.send_if_modified(|present| std::mem::replace(present, revision) != revision)
 }
 
 fn count(applied: Option<LogId>) -> u64 {

@@ -37,6 +37,7 @@ use crate::network::Network;
 use crate::peer::{Peer, Start};
 use crate::proposer::Proposer;
 use crate::runtime::{Seeded, kept, spawn};
+use crate::signal::Listener;
 use crate::snapshot::{Arriving, Snapshots, State};
 use crate::status::{Leadership, Quorum, ReplicaStatus};
 use crate::storage::LogStorage;
@@ -236,7 +237,12 @@ impl Replica {
 
     /// A channel with the revision of the last change to objects of one resource.
     pub fn changes(&self, resource: &GroupResource) -> watch::Receiver<Revision> {
-        self.inner.published.changes(resource)
+        self.inner.published.subscribers(resource).revision.subscribe()
+    }
+
+    /// As [`Replica::changes`] without the revision, for subscribers of which there are thousands.
+    pub fn listen(&self, resource: &GroupResource) -> Listener {
+        self.inner.published.subscribers(resource).signal.listen()
     }
 
     /// A channel that says whether this server leads.

@@ -90,7 +90,7 @@ where
     let mut serving = std::pin::pin!(builder.serve_connection(TokioIo::new(stream), service));
     tokio::select! {
         served = serving.as_mut() => return served,
-        () = drain.begin.cancelled() => serving.as_mut().graceful_shutdown(),
+        () = drain.begin.raised() => serving.as_mut().graceful_shutdown(),
     }
     serving.await
 }
@@ -106,7 +106,7 @@ where
         async move {
             let mut response = answered.await;
             // An upgraded connection is no longer the server's to close.
-            if begin.is_cancelled() && response.status() != http::StatusCode::SWITCHING_PROTOCOLS {
+            if begin.was_raised() && response.status() != http::StatusCode::SWITCHING_PROTOCOLS {
                 response.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
             }
             Ok::<_, std::convert::Infallible>(response)
@@ -117,7 +117,7 @@ where
     let serving = builder.serve_connection(TokioIo::new(stream), service).with_upgrades();
     let mut serving = std::pin::pin!(serving);
     let lingered = async {
-        drain.begin.cancelled().await;
+        drain.begin.raised().await;
         tokio::time::sleep(LINGER).await;
         // On a busy machine the runtime may not have looked yet at what has arrived meanwhile.
         tokio::task::yield_now().await;

@@ -78,7 +78,7 @@ async fn a_request_that_arrived_before_its_connection_is_closed_is_answered() {
         response(&mut client).await;
         clients.push(client);
     }
-    drain.begin.cancel();
+    drain.begin.raise();
     // Lets every connection begin to wait for one more request.
     tokio::task::yield_now().await;
     for client in &mut clients {
