@@ -36,6 +36,7 @@ impl Strategy for Service {
             return Ok(());
         }
         carry_over(object, old);
+        drop_leftovers(object, old);
         settle(object);
         allocate::addresses(cx, object)?;
         allocate::ports(cx, object)
@@ -71,6 +72,16 @@ fn is_headless(object: &Value) -> bool {
     object["spec"]["clusterIP"] == "None" || object["spec"]["clusterIPs"][0] == "None"
 }
 
+/// Whether the type of the Service allows node ports.
+fn is_published(object: &Value) -> bool {
+    matches!(kind(object), "NodePort" | "LoadBalancer")
+}
+
+/// Whether the Service can be reached from outside the cluster.
+fn is_external(object: &Value) -> bool {
+    is_published(object) || (kind(object) == "ClusterIP" && !object["spec"]["externalIPs"][0].is_null())
+}
+
 /// Whether the Service gets node ports.
 fn has_node_ports(object: &Value) -> bool {
     match kind(object) {
@@ -90,8 +101,11 @@ fn is_checked(spec: &Value) -> bool {
 fn settle(object: &mut Value) {
     let kind = kind(object).to_owned();
     let headless = is_headless(object);
-    let has_external = object["spec"]["externalIPs"].as_array().is_some_and(|l| !l.is_empty());
+    let external = is_external(object);
     let spec = metadata::object(object, "spec");
+    if spec["sessionAffinity"] == "None" {
+        spec["sessionAffinityConfig"] = Value::Null;
+    }
     let mut default = |field: &str, value: Value| {
         if spec[field].is_null() || spec[field] == "" {
             spec[field] = value;
@@ -103,8 +117,7 @@ fn settle(object: &mut Value) {
         return remove_nulls(spec);
     }
     default("internalTrafficPolicy", Value::from("Cluster"));
-    let published = matches!(kind.as_str(), "NodePort" | "LoadBalancer");
-    if published || (has_external && !headless) {
+    if external {
         default("externalTrafficPolicy", Value::from("Cluster"));
     }
     if kind == "LoadBalancer" {
@@ -131,20 +144,10 @@ fn remove_nulls(value: &mut Value) {
 
 /// Keeps the allocated addresses and ports that the update does not name and the Service still needs.
 fn carry_over(object: &mut Value, old: &Value) {
-    let (now, before) = (kind(object).to_owned(), kind(old).to_owned());
+    let addressed = kind(object) != "ExternalName" && kind(old) != "ExternalName";
+    let published = is_published(object);
     let spec = metadata::object(object, "spec");
-    if now == "ExternalName" {
-        // Addresses are removed implicitly only if the update did not change them.
-        if before != "ExternalName" {
-            for field in ["clusterIP", "clusterIPs", "ipFamilies", "ipFamilyPolicy"] {
-                if spec[field] == old["spec"][field] {
-                    spec[field] = Value::Null;
-                }
-            }
-        }
-        return remove_nulls(spec);
-    }
-    if before != "ExternalName" {
+    if addressed {
         let first = spec["clusterIP"].as_str().unwrap_or_default().to_owned();
         if first.is_empty() && spec["clusterIPs"].as_array().is_none_or(Vec::is_empty) {
             for field in ["clusterIP", "clusterIPs"] {
@@ -163,11 +166,11 @@ fn carry_over(object: &mut Value, old: &Value) {
             }
         }
     }
-    if matches!(now.as_str(), "NodePort" | "LoadBalancer") {
+    if published {
         carry_ports(spec, &old["spec"]["ports"]);
-        carry_balancer(spec, &old["spec"]);
-    } else if matches!(before.as_str(), "NodePort" | "LoadBalancer") {
-        drop_ports(spec, &old["spec"]["ports"]);
+    }
+    if is_checked(spec) && is_checked(&old["spec"]) && spec["healthCheckNodePort"].is_null() {
+        spec["healthCheckNodePort"] = old["spec"]["healthCheckNodePort"].clone();
     }
     remove_nulls(spec);
 }
@@ -190,24 +193,32 @@ fn carry_ports(spec: &mut Value, old: &Value) {
     }
 }
 
-/// Keeps the fields of a load balancer while the Service is one. With another type they are removed, unless the update
-/// sets them anew.
-fn carry_balancer(spec: &mut Value, old: &Value) {
-    let health = "healthCheckNodePort";
-    let mut gone = Vec::new();
-    if !is_checked(spec) {
-        gone.push(health);
-    } else if spec[health].is_null() && is_checked(old) {
-        spec[health] = old[health].clone();
+/// Removes what the Service had and has no use for any more, as kube-apiserver does. What the update sets anew is left
+/// to validation.
+fn drop_leftovers(object: &mut Value, old: &Value) {
+    let balancer = kind(object) == "LoadBalancer";
+    let uses: [(bool, &[&str]); 4] = [
+        (
+            kind(object) != "ExternalName",
+            &["clusterIP", "clusterIPs", "ipFamilies", "ipFamilyPolicy", "internalTrafficPolicy"],
+        ),
+        (is_external(object), &["externalTrafficPolicy"]),
+        (balancer, &["allocateLoadBalancerNodePorts", "loadBalancerClass"]),
+        (is_checked(&object["spec"]), &["healthCheckNodePort"]),
+    ];
+    if !balancer {
+        metadata::object(object, "status")["loadBalancer"] = json!({});
     }
-    if spec["type"] != "LoadBalancer" {
-        gone.extend(["allocateLoadBalancerNodePorts", "loadBalancerClass"]);
+    if is_published(old) && !is_published(object) {
+        drop_ports(&mut object["spec"], &old["spec"]["ports"]);
     }
-    for field in gone {
-        if spec[field] == old[field] {
+    let spec = metadata::object(object, "spec");
+    for field in uses.into_iter().filter(|(used, _)| !used).flat_map(|(_, fields)| fields) {
+        if spec[field] == old["spec"][field] {
             spec[field] = Value::Null;
         }
     }
+    remove_nulls(spec);
 }
 
 /// Removes the node ports of a Service that is no longer published, unless the update sets new ones.
@@ -218,11 +229,6 @@ fn drop_ports(spec: &mut Value, old: &Value) {
             port["nodePort"] = Value::Null;
         }
         remove_nulls(port);
-    }
-    for field in
-        ["externalTrafficPolicy", "allocateLoadBalancerNodePorts", "healthCheckNodePort", "loadBalancerClass"]
-    {
-        spec[field] = Value::Null;
     }
 }
 

@@ -38,11 +38,35 @@ fn an_update_that_names_no_address_keeps_the_old_one() {
     assert_eq!(new["spec"]["clusterIPs"], json!(["10.43.0.9"]));
     assert_eq!(new["spec"]["ports"][0]["nodePort"], 30001);
     let mut plain = json!({"spec": {"type": "ClusterIP", "ports": [{"port": 80, "nodePort": 30001}]}});
-    carry_over(&mut plain, &old);
+    drop_leftovers(&mut plain, &old);
     assert!(plain["spec"]["ports"][0].get("nodePort").is_none());
     let mut name = json!({"spec": {"type": "ExternalName", "externalName": "x", "clusterIP": "10.43.0.9", "clusterIPs": ["10.43.0.9"]}});
-    carry_over(&mut name, &old);
+    drop_leftovers(&mut name, &old);
     assert!(addresses(&name).is_empty());
+}
+
+#[test]
+fn a_service_loses_what_its_new_type_has_no_use_for() {
+    let old = json!({"status": {"loadBalancer": {"ingress": [{"ip": "203.0.113.1"}]}}, "spec": {
+        "type": "LoadBalancer", "externalIPs": ["203.0.113.1"], "externalTrafficPolicy": "Local",
+        "healthCheckNodePort": 30002, "loadBalancerClass": "a", "ports": [{"port": 80, "nodePort": 30001}],
+    }});
+    let changed = |old: &Value, field: &str, value: Value| {
+        let mut new = old.clone();
+        new["spec"][field] = value;
+        drop_leftovers(&mut new, old);
+        new
+    };
+    assert_eq!(changed(&old, "type", json!("LoadBalancer")), old);
+    let spec = json!({"type": "ExternalName", "externalIPs": ["203.0.113.1"], "ports": [{"port": 80}]});
+    assert_eq!(
+        changed(&old, "type", json!("ExternalName")),
+        json!({"spec": spec, "status": {"loadBalancer": {}}})
+    );
+    let plain = changed(&old, "type", json!("ClusterIP"));
+    assert_eq!(plain["spec"]["externalTrafficPolicy"], "Local", "it still has an external address");
+    let inner = changed(&plain, "externalIPs", Value::Null);
+    assert_eq!(inner["spec"], json!({"type": "ClusterIP", "ports": [{"port": 80}]}));
 }
 
 #[test]
