@@ -4,7 +4,7 @@
 //! A write passes two phases, as upstream: [`mutate`] runs before the strategy prepares and validates the object,
 //! [`judge`] after it. [`body`] does both for subresources whose request body is of another kind than the object.
 
-mod amount;
+pub(crate) mod amount;
 mod attributes;
 pub(crate) mod authorizer;
 mod compiled;

@@ -30,6 +30,11 @@ SCALARS = {
 }
 # Structs that are `null` or left out when zero, not `{}`.
 VALUE_STRUCTS = {"time", "microtime", "duration", "fieldsv1", "quantity", "intstr", "raw", "json"}
+# Fields that Go clients send even when they are zero, and whose zero asks for the default.
+ZERO_IS_ABSENT = {
+    "flowcontrol/v1": {"handSize", "matchingPrecedence", "queueLengthLimit", "queues"},
+    "rbac/v1": {"apiGroup"},
+}
 
 
 class Repository:
@@ -204,7 +209,7 @@ class Table:
             return f" + {number} {target}"
         target, by_value = self.wrapped(package, go)
         flags = []
-        omit = "omitempty" in parts or "omitzero" in parts
+        omit = "omitempty" in parts or "omitzero" in parts or parts[0] in ZERO_IS_ABSENT.get(package, ())
         values = {k: v for k, _, v in (t[1:].partition("=") for t in tags)}
         if not (omit or "optional" in values or "k8s:optional" in values):
             flags.append("r")

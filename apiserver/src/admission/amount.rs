@@ -62,7 +62,28 @@ pub(super) fn show(amount: i128, like: &str) -> String {
 
 /// The effective `requests` or `limits` of a pod (`field`): the sum of all containers that run together, sidecars
 /// included, or the largest need of an init container if that is higher, plus the overhead of the pod's RuntimeClass.
+/// What the pod states as a whole (KEP-2837) counts if it is more.
 pub(super) fn of_pod(spec: &Value, field: &str) -> Amounts {
+    let mut amounts = of_containers(spec, field);
+    at_least(&mut amounts, &all(&spec["resources"][field]));
+    let mut overhead = all(&spec["overhead"]);
+    overhead.retain(|name, _| field == "requests" || amounts.contains_key(name));
+    add(&mut amounts, &overhead);
+    amounts
+}
+
+/// Gives a pod that has limits as a whole the requests that it lacks: those of its containers, or else its limits.
+pub(crate) fn default_pod_requests(spec: &mut Value) {
+    let Some(mut requests) = spec["resources"]["limits"].as_object().cloned() else { return };
+    let containers = of_containers(spec, "requests");
+    for (name, like) in [("cpu", ""), ("memory", "Mi")] {
+        requests.extend(containers.get(name).map(|amount| (name.to_owned(), show(*amount, like).into())));
+    }
+    requests.extend(spec["resources"]["requests"].as_object().cloned().unwrap_or_default());
+    spec["resources"]["requests"] = requests.into();
+}
+
+fn of_containers(spec: &Value, field: &str) -> Amounts {
     let of = |container: &Value| all(&container["resources"][field]);
     let mut running = Amounts::new();
     for container in spec["containers"].as_array().into_iter().flatten() {
@@ -83,10 +104,6 @@ pub(super) fn of_pod(spec: &Value, field: &str) -> Amounts {
         }
     }
     at_least(&mut running, &starting);
-    let overhead = all(&spec["overhead"]);
-    let counted = overhead.into_iter().filter(|(name, _)| field == "requests" || running.contains_key(name));
-    let counted: Amounts = counted.collect();
-    add(&mut running, &counted);
     running
 }
 
@@ -102,6 +119,19 @@ pub(super) fn containers(spec: &Value) -> impl Iterator<Item = (&str, &Value)> {
 mod tests {
     use super::*;
     use serde_json::json;
+
+    #[test]
+    fn what_a_pod_states_as_a_whole_counts_and_hides_nothing() {
+        let mut spec = json!({
+            "resources": {"limits": {"cpu": "2", "memory": "1Gi"}},
+            "containers": [{"resources": {"requests": {"memory": "64Mi"}, "limits": {"memory": "64Mi"}}}],
+        });
+        default_pod_requests(&mut spec);
+        assert_eq!(spec["resources"]["requests"], json!({"cpu": "2", "memory": "64Mi"}));
+        assert_eq!(of_pod(&spec, "limits"), all(&spec["resources"]["limits"]));
+        spec["resources"]["requests"]["memory"] = json!("1");
+        assert_eq!(show(of_pod(&spec, "requests")["memory"], "Mi"), "64Mi");
+    }
 
     #[test]
     fn a_pod_needs_what_runs_together_or_more_while_it_starts() {

@@ -7,6 +7,7 @@ use litek8s_machinery::field::FieldError;
 use serde_json::{Value, json};
 
 use super::{Strategy, WriteContext};
+use crate::admission::amount;
 use crate::endpoints::metadata;
 use crate::response::Failure;
 
@@ -22,6 +23,7 @@ impl Strategy for Pod {
     }
 
     fn prepare_create(&self, _: &WriteContext<'_>, object: &mut Value) -> Result<(), Failure> {
+        amount::default_pod_requests(metadata::object(object, "spec"));
         let class = qos_class(&object["spec"]);
         object["status"] = json!({"phase": "Pending", "qosClass": class});
         let spec = metadata::object(object, "spec");
@@ -101,12 +103,14 @@ fn keep_all_but(object: &mut Value, old: &Value, field: &str) {
 }
 
 /// `Guaranteed` when every container limits CPU and memory to what it requests, `BestEffort` when no container has
-/// requests or limits.
+/// requests or limits. If the pod has resources as a whole, these decide.
 fn qos_class(spec: &Value) -> &'static str {
     let mut any = false;
     let mut guaranteed = true;
     let lists = ["containers", "initContainers"];
-    for container in lists.iter().flat_map(|l| spec[*l].as_array().into_iter().flatten()) {
+    let containers = lists.iter().flat_map(|l| spec[*l].as_array().into_iter().flatten());
+    let whole = spec["resources"].as_object().is_some_and(|stated| !stated.is_empty());
+    for container in if whole { vec![spec] } else { containers.collect() } {
         for resource in ["cpu", "memory"] {
             let limit = &container["resources"]["limits"][resource];
             let request = &container["resources"]["requests"][resource];
@@ -131,6 +135,8 @@ mod tests {
         assert_eq!(qos_class(&pod(json!({}))), "BestEffort");
         assert_eq!(qos_class(&pod(json!({"requests": {"cpu": "1"}}))), "Burstable");
         assert_eq!(qos_class(&pod(json!({"limits": {"cpu": "1", "memory": "1Gi"}}))), "Guaranteed");
+        let whole = json!({"containers": [{}], "resources": {"limits": {"cpu": "1", "memory": "1Gi"}}});
+        assert_eq!(qos_class(&whole), "Guaranteed");
     }
 
     #[test]

@@ -2,7 +2,7 @@
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
-use serde_json::{Map, Value};
+use serde_json::{Map, Value, json};
 
 /// A default that the table names as `@NAME`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -19,6 +19,10 @@ pub(super) enum Special {
     ContainerLimits,
     /// `podCIDR` and the first of `podCIDRs` are the same: each defaults to the other, and if they differ, `podCIDR` wins.
     PodCidrs,
+    /// The same for `podIP` and the first of `podIPs`.
+    PodIps,
+    /// `serviceAccount` is the former name of `serviceAccountName`, which wins.
+    ServiceAccount,
     /// `stringData` of a Secret is encoded into `data`.
     StringData,
 }
@@ -32,6 +36,8 @@ impl Special {
             "claim_templates" => Some(Self::ClaimTemplates),
             "container_limits" => Some(Self::ContainerLimits),
             "pod_cidrs" => Some(Self::PodCidrs),
+            "pod_ips" => Some(Self::PodIps),
+            "service_account" => Some(Self::ServiceAccount),
             "string_data" => Some(Self::StringData),
             _ => None,
         }
@@ -50,6 +56,8 @@ impl Special {
             Self::ClaimTemplates => claim_templates(object),
             Self::ContainerLimits => container_limits(object),
             Self::PodCidrs => pod_cidrs(object),
+            Self::PodIps => pod_ips(object),
+            Self::ServiceAccount => service_account(object),
             Self::StringData => string_data(object),
         }
     }
@@ -102,6 +110,25 @@ fn pod_cidrs(spec: &mut Map<String, Value>) {
         (None, Some(cidr)) => spec.insert("podCIDR".to_owned(), cidr),
         _ => None,
     };
+}
+
+fn pod_ips(status: &mut Map<String, Value>) {
+    let first = status.get("podIPs").and_then(|all| all.get(0)?.get("ip")).cloned();
+    match (status.get("podIP").filter(|ip| !ip.is_null()).cloned(), first) {
+        (Some(ip), first) if first.as_ref() != Some(&ip) => {
+            status.insert("podIPs".to_owned(), json!([{"ip": ip}]))
+        }
+        (None, Some(ip)) => status.insert("podIP".to_owned(), ip),
+        _ => None,
+    };
+}
+
+fn service_account(spec: &mut Map<String, Value>) {
+    let fields = ["serviceAccountName", "serviceAccount"];
+    let name = fields.iter().find_map(|field| spec.get(*field).filter(|name| !name.is_null()));
+    if let Some(name) = name.cloned() {
+        spec.extend(fields.map(|field| (field.to_owned(), name.clone())));
+    }
 }
 
 fn string_data(secret: &mut Map<String, Value>) {

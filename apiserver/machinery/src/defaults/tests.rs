@@ -43,6 +43,26 @@ fn a_pod_gets_what_kube_apiserver_gives_it() {
 }
 
 #[test]
+fn the_zero_that_a_go_client_sends_gets_the_default() {
+    let role = defaulted("rbac/v1.RoleRef", json!({"apiGroup": "", "kind": "Role", "name": "a"}));
+    assert_eq!(role["apiGroup"], "rbac.authorization.k8s.io");
+    let queuing = defaulted("flowcontrol/v1.QueuingConfiguration", json!({"queues": 0, "handSize": 4}));
+    assert_eq!(queuing, json!({"queues": 64, "handSize": 4, "queueLengthLimit": 50}));
+}
+
+#[test]
+fn two_names_of_a_field_agree() {
+    let spec = defaulted("core/v1.PodSpec", json!({"serviceAccountName": "new", "serviceAccount": "old"}));
+    assert_eq!([&spec["serviceAccountName"], &spec["serviceAccount"]], ["new", "new"]);
+    let (ip, ips) = ("10.0.0.1", json!([{"ip": "10.0.0.1"}]));
+    for status in
+        [json!({"podIP": ip}), json!({"podIPs": ips}), json!({"podIP": ip, "podIPs": [{"ip": "10.0.0.2"}]})]
+    {
+        assert_eq!(defaulted("core/v1.PodStatus", status), json!({"podIP": ip, "podIPs": ips}));
+    }
+}
+
+#[test]
 fn a_deployment_gets_its_strategy_and_template() {
     let deployment = defaulted(
         "apps/v1.Deployment",

@@ -75,6 +75,8 @@ pub(super) enum Check {
     RequestsWithinLimits,
     /// Only a rolling update has bounds, and they let it make progress.
     DeploymentStrategy,
+    /// Only a rolling update has a partition.
+    StatefulSetStrategy,
     /// A DaemonSet is updated either in place or with a surge.
     DaemonSetBounds,
     /// A PodDisruptionBudget has at most one bound.
@@ -126,6 +128,7 @@ impl Check {
             "environment-sources" => Self::EnvironmentSources,
             "requests-within-limits" => Self::RequestsWithinLimits,
             "deployment-strategy" => Self::DeploymentStrategy,
+            "stateful-set-strategy" => Self::StatefulSetStrategy,
             "daemon-set-bounds" => Self::DaemonSetBounds,
             "budget-bound" => Self::BudgetBound,
             "replica-bounds" => Self::ReplicaBounds,
@@ -191,6 +194,7 @@ impl Check {
             Self::EnvironmentSources => relation::environment_sources(value, path, errors),
             Self::RequestsWithinLimits => relation::requests_within_limits(value, path, errors),
             Self::DeploymentStrategy => relation::deployment_strategy(value, path, errors),
+            Self::StatefulSetStrategy => relation::stateful_set_strategy(value, path, errors),
             Self::DaemonSetBounds => relation::daemon_set_bounds(value, path, errors),
             Self::BudgetBound => relation::budget_bound(value, path, errors),
             Self::ReplicaBounds => relation::replica_bounds(value, path, errors),

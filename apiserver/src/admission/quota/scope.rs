@@ -65,7 +65,8 @@ fn has(scope: &str, operator: &str, values: &Value, pod: &Value) -> bool {
 }
 
 fn is_best_effort(spec: &Value) -> bool {
-    amount::containers(spec).all(|(_, container)| {
+    // The pod as a whole has its resources in the same field as a container.
+    amount::containers(spec).map(|(_, container)| container).chain([spec]).all(|container| {
         let given = |field: &str| {
             let amounts = amount::all(&container["resources"][field]);
             ["cpu", "memory"].iter().any(|name| amounts.get(*name).is_some_and(|amount| *amount != 0))

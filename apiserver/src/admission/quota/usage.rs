@@ -121,6 +121,9 @@ pub(super) fn missing(resource: &GroupResource, object: &Value, hard: &Map<Strin
     let mut texts = Vec::new();
     for name in required.into_iter().filter(|name| hard.contains_key(*name)) {
         let (field, amount) = name.split_once('.').unwrap_or(("requests", name));
+        if object["spec"]["resources"][field].get(amount).is_some() {
+            continue;
+        }
         let without = amount::containers(&object["spec"])
             .filter(|(_, container)| container["resources"][field].get(amount).is_none())
             .map(|(container, _)| container)

@@ -64,6 +64,14 @@ pub(super) fn deployment_strategy(strategy: &Value, path: &Path<'_>, errors: &mu
     }
 }
 
+pub(super) fn stateful_set_strategy(strategy: &Value, path: &Path<'_>, errors: &mut Vec<FieldError>) {
+    let bounds = &strategy["rollingUpdate"];
+    if strategy["type"] == "OnDelete" && !bounds.is_null() {
+        let detail = "only allowed for updateStrategy 'RollingUpdate'";
+        errors.push(FieldError::invalid(path.child("rollingUpdate"), bounds.clone(), detail));
+    }
+}
+
 pub(super) fn daemon_set_bounds(bounds: &Value, path: &Path<'_>, errors: &mut Vec<FieldError>) {
     match (is_zero(&bounds["maxSurge"]), is_zero(&bounds["maxUnavailable"])) {
         (true, true) => {
