@@ -3,8 +3,9 @@
 //!
 //! Changes in the store's history make subjects due. A `decide` function examines one subject in one view and returns
 //! the writes it needs; the loop here executes them through the API's own verbs, bound to the leader's term. A
-//! controller needs no record of pending creations, because every write is visible in the next view. Nothing is polled:
-//! the only timers are the times that decisions ask for.
+//! controller needs no record of pending creations, because every write is visible in the next view. (Only a write that
+//! times out may appear later; a pod too many is then deleted again.) Nothing is polled: the only timers are the times
+//! that decisions ask for.
 
 mod act;
 mod action;

@@ -86,8 +86,7 @@ fn ended(facts: &Facts<'_>, object: &Arc<Object>, why: Option<&Condition<'_>>) -
 
 /// Whether the pod can have the condition `DisruptionTarget`. Searching the bytes avoids parsing most pods.
 fn may_be_target(object: &Object) -> bool {
-    let text: &[u8] = TARGET.as_bytes();
-    object.json.windows(text.len()).any(|window| window == text)
+    memchr::memmem::find(&object.json, TARGET.as_bytes()).is_some()
 }
 
 /// The sort key of a finished pod: its creation time.
