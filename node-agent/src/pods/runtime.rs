@@ -38,8 +38,12 @@ pub(crate) async fn configure(
 ) {
     let mut failing = false;
     loop {
-        let known = networks.borrow_and_update().clone().unwrap_or_default();
-        let kept = keep(&directory, &known).await;
+        let known = networks.borrow_and_update().clone();
+        let kept = match known.as_deref() {
+            None => Ok(()),
+            Some([]) => forget(&directory).map_err(anyhow::Error::from),
+            Some(known) => keep(&directory, known).await,
+        };
         if let Err(error) = &kept
             && !failing
         {
