@@ -186,7 +186,8 @@ impl Server {
             let stop = stack.api.shutdown.clone();
             let serving =
                 server::serve(listener, tls.clone(), stack.clone(), stop, drain.clone(), connections.clone());
-            background.spawn(serving);
+            // Among the connections, so that a stop also waits for the clients in the accept queue.
+            connections.spawn(serving);
         }
         let stop = CancellationToken::new();
         let lead = leader::Leader {
