@@ -15,7 +15,7 @@ const BINARY: [(&str, i128); 6] =
 pub(super) type Amounts = BTreeMap<String, i128>;
 
 /// Parses a quantity, which an object may hold as a string or as a number.
-pub(super) fn of(value: &Value) -> Option<i128> {
+pub(crate) fn of(value: &Value) -> Option<i128> {
     match value {
         Value::String(text) => quantity::nanos(text),
         Value::Number(number) => quantity::nanos(&number.to_string()),

@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use litek8s_machinery::apply::update_managed;
+use litek8s_machinery::defaults;
 use litek8s_machinery::field::FieldError;
 use litek8s_machinery::gvk::GroupKind;
 use litek8s_machinery::status::Status;
@@ -68,7 +69,11 @@ pub(crate) async fn change(
                 other => return other,
             }
         };
-        let old = call.served.value(current)?;
+        let mut old = call.served.value(current)?;
+        if !call.served.resource.custom {
+            // A default that is younger than the object is no change of it. Custom objects get theirs whenever they are read.
+            defaults::apply(call.served.resource.schema.get(), &mut old);
+        }
         let proposal = propose(Some(&old))?;
         match once(writing, &view, current, &old, proposal).await? {
             Some(written) => return Ok(written),

@@ -26,6 +26,13 @@ impl Strategy for Pod {
         amount::default_pod_requests(metadata::object(object, "spec"));
         let class = qos_class(&object["spec"]);
         object["status"] = json!({"phase": "Pending", "qosClass": class});
+        if !list(&object["spec"], "schedulingGates").is_empty() {
+            object["status"]["conditions"] = json!([{
+                "type": "PodScheduled", "status": "False", "reason": "SchedulingGated",
+                "message": "Scheduling is blocked due to non-empty scheduling gates",
+                "lastTransitionTime": object["metadata"]["creationTimestamp"],
+            }]);
+        }
         let spec = metadata::object(object, "spec");
         if spec["preemptionPolicy"].is_null() {
             spec["preemptionPolicy"] = Value::from("PreemptLowerPriority");
@@ -38,6 +45,9 @@ impl Strategy for Pod {
 
     fn prepare_update(&self, cx: &WriteContext<'_>, object: &mut Value, old: &Value) -> Result<(), Failure> {
         match cx.subresource {
+            "" if !old["spec"]["resources"]["requests"].is_null() => {
+                amount::default_pod_requests(&mut object["spec"])
+            }
             "ephemeralcontainers" => keep_all_but(object, old, "ephemeralContainers"),
             "resize" => resize::prepare(object, old),
             "status" => {
@@ -112,10 +122,11 @@ fn qos_class(spec: &Value) -> &'static str {
     let whole = spec["resources"].as_object().is_some_and(|stated| !stated.is_empty());
     for container in if whole { vec![spec] } else { containers.collect() } {
         for resource in ["cpu", "memory"] {
-            let limit = &container["resources"]["limits"][resource];
-            let request = &container["resources"]["requests"][resource];
-            any |= !limit.is_null() || !request.is_null();
-            guaranteed &= !limit.is_null() && (request.is_null() || request == limit);
+            let of = |field: &str| amount::of(&container["resources"][field][resource]);
+            let limit = of("limits").unwrap_or(0);
+            let request = of("requests").unwrap_or(limit);
+            any |= limit > 0 || request > 0;
+            guaranteed &= limit > 0 && request == limit;
         }
     }
     match (any, guaranteed) {

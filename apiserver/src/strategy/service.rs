@@ -213,6 +213,15 @@ fn drop_leftovers(object: &mut Value, old: &Value) {
         drop_ports(&mut object["spec"], &old["spec"]["ports"]);
     }
     let spec = metadata::object(object, "spec");
+    if spec["ipFamilyPolicy"] == "SingleStack" && old["spec"]["ipFamilyPolicy"] != "SingleStack" {
+        for field in ["clusterIPs", "ipFamilies"] {
+            if spec[field] == old["spec"][field]
+                && let Some(both) = spec[field].as_array_mut()
+            {
+                both.truncate(1);
+            }
+        }
+    }
     for field in uses.into_iter().filter(|(used, _)| !used).flat_map(|(_, fields)| fields) {
         if spec[field] == old["spec"][field] {
             spec[field] = Value::Null;

@@ -75,6 +75,10 @@ pub(super) enum Check {
     RequestsWithinLimits,
     /// Only a rolling update has bounds, and they let it make progress.
     DeploymentStrategy,
+    /// A DNS name, which may end with a dot.
+    ExternalName,
+    /// The permission bits of a file.
+    FileMode,
     /// Only a rolling update has a partition.
     StatefulSetStrategy,
     /// A DaemonSet is updated either in place or with a surge.
@@ -128,6 +132,8 @@ impl Check {
             "environment-sources" => Self::EnvironmentSources,
             "requests-within-limits" => Self::RequestsWithinLimits,
             "deployment-strategy" => Self::DeploymentStrategy,
+            "external-name" => Self::ExternalName,
+            "file-mode" => Self::FileMode,
             "stateful-set-strategy" => Self::StatefulSetStrategy,
             "daemon-set-bounds" => Self::DaemonSetBounds,
             "budget-bound" => Self::BudgetBound,
@@ -160,7 +166,7 @@ impl Check {
             }
             Self::PortNameOrNumber => network::port(value, path, errors),
             Self::EnvironmentName => workload::environment_name(value, path, errors),
-            Self::MountsHaveVolumes => workload::mounts(value, path, errors),
+            Self::MountsHaveVolumes => workload::mounts(value, object, path, errors),
             Self::ContainerNames => workload::container_names(value, path, errors),
             Self::PortsNamed => network::ports_named(value, path, errors),
             Self::Quantities => workload::quantities(value, path, errors),
@@ -194,6 +200,8 @@ impl Check {
             Self::EnvironmentSources => relation::environment_sources(value, path, errors),
             Self::RequestsWithinLimits => relation::requests_within_limits(value, path, errors),
             Self::DeploymentStrategy => relation::deployment_strategy(value, path, errors),
+            Self::ExternalName => network::external_name(value, path, errors),
+            Self::FileMode => workload::file_mode(value, path, errors),
             Self::StatefulSetStrategy => relation::stateful_set_strategy(value, path, errors),
             Self::DaemonSetBounds => relation::daemon_set_bounds(value, path, errors),
             Self::BudgetBound => relation::budget_bound(value, path, errors),

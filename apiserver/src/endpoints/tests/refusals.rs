@@ -22,6 +22,13 @@ async fn writes_get_the_recorded_answers() {
             }
             (_, patch) => server.patch(&last, MERGE, patch).await,
         };
+        while let Some(field) = lines.next_if(|line| line.starts_with("  /")) {
+            let (pointer, value) = field.trim().split_once(' ').unwrap();
+            let found = answer.body.pointer(pointer).unwrap_or(&Value::Null);
+            if *found != value.parse::<Value>().unwrap() {
+                wrong.push(format!("{line}\n  {pointer} {found}"));
+            }
+        }
         let wanted: Vec<&str> =
             std::iter::from_fn(|| lines.next_if(|line| line.starts_with(' '))).map(str::trim).collect();
         let causes = answer.body["details"]["causes"].as_array().cloned().unwrap_or_default();
@@ -60,4 +67,18 @@ async fn what_was_stored_before_a_rule_existed_gets_its_status_and_loses_its_fin
         let answer = server.patch(&path, MERGE, patch).await;
         assert_eq!(answer.code, code, "{}", answer.text);
     }
+}
+
+#[tokio::test]
+async fn a_default_that_a_stored_pod_lacks_is_no_change_of_it() {
+    let server = Server::start().await;
+    let key = ObjectKey::new(GroupResource::new("", "pods"), "default", "old");
+    let metadata = crate::endpoints::metadata::fresh(&key, server.api.clock.now());
+    let object = json!({"apiVersion": "v1", "kind": "Pod", "metadata": metadata,
+        "spec": {"containers": [{"name": "c", "image": "i"}]}});
+    let create = Command::Create { key, object: object.to_string().into(), claims: Vec::new() };
+    server.api.replica.propose(create, None).await.unwrap();
+    let label = json!({"metadata": {"labels": {"a": "b"}}});
+    let answer = server.patch("/api/v1/namespaces/default/pods/old", MERGE, label).await;
+    assert_eq!(answer.code, 200, "{}", answer.text);
 }

@@ -1,7 +1,7 @@
 //! Allocates cluster IPs and node ports: the ones that a Service requests, or free random ones. If two Services choose
 //! the same, the claims in the store decide which was first.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
 use ipnet::IpNet;
@@ -12,7 +12,8 @@ use litek8s_store::{Claim, View};
 use serde_json::{Value, json};
 
 use super::{
-    IP_SPACE, PORT_SPACE, addresses as taken_by, has_node_ports, is_checked, is_headless, kind, protocol,
+    IP_SPACE, PORT_SPACE, addresses as taken_by, has_node_ports, is_checked, is_headless, is_published, kind,
+    protocol,
 };
 use crate::endpoints::metadata;
 use crate::response::Failure;
@@ -29,6 +30,10 @@ pub(super) fn addresses(cx: &WriteContext<'_>, object: &mut Value) -> Result<(),
         return Ok(());
     }
     let ranges = service_cidr::ranges(&cx.api.service_cidrs, cx.view);
+    if is_headless(object) && object["spec"]["selector"].is_null() {
+        any_families(&mut object["spec"], ranges.first().map_or("IPv4", family));
+        return Ok(());
+    }
     let networks = networks(&ranges, object)?;
     let families: Vec<&str> = networks.iter().map(family).collect();
     let policy = object["spec"]["ipFamilyPolicy"].as_str().unwrap_or("SingleStack").to_owned();
@@ -51,6 +56,18 @@ pub(super) fn addresses(cx: &WriteContext<'_>, object: &mut Value) -> Result<(),
     spec["ipFamilies"] = json!(families);
     spec["ipFamilyPolicy"] = Value::from(policy);
     Ok(())
+}
+
+/// A headless Service without a selector has nothing to do with the cluster's networks, so it has both families unless
+/// it asks for one.
+fn any_families(spec: &mut Value, primary: &str) {
+    let policy = spec["ipFamilyPolicy"].as_str().unwrap_or("RequireDualStack").to_owned();
+    let first = spec["ipFamilies"][0].as_str().unwrap_or(primary);
+    let second = if first == "IPv4" { "IPv6" } else { "IPv4" };
+    spec["ipFamilies"] = if policy == "SingleStack" { json!([first]) } else { json!([first, second]) };
+    spec["ipFamilyPolicy"] = policy.into();
+    spec["clusterIP"] = json!("None");
+    spec["clusterIPs"] = json!(["None"]);
 }
 
 /// The ranges from which the Service gets its addresses, in order.
@@ -161,14 +178,17 @@ fn nth(start: IpAddr, offset: u128) -> IpAddr {
 
 /// Sets the node ports of a published Service.
 pub(super) fn ports(cx: &WriteContext<'_>, object: &mut Value) -> Result<(), Failure> {
-    if !matches!(kind(object), "NodePort" | "LoadBalancer") {
+    if !is_published(object) {
         return Ok(());
     }
     let list = object["spec"]["ports"].as_array().cloned().unwrap_or_default();
     let mut ours: BTreeSet<(String, u16)> = BTreeSet::new();
+    // A port that has several protocols, as DNS does, gets the same node port for all.
+    let mut by_port = BTreeMap::new();
     for (at, port) in list.iter().enumerate() {
         let path = format!("spec.ports[{at}].nodePort");
         let given = given_port(cx, object, &path, &port["nodePort"], protocol(port))?;
+        by_port.extend(given.map(|number| (port["port"].as_u64(), number)));
         ours.extend(given.map(|number| (protocol(port).to_owned(), number)));
     }
     let health = &object["spec"]["healthCheckNodePort"];
@@ -177,12 +197,14 @@ pub(super) fn ports(cx: &WriteContext<'_>, object: &mut Value) -> Result<(), Fai
     let allocates = has_node_ports(object);
     let is_missing = |port: &Value| allocates && port["nodePort"].as_u64().unwrap_or(0) == 0;
     for (at, port) in list.iter().enumerate().filter(|(_, port)| is_missing(port)) {
-        let number = free_port(cx.view, &ours, protocol(port)).ok_or_else(|| range_full(object))?;
+        let number = free_port(cx.view, &ours, protocol(port), by_port.get(&port["port"].as_u64()).copied());
+        let number = number.ok_or_else(|| range_full(object))?;
+        by_port.insert(port["port"].as_u64(), number);
         ours.insert((protocol(port).to_owned(), number));
         object["spec"]["ports"][at]["nodePort"] = Value::from(number);
     }
     if health.is_none() && is_checked(&object["spec"]) {
-        let number = free_port(cx.view, &ours, "TCP").ok_or_else(|| range_full(object))?;
+        let number = free_port(cx.view, &ours, "TCP", None).ok_or_else(|| range_full(object))?;
         object["spec"]["healthCheckNodePort"] = Value::from(number);
     }
     Ok(())
@@ -209,7 +231,7 @@ fn given_port(
 
 /// The claims on node ports. A Service that is not published has none, even if it names ports.
 pub(super) fn port_claims(object: &Value) -> Vec<Claim> {
-    if !matches!(kind(object), "NodePort" | "LoadBalancer") {
+    if !is_published(object) {
         return Vec::new();
     }
     let spec = &object["spec"];
@@ -226,14 +248,19 @@ pub(super) fn port_claims(object: &Value) -> Vec<Claim> {
     claims
 }
 
-fn free_port(view: &View, ours: &BTreeSet<(String, u16)>, protocol: &str) -> Option<u16> {
+fn free_port(
+    view: &View,
+    ours: &BTreeSet<(String, u16)>,
+    protocol: &str,
+    preferred: Option<u16>,
+) -> Option<u16> {
     let free = |port: &u16| {
         !ours.iter().any(|(p, n)| p == protocol && n == port)
             && view.claim_holder(&Claim::new(PORT_SPACE, &format!("{protocol}/{port}"))).is_none()
     };
     let span = u128::from(NODE_PORTS.end() - NODE_PORTS.start()) + 1;
     let guess = |_| NODE_PORTS.start() + u16::try_from(uuid::Uuid::new_v4().as_u128() % span).unwrap_or(0);
-    (0..GUESSES).map(guess).find(free).or_else(|| NODE_PORTS.into_iter().find(free))
+    preferred.into_iter().chain((0..GUESSES).map(guess)).chain(NODE_PORTS).find(free)
 }
 
 /// Whether the claim is free or held by this Service.

@@ -5,7 +5,7 @@ use std::net::IpAddr;
 use litek8s_machinery::field::FieldError;
 use serde_json::Value;
 
-use super::{is_headless, kind};
+use super::{is_checked, is_external, is_headless, is_published, kind};
 
 const TYPES: [&str; 4] = ["ClusterIP", "ExternalName", "LoadBalancer", "NodePort"];
 
@@ -40,14 +40,43 @@ pub(super) fn service(object: &Value, old: Option<&Value>) -> Vec<FieldError> {
             }
         }
     }
-    if !spec["loadBalancerClass"].is_null() && kind(object) != "LoadBalancer" {
-        errors.push(FieldError::forbidden(
-            "spec.loadBalancerClass",
-            "may only be used when `type` is 'LoadBalancer'",
-        ));
+    if old.is_none_or(|old| old["spec"] != *spec) {
+        errors.extend(of_other_types(object));
     }
     if let Some(old) = old {
         check_change(object, old, &mut errors);
+    }
+    errors
+}
+
+/// Refuses the fields for which this type of Service has no use.
+fn of_other_types(object: &Value) -> Vec<FieldError> {
+    let (spec, mut errors) = (&object["spec"], Vec::new());
+    if is_headless(object) && is_published(object) {
+        let detail = format!("may not be set to 'None' for {} services", kind(object));
+        errors.push(FieldError::invalid("spec.clusterIPs[0]", "None", detail));
+    }
+    for field in ["loadBalancerSourceRanges", "allocateLoadBalancerNodePorts", "loadBalancerClass"] {
+        if !spec[field].is_null() && kind(object) != "LoadBalancer" {
+            let detail = "may only be used when `type` is 'LoadBalancer'";
+            errors.push(FieldError::forbidden(format!("spec.{field}"), detail));
+        }
+    }
+    for (field, used, when) in [
+        ("externalTrafficPolicy", is_external(object), "for externally-accessible services"),
+        (
+            "healthCheckNodePort",
+            is_checked(spec),
+            "when `type` is 'LoadBalancer' and `externalTrafficPolicy` is 'Local'",
+        ),
+    ] {
+        if !spec[field].is_null() && !used {
+            errors.push(FieldError::invalid(
+                format!("spec.{field}"),
+                spec[field].clone(),
+                format!("may only be set {when}"),
+            ));
+        }
     }
     errors
 }

@@ -98,7 +98,10 @@ pub(super) fn event_namespace(event: &Value, path: &Path<'_>, errors: &mut Vec<F
         if event.get("regarding").is_some() { "/regarding/namespace" } else { "/involvedObject/namespace" };
     // Events about cluster-scoped objects are in the namespace `default`.
     let expected = if text(about).is_empty() { "default" } else { text(about) };
-    if text("/metadata/namespace") != expected {
+    let own = text("/metadata/namespace");
+    // With an `eventTime` they may also be in `kube-system`, and all others anywhere.
+    let free = !text("/eventTime").is_empty() && (!text(about).is_empty() || own == "kube-system");
+    if own != expected && !free {
         let field = path.child("involvedObject");
         errors.push(FieldError::invalid(
             field.child("namespace"),

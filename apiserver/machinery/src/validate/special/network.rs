@@ -34,14 +34,14 @@ pub(super) fn port(value: &Value, path: &Path<'_>, errors: &mut Vec<FieldError>)
 
 pub(super) fn ports_named(ports: &Value, path: &Path<'_>, errors: &mut Vec<FieldError>) {
     let items = ports.as_array().map_or(&[][..], Vec::as_slice);
-    for (at, port) in items.iter().enumerate().filter(|_| items.len() > 1) {
+    for (at, port) in items.iter().enumerate() {
         let item = path.index(at);
         match port.get("name").and_then(Value::as_str).filter(|name| !name.is_empty()) {
-            None => errors.push(FieldError::required(item.child("name"), "")),
+            None if items.len() > 1 => errors.push(FieldError::required(item.child("name"), "")),
             Some(name) if !is_dns_label(name) => {
                 errors.push(FieldError::invalid(item.child("name"), name, super::super::name::LABEL));
             }
-            Some(_) => {}
+            Some(_) | None => {}
         }
     }
 }
@@ -123,8 +123,19 @@ pub(super) fn slice_addresses(slice: &Value, path: &Path<'_>, errors: &mut Vec<F
     }
 }
 
+pub(super) fn external_name(name: &Value, path: &Path<'_>, errors: &mut Vec<FieldError>) {
+    let Some(name) = name.as_str() else { return };
+    let name = name.strip_suffix('.').unwrap_or(name);
+    for detail in name_errors(NameRule::Subdomain, name, false) {
+        errors.push(FieldError::invalid(path, name, detail));
+    }
+}
+
 pub(super) fn ingress_host(host: &Value, path: &Path<'_>, errors: &mut Vec<FieldError>) {
     let host = host.as_str().unwrap_or("");
+    if host.parse::<std::net::IpAddr>().is_ok() {
+        errors.push(FieldError::invalid(path, host, "must be a DNS name, not an IP address"));
+    }
     let name = host.strip_prefix("*.").unwrap_or(host);
     for detail in name_errors(NameRule::Subdomain, name, false).into_iter().filter(|_| !host.is_empty()) {
         errors.push(FieldError::invalid(path, host, detail));

@@ -84,9 +84,18 @@ fn items<'a>(value: &'a Value, name: &str) -> &'a [Value] {
 
 const CONTAINER_LISTS: [&str; 3] = ["containers", "initContainers", "ephemeralContainers"];
 
-pub(super) fn mounts(spec: &Value, path: &Path<'_>, errors: &mut Vec<FieldError>) {
+pub(super) fn file_mode(mode: &Value, path: &Path<'_>, errors: &mut Vec<FieldError>) {
+    if mode.as_i64().is_some_and(|mode| !(0..=0o777).contains(&mode)) {
+        let detail = "must be a number between 0 and 0777 (octal), both inclusive";
+        errors.push(FieldError::invalid(path, mode.clone(), detail));
+    }
+}
+
+/// `owner` is what contains the pod's `spec`. The claim templates of a StatefulSet are volumes too.
+pub(super) fn mounts(spec: &Value, owner: &Value, path: &Path<'_>, errors: &mut Vec<FieldError>) {
     let name = |value: &Value| value.get("name").and_then(Value::as_str).unwrap_or("").to_owned();
-    let volumes: BTreeSet<String> = items(spec, "volumes").iter().map(name).collect();
+    let claims = items(owner, "volumeClaimTemplates").iter().map(|claim| &claim["metadata"]);
+    let volumes: BTreeSet<String> = items(spec, "volumes").iter().chain(claims).map(name).collect();
     for kind in CONTAINER_LISTS {
         let containers = path.child(kind);
         for (at, container) in items(spec, kind).iter().enumerate() {
