@@ -114,6 +114,7 @@ fn settle(object: &mut Value) {
     default("type", Value::from(kind.clone()));
     default("sessionAffinity", Value::from("None"));
     if kind == "ExternalName" {
+        spec["internalTrafficPolicy"] = Value::Null;
         return remove_nulls(spec);
     }
     default("internalTrafficPolicy", Value::from("Cluster"));
@@ -198,10 +199,7 @@ fn carry_ports(spec: &mut Value, old: &Value) {
 fn drop_leftovers(object: &mut Value, old: &Value) {
     let balancer = kind(object) == "LoadBalancer";
     let uses: [(bool, &[&str]); 4] = [
-        (
-            kind(object) != "ExternalName",
-            &["clusterIP", "clusterIPs", "ipFamilies", "ipFamilyPolicy", "internalTrafficPolicy"],
-        ),
+        (kind(object) != "ExternalName", &["clusterIP", "clusterIPs", "ipFamilies", "ipFamilyPolicy"]),
         (is_external(object), &["externalTrafficPolicy"]),
         (balancer, &["allocateLoadBalancerNodePorts", "loadBalancerClass"]),
         (is_checked(&object["spec"]), &["healthCheckNodePort"]),

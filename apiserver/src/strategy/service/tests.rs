@@ -25,7 +25,9 @@ fn what_follows_from_the_type_is_filled_in() {
     );
     let external = settled(json!({"externalIPs": ["203.0.113.1"], "ports": []}));
     assert_eq!(external["externalTrafficPolicy"], "Cluster");
-    let name = settled(json!({"type": "ExternalName", "externalName": "a.example.com"}));
+    let name = settled(
+        json!({"type": "ExternalName", "externalName": "a.example.com", "internalTrafficPolicy": "Local"}),
+    );
     assert!(name.get("internalTrafficPolicy").is_none());
 }
 
