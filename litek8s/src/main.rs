@@ -37,13 +37,22 @@ fn fail(error: &anyhow::Error) -> ExitCode {
     ExitCode::FAILURE
 }
 
+/// The number of worker threads. Each takes memory of its own, so the roles that have little to do do not get one per
+/// core.
+fn threads(command: &Command) -> usize {
+    if matches!(command, Command::Witness(_)) {
+        1
+    } else if matches!(command, Command::Agent(_)) {
+        LEAST_THREADS
+    } else {
+        std::thread::available_parallelism().map_or(1, usize::from).max(LEAST_THREADS)
+    }
+}
+
 fn start(cli: Cli) -> anyhow::Result<()> {
     litek8s_daemon::logging::init(cli.log_format, &cli.log)?;
-    let cores = std::thread::available_parallelism().map_or(LEAST_THREADS, usize::from);
-    // A witness has little to do and often runs on a small machine, and every thread takes memory of its own.
-    let threads = if matches!(cli.command, Command::Witness(_)) { 1 } else { cores.max(LEAST_THREADS) };
     let runtime = tokio::runtime::Builder::new_multi_thread()
-        .worker_threads(threads)
+        .worker_threads(threads(&cli.command))
         .on_thread_park(memory::at_rest)
         .enable_all()
         .build()?;

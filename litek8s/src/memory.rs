@@ -3,24 +3,16 @@
 
 #![expect(unsafe_code, reason = "the allocator and the kernel are asked by plain C calls")]
 
+mod allocator;
+
 use std::cell::Cell;
 use std::ffi::{c_int, c_void};
 use std::time::{Duration, Instant};
-
-/// The objects of a write are allocated on one thread and freed on another, which this allocator handles well: it saves
-/// a fifth of the CPU time of a write.
-#[global_allocator]
-static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 /// The shortest interval at which a thread returns memory.
 const EVERY: Duration = Duration::from_secs(1);
 /// The time after which a daemon has finished starting.
 const STARTED: Duration = Duration::from_secs(5);
-
-unsafe extern "C" {
-    /// A function of the allocator, which <https://microsoft.github.io/mimalloc> describes.
-    safe fn mi_collect(force: bool);
-}
 
 /// Called by threads that have become idle. The allocator returns memory only when more is allocated, so that an idle
 /// server would keep the memory of its busiest moment.
@@ -29,7 +21,7 @@ pub(crate) fn at_rest() {
     let now = Instant::now();
     if LAST.get().is_none_or(|last| now.duration_since(last) >= EVERY) {
         LAST.set(Some(now));
-        mi_collect(false);
+        allocator::collect();
     }
 }
 
@@ -41,7 +33,7 @@ pub(crate) async fn forget_start() {
     unsafe { libc::dl_iterate_phdr(Some(forget), std::ptr::null_mut()) };
 }
 
-/// Called for the program itself first. The returned value ends the iteration, so that no library is handled.
+/// Called for the program and for each of its libraries.
 unsafe extern "C" fn forget(program: *mut libc::dl_phdr_info, _: usize, _: *mut c_void) -> c_int {
     const PAGE: u64 = 4096;
     // SAFETY: the loader passes valid headers, which live as long as this call.
@@ -60,5 +52,5 @@ unsafe extern "C" fn forget(program: *mut libc::dl_phdr_info, _: usize, _: *mut 
             unsafe { libc::madvise(start as *mut c_void, length, libc::MADV_DONTNEED) };
         }
     }
-    1
+    0
 }

@@ -8,6 +8,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::Context;
 use litek8s_lab::{Lab, LabOptions, Layout, Member, Role};
+use nix::fcntl::{PosixFadviseAdvice, posix_fadvise};
 use tokio::io::{AsyncBufReadExt as _, BufReader};
 use tokio::process::{Child, Command};
 
@@ -30,12 +31,22 @@ const AT_REST: Duration = Duration::from_secs(70);
 /// If the cluster does not start, or a VIP does not answer.
 pub(crate) async fn vip(report: &mut Report, binary: &Path) -> anyhow::Result<()> {
     eprintln!("VIPs of one node");
+    evict(binary)?;
+    report.note("The program is read from disk, as after a boot. While it is cached from being written, about 3 MB more of it count as resident.".to_owned());
     let begin = Instant::now();
     let lab = start("bench", 1, binary).await?;
     report.add("dev cluster of one node up", begin.elapsed().as_secs_f64(), "s", Target::None, None);
     let result = measure(report, &lab, binary).await;
     // The cluster is removed even after an error; the first error is returned.
     result.and(lab.down())
+}
+
+/// Removes a file from the page cache. A file that was just written is cached in large folios, which newer kernels map
+/// as a whole, so that resident memory would depend on when and how the program was copied.
+fn evict(path: &Path) -> anyhow::Result<()> {
+    let file = std::fs::File::open(path).with_context(|| path.display().to_string())?;
+    file.sync_all()?;
+    Ok(posix_fadvise(&file, 0, 0, PosixFadviseAdvice::POSIX_FADV_DONTNEED)?)
 }
 
 /// Starts a dev cluster.

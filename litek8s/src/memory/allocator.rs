@@ -1,0 +1,69 @@
+//! The allocator of the process, chosen by its role.
+//!
+//! The objects of a write are allocated on one thread and freed on another, which mimalloc handles well: it saves a fifth
+//! of the CPU time of a write. But it keeps pages for every size in every thread, which nearly doubles a heap as small as
+//! an agent's. Agents run on every machine, and use the C library's allocator.
+
+use std::alloc::{GlobalAlloc, Layout, System};
+use std::sync::LazyLock;
+
+use mimalloc::MiMalloc;
+
+#[global_allocator]
+static ALLOCATOR: ByRole = ByRole;
+
+/// Decided at the first allocation. Flags cannot be parsed by then, so this reads the first argument without allocating.
+static IS_AGENT: LazyLock<bool> = LazyLock::new(|| {
+    let mut line = [0_u8; 4096];
+    // SAFETY: the buffer has the given length. If the file cannot be opened, the other calls fail and it stays empty.
+    unsafe {
+        let file = libc::open(c"/proc/self/cmdline".as_ptr(), libc::O_RDONLY | libc::O_CLOEXEC);
+        libc::read(file, line.as_mut_ptr().cast(), line.len());
+        libc::close(file);
+    }
+    line.split(|byte| *byte == 0).nth(1) == Some(b"agent")
+});
+
+unsafe extern "C" {
+    /// A function of mimalloc, which <https://microsoft.github.io/mimalloc> describes.
+    safe fn mi_collect(force: bool);
+}
+
+/// Returns freed memory to the operating system.
+pub(super) fn collect() {
+    if *IS_AGENT {
+        // SAFETY: there are no preconditions. Other C libraries return memory when it is freed.
+        #[cfg(target_env = "gnu")]
+        let _ = unsafe { libc::malloc_trim(0) };
+    } else {
+        mi_collect(false);
+    }
+}
+
+/// Its functions are not inlined: the choice would be repeated in the code of every allocation.
+struct ByRole;
+
+// SAFETY: all calls of a process go to the same allocator, unchanged.
+unsafe impl GlobalAlloc for ByRole {
+    #[inline(never)]
+    unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
+        unsafe { if *IS_AGENT { System.alloc(layout) } else { MiMalloc.alloc(layout) } }
+    }
+
+    #[inline(never)]
+    unsafe fn alloc_zeroed(&self, layout: Layout) -> *mut u8 {
+        unsafe { if *IS_AGENT { System.alloc_zeroed(layout) } else { MiMalloc.alloc_zeroed(layout) } }
+    }
+
+    #[inline(never)]
+    unsafe fn realloc(&self, at: *mut u8, layout: Layout, size: usize) -> *mut u8 {
+        unsafe {
+            if *IS_AGENT { System.realloc(at, layout, size) } else { MiMalloc.realloc(at, layout, size) }
+        }
+    }
+
+    #[inline(never)]
+    unsafe fn dealloc(&self, at: *mut u8, layout: Layout) {
+        unsafe { if *IS_AGENT { System.dealloc(at, layout) } else { MiMalloc.dealloc(at, layout) } }
+    }
+}
