@@ -96,6 +96,7 @@ pub(crate) async fn api(report: &mut Report, binary: &Path, options: &Options) -
         None => RECORDED,
     };
     eprintln!("API server");
+    report.note("Watch delay: from the writer's request until a watcher has read the event from its own TLS connection, before it decrypts it.".to_owned());
     let (mut server, first) = Server::start(binary).await?;
     let mut starts = vec![first];
     for _ in 0..2 {
@@ -140,6 +141,9 @@ async fn reference(peer: &Peer, options: &Options) -> anyhow::Result<Known> {
     many(peer).await?;
     let many_mib = memory(RECORDED.many_mib)?;
     let figures = figures(peer, options, Meter::new(None)).await?;
+    eprintln!(
+        "The reference server is measured. If it runs on this machine, stop it now: it uses the cores while idle."
+    );
     let rates =
         |rows: &[Throughput]| [0, 1, 2].map(|row| rows.get(row).map(|row| Reference::Measured(row.rate)));
     Ok(Known {
@@ -193,8 +197,8 @@ pub(super) async fn settle(server: &Server) -> anyhow::Result<()> {
         anyhow::ensure!(begin.elapsed() < Duration::from_secs(60), "no default ServiceAccount after 60 s");
         tokio::time::sleep(Duration::from_millis(50)).await;
     }
-    // Give the allocator time to return the memory that only the start needed, before memory is read.
-    tokio::time::sleep(Duration::from_secs(2)).await;
+    // The server releases the memory that only its start needed after five seconds. That must not fall between two readings.
+    tokio::time::sleep(Duration::from_secs(7)).await;
     Ok(())
 }
 
@@ -220,7 +224,7 @@ async fn figures(peer: &Peer, options: &Options, meter: Meter) -> anyhow::Result
     for connections in CONNECTIONS {
         applies.push(throughput(peer, connections, span, throughput::apply(&path), meter).await?);
     }
-    let list_ms = list(peer, &namespace, options.objects).await?;
+    let list_ms = list(peer, &namespace, options.objects, span).await?;
     let mut fanout_ms = [(0.0, 0.0); 2];
     for (index, watchers) in WATCHERS.into_iter().enumerate() {
         let mut delays: Latencies = fanout::run(peer, &path, watchers).await?;
@@ -286,15 +290,16 @@ async fn many(peer: &Peer) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// The median time of five complete lists of a namespace with `objects` ConfigMaps, in milliseconds.
-async fn list(peer: &Peer, namespace: &str, objects: usize) -> anyhow::Result<f64> {
+/// The median time of complete lists of a namespace with `objects` ConfigMaps during `span`, in milliseconds.
+async fn list(peer: &Peer, namespace: &str, objects: usize, span: Duration) -> anyhow::Result<f64> {
     let namespace = format!("{namespace}-list");
     let mut connection = peer.connect().await?;
     self::namespace(&mut connection, &namespace).await?;
     let path = format!("/api/v1/namespaces/{namespace}/configmaps");
     throughput::exactly(peer, 32, objects, throughput::item(&path)).await?;
     let mut latencies = Latencies::default();
-    for _ in 0..5 {
+    let end = Instant::now() + span;
+    while latencies.count() < 5 || Instant::now() < end {
         let begin = Instant::now();
         let length = connection.length(&path).await?;
         latencies.record(begin.elapsed());
