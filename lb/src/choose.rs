@@ -28,6 +28,8 @@ pub(crate) enum Health {
 pub(crate) struct Standing {
     pub(crate) health: Health,
     pub(crate) since: Instant,
+    /// Whether this result has just arrived. An older one closes no connections: the server may have recovered since.
+    pub(crate) fresh: bool,
 }
 
 /// What to do next. Servers are given by their index in the list.
@@ -55,7 +57,7 @@ pub(crate) fn decide(current: Option<usize>, standings: &[Standing], now: Instan
     order.sort_by_key(|place| rank(*place));
     let another_is_ready = standings.iter().any(|standing| standing.health == Health::Ready);
     let ends = |standing: &Standing| {
-        let lasted = now.saturating_duration_since(standing.since) >= LOST;
+        let lasted = standing.fresh && now.saturating_duration_since(standing.since) >= LOST;
         match standing.health {
             Health::Gone | Health::Former => lasted,
             Health::Unready => lasted && another_is_ready,
@@ -70,11 +72,11 @@ pub(crate) fn decide(current: Option<usize>, standings: &[Standing], now: Instan
 mod tests {
     use super::*;
 
-    /// `R`eady, `U`nready, `S`topping, `G`one, `?`; each for so many milliseconds.
+    /// `R`eady, `U`nready, `S`topping, `G`one, `?`; each for so many milliseconds. In lower case, an older result.
     fn decided(current: Option<usize>, servers: &[(char, u64)]) -> (Vec<usize>, Vec<usize>) {
         let now = Instant::now() + Duration::from_secs(60);
         let standing = |&(letter, millis): &(char, u64)| Standing {
-            health: match letter {
+            health: match letter.to_ascii_uppercase() {
                 'R' => Health::Ready,
                 'U' => Health::Unready,
                 'S' => Health::Stopping,
@@ -82,6 +84,7 @@ mod tests {
                 _ => Health::Unknown,
             },
             since: now - Duration::from_millis(millis),
+            fresh: !letter.is_lowercase(),
         };
         let standings: Vec<Standing> = servers.iter().map(standing).collect();
         let Decision { order, drop } = decide(current, &standings, now);
@@ -119,6 +122,7 @@ mod tests {
             ("all servers that are gone", vec![('G', 2_000), ('G', 2_000)], vec![0, 1]),
             ("no server that is unready for a moment", vec![('U', 500), ('R', 0)], vec![]),
             ("a server that stays unready", vec![('U', 900), ('R', 0)], vec![0]),
+            ("no server before its next check", vec![('u', 970), ('g', 970), ('R', 0)], vec![]),
             ("no server that stops", vec![('S', 9_000), ('R', 0)], vec![]),
             ("no unready server when none is better", vec![('U', 9_000), ('U', 9_000)], vec![]),
         ] {

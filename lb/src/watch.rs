@@ -117,7 +117,7 @@ impl Watch {
             .map(|server| {
                 before.remove(server).unwrap_or_else(|| Known {
                     backend: Backend { server: server.clone(), end: CancellationToken::new() },
-                    standing: Standing { health: Health::Unknown, since: Instant::now() },
+                    standing: Standing { health: Health::Unknown, since: Instant::now(), fresh: false },
                     task: tasks.spawn(check_for_ever(
                         server.clone(),
                         self.believer.subscribe(),
@@ -137,6 +137,7 @@ impl Watch {
     /// server in use.
     fn tell(&self, known: &mut [Known], current: Option<ServerUrl>) -> Option<ServerUrl> {
         let standings: Vec<Standing> = known.iter().map(|known| known.standing).collect();
+        known.iter_mut().for_each(|known| known.standing.fresh = false);
         let place =
             current.as_ref().and_then(|server| known.iter().position(|k| k.backend.server == *server));
         let decision = choose::decide(place, &standings, Instant::now());
@@ -174,6 +175,7 @@ impl Watch {
 
 /// Stores the result of a check, and logs a change.
 fn note(known: &mut Known, health: Health, why: &str) {
+    known.standing.fresh = true;
     if known.standing.health == health {
         return;
     }
@@ -184,7 +186,7 @@ fn note(known: &mut Known, health: Health, why: &str) {
         Health::Gone => tracing::warn!(%server, why, "does not answer"),
         Health::Former => tracing::warn!(%server, "not used: its cluster was recovered without it"),
     }
-    known.standing = Standing { health, since: Instant::now() };
+    known.standing = Standing { health, since: Instant::now(), fresh: true };
 }
 
 async fn check_for_ever(
