@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use anyhow::{Result, bail, ensure};
-use litek8s_compat::{Cluster, Counters, eventually};
+use anyhow::{Result, ensure};
+use litek8s_compat::{Cluster, Counters, eventually, vips_on};
 use litek8s_lab::{Member, Role};
 
 use super::manifests::{config, egress_service, endpoints, list, network, service};
@@ -13,12 +13,20 @@ const VIP: &str = "203.0.113.10";
 const OWN: &str = "203.0.113.11";
 /// The responder outside answers with the source address that it saw.
 const WHO: &str = "http://198.51.100.1:8080/client";
-/// Matches packets with a VIP's mark. Only for IPv4, because the kernel's own IPv6 multicast reports carry marks that
-/// nobody set.
-const MARKED: &str = "meta nfproto ipv4 meta mark & 0x7f != 0";
+/// Matches the pod's packets with a VIP's mark. The kernel's multicast reports seem to have marks too.
+const MARKED: &str = "meta l4proto tcp meta mark & 0x7f != 0";
 /// How many agents are killed while a VIP comes or goes, each a little later into the change than the previous one.
 const CRASHES: u64 = 8;
 const CRASH_STEP: Duration = Duration::from_millis(15);
+
+/// Waits until the pod's connections arrive outside with this source.
+fn seen_as(cluster: &Cluster, pod: &Member, vip: &str) -> Result<()> {
+    eventually("the VIP to be seen outside", || {
+        let source = cluster.ask(pod, WHO, None)?;
+        ensure!(source == vip, "{pod} is seen as {source}, not as {vip}");
+        Ok(())
+    })
+}
 
 #[tokio::test]
 async fn an_endpoint_is_seen_outside_with_the_vip_as_source() -> Result<()> {
@@ -31,10 +39,7 @@ async fn an_endpoint_is_seen_outside_with_the_vip_as_source() -> Result<()> {
     cluster.kubectl.apply(&list(&[config(), network(), egress_service("web", &[VIP]), slice]))?;
     eventually("the address to be in place", || cluster.holder(VIP))?;
     let pod = Member::Pod("in".to_owned());
-    eventually("the VIP to be seen outside", || match cluster.ask(&pod, WHO, None)?.as_str() {
-        VIP => Ok(()),
-        other => bail!("seen as {other}"),
-    })?;
+    seen_as(&cluster, &pod, VIP)?;
     // Traffic within the cluster gets no VIP, and neither does that of other pods.
     let _other = cluster.responder(&Member::Node(2), 8080)?;
     let bystander = Member::Pod("bystander".to_owned());
@@ -60,10 +65,7 @@ async fn an_endpoint_is_seen_outside_with_the_vip_as_source() -> Result<()> {
     let next = cluster.lab.add_pod(&node, "next").await?.to_string();
     cluster.kubectl.apply(&endpoints("web", &[("node-1", &next)]).to_string())?;
     let next = Member::Pod("next".to_owned());
-    eventually("the next pod to have the VIP", || match cluster.ask(&next, WHO, None)?.as_str() {
-        VIP => Ok(()),
-        other => bail!("seen as {other}"),
-    })?;
+    seen_as(&cluster, &next, VIP)?;
     ensure!(uid(&cluster)? == before && !before.is_empty());
     cluster.passed()
 }
@@ -92,12 +94,7 @@ async fn a_reply_leaves_with_the_vip_that_was_asked_and_not_with_the_pods_own() 
          ip daddr {VIP} tcp dport 80 dnat to {inside}; }}; }}"
     );
     cluster.run(&node, &["nft", &proxy])?;
-    eventually("the pod to be seen outside with its own VIP", || {
-        match cluster.ask(&pod, WHO, None)?.as_str() {
-            OWN => Ok(()),
-            other => bail!("seen as {other}"),
-        }
-    })?;
+    seen_as(&cluster, &pod, OWN)?;
     let replies = Counters::new(
         &cluster,
         &Member::Outside,
@@ -140,7 +137,8 @@ async fn no_marked_packet_leaves_another_way_wherever_the_agent_dies() -> Result
     // A pod that sends requests continuously, so that packets pass at every moment.
     let asking = litek8s_compat::Traffic::start(&cluster.lab, &pod, WHO, None)?;
     for crash in 0..CRASHES {
-        if crash % 2 == 0 {
+        let comes = crash % 2 == 0;
+        if comes {
             cluster.kubectl.apply(&with)?;
         } else {
             cluster.kubectl.ok(&without)?;
@@ -149,12 +147,16 @@ async fn no_marked_packet_leaves_another_way_wherever_the_agent_dies() -> Result
         std::thread::sleep(CRASH_STEP * u32::try_from(crash / 2)?);
         cluster.lab.kill(Role::Agent, &node)?;
         cluster.lab.revive().await?;
+        // The next agent finishes the change.
+        if comes {
+            seen_as(&cluster, &pod, VIP)?;
+        } else {
+            eventually("the VIP to be gone", || {
+                ensure!(vips_on(&cluster, &node)?.is_empty() && cluster.vips()?.is_empty());
+                Ok(())
+            })?;
+        }
     }
-    cluster.kubectl.apply(&with)?;
-    eventually("the VIP to be seen outside", || match cluster.ask(&pod, WHO, None)?.as_str() {
-        VIP => Ok(()),
-        other => bail!("seen as {other}"),
-    })?;
     drop(asking);
     for never in ["elsewhere", "othersource"] {
         let count = counters.read(&cluster, never)?;

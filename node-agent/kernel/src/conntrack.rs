@@ -4,12 +4,14 @@
 //! each matching connection is deleted by its tuple.
 
 use std::collections::BTreeMap;
-use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
+use std::net::IpAddr;
 
 use litek8s_plan::Flow;
 
 use crate::KernelError;
-use crate::wire::{Answer, Attributes, HEADER, NLM_F_DUMP, NLM_F_REQUEST, NetfilterSocket, Writer, messages};
+use crate::wire::{
+    Answer, Attributes, HEADER, NLM_F_DUMP, NLM_F_REQUEST, NetfilterSocket, Writer, messages, read_address,
+};
 
 /// `NFNL_SUBSYS_CTNETLINK`
 const SUBSYSTEM: u16 = 1;
@@ -100,10 +102,7 @@ fn read_tuple(attributes: Attributes<'_>) -> Option<Tuple> {
     // `CTA_IP_V4_SRC` and `CTA_IP_V4_DST` are 1 and 2, `CTA_IP_V6_SRC` and `CTA_IP_V6_DST` are 3 and 4.
     let address = |tuple: u16, four: u16| -> Option<IpAddr> {
         let addresses = attributes.nest(tuple)?.nest(1)?;
-        match addresses.get(four) {
-            Some(bytes) => Some(Ipv4Addr::from(<[u8; 4]>::try_from(bytes).ok()?).into()),
-            None => Some(Ipv6Addr::from(<[u8; 16]>::try_from(addresses.get(four + 2)?).ok()?).into()),
-        }
+        read_address(addresses.get(four).or_else(|| addresses.get(four + 2))?)
     };
     Some(Tuple {
         original_source: address(ORIGINAL, 1)?,

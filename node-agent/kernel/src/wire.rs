@@ -1,6 +1,7 @@
 //! Encodes and decodes netlink messages and attributes, and provides a blocking netfilter socket.
 
 use std::io;
+use std::net::IpAddr;
 use std::ops::Range;
 
 use netlink_sys::{Socket, SocketAddr};
@@ -292,4 +293,18 @@ impl NetfilterSocket {
             None => read(&message).map(Some).ok_or(KernelError::Malformed(subject)),
         }
     }
+}
+
+/// The address in network byte order.
+pub(crate) fn octets(address: IpAddr) -> Vec<u8> {
+    match address {
+        IpAddr::V4(address) => address.octets().to_vec(),
+        IpAddr::V6(address) => address.octets().to_vec(),
+    }
+}
+
+/// The address that these 4 or 16 bytes are.
+pub(crate) fn read_address(bytes: &[u8]) -> Option<IpAddr> {
+    let long = || <[u8; 16]>::try_from(bytes).map(IpAddr::from);
+    <[u8; 4]>::try_from(bytes).map(IpAddr::from).or_else(|_| long()).ok()
 }

@@ -57,6 +57,15 @@ impl Family {
         }
     }
 
+    /// Where a host reports its multicast groups: with IGMPv3 (RFC 3376 §4.2.14) or MLDv2 (RFC 3810 §5.2.14). No router
+    /// forwards packets to these addresses.
+    pub(crate) fn multicast_routers(self) -> IpAddr {
+        match self {
+            Self::V4 => Ipv4Addr::new(224, 0, 0, 22).into(),
+            Self::V6 => Ipv6Addr::new(0xff02, 0, 0, 0, 0, 0, 0, 0x16).into(),
+        }
+    }
+
     /// The option that `ip` needs when a command does not name an address of the family.
     pub(crate) fn flag(self) -> &'static str {
         match self {

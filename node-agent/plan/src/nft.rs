@@ -156,6 +156,8 @@ pub enum Rule {
     NotLocal(Verdict),
     /// `oifname "lo" return`: traffic from the node to itself
     Loopback(Verdict),
+    /// `ip daddr 224.0.0.22 accept`: packets to one address
+    To(IpAddr, Verdict),
     /// `ct state invalid,untracked ip saddr @set drop`: packets that belong to no connection
     Untracked(Family, String, Verdict),
     /// `snat ip to … map @map fully-random`
@@ -181,6 +183,7 @@ impl Rule {
             | Self::SetMark { .. }
             | Self::NotLocal(_)
             | Self::Loopback(_)
+            | Self::To(..)
             | Self::Reset
             | Self::Prohibit
             | Self::Foreign => None,

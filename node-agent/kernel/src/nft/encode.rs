@@ -7,7 +7,7 @@ use litek8s_plan::nft::{Base, Change, Field, Kind, Part, Set, TABLE, Value};
 
 use super::constants::{INET, INTERVAL_END, SUBSYSTEM, data_type, message, set_flag};
 use super::expression::{write_rule, write_verdict};
-use crate::wire::{NLM_F_APPEND, NLM_F_CREATE, NLM_F_EXCL, NLM_F_REQUEST, Writer};
+use crate::wire::{NLM_F_APPEND, NLM_F_CREATE, NLM_F_EXCL, NLM_F_REQUEST, Writer, octets};
 
 /// An element takes at most 160 bytes, and a netlink attribute with a list of them has to stay below 64 KiB.
 const ELEMENTS_PER_MESSAGE: usize = 350;
@@ -136,14 +136,6 @@ fn write_element(writer: &mut Writer, set: &Set, key: &[Part], value: &Value) {
             writer.nest(1, |writer| writer.put(1, &octets(after)));
             writer.be32(3, INTERVAL_END);
         });
-    }
-}
-
-/// The address in network byte order.
-fn octets(address: IpAddr) -> Vec<u8> {
-    match address {
-        IpAddr::V4(address) => address.octets().to_vec(),
-        IpAddr::V6(address) => address.octets().to_vec(),
     }
 }
 

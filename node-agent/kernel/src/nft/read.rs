@@ -11,7 +11,7 @@ use super::constants::{INET, INTERVAL_END, SUBSYSTEM, data_type, message, set_fl
 use super::encode::{key_type, width};
 use super::expression::{read_rule, read_verdict};
 use crate::KernelError;
-use crate::wire::{Attributes, NLM_F_DUMP, NLM_F_REQUEST, NetfilterSocket, Writer};
+use crate::wire::{Attributes, NLM_F_DUMP, NLM_F_REQUEST, NetfilterSocket, Writer, read_address};
 
 /// How often the table is read again when it changes during the read.
 const ATTEMPTS: usize = 10;
@@ -209,14 +209,6 @@ fn read_value(element: Attributes<'_>) -> Value {
         return Value::Verdict(verdict);
     }
     data.get(1).and_then(read_address).map_or(Value::Nothing, Value::Address)
-}
-
-fn read_address(bytes: &[u8]) -> Option<IpAddr> {
-    match bytes.len() {
-        4 => Some(Ipv4Addr::from(<[u8; 4]>::try_from(bytes).ok()?).into()),
-        16 => Some(Ipv6Addr::from(<[u8; 16]>::try_from(bytes).ok()?).into()),
-        _ => None,
-    }
 }
 
 /// The previous address. `address` is never the first one of its family.

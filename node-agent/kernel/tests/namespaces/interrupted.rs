@@ -12,7 +12,7 @@ use std::time::{Duration, Instant};
 use litek8s_plan::{Desired, Op, diff, recheck};
 
 use crate::node::golden;
-use crate::packets::Network;
+use crate::packets::{Network, counted};
 use crate::scratch::Scratch;
 
 /// The address that answers both behind the VIP network and behind the default route, and the port on which the node
@@ -102,16 +102,9 @@ impl Scene {
         }
     }
 
-    fn count(&self, place: &Scratch, counter: &str) -> u64 {
-        let text = place.sh(&format!("nft list counter ip witness {counter}"));
-        let words: Vec<&str> = text.split_whitespace().collect();
-        let at = words.iter().position(|word| *word == "packets").unwrap();
-        words[at + 1].parse().unwrap()
-    }
-
     fn leaked(&self) -> u64 {
         let node = &self.network.node;
-        self.count(&node.scratch, "leaked") + self.count(&node.outside, "leaked")
+        counted(&node.scratch, "ip", "leaked") + counted(&node.outside, "ip", "leaked")
     }
 
     /// Sends traffic until the counters show a leak. Returns whether they did.
@@ -127,7 +120,7 @@ impl Scene {
     }
 
     fn kept(&self) -> u64 {
-        self.count(&self.network.node.scratch, "kept")
+        counted(&self.network.node.scratch, "ip", "kept")
     }
 
     async fn ops(&self, golden_after: bool) -> (Desired, Vec<Op>) {
@@ -319,8 +312,7 @@ async fn a_guarded_pod_meets_a_crash_after_each_step(from_golden: bool) {
         talk(SILENCE);
         node.settle(&after).await;
         assert_eq!(talk(patience(!from_golden)), !from_golden, "after {crash} steps");
-        let leaked = node.scratch.sh("nft list counter ip witness leaked");
-        assert!(leaked.contains("packets 0 "), "after {crash} steps of {ops:?}: {leaked}");
+        assert_eq!(counted(&node.scratch, "ip", "leaked"), 0, "after {crash} steps of {ops:?}");
         crash += 1;
     }
     assert!(steps > 5, "{steps} steps");

@@ -10,12 +10,12 @@
 
 use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpListener, TcpStream};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use litek8s_kernel::Links;
 use litek8s_plan::{Op, recheck};
 
-use crate::node::{Node, dual, golden, long_vip};
+use crate::node::{Node, dual, golden, long_vip, vip};
 use crate::scratch::Scratch;
 
 pub(crate) struct Network {
@@ -69,6 +69,12 @@ impl Network {
         node.scratch.sh("nft 'add table ip lan; add chain ip lan post { type nat hook postrouting priority srcnat; }; add rule ip lan post oifname \"eth0\" masquerade'");
         Self { node, pod, lan }
     }
+}
+
+/// The packets that a counter of the nftables table `witness` has seen.
+pub(crate) fn counted(place: &Scratch, family: &str, name: &str) -> u64 {
+    let text = place.sh(&format!("nft list counter {family} witness {name}"));
+    text.split_whitespace().skip_while(|word| *word != "packets").nth(1).unwrap().parse().unwrap()
 }
 
 /// A server that tells every client the source address of its connection, and then echoes what it receives.
@@ -346,4 +352,32 @@ async fn what_is_answered_inside_the_cluster_is_not_forgotten_when_an_agent_star
     let applied = node.kernel.apply(&recheck(&desired)).await;
     assert!(applied.failed.is_none() && applied.warnings.is_empty(), "{applied:?}");
     assert_eq!(numbers(), before);
+}
+
+/// The kernel's reports carry a number in the place of the mark. With all marks in use, it is that of some VIP.
+#[tokio::test]
+async fn a_node_with_all_marks_in_use_still_reports_its_multicast_groups() {
+    let network = Network::new().await;
+    let node = &network.node;
+    node.scratch.sh("ip addr add 203.0.113.1/24 dev eth1");
+    node.settle(&(1..=0x7f).map(|number| vip(number, &[])).collect::<Vec<_>>()).await;
+    for (neighbour, device, own) in
+        [(&network.lan, "eth0", "192.0.2.1"), (&node.outside, "eth1", "203.0.113.1")]
+    {
+        neighbour.sh(&format!(
+            "nft 'table inet witness {{ counter IGMP {{ }}; counter MLD {{ }}; chain first {{
+                type filter hook prerouting priority -400
+                ip saddr {own} ip protocol igmp counter name IGMP
+                icmpv6 type mld2-listener-report counter name MLD
+            }}; }}'"
+        ));
+        for (group, report) in [("239.1.2.3/32", "IGMP"), ("ff05::123/128", "MLD")] {
+            node.scratch.sh(&format!("ip addr add {group} dev {device} autojoin"));
+            let joined = Instant::now();
+            while counted(neighbour, "inet", report) == 0 {
+                assert!(joined.elapsed() < Duration::from_secs(20), "no {report} report by {device}");
+                tokio::time::sleep(Duration::from_millis(20)).await;
+            }
+        }
+    }
 }

@@ -4,6 +4,7 @@
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 
+use super::table::LAST_CHAIN;
 use crate::nft::{Base, Chain, Field, Kind, Rule, Selector, Set, Table, VIP_MARKS, Value, Verdict, names};
 use crate::{Facts, Family};
 
@@ -22,16 +23,17 @@ pub(super) fn add(table: &mut Table, facts: &Facts, families: &[Family]) {
         return;
     }
     let within = |selector, set: &str, verdict| Rule::InSet(selector, set.to_owned(), verdict);
-    let mut forward = Vec::new();
+    let mut exempt = Vec::new();
     for &family in families {
         let names = names(family);
-        forward.push(within(Selector::Destination(family), names.cluster_networks, Verdict::Return));
-        forward.push(within(
+        exempt.push(within(Selector::Destination(family), names.cluster_networks, Verdict::Return));
+        exempt.push(within(
             Selector::OriginalDestination(family),
             names.gateway_destinations,
             Verdict::Return,
         ));
     }
+    let (mut forward, mut last) = (exempt.clone(), Vec::new());
     // Marked packets leave by their VIP's interface with the VIP as source, or are dropped at the end of postrouting.
     forward.push(within(Selector::MaskedMark(facts.mask), VIP_MARKS, Verdict::Return));
     for &family in families {
@@ -48,8 +50,14 @@ pub(super) fn add(table: &mut Table, facts: &Facts, families: &[Family]) {
         // An untracked packet has no original addresses to match, and never gets a mark.
         forward.push(Rule::Untracked(family, name.to_owned(), Verdict::Drop));
         forward.push(within(Selector::OriginalSource(family), name, Verdict::Goto("guard".to_owned())));
+        last.push(within(Selector::OriginalSource(family), name, Verdict::Goto("guard-exits".to_owned())));
     }
     table.chains.insert("filter-forward".to_owned(), Chain { base: Some(FORWARD), rules: forward });
     let guard = Chain { base: None, rules: vec![Rule::Reset, Rule::Prohibit] };
     table.chains.insert("guard".to_owned(), guard);
+    // A packet passes several hooks, and a transaction may come between two of them. One whose mark was withdrawn after
+    // the forward hook gets no VIP as its source, and reaches the end of the last chain.
+    table.chains.entry(LAST_CHAIN.to_owned()).or_default().rules.extend(last);
+    exempt.push(Rule::Always(Verdict::Drop));
+    table.chains.insert("guard-exits".to_owned(), Chain { base: None, rules: exempt });
 }

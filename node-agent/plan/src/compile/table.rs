@@ -28,6 +28,7 @@ const LOCAL: Base = Base { kind: "filter", hook: 3, priority: 0 };
 const POSTROUTING: Base = Base { kind: "nat", hook: 4, priority: 90 };
 /// After all source NAT, when packets have the addresses that they leave with.
 const LAST: Base = Base { kind: "filter", hook: 4, priority: 200 };
+pub(super) const LAST_CHAIN: &str = "filter-postrouting";
 
 pub(super) fn table(facts: &Facts, accepted: &[Accepted<'_>], destinations: &[IpNet]) -> Table {
     let vips = accepted.iter().map(|accepted| accepted.vip.address());
@@ -153,11 +154,11 @@ fn fixed_chains(mask: u32, families: &[Family]) -> BTreeMap<String, Chain> {
     };
     let snat = |family, names: &Names| {
         let key = vec![Selector::MaskedMark(mask), Selector::OutputInterface];
-        vec![Rule::Snat(family, key, names.snat_addresses.to_owned())]
+        vec![reports(family), Rule::Snat(family, key, names.snat_addresses.to_owned())]
     };
     // If the VIP's address expired on this node, another node has it by now (`NotLocal`). A connection that was
     // translated to another source before it was marked is dropped, so that it does not leak.
-    let mut leaving = vec![Rule::NotLocal(Verdict::Drop)];
+    let mut leaving = vec![reports(Family::V4), reports(Family::V6), Rule::NotLocal(Verdict::Drop)];
     leaving.extend(rules(&exits));
     leaving.push(Rule::Always(Verdict::Drop));
     // While neighbours still send packets for a VIP that left, a Service proxy on this node answers them. These answers
@@ -179,12 +180,18 @@ fn fixed_chains(mask: u32, families: &[Family]) -> BTreeMap<String, Chain> {
         ("filter-prerouting", base(PREROUTING, rules(&prerouting))),
         ("mangle-output", base(OUTPUT, said)),
         ("nat-postrouting", base(POSTROUTING, rules(&snat))),
-        ("filter-postrouting", base(LAST, last)),
+        (LAST_CHAIN, base(LAST, last)),
         ("exits", Chain { base: None, rules: leaving }),
         ("former", Chain { base: None, rules: former }),
     ];
     chains.extend(families.iter().flat_map(|&family| lookups(family, names(family))));
     chains.into_iter().map(|(name, chain)| (name.to_owned(), chain)).collect()
+}
+
+/// Lets the kernel's multicast reports pass whatever their mark seems to be. It builds them with a length in
+/// `sk_buff.reserved_tailroom`, which shares its storage with the mark.
+fn reports(family: Family) -> Rule {
+    Rule::To(family.multicast_routers(), Verdict::Accept)
 }
 
 fn within(selector: Selector, set: &str) -> Rule {

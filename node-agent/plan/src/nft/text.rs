@@ -4,7 +4,7 @@ use std::fmt;
 
 use super::{Base, Field, Kind, Part, Rule, Selector, Set, TABLE, Table, Value, Verdict};
 use crate::family::network_between;
-use crate::mac_text;
+use crate::{Family, mac_text};
 
 impl fmt::Display for Part {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -78,6 +78,9 @@ impl fmt::Display for Rule {
                 write!(f, "ct state invalid,untracked {} saddr @{set} {verdict}", family.nft_word())
             }
             Self::Loopback(verdict) => write!(f, "oifname \"lo\" {verdict}"),
+            Self::To(address, verdict) => {
+                write!(f, "{} {address} {verdict}", Selector::Destination(Family::of(*address)))
+            }
             Self::Snat(family, key, map) => {
                 write!(f, "snat {} to {} map @{map} fully-random", family.nft_word(), joined(key))
             }

@@ -2,6 +2,7 @@
 //! program that none of our rules would produce is read as [`Rule::Foreign`].
 
 use std::collections::BTreeMap;
+use std::net::IpAddr;
 
 use litek8s_plan::Family;
 use litek8s_plan::nft::{Rule, Selector, Verdict};
@@ -13,7 +14,7 @@ use super::{
     UNEQUAL, VERDICT_REGISTER, layout, words,
 };
 use crate::nft::constants::verdict;
-use crate::wire::Attributes;
+use crate::wire::{Attributes, read_address};
 
 /// Reads the verdict in `NFTA_DATA_VERDICT`.
 pub(in crate::nft) fn read_verdict(data: Attributes<'_>) -> Option<Verdict> {
@@ -84,6 +85,8 @@ enum Only {
     Loopback,
     /// Packets that belong to no connection.
     Untracked,
+    /// Packets to this address.
+    To(IpAddr),
 }
 
 struct Reader {
@@ -148,6 +151,7 @@ impl Reader {
                     }
                     (None, None, Some(Only::Away)) => Rule::NotLocal(verdict),
                     (None, None, Some(Only::Loopback)) => Rule::Loopback(verdict),
+                    (None, None, Some(Only::To(address))) => Rule::To(address, verdict),
                     (None, None, None) => Rule::Always(verdict),
                     _ => return None,
                 }));
@@ -176,6 +180,9 @@ impl Reader {
             }
             (Held::Field(Selector::OutputInterface), EQUAL, value) if value == LOOPBACK => {
                 self.only = Some(Only::Loopback);
+            }
+            (Held::Field(Selector::Destination(_)), EQUAL, value) => {
+                self.only = Some(Only::To(read_address(value)?));
             }
             (Held::LinkType, EQUAL, value) if value == ETHERNET.to_ne_bytes() => {}
             (Held::NoConnection, UNEQUAL, &[0, 0, 0, 0]) => self.only = Some(Only::Untracked),

@@ -11,7 +11,7 @@ use super::{
     TCP, TRANSPORT_HEADER, UDP, UDP_CHECKSUM, UNEQUAL, VERDICT_REGISTER, layout, words,
 };
 use crate::nft::constants::verdict;
-use crate::wire::Writer;
+use crate::wire::{Writer, octets};
 
 /// Writes the rule's expressions into `NFTA_RULE_EXPRESSIONS`.
 pub(in crate::nft) fn write_rule(writer: &mut Writer, rule: &Rule) {
@@ -49,6 +49,11 @@ pub(in crate::nft) fn write_rule(writer: &mut Writer, rule: &Rule) {
         Rule::Loopback(verdict) => {
             load_meta(writer, META_OUTPUT, FIRST);
             compare(writer, EQUAL, LOOPBACK);
+            immediate(writer, verdict);
+        }
+        Rule::To(address, verdict) => {
+            load_key(writer, &[Selector::Destination(Family::of(*address))]);
+            compare(writer, EQUAL, &octets(*address));
             immediate(writer, verdict);
         }
         Rule::Untracked(family, set, verdict) => {
@@ -239,10 +244,6 @@ pub(in crate::nft) fn in_network(writer: &mut Writer, family: Family, source: bo
     let layout = layout(family);
     protocol(writer, family);
     network_address(writer, family, if source { layout.source } else { layout.destination }, FIRST);
-    let octets = |address: std::net::IpAddr| match address {
-        std::net::IpAddr::V4(address) => address.octets().to_vec(),
-        std::net::IpAddr::V6(address) => address.octets().to_vec(),
-    };
     let mask = octets(network.netmask());
     expression(writer, "bitwise", |writer| {
         writer.be32(1, FIRST);
