@@ -6,7 +6,8 @@ use std::io;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use futures::future::join_all;
+use futures::StreamExt;
+use futures::stream::FuturesUnordered;
 use http::{HeaderMap, HeaderName, Request, Response, StatusCode};
 use http_body_util::BodyExt;
 use hyper::body::Incoming;
@@ -137,12 +138,16 @@ async fn find<'a>(api: &'a Api, node: &str) -> Result<(&'a TlsConnector, Server)
         let answer = tokio::time::timeout(FIND, send(connector, &server, request)).await;
         answer.ok()?.ok().filter(|answer| answer.status() == StatusCode::OK).map(|_| server)
     });
-    let found = join_all(asked).await.into_iter().flatten().next();
-    found.map(|server| (connector, server)).ok_or_else(|| {
-        Status::service_unavailable(format!(
-            "node {node:?} is connected to none of the {count} servers: its agent is down or cannot reach them"
-        ))
-    })
+    // The first to say yes is taken: waiting for a dead server would use up the timeout of a webhook.
+    let mut asked: FuturesUnordered<_> = asked.collect();
+    while let Some(answer) = asked.next().await {
+        if let Some(server) = answer {
+            return Ok((connector, server));
+        }
+    }
+    Err(Status::service_unavailable(format!(
+        "node {node:?} is connected to none of the {count} servers: its agent is down or cannot reach them"
+    )))
 }
 
 /// Sends a request over a new connection, which is closed after the response.
