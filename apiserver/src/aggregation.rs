@@ -25,7 +25,6 @@ use std::sync::{Arc, Mutex, OnceLock, PoisonError, RwLock};
 use std::time::SystemTime;
 
 use litek8s_daemon::pki::PkiError;
-use litek8s_raft::Replica;
 use litek8s_store::{GroupResource, Revision};
 use tokio::sync::watch;
 
@@ -42,6 +41,7 @@ pub(crate) use namespaces::{Content, Contents, run as empty_namespaces};
 pub(crate) use strategy::ApiServices;
 pub(crate) use trust::trust;
 
+use crate::api::Api;
 use crate::request::RequestInfo;
 use documents::Merged;
 use learned::LearnedOf;
@@ -138,8 +138,8 @@ impl Aggregation {
     }
 
     /// The backends of all APIServices that name a Service.
-    pub(crate) fn backends(&self, replica: &Replica) -> Arc<Backends> {
-        let newest = *self.changed.get_or_init(|| replica.changes(&api_services())).borrow();
+    pub(crate) fn backends(&self, api: &Api) -> Arc<Backends> {
+        let newest = *self.changed.get_or_init(|| api.replica.changes(&api_services())).borrow();
         {
             let known = self.known.read().unwrap_or_else(PoisonError::into_inner);
             if known.seen.is_some_and(|seen| seen >= newest) {
@@ -147,11 +147,11 @@ impl Aggregation {
             }
         }
         let mut known = self.known.write().unwrap_or_else(PoisonError::into_inner);
-        let view = replica.view();
+        let view = api.replica.view();
         let mut backends = Backends::new();
         for object in view.list(&api_services(), None) {
             let before = known.backends.values().find(|backend| backend.name == *object.key.name);
-            if let Some(backend) = Backend::of(object, before.map(|b| &**b), &self.front_proxy) {
+            if let Some(backend) = Backend::of(object, before.map(|b| &**b), api) {
                 backends.insert((backend.group.clone(), backend.version.clone()), Arc::new(backend));
             }
         }
@@ -160,7 +160,7 @@ impl Aggregation {
     }
 
     /// The backend that must answer a request; `None` if this server answers it.
-    pub(crate) fn backend_of(&self, replica: &Replica, info: &RequestInfo) -> Option<Arc<Backend>> {
+    pub(crate) fn backend_of(&self, api: &Api, info: &RequestInfo) -> Option<Arc<Backend>> {
         let (group, version) = if info.is_resource_request {
             (info.api_group.as_str(), info.api_version.as_str())
         } else {
@@ -173,7 +173,7 @@ impl Aggregation {
                 _ => return None,
             }
         };
-        let backends = self.backends(replica);
+        let backends = self.backends(api);
         if backends.is_empty() {
             return None;
         }

@@ -13,7 +13,7 @@ use crate::metrics::ApiMetrics;
 use crate::registry::Registry;
 use crate::servers::{Live, Shared};
 use crate::service_account::Issuer;
-use crate::streams::Streams;
+use crate::streams::{Dialer, Streams};
 
 /// The wall clock; tests provide their own.
 pub trait Clock: Send + Sync + 'static {
@@ -63,6 +63,8 @@ pub struct Api {
     pub shared: Shared,
     /// The connections of node agents, which carry the streams of pods (`exec`, logs, port forwarding).
     pub streams: Streams,
+    /// Connects to webhooks and aggregated servers.
+    pub(crate) dialer: Dialer,
     /// Cancelled when the server drains; watches and other streams then end.
     pub shutdown: CancellationToken,
 }

@@ -81,7 +81,7 @@ impl Lifecycle {
             let now = self.api.clock.now();
             self.agenda.follow(&view, &table, now);
             let contents = self.api.aggregation.contents().borrow().clone();
-            let aggregated = !self.api.aggregation.backends(&self.api.replica).is_empty();
+            let aggregated = !self.api.aggregation.backends(&self.api).is_empty();
             let facts = Facts {
                 view: &view,
                 table: &table,

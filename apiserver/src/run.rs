@@ -38,7 +38,7 @@ use crate::registry::Registry;
 use crate::server::{self, Drain, ServingCertificate, server_config};
 use crate::servers::{self, Application, Joining, Live, PeerTls, Schedule, Shared};
 use crate::service_account::open_issuer;
-use crate::streams::Streams;
+use crate::streams::{Dialer, Streams};
 use identities::Identities;
 use member::Member;
 use upkeep::Upkeep;
@@ -111,7 +111,8 @@ impl Server {
             None => Audit::default(),
         };
         replica.succeed(servers::former(&replica.view(), replica.status().cluster));
-        let api = Arc::new(Api {
+        let aggregation = Aggregation::open(identities.directory(), std::time::SystemTime::now())?;
+        let api = Arc::new_cyclic(|api| Api {
             replica,
             registry: Registry::new(),
             authorizer: Authorizer::default(),
@@ -122,11 +123,12 @@ impl Server {
             cluster_cidrs: options.cluster_cidr.clone(),
             max_object: options.max_object_bytes as usize,
             admission: Admission::default(),
-            aggregation: Aggregation::open(identities.directory(), std::time::SystemTime::now())?,
+            aggregation,
             metrics,
             servers: Live::new(options.node_name(), advertised, member.address.clone()),
             shared: Shared::new(&options.data_dir, server_token, agent_token),
             streams: Streams::default(),
+            dialer: Dialer::new(api.clone()),
             shutdown: CancellationToken::new(),
         });
         // Custom resources in a recovered store are served from the first request on.

@@ -15,8 +15,8 @@ use tokio_rustls::TlsAcceptor;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
-pub(crate) use listeners::tune_peer;
 pub use listeners::{bind, inherited};
+pub(crate) use listeners::{tune, tune_peer};
 pub(crate) use tls::certified_key;
 pub use tls::{ServingCertificate, TlsError, server_config};
 

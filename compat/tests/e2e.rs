@@ -54,6 +54,8 @@ mod mesh_gateways;
 mod nemesis;
 #[path = "e2e/node_death.rs"]
 mod node_death;
+#[path = "e2e/pod_backends.rs"]
+mod pod_backends;
 #[path = "e2e/pods.rs"]
 mod pods;
 #[path = "e2e/questions.rs"]

@@ -33,8 +33,9 @@ pub use containers::{
 use crate::Options;
 use crate::connection::Source;
 
-/// The first and the longest pause between two connection attempts.
-const RETRY: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(30));
+/// The first and the longest pause between two connection attempts. Webhooks on this node may be out of reach
+/// meanwhile.
+const RETRY: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(4));
 /// A connection that lasted this long resets the pause.
 const GOOD: Duration = Duration::from_secs(30);
 

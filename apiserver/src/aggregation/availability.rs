@@ -68,7 +68,7 @@ pub(crate) async fn run(api: Arc<Api>, term: u64, over: CancellationToken) {
         let written = join_all(commands.into_iter().map(|command| keeper.propose(command))).await;
         keeper.failed = written.contains(&false);
         start &= keeper.failed;
-        let backends = keeper.api.aggregation.backends(&keeper.api.replica);
+        let backends = keeper.api.aggregation.backends(&keeper.api);
         probes.extend(keeper.look(&view, &backends).await);
         let wake = keeper.wake();
         let changed =

@@ -10,8 +10,8 @@ use serde_json::Value;
 
 use super::API_SERVICES;
 use super::client::Client;
-use super::front_proxy::FrontProxy;
 use super::registration::is_managed;
+use crate::api::Api;
 use crate::service_endpoints::ServicePort;
 
 /// The server of a group and version.
@@ -32,7 +32,7 @@ pub(crate) struct Backend {
 impl Backend {
     /// From an APIService; `None` if this server serves the group itself. The client of `before`, with its open
     /// connections, is reused if nothing that it depends on has changed.
-    pub(super) fn of(object: &Object, before: Option<&Self>, front_proxy: &FrontProxy) -> Option<Self> {
+    pub(super) fn of(object: &Object, before: Option<&Self>, api: &Api) -> Option<Self> {
         if is_managed(object) {
             return None;
         }
@@ -52,7 +52,7 @@ impl Backend {
             Some(before) if before.print == print => before.client.clone(),
             _ => {
                 let bundle = STANDARD.decode(text("caBundle")).unwrap_or_default();
-                Arc::new(Client::new(&service.host(), &bundle, insecure, front_proxy))
+                Arc::new(Client::new(&service, &bundle, insecure, api))
             }
         };
         Some(Self {

@@ -4,39 +4,44 @@
 
 use std::error::Error;
 use std::sync::Arc;
+use std::task::{Context, Poll};
 use std::time::Duration;
 
+use futures::future::BoxFuture;
+use http::Uri;
 use http_body_util::BodyExt;
 use hyper::body::Incoming;
 use hyper_rustls::{FixedServerNameResolver, HttpsConnector, HttpsConnectorBuilder};
 use hyper_util::client::legacy;
-use hyper_util::client::legacy::connect::HttpConnector;
-use hyper_util::rt::{TokioExecutor, TokioTimer};
+use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
 use rustls::ClientConfig;
 use rustls_pki_types::ServerName;
 
-use super::front_proxy::FrontProxy;
 use super::trust::trust;
+use crate::api::Api;
 use crate::response::{Body, BoxError};
+use crate::service_endpoints::ServicePort;
+use crate::streams::{Dialer, Link};
 
-/// The timeout for establishing a TCP connection.
+/// The timeout for establishing a connection.
 const CONNECT: Duration = Duration::from_secs(5);
 /// How long an idle connection is kept, and how many are.
 const IDLE: (Duration, usize) = (Duration::from_secs(30), 32);
 
 /// The HTTPS client for one backend.
-pub(super) struct Client(legacy::Client<HttpsConnector<HttpConnector>, Body>);
+pub(super) struct Client(legacy::Client<HttpsConnector<Connector>, Body>);
 
 impl Client {
-    /// A client for a server whose certificate is valid for `host` and signed by a CA of `bundle` (PEM). `insecure`
+    /// A client for a server whose certificate is valid for `service` and signed by a CA of `bundle` (PEM). `insecure`
     /// skips the verification.
     pub(super) fn new(
-        host: &str,
+        service: &ServicePort,
         bundle: &[u8],
         insecure: bool,
-        front_proxy: &FrontProxy,
+        api: &Api,
     ) -> Result<Self, String> {
-        let name = ServerName::try_from(host.to_owned()).map_err(|error| format!("{host:?}: {error}"))?;
+        let host = service.host();
+        let name = ServerName::try_from(host.clone()).map_err(|error| format!("{host:?}: {error}"))?;
         let provider = Arc::new(rustls::crypto::aws_lc_rs::default_provider());
         let verifier = trust(bundle, insecure, &provider)?;
         let tls = ClientConfig::builder_with_provider(provider)
@@ -44,18 +49,13 @@ impl Client {
             .map_err(|error| error.to_string())?
             .dangerous()
             .with_custom_certificate_verifier(verifier)
-            .with_client_cert_resolver(front_proxy.certificate());
-        let mut tcp = HttpConnector::new();
-        tcp.enforce_http(false);
-        tcp.set_nodelay(true);
-        tcp.set_connect_timeout(Some(CONNECT));
-        tcp.set_keepalive(Some(IDLE.0));
+            .with_client_cert_resolver(api.aggregation.front_proxy().certificate());
         let connector = HttpsConnectorBuilder::new()
             .with_tls_config(tls)
             .https_only()
             .with_server_name_resolver(FixedServerNameResolver::new(name))
             .enable_http1()
-            .wrap_connector(tcp);
+            .wrap_connector(Connector { dialer: api.dialer.clone(), service: service.clone() });
         let client = legacy::Client::builder(TokioExecutor::new())
             .pool_timer(TokioTimer::new())
             .pool_idle_timeout(IDLE.0)
@@ -74,6 +74,34 @@ impl Client {
             .request(request)
             .await
             .map_err(|error| error.source().map_or_else(|| error.to_string(), causes))
+    }
+}
+
+/// Connects to the endpoint of a Service that a URI names.
+#[derive(Clone)]
+struct Connector {
+    dialer: Dialer,
+    service: ServicePort,
+}
+
+impl tower::Service<Uri> for Connector {
+    type Response = TokioIo<Link>;
+    type Error = String;
+    type Future = BoxFuture<'static, Result<Self::Response, String>>;
+
+    fn poll_ready(&mut self, _: &mut Context<'_>) -> Poll<Result<(), String>> {
+        Poll::Ready(Ok(()))
+    }
+
+    fn call(&mut self, uri: Uri) -> Self::Future {
+        let Self { dialer, service } = self.clone();
+        let address = uri.authority().map(ToString::to_string).unwrap_or_default();
+        Box::pin(async move {
+            match tokio::time::timeout(CONNECT, dialer.connect(Some(&service), &address)).await {
+                Ok(link) => link.map(TokioIo::new),
+                Err(_) => Err(format!("dial tcp {address}: i/o timeout")),
+            }
+        })
     }
 }
 

@@ -39,7 +39,7 @@ impl Aggregation {
     /// changed.
     pub(crate) fn documents(&self, api: &Api) -> Shown {
         let table = api.registry.table();
-        let backends = self.backends(&api.replica);
+        let backends = self.backends(api);
         if backends.is_empty() {
             return Shown { table, merged: None };
         }

@@ -50,7 +50,7 @@ pub(crate) async fn learn(api: Arc<Api>, stop: CancellationToken) {
     let mut asked: BTreeMap<String, Asked> = BTreeMap::new();
     loop {
         changes.borrow_and_update();
-        let backends = api.aggregation.backends(&api.replica);
+        let backends = api.aggregation.backends(&api);
         round(&api, &backends, &mut asked).await;
         let due = asked.values().map(|asked| asked.due).min();
         tokio::select! {

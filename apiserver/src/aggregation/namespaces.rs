@@ -106,7 +106,7 @@ async fn until_empty(api: &Api, places: &Semaphore, namespace: Arc<Object>) -> S
 
 /// Deletes what all backends hold in a namespace, and returns what is left.
 async fn look(api: &Api, namespace: &str) -> Content {
-    let (backends, known) = (api.aggregation.backends(&api.replica), api.aggregation.learned());
+    let (backends, known) = (api.aggregation.backends(api), api.aggregation.learned());
     let looks = backends.iter().map(|(key, backend)| {
         let known = known.get(key).map(|known| &**known);
         async move {

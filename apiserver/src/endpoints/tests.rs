@@ -57,7 +57,7 @@ impl Server {
         let dir = tempfile::tempdir().unwrap();
         let config = Config { history, ..Config::new(dir.path().join("data"), "test") };
         let replica = Replica::open(config).await.unwrap();
-        let api = Arc::new(Api {
+        let api = Arc::new_cyclic(|api| Api {
             replica,
             registry: Registry::new(),
             authorizer: Authorizer::default(),
@@ -74,6 +74,7 @@ impl Server {
             servers: crate::servers::Live::new("test", ([127, 0, 0, 1], 6443).into(), String::new()),
             shared: crate::servers::Shared::default(),
             streams: crate::streams::Streams::default(),
+            dialer: crate::streams::Dialer::new(api.clone()),
             shutdown: tokio_util::sync::CancellationToken::new(),
         });
         let user = UserInfo::new("admin", ["system:masters"]);

@@ -13,8 +13,10 @@ use tokio::runtime::{Handle, RuntimeFlavor};
 use tokio::sync::Semaphore;
 
 use crate::admission::webhook::Target;
+use crate::api::Api;
 use crate::endpoints::metadata;
 use crate::response::Failure;
+use crate::streams::Dialer;
 use memory::{Key, Memory};
 
 /// The timeout of a conversion request.
@@ -34,17 +36,19 @@ const MAX_ANSWER: usize = 16 * 1024 * 1024;
 pub(super) struct Converter {
     target: Target,
     replica: Replica,
+    dialer: Dialer,
     turns: Semaphore,
     known: Mutex<Memory>,
 }
 
 impl Converter {
     /// The converter of a definition; `None` unless its conversion strategy is `Webhook`.
-    pub(super) fn of(definition: &Value, replica: &Replica) -> Option<Self> {
+    pub(super) fn of(definition: &Value, api: &Api) -> Option<Self> {
         let conversion = &definition["spec"]["conversion"];
         (conversion["strategy"] == "Webhook").then(|| Self {
             target: Target::of(&conversion["webhook"]["clientConfig"]),
-            replica: replica.clone(),
+            replica: api.replica.clone(),
+            dialer: api.dialer.clone(),
             turns: Semaphore::new(AT_ONCE),
             known: Mutex::default(),
         })
@@ -97,7 +101,7 @@ impl Converter {
         let url = format!("{}?timeout={}s", self.target.url(), TIMEOUT.as_secs());
         let post = |why: String| format!("Post {url:?}: {why}");
         let (address, client) = self.target.reach(&self.replica.view()).map_err(post)?;
-        let sent = client.post(&address, &url, review.to_string().into_bytes(), MAX_ANSWER);
+        let sent = client.post(&self.dialer, &address, &url, review.to_string().into_bytes(), MAX_ANSWER);
         let sent = tokio::time::timeout(TIMEOUT, sent).await;
         let (code, body) = sent.map_err(|_| post("context deadline exceeded".to_owned()))?.map_err(post)?;
         if !(200..300).contains(&code) {

@@ -61,7 +61,7 @@ impl Serving {
         if prints.get(name) == Some(&print) {
             return;
         }
-        match versions::of_definition(&definition, Converter::of(&definition, &api.replica)) {
+        match versions::of_definition(&definition, Converter::of(&definition, api)) {
             Ok(versions) => {
                 prints.insert(name.to_owned(), print);
                 api.registry.set_custom(name, versions);

@@ -66,7 +66,7 @@ impl Stack {
         if reviews::handles(&ctx.info) {
             return reviews::serve(&self.api, &ctx, request).await;
         }
-        if let Some(backend) = self.api.aggregation.backend_of(&self.api.replica, &ctx.info) {
+        if let Some(backend) = self.api.aggregation.backend_of(&self.api, &ctx.info) {
             return backend.proxy(&self.api, &ctx, request).await.unwrap_or_else(|status| failure(&status));
         }
         if streams::handles(&ctx.info) {

@@ -42,8 +42,8 @@ pub fn inherited() -> io::Result<Vec<TcpListener>> {
 const PEER_KEEPALIVE: (Duration, Duration, u32) = (Duration::from_secs(2), Duration::from_secs(1), 3);
 const PEER_USER_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Sets the options of a client's connection: small writes leave at once, and dead clients are noticed.
-pub(super) fn tune(stream: &TcpStream) -> io::Result<()> {
+/// Sets the options of a connection to a client or backend: small writes leave at once, and dead peers are noticed.
+pub(crate) fn tune(stream: &TcpStream) -> io::Result<()> {
     set(stream, KEEPALIVE, USER_TIMEOUT)
 }
 

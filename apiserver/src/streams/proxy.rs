@@ -2,10 +2,10 @@
 //! the agent of the node that the target runs on. Works like kube-apiserver's `UpgradeAwareHandler`, but does not
 //! rewrite links in HTML.
 
-mod dial;
+pub(super) mod dial;
 mod head;
 mod path;
-mod target;
+pub(super) mod target;
 
 use std::sync::Arc;
 

@@ -27,7 +27,11 @@ pub(super) fn address(query: &HashMap<String, String>) -> Result<SocketAddr, Ref
 pub(super) async fn tcp(to: SocketAddr) -> Result<Box<dyn Connection>, Refusal> {
     let refused = |why: &str| Refusal::new(StatusCode::SERVICE_UNAVAILABLE, format!("dial tcp {to}: {why}"));
     match tokio::time::timeout(PATIENCE, TcpStream::connect(to)).await {
-        Ok(Ok(stream)) => Ok(Box::new(stream)),
+        Ok(Ok(stream)) => {
+            // A request may arrive in pieces; Nagle's algorithm would hold the last one back until a delayed ACK.
+            stream.set_nodelay(true).map_err(|error| refused(&plain(&error)))?;
+            Ok(Box::new(stream))
+        }
         Ok(Err(error)) => Err(refused(&format!("connect: {}", plain(&error)))),
         Err(_) => Err(refused("i/o timeout")),
     }

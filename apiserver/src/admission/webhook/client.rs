@@ -1,6 +1,6 @@
 //! An HTTPS client for one webhook, with a small pool of idle connections.
 
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
@@ -11,8 +11,10 @@ use hyper_util::rt::TokioIo;
 use rustls::{ClientConfig, RootCertStore};
 use rustls_pki_types::pem::PemObject;
 use rustls_pki_types::{CertificateDer, ServerName};
-use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
+
+use crate::service_endpoints::ServicePort;
+use crate::streams::{Dialer, Link};
 
 /// The largest accepted response to an AdmissionReview, in bytes.
 pub(crate) const MAX_ANSWER: usize = 3 * 1024 * 1024;
@@ -32,13 +34,14 @@ struct Idle {
 pub(crate) struct Client {
     tls: TlsConnector,
     server: ServerName<'static>,
-    idle: Mutex<Vec<Idle>>,
+    service: Option<ServicePort>,
+    idle: Arc<Mutex<Vec<Idle>>>,
 }
 
 impl Client {
     /// A client for a server whose certificate is valid for `host` and signed by a CA of `bundle` (PEM). An empty
-    /// bundle means the CAs that this machine trusts.
-    pub(crate) fn new(host: &str, bundle: &[u8]) -> Result<Self, String> {
+    /// bundle means the CAs that this machine trusts. `service` is the Service whose endpoints are called, if any.
+    pub(crate) fn new(host: &str, bundle: &[u8], service: Option<ServicePort>) -> Result<Self, String> {
         let server = ServerName::try_from(host.to_owned()).map_err(|error| format!("{host:?}: {error}"))?;
         let mut roots = RootCertStore::empty();
         let bundle = if bundle.is_empty() { system_bundle() } else { bundle.to_vec() };
@@ -53,62 +56,57 @@ impl Client {
             .with_root_certificates(roots)
             .with_no_client_auth();
         config.alpn_protocols = vec![b"http/1.1".to_vec()];
-        Ok(Self { tls: TlsConnector::from(Arc::new(config)), server, idle: Mutex::default() })
+        Ok(Self { tls: TlsConnector::from(Arc::new(config)), server, service, idle: Arc::default() })
     }
 
     /// Posts JSON to `url` by a connection to `address`. Returns the HTTP status and the body; a body over `limit`
     /// bytes is an error.
     pub(crate) async fn post(
         &self,
+        dialer: &Dialer,
         address: &str,
         url: &str,
         body: Vec<u8>,
         limit: usize,
     ) -> Result<(u16, Bytes), String> {
         let body = Bytes::from(body);
-        let answer = match self.take(address) {
-            Some(mut sender) => {
-                let answer = exchange(&mut sender, url, body.clone(), limit).await;
-                answer.ok().map(|answer| (sender, answer))
-            }
-            None => None,
-        };
-        let (sender, answer) = match answer {
-            Some(answered) => answered,
-            // The server may have closed the idle connection, so retry once on a new one, whose error is the one to
-            // report.
-            None => {
-                let mut sender = self.connect(address).await?;
-                let answer = exchange(&mut sender, url, body, limit).await?;
-                (sender, answer)
-            }
-        };
-        self.keep(address, sender);
+        if let Some(mut sender) = self.take(address)
+            && let Ok(answer) = exchange(&mut sender, url, body.clone(), limit).await
+        {
+            self.keep(address, sender);
+            return Ok(answer);
+        }
+        // The server may have closed an idle connection, so retry once on a new one, whose error is the one to report.
+        let link = dialer.connect(self.service.as_ref(), address).await?;
+        let reusable = link.is_reusable();
+        let mut sender = self.handshake(link).await?;
+        let answer = exchange(&mut sender, url, body, limit).await?;
+        if reusable {
+            self.keep(address, sender);
+        }
         Ok(answer)
     }
 
-    async fn connect(&self, address: &str) -> Result<SendRequest<Full<Bytes>>, String> {
-        let stream = TcpStream::connect(address).await;
-        let stream = stream.map_err(|error| format!("dial tcp {address}: connect: {}", plain(&error)))?;
-        stream.set_nodelay(true).map_err(|error| error.to_string())?;
-        let stream = self.tls.connect(self.server.clone(), stream).await;
+    async fn handshake(&self, link: Link) -> Result<SendRequest<Full<Bytes>>, String> {
+        let stream = self.tls.connect(self.server.clone(), link).await;
         let stream = stream.map_err(|error| format!("tls: {error}"))?;
         let (sender, connection) =
             http1::handshake(TokioIo::new(stream)).await.map_err(|error| error.to_string())?;
+        let idle = Arc::downgrade(&self.idle);
         // This task ends when the sender is dropped or the server closes the connection.
         tokio::spawn(async move {
-            if let Err(error) = connection.await {
-                tracing::debug!(%error, "a connection to a webhook ended");
+            tokio::select! {
+                ended = connection => if let Err(error) = ended {
+                    tracing::debug!(%error, "a connection to a webhook ended");
+                },
+                () = expire(idle) => {}
             }
         });
         Ok(sender)
     }
 
     fn take(&self, address: &str) -> Option<SendRequest<Full<Bytes>>> {
-        let mut idle = self.idle.lock().unwrap_or_else(PoisonError::into_inner);
-        idle.retain(|connection| {
-            connection.since.elapsed() < MAX_IDLE_TIME && !connection.sender.is_closed()
-        });
+        let mut idle = fresh(&self.idle);
         let at = idle.iter().position(|connection| connection.address == address)?;
         Some(idle.swap_remove(at).sender)
     }
@@ -118,6 +116,23 @@ impl Client {
         if !sender.is_closed() && idle.len() < MAX_IDLE {
             idle.push(Idle { address: address.to_owned(), since: Instant::now(), sender });
         }
+    }
+}
+
+/// Locks a pool, and drops its connections that are closed or too old.
+fn fresh(idle: &Mutex<Vec<Idle>>) -> MutexGuard<'_, Vec<Idle>> {
+    let mut idle = idle.lock().unwrap_or_else(PoisonError::into_inner);
+    idle.retain(|connection| connection.since.elapsed() < MAX_IDLE_TIME && !connection.sender.is_closed());
+    idle
+}
+
+/// Drops old connections also if the webhook is never called again: each may hold a stream of a node. Returns when the
+/// pool is gone.
+async fn expire(idle: Weak<Mutex<Vec<Idle>>>) {
+    loop {
+        tokio::time::sleep(MAX_IDLE_TIME).await;
+        let Some(idle) = idle.upgrade() else { return };
+        drop(fresh(&idle));
     }
 }
 
@@ -150,16 +165,4 @@ pub(crate) fn system_bundle() -> Vec<u8> {
     const FILES: [&str; 3] =
         ["/etc/ssl/certs/ca-certificates.crt", "/etc/pki/tls/certs/ca-bundle.crt", "/etc/ssl/cert.pem"];
     FILES.iter().find_map(|file| std::fs::read(file).ok()).unwrap_or_default()
-}
-
-/// The text of an I/O error as Go clients know it, without the errno.
-fn plain(error: &std::io::Error) -> String {
-    use std::io::ErrorKind;
-    let known = [
-        (ErrorKind::ConnectionRefused, "connection refused"),
-        (ErrorKind::HostUnreachable, "no route to host"),
-        (ErrorKind::NetworkUnreachable, "network is unreachable"),
-    ];
-    let found = known.iter().find(|(kind, _)| *kind == error.kind());
-    found.map_or_else(|| error.to_string(), |(_, text)| (*text).to_owned())
 }

@@ -157,7 +157,8 @@ impl Hook {
         let url = format!("{}?timeout={}s", self.target.url(), self.timeout.as_secs());
         let post = |why: &dyn fmt::Display| format!("Post {url:?}: {why}");
         let (address, client) = self.target.reach(attributes.cx.view).map_err(|why| failed(post(&why)))?;
-        match tokio::time::timeout(self.timeout, client.post(&address, &url, body, MAX_ANSWER)).await {
+        let sent = client.post(&attributes.cx.api.dialer, &address, &url, body, MAX_ANSWER);
+        match tokio::time::timeout(self.timeout, sent).await {
             Ok(Ok((code, body))) if (200..300).contains(&code) => Ok(body),
             Ok(Ok((code, body))) => {
                 let said = serde_json::from_slice::<Value>(&body).ok();

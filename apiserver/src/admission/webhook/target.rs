@@ -51,7 +51,8 @@ impl Target {
             _ => (String::new(), Place::Nowhere("no url and no service is given".to_owned()), String::new()),
         };
         let bundle = STANDARD.decode(config["caBundle"].as_str().unwrap_or_default()).unwrap_or_default();
-        Self { url, place, client: Client::new(&host, &bundle) }
+        let service = if let Place::Service(service) = &place { Some(service.clone()) } else { None };
+        Self { url, place, client: Client::new(&host, &bundle, service) }
     }
 
     /// The URL, for error messages and for the request.

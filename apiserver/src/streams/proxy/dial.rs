@@ -27,16 +27,21 @@ use crate::response::Body;
 const HANDSHAKE: Duration = Duration::from_secs(10);
 
 /// A byte stream in both directions.
-pub(super) trait Io: AsyncRead + AsyncWrite + Send + Unpin {}
+pub(in crate::streams) trait Io: AsyncRead + AsyncWrite + Send + Unpin {}
 
 impl<T: AsyncRead + AsyncWrite + Send + Unpin> Io for T {}
 
 /// A connection to a target.
-pub(super) type Stream = Box<dyn Io>;
+pub(in crate::streams) type Stream = Box<dyn Io>;
 
 /// Connects to an address through a node's agent. With `tls` the connection is encrypted, but the certificate is not
 /// verified, as in kube-apiserver.
-pub(super) async fn open(api: &Api, node: &str, to: SocketAddr, tls: bool) -> Result<Stream, String> {
+pub(in crate::streams) async fn open(
+    api: &Api,
+    node: &str,
+    to: SocketAddr,
+    tls: bool,
+) -> Result<Stream, String> {
     let (sender, body) = tunnel::outgoing();
     let request = Request::post(format!("http://{node}/dial?{}", query(to))).body(body);
     let request = request.map_err(|error| error.to_string())?;

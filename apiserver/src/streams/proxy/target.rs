@@ -13,6 +13,7 @@ use crate::api::Api;
 use crate::endpoints::newest;
 use crate::request::RequestContext;
 use crate::response::Failure;
+use crate::service_endpoints::ServicePort;
 
 /// The target of a proxied request.
 #[derive(Debug, PartialEq, Eq)]
@@ -69,6 +70,17 @@ pub(super) async fn find(api: &Arc<Api>, ctx: &RequestContext) -> Result<Target,
         "pod" => objects.pod(named, invalid),
         _ => objects.service(named, &info.name),
     }
+}
+
+/// The node of the pod that is the ready endpoint `to` of a Service; `None` if that is no pod. An endpoint's `nodeName`
+/// is not believed, because agents connect to whatever they are told.
+pub(in crate::streams) fn node_of(api: &Api, service: &ServicePort, to: SocketAddr) -> Option<String> {
+    let view = api.replica.view();
+    let objects = Objects { api, view: &view, namespace: &service.namespace };
+    let stored = objects.get("services", &service.namespace, &service.name).ok()?;
+    let port = stored["spec"]["ports"].as_array()?.iter().find(|port| port["port"] == service.port)?;
+    let ready = objects.ready(&service.name, text(&port["name"]));
+    ready.into_iter().find(|(_, address)| *address == to).map(|(node, _)| node)
 }
 
 struct Objects<'a> {
