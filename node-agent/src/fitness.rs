@@ -3,7 +3,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use litek8s_crds::{Finding, names};
+use ipnet::Ipv4Net;
+use litek8s_crds::{Finding, VipNetworkSpec, names};
 use litek8s_plan::{ForeignRule, IPVS_INTERFACE, Interface};
 
 /// The annotations on the agent's Lease, by name.
@@ -19,6 +20,8 @@ const ANSWER_NOBODY: u8 = 8;
 pub(crate) struct Node<'a> {
     /// The VipNetworks that the node is connected to, each with its interface.
     pub(crate) networks: &'a BTreeMap<&'a str, &'a str>,
+    /// The VipNetworks for which [`is_routed`] holds.
+    pub(crate) routed: &'a BTreeSet<&'a str>,
     /// All its interfaces.
     pub(crate) interfaces: &'a BTreeMap<String, Interface>,
     /// Rules of other programs that match on bits of our mark.
@@ -32,7 +35,7 @@ pub(crate) fn says(node: &Node<'_>) -> Says {
     let networks: BTreeMap<&str, Finding> = node
         .networks
         .iter()
-        .filter_map(|(&network, &interface)| Some((network, unserved(node, interface)?)))
+        .filter_map(|(&network, &interface)| Some((network, unserved(node, network, interface)?)))
         .take(MOST)
         .collect();
     let findings: BTreeSet<Finding> = findings(node).into_iter().take(MOST).collect();
@@ -43,8 +46,14 @@ pub(crate) fn says(node: &Node<'_>) -> Says {
     ])
 }
 
-/// The reason why VIPs on an interface could not be reached, if there is one.
-fn unserved(node: &Node<'_>, name: &str) -> Option<Finding> {
+/// Whether a VipNetwork has IPv4 clients beyond its router. The reverse path filter drops no others.
+pub(crate) fn is_routed(spec: &VipNetworkSpec) -> bool {
+    let Ok(own) = spec.network_cidr.parse::<Ipv4Net>() else { return false };
+    spec.source_cidrs.iter().any(|text| text.parse::<Ipv4Net>().is_ok_and(|source| !own.contains(&source)))
+}
+
+/// The reason why a network's VIPs on an interface could not be reached, if there is one.
+fn unserved(node: &Node<'_>, network: &str, name: &str) -> Option<Finding> {
     let Some(interface) = node.interfaces.get(name) else {
         return Some(finding("InterfaceMissing", format!("there is no interface {name}")));
     };
@@ -53,6 +62,16 @@ fn unserved(node: &Node<'_>, name: &str) -> Option<Finding> {
     }
     if !interface.carrier {
         return Some(finding("NoCarrier", format!("interface {name} has no carrier")));
+    }
+    // A strict filter passes the clients to which the node's own routes lead over this interface. With an address there
+    // it may have such routes, in any table, and is only warned about.
+    let addressed = interface.foreign.iter().any(|address| address.addr().is_ipv4());
+    if interface.rp_filter == 1 && !addressed && node.routed.contains(network) {
+        let message = format!(
+            "rp_filter is 1 on {name}, where the node has no address: clients beyond the router are dropped; \
+             set it to 2 or 0"
+        );
+        return Some(finding("RpFilterStrict", message));
     }
     (interface.arp_ignore >= ANSWER_NOBODY).then(|| {
         let message = format!("arp_ignore is {} on {name}: ARP is never answered", interface.arp_ignore);
@@ -122,6 +141,7 @@ fn finding(reason: &str, message: String) -> Finding {
 #[cfg(test)]
 mod tests {
     use litek8s_plan::Family;
+    use serde_json::json;
 
     use super::*;
 
@@ -135,7 +155,8 @@ mod tests {
         undone: bool,
     ) -> (String, String) {
         let networks = BTreeMap::from([("public", "eth1")]);
-        let said = says(&Node { networks: &networks, interfaces, rules, undone });
+        let routed = BTreeSet::from(["public"]);
+        let said = says(&Node { networks: &networks, routed: &routed, interfaces, rules, undone });
         (said[names::ANNOTATION_NETWORKS].clone(), said[names::ANNOTATION_FINDINGS].clone())
     }
 
@@ -157,7 +178,7 @@ mod tests {
 
     #[test]
     fn what_works_but_not_as_it_should_is_found() {
-        let strict = Interface { rp_filter: 1, ..up() };
+        let strict = Interface { rp_filter: 1, foreign: ["203.0.113.2/24".parse().unwrap()].into(), ..up() };
         let mut interfaces = BTreeMap::from([("eth1".to_owned(), strict), ("eth0".to_owned(), up())]);
         let rules = [ForeignRule { family: Family::V4, priority: 90, mark: 0x1, mask: 0xf, table: 100 }];
         let (networks, findings) = said(&interfaces, &rules, true);
@@ -172,5 +193,32 @@ mod tests {
         assert!(said(&interfaces, &[], false).1.contains("IpvsAnswersArp"));
         interfaces.get_mut("eth1").unwrap().arp_ignore = 1;
         assert!(!said(&interfaces, &[], false).1.contains("IpvsAnswersArp"));
+    }
+
+    #[test]
+    fn a_strict_filter_excludes_a_node_without_a_way_back_to_the_clients() {
+        for (rp_filter, address, network, source, excluded) in [
+            (1, "fe80::2/64", "203.0.113.0/24", "0.0.0.0/0", true),
+            (1, "fe80::2/64", "203.0.113.0/24", "10.0.0.0/8", true),
+            (2, "fe80::2/64", "203.0.113.0/24", "0.0.0.0/0", false),
+            (1, "203.0.113.2/24", "203.0.113.0/24", "0.0.0.0/0", false),
+            (1, "192.0.2.2/24", "203.0.113.0/24", "0.0.0.0/0", false),
+            (1, "fe80::2/64", "203.0.113.0/24", "203.0.113.0/25", false),
+            (1, "fe80::2/64", "2001:db8::/64", "::/0", false),
+        ] {
+            let spec = json!({"interface": "eth1", "gatewayIP": "", "networkCIDR": network, "sourceCIDRs": [source]});
+            let spec: VipNetworkSpec = serde_json::from_value(spec).unwrap();
+            let routed: BTreeSet<&str> = is_routed(&spec).then_some("public").into_iter().collect();
+            let interface = Interface { rp_filter, foreign: [address.parse().unwrap()].into(), ..up() };
+            let said = says(&Node {
+                networks: &BTreeMap::from([("public", "eth1")]),
+                routed: &routed,
+                interfaces: &BTreeMap::from([("eth1".to_owned(), interface)]),
+                rules: &[],
+                undone: false,
+            });
+            let found = said[names::ANNOTATION_NETWORKS].contains("RpFilterStrict");
+            assert_eq!(found, excluded, "{rp_filter} {address} {network} {source}");
+        }
     }
 }

@@ -11,8 +11,8 @@ use litek8s_crds::{
 };
 use litek8s_plan::{Facts, Gateway};
 
-use crate::gateways;
 use crate::vips::{self, Unusable};
+use crate::{fitness, gateways};
 
 /// A change reported by a watch.
 #[derive(Debug, Clone)]
@@ -229,6 +229,12 @@ impl Index {
             spec.node_selector.as_ref().is_none_or(|selector| selector.matches(&self.labels))
         });
         here.map(|(name, spec)| (name.as_str(), spec.interface_on(&self.node))).collect()
+    }
+
+    /// The VipNetworks with IPv4 clients beyond their router.
+    pub(crate) fn routed(&self) -> BTreeSet<&str> {
+        let routed = self.networks.iter().flatten().filter(|(_, spec)| fitness::is_routed(spec));
+        routed.map(|(name, _)| name.as_str()).collect()
     }
 
     /// The VipAddresses of this node, by `namespace/name`.

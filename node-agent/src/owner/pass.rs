@@ -241,6 +241,7 @@ impl Owner {
     fn say(&self, facts: &Facts, plan: &Plan, observed: &Observed) {
         let node = fitness::Node {
             networks: &self.index.interfaces(),
+            routed: &self.index.routed(),
             interfaces: &observed.interfaces,
             rules: &self.memory.conflicts,
             undone: self.memory.undone >= UNDONE,
