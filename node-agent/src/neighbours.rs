@@ -148,6 +148,11 @@ impl Neighbours {
         }
     }
 
+    /// How many VIPs that used to answer have not answered the questions of the last tick.
+    pub(crate) fn missed(&self) -> u64 {
+        self.asked.values().map(|(_, record)| u64::from(record.answered && record.missed > 0)).sum()
+    }
+
     /// Evaluates the questions so far, and returns the addresses to ask for next, by interface.
     pub(crate) fn tick(&mut self, now: Instant) -> BTreeMap<String, Vec<IpAddr>> {
         let mut silent: BTreeMap<String, bool> = BTreeMap::new();
@@ -344,9 +349,12 @@ mod tests {
             assert_eq!(neighbours.tick(now), BTreeMap::from([("eth1".to_owned(), vec![Y, ROUTER])]));
         }
         assert!(neighbours.unreachable().is_empty(), "it was never there");
+        assert_eq!(neighbours.missed(), 0);
         neighbours.answered(Y);
+        assert_eq!(neighbours.missed(), 0);
         for _ in 0..3 {
             neighbours.tick(now);
+            assert_eq!(neighbours.missed(), 1, "the router is no neighbour");
             neighbours.answered(ROUTER);
             assert!(neighbours.unreachable().is_empty());
         }
@@ -384,6 +392,7 @@ mod tests {
         for _ in 0..9 {
             neighbours.tick(Instant::now());
             neighbours.unasked("eth1");
+            assert_eq!(neighbours.missed(), 0);
         }
         assert!(neighbours.unreachable().is_empty());
     }

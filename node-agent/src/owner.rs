@@ -329,7 +329,10 @@ impl Owner {
             Event::Silent(since) => self.memory.silent = Some(since),
             Event::CutOff => {
                 tracing::warn!("this node is cut off: its VIPs are taken down until the API lists them anew");
-                self.memory.cut_off = true;
+                if !std::mem::replace(&mut self.memory.cut_off, true) {
+                    let held = self.index.addresses().filter(|(vip, _)| !self.memory.yielded.contains(*vip));
+                    self.metrics.withdrawals.inc_by(u64::try_from(held.count()).unwrap_or_default());
+                }
             }
             Event::Leaves { address, mac, comes } => {
                 let soon = comes.is_some();

@@ -129,7 +129,14 @@ pub(crate) async fn run(
     };
     tasks.spawn(lease.keep(events.clone()));
     let prober = means.prober.clone();
-    tasks.spawn(vigil::watch_over(identity.name.clone(), heard, prober, sees, events.clone()));
+    tasks.spawn(vigil::watch_over(
+        identity.name.clone(),
+        heard,
+        prober,
+        sees,
+        events.clone(),
+        metrics.clone(),
+    ));
     // On a node with a kubelet, the API server sends requests for logs, exec and port forwarding to the kubelet.
     if identity.registers {
         tasks.spawn(streams::keep(client.clone(), identity.name.clone(), means.services.clone()));
@@ -148,4 +155,5 @@ pub(crate) async fn run(
     }
     metrics.api_connected.set(0);
     tasks.shutdown().await;
+    metrics.unreachable.set(0);
 }

@@ -13,7 +13,7 @@ use super::decide::decide;
 use super::execute::Executor;
 use super::gather;
 use super::memory::Memory;
-use super::metrics::VipMetrics;
+use super::metrics::{Moving, VipMetrics};
 use super::recorder::Recorder;
 use crate::options::Settings;
 
@@ -55,6 +55,7 @@ async fn work(
     }
     tracing::info!("the VIP controller knows all objects and decides from now on");
     let mut memory: Option<Memory> = None;
+    let mut moving = Moving::new();
     let mut before = Timestamp::MIN;
     loop {
         let now = Timestamp::now();
@@ -72,6 +73,7 @@ async fn work(
             (decide(&facts, &memory.unwrap_or_else(|| Memory::recall(&facts))), facts.nodes)
         };
         executor.metrics.decided(&nodes, &decision, started.elapsed());
+        executor.metrics.time_handovers(&mut moving, &decision, started);
         tracing::debug!("{decision}");
         memory = Some(decision.memory.clone());
         let retry = tokio::select! {

@@ -1,7 +1,8 @@
 //! Prometheus metrics of the VIP controller: where VIPs are, how many have no node and why, and what was done.
 
 use std::collections::BTreeMap;
-use std::time::Duration;
+use std::net::IpAddr;
+use std::time::{Duration, Instant};
 
 use litek8s_daemon::metrics::{GaugeFamily, Gauges, Metrics};
 use prometheus_client::metrics::counter::Counter;
@@ -9,11 +10,17 @@ use prometheus_client::metrics::histogram::Histogram;
 
 use super::decision::{Decision, NoteKind};
 use super::facts::NodeFact;
+use super::memory::SeatKey;
 use super::report::AddressState;
 use crate::metrics::counter;
 
 /// Histogram buckets for the duration of a decision, in seconds.
 const SECONDS: [f64; 8] = [0.0005, 0.002, 0.005, 0.02, 0.05, 0.2, 1.0, 5.0];
+/// The same for a hand-over.
+const HANDOVER_SECONDS: [f64; 8] = [0.05, 0.1, 0.15, 0.25, 0.5, 1.0, 3.0, 10.0];
+
+/// Since when each VIP has been on its way to another node.
+pub(crate) type Moving = BTreeMap<SeatKey, Instant>;
 
 /// The metrics; clones share their values.
 #[derive(Debug, Clone)]
@@ -23,6 +30,7 @@ pub(crate) struct VipMetrics {
     unanswered: Counter,
     failures: Counter,
     seconds: Histogram,
+    handovers: Histogram,
     state: Gauges,
 }
 
@@ -38,6 +46,7 @@ impl VipMetrics {
             ),
             failures: counter(metrics, "litek8s_vip_write_failures", "Writes to the API that failed"),
             seconds: Histogram::new(SECONDS),
+            handovers: Histogram::new(HANDOVER_SECONDS),
             state: Gauges::default(),
         };
         metrics.register(|registry| {
@@ -45,6 +54,11 @@ impl VipMetrics {
                 "litek8s_vip_decision_seconds",
                 "How long it takes to decide where every VIP belongs",
                 own.seconds.clone(),
+            );
+            registry.register(
+                "litek8s_vip_handover_seconds",
+                "How long it takes from the decision to move a VIP until its new node reports it in place",
+                own.handovers.clone(),
             );
         });
         own.state.register(metrics);
@@ -55,6 +69,31 @@ impl VipMetrics {
     pub(crate) fn decided(&self, nodes: &[NodeFact], decision: &Decision, took: Duration) {
         self.seconds.observe(took.as_secs_f64());
         self.state.set(state(decision).into_iter().chain([eligibility(nodes)]).collect());
+    }
+
+    /// Notes the hand-overs that a decision begins, and records the duration of those that it finds complete. One whose
+    /// VIP loses its place or its Service on the way is not recorded.
+    pub(crate) fn time_handovers(&self, moving: &mut Moving, decision: &Decision, now: Instant) {
+        let intents = &decision.memory.intents;
+        for (seat, _) in intents.iter().filter(|(_, intent)| intent.moved.is_some()) {
+            moving.entry(seat.clone()).or_insert(now);
+        }
+        moving.retain(|seat, since| {
+            if intents.contains_key(seat) {
+                return true;
+            }
+            let services = decision.services.iter().filter(|service| service.key == seat.0);
+            let mut addresses = services.flat_map(|service| &service.addresses);
+            let found = addresses.find(|address| address.text.parse::<IpAddr>() == Ok(seat.1));
+            match found.map(|address| &address.state) {
+                Some(AddressState::Pending) => true,
+                Some(AddressState::Ready) => {
+                    self.handovers.observe(now.duration_since(*since).as_secs_f64());
+                    false
+                }
+                Some(AddressState::Unplaced(_)) | None => false,
+            }
+        });
     }
 
     /// Counts an Event.
@@ -214,7 +253,7 @@ fn counted(
 #[cfg(test)]
 mod tests {
     use super::super::decide::decide;
-    use super::super::fixture::{facts, service};
+    use super::super::fixture::{execute, facts, service};
     use super::super::memory::Memory;
     use super::*;
 
@@ -256,5 +295,28 @@ mod tests {
         assert!(text.contains(&format!("litek8s_vip_info{{{info}}} 1")), "{text}");
         metrics.ended();
         assert!(!registry.encode().unwrap().contains("litek8s_vip_addresses{"));
+    }
+
+    #[test]
+    fn a_handover_lasts_until_the_new_node_has_the_vip_in_place() {
+        let (registry, start) = (Metrics::default(), Instant::now());
+        let metrics = VipMetrics::new(&registry);
+        let (mut facts, mut memory, mut moving) = (facts(), Memory::default(), Moving::new());
+        // The first placement is no hand-over. The endpoint moves at second 2, and its node reports at second 6.
+        for second in 0..9_u64 {
+            let node = if second < 2 { "a" } else { "b" };
+            facts.services = vec![service("web", &["203.0.113.10"], &[(node, 1)])];
+            for address in &mut facts.addresses {
+                address.ready = address.spec.node == "a" || second >= 6;
+            }
+            let decision = decide(&facts, &memory);
+            metrics.time_handovers(&mut moving, &decision, start + Duration::from_secs(second));
+            execute(&mut facts, &decision.actions);
+            memory = decision.memory;
+        }
+        let text = registry.encode().unwrap();
+        for line in ["litek8s_vip_handover_seconds_count 1", "litek8s_vip_handover_seconds_sum 4.0"] {
+            assert!(text.lines().any(|found| found == line), "no {line} in\n{text}");
+        }
     }
 }

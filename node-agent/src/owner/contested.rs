@@ -104,6 +104,7 @@ impl Owner {
                 .is_some_and(|(since, place)| self.memory.contests.claimed_since(place, since));
             if claimed && self.memory.yielded.insert(vip.name.clone()) {
                 tracing::warn!(vip = vip.name, "another node has it by now, and the API is silent: given up");
+                self.metrics.withdrawals.inc();
             }
         }
         let yielded = &self.memory.yielded;

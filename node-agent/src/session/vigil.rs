@@ -21,6 +21,7 @@ use super::Identity;
 use super::watches::News;
 use crate::fitness::Says;
 use crate::index::Change;
+use crate::metrics::AgentMetrics;
 use crate::neighbours::Neighbours;
 use crate::owner::Event;
 use crate::vips;
@@ -155,6 +156,7 @@ pub(super) async fn watch_over(
     prober: Arc<Prober>,
     sight: watch::Sender<Sight>,
     events: mpsc::Sender<Event>,
+    metrics: AgentMetrics,
 ) {
     let mut neighbours = Neighbours::new(&own);
     let mut ask = tokio::time::interval(ASK);
@@ -183,6 +185,7 @@ pub(super) async fn watch_over(
                 }
             },
             _ = ask.tick() => {
+                metrics.missed_probes.inc_by(neighbours.missed());
                 for (interface, addresses) in neighbours.tick(Instant::now()) {
                     if prober.ask(&interface, &addresses, Asker::Ourselves).await.is_err() {
                         neighbours.unasked(&interface);
@@ -191,6 +194,7 @@ pub(super) async fn watch_over(
                 let alone = neighbours.alone();
                 // A node that reaches nobody cannot judge others.
                 let unreachable = if alone { BTreeSet::new() } else { neighbours.unreachable() };
+                metrics.unreachable.set(i64::try_from(unreachable.len()).unwrap_or(i64::MAX));
                 let now = Sight { unreachable, alone };
                 sight.send_if_modified(|before| {
                     let differs = *before != now;

@@ -235,10 +235,20 @@ fn an_address_that_a_stranger_on_the_network_has_is_not_added_until_he_is_gone()
 #[test]
 fn a_vip_that_another_node_claims_while_the_api_is_silent_is_given_up() {
     Place::run(|place| async move {
+        place.outside(
+            "nft 'table arp w { counter announced { }; chain on { type filter hook input priority 0; \
+             arp operation request arp saddr ip 203.0.113.10 arp daddr ip 203.0.113.10 counter name announced; }; }'",
+        );
         let api = api();
         let end = CancellationToken::new();
         let agent = place.agent(api.serve(end.clone()).await);
         eventually("the VIP is ready", || is_ready(&api, "web-1")).await;
+        // For two seconds, until the third announcement, a claim would count as an answer to the agent's probe.
+        eventually("the probe is over", || {
+            let announced = place.outside("nft list counter arp w announced");
+            (0..3).all(|count| !announced.contains(&format!("packets {count} ")))
+        })
+        .await;
         end.cancel();
         // The VIP moved, which only the other node knows.
         place.outside("ip addr add 203.0.113.10/24 dev far");
@@ -247,6 +257,7 @@ fn a_vip_that_another_node_claims_while_the_api_is_silent_is_given_up() {
             !place.state().contains("203.0.113.10")
         })
         .await;
+        assert_eq!(place.counter("litek8s_agent_self_withdrawals_total"), 1);
         agent.stop().await;
     });
 }
