@@ -117,7 +117,13 @@ impl fmt::Display for Tree {
             // The NAT is unknown until the node has asked others for its mapped address.
             let known = node.nat != NatClass::Unknown.reason();
             let nat = if known { format!(", NAT {}", node.nat) } else { String::new() };
-            writeln!(f, "{}  {ready}{relay}, pods {networks}{nat}", node.name)?;
+            let count = node.pods.len();
+            let noun = if count == 1 { "pod" } else { "pods" };
+            write!(f, "Node {} {ready}, {count} {noun}, pods {networks}{relay}{nat}", node.name)?;
+            for (place, way) in node.ways.iter().enumerate() {
+                write!(f, ", {}{} {}", if place == 0 { "overlay: " } else { "" }, way.to, way.route)?;
+            }
+            writeln!(f)?;
             let ways = node.ways.iter().map(|way| format!("to {} {}: {}", way.to, way.route, way.why));
             let pods = node.pods.iter().map(|pod| {
                 format!("{}  {} {}", pod.name, pod.phase, pod.ip.as_deref().unwrap_or("without an address"))
@@ -161,12 +167,12 @@ mod tests {
         let nodes = [node("a", "b", false), node("b", "a", false), node("cloud", "", true)];
         let text = tree(&nodes, &[serde_json::from_value(pod).unwrap()]).to_string();
         let expected = "\
-a  Ready, pods 10.42.1.0/24, NAT EndpointDependent
+Node a Ready, 1 pod, pods 10.42.1.0/24, NAT EndpointDependent, overlay: b via cloud
 ├─ to b via cloud: probes get through in neither direction; both routers map every destination anew: forward the UDP port on one
 └─ default/web  Running 10.42.1.2
-b  Ready, pods 10.42.1.0/24, NAT EndpointDependent
+Node b Ready, 0 pods, pods 10.42.1.0/24, NAT EndpointDependent, overlay: a via cloud
 └─ to a via cloud: probes get through in neither direction; both routers map every destination anew: forward the UDP port on one
-cloud  Ready, relay, pods 10.42.1.0/24
+Node cloud Ready, 0 pods, pods 10.42.1.0/24, relay
 ";
         assert_eq!(text, expected);
     }
