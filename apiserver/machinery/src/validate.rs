@@ -18,9 +18,7 @@ use crate::schema::{Schema, Type};
 
 pub use decodable::{mistyped, well_typed, well_typed_metadata};
 pub use meta::{MetaRules, object_meta, object_meta_update};
-pub use name::{
-    is_dns_label, is_dns_subdomain, is_dns1035_label, label_value_errors, name_errors, qualified_name_errors,
-};
+pub use name::{is_dns_label, is_dns_subdomain, label_value_errors, name_errors, qualified_name_errors};
 pub(crate) use rows::each_type;
 
 /// Validation of an object stops after about this many errors.

@@ -89,7 +89,6 @@ fn flag(resource: &mut Resource, word: &'static str, ty: &'static str) {
         ("name", rule) => {
             resource.name_rule = match rule {
                 "label" => NameRule::Label,
-                "dns1035" => NameRule::Dns1035,
                 "path" => NameRule::PathSegment,
                 "address" => NameRule::Address,
                 _ => NameRule::Subdomain,

@@ -30,11 +30,6 @@ pub fn is_dns_label(text: &str) -> bool {
     text.len() <= 63 && label_shape(text)
 }
 
-/// Whether the text is an RFC 1035 label of at most 63 bytes.
-pub fn is_dns1035_label(text: &str) -> bool {
-    is_dns_label(text) && text.starts_with(|c: char| c.is_ascii_lowercase())
-}
-
 /// Whether the text consists of RFC 1123 labels joined by dots, 253 bytes at most.
 pub fn is_dns_subdomain(text: &str) -> bool {
     text.len() <= 253 && text.split('.').all(label_shape)

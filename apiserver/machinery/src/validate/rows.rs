@@ -186,7 +186,6 @@ impl Rule {
             "name" if argument == "qualified" => Self::Qualified,
             "name" => Self::Name(match argument {
                 "label" => NameRule::Label,
-                "dns1035" => NameRule::Dns1035,
                 "path" => NameRule::PathSegment,
                 _ => NameRule::Subdomain,
             }),

@@ -1,44 +1,20 @@
 //! Validates the names of a CustomResourceDefinition.
 
 use litek8s_machinery::field::FieldError;
+use litek8s_machinery::resource::NameRule;
+use litek8s_machinery::validate::name_errors;
 use serde_json::Value;
 
 use super::{list, text};
 
 /// Why a name is no DNS label as in RFC 1035; `None` if it is one.
 pub(super) fn dns1035_label(name: &str) -> Option<String> {
-    if name.len() > 63 {
-        return Some("must be no more than 63 bytes".to_owned());
-    }
-    let inner = |b: u8| b.is_ascii_lowercase() || b.is_ascii_digit();
-    let valid = name.bytes().next().is_some_and(|b| b.is_ascii_lowercase())
-        && name.bytes().next_back().is_some_and(inner)
-        && name.bytes().all(|b| inner(b) || b == b'-');
-    (!valid).then(|| {
-        "a DNS-1035 label must consist of lower case alphanumeric characters or '-', start with an alphabetic character, \
-         and end with an alphanumeric character (e.g. 'my-name',  or 'abc-123', regex used for validation is \
-         '[a-z]([-a-z0-9]*[a-z0-9])?')"
-            .to_owned()
-    })
+    name_errors(NameRule::Dns1035, name, false).into_iter().next()
 }
 
 /// Why a name is no DNS subdomain as in RFC 1123; `None` if it is one.
 pub(super) fn dns1123_subdomain(name: &str) -> Option<String> {
-    if name.len() > 253 {
-        return Some("must be no more than 253 bytes".to_owned());
-    }
-    let inner = |b: u8| b.is_ascii_lowercase() || b.is_ascii_digit();
-    let label = |part: &str| {
-        part.bytes().next().is_some_and(inner)
-            && part.bytes().next_back().is_some_and(inner)
-            && part.bytes().all(|b| inner(b) || b == b'-')
-    };
-    (!name.split('.').all(label)).then(|| {
-        "a lowercase RFC 1123 subdomain must consist of lower case alphanumeric characters, '-' or '.', and must start \
-         and end with an alphanumeric character (e.g. 'example.com', regex used for validation is \
-         '[a-z0-9]([-a-z0-9]*[a-z0-9])?(\\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*')"
-            .to_owned()
-    })
+    name_errors(NameRule::Subdomain, name, false).into_iter().next()
 }
 
 /// Checks `spec.names`.
