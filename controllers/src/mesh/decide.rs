@@ -8,7 +8,7 @@ use litek8s_crds::{Route, Routes};
 use super::conflict::{Conflict, conflicts};
 use super::facts::NodeFact;
 use super::links::Links;
-use super::relay::{last_resort, one_hop, standby, two_hops};
+use super::relay::{last_resort, last_two_hops, one_hop, standby, two_hops};
 
 /// The routes and conflicts to write into the Nodes.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -108,6 +108,10 @@ fn way(links: &Links, a: usize, b: usize, pairs: &mut Pairs) -> Way {
     if let Some(relay) = last_resort(links, a, b) {
         pairs.relayed += 1;
         return Way::Hops(relay, relay);
+    }
+    if let Some((first, second)) = last_two_hops(links, a, b) {
+        pairs.two_hops += 1;
+        return Way::Hops(first, second);
     }
     if links.broken(a, b) {
         pairs.unreachable += 1;

@@ -47,10 +47,19 @@ fn choose(links: &Links, a: usize, b: usize, trusted: impl Fn(usize) -> bool) ->
 
 /// Two relays that forward to each other, each of which is reached by one end.
 pub(super) fn two_hops(links: &Links, a: usize, b: usize) -> Option<Hops> {
+    choose_two(links, a, b, |(first, second)| !links.fails(a, b, first) && !links.fails(b, a, second))
+}
+
+/// As [`last_resort`]. Only a probe that arrives clears a relay's name early, and an unreachable pair sends none.
+pub(super) fn last_two_hops(links: &Links, a: usize, b: usize) -> Option<Hops> {
+    choose_two(links, a, b, |_| true)
+}
+
+fn choose_two(links: &Links, a: usize, b: usize, trusted: impl Fn(Hops) -> bool) -> Option<Hops> {
     let second = |first: usize| {
         let second = one_hop(links, first, b)?;
         let agreed = links.direct(first, second) && one_hop(links, second, a) == Some(first);
-        let works = !links.fails(a, b, first) && !links.fails(b, a, second);
+        let works = trusted((first, second));
         // A relay that reaches the far end itself would forward there directly, not to the other relay.
         (agreed && works && !links.direct(first, b) && !links.direct(second, a)).then_some(second)
     };

@@ -114,7 +114,12 @@ impl<'a> Owner<'a> {
     }
 
     pub(super) async fn run(mut self, heard: &mut mpsc::Receiver<Heard>, shutdown: &CancellationToken) {
-        self.nodes.remember(self.last.nodes());
+        // With another key than the saved Nodes know, this may be a clone, which would take over its original's sessions.
+        let saved = self.last.nodes();
+        let own = saved.iter().find(|node| node.name == self.means.node).and_then(|own| own.member.as_ref());
+        if own.is_some_and(|own| own.node.key == self.ground.key.public()) {
+            self.nodes.remember(saved);
+        }
         self.look_at_nodes();
         let (mut gateways, mut resolved) = (self.means.gateways.clone(), self.resolver.found.clone());
         let mut mapped = match &self.mapping {

@@ -92,6 +92,19 @@ fn without_a_relay_the_pair_is_unreachable_when_somebody_says_so() {
     assert_eq!(mesh.route("a", "b"), "unreachable");
 }
 
+#[test]
+fn the_only_way_over_two_relays_is_tried_although_probes_were_lost() {
+    let mut mesh = Mesh::new(&["r1", "r2"], &["a", "b"]);
+    for (one, other) in [("a", "r1"), ("r1", "r2"), ("r2", "b")] {
+        mesh.both(one, other, Direct);
+    }
+    for (one, other) in [("a", "r2"), ("r1", "b"), ("a", "b")] {
+        mesh.both(one, other, Unreachable);
+    }
+    mesh.fails("a", "b", "r1");
+    assert_eq!((mesh.route("a", "b"), mesh.route("b", "a")), ("via r1".into(), "via r2".into()));
+}
+
 /// M16
 #[test]
 fn a_pair_keeps_its_relay_when_another_comes_and_leaves_it_when_it_fails() {
