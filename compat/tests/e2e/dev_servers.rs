@@ -84,7 +84,7 @@ fn write(kubectl: &Kubectl, name: &str) -> Result<Duration> {
         match kubectl.ok(&["create", "configmap", name, "--request-timeout=3s"]) {
             Ok(_) => return Ok(begun.elapsed()),
             // An earlier attempt succeeded, but its answer was lost.
-            Err(error) if error.to_string().contains("AlreadyExists") => return Ok(begun.elapsed()),
+            Err(error) if format!("{error:#}").contains("already exists") => return Ok(begun.elapsed()),
             Err(error) => ensure!(begun.elapsed() < GUARD, "{name}: {error:#}"),
         }
     }

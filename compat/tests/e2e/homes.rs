@@ -79,12 +79,14 @@ impl Mesh {
         Ok(text.and_then(|text| serde_json::from_str(text).ok()).unwrap_or_default())
     }
 
-    /// Waits until both nodes' routes to each other are `way`.
+    /// Waits until both nodes' routes to each other are `way`. Without a relay a route is `direct` before anything is
+    /// known, so that way must also be proven.
     pub(crate) fn goes(&self, one: &Member, other: &Member, way: &str) -> Result<()> {
         within(GUARD, way, || {
             for (from, to) in [(one, other), (other, one)] {
-                let routes = self.says(from, "routes")?;
-                ensure!(routes[to.to_string()] == way, "{from}: {routes}; {}", self.says(from, "peers")?);
+                let (peers, routes) = (self.says(from, "peers")?, self.says(from, "routes")?);
+                let proven = way != "direct" || peers[to.to_string()]["endpoint"].is_string();
+                ensure!(proven && routes[to.to_string()] == way, "{from}: {routes}; {peers}");
             }
             Ok(())
         })

@@ -28,17 +28,18 @@ struct Mesh {
 }
 
 impl Mesh {
-    /// The route to another node, as the Node object describes it.
-    fn route(&self, from: u8, to: u8) -> Result<String> {
-        let node = self.cluster.kubectl.json(&["get", "node", &format!("node-{from}")])?;
-        let said = node["metadata"]["annotations"]["litek8s.dev/wireguard-routes"].as_str();
-        let routes: serde_json::Value = serde_json::from_str(said.context("no routes yet")?)?;
-        Ok(routes[format!("node-{to}")].as_str().unwrap_or_default().to_owned())
-    }
-
+    /// Checks the route to another node in the Node object. It is `direct` also while nothing is known, which does not count.
     fn expect(&self, from: u8, to: u8, route: &str) -> Result<()> {
-        let found = self.route(from, to)?;
-        ensure!(found == route, "node-{from} has node-{to} {found:?}, not {route:?}");
+        let node = self.cluster.kubectl.json(&["get", "node", &format!("node-{from}")])?;
+        let said = |what: &str| -> Result<serde_json::Value> {
+            let text = node["metadata"]["annotations"][format!("litek8s.dev/wireguard-{what}")].as_str();
+            let mut all: serde_json::Value =
+                serde_json::from_str(text.with_context(|| format!("no {what} yet"))?)?;
+            Ok(all[format!("node-{to}")].take())
+        };
+        let (found, peer) = (said("routes")?, said("peers")?);
+        let proven = route != "direct" || peer["state"] == "direct";
+        ensure!(proven && found == route, "node-{from} has node-{to} {found} ({peer}), not {route:?}");
         Ok(())
     }
 
@@ -142,9 +143,7 @@ async fn nodes_reach_each_others_pods_directly_or_through_a_relay() -> Result<()
     let mesh = Mesh { cluster: Cluster::up(NAME, 3).await? };
     mesh.cluster.kubectl.ok(&["label", "node", "node-3", "litek8s.dev/relay=true"])?;
     let pairs = [(1, 2), (2, 1), (1, 3), (3, 1), (2, 3), (3, 2)];
-    for (from, to) in pairs {
-        eventually("a direct way", || mesh.expect(from, to, "direct"))?;
-    }
+    eventually("direct ways", || pairs.iter().try_for_each(|&(from, to)| mesh.expect(from, to, "direct")))?;
     // An answer also needs the opposite direction.
     for (from, to) in pairs {
         mesh.ping(from, to, SINGLE)?;

@@ -1,13 +1,14 @@
 //! Services that are created and deleted through all servers at the same time. No two of them may ever have the same
 //! address or port, and those of a deleted one must become available again.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use anyhow::{Result, ensure};
 use litek8s_checker::claims;
-use litek8s_checker::history::{Kind, Version};
+use litek8s_checker::history::{Answer, Kind, Version};
 use serde_json::{Value, json};
 use tokio::task::JoinHandle;
 
@@ -43,9 +44,12 @@ impl Claims {
         }
         let log = log_of(&self.at, &self.path, from, given).await?;
         claims::check(&log)?;
-        let gone: Vec<_> = log.iter().filter(|event| event.kind == Kind::Deleted).collect();
+        // Only the last event of an address counts: it may have been given out again.
+        let mut seen = BTreeSet::new();
+        let last = log.iter().rev().filter(|event| seen.insert(event.content.split(' ').next()));
+        let gone: Vec<_> = last.filter(|event| event.kind == Kind::Deleted).take(KEPT).collect();
         ensure!(!gone.is_empty(), "nobody deleted a Service");
-        for event in gone.iter().rev().take(KEPT) {
+        for event in gone {
             let address = event.content.split(' ').next();
             let mut object = service();
             object["spec"]["clusterIP"] = json!(address);
@@ -74,7 +78,11 @@ async fn make(at: Endpoint, path: String, end: Arc<AtomicBool>) {
         if let Ok(made) = at.call("POST", &path, &service()).await {
             kept.extend(made["metadata"]["name"].as_str().map(str::to_owned));
         }
-        if kept.len() > KEPT && at.call("DELETE", &format!("{path}/{}", kept[0]), &json!({})).await.is_ok() {
+        // It is not found if the answer to an earlier attempt was lost.
+        if kept.len() > KEPT
+            && let Ok(_) | Err(Answer::NotFound) =
+                at.call("DELETE", &format!("{path}/{}", kept[0]), &json!({})).await
+        {
             kept.remove(0);
         }
         tokio::time::sleep(PAUSE).await;

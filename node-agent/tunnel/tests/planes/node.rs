@@ -141,7 +141,9 @@ async fn open(
     carrier: Carrier,
     process: Option<&std::thread::JoinHandle<()>>,
 ) -> Box<dyn DataPlane> {
-    while let Some(process) = process.filter(|_| !settings.socket.exists()) {
+    while let Some(process) =
+        process.filter(|_| std::os::unix::net::UnixStream::connect(&settings.socket).is_err())
+    {
         assert!(!process.is_finished(), "the process ended before it listened");
         tokio::time::sleep(std::time::Duration::from_millis(5)).await;
     }
