@@ -6,13 +6,16 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use ipnet::IpNet;
+use litek8s_daemon::join_token::TokenSource;
 use litek8s_daemon::serve;
+use litek8s_raft::Timers;
 
 /// The shortest interval between two snapshots.
 const SHORTEST: Duration = Duration::from_secs(1);
 
 /// How the API server runs.
 #[derive(Debug, Clone, clap::Args)]
+#[command(group(clap::ArgGroup::new("proof").args(TokenSource::FLAGS).requires("server")))]
 pub struct Options {
     /// Where the data, the keys and the tokens are stored.
     #[arg(long, value_name = "DIR", default_value = "/var/lib/litek8s")]
@@ -37,19 +40,22 @@ pub struct Options {
     /// Let other servers join, and keep what is in the data directory; needed once.
     #[arg(long, conflicts_with = "server")]
     pub cluster_init: bool,
-    /// Join the cluster of this server with the token in --token-file or LITEK8S_TOKEN; needed once, and again when all servers
+    /// Join the cluster of this server with the token from its DIR/server-token; needed once, and again when all servers
     /// have new addresses.
     #[arg(long, value_name = "URL")]
     pub server: Option<String>,
-    /// File with the token to join with, a copy of DIR/server-token of any other server.
-    #[arg(long, value_name = "FILE", requires = "server")]
-    pub token_file: Option<PathBuf>,
+    /// The token for `server`.
+    #[command(flatten)]
+    pub token: TokenSource,
     /// Address and port for the other servers; the first listening address and its port plus one by default.
     #[arg(long, value_name = "ADDRESS:PORT", value_parser = serve::address)]
     pub raft_listen: Option<SocketAddr>,
     /// Only the port for the other servers, instead of --raft-listen.
     #[arg(long, value_name = "PORT", conflicts_with = "raft_listen")]
     pub raft_port: Option<u16>,
+    /// The timers of Raft.
+    #[command(flatten)]
+    pub heartbeat: Heartbeat,
     /// Take regular backups of the whole cluster, encrypted with the passphrase in this file; without it there are none.
     #[arg(long, value_name = "FILE")]
     pub snapshot_passphrase_file: Option<PathBuf>,
@@ -110,6 +116,22 @@ pub struct Options {
     /// Seconds that running requests get to finish when the server stops.
     #[arg(long, value_name = "SECONDS", default_value_t = 10)]
     pub shutdown_grace: u64,
+}
+
+/// The flag from which all timers of Raft follow.
+#[derive(Debug, Clone, Copy, Default, clap::Args)]
+pub struct Heartbeat {
+    /// Milliseconds between the leader's heartbeats, 100 by default; the same on all servers. More suits slow disks and
+    /// long distances. A lost leader is replaced after about nine times as long.
+    #[arg(long, value_name = "MS", env = "LITEK8S_RAFT_HEARTBEAT_MS",
+        value_parser = clap::value_parser!(u64).range(50..=500))]
+    raft_heartbeat_ms: Option<u64>,
+}
+
+impl Heartbeat {
+    pub(crate) fn timers(self) -> Timers {
+        self.raft_heartbeat_ms.map(Duration::from_millis).map(Timers::with_heartbeat).unwrap_or_default()
+    }
 }
 
 impl Options {

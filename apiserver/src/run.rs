@@ -7,7 +7,7 @@ mod member;
 mod upkeep;
 
 use std::net::SocketAddr;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -152,6 +152,11 @@ impl Server {
     /// The addresses of the listeners, inherited sockets last.
     pub fn addresses(&self) -> Vec<SocketAddr> {
         self.listeners.iter().filter_map(|listener| listener.local_addr().ok()).collect()
+    }
+
+    /// The URL and the token's file with which an agent on this machine joins.
+    pub fn invitation(&self) -> (&str, PathBuf) {
+        (self.identities.loopback_url(), member::token_files(&self.options).1)
     }
 
     /// The parts of the server.

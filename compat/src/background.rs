@@ -12,9 +12,21 @@ pub struct Background {
 }
 
 impl Background {
-    pub(crate) fn start(mut command: Command) -> Result<Self> {
+    /// Starts the command.
+    ///
+    /// # Errors
+    /// When it cannot be started.
+    pub fn start(mut command: Command) -> Result<Self> {
         let child = command.spawn().with_context(|| format!("start {command:?}"))?;
         Ok(Self { child })
+    }
+
+    /// The arguments as `ps` shows them.
+    ///
+    /// # Errors
+    /// When they cannot be read.
+    pub fn arguments(&self) -> Result<String> {
+        Ok(std::fs::read_to_string(format!("/proc/{}/cmdline", self.child.id()))?.replace('\0', " "))
     }
 
     /// Sends SIGTERM and waits until the program has ended.

@@ -4,6 +4,8 @@
 mod announcements;
 #[path = "e2e/bad_input.rs"]
 mod bad_input;
+#[path = "e2e/by_hand.rs"]
+mod by_hand;
 #[path = "e2e/chart.rs"]
 mod chart;
 #[path = "e2e/chart_mesh.rs"]

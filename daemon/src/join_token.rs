@@ -3,11 +3,15 @@
 //!
 //! Neither `Debug` nor an error ever shows the secret.
 
+mod source;
+
 use std::fmt;
 use std::io::Read;
 use std::str::FromStr;
 
 use subtle::ConstantTimeEq;
+
+pub use source::{TokenSource, hide_in_arguments};
 
 /// The prefix of all tokens in this format.
 const PREFIX: &str = "K10";

@@ -11,7 +11,7 @@ use std::path::PathBuf;
 
 pub use authority::{Authority, Identity, Leaf, Usage};
 pub use certificate::{CertificateInfo, der_of_pem, inspect, inspect_der, renewal_due, sha256_fingerprint};
-pub use request::{KeyAndRequest, key_and_request};
+pub use request::{KeyAndRequest, key_and_request, request_for};
 
 /// Why a certificate cannot be made or read.
 #[derive(Debug, thiserror::Error)]

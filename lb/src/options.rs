@@ -8,14 +8,14 @@ use litek8s_daemon::servers::ServerUrl;
 
 /// Where to listen, whom to begin with, and whom to believe.
 ///
-/// Without a CA only the servers given are used, and they are checked without being verified: nobody else may add to them.
+/// Without a CA the servers are not verified here; clients verify them in any case.
 #[derive(Debug, Clone, clap::Args)]
 #[command(group(clap::ArgGroup::new("trust").args(["ca_file", "ca_hash", "token_file", "tcp_check"])))]
 pub struct Options {
     /// Address and port for clients; a socket passed by LISTEN_FDS is used instead
     #[arg(long, value_name = "ADDRESS:PORT", value_parser = serve::address)]
     pub listen: SocketAddr,
-    /// An API server, https://HOST:PORT; may be repeated. With a CA the others are learned from it
+    /// An API server, https://HOST:PORT; may be repeated. The others are learned from it
     #[arg(long = "server", value_name = "URL", required = true)]
     pub servers: Vec<ServerUrl>,
     /// The cluster's CA certificate: DIR/pki/ca.crt of a server, or from a kubeconfig

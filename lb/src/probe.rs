@@ -1,9 +1,9 @@
-//! Checks one server: connects, requests `/readyz`, and reads the list of servers if the server is trusted.
+//! Checks one server: connects, requests `/readyz`, and reads the list of servers.
 
 use std::sync::Arc;
 use std::time::Duration;
 
-use anyhow::{Context, bail, ensure};
+use anyhow::{Context, ensure};
 use bytes::Bytes;
 use http::StatusCode;
 use http_body_util::{BodyExt, Empty, Limited};
@@ -29,7 +29,7 @@ pub(crate) struct Found {
     pub(crate) health: Health,
     /// Why the server is not ready; empty if it is.
     pub(crate) why: String,
-    /// What the server says of its cluster, if it is trusted and ready.
+    /// What the server says of its cluster, if it is ready.
     pub(crate) told: Option<Told>,
     /// The CA certificate, if only its hash was known until now.
     pub(crate) learned: Option<Arc<Believer>>,
@@ -69,13 +69,9 @@ async fn attempt(server: &ServerUrl, believer: &Believer) -> anyhow::Result<Foun
         found.why = format!("/readyz: {status}: {}", text.trim());
         return Ok(found);
     }
-    if let Trust::Ca(_) = believer.trust {
-        found.told = match ask(&mut connection, server, SERVERS_PATH).await {
-            Ok((StatusCode::OK, text)) => Some(servers::parse(text.as_bytes())?),
-            // Another kind of API server, which has no such list. Only the given servers are used then.
-            Ok(_) => None,
-            Err(error) => bail!(error),
-        };
+    // Another kind of API server has no such list. Only the given servers are used then.
+    if let (StatusCode::OK, text) = ask(&mut connection, server, SERVERS_PATH).await? {
+        found.told = Some(servers::parse(text.as_bytes())?);
     }
     Ok(found)
 }

@@ -41,9 +41,7 @@ fn inherited() -> std::io::Result<Option<TcpListener>> {
 async fn run_on(listener: TcpListener, options: Options, shutdown: CancellationToken) -> anyhow::Result<()> {
     let believer = Believer::new(Trust::new(&options)?)?;
     if believer.trust == Trust::Anybody {
-        tracing::warn!(
-            "no --ca-file, --ca-hash or --token-file: servers are checked unverified, and only those given are used"
-        );
+        tracing::warn!("no --ca-file, --ca-hash or --token-file: only clients verify the servers");
     }
     let all = Metrics::default();
     let metrics = LbMetrics::new(&all);

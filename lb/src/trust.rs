@@ -3,8 +3,8 @@
 use std::sync::Arc;
 
 use anyhow::{Context, ensure};
-use litek8s_daemon::join_token::JoinToken;
-use litek8s_daemon::{files, pki};
+use litek8s_daemon::join_token::TokenSource;
+use litek8s_daemon::pki;
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::crypto::WebPkiSupportedAlgorithms;
 use rustls::{ClientConfig, DigitallySignedStruct, RootCertStore, SignatureScheme};
@@ -17,7 +17,7 @@ use crate::Options;
 pub(crate) enum Trust {
     /// TLS is not used: a server that accepts a TCP connection counts as ready.
     Tcp,
-    /// No CA is known. Any server's `/readyz` is accepted, but nothing else that it says.
+    /// No CA is known. Whoever answers at a server's address is believed.
     Anybody,
     /// The SHA-256 of the CA certificate. The certificate itself can come from any server.
     Hash(String),
@@ -31,23 +31,16 @@ impl Trust {
     /// # Errors
     /// When a file cannot be read.
     pub(crate) fn new(options: &Options) -> anyhow::Result<Self> {
-        let read = |file: &std::path::Path| {
-            files::read_if_exists(file)
-                .and_then(|text| text.ok_or_else(|| std::io::ErrorKind::NotFound.into()))
-                .with_context(|| format!("read {}", file.display()))
-        };
         if options.tcp_check {
             return Ok(Self::Tcp);
         }
         if let Some(file) = &options.ca_file {
-            let der =
-                pki::der_of_pem(&read(file)?).with_context(|| format!("--ca-file {}", file.display()))?;
+            let pem = std::fs::read_to_string(file).with_context(|| format!("read {}", file.display()))?;
+            let der = pki::der_of_pem(&pem).with_context(|| format!("--ca-file {}", file.display()))?;
             return Ok(Self::Ca(der));
         }
         if let Some(file) = &options.token_file {
-            let token: JoinToken =
-                read(file)?.parse().with_context(|| format!("--token-file {}", file.display()))?;
-            return Ok(Self::Hash(token.ca_hash().to_owned()));
+            return Ok(Self::Hash(TokenSource::file(file).read()?.ca_hash().to_owned()));
         }
         Ok(options.ca_hash.clone().map_or(Self::Anybody, Self::Hash))
     }

@@ -58,11 +58,11 @@ impl Watch {
         let mut tasks = JoinSet::new();
         let mut known: Vec<Known> = Vec::new();
         let mut current: Option<ServerUrl> = None;
-        // Without a CA, impostors among the saved servers could not be recognised, so the file is not used.
-        let verifies = matches!(self.believer.borrow().trust, Trust::Ca(_) | Trust::Hash(_));
-        let kept = self.file.as_ref().filter(|_| verifies).map(ServersFile::load).unwrap_or_default();
+        // A check that only connects would never bring the saved list up to date.
+        let file = self.file.as_ref().filter(|_| self.believer.borrow().trust != Trust::Tcp);
+        let kept = file.map(ServersFile::load).unwrap_or_default();
         let mut listed = servers::merged(self.given.iter().cloned().chain(kept));
-        let mut former = self.file.as_ref().filter(|_| verifies).map(ServersFile::former).unwrap_or_default();
+        let mut former = file.map(ServersFile::former).unwrap_or_default();
         loop {
             self.keep_tasks(&listed, &mut known, &mut tasks, &found);
             current = self.tell(&mut known, current);

@@ -1,35 +1,99 @@
-//! `litek8s apiserver`: runs the API server and, while it is the leader, the controllers in the same process.
+//! `litek8s apiserver`: runs the API server and, while it is the leader, the controllers in the same process; with
+//! `--node-dir` also the agent of this machine.
 
+use std::net::IpAddr;
+use std::path::PathBuf;
 use std::sync::Arc;
 
+use anyhow::Context;
+use clap::{Args, FromArgMatches};
 use litek8s_apiserver::options::Options;
 use litek8s_apiserver::run::{Access, OnLeader, Server};
 use litek8s_controllers::mesh::PodNetworks;
 use litek8s_controllers::{ControllerMetrics, InProcess, Settings};
+use litek8s_daemon::join_token::TokenSource;
+use litek8s_node_agent as agent;
 use tokio_util::sync::CancellationToken;
 
 /// The flags of the subcommand.
-#[derive(Debug, clap::Args)]
+#[derive(Debug, Args)]
 pub(crate) struct Arguments {
     #[command(flatten)]
     pub(crate) options: Options,
     /// Run the controllers in this process, while it is the leader
     #[arg(long, value_name = "BOOL", default_value_t = true, action = clap::ArgAction::Set)]
     pub(crate) controllers: bool,
+    #[command(flatten)]
+    node: Node,
+}
+
+/// This machine as a node.
+#[derive(Debug, Args)]
+struct Node {
+    /// Make this machine a node too: run its agent in this process, with this state directory (usually
+    /// /var/lib/litek8s/agent)
+    #[arg(long = "node-dir", value_name = "DIR")]
+    dir: Option<PathBuf>,
+    /// This machine's address, or one of each family; the first is the default of --advertise-address
+    #[arg(long = "node-ip", value_name = "ADDRESS", value_delimiter = ',')]
+    ip: Vec<IpAddr>,
+    /// Its public address when no interface has it, or one of each family; advertised in preference to --node-ip
+    #[arg(long = "node-external-ip", value_name = "ADDRESS", value_delimiter = ',')]
+    external_ip: Vec<IpAddr>,
+    /// The UDP port of the node's WireGuard, 51820 by default
+    #[arg(long, value_name = "PORT", requires = "dir")]
+    wireguard_port: Option<u16>,
+}
+
+impl Node {
+    /// The flags of this machine's agent, if it is to run.
+    fn agent(self, server: &Server, name: String) -> anyhow::Result<Option<agent::Options>> {
+        let Some(state_dir) = self.dir else { return Ok(None) };
+        let (url, token) = server.invitation();
+        let command = agent::Options::augment_args(clap::Command::new("agent"));
+        let usual =
+            agent::Options::from_arg_matches(&command.try_get_matches_from(["agent", "--join", url])?)?;
+        Ok(Some(agent::Options {
+            token: TokenSource::file(token),
+            node_name: Some(name),
+            node_ip: self.ip,
+            node_external_ip: self.external_ip,
+            wireguard_port: self.wireguard_port.unwrap_or(usual.wireguard_port),
+            state_dir,
+            ..usual
+        }))
+    }
 }
 
 /// Serves until `shutdown` is cancelled.
 pub(crate) async fn run(arguments: Arguments, shutdown: CancellationToken) -> anyhow::Result<()> {
-    let pod_networks = PodNetworks::of(&arguments.options.cluster_cidr);
-    let settings = Settings { pod_networks, ..Settings::default() };
-    let Some(server) = shutdown.run_until_cancelled(Server::open(arguments.options)).await else {
+    let Arguments { mut options, node, .. } = arguments;
+    let mut addresses = node.external_ip.iter().chain(&node.ip).copied();
+    options.tls_san.extend(addresses.clone().map(|address| address.to_string()));
+    options.advertise_address = options.advertise_address.or_else(|| addresses.next());
+    let settings = Settings { pod_networks: PodNetworks::of(&options.cluster_cidr), ..Settings::default() };
+    let name = options.node_name();
+    let Some(server) = shutdown.run_until_cancelled(Server::open(options)).await else {
         return Ok(());
     };
     let server = server?;
     // The metrics of the controllers are part of the server's registry.
     let registry = server.api().metrics.registry.clone();
     let beside = arguments.controllers.then(|| controllers(settings, ControllerMetrics::new(&registry)));
-    server.run(beside, shutdown).await
+    let Some(node) = node.agent(&server, name)? else { return server.run(beside, shutdown).await };
+
+    // Each ends the other. The agent stops first, because it may have VIPs to hand over through the API.
+    let agent_ended = CancellationToken::new();
+    let keeping = async {
+        let _then = agent_ended.clone().drop_guard();
+        agent::run(node, shutdown.clone()).await.context("the agent of --node-dir")
+    };
+    let serving = async {
+        let _then = shutdown.clone().drop_guard();
+        server.run(beside, agent_ended.clone()).await
+    };
+    let (served, kept) = tokio::join!(serving, keeping);
+    served.and(kept)
 }
 
 /// The controllers, with a client whose writes are bound to the leader's Raft term.

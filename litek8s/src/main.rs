@@ -51,6 +51,9 @@ fn threads(command: &Command) -> usize {
 
 fn start(cli: Cli) -> anyhow::Result<()> {
     litek8s_daemon::logging::init(cli.log_format, &cli.log)?;
+    if let Err(error) = litek8s_daemon::join_token::hide_in_arguments() {
+        tracing::warn!(%error, "--token stays visible to other users: use --token-file");
+    }
     let runtime = tokio::runtime::Builder::new_multi_thread()
         .worker_threads(threads(&cli.command))
         .on_thread_park(memory::at_rest)

@@ -37,13 +37,13 @@ pub(crate) enum Source {
 
 impl Source {
     pub(crate) fn new(options: &Options, node: &str) -> anyhow::Result<Self> {
-        match (&options.join, &options.token_file, &options.kubeconfig) {
-            (Some(server), Some(token), _) => {
-                Ok(Self::Joined(Credentials::new(server, token, node, &options.state_dir)?))
+        match (&options.join, &options.kubeconfig) {
+            (Some(server), _) => {
+                Ok(Self::Joined(Credentials::new(server, options.token.clone(), node, &options.state_dir)?))
             }
-            (_, _, Some(file)) => Ok(Self::Kubeconfig(file.clone())),
+            (_, Some(file)) => Ok(Self::Kubeconfig(file.clone())),
             _ if options.in_cluster => Ok(Self::InCluster),
-            _ => anyhow::bail!("give --join with --token-file, --kubeconfig, or --in-cluster"),
+            _ => anyhow::bail!("give --join, --kubeconfig, or --in-cluster"),
         }
     }
 
@@ -60,11 +60,14 @@ impl Source {
 
     /// The credentials of the agent that runs on this machine.
     pub(crate) fn of_agent(options: &DiffOptions) -> anyhow::Result<Self> {
-        match (&options.join, &options.token_file, &options.kubeconfig) {
-            (Some(server), Some(token), _) => {
-                Ok(Self::Joined(Credentials::new(server, token, &options.node, &options.state_dir)?))
-            }
-            (_, _, Some(file)) => Ok(Self::Kubeconfig(file.clone())),
+        match (&options.join, &options.kubeconfig) {
+            (Some(server), _) => Ok(Self::Joined(Credentials::new(
+                server,
+                options.token.clone(),
+                &options.node,
+                &options.state_dir,
+            )?)),
+            (_, Some(file)) => Ok(Self::Kubeconfig(file.clone())),
             _ => match Credentials::kept(&options.node, &options.state_dir) {
                 Some(credentials) => Ok(Self::Joined(credentials)),
                 None => Ok(Self::Inferred),

@@ -13,7 +13,7 @@ use futures::stream::FuturesUnordered;
 use kube::config::AuthInfo;
 use kube::{Client, Config};
 use litek8s_daemon::files;
-use litek8s_daemon::join_token::JoinToken;
+use litek8s_daemon::join_token::{JoinToken, TokenSource};
 use litek8s_daemon::pki::{self, CertificateInfo};
 use litek8s_daemon::servers::{self, CA_PATH, SERVERS_PATH, ServerUrl, ServersFile, Told};
 use serde::Deserialize;
@@ -29,7 +29,7 @@ const PATIENCE: Duration = Duration::from_secs(5);
 #[derive(Debug, Clone)]
 pub(crate) struct Credentials {
     servers: Servers,
-    token_file: PathBuf,
+    token: TokenSource,
     node: String,
     directory: PathBuf,
 }
@@ -41,11 +41,16 @@ struct Signed {
 }
 
 impl Credentials {
-    pub(crate) fn new(server: &str, token_file: &Path, node: &str, state_dir: &Path) -> anyhow::Result<Self> {
+    pub(crate) fn new(
+        server: &str,
+        token: TokenSource,
+        node: &str,
+        state_dir: &Path,
+    ) -> anyhow::Result<Self> {
         let given = server.parse().context("--join")?;
         Ok(Self {
             servers: Servers::open(given, state_dir),
-            token_file: token_file.to_owned(),
+            token,
             node: node.to_owned(),
             directory: state_dir.to_owned(),
         })
@@ -56,7 +61,7 @@ impl Credentials {
         let given = ServersFile::of(state_dir).load().into_iter().next()?;
         let credentials = Self {
             servers: Servers::open(given, state_dir),
-            token_file: PathBuf::new(),
+            token: TokenSource::default(),
             node: node.to_owned(),
             directory: state_dir.to_owned(),
         };
@@ -145,7 +150,7 @@ impl Credentials {
     pub(crate) fn check(&self) -> anyhow::Result<()> {
         match self.certificate() {
             Some(_) => Ok(()),
-            None => self.token().map(drop),
+            None => self.token.read().map(drop),
         }
     }
 
@@ -155,23 +160,17 @@ impl Credentials {
         let info = pki::inspect(&read("node.crt")?).ok()?;
         // After a crash, the stored key may belong to another certificate.
         let complete = read("node.key").is_some_and(|key| info.has_key(&key)) && read("ca.crt").is_some();
-        let mine = info.common_name == format!("system:node:{}", self.node);
+        let mine = info.common_name == self.user();
         (complete && mine && self.ca_is_the_tokens()).then_some(info)
     }
 
     /// Whether the stored CA is the one that the token names: the state directory may be left over from another
     /// cluster. Without a readable token this cannot be checked, and the CA is accepted.
     fn ca_is_the_tokens(&self) -> bool {
-        let Ok(token) = self.token() else { return true };
+        let Ok(token) = self.token.read() else { return true };
         let ca = files::read_if_exists(&self.file("ca.crt")).ok().flatten();
         ca.and_then(|pem| pki::der_of_pem(&pem).ok())
             .is_some_and(|der| pki::sha256_fingerprint(&der) == token.ca_hash())
-    }
-
-    fn token(&self) -> anyhow::Result<JoinToken> {
-        let text = std::fs::read_to_string(&self.token_file)
-            .with_context(|| format!("read {}", self.token_file.display()))?;
-        text.parse().with_context(|| format!("{} holds no token", self.token_file.display()))
     }
 
     /// Obtains a certificate from the first server that issues one. If all fail, returns the first error.
@@ -189,17 +188,45 @@ impl Credentials {
         first.map_or(Ok(()), Err)
     }
 
-    /// Obtains a certificate with the token, and stores it with its key.
+    /// Obtains a certificate with the token or, without one, with the present certificate.
     async fn obtain(&self, server: &ServerUrl) -> anyhow::Result<()> {
-        let token = self.token()?;
-        let ca = fetch_ca(server, &token).await?;
-        let pki::KeyAndRequest { key, request } =
-            pki::key_and_request(&format!("system:node:{}", self.node))?;
+        match self.token.read() {
+            Ok(token) => self.join(server, &token).await,
+            Err(_) if self.is_valid() => self.renew(server).await,
+            Err(error) => Err(error),
+        }
+    }
+
+    async fn join(&self, server: &ServerUrl, token: &JoinToken) -> anyhow::Result<()> {
+        let ca = fetch_ca(server, token).await?;
+        let pki::KeyAndRequest { key, request } = pki::key_and_request(&self.user())?;
         let mut config = joining_config(server)?;
         config.root_cert = Some(vec![pki::der_of_pem(&ca)?]);
+        config.auth_info.token = Some(token.reveal().into());
+        let certificate = self.sign(config, &request).await?;
+        files::private_directory(&self.directory)?;
+        files::write_private(&self.file("ca.crt"), ca.as_bytes())?;
+        files::write_private(&self.file("node.key"), key.as_bytes())?;
+        files::write_private(&self.file("node.crt"), certificate.as_bytes())?;
+        tracing::info!(node = self.node, "joined");
+        Ok(())
+    }
+
+    /// The key stays, so that only one file changes: a crash between two would lock out a node without a token.
+    async fn renew(&self, server: &ServerUrl) -> anyhow::Result<()> {
+        let request = pki::request_for(&std::fs::read_to_string(self.file("node.key"))?, &self.user())?;
+        let (stored, mut config) = (self.stored(server)?, joining_config(server)?);
+        (config.root_cert, config.auth_info) = (stored.root_cert, stored.auth_info);
+        files::write_private(&self.file("node.crt"), self.sign(config, &request).await?.as_bytes())?;
+        tracing::info!(node = self.node, "the certificate is renewed");
+        Ok(())
+    }
+
+    /// Has a server sign a certificate request, and returns the certificate.
+    async fn sign(&self, config: Config, request: &str) -> anyhow::Result<String> {
+        let trusted = config.root_cert.clone().unwrap_or_default();
         let body = serde_json::to_vec(&serde_json::json!({"nodeName": self.node, "csr": request}))?;
         let request = http::Request::post(NODE_PATH)
-            .header(http::header::AUTHORIZATION, format!("Bearer {}", token.reveal()))
             .header(http::header::CONTENT_TYPE, "application/json")
             .body(body)?;
         let answer =
@@ -208,15 +235,14 @@ impl Credentials {
             serde_json::from_str(&answer).context("the server's answer is no certificate")?;
         pki::inspect(&signed.certificate)?;
         ensure!(
-            pki::der_of_pem(&signed.ca)? == pki::der_of_pem(&ca)?,
+            trusted.contains(&pki::der_of_pem(&signed.ca)?),
             "the server signs with another CA than it shows"
         );
-        files::private_directory(&self.directory)?;
-        files::write_private(&self.file("ca.crt"), ca.as_bytes())?;
-        files::write_private(&self.file("node.key"), key.as_bytes())?;
-        files::write_private(&self.file("node.crt"), signed.certificate.as_bytes())?;
-        tracing::info!(node = self.node, "joined");
-        Ok(())
+        Ok(signed.certificate)
+    }
+
+    fn user(&self) -> String {
+        format!("system:node:{}", self.node)
     }
 
     fn stored(&self, server: &ServerUrl) -> anyhow::Result<Config> {

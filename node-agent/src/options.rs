@@ -4,18 +4,19 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};
 use std::path::PathBuf;
 
 use litek8s_crds::{Endpoint, names};
+use litek8s_daemon::join_token::TokenSource;
 
 /// How an agent finds its API server, who it is, and where it keeps what it must not lose.
 #[derive(Debug, Clone, clap::Args)]
 #[command(group(clap::ArgGroup::new("server").required(true).args(["join", "kubeconfig", "in_cluster", "cleanup"])))]
 pub struct Options {
-    /// Any API server of the cluster, https://HOST:PORT; the others are learned from it
-    #[arg(long, value_name = "URL", requires = "token_file")]
+    /// Any API server of the cluster, https://HOST:PORT; the others are learned from it. The first time, give the token
+    /// from its DIR/agent-token
+    #[arg(long, value_name = "URL")]
     pub join: Option<String>,
-    /// File with the agent token (mode 0600), a copy of DIR/agent-token of an API server; it is needed again when
-    /// certificates are renewed
-    #[arg(long, value_name = "FILE", env = "LITEK8S_TOKEN_FILE")]
-    pub token_file: Option<PathBuf>,
+    /// The token for `join`
+    #[command(flatten)]
+    pub token: TokenSource,
     /// Use this kubeconfig instead of joining
     #[arg(long, value_name = "FILE")]
     pub kubeconfig: Option<PathBuf>,
@@ -71,11 +72,11 @@ pub struct DiffOptions {
     pub node: String,
     /// The API server; unless given, the one that the agent of this machine uses, else that of KUBECONFIG,
     /// ~/.kube/config or the pod's ServiceAccount
-    #[arg(long, value_name = "URL", requires = "token_file")]
+    #[arg(long, value_name = "URL")]
     pub join: Option<String>,
-    /// The file with the agent token (mode 0600)
-    #[arg(long, value_name = "FILE", env = "LITEK8S_TOKEN_FILE")]
-    pub token_file: Option<PathBuf>,
+    /// The token for `join`
+    #[command(flatten)]
+    pub token: TokenSource,
     /// Use this kubeconfig instead
     #[arg(long, value_name = "FILE")]
     pub kubeconfig: Option<PathBuf>,

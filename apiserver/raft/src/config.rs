@@ -56,6 +56,13 @@ pub struct Timers {
     pub election_max: Duration,
 }
 
+impl Timers {
+    /// Election timeouts of three to four and a half heartbeats.
+    pub fn with_heartbeat(heartbeat: Duration) -> Self {
+        Self { heartbeat, election_min: heartbeat * 3, election_max: heartbeat * 9 / 2 }
+    }
+}
+
 impl Default for Timers {
     /// With these values a lost leader is replaced within a second: after its lease and one election timeout.
     ///
@@ -63,11 +70,7 @@ impl Default for Timers {
     /// durable before `election_min` has passed, and it waits behind the write in progress. If a majority of the disks
     /// need half of `election_min` for one sync, no leader is elected.
     fn default() -> Self {
-        Self {
-            heartbeat: Duration::from_millis(100),
-            election_min: Duration::from_millis(300),
-            election_max: Duration::from_millis(450),
-        }
+        Self::with_heartbeat(Duration::from_millis(100))
     }
 }
 

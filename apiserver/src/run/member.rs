@@ -4,18 +4,14 @@
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 
-use anyhow::{Context, bail, ensure};
+use anyhow::{Context, ensure};
 use litek8s_daemon::files;
-use litek8s_daemon::join_token::JoinToken;
+use litek8s_daemon::join_token::TokenSource;
 use litek8s_daemon::servers::{ServerUrl, ServersFile};
 use litek8s_raft::{Config, OpenError, Replica};
 
 use crate::options::Options;
 use crate::servers::{Application, Joining, RaftPort, told};
-
-/// The environment variable with the join token, if no file is given. There is no flag for the token itself, because
-/// other users of the machine can see arguments.
-const TOKEN_VARIABLE: &str = "LITEK8S_TOKEN";
 
 /// The file that marks a server of a cluster of several. It has the listen address of the Raft port.
 const NOTE: &str = "cluster";
@@ -98,8 +94,7 @@ impl Member {
         aside: &Path,
     ) -> anyhow::Result<Joining> {
         let (path, _) = token_files(options);
-        let token = std::fs::read_to_string(&path).with_context(|| format!("read {}", path.display()))?;
-        let (token, name) = (token.parse()?, options.node_name());
+        let (token, name) = (TokenSource::file(path).read()?, options.node_name());
         let application = Application { data_dir: &options.data_dir, name: &name, address: &self.address };
         let ca = std::fs::read_to_string(options.data_dir.join("pki/ca.crt")).unwrap_or_default();
         let mut others = others.to_vec();
@@ -135,6 +130,7 @@ impl Member {
     async fn try_open(&self, options: &Options) -> anyhow::Result<Replica> {
         let mut config = Config::new(&options.data_dir, options.node_name());
         config.address.clone_from(&self.address);
+        config.timers = options.heartbeat.timers();
         if let Some(joining) = &self.joining {
             config.start = joining.start()?;
         }
@@ -174,7 +170,7 @@ async fn join(options: &Options, address: &str) -> anyhow::Result<Option<Joining
         );
         return Ok(None);
     };
-    let token = token(options)?;
+    let token = options.token.read()?;
     application.begin(server, &token).await.map(Some)
 }
 
@@ -183,20 +179,6 @@ fn unused(path: &Path) -> PathBuf {
     let numbered = (2..).map(|number| PathBuf::from(format!("{}.{number}", path.display())));
     let mut names = std::iter::once(path.to_owned()).chain(numbered);
     names.find(|name| !name.exists()).unwrap_or_else(|| path.to_owned())
-}
-
-fn token(options: &Options) -> anyhow::Result<JoinToken> {
-    let (text, from) = match &options.token_file {
-        Some(path) => {
-            let text = std::fs::read_to_string(path).with_context(|| format!("read {}", path.display()))?;
-            (text, path.display().to_string())
-        }
-        None => match std::env::var(TOKEN_VARIABLE) {
-            Ok(text) => (text, TOKEN_VARIABLE.to_owned()),
-            Err(_) => bail!("--server needs the token of the cluster, in --token-file or {TOKEN_VARIABLE}"),
-        },
-    };
-    text.parse().with_context(|| from)
 }
 
 fn first(options: &Options) -> anyhow::Result<SocketAddr> {

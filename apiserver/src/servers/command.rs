@@ -10,7 +10,7 @@ use futures::future::BoxFuture;
 use http::Method;
 use kube::config::{KubeConfigOptions, Kubeconfig};
 use kube::{Client, Config};
-use litek8s_daemon::join_token::JoinToken;
+use litek8s_daemon::join_token::TokenSource;
 use litek8s_daemon::pki;
 use serde_json::Value;
 
@@ -20,16 +20,17 @@ use super::joining::{config, fetch_ca};
 
 /// Whom to ask, and as whom.
 #[derive(Debug, Clone, Args)]
+#[command(group(clap::ArgGroup::new("proof").args(TokenSource::FLAGS).requires("server")))]
 pub struct Asking {
     /// The kubeconfig to use; KUBECONFIG or ~/.kube/config by default.
     #[arg(long, value_name = "FILE", conflicts_with = "server")]
     pub kubeconfig: Option<PathBuf>,
-    /// A server to ask with the token in --token-file, instead of a kubeconfig.
-    #[arg(long, value_name = "URL", requires = "token_file")]
+    /// A server to ask with the token from its DIR/server-token, instead of a kubeconfig.
+    #[arg(long, value_name = "URL")]
     pub server: Option<String>,
-    /// File with the token that servers join with: DIR/server-token of any server.
-    #[arg(long, value_name = "FILE", requires = "server")]
-    pub token_file: Option<PathBuf>,
+    /// The token for `server`.
+    #[command(flatten)]
+    pub token: TokenSource,
 }
 
 /// Flags of `litek8s server list`.
@@ -74,17 +75,15 @@ pub fn remove(remove: Remove) -> BoxFuture<'static, anyhow::Result<()>> {
 impl Asking {
     async fn ask(&self, method: Method, path: &str) -> anyhow::Result<Value> {
         let mut request = http::Request::builder().method(method).uri(path);
-        let config = match (&self.server, &self.token_file) {
-            (Some(server), Some(path)) => {
-                let text =
-                    std::fs::read_to_string(path).with_context(|| format!("read {}", path.display()))?;
-                let token: JoinToken = text.parse().with_context(|| path.display().to_string())?;
+        let config = match &self.server {
+            Some(server) => {
+                let token = self.token.read()?;
                 let mut config = config(server)?;
                 config.root_cert = Some(vec![pki::der_of_pem(&fetch_ca(server, &token).await?)?]);
                 request = request.header(http::header::AUTHORIZATION, format!("Bearer {}", token.reveal()));
                 config
             }
-            _ => self.kubeconfig().await?,
+            None => self.kubeconfig().await?,
         };
         let server = config.cluster_url.clone();
         let answer = match Client::try_from(config)?.request_text(request.body(Vec::new())?).await {

@@ -11,6 +11,7 @@ use futures::future::BoxFuture;
 use http::Method;
 use http_body_util::BodyExt;
 use kube::Client;
+use litek8s_daemon::join_token::TokenSource;
 use litek8s_daemon::{files, pki};
 use litek8s_raft::{Peer, Summary};
 use litek8s_store::{Command, Precondition};
@@ -37,12 +38,12 @@ pub struct Save {
     /// File with the passphrase to encrypt it with: at least 12 characters.
     #[arg(long, value_name = "FILE")]
     pub passphrase_file: PathBuf,
-    /// A server of the cluster.
+    /// A server of the cluster, asked with the token from its DIR/server-token: the snapshot has the cluster's keys.
     #[arg(long, value_name = "URL")]
     pub server: String,
-    /// File with the token that servers join with, DIR/server-token of any server: the snapshot has the cluster's keys.
-    #[arg(long, value_name = "FILE")]
-    pub token_file: PathBuf,
+    /// The token for `server`.
+    #[command(flatten)]
+    pub token: TokenSource,
 }
 
 /// Flags of `litek8s server snapshot verify`.
@@ -78,10 +79,7 @@ pub fn save(save: Save) -> BoxFuture<'static, anyhow::Result<()>> {
 
 async fn fetch(save: Save) -> anyhow::Result<()> {
     let passphrase = passphrase(&save.passphrase_file)?;
-    let text = std::fs::read_to_string(&save.token_file)
-        .with_context(|| format!("read {}", save.token_file.display()))?;
-    let token: litek8s_daemon::join_token::JoinToken =
-        text.parse().with_context(|| save.token_file.display().to_string())?;
+    let token = save.token.read()?;
     let mut config = config(&save.server)?;
     config.read_timeout = Some(WRITING);
     config.root_cert = Some(vec![pki::der_of_pem(&fetch_ca(&save.server, &token).await?)?]);

@@ -12,7 +12,7 @@ use anyhow::{Context, bail};
 use clap::Args;
 use futures::future::BoxFuture;
 use litek8s_daemon::files;
-use litek8s_daemon::join_token::JoinToken;
+use litek8s_daemon::join_token::{JoinToken, TokenSource};
 use litek8s_daemon::metrics::Metrics;
 use litek8s_daemon::serve::{self, Readiness};
 use litek8s_daemon::servers::{ServerUrl, ServersFile};
@@ -22,7 +22,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::{NETWORK, PeerTls, RaftPort, outward_address};
 use crate::metrics::observe;
-use crate::options::server_name;
+use crate::options::{Heartbeat, server_name};
 use crate::server::ServingCertificate;
 use pass::Pass;
 
@@ -37,6 +37,7 @@ const TAKEN_IN: Duration = Duration::from_secs(120);
 
 /// Flags of `litek8s witness`.
 #[derive(Debug, Clone, Args)]
+#[command(group(clap::ArgGroup::new("proof").args(TokenSource::FLAGS).requires("server")))]
 pub struct Options {
     /// Where to store votes and the end of the log.
     #[arg(long, value_name = "DIR", default_value = "/var/lib/litek8s-witness")]
@@ -50,12 +51,15 @@ pub struct Options {
     /// The name of the witness, which no server may have; the host's name by default.
     #[arg(long, value_name = "NAME")]
     pub node_name: Option<String>,
-    /// Any API server of the cluster to join; needed once.
-    #[arg(long, value_name = "URL", requires = "token_file")]
+    /// Any API server of the cluster to join, with the token from its DIR/server-token; needed once, the token is not kept.
+    #[arg(long, value_name = "URL")]
     pub server: Option<ServerUrl>,
-    /// File with the token that servers join with, a copy of a server's DIR/server-token; needed once, and not kept.
-    #[arg(long, value_name = "FILE", requires = "server")]
-    pub token_file: Option<PathBuf>,
+    /// The token for `server`.
+    #[command(flatten)]
+    pub token: TokenSource,
+    /// The timers of Raft.
+    #[command(flatten)]
+    pub heartbeat: Heartbeat,
     /// Serve /healthz, /readyz and /metrics on this address, by plain HTTP to whoever reaches it.
     #[arg(long, value_name = "ADDRESS:PORT", value_parser = serve::address)]
     pub metrics_listen: Option<SocketAddr>,
@@ -87,13 +91,9 @@ async fn serve_votes(options: Options, shutdown: CancellationToken) -> anyhow::R
         None => options.listen.ip(),
     };
     let address = SocketAddr::new(own, port.port()?).to_string();
-    let joining = match (&options.server, &options.token_file) {
-        // The token is only needed to join; a member no longer needs the file.
-        (Some(server), Some(path)) if !Pass::is_of_member(directory) => {
-            let text = std::fs::read_to_string(path).with_context(|| format!("read {}", path.display()))?;
-            let token: JoinToken = text.parse().with_context(|| path.display().to_string())?;
-            Some((server.clone(), token))
-        }
+    let joining = match &options.server {
+        // A member no longer needs the token.
+        Some(server) if !Pass::is_of_member(directory) => Some((server.clone(), options.token.read()?)),
         _ => None,
     };
     let opening = Pass::open(directory, &name, &address, joining.as_ref());
@@ -102,6 +102,7 @@ async fn serve_votes(options: Options, shutdown: CancellationToken) -> anyhow::R
 
     let mut config = Config::witness(directory, name.clone());
     config.address.clone_from(&address);
+    config.timers = options.heartbeat.timers();
     config.start = Start::Join { cluster: pass.cluster()?, node: pass.id()? };
     config.transport = Some(port.transport());
     let opened = port.threads().run(Replica::open(config)).await?;

@@ -3,8 +3,10 @@
 use std::time::{Duration, SystemTime};
 
 use http::StatusCode;
+use litek8s_apiserver::options::Heartbeat;
 use litek8s_apiserver::servers::recover::{Recover, recover};
 use litek8s_apiserver::servers::{snapshot, witness};
+use litek8s_daemon::join_token::TokenSource;
 use litek8s_daemon::pki::{Authority, Leaf, Usage, inspect};
 use serde_json::{Value, json};
 use tokio::task::JoinHandle;
@@ -211,14 +213,15 @@ async fn two_servers_and_a_witness_lose_one_and_go_on() {
         advertise_address: None,
         node_name: Some("w".to_owned()),
         server: None,
-        token_file: None,
+        token: TokenSource::default(),
+        heartbeat: Heartbeat::default(),
         metrics_listen: None,
     };
     let refused = witness::run(bare.clone(), CancellationToken::new()).await.unwrap_err();
     assert!(format!("{refused:#}").contains("--server and --token-file"), "{refused:#}");
     let joining = witness::Options {
         server: Some(one.url().parse().unwrap()),
-        token_file: Some(one.path("server-token")),
+        token: TokenSource::file(one.path("server-token")),
         ..bare.clone()
     };
     let witness = Witness::start(joining);

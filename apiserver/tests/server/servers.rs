@@ -5,6 +5,7 @@ use std::time::{Duration, Instant};
 
 use http::{Method, StatusCode};
 use litek8s_apiserver::servers::{command, snapshot};
+use litek8s_daemon::join_token::TokenSource;
 use serde_json::{Value, json};
 
 use crate::client::{Client, Running};
@@ -210,7 +211,7 @@ async fn a_removed_server_is_gone_and_its_name_is_free() {
     let asking = command::Asking {
         kubeconfig: None,
         server: Some(one.url()),
-        token_file: Some(one.path("server-token")),
+        token: TokenSource::file(one.path("server-token")),
     };
     for _ in 0..2 {
         let remove = command::Remove { name: "s3".to_owned(), asking: asking.clone() };
@@ -423,7 +424,7 @@ async fn a_snapshot_starts_a_cluster_elsewhere() {
         file: path("cluster"),
         passphrase_file: path("passphrase"),
         server: two.url(),
-        token_file: two.path(token),
+        token: TokenSource::file(two.path(token)),
     };
     let refused = snapshot::save(save("agent-token")).await.unwrap_err();
     assert!(format!("{refused:#}").contains("401"), "{refused:#}");

@@ -23,12 +23,16 @@ impl std::fmt::Debug for KeyAndRequest {
 
 /// Creates an ECDSA P-256 key and a request for it. The signer decides what the certificate contains.
 pub fn key_and_request(common_name: &str) -> Result<KeyAndRequest, PkiError> {
-    let key = KeyPair::generate()?;
+    let key = KeyPair::generate()?.serialize_pem();
+    Ok(KeyAndRequest { request: request_for(&key, common_name)?, key })
+}
+
+/// A request for a key that exists. Both are PEM.
+pub fn request_for(key: &str, common_name: &str) -> Result<String, PkiError> {
     let mut params = CertificateParams::default();
     params.distinguished_name = DistinguishedName::new();
     params.distinguished_name.push(DnType::CommonName, common_name);
-    let request = params.serialize_request(&key)?.pem()?;
-    Ok(KeyAndRequest { key: key.serialize_pem(), request })
+    Ok(params.serialize_request(&KeyPair::from_pem(key)?)?.pem()?)
 }
 
 /// Refuses a subject on which rcgen's parser would panic: a relative distinguished name without an attribute.

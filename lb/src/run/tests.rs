@@ -191,22 +191,30 @@ async fn a_server_of_another_ca_gets_nothing_and_is_not_believed() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn without_a_ca_only_the_servers_given_are_used() {
-    for tcp_check in [false, true] {
-        let (authority, mut servers) = Bench::servers(2);
-        let lb = Bench::start(authority, &[&servers[0]], |options| {
-            options.ca_hash = None;
-            options.tcp_check = tcp_check;
-        })
-        .await;
-        lb.until(|who| who == Some("s0")).await;
-        servers[0].stop();
-        tokio::time::sleep(Duration::from_secs(2)).await;
-        assert_eq!(lb.who().await, None);
-        servers[0].restart();
-        lb.until(|who| who == Some("s0")).await;
-        lb.stop().await;
-    }
+async fn the_others_are_learned_without_a_ca_too() {
+    let (authority, mut servers) = Bench::servers(2);
+    let lb = Bench::start(authority, &[&servers[0]], |options| options.ca_hash = None).await;
+    lb.until_kept(2).await;
+    servers[0].stop();
+    lb.until(|who| who == Some("s1")).await;
+    lb.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_check_that_only_connects_uses_only_the_servers_given() {
+    let (authority, mut servers) = Bench::servers(2);
+    let lb = Bench::start(authority, &[&servers[0]], |options| {
+        options.ca_hash = None;
+        options.tcp_check = true;
+    })
+    .await;
+    lb.until(|who| who == Some("s0")).await;
+    servers[0].stop();
+    tokio::time::sleep(Duration::from_secs(2)).await;
+    assert_eq!(lb.who().await, None);
+    servers[0].restart();
+    lb.until(|who| who == Some("s0")).await;
+    lb.stop().await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

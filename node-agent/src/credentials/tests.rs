@@ -36,7 +36,8 @@ fn joined(directory: &Path, ago: Duration) -> Credentials {
     std::fs::write(directory.join("node.crt"), identity.certificate).unwrap();
     std::fs::write(directory.join("node.key"), identity.key).unwrap();
     // Nothing listens on port 1.
-    Credentials::new("https://127.0.0.1:1", &directory.join("no-token"), "n1", directory).unwrap()
+    Credentials::new("https://127.0.0.1:1", TokenSource::file(directory.join("no-token")), "n1", directory)
+        .unwrap()
 }
 
 #[tokio::test]
@@ -58,7 +59,8 @@ async fn a_certificate_that_cannot_be_renewed_is_used_until_it_ends() {
 fn a_node_that_never_joined_needs_a_token() {
     let directory = tempfile::tempdir().unwrap();
     let token = directory.path().join("token");
-    let credentials = Credentials::new("https://127.0.0.1:1", &token, "n1", directory.path()).unwrap();
+    let credentials =
+        Credentials::new("https://127.0.0.1:1", TokenSource::file(&token), "n1", directory.path()).unwrap();
     assert!(format!("{:#}", credentials.check().unwrap_err()).starts_with("read "));
     std::fs::write(&token, "K10nonsense").unwrap();
     assert!(credentials.check().unwrap_err().to_string().ends_with("holds no token"));
@@ -66,8 +68,8 @@ fn a_node_that_never_joined_needs_a_token() {
     credentials.check().unwrap();
 }
 
-/// Starts a server that signs for the bearer of `token`, and returns its URL. At other paths it answers with the
-/// fingerprint of the client's certificate.
+/// Starts a server that signs for the bearer of `token` or of a certificate, and returns its URL. At other paths it
+/// answers with the fingerprint of the client's certificate.
 async fn signer(authority: Authority, token: &str) -> String {
     let own = Leaf { addresses: vec![[127, 0, 0, 1].into()], usage: Usage::Server, ..leaf() };
     let own = authority.issue(&own, SystemTime::now()).unwrap();
@@ -91,7 +93,12 @@ async fn signer(authority: Authority, token: &str) -> String {
                     let body = body.collect().await?.to_bytes();
                     Ok::<_, hyper::Error>(http::Response::new(match head.uri.path() {
                         CA_PATH => authority.pem().to_owned(),
-                        NODE_PATH if head.headers["authorization"] == bearer => {
+                        NODE_PATH
+                            if head
+                                .headers
+                                .get("authorization")
+                                .map_or(peer.is_some(), |given| given == bearer) =>
+                        {
                             let asked: Value = serde_json::from_slice(&body).unwrap();
                             let request = asked["csr"].as_str().unwrap();
                             let signed = authority.sign_request(request, &leaf(), SystemTime::now());
@@ -110,6 +117,15 @@ async fn signer(authority: Authority, token: &str) -> String {
 
 #[tokio::test]
 async fn an_aged_certificate_ends_the_session_and_the_next_one_shows_a_new_one() {
+    renewal(true).await;
+}
+
+#[tokio::test]
+async fn a_certificate_is_renewed_after_the_token_was_deleted() {
+    renewal(false).await;
+}
+
+async fn renewal(with_token: bool) {
     // Any test may install the provider first; all of them install the same one.
     let _ = rustls::crypto::aws_lc_rs::default_provider().install_default();
     let directory = tempfile::tempdir().unwrap();
@@ -119,9 +135,13 @@ async fn an_aged_certificate_ends_the_session_and_the_next_one_shows_a_new_one()
     let old_key = read("node.key");
     let authority = Authority::open(&path("pki"), "ca", SystemTime::now()).unwrap();
     let token = JoinToken::generate(&authority.fingerprint(), "node").unwrap().reveal();
-    std::fs::write(path("token"), &token).unwrap();
+    if with_token {
+        std::fs::write(path("token"), &token).unwrap();
+    }
     let url = signer(authority, &token).await;
-    let source = Source::Joined(Credentials::new(&url, &path("token"), "n1", directory.path()).unwrap());
+    let source = Source::Joined(
+        Credentials::new(&url, TokenSource::file(path("token")), "n1", directory.path()).unwrap(),
+    );
     let ends_within = async |patience| {
         let session = CancellationToken::new();
         let watching = end_for_renewal(Duration::from_millis(1), source.clone(), session.clone());
@@ -130,7 +150,7 @@ async fn an_aged_certificate_ends_the_session_and_the_next_one_shows_a_new_one()
     assert!(ends_within(Duration::from_secs(30)).await);
 
     let (client, _) = source.client().await.unwrap();
-    assert!(read("node.key") != old_key, "the key is the old one");
+    assert_eq!(read("node.key") != old_key, with_token, "whether the key is new");
     let shown = client.request_text(http::Request::get("/peer").body(Vec::new()).unwrap()).await.unwrap();
     assert_eq!(shown, pki::sha256_fingerprint(&pki::der_of_pem(&read("node.crt")).unwrap()));
     assert!(!ends_within(Duration::from_millis(50)).await);

@@ -1,0 +1,141 @@
+//! Clusters that are set up and rescued with the command lines that a person types. The lab only lends the machines.
+
+use std::path::PathBuf;
+
+use anyhow::{Context, Result, ensure};
+use litek8s_compat::{Background, Cluster, eventually};
+use litek8s_lab::Member;
+
+const FIRST: &str = "https://192.0.2.1:6443";
+
+/// Machines with the addresses 192.0.2.1 and up, and a directory that command lines call `DIR`.
+struct Machines {
+    cluster: Cluster,
+    directory: tempfile::TempDir,
+}
+
+impl Machines {
+    async fn new(name: &str, count: u8) -> Result<Self> {
+        Ok(Self { cluster: Cluster::without_suite(name, count).await?, directory: tempfile::tempdir()? })
+    }
+
+    fn path(&self, name: &str) -> PathBuf {
+        self.directory.path().join(name)
+    }
+
+    fn words(&self, line: &str) -> Vec<String> {
+        let directory = self.directory.path().display().to_string();
+        let word = |word: &str| match word {
+            "litek8s" => self.cluster.program().display().to_string(),
+            "kubectl" => self.cluster.kubectl.command(&[]).get_program().display().to_string(),
+            other => other.replace("DIR", &directory),
+        };
+        line.split_whitespace().map(word).collect()
+    }
+
+    fn run(&self, machine: u8, line: &str) -> Result<String> {
+        let words = self.words(line);
+        self.cluster.run(&Member::Node(machine), &words.iter().map(String::as_str).collect::<Vec<_>>())
+    }
+
+    /// Starts a daemon. Its log is part of the test's output.
+    fn start(&self, machine: u8, line: &str) -> Result<Background> {
+        let mut command = self.cluster.lab.command(&Member::Node(machine), "env")?;
+        command.args(self.words(line));
+        Background::start(command)
+    }
+
+    /// Starts the server `s1`, `s2`, … and waits until it is ready.
+    fn server(&self, n: u8, flags: &str) -> Result<Background> {
+        let own = format!("--node-name s{n} --data-dir DIR/s{n} --listen 0.0.0.0:6443 --node-ip 192.0.2.{n}");
+        let server =
+            self.start(n, &format!("LITEK8S_RAFT_HEARTBEAT_MS=300 litek8s apiserver {own} {flags}"))?;
+        eventually("a ready server", || self.kubectl(n, "get --raw /readyz"))?;
+        Ok(server)
+    }
+
+    /// Runs kubectl on a server's machine.
+    fn kubectl(&self, n: u8, line: &str) -> Result<String> {
+        let flags =
+            format!("--kubeconfig DIR/s{n}/admin.kubeconfig --cache-dir DIR/cache --request-timeout 10s");
+        self.run(n, &format!("kubectl {flags} {line}"))
+    }
+
+    fn token(&self, of: &str) -> Result<String> {
+        Ok(std::fs::read_to_string(self.path(&format!("s1/{of}-token")))?.trim().to_owned())
+    }
+}
+
+/// Waits until a command prints `word` so many times.
+fn prints(word: &str, times: usize, command: impl Fn() -> Result<String>) -> Result<()> {
+    eventually(&format!("{times} times {word:?}"), || {
+        let text = command()?;
+        ensure!(text.matches(word).count() == times, "{text}");
+        Ok(())
+    })
+}
+
+#[tokio::test]
+async fn servers_join_by_a_token_and_the_last_one_goes_on_alone() -> Result<()> {
+    let machines = Machines::new("byhandthree", 3).await?;
+    let first = machines.server(1, "--cluster-init")?;
+    let token = machines.token("server")?;
+    let list = || machines.run(3, &format!("env LITEK8S_TOKEN={token} litek8s server list --server {FIRST}"));
+    let second = machines.server(2, &format!("--server {FIRST} --token {token}"))?;
+    let third = machines.server(3, &format!("--token={token} --server {FIRST}"))?;
+    prints(" voter ", 2, list)?;
+    for shown in [second.arguments()?, third.arguments()?] {
+        ensure!(shown.contains(FIRST) && !shown.contains(&token), "ps shows {shown}");
+    }
+
+    let _lb = machines
+        .start(3, &format!("litek8s lb --listen 127.0.0.1:7443 --server {FIRST} --state-dir DIR/lb"))?;
+    prints("https://", 3, || Ok(std::fs::read_to_string(machines.path("lb/servers.json"))?))?;
+    machines.kubectl(3, "create configmap kept")?;
+    drop(first);
+    eventually("another server", || {
+        machines.kubectl(3, "--server https://127.0.0.1:7443 get configmap kept")
+    })?;
+
+    drop((second, third));
+    machines.run(3, "litek8s server recover --data-dir DIR/s3 --yes")?;
+    let _alone = machines.server(3, "")?;
+    machines.kubectl(3, "delete configmap kept")?;
+    machines.cluster.passed()
+}
+
+#[tokio::test]
+async fn a_server_is_a_node_too_and_its_snapshot_takes_the_agents_to_another_machine() -> Result<()> {
+    let machines = Machines::new("byhandnode", 3).await?;
+    let server = machines.server(1, "--node-dir DIR/node")?;
+    let agent = "litek8s agent --node-name home --node-ip 192.0.2.2 --state-dir DIR/home --join";
+    let refused = machines.run(2, &format!("{agent} {FIRST}")).err().context("it needs no token")?;
+    ensure!(format!("{refused:#}").contains("give --token-file, --token or LITEK8S_TOKEN"), "{refused:#}");
+    let home = machines.start(2, &format!("{agent} {FIRST} --token {}", machines.token("agent")?))?;
+    prints(" Ready", 2, || machines.kubectl(1, "get nodes"))?;
+    prints("control-plane", 1, || machines.kubectl(1, "get node s1"))?;
+    eventually("the server's node in the mesh", || {
+        let pods = machines.kubectl(1, "get node s1 -o jsonpath={.spec.podCIDR}")?;
+        machines.run(2, &format!("ping -n -c1 -W1 {}", pods.replace("0/24", "1")))
+    })?;
+
+    std::fs::write(machines.path("passphrase"), "correct horse battery")?;
+    let snapshot = |verb: &str, flags: &str| {
+        machines.run(
+            3,
+            &format!("litek8s server snapshot {verb} DIR/all --passphrase-file DIR/passphrase {flags}"),
+        )
+    };
+    snapshot("save", &format!("--server {FIRST} --token-file DIR/s1/server-token"))?;
+    home.terminate()?;
+    server.terminate()?;
+    snapshot("verify", "")?;
+    snapshot("restore", "--data-dir DIR/s3 --node-name s3")?;
+    let _restored = machines.server(3, "")?;
+    // The agent's certificate is still good, so it needs no token.
+    let _home = machines.start(2, &format!("{agent} https://192.0.2.3:6443"))?;
+    eventually("the agent's connection", || {
+        machines.kubectl(3, "get --raw /api/v1/nodes/home/proxy/healthz")
+    })?;
+    machines.cluster.passed()
+}

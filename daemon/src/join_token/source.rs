@@ -1,0 +1,93 @@
+//! How a command is given a join token: in a file, in the environment or as an argument.
+
+use std::os::unix::fs::FileExt;
+use std::path::PathBuf;
+use std::{env, fmt, fs};
+
+use anyhow::Context;
+
+use super::JoinToken;
+
+const VARIABLE: &str = "LITEK8S_TOKEN";
+const FILE_VARIABLE: &str = "LITEK8S_TOKEN_FILE";
+
+/// The flags for a join token. Either of them takes precedence over the environment.
+#[derive(Clone, Default, clap::Args)]
+pub struct TokenSource {
+    /// File with the join token, mode 0600 (or set LITEK8S_TOKEN_FILE)
+    #[arg(long, value_name = "FILE")]
+    token_file: Option<PathBuf>,
+    /// The join token itself, K10... (or set LITEK8S_TOKEN). A file is safer: other users can read arguments while the
+    /// program starts, and shells and sudo keep them
+    // Not parsed here, because clap's error would repeat a mistyped secret.
+    #[arg(long, value_name = "TOKEN", conflicts_with = "token_file")]
+    token: Option<String>,
+}
+
+impl TokenSource {
+    /// The names of the flags, for a `clap::ArgGroup`.
+    pub const FLAGS: [&str; 2] = ["token_file", "token"];
+
+    /// The token in this file.
+    pub fn file(path: impl Into<PathBuf>) -> Self {
+        Self { token_file: Some(path.into()), token: None }
+    }
+
+    /// Reads the token.
+    ///
+    /// # Errors
+    /// When none is given, its file cannot be read, or it is malformed.
+    pub fn read(&self) -> anyhow::Result<JoinToken> {
+        let file = self
+            .token_file
+            .clone()
+            .or_else(|| env::var_os(FILE_VARIABLE).filter(|path| !path.is_empty()).map(PathBuf::from));
+        let (text, from) = match (&self.token, file) {
+            (Some(text), _) => (text.clone(), "--token".to_owned()),
+            (None, Some(path)) => {
+                let from = path.display().to_string();
+                (fs::read_to_string(&path).with_context(|| format!("read {from}"))?, from)
+            }
+            (None, None) => {
+                let missing =
+                    || format!("the join token is needed: give --token-file, --token or {VARIABLE}");
+                (env::var(VARIABLE).ok().with_context(missing)?, VARIABLE.to_owned())
+            }
+        };
+        text.parse().with_context(|| format!("{from} holds no token"))
+    }
+}
+
+impl fmt::Debug for TokenSource {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("TokenSource").field("token_file", &self.token_file).finish_non_exhaustive()
+    }
+}
+
+/// Overwrites the value of `--token` in the arguments of this process, which `ps` shows to every user. To be called once
+/// they are parsed.
+///
+/// # Errors
+/// When there is such a value and `/proc/self` cannot be used.
+pub fn hide_in_arguments() -> anyhow::Result<()> {
+    let given = fs::read("/proc/self/cmdline").unwrap_or_default();
+    let (mut shown, mut after_flag) = (given.clone(), false);
+    for argument in shown.split_mut(|byte| *byte == 0) {
+        if std::mem::replace(&mut after_flag, argument == b"--token") {
+            argument.fill(b'*');
+        } else if argument.starts_with(b"--token=") {
+            argument["--token=".len()..].fill(b'*');
+        }
+    }
+    if shown != given {
+        fs::File::options().write(true).open("/proc/self/mem")?.write_all_at(&shown, arguments_start()?)?;
+    }
+    Ok(())
+}
+
+/// The address of the arguments: `arg_start`, field 48 in `proc_pid_stat(5)`. Field 2 is a name in parentheses.
+fn arguments_start() -> anyhow::Result<u64> {
+    let stat = fs::read_to_string("/proc/self/stat")?;
+    let field = stat.rsplit_once(')').and_then(|(_, rest)| rest.split_whitespace().nth(48 - 3));
+    Ok(field.context("no arg_start in /proc/self/stat")?.parse()?)
+}
