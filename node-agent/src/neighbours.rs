@@ -137,6 +137,22 @@ impl Neighbours {
         }
     }
 
+    /// The routers of networks with VIPs of this node that were not asked for yet, each with its interface. They cannot
+    /// wait for the next tick: a node that is cut off before anybody answered never finds itself alone.
+    pub(crate) fn new_routers(&mut self) -> Vec<(String, IpAddr)> {
+        let mut questions = Vec::new();
+        for name in self.held.values() {
+            if self.routers.contains_key(name) {
+                continue;
+            }
+            let Some(spec) = self.networks.get(name) else { continue };
+            let Ok(router) = spec.gateway_ip.parse::<IpAddr>() else { continue };
+            self.routers.insert(name.clone(), (router, Record::default()));
+            questions.push((spec.interface_on(&self.own).to_owned(), router));
+        }
+        questions
+    }
+
     /// Records that a host claimed an address.
     pub(crate) fn answered(&mut self, address: IpAddr) {
         for (place, record) in self.asked.values_mut().filter(|(place, _)| place.address == address) {
@@ -382,6 +398,22 @@ mod tests {
         assert!(neighbours.alone());
         neighbours.answered(ROUTER);
         assert!(!neighbours.alone(), "the router answers");
+    }
+
+    #[test]
+    fn a_holder_that_is_cut_off_before_its_first_tick_finds_itself_alone() {
+        let mut neighbours = Neighbours::new("a");
+        neighbours.hear(Change::Apply(vip("x", "a", "203.0.113.10")));
+        assert!(neighbours.new_routers().is_empty(), "its network is not known yet");
+        neighbours.network(Change::Apply(network("public", &json!([]), &json!(null))));
+        assert_eq!(neighbours.new_routers(), [("eth1".to_owned(), ROUTER)]);
+        neighbours.answered(ROUTER);
+        assert!(neighbours.new_routers().is_empty(), "ticks ask from now on");
+        for _ in 0..=MISSES {
+            assert!(!neighbours.alone());
+            neighbours.tick(Instant::now());
+        }
+        assert!(neighbours.alone());
     }
 
     #[test]

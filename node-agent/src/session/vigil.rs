@@ -162,6 +162,11 @@ pub(super) async fn watch_over(
     let mut ask = tokio::time::interval(ASK);
     ask.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
+        for (interface, router) in neighbours.new_routers() {
+            if let Err(error) = prober.ask(&interface, &[router], Asker::Ourselves).await {
+                tracing::debug!(interface, %error, "cannot ask for the router before the next tick");
+            }
+        }
         tokio::select! {
             heard = news.recv() => match heard {
                 Some(News::Address(change)) => {
