@@ -254,11 +254,12 @@ impl Owner {
         }
     }
 
-    /// Detects that this process was suspended for a while.
-    fn wake(&mut self, now: Instant) {
+    /// Detects that this process was suspended for a while, and returns whether it was since the last call.
+    fn wake(&mut self, now: Instant) -> bool {
         let now = (now, SystemTime::now());
         let before = self.memory.looked.replace(now);
-        if before.is_some_and(|before| slept(before, now)) {
+        let suspended = before.is_some_and(|before| slept(before, now));
+        if suspended {
             tracing::warn!(
                 "this process did not run: addresses that ended stay away until the API lists them anew"
             );
@@ -266,6 +267,7 @@ impl Owner {
             self.memory.announced.clear();
             self.anew.notify_one();
         }
+        suspended
     }
 
     /// Whether the node is connected, as far as is known. Only then may its addresses be renewed.

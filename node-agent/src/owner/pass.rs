@@ -66,6 +66,10 @@ impl Owner {
             if !self.note(&observed, &ops, &facts) {
                 continue;
             }
+            if self.wake(Instant::now()) {
+                // The ops may restore an address that ended during the suspension, and that another node has by now.
+                continue;
+            }
             self.log(&ops, before.take().is_some_and(|before| before == plan.desired));
             let last = ops.iter().rposition(|op| !matches!(op, Op::Forget(_))).map_or(0, |last| last + 1);
             let forgotten = ops.split_off(last);
