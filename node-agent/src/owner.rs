@@ -195,6 +195,16 @@ pub(crate) struct Memory {
     failed: u32,
 }
 
+impl Memory {
+    /// The first deadline of conflicts and failed patches after the start of a pass. It may be over at the end of that
+    /// pass, which may have looked too early to act on it.
+    fn deadline(&self, started: Instant) -> Option<Instant> {
+        // A patch whose pause was over is under way, and its result causes a pass.
+        let patch = self.unpatched.wait(started.into_std()).filter(|wait| !wait.is_zero());
+        self.contests.next(started).into_iter().chain(patch.map(|wait| started + wait)).min()
+    }
+}
+
 impl Owner {
     /// Runs until `shutdown`. It leaves the kernel's state in place, with lifetimes long enough to start another agent.
     pub(crate) async fn run(
@@ -419,10 +429,10 @@ impl Owner {
         }
     }
 
-    /// Runs one pass. Returns when the next one is due, after a failure or because of a pending address conflict.
+    /// Runs one pass. Returns when the next one is due, after a failure or because of a deadline.
     async fn pass_and_retry(&mut self) -> Option<Duration> {
-        let started = std::time::Instant::now();
-        let more = self.let_go(Instant::now());
+        let started = Instant::now();
+        let more = self.let_go(started).map(|wait| started + wait);
         let result = self.pass().await;
         self.metrics.passes.inc();
         self.metrics.seconds.observe(started.elapsed().as_secs_f64());
@@ -430,8 +440,8 @@ impl Owner {
             Ok(()) => {
                 self.memory.failed = 0;
                 let now = Instant::now();
-                let contest = self.memory.contests.next(now).map(|at| at - now);
-                more.into_iter().chain(contest).chain(self.silence(now)).min()
+                let deadlines = more.into_iter().chain(self.memory.deadline(started));
+                deadlines.map(|at| at.saturating_duration_since(now)).chain(self.silence(now)).min()
             }
             Err(error) => {
                 self.metrics.failures.inc();
@@ -457,6 +467,17 @@ fn slept(before: (Instant, SystemTime), now: (Instant, SystemTime)) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_deadline_stays_until_a_pass_has_started_after_it() {
+        let (mut memory, start) = (Memory::default(), Instant::now());
+        let at = |milliseconds| start + Duration::from_millis(milliseconds);
+        memory.contests.judge((2, IpAddr::from([203, 0, 113, 10])), false, start);
+        memory.unpatched.note("default/web-1", false, start.into_std());
+        assert_eq!(memory.deadline(at(39)), Some(at(40)));
+        assert_eq!(memory.deadline(at(40)), Some(at(500)));
+        assert_eq!(memory.deadline(at(500)), None);
+    }
 
     #[test]
     fn a_machine_that_was_suspended_has_slept() {
