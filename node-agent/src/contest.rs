@@ -16,6 +16,8 @@ pub(crate) type Place = (u32, IpAddr);
 
 /// How long to wait for the first answer before an address is used.
 const FIRST: Duration = Duration::from_millis(40);
+/// After how long a queued question counts as sent, so that one which got lost does not keep its address waiting.
+const QUEUED: Duration = Duration::from_millis(500);
 /// How long an answer counts as a reply to our question: the time that the RFC takes for its probes (section 2.1.1).
 const WHOLE: Duration = Duration::from_secs(2);
 /// How long an address counts as free after nobody answered for it.
@@ -37,6 +39,8 @@ const HAND_OVER: Duration = Duration::from_secs(30);
 pub(crate) struct Contests {
     /// When each address was last asked for.
     asked: BTreeMap<Place, Instant>,
+    /// When the questions that addresses wait for left this node; `None` while they are queued.
+    sent: BTreeMap<Place, Option<Instant>>,
     held: BTreeMap<Place, Held>,
     claims: BTreeMap<Place, Claim>,
     leaving: BTreeMap<IpAddr, Leaving>,
@@ -93,8 +97,28 @@ impl Contests {
         let ask = asked.is_none_or(|asked| now >= asked + FREE);
         let asked = if ask { now } else { asked.unwrap_or(now) };
         self.asked.insert(place, asked);
-        let wait = now < asked + FIRST && !self.leaving.contains_key(&place.1);
+        let wait = now < self.usable(place, asked) && !self.leaving.contains_key(&place.1);
         (wait.then_some(Contest::Asking), ask)
+    }
+
+    /// Records that the question for an address is only queued: the wait for an answer has not begun.
+    pub(crate) fn queued(&mut self, place: Place) {
+        self.sent.insert(place, None);
+    }
+
+    /// Records that queued questions were sent, and returns when the wait for their answers ends.
+    pub(crate) fn sent(&mut self, addresses: &BTreeSet<IpAddr>, at: Instant) -> Instant {
+        for (place, sent) in &mut self.sent {
+            if sent.is_none() && addresses.contains(&place.1) {
+                *sent = Some(at);
+            }
+        }
+        at + FIRST
+    }
+
+    /// From when an address may be used if nobody answers.
+    fn usable(&self, place: Place, asked: Instant) -> Instant {
+        self.sent.get(&place).map_or(asked, |sent| sent.unwrap_or(asked + QUEUED).max(asked)) + FIRST
     }
 
     /// Records that an address in place is asked for again, because its interface may have been plugged into another
@@ -167,6 +191,7 @@ impl Contests {
     /// Forgets all addresses except `places`, and entries that have expired.
     pub(crate) fn keep(&mut self, places: &BTreeSet<Place>, now: Instant) {
         self.asked.retain(|place, _| places.contains(place));
+        self.sent.retain(|place, _| places.contains(place));
         self.held.retain(|place, _| places.contains(place));
         self.claims.retain(|place, claim| places.contains(place) && now < claim.heard + TELL);
         self.leaving.retain(|_, leaving| now < leaving.heard + HAND_OVER);
@@ -176,7 +201,7 @@ impl Contests {
     pub(crate) fn next(&self, now: Instant) -> Option<Instant> {
         let asked = self.asked.iter().flat_map(|(place, asked)| {
             let whole = self.held.contains_key(place).then_some(*asked + WHOLE);
-            [Some(*asked + FIRST), whole].into_iter().flatten()
+            [Some(self.usable(*place, *asked)), whole].into_iter().flatten()
         });
         let held = self.held.values().map(|held| held.again);
         let claims = self

@@ -45,7 +45,7 @@ pub(crate) async fn run(
     loop {
         tokio::select! {
             questions = asked.recv() => match questions {
-                Some(questions) => drop(asking.spawn(ask(prober.clone(), questions))),
+                Some(questions) => drop(asking.spawn(ask(prober.clone(), questions, events.clone()))),
                 None => return,
             },
             Some(_) = asking.join_next(), if !asking.is_empty() => {}
@@ -71,13 +71,19 @@ pub(crate) async fn run(
     }
 }
 
-async fn ask(prober: Arc<Prober>, questions: Questions) {
+async fn ask(prober: Arc<Prober>, questions: Questions, events: mpsc::Sender<Event>) {
     let start = Instant::now();
     for at in QUESTIONS {
         tokio::time::sleep_until(start + at).await;
         for (interface, addresses) in &questions {
             if let Err(error) = prober.ask(interface, addresses, Asker::Nobody).await {
                 tracing::debug!(interface, %error, "cannot ask for addresses");
+            }
+        }
+        if at.is_zero() {
+            let addresses: BTreeSet<IpAddr> = questions.values().flatten().copied().collect();
+            if events.send(Event::Asked(addresses, Instant::now())).await.is_err() {
+                return;
             }
         }
     }

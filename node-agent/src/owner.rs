@@ -86,6 +86,8 @@ pub(crate) enum Event {
         mac: Option<Mac>,
         comes: Option<String>,
     },
+    /// The first question for these addresses was sent at that time, or failed.
+    Asked(BTreeSet<IpAddr>, Instant),
     /// Another host claims an address of this node.
     Claimed(Place, Mac),
     /// Whether a router answers this node, while the API objects are not known yet.
@@ -232,6 +234,12 @@ impl Owner {
                     return self.state.close().await;
                 }
                 () = tokio::time::sleep_until(due.unwrap_or_else(now)), if due.is_some() => {
+                    // A claim, or the successor of a lingering VipAddress, may be queued behind the deadline that it met.
+                    // Later events wait, so that they cannot starve the pass.
+                    for _ in 0..events.len() {
+                        let Ok(event) = events.try_recv() else { break };
+                        self.hear(event);
+                    }
                     due = self.pass_and_retry().await.map(|delay| now() + delay);
                 }
                 Some(event) = events.recv() => due = sooner(due, self.hear(event)),
@@ -353,6 +361,9 @@ impl Owner {
                 if soon {
                     return SETTLE_MOVES;
                 }
+            }
+            Event::Asked(addresses, at) => {
+                return self.memory.contests.sent(&addresses, at).saturating_duration_since(Instant::now());
             }
             Event::Claimed(place, mac) => {
                 self.memory.contests.claimed(place, mac, Instant::now());

@@ -24,6 +24,19 @@ fn a_new_address_is_asked_for_once_and_waits_for_the_first_answer() {
 }
 
 #[test]
+fn the_wait_for_an_answer_begins_when_the_question_is_sent() {
+    let (mut contests, now) = (Contests::default(), Instant::now());
+    contests.judge(PLACE, false, now);
+    contests.queued(PLACE);
+    assert_eq!(contests.judge(PLACE, false, after(now, 99)), (Some(Contest::Asking), false));
+    assert_eq!(contests.next(now), Some(now + QUEUED + FIRST), "if it is never sent");
+    assert_eq!(contests.sent(&BTreeSet::from([IP]), after(now, 100)), after(now, 140));
+    assert_eq!(contests.next(now), Some(after(now, 140)));
+    assert_eq!(contests.judge(PLACE, false, after(now, 139)), (Some(Contest::Asking), false));
+    assert_eq!(contests.judge(PLACE, false, after(now, 140)), (None, false));
+}
+
+#[test]
 fn one_in_place_that_is_asked_for_again_belongs_to_who_answers() {
     let (mut contests, now) = (Contests::default(), Instant::now());
     assert_eq!(contests.judge(PLACE, true, now), (None, false), "in place while its interface was down");

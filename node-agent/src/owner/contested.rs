@@ -44,6 +44,9 @@ impl Owner {
                 self.memory.contests.ask(place, now);
                 ask = true;
             }
+            if ask && matches!(contest, Some(Contest::Asking)) {
+                self.memory.contests.queued(place);
+            }
             if ask {
                 questions.entry(vip.interface.clone()).or_default().push(vip.address());
             }
