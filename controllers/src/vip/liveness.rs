@@ -4,7 +4,7 @@
 //! An expired Lease shows only that an agent is silent, not that its node is dead: the kernel forwards traffic without
 //! the agent. Whether the node is dead is decided by its neighbours, which probe one of its VIPs by ARP. The age of a
 //! Lease is measured from the moment when the controller saw its renewal, so clocks need not agree. While no agent
-//! renews its Lease, no node is judged.
+//! renews its Lease, no node is judged, except that one whose Lease had expired before still gets no new VIPs.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -78,6 +78,7 @@ pub(crate) enum Life {
 pub(crate) fn judge(leases: &[LeaseFact], now: Timestamp) -> (BTreeMap<String, Life>, Option<Timestamp>) {
     let age = |lease: &LeaseFact| now.duration_since(lease.heard);
     let fresh: Vec<&LeaseFact> = leases.iter().filter(|lease| age(lease) < OVERDUE).collect();
+    let newest = leases.iter().map(|lease| lease.heard).max().unwrap_or(now);
     let mut lives = BTreeMap::new();
     let mut wake: Option<Timestamp> = None;
     for lease in leases {
@@ -89,7 +90,7 @@ pub(crate) fn judge(leases: &[LeaseFact], now: Timestamp) -> (BTreeMap<String, L
         let (overdue, over) = (age(lease) >= OVERDUE, age(lease) >= EXPIRY);
         if others && ((overdue && witnesses >= WITNESSES) || (over && witnesses > 0)) {
             lives.insert(lease.node.clone(), Life::Dead);
-        } else if others && over {
+        } else if over && (others || newest.duration_since(lease.heard) >= EXPIRY) {
             lives.insert(lease.node.clone(), Life::Mute);
         }
         let spans = [Some(EXPIRY), (witnesses >= WITNESSES).then_some(OVERDUE)];
@@ -111,7 +112,7 @@ pub(crate) struct Heard {
 }
 
 impl Heard {
-    /// Records a Lease. Returns whether it belongs to a new agent or its reports changed.
+    /// Records a Lease. Returns whether it belongs to a new agent, was renewed after it expired, or its reports changed.
     pub(crate) fn hear(&mut self, lease: &Lease, now: Timestamp) -> bool {
         let Some(fact) = LeaseFact::read(lease, now) else { return false };
         let renewed = lease.spec.as_ref().and_then(|spec| spec.renew_time.as_ref()).map(|time| time.0);
@@ -124,7 +125,7 @@ impl Heard {
         match self.leases.get_mut(&fact.node) {
             Some((before, known)) => {
                 let heard = if *before == renewed { known.heard } else { now };
-                let changed = fact.differs(known);
+                let changed = fact.differs(known) || heard.duration_since(known.heard) >= EXPIRY;
                 *before = renewed;
                 *known = LeaseFact { heard, ..fact };
                 changed
@@ -143,10 +144,13 @@ impl Heard {
         }
     }
 
-    /// Treats all agents as just renewed, after a time in which no renewal could be seen.
+    /// Treats all agents as just renewed, after a time in which no renewal could be seen. A Lease that was overdue
+    /// before keeps the age that it had: that time says nothing for its agent, and nothing against it.
     pub(crate) fn restart(&mut self, now: Timestamp) {
+        let last = self.last.replace(now).unwrap_or(now);
         for (_, fact) in self.leases.values_mut() {
-            fact.heard = now;
+            let age = last.duration_since(fact.heard);
+            fact.heard = if age < OVERDUE { now } else { now.checked_sub(age).unwrap_or(fact.heard) };
         }
     }
 
@@ -226,6 +230,26 @@ mod tests {
         assert!(heard.facts().iter().all(|fact| fact.heard == at(160)));
         heard.forget(&object("b", 1, ""));
         assert_eq!(heard.facts().len(), 2);
+    }
+
+    #[test]
+    fn an_outage_does_not_revive_a_node_that_was_silent_before() {
+        let mut heard = Heard::default();
+        heard.hear(&object("a", 1, ""), at(100));
+        for second in 100..=110 {
+            heard.hear(&object("b", second, ""), at(second));
+        }
+        let mute = [("a".to_owned(), Life::Mute)];
+        assert_eq!(lives(&heard.facts(), 159), mute, "while nobody is heard");
+        heard.hear(&object("b", 160, ""), at(160));
+        assert_eq!(lives(&heard.facts(), 160), mute, "after that");
+        heard.restart(at(200));
+        heard.hear(&object("a", 1, ""), at(200));
+        heard.restart(at(200));
+        assert_eq!(lives(&heard.facts(), 200), mute, "after a new list");
+        assert_eq!(heard.facts()[0].heard, at(190), "outages do not add to its age");
+        assert!(heard.hear(&object("a", 201, ""), at(201)), "it may take VIPs again");
+        assert_eq!(lives(&heard.facts(), 201), []);
     }
 
     #[test]
