@@ -51,6 +51,9 @@ impl Written<'_> {
     }
 }
 
+/// The result of a status write: the `resourceVersion` of the cached object, if the API has another one now.
+type Told = Result<Option<String>, kube::Error>;
+
 /// Writes decisions; `manager` is the field manager of its writes.
 pub(crate) struct Executor {
     client: Client,
@@ -60,11 +63,22 @@ pub(crate) struct Executor {
     /// The backoff of failed actions (`refused`) and of failed status writes (`untold`).
     refused: Backoff,
     untold: Backoff,
+    /// The `resourceVersion` that each status write has outdated. While the cache still has it, the status there is
+    /// not worth comparing with; the watch will report the new one.
+    outdated: BTreeMap<String, String>,
 }
 
 impl Executor {
     pub(crate) fn new(client: Client, recorder: Recorder, manager: String, metrics: VipMetrics) -> Self {
-        Self { client, recorder, manager, metrics, refused: Backoff::default(), untold: Backoff::default() }
+        Self {
+            client,
+            recorder,
+            manager,
+            metrics,
+            refused: Backoff::default(),
+            untold: Backoff::default(),
+            outdated: BTreeMap::new(),
+        }
     }
 
     /// Carries out the decision, except for writes that are in backoff. Returns the time until the next retry, if one
@@ -159,7 +173,7 @@ impl Executor {
                 if let Some(wanted) = wanted {
                     status["wantedMove"] = json!(wanted);
                 }
-                self.apply(&api, name, metadata, status).await.map(|()| Written::Nothing)
+                self.apply(&api, name, metadata, status).await.map(|_| Written::Nothing)
             }
         };
         match result {
@@ -277,13 +291,14 @@ impl Executor {
     /// Writes the statuses that differ from the present ones.
     async fn statuses(&mut self, decision: &Decision, objects: &Objects, now: Timestamp) {
         let this = &*self;
-        let mut writes: Vec<(String, BoxFuture<'_, Result<(), kube::Error>>)> = Vec::new();
+        let mut writes: Vec<(String, BoxFuture<'_, Told>)> = Vec::new();
         if let (Some(config), Some(report)) = (objects.config(), &decision.config) {
             let before = config.status.clone().unwrap_or_default();
             let wanted = status::config(report, &before, now);
             if wanted != before {
                 let api: Api<VipConfig> = Api::all(this.client.clone());
-                writes.push(this.status(api, config.name_any(), json!({}), json!(wanted)));
+                let cached = config.resource_version();
+                writes.push(this.status(api, config.name_any(), cached, json!({}), json!(wanted)));
             }
         }
         for report in &decision.networks {
@@ -292,7 +307,8 @@ impl Executor {
             let wanted = status::network(report, &before, now);
             if wanted != before {
                 let api: Api<VipNetwork> = Api::all(this.client.clone());
-                writes.push(this.status(api, report.name.clone(), json!({}), json!(wanted)));
+                let cached = network.and_then(|network| network.metadata.resource_version.clone());
+                writes.push(this.status(api, report.name.clone(), cached, json!({}), json!(wanted)));
             }
         }
         let reports: BTreeMap<&str, &ServiceReport> =
@@ -303,18 +319,27 @@ impl Executor {
                 let namespace = service.namespace().unwrap_or_default();
                 let api: Api<Service> = Api::namespaced(this.client.clone(), &namespace);
                 let metadata = json!({ "namespace": namespace, "uid": service.uid() });
-                writes.push(this.status(api, service.name_any(), metadata, status));
+                writes.push(this.status(
+                    api,
+                    service.name_any(),
+                    service.resource_version(),
+                    metadata,
+                    status,
+                ));
             }
         }
         let wanted: BTreeSet<String> = writes.iter().map(|(what, _)| what.clone()).collect();
         let started = Instant::now();
         let due = writes.into_iter().filter(|(what, _)| !this.untold.holds(what, started));
         let told = due.map(|(what, write)| async { (what, write.await) }.boxed());
-        let told: Vec<BoxFuture<'_, (String, Result<(), kube::Error>)>> = told.collect();
-        let told: Vec<(String, Result<(), kube::Error>)> =
-            stream::iter(told).buffer_unordered(CONCURRENCY).collect().await;
+        let told: Vec<BoxFuture<'_, (String, Told)>> = told.collect();
+        let told: Vec<(String, Told)> = stream::iter(told).buffer_unordered(CONCURRENCY).collect().await;
         self.untold.keep(|what| wanted.contains(what));
+        self.outdated.retain(|what, _| wanted.contains(what));
         for (what, result) in &told {
+            if let Ok(Some(version)) = result {
+                self.outdated.insert(what.clone(), version.clone());
+            }
             self.untold.note(what, result.is_ok(), Instant::now());
             if let Err(error) = result {
                 tracing::warn!(error = brief(error), "{what} was not written");
@@ -323,31 +348,41 @@ impl Executor {
         self.metrics.failed(told.iter().filter(|(_, result)| result.is_err()).count());
     }
 
-    /// A pending status write and its description, by which its backoff is kept.
+    /// A pending status write and its description, by which its backoff is kept. `cached` is the `resourceVersion` that
+    /// the status was compared with; nothing is written if an earlier write has outdated it.
     fn status<'a, K>(
         &'a self,
         api: Api<K>,
         name: String,
+        cached: Option<String>,
         metadata: Value,
         status: Value,
-    ) -> (String, BoxFuture<'a, Result<(), kube::Error>>)
+    ) -> (String, BoxFuture<'a, Told>)
     where
         K: Resource<DynamicType = ()> + Clone + DeserializeOwned + std::fmt::Debug + 'static,
     {
         let namespace = metadata["namespace"].as_str().map(|namespace| format!("{namespace}/"));
         let what = format!("the status of {} {}{name}", K::kind(&()), namespace.unwrap_or_default());
-        let write = async move { self.apply(&api, &name, metadata, status).await };
+        let behind = cached.is_some() && self.outdated.get(&what) == cached.as_ref();
+        let write = async move {
+            if behind {
+                return Ok(cached);
+            }
+            let written = self.apply(&api, &name, metadata, status).await;
+            // A write that changed nothing causes no event to wait for.
+            written.map(|version| if version.is_some() && version != cached { cached } else { None })
+        };
         (what, write.boxed())
     }
 
-    /// Server-side apply of a status.
+    /// Server-side apply of a status. Returns the object's `resourceVersion` after it, unless the object is gone.
     async fn apply<K>(
         &self,
         api: &Api<K>,
         name: &str,
         metadata: Value,
         status: Value,
-    ) -> Result<(), kube::Error>
+    ) -> Result<Option<String>, kube::Error>
     where
         K: Resource<DynamicType = ()> + Clone + DeserializeOwned + std::fmt::Debug,
     {
@@ -360,9 +395,9 @@ impl Executor {
         object["metadata"]["name"] = json!(name);
         let parameters = PatchParams::apply(&self.manager).force();
         match api.patch_status(name, &parameters, &Patch::Apply(&object)).await {
-            Ok(_) => Ok(()),
+            Ok(written) => Ok(written.resource_version()),
             // The object was deleted or replaced by another one of its name: the watch will report it.
-            Err(kube::Error::Api(status)) if status.is_not_found() || status.is_conflict() => Ok(()),
+            Err(kube::Error::Api(status)) if status.is_not_found() || status.is_conflict() => Ok(None),
             Err(error) => Err(error),
         }
     }

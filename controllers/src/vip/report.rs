@@ -252,7 +252,8 @@ pub(crate) fn service(table: &Table<'_>, allocator: &Allocator<'_>) -> ServiceRe
         let message = format!("{}/{total} placed: {}", total - refused.len(), few(&refused));
         Verdict::new(false, "NotPlaced", message)
     } else if ready < total {
-        let message = format!("{total}/{total} placed, {ready}/{total} in place on their nodes");
+        // A running count would cost a write of the status for each address.
+        let message = format!("{total}/{total} placed, not all in place on their nodes yet");
         Verdict::new(false, "Pending", message)
     } else {
         Verdict::new(true, "Ready", format!("{total}/{total} in place on their nodes"))
