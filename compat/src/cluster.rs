@@ -96,6 +96,16 @@ impl Cluster {
         Background::start(command)
     }
 
+    /// Waits until a node's running agent has applied all objects once. [`Lab::revive`] does not: the Node is still
+    /// Ready from the previous agent.
+    ///
+    /// # Errors
+    /// When the agent does not become ready.
+    pub fn await_agent(&self, node: &Member) -> Result<()> {
+        let path = format!("/api/v1/nodes/{node}/proxy/readyz");
+        crate::eventually("the agent's first pass", || self.kubectl.ok(&["get", "--raw", &path]).map(drop))
+    }
+
     /// Starts a small HTTP server in a member, and waits until it answers.
     ///
     /// # Errors

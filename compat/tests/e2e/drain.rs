@@ -88,7 +88,10 @@ async fn crowded(name: &str) -> Result<Cluster> {
     eventually("everything to be ready and counted", || {
         tend(kubectl, OLD)?;
         let ready = kubectl.ok(&["get", "pdb", "web", "-o", "jsonpath={.status.currentHealthy}"])?;
-        let pods = pods(kubectl)?.len();
+        let pods = pods(kubectl)?;
+        // A pod may have been created since the others were tended. One that runs is bound as well.
+        ensure!(pods.iter().all(|pod| text(&pod["status"]["phase"]) == "Running"), "not all pods run");
+        let pods = pods.len();
         ensure!(ready == "2" && pods == 6, "{ready} are healthy, {pods} pods");
         Ok(())
     })?;

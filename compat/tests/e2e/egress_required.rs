@@ -93,6 +93,7 @@ async fn a_pod_leaves_with_its_vip_or_is_refused() -> Result<()> {
     cluster.lab.kill(Role::Agent, &node)?;
     refused(&cluster, "the pod to be refused without an agent")?;
     cluster.lab.revive().await?;
+    cluster.await_agent(&node)?;
     refused(&cluster, "the pod to be refused by a new agent")?;
     let before = leaks.read(&cluster, "leaked")?;
     ensure!(before == 0, "{before} packets left with another source");

@@ -264,6 +264,9 @@ async fn no_packet_takes_the_default_route_wherever_an_agent_dies() -> Result<()
             place.cluster.lab.kill(Role::Agent, &Member::Node(victim))?;
         }
         place.cluster.lab.revive().await?;
+        for victim in [node, 3] {
+            place.cluster.await_agent(&Member::Node(victim))?;
+        }
     }
     place.await_seen(&addresses[0])?;
     let (answered, _) = asking.stop();

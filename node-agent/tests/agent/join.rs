@@ -191,9 +191,9 @@ fn a_token_buys_a_certificate_once_and_the_node_is_served() {
     Place::run(|place| async move {
         let api = api();
         let server = Server::new(&place, api.clone(), Duration::from_secs(365 * 24 * 3600));
-        let address = server.serve().await;
+        let first = server.listen().await;
         let token = server.token.reveal();
-        let agent = place.joining_agent(address, &token);
+        let agent = place.joining_agent(first.address, &token);
         eventually("the VIP is ready", || is_ready(&api, "web-1")).await;
         agent.stop().await;
         for file in ["ca.crt", "node.crt", "node.key", "last-known.json"] {
@@ -201,18 +201,20 @@ fn a_token_buys_a_certificate_once_and_the_node_is_served() {
             assert_eq!(mode & 0o777, 0o600, "{file}");
         }
         // The certificate is stored, so a restarted agent does not request another one.
-        let before = api.writes("leases");
-        let agent = place.joining_agent(address, &token);
-        eventually("the Lease is renewed", || api.writes("leases") > before).await;
+        // Each agent gets a listener of its own, where no late patch of the previous one arrives.
+        first.stop.cancel();
+        let second = server.listen().await;
+        let agent = place.joining_agent(second.address, &token);
+        eventually("the Lease is renewed", || second.served() > 0).await;
         assert_eq!(server.signed.load(Ordering::Relaxed), 1);
         agent.stop().await;
 
         // A certificate of another cluster is useless, because the token determines the CA.
         std::fs::remove_dir_all(place.file("pki")).unwrap();
         let other = Server::new(&place, api.clone(), Duration::from_secs(3600));
-        let before = api.writes("leases");
-        let agent = place.joining_agent(other.serve().await, &other.token.reveal());
-        eventually("the other cluster's Lease is renewed", || api.writes("leases") > before).await;
+        let third = other.listen().await;
+        let agent = place.joining_agent(third.address, &other.token.reveal());
+        eventually("the other cluster's Lease is renewed", || third.served() > 0).await;
         assert_eq!(other.signed.load(Ordering::Relaxed), 1);
         agent.stop().await;
     });

@@ -8,7 +8,7 @@
 //! ```
 //! The same in IPv6: fd42::N, fd00:192::N and 3fff:30::1.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::time::Duration;
 
@@ -99,6 +99,8 @@ impl Place {
         let links = Links::open(&node.netns).unwrap();
         links.set_up("lo").await.unwrap();
         links.add_bridge("cni0").await.unwrap();
+        // Otherwise a bridge takes the lowest address of its ports, and forgets its neighbours when that changes.
+        node.sh("ip link set cni0 address 02:00:00:00:42:01");
         links.set_up("cni0").await.unwrap();
         let Numbers { pods, lan: net, length, whole, end, forwarding, .. } = numbers;
         links.add_address("cni0", format!("{pods}1/{length}").parse().unwrap()).await.unwrap();
@@ -132,6 +134,14 @@ impl Place {
         pod.sh(&format!(
             "ip addr add {end}/{whole} dev lo{nodad}; sysctl -qw net.ipv4.conf.all.accept_redirects=0"
         ));
+        // An interface that just came up does not resolve neighbours yet, and two plans have to find the same ones.
+        let near = BTreeMap::from([(self.numbers.pod(number).parse::<IpAddr>().unwrap(), "cni0".to_owned())]);
+        let resolved = async {
+            while self.kernel.hardware_addresses(&near).await.unwrap().is_empty() {
+                tokio::time::sleep(Duration::from_millis(20)).await;
+            }
+        };
+        tokio::time::timeout(Duration::from_secs(20), resolved).await.expect("the pod answers its node");
         self.pods.push(pod);
     }
 
