@@ -246,7 +246,25 @@ pub(super) async fn fetch_ca(server: &str, token: &JoinToken) -> anyhow::Result<
 /// The client configuration for requests to a server.
 pub(super) fn config(server: &str) -> anyhow::Result<Config> {
     let mut config = Config::new(server.parse().with_context(|| format!("{server} is no URL"))?);
+    // The CA is public: only TLS proves that whoever shows it may be given the token.
+    ensure!(
+        config.cluster_url.scheme_str() == Some("https"),
+        "{server} is no server: expected https://HOST:PORT"
+    );
     config.connect_timeout = Some(PATIENCE);
     config.read_timeout = Some(PATIENCE);
     Ok(config)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::config;
+
+    #[test]
+    fn no_server_is_asked_without_tls() {
+        assert!(config("https://192.0.2.10:6443").is_ok());
+        for server in ["http://192.0.2.10:6443", "192.0.2.10:6443"] {
+            assert!(config(server).is_err_and(|error| error.to_string().contains("https://")), "{server}");
+        }
+    }
 }
