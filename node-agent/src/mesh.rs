@@ -118,6 +118,8 @@ async fn begin(means: &Means) -> anyhow::Result<(ground::Ground, scout::Scout)> 
 }
 
 fn settings(state_dir: &Path) -> anyhow::Result<Settings> {
+    // The tunnel's process has another working directory.
+    let state_dir = std::path::absolute(state_dir)?;
     Ok(Settings {
         device: DEVICE.to_owned(),
         key_file: state_dir.join("wireguard.key"),
@@ -136,4 +138,17 @@ fn program() -> anyhow::Result<PathBuf> {
 pub(crate) async fn remove(state_dir: &Path) -> anyhow::Result<()> {
     litek8s_tunnel::end(&settings(state_dir)?).await?;
     Ok(Overlay::open(&Netns::current()?)?.remove().await?)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_tunnel_finds_a_relative_state_directory() {
+        let directory = std::env::current_dir().unwrap().join("state");
+        let settings = settings(Path::new("state")).unwrap();
+        assert_eq!(settings.key_file, directory.join("wireguard.key"));
+        assert_eq!(settings.socket, directory.join("tunnel.sock"));
+    }
 }
