@@ -38,7 +38,7 @@ pub struct Options {
     #[arg(long, value_name = "FILE")]
     pub kubeconfig: Option<PathBuf>,
     /// Let other servers join, and keep what is in the data directory; needed once.
-    #[arg(long, conflicts_with = "server")]
+    #[arg(long, conflicts_with_all = ["server", "token", "token_file"])]
     pub cluster_init: bool,
     /// Join the cluster of this server with the token from its DIR/server-token; needed once, and again when all servers
     /// have new addresses.
@@ -170,4 +170,20 @@ pub(crate) fn server_name(given: Option<&str>) -> String {
         let name = name.trim().to_ascii_lowercase();
         if name.is_empty() { "localhost".to_owned() } else { name }
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use clap::Args;
+
+    use super::Options;
+
+    #[test]
+    fn the_first_server_refuses_a_token_that_it_would_not_use() {
+        for flag in ["--token", "--token-file"] {
+            let command = Options::augment_args(clap::Command::new("apiserver"));
+            let parsed = command.try_get_matches_from(["apiserver", "--cluster-init", flag, "x"]);
+            assert_eq!(parsed.unwrap_err().kind(), clap::error::ErrorKind::ArgumentConflict);
+        }
+    }
 }
