@@ -445,6 +445,9 @@ spec:
         kubernetes.io/os: linux
       tolerations:
         - effect: NoSchedule
+          key: node-role.kubernetes.io/control-plane
+          operator: Exists
+        - effect: NoSchedule
           key: node.kubernetes.io/not-ready
           operator: Exists
         - effect: NoSchedule

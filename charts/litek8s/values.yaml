@@ -56,7 +56,8 @@ controllers:
     requests: {cpu: 20m, memory: 32Mi}
     limits: {memory: 512Mi}
   nodeSelector: {kubernetes.io/os: linux}
-  tolerations: []
+  # A new cluster may have no other nodes than those of its control plane.
+  tolerations: [{key: node-role.kubernetes.io/control-plane, operator: Exists, effect: NoSchedule}]
   affinity: {}
   # Replicas on different nodes, unless something else is given.
   topologySpreadConstraints: []
