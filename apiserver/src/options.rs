@@ -1,6 +1,6 @@
 //! The flags of `litek8s apiserver`.
 
-use std::net::{IpAddr, SocketAddr};
+use std::net::{IpAddr, Ipv6Addr, SocketAddr};
 use std::num::NonZeroUsize;
 use std::path::PathBuf;
 use std::time::Duration;
@@ -28,6 +28,12 @@ pub struct Options {
     /// that this machine has towards the others.
     #[arg(long, value_name = "ADDRESS")]
     pub advertise_address: Option<IpAddr>,
+    /// This machine's own address, or one of each family. Unless --advertise-address is given, other machines use it.
+    #[arg(long, value_name = "ADDRESS", value_delimiter = ',')]
+    pub node_ip: Vec<IpAddr>,
+    /// Its public address when no interface has it, or one of each family. The API is advertised there instead.
+    #[arg(long, value_name = "ADDRESS", value_delimiter = ',')]
+    pub node_external_ip: Vec<IpAddr>,
     /// The name of this server; the host's name by default.
     #[arg(long, value_name = "NAME")]
     pub node_name: Option<String>,
@@ -140,6 +146,27 @@ impl Options {
         server_name(self.node_name.as_deref())
     }
 
+    /// The address of the API for other machines, if a flag names one.
+    pub(crate) fn api_address(&self) -> Option<IpAddr> {
+        self.named(self.node_external_ip.iter().chain(&self.node_ip))
+    }
+
+    /// The same for Raft. Its port is often open only within a private network.
+    pub(crate) fn raft_address(&self) -> Option<IpAddr> {
+        self.named(self.node_ip.iter())
+    }
+
+    /// `--advertise-address`, or else the first of the machine's addresses that can lead to the first listener.
+    fn named<'a>(&self, mut addresses: impl Iterator<Item = &'a IpAddr>) -> Option<IpAddr> {
+        self.advertise_address.or_else(|| {
+            let listener = self.listen.first()?.ip();
+            let leads = |address: &&IpAddr| {
+                listener == Ipv6Addr::UNSPECIFIED || address.is_ipv4() == listener.is_ipv4()
+            };
+            addresses.find(leads).copied().filter(|_| !listener.is_loopback())
+        })
+    }
+
     /// The settings of the audit log; `None` if it is disabled.
     pub fn audit(&self) -> Option<crate::audit::Settings> {
         Some(crate::audit::Settings {
@@ -174,9 +201,30 @@ pub(crate) fn server_name(given: Option<&str>) -> String {
 
 #[cfg(test)]
 mod tests {
-    use clap::Args;
+    use clap::{Args, FromArgMatches};
 
     use super::Options;
+
+    #[test]
+    fn the_api_is_advertised_at_the_public_address_and_raft_at_the_private_one() {
+        let own = "apiserver --node-ip fd00::1,10.0.0.1";
+        for (flags, api, raft) in [
+            ("", "", ""),
+            ("--listen 0.0.0.0:6443", "10.0.0.1", "10.0.0.1"),
+            ("--listen [::]:6443", "fd00::1", "fd00::1"),
+            ("--listen 0.0.0.0:6443 --node-external-ip 192.0.2.1", "192.0.2.1", "10.0.0.1"),
+            ("--listen 0.0.0.0:6443 --advertise-address 192.0.2.2", "192.0.2.2", "192.0.2.2"),
+        ] {
+            let command = Options::augment_args(clap::Command::new("apiserver"));
+            let parsed = command.try_get_matches_from(format!("{own} {flags}").split_whitespace()).unwrap();
+            let options = Options::from_arg_matches(&parsed).unwrap();
+            assert_eq!(
+                (options.api_address(), options.raft_address()),
+                (api.parse().ok(), raft.parse().ok()),
+                "{flags}"
+            );
+        }
+    }
 
     #[test]
     fn the_first_server_refuses_a_token_that_it_would_not_use() {

@@ -290,6 +290,15 @@ fn check(options: &Options) -> anyhow::Result<()> {
     if options.listen.is_empty() {
         bail!("--listen needs at least one address");
     }
+    for (flag, addresses) in [
+        ("--advertise-address", options.advertise_address.as_slice()),
+        ("--node-ip", &options.node_ip),
+        ("--node-external-ip", &options.node_external_ip),
+    ] {
+        if let Some(address) = addresses.iter().find(|address| address.is_unspecified()) {
+            bail!("{flag}: nobody can reach a machine at {address}; give its address, or leave the flag out");
+        }
+    }
     for (flag, cidrs) in
         [("--service-cidr", &options.service_cidr), ("--cluster-cidr", &options.cluster_cidr)]
     {
@@ -322,7 +331,7 @@ fn local_addresses(listeners: &[TcpListener]) -> anyhow::Result<Vec<SocketAddr>>
 /// The address and port at which other machines reach this server.
 async fn advertised(options: &Options, addresses: &[SocketAddr]) -> SocketAddr {
     let first = addresses.first().copied().unwrap_or(SocketAddr::from(([127, 0, 0, 1], 0)));
-    let own = match options.advertise_address {
+    let own = match options.api_address() {
         Some(own) => own,
         None if first.ip().is_unspecified() => {
             let mut others = ServersFile::of(&options.data_dir).load();

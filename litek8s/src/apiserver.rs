@@ -1,7 +1,6 @@
 //! `litek8s apiserver`: runs the API server and, while it is the leader, the controllers in the same process; with
 //! `--node-dir` also the agent of this machine.
 
-use std::net::IpAddr;
 use std::path::PathBuf;
 use std::sync::Arc;
 
@@ -34,12 +33,6 @@ struct Node {
     /// /var/lib/litek8s/agent)
     #[arg(long = "node-dir", value_name = "DIR")]
     dir: Option<PathBuf>,
-    /// This machine's address, or one of each family; the first is the default of --advertise-address
-    #[arg(long = "node-ip", value_name = "ADDRESS", value_delimiter = ',')]
-    ip: Vec<IpAddr>,
-    /// Its public address when no interface has it, or one of each family; advertised in preference to --node-ip
-    #[arg(long = "node-external-ip", value_name = "ADDRESS", value_delimiter = ',')]
-    external_ip: Vec<IpAddr>,
     /// The UDP port of the node's WireGuard, 51820 by default
     #[arg(long, value_name = "PORT", requires = "dir")]
     wireguard_port: Option<u16>,
@@ -47,7 +40,7 @@ struct Node {
 
 impl Node {
     /// The flags of this machine's agent, if it is to run.
-    fn agent(self, server: &Server, name: String) -> anyhow::Result<Option<agent::Options>> {
+    fn agent(self, server: &Server, options: Options) -> anyhow::Result<Option<agent::Options>> {
         let Some(state_dir) = self.dir else { return Ok(None) };
         let (url, token) = server.invitation();
         let command = agent::Options::augment_args(clap::Command::new("agent"));
@@ -55,9 +48,9 @@ impl Node {
             agent::Options::from_arg_matches(&command.try_get_matches_from(["agent", "--join", url])?)?;
         Ok(Some(agent::Options {
             token: TokenSource::file(token),
-            node_name: Some(name),
-            node_ip: self.ip,
-            node_external_ip: self.external_ip,
+            node_name: Some(options.node_name()),
+            node_ip: options.node_ip,
+            node_external_ip: options.node_external_ip,
             wireguard_port: self.wireguard_port.unwrap_or(usual.wireguard_port),
             state_dir,
             ..usual
@@ -67,20 +60,16 @@ impl Node {
 
 /// Serves until `shutdown` is cancelled.
 pub(crate) async fn run(arguments: Arguments, shutdown: CancellationToken) -> anyhow::Result<()> {
-    let Arguments { mut options, node, .. } = arguments;
-    let mut addresses = node.external_ip.iter().chain(&node.ip).copied();
-    options.tls_san.extend(addresses.clone().map(|address| address.to_string()));
-    options.advertise_address = options.advertise_address.or_else(|| addresses.next());
+    let Arguments { options, node, .. } = arguments;
     let settings = Settings { pod_networks: PodNetworks::of(&options.cluster_cidr), ..Settings::default() };
-    let name = options.node_name();
-    let Some(server) = shutdown.run_until_cancelled(Server::open(options)).await else {
+    let Some(server) = shutdown.run_until_cancelled(Server::open(options.clone())).await else {
         return Ok(());
     };
     let server = server?;
     // The metrics of the controllers are part of the server's registry.
     let registry = server.api().metrics.registry.clone();
     let beside = arguments.controllers.then(|| controllers(settings, ControllerMetrics::new(&registry)));
-    let Some(node) = node.agent(&server, name)? else { return server.run(beside, shutdown).await };
+    let Some(node) = node.agent(&server, options)? else { return server.run(beside, shutdown).await };
 
     // Each ends the other. The agent stops first, because it may have VIPs to hand over through the API.
     let agent_ended = CancellationToken::new();

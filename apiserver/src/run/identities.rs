@@ -144,6 +144,7 @@ impl Identities {
 fn server_leaf(options: &Options, addresses: &[SocketAddr], advertised: IpAddr) -> Leaf {
     let mut ips: Vec<IpAddr> = vec![Ipv4Addr::LOCALHOST.into(), Ipv6Addr::LOCALHOST.into(), advertised];
     ips.extend(addresses.iter().map(SocketAddr::ip).filter(|ip| !ip.is_unspecified()));
+    ips.extend(options.node_ip.iter().chain(&options.node_external_ip));
     ips.extend(options.service_cidr.iter().filter_map(api_service_address));
     let mut hostnames: Vec<String> = SERVICE_NAMES.iter().map(|name| (*name).to_owned()).collect();
     hostnames.push(options.node_name());

@@ -47,14 +47,15 @@ impl Member {
                 SocketAddr::new(first(options)?.ip(), port)
             }
         };
+        let own = options.raft_address().unwrap_or(advertised.ip());
         if !is_clustered(options) {
-            let address = SocketAddr::new(advertised.ip(), listen.port()).to_string();
+            let address = SocketAddr::new(own, listen.port()).to_string();
             return Ok(Self { port: None, address, joining: None });
         }
         let port =
             RaftPort::open(listen).with_context(|| format!("cannot listen on {listen} for servers"))?;
         let number = port.port()?;
-        let address = SocketAddr::new(advertised.ip(), number).to_string();
+        let address = SocketAddr::new(own, number).to_string();
         let joining = join(options, &address).await?;
         let text = format!("{}\n", SocketAddr::new(listen.ip(), number));
         // Written only if it changed, so that a full disk does not keep the server from starting.
