@@ -16,7 +16,7 @@ pub(crate) struct Cli {
         help_heading = "Logging",
         value_name = "FILTER",
         env = "LITEK8S_LOG",
-        default_value = "info,openraft=error,kube_client::client::tls=error"
+        default_value = "info,openraft=error,kube_client::client::tls=error,kube_client::client::builder=off"
     )]
     pub(crate) log: String,
     /// Format of log lines: text or json

@@ -89,7 +89,9 @@ impl Place {
             Ok(network) => self.run_connected(pods, pod, &network, command, stop).await,
             Err(error) => Err(error),
         };
-        let (_, disconnected) = self.plugin("DEL", &container)?;
+        let (_, disconnected) = self
+            .plugin("DEL", &container)
+            .with_context(|| format!("disconnect the pod: is {} gone?", self.node))?;
         ensure!(disconnected.is_null(), "the pod's network stays: {disconnected}");
         ran
     }
