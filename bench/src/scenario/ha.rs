@@ -35,10 +35,14 @@ const LOOK: Duration = Duration::from_millis(5);
 /// The path of the objects.
 const OBJECTS: &str = "/api/v1/namespaces/default/configmaps";
 
-/// The conditions of the measurement. The timers are the servers' defaults (`Timers` in the Raft crate), which no flag
-/// changes.
-const CONDITIONS: &str = "Three API servers, a load balancer and all clients on this one machine. Timers: a heartbeat every \
-                          100 ms, an election after 300 to 450 ms without one.";
+/// The conditions of the measurement. The servers inherit this program's environment.
+fn conditions() -> String {
+    let heartbeat = std::env::var("LITEK8S_RAFT_HEARTBEAT_MS").unwrap_or_else(|_| "100".to_owned());
+    format!(
+        "Three API servers, a load balancer and all clients on this one machine. Timers: a heartbeat every {heartbeat} ms, \
+         an election after three to four and a half times as long without one."
+    )
+}
 
 /// The cluster, and the networks from which it is reached.
 struct Servers {
@@ -66,7 +70,7 @@ pub(crate) async fn ha(report: &mut Report, binary: &Path) -> anyhow::Result<()>
 }
 
 async fn measure(report: &mut Report, servers: &Servers) -> anyhow::Result<()> {
-    report.note(CONDITIONS.to_owned());
+    report.note(conditions());
     writes(report, servers).await?;
     let killed = happen(servers, KILLS, Signal::SIGKILL).await?;
     killed.report(report, &format!("{KILLS} leaders killed"), [1_000.0, 2_000.0], false);
