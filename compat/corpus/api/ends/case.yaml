@@ -10,7 +10,8 @@ steps:
     answer: {}
     keep: {OWNER: /metadata/uid}
   - request: POST /api/v1/namespaces/$NAMESPACE/configmaps
-    body: {metadata: {name: owned, ownerReferences: [{apiVersion: v1, kind: ConfigMap, name: owner, uid: $OWNER}]}}
+    # A foreground deletion waits only for dependents that block it.
+    body: {metadata: {name: owned, ownerReferences: [{apiVersion: v1, kind: ConfigMap, name: owner, uid: $OWNER, blockOwnerDeletion: true}]}}
     status: 201
   - request: POST /api/v1/namespaces/$NAMESPACE/configmaps
     body: {metadata: {name: kept, ownerReferences: [{apiVersion: v1, kind: ConfigMap, name: owner, uid: $OWNER}]}}
