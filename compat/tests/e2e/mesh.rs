@@ -58,8 +58,9 @@ impl Mesh {
         self.cluster.run(&Member::Node(from), &line).map(drop)
     }
 
-    /// Changes the saved state of a stopped agent: packets to `to` go through the node `via`.
-    fn misremember(&self, node: u8, to: u8, via: u8) -> Result<()> {
+    /// Changes the saved state of a stopped agent: packets to `to` go through the node `via`. With `bare`, the state is
+    /// also from before `to` had a pod network.
+    fn misremember(&self, node: u8, to: u8, via: u8, bare: bool) -> Result<()> {
         let file = self.cluster.lab.state_dir(&Member::Node(node)).join("last-known-nodes.json");
         let mut nodes: serde_json::Value = serde_json::from_str(&std::fs::read_to_string(&file)?)?;
         let own = nodes.as_array_mut().into_iter().flatten();
@@ -70,6 +71,10 @@ impl Mesh {
             serde_json::json!({to.as_str(): way}).to_string().into();
         annotations["litek8s.dev/wireguard-peers"] =
             serde_json::json!({to.as_str(): {"state": "unreachable"}}).to_string().into();
+        let mut all = nodes.as_array_mut().into_iter().flatten();
+        if bare && let Some(peer) = all.find(|peer| peer["metadata"]["name"] == to) {
+            peer["spec"] = serde_json::json!({});
+        }
         Ok(std::fs::write(&file, nodes.to_string())?)
     }
 
@@ -171,28 +176,31 @@ async fn nodes_reach_each_others_pods_directly_or_through_a_relay() -> Result<()
 
     // Without its agent a node keeps communicating, and the other nodes notice no failure.
     let pings = [Pings::start(&mesh, 1, 2)?, Pings::start(&mesh, 2, 1)?];
-    let joined = mesh.joined(1)?;
-    mesh.cluster.lab.kill(Role::Agent, &Member::Node(1))?;
-    pings[0].go_on()?;
-    eventually("nobody to think otherwise", || mesh.expect(2, 1, "direct"))?;
+    for bare in [false, true] {
+        let joined = mesh.joined(1)?;
+        mesh.cluster.lab.kill(Role::Agent, &Member::Node(1))?;
+        pings[0].go_on()?;
+        eventually("nobody to think otherwise", || mesh.expect(2, 1, "direct"))?;
 
-    // The next agent moves no traffic, although it remembers another route and gets no correction at first.
-    mesh.misremember(1, 2, 3)?;
-    mesh.cluster.lab.signal(Role::Apiserver, &Member::Server, Signal::SIGSTOP)?;
-    let log = mesh.cluster.lab.log(Role::Agent, &Member::Node(1));
-    let begun = || -> Result<usize> { Ok(std::fs::read_to_string(&log)?.matches("in the mesh").count()) };
-    let before = begun()?;
-    ensure!(dev(NAME, &["start", "node-1"])?.status.success());
-    eventually("the next agent", || {
-        ensure!(begun()? > before);
-        Ok(())
-    })?;
-    pings[0].go_on()?;
-    mesh.cluster.lab.signal(Role::Apiserver, &Member::Server, Signal::SIGCONT)?;
-    eventually("its word", || {
-        ensure!(mesh.joined(1)? != joined);
-        Ok(())
-    })?;
+        // The next agent moves no traffic, although it remembers another route and gets no correction at first.
+        mesh.misremember(1, 2, 3, bare)?;
+        mesh.cluster.lab.signal(Role::Apiserver, &Member::Server, Signal::SIGSTOP)?;
+        let log = mesh.cluster.lab.log(Role::Agent, &Member::Node(1));
+        let begun = || -> Result<usize> { Ok(std::fs::read_to_string(&log)?.matches("in the mesh").count()) };
+        let before = begun()?;
+        ensure!(dev(NAME, &["start", "node-1"])?.status.success());
+        eventually("the next agent", || {
+            ensure!(begun()? > before);
+            Ok(())
+        })?;
+        pings[0].go_on()?;
+        mesh.cluster.lab.signal(Role::Apiserver, &Member::Server, Signal::SIGCONT)?;
+        eventually("its word", || {
+            ensure!(mesh.joined(1)? != joined);
+            Ok(())
+        })?;
+        pings[0].go_on()?;
+    }
     pings.into_iter().try_for_each(Pings::all_answered)?;
     eventually("the way that there was", || mesh.expect(1, 2, "direct"))?;
     mesh.cluster.passed()

@@ -241,6 +241,9 @@ impl Navigator {
                 pair.puncher.moved(now);
             }
         }
+        // A peer without a pod network has no address to probe, so its path starts anew when it gets one.
+        let bare = |member: Option<&Member>| member.is_some_and(|member| member.node.pod_cidrs.is_empty());
+        self.pairs.retain(|name, _| !bare(self.members.get(name)) || bare(members.get(name)));
         (self.members, self.routes) = (members, routes);
         self.pairs.retain(|name, _| self.members.contains_key(name));
         let idle = idle_interval(self.members.len());

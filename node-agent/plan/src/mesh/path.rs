@@ -253,9 +253,9 @@ impl Path {
             }
             PathEvent::Known(state) => {
                 let silent = self.direct.rtt().is_none() && self.direct.losses == 0;
-                // If the path worked before and works now, the saved state in between does not matter, and no second
-                // proof is needed.
-                let works = state == PathState::Direct && self.direct.streak > 0;
+                // The saved state may be older than the report. A path that worked last is given up only after as many
+                // losses as the earlier agent would have waited for.
+                let works = state == PathState::Direct && self.direct.losses < LOSSES;
                 if self.inherited && (silent || works) {
                     (self.state, self.since, self.proof) = (state, now, first_proof(state));
                 }

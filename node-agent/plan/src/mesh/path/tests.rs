@@ -118,6 +118,12 @@ fn what_an_earlier_agent_reported_counts_until_a_probe_tells_more() {
     );
     lossy.path.on(200, PathEvent::Known(PathState::Direct));
     assert_eq!(lossy.path.state(), PathState::Direct, "it worked later than the agent remembered");
+    for (silence, state) in [(1100, PathState::Direct), (5000, PathState::Unreachable)] {
+        let mut cut = Link::new(PathState::Unreachable, INTERVAL, CUT);
+        cut.run(silence);
+        cut.path.on(silence, PathEvent::Known(PathState::Direct));
+        assert_eq!(cut.path.state(), state, "after {silence} ms without an answer");
+    }
 }
 
 /// M8
