@@ -7,13 +7,22 @@ import sys
 # Crate → the crates of ours it may use. `daemon` (logs, health, shutdown, PKI) is a leaf that every daemon shares.
 ARROWS = {
     "litek8s": {"apiserver", "controllers", "node-agent", "lab", "lb", "daemon"},
-    "apiserver": {"raft", "store", "machinery", "daemon", "crds"},
+    "apiserver": {"raft", "store", "machinery", "scheduler", "podspec", "daemon", "crds"},
+    "scheduler": {"podspec"},
+    "podspec": {"quantity"},
+    "quantity": set(),
     "raft": {"store"},
     "base2histogram": set(),
     "store": set(),
-    "machinery": set(),
-    "controllers": {"crds", "daemon"},
-    "node-agent": {"plan", "kernel", "tunnel", "crds", "daemon"},
+    "machinery": {"quantity"},
+    "controllers": {"client", "crds", "daemon"},
+    "node-agent": {"client", "kubelet", "plan", "kernel", "tunnel", "crds", "daemon"},
+    "client": {"daemon"},
+    "kubelet": {"client", "image", "runtime", "volume", "pod-worker", "podspec", "kernel", "crds", "daemon"},
+    "image": {"daemon"},
+    "runtime": set(),
+    "volume": {"podspec"},
+    "pod-worker": {"podspec"},
     "tunnel": {"plan", "kernel", "daemon"},
     "plan": {"crds"},
     "kernel": {"plan"},
@@ -22,11 +31,12 @@ ARROWS = {
     "daemon": set(),
     "lab": {"kernel", "crds"},
     "checker": set(),
+    "features": set(),
     "compat": {"lab", "checker", "crds"},
     "bench": {"lab", "crds", "controllers"},
 }
 # What would bring a clock, a file, a socket or an executor into code that only decides.
-PURE = {"store", "machinery", "plan", "checker"}
+PURE = {"store", "machinery", "plan", "checker", "podspec", "quantity", "scheduler", "pod-worker"}
 IMPURE = {"tokio", "hyper", "hyper-util", "kube", "reqwest", "rtnetlink", "nix", "libc", "rand", "getrandom", "openraft"}
 # Crates only one of ours may name.
 OWNERS = {
@@ -58,7 +68,7 @@ def problems(packages):
                     yield f"{name} -> {short(target)}: not even in tests"
             elif kind != "dev" and name in PURE and target in IMPURE:
                 yield f"{name} -> {target}: {name} is pure"
-            elif OWNERS.get(target, name) != name:
+            elif OWNERS.get(target, name) != name and name != "features":
                 yield f"{name} -> {target}: only {OWNERS[target]} names it"
 
 

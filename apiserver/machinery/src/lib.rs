@@ -14,7 +14,7 @@ pub mod defaults;
 pub mod jsonpath;
 pub mod pattern;
 pub mod protobuf;
-pub mod quantity;
+pub use litek8s_quantity as quantity;
 pub mod validate;
 pub mod warn;
 

@@ -1,0 +1,1 @@
+//! Sandboxes and containers on an OCI runtime, through one supervisor per pod.

@@ -1,0 +1,1 @@
+//! The kubelet's role: runs the pods that are bound to a node.

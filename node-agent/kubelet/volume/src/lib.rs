@@ -1,0 +1,1 @@
+//! The volumes of pods on a node's disk.
