@@ -1,0 +1,27 @@
+//! The agent's flags that concern pods.
+
+/// Which OCI runtime runs the containers.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
+pub enum RuntimeOption {
+    /// crun if it works on this machine, else runc, else none
+    Auto,
+    /// crun
+    Crun,
+    /// runc
+    Runc,
+    /// Run no pods on this node
+    None,
+}
+
+/// How this node runs pods.
+#[derive(Debug, Clone, clap::Args)]
+#[group(id = "kubelet")]
+#[command(next_help_heading = "Pods (not with --in-cluster)")]
+pub struct Options {
+    /// The OCI runtime that runs this node's pods
+    #[arg(long, value_enum, default_value_t = RuntimeOption::Auto)]
+    pub runtime: RuntimeOption,
+    /// The most pods that run on this node at the same time
+    #[arg(long, value_name = "COUNT", default_value_t = 110, value_parser = clap::value_parser!(u16).range(1..))]
+    pub max_pods: u16,
+}
