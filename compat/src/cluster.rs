@@ -5,7 +5,7 @@ use std::process::{Output, Stdio};
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use anyhow::{Context, Result, bail};
-use litek8s_lab::{Lab, LabOptions, Layout, Member};
+use litek8s_lab::{Lab, LabOptions, Layout, Member, Runtime};
 use serde_json::Value;
 
 use crate::{Background, Kubectl, litek8s};
@@ -31,7 +31,7 @@ pub struct Cluster {
 }
 
 impl Cluster {
-    /// Starts a cluster with this many nodes. Without nodes it is only an API server.
+    /// Starts a cluster with this many nodes, which run no pods. Without nodes it is only an API server.
     ///
     /// # Errors
     /// When the cluster does not start, or `make tools` was not run.
@@ -44,7 +44,19 @@ impl Cluster {
     /// # Errors
     /// As [`Cluster::up`].
     pub async fn with(name: &str, layout: Layout) -> Result<Self> {
-        Self::start_lab(name, layout, true, None).await
+        Self::start_lab(name, layout, true, None, Runtime::None).await
+    }
+
+    /// Starts a cluster whose nodes run pods, and gives them these images of `scripts/images.py`.
+    ///
+    /// # Errors
+    /// As [`Cluster::up`].
+    pub async fn with_pods(name: &str, nodes: u8, runtime: Runtime, images: &[&str]) -> Result<Self> {
+        let cluster = Self::start_lab(name, Layout::lan(nodes), true, None, runtime).await?;
+        for image in images {
+            cluster.lab.load(&crate::tool(&format!("images/{image}.tar"))?)?;
+        }
+        Ok(cluster)
     }
 
     /// Starts several API servers without nodes and without the operator suite. Each gets a disk of its own with `disk`
@@ -53,7 +65,7 @@ impl Cluster {
     /// # Errors
     /// As [`Cluster::up`].
     pub async fn with_servers(name: &str, servers: u8, disk: u32) -> Result<Self> {
-        Self::start_lab(name, Layout { servers, ..Layout::default() }, false, Some(disk)).await
+        Self::start_lab(name, Layout { servers, ..Layout::default() }, false, Some(disk), Runtime::None).await
     }
 
     /// Starts an API server and machines without controllers and agents, like a cluster that was installed by other
@@ -62,15 +74,22 @@ impl Cluster {
     /// # Errors
     /// As [`Cluster::up`].
     pub async fn without_suite(name: &str, machines: u8) -> Result<Self> {
-        Self::start_lab(name, Layout::lan(machines), false, None).await
+        Self::start_lab(name, Layout::lan(machines), false, None, Runtime::None).await
     }
 
-    async fn start_lab(name: &str, layout: Layout, suite: bool, disks: Option<u32>) -> Result<Self> {
+    async fn start_lab(
+        name: &str,
+        layout: Layout,
+        suite: bool,
+        disks: Option<u32>,
+        runtime: Runtime,
+    ) -> Result<Self> {
         // Another test of this process may have installed the provider already.
         let _ = rustls::crypto::aws_lc_rs::default_provider().install_default();
         let program = litek8s()?;
         let name = name.to_owned();
-        let lab = Lab::up(LabOptions { name, layout, program: program.clone(), suite, disks }).await?;
+        let options = LabOptions { name, layout, program: program.clone(), suite, disks };
+        let lab = Lab::up_with_runtime(options, runtime).await?;
         let kubectl = Kubectl::new(&lab.kubeconfig())?;
         Ok(Self { lab, kubectl, program, passed: AtomicBool::new(false) })
     }

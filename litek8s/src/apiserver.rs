@@ -36,6 +36,9 @@ struct Node {
     /// The UDP port of the node's WireGuard, 51820 by default
     #[arg(long, value_name = "PORT", requires = "dir")]
     wireguard_port: Option<u16>,
+    /// The OCI runtime that runs the node's pods, auto by default
+    #[arg(long, value_enum, requires = "dir")]
+    runtime: Option<agent::RuntimeOption>,
 }
 
 impl Node {
@@ -44,8 +47,9 @@ impl Node {
         let Some(state_dir) = self.dir else { return Ok(None) };
         let (url, token) = server.invitation();
         let command = agent::Options::augment_args(clap::Command::new("agent"));
-        let usual =
+        let mut usual =
             agent::Options::from_arg_matches(&command.try_get_matches_from(["agent", "--join", url])?)?;
+        usual.kubelet.runtime = self.runtime.unwrap_or(usual.kubelet.runtime);
         Ok(Some(agent::Options {
             token: TokenSource::file(token),
             node_name: Some(options.node_name()),

@@ -1,5 +1,5 @@
-//! Removes a cluster, complete or half-built: processes, namespaces and files. It continues after a failure and reports
-//! all of them.
+//! Removes a cluster, complete or half-built: processes, namespaces, cgroups and files. It continues after a failure
+//! and reports all of them.
 
 use std::fs;
 use std::path::Path;
@@ -9,6 +9,7 @@ use anyhow::{Result, bail};
 use litek8s_kernel::Netns;
 use nix::sys::signal::Signal;
 
+use crate::machine::Machine;
 use crate::progress::Progress;
 use crate::state::{Directory, State};
 use crate::topology::namespace_prefix;
@@ -52,9 +53,12 @@ pub(crate) fn sweep(name: &ClusterName, directory: &Directory) -> Result<usize> 
         failures.push(format!("{error:#}"));
         None
     });
+    for machine in Machine::all(name) {
+        note(&mut failures, machine.power_off());
+    }
     if let Some(state) = &state {
         count += state.processes.iter().filter(|process| process.alive()).count();
-        note(&mut failures, end_processes(&state.running()));
+        note(&mut failures, end_processes(&[state.running(), Vec::from_iter(state.proxy)].concat()));
         note(&mut failures, remove_copy(state, directory));
     }
     let prefix = namespace_prefix(name);
@@ -67,6 +71,7 @@ pub(crate) fn sweep(name: &ClusterName, directory: &Directory) -> Result<usize> 
         note(&mut failures, end_inside(namespace));
     }
     note(&mut failures, Disk::remove_all(directory));
+    note(&mut failures, Machine::remove_disks(name));
     for namespace in &ours {
         count += 1;
         note(&mut failures, Netns::delete(namespace).map_err(Into::into));
@@ -114,6 +119,11 @@ fn ended_by(signal: Signal, processes: &[Running], patience: Duration) -> Result
 pub(crate) fn remove_namespace(namespace: &str) -> Result<()> {
     end_inside(namespace)?;
     Ok(Netns::delete(namespace)?)
+}
+
+/// Kills all processes in a namespace without warning.
+pub(crate) fn kill_inside(namespace: &str) -> Result<()> {
+    process::in_namespace(&Path::new("/run/netns").join(namespace))?.into_iter().try_for_each(kill)
 }
 
 /// Ends all other processes in a namespace, such as responders and shells.

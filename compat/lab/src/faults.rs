@@ -1,11 +1,14 @@
-//! `dev kill` and `dev start`: failures of machines. Those of the network are in `cut`.
+//! `dev kill`, `dev start` and `dev reboot`: failures of machines. Those of the network are in `cut`.
 
-use anyhow::{Context, Result, bail};
+use std::path::Path;
 
+use anyhow::{Context, Result, bail, ensure};
+
+use crate::machine::Machine;
 use crate::progress::Progress;
 use crate::state::{Directory, State};
 use crate::up::Wanted;
-use crate::{ClusterName, Member, Role, down, start};
+use crate::{ClusterName, Member, Role, down, network, start};
 
 /// Kills a member's process (SIGKILL).
 pub(crate) fn kill(name: &ClusterName, member: &Member) -> Result<()> {
@@ -16,19 +19,11 @@ pub(crate) fn kill(name: &ClusterName, member: &Member) -> Result<()> {
 }
 
 /// Starts a member's process again, without waiting until it is ready: it may need other members that are still dead.
-pub(crate) fn start(name: &ClusterName, member: &Member) -> Result<()> {
+pub(crate) fn start(name: &ClusterName, member: &Member, program: &Path) -> Result<()> {
     let (directory, _) = load(name)?;
     let _lock = directory.lock()?;
     let (_, mut state) = load(name)?;
-    let wanted = Wanted {
-        suite: state.suite,
-        topology: state.topology(),
-        program: std::env::current_exe().context("find this program")?,
-        kubeconfig_copy: None,
-        // Existing disks stay in use.
-        disks: None,
-        progress: Progress::new(),
-    };
+    let wanted = as_started(&state, program);
     if !wanted.topology.members().contains(member) {
         bail!("cluster {name} has no {member}");
     }
@@ -36,6 +31,39 @@ pub(crate) fn start(name: &ClusterName, member: &Member) -> Result<()> {
         Role::Agent => start::start_agent(&wanted, &directory, &mut state, member),
         Role::Witness => start::start_witness(&wanted, &directory, &mut state),
         Role::Apiserver | Role::Lb => start::start_server(&wanted, &directory, &mut state, member),
+    }
+}
+
+/// Resets a node as a power cut does, and starts its processes again without waiting until they are ready. Only its
+/// files stay.
+pub(crate) async fn reboot(name: &ClusterName, node: &Member, program: &Path) -> Result<()> {
+    let (directory, _) = load(name)?;
+    let _lock = directory.lock()?;
+    let (_, mut state) = load(name)?;
+    let wanted = as_started(&state, program);
+    ensure!(wanted.topology.agents().contains(node), "{node} is no node of cluster {name}");
+    Machine::of(name, node).power_off()?;
+    down::kill_inside(&wanted.topology.namespace(node))?;
+    network::rebuild(&wanted.topology, node)
+        .await
+        .with_context(|| format!("rebuild the network of {node}"))?;
+    if role(node)? == Role::Apiserver {
+        start::start_server(&wanted, &directory, &mut state, node)?;
+    }
+    if state.suite { start::start_agent(&wanted, &directory, &mut state, node) } else { Ok(()) }
+}
+
+/// The options with which a cluster was started.
+fn as_started(state: &State, program: &Path) -> Wanted {
+    Wanted {
+        suite: state.suite,
+        runtime: state.runtime,
+        topology: state.topology(),
+        program: program.to_owned(),
+        kubeconfig_copy: None,
+        // Existing disks stay in use.
+        disks: None,
+        progress: Progress::new(),
     }
 }
 

@@ -48,7 +48,7 @@ mod tests {
 
     use super::*;
     use crate::state::Phase;
-    use crate::{ClusterName, Layout};
+    use crate::{ClusterName, Layout, Runtime};
 
     /// A cluster whose server has died. It is removed when dropped.
     struct Dead(Directory, State);
@@ -62,6 +62,8 @@ mod tests {
                 name,
                 layout: Layout::lan(0),
                 suite: false,
+                runtime: Runtime::None,
+                proxy: None,
                 phase: Phase::Up,
                 port: 0,
                 kubeconfig_copy: None,

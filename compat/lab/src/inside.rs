@@ -1,4 +1,4 @@
-//! Replaces this process by a command in a member's namespace, so that the caller gets the command's exit code.
+//! Replaces this process by a command in a member's namespaces, so that the caller gets the command's exit code.
 
 use std::ffi::OsString;
 use std::os::unix::process::CommandExt;
@@ -6,6 +6,7 @@ use std::process::Command;
 
 use anyhow::{Context, Result, bail};
 
+use crate::machine::Machine;
 use crate::state::Directory;
 use crate::{ClusterName, Layout, Member, Topology, network};
 
@@ -17,6 +18,7 @@ pub(crate) fn exec(name: &ClusterName, member: &Member, command: &[OsString]) ->
     }
     let topology = Topology::new(name.clone(), Layout::default());
     network::open(&topology, member)?.enter()?;
+    Machine::of(name, member).enter()?;
     let error = Command::new(program).args(arguments).exec();
     Err(error).with_context(|| format!("run {} in {member}", program.display()))
 }

@@ -11,12 +11,13 @@ use litek8s_kernel::Netns;
 use nix::sys::signal::Signal;
 use tokio_util::sync::CancellationToken;
 
+use crate::machine::Machine;
 use crate::options::{Between, WIREGUARD};
 use crate::progress::Progress;
 use crate::state::{Directory, State};
 use crate::up::{self, Wanted};
-use crate::{Cable, Disk, Layout, Member, Part, Process, Role, ServerClock, Topology};
-use crate::{cut, down, network, router, start};
+use crate::{Cable, Disk, Layout, Member, Part, Process, Role, Runtime, ServerClock, Topology};
+use crate::{cut, down, faults, load, network, router, start};
 
 /// The settings of a test cluster.
 #[derive(Debug, Clone)]
@@ -44,21 +45,30 @@ pub struct Lab {
 }
 
 impl Lab {
-    /// Starts a cluster like `dev up`.
+    /// Starts a cluster like `dev up --runtime none`. No kubelet writes the status of its pods, so a test can.
     ///
     /// # Errors
     /// As `dev up`.
     pub fn up(options: LabOptions) -> LocalBoxFuture<'static, Result<Self>> {
-        Box::pin(Self::bring_up(options))
+        Self::up_with_runtime(options, Runtime::None)
     }
 
-    async fn bring_up(options: LabOptions) -> Result<Self> {
+    /// Starts a cluster like `dev up --runtime RUNTIME`.
+    ///
+    /// # Errors
+    /// As `dev up`.
+    pub fn up_with_runtime(options: LabOptions, runtime: Runtime) -> LocalBoxFuture<'static, Result<Self>> {
+        Box::pin(Self::bring_up(options, runtime))
+    }
+
+    async fn bring_up(options: LabOptions, runtime: Runtime) -> Result<Self> {
         let name: crate::ClusterName = options.name.parse().map_err(anyhow::Error::msg)?;
         let wanted = Wanted {
             topology: Topology::new(name.clone(), options.layout),
             program: options.program,
             kubeconfig_copy: None,
             suite: options.suite,
+            runtime,
             disks: options.disks,
             progress: Progress::quiet(),
         };
@@ -123,6 +133,29 @@ impl Lab {
     /// When there is no such member.
     pub fn command(&self, member: &Member, program: &str) -> Result<Command> {
         Ok(self.namespace(member)?.command(program)?)
+    }
+
+    /// Prepares a command that also sees a node's mounts and cgroups, like `dev exec`.
+    pub fn exec(&self, node: &Member, program: &str) -> Command {
+        let mut command = Command::new(self.program());
+        command.args(Machine::of(self.topology().name(), node).exec_arguments()).arg(program);
+        command
+    }
+
+    /// Gives the images of an archive to all nodes, like `dev load`.
+    ///
+    /// # Errors
+    /// The error of every node that did not import it.
+    pub fn load(&self, archive: &Path) -> Result<()> {
+        load::load(self.topology().name(), self.program(), archive, &Progress::quiet())
+    }
+
+    /// Resets a node like `dev reboot`, without waiting until it is ready again.
+    ///
+    /// # Errors
+    /// When the member is not a node, or does not boot.
+    pub async fn reboot(&self, node: &Member) -> Result<()> {
+        faults::reboot(self.topology().name(), node, self.program()).await
     }
 
     /// Adds a network namespace for a pod to a node's bridge, and returns the pod's IPv4 address.

@@ -1,4 +1,5 @@
 //! Throw-away clusters on one machine: every node is a network namespace, and the links between them can be cut.
+//! A node that runs pods also has mounts and cgroups of its own.
 //!
 //! The lab runs the other components only through the command line of the `litek8s` binary. It does not touch the
 //! host's network, except for one listening socket per cluster on 127.0.0.1.
@@ -8,6 +9,7 @@ mod options;
 mod layout;
 mod member;
 mod name;
+mod runtime;
 mod topology;
 
 mod clock;
@@ -18,12 +20,15 @@ mod down;
 mod faults;
 mod host_port;
 mod inside;
+mod load;
 mod logs;
+mod machine;
 mod network;
 mod pod;
 mod probe;
 mod process;
 mod progress;
+mod proxy;
 mod ready;
 mod router;
 mod start;
@@ -63,6 +68,7 @@ pub use pulse::Pulse;
 pub use request::{Request, request};
 pub use run::run;
 pub use running_pod::RunningPod;
+pub use runtime::Runtime;
 pub use samples::Samples;
 pub use tasks::Tasks;
 pub use topology::{Interface, Route, Topology};

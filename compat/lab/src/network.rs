@@ -30,12 +30,34 @@ pub(crate) async fn build(topology: &Topology) -> Result<()> {
         rules.with_context(|| format!("rules of {member}"))?;
     }
     for cable in topology.cables() {
-        plug_in(topology, &lan, &cable).await.with_context(|| format!("plug in {}", cable.port()))?;
+        plug_in(topology, &lan, &cable, None).await.with_context(|| format!("plug in {}", cable.port()))?;
     }
     for member in topology.members() {
         address(topology, &member).await.with_context(|| format!("address {member}"))?;
     }
     Ok(())
+}
+
+/// Replaces a member's namespace by a new one, as it was built. Its devices keep their hardware addresses, which the
+/// neighbours have cached.
+pub(crate) async fn rebuild(topology: &Topology, member: &Member) -> Result<()> {
+    let lan = Links::open(&open(topology, &Member::Lan)?)?;
+    let old = Links::open(&open(topology, member)?)?;
+    let mut cables = Vec::new();
+    for cable in topology.cables().into_iter().filter(|cable| cable.member == *member) {
+        let mac = old.get(cable.device()).await.ok().and_then(|link| link.mac);
+        // The kernel destroys a namespace and its devices only some time after its last user is gone.
+        if lan.get(&cable.port()).await.is_ok() {
+            lan.delete(&cable.port()).await?;
+        }
+        cables.push((cable, mac));
+    }
+    Netns::delete(&topology.namespace(member))?;
+    add_member(topology, member).await?;
+    for (cable, mac) in cables {
+        plug_in(topology, &lan, &cable, mac).await.with_context(|| format!("plug in {}", cable.port()))?;
+    }
+    address(topology, member).await
 }
 
 /// Opens the namespace of a member.
@@ -55,12 +77,15 @@ async fn add_member(topology: &Topology, member: &Member) -> Result<()> {
     Ok(links.set_up("lo").await?)
 }
 
-async fn plug_in(topology: &Topology, lan: &Links, cable: &Cable) -> Result<()> {
+async fn plug_in(topology: &Topology, lan: &Links, cable: &Cable, mac: Option<[u8; 6]>) -> Result<()> {
     let far = open(topology, &cable.member)?;
     lan.add_veth(&cable.port(), cable.device(), &far).await?;
     lan.attach(&cable.port(), &cable.segment.bridge()).await?;
-    Links::open(&far)?.set_up(cable.device()).await?;
-    Ok(())
+    let far = Links::open(&far)?;
+    if let Some(mac) = mac {
+        far.set_mac(cable.device(), mac).await?;
+    }
+    Ok(far.set_up(cable.device()).await?)
 }
 
 async fn address(topology: &Topology, member: &Member) -> Result<()> {

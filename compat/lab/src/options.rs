@@ -7,7 +7,7 @@ use std::path::PathBuf;
 use clap::{Args, Subcommand, ValueEnum};
 
 use crate::layout::{Choice, MOST_NODES, MOST_SERVERS, Part};
-use crate::{ClusterName, Member};
+use crate::{ClusterName, Member, Runtime};
 
 /// The name a cluster has when none is given.
 const DEFAULT_NAME: &str = "default";
@@ -38,13 +38,24 @@ pub(crate) enum Command {
         /// Start a witness, the third vote for two servers
         #[arg(long)]
         witness: bool,
+        /// The nodes' container runtime
+        #[arg(long, value_enum, default_value_t)]
+        runtime: Runtime,
         #[command(flatten)]
         cluster: Cluster,
         /// Also write the kubeconfig to this file; `down` removes it
         #[arg(long, value_name = "FILE")]
         kubeconfig: Option<PathBuf>,
     },
-    /// Kill a server, witness or agent, like `kill -9`
+    /// Give the images of an archive to all nodes
+    Load {
+        #[command(flatten)]
+        cluster: Cluster,
+        /// An OCI archive, or the output of `docker save`
+        #[arg(value_name = "ARCHIVE")]
+        archive: PathBuf,
+    },
+    /// Kill a server, witness or agent, like `kill -9`; a node's pods keep running
     Kill {
         #[command(flatten)]
         cluster: Cluster,
@@ -59,6 +70,14 @@ pub(crate) enum Command {
         /// server, server-2, …, node-1, …
         #[arg(value_name = "MEMBER")]
         member: Member,
+    },
+    /// Reset a node like a power cut: it loses its processes, mounts and network state, and keeps its files
+    Reboot {
+        #[command(flatten)]
+        cluster: Cluster,
+        /// node-1, node-2, …
+        #[arg(value_name = "NODE")]
+        node: Member,
     },
     /// Drop all packets between two machines
     Cut {
@@ -118,6 +137,20 @@ pub(crate) enum Command {
     },
     /// Stop a cluster and remove everything of it
     Down {
+        #[command(flatten)]
+        cluster: Cluster,
+    },
+    /// Become the init process of a node
+    #[command(hide = true)]
+    Boot {
+        #[command(flatten)]
+        cluster: Cluster,
+        /// node-1, node-2, …
+        node: Member,
+    },
+    /// Connect the nodes to registries through this machine's network
+    #[command(hide = true)]
+    Proxy {
         #[command(flatten)]
         cluster: Cluster,
     },
@@ -238,6 +271,9 @@ mod tests {
             "up --nodes 0",
             "up --nodes 65",
             "up --servers 6",
+            "up --runtime docker",
+            "load",
+            "reboot",
             "kill",
             "cut server",
             "cut server node-1 --only ham",

@@ -25,6 +25,8 @@ use crate::options::PodOptions;
 use crate::state::Directory;
 use crate::{Member, Topology, down, faults, network, ready};
 
+/// The annotation that tells the node's kubelet to leave a pod alone.
+const EXTERNAL_RUNTIME: &str = "litek8s.dev/external-runtime";
 /// How long to wait for a node that has no pod network yet.
 const PATIENCE: Duration = Duration::from_secs(30);
 /// The pause between two calls of the plugin.
@@ -218,7 +220,7 @@ fn object(options: &PodOptions) -> Result<Pod> {
     let labels: serde_json::Map<String, Value> =
         options.labels.iter().map(|(key, value)| (key.clone(), json!(value))).collect();
     Ok(serde_json::from_value(json!({
-        "metadata": {"name": options.pod, "labels": labels},
+        "metadata": {"name": options.pod, "labels": labels, "annotations": {EXTERNAL_RUNTIME: "true"}},
         "spec": {
             "nodeName": options.node.to_string(),
             "automountServiceAccountToken": false,

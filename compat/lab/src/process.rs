@@ -55,6 +55,11 @@ pub struct Process {
 }
 
 impl Running {
+    /// The process that has this pid now. One that has ended already is not [`Running::alive`].
+    pub(crate) fn of(pid: u32) -> Self {
+        Self { pid, started: Stat::read(pid).map_or(0, |stat| stat.started) }
+    }
+
     /// Whether it is still running or has open files. A zombie has neither, once its last thread has ended.
     pub fn alive(&self) -> bool {
         Stat::read(self.pid)
@@ -124,9 +129,8 @@ pub(crate) fn launch(namespace: &Netns, launch: Launch<'_>) -> Result<Running> {
     command.envs(launch.environment);
     command.args(&launch.arguments).stdout(log).stderr(errors).current_dir("/").process_group(0);
     let child = command.spawn().with_context(|| format!("start {}", launch.program.display()))?;
-    let pid = child.id();
     // A process that has ended already is noticed by the caller, which waits for its effect.
-    Ok(Running { pid, started: Stat::read(pid).map_or(0, |stat| stat.started) })
+    Ok(Running::of(child.id()))
 }
 
 /// All processes whose main thread is in the namespace of this file, except the calling one.

@@ -6,11 +6,14 @@ use anyhow::{Context, Result};
 use futures::future::LocalBoxFuture;
 use tokio_util::sync::CancellationToken;
 
+use crate::machine::Machine;
 use crate::options::{Command, Format, Options, PodCommand};
 use crate::progress::Progress;
 use crate::state::Directory;
 use crate::up::{self, Wanted};
-use crate::{Request, Topology, cut, down, faults, inside, pod, probe, request, respond, router, status};
+use crate::{
+    Request, Topology, cut, down, faults, inside, load, pod, probe, proxy, request, respond, router, status,
+};
 
 /// Executes the command line.
 ///
@@ -21,13 +24,15 @@ pub fn run(options: Options, stop: CancellationToken) -> LocalBoxFuture<'static,
 }
 
 async fn obey(options: Options, stop: CancellationToken) -> Result<()> {
+    let program = || std::env::current_exe().context("find this program");
     match options.command {
-        Command::Up { topology, nodes, servers, witness, cluster, kubeconfig } => {
+        Command::Up { topology, nodes, servers, witness, runtime, cluster, kubeconfig } => {
             let wanted = Wanted {
                 suite: true,
+                runtime,
                 disks: None,
                 topology: Topology::new(cluster.name.clone(), topology.layout(nodes, servers, witness)?),
-                program: std::env::current_exe().context("find this program")?,
+                program: program()?,
                 kubeconfig_copy: kubeconfig,
                 progress: Progress::new(),
             };
@@ -44,7 +49,15 @@ async fn obey(options: Options, stop: CancellationToken) -> Result<()> {
         }
         Command::Start { cluster, member } => {
             probe::root()?;
-            faults::start(&cluster.name, &member)
+            faults::start(&cluster.name, &member, &program()?)
+        }
+        Command::Reboot { cluster, node } => {
+            probe::root()?;
+            faults::reboot(&cluster.name, &node, &program()?).await
+        }
+        Command::Load { cluster, archive } => {
+            probe::root()?;
+            load::load(&cluster.name, &program()?, &archive, &Progress::new())
         }
         Command::Cut { cluster, between, only } => {
             probe::root()?;
@@ -81,6 +94,8 @@ async fn obey(options: Options, stop: CancellationToken) -> Result<()> {
             probe::root()?;
             down::down(&cluster.name, &Progress::new())
         }
+        Command::Boot { cluster, node } => Machine::of(&cluster.name, &node).boot(),
+        Command::Proxy { cluster } => proxy::run(&cluster.name, stop).await,
         Command::Respond { name, port } => respond::respond(&name, port, stop).await,
         Command::Request { url, source, timeout } => {
             let asked = Request { url, source, timeout: Duration::from_millis(timeout) };

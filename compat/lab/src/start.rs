@@ -8,10 +8,11 @@ use std::time::Duration;
 use anyhow::{Context, Result, bail};
 use tokio::time::Instant;
 
+use crate::machine::Machine;
 use crate::process::{Launch, launch};
 use crate::state::{Directory, State, write_private};
 use crate::up::Wanted;
-use crate::{Disk, Member, Process, Role, ServerClock, host_port, logs, network, ready};
+use crate::{Disk, Member, Process, Role, Runtime, ServerClock, host_port, logs, network, proxy, ready};
 
 /// The time limit for the server, and then for all agents together.
 const PATIENCE: Duration = Duration::from_secs(60);
@@ -225,6 +226,14 @@ pub(crate) fn start_agent(
     node: &Member,
 ) -> Result<()> {
     let name = node.to_string();
+    let mut arguments = Vec::new();
+    if state.runtime != Runtime::None {
+        proxy::start(wanted, directory, state)?;
+        let machine = Machine::of(&state.name, node);
+        machine.power_on(&network::open(&wanted.topology, node)?, &wanted.program, &wanted.progress)?;
+        arguments.extend(machine.exec_arguments());
+        arguments.push(wanted.program.display().to_string());
+    }
     if state.process(Role::Agent, &name).is_some_and(Process::alive) {
         return Ok(());
     }
@@ -232,7 +241,7 @@ pub(crate) fn start_agent(
     addresses.retain(|address| network::has_ipv6() || address.is_ipv4());
     let addresses: Vec<String> = addresses.iter().map(IpAddr::to_string).collect();
     let addresses = addresses.join(",");
-    let arguments = [
+    let agent = [
         "agent",
         "--join",
         &url(wanted, &Member::Server),
@@ -245,7 +254,10 @@ pub(crate) fn start_agent(
         "--state-dir",
         &directory.node_data(&name).display().to_string(),
     ];
-    let arguments = arguments.map(str::to_owned).to_vec();
+    arguments.extend(agent.map(str::to_owned));
+    if state.runtime != Runtime::Auto {
+        arguments.extend(["--runtime".to_owned(), state.runtime.to_string()]);
+    }
     start(wanted, directory, state, Role::Agent, node, arguments, None)
 }
 
@@ -262,6 +274,7 @@ fn start(
     let log = directory.log(role, &member.to_string());
     let environment = match role {
         Role::Apiserver => ServerClock::of(directory, member).environment()?,
+        Role::Agent if state.runtime != Runtime::None => proxy::environment(&wanted.topology, directory)?,
         Role::Agent | Role::Witness | Role::Lb => Vec::new(),
     };
     let how = Launch { program: &wanted.program, arguments, environment, log, listener };

@@ -12,7 +12,7 @@ use anyhow::{Context, Result, bail};
 use nix::fcntl::{Flock, FlockArg};
 use serde::{Deserialize, Serialize};
 
-use crate::{ClusterName, Layout, Member, Process, Role, Running, Topology};
+use crate::{ClusterName, Layout, Member, Process, Role, Running, Runtime, Topology};
 
 /// The parent of all clusters' directories. Like the namespaces, it disappears at the next boot.
 const ROOT: &str = "/run/litek8s/dev";
@@ -40,6 +40,10 @@ pub(crate) struct State {
     pub(crate) layout: Layout,
     /// Whether controllers and agents run.
     pub(crate) suite: bool,
+    #[serde(default = "no_runtime")]
+    pub(crate) runtime: Runtime,
+    /// The proxy through which nodes pull images.
+    pub(crate) proxy: Option<Running>,
     pub(crate) phase: Phase,
     /// The port on the host's 127.0.0.1; 0 until it is bound.
     pub(crate) port: u16,
@@ -48,6 +52,11 @@ pub(crate) struct State {
     pub(crate) processes: Vec<Process>,
     /// Identifies the running build. A different build replaces the processes.
     pub(crate) build: String,
+}
+
+/// The nodes of a cluster that was started before there were pods are only network namespaces.
+fn no_runtime() -> Runtime {
+    Runtime::None
 }
 
 impl State {
@@ -96,8 +105,24 @@ impl Directory {
         self.path.join(member.to_string())
     }
 
+    /// The state directory of a node's agent.
     pub(crate) fn node_data(&self, member: &str) -> PathBuf {
+        let link = self.node_link(member);
+        fs::read_link(&link).unwrap_or(link)
+    }
+
+    /// The state directory of a node's agent, or a link to it if the node has a disk.
+    pub(crate) fn node_link(&self, member: &str) -> PathBuf {
         self.path.join("nodes").join(member)
+    }
+
+    /// Has a directory for each node that runs pods.
+    pub(crate) fn machines(&self) -> PathBuf {
+        self.path.join("machines")
+    }
+
+    pub(crate) fn proxy_password(&self) -> PathBuf {
+        self.path.join("proxy-password")
     }
 
     pub(crate) fn log(&self, role: Role, member: &str) -> PathBuf {
@@ -228,6 +253,8 @@ mod tests {
             name: "demo".parse().unwrap(),
             layout: Layout::homes(),
             suite: true,
+            runtime: Runtime::Auto,
+            proxy: None,
             phase: Phase::Starting,
             port: 0,
             kubeconfig_copy: None,

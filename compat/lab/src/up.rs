@@ -11,7 +11,7 @@ use tokio_util::sync::CancellationToken;
 
 use crate::progress::Progress;
 use crate::state::{Directory, Phase, State};
-use crate::{Topology, down, network, probe, start};
+use crate::{Runtime, Topology, down, network, probe, start};
 
 /// The options of `dev up`.
 #[derive(Debug)]
@@ -22,6 +22,7 @@ pub(crate) struct Wanted {
     pub(crate) kubeconfig_copy: Option<PathBuf>,
     /// Whether controllers and agents run.
     pub(crate) suite: bool,
+    pub(crate) runtime: Runtime,
     /// The size in MiB of a separate disk for each API server, which also gets a clock of its own.
     pub(crate) disks: Option<u32>,
     pub(crate) progress: Progress,
@@ -88,6 +89,10 @@ fn reusable(wanted: &Wanted, directory: &Directory) -> Result<Option<State>> {
     if state.layout != *wanted.topology.layout() {
         bail!("cluster {name} runs with {}: `litek8s dev down --name {name}` first", state.layout);
     }
+    // `auto` accepts whatever the cluster has.
+    if wanted.runtime != Runtime::Auto && wanted.runtime != state.runtime {
+        bail!("cluster {name} runs with --runtime {}: `litek8s dev down --name {name}` first", state.runtime);
+    }
     let names: BTreeSet<String> = Netns::list()?.into_iter().collect();
     let whole =
         state.topology().members().iter().all(|member| names.contains(&state.topology().namespace(member)));
@@ -106,6 +111,8 @@ async fn fresh(wanted: &Wanted, directory: &Directory) -> Result<State> {
         name: name.clone(),
         layout: wanted.topology.layout().clone(),
         suite: wanted.suite,
+        runtime: wanted.runtime,
+        proxy: None,
         phase: Phase::Starting,
         port: 0,
         kubeconfig_copy: None,

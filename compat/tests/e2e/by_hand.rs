@@ -107,8 +107,9 @@ async fn servers_join_by_a_token_and_the_last_one_goes_on_alone() -> Result<()> 
 #[tokio::test]
 async fn a_server_is_a_node_too_and_its_snapshot_takes_the_agents_to_another_machine() -> Result<()> {
     let machines = Machines::new("byhandnode", 3).await?;
-    let server = machines.server(1, "--node-dir DIR/node")?;
-    let agent = "litek8s agent --node-name home --node-ip 192.0.2.2 --state-dir DIR/home --join";
+    let server = machines.server(1, "--node-dir DIR/node --runtime none")?;
+    let agent =
+        "litek8s agent --runtime none --node-name home --node-ip 192.0.2.2 --state-dir DIR/home --join";
     let refused = machines.run(2, &format!("{agent} {FIRST}")).err().context("it needs no token")?;
     ensure!(format!("{refused:#}").contains("give --token-file, --token or LITEK8S_TOKEN"), "{refused:#}");
     let home = machines.start(2, &format!("{agent} {FIRST} --token {}", machines.token("agent")?))?;

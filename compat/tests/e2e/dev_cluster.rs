@@ -33,7 +33,7 @@ pub(crate) fn dev(name: &str, arguments: &[&str]) -> Result<Output> {
     Ok(Command::new(litek8s()?).args(["dev", verb, "--name", name]).args(rest).output()?)
 }
 
-/// Everything of a cluster on this machine: namespaces, processes and files.
+/// Everything of a cluster on this machine: namespaces, processes, cgroups and files.
 pub(crate) fn left_of(name: &str) -> Result<Vec<String>> {
     let mut left = Vec::new();
     let prefix = format!("litek8s-{name}-");
@@ -47,10 +47,14 @@ pub(crate) fn left_of(name: &str) -> Result<Vec<String>> {
     if Path::new(&directory).exists() {
         left.push(directory.clone());
     }
+    let disks = format!("/var/lib/litek8s-dev/{name}");
+    left.extend(Path::new(&disks).exists().then_some(disks));
+    let cgroups = Command::new("find").args(["/sys/fs/cgroup", "-name", &format!("{prefix}*")]).output()?;
+    left.extend(String::from_utf8(cgroups.stdout)?.lines().map(|path| format!("cgroup {path}")));
     for entry in std::fs::read_dir("/proc")?.flatten() {
         let line = std::fs::read(entry.path().join("cmdline")).unwrap_or_default();
         let line = String::from_utf8_lossy(&line).replace('\0', " ");
-        if line.contains(&format!("{directory}/")) {
+        if line.contains(&format!("{directory}/")) || line.ends_with(&format!(" dev proxy --name {name} ")) {
             left.push(format!("process {} {line}", entry.file_name().to_string_lossy()));
         }
     }

@@ -25,6 +25,7 @@ fn start_misinformed(mesh: &Mesh, node: &Member) -> Result<Background> {
     let line = [
         &mesh.cluster.program().display().to_string(),
         "agent",
+        "--runtime=none",
         "--join",
         &server,
         "--token-file",

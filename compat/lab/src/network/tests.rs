@@ -3,7 +3,7 @@
 use super::*;
 use crate::progress::Progress;
 use crate::state::{Directory, Phase, State};
-use crate::{ClusterName, Layout, Segment, down};
+use crate::{ClusterName, Layout, Runtime, Segment, down};
 
 /// A network that is removed when dropped.
 struct Built {
@@ -131,6 +131,8 @@ fn down_removes_the_copied_kubeconfig_only_while_it_is_ours() {
             name: name.clone(),
             layout: Layout::lan(1),
             suite: true,
+            runtime: Runtime::None,
+            proxy: None,
             phase: Phase::Up,
             port: 0,
             kubeconfig_copy: Some(copy.clone()),

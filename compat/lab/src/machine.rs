@@ -1,0 +1,187 @@
+//! What a node that runs pods has besides its network: a disk, cgroups, and mount, cgroup, UTS and IPC namespaces.
+//!
+//! An init process that only sleeps holds the namespaces, so they outlive the agent. No mount of a node is visible on
+//! the host, and all of them end with the node's last process.
+
+mod boot;
+mod cgroups;
+mod hierarchy;
+
+use std::fs::{self, File};
+use std::io::Read;
+use std::os::unix::fs::{DirBuilderExt, symlink};
+use std::os::unix::process::CommandExt;
+use std::path::{Path, PathBuf};
+use std::process::Stdio;
+
+use anyhow::{Context, Result, bail, ensure};
+use litek8s_kernel::Netns;
+use nix::sched::{CloneFlags, setns, unshare};
+use serde::{Deserialize, Serialize};
+
+use self::cgroups::Cgroups;
+use crate::progress::Progress;
+use crate::state::{Directory, write_private};
+use crate::topology::namespace_prefix;
+use crate::{ClusterName, Member, Running};
+
+/// The parent of the nodes' disks. `/run` is no place for images and volumes: it is usually small and `noexec`.
+const DISKS: &str = "/var/lib/litek8s-dev";
+/// The kernel's id of this boot.
+const BOOT_ID: &str = "/proc/sys/kernel/random/boot_id";
+/// The namespaces of a machine, by their names in `/proc/PID/ns`. The mount namespace is entered last.
+const NAMESPACES: [(&str, CloneFlags); 4] = [
+    ("cgroup", CloneFlags::CLONE_NEWCGROUP),
+    ("uts", CloneFlags::CLONE_NEWUTS),
+    ("ipc", CloneFlags::CLONE_NEWIPC),
+    ("mnt", CloneFlags::CLONE_NEWNS),
+];
+
+/// A node's machine, running or not.
+#[derive(Debug)]
+pub(crate) struct Machine {
+    cluster: ClusterName,
+    node: Member,
+    directory: Directory,
+}
+
+/// One boot of a machine. It is saved before the cgroups are created, so that `down` finds them after a crash.
+#[derive(Debug, Serialize, Deserialize)]
+struct Boot {
+    cgroups: Cgroups,
+    /// `None` until the namespaces are complete.
+    init: Option<Running>,
+}
+
+impl Machine {
+    pub(crate) fn of(cluster: &ClusterName, node: &Member) -> Self {
+        Self { cluster: cluster.clone(), node: node.clone(), directory: Directory::of(cluster) }
+    }
+
+    /// The machines of a cluster that were ever booted.
+    pub(crate) fn all(cluster: &ClusterName) -> Vec<Self> {
+        let entries = fs::read_dir(Directory::of(cluster).machines()).into_iter().flatten().flatten();
+        let nodes = entries.filter_map(|entry| entry.file_name().to_str()?.parse().ok());
+        nodes.map(|node| Self::of(cluster, &node)).collect()
+    }
+
+    /// Removes the disks of a cluster whose machines are off.
+    pub(crate) fn remove_disks(cluster: &ClusterName) -> Result<()> {
+        let disks = Path::new(DISKS).join(cluster.as_str());
+        if disks.exists() {
+            fs::remove_dir_all(&disks).with_context(|| format!("remove {}", disks.display()))?;
+            // Fails while another cluster has disks.
+            let _ = fs::remove_dir(DISKS);
+        }
+        Ok(())
+    }
+
+    /// Boots the machine in the node's network namespace, unless it is running.
+    pub(crate) fn power_on(&self, network: &Netns, program: &Path, progress: &Progress) -> Result<()> {
+        if self.load()?.and_then(|boot| boot.init).is_some_and(|init| init.alive()) {
+            return Ok(());
+        }
+        self.power_off()?;
+        self.create_files().with_context(|| format!("create the disk {}", self.disk().display()))?;
+        let name = format!("{}{}", namespace_prefix(&self.cluster), self.node);
+        let mut boot = Boot { cgroups: Cgroups::plan(&name)?, init: None };
+        self.save(&boot)?;
+        if let Err(error) = boot.cgroups.create() {
+            // VIPs and the mesh need no cgroups, and the agent reports that it cannot run pods.
+            progress.say(format!("{} cannot run pods: failed to {error:#}", self.node));
+            std::mem::take(&mut boot.cgroups).remove()?;
+            self.save(&boot)?;
+        }
+        let mut command = network.command(program)?;
+        command.args(["dev", "boot", "--name", self.cluster.as_str(), &self.node.to_string()]);
+        command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::piped());
+        let mut child = command.current_dir("/").process_group(0).spawn().context("start init")?;
+        // Init closes the pipe when it is ready, or writes why it is not and exits.
+        let mut complaint = String::new();
+        child.stderr.take().context("init has no stderr")?.read_to_string(&mut complaint)?;
+        let init = Running::of(child.id());
+        ensure!(complaint.is_empty() && init.alive(), "{} does not boot: {}", self.node, complaint.trim());
+        boot.init = Some(init);
+        self.save(&boot)
+    }
+
+    /// Ends all processes at once and without warning, and removes the cgroups. The disk stays.
+    pub(crate) fn power_off(&self) -> Result<()> {
+        let Some(boot) = self.load()? else { return Ok(()) };
+        boot.cgroups.remove().with_context(|| format!("power {} off", self.node))?;
+        if let Some(init) = boot.init {
+            crate::down::kill(init)?;
+        }
+        Ok(fs::remove_file(self.record())?)
+    }
+
+    /// Moves this process into the machine's cgroups and the calling thread into its namespaces, for an `exec` that
+    /// follows. The working directory stays if the node has it. Does nothing for a member without a machine.
+    pub(crate) fn enter(&self) -> Result<()> {
+        if !self.files().exists() {
+            return Ok(());
+        }
+        let Some(Boot { cgroups, init: Some(init) }) =
+            self.load()?.filter(|boot| boot.init.is_some_and(|init| init.alive()))
+        else {
+            bail!("{} is off: litek8s dev start --name {} {0}", self.node, self.cluster);
+        };
+        let working_directory = std::env::current_dir();
+        cgroups.join_init()?;
+        // Threads share their root and working directory, and setns(2) refuses to change a shared one.
+        unshare(CloneFlags::CLONE_FS)?;
+        for (name, kind) in NAMESPACES {
+            let namespace = File::open(format!("/proc/{}/ns/{name}", init.pid))?;
+            setns(namespace, kind).with_context(|| format!("enter the {name} namespace of {}", self.node))?;
+        }
+        let _ = working_directory.and_then(std::env::set_current_dir);
+        Ok(())
+    }
+
+    /// The arguments with which `litek8s` executes a command, given after them, on this machine.
+    pub(crate) fn exec_arguments(&self) -> [String; 6] {
+        ["dev", "exec", "--name", self.cluster.as_str(), &self.node.to_string(), "--"].map(str::to_owned)
+    }
+
+    fn create_files(&self) -> std::io::Result<()> {
+        let mut builder = fs::DirBuilder::new();
+        builder.recursive(true).mode(0o700);
+        let (state, link) = (self.disk().join("agent"), self.directory.node_link(&self.node.to_string()));
+        // Another cluster's `down` may remove the parent at the same moment.
+        builder.create(&state).or_else(|_| builder.create(&state))?;
+        builder.create(self.files())?;
+        builder.mode(0o755).create(self.disk().join("log"))?;
+        if link.symlink_metadata().is_err() {
+            symlink(&state, link)?;
+        }
+        fs::write(self.boot_id(), fs::read("/proc/sys/kernel/random/uuid")?)
+    }
+
+    fn disk(&self) -> PathBuf {
+        Path::new(DISKS).join(self.cluster.as_str()).join(self.node.to_string())
+    }
+
+    fn files(&self) -> PathBuf {
+        self.directory.machines().join(self.node.to_string())
+    }
+
+    fn boot_id(&self) -> PathBuf {
+        self.files().join("boot_id")
+    }
+
+    fn record(&self) -> PathBuf {
+        self.files().join("boot.json")
+    }
+
+    fn load(&self) -> Result<Option<Boot>> {
+        let path = self.record();
+        match fs::read(&path) {
+            Err(error) if error.kind() == std::io::ErrorKind::NotFound => Ok(None),
+            text => serde_json::from_slice(&text?).with_context(|| format!("read {}", path.display())),
+        }
+    }
+
+    fn save(&self, boot: &Boot) -> Result<()> {
+        write_private(&self.record(), &serde_json::to_vec_pretty(boot)?)
+    }
+}

@@ -1,0 +1,81 @@
+//! `dev boot`: creates a machine's namespaces and mounts, and becomes its init process. It mounts nothing on the host.
+
+use std::fs::{self, File};
+use std::os::fd::AsRawFd;
+use std::os::unix::process::CommandExt;
+use std::path::Path;
+use std::process::{Command, Stdio};
+
+use anyhow::{Context, Result};
+use nix::mount::{MntFlags, MsFlags, mount, umount2};
+use nix::sched::unshare;
+use nix::unistd::sethostname;
+
+use super::{BOOT_ID, Machine, NAMESPACES};
+
+/// The host's named network namespaces, where the agent finds those of `dev pod run`.
+const NETNS: &str = "/run/netns";
+
+impl Machine {
+    /// Replaces this process by the machine's init. Returns only with an error.
+    pub(crate) fn boot(&self) -> Result<()> {
+        let cgroups = self.load()?.context("only `dev up` boots a node")?.cgroups;
+        // The cgroups that a process is in become the roots of its new cgroup namespace.
+        cgroups.join_root()?;
+        unshare(NAMESPACES.iter().map(|(_, kind)| *kind).collect()).context("create namespaces")?;
+        propagate(MsFlags::MS_SLAVE)?;
+        cgroups.delegate()?;
+        sethostname(self.node.to_string())?;
+
+        // A new sysfs shows the node's network devices, and has none of the host's cgroup mounts.
+        let links = super::cgroups::links();
+        umount2("/sys", MntFlags::MNT_DETACH).context("unmount /sys")?;
+        mount_new("sysfs", Path::new("/sys"), "")?;
+        cgroups.mount(&links)?;
+        bind(&self.boot_id(), Path::new(BOOT_ID), MsFlags::empty())?;
+        bind(&self.disk().join("log"), Path::new("/var/log"), MsFlags::empty())?;
+        self.mount_run()?;
+        // As under systemd. The mounts remain slaves of the host's, so nothing propagates out of the node.
+        propagate(MsFlags::MS_SHARED)?;
+
+        let error = Command::new("sleep").arg("infinity").stderr(Stdio::null()).exec();
+        Err(error).context("run sleep")
+    }
+
+    /// Mounts an empty `/run`, and keeps what the node needs of the host's.
+    fn mount_run(&self) -> Result<()> {
+        let open = |path: &Path| File::open(path).with_context(|| format!("open {}", path.display()));
+        let kept = [(self.directory.path(), MsFlags::empty()), (Path::new(NETNS), MsFlags::MS_REC)];
+        let sources = kept.iter().map(|(path, _)| open(path)).collect::<Result<Vec<File>>>()?;
+        // With systemd-resolved or NetworkManager it is a link into /run.
+        let resolver = fs::canonicalize("/etc/resolv.conf").ok().filter(|path| path.starts_with("/run"));
+        let resolver = resolver.and_then(|path| Some((fs::read(&path).ok()?, path)));
+
+        mount_new("tmpfs", Path::new("/run"), "mode=755")?;
+        for ((path, flags), source) in kept.into_iter().zip(sources) {
+            fs::create_dir_all(path)?;
+            bind(Path::new(&format!("/proc/thread-self/fd/{}", source.as_raw_fd())), path, flags)?;
+        }
+        if let Some((text, path)) = resolver {
+            path.parent().map(fs::create_dir_all).transpose()?;
+            fs::write(path, text)?;
+        }
+        Ok(())
+    }
+}
+
+/// Mounts a new file system of a kind that needs no device.
+pub(super) fn mount_new(kind: &str, target: &Path, options: &str) -> Result<()> {
+    mount(Some(kind), target, Some(kind), MsFlags::empty(), Some(options))
+        .with_context(|| format!("mount {kind} ({options}) on {}", target.display()))
+}
+
+fn bind(source: &Path, target: &Path, flags: MsFlags) -> Result<()> {
+    mount(Some(source), target, None::<&str>, MsFlags::MS_BIND | flags, None::<&str>)
+        .with_context(|| format!("bind {}", target.display()))
+}
+
+fn propagate(kind: MsFlags) -> Result<()> {
+    mount(None::<&str>, "/", None::<&str>, kind | MsFlags::MS_REC, None::<&str>)
+        .context("change the propagation of /")
+}

@@ -1,0 +1,157 @@
+//! The nodes' way to registries on the internet: an HTTP CONNECT proxy (RFC 9110 §9.3.6) that listens on the lab's
+//! router and connects from the host's network, which needs no route or rule for it.
+//!
+//! It reaches whatever the host reaches, so it demands a password that only the agents are given, not their pods.
+
+use std::fs;
+use std::net::SocketAddr;
+use std::os::unix::process::CommandExt;
+use std::process::{Command, Stdio};
+use std::time::Duration;
+
+use anyhow::{Context, Result};
+use base64::Engine;
+use base64::prelude::BASE64_STANDARD;
+use subtle::ConstantTimeEq;
+use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader, copy_bidirectional};
+use tokio::net::{TcpListener, TcpStream};
+use tokio::time::timeout;
+use tokio_util::sync::CancellationToken;
+
+use crate::state::{Directory, State, write_private};
+use crate::up::Wanted;
+use crate::{ClusterName, Member, Running, Topology, faults, network};
+
+const PORT: u16 = 3128;
+const USER: &str = "node";
+/// What nodes reach directly: themselves, pods, Services and the networks of the lab.
+const NO_PROXY: &str = "localhost,127.0.0.0/8,::1,.svc,.cluster.local,10.42.0.0/15,10.99.0.0/24,fd42::/15,\
+    192.0.2.0/24,198.18.0.0/16,198.51.100.0/24,203.0.113.0/24,2001:db8::/32";
+/// The longest head of a request, in bytes.
+const MAX_HEAD: u64 = 8192;
+/// The time limit for the head of a request, and then for the connection to its target.
+const TIMEOUT: Duration = Duration::from_secs(20);
+
+/// Starts the cluster's proxy unless it is running. `down` finds it in the router's namespace.
+pub(crate) fn start(wanted: &Wanted, directory: &Directory, state: &mut State) -> Result<()> {
+    if state.proxy.is_some_and(|proxy| proxy.alive()) {
+        return Ok(());
+    }
+    if !directory.proxy_password().exists() {
+        let random = fs::read_to_string("/proc/sys/kernel/random/uuid")?;
+        write_private(&directory.proxy_password(), random.trim().as_bytes())?;
+    }
+    let log = fs::File::options().create(true).append(true).open(directory.path().join("logs/proxy.log"))?;
+    let mut command = Command::new(&wanted.program);
+    command.args(["dev", "proxy", "--name", state.name.as_str()]).current_dir("/").process_group(0);
+    command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(log);
+    state.proxy = Some(Running::of(command.spawn().context("start the proxy")?.id()));
+    directory.save(state)
+}
+
+/// The variables that make an agent use the proxy. Both spellings are set, to override those of the host.
+pub(crate) fn environment(topology: &Topology, directory: &Directory) -> Result<Vec<(&'static str, String)>> {
+    let password = fs::read_to_string(directory.proxy_password()).context("read the proxy's password")?;
+    let url = format!("http://{USER}:{password}@{}", address(topology)?);
+    let proxy = ["HTTPS_PROXY", "https_proxy"].map(|name| (name, url.clone()));
+    Ok([proxy, ["NO_PROXY", "no_proxy"].map(|name| (name, NO_PROXY.to_owned()))].concat())
+}
+
+/// `dev proxy`: serves until `stop` is cancelled.
+pub(crate) async fn run(name: &ClusterName, stop: CancellationToken) -> Result<()> {
+    let (directory, state) = faults::load(name)?;
+    let topology = state.topology();
+    let password = fs::read_to_string(directory.proxy_password())?;
+    // Only the main thread moves. The runtime's workers, and the threads that they start to resolve names, stay on the
+    // host, and a socket belongs to the namespace of the thread that created it.
+    network::open(&topology, &Member::Outside)?.enter()?;
+    let listener = TcpListener::bind(address(&topology)?).await.context("listen")?;
+    let serving = tokio::spawn(serve(listener, BASE64_STANDARD.encode(format!("{USER}:{password}"))));
+    stop.run_until_cancelled(serving).await.unwrap_or(Ok(Ok(())))?
+}
+
+fn address(topology: &Topology) -> Result<SocketAddr> {
+    let router = topology.reached_at(&Member::Outside);
+    Ok(SocketAddr::new(*router.first().context("the router has no address")?, PORT))
+}
+
+async fn serve(listener: TcpListener, credentials: String) -> Result<()> {
+    loop {
+        let (client, _) = listener.accept().await.context("accept a connection")?;
+        let credentials = credentials.clone();
+        tokio::spawn(async move {
+            if let Err(error) = tunnel(client, &credentials).await {
+                tracing::warn!("failed to serve a node: {error:#}");
+            }
+        });
+    }
+}
+
+async fn tunnel(client: TcpStream, credentials: &str) -> Result<()> {
+    let mut client = BufReader::new(client);
+    let head = timeout(TIMEOUT, read_head(&mut client)).await.context("read the request")??;
+    let target = match target(&head, credentials) {
+        Ok(target) => target,
+        Err(status) => return respond(&mut client, status).await,
+    };
+    let connected =
+        timeout(TIMEOUT, TcpStream::connect(target)).await.unwrap_or_else(|late| Err(late.into()));
+    match connected {
+        Ok(mut server) => {
+            respond(&mut client, "200 OK").await?;
+            // A reset by either side is theirs to report.
+            let _ = copy_bidirectional(&mut client, &mut server).await;
+            Ok(())
+        }
+        Err(error) => {
+            respond(&mut client, "502 Bad Gateway").await?;
+            Err(error).with_context(|| format!("connect to {target}"))
+        }
+    }
+}
+
+/// Reads up to the first empty line, or [`MAX_HEAD`] bytes.
+async fn read_head(client: &mut BufReader<TcpStream>) -> Result<String> {
+    let (mut head, mut limited) = (String::new(), client.take(MAX_HEAD));
+    while !head.ends_with("\r\n\r\n") && limited.read_line(&mut head).await? > 0 {}
+    Ok(head)
+}
+
+async fn respond(client: &mut BufReader<TcpStream>, status: &str) -> Result<()> {
+    Ok(client.write_all(format!("HTTP/1.1 {status}\r\n\r\n").as_bytes()).await?)
+}
+
+/// The `HOST:PORT` that a request asks for, or the status with which it is refused.
+fn target<'a>(head: &'a str, credentials: &str) -> Result<&'a str, &'static str> {
+    let mut lines = head.strip_suffix("\r\n\r\n").ok_or("400 Bad Request")?.lines();
+    let request = lines.next().and_then(|line| line.strip_prefix("CONNECT "));
+    let (target, _version) =
+        request.ok_or("501 Not Implemented")?.split_once(' ').ok_or("400 Bad Request")?;
+    let authorized = lines.filter_map(|line| line.split_once(':')).any(|(name, value)| {
+        let given = value.trim().strip_prefix("Basic ").unwrap_or_default();
+        name.eq_ignore_ascii_case("proxy-authorization")
+            && given.as_bytes().ct_eq(credentials.as_bytes()).into()
+    });
+    if authorized {
+        Ok(target)
+    } else {
+        Err("407 Proxy Authentication Required\r\nProxy-Authenticate: Basic")
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_whole_connect_with_the_password_is_served() {
+        let status = |head| target(head, "a2V5").map_err(|status| &status[..3]);
+        let good = "CONNECT registry.test:443 HTTP/1.1\r\nproxy-authorization: Basic a2V5\r\n\r\n";
+        assert_eq!(status(good), Ok("registry.test:443"));
+        assert_eq!(status(good.trim_end()), Err("400"));
+        assert_eq!(status("CONNECT registry.test:443\r\n\r\n"), Err("400"));
+        assert_eq!(status("GET http://registry.test/ HTTP/1.1\r\n\r\n"), Err("501"));
+        assert_eq!(status("CONNECT registry.test:443 HTTP/1.1\r\n\r\n"), Err("407"));
+        assert_eq!(status("CONNECT a:1 HTTP/1.1\r\nProxy-Authorization: Basic a2V\r\n\r\n"), Err("407"));
+    }
+}
