@@ -64,6 +64,8 @@ mod pod_backends;
 mod pods;
 #[path = "e2e/questions.rs"]
 mod questions;
+#[path = "e2e/releases.rs"]
+mod releases;
 #[path = "e2e/reloads.rs"]
 mod reloads;
 #[path = "e2e/repair.rs"]

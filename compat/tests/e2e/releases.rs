@@ -1,0 +1,23 @@
+//! The two promises to every release in `compat/releases`: its command lines keep working, and what it stored opens
+//! whole. `scripts/release_fixture.py` records a release.
+
+#[path = "releases/command_line.rs"]
+mod command_line;
+#[path = "releases/keys.rs"]
+mod keys;
+#[path = "releases/stored.rs"]
+mod stored;
+
+use std::path::PathBuf;
+
+use anyhow::{Result, ensure};
+
+/// The directory of each recorded release.
+fn releases() -> Result<Vec<PathBuf>> {
+    let mut releases = Vec::new();
+    for entry in std::fs::read_dir(concat!(env!("CARGO_MANIFEST_DIR"), "/releases"))? {
+        releases.extend(Some(entry?.path()).filter(|path| path.is_dir()));
+    }
+    ensure!(!releases.is_empty(), "no release is recorded");
+    Ok(releases)
+}

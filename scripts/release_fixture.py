@@ -1,0 +1,214 @@
+"""Records what later versions owe to a release: its command line, and a cluster as it stored it.
+
+    release_fixture.py record NAME BINARY   as root, in a checkout of the release: writes compat/releases/NAME
+    release_fixture.py check                fails if the source has a format version that no fixture has
+
+The tests are in compat/tests/e2e/releases.rs. A fixture holds no private key and no token.
+"""
+
+import base64
+import json
+import os
+import re
+import shutil
+import subprocess
+import sys
+import tempfile
+import time
+from collections.abc import Callable, Iterator
+from pathlib import Path
+from typing import Any
+
+ROOT = Path(__file__).resolve().parent.parent
+RELEASES = ROOT / "compat/releases"
+# The files whose `const VERSION` is written to a disk or sent to another server.
+FORMATS = {
+    "identity": "apiserver/raft/src/identity.rs",
+    "log": "apiserver/raft/src/log/segment.rs",
+    "vote": "apiserver/raft/src/log/vote.rs",
+    "snapshot": "apiserver/raft/src/snapshot/format.rs",
+    "membership": "apiserver/raft/src/membership.rs",
+    "store-entry": "apiserver/store/src/codec/entry.rs",
+    "store-snapshot": "apiserver/store/src/snapshot.rs",
+    "backup": "apiserver/src/servers/backup.rs",
+    "agent-state": "node-agent/src/state.rs",
+    "raft-messages": "apiserver/raft/src/message.rs",
+}
+CLUSTER = Path("/run/litek8s/dev/default")
+VIP = "203.0.113.200"
+PASSPHRASE = "it protects nothing"
+# Resources whose objects expire, or are made again whenever a node returns.
+TRANSIENT = ("events.", "leases.", "componentstatuses.", "vipaddresses.", "certificatesigningrequests.")
+# Kinds that no controller writes.
+UNTOUCHED = {"ConfigMap", "Secret", "Kettle", "Role", "RoleBinding", "ClusterRole", "ServiceAccount", "NetworkPolicy"}
+
+Object = dict[str, Any]
+
+
+def run(*line: str | Path, stdin: str = "") -> str:
+    return subprocess.run(line, input=stdin, stdout=subprocess.PIPE, text=True, check=True).stdout
+
+
+def kubectl(line: str, stdin: str = "") -> str:
+    flags = ["--kubeconfig", str(CLUSTER / "kubeconfig"), "--cache-dir", "/run/kubectl", "--namespace", "kept"]
+    return run(ROOT / ".tools/bin/kubectl", *flags, *line.split(), stdin=stdin)
+
+
+def wait_for(what: str, condition: Callable[[], bool]) -> None:
+    deadline = time.monotonic() + 120
+    while not condition():
+        if time.monotonic() > deadline:
+            sys.exit(f"timed out waiting for {what}")
+        time.sleep(0.2)
+
+
+def format_versions() -> Iterator[str]:
+    for name, path in FORMATS.items():
+        file = ROOT / path
+        found = re.search(r"const VERSION: u\d+ = (\d+);", file.read_text()) if file.exists() else None
+        if not found:
+            sys.exit(f"{path} has no `const VERSION`: correct FORMATS in scripts/release_fixture.py")
+        yield f"{name} {found[1]}"
+
+
+def command_line(binary: Path, *command: str) -> Iterator[str]:
+    """A line for each subcommand, flag and variable in --help. A flag that takes a value is followed by VALUE."""
+    text = run(binary, *command, "--help")
+    words = {f"${variable}" for variable in re.findall(r"\bLITEK8S_[A-Z0-9_]+|(?<=\[env: )[A-Z0-9_]+", text)}
+    for short, long, value in re.findall(r"^ {2,6}(?:(-\w), )?(--[\w-]+)( <)?", text, re.M):
+        words |= {flag + (" VALUE" if value else "") for flag in (short, long) if flag}
+    yield " ".join(["litek8s", *command])
+    yield from (" ".join(["litek8s", *command, word]) for word in sorted(words))
+    commands = text.partition("\nCommands:\n")[2].partition("\n\n")[0]
+    for subcommand in re.findall(r"^  ([a-z][\w-]*)", commands, re.M):
+        if subcommand != "help":
+            yield from command_line(binary, *command, subcommand)
+
+
+def lasting_part(item: Object) -> Object:
+    """What a later version must return of an object. Controllers go on writing the rest."""
+    metadata = item["metadata"]
+    identity = {key: metadata[key] for key in ("namespace", "name", "uid") if key in metadata}
+    part = {"apiVersion": item["apiVersion"], "kind": item["kind"], "metadata": identity}
+    applied = [entry for entry in metadata.get("managedFields", []) if entry["manager"] == "first"]
+    if item["kind"] == "Node":
+        return part | {"spec": {"podCIDRs": item["spec"]["podCIDRs"]}}
+    if metadata["name"] == "kube-root-ca.crt" or not (applied or metadata.get("namespace") == "kept"):
+        del identity["uid"]  # The server's own objects: it may bring them up to date.
+        return part
+    if item["kind"] in UNTOUCHED:
+        return item
+    if not applied:
+        return part | {key: item[key] for key in ("spec", "data") if key in item}
+    metadata["managedFields"] = applied
+    del metadata["resourceVersion"]
+    return {key: value for key, value in item.items() if key != "status"}
+
+
+def write_expected(path: Path) -> None:
+    resources = []
+    for name in kubectl("api-resources --verbs list,create --output name").split():
+        if not f"{name}.".startswith(TRANSIENT):
+            resources.append(name)
+    listed = kubectl(f"get {','.join(resources)} --all-namespaces --show-managed-fields --output json")
+    objects = [lasting_part(item) for item in json.loads(listed)["items"]]
+    path.write_text(json.dumps({"resources": resources, "objects": objects}, indent=1))
+
+
+def remove_secrets(directory: Path) -> list[bytes]:
+    """Puts a placeholder into every file that holds a key or a token. Returns pieces of what they held."""
+    pieces = []
+    for path in directory.rglob("*"):
+        if path.name.endswith((".key", "-token", ".kubeconfig")) and not path.read_text().startswith("placeholder"):
+            pieces.append(max(path.read_bytes().split(), key=len)[-32:])
+            path.write_text(f"placeholder for {path.name}\n")
+    return pieces
+
+
+def store_cluster(binary: Path, out: Path) -> list[bytes]:
+    """Fills a dev cluster, takes a backup, writes some more, and kills it. Returns pieces of its secrets."""
+    run(binary, "dev", "up", "--nodes", "1")
+    apply = "apply --server-side --filename - --field-manager"
+    kubectl(f"{apply} first", (RELEASES / "definitions.yaml").read_text())
+    kubectl("wait --for condition=Established crd/kettles.example.org")
+    kubectl(f"{apply} first", (RELEASES / "objects.yaml").read_text())
+    kubectl(f"{apply} second", "{apiVersion: v1, kind: ConfigMap, metadata: {name: shared}, data: {second: two}}")
+    kubectl('patch kettle one --subresource status --type merge --patch {"status":{"hot":true}}')
+    kubectl("delete kettle held --wait=false")
+    known = CLUSTER / "nodes/node-1/last-known.json"
+    wait_for("the VIP", lambda: known.exists() and VIP in known.read_text() and "office" in known.read_text())
+    wait_for("the pods", lambda: len(kubectl("get pods --output name").split()) == 3)
+    write_expected(out / "backup.json")
+
+    # The server has its keys in memory, and reads the files only to put them into the backup.
+    server = CLUSTER / "server"
+    token = shutil.copy(server / "server-token", "/run/token")
+    secrets = remove_secrets(server)
+    (out / "passphrase").write_text(PASSPHRASE)
+    url = kubectl("config view --output jsonpath={.clusters[0].cluster.server}")
+    save = ["server", "snapshot", "save", "--server", url, "--token-file", token]
+    run(binary, *save, "--passphrase-file", out / "passphrase", out / "backup")
+
+    # The backup has made a snapshot, so these changes are only in the log.
+    kubectl("delete configmap deleted-later")
+    kubectl("create configmap in-the-log --from-literal a=b")
+    kubectl("label kettle one changed=later")
+    write_expected(out / "server.json")
+    run(binary, "dev", "kill", "server")
+    run(binary, "dev", "kill", "node-1")
+    for source, name in ((server, "server"), (CLUSTER / "nodes/node-1", "agent")):
+        shutil.copytree(source, out / name, ignore=shutil.ignore_patterns("*.sock", "*.log"))
+    run(binary, "dev", "down")
+    return secrets + remove_secrets(out)
+
+
+def hide_machine() -> None:
+    """The Node of a fixture does not tell which machine recorded it."""
+    run("mount", "-t", "tmpfs", "tmpfs", "/run")
+    run("ip", "link", "set", "lo", "up")
+    for path, text in (
+        ("/etc/machine-id", "00000000000000000000000000000001"),
+        ("/proc/sys/kernel/random/boot_id", "00000000-0000-4000-8000-000000000001"),
+    ):
+        stand_in = Path("/run", Path(path).name)
+        stand_in.write_text(text + "\n")
+        run("mount", "--bind", stand_in, path)
+
+
+def record(name: str, binary: Path) -> None:
+    fixture = RELEASES / name
+    if fixture.exists():
+        sys.exit(f"{fixture} exists, and a fixture is never recorded again: choose another name")
+    if os.getpid() != 1:
+        # In namespaces of its own, with which every process and mount ends.
+        namespaces = ["--mount", "--net", "--pid", "--fork", "--kill-child", "--mount-proc"]
+        os.execvp("unshare", ["unshare", *namespaces, sys.executable, *sys.argv])
+    hide_machine()
+    with tempfile.TemporaryDirectory() as scratch:
+        out = Path(scratch)
+        secrets = [b"PRIVATE KEY", *store_cluster(binary, out)]
+        for path in out.rglob("*"):
+            content = path.read_bytes() if path.is_file() else b""
+            if any(secret in content or base64.b64encode(secret) in content for secret in secrets):
+                sys.exit(f"{path.relative_to(out)} holds a secret: extend remove_secrets")
+        fixture.mkdir()
+        run("tar", "--numeric-owner", "--sort=name", "-C", out, "-czf", fixture / "stored.tar.gz", ".")
+    (fixture / "cli.txt").write_text("".join(f"{line}\n" for line in command_line(binary)))
+    (fixture / "formats.txt").write_text("".join(f"{line}\n" for line in format_versions()))
+
+
+def check() -> None:
+    recorded = {line for path in RELEASES.glob("*/formats.txt") for line in path.read_text().splitlines()}
+    missing = [version for version in format_versions() if version not in recorded]
+    if missing:
+        sys.exit(f"no fixture has the format {', '.join(missing)}: see Compatibility in CONTRIBUTING.md")
+
+
+if __name__ == "__main__":
+    match sys.argv[1:]:
+        case ["record", name, binary]:
+            record(name, Path(binary).resolve())
+        case ["check"]:
+            check()
+        case _:
+            sys.exit(__doc__)
