@@ -14,8 +14,31 @@ up: ## Build, start a three-node cluster on this machine and show VIPs answering
 
 .PHONY: test
 test: ## Run every test (root: the tests make network namespaces)
-	@scripts/tools.sh test
 	@scripts/test.sh
+
+.PHONY: quick
+quick: ## Run the unit tests of one crate: P=store, and T=name for some of them
+	@[ -n "$(P)" ] || { echo "name a crate: make quick P=store" >&2; exit 2; }
+	@scripts/tools.sh >/dev/null
+	@cargo nextest run --locked -p litek8s-features -p $(if $(filter litek8s%,$(P)),$(P),litek8s-$(P)) --lib $(T)
+
+.PHONY: e2e
+e2e: ## Build the binary and run the end-to-end tests whose name contains T (root): T=vips::
+	@scripts/tools.sh test
+	@cargo build --locked -p litek8s-features -p litek8s
+	@LITEK8S_BIN=$$(scripts/target-dir.sh)/debug/litek8s \
+		cargo nextest run --locked -p litek8s-features -p litek8s-compat --test e2e $(T)
+
+.PHONY: test-long
+test-long: ## Every test with the default timers, then more seeds, more servers and the clusters in the virtual machine
+	@LITEK8S_TEST_DEFAULT_TIMERS=1 scripts/test.sh
+	@cargo test --quiet --locked --workspace --doc
+	@$(MAKE) --no-print-directory sim sim-mesh nemesis soak test-vm STEPS=$(or $(STEPS),600)
+
+.PHONY: build
+build: ## Compile the binary and every test
+	@scripts/tools.sh build
+	@scripts/build.sh
 
 .PHONY: test-vm
 test-vm: ## Test with the kernel's WireGuard in a virtual machine: the devices, then whole clusters
@@ -25,7 +48,6 @@ test-vm: ## Test with the kernel's WireGuard in a virtual machine: the devices, 
 
 .PHONY: soak
 soak: ## Let everything happen to virtual IPs for a long time: STEPS=3600 (a day and more of it), SEED=7 repeats a run
-	@scripts/tools.sh test
 	@LITEK8S_SOAK_STEPS=$(or $(STEPS),3600) LITEK8S_SOAK_SEED=$(or $(SEED),random) \
 		scripts/test.sh --profile soak --no-capture -E 'test(churn_leaves_every_node)'
 
@@ -40,10 +62,14 @@ nemesis: ## Let everything happen to SERVERS=5 real API servers for MINUTES=10, 
 
 .PHONY: sim-mesh
 sim-mesh: ## Simulate the mesh with SIM_SEEDS seeds (5000), or the one of SIM_SEED
-	@SIM_SEEDS=$${SIM_SEEDS:-5000} cargo test --release -q -p litek8s-plan --test simulation -- every_seed
+	@SIM_SEEDS=$${SIM_SEEDS:-5000} cargo test --release -q --locked -p litek8s-plan --test simulation -- every_seed
+
+.PHONY: check
+check: tools ## The checks that need no compiler: format, crate arrows, licences, words, links, chart, Python
+	@scripts/verify.sh --no-compile
 
 .PHONY: verify
-verify: tools ## Read-only gate: format, lints, crate arrows, manifests, licences, words, links
+verify: tools ## Those checks, then generated manifests and clippy; changes nothing
 	@scripts/verify.sh
 
 .PHONY: fix
@@ -53,7 +79,7 @@ fix: ## Rewrite what verify would refuse and a tool can mend
 .PHONY: bench
 bench: ## Measure against the targets, results in bench/results/
 	@scripts/tools.sh bench
-	@cargo build --release -p litek8s -p litek8s-bench
+	@cargo build --release --locked -p litek8s -p litek8s-bench
 	@built=$$(scripts/target-dir.sh)/release; "$$built/litek8s-bench" --binary "$$built/litek8s" $(BENCH_ARGS)
 
 .PHONY: tools

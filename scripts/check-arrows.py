@@ -72,9 +72,20 @@ def problems(packages):
                 yield f"{name} -> {target}: only {OWNERS[target]} names it"
 
 
+def outside_feature_set(packages):
+    """scripts/features names every dependency; otherwise `cargo -p` builds some of them a second time."""
+    ours = {p["name"] for p in packages}
+    named = {d["name"] for p in packages if short(p["name"]) == "features" for d in p["dependencies"]}
+    for package in packages:
+        for dependency in package["dependencies"]:
+            if dependency["name"] not in ours | named:
+                yield f"{short(package['name'])} -> {dependency['name']}: add it to scripts/features/Cargo.toml"
+
+
 def main():
     command = ["cargo", "metadata", "--format-version", "1", "--no-deps", "--offline"]
-    found = sorted(set(problems(json.loads(subprocess.check_output(command))["packages"])))
+    packages = json.loads(subprocess.check_output(command))["packages"]
+    found = sorted({*problems(packages), *outside_feature_set(packages)})
     print("\n".join(found))
     sys.exit(1 if found else 0)
 

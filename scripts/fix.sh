@@ -6,9 +6,11 @@ cd "$(dirname "$0")/.."
 say "clippy --fix"
 cargo clippy --quiet --fix --allow-dirty --allow-staged --workspace --all-targets
 say "manifests"
-cargo run --quiet -p litek8s-crds --example manifests
+cargo build --quiet --workspace --example manifests
+"$(scripts/target-dir.sh)/debug/examples/manifests"
 say "chart"
 PATH="$PWD/.tools/bin:$PATH" python3 scripts/check-chart.py --write
 say "format"
 cargo fmt --all
+scripts/lint-python.sh --fix
 say "done; make verify shows what is left"

@@ -13,7 +13,7 @@ done
 binary=${LITEK8S_BIN:-}
 if [ -z "$binary" ]; then
     say "building the binary"
-    cargo build --quiet --release -p litek8s
+    cargo build --quiet --locked --release -p litek8s
     binary=$(scripts/target-dir.sh)/release/litek8s
 fi
 

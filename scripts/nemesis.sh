@@ -5,10 +5,10 @@ cd "$(dirname "$0")/.."
 . scripts/say.sh
 [ "$(id -u)" = 0 ] || die "the servers get network namespaces: run as root"
 say "building"
-cargo build --quiet --workspace --bins --tests
+scripts/build.sh
 export LITEK8S_BIN="${LITEK8S_BIN:-$(scripts/target-dir.sh)/debug/litek8s}"
 export LITEK8S_NEMESIS_MINUTES="$1" LITEK8S_NEMESIS_SERVERS="$2"
 # Another order every time: a failure names its seed.
 export LITEK8S_NEMESIS_SEED="${LITEK8S_NEMESIS_SEED:-random}"
 say "$2 servers, $1 minutes"
-exec cargo test --quiet --workspace --test e2e -- --nocapture nemesis::
+exec cargo test --quiet --locked --workspace --test e2e -- --nocapture nemesis::

@@ -3,7 +3,7 @@
 set -euo pipefail
 cd "$(dirname "$0")/.."
 . scripts/say.sh
-run() { cargo test --quiet -p litek8s-raft --test sim -- --nocapture --exact "seeds::$1"; }
+run() { cargo test --quiet --locked -p litek8s-features -p litek8s-raft --test sim -- --nocapture --exact "seeds::$1"; }
 if [ "${1:-}" = --seed ]; then
     export LITEK8S_SIM_SEED="$2" LITEK8S_SIM_FACTS=1
     run one_seed

@@ -1,19 +1,40 @@
 #!/usr/bin/env bash
-# Runs every test: nextest for the workspace, the examples in the documentation, and those in a virtual machine.
+# Runs every test: nextest for the workspace, those in a virtual machine, and the examples in doc comments.
+# With arguments it runs only nextest, and passes them on.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 . scripts/say.sh
 [ "$(id -u)" = 0 ] || die "the tests make network namespaces: run as root"
 
-say "building"
-# With the tests: what they ask of a dependency is part of its build, which would be done twice.
-cargo build --quiet --workspace --bins --tests
+log=$(mktemp)
+trap 'rm -f "$log"' EXIT
+
+scripts/tools.sh build
+scripts/tools.sh test >"$log" 2>&1 &
+tools=$!
+status=0
+phase "build" scripts/build.sh || status=$?
+wait "$tools" || status=$?
+cat "$log"
+[ "$status" = 0 ] || exit "$status"
+
 export LITEK8S_BIN="${LITEK8S_BIN:-$(scripts/target-dir.sh)/debug/litek8s}"
-say "testing"
-cargo nextest run --workspace "$@"
-if [ $# = 0 ]; then
-    say "documentation examples"
-    cargo test --quiet --workspace --doc
-    scripts/vm.sh
+if [ $# != 0 ]; then
+    cargo nextest run --locked --workspace "$@"
+    exit
 fi
+
+# The emulated machine needs the processors. It starts together with the tests that only wait (.config/nextest.toml).
+phase "virtual machine" scripts/vm.sh >"$log" 2>&1 &
+vm=$!
+failed=()
+phase "nextest" cargo nextest run --locked --workspace || failed+=(nextest)
+wait "$vm" || failed+=("virtual machine")
+cat "$log"
+
+# rustdoc takes seconds for each library, even one without an example.
+if scripts/doc-examples.sh; then
+    phase "doc examples" cargo test --quiet --locked --workspace --doc || failed+=("doc examples")
+fi
+[ ${#failed[@]} = 0 ] || die "failed: ${failed[*]}"
 say "every test passed"

@@ -1,9 +1,16 @@
 #!/usr/bin/env bash
-# The read-only gate: runs every check, reports every failure, changes nothing.
+# Runs every check, reports every failure, changes nothing. With --no-compile it leaves out those that need the compiler.
 set -uo pipefail
 cd "$(dirname "$0")/.."
 . scripts/say.sh
 export PATH="$PWD/.tools/bin:$PATH"
+# The checks list files with git. An unpacked archive gets an index outside of it.
+if ! git ls-files --error-unmatch Makefile >/dev/null 2>&1; then
+    index=$(mktemp -d)
+    trap 'rm -rf "$index"' EXIT
+    export GIT_DIR=$index GIT_WORK_TREE=$PWD
+    git init --quiet && git add --all --intent-to-add
+fi
 failed=()
 check() { # name, command...
     local name=$1 log
@@ -16,14 +23,18 @@ check() { # name, command...
         failed+=("$name")
     fi
 }
-check "crate arrows" python3 scripts/check-arrows.py
-check "licences and bans" cargo deny --log-level error check licenses bans sources
+check "crate arrows and the feature set" python3 scripts/check-arrows.py
+check "licences and bans" cargo deny --locked --log-level error check licenses bans sources
 check "words and file shape" python3 scripts/check-text.py
 check "links in the documentation" python3 scripts/check-links.py
 check "Helm chart" python3 scripts/check-chart.py
 check "format" cargo fmt --all --check
 check "shell scripts parse" bash -c 'for f in scripts/*.sh .ci/run; do bash -n "$f" || exit 1; done'
-check "generated manifests" cargo test --quiet -p litek8s-crds --test manifests
-check "clippy" cargo clippy --quiet --workspace --all-targets --keep-going -- -D warnings
+check "Python: ruff and mypy" scripts/lint-python.sh
+check "a fixture for every format version" python3 scripts/release_fixture.py check
+if [ "${1:-}" != --no-compile ]; then
+    check "generated manifests" cargo test --quiet --locked --workspace --test manifests
+    check "clippy" cargo clippy --quiet --locked --workspace --all-targets --keep-going -- -D warnings
+fi
 [ ${#failed[@]} = 0 ] || die "failed: ${failed[*]}"
-say "everything verified"
+say "every check passed"

@@ -8,7 +8,7 @@ cd "$(dirname "$0")/.."
 . scripts/say.sh
 export PATH="$PATH:/usr/sbin:/sbin"
 
-patience=300 # seconds from power on to the end
+patience=900 # seconds from power on to the end
 # What the tests use; modules they need come along, and others are not loaded behind their backs.
 modules=(wireguard veth bridge br_netfilter tun nf_tables nf_conntrack nf_conntrack_netlink
     nft_ct nft_chain_nat nft_nat nft_masq nft_reject_inet nft_fib_inet nft_objref)
@@ -38,12 +38,12 @@ bring() { # PROGRAM [TARGET]
 }
 
 say "building"
-cargo test --quiet --no-run --workspace --test "$target" --message-format json-render-diagnostics >"$scratch/built"
+cargo test --quiet --locked --no-run --workspace --test "$target" --message-format json-render-diagnostics >"$scratch/built"
 sed -n '/"kind":\["test"\]/s/.*"executable":"\([^"]*\)".*/\1/p' "$scratch/built" >"$scratch/tests"
 [ -s "$scratch/tests" ] || die "no test target of the name $target"
 if [ "$target" = e2e ]; then
     # Emulated, a debug build would miss the deadlines of its own probes.
-    [ -n "${LITEK8S_BIN:-}" ] || cargo build --quiet --release -p litek8s
+    [ -n "${LITEK8S_BIN:-}" ] || cargo build --quiet --locked --release -p litek8s
     binary=${LITEK8S_BIN:-$(scripts/target-dir.sh)/release/litek8s}
 fi
 

@@ -29,10 +29,13 @@ pub fn litek8s() -> Result<PathBuf> {
         test.parent().and_then(Path::parent).context("the test binary lies in no target directory")?;
     let cargo = std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into());
     let mut build = Command::new(cargo);
-    build.args(["build", "--quiet", "-p", "litek8s"]).current_dir(workspace());
+    build.args(["build", "--quiet", "--locked", "-p", "litek8s"]).current_dir(workspace());
     build.arg("--target-dir").arg(profile.parent().context("no target directory")?);
     if profile.ends_with("release") {
         build.arg("--release");
+    } else {
+        // The dependencies that this test was built with are used again.
+        build.args(["-p", "litek8s-features"]);
     }
     let output = build.output().context("run cargo")?;
     if !output.status.success() {

@@ -6,8 +6,10 @@ use anyhow::{Context, Result};
 
 /// The time limit for a condition on a busy machine. Performance is measured by the `bench` crate, not here.
 pub const PATIENCE: Duration = Duration::from_secs(30);
-/// The interval between two checks.
-const LOOK: Duration = Duration::from_millis(25);
+/// The interval between two checks grows with the time waited, within these limits. A check is often a run of kubectl,
+/// and a long wait would otherwise keep a processor busy.
+const SHORTEST_INTERVAL: Duration = Duration::from_millis(25);
+const LONGEST_INTERVAL: Duration = Duration::from_millis(500);
 
 /// Waits until `condition` returns a value.
 ///
@@ -22,14 +24,14 @@ pub fn eventually<T>(what: &str, condition: impl FnMut() -> Result<T>) -> Result
 /// # Errors
 /// The condition's last error, after `patience`.
 pub fn within<T>(patience: Duration, what: &str, mut condition: impl FnMut() -> Result<T>) -> Result<T> {
-    let end = Instant::now() + patience;
+    let start = Instant::now();
     loop {
         match condition() {
             Ok(value) => return Ok(value),
-            Err(error) if Instant::now() > end => {
+            Err(error) if start.elapsed() > patience => {
                 return Err(error).with_context(|| format!("waited {} s for {what}", patience.as_secs()));
             }
-            Err(_) => std::thread::sleep(LOOK),
+            Err(_) => std::thread::sleep((start.elapsed() / 20).clamp(SHORTEST_INTERVAL, LONGEST_INTERVAL)),
         }
     }
 }

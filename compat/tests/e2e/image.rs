@@ -33,7 +33,8 @@ fn the_image_is_the_binary_and_runs_without_any_right() -> Result<()> {
     let container = buildah(&["from", IMAGE])?;
     let container = container.trim();
     let run = |line: &[&str]| {
-        let as_chart = ["run", "--cap-drop=all", "--user=65532", container, "--"];
+        // Otherwise buildah chooses by what is installed. It prefers crun, which refuses hybrid cgroups.
+        let as_chart = ["run", "--runtime=runc", "--cap-drop=all", "--user=65532", container, "--"];
         buildah(&[&as_chart[..], line].concat())
     };
     ensure!(run(&["/litek8s", "version"])?.starts_with("litek8s "));

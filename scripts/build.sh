@@ -1,0 +1,5 @@
+#!/usr/bin/env bash
+# Compiles the binary and every test, in one run of cargo.
+set -euo pipefail
+cd "$(dirname "$0")/.."
+exec cargo build --quiet --locked --workspace --bins --tests --examples
