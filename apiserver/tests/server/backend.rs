@@ -94,7 +94,8 @@ impl Backend {
             json!({"metadata": {"name": "things"}, "spec": {"ports": [{"name": "https", "port": 443}]}});
         let slice = json!({
             "metadata": {"name": "things", "labels": {"kubernetes.io/service-name": "things"}},
-            "addressType": "IPv4", "endpoints": [{"addresses": ["127.0.0.1"]}],
+            // An endpoint of type IPv4 may not be on loopback.
+            "addressType": "FQDN", "endpoints": [{"addresses": ["127.0.0.1"]}],
             "ports": [{"name": "https", "port": self.address.port()}],
         });
         let api_service = json!({

@@ -1,9 +1,12 @@
 //! Checks of built-in types that need code, most of which look at more than one field.
 
+mod container;
 mod naming;
 mod network;
+mod pod;
 mod relation;
 mod update;
+mod volume;
 mod workload;
 
 use serde_json::Value;
@@ -97,6 +100,44 @@ pub(super) enum Check {
     VolumeUpdate,
     /// A StorageClass keeps its parameters and reclaim policy.
     StorageClassUpdate,
+    /// No component of a path is `..`.
+    NoBacksteps,
+    /// A path is relative and has no `..`.
+    RelativePath,
+    /// A file of a projected volume stays in it and has no reserved name.
+    ProjectedPath,
+    /// The sources of a projected volume write different files.
+    Projections,
+    /// A projected token has a lifetime that can be issued.
+    TokenLifetime,
+    /// The options of mounts fit each other and their container.
+    MountOptions,
+    /// A container that may not gain privileges does not start with them.
+    SecurityContext,
+    /// The names of a container's resources are known.
+    ContainerResources,
+    /// Of the init containers, only sidecars have probes and hooks.
+    InitContainer,
+    /// Ephemeral containers ask for nothing that the pod would have to reserve.
+    EphemeralContainers,
+    /// The downward API offers the field as a variable.
+    VariableField,
+    /// The downward API offers the field as a file.
+    FileField,
+    /// A container's image has no white space around it.
+    TrimmedImage,
+    /// A pod's host ports, namespaces and name servers fit each other.
+    PodSpec,
+    /// The name of a sysctl.
+    SysctlName,
+    /// A single word of resolv.conf.
+    ResolverWord,
+    /// A toleration's operator and effect fit its other fields.
+    Toleration,
+    /// A requirement for nodes has as many values as its operator takes.
+    NodeRequirement,
+    /// An endpoint does not lead to the node itself or its link.
+    EndpointAddress,
 }
 
 impl Check {
@@ -143,6 +184,25 @@ impl Check {
             "claim-update" => Self::ClaimUpdate,
             "volume-update" => Self::VolumeUpdate,
             "storage-class-update" => Self::StorageClassUpdate,
+            "no-backsteps" => Self::NoBacksteps,
+            "relative-path" => Self::RelativePath,
+            "projected-path" => Self::ProjectedPath,
+            "projections" => Self::Projections,
+            "token-lifetime" => Self::TokenLifetime,
+            "mount-options" => Self::MountOptions,
+            "security-context" => Self::SecurityContext,
+            "container-resources" => Self::ContainerResources,
+            "init-container" => Self::InitContainer,
+            "ephemeral-containers" => Self::EphemeralContainers,
+            "variable-field" => Self::VariableField,
+            "file-field" => Self::FileField,
+            "trimmed-image" => Self::TrimmedImage,
+            "pod-spec" => Self::PodSpec,
+            "sysctl-name" => Self::SysctlName,
+            "resolver-word" => Self::ResolverWord,
+            "toleration" => Self::Toleration,
+            "node-requirement" => Self::NodeRequirement,
+            "endpoint-address" => Self::EndpointAddress,
             _ => return None,
         })
     }
@@ -211,6 +271,25 @@ impl Check {
             Self::ClaimUpdate => update::claim(value, before, path, errors),
             Self::VolumeUpdate => update::volume(value, before, path, errors),
             Self::StorageClassUpdate => update::storage_class(value, before, path, errors),
+            Self::NoBacksteps => volume::no_backsteps(value, path, errors),
+            Self::RelativePath => volume::relative_path(value, path, errors),
+            Self::ProjectedPath => volume::projected_path(value, path, errors),
+            Self::Projections => volume::projections(value, path, errors),
+            Self::TokenLifetime => volume::token_lifetime(value, path, errors),
+            Self::MountOptions => volume::mounts(value, object, path, errors),
+            Self::SecurityContext => container::security_context(value, path, errors),
+            Self::ContainerResources => container::resources(value, path, errors),
+            Self::InitContainer => container::init_container(value, path, errors),
+            Self::EphemeralContainers => container::ephemeral_containers(value, object, path, errors),
+            Self::VariableField => container::variable_field(value, path, errors),
+            Self::FileField => container::file_field(value, path, errors),
+            Self::TrimmedImage => container::trimmed_image(value, path, errors),
+            Self::PodSpec => pod::spec(value, path, errors),
+            Self::SysctlName => pod::sysctl_name(value, path, errors),
+            Self::ResolverWord => pod::resolver_word(value, path, errors),
+            Self::Toleration => pod::toleration(value, path, errors),
+            Self::NodeRequirement => pod::node_requirement(value, path, errors),
+            Self::EndpointAddress => network::endpoint_address(value, path, errors),
             Self::ClusterIp => {
                 let was = before.and_then(Value::as_str).unwrap_or("");
                 let kind = object.get("spec").and_then(|spec| spec.get("type")).and_then(Value::as_str);

@@ -1,5 +1,7 @@
 //! Tests of validation.
 
+mod pods;
+
 use serde_json::{Value, json};
 
 use super::*;

@@ -147,7 +147,7 @@ async fn a_service_leads_to_its_ready_endpoints() {
     let made = server.post("/api/v1/namespaces/default/services", service).await;
     assert_eq!(made.code, 201, "{}", made.text);
     let slice = json!({
-        "metadata": {"name": "hook-1", "labels": {"kubernetes.io/service-name": "hook"}}, "addressType": "IPv4",
+        "metadata": {"name": "hook-1", "labels": {"kubernetes.io/service-name": "hook"}}, "addressType": "FQDN",
         "ports": [{"name": "tls", "port": hooks.port}],
         "endpoints": [
             {"addresses": ["127.0.0.9"], "conditions": {"ready": false}},

@@ -1,5 +1,7 @@
 //! Checks of ports and addresses.
 
+use std::net::IpAddr;
+
 use serde_json::Value;
 
 use crate::field::{FieldError, Path};
@@ -74,8 +76,8 @@ fn strictly_within(inner: &str, outer: &str) -> bool {
         let (address, length) = text.split_once('/')?;
         let length: u32 = length.parse().ok()?;
         Some(match address.parse().ok()? {
-            std::net::IpAddr::V4(address) => (true, u128::from(address.to_bits()) << 96, length),
-            std::net::IpAddr::V6(address) => (false, address.to_bits(), length),
+            IpAddr::V4(address) => (true, u128::from(address.to_bits()) << 96, length),
+            IpAddr::V6(address) => (false, address.to_bits(), length),
         })
     };
     let (Some((v4, address, length)), Some((outer_v4, network, outer_length))) = (parse(inner), parse(outer))
@@ -116,11 +118,36 @@ pub(super) fn slice_addresses(slice: &Value, path: &Path<'_>, errors: &mut Vec<F
             endpoint.get("addresses").and_then(Value::as_array).into_iter().flatten().enumerate()
         {
             let address = address.as_str().unwrap_or("");
-            if !of_names && address.parse::<std::net::IpAddr>().is_err() {
+            if !of_names && address.parse::<IpAddr>().is_err() {
                 errors.push(FieldError::invalid(addresses.index(at), address, IP));
+            } else if !of_names {
+                endpoint_address(&address.into(), &addresses.index(at), errors);
             }
         }
     }
+}
+
+/// Every node forwards a Service's traffic to its endpoints. With one of these addresses, whoever may write endpoints
+/// would reach what listens only on the node or its link.
+pub(super) fn endpoint_address(value: &Value, path: &Path<'_>, errors: &mut Vec<FieldError>) {
+    let Some(address) = value.as_str().and_then(|text| text.parse::<IpAddr>().ok()) else { return };
+    let address = address.to_canonical();
+    let (link_local, link_multicast) = match address {
+        IpAddr::V4(four) => (four.is_link_local(), matches!(four.octets(), [224, 0, 0, _])),
+        IpAddr::V6(six) => (six.is_unicast_link_local(), six.segments()[0] & 0xff0f == 0xff02),
+    };
+    let detail = if address.is_unspecified() {
+        format!("may not be unspecified ({address})")
+    } else if address.is_loopback() {
+        "may not be in the loopback range (127.0.0.0/8, ::1/128)".to_owned()
+    } else if link_local {
+        "may not be in the link-local range (169.254.0.0/16, fe80::/10)".to_owned()
+    } else if link_multicast {
+        "may not be in the link-local multicast range (224.0.0.0/24, ff02::/10)".to_owned()
+    } else {
+        return;
+    };
+    errors.push(FieldError::invalid(path, value.clone(), detail));
 }
 
 pub(super) fn external_name(name: &Value, path: &Path<'_>, errors: &mut Vec<FieldError>) {
@@ -133,7 +160,7 @@ pub(super) fn external_name(name: &Value, path: &Path<'_>, errors: &mut Vec<Fiel
 
 pub(super) fn ingress_host(host: &Value, path: &Path<'_>, errors: &mut Vec<FieldError>) {
     let host = host.as_str().unwrap_or("");
-    if host.parse::<std::net::IpAddr>().is_ok() {
+    if host.parse::<IpAddr>().is_ok() {
         errors.push(FieldError::invalid(path, host, "must be a DNS name, not an IP address"));
     }
     let name = host.strip_prefix("*.").unwrap_or(host);

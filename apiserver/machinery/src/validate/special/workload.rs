@@ -78,7 +78,7 @@ pub(super) fn environment_name(value: &Value, path: &Path<'_>, errors: &mut Vec<
     }
 }
 
-fn items<'a>(value: &'a Value, name: &str) -> &'a [Value] {
+pub(super) fn items<'a>(value: &'a Value, name: &str) -> &'a [Value] {
     value.get(name).and_then(Value::as_array).map_or(&[], Vec::as_slice)
 }
 
