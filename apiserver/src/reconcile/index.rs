@@ -9,6 +9,7 @@ use litek8s_machinery::selector::{LabelSelector, Operator, Requirement};
 use litek8s_store::{Event, EventKind, Object, ObjectKey};
 use serde_json::Value;
 
+use super::job;
 use super::kind::Kind;
 use super::nodes::{self, Nodes};
 use super::pod_garbage::{self, Ended};
@@ -29,6 +30,7 @@ pub(super) struct Index {
     related: Related,
     nodes: Nodes,
     ended: Ended,
+    jobs: job::History,
 }
 
 impl Index {
@@ -36,6 +38,7 @@ impl Index {
     ///
     /// Returns true if the rate at which nodes may be tainted has changed.
     pub(super) fn follow(&mut self, event: &Event, now: Timestamp) -> bool {
+        self.jobs.follow(event);
         match event.kind {
             EventKind::Deleted => self.forget(&event.object, now),
             EventKind::Added | EventKind::Modified => self.note(&event.object, now),
@@ -48,6 +51,9 @@ impl Index {
         self.related.note(kind, object);
         if kind == Kind::Pod {
             self.note_pod(object, now);
+        }
+        if kind == Kind::Job {
+            self.jobs.add(&object.meta.uid);
         }
         if kind == Kind::Lease && *object.key.namespace == *nodes::LEASES {
             self.nodes.hear(object, now);
@@ -173,6 +179,11 @@ impl Index {
     /// The heartbeats and zones of nodes.
     pub(super) fn nodes(&self) -> &Nodes {
         &self.nodes
+    }
+
+    /// When the counted pods of Jobs ended.
+    pub(super) fn jobs(&self) -> &job::History {
+        &self.jobs
     }
 
     /// The node that a pod is on.

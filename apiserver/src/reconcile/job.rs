@@ -24,6 +24,7 @@ use super::kind::Kind;
 use super::pod::Pod;
 use super::read;
 use crate::endpoints::metadata;
+pub(super) use backoff::History;
 use count::Count;
 
 /// The finalizer that keeps a pod until its Job has counted it.

@@ -15,9 +15,14 @@ use super::kind::Kind;
 use super::nodes::{Driving, Health, tolerates};
 use super::read::{self, list, text};
 use crate::endpoints::metadata;
+use crate::time::seconds_after;
 
 /// The condition of a pod that is about to be ended by a disruption.
 pub(super) const TARGET: &str = "DisruptionTarget";
+
+/// How long a pod stays that arrives on a node that is tainted already. Its controller may put each replacement on the
+/// same node, and would otherwise do so as fast as the store writes.
+const MIN_STAY_SECONDS: i64 = 10;
 
 /// The writes that a pod needs.
 pub(super) fn decide(facts: &Facts<'_>, object: &Arc<Object>) -> Decision {
@@ -60,18 +65,30 @@ fn unready(node: &Health, pod: &Value, now: Timestamp) -> Option<Action> {
     Some(Action::status(Kind::Pod, changed).noted(Note::warning("NodeNotReady", "Node is not ready")))
 }
 
-/// When the pod's toleration of its node's taints ends: in the past if it does not tolerate them, `None` if it
-/// tolerates them forever.
+/// When the pod's toleration of its node's taints ends; `None` if it tolerates them forever. Tolerations count from the
+/// taint or from the pod's arrival, whichever is later.
 fn end(pod: &Value, driving: &[Driving]) -> Option<Timestamp> {
     let tolerations = list(&pod["spec"]["tolerations"]);
+    let arrival = arrival(pod);
     let ends = driving.iter().filter_map(|taint| {
-        let Some(toleration) = tolerations.iter().find(|toleration| tolerates(toleration, taint)) else {
-            return Some(Timestamp::MIN);
+        let seconds = match tolerations.iter().find(|toleration| tolerates(toleration, taint)) {
+            Some(toleration) => Some(toleration["tolerationSeconds"].as_i64()?.max(0)),
+            None => None,
         };
-        let seconds = toleration["tolerationSeconds"].as_i64()?;
-        Some(taint.since.checked_add(SignedDuration::from_secs(seconds.max(0))).unwrap_or(Timestamp::MAX))
+        Some(match (arrival.filter(|arrival| *arrival > taint.since), seconds) {
+            (Some(arrival), _) => seconds_after(arrival, seconds.unwrap_or(0).max(MIN_STAY_SECONDS)),
+            (None, Some(seconds)) => seconds_after(taint.since, seconds),
+            (None, None) => Timestamp::MIN,
+        })
     });
     ends.min()
+}
+
+/// When the pod was bound to its node, or created on it.
+fn arrival(pod: &Value) -> Option<Timestamp> {
+    let scheduled = condition::find(&pod["status"], "PodScheduled");
+    let bound = scheduled.and_then(|condition| read::time(&condition["lastTransitionTime"]));
+    bound.max(read::time(&pod["metadata"]["creationTimestamp"]))
 }
 
 fn evicted(pod: Value, object: &Arc<Object>, now: Timestamp) -> Vec<Action> {

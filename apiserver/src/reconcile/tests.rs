@@ -36,6 +36,8 @@ pub(super) struct World {
     pub(super) refusal: Option<&'static str>,
     /// Whether the node controllers run. Without them, pods may be bound to nodes that do not exist.
     pub(super) has_nodes: bool,
+    /// The name of an object whose controller does not get to work, as behind a slow webhook.
+    pub(super) stalled: Option<String>,
     /// The writes since the test last cleared the list, for example `create Pod`.
     pub(super) written: Vec<String>,
 }
@@ -50,6 +52,7 @@ impl World {
             made: 0,
             refusal: None,
             has_nodes: false,
+            stalled: None,
             written: Vec::new(),
         }
     }
@@ -280,7 +283,8 @@ impl World {
         let of_nodes = |duty: Duty| matches!(duty, Duty::Node | Duty::TaintEviction | Duty::PodGarbage);
         loop {
             let subject = self.agenda.take(self.now)?;
-            if self.has_nodes || !of_nodes(subject.duty) {
+            let stalled = self.stalled.as_deref() == Some(&*subject.name);
+            if !stalled && (self.has_nodes || !of_nodes(subject.duty)) {
                 return Some(subject);
             }
             self.agenda.done(subject, None, false, self.now);

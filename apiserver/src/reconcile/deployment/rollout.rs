@@ -31,7 +31,7 @@ fn shrink_old(deployment: &Deployment<'_>, new: &Set<'_>) -> Vec<Action> {
         return Vec::new();
     }
     let least = deployment.replicas() - deployment.max_unavailable();
-    let missing = new.replicas() - new.available();
+    let missing = new.replicas() - new.staying();
     let most = deployment.total() - least - missing;
     if most <= 0 {
         return Vec::new();
@@ -43,7 +43,7 @@ fn shrink_old(deployment: &Deployment<'_>, new: &Set<'_>) -> Vec<Action> {
         *size -= broken;
         taken += broken;
     }
-    let available: i64 = deployment.sets.iter().map(Set::available).sum();
+    let available: i64 = deployment.sets.iter().map(Set::staying).sum();
     let mut spare = (available - least).max(0);
     for size in &mut sizes {
         let more = spare.min(*size);

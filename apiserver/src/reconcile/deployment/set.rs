@@ -42,6 +42,12 @@ impl<'a> Set<'a> {
         self.counted("availableReplicas")
     }
 
+    /// The number of available pods that it is going to keep. After a scale-down, its status still counts the pods that
+    /// are about to be deleted.
+    pub(super) fn staying(&self) -> i64 {
+        self.available().min(self.replicas())
+    }
+
     /// Sorts sets by age, the oldest first.
     pub(super) fn age(&self) -> (Option<&str>, &str) {
         (self.object.meta.creation_timestamp.as_deref(), &self.object.key.name)

@@ -247,3 +247,20 @@ fn an_orphan_is_adopted() {
     assert_eq!(world.names(Kind::ReplicaSet).len(), 1);
     assert_eq!(world.get(Kind::ReplicaSet, &set)["metadata"]["ownerReferences"][0]["uid"], "uid-web");
 }
+
+#[test]
+fn pods_that_an_old_set_is_about_to_delete_do_not_count_as_available() {
+    let mut world = world(8, json!({"strategy": {"rollingUpdate": {"maxSurge": 2, "maxUnavailable": 0}}}));
+    set_image(&mut world, "b");
+    world.settle();
+    let old = world.list(Kind::ReplicaSet).into_iter().find(|set| set["spec"]["replicas"] == 8).unwrap();
+    world.stalled = old["metadata"]["name"].as_str().map(str::to_owned);
+    for (ready, pod) in
+        (1..).zip(world.list(Kind::Pod).iter().filter(|pod| pod["status"]["phase"] == "Pending"))
+    {
+        world.run_pod(pod["metadata"]["name"].as_str().unwrap());
+        world.settle();
+        assert_eq!(sets(&world)[0], ("a".to_owned(), 8 - ready));
+    }
+    assert_eq!(sets(&world), pairs(&[("a", 6), ("b", 4)]));
+}

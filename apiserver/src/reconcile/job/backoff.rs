@@ -1,7 +1,11 @@
-//! The delay before failed pods of a Job are replaced, computed from the pods that still exist.
+//! The delay before failed pods of a Job are replaced, computed from its pods and from those that are gone.
+
+use std::collections::BTreeMap;
 
 use jiff::{SignedDuration, Timestamp};
+use litek8s_store::{Event, EventKind};
 
+use super::super::kind::Kind;
 use super::super::pod::Pod;
 use super::{Job, is_tracked, pods};
 
@@ -9,6 +13,49 @@ use super::{Job, is_tracked, pods};
 const FIRST: SignedDuration = SignedDuration::from_secs(10);
 /// The longest delay.
 const LONGEST: SignedDuration = SignedDuration::from_mins(10);
+
+/// From this many failures on, the delay is [`LONGEST`].
+const MAX_FAILURES: usize = 7;
+
+/// When the counted pods of each Job ended, by the Job's UID. A pod that was evicted or preempted is gone as soon as it
+/// is counted, but its replacement has to wait all the same. As upstream, a new leader does not know these pods.
+#[derive(Debug, Default)]
+pub(in crate::reconcile) struct History(BTreeMap<String, Ends>);
+
+#[derive(Debug, Clone, Default)]
+struct Ends {
+    last_success: Option<Timestamp>,
+    /// The latest failures, by the pod's UID.
+    failures: BTreeMap<String, Timestamp>,
+}
+
+impl History {
+    /// Begins to record the pods of a Job.
+    pub(in crate::reconcile) fn add(&mut self, job: &str) {
+        self.0.entry(job.to_owned()).or_default();
+    }
+
+    /// Records a pod whose tracking finalizer the event removes, or forgets a deleted Job.
+    pub(in crate::reconcile) fn follow(&mut self, event: &Event) {
+        let deleted = event.kind == EventKind::Deleted;
+        if deleted && event.object.key.resource == *Kind::Job.resource() {
+            self.0.remove(&event.object.meta.uid);
+        }
+        let Some(before) = event.previous.as_ref().filter(|before| is_tracked(before)) else { return };
+        let ends = before.meta.controller().and_then(|job| self.0.get_mut(&job.uid));
+        let Some(ends) = ends.filter(|_| deleted || !is_tracked(&event.object)) else { return };
+        let pod = Pod::read(before);
+        if pod.status.phase == "Succeeded" {
+            ends.last_success = ends.last_success.max(pod.finished_at());
+        } else if !pod.is_active() {
+            ends.failures.extend(pod.finished_at().map(|at| (before.meta.uid.clone(), at)));
+        }
+        if ends.failures.len() > MAX_FAILURES {
+            let oldest = ends.failures.iter().min_by_key(|(_, at)| **at).map(|(uid, _)| uid.clone());
+            ends.failures.retain(|uid, _| Some(uid) != oldest.as_ref());
+        }
+    }
+}
 
 /// When a new pod may be created after `failures` failures, the latest at `last`.
 fn after(failures: i64, last: Timestamp) -> Timestamp {
@@ -23,13 +70,17 @@ fn after(failures: i64, last: Timestamp) -> Timestamp {
 }
 
 /// When a new pod may be created, given the failures since the last success.
-pub(super) fn of_job(job: &Job<'_>) -> Option<Timestamp> {
+pub(super) fn of_job(job: &Job<'_>, history: &History) -> Option<Timestamp> {
+    let Ends { last_success, mut failures } =
+        history.0.get(&job.object.meta.uid).cloned().unwrap_or_default();
     let won = job.pods.iter().filter(|pod| pod.status.phase == "Succeeded");
-    let success = won.filter_map(Pod::finished_at).max();
+    let success = won.filter_map(Pod::finished_at).max().max(last_success);
     // A surplus pod that was deleted has not failed.
     let has_failed =
         |pod: &&Pod<'_>| pod.status.phase == "Failed" || (job.has_failed(pod) && is_tracked(pod.object));
-    let lost = job.pods.iter().filter(has_failed).filter_map(Pod::finished_at);
+    let present = job.pods.iter().filter(has_failed);
+    failures.extend(present.filter_map(|pod| Some((pod.object.meta.uid.clone(), pod.finished_at()?))));
+    let lost = failures.into_values();
     let since: Vec<Timestamp> = lost.filter(|at| success.is_none_or(|success| *at > success)).collect();
     Some(after(i64::try_from(since.len()).unwrap_or(i64::MAX), since.iter().max().copied()?))
 }

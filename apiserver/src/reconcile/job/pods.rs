@@ -79,7 +79,7 @@ pub(super) fn manage(
     }
     let mut later = |at: Timestamp| *again = Some(again.map_or(at, |known| known.min(at)));
     if job.limit_per_index().is_none()
-        && let Some(at) = backoff::of_job(job).filter(|at| *at > facts.now)
+        && let Some(at) = backoff::of_job(job, facts.index.jobs()).filter(|at| *at > facts.now)
     {
         later(at);
         return Vec::new();

@@ -306,3 +306,26 @@ fn an_adopted_pod_is_tracked_and_a_released_one_is_not() {
     assert!(stray["metadata"]["finalizers"].is_null() && stray["metadata"]["ownerReferences"].is_null());
     assert_eq!(active(&world).len(), 2);
 }
+
+#[test]
+fn pods_that_are_deleted_and_gone_are_waited_after_too() {
+    let mut world = world(json!({"completions": 2}));
+    let delete = |world: &mut World| {
+        let pod = active(world)[0].clone();
+        world.delete(Kind::Pod, &pod);
+        world.settle();
+        assert!(world.find(Kind::Pod, &pod).is_none() && active(world).is_empty());
+    };
+    for wait in [10, 20, 40] {
+        delete(&mut world);
+        assert_eq!(world.waits(), Some(wait));
+        world.pass(i64::try_from(wait).unwrap());
+    }
+    assert_eq!(status(&world)["failed"], 3);
+    let pod = active(&world)[0].clone();
+    end(&mut world, &pod, 0);
+    world.delete(Kind::Pod, &pod);
+    world.pass(1);
+    delete(&mut world);
+    assert_eq!(world.waits(), Some(10), "a success resets the delay, also when its pod is gone");
+}

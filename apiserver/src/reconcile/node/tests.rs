@@ -250,3 +250,35 @@ fn a_pod_of_a_node_that_is_off_has_failed_though_a_finalizer_keeps_it() {
     world.settle();
     assert_eq!(world.get(Kind::Pod, "p")["status"]["phase"], "Failed");
 }
+
+#[test]
+fn a_pod_that_arrives_on_a_tainted_node_gets_its_own_time() {
+    let mut world = world();
+    node(&mut world, "n1");
+    world.edit_in("", Kind::Node, "n1", |node| {
+        node["spec"] = json!({"taints": [{"key": "away", "effect": "NoExecute", "timeAdded": "2023-12-31T00:00:00Z"}]});
+    });
+    let tolerant =
+        json!([{"key": "away", "operator": "Exists", "effect": "NoExecute", "tolerationSeconds": 60}]);
+    pod(&mut world, "intolerant", "n1", json!([]));
+    pod(&mut world, "tolerant", "n1", tolerant.clone());
+    pod(&mut world, "bound-later", "", tolerant);
+    let evicted = |world: &World| {
+        let is_evicted = |name| world.get(Kind::Pod, name)["metadata"]["deletionTimestamp"].is_string();
+        ["intolerant", "tolerant", "bound-later"].map(is_evicted)
+    };
+    world.settle();
+    assert_eq!(evicted(&world), [false, false, false]);
+    live(&mut world, 50, &["n1"]);
+    assert_eq!(evicted(&world), [true, false, false]);
+    let scheduled =
+        json!({"type": "PodScheduled", "status": "True", "lastTransitionTime": metadata::time(world.now)});
+    world.edit(Kind::Pod, "bound-later", |pod| {
+        pod["spec"]["nodeName"] = json!("n1");
+        pod["status"]["conditions"] = json!([scheduled]);
+    });
+    live(&mut world, 50, &["n1"]);
+    assert_eq!(evicted(&world), [true, true, false]);
+    live(&mut world, 10, &["n1"]);
+    assert_eq!(evicted(&world), [true, true, true]);
+}

@@ -116,7 +116,8 @@ fn is_first_unavailable(facts: &Facts<'_>, set: &Set<'_>, member: &Member<'_>) -
     first.is_some_and(|first| first.ordinal == member.ordinal)
 }
 
-/// Deletes pods of an old revision, the highest ordinal first, within the limit of unavailable pods.
+/// Deletes pods of an old revision, the highest ordinal first, within the limit of unavailable pods. One that is
+/// unavailable already is deleted in any case: that costs nothing, and it may never recover by itself.
 fn update(facts: &Facts<'_>, set: &Set<'_>) -> Vec<Action> {
     let wanted: Vec<&Member<'_>> =
         set.members.iter().filter(|member| set.is_in_range(member.ordinal)).collect();
@@ -128,5 +129,8 @@ fn update(facts: &Facts<'_>, set: &Set<'_>) -> Vec<Action> {
     let old = wanted.into_iter().rev().filter(|member| {
         member.ordinal >= first && member.revision() != set.update.name() && !member.is_terminating()
     });
-    old.take(room).map(|member| delete(set, member)).collect()
+    let (broken, working): (Vec<_>, Vec<_>) =
+        old.partition(|member| member.is_unavailable(set.min_ready_seconds(), facts.now));
+    let replaced = broken.into_iter().chain(working.into_iter().take(room));
+    replaced.take(BURST).map(|member| delete(set, member)).collect()
 }

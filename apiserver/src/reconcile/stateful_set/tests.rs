@@ -263,3 +263,17 @@ fn pods_are_adopted_by_name_and_labels() {
     let labels = world.get(Kind::Pod, "db-0")["metadata"]["labels"].clone();
     assert_eq!(labels["statefulset.kubernetes.io/pod-name"], "db-0");
 }
+
+#[test]
+fn a_parallel_set_replaces_a_broken_pod_of_an_old_revision_and_no_working_one_meanwhile() {
+    let mut world = world(3, json!({"podManagementPolicy": "Parallel"}));
+    world.live();
+    set_image(&mut world, "broken");
+    end_marked(&mut world);
+    assert_eq!(images(&world), ["a", "a", "broken"]);
+    set_image(&mut world, "mended");
+    end_marked(&mut world);
+    assert_eq!(images(&world), ["a", "a", "mended"]);
+    world.live();
+    assert_eq!(images(&world), ["mended"; 3]);
+}
