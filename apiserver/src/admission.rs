@@ -14,6 +14,7 @@ mod limits;
 mod matching;
 mod mutation;
 mod namespace;
+mod node_restriction;
 mod pod_security;
 mod policy;
 mod priority;
@@ -38,6 +39,7 @@ pub(crate) use attributes::{Attributes, Operation};
 pub(crate) use mutation::{MutatingBindings, MutatingPolicies};
 pub(crate) use namespace::check_home;
 pub(crate) use policy::Policies;
+pub(crate) use priority::SYSTEM as SYSTEM_PRIORITIES;
 pub(crate) use protection::{CLAIM_PROTECTION, VOLUME_PROTECTION};
 pub(crate) use webhook::WebhookConfigurations;
 
@@ -85,6 +87,8 @@ pub(crate) async fn mutate(attributes: &Attributes<'_>, object: &mut Value) -> R
 }
 
 async fn change(attributes: &Attributes<'_>, object: &mut Value) -> Result<bool, Failure> {
+    // Before any mutation: a node answers for what it sent, not for what a webhook made of it.
+    node_restriction::admit(attributes, Some(object))?;
     built_in(attributes, object)?;
     let changed = !attributes.is_of_other_kind() && ask(attributes, object, built_in).await?;
     counted(attributes, "NodeRestriction", ADMIT, || own_of_node(attributes.cx, attributes.old, object))?;
@@ -143,6 +147,7 @@ async fn check(attributes: &Attributes<'_>, object: Option<&Value>) -> Result<()
         counted(attributes, "NamespaceLifecycle", ADMIT, || {
             namespace::admit_delete(attributes.cx, attributes.name)
         })?;
+        counted(attributes, "NodeRestriction", ADMIT, || node_restriction::admit(attributes, None))?;
     }
     if deletes && !attributes.is_of_other_kind() {
         let mut rounds = Rounds::default();
@@ -173,6 +178,7 @@ async fn be_judged(attributes: &Attributes<'_>, object: Option<&Value>) -> Resul
 /// Both phases for a subresource whose request body is of another kind than the object: stream options, a Scale, a
 /// Binding, an Eviction.
 pub(crate) async fn body(attributes: &Attributes<'_>, body: &mut Value) -> Result<(), Failure> {
+    node_restriction::admit(attributes, Some(body))?;
     let started = Instant::now();
     let asked = ask(attributes, body, |_, _| Ok(())).await;
     attributes.step(ADMIT, asked.is_err(), started.elapsed());

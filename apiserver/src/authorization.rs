@@ -13,15 +13,19 @@ mod rule;
 use std::sync::{PoisonError, RwLock};
 
 use litek8s_machinery::gvk::GroupResource;
+use litek8s_machinery::selector::FieldSelector;
 use litek8s_machinery::status::Status;
 use litek8s_store::{Revision, View};
 
 pub use aggregation::run as aggregate_cluster_roles;
 pub use index::{Grant, RoleRef};
+pub(crate) use node::graph::{MIRROR, claim_name, first_reference};
 pub use rule::PolicyRule;
 
+use crate::node_index::NodeIndex;
 use crate::request::{MASTERS, RequestInfo, UserInfo};
 use index::Index;
+use node::graph::Graph;
 
 /// The API group of roles and bindings.
 pub const RBAC_GROUP: &str = "rbac.authorization.k8s.io";
@@ -84,6 +88,8 @@ impl Decision {
 #[derive(Debug, Default)]
 pub struct Authorizer {
     cached: RwLock<Cached>,
+    /// The pods of each node. Lists by `spec.nodeName` read it too.
+    pub(crate) node_index: NodeIndex,
 }
 
 #[derive(Debug, Default)]
@@ -96,12 +102,24 @@ struct Cached {
 impl Authorizer {
     /// Decides whether `user` may do what `wanted` describes, by the roles and bindings of `view`.
     pub fn authorize(&self, user: &UserInfo, wanted: &Attributes<'_>, view: &View) -> Decision {
+        self.authorize_with_selector(user, wanted, &FieldSelector::everything(), view)
+    }
+
+    /// Like [`Self::authorize`], for a request that is limited to the objects that `fields` selects. A node may list
+    /// and watch pods only with a selector for its own name.
+    pub fn authorize_with_selector(
+        &self,
+        user: &UserInfo,
+        wanted: &Attributes<'_>,
+        fields: &FieldSelector,
+        view: &View,
+    ) -> Decision {
         if user.in_group(MASTERS) {
             return Decision::Allow(String::new());
         }
         let mut denial = String::new();
         if let Some(name) = user.node_name() {
-            match node::authorize(name, wanted, view) {
+            match node::authorize(&Graph { node: name, view, index: &self.node_index }, wanted, fields) {
                 Decision::Allow(reason) => return Decision::Allow(reason),
                 Decision::Deny(reason) => denial = reason,
             }

@@ -59,6 +59,7 @@ pub async fn ensure(api: &Api, term: u64) -> Result<(), BootstrapError> {
     let wanted: Vec<Wanted> = objects::namespaces()
         .into_iter()
         .chain(roles::all())
+        .chain(objects::priority_classes())
         .chain(objects::service_cidr(api))
         .chain(objects::api_service(api))
         .chain(front_proxy::extension_authentication(api))

@@ -17,6 +17,7 @@ use futures::FutureExt;
 use http::HeaderMap;
 use http::header::{CACHE_CONTROL, HeaderName, HeaderValue, RETRY_AFTER, WARNING};
 use hyper::body::{Body, Incoming};
+use litek8s_machinery::selector::FieldSelector;
 use litek8s_machinery::status::{Reason, Status};
 use litek8s_store::View;
 use tokio::time::Instant;
@@ -208,7 +209,7 @@ impl Pass {
             inflight::enter(flow_control, &self.info, &user, flow.as_deref(), patience, &stack.api.metrics)
                 .await?;
         let wanted = Attributes::from(&self.info);
-        let decision = stack.api.authorizer.authorize(&user, &wanted, &view);
+        let decision = self.authorize(&user, &wanted, &view).await?;
         self.recording.iter().for_each(|recording| recording.decided(&decision));
         if let Decision::Deny(reason) = decision {
             return Err(Authorizer::forbidden(&user, &wanted, &reason));
@@ -226,6 +227,27 @@ impl Pass {
         tokio::time::timeout_at(deadline, routed)
             .await
             .map_err(|_| Status::timeout("request did not complete within the allotted timeout"))
+    }
+
+    async fn authorize(
+        &self,
+        user: &UserInfo,
+        wanted: &Attributes<'_>,
+        view: &View,
+    ) -> Result<Decision, Status> {
+        let Api { authorizer, replica, .. } = &*self.stack.api;
+        if user.node_name().is_none() || !wanted.is_resource {
+            return Ok(authorizer.authorize(user, wanted, view));
+        }
+        // The handler refuses a selector that cannot be parsed.
+        let fields = FieldSelector::parse(self.info.query.get("fieldSelector").unwrap_or_default());
+        let fields = fields.unwrap_or_default();
+        let decision = authorizer.authorize_with_selector(user, wanted, &fields, view);
+        if decision.allowed() {
+            return Ok(decision);
+        }
+        // The node may have learned of a new pod from another server, so only the newest state can deny.
+        Ok(authorizer.authorize_with_selector(user, wanted, &fields, &newest(replica).await?))
     }
 
     /// Starts the audit event of the request. The bodies of joining machines are not recorded.

@@ -21,6 +21,7 @@ pub mod join;
 pub mod kubeconfig;
 mod lifecycle;
 pub mod metrics;
+mod node_index;
 pub mod options;
 mod reconcile;
 pub mod registry;

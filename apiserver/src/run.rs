@@ -131,6 +131,7 @@ impl Server {
             dialer: Dialer::new(api.clone()),
             shutdown: CancellationToken::new(),
         });
+        api.streams.dial_kubelets(authority.clone());
         // Custom resources in a recovered store are served from the first request on.
         extensions::load(&api);
         let seats = options.max_requests_inflight.saturating_add(options.max_mutating_requests_inflight);

@@ -7,6 +7,7 @@
 //!                                            └── HTTP/2 ──► the server that the agent dialled ──► agent
 //! ```
 //! Data is never buffered beyond the flow-control windows and one message, so a slow reader slows the writer down.
+//! Only an upstream kubelet is dialled by the server.
 
 mod client;
 mod connect;
@@ -27,6 +28,7 @@ mod websocket;
 use std::sync::Arc;
 
 use http::HeaderMap;
+use litek8s_daemon::pki::Authority;
 use litek8s_daemon::streams;
 use litek8s_machinery::gvk::GroupResource;
 use litek8s_machinery::status::Status;
@@ -42,6 +44,7 @@ use crate::response::{Failure, Response};
 
 pub(crate) use dialer::{Dialer, Link};
 pub(crate) use messages::Messages;
+pub(crate) use proxy::kubelet::KUBELET_CLIENT;
 pub(crate) use upgrade::splice;
 
 /// The connections of node agents, and the tasks that serve upgraded connections.
@@ -49,6 +52,7 @@ pub(crate) use upgrade::splice;
 pub struct Streams {
     nodes: nodes::Nodes,
     relay: relay::Relay,
+    signer: proxy::kubelet::Signer,
     tasks: TaskTracker,
 }
 
@@ -56,6 +60,12 @@ impl Streams {
     /// Enables relaying: nodes that are connected to other servers are reached through these from now on.
     pub(crate) fn ask_others(&self, connector: tokio_rustls::TlsConnector) {
         self.relay.open(connector);
+    }
+
+    /// Enables streams to upstream kubelets, which get client certificates of this CA.
+    pub(crate) fn dial_kubelets(&self, authority: Arc<Authority>) {
+        // Called only once, so this cannot fail.
+        let _ = self.signer.0.set(authority);
     }
 
     /// Waits until all streams have ended. They are cancelled when the server drains.

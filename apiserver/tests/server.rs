@@ -23,12 +23,16 @@ mod crowding;
 mod definitions;
 #[path = "server/flow_control.rs"]
 mod flow_control;
+#[path = "server/kubelet.rs"]
+mod kubelet;
 #[path = "server/limits.rs"]
 mod limits;
 #[path = "server/losses.rs"]
 mod losses;
 #[path = "server/metrics.rs"]
 mod metrics;
+#[path = "server/node_rights.rs"]
+mod node_rights;
 #[path = "server/protobuf.rs"]
 mod protobuf;
 #[path = "server/restart.rs"]

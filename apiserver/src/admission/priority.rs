@@ -9,7 +9,7 @@ use crate::endpoints::metadata;
 use crate::response::Failure;
 
 /// The PriorityClasses that exist in every cluster, even before their objects have been created.
-const SYSTEM: [(&str, i64); 2] =
+pub(crate) const SYSTEM: [(&str, i64); 2] =
     [("system-cluster-critical", 2_000_000_000), ("system-node-critical", 2_000_001_000)];
 
 /// Resolves the PriorityClass of a new pod. Updates keep the priority that was resolved then.

@@ -6,12 +6,13 @@ use litek8s_machinery::status::Status;
 use litek8s_store::{GroupResource as StoreResource, ObjectKey};
 use serde_json::{Value, json};
 
+use crate::authorization::MIRROR;
 use crate::endpoints::{metadata, random_name};
 use crate::response::Failure;
 use crate::strategy::WriteContext;
 
-/// The annotation of mirror pods, which kubelets create for static pods. They have no ServiceAccount.
-const MIRROR: &str = "kubernetes.io/config.mirror";
+/// The beginning of the token volume's name.
+const VOLUME_PREFIX: &str = "kube-api-access-";
 /// Where containers find the token, the CA bundle and their namespace.
 const MOUNT_PATH: &str = "/var/run/secrets/kubernetes.io/serviceaccount";
 /// The requested lifetime of a token in seconds: an hour plus seven seconds, which marks it as the default
@@ -21,6 +22,7 @@ const TOKEN_SECONDS: u32 = 3607;
 /// Sets the ServiceAccount of a new pod (`default` unless it names one) and mounts its token; 403 if the account does
 /// not exist.
 pub(super) fn admit_create(cx: &WriteContext<'_>, object: &mut Value) -> Result<(), Failure> {
+    // A mirror pod has no ServiceAccount.
     if metadata::field(object, "annotations").is_some_and(|a| a.get(MIRROR).is_some()) {
         return Ok(());
     }
@@ -63,7 +65,11 @@ pub(super) fn admit_create(cx: &WriteContext<'_>, object: &mut Value) -> Result<
 
 /// Adds the token volume and mounts it into every container that has no other mount at that path.
 fn mount_token(spec: &mut Value) {
-    let name = random_name("kube-api-access-");
+    // The plugin runs again after a webhook has added a container.
+    let mut names =
+        spec["volumes"].as_array().into_iter().flatten().filter_map(|volume| volume["name"].as_str());
+    let existing = names.find(|name| name.starts_with(VOLUME_PREFIX)).map(str::to_owned);
+    let name = existing.clone().unwrap_or_else(|| random_name(VOLUME_PREFIX));
     let mut used = false;
     for list in ["initContainers", "containers"] {
         for container in spec[list].as_array_mut().into_iter().flatten() {
@@ -76,7 +82,7 @@ fn mount_token(spec: &mut Value) {
             used = true;
         }
     }
-    if !used {
+    if !used || existing.is_some() {
         return;
     }
     let volume = json!({"name": name, "projected": {"defaultMode": 420, "sources": [
@@ -104,6 +110,10 @@ mod tests {
         assert_eq!(spec["volumes"].as_array().map(Vec::len), Some(1));
         assert_eq!(spec["containers"][0]["volumeMounts"][0]["name"], spec["volumes"][0]["name"]);
         assert_eq!(spec["containers"][1]["volumeMounts"][0]["name"], "own");
+        spec["containers"].as_array_mut().unwrap().push(json!({"name": "injected"}));
+        mount_token(&mut spec);
+        assert_eq!(spec["volumes"].as_array().map(Vec::len), Some(1));
+        assert_eq!(spec["containers"][2]["volumeMounts"], spec["containers"][0]["volumeMounts"]);
         let mut own = json!({"containers": [{"name": "b", "volumeMounts": [{"name": "own", "mountPath": MOUNT_PATH}]}]});
         mount_token(&mut own);
         assert!(own.get("volumes").is_none_or(Value::is_null));

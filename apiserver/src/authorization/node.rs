@@ -1,16 +1,20 @@
-//! The node authorizer and the checks of NodeRestriction: a node may read what its agent needs, and write only
-//! objects that belong to it.
+//! The node authorizer: a node may read what its agent or kubelet needs for its own pods, and write only objects that
+//! belong to it. What a request's path cannot tell is checked at admission: for Nodes and Leases here, for the rest by
+//! the `NodeRestriction` plugin.
 
-mod graph;
+pub(super) mod graph;
 
 use litek8s_daemon::streams;
 use litek8s_machinery::gvk::GroupResource;
+use litek8s_machinery::selector::FieldSelector;
 use litek8s_machinery::status::Status;
 use litek8s_store::{ObjectKey, View};
 use serde_json::Value;
 
 use super::{Attributes, Authorizer, Decision};
+use crate::node_index::NODE_NAME;
 use crate::request::UserInfo;
+use graph::Graph;
 
 /// The namespace of the nodes' Leases.
 const LEASE_NAMESPACE: &str = "kube-node-lease";
@@ -18,6 +22,9 @@ const LEASE_NAMESPACE: &str = "kube-node-lease";
 const AGENT_LEASE: (&str, &str) = ("kube-system", "netwrangler-agent.");
 /// The API group of the VIP resources.
 const VIP_GROUP: &str = "netwrangler.dev";
+/// The API groups of storage and of dynamic resource allocation.
+const STORAGE: &str = "storage.k8s.io";
+const DEVICES: &str = "resource.k8s.io";
 /// Labels that decide which traffic or workloads a node carries; only administrators may set them.
 const PROTECTED_LABELS: [&str; 1] = ["litek8s.dev/relay"];
 /// The domains of labels with a meaning in Kubernetes, subdomains included. Nodes may not set these labels, with the
@@ -40,8 +47,9 @@ const KUBELET_LABELS: [&str; 11] = [
     "beta.kubernetes.io/arch",
 ];
 
-/// Decides whether the node named `node` may do this; a denial has a reason.
-pub(super) fn authorize(node: &str, wanted: &Attributes<'_>, view: &View) -> Decision {
+/// Decides whether the node of `graph` may do this to the objects that `fields` selects; a denial has a reason.
+pub(super) fn authorize(graph: &Graph<'_>, wanted: &Attributes<'_>, fields: &FieldSelector) -> Decision {
+    let Graph { node, view, .. } = *graph;
     if !wanted.is_resource {
         return match streams::node_of(wanted.path) {
             Some(own) if own == node && wanted.verb == "get" => Decision::Allow(format!("node {node:?}")),
@@ -53,7 +61,22 @@ pub(super) fn authorize(node: &str, wanted: &Attributes<'_>, view: &View) -> Dec
     let read = matches!(wanted.verb, "get" | "list" | "watch");
     let write = matches!(wanted.verb, "update" | "patch");
     match (wanted.group, wanted.resource, wanted.subresource) {
+        // Upstream shows a node only itself, but the mesh needs every node.
         (VIP_GROUP, _, "") | ("", "nodes", "") if read => allow(),
+        ("", "services", "") | ("node.k8s.io", "runtimeclasses", "") | (STORAGE, "csidrivers", "")
+            if read =>
+        {
+            allow()
+        }
+        ("certificates.k8s.io", "clustertrustbundles", "") if read => allow(),
+        ("", "endpoints", "") if wanted.verb == "get" => allow(),
+        // With these, a kubelet authenticates and authorizes its own clients.
+        ("authentication.k8s.io", "tokenreviews", "")
+        | ("authorization.k8s.io", "subjectaccessreviews" | "localsubjectaccessreviews", "")
+            if wanted.verb == "create" =>
+        {
+            allow()
+        }
         (VIP_GROUP, "vipaddresses", "status") if write => {
             if holds_vip(node, wanted, view) {
                 allow()
@@ -73,7 +96,24 @@ pub(super) fn authorize(node: &str, wanted: &Attributes<'_>, view: &View) -> Dec
             }
         }
         ("coordination.k8s.io", "leases", "") => lease(node, wanted),
-        ("", "secrets" | "configmaps" | "persistentvolumeclaims", "") => referred(node, wanted, view),
+        ("", "pods", "") if read => own_pods(graph, wanted, fields),
+        // `NodeRestriction` checks whose pod it is.
+        ("", "pods", "" | "eviction") if wanted.verb == "create" => allow(),
+        ("", "pods", "") if wanted.verb == "delete" => allow(),
+        ("", "pods", "status") if write => allow(),
+        ("", "secrets" | "configmaps" | "persistentvolumeclaims", "") => referred(graph, wanted),
+        ("", "persistentvolumes", "") if read => related(graph, wanted),
+        ("", "persistentvolumeclaims", "status") if write || wanted.verb == "get" => related(graph, wanted),
+        ("", "serviceaccounts", "token") if wanted.verb == "create" => related(graph, wanted),
+        ("", "serviceaccounts", "")
+        | (STORAGE, "volumeattachments", "")
+        | (DEVICES, "resourceclaims", "")
+            if wanted.verb == "get" =>
+        {
+            related(graph, wanted)
+        }
+        (STORAGE, "csinodes", "") => csi_node(node, wanted),
+        (DEVICES, "resourceslices", "") => resource_slices(graph, wanted, fields),
         ("" | "events.k8s.io", "events", "") if matches!(wanted.verb, "create" | "update" | "patch") => {
             allow()
         }
@@ -82,17 +122,53 @@ pub(super) fn authorize(node: &str, wanted: &Attributes<'_>, view: &View) -> Dec
 }
 
 /// A node may read Secrets, ConfigMaps and PersistentVolumeClaims that its pods refer to, one at a time by name.
-fn referred(node: &str, wanted: &Attributes<'_>, view: &View) -> Decision {
+fn referred(graph: &Graph<'_>, wanted: &Attributes<'_>) -> Decision {
     if !matches!(wanted.verb, "get" | "list" | "watch") {
         return Decision::Deny("can only read resources of this type".to_owned());
     }
     if wanted.name.is_empty() || wanted.namespace.is_empty() {
         return Decision::Deny("can only read namespaced object of this type".to_owned());
     }
-    if graph::is_referred_to(node, wanted, view) {
+    related(graph, wanted)
+}
+
+fn related(graph: &Graph<'_>, wanted: &Attributes<'_>) -> Decision {
+    let node = graph.node;
+    if graph.reaches(wanted.resource, wanted.namespace, wanted.name) {
         return Decision::Allow(format!("node {node:?}"));
     }
     Decision::Deny(format!("no relationship found between node {node:?} and this object"))
+}
+
+fn own_pods(graph: &Graph<'_>, wanted: &Attributes<'_>, fields: &FieldSelector) -> Decision {
+    if wanted.verb != "get" && fields.exact(NODE_NAME) == Some(graph.node) {
+        return Decision::Allow(format!("node {:?}", graph.node));
+    }
+    if wanted.name.is_empty() {
+        return Decision::Deny("can only list/watch pods with spec.nodeName field selector".to_owned());
+    }
+    related(graph, wanted)
+}
+
+fn csi_node(node: &str, wanted: &Attributes<'_>) -> Decision {
+    let own = wanted.name == node && matches!(wanted.verb, "get" | "update" | "patch" | "delete");
+    if own || wanted.verb == "create" {
+        return Decision::Allow(format!("node {node:?}"));
+    }
+    Decision::Deny("can only access CSINode with the same name as the requesting node".to_owned())
+}
+
+fn resource_slices(graph: &Graph<'_>, wanted: &Attributes<'_>, fields: &FieldSelector) -> Decision {
+    match wanted.verb {
+        "get" | "update" | "patch" | "delete" => related(graph, wanted),
+        "create" => Decision::Allow(format!("node {:?}", graph.node)),
+        "list" | "watch" | "deletecollection" if fields.exact(NODE_NAME) == Some(graph.node) => {
+            Decision::Allow(format!("node {:?}", graph.node))
+        }
+        _ => Decision::Deny(
+            "can only list/watch/deletecollection resourceslices with nodeName field selector".to_owned(),
+        ),
+    }
 }
 
 fn lease(node: &str, wanted: &Attributes<'_>) -> Decision {

@@ -30,6 +30,17 @@ pub(super) fn namespaces() -> Vec<Wanted> {
     NAMESPACES.into_iter().map(namespace).collect()
 }
 
+/// The PriorityClasses of the pods that a cluster or a node cannot do without.
+pub(super) fn priority_classes() -> [Wanted; 2] {
+    crate::admission::SYSTEM_PRIORITIES.map(|(name, value)| Wanted {
+        group: "scheduling.k8s.io",
+        version: "v1",
+        plural: "priorityclasses",
+        object: json!({"metadata": {"name": name}, "value": value}),
+        merge: Merge::Keep,
+    })
+}
+
 /// The ServiceCIDR `kubernetes` with the ranges that the cluster was started with.
 pub(super) fn service_cidr(api: &Api) -> Option<Wanted> {
     let cidrs: Vec<String> = api.service_cidrs.iter().map(ToString::to_string).collect();

@@ -14,9 +14,11 @@ const NODE_WRITE: &str = "create patch update";
 /// separated by spaces.
 enum Rule {
     On(&'static str, &'static str, &'static str),
+    /// Like `On`, for the object of one name.
+    Named(&'static str, &'static str, &'static str, &'static str),
     At(&'static str, &'static str),
 }
-use Rule::{At, On};
+use Rule::{At, Named, On};
 
 /// A ClusterRole: its name, its aggregation label, the label that it aggregates, its rules, and the groups or users
 /// that it is bound to.
@@ -39,6 +41,10 @@ const DISCOVERY: &str =
 const KEYS: &str =
     "/.well-known/openid-configuration /.well-known/openid-configuration/ /openid/v1/jwks /openid/v1/jwks/";
 const MONITORED: &str = "/healthz /healthz/* /livez /livez/* /metrics /metrics/slis /readyz /readyz/*";
+
+/// The subresources by which a kubelet authorizes requests to its own API.
+const KUBELET_API: &str =
+    "nodes/configz nodes/healthz nodes/log nodes/metrics nodes/pods nodes/proxy nodes/stats";
 
 const ROLES: &[Role] = &[
     Role {
@@ -154,7 +160,77 @@ const ROLES: &[Role] = &[
             On("create delete get patch update", "coordination.k8s.io", "leases"),
             On(READ, "netwrangler.dev", "*"),
             On("patch update", "netwrangler.dev", "vipaddresses/status"),
+            On("create", "authentication.k8s.io", "tokenreviews"),
+            On("create", "authorization.k8s.io", "localsubjectaccessreviews subjectaccessreviews"),
+            On(READ, "core", "configmaps pods secrets services"),
+            On("create delete", "core", "pods"),
+            On("patch update", "core", "pods/status"),
+            On("create", "core", "pods/eviction serviceaccounts/token"),
+            On("get", "core", "endpoints persistentvolumeclaims persistentvolumes serviceaccounts"),
+            On("get patch update", "core", "persistentvolumeclaims/status"),
+            On("create get list watch", "certificates.k8s.io", "certificatesigningrequests"),
+            On(READ, "node.k8s.io", "runtimeclasses"),
+            On(READ, "storage.k8s.io", "csidrivers"),
+            On("create delete get patch update", "storage.k8s.io", "csinodes"),
+            On("get", "storage.k8s.io", "volumeattachments"),
+            On("get", "resource.k8s.io", "resourceclaims"),
+            On("deletecollection", "resource.k8s.io", "resourceslices"),
         ],
+        ..PLAIN
+    },
+    Role {
+        name: "system:kubelet-api-admin",
+        rules: &[On("get list proxy watch", "core", "nodes"), On("*", "core", KUBELET_API)],
+        users: &[crate::streams::KUBELET_CLIENT],
+        ..PLAIN
+    },
+    Role {
+        name: "system:node-proxier",
+        rules: &[
+            On("list watch", "core", "endpoints services"),
+            On(READ, "core", "nodes"),
+            On(NODE_WRITE, "core events.k8s.io", "events"),
+            On("list watch", "discovery.k8s.io", "endpointslices"),
+            On("list watch", "networking.k8s.io", "servicecidrs"),
+        ],
+        users: &["system:kube-proxy"],
+        ..PLAIN
+    },
+    Role {
+        name: "system:kube-scheduler",
+        rules: &[
+            On(NODE_WRITE, "core events.k8s.io", "events"),
+            On("create", "coordination.k8s.io", "leases"),
+            Named("get list update watch", "coordination.k8s.io", "leases", "kube-scheduler"),
+            On(
+                READ,
+                "core",
+                "namespaces nodes persistentvolumeclaims persistentvolumes replicationcontrollers services",
+            ),
+            On("delete get list watch", "core", "pods"),
+            On("create", "core", "bindings pods/binding"),
+            On("patch update", "core", "pods/status"),
+            On("update", "core", "pods/finalizers"),
+            On(READ, "apps extensions", "replicasets"),
+            On(READ, "apps", "statefulsets"),
+            On(READ, "policy", "poddisruptionbudgets"),
+            On("create", "authentication.k8s.io", "tokenreviews"),
+            On("create", "authorization.k8s.io", "subjectaccessreviews"),
+            On(READ, "storage.k8s.io", "csidrivers csinodes csistoragecapacities volumeattachments"),
+            On(READ, "resource.k8s.io", "deviceclasses devicetaintrules resourceslices"),
+            On("create delete get list patch update watch", "resource.k8s.io", "resourceclaims"),
+            On("get list patch update watch", "resource.k8s.io", "resourceclaims/status"),
+        ],
+        users: &["system:kube-scheduler"],
+        ..PLAIN
+    },
+    Role {
+        name: "system:volume-scheduler",
+        rules: &[
+            On("get list patch update watch", "core", "persistentvolumeclaims persistentvolumes"),
+            On(READ, "storage.k8s.io", "storageclasses"),
+        ],
+        users: &["system:kube-scheduler"],
         ..PLAIN
     },
     Role {
@@ -276,6 +352,11 @@ fn rule(rule: &Rule) -> Value {
             out.insert("apiGroups".to_owned(), json!(words(groups)));
             out.insert("resources".to_owned(), json!(words(resources)));
             out.insert("verbs".to_owned(), json!(words(verbs)));
+        }
+        Named(verbs, groups, resources, name) => {
+            let mut named = self::rule(&On(verbs, groups, resources));
+            named["resourceNames"] = json!([name]);
+            return named;
         }
         At(verbs, paths) => {
             out.insert("nonResourceURLs".to_owned(), json!(words(paths)));

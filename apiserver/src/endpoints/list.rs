@@ -90,9 +90,11 @@ impl Start {
             return page;
         }
         let everything = selection.is_everything();
+        let indexed = selection.indexed(call.api, &self.view, namespace);
+        let matches = if indexed.is_some() { Selection::matches_indexed } else { Selection::matches };
         let mut take = |objects: &mut dyn Iterator<Item = &Arc<Object>>| {
             for object in objects {
-                if !everything && !selection.matches(object) {
+                if !everything && !matches(selection, object) {
                     continue;
                 }
                 if limit == 0 || page.objects.len() < limit {
@@ -107,9 +109,13 @@ impl Start {
                 }
             }
         };
-        match &self.after {
-            Some((ns, name)) => take(&mut self.view.list_from(resource, namespace, (ns, name))),
-            None => take(&mut self.view.list(resource, namespace)),
+        let after = self.after.as_ref().map(|(namespace, name)| (namespace.as_str(), name.as_str()));
+        match (indexed, after) {
+            (Some(pods), _) => {
+                take(&mut pods.into_iter().filter(|pod| Some((&*pod.key.namespace, &*pod.key.name)) > after));
+            }
+            (None, Some(after)) => take(&mut self.view.list_from(resource, namespace, after)),
+            (None, None) => take(&mut self.view.list(resource, namespace)),
         }
         page
     }

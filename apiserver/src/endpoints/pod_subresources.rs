@@ -58,6 +58,10 @@ pub(crate) async fn bind(call: &Call<'_>, body: &Bytes) -> Result<Response, Fail
             let why = format!("pod {} is already assigned to node {assigned:?}", call.name());
             return Err(Status::conflict(&binding_resource(call), call.name(), why));
         }
+        if object["spec"]["schedulingGates"].as_array().is_some_and(|gates| !gates.is_empty()) {
+            let why = format!("pod {} has non-empty .spec.schedulingGates", call.name());
+            return Err(Status::conflict(&binding_resource(call), call.name(), why));
+        }
         object["spec"]["nodeName"] = Value::from(node.clone());
         if let Some(Value::Object(added)) = &annotations {
             let all = metadata::object(metadata::object(&mut object, "metadata"), "annotations");
@@ -66,6 +70,9 @@ pub(crate) async fn bind(call: &Call<'_>, body: &Bytes) -> Result<Response, Fail
             }
         }
         set_condition(&mut object, &writing);
+        if let Some(status) = object["status"].as_object_mut() {
+            status.remove("nominatedNodeName");
+        }
         Ok(Proposal { object, owned: true })
     })
     .await?;

@@ -2,14 +2,17 @@
 //! that are not in its metadata.
 
 use std::borrow::Cow;
+use std::sync::Arc;
 
 use litek8s_machinery::resource::Resource;
 use litek8s_machinery::schema::{Schema, Type};
 use litek8s_machinery::selector::{FieldSelector, LabelSelector};
 use litek8s_machinery::status::Status;
-use litek8s_store::Object;
+use litek8s_store::{Object, View};
 use serde_json::Value;
 
+use crate::api::Api;
+use crate::node_index::{self, NODE_NAME, OnNode};
 use crate::registry::Served;
 use crate::request::RequestInfo;
 use crate::response::Failure;
@@ -18,7 +21,9 @@ use crate::response::Failure;
 pub(crate) struct Selection {
     labels: LabelSelector,
     fields: FieldSelector,
-    /// The selector's fields other than name and namespace.
+    /// The node, if only the pods of one node are selected.
+    on_node: Option<OnNode>,
+    /// The selector's fields other than name, namespace and that node.
     body: Vec<BodyField>,
 }
 
@@ -66,10 +71,14 @@ impl Selection {
             }
         }
         let schema = resource.schema.get();
+        let node =
+            fields.exact(NODE_NAME).filter(|node| !node.is_empty() && served.key == node_index::pods());
+        let on_node = node.map(OnNode::new);
         let body = fields
             .terms()
             .iter()
             .filter(|term| !is_metadata(&term.field))
+            .filter(|term| on_node.is_none() || term.field != NODE_NAME)
             .filter_map(|term| {
                 let paths = find(resource, &term.field)?;
                 let absent = zero_value(schema, paths.first()?);
@@ -77,7 +86,7 @@ impl Selection {
                 Some(BodyField { label: term.field.clone(), absent, paths })
             })
             .collect();
-        Ok(Self { labels, fields, body })
+        Ok(Self { labels, fields, on_node, body })
     }
 
     /// Whether all objects are selected.
@@ -90,8 +99,26 @@ impl Selection {
         self.fields.exact("metadata.name")
     }
 
+    /// The objects of `view` among which the selected ones are, in the order of lists; `None` if no index narrows
+    /// them down.
+    pub(crate) fn indexed<'a>(
+        &self,
+        api: &Api,
+        view: &'a View,
+        namespace: Option<&str>,
+    ) -> Option<Vec<&'a Arc<Object>>> {
+        let mut pods = api.authorizer.node_index.pods(view, self.on_node.as_ref()?.node());
+        pods.retain(|pod| namespace.is_none_or(|only| *pod.key.namespace == *only));
+        Some(pods)
+    }
+
     /// Whether the object is selected.
     pub(crate) fn matches(&self, object: &Object) -> bool {
+        self.on_node.as_ref().is_none_or(|node| node.matches(object)) && self.matches_indexed(object)
+    }
+
+    /// Like [`Self::matches`] for an object that [`Self::indexed`] returned, whose node need not be read again.
+    pub(crate) fn matches_indexed(&self, object: &Object) -> bool {
         if !self.labels.matches(&object.meta.labels) {
             return false;
         }
@@ -103,6 +130,7 @@ impl Selection {
         self.fields.matches(|label| match label {
             "metadata.name" => Some(Cow::Borrowed(&*object.key.name)),
             "metadata.namespace" => Some(Cow::Borrowed(&*object.key.namespace)),
+            NODE_NAME if self.on_node.is_some() => self.on_node.as_ref().map(|node| node.node().into()),
             other => {
                 let field = self.body.iter().find(|f| f.label == other)?;
                 Some(Cow::Owned(field.value(parsed.as_ref()?)))

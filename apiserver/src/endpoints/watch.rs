@@ -30,7 +30,10 @@ pub(crate) async fn watch(call: &Call<'_>) -> Result<Response, Failure> {
     let (cursor, existing) = match revision {
         _ if with_existing => {
             let view = reads::not_older_than(replica, revision).await?;
-            let objects = view.list(&call.served.key, namespace.as_deref()).cloned().collect();
+            let objects = match selection.indexed(call.api, &view, namespace.as_deref()) {
+                Some(pods) => pods.into_iter().cloned().collect(),
+                None => view.list(&call.served.key, namespace.as_deref()).cloned().collect(),
+            };
             (view.revision(), objects)
         }
         Some(from) if from > 0 => (from, Vec::new()),

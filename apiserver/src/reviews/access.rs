@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use litek8s_machinery::field::FieldError;
 use litek8s_machinery::gvk::GroupKind;
+use litek8s_machinery::selector::FieldSelector;
 use litek8s_machinery::status::Status;
 use litek8s_store::View;
 use serde::Deserialize;
@@ -35,6 +36,23 @@ struct ResourceAttributes {
     resource: String,
     subresource: String,
     name: String,
+    #[serde(rename = "fieldSelector")]
+    field_selector: Option<FieldSelectorAttributes>,
+}
+
+#[derive(Debug, Default, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+struct FieldSelectorAttributes {
+    raw_selector: String,
+    requirements: Option<Vec<Requirement>>,
+}
+
+#[derive(Debug, Default, Deserialize)]
+#[serde(default)]
+struct Requirement {
+    key: String,
+    operator: String,
+    values: Option<Vec<String>>,
 }
 
 #[derive(Debug, Default, Deserialize)]
@@ -56,6 +74,23 @@ impl Spec {
             return Err(Status::invalid(&GroupKind::new(AUTHORIZATION, "SubjectAccessReview"), "", &[error]));
         }
         Ok(spec)
+    }
+
+    /// The review's field selector. What cannot be read is left out, which only widens the question.
+    fn fields(&self) -> FieldSelector {
+        let Some(given) = self.resource_attributes.as_ref().and_then(|wanted| wanted.field_selector.as_ref())
+        else {
+            return FieldSelector::everything();
+        };
+        let mut text = given.raw_selector.clone();
+        for Requirement { key, operator, values } in given.requirements.iter().flatten() {
+            if let ("In", Some([value])) = (operator.as_str(), values.as_deref())
+                && ![key, value].iter().any(|part| part.contains([',', '=', '!', '\\']))
+            {
+                text.push_str(&format!(",{key}={value}"));
+            }
+        }
+        FieldSelector::parse(&text).unwrap_or_default()
     }
 
     fn attributes(&self) -> Attributes<'_> {
@@ -82,7 +117,7 @@ impl Spec {
 /// The status of a SelfSubjectAccessReview.
 pub(super) fn decide(api: &Api, view: &View, user: &UserInfo, spec: &Value) -> Result<Value, Status> {
     let spec = Spec::read(spec)?;
-    Ok(status(api.authorizer.authorize(user, &spec.attributes(), view)))
+    Ok(status(api.authorizer.authorize_with_selector(user, &spec.attributes(), &spec.fields(), view)))
 }
 
 /// The status of a SubjectAccessReview, or of a LocalSubjectAccessReview in `namespace`.
@@ -115,7 +150,7 @@ pub(super) fn decide_for_other(
             return Err(invalid(FieldError::invalid("spec.resourceAttributes.namespace", wanted, detail)));
         }
     }
-    Ok(status(api.authorizer.authorize(&user, &spec.attributes(), view)))
+    Ok(status(api.authorizer.authorize_with_selector(&user, &spec.attributes(), &spec.fields(), view)))
 }
 
 fn status(decision: Decision) -> Value {

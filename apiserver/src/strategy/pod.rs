@@ -8,6 +8,7 @@ use serde_json::{Value, json};
 
 use super::{Strategy, WriteContext};
 use crate::admission::amount;
+use crate::authorization::MIRROR;
 use crate::endpoints::metadata;
 use crate::response::Failure;
 
@@ -45,13 +46,19 @@ impl Strategy for Pod {
 
     fn prepare_update(&self, cx: &WriteContext<'_>, object: &mut Value, old: &Value) -> Result<(), Failure> {
         match cx.subresource {
-            "" if !old["spec"]["resources"]["requests"].is_null() => {
-                amount::default_pod_requests(&mut object["spec"])
+            "" => {
+                // Admission filled these in, so a manifest that is sent again lacks them.
+                keep_if_absent(object, old, "spec", &["priority", "preemptionPolicy"]);
+                if !old["spec"]["resources"]["requests"].is_null() {
+                    amount::default_pod_requests(&mut object["spec"]);
+                }
             }
             "ephemeralcontainers" => keep_all_but(object, old, "ephemeralContainers"),
             "resize" => resize::prepare(object, old),
             "status" => {
                 metadata::object(object, "status")["qosClass"] = old["status"]["qosClass"].clone();
+                // Clients that are older than the field drop it.
+                keep_if_absent(object, old, "status", &["observedGeneration"]);
                 // A node that writes the status must not change the owners of its pods as well.
                 metadata::set(object, "ownerReferences", metadata::field(old, "ownerReferences").cloned());
             }
@@ -63,7 +70,15 @@ impl Strategy for Pod {
     fn validate(&self, cx: &WriteContext<'_>, object: &Value, old: Option<&Value>) -> Vec<FieldError> {
         let spec = &object["spec"];
         let Some(old) = old else { return unfit_for_creation(spec) };
+        let mirror = |pod: &Value| pod["metadata"]["annotations"][MIRROR].clone();
+        if mirror(object) != mirror(old) {
+            let detail = "may not add, remove or update mirror pod annotation";
+            return vec![FieldError::forbidden(format!("metadata.annotations[{MIRROR}]"), detail)];
+        }
         match cx.subresource {
+            "resize" if !mirror(old).is_null() => {
+                vec![FieldError::forbidden("spec", "static pods cannot be resized")]
+            }
             "" => change::update(spec, &old["spec"]),
             "ephemeralcontainers" => change::ephemeral(spec, &old["spec"]),
             "resize" => resize::validate(object, old),
@@ -101,6 +116,14 @@ fn unfit_for_creation(spec: &Value) -> Vec<FieldError> {
 /// A list in an object; empty if it is absent.
 fn list<'a>(object: &'a Value, field: &str) -> &'a [Value] {
     object[field].as_array().map(Vec::as_slice).unwrap_or_default()
+}
+
+fn keep_if_absent(object: &mut Value, old: &Value, part: &str, fields: &[&str]) {
+    for field in fields {
+        if object[part][field].is_null() && !old[part][field].is_null() {
+            metadata::object(object, part)[field] = old[part][field].clone();
+        }
+    }
 }
 
 /// Reverts all changes to the pod except those of one field of its spec.

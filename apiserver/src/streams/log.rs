@@ -9,6 +9,7 @@ use litek8s_machinery::field::FieldError;
 use litek8s_machinery::gvk::GroupKind;
 use litek8s_machinery::status::Status;
 
+use super::proxy::kubelet::Kubelet;
 use super::{nodes, pod};
 use crate::api::Api;
 use crate::request::{Query, RequestContext};
@@ -25,9 +26,15 @@ pub(super) async fn log(api: &Arc<Api>, ctx: &RequestContext) -> Result<Response
     // A pod that is not assigned to a node yet has an empty log.
     if !pod.node().is_empty() {
         let path = format!("/containerLogs/{}/{}/{container}", pod.namespace, pod.name);
-        let request = Request::get(format!("http://{}{path}?{}", pod.node(), options.to_query()));
-        let request = request.body(response::empty()).map_err(Status::internal)?;
-        response = Response::new(nodes::send(api, pod.node(), request).await?.into_body());
+        let target = format!("{path}?{}", options.to_query());
+        response = match Kubelet::of(api, pod.node()) {
+            Some(kubelet) => kubelet.log(api, &target).await?,
+            None => {
+                let request = Request::get(format!("http://{}{target}", pod.node()));
+                let request = request.body(response::empty()).map_err(Status::internal)?;
+                Response::new(nodes::send(api, pod.node(), request).await?.into_body())
+            }
+        };
     }
     response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static("text/plain"));
     Ok(response)

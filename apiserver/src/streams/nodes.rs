@@ -270,7 +270,7 @@ pub(super) async fn ask(
 }
 
 /// Converts an agent's error response to a Status with the agent's message.
-async fn refusal(response: http::Response<Incoming>) -> Failure {
+pub(super) async fn refusal(response: http::Response<Incoming>) -> Failure {
     let code = response.status();
     let text = match Limited::new(response.into_body(), MAX_REFUSAL).collect().await {
         Ok(body) => String::from_utf8_lossy(&body.to_bytes()).trim().to_owned(),

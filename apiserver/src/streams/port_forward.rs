@@ -16,6 +16,7 @@ use tokio::sync::mpsc;
 
 use super::client::{spdy_with, switching_to_spdy};
 use super::nodes::NodeStream;
+use super::proxy::kubelet::Kubelet;
 use super::websocket::{self, Handshake};
 use super::{Open, connect, nodes, pod, tunnel};
 use crate::api::Api;
@@ -101,6 +102,11 @@ pub(super) async fn serve(
     let ports = if let Client::Channels(_, ports) = &client { ports.as_slice() } else { &[] };
     let mut options = json!({"kind": "PodPortForwardOptions", "apiVersion": "v1", "ports": ports});
     connect::admit(api, ctx, &mut options).await?;
+    if let Some(kubelet) = Kubelet::of(api, &node) {
+        let query: Vec<String> = ports.iter().map(|port| format!("port={port}")).collect();
+        let target = format!("/portForward/{}/{}?{}", pod.namespace, pod.name, query.join("&"));
+        return kubelet.upgrade(api, ctx, request, &target).await;
+    }
     // Connections to the pod are opened later; report an unreachable node now.
     nodes::check(api, &node).await?;
     let upgrade = hyper::upgrade::on(&mut request);

@@ -4,13 +4,13 @@
 
 pub(super) mod dial;
 mod head;
+pub(super) mod kubelet;
 mod path;
 pub(super) mod target;
 
 use std::sync::Arc;
 
 use http::{HeaderValue, Method, Request, StatusCode, header};
-use http_body_util::BodyExt;
 use litek8s_daemon::streams;
 use litek8s_machinery::gvk::GroupResource;
 use litek8s_machinery::status::Status;
@@ -23,6 +23,7 @@ use crate::filters::RequestBody;
 use crate::request::RequestContext;
 use crate::response::{self, Failure, Response};
 use head::Outgoing;
+use kubelet::Kubelet;
 use target::Target;
 
 /// The methods that are forwarded.
@@ -58,9 +59,19 @@ pub(super) async fn serve(
     let before = path::before(info);
     let outgoing = head::outgoing(request, &below).map_err(Status::internal)?;
     match target {
-        Target::Agent { node } => of_agent(api, &node, outgoing).await,
+        Target::Agent { node } => match Kubelet::of(api, &node) {
+            Some(kubelet) => {
+                target::allowed(Some(kubelet.address.ip()))?;
+                kubelet.forward(api, ctx, outgoing, &before).await
+            }
+            None => of_agent(api, &node, outgoing).await,
+        },
         Target::Address { node, to, tls } => {
-            let stream = dial::open(api, &node, to, tls).await.map_err(|why| unreachable(&why))?;
+            let stream = match Kubelet::of(api, &node) {
+                Some(_) => dial::open_directly(to, tls).await,
+                None => dial::open(api, &node, to, tls).await,
+            };
+            let stream = stream.map_err(|why| unreachable(&why))?;
             passed(api, ctx, outgoing, stream, &before, &to.to_string()).await
         }
     }
@@ -111,7 +122,7 @@ async fn passed(
     let (mut parts, body) = answer.into_parts();
     strip_hop_by_hop(&mut parts.headers, switched);
     head::incoming(&mut parts.headers, before, [to, &host]);
-    let mut response = Response::from_parts(parts, body.map_err(Into::into).boxed_unsync());
+    let mut response = Response::from_parts(parts, dial::body(body));
     if let Some(theirs) = theirs {
         let ours = ours.ok_or_else(|| unreachable("it changed protocols unasked"))?;
         let open = Open::new(api, ctx, &headers, &mut response);

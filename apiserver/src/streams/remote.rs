@@ -15,6 +15,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::client::{Client, Receiver, Sender};
 use super::nodes::NodeStream;
+use super::proxy::kubelet::Kubelet;
 use super::{Open, connect, nodes, pod, tunnel};
 use crate::api::Api;
 use crate::filters::RequestBody;
@@ -96,12 +97,14 @@ pub(super) async fn serve(
     let pod = pod::find(api, ctx).await?;
     let container = pod.container(object["container"].as_str().unwrap_or_default())?;
     let node = pod.host()?;
+    let target = format!("/{what}/{}/{}/{container}?{}", pod.namespace, pod.name, options.to_query());
+    if let Some(kubelet) = Kubelet::of(api, node) {
+        return kubelet.upgrade(api, ctx, request, &target).await;
+    }
     let client = Client::negotiate(request.headers())?;
     let upgrade = hyper::upgrade::on(&mut request);
     let (to_agent, body) = tunnel::outgoing();
-    let url =
-        format!("http://{node}/{what}/{}/{}/{container}?{}", pod.namespace, pod.name, options.to_query());
-    let asked = Request::post(url).body(body).map_err(Status::internal)?;
+    let asked = Request::post(format!("http://{node}{target}")).body(body).map_err(Status::internal)?;
     let from_agent = nodes::send(api, node, asked).await?;
     let mut response = client.response();
     let open = Open::new(api, ctx, request.headers(), &mut response);

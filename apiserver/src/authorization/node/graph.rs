@@ -1,47 +1,118 @@
-//! Which Secrets, ConfigMaps and PersistentVolumeClaims the pods of a node refer to, and which the node may therefore
-//! read.
+//! Which objects belong to a node: its pods, and what these refer to. The node authorizer allows access to them.
+//!
+//! ```text
+//! node ◄─ pod ◄─ Secret, ConfigMap, ServiceAccount, ResourceClaim, claim ◄─ PersistentVolume ◄─ Secret
+//! node ◄─ VolumeAttachment, ResourceSlice
+//! ```
+//! The edges are read from the view on each request, so they cannot lag behind it.
 
-use litek8s_store::{GroupResource, View};
+use litek8s_store::{GroupResource, Object, ObjectKey, View};
+use memchr::memmem;
 use serde_json::Value;
 
-use super::super::Attributes;
+use crate::node_index::{NodeIndex, node_name};
 
 /// The annotation of mirror pods, which kubelets create for static pods. They grant a node no access, because the node
 /// creates them itself.
-const MIRROR: &str = "kubernetes.io/config.mirror";
+pub(crate) const MIRROR: &str = "kubernetes.io/config.mirror";
 
-/// Whether a pod on the node refers to the requested object.
-pub(super) fn is_referred_to(node: &str, wanted: &Attributes<'_>, view: &View) -> bool {
-    if wanted.name.is_empty() || wanted.namespace.is_empty() {
-        return false;
-    }
-    let pods = view.list(&GroupResource::new("", "pods"), Some(wanted.namespace));
-    // Parse only pods whose JSON contains the requested name; most do not.
-    let holding =
-        pods.filter(|pod| holds(&pod.json, wanted.name) || holds(wanted.name.as_bytes(), &pod.key.name));
-    let mut values = holding.filter_map(|pod| serde_json::from_slice::<Value>(&pod.json).ok());
-    values.any(|pod| {
-        let here = pod["spec"]["nodeName"] == node && pod["metadata"]["annotations"][MIRROR].is_null();
-        here && match wanted.resource {
-            "secrets" => secrets(&pod["spec"]).any(|name| name == wanted.name),
-            "configmaps" => config_maps(&pod["spec"]).any(|name| name == wanted.name),
-            "persistentvolumeclaims" => claims(&pod).any(|name| name == wanted.name),
-            _ => false,
-        }
-    })
+/// The objects of one node at one revision.
+#[derive(Clone, Copy)]
+pub(in crate::authorization) struct Graph<'a> {
+    pub(in crate::authorization) node: &'a str,
+    pub(in crate::authorization) view: &'a View,
+    pub(in crate::authorization) index: &'a NodeIndex,
 }
 
-fn holds(text: &[u8], name: &str) -> bool {
-    let name = name.as_bytes();
-    let Some(first) = name.first() else { return false };
-    let mut rest = text;
-    while let Some(at) = rest.iter().position(|byte| byte == first) {
-        if rest[at..].starts_with(name) {
-            return true;
+impl Graph<'_> {
+    /// Whether the object belongs to the node. An object that a pod refers to need not exist.
+    pub(super) fn reaches(&self, resource: &str, namespace: &str, name: &str) -> bool {
+        let is_bound_here = |group: &str| {
+            let key = ObjectKey::new(GroupResource::new(group, resource), namespace, name);
+            self.view.get(&key).and_then(|object| node_name(object)).is_some_and(|node| node == self.node)
+        };
+        match resource {
+            _ if name.is_empty() => false,
+            "pods" => is_bound_here(""),
+            "volumeattachments" => is_bound_here(super::STORAGE),
+            "resourceslices" => is_bound_here(super::DEVICES),
+            "persistentvolumes" => {
+                let volume = self.view.get(&ObjectKey::new(volumes(), namespace, name));
+                let volume = volume.and_then(|volume| serde_json::from_slice(&volume.json).ok());
+                volume.is_some_and(|volume| self.is_claimed(&volume))
+            }
+            "secrets" => self.pod_refers_to(resource, namespace, name) || self.volume_needs(namespace, name),
+            _ => self.pod_refers_to(resource, namespace, name),
         }
-        rest = &rest[at + 1..];
     }
-    false
+
+    fn pod_refers_to(&self, resource: &str, namespace: &str, name: &str) -> bool {
+        // Only pods that can match are parsed. The claim of an ephemeral volume is named after its pod.
+        let candidates = self.index.pods(self.view, self.node).into_iter().filter(|pod| {
+            *pod.key.namespace == *namespace && (mentions(pod, name) || name.starts_with(&*pod.key.name))
+        });
+        let mut pods = candidates.filter_map(|pod| serde_json::from_slice::<Value>(&pod.json).ok());
+        pods.any(|pod| {
+            pod["metadata"]["annotations"][MIRROR].is_null()
+                && match resource {
+                    "secrets" => secrets(&pod["spec"]).any(|secret| secret == name),
+                    "configmaps" => config_maps(&pod["spec"]).any(|map| map == name),
+                    "persistentvolumeclaims" => claims(&pod).any(|claim| claim == name),
+                    "resourceclaims" => resource_claims(&pod).any(|claim| claim == name),
+                    "serviceaccounts" => pod["spec"]["serviceAccountName"] == name,
+                    _ => false,
+                }
+        })
+    }
+
+    /// Whether the node needs the Secret to mount a PersistentVolume that one of its pods claims.
+    fn volume_needs(&self, namespace: &str, name: &str) -> bool {
+        let candidates = self.view.list(&volumes(), None).filter(|volume| mentions(volume, name));
+        candidates.filter_map(|volume| serde_json::from_slice::<Value>(&volume.json).ok()).any(|volume| {
+            let of_claim = at(&volume, "/spec/claimRef/namespace");
+            let mut secrets = volume_secrets(&volume["spec"]);
+            secrets.any(|(within, secret)| secret == name && within.or(of_claim) == Some(namespace))
+                && self.is_claimed(&volume)
+        })
+    }
+
+    fn is_claimed(&self, volume: &Value) -> bool {
+        let claim = |field: &str| volume["spec"]["claimRef"][field].as_str().unwrap_or_default();
+        self.reaches("persistentvolumeclaims", claim("namespace"), claim("name"))
+    }
+}
+
+fn volumes() -> GroupResource {
+    GroupResource::new("", "persistentvolumes")
+}
+
+/// The resource of some object that the pod refers to, if there is one.
+pub(crate) fn first_reference(pod: &Value) -> Option<&'static str> {
+    let spec = &pod["spec"];
+    let is_set = |field: &str| spec[field].as_str().is_some_and(|name| !name.is_empty());
+    let projects = |kind: &str| {
+        let mut sources = list(&spec["volumes"]).flat_map(|volume| list(&volume["projected"]["sources"]));
+        sources.any(|source| source[kind].is_object())
+    };
+    let has_volume = |kind: &str| list(&spec["volumes"]).any(|volume| volume[kind].is_object());
+    let references = [
+        (
+            "serviceaccounts",
+            is_set("serviceAccountName") || is_set("serviceAccount") || projects("serviceAccountToken"),
+        ),
+        ("secrets", secrets(spec).next().is_some()),
+        ("configmaps", config_maps(spec).next().is_some()),
+        ("persistentvolumeclaims", has_volume("persistentVolumeClaim") || has_volume("ephemeral")),
+        ("resourceclaims", list(&spec["resourceClaims"]).next().is_some()),
+        ("clustertrustbundles", projects("clusterTrustBundle")),
+        ("podcertificaterequests", projects("podCertificate")),
+        ("csidrivers", has_volume("csi")),
+    ];
+    references.into_iter().find(|(_, refers)| *refers).map(|(resource, _)| resource)
+}
+
+fn mentions(object: &Object, name: &str) -> bool {
+    memmem::find(&object.json, name.as_bytes()).is_some()
 }
 
 fn list(value: &Value) -> impl Iterator<Item = &Value> {
@@ -98,12 +169,43 @@ fn projected<'a>(volume: &'a Value, source: &'static str) -> impl Iterator<Item 
     list(&volume["projected"]["sources"]).filter_map(move |one| one[source]["name"].as_str())
 }
 
-/// The names of a pod's claims, including those of generic ephemeral volumes (`POD-VOLUME`).
 fn claims(pod: &Value) -> impl Iterator<Item = String> {
-    let own = pod["metadata"]["name"].as_str().unwrap_or_default();
-    list(&pod["spec"]["volumes"]).filter_map(move |volume| {
-        let named = at(volume, "/persistentVolumeClaim/claimName").map(str::to_owned);
-        let made = || Some(format!("{own}-{}", volume["name"].as_str()?));
-        if volume["ephemeral"].is_object() { made() } else { named }
+    list(&pod["spec"]["volumes"]).filter_map(move |volume| claim_name(pod, volume))
+}
+
+/// The claim of a pod's volume; that of a generic ephemeral volume is named `POD-VOLUME`.
+pub(crate) fn claim_name(pod: &Value, volume: &Value) -> Option<String> {
+    if volume["ephemeral"].is_object() {
+        return Some(format!("{}-{}", at(pod, "/metadata/name")?, volume["name"].as_str()?));
+    }
+    at(volume, "/persistentVolumeClaim/claimName").map(str::to_owned)
+}
+
+/// The ResourceClaims that a pod names, and those that were made for it from templates.
+fn resource_claims(pod: &Value) -> impl Iterator<Item = &str> {
+    let claims = list(&pod["spec"]["resourceClaims"]).chain(list(&pod["status"]["resourceClaimStatuses"]));
+    let extended = &pod["status"]["extendedResourceClaimStatus"];
+    claims.chain([extended]).filter_map(|claim| claim["resourceClaimName"].as_str())
+}
+
+/// The Secrets of a PersistentVolume that a node uses, as namespace and name. Those of a CSI controller are left out.
+fn volume_secrets(spec: &Value) -> impl Iterator<Item = (Option<&str>, &str)> {
+    const POINTERS: [&str; 10] = [
+        "/cephfs/secretRef",
+        "/cinder/secretRef",
+        "/flexVolume/secretRef",
+        "/rbd/secretRef",
+        "/scaleIO/secretRef",
+        "/iscsi/secretRef",
+        "/storageos/secretRef",
+        "/csi/nodePublishSecretRef",
+        "/csi/nodeStageSecretRef",
+        "/csi/nodeExpandSecretRef",
+    ];
+    let references = POINTERS.into_iter().filter_map(|pointer| spec.pointer(pointer));
+    let named = references.map(|secret| (&secret["namespace"], &secret["name"]));
+    let azure = (&spec["azureFile"]["secretNamespace"], &spec["azureFile"]["secretName"]);
+    named.chain([azure]).filter_map(|(namespace, name)| {
+        Some((namespace.as_str().filter(|namespace| !namespace.is_empty()), name.as_str()?))
     })
 }

@@ -9,11 +9,14 @@ use std::time::Duration;
 use form_urlencoded::Serializer;
 use futures::{SinkExt, StreamExt};
 use http::Request;
+use http_body_util::BodyExt;
 use hyper::body::Incoming;
 use hyper_util::rt::TokioIo;
 use rustls::ClientConfig;
+use rustls::client::Resumption;
 use rustls_pki_types::ServerName;
 use tokio::io::{AsyncRead, AsyncWrite};
+use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
 use tokio_util::io::{CopyToBytes, SinkWriter, StreamReader};
 use tokio_util::sync::PollSender;
@@ -22,8 +25,9 @@ use super::super::{nodes, tunnel};
 use crate::aggregation::{causes, trust};
 use crate::api::Api;
 use crate::response::Body;
+use crate::server::{ServingCertificate, tune};
 
-/// The timeout of the TLS handshake.
+/// The timeout of the TCP handshake, and that of the TLS handshake.
 const HANDSHAKE: Duration = Duration::from_secs(10);
 
 /// A byte stream in both directions.
@@ -53,7 +57,26 @@ pub(in crate::streams) async fn open(
     let read = StreamReader::new(pieces.boxed());
     let write = PollSender::new(sender).sink_map_err(|_| io::Error::from(io::ErrorKind::BrokenPipe));
     let plain = tokio::io::join(read, SinkWriter::new(CopyToBytes::new(write)));
-    if tls { encrypted(plain, to).await } else { Ok(Box::new(plain)) }
+    if tls { encrypted(Box::new(plain), to, None).await } else { Ok(Box::new(plain)) }
+}
+
+/// Like [`open`] for a node without an agent: this server needs a route to the address.
+pub(super) async fn open_directly(to: SocketAddr, tls: bool) -> Result<Stream, String> {
+    let plain = direct(to).await?;
+    if tls { encrypted(plain, to, None).await } else { Ok(plain) }
+}
+
+/// A TCP connection from this server.
+pub(super) async fn direct(to: SocketAddr) -> Result<Stream, String> {
+    let connected = tokio::time::timeout(HANDSHAKE, TcpStream::connect(to)).await;
+    let stream = connected.map_err(|_| format!("dial tcp {to}: i/o timeout"))?;
+    let stream = stream.and_then(|stream| tune(&stream).map(|()| stream));
+    Ok(Box::new(stream.map_err(|error| format!("dial tcp {to}: {error}"))?))
+}
+
+/// The body of a target's response, for the client.
+pub(super) fn body(incoming: Incoming) -> Body {
+    incoming.map_err(Into::into).boxed_unsync()
 }
 
 fn query(to: SocketAddr) -> String {
@@ -62,9 +85,21 @@ fn query(to: SocketAddr) -> String {
     query.finish()
 }
 
-async fn encrypted(plain: impl Io + 'static, to: SocketAddr) -> Result<Stream, String> {
+/// Begins TLS on a connection, with a client certificate if there is one.
+pub(super) async fn encrypted(
+    plain: Stream,
+    to: SocketAddr,
+    certificate: Option<Arc<ServingCertificate>>,
+) -> Result<Stream, String> {
     static CONFIG: LazyLock<Result<Arc<ClientConfig>, String>> = LazyLock::new(config);
-    let connector = TlsConnector::from(CONFIG.clone()?);
+    let mut config = CONFIG.clone()?;
+    if let Some(certificate) = certificate {
+        let own = Arc::make_mut(&mut config);
+        own.client_auth_cert_resolver = certificate;
+        // A resumed session would carry this identity into connections without one.
+        own.resumption = Resumption::disabled();
+    }
+    let connector = TlsConnector::from(config);
     let shaking = connector.connect(ServerName::IpAddress(to.ip().into()), plain);
     match tokio::time::timeout(HANDSHAKE, shaking).await {
         Ok(Ok(stream)) => Ok(Box::new(stream)),

@@ -191,7 +191,7 @@ fn ips(pod: &Value) -> impl Iterator<Item = IpAddr> {
 }
 
 /// The address, or 400 unless it is global unicast as in Go's `IP.IsGlobalUnicast`.
-fn allowed(address: Option<IpAddr>) -> Result<IpAddr, Failure> {
+pub(super) fn allowed(address: Option<IpAddr>) -> Result<IpAddr, Failure> {
     let routed = |address: &IpAddr| match address.to_canonical() {
         IpAddr::V4(four) => !four.is_link_local() && !four.is_broadcast(),
         IpAddr::V6(six) => !six.is_unicast_link_local(),
