@@ -1,1 +1,37 @@
-//! The API client that the components of an agent share: connections, watches, Node status, events.
+//! The API client that the components of an agent share. It knows none of them.
+//!
+//! ```text
+//! Source ─► session (one server, one certificate) ─► transport (HTTP/2, keepalive, proxy)
+//!              ▲            ▲              ▲
+//!        shared watches   Node status    events
+//!              ▼          and Lease
+//!        subscriptions
+//! ```
+//!
+//! A [`Client`] outlives its sessions: after a server failover or a certificate renewal its watches list again, and its
+//! requests go to the new server. Controllers that have their own caches use [`transport`] and [`watcher`] alone.
+
+mod client;
+mod session;
+
+mod credentials;
+mod servers;
+mod source;
+pub mod transport;
+
+mod backoff;
+mod events;
+mod node_status;
+mod watch;
+
+pub use backoff::Backoff;
+pub use client::{Client, Driver};
+pub use credentials::Credentials;
+pub use events::{EventType, Recorder};
+pub use node_status::{Condition, ConditionStatus, NodeStatusPart, NodeStatusWriter, Registration};
+pub use session::Session;
+pub use source::Source;
+pub use watch::{Change, Object, Selector, Subscription, Unreadable, list, watcher};
+
+/// The field manager of everything an agent writes.
+pub const FIELD_MANAGER: &str = "litek8s-agent";

@@ -1,0 +1,169 @@
+//! The one writer of this Node's status. Components set their parts; the writer merges them, and writes when the Node
+//! differs. An agent that registers its Node also renews the Node's Lease here.
+
+mod desired;
+mod part;
+mod register;
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use k8s_openapi::api::core::v1::NodeStatus;
+use k8s_openapi::jiff::Timestamp;
+use kube::api::{GetParams, Patch, PatchParams};
+use kube::core::Request;
+use serde::Deserialize;
+use tokio::sync::watch;
+use tokio::time::Instant;
+
+use crate::FIELD_MANAGER;
+use crate::backoff::Backoff;
+use desired::Desired;
+pub use part::{Condition, ConditionStatus, NodeStatusPart};
+pub use register::Registration;
+
+/// The interval at which the Node is compared and the Lease is renewed: a kubelet's default.
+const INTERVAL: Duration = Duration::from_secs(10);
+const BACKOFF: Backoff = Backoff::new(Duration::from_millis(250), Duration::from_secs(1));
+/// The time limit of one round, so that a hanging request does not let the Lease expire.
+const TIMEOUT: Duration = Duration::from_secs(5);
+const NODES: &str = "/api/v1/nodes";
+
+/// Takes the parts of the Node's status. No method waits.
+#[derive(Debug, Clone, Default)]
+pub struct NodeStatusWriter {
+    reported: watch::Sender<Reported>,
+    connected: watch::Sender<bool>,
+}
+
+/// What the components have set.
+#[derive(Debug, Clone, Default)]
+struct Reported {
+    parts: BTreeMap<&'static str, NodeStatusPart>,
+    stopping: bool,
+}
+
+/// What is read of the Node. A spec that cannot be decoded does not end the heartbeat.
+#[derive(Deserialize)]
+struct Observed {
+    metadata: Metadata,
+    status: Option<NodeStatus>,
+}
+
+#[derive(Deserialize)]
+struct Metadata {
+    uid: Option<String>,
+}
+
+impl NodeStatusWriter {
+    /// Replaces the part of `component`. A change is written at once.
+    pub fn set(&self, component: &'static str, part: NodeStatusPart) {
+        self.reported.send_if_modified(|reported| {
+            let differs = reported.parts.get(component) != Some(&part);
+            reported.parts.insert(component, part);
+            differs
+        });
+    }
+
+    /// Reports that the machine is shutting down: the Node is no longer `Ready`.
+    pub fn set_stopping(&self) {
+        self.reported.send_modify(|reported| reported.stopping = true);
+    }
+
+    /// Compares the Node now, for a caller that knows that it has been replaced.
+    pub fn refresh(&self) {
+        self.reported.send_modify(|_| {});
+    }
+
+    /// Whether the last round with the API succeeded.
+    pub fn connected(&self) -> watch::Receiver<bool> {
+        self.connected.subscribe()
+    }
+
+    /// Keeps the Node and the Lease up to date; never returns.
+    pub(crate) async fn run(&self, kube: kube::Client, name: &str, registration: Option<&Registration>) {
+        let _disconnected = Disconnected(&self.connected);
+        let mut reported = self.reported.subscribe();
+        let mut node = NodeWriter { kube, name, registration, written: None };
+        let (mut backoff, mut failing) = (BACKOFF, None::<Instant>);
+        loop {
+            let wanted = reported.borrow_and_update().clone();
+            let error = match tokio::time::timeout(TIMEOUT, node.sync(&wanted)).await {
+                Ok(result) => result.err().map(|error| error.to_string()),
+                Err(_) => Some("no answer in time".to_owned()),
+            };
+            self.connected.send_replace(error.is_none());
+            match (error, failing) {
+                (Some(error), None) => {
+                    tracing::warn!(error, "cannot reach the Node");
+                    failing = Some(Instant::now());
+                }
+                (None, Some(since)) => {
+                    tracing::info!(outage = ?since.elapsed(), "the Node is reached again");
+                    failing = None;
+                    backoff.reset();
+                }
+                (Some(_), Some(_)) | (None, None) => {}
+            }
+            let delay = if failing.is_some() { backoff.next_delay() } else { INTERVAL };
+            let _ = tokio::time::timeout(delay, reported.changed()).await;
+        }
+    }
+}
+
+/// Clears the flag when the session ends.
+struct Disconnected<'a>(&'a watch::Sender<bool>);
+
+impl Drop for Disconnected<'_> {
+    fn drop(&mut self) {
+        self.0.send_replace(false);
+    }
+}
+
+struct NodeWriter<'a> {
+    kube: kube::Client,
+    name: &'a str,
+    registration: Option<&'a Registration>,
+    /// The last write and what the server made of it, which may spell quantities differently.
+    written: Option<(Desired, NodeStatus)>,
+}
+
+impl NodeWriter<'_> {
+    async fn sync(&mut self, reported: &Reported) -> anyhow::Result<()> {
+        let nodes = Request::new(NODES);
+        if self.registration.is_none() && reported.parts.is_empty() {
+            self.kube.request_text(nodes.get_metadata(self.name, &GetParams::default())?).await?;
+            return Ok(());
+        }
+        let node: Observed = match self.kube.request(nodes.get(self.name, &GetParams::default())?).await {
+            Err(kube::Error::Api(status)) if status.code == 404 && self.registration.is_some() => {
+                self.kube.request(register::create_node(self.name)?).await?
+            }
+            node => node?,
+        };
+        // The Lease is renewed even if the status is refused.
+        let written = self.write_status(reported, node.status.unwrap_or_default()).await;
+        if self.registration.is_some() {
+            register::renew_lease(&self.kube, self.name, node.metadata.uid).await?;
+        }
+        written
+    }
+
+    async fn write_status(&mut self, reported: &Reported, observed: NodeStatus) -> anyhow::Result<()> {
+        let own = self.registration.map(|registration| registration.status(self.name));
+        let (desired, now) = (Desired::new(reported, own, &observed), Timestamp::now());
+        let is_written = self.written.as_ref().is_some_and(|last| last.0 == desired && last.1 == observed);
+        if (is_written || desired.holds_in(&observed)) && !desired.is_heartbeat_due(&observed, now) {
+            return Ok(());
+        }
+        let patch = Patch::Strategic(desired.patch(&observed, now));
+        let request = Request::new(NODES).patch_subresource("status", self.name, &patch_params(), &patch)?;
+        let node: Observed = self.kube.request(request).await?;
+        self.written = node.status.map(|status| (desired, status));
+        Ok(())
+    }
+}
+
+fn patch_params() -> PatchParams {
+    PatchParams { field_manager: Some(FIELD_MANAGER.to_owned()), ..PatchParams::default() }
+}

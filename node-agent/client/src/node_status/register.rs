@@ -1,0 +1,90 @@
+//! What only an agent without a kubelet does: it creates its Node, describes the machine, and renews the Node's Lease.
+
+use std::fs;
+use std::net::IpAddr;
+
+use k8s_openapi::api::core::v1::{NodeAddress, NodeSystemInfo};
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::MicroTime;
+use k8s_openapi::jiff::Timestamp;
+use kube::api::{Patch, PostParams};
+use kube::core::Request;
+use serde_json::json;
+
+use super::desired::Machine;
+use super::{NODES, patch_params};
+
+const LEASES: &str = "/apis/coordination.k8s.io/v1/namespaces/kube-node-lease/leases";
+/// The duration of the Lease in seconds: a kubelet's default.
+const LEASE_SECONDS: i32 = 40;
+
+/// The addresses with which an agent registers its Node.
+#[derive(Debug, Clone, Default)]
+pub struct Registration {
+    /// Where other nodes reach it, at most one of each family.
+    pub internal: Vec<IpAddr>,
+    /// Where other networks reach it, as its administrator declared.
+    pub external: Vec<IpAddr>,
+}
+
+impl Registration {
+    pub(super) fn status(&self, name: &str) -> Machine {
+        let address = |type_: &str, address: String| NodeAddress { type_: type_.to_owned(), address };
+        let internal = self.internal.iter().map(|own| address("InternalIP", own.to_string()));
+        let external = self.external.iter().map(|own| address("ExternalIP", own.to_string()));
+        let addresses = internal.chain(external).chain([address("Hostname", name.to_owned())]).collect();
+        Machine { addresses, info: system_info() }
+    }
+}
+
+pub(super) fn create_node(name: &str) -> anyhow::Result<http::Request<Vec<u8>>> {
+    let labels = json!({"kubernetes.io/hostname": name, "kubernetes.io/os": "linux", "kubernetes.io/arch": architecture()});
+    let node = json!({"apiVersion": "v1", "kind": "Node", "metadata": {"name": name, "labels": labels}});
+    Ok(Request::new(NODES).create(&PostParams::default(), serde_json::to_vec(&node)?)?)
+}
+
+pub(super) async fn renew_lease(
+    kube: &kube::Client,
+    name: &str,
+    node_uid: Option<String>,
+) -> anyhow::Result<()> {
+    let leases = Request::new(LEASES);
+    let now = MicroTime(Timestamp::now());
+    let spec = json!({"holderIdentity": name, "leaseDurationSeconds": LEASE_SECONDS, "renewTime": now});
+    match kube.request_text(leases.patch(name, &patch_params(), &Patch::Merge(json!({"spec": spec})))?).await
+    {
+        Err(kube::Error::Api(status)) if status.code == 404 => {}
+        patched => return Ok(patched.map(drop)?),
+    }
+    // The owner reference makes the garbage collector delete the Lease together with its Node.
+    let owner = node_uid.map(|uid| json!({"apiVersion": "v1", "kind": "Node", "name": name, "uid": uid}));
+    let metadata =
+        json!({"name": name, "namespace": "kube-node-lease", "ownerReferences": Vec::from_iter(owner)});
+    let lease =
+        json!({"apiVersion": "coordination.k8s.io/v1", "kind": "Lease", "metadata": metadata, "spec": spec});
+    kube.request_text(leases.create(&PostParams::default(), serde_json::to_vec(&lease)?)?).await?;
+    Ok(())
+}
+
+fn architecture() -> &'static str {
+    match std::env::consts::ARCH {
+        "x86_64" => "amd64",
+        "aarch64" => "arm64",
+        other => other,
+    }
+}
+
+fn system_info() -> NodeSystemInfo {
+    let read = |path: &str| fs::read_to_string(path).unwrap_or_default().trim().to_owned();
+    let release = read("/etc/os-release");
+    let os_image = release.lines().find_map(|line| line.strip_prefix("PRETTY_NAME=")).unwrap_or("Linux");
+    NodeSystemInfo {
+        architecture: architecture().to_owned(),
+        boot_id: read("/proc/sys/kernel/random/boot_id"),
+        kernel_version: read("/proc/sys/kernel/osrelease"),
+        kubelet_version: format!("v{}-litek8s", env!("CARGO_PKG_VERSION")),
+        machine_id: read("/etc/machine-id"),
+        operating_system: "linux".to_owned(),
+        os_image: os_image.trim_matches('"').to_owned(),
+        ..NodeSystemInfo::default()
+    }
+}

@@ -1,0 +1,94 @@
+//! Builds a [`kube::Client`] whose connections are few, and are given up within seconds when they are dead.
+//!
+//! | failure | noticed by | after |
+//! | --- | --- | --- |
+//! | the peer or the path is gone | TCP keepalive and `TCP_USER_TIMEOUT` | 4 s |
+//! | the process behind an open socket hangs | HTTP/2 PING | 45 s |
+//! | one response stalls | the read timeout | 90 s |
+
+mod dial;
+mod pool;
+mod proxy;
+
+use std::path::Path;
+use std::time::Duration;
+
+use anyhow::Context;
+use http::{Request, Response};
+use kube::Config;
+use kube::client::retry::RetryPolicy;
+use kube::client::{Body, ConfigExt};
+use kube::config::{KubeConfigOptions, Kubeconfig};
+use tower::retry::RetryLayer;
+use tower::util::BoxService;
+use tower::{BoxError, ServiceBuilder};
+
+use dial::Dialer;
+use pool::Pools;
+
+/// The longest silence within a response, unless the configuration has its own.
+pub(crate) const READ_TIMEOUT: Duration = Duration::from_secs(90);
+
+/// A client for `config`. Needs a Tokio runtime.
+///
+/// # Errors
+/// When the certificates, the credentials or the proxy of `config` cannot be used.
+pub fn client(config: Config) -> anyhow::Result<kube::Client> {
+    observed_client(config, |_| {})
+}
+
+/// Like [`client`]; `observe` sees every request before it is sent.
+///
+/// # Errors
+/// As for [`client`].
+pub fn observed_client(
+    config: Config,
+    observe: impl Fn(&Request<Body>) + Send + 'static,
+) -> anyhow::Result<kube::Client> {
+    let service = tower::ServiceExt::map_request(service(&config)?, move |request| {
+        observe(&request);
+        request
+    });
+    Ok(kube::Client::new(service, config.default_namespace))
+}
+
+fn service(config: &Config) -> anyhow::Result<BoxService<Request<Body>, Response<pool::Body>, BoxError>> {
+    let pools = Pools::new(Dialer::new(config)?, config.read_timeout.unwrap_or(READ_TIMEOUT));
+    let service = ServiceBuilder::new()
+        .layer(config.base_uri_layer())
+        .option_layer(config.default_retry.then(|| RetryLayer::new(RetryPolicy::server_retry())))
+        .option_layer(config.auth_layer()?)
+        .layer(config.extra_headers_layer()?)
+        .service(pools);
+    Ok(BoxService::new(service))
+}
+
+/// The current context of a kubeconfig file, with the proxy that kubectl would use.
+///
+/// # Errors
+/// When the file cannot be read or has no usable context.
+pub async fn read_kubeconfig(path: &Path) -> anyhow::Result<Config> {
+    let file = Kubeconfig::read_from(path).with_context(|| format!("reading {}", path.display()))?;
+    from_kubeconfig(file).await.with_context(|| format!("using {}", path.display()))
+}
+
+/// The configuration in `KUBECONFIG` or `~/.kube/config`, or else that of the pod's ServiceAccount.
+///
+/// # Errors
+/// When there is none; the error names every place that was tried.
+pub async fn infer_config() -> anyhow::Result<Config> {
+    if let Ok(file) = Kubeconfig::read()
+        && let Ok(config) = from_kubeconfig(file).await
+    {
+        return Ok(config);
+    }
+    Ok(Config::infer().await?)
+}
+
+async fn from_kubeconfig(file: Kubeconfig) -> anyhow::Result<Config> {
+    let declared = proxy::declared(&file);
+    let mut config = Config::from_custom_kubeconfig(file, &KubeConfigOptions::default()).await?;
+    // kube compares NO_PROXY with the proxy's name and not with the server's.
+    config.proxy_url = proxy::select(&config.cluster_url, declared, |name| std::env::var(name).ok())?;
+    Ok(config)
+}

@@ -1,0 +1,148 @@
+//! Opens one connection: TCP with keepalive, the proxy's tunnel, TLS, and the handshake of HTTP.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use anyhow::Context;
+use http::Uri;
+use hyper::client::conn::{http1, http2};
+use hyper_util::client::legacy::connect::HttpConnector;
+use hyper_util::client::legacy::connect::proxy::Tunnel;
+use hyper_util::client::proxy::matcher::Intercept;
+use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
+use kube::Config;
+use kube::client::{Body, ConfigExt};
+use rustls_pki_types::ServerName;
+use tokio::io::{AsyncRead, AsyncWrite};
+use tokio::net::TcpStream;
+use tokio_rustls::TlsConnector;
+use tower::ServiceExt;
+
+use super::proxy;
+
+/// The time limit for all of it, unless the configuration has a shorter one.
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
+/// The idle time before the first keepalive probe, and the interval of further ones.
+const KEEPALIVE: Duration = Duration::from_secs(1);
+/// `TCP_USER_TIMEOUT`: how long data or keepalive probes may stay unacknowledged. Three probes fit into it.
+const USER_TIMEOUT: Duration = Duration::from_secs(4);
+/// The same for upgraded connections. They carry terminals, which cannot be resumed as a watch can.
+const UPGRADE_USER_TIMEOUT: Duration = Duration::from_secs(30);
+/// The idle time before an HTTP/2 PING, and the time limit for its answer: those of client-go.
+const PING: (Duration, Duration) = (Duration::from_secs(30), Duration::from_secs(15));
+
+/// What a connection is for.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Purpose {
+    /// Any number of requests, by HTTP/2 if the server speaks it.
+    Requests,
+    /// One request with `Upgrade`, which only HTTP/1.1 has.
+    Upgrade,
+}
+
+/// The sending half of a connection.
+pub(super) enum Sender {
+    Http1(http1::SendRequest<Body>),
+    Http2(http2::SendRequest<Body>),
+}
+
+/// How one server is reached.
+pub(super) struct Dialer {
+    server: Uri,
+    proxy: Option<Intercept>,
+    /// `None` for an `http://` server.
+    tls: Option<(rustls::ClientConfig, ServerName<'static>)>,
+    timeout: Duration,
+}
+
+trait Io: AsyncRead + AsyncWrite + Send + Unpin {}
+impl<T: AsyncRead + AsyncWrite + Send + Unpin> Io for T {}
+
+impl Dialer {
+    pub(super) fn new(config: &Config) -> anyhow::Result<Self> {
+        // Fails if a provider is installed already, which is the same one.
+        let _ = rustls::crypto::aws_lc_rs::default_provider().install_default();
+        let server = config.cluster_url.clone();
+        let host = server.host().with_context(|| format!("the server's URL {server} has no host"))?;
+        let tls = if server.scheme_str() == Some("http") {
+            None
+        } else {
+            let name = config.tls_server_name.as_deref().unwrap_or(host.trim_matches(['[', ']']));
+            let name =
+                ServerName::try_from(name.to_owned()).with_context(|| format!("the server name {name}"))?;
+            Some((config.rustls_client_config()?, name))
+        };
+        Ok(Self {
+            proxy: config.proxy_url.as_ref().map(|url| proxy::parse(url, &server)).transpose()?,
+            tls,
+            timeout: config.connect_timeout.map_or(CONNECT_TIMEOUT, |given| given.min(CONNECT_TIMEOUT)),
+            server,
+        })
+    }
+
+    pub(super) async fn dial(&self, purpose: Purpose) -> anyhow::Result<Sender> {
+        let dialed = tokio::time::timeout(self.timeout, self.connect(purpose)).await;
+        dialed.unwrap_or_else(|_| Err(anyhow::anyhow!("no answer within {:?}", self.timeout))).with_context(
+            || {
+                let (host, port) = (self.server.host().unwrap_or_default(), self.server.port());
+                let port = port.map(|port| format!(":{port}")).unwrap_or_default();
+                let proxy = self.proxy.as_ref().map(|proxy| format!(" through the proxy {}", proxy.uri()));
+                format!("failed to connect to {host}{port}{}", proxy.unwrap_or_default())
+            },
+        )
+    }
+
+    async fn connect(&self, purpose: Purpose) -> anyhow::Result<Sender> {
+        let tcp = self.tcp(purpose).await?;
+        let Some((config, name)) = &self.tls else { return handshake_http1(Box::new(tcp)).await };
+        let mut config = config.clone();
+        config.alpn_protocols = match purpose {
+            Purpose::Requests => vec![b"h2".to_vec(), b"http/1.1".to_vec()],
+            Purpose::Upgrade => vec![b"http/1.1".to_vec()],
+        };
+        let tls = TlsConnector::from(Arc::new(config)).connect(name.clone(), tcp).await?;
+        if tls.get_ref().1.alpn_protocol() == Some(b"h2") {
+            handshake_http2(Box::new(tls)).await
+        } else {
+            handshake_http1(Box::new(tls)).await
+        }
+    }
+
+    async fn tcp(&self, purpose: Purpose) -> anyhow::Result<TcpStream> {
+        let mut connector = HttpConnector::new();
+        connector.enforce_http(false);
+        connector.set_nodelay(true);
+        connector.set_keepalive(Some(KEEPALIVE));
+        connector.set_keepalive_interval(Some(KEEPALIVE));
+        connector.set_tcp_user_timeout(Some(match purpose {
+            Purpose::Requests => USER_TIMEOUT,
+            Purpose::Upgrade => UPGRADE_USER_TIMEOUT,
+        }));
+        let Some(proxy) = &self.proxy else {
+            return Ok(connector.oneshot(self.server.clone()).await?.into_inner());
+        };
+        let mut tunnel = Tunnel::new(proxy.uri().clone(), connector);
+        if let Some(credentials) = proxy.basic_auth() {
+            tunnel = tunnel.with_auth(credentials.clone());
+        }
+        Ok(tunnel.oneshot(self.server.clone()).await?.into_inner())
+    }
+}
+
+// The tasks below end with their connection, and its requests get the error.
+
+async fn handshake_http1(io: Box<dyn Io>) -> anyhow::Result<Sender> {
+    let (mut sender, connection) = http1::handshake(TokioIo::new(io)).await?;
+    tokio::spawn(connection.with_upgrades());
+    sender.ready().await?;
+    Ok(Sender::Http1(sender))
+}
+
+async fn handshake_http2(io: Box<dyn Io>) -> anyhow::Result<Sender> {
+    let mut builder = http2::Builder::new(TokioExecutor::new());
+    builder.timer(TokioTimer::new()).keep_alive_interval(PING.0).keep_alive_timeout(PING.1);
+    builder.keep_alive_while_idle(true);
+    let (sender, connection) = builder.handshake(TokioIo::new(io)).await?;
+    tokio::spawn(connection);
+    Ok(Sender::Http2(sender))
+}

@@ -1,0 +1,234 @@
+//! Lists a collection, then watches it from that version on, and starts again when the version is too old. It retries
+//! for ever and yields objects as JSON text.
+
+use std::collections::VecDeque;
+use std::pin::Pin;
+use std::time::Duration;
+
+use anyhow::{Context, bail};
+use futures::{AsyncBufRead, AsyncBufReadExt};
+use kube::api::{ListParams, WatchParams};
+use kube::core::{Request, Status};
+use kube::runtime::watcher::Event;
+use serde::Deserialize;
+use tokio::time::Instant;
+
+use super::{Selector, split};
+use crate::backoff::{Backoff, jitter};
+
+const BACKOFF: Backoff = Backoff::new(Duration::from_millis(200), Duration::from_secs(2));
+/// The objects on a page of a list: as many as client-go asks for.
+const PAGE_SIZE: u32 = 500;
+/// The range of the time after which the server ends a watch. It is below the transport's read timeout, because a
+/// server need not send bookmarks.
+const WATCH_TIMEOUT: (Duration, Duration) = (Duration::from_secs(60), Duration::from_secs(80));
+/// A watch that ends sooner than this, without an event, counts as failed.
+const MIN_WATCH: Duration = Duration::from_secs(1);
+
+/// The objects of one kind that a selector selects.
+pub(super) struct Collection {
+    pub(super) kube: kube::Client,
+    pub(super) kind: String,
+    pub(super) path: String,
+    pub(super) selector: Selector,
+}
+
+/// One page of a list.
+pub(super) struct Page {
+    pub(super) items: Vec<String>,
+    pub(super) continue_token: Option<String>,
+    resource_version: String,
+}
+
+/// What is read of a list or an object before its kind matters.
+#[derive(Deserialize)]
+struct Head {
+    metadata: Position,
+}
+
+#[derive(Deserialize)]
+#[serde(rename_all = "camelCase")]
+struct Position {
+    resource_version: String,
+    #[serde(rename = "continue")]
+    continue_token: Option<String>,
+}
+
+#[derive(Deserialize)]
+struct WatchEvent {
+    #[serde(rename = "type")]
+    type_: String,
+}
+
+impl Collection {
+    pub(super) async fn page(&self, continue_token: Option<String>) -> kube::Result<Page> {
+        let params = ListParams {
+            field_selector: self.selector.fields.clone(),
+            label_selector: self.selector.labels.clone(),
+            limit: Some(PAGE_SIZE),
+            continue_token,
+            ..ListParams::default()
+        };
+        let request = Request::new(&self.path).list(&params).map_err(kube::Error::BuildRequest)?;
+        let list = self.kube.request_text(request).await?;
+        let Head { metadata } = serde_json::from_str(&list).map_err(kube::Error::SerdeError)?;
+        Ok(Page {
+            items: split::items(&list).into_iter().map(str::to_owned).collect(),
+            continue_token: metadata.continue_token.filter(|token| !token.is_empty()),
+            resource_version: metadata.resource_version,
+        })
+    }
+
+    async fn watch(&self, resource_version: &str) -> kube::Result<Lines> {
+        let params = WatchParams {
+            field_selector: self.selector.fields.clone(),
+            label_selector: self.selector.labels.clone(),
+            timeout: u32::try_from(jitter(WATCH_TIMEOUT.0, WATCH_TIMEOUT.1).as_secs()).ok(),
+            ..WatchParams::default()
+        };
+        let request = Request::new(&self.path).watch(&params, resource_version);
+        Ok(Box::pin(self.kube.request_stream(request.map_err(kube::Error::BuildRequest)?).await?))
+    }
+}
+
+type Lines = Pin<Box<dyn AsyncBufRead + Send>>;
+
+enum State {
+    /// A list is due.
+    Start,
+    Listing {
+        continue_token: Option<String>,
+    },
+    /// A watch from `resource_version` is due.
+    Resuming,
+    Watching {
+        lines: Lines,
+        since: Instant,
+        had_events: bool,
+    },
+}
+
+/// The endless sequence of a collection's events.
+pub(super) struct ListWatch {
+    collection: Collection,
+    state: State,
+    resource_version: String,
+    ready: VecDeque<Event<String>>,
+    /// Only a watch that works resets it. A list that succeeds does not.
+    backoff: Backoff,
+    failing: bool,
+}
+
+impl ListWatch {
+    pub(super) fn new(collection: Collection) -> Self {
+        Self {
+            collection,
+            state: State::Start,
+            resource_version: String::new(),
+            ready: VecDeque::new(),
+            backoff: BACKOFF,
+            failing: false,
+        }
+    }
+
+    /// The next event. Not cancel-safe.
+    pub(super) async fn next(&mut self) -> Event<String> {
+        loop {
+            if let Some(event) = self.ready.pop_front() {
+                return event;
+            }
+            if let Err(error) = self.step().await {
+                self.failed(&error);
+                tokio::time::sleep(self.backoff.next_delay()).await;
+            }
+        }
+    }
+
+    async fn step(&mut self) -> anyhow::Result<()> {
+        match &mut self.state {
+            State::Start => {
+                self.ready.push_back(Event::Init);
+                self.state = State::Listing { continue_token: None };
+            }
+            State::Listing { continue_token } => {
+                let page = self.collection.page(continue_token.take()).await?;
+                self.ready.extend(page.items.into_iter().map(Event::InitApply));
+                *continue_token = page.continue_token;
+                if continue_token.is_none() {
+                    self.ready.push_back(Event::InitDone);
+                    (self.state, self.resource_version) = (State::Resuming, page.resource_version);
+                }
+            }
+            State::Resuming => {
+                self.ready.shrink_to_fit();
+                let lines = self.collection.watch(&self.resource_version).await?;
+                self.state = State::Watching { lines, since: Instant::now(), had_events: false };
+                if std::mem::take(&mut self.failing) {
+                    tracing::info!(kind = self.collection.kind, "watching again");
+                }
+            }
+            State::Watching { lines, since, had_events } => {
+                let mut line = String::new();
+                let read = lines.read_line(&mut line).await;
+                let has_worked = *had_events || since.elapsed() >= MIN_WATCH;
+                if has_worked {
+                    self.backoff.reset();
+                }
+                read?;
+                // A last line that is cut off comes again with the next watch.
+                if line.ends_with('\n') {
+                    *had_events = true;
+                    return self.read(&line);
+                }
+                self.state = State::Resuming;
+                if !has_worked {
+                    tokio::time::sleep(self.backoff.next_delay()).await;
+                }
+            }
+        }
+        Ok(())
+    }
+
+    fn read(&mut self, line: &str) -> anyhow::Result<()> {
+        if line.trim().is_empty() {
+            return Ok(());
+        }
+        // Resuming would only bring the same line again.
+        let watching = std::mem::replace(&mut self.state, State::Start);
+        let WatchEvent { type_ } = serde_json::from_str(line).context("a line is no watch event")?;
+        let object = split::object(line).context("a watch event has no object")?;
+        match type_.as_str() {
+            "ADDED" | "MODIFIED" => self.ready.push_back(Event::Apply(object.to_owned())),
+            "DELETED" => self.ready.push_back(Event::Delete(object.to_owned())),
+            "BOOKMARK" => {}
+            "ERROR" => {
+                let status: Status = serde_json::from_str(object)?;
+                self.state = watching;
+                bail!(kube::Error::Api(status.boxed()));
+            }
+            other => bail!("a watch event has the unknown type {other:?}"),
+        }
+        self.resource_version = serde_json::from_str::<Head>(object)?.metadata.resource_version;
+        self.state = watching;
+        Ok(())
+    }
+
+    fn failed(&mut self, error: &anyhow::Error) {
+        let code = match error.downcast_ref() {
+            Some(kube::Error::Api(status)) => Some(status.code),
+            Some(_) | None => None,
+        };
+        self.state = match self.state {
+            // The version is too old (410), or newer than any the server has (504), as after a restore.
+            State::Resuming | State::Watching { .. } if !matches!(code, Some(410 | 504)) => State::Resuming,
+            State::Start | State::Listing { .. } | State::Resuming | State::Watching { .. } => State::Start,
+        };
+        let Collection { kind, selector, .. } = &self.collection;
+        let (namespace, fields) = (selector.namespace.as_deref(), selector.fields.as_deref());
+        if code == Some(410) || std::mem::replace(&mut self.failing, true) {
+            tracing::debug!(kind, namespace, fields, %error, "failed to watch objects, retrying");
+        } else {
+            tracing::warn!(kind, namespace, fields, %error, "failed to watch objects, retrying");
+        }
+    }
+}

@@ -1,0 +1,55 @@
+//! Cuts the objects out of a list or a watch event without decoding them, so that each is decoded on its own. Pure.
+
+/// The items of a list, which is the only array among its fields.
+pub(super) fn items(list: &str) -> Vec<&str> {
+    objects_within(list, b"{[")
+}
+
+/// The object of a watch event, which is the only object among its fields.
+pub(super) fn object(event: &str) -> Option<&str> {
+    objects_within(event, b"{").pop()
+}
+
+/// The objects of valid JSON that are enclosed by exactly these opening brackets.
+fn objects_within<'a>(json: &'a str, enclosing: &[u8]) -> Vec<&'a str> {
+    let (mut objects, mut open, mut start) = (Vec::new(), Vec::new(), 0);
+    let (mut in_string, mut escaped) = (false, false);
+    for (index, byte) in json.bytes().enumerate() {
+        match byte {
+            _ if escaped => escaped = false,
+            b'\\' => escaped = true,
+            b'"' => in_string = !in_string,
+            _ if in_string => {}
+            b'{' | b'[' => {
+                if open == enclosing {
+                    start = index;
+                }
+                open.push(byte);
+            }
+            b'}' | b']' => {
+                let closed = open.pop();
+                if closed == Some(b'{') && open == enclosing {
+                    objects.push(&json[start..=index]);
+                }
+            }
+            _ => {}
+        }
+    }
+    objects
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn brackets_in_strings_and_in_other_fields_do_not_count() {
+        let (first, second) = (r#"{"a":"}\"]\\","b":[{"c":"ü"}]}"#, "{ }");
+        let list =
+            format!(r#"{{"metadata":{{"shard":{{}}}},"items":[{first} , null, {second}],"kind":"[{{"}}"#);
+        assert_eq!(items(&list), [first, second]);
+        assert!(items(r#"{"items":null}"#).is_empty());
+        assert_eq!(object(&format!(r#"{{"object":{first},"type":"ADDED"}}"#)), Some(first));
+        assert_eq!(object(r#"{"type":"ADDED"}"#), None);
+    }
+}
