@@ -39,6 +39,8 @@ pub(crate) enum Command {
     Apiserver(Box<apiserver::Arguments>),
     /// Run the node agent: virtual IPs, gateways and the WireGuard mesh of this machine
     Agent(litek8s_node_agent::Options),
+    /// Import, list and remove the container images of this machine
+    Image(litek8s_node_agent::ImageCommand),
     /// The CNI plugin, for container runtimes; the same as this program under the name litek8s-cni
     Cni,
     /// Carry the packets of a node's WireGuard device; agents start it where the kernel cannot

@@ -65,6 +65,7 @@ fn start(cli: Cli) -> anyhow::Result<()> {
         match cli.command {
             Command::Apiserver(arguments) => apiserver::run(*arguments, shutdown).await,
             Command::Agent(options) => litek8s_node_agent::run(options, shutdown).await,
+            Command::Image(command) => command.run(shutdown).await,
             Command::Cni => litek8s_node_agent::plugin(),
             Command::Tunnel(options) => litek8s_node_agent::tunnel::run(options, shutdown).await,
             Command::Witness(options) => servers::witness::run(options, shutdown).await,

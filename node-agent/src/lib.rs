@@ -43,6 +43,7 @@ mod pods;
 
 pub use diff::diff;
 pub use litek8s_kubelet::RuntimeOption;
+pub use litek8s_kubelet::images::ImageCommand;
 pub use litek8s_tunnel as tunnel;
 pub use options::{DiffOptions, Options};
 pub use pods::{PLUGIN, plugin};

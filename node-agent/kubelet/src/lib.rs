@@ -1,5 +1,6 @@
 //! The kubelet's role: runs the pods that are bound to a node.
 
+pub mod images;
 mod options;
 
 pub use options::{Options, RuntimeOption};

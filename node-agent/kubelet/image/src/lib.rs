@@ -1,1 +1,37 @@
-//! The images of a node: pulls, imports, unpacked layers, garbage collection.
+//! The images of a node: pulls, imports, unpacked layers, garbage collection. Knows no Kubernetes types.
+//!
+//! ```text
+//! registry ─► pull ───┐
+//!                     ├─► unpack ─► store: layers ◄─ records ◄─ names ─► Image
+//! archive ──► import ─┘
+//! ```
+//!
+//! Everything that comes from a registry or an archive is untrusted: it is bounded by [`Limits`] and checked against
+//! its digest, and the kernel never follows a link in it. Several processes may use one [`Store`] at once.
+
+mod digest;
+mod error;
+mod image;
+mod manifest;
+mod platform;
+mod reference;
+
+mod quota;
+mod rootfs;
+mod stream;
+mod unpack;
+
+mod credential;
+mod import;
+mod pull;
+mod store;
+
+pub use credential::Credential;
+pub use digest::Digest;
+pub use error::StoreError;
+pub use image::{Image, ImageConfig};
+pub use import::{ImportOptions, Imported};
+pub use pull::{PullError, RegistryOptions};
+pub use quota::{Limits, Progress};
+pub use reference::{Reference, ReferenceError};
+pub use store::{Collected, GcPolicy, ImageSummary, Removal, Store};

@@ -1,0 +1,62 @@
+//! An image that is ready to run.
+
+use std::io;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use serde::{Deserialize, Serialize};
+
+use crate::rootfs::Rootfs;
+use crate::store::ImageLease;
+
+/// An unpacked image. While this value or a clone is alive, no process removes the image from its store.
+#[derive(Clone, Debug)]
+pub struct Image {
+    /// The digest of the image's configuration, `sha256:…`.
+    pub id: String,
+    /// `REPOSITORY@sha256:…`. An archive of an older `docker save` has no such digest.
+    pub repo_digest: Option<String>,
+    /// Bytes on disk, including layers that other images share.
+    pub size: u64,
+    /// What to run by default.
+    pub config: ImageConfig,
+    /// Folders for overlayfs' `lowerdir`, lowest first: 1 to 128, all distinct.
+    pub layers: Vec<PathBuf>,
+    pub(crate) _lease: Option<Arc<ImageLease>>,
+}
+
+/// The execution parameters of an image. What the image does not set is empty.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub struct ImageConfig {
+    /// The program and its first arguments.
+    pub entrypoint: Vec<String>,
+    /// Further arguments, or the program if there is no entry point.
+    pub cmd: Vec<String>,
+    /// `NAME=VALUE`.
+    pub env: Vec<String>,
+    /// The working directory.
+    pub working_dir: String,
+    /// `USER` or `USER:GROUP`, by name or number.
+    pub user: String,
+    /// A name such as `SIGQUIT`, or a number.
+    pub stop_signal: String,
+}
+
+impl Image {
+    /// An image made of folders that belong to no store. It has no ID.
+    pub fn from_layers(config: ImageConfig, layers: Vec<PathBuf>) -> Self {
+        Self { id: String::new(), repo_digest: None, size: 0, config, layers, _lease: None }
+    }
+
+    /// The `imageID` of a container's status.
+    pub fn image_id(&self) -> &str {
+        self.repo_digest.as_deref().unwrap_or(&self.id)
+    }
+
+    /// Reads a regular file of at most 10 MiB as a container would see it; `None` if there is nothing at `path`.
+    /// Links never lead out of the image.
+    pub fn read_file(&self, path: impl AsRef<Path>) -> io::Result<Option<Vec<u8>>> {
+        Rootfs::new(self.layers.clone()).read(path.as_ref())
+    }
+}

@@ -1,0 +1,221 @@
+//! Indexes, manifests and image configurations, OCI's and Docker's. Told apart by their fields: media types in the wild
+//! are not reliable.
+
+use std::collections::BTreeMap;
+
+use serde::Deserialize;
+use serde::de::DeserializeOwned;
+
+use crate::error::{Result, StoreError, excerpt};
+use crate::platform::Platform;
+use crate::{Digest, ImageConfig};
+
+/// The most bytes of an index, a manifest or a configuration; also containerd's limit for manifests.
+pub(crate) const MAX_DOCUMENT: u64 = 4 << 20;
+/// The most indexes above a manifest.
+pub(crate) const MAX_NESTING: usize = 4;
+/// Docker builds at most 127.
+const MAX_LAYERS: usize = 128;
+
+/// A pointer to a blob or a manifest.
+#[derive(Clone, Debug, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct Descriptor {
+    pub(crate) digest: Digest,
+    pub(crate) size: u64,
+    #[serde(default)]
+    pub(crate) media_type: String,
+    pub(crate) platform: Option<Platform>,
+    pub(crate) annotations: Option<BTreeMap<String, String>>,
+}
+
+/// What a tag points to.
+#[derive(Debug)]
+pub(crate) enum Document {
+    Index(Vec<Descriptor>),
+    Manifest(Manifest),
+}
+
+/// The blobs of one image.
+#[derive(Debug)]
+pub(crate) struct Manifest {
+    pub(crate) config: Descriptor,
+    pub(crate) layers: Vec<Descriptor>,
+}
+
+pub(crate) fn parse_json<T: DeserializeOwned>(what: &str, bytes: &[u8]) -> Result<T> {
+    serde_json::from_slice(bytes)
+        .map_err(|error| StoreError::Invalid(format!("invalid {what}: {}", excerpt(error))))
+}
+
+impl Document {
+    pub(crate) fn parse(bytes: &[u8]) -> Result<Self> {
+        #[derive(Deserialize)]
+        #[serde(rename_all = "camelCase")]
+        struct Fields {
+            schema_version: u32,
+            manifests: Option<Vec<Descriptor>>,
+            config: Option<Descriptor>,
+            layers: Option<Vec<Descriptor>>,
+        }
+        let fields: Fields = parse_json("manifest", bytes)?;
+        if fields.schema_version != 2 {
+            return Err(StoreError::Invalid(format!(
+                "manifests of schema version {} are not supported: push the image again with a current tool",
+                fields.schema_version
+            )));
+        }
+        match (fields.manifests, fields.config, fields.layers) {
+            (Some(manifests), None, None) => Ok(Self::Index(manifests)),
+            (None, Some(config), layers) => {
+                let layers = layers.unwrap_or_default();
+                let is_tar = |media_type: &str| media_type.is_empty() || media_type.contains(".tar");
+                let is_foreign = |layer: &&Descriptor| {
+                    !is_tar(&layer.media_type)
+                        || layer.media_type.contains("helm")
+                        || layer.media_type.ends_with("encrypted")
+                };
+                if let Some(layer) = layers.iter().find(is_foreign) {
+                    let media_type = excerpt(&layer.media_type);
+                    return Err(StoreError::Invalid(format!(
+                        "layers of type {media_type} are not supported"
+                    )));
+                }
+                Ok(Self::Manifest(Manifest { config, layers }))
+            }
+            // A document that is both would be two images with one digest (CVE-2021-41190).
+            _ => Err(StoreError::invalid("invalid manifest: it must have either `manifests` or `config`")),
+        }
+    }
+}
+
+/// The entry of an index that suits `host` best. An entry without a platform is the last resort.
+pub(crate) fn select<'a>(index: &'a [Descriptor], host: &Platform) -> Result<&'a Descriptor> {
+    let rank = |entry: &Descriptor| entry.platform.as_ref().map_or(Some(0), |platform| host.rank(platform));
+    // Reversed, since `max_by_key` takes the last of equals and the specification wants the first.
+    let ranked = index.iter().rev().filter_map(|entry| Some((rank(entry)?, entry)));
+    ranked.max_by_key(|(rank, _)| *rank).map(|(_, entry)| entry).ok_or_else(|| {
+        let platforms = index.iter().filter_map(|entry| entry.platform.as_ref());
+        let offered: Vec<_> = platforms.filter(|it| it.os != "unknown").map(Platform::to_string).collect();
+        let offered = excerpt(offered.join(", "));
+        StoreError::Invalid(format!(
+            "no match for platform {host} in the image's index, which has: {offered}"
+        ))
+    })
+}
+
+/// An image's configuration blob.
+#[derive(Debug)]
+pub(crate) struct Configuration {
+    /// The digest of the blob, which is the image's ID.
+    pub(crate) id: Digest,
+    pub(crate) config: ImageConfig,
+    /// The digests of the uncompressed layers, lowest first.
+    pub(crate) diff_ids: Vec<Digest>,
+}
+
+#[derive(Deserialize)]
+struct ConfigurationFields {
+    os: Option<String>,
+    architecture: Option<String>,
+    config: Option<ExecutionFields>,
+    rootfs: RootfsFields,
+}
+
+#[derive(Deserialize)]
+struct RootfsFields {
+    diff_ids: Option<Vec<Digest>>,
+}
+
+/// Docker writes `null` for what is not set.
+#[derive(Default, Deserialize)]
+#[serde(rename_all = "PascalCase")]
+struct ExecutionFields {
+    entrypoint: Option<Vec<String>>,
+    cmd: Option<Vec<String>>,
+    env: Option<Vec<String>>,
+    working_dir: Option<String>,
+    user: Option<String>,
+    stop_signal: Option<String>,
+}
+
+impl Configuration {
+    /// Parses the configuration of an image whose manifest has `layers` layers.
+    ///
+    /// If `is_selected`, an index has named the image's platform. That counts, since cross-built images often have
+    /// their builder's in the configuration.
+    pub(crate) fn parse(bytes: &[u8], layers: usize, is_selected: bool) -> Result<Self> {
+        let fields: ConfigurationFields = parse_json("image configuration", bytes)?;
+        let host = Platform::host();
+        let or_host =
+            |field: Option<String>, host: &str| field.filter(|it| !it.is_empty()).unwrap_or(host.into());
+        let platform = Platform {
+            os: or_host(fields.os, &host.os),
+            architecture: or_host(fields.architecture, &host.architecture),
+            variant: host.variant.clone(),
+        };
+        if !is_selected && host.rank(&platform).is_none() {
+            let platform = excerpt(platform);
+            return Err(StoreError::Invalid(format!("the image is for {platform}, and this node is {host}")));
+        }
+        let diff_ids = fields.rootfs.diff_ids.unwrap_or_default();
+        if diff_ids.len() != layers {
+            let listed = diff_ids.len();
+            return Err(StoreError::Invalid(format!(
+                "the manifest has {layers} layers, the configuration {listed}"
+            )));
+        }
+        if !(1..=MAX_LAYERS).contains(&layers) {
+            return Err(StoreError::Invalid(format!(
+                "the image has {layers} layers; 1 to {MAX_LAYERS} are allowed"
+            )));
+        }
+        let execution = fields.config.unwrap_or_default();
+        let config = ImageConfig {
+            entrypoint: execution.entrypoint.unwrap_or_default(),
+            cmd: execution.cmd.unwrap_or_default(),
+            env: execution.env.unwrap_or_default(),
+            working_dir: execution.working_dir.unwrap_or_default(),
+            user: execution.user.unwrap_or_default(),
+            stop_signal: execution.stop_signal.unwrap_or_default(),
+        };
+        Ok(Self { id: Digest::of(bytes), config, diff_ids })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn platform(text: &str) -> Platform {
+        let mut parts = text.split('/').map(str::to_owned);
+        Platform { os: parts.next().unwrap(), architecture: parts.next().unwrap(), variant: parts.next() }
+    }
+
+    #[test]
+    fn the_highest_variant_that_the_processor_runs_is_selected() {
+        let offered = "unknown/unknown windows/amd64 linux/amd64/v3 linux/amd64 linux/arm/v5 linux/arm/v7 \
+                       linux/arm/v6 linux/arm64/v9 linux/arm64/v8";
+        let entry = |text: &str| Descriptor {
+            digest: Digest::of(text.as_bytes()),
+            size: 0,
+            media_type: String::new(),
+            platform: Some(platform(text)),
+            annotations: None,
+        };
+        let index: Vec<_> = offered.split_whitespace().map(entry).collect();
+        for (host, wanted) in [
+            ("linux/amd64", "linux/amd64"),
+            ("linux/arm", "linux/arm/v7"),
+            ("linux/arm/v6", "linux/arm/v6"),
+            ("linux/arm64", "linux/arm64/v8"),
+        ] {
+            assert_eq!(select(&index, &platform(host)).unwrap().digest, entry(wanted).digest, "{host}");
+        }
+        let error = select(&index, &platform("linux/riscv64")).unwrap_err().to_string();
+        assert!(
+            error.contains("linux/riscv64") && error.contains("has: windows/amd64, linux/amd64/v3"),
+            "{error}"
+        );
+    }
+}

@@ -1,0 +1,274 @@
+//! Pulls an image: tries each endpoint of its registry with each credential, until one has it.
+//!
+//! Pulls wait for each other only where they need the same layer, so a slow one delays no other image.
+
+mod auth;
+mod download;
+mod registries;
+mod session;
+
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::sync::Semaphore;
+use tokio_util::sync::CancellationToken;
+
+use crate::error::{StoreError, verify};
+use crate::manifest::{Configuration, Descriptor, Document, MAX_NESTING, Manifest, select};
+use crate::platform::Platform;
+use crate::store::{Layer, Origin};
+use crate::{Credential, Digest, Image, Progress, Reference, Store};
+use download::Download;
+pub(crate) use download::Transfers;
+use registries::Registries;
+use session::Session;
+
+/// Of one image, as in containerd.
+const MAX_CONCURRENT_DOWNLOADS: usize = 3;
+const PROGRESS_INTERVAL: Duration = Duration::from_millis(250);
+
+/// How registries are reached.
+#[derive(Clone, Debug)]
+pub struct RegistryOptions {
+    /// A `registries.yaml` as k3s has it. It is read for each pull.
+    pub file: Option<PathBuf>,
+    /// Whether a registry that has mirrors is itself tried after them.
+    pub default_endpoint: bool,
+    /// A connection that delivers nothing for this long is given up.
+    pub stall_timeout: Duration,
+    /// The first pause before a request is repeated. It doubles.
+    pub retry_delay: Duration,
+}
+
+impl Default for RegistryOptions {
+    fn default() -> Self {
+        let (stall_timeout, retry_delay) = (Duration::from_secs(30), Duration::from_secs(1));
+        Self { file: None, default_endpoint: true, stall_timeout, retry_delay }
+    }
+}
+
+/// Why a pull failed. No message holds a password or a token.
+#[derive(Clone, Debug, thiserror::Error)]
+pub enum PullError {
+    /// `registries.yaml` cannot be used.
+    #[error("{0}")]
+    Config(String),
+    /// No endpoint delivered the image: one message for each attempt.
+    #[error("{}", .0.join("; "))]
+    Endpoints(Vec<String>),
+    /// The node cannot store the image.
+    #[error(transparent)]
+    Store(StoreError),
+}
+
+/// Why one attempt failed.
+#[derive(Clone, Debug, thiserror::Error)]
+enum Failure {
+    /// Another credential may do better. Registries also say "not found" of what they hide.
+    #[error("{0}")]
+    Refused(String),
+    /// The connection failed or stalled.
+    #[error("{0}")]
+    Network(String),
+    /// Any other answer that is of no use.
+    #[error("{0}")]
+    Protocol(String),
+    #[error(transparent)]
+    Store(#[from] StoreError),
+}
+
+impl Store {
+    /// Asks the registry what `reference` stands for, and downloads what is missing of it. Dropping the future ends the
+    /// downloads that no other pull waits for.
+    ///
+    /// The matching `credentials` are tried first, then the node's. If it takes one of the former, then
+    /// [`get_as`](Self::get_as) gives the image only to those who have it.
+    pub async fn pull(
+        &self,
+        reference: &Reference,
+        credentials: &[Credential],
+        options: &RegistryOptions,
+        progress: &(dyn Fn(Progress) + Sync),
+    ) -> Result<Image, PullError> {
+        let endpoints = Registries::load(options.file.as_deref())
+            .and_then(|registries| registries.endpoints(reference, options.default_endpoint))
+            .map_err(PullError::Config)?;
+        let mut failures = Vec::new();
+        for endpoint in endpoints.into_iter().map(Arc::new) {
+            let client = match session::client(&endpoint, options).await {
+                Ok(client) => client,
+                Err(failure) => {
+                    failures.push(format!("{endpoint}: {failure}"));
+                    continue;
+                }
+            };
+            let matching = Credential::matching(credentials, &endpoint.host, &endpoint.repository);
+            for credential in matching.into_iter().map(Some).chain([None]) {
+                let login = credential.map(|it| it.login.clone()).or_else(|| endpoint.login.clone());
+                let session = Arc::new(Session::new(client.clone(), Arc::clone(&endpoint), login, options));
+                let failure = match self.pull_from(&session, reference, credential, progress).await {
+                    Ok(image) => return Ok(image),
+                    Err(failure) => failure,
+                };
+                if let Failure::Store(error) = &failure {
+                    // The good layers of a bad image are of no use, and a full disk needs the room.
+                    if let Err(error) = self.blocking(|store| store.sweep(Duration::ZERO)).await {
+                        tracing::warn!(%error, "failed to delete the layers of a failed pull");
+                    }
+                    if !matches!(error, StoreError::Invalid(_)) {
+                        return Err(PullError::Store(error.clone()));
+                    }
+                }
+                let is_refused = matches!(failure, Failure::Refused(_));
+                let with = credential.filter(|_| is_refused).map(|it| format!(" with {}", it.source));
+                failures.push(format!("{endpoint}{}: {failure}", with.unwrap_or_default()));
+                if !is_refused {
+                    break;
+                }
+            }
+        }
+        Err(PullError::Endpoints(failures))
+    }
+
+    async fn pull_from(
+        &self,
+        session: &Arc<Session>,
+        reference: &Reference,
+        credential: Option<&Credential>,
+        progress: &(dyn Fn(Progress) + Sync),
+    ) -> Result<Image, Failure> {
+        let (digest, image) = match self.unchanged(session, reference).await? {
+            Some(found) => found,
+            None => {
+                let (digest, manifest, is_selected) = resolve(session, reference).await?;
+                let bytes = session.config(&manifest.config).await?;
+                let configuration = Configuration::parse(&bytes, manifest.layers.len(), is_selected)?;
+                let layers =
+                    self.pull_layers(session, &manifest.layers, &configuration.diff_ids, progress).await?;
+                (digest, self.blocking(move |store| store.add_record(configuration, &layers)).await?)
+            }
+        };
+        let (reference, credential) =
+            (reference.clone(), credential.filter(|_| session.has_logged_in()).cloned());
+        let name = move |store: &Self| {
+            store.add_name(image, &reference, Some(digest), Origin::Pull(credential.as_ref()))
+        };
+        Ok(self.blocking(name).await?)
+    }
+
+    /// The image on this node, if a HEAD shows that the registry still has the same. Docker Hub does not count that as a
+    /// pull.
+    async fn unchanged(
+        &self,
+        session: &Session,
+        reference: &Reference,
+    ) -> Result<Option<(Digest, Image)>, Failure> {
+        if self.get(reference).is_none() {
+            return Ok(None);
+        }
+        let digest = match session.head_manifest(&reference.version()).await {
+            Ok(digest) => reference.digest().or(digest),
+            // The GET that follows has a body that says why.
+            Err(Failure::Refused(_)) => None,
+            Err(failure) => return Err(failure),
+        };
+        Ok(digest.and_then(|digest| Some((digest, self.get(&reference.with_digest(digest))?))))
+    }
+
+    /// Downloads the missing layers side by side, and unpacks them in order.
+    async fn pull_layers(
+        &self,
+        session: &Arc<Session>,
+        blobs: &[Descriptor],
+        diff_ids: &[Digest],
+        progress: &(dyn Fn(Progress) + Sync),
+    ) -> Result<Vec<Layer>, Failure> {
+        let chain = Digest::chain(diff_ids);
+        let wanted = chain.clone();
+        let present: Vec<_> =
+            self.blocking(move |store| wanted.iter().map(|id| store.layer(*id)).collect()).await?;
+        let slots = Arc::new(Semaphore::new(MAX_CONCURRENT_DOWNLOADS));
+        let start = |(layer, blob): (Option<Layer>, _)| {
+            layer.ok_or_else(|| Download::join(self, session, blob, &slots))
+        };
+        let steps: Vec<Result<Layer, Arc<Download>>> = present.into_iter().zip(blobs).map(start).collect();
+        let meters: Vec<_> = steps.iter().filter_map(|step| Some(step.as_ref().err()?.meter())).collect();
+        let report = |layers| Progress {
+            bytes: meters.iter().map(|meter| meter.received()).fold(0, u64::saturating_add),
+            total_bytes: meters.iter().map(|meter| meter.size).fold(0, u64::saturating_add),
+            layers,
+            total_layers: blobs.len(),
+        };
+
+        let mut layers: Vec<Layer> = Vec::new();
+        for (index, step) in steps.into_iter().enumerate() {
+            let layer = match step {
+                Ok(layer) => layer,
+                Err(download) => {
+                    let lower = layers.iter().map(|layer| layer.fs.clone()).collect();
+                    let mut added = std::pin::pin!(self.unpack_download(
+                        &download,
+                        (chain[index], diff_ids[index]),
+                        lower
+                    ));
+                    loop {
+                        progress(report(index));
+                        if let Ok(added) = tokio::time::timeout(PROGRESS_INTERVAL, &mut added).await {
+                            break added?;
+                        }
+                    }
+                }
+            };
+            layers.push(layer);
+        }
+        progress(report(layers.len()));
+        Ok(layers)
+    }
+
+    async fn unpack_download(
+        &self,
+        download: &Download,
+        ids: (Digest, Digest),
+        lower: Vec<PathBuf>,
+    ) -> Result<Layer, Failure> {
+        let blob = download.finished().await?;
+        // Whoever comes second finds the layer there.
+        let turn = download.unpacking.clone().lock_owned().await;
+        let cancel = CancellationToken::new();
+        let _cancel_on_drop = cancel.clone().drop_guard();
+        let unpack = move |store: &Self| {
+            let _turn = turn;
+            store.add_layer(ids, blob, &lower, &cancel)
+        };
+        Ok(self.blocking(unpack).await?)
+    }
+
+    /// Runs disk work on a thread that may block.
+    async fn blocking<T: Send + 'static>(
+        &self,
+        work: impl FnOnce(&Self) -> Result<T, StoreError> + Send + 'static,
+    ) -> Result<T, StoreError> {
+        let store = self.clone();
+        tokio::task::spawn_blocking(move || work(&store)).await.map_err(StoreError::invalid)?
+    }
+}
+
+/// Returns the digest that `reference` stands for, the manifest for this machine, and whether an index named its platform.
+async fn resolve(session: &Session, reference: &Reference) -> Result<(Digest, Manifest, bool), Failure> {
+    let mut bytes = session.manifest(&reference.version()).await?;
+    let top = Digest::of(&bytes);
+    let (mut expected, mut is_selected) = (reference.digest().unwrap_or(top), false);
+    for _ in 0..=MAX_NESTING {
+        verify(Digest::of(&bytes), expected).map_err(|error| error.within("manifest"))?;
+        match Document::parse(&bytes)? {
+            Document::Manifest(manifest) => return Ok((top, manifest, is_selected)),
+            Document::Index(index) => {
+                let entry = select(&index, &Platform::host())?;
+                (expected, is_selected) = (entry.digest, entry.platform.is_some());
+                bytes = session.manifest(&expected.to_string()).await?;
+            }
+        }
+    }
+    Err(StoreError::Invalid(format!("more than {MAX_NESTING} nested indexes")).into())
+}

@@ -1,0 +1,160 @@
+//! Answers a registry's challenge: Basic (RFC 7617), or a Bearer token from the server that it names (Docker's
+//! "Token Authentication Specification").
+
+use std::collections::BTreeMap;
+
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
+use reqwest::header::{AUTHORIZATION, CONTENT_TYPE, HeaderMap, HeaderValue, WWW_AUTHENTICATE};
+use reqwest::{Method, Request, Url};
+use serde::Deserialize;
+
+use super::Failure;
+use super::session::{Session, read_body, refusal};
+use crate::credential::Login;
+
+const MAX_TOKEN_RESPONSE: u64 = 1 << 20;
+
+/// One challenge of `WWW-Authenticate`. Scheme and parameter names are lowercase.
+#[derive(Debug, PartialEq, Eq)]
+struct Challenge {
+    scheme: String,
+    parameters: BTreeMap<String, String>,
+}
+
+/// Parses a header's challenges (RFC 9110, 11.6.1). What is malformed is skipped.
+fn parse_challenges(header: &str) -> Vec<Challenge> {
+    let mut challenges: Vec<Challenge> = Vec::new();
+    let mut chars = header.chars().peekable();
+    let is_separator = |c: &char| matches!(c, ' ' | '\t' | ',');
+    while chars.peek().is_some() {
+        while chars.next_if(is_separator).is_some() {}
+        let word: String = std::iter::from_fn(|| chars.next_if(|c| !is_separator(c) && *c != '=')).collect();
+        let word = word.to_ascii_lowercase();
+        if chars.next_if_eq(&'=').is_none() {
+            challenges.push(Challenge { scheme: word, parameters: BTreeMap::new() });
+            continue;
+        }
+        let value = if chars.next_if_eq(&'"').is_some() {
+            let unescaped = || match chars.next()? {
+                '"' => None,
+                '\\' => chars.next(),
+                other => Some(other),
+            };
+            std::iter::from_fn(unescaped).collect()
+        } else {
+            std::iter::from_fn(|| chars.next_if(|c| !is_separator(c))).collect()
+        };
+        if let Some(challenge) = challenges.last_mut() {
+            challenge.parameters.insert(word, value);
+        }
+    }
+    challenges
+}
+
+impl Session {
+    /// The `Authorization` that meets the challenge in `headers`; `None` if this session has nothing to offer.
+    pub(super) async fn authorize(&self, headers: &HeaderMap) -> Result<Option<HeaderValue>, Failure> {
+        let values = headers.get_all(WWW_AUTHENTICATE).iter().filter_map(|value| value.to_str().ok());
+        let challenges: Vec<_> = values.flat_map(parse_challenges).collect();
+        if let Some(bearer) = challenges.iter().find(|challenge| challenge.scheme == "bearer") {
+            return self.token(bearer).await.map(Some);
+        }
+        self.basic().filter(|_| challenges.iter().any(|challenge| challenge.scheme == "basic")).transpose()
+    }
+
+    fn basic(&self) -> Option<Result<HeaderValue, Failure>> {
+        let Some(Login::Password { username, password }) = &self.login else { return None };
+        Some(secret_header(&format!("Basic {}", STANDARD.encode(format!("{username}:{password}")))))
+    }
+
+    async fn token(&self, challenge: &Challenge) -> Result<HeaderValue, Failure> {
+        #[derive(Deserialize)]
+        struct Answer {
+            token: Option<String>,
+            access_token: Option<String>,
+        }
+        let response = self.send_with_retries(&self.token_request(challenge)?).await?;
+        if !response.status().is_success() {
+            return Err(refusal("get a token", response).await);
+        }
+        let answer = serde_json::from_slice::<Answer>(&read_body(response, MAX_TOKEN_RESPONSE).await?).ok();
+        let token = answer.and_then(|it| it.token.filter(|token| !token.is_empty()).or(it.access_token));
+        let token =
+            token.ok_or_else(|| Failure::Protocol("the token server's answer has no token".into()))?;
+        secret_header(&format!("Bearer {token}"))
+    }
+
+    fn token_request(&self, challenge: &Challenge) -> Result<Request, Failure> {
+        let realm = challenge.parameters.get("realm").and_then(|realm| Url::parse(realm).ok());
+        let mut url =
+            realm.ok_or_else(|| Failure::Protocol("the registry's challenge has no valid realm".into()))?;
+        if self.endpoint.base.scheme() == "https" && url.scheme() != "https" {
+            return Err(Failure::Protocol("the registry names a token server without TLS".into()));
+        }
+        let own_scope = format!("repository:{}:pull", self.endpoint.repository);
+        let scopes = challenge.parameters.get("scope").unwrap_or(&own_scope).split(' ');
+        let mut pairs: Vec<_> = scopes.map(|scope| ("scope", scope)).collect();
+        pairs.extend(challenge.parameters.get("service").map(|service| ("service", service.as_str())));
+
+        if let Some(Login::IdentityToken(token)) = &self.login {
+            pairs.extend([
+                ("grant_type", "refresh_token"),
+                ("client_id", "litek8s"),
+                ("refresh_token", token),
+            ]);
+            let form = form_urlencoded::Serializer::new(String::new()).extend_pairs(pairs).finish();
+            let mut request = Request::new(Method::POST, url);
+            let form_type = HeaderValue::from_static("application/x-www-form-urlencoded");
+            request.headers_mut().insert(CONTENT_TYPE, form_type);
+            *request.body_mut() = Some(form.into());
+            return Ok(request);
+        }
+        url.query_pairs_mut().extend_pairs(pairs);
+        let mut request = Request::new(Method::GET, url);
+        if let Some(basic) = self.basic() {
+            request.headers_mut().insert(AUTHORIZATION, basic?);
+        }
+        Ok(request)
+    }
+}
+
+fn secret_header(text: &str) -> Result<HeaderValue, Failure> {
+    let invalid = |_| Failure::Protocol("the token is not valid in a header".into());
+    let mut value = HeaderValue::from_str(text).map_err(invalid)?;
+    value.set_sensitive(true);
+    Ok(value)
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+
+    use super::*;
+
+    #[test]
+    fn challenges_are_split_at_commas_outside_quotes() {
+        let header = r#"Basic realm="a \"b\"", BEARER Realm="https://auth.io/token",service=r.io, scope="repository:a:pull,push""#;
+        let challenge = |scheme: &str, parameters: &[(&str, &str)]| Challenge {
+            scheme: scheme.to_owned(),
+            parameters: parameters
+                .iter()
+                .map(|(key, value)| ((*key).to_owned(), (*value).to_owned()))
+                .collect(),
+        };
+        let bearer =
+            [("realm", "https://auth.io/token"), ("service", "r.io"), ("scope", "repository:a:pull,push")];
+        assert_eq!(
+            parse_challenges(header),
+            [challenge("basic", &[("realm", "a \"b\"")]), challenge("bearer", &bearer)]
+        );
+    }
+
+    proptest! {
+        #[test]
+        fn a_challenge_is_found_whatever_follows_it(rest in r#"[ ,="\\aé]{0,20}"#) {
+            let challenges = parse_challenges(&format!("Bearer realm=\"x\",{rest}"));
+            prop_assert_eq!(&challenges[0].parameters["realm"], "x");
+        }
+    }
+}

@@ -1,0 +1,240 @@
+//! k3s' `registries.yaml`: where to ask for an image, and with which certificates and credentials.
+
+use std::collections::BTreeMap;
+use std::fmt;
+use std::path::{Path, PathBuf};
+
+use reqwest::Url;
+use serde::Deserialize;
+
+use crate::Reference;
+use crate::credential::{Login, LoginFields, canonical_host};
+use crate::reference::{DOCKER_HUB, is_repository};
+
+const DOCKER_HUB_API: &str = "registry-1.docker.io";
+/// The key for all registries that have no entry of their own.
+const WILDCARD: &str = "*";
+
+/// Every key may be present without a value, and unknown keys are ignored, as by k3s.
+#[derive(Default, Deserialize)]
+pub(super) struct Registries {
+    #[serde(skip)]
+    path: PathBuf,
+    mirrors: Option<BTreeMap<String, Option<Mirror>>>,
+    configs: Option<BTreeMap<String, Option<HostConfig>>>,
+}
+
+#[derive(Clone, Default, Deserialize)]
+struct Mirror {
+    endpoint: Option<Vec<String>>,
+    /// Regular expressions on the repository, and their replacements.
+    rewrite: Option<BTreeMap<String, String>>,
+}
+
+#[derive(Clone, Default, Deserialize)]
+struct HostConfig {
+    auth: Option<LoginFields>,
+    tls: Option<Tls>,
+}
+
+#[derive(Clone, Default, Deserialize)]
+#[serde(default)]
+pub(super) struct Tls {
+    pub(super) ca_file: Option<PathBuf>,
+    pub(super) cert_file: Option<PathBuf>,
+    pub(super) key_file: Option<PathBuf>,
+    pub(super) insecure_skip_verify: bool,
+}
+
+/// One place to ask for a repository.
+pub(super) struct Endpoint {
+    /// The root of the API, usually `https://HOST/v2`.
+    pub(super) base: Url,
+    /// With its port, unless that is the scheme's.
+    pub(super) host: String,
+    pub(super) repository: String,
+    /// The registry that a mirror stands in for.
+    namespace: Option<String>,
+    pub(super) tls: Tls,
+    /// The node's own.
+    pub(super) login: Option<Login>,
+}
+
+impl Endpoint {
+    /// The URL of a manifest or a blob.
+    pub(super) fn url(&self, kind: &str, name: &str) -> Url {
+        let mut url = self.base.clone();
+        url.set_path(&format!("{}/{}/{kind}/{name}", self.base.path(), self.repository));
+        if let Some(namespace) = &self.namespace {
+            url.query_pairs_mut().append_pair("ns", namespace);
+        }
+        url
+    }
+}
+
+impl fmt::Display for Endpoint {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}/{}", self.base, self.repository)
+    }
+}
+
+impl Registries {
+    pub(super) fn load(path: Option<&Path>) -> Result<Self, String> {
+        let Some(path) = path else { return Ok(Self::default()) };
+        let text =
+            std::fs::read_to_string(path).map_err(|e| format!("failed to read {}: {e}", path.display()))?;
+        Self::parse(&text, path)
+    }
+
+    fn parse(text: &str, path: &Path) -> Result<Self, String> {
+        // The parser's own message quotes the file, which holds passwords, and this one goes into a pod's events.
+        let parsed: Option<Self> = serde_saphyr::from_str(text).map_err(|error| {
+            let place = error.location().map(|at| format!(" at line {}, column {}", at.line(), at.column()));
+            format!("{} is not valid{}: see docs/images.md", path.display(), place.unwrap_or_default())
+        })?;
+        Ok(Self { path: path.to_owned(), ..parsed.unwrap_or_default() })
+    }
+
+    /// The mirrors of the image's registry in their order, then the registry itself.
+    pub(super) fn endpoints(
+        &self,
+        reference: &Reference,
+        default_endpoint: bool,
+    ) -> Result<Vec<Endpoint>, String> {
+        let in_file = |problem| format!("{}: {problem}", self.path.display());
+        let (registry, repository) = (reference.registry(), reference.repository());
+        let mirror = entry(self.mirrors.as_ref(), registry);
+        let rewritten = rewrite(repository, &mirror.rewrite.unwrap_or_default()).map_err(in_file)?;
+        let mut endpoints = Vec::new();
+        for address in mirror.endpoint.iter().flatten() {
+            endpoints.push(self.endpoint(address, registry, &rewritten).map_err(in_file)?);
+        }
+        if default_endpoint || endpoints.is_empty() {
+            let own = self.endpoint(registry, registry, repository).map_err(in_file)?;
+            // Whoever lists the registry itself as http:// has said all about it.
+            if !endpoints.iter().any(|listed| listed.host == own.host && listed.repository == own.repository)
+            {
+                endpoints.push(own);
+            }
+        }
+        Ok(endpoints)
+    }
+
+    fn endpoint(&self, address: &str, registry: &str, repository: &str) -> Result<Endpoint, String> {
+        let address = if address.contains("://") { address.to_owned() } else { format!("https://{address}") };
+        let invalid = || format!("an endpoint of {registry} is not of the form http[s]://HOST[:PORT][/PATH]");
+        let mut base = Url::parse(&address).map_err(|_| invalid())?;
+        let has_extras = !base.username().is_empty() || base.password().is_some() || base.query().is_some();
+        if !matches!(base.scheme(), "http" | "https") || has_extras {
+            return Err(invalid());
+        }
+        if canonical_host(base.authority()) == DOCKER_HUB {
+            base.set_host(Some(DOCKER_HUB_API)).map_err(|_| invalid())?;
+        }
+        let path = base.path().trim_end_matches('/').to_owned();
+        base.set_path(if path.is_empty() { "/v2" } else { &path });
+        let host = base.authority().to_owned();
+        let config = entry(self.configs.as_ref(), &host);
+        Ok(Endpoint {
+            repository: repository.to_owned(),
+            namespace: (canonical_host(&host) != registry).then(|| registry.to_owned()),
+            tls: config.tls.unwrap_or_default(),
+            login: config.auth.unwrap_or_default().login().map_err(|problem| format!("{host}: {problem}"))?,
+            base,
+            host,
+        })
+    }
+}
+
+/// The entry for `host`, else the wildcard's.
+fn entry<T: Clone + Default>(map: Option<&BTreeMap<String, Option<T>>>, host: &str) -> T {
+    let same = |a: &str, b: &str| {
+        canonical_host(a.trim_end_matches(":443")) == canonical_host(b.trim_end_matches(":443"))
+    };
+    let own = map.and_then(|map| map.iter().find(|(key, _)| same(key, host))).map(|(_, entry)| entry);
+    own.or_else(|| map?.get(WILDCARD)).cloned().flatten().unwrap_or_default()
+}
+
+/// Applies the first rule, in alphabetical order, that matches.
+fn rewrite(repository: &str, rules: &BTreeMap<String, String>) -> Result<String, String> {
+    for (pattern, replacement) in rules {
+        let regex = regex::Regex::new(pattern)
+            .map_err(|_| format!("rewrite {pattern:?} is no regular expression"))?;
+        if regex.is_match(repository) {
+            let rewritten = regex.replace_all(repository, replacement.as_str()).into_owned();
+            if !is_repository(&rewritten) {
+                return Err(format!("rewrite {pattern:?} gives {rewritten:?}, which is no repository"));
+            }
+            return Ok(rewritten);
+        }
+    }
+    Ok(repository.to_owned())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const FILE: &str = r#"
+mirrors:
+  docker.io:
+    endpoint: ["http://cache.lan:5000", "harbor.lan/v2/hub/"]
+    rewrite:
+      "^library/(.*)": "mirrored/$1"
+  plain.lan:
+    endpoint: ["http://plain.lan"]
+  direct.lan:
+  "*":
+    endpoint: ["https://all.lan"]
+configs:
+  docker.io:
+    auth: {username: u, password: 1234}
+"#;
+
+    fn urls(text: &str, image: &str, default_endpoint: bool) -> Result<Vec<String>, String> {
+        let endpoints = Registries::parse(text, Path::new("r.yaml"))?
+            .endpoints(&image.parse().unwrap(), default_endpoint)?;
+        Ok(endpoints.iter().map(|endpoint| endpoint.url("manifests", "1").to_string()).collect())
+    }
+
+    #[test]
+    fn mirrors_come_first_and_only_they_get_rewritten_names() {
+        let expected = [
+            "http://cache.lan:5000/v2/mirrored/nginx/manifests/1?ns=docker.io",
+            "https://harbor.lan/v2/hub/mirrored/nginx/manifests/1?ns=docker.io",
+            "https://registry-1.docker.io/v2/library/nginx/manifests/1",
+        ];
+        assert_eq!(urls(FILE, "nginx", true).unwrap(), expected);
+        assert_eq!(urls(FILE, "nginx", false).unwrap(), expected[..2]);
+        assert_eq!(urls(FILE, "plain.lan/a", true).unwrap(), ["http://plain.lan/v2/a/manifests/1"]);
+        assert_eq!(urls(FILE, "direct.lan/a", false).unwrap(), ["https://direct.lan/v2/a/manifests/1"]);
+        assert_eq!(urls(FILE, "ghcr.io/a", false).unwrap(), ["https://all.lan/v2/a/manifests/1?ns=ghcr.io"]);
+        for empty in ["", "# nothing yet\n", "mirrors:\nconfigs:\n"] {
+            assert_eq!(urls(empty, "nginx", true).unwrap(), expected[2..]);
+        }
+    }
+
+    #[test]
+    fn the_nodes_login_goes_only_to_its_host() {
+        let registries = Registries::parse(FILE, Path::new("r.yaml")).unwrap();
+        let endpoints = registries.endpoints(&"nginx".parse().unwrap(), true).unwrap();
+        let logins: Vec<_> = endpoints.into_iter().map(|endpoint| endpoint.login).collect();
+        assert!(
+            logins == [None, None, Some(Login::Password { username: "u".into(), password: "1234".into() })]
+        );
+    }
+
+    #[test]
+    fn a_mistake_is_located_but_not_quoted() {
+        for (text, expected) in [
+            ("configs:\n  a.io:\n    auth: hunter2\n", "r.yaml is not valid at line 3"),
+            ("mirrors: {a.io: {endpoint: ['https://u:hunter2@b.io']}}", "r.yaml: an endpoint of a.io"),
+            ("mirrors: {a.io: {rewrite: {'(': x}}}", "no regular expression"),
+            ("mirrors: {a.io: {rewrite: {'b': '../c'}}}", "no repository"),
+            ("configs: {a.io: {auth: {auth: hunter2}}}", "a.io: `auth` must be"),
+        ] {
+            let error = urls(text, "a.io/b", true).unwrap_err();
+            assert!(error.contains(expected) && !error.contains("hunter2"), "{error}");
+        }
+    }
+}

@@ -1,0 +1,137 @@
+//! Readers: parts of files, decompression, digests and byte budgets.
+
+use std::cell::Cell;
+use std::fs::File;
+use std::io::{self, BufRead, BufReader, Read, Seek, SeekFrom};
+use std::os::unix::fs::FileExt;
+use std::sync::Arc;
+
+use flate2::bufread::MultiGzDecoder;
+use ruzstd::decoding::errors::{FrameDecoderError, ReadFrameHeaderError};
+use ruzstd::decoding::{BlockDecodingStrategy, FrameDecoder};
+
+use crate::digest::Hasher;
+use crate::error::{StoreError, excerpt};
+
+pub(crate) const BUFFER: usize = 128 << 10;
+/// The most bytes of one tar entry's headers. `tar` holds long names and PAX records in memory, whatever their size.
+pub(crate) const MAX_HEADERS: u64 = 1 << 20;
+
+/// A failure to read an archive or a layer.
+pub(crate) fn unreadable(error: io::Error) -> StoreError {
+    StoreError::Invalid(format!("not a complete tar archive (plain, gzip or zstd): {}", excerpt(error)))
+}
+
+/// A range of a file. Clones read independently of each other.
+#[derive(Clone, Debug)]
+pub(crate) struct Section {
+    pub(crate) file: Arc<File>,
+    pub(crate) offset: u64,
+    pub(crate) len: u64,
+}
+
+impl Read for Section {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        let wanted = buffer.len().min(usize::try_from(self.len).unwrap_or(usize::MAX));
+        let read = self.file.read_at(&mut buffer[..wanted], self.offset)?;
+        self.offset += read as u64;
+        self.len -= read as u64;
+        Ok(read)
+    }
+}
+
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) enum Compression {
+    None,
+    Gzip,
+    Zstd,
+}
+
+impl Compression {
+    /// Judges by the first four bytes.
+    pub(crate) fn detect(head: &[u8]) -> Self {
+        match head {
+            [0x1f, 0x8b, 0x08, ..] => Self::Gzip,
+            // A frame, or a skippable frame (RFC 8878, 3.1).
+            [0x28, 0xb5, 0x2f, 0xfd, ..] | [0x50..=0x5f, 0x2a, 0x4d, 0x18, ..] => Self::Zstd,
+            _ => Self::None,
+        }
+    }
+}
+
+/// Decompresses `input` if it is compressed.
+pub(crate) fn decompress<'a>(mut input: impl Read + 'a) -> io::Result<Box<dyn Read + 'a>> {
+    let mut head = Vec::new();
+    input.by_ref().take(4).read_to_end(&mut head)?;
+    let compression = Compression::detect(&head);
+    let input = BufReader::with_capacity(BUFFER, io::Cursor::new(head).chain(input));
+    Ok(match compression {
+        Compression::None => Box::new(input),
+        Compression::Gzip => Box::new(MultiGzDecoder::new(input)),
+        Compression::Zstd => Box::new(Zstd { input, decoder: FrameDecoder::new() }),
+    })
+}
+
+/// Decodes all frames of a stream, where ruzstd's own reader ends after the first. The window is at most 128 MiB.
+struct Zstd<R> {
+    input: R,
+    decoder: FrameDecoder,
+}
+
+impl<R: BufRead> Read for Zstd<R> {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        while self.decoder.can_collect() == 0 {
+            if !self.decoder.is_finished() {
+                let one_block = BlockDecodingStrategy::UptoBlocks(1);
+                self.decoder.decode_blocks(&mut self.input, one_block).map_err(io::Error::other)?;
+            } else if self.input.fill_buf()?.is_empty() {
+                return Ok(0);
+            } else {
+                match self.decoder.reset(&mut self.input) {
+                    Ok(()) => {}
+                    Err(FrameDecoderError::ReadFrameHeaderError(ReadFrameHeaderError::SkipFrame {
+                        length,
+                        ..
+                    })) => drop(io::copy(&mut self.input.by_ref().take(length.into()), &mut io::sink())?),
+                    Err(error) => return Err(io::Error::other(error)),
+                }
+            }
+        }
+        self.decoder.read(buffer)
+    }
+}
+
+/// Hashes what passes through.
+pub(crate) struct Hashing<'a, R> {
+    pub(crate) inner: R,
+    pub(crate) hasher: &'a mut Hasher,
+}
+
+impl<R: Read> Read for Hashing<'_, R> {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        let read = self.inner.read(buffer)?;
+        self.hasher.update(&buffer[..read]);
+        Ok(read)
+    }
+}
+
+/// Counts down a budget that its owner can read and refill while another value owns the reader.
+pub(crate) struct Metered<'a, R> {
+    pub(crate) inner: R,
+    pub(crate) budget: &'a Cell<u64>,
+}
+
+impl<R: Read> Read for Metered<'_, R> {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        let read = self.inner.read(buffer)?;
+        let left = self.budget.get().checked_sub(read as u64);
+        self.budget.set(left.ok_or_else(|| io::Error::other("the headers of an entry exceed 1 MiB"))?);
+        Ok(read)
+    }
+}
+
+impl<R: Seek> Seek for Metered<'_, R> {
+    fn seek(&mut self, position: SeekFrom) -> io::Result<u64> {
+        self.inner.seek(position)
+    }
+}

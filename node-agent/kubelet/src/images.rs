@@ -1,0 +1,202 @@
+//! The kubelet's side of images: pull policies and events, `Node.status.images`, garbage collection, and imports from a
+//! folder. The store itself is `litek8s_image`.
+
+mod command;
+mod ensure;
+mod folder;
+mod inotify;
+
+use std::cmp::Reverse;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::Duration;
+
+use k8s_openapi::api::core::v1::{ContainerImage, ObjectReference, Pod, Secret};
+use kube::Resource;
+use litek8s_client::{Client, NodeStatusPart};
+use litek8s_image::{GcPolicy, Image, ImageSummary, Limits, RegistryOptions, Store, StoreError};
+use tokio::sync::watch;
+use tokio_util::sync::CancellationToken;
+
+pub use command::ImageCommand;
+pub use ensure::ImageError;
+use ensure::Request;
+use folder::ImportFolder;
+use inotify::FolderWatch;
+
+/// Where `registries.yaml` is looked for, in this order.
+const REGISTRY_FILES: [&str; 2] = ["/etc/litek8s/registries.yaml", "/etc/rancher/k3s/registries.yaml"];
+const GC_INTERVAL: Duration = Duration::from_secs(60);
+/// The kubelet's limits for `Node.status.images`.
+const MAX_STATUS_IMAGES: usize = 50;
+const MAX_STATUS_NAMES: usize = 5;
+
+/// The agent's flags for images, named as in k3s.
+#[derive(Clone, Debug, Default, clap::Args)]
+pub struct ImageArgs {
+    /// Mirrors, credentials and certificates of registries, in k3s' format [default: /etc/litek8s/registries.yaml, else
+    /// /etc/rancher/k3s/registries.yaml]
+    #[arg(long, value_name = "FILE")]
+    pub private_registry: Option<PathBuf>,
+    /// Do not fall back to a registry itself when its mirrors fail
+    #[arg(long)]
+    pub disable_default_registry_endpoint: bool,
+}
+
+impl ImageArgs {
+    /// Asked for each pull, so that a file counts from the moment it exists.
+    fn registry_options(&self) -> RegistryOptions {
+        let default = || REGISTRY_FILES.into_iter().map(PathBuf::from).find(|path| path.exists());
+        RegistryOptions {
+            file: self.private_registry.clone().or_else(default),
+            default_endpoint: !self.disable_default_registry_endpoint,
+            ..RegistryOptions::default()
+        }
+    }
+}
+
+/// The images of this node.
+#[derive(Clone, Debug)]
+pub struct Images {
+    store: Store,
+    client: Client,
+    args: Arc<ImageArgs>,
+    changed: watch::Sender<()>,
+}
+
+impl Images {
+    /// Opens the store under the node's state directory.
+    pub fn open(state_dir: &Path, client: Client, args: &ImageArgs) -> Result<Self, StoreError> {
+        let store = Store::open(&store_dir(state_dir), Limits::default())?;
+        Ok(Self { store, client, args: Arc::new(args.clone()), changed: watch::Sender::new(()) })
+    }
+
+    /// One attempt to get an image for `pod` as its pull policy says, with upstream's events. `field_path` is that of the
+    /// container, such as `spec.containers{web}`. Dropping the future ends the pull.
+    pub async fn ensure(
+        &self,
+        pod: &Pod,
+        image: &str,
+        pull_policy: Option<&str>,
+        secrets: Vec<Arc<Secret>>,
+        field_path: &str,
+    ) -> Result<Image, ImageError> {
+        let field_path = Some(field_path.to_owned()).filter(|path| !path.is_empty());
+        let object = ObjectReference { field_path, ..pod.object_ref(&()) };
+        let record = |event_type, reason: &str, message: String| {
+            self.client.recorder().record(object.clone(), event_type, reason, message);
+        };
+        Request { image, pull_policy, secrets: &secrets, record: &record }.run(&self.store, &self.args).await
+    }
+
+    /// The image of a container that an earlier agent started.
+    pub fn by_id(&self, id: &str) -> Option<Image> {
+        self.store.by_id(id)
+    }
+
+    /// Whether an image of that name is on the node.
+    pub fn is_present(&self, image: &str) -> bool {
+        image.parse().is_ok_and(|reference| self.store.get(&reference).is_some())
+    }
+
+    /// Signals when an image may have got or lost a name, also by `litek8s image`, for as long as [`run`](Self::run) runs.
+    pub fn changed(&self) -> watch::Receiver<()> {
+        self.changed.subscribe()
+    }
+
+    /// Removes all images that are neither imported nor in use. Returns the bytes that were freed.
+    pub async fn reclaim(&self) -> u64 {
+        self.collect(GcPolicy::ALL_UNUSED).await
+    }
+
+    /// Keeps the Node's list of images current, collects garbage and imports from the folder, until `shutdown`.
+    ///
+    /// The caller must hold the [`Image`] of every container by now: all others count as unused.
+    pub async fn run(&self, shutdown: CancellationToken) {
+        let _running = command::hold_agent_lock(&self.store)
+            .inspect_err(|error| tracing::warn!(%error, "failed to lock image store"));
+        let folder = ImportFolder::new(self.store.clone());
+        let mut watch = FolderWatch::new(&[self.store.names_dir(), folder.dir()]);
+        let signal = async {
+            loop {
+                self.changed.send_replace(());
+                watch.next().await;
+            }
+        };
+        let report = self.on_change(|| self.report());
+        let import = self.on_change(|| folder.import_new(&shutdown));
+        let collect = async {
+            loop {
+                tokio::time::sleep(GC_INTERVAL).await;
+                self.collect(GcPolicy::default()).await;
+                // An import that found the disk full may fit now.
+                folder.import_new(&shutdown).await;
+            }
+        };
+        shutdown.run_until_cancelled(futures::future::join4(signal, report, import, collect)).await;
+    }
+
+    /// Does `work` now, and again after each change.
+    async fn on_change<F: Future<Output = ()>>(&self, work: impl Fn() -> F) {
+        let mut changed = self.changed();
+        changed.mark_changed();
+        while changed.changed().await.is_ok() {
+            work().await;
+        }
+    }
+
+    async fn report(&self) {
+        match blocking(&self.store, Store::list).await {
+            Ok(images) => {
+                let part =
+                    NodeStatusPart { images: Some(status_images(images)), ..NodeStatusPart::default() };
+                self.client.node_status().set("images", part);
+            }
+            Err(error) => tracing::warn!(%error, "failed to list images"),
+        }
+    }
+
+    async fn collect(&self, policy: GcPolicy) -> u64 {
+        match blocking(&self.store, move |store| store.collect_garbage(policy)).await {
+            Ok(collected) => {
+                for image in &collected.images {
+                    tracing::info!(id = %image.id, names = ?image.names, "removed unused image");
+                }
+                collected.bytes
+            }
+            Err(error) => {
+                tracing::warn!(%error, "failed to collect unused images");
+                0
+            }
+        }
+    }
+}
+
+fn store_dir(state_dir: &Path) -> PathBuf {
+    state_dir.join("images")
+}
+
+/// Runs disk work on a thread that may block.
+async fn blocking<T: Send + 'static>(
+    store: &Store,
+    work: impl FnOnce(&Store) -> Result<T, StoreError> + Send + 'static,
+) -> Result<T, StoreError> {
+    let store = store.clone();
+    let failed = |error: tokio::task::JoinError| StoreError::Io {
+        action: "use the image store".into(),
+        cause: error.to_string(),
+    };
+    tokio::task::spawn_blocking(move || work(&store)).await.map_err(failed)?
+}
+
+/// The largest images, as the scheduler cares most for those. Tags come before digests, since pods use them more.
+fn status_images(mut images: Vec<ImageSummary>) -> Vec<ContainerImage> {
+    images.retain(|image| !image.names.is_empty());
+    images.sort_by_key(|image| Reverse(image.size));
+    let status = |mut image: ImageSummary| {
+        image.names.sort_by_key(|name| name.contains('@'));
+        image.names.truncate(MAX_STATUS_NAMES);
+        ContainerImage { names: Some(image.names), size_bytes: image.size.try_into().ok() }
+    };
+    images.into_iter().take(MAX_STATUS_IMAGES).map(status).collect()
+}

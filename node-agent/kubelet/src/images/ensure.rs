@@ -1,0 +1,168 @@
+//! Gets one image for one pod as its pull policy says. Reasons and the wording of events are upstream's.
+
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::{Duration, Instant};
+
+use k8s_openapi::api::core::v1::Secret;
+use litek8s_client::EventType;
+use litek8s_image::{Credential, Image, Progress, Reference, Store};
+
+use super::command::describe_progress;
+use super::{ImageArgs, blocking};
+
+/// The first and the longest time between two progress events. It doubles, since a pod's events are rate-limited.
+const PROGRESS_INTERVAL: (Duration, Duration) = (Duration::from_secs(10), Duration::from_secs(300));
+/// The keys of Secrets of the types `kubernetes.io/dockerconfigjson` and `kubernetes.io/dockercfg`.
+const SECRET_KEYS: [&str; 2] = [".dockerconfigjson", ".dockercfg"];
+
+/// Why a container waits for its image.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("{reason}: {message}")]
+pub struct ImageError {
+    /// `InvalidImageName`, `ErrImageNeverPull` or `ErrImagePull`.
+    pub reason: &'static str,
+    /// For the container's status.
+    pub message: String,
+}
+
+/// A pod's wish for an image.
+pub(super) struct Request<'a> {
+    pub(super) image: &'a str,
+    pub(super) pull_policy: Option<&'a str>,
+    pub(super) secrets: &'a [Arc<Secret>],
+    /// Records an event with a reason and a message.
+    pub(super) record: &'a (dyn Fn(EventType, &str, String) + Sync),
+}
+
+impl Request<'_> {
+    pub(super) async fn run(&self, store: &Store, args: &ImageArgs) -> Result<Image, ImageError> {
+        let image = self.image;
+        let reference: Reference = image.parse().map_err(|error| {
+            let message = format!(
+                "Failed to apply default image tag {image:?}: couldn't parse image name {image:?}: {error}"
+            );
+            (self.record)(EventType::Warning, "InspectFailed", message.clone());
+            ImageError { reason: "InvalidImageName", message }
+        })?;
+        let credentials = self.credentials();
+        let (wanted, offered) = (reference.clone(), credentials.clone());
+        let present = blocking(store, move |store| Ok(store.get_as(&wanted, &offered))).await.ok().flatten();
+        match (self.pull_policy, present) {
+            (Some("Always"), present) => {
+                self.pull(store, args, &reference, &credentials, present.is_some()).await
+            }
+            (_, Some(present)) => {
+                let message = format!(
+                    "Container image {image:?} already present on machine and can be accessed by the pod"
+                );
+                (self.record)(EventType::Normal, "Pulled", message);
+                Ok(present)
+            }
+            // The same words whether the image is absent or another pod's: a pod is not to learn which.
+            (Some("Never"), None) => {
+                let message = format!("Container image {image:?} is not present with pull policy of Never");
+                (self.record)(EventType::Warning, "ErrImageNeverPull", message.clone());
+                Err(ImageError { reason: "ErrImageNeverPull", message })
+            }
+            (_, None) => self.pull(store, args, &reference, &credentials, false).await,
+        }
+    }
+
+    async fn pull(
+        &self,
+        store: &Store,
+        args: &ImageArgs,
+        reference: &Reference,
+        credentials: &[Credential],
+        is_present: bool,
+    ) -> Result<Image, ImageError> {
+        let (image, start) = (self.image, Instant::now());
+        (self.record)(EventType::Normal, "Pulling", format!("Pulling image {image:?}"));
+        let schedule = Mutex::new(ProgressSchedule::default());
+        let report = |progress: Progress| {
+            if schedule.lock().unwrap_or_else(PoisonError::into_inner).is_due(start.elapsed()) {
+                let progress = describe_progress(progress);
+                (self.record)(EventType::Normal, "Pulling", format!("Pulling image {image:?}: {progress}"));
+            }
+        };
+        // Boxed, so that a pod whose image is there does not carry the state of a pull.
+        match Box::pin(store.pull(reference, credentials, &args.registry_options(), &report)).await {
+            Ok(pulled) => {
+                let (time, size) = (
+                    Duration::new(start.elapsed().as_secs(), start.elapsed().subsec_millis() * 1_000_000),
+                    pulled.size,
+                );
+                let message = format!(
+                    "Successfully pulled image {image:?} in {time:?} ({time:?} including waiting). Image size: {size} bytes."
+                );
+                (self.record)(EventType::Normal, "Pulled", message);
+                Ok(pulled)
+            }
+            Err(error) => {
+                let hint =
+                    ". The node has an image of this name, which imagePullPolicy: IfNotPresent would use";
+                let message = format!("{error}{}", if is_present { hint } else { "" });
+                (self.record)(
+                    EventType::Warning,
+                    "Failed",
+                    format!("Failed to pull image {image:?}: {message}"),
+                );
+                Err(ImageError { reason: "ErrImagePull", message })
+            }
+        }
+    }
+
+    /// A Secret that cannot be used is reported and left out: the image may not need it.
+    fn credentials(&self) -> Vec<Credential> {
+        let mut credentials = Vec::new();
+        for secret in self.secrets {
+            let source = format!("Secret {}", secret.metadata.name.as_deref().unwrap_or_default());
+            let parsed = match SECRET_KEYS.iter().find_map(|key| secret.data.as_ref()?.get(*key)) {
+                Some(json) => {
+                    Credential::parse_docker_config(&json.0, &source, secret.metadata.uid.as_deref())
+                }
+                None => Err(
+                    "it has no key .dockerconfigjson; make it with `kubectl create secret docker-registry`"
+                        .into(),
+                ),
+            };
+            match parsed {
+                Ok(parsed) => credentials.extend(parsed),
+                Err(problem) => {
+                    let message = format!("Unable to use {source} for pulling images: {problem}");
+                    (self.record)(EventType::Warning, "FailedToRetrieveImagePullSecret", message);
+                }
+            }
+        }
+        credentials
+    }
+}
+
+/// When a pull's progress is worth an event.
+#[derive(Default)]
+struct ProgressSchedule {
+    /// The time from the pull's start to its latest event.
+    last: Duration,
+}
+
+impl ProgressSchedule {
+    fn is_due(&mut self, elapsed: Duration) -> bool {
+        let is_due = elapsed >= self.last + self.last.clamp(PROGRESS_INTERVAL.0, PROGRESS_INTERVAL.1);
+        if is_due {
+            self.last = elapsed;
+        }
+        is_due
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn progress_events_get_rarer_as_a_pull_goes_on() {
+        let mut schedule = ProgressSchedule::default();
+        let due: Vec<_> = (0..1000).filter(|second| schedule.is_due(Duration::from_secs(*second))).collect();
+        assert_eq!(due, [10, 20, 40, 80, 160, 320, 620, 920]);
+    }
+}
