@@ -1,52 +1,19 @@
-//! Serves logs, exec, attach and port forwarding for this node's pods. The agent dials the API server, and then answers
-//! the server's requests on that connection.
-//!
-//! The node may therefore be behind NAT: no connection to it is ever needed. The container runtime is hidden behind the
-//! trait [`Containers`].
-
-mod containers;
-mod dial;
-mod forward;
-mod log;
-mod serve;
-mod session;
+//! The streams of a node whose pods are run by another program. The server and its types are in
+//! [`litek8s_kubelet::streams`].
 
 use std::sync::Arc;
 use std::time::Duration;
 
-use anyhow::{Context, ensure};
-use http::header::{CONNECTION, UPGRADE};
-use http::{Request, StatusCode};
-use kube::Client;
-use kube::client::Body;
 use litek8s_daemon::metrics::Metrics;
 use litek8s_daemon::serve::Readiness;
-use litek8s_daemon::streams;
-use tokio::time::Instant;
+pub use litek8s_kubelet::streams::*;
 use tokio_util::sync::CancellationToken;
-
-pub use containers::{
-    ByteStream, CommandIo, Connection, ContainerName, Containers, Exit, LogOptions, LogStream, NoContainers,
-    Refusal, Running, TerminalSize,
-};
 
 use crate::Options;
 use crate::connection::Source;
 
-/// The first and the longest pause between two connection attempts. Webhooks on this node may be out of reach
-/// meanwhile.
-const RETRY: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(4));
-/// A connection that lasted this long resets the pause.
-const GOOD: Duration = Duration::from_secs(30);
-
-/// What the agent serves on the connection.
-#[derive(Clone)]
-pub(crate) struct Services {
-    pub(crate) containers: Arc<dyn Containers>,
-    /// The agent's metrics, available as `nodes/NAME/proxy/metrics`.
-    pub(crate) metrics: Metrics,
-    pub(crate) ready: Readiness,
-}
+/// The pause between two attempts to join.
+const RETRY: Duration = Duration::from_secs(1);
 
 /// Serves only the streams of a node until `shutdown`, for a node whose pods are run by another program.
 ///
@@ -74,50 +41,11 @@ pub async fn run(
                 }
                 Err(error) => tracing::warn!(error = format!("{error:#}"), "cannot join yet"),
             }
-            tokio::time::sleep(RETRY.0).await;
+            tokio::time::sleep(RETRY).await;
         };
         tokio::select! {
             () = serving => {}
             () = shutdown.cancelled() => return Ok(()),
         }
     }
-}
-
-/// Connects, serves requests, and connects again; never returns.
-pub(crate) async fn keep(client: Client, node: String, services: Services) {
-    let mut pause = RETRY.0;
-    let mut failing = false;
-    loop {
-        let begun = Instant::now();
-        match connect(&client, &node).await {
-            Ok(upgraded) => {
-                tracing::info!(node, "connected for streams");
-                failing = false;
-                serve::connection(upgraded, services.clone()).await;
-                if begun.elapsed() >= GOOD {
-                    pause = RETRY.0;
-                }
-            }
-            Err(error) => {
-                if !failing {
-                    tracing::warn!(error = format!("{error:#}"), "no connection for streams; will try again");
-                }
-                failing = true;
-            }
-        }
-        tokio::time::sleep(pause).await;
-        pause = (pause * 2).min(RETRY.1);
-    }
-}
-
-/// Dials the API server and upgrades the connection, on which the agent is the HTTP server from then on.
-async fn connect(client: &Client, node: &str) -> anyhow::Result<hyper::upgrade::Upgraded> {
-    let request = Request::get(streams::path(node))
-        .header(CONNECTION, "Upgrade")
-        .header(UPGRADE, streams::PROTOCOL)
-        .body(Body::empty())?;
-    let response = client.send(request).await.context("dial the API server")?;
-    let code = response.status();
-    ensure!(code == StatusCode::SWITCHING_PROTOCOLS, "the API server answered {code}");
-    hyper::upgrade::on(response).await.context("turn the connection round")
 }

@@ -2,5 +2,6 @@
 
 pub mod images;
 mod options;
+pub mod streams;
 
 pub use options::{Options, RuntimeOption};

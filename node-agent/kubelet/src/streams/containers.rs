@@ -69,6 +69,11 @@ impl Refusal {
         Self { code, message: message.into() }
     }
 
+    /// 404: there is no such path.
+    pub fn no_such_path(path: &str) -> Self {
+        Self::new(StatusCode::NOT_FOUND, format!("the agent has no {path}"))
+    }
+
     /// 404: there is no such container.
     pub fn no_such_container(name: &ContainerName) -> Self {
         let ContainerName { namespace, pod, container } = name;
@@ -120,6 +125,15 @@ pub trait Connection: AsyncRead + AsyncWrite + Send + Unpin {}
 
 impl<T: AsyncRead + AsyncWrite + Send + Unpin> Connection for T {}
 
+/// The answer to a request such as `GET /stats/summary`.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Document {
+    /// The value of `Content-Type`.
+    pub content_type: &'static str,
+    /// The content.
+    pub body: Bytes,
+}
+
 /// The containers of a node.
 pub trait Containers: Send + Sync + 'static {
     /// Reads the log of a container. With `follow`, the stream continues until the container ends.
@@ -151,6 +165,12 @@ pub trait Containers: Send + Sync + 'static {
     /// Connects to an address of one of the node's pods, or of the node itself.
     fn dial<'a>(&'a self, to: SocketAddr) -> BoxFuture<'a, Result<Box<dyn Connection>, Refusal>> {
         Box::pin(super::dial::tcp(to))
+    }
+
+    /// Answers a kubelet's other `GET` requests: `/pods`, `/stats/summary`, `/metrics/resource`, `/metrics/cadvisor`.
+    /// The path has no query and no trailing slash.
+    fn get<'a>(&'a self, path: &'a str) -> BoxFuture<'a, Result<Document, Refusal>> {
+        Box::pin(async { Err(Refusal::no_such_path(path)) })
     }
 }
 

@@ -18,7 +18,7 @@ use hyper::upgrade::Upgraded;
 use hyper_util::rt::{TokioExecutor, TokioTimer};
 use litek8s_daemon::{serve, streams};
 
-use super::containers::{ByteStream, ContainerName, Containers, Refusal};
+use super::containers::{ByteStream, ContainerName, Containers, Document, Refusal};
 use super::{Services, dial, forward, log, session};
 
 /// The interval of HTTP/2 pings on an idle connection, and the time limit for their answers.
@@ -52,12 +52,24 @@ async fn answer(services: &Services, request: Request<Incoming>) -> Response<Bod
             Method::GET | Method::HEAD => serve::answer(&own, &services.metrics, &services.ready),
             _ => refused(Refusal::new(StatusCode::METHOD_NOT_ALLOWED, "the agent is only looked at")),
         };
-        return answer.map(|body| body.map_err(|never| match never {}).boxed_unsync());
+        // `nodes/NAME/proxy/` also leads to the paths of a kubelet.
+        if answer.status() == StatusCode::NOT_FOUND {
+            match services.containers.get(own.path().trim_end_matches('/')).await {
+                Ok(found) => return document(found),
+                Err(refusal) if refusal.code == StatusCode::NOT_FOUND => {}
+                Err(refusal) => return refused(refusal).map(whole),
+            }
+        }
+        return answer.map(whole);
     }
-    match begin(&*services.containers, request).await {
-        Ok(bytes) => response(StatusCode::OK, streamed(bytes)),
-        Err(refusal) => refused(refusal).map(|body| body.map_err(|never| match never {}).boxed_unsync()),
-    }
+    let containers = &*services.containers;
+    let path = request.uri().path().trim_end_matches('/');
+    let answer = if request.method() == Method::GET && !path.starts_with("/containerLogs/") {
+        containers.get(path).await.map(document)
+    } else {
+        begin(containers, request).await.map(|bytes| response(StatusCode::OK, streamed(bytes)))
+    };
+    answer.unwrap_or_else(|refusal| refused(refusal).map(whole))
 }
 
 /// The path on the agent's own HTTP listener, if the request is for the agent itself.
@@ -104,7 +116,7 @@ async fn begin(containers: &dyn Containers, request: Request<Incoming>) -> Resul
             let connection = containers.dial(dial::address(&query)?).await?;
             Ok(forward::body(connection, request.into_body()))
         }
-        _ => Err(Refusal::new(StatusCode::NOT_FOUND, format!("the agent has no {path}"))),
+        _ => Err(Refusal::no_such_path(&path)),
     }
 }
 
@@ -114,6 +126,16 @@ fn named(namespace: &str, pod: &str, container: &str) -> ContainerName {
 
 fn streamed(bytes: ByteStream) -> Body {
     StreamBody::new(bytes.map(|bytes| bytes.map(Frame::data))).boxed_unsync()
+}
+
+fn whole(body: Full<Bytes>) -> Body {
+    body.map_err(|never| match never {}).boxed_unsync()
+}
+
+fn document(Document { content_type, body }: Document) -> Response<Body> {
+    let mut response = Response::new(whole(Full::new(body)));
+    response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static(content_type));
+    response
 }
 
 fn refused(refusal: Refusal) -> Response<Full<Bytes>> {

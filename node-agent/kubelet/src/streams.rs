@@ -1,0 +1,86 @@
+//! Serves logs, exec, attach and port forwarding for this node's pods. The agent dials the API server, and then answers
+//! the server's requests on that connection.
+//!
+//! The node may therefore be behind NAT: no connection to it is ever needed. The container runtime is hidden behind the
+//! trait [`Containers`].
+
+mod containers;
+mod dial;
+mod forward;
+mod log;
+mod serve;
+mod session;
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use anyhow::{Context, ensure};
+use http::header::{CONNECTION, UPGRADE};
+use http::{Request, StatusCode};
+use kube::Client;
+use kube::client::Body;
+use litek8s_daemon::metrics::Metrics;
+use litek8s_daemon::serve::Readiness;
+use litek8s_daemon::streams;
+use tokio::time::Instant;
+
+pub use containers::{
+    ByteStream, CommandIo, Connection, ContainerName, Containers, Document, Exit, LogOptions, LogStream,
+    NoContainers, Refusal, Running, TerminalSize,
+};
+
+/// The first and the longest pause between two connection attempts. Webhooks on this node may be out of reach
+/// meanwhile.
+const RETRY: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(4));
+/// A connection that lasted this long resets the pause.
+const GOOD: Duration = Duration::from_secs(30);
+
+/// What the agent serves on the connection.
+#[derive(Clone)]
+pub struct Services {
+    /// The containers of the node.
+    pub containers: Arc<dyn Containers>,
+    /// The agent's metrics, available as `nodes/NAME/proxy/metrics`.
+    pub metrics: Metrics,
+    /// The agent's readiness, available as `nodes/NAME/proxy/readyz`.
+    pub ready: Readiness,
+}
+
+/// Connects, serves requests, and connects again; never returns.
+pub async fn keep(client: Client, node: String, services: Services) {
+    let mut pause = RETRY.0;
+    let mut failing = false;
+    loop {
+        let begun = Instant::now();
+        match connect(&client, &node).await {
+            Ok(upgraded) => {
+                tracing::info!(node, "connected for streams");
+                failing = false;
+                serve::connection(upgraded, services.clone()).await;
+                if begun.elapsed() >= GOOD {
+                    pause = RETRY.0;
+                }
+            }
+            Err(error) => {
+                if !failing {
+                    tracing::warn!(error = format!("{error:#}"), "no connection for streams; will try again");
+                }
+                failing = true;
+            }
+        }
+        tokio::time::sleep(pause).await;
+        pause = (pause * 2).min(RETRY.1);
+    }
+}
+
+/// Dials the API server and upgrades the connection, on which the agent is the HTTP server from then on.
+async fn connect(client: &Client, node: &str) -> anyhow::Result<hyper::upgrade::Upgraded> {
+    let request = Request::get(streams::path(node))
+        .header(CONNECTION, "Upgrade")
+        .header(UPGRADE, streams::PROTOCOL)
+        .body(Body::empty())?;
+    let response = client.send(request).await.context("dial the API server")?;
+    let code = response.status();
+    ensure!(code == StatusCode::SWITCHING_PROTOCOLS, "the API server answered {code}");
+    hyper::upgrade::on(response).await.context("turn the connection round")
+}
