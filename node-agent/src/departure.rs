@@ -1,41 +1,44 @@
 //! Shuts a node down gracefully. When the whole machine stops, the agent reports that in its Node object, as a kubelet
-//! does, and its VIPs move away while they are still served. When only the agent is stopped or replaced, everything
-//! stays as it is.
+//! does, and waits until its components have drained. When only the agent is stopped or replaced, everything stays as
+//! it is.
 
 use std::process::Stdio;
 use std::time::Duration;
 
+use futures::future::join_all;
+use litek8s_client::Client;
 use tokio::process::Command;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
-/// How long to wait for the VIPs to move. Together with `ANSWER` that is about a fifth of the time systemd gives a
-/// service to stop.
-const PATIENCE: Duration = Duration::from_secs(10);
+use crate::component::Drain;
+
 /// How long systemd may take to answer: a machine that is stopping is busy.
 const ANSWER: Duration = Duration::from_secs(10);
 
-/// Returns a token that is cancelled after `told`. On a machine that is stopping, that is delayed until this node holds
-/// no VIPs any more, or the time is over; `stops` reports the shutdown meanwhile.
-pub(crate) fn after(
-    told: CancellationToken,
-    stops: watch::Sender<bool>,
-    mut holds: watch::Receiver<bool>,
-) -> CancellationToken {
-    let end = CancellationToken::new();
-    let ended = end.clone();
-    tokio::spawn(async move {
-        told.cancelled().await;
-        if *holds.borrow() && machine_stops().await {
-            tracing::info!("this machine stops: its VIPs go to other nodes first");
-            stops.send_replace(true);
-            if tokio::time::timeout(PATIENCE, holds.wait_for(|holds| !holds)).await.is_err() {
-                tracing::warn!("not all VIPs went in time");
-            }
-        }
-        ended.cancel();
-    });
-    end
+/// Cancels `shutdown` after `signal`. On a machine that is stopping, `stopping` is set first, and each of `drains` is
+/// waited for until it is done or its time is over.
+pub(crate) async fn run(
+    signal: CancellationToken,
+    drains: Vec<Drain>,
+    client: Client,
+    stopping: watch::Sender<bool>,
+    shutdown: CancellationToken,
+) {
+    signal.cancelled().await;
+    if drains.iter().any(|drain| *drain.busy.borrow()) && machine_stops().await {
+        tracing::info!("this machine stops: the node is drained first");
+        client.node_status().set_stopping();
+        stopping.send_replace(true);
+        join_all(drains.into_iter().map(wait)).await;
+    }
+    shutdown.cancel();
+}
+
+async fn wait(Drain { what, mut busy, timeout }: Drain) {
+    if tokio::time::timeout(timeout, busy.wait_for(|busy| !busy)).await.is_err() {
+        tracing::warn!("not all {what} went in time");
+    }
 }
 
 /// Whether systemd is shutting the machine down. Without systemd, or in a container, this is unknown and counts as no.

@@ -10,6 +10,7 @@
 //! A single task holds all state. When the agent exits, everything stays in place: pods keep communicating, and the
 //! kernel keeps answering the probes of other nodes.
 
+mod component;
 mod ground;
 mod last;
 mod mapping;
@@ -36,9 +37,10 @@ use litek8s_tunnel::{KeyPair, Settings};
 use tokio::sync::{mpsc, watch};
 use tokio_util::sync::CancellationToken;
 
-pub(crate) use members::{Heard, Seen};
-pub(crate) use metrics::MeshMetrics;
-pub(crate) use say::{Says, keep};
+pub(crate) use component::Mesh;
+use members::Heard;
+use metrics::MeshMetrics;
+use say::Says;
 
 /// The pause after the mesh could not be started.
 const RETRY: Duration = Duration::from_secs(30);
@@ -66,7 +68,7 @@ pub(crate) struct Means {
 
 /// Keeps the node in the mesh until `shutdown`. Failures are reported in the Node object, and the start is repeated. A
 /// machine that never belonged to a cluster is left unchanged until the API has listed the Nodes.
-pub(crate) async fn run(
+async fn run(
     means: Means,
     mut heard: mpsc::Receiver<Heard>,
     says: watch::Sender<Says>,
@@ -135,7 +137,7 @@ fn program() -> anyhow::Result<PathBuf> {
 }
 
 /// Removes everything of the mesh from this node except its private key. Parts that do not exist are no error.
-pub(crate) async fn remove(state_dir: &Path) -> anyhow::Result<()> {
+async fn remove(state_dir: &Path) -> anyhow::Result<()> {
     litek8s_tunnel::end(&settings(state_dir)?).await?;
     Ok(Overlay::open(&Netns::current()?)?.remove().await?)
 }

@@ -3,8 +3,11 @@
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};
 use std::path::PathBuf;
 
+use litek8s_client::{Credentials, Source};
 use litek8s_crds::{Endpoint, names};
 use litek8s_daemon::join_token::TokenSource;
+
+use crate::component::Mode;
 
 /// How an agent finds its API server, who it is, and where it keeps what it must not lose.
 #[derive(Debug, Clone, clap::Args)]
@@ -88,7 +91,36 @@ pub struct DiffOptions {
     pub state_dir: PathBuf,
 }
 
+impl DiffOptions {
+    /// The credentials of the agent that runs on this machine.
+    pub(crate) fn source(&self) -> anyhow::Result<Source> {
+        Ok(match (&self.join, &self.kubeconfig) {
+            (Some(server), _) => {
+                Source::Joined(Credentials::new(server, self.token.clone(), &self.node, &self.state_dir)?)
+            }
+            (_, Some(file)) => Source::Kubeconfig(file.clone()),
+            _ => Credentials::kept(&self.node, &self.state_dir).map_or(Source::Inferred, Source::Joined),
+        })
+    }
+}
+
 impl Options {
+    pub(crate) fn mode(&self) -> Mode {
+        if self.in_cluster { Mode::BesideKubelet } else { Mode::Standalone }
+    }
+
+    /// Where the credentials of `node` come from.
+    pub(crate) fn source(&self, node: &str) -> anyhow::Result<Source> {
+        match (&self.join, &self.kubeconfig) {
+            (Some(server), _) => {
+                Ok(Source::Joined(Credentials::new(server, self.token.clone(), node, &self.state_dir)?))
+            }
+            (_, Some(file)) => Ok(Source::Kubeconfig(file.clone())),
+            _ if self.in_cluster => Ok(Source::InCluster),
+            _ => anyhow::bail!("give --join, --kubeconfig, or --in-cluster"),
+        }
+    }
+
     /// The node's name: as given, or the host's in lower case.
     ///
     /// # Errors

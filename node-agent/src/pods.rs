@@ -14,16 +14,15 @@
 
 mod book;
 mod cables;
+mod component;
 mod networks;
 mod plugin;
 mod protocol;
 mod runtime;
 mod service;
 
-pub(crate) use networks::follow;
+pub(crate) use component::Cni;
 pub use plugin::{PLUGIN, plugin};
-pub(crate) use runtime::{configure, forget};
-pub(crate) use service::{remove, serve};
 
 /// The bridge of a node's pods.
 pub(crate) const BRIDGE: &str = "litek8s0";

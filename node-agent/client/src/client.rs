@@ -124,6 +124,11 @@ impl Driver {
         tokio::join!(sessions.run(source), self.write(registration));
     }
 
+    /// Only connects, for a program that neither writes a Node's status nor records events; never returns.
+    pub async fn connect(self, source: Source) {
+        self.client.0.sessions.run(source).await;
+    }
+
     async fn write(self, registration: Option<Registration>) {
         let Self { client, events } = self;
         let status = client.each_session(|session| {

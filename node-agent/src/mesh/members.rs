@@ -13,7 +13,7 @@ use litek8s_crds::{
 use litek8s_plan::PeerKey;
 use litek8s_plan::mesh::{DEFAULT_PORT, Member, MeshNode};
 
-use crate::index::Change;
+use crate::change::Change;
 
 /// The common prefix of the mesh's annotations.
 const ANNOTATIONS: &str = "litek8s.dev/wireguard-";

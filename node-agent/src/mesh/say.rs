@@ -4,16 +4,14 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use k8s_openapi::api::core::v1::Node;
-use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
-use k8s_openapi::jiff::Timestamp;
+use kube::Api;
 use kube::api::{Patch, PatchParams};
-use kube::{Api, Client};
+use litek8s_client::{Client, Condition, ConditionStatus, FIELD_MANAGER, NodeStatusPart, Session};
 use litek8s_crds::{NatClass, names};
 use litek8s_tunnel::Carrier;
 use serde_json::json;
 use tokio::sync::watch;
 
-const MANAGER: &str = "litek8s-agent";
 /// The pause after a failed write, and the time limit of one write.
 const RETRY: Duration = Duration::from_millis(250);
 const PATIENCE: Duration = Duration::from_secs(5);
@@ -24,8 +22,8 @@ const NETWORK_UNAVAILABLE: &str = "NetworkUnavailable";
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct Says {
     pub(crate) annotations: BTreeMap<&'static str, String>,
-    /// Status, reason and message of each condition, by type.
-    conditions: BTreeMap<&'static str, (&'static str, &'static str, String)>,
+    /// The conditions, by type.
+    conditions: BTreeMap<&'static str, Condition>,
     /// How often the Node object was found without the annotations. A change makes the task write everything again.
     forgotten: u64,
 }
@@ -34,7 +32,7 @@ impl Says {
     /// Reports that the node is in the mesh.
     pub(crate) fn works(&mut self, carrier: Carrier) {
         let message = format!("WireGuard carries the pods' packets ({carrier})");
-        self.conditions.insert(NETWORK_UNAVAILABLE, ("False", "InMesh", message));
+        self.set(NETWORK_UNAVAILABLE, ConditionStatus::False, "InMesh", message);
     }
 
     /// Requests that everything is written again, because the Node object was recreated or its annotations were
@@ -45,7 +43,7 @@ impl Says {
 
     /// Reports that the node is not in the mesh, with the reason.
     pub(crate) fn broken(&mut self, error: &str) {
-        self.conditions.insert(NETWORK_UNAVAILABLE, ("True", "NoWireGuard", error.to_owned()));
+        self.set(NETWORK_UNAVAILABLE, ConditionStatus::True, "NoWireGuard", error.to_owned());
     }
 
     /// Reports what kind of NAT the node is behind, whether it keeps WireGuard's port, and the port that the router has
@@ -63,23 +61,44 @@ impl Says {
             }
             None => String::new(),
         };
-        let said = (nat.status(), nat.reason(), format!("{}{port}{mapping}", nat.message()));
-        self.conditions.insert(names::CONDITION_BEHIND_NAT, said);
+        let status = match nat.status() {
+            "True" => ConditionStatus::True,
+            "False" => ConditionStatus::False,
+            _ => ConditionStatus::Unknown,
+        };
+        self.set(
+            names::CONDITION_BEHIND_NAT,
+            status,
+            nat.reason(),
+            format!("{}{port}{mapping}", nat.message()),
+        );
+    }
+
+    fn set(&mut self, type_: &'static str, status: ConditionStatus, reason: &str, message: String) {
+        self.conditions.insert(type_, Condition::new(type_, status, reason, message));
     }
 }
 
-/// Writes every change to the Node object at once, and repeats failed writes.
-pub(crate) async fn keep(client: Client, node: String, mut says: watch::Receiver<Says>) {
-    let nodes = Api::<Node>::all(client);
+/// Writes every change to the Node object at once, and repeats failed writes. The conditions follow the annotations,
+/// through the writer of the Node's status.
+pub(crate) async fn keep(client: &Client, session: &Session, mut says: watch::Receiver<Says>) {
+    let nodes = Api::<Node>::all(session.kube());
     let mut written = Says::default();
     let mut failing = false;
     loop {
         let wanted = says.borrow_and_update().clone();
         if wanted.forgotten != written.forgotten {
+            client.node_status().refresh();
             written = Says { forgotten: wanted.forgotten, ..Says::default() };
         }
-        match tokio::time::timeout(PATIENCE, write(&nodes, &node, &written, &wanted)).await {
+        match tokio::time::timeout(PATIENCE, write(&nodes, client.node_name(), &written, &wanted)).await {
             Ok(Ok(())) => {
+                if !wanted.conditions.is_empty() {
+                    let conditions = wanted.conditions.values().cloned().collect();
+                    client
+                        .node_status()
+                        .set("mesh", NodeStatusPart { conditions, ..NodeStatusPart::default() });
+                }
                 written = wanted;
                 failing = false;
                 if says.changed().await.is_err() {
@@ -102,7 +121,7 @@ pub(crate) async fn keep(client: Client, node: String, mut says: watch::Receiver
 }
 
 async fn write(nodes: &Api<Node>, name: &str, written: &Says, wanted: &Says) -> kube::Result<()> {
-    let params = PatchParams { field_manager: Some(MANAGER.to_owned()), ..PatchParams::default() };
+    let params = PatchParams { field_manager: Some(FIELD_MANAGER.to_owned()), ..PatchParams::default() };
     let mut annotations: BTreeMap<&str, Option<&String>> =
         written.annotations.keys().map(|name| (*name, None)).collect();
     annotations.extend(wanted.annotations.iter().map(|(name, text)| (*name, Some(text))));
@@ -110,18 +129,6 @@ async fn write(nodes: &Api<Node>, name: &str, written: &Says, wanted: &Says) -> 
     if !annotations.is_empty() {
         let body = json!({"metadata": {"annotations": annotations}});
         nodes.patch_metadata(name, &params, &Patch::Merge(&body)).await?;
-    }
-    if wanted.conditions != written.conditions {
-        let now = Time(Timestamp::now());
-        let conditions =
-            wanted.conditions.iter().filter(|(kind, said)| written.conditions.get(*kind) != Some(said));
-        let conditions = conditions.map(|(kind, (status, reason, message))| {
-            json!({"type": kind, "status": status, "reason": reason, "message": message,
-                "lastTransitionTime": now, "lastHeartbeatTime": now})
-        });
-        // A strategic merge patch merges conditions by type, so those of others stay.
-        let body = json!({"status": {"conditions": conditions.collect::<Vec<_>>()}});
-        nodes.patch_status(name, &params, &Patch::Strategic(&body)).await?;
     }
     Ok(())
 }

@@ -1,29 +1,27 @@
 //! Follows the pod networks that are assigned to this node (`spec.podCIDRs`).
 
 use std::path::Path;
-use std::time::Duration;
+use std::sync::Arc;
 
-use futures::StreamExt;
 use ipnet::IpNet;
 use k8s_openapi::api::core::v1::Node;
-use kube::runtime::watcher::watch_object;
-use kube::{Api, Client};
+use litek8s_client::{Change, Client, Selector};
 use tokio::sync::watch;
-
-/// The pause after an error. It does not grow: pods are waiting when the API returns.
-const RETRY: Duration = Duration::from_secs(1);
 
 /// Reports the Node's pod networks and all their changes, without end. While the API is away, the last ones remain
 /// valid. Without a Node there are none, because another node may get them.
-pub(crate) async fn follow(client: Client, node: String, tell: watch::Sender<Option<Vec<IpNet>>>) {
-    let mut nodes = std::pin::pin!(watch_object(Api::<Node>::all(client), &node));
-    while let Some(node) = nodes.next().await {
-        // Errors of the Node watch are already logged by the mesh's watch.
-        let Ok(node) = node else {
-            tokio::time::sleep(RETRY).await;
-            continue;
+pub(crate) async fn follow(client: Client, tell: watch::Sender<Option<Vec<IpNet>>>) {
+    // `Client::node` does not tell a Node that is gone from one that is not listed yet.
+    let mut nodes = client.watch::<Node>(Selector::all());
+    let is_own = |node: &Arc<Node>| node.metadata.name.as_deref() == Some(client.node_name());
+    loop {
+        let node = match nodes.next().await {
+            Change::Listed(all) => all.into_iter().find(is_own),
+            Change::Applied(node) if is_own(&node) => Some(node),
+            Change::Deleted(node) if is_own(&node) => None,
+            Change::Applied(_) | Change::Deleted(_) => continue,
         };
-        let networks = node.as_ref().map(of).unwrap_or_default();
+        let networks = node.as_deref().map(of).unwrap_or_default();
         tell.send_if_modified(|known| known.replace(networks) != *known);
     }
 }

@@ -4,7 +4,7 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::{Condition, Time};
 use litek8s_crds::names;
 use litek8s_plan::{Plan, Problem};
 
-use crate::vips::Unusable;
+use crate::vip::vips::Unusable;
 
 /// The reason of every address conflict.
 const CONFLICT: &str = "AddressConflict";

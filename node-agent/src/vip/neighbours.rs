@@ -13,8 +13,9 @@ use kube::ResourceExt;
 use litek8s_crds::{VipAddress, VipNetwork, VipNetworkSpec, names};
 use tokio::time::Instant;
 
-use crate::index::{Change, Seen};
-use crate::vips;
+use crate::change::Change;
+use crate::vip::index::Seen;
+use crate::vip::vips;
 
 /// How many ready nodes monitor a node.
 const WATCHERS: usize = 3;

@@ -12,30 +12,30 @@ pub(crate) use pass::find_pods;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
-use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 use ipnet::IpNet;
+use litek8s_client::Client;
 use litek8s_crds::{VipAddress, VipConfig, VipGateway, VipGuard, VipNetwork, VipRoute};
 use litek8s_daemon::backoff::Backoff;
-use litek8s_daemon::serve::Readiness;
 use litek8s_kernel::{Kernel, Monitor, Notice};
 use litek8s_plan::{Desired, Facts, Mac, Overlap, Tunnel, parting};
 use serde_json::Value;
-use tokio::sync::{Notify, mpsc, watch};
+use tokio::sync::{mpsc, watch};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
-use crate::contest::{Contests, Place};
-use crate::detect::{Ours, Questions};
-use crate::fitness::Says;
-use crate::gateways::{Question, Ways};
-use crate::index::{Change, Index, Seen};
-use crate::ledger::Ledger;
-use crate::metrics::AgentMetrics;
-use crate::session::Outgoing;
-use crate::state::State;
-use crate::vips;
+use crate::change::Change;
+use crate::vip::contest::{Contests, Place};
+use crate::vip::detect::{Ours, Questions};
+use crate::vip::fitness::Says;
+use crate::vip::gateways::{Question, Ways};
+use crate::vip::index::{Index, Seen};
+use crate::vip::ledger::Ledger;
+use crate::vip::metrics::AgentMetrics;
+use crate::vip::session::StatusPatch;
+use crate::vip::state::State;
+use crate::vip::vips;
 use forgetting::Forgetting;
 
 /// The interval of full comparisons, for changes that no event reported. The addresses' lifetime is three times as
@@ -103,10 +103,9 @@ pub(crate) struct Owner {
     pub(crate) state: State,
     pub(crate) ledger: Ledger,
     pub(crate) metrics: AgentMetrics,
-    pub(crate) ready: Readiness,
     /// Cancelled once all API objects are known and applied.
     pub(crate) synced: CancellationToken,
-    pub(crate) outgoing: mpsc::Sender<Outgoing>,
+    pub(crate) outgoing: mpsc::Sender<StatusPatch>,
     /// The annotations of the agent's Lease.
     pub(crate) says: watch::Sender<Says>,
     /// The destinations of gateways that are reached over the mesh, each with its pod.
@@ -115,8 +114,8 @@ pub(crate) struct Owner {
     pub(crate) questions: mpsc::Sender<Questions>,
     /// The addresses for which claims of other hosts are reported.
     pub(crate) ours: watch::Sender<Ours>,
-    /// Makes the watches list all objects again.
-    pub(crate) anew: Arc<Notify>,
+    /// Records events, and makes the watches list all objects again.
+    pub(crate) client: Client,
     /// Whether this node has VIPs, including those that it is releasing.
     pub(crate) holds: watch::Sender<bool>,
     /// Whether the machine is shutting down.
@@ -283,7 +282,7 @@ impl Owner {
             );
             self.memory.asleep = true;
             self.memory.announced.clear();
-            self.anew.notify_one();
+            self.client.reconnect();
         }
         suspended
     }

@@ -11,19 +11,9 @@ use litek8s_crds::{
 };
 use litek8s_plan::{Facts, Gateway};
 
-use crate::vips::{self, Unusable};
-use crate::{fitness, gateways};
-
-/// A change reported by a watch.
-#[derive(Debug, Clone)]
-pub(crate) enum Change<K> {
-    /// The complete list of objects.
-    Reset(Vec<K>),
-    /// An object was added or modified.
-    Apply(K),
-    /// An object was deleted.
-    Delete(K),
-}
+use crate::change::Change;
+use crate::vip::vips::{self, Unusable};
+use crate::vip::{fitness, gateways};
 
 /// The parts of a Node object that other nodes need.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -14,7 +14,7 @@ use tokio::sync::mpsc;
 use tokio::time::{Instant, MissedTickBehavior};
 use tokio_util::sync::CancellationToken;
 
-use crate::owner::Event;
+use crate::vip::owner::Event;
 
 /// The interval between two questions to the routers.
 const ASK: Duration = Duration::from_millis(500);

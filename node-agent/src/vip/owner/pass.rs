@@ -14,9 +14,9 @@ use litek8s_plan::{
 use tokio::time::Instant;
 
 use super::{Owner, SILENT, Told};
-use crate::fitness;
-use crate::gateways::{self, Question, Ways};
-use crate::vips::Unusable;
+use crate::vip::fitness;
+use crate::vip::gateways::{self, Question, Ways};
+use crate::vip::vips::Unusable;
 
 /// How long a VIP or gateway is left out after the kernel refused it.
 const EXCLUSION: Duration = Duration::from_secs(20);
@@ -126,7 +126,6 @@ impl Owner {
             // On an isolated node the VIPs are left out of the saved state, so that a restart does not restore them.
             self.state.save(&facts);
             self.say(&facts, &plan, &observed);
-            self.ready.ready();
             self.synced.cancel();
         }
         self.forget(&forgotten);

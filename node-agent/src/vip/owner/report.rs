@@ -4,17 +4,19 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use k8s_openapi::api::core::v1::ObjectReference;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use k8s_openapi::jiff::Timestamp;
+use litek8s_client::{EventType, Recorder};
 use litek8s_crds::{VipAddress, names};
 use litek8s_plan::{Mac, Plan, mac_text};
 use serde_json::json;
 use tokio::time::Instant;
 
 use super::{Memory, Owner};
-use crate::session::{Note, Outgoing, StatusPatch};
-use crate::standing::Standing;
-use crate::vips::Unusable;
+use crate::vip::session::StatusPatch;
+use crate::vip::standing::Standing;
+use crate::vip::vips::Unusable;
 
 /// How long the watch may take to show a patch that was sent. After that the patch is sent again.
 const PATCH_SHOWS: Duration = Duration::from_secs(5);
@@ -38,7 +40,7 @@ impl Owner {
             if let Some((reason, message)) = standing.unprogrammed.as_ref().or(standing.conflict())
                 && self.memory.is_news(address.metadata.uid.as_deref(), reason, now)
             {
-                outgoing.push(Outgoing::Note(note(address, reason, message)));
+                record(self.client.recorder(), address, reason, message);
             }
             if let Some((reason, _)) = &standing.unprogrammed {
                 *problems.entry(reason.clone()).or_default() += 1;
@@ -49,7 +51,7 @@ impl Owner {
             let mac =
                 self.memory.macs.get(&address.spec.interface).filter(|_| standing.unprogrammed.is_none());
             let patch = patch(vip, address, &standing, mac.copied());
-            outgoing.extend(self.memory.due(vip, patch, now).map(Outgoing::Status));
+            outgoing.extend(self.memory.due(vip, patch, now));
         }
         // The pass succeeded without these VIPs, so nothing of them is left on the node.
         let leaving = self.index.leaving();
@@ -62,20 +64,18 @@ impl Owner {
                 ..Standing::default()
             };
             let patch = patch(vip, address, &standing, None);
-            outgoing.extend(self.memory.due(vip, patch, now).map(Outgoing::Status));
+            outgoing.extend(self.memory.due(vip, patch, now));
         }
         let known: BTreeSet<&String> =
             self.index.addresses().chain(self.index.leaving()).map(|(vip, _)| vip).collect();
         self.memory.unpatched.keep(|vip| known.contains(&vip.to_owned()));
         self.memory.told.retain(|_, seen| now < *seen + TOLD);
         self.metrics.troubled(problems);
-        for message in outgoing {
-            if let Err(refused) = self.outgoing.try_send(message) {
+        for patch in outgoing {
+            if let Err(refused) = self.outgoing.try_send(patch) {
                 // The next pass finds the same difference again.
                 self.metrics.dropped_patches.inc();
-                if let Outgoing::Status(patch) = refused.into_inner() {
-                    self.memory.sent.remove(&patch.vip);
-                }
+                self.memory.sent.remove(&refused.into_inner().vip);
             }
         }
     }
@@ -128,17 +128,21 @@ fn patch(vip: &str, address: &VipAddress, standing: &Standing, mac: Option<Mac>)
     })
 }
 
-/// An Event on the Service, because that is where users look.
-fn note(address: &VipAddress, reason: &str, message: &str) -> Note {
+/// Records an Event on the Service, because that is where users look.
+fn record(recorder: &Recorder, address: &VipAddress, reason: &str, message: &str) {
     let spec = &address.spec;
-    let service = address.metadata.owner_references.iter().flatten().find(|owner| owner.kind == "Service");
-    Note {
-        namespace: spec.service.namespace.clone(),
-        service: spec.service.name.clone(),
-        uid: service.map(|service| service.uid.clone()),
-        reason: format!("Vip{reason}"),
-        message: format!("{} on {}: {message}", spec.virtual_cidr, spec.node),
-    }
+    let owner = address.metadata.owner_references.iter().flatten().find(|owner| owner.kind == "Service");
+    let service = ObjectReference {
+        api_version: Some("v1".to_owned()),
+        kind: Some("Service".to_owned()),
+        namespace: Some(spec.service.namespace.clone()),
+        name: Some(spec.service.name.clone()),
+        // By this `kubectl describe` finds a Service's Events.
+        uid: owner.map(|service| service.uid.clone()),
+        ..ObjectReference::default()
+    };
+    let message = format!("{} on {}: {message}", spec.virtual_cidr, spec.node);
+    recorder.record(service, EventType::Warning, &format!("Vip{reason}"), message);
 }
 
 #[cfg(test)]

@@ -11,22 +11,21 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::{MicroTime, ObjectMeta, Owne
 use k8s_openapi::jiff::Timestamp;
 use kube::api::{Patch, PatchParams, PostParams};
 use kube::{Api, Client};
+use litek8s_client::FIELD_MANAGER;
 use litek8s_crds::{VipAddress, names};
 use litek8s_kernel::{Asker, Prober};
 use serde_json::{Value, json};
 use tokio::sync::{mpsc, watch};
 use tokio::time::{Instant, MissedTickBehavior};
 
-use super::Identity;
 use super::watches::News;
-use crate::fitness::Says;
-use crate::index::Change;
-use crate::metrics::AgentMetrics;
-use crate::neighbours::Neighbours;
-use crate::owner::Event;
-use crate::vips;
+use crate::change::Change;
+use crate::vip::fitness::Says;
+use crate::vip::metrics::AgentMetrics;
+use crate::vip::neighbours::Neighbours;
+use crate::vip::owner::Event;
+use crate::vip::vips;
 
-const MANAGER: &str = "litek8s-agent";
 /// The interval of the Lease's renewal, and its duration in seconds.
 const RENEW: Duration = Duration::from_secs(2);
 const LEASE_SECONDS: i32 = 6;
@@ -50,7 +49,9 @@ pub(super) struct Sight {
 /// Renews the agent's own Lease.
 pub(super) struct LeaseKeeper {
     pub(super) client: Client,
-    pub(super) identity: Identity,
+    pub(super) node: String,
+    /// The namespace of the agents' Leases.
+    pub(super) namespace: String,
     pub(super) sight: watch::Receiver<Sight>,
     pub(super) says: watch::Receiver<Says>,
 }
@@ -111,8 +112,8 @@ impl LeaseKeeper {
     /// Renews or creates the Lease. Returns false if the Node does not exist yet: the Lease belongs to the Node, which
     /// is registered elsewhere.
     async fn renew(&self, says: &Says) -> kube::Result<bool> {
-        let leases = Api::<Lease>::namespaced(self.client.clone(), &self.identity.agent_namespace);
-        let node = &self.identity.name;
+        let leases = Api::<Lease>::namespaced(self.client.clone(), &self.namespace);
+        let node = &self.node;
         let name = format!("{}{node}", names::AGENT_LEASE_PREFIX);
         let spec = LeaseSpec {
             holder_identity: Some(node.clone()),
@@ -120,7 +121,7 @@ impl LeaseKeeper {
             renew_time: Some(MicroTime(Timestamp::now())),
             ..LeaseSpec::default()
         };
-        let params = PatchParams { field_manager: Some(MANAGER.to_owned()), ..PatchParams::default() };
+        let params = PatchParams { field_manager: Some(FIELD_MANAGER.to_owned()), ..PatchParams::default() };
         let body = json!({"metadata": {"annotations": annotations(says)}, "spec": spec});
         let patched = leases.patch(&name, &params, &Patch::Merge(&body)).await;
         if !matches!(&patched, Err(kube::Error::Api(status)) if status.code == 404) {
@@ -140,7 +141,7 @@ impl LeaseKeeper {
         };
         let metadata = ObjectMeta {
             name: Some(name),
-            namespace: Some(self.identity.agent_namespace.clone()),
+            namespace: Some(self.namespace.clone()),
             annotations: Some(says.iter().map(|(&name, text)| (name.to_owned(), text.clone())).collect()),
             owner_references: Some(vec![owner]),
             ..ObjectMeta::default()

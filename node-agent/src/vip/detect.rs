@@ -14,8 +14,8 @@ use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
-use crate::contest::Place;
-use crate::owner::Event;
+use crate::vip::contest::Place;
+use crate::vip::owner::Event;
 
 /// When an address is asked for, counted from the first question: twice before it is used, and twice when it may be in
 /// use already.

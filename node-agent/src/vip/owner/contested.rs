@@ -8,9 +8,9 @@ use litek8s_plan::{AddressKey, Contest, Facts, Mac, Observed, Vip};
 use tokio::time::Instant;
 
 use super::Owner;
-use crate::contest::Place;
-use crate::detect::{Ours, Questions};
-use crate::vips::Unusable;
+use crate::vip::contest::Place;
+use crate::vip::detect::{Ours, Questions};
+use crate::vip::vips::Unusable;
 
 impl Owner {
     /// Determines the conflict on each VIP's address, and has the network asked about those that are unknown.

@@ -1,22 +1,20 @@
 //! `litek8s vip diff`: prints what an agent would change on this machine now. It changes nothing.
 
-use std::fmt::Debug;
 use std::net::IpAddr;
 
 use anyhow::{Context, bail, ensure};
 use futures::future::BoxFuture;
 use k8s_openapi::api::core::v1::Node;
-use kube::api::ListParams;
-use kube::{Api, Client, Resource};
+use kube::Client;
+use litek8s_client::{Object, Selector};
 use litek8s_kernel::{Kernel, Netns};
 use litek8s_plan::{Observed, compile};
-use serde::de::DeserializeOwned;
 
-use crate::connection::Source;
-use crate::index::{Change, Index, Seen};
-use crate::ledger::Ledger;
+use crate::change::Change;
 use crate::options::DiffOptions;
-use crate::owner::find_pods;
+use crate::vip::index::{Index, Seen};
+use crate::vip::ledger::Ledger;
+use crate::vip::owner::find_pods;
 
 /// Prints the differences between the API objects and this machine's kernel state, one change per line, in the syntax
 /// of `ip` and `nft`.
@@ -28,7 +26,7 @@ pub fn diff(options: DiffOptions) -> BoxFuture<'static, anyhow::Result<()>> {
 }
 
 async fn compare(options: DiffOptions) -> anyhow::Result<()> {
-    let (client, servers) = Source::of_agent(&options)?.client().await?;
+    let (client, servers) = options.source()?.client().await?;
     let kernel = Kernel::open(Netns::current()?).context("the kernel cannot be used (root is needed)")?;
     let mut observed = kernel.observe().await.context("read the kernel")?;
     Ledger::open(&options.state_dir).sort_out(&mut observed);
@@ -94,10 +92,6 @@ async fn read(client: &Client, name: &str, observed: &Observed) -> anyhow::Resul
     Ok(index)
 }
 
-async fn all<K>(client: &Client) -> anyhow::Result<Vec<K>>
-where
-    K: Resource<DynamicType = ()> + Clone + Debug + DeserializeOwned,
-{
-    let list = Api::<K>::all(client.clone()).list(&ListParams::default()).await;
-    Ok(list.with_context(|| format!("list {}", K::plural(&())))?.items)
+async fn all<K: Object>(client: &Client) -> anyhow::Result<Vec<K>> {
+    litek8s_client::list(client, Selector::all()).await.with_context(|| format!("list {}", K::plural(&())))
 }

@@ -1,0 +1,71 @@
+//! The server for logs, exec, attach and port forwarding as a component of the agent, or as a program of its own.
+
+use std::sync::Arc;
+
+use futures::future::BoxFuture;
+use litek8s_client::Client;
+use litek8s_daemon::metrics::Metrics;
+use litek8s_daemon::serve::Readiness;
+use tokio_util::sync::CancellationToken;
+
+use super::{Containers, Services, keep};
+use crate::Options;
+use crate::component::{Component, Context};
+
+/// Keeps a connection to the API server in use, and answers its requests there.
+pub(crate) struct StreamServer {
+    client: Client,
+    services: Services,
+}
+
+impl StreamServer {
+    pub(crate) fn new(context: &Context<'_>, containers: Arc<dyn Containers>) -> Self {
+        let services =
+            Services { containers, metrics: context.metrics.clone(), ready: context.readiness.clone() };
+        Self { client: context.client.clone(), services }
+    }
+}
+
+impl Component for StreamServer {
+    fn name(&self) -> &'static str {
+        "streams"
+    }
+
+    fn run(self: Box<Self>, shutdown: CancellationToken) -> BoxFuture<'static, anyhow::Result<()>> {
+        let Self { client, services } = *self;
+        Box::pin(async move {
+            let sessions = client.each_session(|session| {
+                keep(session.kube(), client.node_name().to_owned(), services.clone())
+            });
+            shutdown.run_until_cancelled(sessions).await;
+            Ok(())
+        })
+    }
+
+    /// It leaves nothing on the machine.
+    async fn cleanup(_: &Options) -> anyhow::Result<()> {
+        Ok(())
+    }
+}
+
+/// Serves only the streams of a node until `shutdown`, for a node whose pods are run by another program.
+///
+/// # Errors
+/// When the options are invalid. An unreachable server is no error.
+pub async fn run(
+    options: &Options,
+    containers: Arc<dyn Containers>,
+    shutdown: CancellationToken,
+) -> anyhow::Result<()> {
+    let node = options.node_name()?;
+    let source = options.source(&node)?;
+    let ready = Readiness::new("the server was not reached yet");
+    let services = Services { containers, metrics: Metrics::default(), ready };
+    let (client, driver) = Client::new(&node);
+    let sessions = client.each_session(|session| {
+        services.ready.ready();
+        keep(session.kube(), node.clone(), services.clone())
+    });
+    shutdown.run_until_cancelled(futures::future::join(driver.connect(source), sessions)).await;
+    Ok(())
+}

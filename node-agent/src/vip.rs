@@ -1,0 +1,173 @@
+//! The component for virtual IPs and gateways.
+//!
+//! ```text
+//! watches ─► Event ─► owner (index → plan → diff → kernel) ─► status patches ─► writer
+//! kernel  ─► Event ─┘
+//! ```
+//!
+//! A single task, the owner, holds all state and runs from the start; sessions with the API come and go beside it.
+
+mod cleanup;
+mod diff;
+
+mod company;
+mod contest;
+mod detect;
+mod session;
+
+mod gateways;
+mod index;
+mod vips;
+
+mod ledger;
+mod owner;
+mod standing;
+mod state;
+
+mod fitness;
+mod metrics;
+mod neighbours;
+
+use std::collections::BTreeMap;
+use std::net::IpAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use anyhow::{Context as _, bail};
+use futures::FutureExt;
+use futures::future::BoxFuture;
+use ipnet::IpNet;
+use litek8s_kernel::{Kernel, Monitor, Netns, Prober};
+use tokio::sync::{mpsc, watch};
+use tokio::task::JoinSet;
+use tokio_util::sync::CancellationToken;
+
+use crate::Options;
+use crate::component::{Component, Context, Drain, NEEDS_CAPABILITIES, Startup};
+pub use diff::diff;
+use index::Index;
+use ledger::Ledger;
+use metrics::AgentMetrics;
+use owner::{Event, Memory, Owner};
+use session::Api;
+use state::State;
+
+/// Capacities of the channels for events and for status patches. A full event channel delays this component's
+/// subscriptions. A patch that does not fit is dropped; a later pass produces it again.
+const EVENTS: usize = 256;
+const PATCHES: usize = 1024;
+/// The capacity of the channel for requests to check addresses for conflicts. One request covers all addresses that are
+/// due at the same time.
+const QUESTIONS: usize = 64;
+/// How long a stopping machine waits for its VIPs to move. They are served meanwhile.
+const DRAIN_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// The VIPs and gateways of this node.
+pub(crate) struct Vips {
+    owner: Owner,
+    monitor: Monitor,
+    events: mpsc::Receiver<Event>,
+    /// The tasks that feed the owner.
+    inputs: Vec<BoxFuture<'static, ()>>,
+}
+
+impl Vips {
+    /// Opens the kernel's sockets and reads the saved state. `over_mesh` gets the destinations of gateways that are
+    /// reached over the mesh, each with its pod.
+    pub(crate) fn open(
+        context: &Context<'_>,
+        over_mesh: watch::Sender<Option<BTreeMap<IpNet, IpAddr>>>,
+    ) -> anyhow::Result<Self> {
+        let Context { options, client, .. } = context;
+        let kernel = Kernel::open(Netns::current()?).context(NEEDS_CAPABILITIES)?;
+        let monitor = kernel.monitor()?;
+        let mut state = State::new(&options.state_dir);
+        let known = state.load();
+        let mut index = Index::new(client.node_name(), &context.addresses);
+        if let Some(known) = &known {
+            index.remember(&known.facts);
+        }
+        let last = known.filter(|known| !known.rebooted).map(|known| known.facts);
+
+        let (metrics, synced) = (AgentMetrics::new(&context.metrics), CancellationToken::new());
+        let (events_tx, events) = mpsc::channel(EVENTS);
+        let (patches_tx, patches_rx) = mpsc::channel(PATCHES);
+        let (lease_tx, lease_rx) = watch::channel(fitness::Says::new());
+        let (questions_tx, questions_rx) = mpsc::channel(QUESTIONS);
+        let (ours_tx, ours_rx) = watch::channel(detect::Ours::new());
+        let mut inputs =
+            vec![detect::run(kernel.prober()?, questions_rx, ours_rx, events_tx.clone()).boxed()];
+        if let Some(last) = &last {
+            let prober = Prober::open(&Netns::current()?)?;
+            inputs.push(company::look(prober, last.clone(), events_tx.clone(), synced.clone()).boxed());
+        }
+        let api = Api {
+            client: client.clone(),
+            lease_namespace: options.agent_namespace.clone(),
+            prober: Arc::new(Prober::open(&Netns::current()?)?),
+            events: events_tx,
+            patches: patches_rx.into(),
+            lease: lease_rx,
+            metrics: metrics.clone(),
+        };
+        inputs.push(api.run().boxed());
+        let owner = Owner {
+            kernel,
+            index,
+            state,
+            ledger: Ledger::open(&options.state_dir),
+            metrics,
+            synced,
+            outgoing: patches_tx,
+            says: lease_tx,
+            over_mesh,
+            questions: questions_tx,
+            ours: ours_tx,
+            client: client.clone(),
+            holds: watch::Sender::new(false),
+            stopping: context.stopping.clone(),
+            last,
+            memory: Memory::default(),
+        };
+        Ok(Self { owner, monitor, events, inputs })
+    }
+}
+
+impl Component for Vips {
+    fn name(&self) -> &'static str {
+        "vips"
+    }
+
+    fn readiness(&self) -> Option<Startup> {
+        Some(Startup { reason: "no pass has succeeded yet", done: self.owner.synced.clone() })
+    }
+
+    fn drain(&self) -> Option<Drain> {
+        Some(Drain { what: "VIPs", busy: self.owner.holds.subscribe(), timeout: DRAIN_TIMEOUT })
+    }
+
+    fn run(self: Box<Self>, shutdown: CancellationToken) -> BoxFuture<'static, anyhow::Result<()>> {
+        let Self { owner, monitor, events, inputs } = *self;
+        Box::pin(async move {
+            let stop = shutdown.child_token();
+            let mut inputs: JoinSet<_> =
+                inputs.into_iter().map(|input| stop.clone().run_until_cancelled_owned(input)).collect();
+            let supervise = async {
+                while let Some(joined) = inputs.join_next().await {
+                    if let Err(error) = joined {
+                        stop.cancel();
+                        bail!(error);
+                    }
+                }
+                Ok(())
+            };
+            // The owner finishes its current pass before it ends.
+            tokio::join!(owner.run(monitor, events, stop.clone()), supervise).1
+        })
+    }
+
+    async fn cleanup(options: &Options) -> anyhow::Result<()> {
+        let kernel = Kernel::open(Netns::current()?).context(NEEDS_CAPABILITIES)?;
+        cleanup::remove(kernel, &options.state_dir).await
+    }
+}

@@ -1,0 +1,64 @@
+//! Removes the VIPs, the gateways' routes and the saved state for good. What other programs added stays.
+
+use std::path::Path;
+
+use anyhow::bail;
+use litek8s_kernel::{Applied, Kernel};
+use litek8s_plan::{Desired, Facts, compile, diff};
+
+use super::ledger::Ledger;
+use super::owner::SILENT;
+use super::state::{Known, State};
+
+/// How many passes a cleanup makes before it fails, if another program restores what was removed.
+const CLEANUP_ATTEMPTS: usize = 5;
+
+pub(super) async fn remove(kernel: Kernel, state_dir: &Path) -> anyhow::Result<()> {
+    let mut ledger = Ledger::open(state_dir);
+    fall_silent(&kernel, &ledger, State::new(state_dir).load()).await?;
+    for _ in 0..CLEANUP_ATTEMPTS {
+        let mut observed = kernel.observe().await?;
+        ledger.sort_out(&mut observed);
+        if observed.is_empty() {
+            State::new(state_dir).remove()?;
+            ledger.remove()?;
+            return Ok(());
+        }
+        let ops = diff(&Desired::default(), &observed);
+        for op in &ops {
+            tracing::info!("{op}");
+        }
+        log_failures(kernel.apply(&ops).await);
+    }
+    bail!("something of the agent's is still there")
+}
+
+/// Removes the VIPs first. Neighbours may still send packets for them to this node for a while, and until the nftables
+/// table is removed, it prevents the node from answering such packets in another way.
+async fn fall_silent(kernel: &Kernel, ledger: &Ledger, known: Option<Known>) -> anyhow::Result<()> {
+    let mut observed = kernel.observe().await?;
+    ledger.sort_out(&mut observed);
+    if observed.addresses.is_empty() {
+        return Ok(());
+    }
+    let known = known.map(|known| known.facts).unwrap_or_default();
+    let facts = Facts {
+        mask: known.mask,
+        cluster_networks: known.cluster_networks,
+        node_addresses: known.node_addresses,
+        lately: observed.addresses.keys().map(|key| key.address.addr()).collect(),
+        ..Facts::default()
+    };
+    log_failures(kernel.apply(&diff(&compile(&facts).desired, &observed)).await);
+    tokio::time::sleep(SILENT).await;
+    Ok(())
+}
+
+fn log_failures(applied: Applied) {
+    for (op, error) in applied.warnings {
+        tracing::warn!(%op, %error, "failed to apply optional kernel operation, continuing");
+    }
+    if let Some((op, error)) = applied.failed {
+        tracing::warn!(%op, %error, "failed to apply kernel operation");
+    }
+}

@@ -1,0 +1,105 @@
+//! What the VIPs do in each session with the API: they forward watches, renew the agent's Lease, monitor other nodes,
+//! and write status patches. The task that configures the kernel continues without a session.
+
+mod vigil;
+mod watches;
+mod writer;
+
+use std::sync::Arc;
+
+use litek8s_client::{Client, Session};
+use litek8s_kernel::Prober;
+use serde_json::Value;
+use tokio::sync::{Mutex, mpsc, watch};
+
+use super::fitness::Says;
+use super::metrics::AgentMetrics;
+use super::owner::Event;
+use watches::Watches;
+
+/// The capacity of the channel to the task that watches the neighbours.
+const NEWS: usize = 64;
+
+/// A merge patch of a VipAddress's status.
+#[derive(Debug, Clone)]
+pub(crate) struct StatusPatch {
+    pub(crate) vip: String,
+    pub(crate) namespace: String,
+    pub(crate) name: String,
+    pub(crate) body: Value,
+}
+
+/// The connection between the owner and the API.
+pub(super) struct Api {
+    pub(super) client: Client,
+    /// The namespace of the agents' own Leases.
+    pub(super) lease_namespace: String,
+    pub(super) prober: Arc<Prober>,
+    pub(super) events: mpsc::Sender<Event>,
+    /// Read by one session after the other.
+    pub(super) patches: Mutex<mpsc::Receiver<StatusPatch>>,
+    /// The content of the agent's Lease.
+    pub(super) lease: watch::Receiver<Says>,
+    pub(super) metrics: AgentMetrics,
+}
+
+impl Api {
+    /// Never returns.
+    pub(super) async fn run(self) {
+        let watches = Watches::new(&self.client);
+        let mut connected = self.client.node_status().connected();
+        let export = async {
+            loop {
+                self.metrics.api_connected.set(i64::from(*connected.borrow_and_update()));
+                let Ok(()) = connected.changed().await else { return };
+            }
+        };
+        tokio::join!(self.client.each_session(|session| self.session(session, &watches)), export);
+    }
+
+    /// One session. Its parts share a task, so none of them outlives it and sends what is older than the next list.
+    /// When it returns, the next session lists all objects again.
+    async fn session(&self, session: Session, watches: &Watches) {
+        let Self { events, metrics, .. } = self;
+        let _unknown = ClearUnreachable(metrics);
+        // The owner has to know the servers before any gateway that may cover their addresses.
+        let mut servers = session.server_addresses();
+        let addresses = servers.borrow_and_update().clone();
+        let _ = events.send(Event::ApiServers(addresses)).await;
+        let learn_servers = async {
+            while servers.changed().await.is_ok() {
+                let addresses = servers.borrow_and_update().clone();
+                let _ = events.send(Event::ApiServers(addresses)).await;
+            }
+        };
+        let node = self.client.node_name().to_owned();
+        let (news_tx, news_rx) = mpsc::channel(NEWS);
+        let (sight_tx, sight_rx) = watch::channel(vigil::Sight::default());
+        let lease = vigil::LeaseKeeper {
+            client: session.kube(),
+            node: node.clone(),
+            namespace: self.lease_namespace.clone(),
+            sight: sight_rx,
+            says: self.lease.clone(),
+        };
+        let prober = self.prober.clone();
+        let writer = writer::Writer { client: session.kube(), events: events.clone() };
+        let mut patches = self.patches.lock().await;
+        tokio::select! {
+            () = learn_servers => {}
+            () = watches.forward(events, &news_tx) => {}
+            () = lease.keep(events.clone()) => tracing::info!("the API answers again; relisting all objects"),
+            () = vigil::watch_over(node, news_rx, prober, sight_tx, events.clone(), metrics.clone()) => {}
+            () = writer.run(&mut patches) => {}
+        }
+    }
+}
+
+/// Between sessions no neighbour is monitored.
+struct ClearUnreachable<'a>(&'a AgentMetrics);
+
+impl Drop for ClearUnreachable<'_> {
+    fn drop(&mut self) {
+        self.0.unreachable.set(0);
+    }
+}
