@@ -17,8 +17,7 @@ use anyhow::{Context, bail, ensure};
 use clap::{Args, ValueEnum};
 use futures::future::BoxFuture;
 use k8s_openapi::api::core::v1::{Node, Pod};
-use kube::Api;
-use kube::api::ListParams;
+use litek8s_client::{Selector, list};
 use litek8s_crds::names;
 use serde::Serialize;
 
@@ -168,10 +167,9 @@ pub fn tree(options: Tree) -> BoxFuture<'static, anyhow::Result<()>> {
 
 async fn print_tree(options: Tree) -> anyhow::Result<()> {
     let client = connect::from_kubeconfig(options.kubeconfig.as_deref(), &Requests::default()).await?;
-    let nodes = Api::<Node>::all(client.clone()).list(&ListParams::default()).await?;
-    let pods = Api::<Pod>::all(client).list(&ListParams::default()).await?;
-    let nodes: Vec<Arc<Node>> = nodes.items.into_iter().map(Arc::new).collect();
-    print(options.output, &tree::tree(&nodes, &pods.items))
+    let nodes: Vec<Arc<Node>> = list(&client, Selector::all()).await?.into_iter().map(Arc::new).collect();
+    let pods: Vec<Pod> = list(&client, Selector::all()).await?;
+    print(options.output, &tree::tree(&nodes, &pods))
 }
 
 async fn read(asking: &Asking) -> anyhow::Result<Snapshot> {

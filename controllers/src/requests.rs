@@ -1,13 +1,12 @@
 //! Counts the controllers' requests to the API by verb and resource. Requests pass unchanged.
 
 use http::{Method, Request};
-use kube::client::{Body, ClientBuilder};
 use kube::{Client, Config};
+use litek8s_client::transport;
 use litek8s_daemon::metrics::Metrics;
 use prometheus_client::encoding::EncodeLabelSet;
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;
-use tower::util::MapRequestLayer;
 
 /// Request counters; clones share their values.
 #[derive(Debug, Clone, Default)]
@@ -35,13 +34,11 @@ impl Requests {
     }
 
     /// A client whose requests are counted.
-    pub(crate) fn client(&self, config: Config) -> kube::Result<Client> {
+    pub(crate) fn client(&self, config: Config) -> anyhow::Result<Client> {
         let counted = self.0.clone();
-        let layer = MapRequestLayer::new(move |request: Request<Body>| {
-            counted.get_or_create(&asked(&request)).inc();
-            request
-        });
-        Ok(ClientBuilder::try_from(config)?.with_layer(&layer).build())
+        transport::observed_client(config, move |request| {
+            counted.get_or_create(&asked(request)).inc();
+        })
     }
 }
 

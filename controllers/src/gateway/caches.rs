@@ -2,24 +2,23 @@
 //! their Leases.
 
 use std::collections::BTreeMap;
-use std::fmt::Debug;
 use std::sync::{Arc, Mutex, PoisonError};
 
 use futures::StreamExt;
 use jiff::Timestamp;
 use k8s_openapi::api::coordination::v1::Lease;
 use k8s_openapi::api::core::v1::Pod;
-use kube::runtime::reflector::{self, Store};
-use kube::runtime::{WatchStreamExt, watcher};
-use kube::{Api, Client, Resource, ResourceExt};
+use kube::runtime::reflector::Store;
+use kube::runtime::watcher::Event;
+use kube::{Client, ResourceExt};
+use litek8s_client::{Object, Selector, watcher};
 use litek8s_crds::{VipGateway, VipRoute, names};
-use serde::de::DeserializeOwned;
 use tokio::sync::{Notify, watch};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
 use super::gather::Objects;
-use crate::changes::{follow, lighten};
+use crate::changes::{follow, reflect};
 use crate::vip::{Heard, judge};
 
 /// Each node's report on the gateways it applied, and when its agent last renewed its Lease.
@@ -52,13 +51,12 @@ impl Caches {
     ) -> Self {
         let changed = Arc::new(Notify::new());
         let start = Start { client, agents, tasks, shutdown, changed: &changed };
-        let labelled =
-            watcher::Config::default().labels(&format!("{}={}", names::LABEL_GATEWAY, names::ENABLED));
+        let labelled = Selector::all().labels(&format!("{}={}", names::LABEL_GATEWAY, names::ENABLED));
         let (says, heard) = start.listen();
         Self {
-            gateways: start.watch(watcher::Config::default()),
+            gateways: start.watch(Selector::all()),
             pods: start.watch(labelled),
-            routes: start.watch(watcher::Config::default()),
+            routes: start.watch(Selector::all()),
             says,
             heard,
             changed,
@@ -107,14 +105,9 @@ struct Start<'a> {
 }
 
 impl Start<'_> {
-    fn watch<K>(&self, config: watcher::Config) -> Store<K>
-    where
-        K: Resource<DynamicType = ()> + Clone + Debug + DeserializeOwned + Send + Sync + 'static,
-    {
-        let (store, writer) = reflector::store();
+    fn watch<K: Object>(&self, selector: Selector) -> Store<K> {
+        let (store, stream) = reflect::<K>(self.client, selector, |_| {});
         let (changed, shutdown) = (self.changed.clone(), self.shutdown.clone());
-        let stream = watcher(Api::<K>::all(self.client.clone()), config).default_backoff();
-        let stream = stream.modify(lighten).reflect(writer);
         self.tasks.spawn(follow(stream, shutdown, move |_| changed.notify_one()));
         store
     }
@@ -125,8 +118,7 @@ impl Start<'_> {
         let says = Says::default();
         let (ready, heard) = watch::channel(false);
         let (known, changed, shutdown) = (says.clone(), self.changed.clone(), self.shutdown.clone());
-        let api = Api::<Lease>::namespaced(self.client.clone(), self.agents);
-        let stream = watcher(api, watcher::Config::default()).default_backoff();
+        let stream = watcher::<Lease, _>(self.client.clone(), Selector::namespace(self.agents), |_| None);
         self.tasks.spawn(async move {
             let mut stream = std::pin::pin!(stream);
             let mut listed = BTreeMap::new();
@@ -139,17 +131,17 @@ impl Start<'_> {
                 let Agents { says, heard } = &mut *known;
                 let now = Timestamp::now();
                 let differs = match event {
-                    Some(Ok(watcher::Event::Init)) => {
+                    Some(Event::Init) => {
                         heard.restart(now);
                         listed.clear();
                         false
                     }
-                    Some(Ok(watcher::Event::InitApply(lease))) => {
+                    Some(Event::InitApply(lease)) => {
                         heard.hear(&lease, now);
                         listed.extend(said(&lease));
                         false
                     }
-                    Some(Ok(watcher::Event::InitDone)) => {
+                    Some(Event::InitDone) => {
                         heard.restart(now);
                         ready.send_replace(true);
                         let all = std::mem::take(&mut listed);
@@ -157,19 +149,15 @@ impl Start<'_> {
                         *says = all;
                         differs
                     }
-                    Some(Ok(watcher::Event::Apply(lease))) => {
+                    Some(Event::Apply(lease)) => {
                         let news = heard.hear(&lease, now);
                         let differs = said(&lease)
                             .is_some_and(|(node, text)| says.insert(node, text.clone()) != Some(text));
                         news || differs
                     }
-                    Some(Ok(watcher::Event::Delete(lease))) => {
+                    Some(Event::Delete(lease)) => {
                         heard.forget(&lease);
                         said(&lease).is_some_and(|(node, _)| says.remove(&node).is_some())
-                    }
-                    Some(Err(error)) => {
-                        tracing::warn!(%error, "the watch of Leases failed, trying again");
-                        false
                     }
                     None => return,
                 };

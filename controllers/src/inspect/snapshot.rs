@@ -1,22 +1,18 @@
 //! All objects that the VIP controller decides on, listed once, with its view of them.
 
 use std::collections::BTreeMap;
-use std::fmt::Debug;
 use std::sync::Arc;
 
 use anyhow::Context;
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::coordination::v1::Lease;
 use k8s_openapi::apiextensions_apiserver::pkg::apis::apiextensions::v1::CustomResourceDefinition;
-use kube::api::ListParams;
-use kube::{Api, Client, Resource, ResourceExt};
+use kube::{Api, Client, ResourceExt};
+use litek8s_client::{Object, Selector};
 use litek8s_crds::{Finding, names};
-use serde::de::DeserializeOwned;
 
 use crate::vip::{Facts, LeaseFact, Objects, facts};
 
-/// How many objects are requested per page.
-const PAGE: u32 = 500;
 /// An agent counts as silent when its Lease was not renewed for this long. Agents renew every 2 s; the rest allows for
 /// differing clocks, because here the Lease's time is compared with the local clock.
 const SILENT: SignedDuration = SignedDuration::from_secs(10);
@@ -45,7 +41,7 @@ impl Snapshot {
     /// `agents` is the namespace of the agents' Leases; without it, they are searched for in all namespaces.
     pub(super) async fn read(client: &Client, agents: Option<&str>) -> anyhow::Result<Self> {
         let leases: Vec<Arc<Lease>> = match agents {
-            Some(namespace) => list(&Api::namespaced(client.clone(), namespace)).await?,
+            Some(namespace) => list(client, Selector::namespace(namespace)).await?,
             None => all(client).await?,
         };
         let leases = newest(leases);
@@ -118,31 +114,17 @@ fn agent(lease: &Lease, now: Timestamp) -> Option<Agent> {
     Some(Agent { node, silent, findings })
 }
 
-async fn all<K>(client: &Client) -> anyhow::Result<Vec<Arc<K>>>
-where
-    K: Resource<DynamicType = ()> + Clone + Debug + DeserializeOwned,
-{
-    list(&Api::all(client.clone())).await
+async fn all<K: Object>(client: &Client) -> anyhow::Result<Vec<Arc<K>>> {
+    list(client, Selector::all()).await
 }
 
-async fn list<K>(api: &Api<K>) -> anyhow::Result<Vec<Arc<K>>>
-where
-    K: Resource<DynamicType = ()> + Clone + Debug + DeserializeOwned,
-{
-    let mut params = ListParams::default().limit(PAGE);
-    let mut found = Vec::new();
-    loop {
-        let page = match api.list(&params).await {
-            // A 404 on a list means that the kind has no definition, so there are no objects of it.
-            Err(kube::Error::Api(status)) if status.is_not_found() => return Ok(found),
-            page => page.with_context(|| format!("list {}", K::plural(&())))?,
-        };
-        found.extend(page.items.into_iter().map(Arc::new));
-        match page.metadata.continue_.filter(|token| !token.is_empty()) {
-            Some(token) => params = params.continue_token(&token),
-            None => return Ok(found),
-        }
-    }
+async fn list<K: Object>(client: &Client, selector: Selector) -> anyhow::Result<Vec<Arc<K>>> {
+    let objects = match litek8s_client::list(client, selector).await {
+        // A 404 on a list means that the kind has no definition, so there are no objects of it.
+        Err(kube::Error::Api(status)) if status.is_not_found() => Vec::new(),
+        objects => objects.with_context(|| format!("list {}", K::plural(&())))?,
+    };
+    Ok(objects.into_iter().map(Arc::new).collect())
 }
 
 #[cfg(test)]

@@ -3,14 +3,14 @@
 use std::sync::Arc;
 
 use k8s_openapi::api::core::v1::Node;
-use kube::runtime::reflector::{self, Store};
-use kube::runtime::{WatchStreamExt, watcher};
-use kube::{Api, Client};
+use kube::Client;
+use kube::runtime::reflector::Store;
+use litek8s_client::Selector;
 use tokio::sync::Notify;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
-use crate::changes::follow;
+use crate::changes::{follow, reflect};
 
 /// The cache. It signals that something changed, not what.
 pub(crate) struct Caches {
@@ -21,11 +21,9 @@ pub(crate) struct Caches {
 impl Caches {
     /// Starts the watch. The task ends with `shutdown`.
     pub(crate) fn start(client: &Client, tasks: &TaskTracker, shutdown: &CancellationToken) -> Self {
-        let (nodes, writer) = reflector::store();
+        let (nodes, stream) = reflect::<Node>(client, Selector::all(), |_| {});
         let changed = Arc::new(Notify::new());
         let (tell, shutdown) = (changed.clone(), shutdown.clone());
-        let all = watcher(Api::<Node>::all(client.clone()), watcher::Config::default());
-        let stream = all.default_backoff().modify(without_ballast).reflect(writer);
         tasks.spawn(follow(stream, shutdown, move |_| tell.notify_one()));
         Self { nodes, changed }
     }
@@ -43,13 +41,5 @@ impl Caches {
     /// All Nodes there are now.
     pub(crate) fn nodes(&self) -> Vec<Arc<Node>> {
         self.nodes.state()
-    }
-}
-
-/// Drops the parts that make up most of a Node's size and that the mesh never reads: managed fields and images.
-fn without_ballast(node: &mut Node) {
-    node.metadata.managed_fields = None;
-    if let Some(status) = &mut node.status {
-        status.images = None;
     }
 }

@@ -1,6 +1,5 @@
 //! The VIP controller's caches: one reflector per kind, and the state of the agents' Leases.
 
-use std::fmt::Debug;
 use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 
 use futures::{FutureExt, StreamExt};
@@ -8,19 +7,19 @@ use jiff::Timestamp;
 use k8s_openapi::api::coordination::v1::Lease;
 use k8s_openapi::api::core::v1::{Namespace, Node, Pod, PodStatus, Service};
 use k8s_openapi::api::discovery::v1::EndpointSlice;
+use kube::Client;
 use kube::api::ObjectMeta;
 use kube::runtime::reflector::{self, Store};
-use kube::runtime::{WatchStreamExt, watcher};
-use kube::{Api, Client, Resource};
+use kube::runtime::watcher::Event;
+use litek8s_client::{Object, Selector, watcher};
 use litek8s_crds::{VipAddress, VipConfig, VipGateway, VipGuard, VipNetwork};
-use serde::de::DeserializeOwned;
 use tokio::sync::Notify;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
 use super::gather::{self, Objects};
 use super::liveness::Heard;
-use crate::changes::{follow, lighten};
+use crate::changes::{follow, reflect};
 
 /// The caches. They signal that something changed, not what.
 pub(crate) struct Caches {
@@ -147,8 +146,7 @@ impl Start<'_> {
         let heard = Arc::new(Mutex::new(Heard::default()));
         let (known, shutdown) = (heard.clone(), self.shutdown.clone());
         let (changed, pressing) = (self.changed.clone(), self.pressing.clone());
-        let api = Api::<Lease>::namespaced(self.client.clone(), self.agents);
-        let stream = watcher(api, watcher::Config::default()).default_backoff();
+        let stream = watcher::<Lease, _>(self.client.clone(), Selector::namespace(self.agents), |_| None);
         self.tasks.spawn(async move {
             let mut stream = std::pin::pin!(stream);
             loop {
@@ -159,22 +157,21 @@ impl Start<'_> {
                 let mut heard = known.lock().unwrap_or_else(PoisonError::into_inner);
                 let now = Timestamp::now();
                 match event {
-                    Some(Ok(watcher::Event::Apply(lease) | watcher::Event::InitApply(lease))) => {
+                    Some(Event::Apply(lease) | Event::InitApply(lease)) => {
                         if heard.hear(&lease, now) {
                             pressing.notify_one();
                             changed.notify_one();
                         }
                     }
-                    Some(Ok(watcher::Event::Delete(lease))) => {
+                    Some(Event::Delete(lease)) => {
                         heard.forget(&lease);
                         changed.notify_one();
                     }
-                    Some(Ok(watcher::Event::Init)) => heard.restart(now),
-                    Some(Ok(watcher::Event::InitDone)) => {
+                    Some(Event::Init) => heard.restart(now),
+                    Some(Event::InitDone) => {
                         heard.restart(now);
                         listed.cancel();
                     }
-                    Some(Err(error)) => tracing::warn!(%error, "the watch of Leases failed, trying again"),
                     None => return,
                 }
             }
@@ -188,9 +185,7 @@ impl Start<'_> {
         let (client, tasks, shutdown) = (self.client.clone(), self.tasks.clone(), self.shutdown.clone());
         let changed = self.changed.clone();
         Box::new(move || {
-            let (store, writer) = reflector::store();
-            let stream = watcher(Api::<Pod>::all(client.clone()), watcher::Config::default());
-            let stream = stream.default_backoff().modify(addresses_alone).reflect(writer);
+            let (store, stream) = reflect(&client, Selector::all(), addresses_alone);
             let changed = changed.clone();
             tasks.spawn(follow(stream, shutdown.clone(), move |pod| {
                 if pod.is_none_or(|pod| gather::addresses_of(pod).is_some()) {
@@ -201,23 +196,15 @@ impl Start<'_> {
         })
     }
 
-    fn watch<K>(&self) -> Store<K>
-    where
-        K: Resource<DynamicType = ()> + Clone + Debug + DeserializeOwned + Send + Sync + 'static,
-    {
+    fn watch<K: Object>(&self) -> Store<K> {
         self.watch_for(|_| false)
     }
 
     /// Watches a kind; an object for which `pressing` holds wakes the controller without delay.
-    fn watch_for<K>(&self, pressing: fn(&K) -> bool) -> Store<K>
-    where
-        K: Resource<DynamicType = ()> + Clone + Debug + DeserializeOwned + Send + Sync + 'static,
-    {
+    fn watch_for<K: Object>(&self, pressing: fn(&K) -> bool) -> Store<K> {
         let urgent = self.pressing.clone();
-        let (store, writer) = reflector::store();
+        let (store, stream) = reflect::<K>(self.client, Selector::all(), |_| {});
         let (changed, shutdown) = (self.changed.clone(), self.shutdown.clone());
-        let stream = watcher(Api::<K>::all(self.client.clone()), watcher::Config::default());
-        let stream = stream.default_backoff().modify(lighten).reflect(writer);
         self.tasks.spawn(follow(stream, shutdown, move |object| {
             if object.is_some_and(pressing) {
                 urgent.notify_one();
