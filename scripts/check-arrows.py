@@ -6,7 +6,7 @@ import sys
 
 # Crate → the crates of ours it may use. `daemon` (logs, health, shutdown, PKI) is a leaf that every daemon shares.
 ARROWS = {
-    "litek8s": {"apiserver", "controllers", "node-agent", "lab", "lb", "daemon"},
+    "litek8s": {"apiserver", "runtime", "controllers", "node-agent", "lab", "lb", "daemon"},
     "apiserver": {"raft", "store", "machinery", "scheduler", "podspec", "daemon", "crds"},
     "scheduler": {"podspec"},
     "podspec": {"quantity"},

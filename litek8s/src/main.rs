@@ -17,6 +17,10 @@ use litek8s_apiserver::servers::{self, command, snapshot};
 const LEAST_THREADS: usize = 2;
 
 fn main() -> ExitCode {
+    // First of all: supervisors are forked, so their parent has one thread, and every pod pays for what it has set up.
+    if let Some(code) = litek8s_runtime::supervisor::main() {
+        return code;
+    }
     // Installed before any use of TLS, so that all libraries find the same provider.
     if rustls::crypto::aws_lc_rs::default_provider().install_default().is_err() {
         return fail(&anyhow::anyhow!("a TLS provider was installed before"));

@@ -2,7 +2,7 @@
 //!
 //! The objects of a write are allocated on one thread and freed on another, which mimalloc handles well: it saves a fifth
 //! of the CPU time of a write. But it keeps pages for every size in every thread, which nearly doubles a heap as small as
-//! an agent's. Agents run on every machine, and use the C library's allocator.
+//! an agent's. Agents run on every machine, and use the C library's allocator, as do the pods' supervisors.
 
 use std::alloc::{GlobalAlloc, Layout, System};
 use std::sync::LazyLock;
@@ -21,7 +21,8 @@ static IS_AGENT: LazyLock<bool> = LazyLock::new(|| {
         libc::read(file, line.as_mut_ptr().cast(), line.len());
         libc::close(file);
     }
-    line.split(|byte| *byte == 0).nth(1) == Some(b"agent")
+    let role = line.split(|byte| *byte == 0).nth(1).unwrap_or_default();
+    role == b"agent" || role == litek8s_runtime::supervisor::SUBCOMMAND.as_bytes()
 });
 
 unsafe extern "C" {

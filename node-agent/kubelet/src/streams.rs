@@ -8,6 +8,7 @@ mod containers;
 mod dial;
 mod forward;
 mod log;
+mod pods;
 mod serve;
 mod session;
 
@@ -28,6 +29,7 @@ pub use containers::{
     ByteStream, CommandIo, Connection, ContainerName, Containers, Document, Exit, LogOptions, LogStream,
     NoContainers, Refusal, Running, TerminalSize,
 };
+pub use pods::{ContainerHandle, PodLookup, PodStreams};
 
 /// The first and the longest pause between two connection attempts. Webhooks on this node may be out of reach
 /// meanwhile.

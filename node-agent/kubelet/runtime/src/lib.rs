@@ -1,1 +1,37 @@
-//! Sandboxes and containers on an OCI runtime, through one supervisor per pod.
+//! Sandboxes and containers on an OCI runtime (crun or runc), through one supervisor per pod. Knows no Kubernetes types.
+//!
+//! ```text
+//! agent ── Runtime ──socket──► parent ──fork──► supervisor ──crun, runc──► containers
+//!          Sandbox ──socket───────────────────►   owns namespaces, pipes, logs and exit codes
+//!            └─ bundles, overlay mounts, cgroups
+//! ```
+//!
+//! Supervisors outlive the agent and its upgrades, so they do only what needs a process that stays. Everything else is
+//! the agent's, and can be found again from the state directory.
+
+mod error;
+mod spec;
+mod status;
+
+mod runtime;
+mod sandbox;
+
+pub mod logs;
+pub mod supervisor;
+
+mod cgroup;
+mod channel;
+mod layout;
+mod oci;
+mod protocol;
+mod sysctl;
+
+pub use error::{RuntimeError, StartError, Unavailable};
+pub use logs::Rotation;
+pub use runtime::{Choice, Config, Runtime, cleanup};
+pub use sandbox::{Io, Sandbox, TerminalSize};
+pub use spec::{
+    Capabilities, ContainerId, ContainerSpec, ExecSpec, Mount, ProcMount, Propagation, Qos, Resources,
+    SandboxSpec, Seccomp, Signal, User,
+};
+pub use status::{ContainerStatus, DiskUsage, Exit, NodeStats, SandboxStats, SandboxStatus, Usage};

@@ -38,7 +38,7 @@ pub(super) async fn tcp(to: SocketAddr) -> Result<Box<dyn Connection>, Refusal> 
 }
 
 /// The error's text without its number, in lower case as Go prints it.
-fn plain(error: &io::Error) -> String {
+pub(super) fn plain(error: &io::Error) -> String {
     let text = error.to_string();
     text.split(" (os error").next().unwrap_or_default().to_lowercase()
 }

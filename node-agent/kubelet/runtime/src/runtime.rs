@@ -1,0 +1,175 @@
+//! The agent's handle on a node's containers: opens the runtime, and finds and creates sandboxes.
+
+mod cleanup;
+mod node;
+mod self_test;
+
+use std::collections::BTreeMap;
+use std::path::PathBuf;
+use std::sync::{Arc, Mutex};
+
+pub use cleanup::cleanup;
+pub(crate) use node::{Node, lock};
+
+use crate::cgroup::machine_usage;
+use crate::error::{Result, RuntimeError, Unavailable, uninterrupted};
+use crate::layout::names;
+use crate::spec::is_valid_name;
+use crate::{NodeStats, Qos, Resources, Rotation, Sandbox, SandboxSpec};
+
+/// Which OCI runtime to use.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub enum Choice {
+    /// crun if it passes the self-test, else runc.
+    #[default]
+    Auto,
+    /// Only crun.
+    Crun,
+    /// Only runc.
+    Runc,
+}
+
+/// The settings of a [`Runtime`].
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Config {
+    /// The OCI runtime.
+    pub choice: Choice,
+    /// The node's state directory, in which `runtime/` and `sandboxes/` are ours.
+    pub state_dir: PathBuf,
+    /// The directories in which crun and runc are looked for.
+    pub search_path: Vec<PathBuf>,
+    /// A program whose `main` calls [`supervisor::main`](crate::supervisor::main). `None` is the running one.
+    pub program: Option<PathBuf>,
+    /// The most threads of a pod. `None` is an eighth of the machine's limit, and at least 1024.
+    pub pod_pids_limit: Option<u64>,
+    /// How much of each container's log is kept.
+    pub rotation: Rotation,
+}
+
+impl Config {
+    /// The defaults, with `PATH` and the usual directories of programs as the search path.
+    pub fn new(state_dir: impl Into<PathBuf>) -> Self {
+        let mut search_path: Vec<PathBuf> =
+            std::env::split_paths(&std::env::var_os("PATH").unwrap_or_default()).collect();
+        search_path.extend(["/usr/local/sbin", "/usr/local/bin", "/usr/sbin", "/usr/bin"].map(PathBuf::from));
+        Self {
+            choice: Choice::Auto,
+            state_dir: state_dir.into(),
+            search_path,
+            program: None,
+            pod_pids_limit: None,
+            rotation: Rotation::default(),
+        }
+    }
+}
+
+/// The place of a pod's sandbox. Its lock orders adoption, replacement and creation.
+type Slot = Arc<tokio::sync::Mutex<Option<Sandbox>>>;
+
+/// Runs containers on this node. Dropping it stops none of them.
+#[derive(Debug, Clone)]
+pub struct Runtime {
+    node: Arc<Node>,
+    oci_runtime: Arc<self_test::OciRuntime>,
+    slots: Arc<Mutex<BTreeMap<String, Slot>>>,
+}
+
+impl Runtime {
+    /// Connects to the supervisors' parent, which it starts if nobody has, and chooses an OCI runtime that can run a
+    /// container here.
+    ///
+    /// # Errors
+    /// When this node cannot run pods.
+    pub async fn open(config: Config) -> Result<Self, Unavailable> {
+        if !rustix::process::geteuid().is_root() {
+            return Err(Unavailable("running pods needs root: start the agent as root".to_owned()));
+        }
+        let candidates = self_test::candidates(&config)?;
+        let node = Arc::new(Node::open(config).await?);
+        let oci_runtime = Arc::new(self_test::choose(&node, candidates).await?);
+        Ok(Self { node, oci_runtime, slots: Arc::default() })
+    }
+
+    /// The OCI runtime and its version, such as `crun://1.8.1`.
+    pub fn version(&self) -> &str {
+        &self.oci_runtime.version
+    }
+
+    /// The sandboxes of this boot, alive or not. Those of another boot are cleared away.
+    ///
+    /// # Errors
+    /// When the state directory cannot be read or a supervisor cannot be reached. Nothing is changed for that sandbox.
+    pub async fn sandboxes(&self) -> Result<Vec<Sandbox>> {
+        let uids = names(&self.node.state.sandboxes())?.into_iter().filter(|uid| is_valid_name(uid));
+        let found = uids.map(|uid| {
+            let (node, slot) = (Arc::clone(&self.node), self.slot(&uid));
+            uninterrupted(async move { current(&node, &uid, &mut *slot.lock().await).await })
+        });
+        futures::future::join_all(found).await.into_iter().filter_map(Result::transpose).collect()
+    }
+
+    /// Creates the sandbox of a pod. If the pod has one that is alive, that is returned; a dead one is replaced.
+    ///
+    /// # Errors
+    /// When the specification is invalid or the kernel refuses a part. Nothing is left then.
+    pub async fn create_sandbox(&self, spec: SandboxSpec) -> Result<Sandbox> {
+        check(&spec)?;
+        let (this, slot) = (self.clone(), self.slot(&spec.uid));
+        uninterrupted(async move {
+            let mut slot = slot.lock().await;
+            match current(&this.node, &spec.uid, &mut slot).await? {
+                Some(sandbox) if sandbox.is_alive() => return Ok(sandbox),
+                Some(dead) => dead.destroy().await?,
+                None => {}
+            }
+            let sandbox = Sandbox::create(&this.node, spec, &this.oci_runtime.path).await?;
+            Ok(slot.insert(sandbox).clone())
+        })
+        .await
+    }
+
+    /// Sets the CPU weight and the limits of all pods together.
+    ///
+    /// # Errors
+    /// When the memory limit is below what is in use, or the kernel refuses a value.
+    pub fn set_allocatable(&self, resources: Resources) -> Result<()> {
+        self.node.root().class(Qos::Guaranteed).resize(resources)
+    }
+
+    /// The use of resources of the machine and of all pods.
+    ///
+    /// # Errors
+    /// When a counter cannot be read.
+    pub fn stats(&self) -> Result<NodeStats> {
+        Ok(NodeStats { node: machine_usage()?, pods: self.node.root().class(Qos::Guaranteed).usage()? })
+    }
+
+    fn slot(&self, uid: &str) -> Slot {
+        let mut slots = lock(&self.slots);
+        let is_vacant =
+            |slot: &Slot| slot.try_lock().is_ok_and(|held| held.as_ref().is_none_or(Sandbox::is_destroyed));
+        slots.retain(|_, slot| Arc::strong_count(slot) > 1 || !is_vacant(slot));
+        Arc::clone(slots.entry(uid.to_owned()).or_default())
+    }
+}
+
+/// The sandbox in `slot`, after adopting the one on disk if there is none.
+async fn current(node: &Arc<Node>, uid: &str, slot: &mut Option<Sandbox>) -> Result<Option<Sandbox>> {
+    if slot.as_ref().is_none_or(Sandbox::is_destroyed) {
+        *slot = Sandbox::adopt(node, uid).await?;
+    }
+    Ok(slot.clone())
+}
+
+fn check(spec: &SandboxSpec) -> Result<()> {
+    let problem = if !is_valid_name(&spec.uid) {
+        format!("pod UID {:?} is not 1 to 120 letters, digits, '-' and '_'", spec.uid)
+    } else if spec.hostname.len() > 64 && !spec.host_network {
+        format!("host name {:?} is longer than 64 bytes", spec.hostname)
+    } else if spec.host_pid && spec.share_pid {
+        "hostPID and shareProcessNamespace exclude each other".to_owned()
+    } else {
+        return spec.sysctls.keys().try_for_each(|name| crate::sysctl::path(name, spec).map(drop));
+    };
+    Err(RuntimeError::Invalid(problem))
+}

@@ -1,0 +1,46 @@
+//! Removes everything that the runtime has made on a node.
+
+use std::path::Path;
+use std::time::Duration;
+
+use crate::cgroup::Cgroup;
+use crate::channel::{Channel, is_readable};
+use crate::error::{Context, Result, RuntimeError};
+use crate::layout::{StateDir, names, remove_tree};
+use crate::protocol::ParentRequest;
+use crate::sandbox::remove_sandbox;
+
+const QUIT_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// Kills all containers and supervisors of a state directory without a grace period, and removes their mounts, cgroups and
+/// files. Logs stay. Blocks. Call it in the agent's mount and cgroup namespaces, when no agent runs.
+///
+/// # Errors
+/// Names every part that could not be removed.
+pub fn cleanup(state_dir: &Path) -> Result<()> {
+    let Ok(state) = state_dir.canonicalize().map(StateDir) else { return Ok(()) };
+    if !state.runtime().exists() && !state.sandboxes().exists() {
+        return Ok(());
+    }
+    let cgroups = Cgroup::namespace_root()?;
+    let mut results: Vec<Result<()>> =
+        names(&state.sandboxes())?.iter().map(|uid| remove_sandbox(&state.sandbox(uid), &cgroups)).collect();
+    results.push(stop_parent(&state.parent_socket()));
+    results.push(cgroups.at(&state.default_cgroup()).destroy());
+    let failures: Vec<String> =
+        results.into_iter().filter_map(Result::err).map(|error| error.to_string()).collect();
+    if !failures.is_empty() {
+        return Err(RuntimeError::Failed(failures.join("; ")));
+    }
+    remove_tree(&state.sandboxes()).and_then(|()| remove_tree(&state.runtime()))
+}
+
+/// A parent that systemd runs ends successfully, and systemd removes its cgroups.
+fn stop_parent(socket: &Path) -> Result<()> {
+    let Some(channel) = Channel::connect(socket).at("connect to", socket)? else { return Ok(()) };
+    // It may be ending by itself, now that it has no pods.
+    if channel.send(&ParentRequest::Quit, &[]).is_ok() {
+        is_readable(&channel, QUIT_TIMEOUT).at("read from", socket)?;
+    }
+    Ok(())
+}

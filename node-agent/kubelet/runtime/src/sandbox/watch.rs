@@ -1,0 +1,123 @@
+//! Keeps the agent's view of a sandbox current from its supervisor's messages, and settles it when the supervisor is gone.
+
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use tokio::sync::watch;
+
+use crate::cgroup::Cgroup;
+use crate::channel::Call;
+use crate::error::{Context, Result, blocking};
+use crate::layout::{SandboxDir, names, read_json, write_json};
+use crate::protocol::{ContainerRecord, ExitRecord, Reply, Request, Snapshot, now};
+use crate::runtime::lock;
+use crate::{ContainerId, SandboxStatus};
+
+const RETRY_INTERVAL: Duration = Duration::from_secs(1);
+/// The exit code of a process that `SIGKILL` ended.
+const KILLED: i32 = 137;
+
+/// The newest snapshot, and the status that callers watch.
+#[derive(Debug)]
+pub(super) struct State {
+    snapshot: Mutex<Snapshot>,
+    status: watch::Sender<SandboxStatus>,
+}
+
+impl State {
+    pub(super) fn new() -> Self {
+        Self {
+            snapshot: Mutex::default(),
+            status: watch::Sender::new(SandboxStatus { alive: true, ..Default::default() }),
+        }
+    }
+
+    pub(super) fn subscribe(&self) -> watch::Receiver<SandboxStatus> {
+        self.status.subscribe()
+    }
+
+    pub(super) fn snapshot(&self) -> Snapshot {
+        lock(&self.snapshot).clone()
+    }
+
+    /// Takes a snapshot, unless a newer one came first.
+    pub(super) fn publish(&self, snapshot: Snapshot, alive: bool) {
+        let mut newest = lock(&self.snapshot);
+        if snapshot.generation > newest.generation {
+            let containers =
+                snapshot.containers.iter().map(|(id, record)| (id.clone(), (*record).into())).collect();
+            let status = SandboxStatus { alive, containers };
+            self.status.send_if_modified(|old| std::mem::replace(old, status) != *old);
+            *newest = snapshot;
+        }
+    }
+
+    /// Publishes the last state of a sandbox whose processes are all gone.
+    pub(super) fn publish_dead(&self, mut snapshot: Snapshot) {
+        for record in snapshot.containers.values_mut() {
+            record.exit.get_or_insert(ExitRecord {
+                code: KILLED,
+                finished_at: now(),
+                oom_killed: false,
+                unknown: true,
+            });
+        }
+        self.publish(Snapshot { generation: u64::MAX, ..snapshot }, false);
+    }
+
+    /// Forgets a container of a dead sandbox.
+    pub(super) fn forget(&self, id: &ContainerId) {
+        lock(&self.snapshot).containers.remove(id);
+        self.status.send_if_modified(|status| status.containers.remove(id).is_some());
+    }
+}
+
+/// Publishes the supervisor's snapshots, and returns when nobody listens at its socket any more.
+pub(super) async fn follow(dir: &SandboxDir, state: &State) {
+    let socket = dir.socket();
+    loop {
+        let watched = async {
+            let Some(call) = Call::send(&socket, &Request::Watch)? else { return Ok(false) };
+            while let Some((Reply::Status(snapshot), _)) = call.next().await? {
+                state.publish(snapshot, true);
+            }
+            std::io::Result::Ok(true)
+        };
+        match watched.await {
+            Ok(false) => return,
+            // A dying process closes its sockets one by one.
+            Ok(true) => tokio::time::sleep(RETRY_INTERVAL / 100).await,
+            Err(error) => {
+                tracing::warn!(uid = dir.uid, %error, "failed to watch a pod's supervisor");
+                tokio::time::sleep(RETRY_INTERVAL).await;
+            }
+        }
+    }
+}
+
+/// Kills what a dead supervisor has left running, and publishes the exits that it wrote down. The others are unknown.
+pub(super) async fn settle_dead(dir: &SandboxDir, cgroup: &Cgroup, state: &Arc<State>) -> Result<()> {
+    let (dir, cgroup, state) = (dir.clone(), cgroup.clone(), Arc::clone(state));
+    blocking(move || {
+        cgroup.empty()?;
+        let mut snapshot = state.snapshot();
+        for id in names(&dir.containers())?.into_iter().map(ContainerId) {
+            let Some(written) = read_json::<ContainerRecord>(&dir.container_record(&id))? else { continue };
+            let known = snapshot.containers.entry(id).or_insert(written);
+            known.exit = known.exit.or(written.exit);
+        }
+        state.publish_dead(snapshot);
+        for (id, record) in state.snapshot().containers {
+            // So that the next agent reports the same time. A full disk costs no more than that.
+            let _ = write_json(&dir.container_record(&id), &record);
+        }
+        Ok(())
+    })
+    .await
+}
+
+/// Whether a supervisor listens.
+pub(super) fn is_supervised(dir: &SandboxDir) -> Result<bool> {
+    let socket = dir.socket();
+    Ok(crate::channel::Channel::connect(&socket).at("connect to", &socket)?.is_some())
+}

@@ -1,0 +1,206 @@
+//! The parent: forks a supervisor for each sandbox, and replaces its own program after an upgrade. Supervisors do not
+//! depend on it once they run.
+
+use std::fs::{File, TryLockError};
+use std::io;
+use std::os::fd::OwnedFd;
+use std::os::unix::fs::MetadataExt;
+use std::os::unix::process::CommandExt;
+use std::path::Path;
+use std::process::Command;
+use std::time::{Duration, Instant};
+
+use nix::sys::signalfd::SignalFd;
+use rustix::event::{PollFd, PollFlags};
+use rustix::net::SocketType;
+use rustix::process::{Signal, getpid};
+
+use super::{SUBCOMMAND, inheritance, pod, reap, signals, stop_requested};
+use crate::cgroup::Cgroup;
+use crate::channel::{Channel, listen, poll};
+use crate::error::{Context, Result, RuntimeError};
+use crate::layout::StateDir;
+use crate::protocol::{ParentInfo, ParentRequest, Reply, Setup};
+
+/// How long a parent that an agent started waits for the first connection.
+const FIRST_CONNECTION_TIMEOUT: Duration = Duration::from_secs(30);
+
+/// Who started the parent.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Mode {
+    /// A service manager. It stays in the foreground, and runs until it is stopped.
+    Service,
+    /// An agent. It goes into the background, and ends when it has neither an agent nor a pod.
+    Detach,
+    /// The same after an upgrade: already in the background.
+    Detached,
+}
+
+struct Parent {
+    state: StateDir,
+    mode: Mode,
+    root: Cgroup,
+    info: ParentInfo,
+    _lock: File,
+    listener: OwnedFd,
+    signals: SignalFd,
+    connections: Vec<Channel>,
+    /// Until then it waits for an agent. `None` once one was there.
+    waits_until: Option<Instant>,
+    stopping: bool,
+}
+
+/// How `Parent::serve` ends.
+enum Outcome {
+    Done,
+    /// This process is a new supervisor.
+    Forked(Channel, Box<Setup>),
+}
+
+pub(super) fn run(state_dir: &Path, mode: Mode) -> Result<()> {
+    inheritance::close_inherited_files();
+    let state = StateDir::create(state_dir)?;
+    let path = state.parent_lock();
+    let lock = File::create(&path).at("create", &path)?;
+    match lock.try_lock() {
+        Ok(()) => {}
+        Err(TryLockError::WouldBlock) if mode != Mode::Service => return Ok(()),
+        Err(TryLockError::WouldBlock) => {
+            return Err(RuntimeError::Invalid(format!(
+                "the agent of {} has started a pod-supervisor already: start this one before the agent, at the next boot",
+                state.0.display()
+            )));
+        }
+        Err(TryLockError::Error(error)) => return Err(error).at("lock", &path),
+    }
+    let root = inheritance::enter_cgroup(&state, mode == Mode::Service)?;
+    let info = inheritance::prepare(&root)?;
+    let listener =
+        listen(&state.parent_socket(), SocketType::SEQPACKET).at("listen at", &state.parent_socket())?;
+    match mode {
+        Mode::Service => inheritance::notify_ready(),
+        Mode::Detach if !fork()? => return Ok(()),
+        Mode::Detach => inheritance::leave_session()?,
+        Mode::Detached => {}
+    }
+    // The containers of a supervisor that was killed are reaped here.
+    rustix::process::set_child_subreaper(Some(getpid())).context("become a subreaper")?;
+    let _ = rustix::thread::set_name(c"litek8s-pods");
+    let parent = Parent {
+        state,
+        mode,
+        root: root.clone(),
+        info,
+        _lock: lock,
+        listener,
+        signals: signals()?,
+        connections: Vec::new(),
+        waits_until: Some(Instant::now() + FIRST_CONNECTION_TIMEOUT),
+        stopping: false,
+    };
+    match parent.serve()? {
+        Outcome::Done => Ok(()),
+        Outcome::Forked(channel, setup) => pod::run(channel, *setup, &root),
+    }
+}
+
+/// Returns `true` in the child.
+#[expect(unsafe_code, reason = "only a fork shares the relocated pages of the program")]
+fn fork() -> Result<bool> {
+    // SAFETY: this process has one thread, so the child inherits no lock that is held and may do anything.
+    Ok(unsafe { nix::unistd::fork() }.context("fork")?.is_child())
+}
+
+impl Parent {
+    /// Consumes the parent, so that a new supervisor has none of its descriptors.
+    fn serve(mut self) -> Result<Outcome> {
+        loop {
+            self.waits_until = self.waits_until.filter(|until| Instant::now() < *until);
+            while let Ok(channel) = Channel::accept(&self.listener) {
+                self.connections.push(channel);
+                self.waits_until = None;
+            }
+            if stop_requested(&self.signals) {
+                self.stop();
+            }
+            for channel in std::mem::take(&mut self.connections) {
+                if let Some(outcome) = self.answer(channel) {
+                    return Ok(outcome);
+                }
+            }
+            let childless = std::iter::repeat_with(reap)
+                .find(|reaped| !matches!(reaped, Ok(Some(_))))
+                .is_some_and(|last| last.is_err());
+            let unused =
+                self.mode != Mode::Service && self.connections.is_empty() && self.waits_until.is_none();
+            if childless && (self.stopping || unused) {
+                return Ok(self.quit());
+            }
+            let mut fds =
+                vec![PollFd::new(&self.listener, PollFlags::IN), PollFd::new(&self.signals, PollFlags::IN)];
+            fds.extend(self.connections.iter().map(|channel| PollFd::new(channel, PollFlags::IN)));
+            let timeout = self.waits_until.map(|until| until.saturating_duration_since(Instant::now()));
+            poll(&mut fds, timeout).context("poll")?;
+        }
+    }
+
+    /// Answers the request on a connection, if there is one, and keeps the connection if it is still needed.
+    fn answer(&mut self, channel: Channel) -> Option<Outcome> {
+        match channel.receive().map(|received| received.map(|(request, _)| request)) {
+            Ok(Some(ParentRequest::Hello { upgrade_to: Some(program) })) if is_another_program(&program) => {
+                channel.reply(&Reply::Upgrading);
+                self.waits_until = Some(Instant::now() + FIRST_CONNECTION_TIMEOUT);
+                self.execute(&program);
+            }
+            Ok(Some(ParentRequest::Hello { .. })) => {
+                channel.reply(&Reply::Parent(self.info.clone()));
+                self.connections.push(channel);
+            }
+            Ok(Some(ParentRequest::Spawn(_))) if self.stopping => {
+                channel.refuse(&"the node is stopping its pods")
+            }
+            Ok(Some(ParentRequest::Spawn(setup))) => match fork() {
+                Ok(true) => return Some(Outcome::Forked(channel, setup)),
+                Ok(false) => {}
+                Err(error) => channel.refuse(&error),
+            },
+            Ok(Some(ParentRequest::Quit)) => return Some(self.quit()),
+            Ok(None) => {}
+            Err(error) if error.kind() == io::ErrorKind::WouldBlock => self.connections.push(channel),
+            Err(error) => channel.refuse(&error),
+        }
+        None
+    }
+
+    /// Replaces the program. The process keeps its id and its children. If that fails, the old program goes on.
+    fn execute(&self, program: &Path) {
+        let mut command = Command::new(program);
+        command.args([SUBCOMMAND, "--state-dir"]).arg(&self.state.0);
+        command.args((self.mode != Mode::Service).then_some("--detached"));
+        let _ = command.exec();
+    }
+
+    /// Has every supervisor stop its containers.
+    fn stop(&mut self) {
+        self.stopping = true;
+        for pid in self.root.supervisors().own_processes().into_iter().filter(|pid| *pid != getpid()) {
+            // It may have ended since.
+            let _ = rustix::process::kill_process(pid, Signal::TERM);
+        }
+    }
+
+    /// Removes our cgroups, unless they are systemd's or the supervisors of an earlier parent still use them.
+    fn quit(&self) -> Outcome {
+        let alone = self.root.supervisors().own_processes().len() == 1;
+        if alone && self.root.path() == self.state.default_cgroup() && self.root.at("/").add(getpid()).is_ok()
+        {
+            let _ = self.root.remove();
+        }
+        Outcome::Done
+    }
+}
+
+fn is_another_program(program: &Path) -> bool {
+    let identity = |path: &Path| path.metadata().ok().map(|metadata| (metadata.dev(), metadata.ino()));
+    identity(program).is_some_and(|new| Some(new) != identity(Path::new("/proc/self/exe")))
+}
