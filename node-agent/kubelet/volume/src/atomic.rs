@@ -63,6 +63,11 @@ pub fn write(volume: &Path, payload: &Payload, group: Option<FsGroup>) -> Result
     Ok(changed)
 }
 
+/// Whether some payload was ever written to `volume` in whole.
+pub fn is_written(volume: &Path) -> bool {
+    volume.join(DATA).exists()
+}
+
 fn clean(path: &str) -> Result<PathBuf, DiskError> {
     sub_path::validate(path)?;
     let cleaned: PathBuf = Path::new(path).components().filter(|part| *part != Component::CurDir).collect();
@@ -78,7 +83,7 @@ fn mode_of(file: &ProjectedFile, group: Option<FsGroup>) -> u32 {
     group.map_or(file.mode, |group| group.file_mode(file.mode)) & 0o777
 }
 
-/// Whether `version` has these files and no others.
+/// Whether `version` has these files and no others but mount points, which a new version would unmount in containers.
 fn holds(version: &Path, files: &Files<'_>, group: Option<FsGroup>) -> io::Result<bool> {
     let (mut found, mut directories) = (0, vec![PathBuf::new()]);
     while let Some(directory) = directories.pop() {
@@ -89,7 +94,12 @@ fn holds(version: &Path, files: &Files<'_>, group: Option<FsGroup>) -> io::Resul
                 directories.push(path);
                 continue;
             }
-            let Some(file) = files.get(&path) else { return Ok(false) };
+            let Some(file) = files.get(&path) else {
+                if metadata.mode() & 0o777 == 0 && metadata.len() == 0 {
+                    continue;
+                }
+                return Ok(false);
+            };
             if metadata.mode() & 0o777 != mode_of(file, group) || fs::read(entry.path())? != file.data {
                 return Ok(false);
             }

@@ -65,6 +65,7 @@ pub fn read(volume: &Path, sub_path: &str, limit: u64) -> Result<Option<Vec<u8>>
 }
 
 /// Makes a place in `volume` for another mount. A runtime cannot, once it has mounted the volume read-only.
+/// The place for a file is an empty one without permissions.
 pub fn create_mount_point(volume: &Path, sub_path: &str, for_directory: bool) -> Result<(), DiskError> {
     let path = Path::new(sub_path);
     let (Some(parent), Some(name), false) = (path.parent(), path.file_name(), for_directory) else {
@@ -72,7 +73,7 @@ pub fn create_mount_point(volume: &Path, sub_path: &str, for_directory: bool) ->
     };
     let parent = open_or_create(volume, &parent.to_string_lossy())?;
     let flags = OFlags::CREATE | OFlags::EXCL | OFlags::CLOEXEC;
-    match openat2(parent, name, flags, Mode::RUSR, ResolveFlags::BENEATH) {
+    match openat2(parent, name, flags, Mode::empty(), ResolveFlags::BENEATH) {
         Ok(_) | Err(Errno::EXIST) => Ok(()),
         Err(errno) => Err(errno).context("create", &volume.join(sub_path)),
     }

@@ -37,6 +37,7 @@ fn the_same_payload_writes_nothing_unless_the_files_were_damaged() {
     isolated(|volume| {
         let files = payload(&[("a", "1"), ("d/b", "2")]);
         write(volume, &files, None).unwrap();
+        sub_path::create_mount_point(volume, "d/mounted", false).unwrap();
         let before = names(volume);
         assert!(!write(volume, &files, None).unwrap());
         assert_eq!(names(volume), before);

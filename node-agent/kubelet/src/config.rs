@@ -1,0 +1,195 @@
+//! Turns a Pod into what the runtime starts: a [`SandboxSpec`](litek8s_runtime::SandboxSpec) and a [`ContainerSpec`] for
+//! each container. The rules are pure functions, with upstream's messages; no message holds a Secret's value.
+
+mod dns;
+pub(crate) mod downward;
+mod env;
+mod env_file;
+mod expansion;
+#[cfg(test)]
+pub(crate) mod fixtures;
+mod hosts;
+mod mounts;
+mod process;
+mod qos;
+mod sandbox;
+mod security;
+mod unsupported;
+mod user;
+
+use std::collections::BTreeMap;
+use std::net::IpAddr;
+use std::path::{Path, PathBuf};
+use std::sync::LazyLock;
+use std::time::Duration;
+
+use k8s_openapi::api::core::v1::{Container, FileKeySelector, Pod, PodSpec};
+use litek8s_image::Image;
+use litek8s_podspec::Resources;
+use litek8s_runtime::{ContainerId, ContainerSpec};
+use litek8s_volume::sub_path;
+
+pub use process::probe_command;
+pub use qos::{pod_resources, resources};
+pub use sandbox::sandbox;
+pub(crate) use security::fs_group;
+pub use unsupported::unsupported;
+
+use crate::objects::Sources;
+use crate::volumes::{Layout, MountedVolume, PodVolumes};
+
+/// Environment variables by name.
+pub(crate) type Variables = BTreeMap<String, String>;
+
+/// What a pod's configuration needs to know of its node and its network.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct PodContext {
+    /// The node's name.
+    pub node_name: String,
+    /// The node's addresses, the primary first.
+    pub host_ips: Vec<IpAddr>,
+    /// The pod's addresses, the primary first; with `hostNetwork`, the node's.
+    pub pod_ips: Vec<IpAddr>,
+    /// What the node has for pods.
+    pub allocatable: Resources,
+    /// What the node has in all.
+    pub capacity: Resources,
+    /// The cluster's name servers. Without any, `ClusterFirst` means `Default`.
+    pub cluster_dns: Vec<IpAddr>,
+    /// The cluster's zone, such as `cluster.local`.
+    pub cluster_domain: String,
+}
+
+/// Why a sandbox or a container cannot be configured. Trying again may succeed.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("{message}")]
+pub struct ConfigError {
+    /// The reason of the container's waiting state, or of the event.
+    pub reason: &'static str,
+    /// The message of both.
+    pub message: String,
+}
+
+impl ConfigError {
+    /// The pod's own settings are at fault.
+    fn config(message: impl ToString) -> Self {
+        Self { reason: "CreateContainerConfigError", message: message.to_string() }
+    }
+
+    /// The settings do not fit the image.
+    fn create(message: String) -> Self {
+        Self { reason: "CreateContainerError", message }
+    }
+}
+
+/// The file that a container has mounted at its `terminationMessagePath`.
+pub fn termination_message_path(pod_dir: &Path, id: &ContainerId) -> PathBuf {
+    Layout(pod_dir.to_owned()).termination_messages().join(id.as_str())
+}
+
+/// Configures one run of a container, after [`PodVolumes::setup`]: reads its variables anew, and writes its `/etc` files
+/// and `subPath` mounts.
+pub async fn container(
+    pod: &Pod,
+    container: &Container,
+    image: &Image,
+    context: &PodContext,
+    volumes: &PodVolumes,
+    id: ContainerId,
+    log_path: PathBuf,
+) -> Result<ContainerSpec, ConfigError> {
+    // An ephemeral container has not passed admission.
+    if let Some((_, message)) = unsupported::container(pod, container) {
+        return Err(ConfigError::config(message));
+    }
+    let references = env::references(container);
+    let (sources, services) =
+        volumes.objects().environment(pod, &references).await.map_err(ConfigError::config)?;
+    let (pod, container, image, context) = (pod.clone(), container.clone(), image.clone(), context.clone());
+    let mounted = volumes.mounted();
+    let configure = move |layout: &Layout| {
+        let subject = Subject { pod: &pod, container: &container, context: &context };
+        let variables = subject.variables(&sources, &services, &mounted).map_err(ConfigError::config)?;
+        let mut spec = subject.process(&image, &variables, layout)?;
+        spec.mounts =
+            mounts::prepare(subject, &variables, &mounted, layout, &id).map_err(ConfigError::config)?;
+        Ok(ContainerSpec { id, log_path, layers: image.layers.clone(), ..spec })
+    };
+    volumes.dir().run(configure).await
+}
+
+/// A container in its pod on its node.
+#[derive(Clone, Copy)]
+struct Subject<'a> {
+    pod: &'a Pod,
+    container: &'a Container,
+    context: &'a PodContext,
+}
+
+impl Subject<'_> {
+    fn variables(
+        self,
+        sources: &Sources,
+        services: &Variables,
+        volumes: &BTreeMap<String, MountedVolume>,
+    ) -> Result<Variables, String> {
+        let read_file = |FileKeySelector { volume_name, path, .. }: &FileKeySelector| {
+            let volume =
+                volumes.get(volume_name).ok_or_else(|| format!("cannot find volume {volume_name:?}"))?;
+            sub_path::read(&volume.path, path, env_file::MAX_SIZE).map_err(|error| {
+                tracing::warn!(%error, "failed to read a file of variables");
+                format!(
+                    "failed to read the file {path:?} in volume {volume_name:?}; the agent's log says why"
+                )
+            })
+        };
+        env::variables(self, sources, services, &read_file)
+    }
+
+    /// All of the spec but its name, files and mounts.
+    fn process(
+        self,
+        image: &Image,
+        variables: &Variables,
+        layout: &Layout,
+    ) -> Result<ContainerSpec, ConfigError> {
+        let Self { pod, container, context } = self;
+        let read = |path| match image.read_file(path) {
+            Ok(content) => Ok(String::from_utf8_lossy(&content.unwrap_or_default()).into_owned()),
+            Err(error) => Err(ConfigError::create(format!("failed to read the image's {path}: {error}"))),
+        };
+        let accounts = user::Accounts { passwd: &read("/etc/passwd")?, group: &read("/etc/group")? };
+        let (user, home) = user::resolve(pod, container, &image.config.user, accounts)?;
+        let hostname = hosts::kernel_hostname(pod, context).map_err(ConfigError::config)?;
+        let defaults =
+            process::Defaults { hostname: &hostname, home: &home, tty: container.tty == Some(true) };
+        let cwd = container.working_dir.as_ref().filter(|directory| !directory.is_empty());
+        let grace_period = pod_spec(pod).termination_grace_period_seconds;
+        Ok(ContainerSpec {
+            args: process::arguments(container, &image.config, variables).map_err(ConfigError::create)?,
+            env: process::environment(&image.config.env, variables, defaults),
+            cwd: Path::new("/").join(cwd.unwrap_or(&image.config.working_dir)).display().to_string(),
+            user,
+            oom_score_adj: qos::oom_score_adj(pod, container, context.capacity.memory()),
+            resources: resources(container),
+            tty: defaults.tty,
+            stdin: container.stdin == Some(true),
+            stdin_once: container.stdin_once == Some(true),
+            stop_signal: process::stop_signal(container, &image.config),
+            grace_period: grace_period
+                .and_then(|seconds| u64::try_from(seconds).ok())
+                .map(Duration::from_secs),
+            ..security::privileges(pod, container, &layout.seccomp_profiles()).map_err(ConfigError::config)?
+        })
+    }
+}
+
+/// The spec of a pod. The API stores none without it.
+pub(crate) fn pod_spec(pod: &Pod) -> &PodSpec {
+    static EMPTY: LazyLock<PodSpec> = LazyLock::new(PodSpec::default);
+    pod.spec.as_ref().unwrap_or_else(|| &EMPTY)
+}
+
+pub(crate) fn namespace(pod: &Pod) -> &str {
+    pod.metadata.namespace.as_deref().unwrap_or_default()
+}

@@ -1,0 +1,173 @@
+//! The mounts of a container: its volumes, its files in `/etc`, and its termination message.
+
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
+
+use k8s_openapi::api::core::v1::VolumeMount;
+use litek8s_runtime::{ContainerId, Mount, Propagation};
+use litek8s_volume::{directory, sub_path};
+
+use super::dns::{HostResolver, resolv_conf};
+use super::expansion::expand;
+use super::{Subject, Variables, hosts, termination_message_path};
+use crate::volumes::{Layout, MountedVolume};
+
+/// Makes the sources of a container's mounts ready, and returns the mounts.
+pub(super) fn prepare(
+    subject: Subject<'_>,
+    variables: &Variables,
+    volumes: &BTreeMap<String, MountedVolume>,
+    layout: &Layout,
+    id: &ContainerId,
+) -> Result<Vec<Mount>, String> {
+    let container = &subject.container.name;
+    let mut mounts = Vec::new();
+    for (index, wanted @ VolumeMount { name, .. }) in
+        subject.container.volume_mounts.iter().flatten().enumerate()
+    {
+        let missing = || format!("cannot find volume {name:?} to mount into container {container:?}");
+        let mut mount = volume_mount(wanted, volumes.get(name).ok_or_else(missing)?)?;
+        if let Some(path) = sub_path_of(wanted, variables)? {
+            let target = layout.sub_path(container, index)?;
+            // The cause is kept from the pod's owner: with links, it would tell which files the host has.
+            sub_path::bind(&mount.source, &path, &target).map_err(|error| {
+                tracing::warn!(%error, "failed to prepare a subPath");
+                format!("failed to prepare subPath for volumeMount {name:?} of container {container:?}")
+            })?;
+            mount.source = target;
+        }
+        mounts.push(mount);
+    }
+    for file in own_files(subject, layout, id)? {
+        if !mounts.iter().any(|mount| Path::new(&mount.destination) == Path::new(&file.mount.destination)) {
+            directory::write_file(&file.mount.source, file.content.as_bytes(), file.mode)
+                .map_err(|e| e.to_string())?;
+            mounts.push(file.mount);
+        }
+    }
+    create_nested_mount_points(&mounts, volumes)?;
+    Ok(mounts)
+}
+
+fn volume_mount(wanted: &VolumeMount, volume: &MountedVolume) -> Result<Mount, String> {
+    let propagation = match wanted.mount_propagation.as_deref() {
+        None | Some("None") => Propagation::None,
+        Some("HostToContainer") => Propagation::HostToContainer,
+        Some("Bidirectional") => Propagation::Bidirectional,
+        Some(other) => return Err(format!("invalid MountPropagation mode: {other:?}")),
+    };
+    let read_only = volume.read_only || wanted.read_only == Some(true);
+    let recursive = matches!(wanted.recursive_read_only.as_deref(), Some("Enabled" | "IfPossible"));
+    Ok(Mount {
+        source: volume.path.clone(),
+        destination: in_container(&wanted.mount_path),
+        read_only,
+        recursive_read_only: read_only && recursive,
+        propagation,
+    })
+}
+
+/// Absolute, and without `.` or doubled slashes.
+fn in_container(path: &str) -> String {
+    Path::new("/").join(path).components().collect::<PathBuf>().display().to_string()
+}
+
+/// The `subPath`, or the expanded `subPathExpr`, if the mount has one.
+fn sub_path_of(mount: &VolumeMount, variables: &Variables) -> Result<Option<String>, String> {
+    let mut missing = Vec::new();
+    let path = match mount.sub_path_expr.as_deref().filter(|expression| !expression.is_empty()) {
+        Some(expression) => expand(expression, |name| {
+            let value = variables.get(name).filter(|value| !value.is_empty());
+            missing.extend(value.is_none().then(|| name.to_owned()));
+            value.map(String::as_str)
+        }),
+        None => Some(mount.sub_path.clone().unwrap_or_default()),
+    };
+    if !missing.is_empty() {
+        return Err(format!("missing value for {}", missing.join(", ")));
+    }
+    // The message has the path as it is written: a variable in it may come from a Secret.
+    let written = mount.sub_path_expr.as_ref().or(mount.sub_path.as_ref()).map_or("", String::as_str);
+    match path.filter(|path| sub_path::validate(path).is_ok()) {
+        Some(path) => Ok(Some(path).filter(|path| !path.is_empty())),
+        None => Err(format!("unable to provision SubPath `{written}`: must be a relative path without '..'")),
+    }
+}
+
+/// A file that the kubelet gives a container, unless the container mounts something else there.
+struct OwnFile {
+    mount: Mount,
+    content: String,
+    mode: u32,
+}
+
+fn own_files(subject: Subject<'_>, layout: &Layout, id: &ContainerId) -> Result<Vec<OwnFile>, String> {
+    let Subject { pod, container, context } = subject;
+    let read_only =
+        container.security_context.as_ref().and_then(|own| own.read_only_root_filesystem) == Some(true);
+    let etc = |name: &str, content| {
+        let (source, destination) = (layout.etc().join(name), format!("/etc/{name}"));
+        OwnFile { mount: Mount { source, destination, read_only, ..Mount::default() }, content, mode: 0o644 }
+    };
+    let of_host = std::fs::read("/etc/hosts").unwrap_or_default();
+    let mut files = vec![
+        etc("hosts", hosts::hosts_file(pod, context, &String::from_utf8_lossy(&of_host))),
+        etc("hostname", hosts::kernel_hostname(pod, context)? + "\n"),
+        etc("resolv.conf", resolv_conf(pod, context, &HostResolver::read())),
+    ];
+    if let Some(path) = container.termination_message_path.as_deref().filter(|path| !path.is_empty()) {
+        let (source, destination) = (termination_message_path(&layout.0, id), in_container(path));
+        let mount = Mount { source, destination, ..Mount::default() };
+        files.push(OwnFile { mount, content: String::new(), mode: 0o666 });
+    }
+    Ok(files)
+}
+
+/// Makes the mount points that lie in a projected volume, which is read-only by the time the runtime gets to them.
+fn create_nested_mount_points(
+    mounts: &[Mount],
+    volumes: &BTreeMap<String, MountedVolume>,
+) -> Result<(), String> {
+    for inner in mounts {
+        let around = mounts.iter().filter_map(|outer| {
+            let relative = Path::new(&inner.destination).strip_prefix(&outer.destination).ok()?.to_str()?;
+            Some((outer, relative)).filter(|_| !relative.is_empty())
+        });
+        let Some((outer, relative)) = around.min_by_key(|(_, relative)| relative.len()) else { continue };
+        if volumes.values().any(|volume| volume.projected && volume.path == outer.source) {
+            sub_path::create_mount_point(&outer.source, relative, inner.source.is_dir())
+                .map_err(|e| e.to_string())?;
+        }
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+    use crate::config::fixtures::parse;
+
+    #[test]
+    fn a_sub_path_expression_must_expand_to_a_path_inside_the_volume() {
+        let variables = [("POD", "web"), ("EMPTY", ""), ("UP", ".."), ("ROOT", "/tmp")];
+        let variables = variables.map(|(name, value)| (name.to_owned(), value.to_owned())).into();
+        let of = |text| {
+            sub_path_of(&parse(json!({"name": "v", "mountPath": "/v", "subPathExpr": text})), &variables)
+        };
+        assert_eq!(of("logs/$(POD)").unwrap().unwrap(), "logs/web");
+        assert_eq!(of("").unwrap(), None);
+        assert_eq!(of("$(EMPTY)/$(NONE)").unwrap_err(), "missing value for EMPTY, NONE");
+        assert!(of("a/$(UP)/b").is_err() && of("$(ROOT)").is_err());
+    }
+
+    #[test]
+    fn a_read_only_volume_stays_so_whatever_its_mount_says() {
+        let volume = MountedVolume { path: "/source".into(), read_only: true, projected: true };
+        let wanted = json!({"name": "v", "mountPath": "etc//app/", "readOnly": false, "mountPropagation": "HostToContainer"});
+        let mount = volume_mount(&parse(wanted), &volume).unwrap();
+        assert_eq!((mount.destination.as_str(), mount.read_only), ("/etc/app", true));
+        assert_eq!(mount.propagation, Propagation::HostToContainer);
+    }
+}

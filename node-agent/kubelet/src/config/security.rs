@@ -1,0 +1,101 @@
+//! The privileges of a container, from its own and its pod's security context.
+
+use std::path::Path;
+
+use k8s_openapi::api::core::v1::{Container, Pod, SeccompProfile};
+use litek8s_runtime::{Capabilities, ContainerSpec, ProcMount, Seccomp};
+use litek8s_volume::fs_group::ChangePolicy;
+use litek8s_volume::sub_path;
+
+use super::pod_spec;
+
+/// A spec that has only its privileges set. `profiles` is the directory of `Localhost` seccomp profiles.
+pub(super) fn privileges(pod: &Pod, container: &Container, profiles: &Path) -> Result<ContainerSpec, String> {
+    let own = container.security_context.clone().unwrap_or_default();
+    let shared = pod_spec(pod).security_context.as_ref().and_then(|shared| shared.seccomp_profile.as_ref());
+    let capabilities = own.capabilities.unwrap_or_default();
+    Ok(ContainerSpec {
+        read_only_root: own.read_only_root_filesystem == Some(true),
+        privileged: own.privileged == Some(true),
+        capabilities: Capabilities {
+            add: capabilities.add.unwrap_or_default(),
+            drop: capabilities.drop.unwrap_or_default(),
+        },
+        no_new_privileges: own.allow_privilege_escalation == Some(false),
+        seccomp: own
+            .seccomp_profile
+            .as_ref()
+            .or(shared)
+            .map_or(Ok(Seccomp::Unconfined), |one| seccomp(one, profiles))?,
+        proc_mount: if own.proc_mount.as_deref() == Some("Unmasked") {
+            ProcMount::Unmasked
+        } else {
+            ProcMount::Default
+        },
+        ..ContainerSpec::default()
+    })
+}
+
+fn seccomp(profile: &SeccompProfile, profiles: &Path) -> Result<Seccomp, String> {
+    match (profile.type_.as_str(), profile.localhost_profile.as_deref()) {
+        ("Unconfined", _) => Ok(Seccomp::Unconfined),
+        ("RuntimeDefault", _) => Ok(Seccomp::RuntimeDefault),
+        ("Localhost", None | Some("")) => {
+            Err("localhostProfile must be set if seccompProfile type is Localhost.".into())
+        }
+        ("Localhost", Some(name)) => {
+            sub_path::validate(name).map_err(|error| format!("localhostProfile: {error}"))?;
+            Ok(Seccomp::Localhost(profiles.join(name)))
+        }
+        (other, _) => Err(format!("the seccompProfile type {other:?} is not supported")),
+    }
+}
+
+/// The pod's `fsGroup` with its `fsGroupChangePolicy`.
+pub(crate) fn fs_group(pod: &Pod) -> Option<(u32, ChangePolicy)> {
+    let context = pod_spec(pod).security_context.as_ref()?;
+    let policy = match context.fs_group_change_policy.as_deref() {
+        Some("OnRootMismatch") => ChangePolicy::OnRootMismatch,
+        _ => ChangePolicy::Always,
+    };
+    Some((u32::try_from(context.fs_group?).ok()?, policy))
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::{Value, json};
+
+    use super::*;
+    use crate::config::fixtures::{first, pod};
+
+    fn of(own: Value) -> Result<ContainerSpec, String> {
+        let shared = json!({"seccompProfile": {"type": "RuntimeDefault"}});
+        let pod =
+            pod(json!({"securityContext": shared, "containers": [{"name": "c", "securityContext": own}]}));
+        privileges(&pod, first(&pod), Path::new("/state/seccomp"))
+    }
+
+    #[test]
+    fn a_restricted_container_gets_what_it_asks_for() {
+        let capabilities = json!({"drop": ["ALL"], "add": ["NET_BIND_SERVICE"]});
+        let own = json!({"allowPrivilegeEscalation": false, "readOnlyRootFilesystem": true, "capabilities": capabilities});
+        let expected = ContainerSpec {
+            read_only_root: true,
+            no_new_privileges: true,
+            capabilities: Capabilities { add: vec!["NET_BIND_SERVICE".into()], drop: vec!["ALL".into()] },
+            seccomp: Seccomp::RuntimeDefault,
+            ..ContainerSpec::default()
+        };
+        assert_eq!(of(own).unwrap(), expected);
+    }
+
+    #[test]
+    fn a_localhost_profile_is_in_the_directory_for_them() {
+        let profile = |name| of(json!({"seccompProfile": {"type": "Localhost", "localhostProfile": name}}));
+        assert_eq!(
+            profile("a/b.json").unwrap().seccomp,
+            Seccomp::Localhost("/state/seccomp/a/b.json".into())
+        );
+        assert!(["../node.key", "/etc/shadow", ""].into_iter().all(|name| profile(name).is_err()));
+    }
+}

@@ -1,0 +1,136 @@
+//! From a pod's claim to the files of its PersistentVolume.
+
+use std::path::Path;
+use std::sync::Arc;
+
+use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim, Pod, Volume};
+use kube::{Api, ResourceExt};
+use litek8s_client::Client;
+use litek8s_podspec::{claim_name, local_path, matches_node_selector};
+
+use super::backing::{Backing, absolute};
+use super::nfs::Export;
+use super::source::unsupported_type;
+use crate::config::namespace;
+use crate::objects::get;
+
+/// Fetches the PersistentVolume behind `volume`, and checks that `pod` may use it on this node.
+pub(super) async fn fetch(
+    client: &Client,
+    pod: &Pod,
+    volume: &Volume,
+) -> Result<Arc<PersistentVolume>, String> {
+    let name = claim_name(&pod.name_any(), volume).unwrap_or_default();
+    let claim =
+        get(Api::namespaced(client.kube(), namespace(pod)), &name).await.map_err(|e| e.to_string())?;
+    let claim = claim.ok_or_else(|| format!("persistentvolumeclaim {name:?} not found"))?;
+    let name = bound_volume(pod, &claim, volume.ephemeral.is_some())?;
+    let found = get::<PersistentVolume>(Api::all(client.kube()), name).await.map_err(|e| e.to_string())?;
+    let found = found.ok_or_else(|| format!("persistentvolume {name:?} not found"))?;
+
+    let spec = found.spec.as_ref();
+    if spec.and_then(|spec| spec.claim_ref.as_ref()?.uid.as_ref()) != claim.metadata.uid.as_ref() {
+        return Err(format!("persistentvolume {name:?} is not bound to the claim {:?}", claim.name_any()));
+    }
+    // A pod with `nodeName` has not passed the scheduler.
+    if let Some(required) = spec.and_then(|spec| spec.node_affinity.as_ref()?.required.as_ref()) {
+        let node = client.node().borrow().clone().ok_or("this node's Node has not been read yet")?;
+        if !matches_node_selector(required, &node) {
+            return Err(format!("the node affinity of persistentvolume {name:?} does not match this node"));
+        }
+    }
+    Ok(found)
+}
+
+fn bound_volume<'a>(pod: &Pod, claim: &'a PersistentVolumeClaim, ephemeral: bool) -> Result<&'a str, String> {
+    let (namespace, name) = (namespace(pod), claim.name_any());
+    let mut controllers = claim.owner_references().iter().filter(|owner| owner.controller == Some(true));
+    if ephemeral && !controllers.any(|owner| Some(&owner.uid) == pod.metadata.uid.as_ref()) {
+        let pod = pod.name_any();
+        return Err(format!(
+            "PVC {namespace}/{name} was not created for pod {namespace}/{pod} (pod is not owner)"
+        ));
+    }
+    if claim.metadata.deletion_timestamp.is_some() {
+        return Err(format!("PVC {namespace}/{name} is being deleted"));
+    }
+    let phase = claim.status.as_ref().and_then(|status| status.phase.as_deref());
+    let volume = claim.spec.as_ref().and_then(|spec| spec.volume_name.as_deref());
+    volume.filter(|_| phase == Some("Bound")).ok_or_else(|| format!("PVC {namespace}/{name} is not bound"))
+}
+
+/// Where the files of `volume` are. `storage` is the directory of this node's `local-path` volumes.
+pub(super) fn backing(
+    volume: &PersistentVolume,
+    read_only: bool,
+    node: &str,
+    storage: &Path,
+) -> Result<Backing, String> {
+    let spec = volume.spec.as_ref().ok_or("the PersistentVolume has no spec")?;
+    let options = spec.mount_options.as_deref().unwrap_or_default();
+    if spec.volume_mode.as_deref() == Some("Block") {
+        Err("volumeMode Block is not supported".to_owned())
+    } else if let Some(source) = &spec.nfs {
+        Export::new(source, options, read_only).map(Backing::Nfs)
+    } else if spec.host_path.is_none() && spec.local.is_none() {
+        Err(unsupported_type(spec))
+    } else if !options.is_empty() {
+        Err("mountOptions are supported only for NFS".to_owned())
+    } else if let Some(source) = &spec.host_path {
+        Backing::host_path(source, read_only)
+    } else {
+        let path = absolute(spec.local.as_ref().map_or("", |source| &source.path))?;
+        let ours = volume.annotations().get(local_path::NODE).is_some_and(|name| name == node);
+        Ok(Backing::Local { provisioned: ours && path.parent() == Some(storage), path, read_only })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::{Value, json};
+
+    use super::*;
+    use crate::config::fixtures::{parse, pod};
+
+    fn resolve(node: &str, spec: Value) -> Result<Backing, String> {
+        let volume = json!({"metadata": {"annotations": {local_path::NODE: node}}, "spec": spec});
+        backing(&parse(volume), false, "node-1", Path::new("/state/storage"))
+    }
+
+    #[test]
+    fn only_a_local_path_volume_of_this_node_is_created() {
+        let cases = [
+            ("node-1", "/state/storage/a", true),
+            ("node-2", "/state/storage/a", false),
+            ("node-1", "/etc/a", false),
+        ];
+        for (node, path, provisioned) in cases {
+            let expected = Backing::Local { path: path.into(), provisioned, read_only: false };
+            assert_eq!(resolve(node, json!({"local": {"path": path}})), Ok(expected));
+        }
+        assert!(resolve("node-1", json!({"local": {"path": "/state/storage/.."}})).is_err());
+    }
+
+    #[test]
+    fn what_a_node_lacks_is_named() {
+        let csi = json!({"capacity": {"storage": "1Gi"}, "csi": {"driver": "d", "volumeHandle": "h"}});
+        assert_eq!(resolve("", csi).unwrap_err(), "the volume type csi is not supported");
+        let block = json!({"volumeMode": "Block", "local": {"path": "/dev/sdb"}});
+        assert_eq!(resolve("", block).unwrap_err(), "volumeMode Block is not supported");
+    }
+
+    #[test]
+    fn an_ephemeral_claim_must_be_bound_and_belong_to_the_pod() {
+        let check = |uid: &str, phase: &str| {
+            let owner =
+                json!({"apiVersion": "v1", "kind": "Pod", "name": "web", "uid": uid, "controller": true});
+            let metadata = json!({"name": "web-v", "ownerReferences": [owner]});
+            let claim =
+                json!({"metadata": metadata, "spec": {"volumeName": "pv"}, "status": {"phase": phase}});
+            bound_volume(&pod(json!({})), &parse(claim), true).map(str::to_owned)
+        };
+        assert_eq!(check("uid-1", "Bound").unwrap(), "pv");
+        assert_eq!(check("uid-1", "Pending").unwrap_err(), "PVC ns/web-v is not bound");
+        assert!(check("uid-2", "Bound").unwrap_err().ends_with("(pod is not owner)"));
+    }
+}

@@ -1,0 +1,273 @@
+//! A pod's volumes and containers from the API to the disk. The tests need root, and each runs in a mount namespace of
+//! its own, against an API server in memory.
+
+use std::collections::BTreeMap;
+use std::convert::Infallible;
+use std::fs;
+use std::os::unix::fs::MetadataExt;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures::{StreamExt, stream};
+use http_body_util::StreamBody;
+use hyper::body::Frame;
+use k8s_openapi::api::core::v1::Pod;
+use litek8s_client::Client;
+use litek8s_image::{Image, ImageConfig};
+use litek8s_runtime::ContainerSpec;
+use litek8s_volume::remove::{self, Mounts};
+use serde_json::{Value, json};
+use tokio::sync::watch;
+
+use super::{PodVolumes, VolumeError};
+use crate::config::fixtures::{context, first, pod};
+use crate::objects::Objects;
+
+const STATE_DIR: &str = "LITEK8S_TEST_STATE_DIR";
+const TIMEOUT: Duration = Duration::from_secs(60);
+
+/// Runs the calling test again in a new mount namespace, where `test` gets an empty state directory.
+fn isolated(test: impl AsyncFnOnce(&Path)) {
+    if let Some(state) = std::env::var_os(STATE_DIR).map(PathBuf::from) {
+        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
+        runtime.block_on(async { tokio::time::timeout(TIMEOUT, test(&state)).await }).unwrap();
+        fs::write(state.join("passed"), "").unwrap();
+        return;
+    }
+    let state = tempfile::tempdir().unwrap();
+    let status = std::process::Command::new("unshare")
+        .args(["--mount", "--propagation", "private"])
+        .arg(std::env::current_exe().unwrap())
+        .args(["--exact", std::thread::current().name().unwrap(), "--nocapture"])
+        .env(STATE_DIR, state.path())
+        .status()
+        .unwrap();
+    assert!(status.success() && state.path().join("passed").exists(), "see above; this test needs root");
+}
+
+/// An API server that has objects by path, and answers lists and watches of one name.
+#[derive(Clone, Default)]
+struct Server(watch::Sender<BTreeMap<String, Value>>);
+
+impl Server {
+    fn put(&self, resource: &str, name: &str, mut object: Value) {
+        object["metadata"]["name"] = json!(name);
+        object["metadata"]["resourceVersion"] = json!("1");
+        self.0.send_modify(|all| drop(all.insert(format!("{resource}/{name}"), object)));
+    }
+
+    fn client(&self) -> Client {
+        let server = self.clone();
+        let service = tower::service_fn(move |request: http::Request<kube::client::Body>| {
+            let (status, lines) = server.answer(request.uri());
+            let frames = lines.map(|line| Ok::<_, Infallible>(Frame::data(Bytes::from(format!("{line}\n")))));
+            std::future::ready(http::Response::builder().status(status).body(StreamBody::new(frames)))
+        });
+        Client::from_kube(kube::Client::new(service, "default"), "node-1")
+    }
+
+    fn answer(&self, uri: &http::Uri) -> (u16, stream::BoxStream<'static, Value>) {
+        let once = |status, body| (status, stream::iter([body]).boxed());
+        let path = uri.path().rsplit("/v1/").next().unwrap().trim_start_matches("namespaces/ns/");
+        let query = uri.query().unwrap_or_default();
+        let name = query.split('&').find_map(|pair| pair.strip_prefix("fieldSelector=metadata.name%3D"));
+        let key = name.map_or(path.to_owned(), |name| format!("{path}/{name}"));
+        let found = self.0.borrow().get(&key).cloned();
+        if query.contains("watch=true") {
+            let mut changes = self.0.subscribe();
+            changes.mark_changed();
+            let versions = stream::unfold(changes, move |mut changes| {
+                let key = key.clone();
+                async move {
+                    changes.changed().await.ok()?;
+                    let event = match changes.borrow().get(&key) {
+                        Some(object) => json!({"type": "MODIFIED", "object": object}),
+                        None => {
+                            let metadata = json!({"name": key.rsplit('/').next(), "resourceVersion": "1"});
+                            json!({"type": "DELETED", "object": {"metadata": metadata}})
+                        }
+                    };
+                    Some((event, changes))
+                }
+            });
+            return (200, versions.boxed());
+        }
+        match found {
+            _ if query.contains("limit=") => {
+                once(200, json!({"metadata": {"resourceVersion": "1"}, "items": Vec::from_iter(found)}))
+            }
+            Some(object) => once(200, object),
+            None => {
+                once(404, json!({"status": "Failure", "code": 404, "reason": "NotFound", "message": "none"}))
+            }
+        }
+    }
+}
+
+/// A pod on a node.
+struct Fixture {
+    pod: Pod,
+    dir: PathBuf,
+    volumes: PodVolumes,
+}
+
+impl Fixture {
+    fn new(state: &Path, client: Client, pod: Pod) -> Self {
+        let dir = state.join("pods/uid-1");
+        Self { volumes: PodVolumes::new(client.clone(), Objects::new(client), dir.clone()), pod, dir }
+    }
+
+    async fn setup(&self) -> Result<(), VolumeError> {
+        self.volumes.setup(&self.pod, &context(), &BTreeMap::new()).await
+    }
+
+    async fn container(&self) -> ContainerSpec {
+        let config = ImageConfig { cmd: vec!["sh".to_owned()], ..ImageConfig::default() };
+        let (image, pod, context) = (Image::from_layers(config, Vec::new()), &self.pod, context());
+        crate::config::container(
+            pod,
+            first(pod),
+            &image,
+            &context,
+            &self.volumes,
+            "c-0".into(),
+            PathBuf::new(),
+        )
+        .await
+        .unwrap()
+    }
+
+    /// Waits until a file of a projected volume has this content. [`TIMEOUT`] bounds the wait.
+    async fn until(&self, file: &str, content: &str) {
+        while fs::read_to_string(self.dir.join("projected").join(file)).ok().as_deref() != Some(content) {
+            tokio::time::sleep(Duration::from_millis(5)).await;
+        }
+    }
+}
+
+/// The file of the host that a container sees at `path`.
+fn source(spec: &ContainerSpec, path: &str) -> PathBuf {
+    spec.mounts.iter().find(|mount| mount.destination == path).unwrap().source.clone()
+}
+
+fn text(path: PathBuf) -> String {
+    fs::read_to_string(path).unwrap()
+}
+
+#[test]
+fn files_follow_their_sources_and_outlast_them() {
+    isolated(async |state| {
+        let labels = json!({"path": "app", "fieldRef": {"fieldPath": "metadata.labels['app']"}});
+        let sources = json!([{"configMap": {"name": "settings"}}, {"downwardAPI": {"items": [labels]}}]);
+        let mounts = json!([
+            {"name": "config", "mountPath": "/config"},
+            {"name": "config", "mountPath": "/fixed", "subPath": "a"},
+            {"name": "scratch", "mountPath": "/config/inner"},
+        ]);
+        let pod = pod(json!({
+            "volumes": [{"name": "config", "projected": {"sources": sources}}, {"name": "scratch", "emptyDir": {}}],
+            "containers": [{"name": "c", "volumeMounts": mounts}],
+        }));
+        let server = Server::default();
+        let mut node = Fixture::new(state, server.client(), pod);
+        let mut recovered = node.volumes.recovered();
+        let missing = r#"MountVolume.SetUp failed for volume "config" : configmap "settings" not found"#;
+        assert_eq!(node.setup().await.unwrap_err().message, missing);
+
+        server.put("configmaps", "settings", json!({"data": {"a": "1"}}));
+        recovered.changed().await.unwrap();
+        node.setup().await.unwrap();
+        let spec = node.container().await;
+        assert_eq!(text(source(&spec, "/config").join("a")), "1");
+        assert!(source(&spec, "/config").join("inner").is_dir());
+
+        server.put("configmaps", "settings", json!({"data": {"a": "2"}}));
+        node.until("config/a", "2").await;
+        node.pod.metadata.labels = Some([("app".to_owned(), "new".to_owned())].into());
+        node.volumes.update(&node.pod, &context());
+        node.until("config/app", "new").await;
+        assert_eq!(text(source(&spec, "/fixed")), "1", "a subPath changes only with a restart");
+        assert_eq!(text(source(&node.container().await, "/fixed")), "2");
+
+        // The ConfigMap is deleted while the agent restarts.
+        fs::write(source(&spec, "/config/inner").join("file"), [1; 1 << 16]).unwrap();
+        let pod = node.pod.clone();
+        drop(node);
+        let node = Fixture::new(state, Server::default().client(), pod);
+        node.setup().await.unwrap();
+        assert_eq!(text(source(&spec, "/config").join("a")), "2");
+        assert!(node.volumes.usage(&node.pod).await[0].bytes >= 1 << 16);
+
+        node.volumes.teardown().await.unwrap();
+        assert!(!node.dir.exists());
+    });
+}
+
+#[test]
+fn after_a_reboot_a_pod_gets_all_it_had_without_the_api() {
+    isolated(async |state| {
+        let server = Server::default();
+        let data = state.join("storage/pvc-1_ns_data");
+        server.put("secrets", "login", json!({"data": {"password": "aHVudGVyMg=="}}));
+        server.put("serviceaccounts/default", "token", json!({"status": {"token": "jwt"}}));
+        let claim =
+            json!({"metadata": {"uid": "1"}, "spec": {"volumeName": "pvc-1"}, "status": {"phase": "Bound"}});
+        server.put("persistentvolumeclaims", "data", claim);
+        let metadata = json!({"annotations": {litek8s_podspec::local_path::NODE: "node-1"}});
+        let spec = json!({"claimRef": {"uid": "1"}, "local": {"path": data}});
+        server.put("persistentvolumes", "pvc-1", json!({"metadata": metadata, "spec": spec}));
+        let sources = json!([{"secret": {"name": "login"}}, {"serviceAccountToken": {"path": "token"}}]);
+        let mounts = json!([{"name": "api", "mountPath": "/api"}, {"name": "data", "mountPath": "/db", "subPath": "db"}]);
+        let pod = pod(json!({
+            "securityContext": {"fsGroup": 2000},
+            "imagePullSecrets": [{"name": "login"}],
+            "volumes": [
+                {"name": "api", "projected": {"sources": sources}},
+                {"name": "data", "persistentVolumeClaim": {"claimName": "data"}},
+            ],
+            "containers": [{"name": "c", "volumeMounts": mounts, "envFrom": [{"secretRef": {"name": "login"}}]}],
+        }));
+
+        let node = Fixture::new(state, server.client(), pod.clone());
+        node.setup().await.unwrap();
+        let before = node.container().await;
+        assert!(before.env.contains(&"password=hunter2".to_owned()));
+        fs::write(source(&before, "/db").join("rows"), "precious").unwrap();
+        assert_eq!(fs::metadata(data.join("db/rows")).unwrap().gid(), 2000);
+        assert_eq!(fs::metadata(node.dir.join("objects.json")).unwrap().mode() & 0o777, 0o600);
+
+        let projected = node.dir.join("projected");
+        drop(node);
+        remove::tree(&projected, Mounts::Unmount).unwrap();
+        let (unconnected, _driver) = Client::new("node-1");
+        let node = Fixture::new(state, unconnected, pod);
+        let (secrets, setup) = tokio::join!(node.volumes.pull_secrets(&node.pod), node.setup());
+        assert_eq!((secrets.len(), setup), (1, Ok(())));
+        assert_eq!(node.container().await, before);
+        assert_eq!(
+            [text(projected.join("api/token")), text(projected.join("api/password"))],
+            ["jwt", "hunter2"]
+        );
+
+        // Its directory is then found without a Pod, with the subPath still mounted.
+        let orphan = Fixture::new(state, server.client(), Pod::default());
+        drop(node);
+        orphan.volumes.teardown().await.unwrap();
+        assert!(!orphan.dir.exists());
+        assert_eq!(text(data.join("db/rows")), "precious");
+    });
+}
+
+#[test]
+fn a_pod_does_not_run_without_the_runtime_it_asks_for() {
+    isolated(async |state| {
+        let server = Server::default();
+        server.put("runtimeclasses", "gvisor", json!({"handler": "runsc"}));
+        server.put("runtimeclasses", "plain", json!({"handler": "runc"}));
+        let with = |class| Fixture::new(state, server.client(), pod(json!({"runtimeClassName": class})));
+        let error = with("gvisor").setup().await.unwrap_err();
+        assert!(error.reason == "FailedCreatePodSandBox" && error.message.contains("runsc"), "{error:?}");
+        with("plain").setup().await.unwrap();
+    });
+}
