@@ -5,6 +5,7 @@ mod authority;
 mod certificate;
 mod name;
 mod request;
+mod unverified;
 
 use std::fmt::Write;
 use std::path::PathBuf;
@@ -12,6 +13,7 @@ use std::path::PathBuf;
 pub use authority::{Authority, Identity, Leaf, Usage};
 pub use certificate::{CertificateInfo, der_of_pem, inspect, inspect_der, renewal_due, sha256_fingerprint};
 pub use request::{KeyAndRequest, key_and_request, request_for};
+pub use unverified::AnyCertificate;
 
 /// Why a certificate cannot be made or read.
 #[derive(Debug, thiserror::Error)]

@@ -5,10 +5,8 @@ use std::sync::Arc;
 use anyhow::{Context, ensure};
 use litek8s_daemon::join_token::TokenSource;
 use litek8s_daemon::pki;
-use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
-use rustls::crypto::WebPkiSupportedAlgorithms;
-use rustls::{ClientConfig, DigitallySignedStruct, RootCertStore, SignatureScheme};
-use rustls_pki_types::{CertificateDer, ServerName, UnixTime};
+use rustls::{ClientConfig, RootCertStore};
+use rustls_pki_types::CertificateDer;
 
 use crate::Options;
 
@@ -69,9 +67,9 @@ impl Trust {
                 roots.add(CertificateDer::from(der.clone())).context("the CA cannot be used")?;
                 builder.with_root_certificates(roots)
             }
-            Self::Tcp | Self::Anybody | Self::Hash(_) => {
-                builder.dangerous().with_custom_certificate_verifier(Arc::new(Anybody(algorithms)))
-            }
+            Self::Tcp | Self::Anybody | Self::Hash(_) => builder
+                .dangerous()
+                .with_custom_certificate_verifier(Arc::new(pki::AnyCertificate(algorithms))),
         };
         Ok(Arc::new(builder.with_no_client_auth()))
     }
@@ -89,44 +87,5 @@ impl Believer {
     /// When the CA is no certificate.
     pub(crate) fn new(trust: Trust) -> anyhow::Result<Self> {
         Ok(Self { tls: trust.tls()?, trust })
-    }
-}
-
-/// Accepts any certificate, as long as the peer has its key.
-#[derive(Debug)]
-struct Anybody(WebPkiSupportedAlgorithms);
-
-impl ServerCertVerifier for Anybody {
-    fn verify_server_cert(
-        &self,
-        _: &CertificateDer<'_>,
-        _: &[CertificateDer<'_>],
-        _: &ServerName<'_>,
-        _: &[u8],
-        _: UnixTime,
-    ) -> Result<ServerCertVerified, rustls::Error> {
-        Ok(ServerCertVerified::assertion())
-    }
-
-    fn verify_tls12_signature(
-        &self,
-        message: &[u8],
-        certificate: &CertificateDer<'_>,
-        signed: &DigitallySignedStruct,
-    ) -> Result<HandshakeSignatureValid, rustls::Error> {
-        rustls::crypto::verify_tls12_signature(message, certificate, signed, &self.0)
-    }
-
-    fn verify_tls13_signature(
-        &self,
-        message: &[u8],
-        certificate: &CertificateDer<'_>,
-        signed: &DigitallySignedStruct,
-    ) -> Result<HandshakeSignatureValid, rustls::Error> {
-        rustls::crypto::verify_tls13_signature(message, certificate, signed, &self.0)
-    }
-
-    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
-        self.0.supported_schemes()
     }
 }
