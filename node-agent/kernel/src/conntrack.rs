@@ -1,4 +1,4 @@
-//! Deletes conntrack entries by their addresses.
+//! Deletes conntrack entries by their addresses, or by their UDP port.
 //!
 //! The kernel cannot filter a conntrack dump by the addresses that are needed here. So the whole table is dumped, and
 //! each matching connection is deleted by its tuple.
@@ -8,10 +8,10 @@ use std::net::IpAddr;
 
 use litek8s_plan::Flow;
 
-use crate::KernelError;
 use crate::wire::{
     Answer, Attributes, HEADER, NLM_F_DUMP, NLM_F_REQUEST, NetfilterSocket, Writer, messages, read_address,
 };
+use crate::{KernelError, Netns};
 
 /// `NFNL_SUBSYS_CTNETLINK`
 const SUBSYSTEM: u16 = 1;
@@ -24,6 +24,7 @@ const ORIGINAL: u16 = 1;
 const REPLY: u16 = 2;
 const ID: u16 = 12;
 const ZONE: u16 = 18;
+const UDP: u8 = 17;
 const NESTED: u16 = 0x8000;
 /// About how many bytes of deletions are sent to the kernel at once. A system call costs more than a deletion, and an
 /// address may have hundreds of thousands of connections.
@@ -53,6 +54,28 @@ pub(crate) fn forget(socket: &mut NetfilterSocket, flows: &[Flow]) -> Result<usi
             .flatten()
             .any(|flow| selects(flow, tuple))
     };
+    delete_where(socket, |connection| read_tuple(connection).is_some_and(|tuple| selected(&tuple)))
+}
+
+/// Deletes the UDP flows that began towards one of `ports`, so that their next packets are translated again.
+///
+/// # Errors
+/// When the kernel refuses.
+pub fn forget_udp_flows(namespace: &Netns, ports: &[u16]) -> Result<(), KernelError> {
+    // `CTA_TUPLE_PROTO` is 2; in it `CTA_PROTO_NUM` is 1 and `CTA_PROTO_DST_PORT` is 3.
+    let selected = |connection: Attributes<'_>| {
+        connection.nest(ORIGINAL).and_then(|tuple| tuple.nest(2)).is_some_and(|protocol| {
+            protocol.get(1) == Some(&[UDP])
+                && ports.iter().any(|port| protocol.get(3) == Some(&port.to_be_bytes()))
+        })
+    };
+    delete_where(&mut NetfilterSocket::open(namespace)?, selected).map(drop)
+}
+
+fn delete_where(
+    socket: &mut NetfilterSocket,
+    selected: impl Fn(Attributes<'_>) -> bool,
+) -> Result<usize, KernelError> {
     let mut request = Writer::default();
     request.message(SUBSYSTEM << 8 | GET, NLM_F_REQUEST | NLM_F_DUMP, 1, (ANY, 0), |_| {});
     let mut doomed: Vec<Writer> = Vec::new();
@@ -61,7 +84,7 @@ pub(crate) fn forget(socket: &mut NetfilterSocket, flows: &[Flow]) -> Result<usi
     // current rules have already judged.
     socket.dump(&request, "connections", |message| {
         let attributes = message.attributes();
-        if read_tuple(attributes).is_some_and(|tuple| selected(&tuple)) {
+        if selected(attributes) {
             count += 1;
             if doomed.last().is_none_or(|part| part.bytes.len() >= AT_ONCE) {
                 doomed.push(Writer::default());

@@ -34,6 +34,7 @@ mod probe;
 mod prober;
 mod tun;
 
+pub use conntrack::forget_udp_flows;
 pub use datagrams::{Datagram, Datagrams, Mark};
 pub use echo::Echo;
 pub use error::KernelError;
@@ -41,7 +42,7 @@ pub use kernel::{Applied, Kernel};
 pub use links::{Link, Links};
 pub use monitor::{Monitor, Notice};
 pub use netns::Netns;
-pub use nft::masquerade_pods;
+pub use nft::{PortMapping, map_host_ports, masquerade_pods};
 pub use overlay::Overlay;
 pub use probe::{MissingFeature, probe};
 pub use prober::{Asker, Claim, Prober};

@@ -7,12 +7,14 @@ mod batch;
 mod constants;
 mod encode;
 mod expression;
+mod host_ports;
 pub(crate) mod overlay;
 mod pods;
 mod read;
 mod transaction;
 mod whole;
 
+pub use host_ports::{PortMapping, map_host_ports};
 pub use pods::masquerade_pods;
 pub(crate) use read::read_table;
 pub(crate) use transaction::commit;

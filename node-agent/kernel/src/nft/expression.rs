@@ -13,14 +13,16 @@ use super::constants::{IPV4, IPV6};
 
 pub(super) use read::{read_rule, read_verdict};
 pub(super) use write::{
-    counter, from_device, immediate, in_network, masquerade, port_is, set_port, to_device, udp, write_rule,
-    write_verdict,
+    counter, dnat, from_device, immediate, in_network, is_dnat, masquerade, port_is, set_port, to_device,
+    to_local_address, to_port, udp, write_rule, write_verdict,
 };
 
 /// `NFT_REG_VERDICT`
 const VERDICT_REGISTER: u32 = 0;
 /// `NFT_REG_1`, the first register of 16 bytes. It shares its storage with [`FIRST_WORD`].
 const FIRST: u32 = 1;
+/// `NFT_REG_2`
+const SECOND: u32 = 2;
 /// `NFT_REG32_00`, the first register of four bytes.
 const FIRST_WORD: u32 = 8;
 
@@ -45,6 +47,15 @@ const LOCAL: u32 = 2;
 /// `NFT_CT_STATE`, and the bits `NF_CT_STATE_INVALID_BIT` and `NF_CT_STATE_UNTRACKED_BIT`.
 const CT_STATE: u32 = 0;
 const NO_CONNECTION: u32 = 0x41;
+/// `NFTA_FIB_F_DADDR`
+const FIB_DESTINATION: u32 = 2;
+/// `NFT_CT_STATUS`, and its bit `IPS_DST_NAT`.
+const CT_STATUS: u32 = 2;
+const DESTINATION_NAT: u32 = 0x20;
+/// `NFT_NAT_DNAT`
+const NAT_DESTINATION: u32 = 1;
+/// The offset of the destination port in the headers of TCP, UDP and SCTP.
+const DESTINATION_PORT: u32 = 2;
 /// The name of the loopback interface as a register holds it.
 const LOOPBACK: &[u8; 16] = b"lo\0\0\0\0\0\0\0\0\0\0\0\0\0\0";
 /// `ARPHRD_ETHER`, and the offset of the source address in an Ethernet header.

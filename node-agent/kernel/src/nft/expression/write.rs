@@ -5,10 +5,11 @@ use litek8s_plan::Family;
 use litek8s_plan::nft::{Rule, Selector, Verdict};
 
 use super::{
-    CHECKSUM_INET, CT_STATE, EQUAL, ETHERNET, FIB_SOURCE, FIB_TYPE, FIRST, FIRST_WORD, FULLY_RANDOM,
-    HARDWARE_SOURCE, ICMPX_PROHIBITED, LINK_HEADER, LOCAL, LOOPBACK, META_INPUT, META_LINK_TYPE, META_MARK,
-    META_OUTPUT, META_PROTOCOL, META_TRANSPORT, NETWORK_HEADER, NO_CONNECTION, REJECT_ICMPX, REJECT_RESET,
-    TCP, TRANSPORT_HEADER, UDP, UDP_CHECKSUM, UNEQUAL, VERDICT_REGISTER, layout, words,
+    CHECKSUM_INET, CT_STATE, CT_STATUS, DESTINATION_NAT, DESTINATION_PORT, EQUAL, ETHERNET, FIB_DESTINATION,
+    FIB_SOURCE, FIB_TYPE, FIRST, FIRST_WORD, FULLY_RANDOM, HARDWARE_SOURCE, ICMPX_PROHIBITED, LINK_HEADER,
+    LOCAL, LOOPBACK, META_INPUT, META_LINK_TYPE, META_MARK, META_OUTPUT, META_PROTOCOL, META_TRANSPORT,
+    NAT_DESTINATION, NETWORK_HEADER, NO_CONNECTION, REJECT_ICMPX, REJECT_RESET, SECOND, TCP,
+    TRANSPORT_HEADER, UDP, UDP_CHECKSUM, UNEQUAL, VERDICT_REGISTER, layout, words,
 };
 use crate::nft::constants::verdict;
 use crate::wire::{Writer, octets};
@@ -286,6 +287,50 @@ pub(in crate::nft) fn set_port(writer: &mut Writer, place: u32, port: u16) {
 /// Source NAT to the address of the outgoing interface (masquerade).
 pub(in crate::nft) fn masquerade(writer: &mut Writer) {
     expression(writer, "masq", |_| {});
+}
+
+/// Continues only for packets of this family to one of the node's own addresses.
+pub(in crate::nft) fn to_local_address(writer: &mut Writer, family: Family) {
+    protocol(writer, family);
+    expression(writer, "fib", |writer| {
+        writer.be32(1, FIRST);
+        writer.be32(2, FIB_TYPE);
+        writer.be32(3, FIB_DESTINATION);
+    });
+    compare(writer, EQUAL, &LOCAL.to_ne_bytes());
+}
+
+/// Continues only for packets of this IP protocol to this port.
+pub(in crate::nft) fn to_port(writer: &mut Writer, protocol: u8, port: u16) {
+    load_meta(writer, META_TRANSPORT, FIRST);
+    equal(writer, protocol);
+    port_is(writer, DESTINATION_PORT, port);
+}
+
+/// Continues only for connections whose destination was translated.
+pub(in crate::nft) fn is_dnat(writer: &mut Writer) {
+    expression(writer, "ct", |writer| {
+        writer.be32(2, CT_STATUS);
+        writer.be32(1, FIRST);
+    });
+    bitwise(writer, DESTINATION_NAT, 0);
+    compare(writer, UNEQUAL, &[0; 4]);
+}
+
+/// Destination NAT.
+pub(in crate::nft) fn dnat(writer: &mut Writer, to: std::net::SocketAddr) {
+    for (register, value) in [(FIRST, octets(to.ip())), (SECOND, to.port().to_be_bytes().to_vec())] {
+        expression(writer, "immediate", |writer| {
+            writer.be32(1, register);
+            writer.nest(2, |writer| writer.put(1, &value));
+        });
+    }
+    expression(writer, "nat", |writer| {
+        writer.be32(1, NAT_DESTINATION);
+        writer.be32(2, layout(Family::of(to.ip())).protocol.into());
+        writer.be32(3, FIRST);
+        writer.be32(5, SECOND);
+    });
 }
 
 /// Counts packets and bytes.
