@@ -16,7 +16,7 @@ ARROWS = {
     "store": set(),
     "machinery": {"quantity"},
     "controllers": {"client", "crds", "daemon"},
-    "node-agent": {"client", "kubelet", "plan", "kernel", "tunnel", "crds", "daemon"},
+    "node-agent": {"client", "kubelet", "podspec", "plan", "kernel", "tunnel", "crds", "daemon"},
     "client": {"daemon"},
     "kubelet": {"client", "image", "runtime", "volume", "pod-worker", "podspec", "kernel", "crds", "daemon"},
     "image": {"daemon"},

@@ -7,6 +7,7 @@ mod component;
 mod options;
 mod run;
 
+mod kubelet;
 mod mesh;
 mod pods;
 pub mod streams;

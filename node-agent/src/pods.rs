@@ -15,6 +15,7 @@
 mod book;
 mod cables;
 mod component;
+mod host_ports;
 mod networks;
 mod plugin;
 mod protocol;
@@ -23,6 +24,7 @@ mod service;
 
 pub(crate) use component::Cni;
 pub use plugin::{PLUGIN, plugin};
+pub(crate) use service::KubeletNetwork;
 
 /// The bridge of a node's pods.
 pub(crate) const BRIDGE: &str = "litek8s0";

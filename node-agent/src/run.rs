@@ -9,6 +9,7 @@ use litek8s_client::{Client, Registration};
 use litek8s_daemon::metrics::Metrics;
 use litek8s_daemon::serve::{self, Readiness};
 use litek8s_kernel::{Kernel, Netns};
+use litek8s_kubelet::Kubelet;
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
@@ -16,10 +17,10 @@ use tokio_util::task::AbortOnDropHandle;
 
 use crate::component::{self, Component, Components, Context, Mode, NEEDS_CAPABILITIES};
 use crate::mesh::Mesh;
-use crate::pods::Cni;
-use crate::streams::{NoContainers, StreamServer};
+use crate::pods::{Cni, KubeletNetwork};
+use crate::streams::StreamServer;
 use crate::vip::Vips;
-use crate::{Options, departure};
+use crate::{Options, departure, kubelet};
 
 /// The components of this node.
 fn components(context: &Context<'_>) -> anyhow::Result<Components> {
@@ -29,8 +30,11 @@ fn components(context: &Context<'_>) -> anyhow::Result<Components> {
     let mesh = Mesh::new(context, gateways_rx);
     match context.mode {
         Mode::Standalone => {
-            all.push(Box::new(Cni::service(context)));
-            all.push(Box::new(StreamServer::new(context, Arc::new(NoContainers))));
+            let network = KubeletNetwork::default();
+            let kubelet = kubelet::new(context, Arc::new(network.clone()));
+            all.push(Box::new(Cni::service(context, network)));
+            all.push(Box::new(StreamServer::new(context, kubelet.containers())));
+            all.push(Box::new(kubelet));
         }
         // The container runtime connects the pods, and the kubelet serves their streams.
         Mode::BesideKubelet => {
@@ -53,6 +57,7 @@ pub async fn cleanup(options: &Options) -> anyhow::Result<()> {
     // Without the capabilities, fail before anything is removed.
     Kernel::open(Netns::current()?).context(NEEDS_CAPABILITIES)?;
     StreamServer::cleanup(options).await?;
+    Kubelet::cleanup(options).await?;
     Cni::cleanup(options).await?;
     Mesh::cleanup(options).await?;
     Vips::cleanup(options).await

@@ -1,10 +1,40 @@
 //! The kubelet's role: runs the pods that are bound to a node.
+//!
+//! ```text
+//! watch ─► pods (admission) ─► one worker for each pod ─► images, volumes, config, network, runtime
+//!                                 │ state machine, checkpoint      └► status writer ─► API
+//!                                 └► table ─► streams, stats, eviction, shutdown
+//! ```
+//!
+//! Nothing polls a container: exits come from the pod's supervisor. Containers outlive the kubelet.
+
+mod kubelet;
+mod options;
+
+mod admission;
+mod checkpoint;
+mod host;
+mod pods;
+mod table;
+mod worker;
 
 pub mod config;
 pub mod images;
+mod log_files;
+mod network;
 pub mod objects;
-mod options;
-pub mod streams;
+mod probe;
 pub mod volumes;
 
+mod eviction;
+mod lookup;
+mod machine;
+mod shutdown;
+mod stats;
+pub mod streams;
+
+pub use eviction::Thresholds;
+pub use kubelet::{Config, Kubelet, cleanup};
+pub use network::PodNetwork;
 pub use options::{Options, RuntimeOption};
+pub use shutdown::SHUTDOWN_TIMEOUT;

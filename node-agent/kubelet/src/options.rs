@@ -1,5 +1,12 @@
 //! The agent's flags that concern pods.
 
+use crate::Thresholds;
+use crate::images::ImageArgs;
+
+/// k3s' 5 % of the disk, but no more than a small machine needs to keep working.
+const EVICTION_HARD: &str =
+    "memory.available<100Mi,nodefs.available<5%,nodefs.available<2Gi,nodefs.inodesFree<5%";
+
 /// Which OCI runtime runs the containers.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
 pub enum RuntimeOption {
@@ -24,4 +31,10 @@ pub struct Options {
     /// The most pods that run on this node at the same time
     #[arg(long, value_name = "COUNT", default_value_t = 110, value_parser = clap::value_parser!(u16).range(1..))]
     pub max_pods: u16,
+    /// Evict pods when less than this is left; of two thresholds of one signal the lower counts
+    #[arg(long, value_name = "SIGNAL<AMOUNT,...", default_value = EVICTION_HARD)]
+    pub eviction_hard: Thresholds,
+    /// Where images come from
+    #[command(flatten)]
+    pub images: ImageArgs,
 }

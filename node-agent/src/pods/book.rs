@@ -7,6 +7,7 @@ use ipnet::IpNet;
 use litek8s_plan::mesh::{pod_side, probe_address};
 use serde::{Deserialize, Serialize};
 
+use super::host_ports::HostPort;
 use super::protocol::{Given, Key};
 
 /// The highest number of pods on a node. It limits IPv6 networks, which have far more addresses.
@@ -27,6 +28,8 @@ pub(super) struct Pod {
     /// The host part of all its addresses, unique on the node.
     pub(super) number: u32,
     pub(super) given: Vec<Given>,
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(super) ports: Vec<HostPort>,
 }
 
 impl Book {
@@ -57,9 +60,9 @@ impl Book {
     ///
     /// Numbers are assigned in a circle. A released address is thus reused as late as possible, because other hosts may
     /// still send packets to its former pod.
-    pub(super) fn give(&mut self, key: Key, networks: &[IpNet]) -> Option<Pod> {
+    pub(super) fn give(&mut self, key: Key, networks: &[IpNet], ports: Vec<HostPort>) -> Option<Pod> {
         let (number, given) = self.next(networks)?;
-        let pod = Pod { key, number, given };
+        let pod = Pod { key, number, given, ports };
         self.last = number;
         self.pods.push(pod.clone());
         Some(pod)
@@ -120,7 +123,7 @@ mod tests {
     }
 
     fn give(book: &mut Book, container: &str, networks: &[IpNet]) -> Option<String> {
-        let given = book.give(key(container), networks)?.given;
+        let given = book.give(key(container), networks, Vec::new())?.given;
         Some(given.iter().map(|given| given.address.to_string()).collect::<Vec<_>>().join(" "))
     }
 

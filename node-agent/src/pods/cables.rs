@@ -4,7 +4,9 @@
 use std::net::IpAddr;
 
 use ipnet::{IpNet, Ipv4Net, Ipv6Net};
-use litek8s_kernel::{KernelError, Links, Netns, masquerade_pods};
+use litek8s_kernel::{
+    KernelError, Links, Netns, PortMapping, forget_udp_flows, map_host_ports, masquerade_pods,
+};
 use litek8s_plan::mesh::{DEVICE, pod_side};
 
 use super::BRIDGE;
@@ -13,6 +15,7 @@ use super::protocol::{Connected, End, Failure};
 
 /// The prefix of the node's end of each veth pair; the pod's number follows.
 const PREFIX: &str = "litek8s-";
+const IP_FORWARD: &str = "net/ipv4/ip_forward";
 
 /// The name of the node's end of a pod's veth pair.
 pub(super) fn host_end(pod: &Pod) -> String {
@@ -73,6 +76,20 @@ impl Cables {
         masquerade_pods(&self.netns, &networks, BRIDGE)
     }
 
+    /// Sets the host ports, and deletes the flows of the UDP ports that have changed.
+    pub(super) fn map_ports(&self, mappings: &[PortMapping], changed_udp: &[u16]) -> Result<(), KernelError> {
+        map_host_ports(&self.netns, mappings, BRIDGE)?;
+        if changed_udp.is_empty() { Ok(()) } else { forget_udp_flows(&self.netns, changed_udp) }
+    }
+
+    /// Lets the node forward IPv4: answers to pods, and clients of host ports, may arrive on any interface.
+    pub(super) fn enable_forwarding(&self) -> Result<(), KernelError> {
+        match self.netns.read_sysctl(IP_FORWARD)?.trim() {
+            "0" => self.netns.write_sysctl(IP_FORWARD, "1"),
+            _ => Ok(()),
+        }
+    }
+
     /// The MTU of the mesh's device in bytes; `None` while the mesh does not carry these networks yet.
     pub(super) async fn mesh_mtu(&self, networks: &[IpNet]) -> Result<Option<u32>, KernelError> {
         let Some(first) = networks.first() else { return Ok(None) };
@@ -88,11 +105,12 @@ impl Cables {
         Ok(there.then_some(link.mtu))
     }
 
-    /// Removes the bridge and its nftables table. A missing bridge is no error.
+    /// Removes the bridge and its nftables tables. A missing bridge is no error.
     pub(super) async fn remove_bridge(&self) -> Result<(), KernelError> {
         // The bridge is removed last, so its absence means that nothing else is left.
         if self.links.get(BRIDGE).await.is_ok() {
             masquerade_pods(&self.netns, &[], BRIDGE)?;
+            self.map_ports(&[], &[])?;
         }
         self.remove(BRIDGE).await
     }

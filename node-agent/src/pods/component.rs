@@ -10,7 +10,7 @@ use litek8s_client::Client;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
-use super::{networks, runtime, service};
+use super::{KubeletNetwork, networks, runtime, service};
 use crate::Options;
 use crate::component::{Component, Context};
 
@@ -26,11 +26,11 @@ pub(crate) struct Cni {
 }
 
 impl Cni {
-    /// Connects pods itself.
-    pub(crate) fn service(context: &Context<'_>) -> Self {
+    /// Connects pods itself: those of `kubelet`, and those of CNI plugins.
+    pub(crate) fn service(context: &Context<'_>, kubelet: KubeletNetwork) -> Self {
         let (networks, networks_rx) = watch::channel(None);
         let state_dir = context.options.state_dir.clone();
-        let work = Box::new(|shutdown| service::serve(state_dir, networks_rx, shutdown).boxed());
+        let work = Box::new(|shutdown| service::serve(state_dir, networks_rx, kubelet, shutdown).boxed());
         Self { client: Some(context.client.clone()), networks, work }
     }
 

@@ -1,5 +1,7 @@
 //! The agent's side of the CNI socket: it handles one request after another, and stores the address assignments.
 
+mod kubelet;
+
 use std::io;
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
@@ -21,8 +23,10 @@ use tokio_util::sync::CancellationToken;
 use super::SOCKET;
 use super::book::Book;
 use super::cables::Cables;
+use super::host_ports::{self, HostPort};
 use super::protocol::{Answer, Attachment, Failure, Key, LONGEST, Question};
 use crate::boot;
+pub(crate) use kubelet::KubeletNetwork;
 
 const FILE: &str = "pods.json";
 /// How long a plugin may take to send its request.
@@ -52,15 +56,24 @@ struct Pods {
     stored: Stored,
 }
 
-/// Handles the requests of plugins until `shutdown`. Pods stay connected after that.
+/// Handles the requests of plugins and of `kubelet` until `shutdown`. Pods stay connected after that.
 pub(crate) async fn serve(
     state_dir: PathBuf,
     networks: watch::Receiver<Option<Vec<IpNet>>>,
+    kubelet: KubeletNetwork,
     shutdown: CancellationToken,
 ) {
     match open(&state_dir, networks).await {
-        Ok((listener, pods)) => answer_all(&listener, pods, &shutdown).await,
-        Err(error) => tracing::error!(error = format!("{error:#}"), "no pod can be connected"),
+        Ok((listener, pods)) => {
+            let pods = Arc::new(Mutex::new(pods));
+            kubelet.open(Ok(pods.clone()));
+            answer_all(&listener, pods, &shutdown).await;
+        }
+        Err(error) => {
+            let error = format!("{error:#}");
+            tracing::error!(error, "no pod can be connected");
+            kubelet.open(Err(error));
+        }
     }
 }
 
@@ -87,8 +100,7 @@ fn load(file: &Path) -> anyhow::Result<Stored> {
         .with_context(|| format!("{} does not read; remove it when no pod runs on this node", file.display()))
 }
 
-async fn answer_all(listener: &UnixListener, pods: Pods, shutdown: &CancellationToken) {
-    let pods = Arc::new(Mutex::new(pods));
+async fn answer_all(listener: &UnixListener, pods: Arc<Mutex<Pods>>, shutdown: &CancellationToken) {
     let mut tasks = JoinSet::new();
     let mut looks = tokio::time::interval(LOOK);
     loop {
@@ -149,12 +161,16 @@ impl Pods {
         Ok(())
     }
 
-    async fn answer(&mut self, question: Question) -> Answer {
+    fn follow_networks(&mut self) {
         if let Some(known) = self.networks.borrow_and_update().clone() {
             self.stored.networks = known;
         }
+    }
+
+    async fn answer(&mut self, question: Question) -> Answer {
+        self.follow_networks();
         match question {
-            Question::Add(attachment) => self.add(attachment).await,
+            Question::Add(attachment) => self.add(attachment, Vec::new()).await,
             Question::Del(attachment) => self.remove(&attachment.key).await.map(|()| None),
             Question::Check(attachment, addresses) => {
                 self.check(&attachment, &addresses).await.map(|()| None)
@@ -164,7 +180,7 @@ impl Pods {
         }
     }
 
-    async fn add(&mut self, attachment: Attachment) -> Answer {
+    async fn add(&mut self, attachment: Attachment, ports: Vec<HostPort>) -> Answer {
         let Attachment { key, netns } = attachment;
         let netns = netns.ok_or_else(|| Failure::new(Failure::ENVIRONMENT, "CNI_NETNS is needed"))?;
         if self.stored.book.find(&key).is_some() {
@@ -172,13 +188,15 @@ impl Pods {
             return Err(Failure::new(Failure::ENVIRONMENT, msg));
         }
         self.status()?;
-        let pod = self.stored.book.give(key.clone(), &self.stored.networks);
+        let pod = self.stored.book.give(key.clone(), &self.stored.networks, ports);
         let pod = pod.ok_or_else(|| Failure::new(Failure::LATER, "every pod address is taken"))?;
         let connected = async {
             self.save()?;
             let mtu = self.mtu().await?;
             self.cables.keep_bridge(self.stored.book.gateways(&self.stored.networks), mtu).await?;
-            self.cables.plug(&pod, &netns, mtu).await
+            let connected = self.cables.plug(&pod, &netns, mtu).await?;
+            self.map_ports(&pod.ports)?;
+            Ok(connected)
         };
         match connected.await {
             Ok(connected) => Ok(Some(connected)),
@@ -195,14 +213,25 @@ impl Pods {
     async fn remove(&mut self, key: &Key) -> Result<(), Failure> {
         let Some(pod) = self.stored.book.find(key) else { return Ok(()) };
         self.cables.unplug(pod).await?;
+        let ports = pod.ports.clone();
         self.stored.book.free(key);
+        self.map_ports(&ports)?;
         self.save()?;
         self.tidy().await
     }
 
+    /// Brings the host ports in line with the book, after those of one pod have come or gone.
+    fn map_ports(&self, changed: &[HostPort]) -> Result<(), Failure> {
+        if !changed.is_empty() {
+            self.cables
+                .map_ports(&host_ports::mappings(self.stored.book.pods()), &host_ports::udp(changed))?;
+        }
+        Ok(())
+    }
+
     async fn collect(&mut self, valid: &[Key]) -> Result<(), Failure> {
         let keys = self.stored.book.pods().iter().map(|pod| pod.key.clone());
-        let gone: Vec<Key> = keys.filter(|key| !valid.contains(key)).collect();
+        let gone: Vec<Key> = keys.filter(|key| !valid.contains(key) && kubelet::uid(key).is_none()).collect();
         let mut failed = None;
         for key in gone {
             failed = self.remove(&key).await.err().or(failed);
@@ -240,13 +269,19 @@ impl Pods {
         Ok(())
     }
 
-    /// Restores the pods' nftables table, in case another program flushed the whole rule set.
+    /// Restores the pods' nftables tables, in case another program flushed the whole rule set.
     fn mend(&self) {
         if self.stored.book.pods().is_empty() {
             return;
         }
         if let Err(error) = self.cables.masquerade(self.stored.book.gateways(&self.stored.networks)) {
             tracing::warn!(%error, "the pods' table cannot be looked after");
+        }
+        let mappings = host_ports::mappings(self.stored.book.pods());
+        if !mappings.is_empty()
+            && let Err(error) = self.cables.map_ports(&mappings, &[])
+        {
+            tracing::warn!(%error, "failed to restore host ports");
         }
     }
 

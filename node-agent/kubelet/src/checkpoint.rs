@@ -1,0 +1,77 @@
+//! A pod's checkpoint: what a restarted agent needs to go on with it, also while the API is away.
+//!
+//! It is replaced by a rename and not synced, since every step of a pod's start would wait for the disk. One that a
+//! power cut has damaged is ignored, and the pod's status in the API takes its place.
+
+use std::io::{self, Write};
+use std::os::unix::fs::OpenOptionsExt;
+use std::path::Path;
+
+use k8s_openapi::api::core::v1::Pod;
+use litek8s_daemon::files;
+use litek8s_pod_worker::PodState;
+use serde::{Deserialize, Serialize};
+
+use crate::log_files;
+
+const FILE: &str = "checkpoint.json";
+const VERSION: u32 = 1;
+
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct Checkpoint {
+    version: u32,
+    /// With the resources that the node has allocated, and the status that it has computed.
+    pub(crate) pod: Pod,
+    pub(crate) state: PodState,
+}
+
+impl Checkpoint {
+    /// Leaves out what changes with every write to the API, so that an equal checkpoint is not written again.
+    pub(crate) fn new(mut pod: Pod, state: PodState) -> Self {
+        pod.metadata.resource_version = None;
+        pod.metadata.managed_fields = None;
+        Self { version: VERSION, pod, state }
+    }
+
+    pub(crate) fn decode(text: &str) -> Result<Self, String> {
+        let checkpoint: Self = serde_json::from_str(text).map_err(|error| error.to_string())?;
+        match checkpoint.version {
+            VERSION => Ok(checkpoint),
+            other => Err(format!("it has format version {other}, and this release reads {VERSION}")),
+        }
+    }
+}
+
+/// Blocks.
+pub(crate) fn write(pod_dir: &Path, encoded: &[u8]) -> io::Result<()> {
+    files::private_directory(pod_dir)?;
+    let draft = pod_dir.join(format!("{FILE}{}", files::DRAFT));
+    let mut options = std::fs::OpenOptions::new();
+    options
+        .write(true)
+        .create(true)
+        .truncate(true)
+        .mode(files::PRIVATE_FILE)
+        .open(&draft)?
+        .write_all(encoded)?;
+    std::fs::rename(draft, pod_dir.join(FILE))
+}
+
+/// The checkpoints in the directory of all pods. Blocks.
+pub(crate) fn read_all(pods_dir: &Path) -> io::Result<Vec<Checkpoint>> {
+    let read = |pod_dir: &std::path::PathBuf| {
+        let file = pod_dir.join(FILE);
+        let text = files::read_if_exists(&file).map_err(|error| error.to_string()).transpose()?;
+        let warn = |error: &String| {
+            tracing::warn!(file = %file.display(), error, "failed to read pod checkpoint, waiting for the API");
+        };
+        text.and_then(|text| Checkpoint::decode(&text)).inspect_err(warn).ok()
+    };
+    Ok(log_files::entries(pods_dir)?.iter().filter_map(read).collect())
+}
+
+/// Removes all files of a pod. Its directory goes last: while that exists, a restarted agent finishes the job. Blocks.
+pub(crate) fn remove_pod_files(pod_dir: &Path) -> io::Result<()> {
+    log_files::remove(&pod_dir.file_name().unwrap_or_default().to_string_lossy())?;
+    litek8s_volume::remove::tree(pod_dir, litek8s_volume::remove::Mounts::Unmount).map_err(io::Error::other)
+}

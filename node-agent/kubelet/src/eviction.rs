@@ -1,0 +1,178 @@
+//! Keeps the node alive when memory, disk or process IDs run out, and holds pods to their limits of local storage.
+//!
+//! Unused images go before any pod does. One pod is evicted at a time, and the next only after a new measurement.
+
+mod ranking;
+mod storage;
+mod thresholds;
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use litek8s_client::Condition;
+use litek8s_pod_worker::{Event, Failure, Kill};
+use tokio::sync::watch;
+use tokio::time::Instant;
+
+use crate::host::{Host, name, uid};
+use crate::machine::{self, Supply};
+use crate::stats::{Sample, Sampler};
+use crate::table::PodView;
+pub(crate) use ranking::is_critical;
+use ranking::{Candidate, victim};
+pub(crate) use thresholds::Signal;
+pub use thresholds::Thresholds;
+
+const INTERVAL: Duration = Duration::from_secs(10);
+/// How long a pressure condition lasts after its threshold was last crossed, so that it does not flap.
+const TRANSITION_PERIOD: Duration = Duration::from_secs(300);
+/// How long an evicted pod may take to end before the next is chosen.
+const EVICTION_TIMEOUT: Duration = Duration::from_secs(30);
+
+/// What the node is short of.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub(crate) struct Pressure {
+    pub(crate) memory: bool,
+    pub(crate) disk: bool,
+    pub(crate) pids: bool,
+}
+
+impl Pressure {
+    /// The Node's conditions, in upstream's words.
+    pub(crate) fn conditions(self) -> [Condition; 3] {
+        let condition = |kind: &str, short: bool, [yes, no]: [(&str, &str); 2]| {
+            let (reason, message) = if short { yes } else { no };
+            Condition::new(kind, short, reason, message)
+        };
+        [
+            condition(
+                "MemoryPressure",
+                self.memory,
+                [
+                    ("KubeletHasInsufficientMemory", "kubelet has insufficient memory available"),
+                    ("KubeletHasSufficientMemory", "kubelet has sufficient memory available"),
+                ],
+            ),
+            condition(
+                "DiskPressure",
+                self.disk,
+                [
+                    ("KubeletHasDiskPressure", "kubelet has disk pressure"),
+                    ("KubeletHasNoDiskPressure", "kubelet has no disk pressure"),
+                ],
+            ),
+            condition(
+                "PIDPressure",
+                self.pids,
+                [
+                    ("KubeletHasInsufficientPID", "kubelet has insufficient PID available"),
+                    ("KubeletHasSufficientPID", "kubelet has sufficient PID available"),
+                ],
+            ),
+        ]
+    }
+}
+
+/// The eviction manager.
+pub(crate) struct Eviction {
+    pub(crate) host: Arc<Host>,
+    pub(crate) sampler: Arc<Sampler>,
+    pub(crate) thresholds: Thresholds,
+    pub(crate) pressure: watch::Sender<Pressure>,
+}
+
+impl Eviction {
+    /// Runs until it is dropped.
+    pub(crate) async fn run(self) {
+        let mut crossed_at: BTreeMap<Signal, Instant> = BTreeMap::new();
+        loop {
+            let evicted = match self.measure().await {
+                Some((sample, crossed)) => {
+                    crossed_at.retain(|_, time| time.elapsed() < TRANSITION_PERIOD);
+                    crossed_at.extend(crossed.iter().map(|(signal, _)| (*signal, Instant::now())));
+                    let short = |signal| crossed_at.contains_key(&signal);
+                    let disk = short(Signal::Disk) || short(Signal::Inodes);
+                    let now = Pressure { memory: short(Signal::Memory), disk, pids: short(Signal::Pids) };
+                    self.pressure.send_if_modified(|before| std::mem::replace(before, now) != now);
+                    self.enforce_storage_limits().await | self.relieve(&sample, &crossed).await
+                }
+                None => false,
+            };
+            if !evicted {
+                tokio::time::sleep(INTERVAL).await;
+            }
+        }
+    }
+
+    /// A sample, and the signals that are below their thresholds after unused images were removed.
+    async fn measure(&self) -> Option<(Sample, Vec<(Signal, Supply)>)> {
+        let first = self.sample().await?;
+        let disk = first.1.iter().any(|(signal, _)| matches!(signal, Signal::Disk | Signal::Inodes));
+        if disk && self.host.images.reclaim().await > 0 { self.sample().await } else { Some(first) }
+    }
+
+    async fn sample(&self) -> Option<(Sample, Vec<(Signal, Supply)>)> {
+        let (host, sampler) = (self.host.clone(), self.sampler.clone());
+        let (sample, pids) =
+            tokio::task::spawn_blocking(move || (sampler.sample(&host), machine::pids())).await.ok()?;
+        let sample = sample.inspect_err(|error| tracing::warn!(%error, "failed to measure the node")).ok()?;
+        let mut signals = vec![
+            (Signal::Memory, sample.memory),
+            (Signal::Disk, sample.disk.bytes),
+            (Signal::Inodes, sample.disk.inodes),
+            (Signal::Pids, pids.unwrap_or_default()),
+        ];
+        signals
+            .retain(|(signal, supply)| supply.available < self.thresholds.minimum(*signal, supply.capacity));
+        Some((sample, signals))
+    }
+
+    /// Evicts one pod for the first signal that is crossed.
+    async fn relieve(&self, sample: &Sample, crossed: &[(Signal, Supply)]) -> bool {
+        let Some((signal, supply)) = crossed.first().copied() else { return false };
+        let mut candidates = Vec::new();
+        for pod in sample.pods.iter().filter(|pod| !pod.view.progress.terminating) {
+            let usage = match signal {
+                Signal::Memory => pod.pod.usage.working_set_bytes,
+                Signal::Pids => pod.pod.usage.pids,
+                Signal::Disk => storage::measure(&pod.view).await.total().bytes,
+                Signal::Inodes => storage::measure(&pod.view).await.total().inodes,
+            };
+            candidates.push((Candidate::new(&pod.view.pod, signal, usage), &pod.view));
+        }
+        let Some(view) = victim(candidates) else { return false };
+        let message = format!(
+            "The node was low on resource: {}. Threshold quantity: {}, available: {}. ",
+            signal.resource(),
+            self.thresholds.minimum(signal, supply.capacity),
+            supply.available
+        );
+        self.evict(view, message, true).await;
+        true
+    }
+
+    async fn enforce_storage_limits(&self) -> bool {
+        let mut evicted = false;
+        for view in self.host.table.all() {
+            if view.progress.terminating || view.sandbox.is_none() || !storage::has_limits(&view.pod) {
+                continue;
+            }
+            if let Some(message) = storage::measure(&view).await.excess(&view.pod) {
+                self.evict(&view, message, false).await;
+                evicted = true;
+            }
+        }
+        evicted
+    }
+
+    async fn evict(&self, view: &PodView, message: String, disruption: bool) {
+        tracing::info!(pod = name(&view.pod), message, "evicting pod");
+        let kill = Kill { failure: Failure::new("Evicted", message), max_grace_period: Some(0), disruption };
+        // A worker that has ended needs no eviction.
+        let _ = view.events.send(Event::Kill(kill));
+        let mut table = self.host.table.subscribe();
+        let ended = table.wait_for(|pods| pods.get(uid(&view.pod)).is_none_or(|now| now.progress.finished));
+        drop(tokio::time::timeout(EVICTION_TIMEOUT, ended).await);
+    }
+}

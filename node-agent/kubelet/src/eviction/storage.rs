@@ -1,0 +1,109 @@
+//! The local storage that a pod uses, and its limits: `ephemeral-storage` and the `sizeLimit` of an emptyDir.
+
+use std::collections::BTreeMap;
+
+use k8s_openapi::api::core::v1::{Container, Pod};
+use litek8s_podspec::{EPHEMERAL_STORAGE, container_limits};
+use litek8s_runtime::DiskUsage;
+
+use crate::log_files;
+use crate::machine::unsigned;
+use crate::table::PodView;
+use crate::volumes::EmptyDirUsage;
+
+#[derive(Default)]
+pub(super) struct Storage {
+    /// The writable layer and the log of each container.
+    containers: BTreeMap<String, DiskUsage>,
+    empty_dirs: Vec<EmptyDirUsage>,
+}
+
+/// Walks the pod's directories.
+pub(super) async fn measure(view: &PodView) -> Storage {
+    let mut containers = BTreeMap::new();
+    for (name, run) in &view.containers {
+        let mut usage = match view.sandbox.as_ref().filter(|_| run.running) {
+            Some(sandbox) => sandbox.writable_layer(&run.id).await.unwrap_or_default(),
+            None => DiskUsage::default(),
+        };
+        usage.bytes += litek8s_runtime::logs::size(&log_files::path(&view.pod, name, run.restart_count));
+        containers.insert(name.clone(), usage);
+    }
+    Storage { containers, empty_dirs: view.volumes.usage(&view.pod).await }
+}
+
+fn containers(pod: &Pod) -> impl Iterator<Item = &Container> {
+    pod.spec.iter().flat_map(|spec| spec.init_containers.iter().flatten().chain(&spec.containers))
+}
+
+fn limit(container: &Container) -> Option<u64> {
+    Some(unsigned(container_limits(container).get(EPHEMERAL_STORAGE))).filter(|limit| *limit > 0)
+}
+
+/// Whether there is anything to enforce. An emptyDir in memory is held to its size by the kernel.
+pub(super) fn has_limits(pod: &Pod) -> bool {
+    let volumes = pod.spec.iter().flat_map(|spec| spec.volumes.iter().flatten());
+    let mut empty_dirs = volumes.filter_map(|volume| volume.empty_dir.as_ref());
+    containers(pod).any(|container| limit(container).is_some())
+        || empty_dirs.any(|one| one.size_limit.is_some() && one.medium.as_deref() != Some("Memory"))
+}
+
+impl Storage {
+    pub(super) fn total(&self) -> DiskUsage {
+        let empty_dirs = self.empty_dirs.iter().map(|one| DiskUsage { bytes: one.bytes, inodes: one.inodes });
+        self.containers.values().copied().chain(empty_dirs).fold(DiskUsage::default(), |sum, one| DiskUsage {
+            bytes: sum.bytes.saturating_add(one.bytes),
+            inodes: sum.inodes.saturating_add(one.inodes),
+        })
+    }
+
+    /// Upstream's message for the first limit that the pod exceeds.
+    pub(super) fn excess(&self, pod: &Pod) -> Option<String> {
+        let of_volume = self.empty_dirs.iter().find_map(|volume| {
+            let limit = volume.size_limit.filter(|limit| *limit > 0 && volume.bytes > *limit)?;
+            Some(format!("Usage of EmptyDir volume {:?} exceeds the limit \"{limit}\". ", volume.name))
+        });
+        let of_pod = || {
+            let limit = unsigned(litek8s_podspec::limits(pod.spec.as_ref()?).get(EPHEMERAL_STORAGE));
+            let message =
+                format!("Pod ephemeral local storage usage exceeds the total limit of containers {limit}. ");
+            (limit > 0 && self.total().bytes > limit).then_some(message)
+        };
+        let of_container = || {
+            containers(pod).find_map(|container| {
+                let used = self.containers.get(&container.name)?.bytes;
+                let limit = limit(container).filter(|limit| used > *limit)?;
+                Some(format!(
+                    "Container {} exceeded its local ephemeral storage limit \"{limit}\". ",
+                    container.name
+                ))
+            })
+        };
+        of_volume.or_else(of_pod).or_else(of_container)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn each_of_the_three_limits_is_enforced_by_name() {
+        let container = |name| json!({"name": name, "resources": {"limits": {"ephemeral-storage": "100"}}});
+        let pod = json!({"metadata": {}, "spec": {"containers": [container("a"), container("b")]}});
+        let pod: Pod = serde_json::from_value(pod).unwrap();
+        let excess = |a, scratch| {
+            let containers = BTreeMap::from([("a".to_owned(), DiskUsage { bytes: a, inodes: 1 })]);
+            let volume =
+                EmptyDirUsage { name: "scratch".into(), size_limit: Some(150), bytes: scratch, inodes: 1 };
+            Storage { containers, empty_dirs: vec![volume] }.excess(&pod).unwrap_or_default()
+        };
+        assert!(has_limits(&pod) && !has_limits(&Pod::default()));
+        assert_eq!(excess(100, 100), "");
+        assert!(excess(0, 151).starts_with("Usage of EmptyDir volume \"scratch\""));
+        assert!(excess(100, 101).starts_with("Pod ephemeral local storage"));
+        assert!(excess(101, 0).starts_with("Container a exceeded"));
+    }
+}

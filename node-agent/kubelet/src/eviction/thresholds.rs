@@ -1,0 +1,120 @@
+//! `--eviction-hard`, in the kubelet's syntax: `memory.available<100Mi,nodefs.available<5%`.
+
+use std::str::FromStr;
+
+use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
+use litek8s_podspec::{EPHEMERAL_STORAGE, MEMORY, quantity};
+
+use crate::machine::unsigned;
+
+/// What a node can run out of.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Signal {
+    Memory,
+    Disk,
+    Inodes,
+    Pids,
+}
+
+/// Images are on the node's one file system, so their signals are its signals.
+const SIGNALS: [(&str, Signal); 6] = [
+    ("memory.available", Signal::Memory),
+    ("nodefs.available", Signal::Disk),
+    ("nodefs.inodesFree", Signal::Inodes),
+    ("imagefs.available", Signal::Disk),
+    ("imagefs.inodesFree", Signal::Inodes),
+    ("pid.available", Signal::Pids),
+];
+
+impl Signal {
+    /// The name of the resource in requests and messages.
+    pub(crate) fn resource(self) -> &'static str {
+        match self {
+            Self::Memory => MEMORY,
+            Self::Disk => EPHEMERAL_STORAGE,
+            Self::Inodes => "inodes",
+            Self::Pids => "pids",
+        }
+    }
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Threshold {
+    Amount(u64),
+    /// Thousandths of a percent of the capacity.
+    Share(u64),
+}
+
+/// How little of each resource may be left before pods are evicted. Of two thresholds of one signal the lower counts.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Thresholds(Vec<(Signal, Threshold)>);
+
+impl Thresholds {
+    /// The least that has to be available of `capacity`; 0 without a threshold.
+    pub(crate) fn minimum(&self, signal: Signal, capacity: u64) -> u64 {
+        let of_signal = self.0.iter().filter(|(of, _)| *of == signal && capacity > 0);
+        let amounts = of_signal.map(|(_, threshold)| match threshold {
+            Threshold::Amount(amount) => *amount,
+            Threshold::Share(share) => {
+                (u128::from(capacity) * u128::from(*share) / 100_000).try_into().unwrap_or(0)
+            }
+        });
+        amounts.min().unwrap_or(0)
+    }
+}
+
+impl FromStr for Thresholds {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<Self, String> {
+        let entries = text.split(',').map(str::trim).filter(|entry| !entry.is_empty());
+        entries.map(parse).collect::<Result<_, _>>().map(Self)
+    }
+}
+
+fn parse(entry: &str) -> Result<(Signal, Threshold), String> {
+    let (name, amount) = entry.split_once('<').ok_or(format!("{entry:?} is not SIGNAL<AMOUNT"))?;
+    let known = SIGNALS.iter().find(|(known, _)| *known == name.trim());
+    let names = || SIGNALS.map(|(name, _)| name).join(", ");
+    let (_, signal) = known.ok_or_else(|| format!("{name:?} is not one of {}", names()))?;
+    let amount = amount.trim();
+    let number = Quantity(amount.trim_end_matches('%').to_owned());
+    // What is no quantity reads as zero.
+    let positive = quantity::millis(&number) > 0 || number.0 == "0";
+    match amount.ends_with('%') {
+        true if positive && quantity::units(&number) <= 100 => {
+            Ok((*signal, Threshold::Share(unsigned(quantity::millis(&number)))))
+        }
+        false if positive => Ok((*signal, Threshold::Amount(unsigned(quantity::units(&number))))),
+        _ => Err(format!("{amount:?} is neither a quantity such as 100Mi nor a share from 0% to 100%")),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_lower_of_an_amount_and_a_share_counts() {
+        let thresholds: Thresholds =
+            "memory.available<100Mi, nodefs.available<2.5%,imagefs.available<1k".parse().unwrap();
+        assert_eq!(thresholds.minimum(Signal::Memory, 1 << 30), 100 << 20);
+        assert_eq!([2000, 1 << 40].map(|disk| thresholds.minimum(Signal::Disk, disk)), [50, 1000]);
+        assert_eq!(thresholds.minimum(Signal::Pids, 100), 0);
+        assert_eq!("".parse(), Ok(Thresholds(Vec::new())));
+    }
+
+    #[test]
+    fn a_mistake_is_named() {
+        for (text, named) in [
+            ("memory.available=1Gi", "SIGNAL<AMOUNT"),
+            ("memory<1Gi", "memory.available"),
+            ("memory.available<1GB", "\"1GB\""),
+            ("memory.available<-1", "\"-1\""),
+            ("nodefs.available<101%", "\"101%\""),
+        ] {
+            let error = text.parse::<Thresholds>().unwrap_err();
+            assert!(error.contains(named), "{error}");
+        }
+    }
+}

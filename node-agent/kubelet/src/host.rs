@@ -1,0 +1,75 @@
+//! What all pods of a node share.
+
+use std::path::PathBuf;
+use std::sync::Arc;
+
+use k8s_openapi::api::core::v1::{ObjectReference, Pod};
+use kube::Resource;
+use litek8s_client::{Client, EventType};
+use litek8s_pod_worker::Record;
+use litek8s_runtime::Runtime;
+
+use crate::PodNetwork;
+use crate::config::PodContext;
+use crate::images::Images;
+use crate::objects::Objects;
+use crate::table::PodTable;
+
+/// The directory in the agent's state directory that has one directory for each pod, named by its UID.
+pub(crate) const PODS: &str = "pods";
+
+/// The services of a node that runs pods.
+pub(crate) struct Host {
+    pub(crate) client: Client,
+    pub(crate) runtime: Runtime,
+    pub(crate) images: Images,
+    pub(crate) objects: Objects,
+    pub(crate) network: Arc<dyn PodNetwork>,
+    pub(crate) table: PodTable,
+    pub(crate) state_dir: PathBuf,
+    /// The node's part of every pod's context.
+    pub(crate) context: PodContext,
+}
+
+impl Host {
+    pub(crate) fn pod_dir(&self, uid: &str) -> PathBuf {
+        self.state_dir.join(PODS).join(uid)
+    }
+
+    /// `crun` or `runc`.
+    pub(crate) fn runtime_name(&self) -> &str {
+        self.runtime.version().split("://").next().unwrap_or_default()
+    }
+
+    /// Records an Event on a pod or one of its containers.
+    pub(crate) fn record(&self, pod: &Pod, record: Record) {
+        let field_path = record.container.map(|name| field_path(pod, &name));
+        let about = ObjectReference { field_path, ..pod.object_ref(&()) };
+        let kind = if record.warning { EventType::Warning } else { EventType::Normal };
+        self.client.recorder().record(about, kind, &record.reason, record.message);
+    }
+}
+
+pub(crate) fn uid(pod: &Pod) -> &str {
+    pod.metadata.uid.as_deref().unwrap_or_default()
+}
+
+pub(crate) fn name(pod: &Pod) -> &str {
+    pod.metadata.name.as_deref().unwrap_or_default()
+}
+
+pub(crate) fn namespace(pod: &Pod) -> &str {
+    pod.metadata.namespace.as_deref().unwrap_or_default()
+}
+
+/// How an Event refers to a container: `spec.containers{app}`.
+pub(crate) fn field_path(pod: &Pod, container: &str) -> String {
+    let list = match &pod.spec {
+        Some(spec) if spec.init_containers.iter().flatten().any(|one| one.name == container) => {
+            "initContainers"
+        }
+        Some(spec) if spec.containers.iter().all(|one| one.name != container) => "ephemeralContainers",
+        Some(_) | None => "containers",
+    };
+    format!("spec.{list}{{{container}}}")
+}

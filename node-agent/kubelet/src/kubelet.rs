@@ -1,0 +1,231 @@
+//! Starts the kubelet's parts once the node has a container runtime, and says in the Node what it can run.
+
+use std::net::IpAddr;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::Duration;
+
+use anyhow::Context;
+use futures::future::BoxFuture;
+use litek8s_client::{Client, Condition, NodeStatusPart};
+use litek8s_daemon::files;
+use litek8s_podspec::Resources;
+use litek8s_runtime::{Choice, Runtime};
+use tokio::sync::watch;
+use tokio_util::sync::CancellationToken;
+
+use crate::config::PodContext;
+use crate::eviction::{Eviction, Pressure, Signal};
+use crate::host::{Host, PODS};
+use crate::images::Images;
+use crate::lookup::Lookup;
+use crate::machine::{self, signed, unsigned};
+use crate::objects::Objects;
+use crate::pods::Pods;
+use crate::streams::{Containers, PodStreams};
+use crate::table::PodTable;
+use crate::{Options, PodNetwork, RuntimeOption, checkpoint, log_files, shutdown, volumes};
+
+/// The name of the kubelet's part of the Node's status.
+const COMPONENT: &str = "kubelet";
+/// The Node's condition that says whether it runs pods.
+const RUNTIME_READY: &str = "ContainerRuntimeReady";
+/// How often a node without a runtime looks whether one has been installed.
+const RUNTIME_RETRY: Duration = Duration::from_secs(30);
+const CLUSTER_DOMAIN: &str = "cluster.local";
+
+/// What a kubelet is built from.
+pub struct Config {
+    /// The flags.
+    pub options: Options,
+    /// The agent's state directory.
+    pub state_dir: PathBuf,
+    /// The node's internal addresses.
+    pub host_ips: Vec<IpAddr>,
+    /// The agent's client.
+    pub client: Client,
+    /// Connects the pods.
+    pub network: Arc<dyn PodNetwork>,
+    /// Becomes true when the machine shuts down. All containers are stopped then.
+    pub stopping: watch::Receiver<bool>,
+}
+
+/// The kubelet's role on a standalone node.
+pub struct Kubelet {
+    config: Config,
+    lookup: Arc<Lookup>,
+    has_containers: watch::Sender<bool>,
+}
+
+impl Kubelet {
+    /// Nothing happens before [`Kubelet::run`].
+    pub fn new(mut config: Config) -> Self {
+        config.state_dir = std::path::absolute(&config.state_dir).unwrap_or(config.state_dir);
+        Self { config, lookup: Arc::default(), has_containers: watch::Sender::default() }
+    }
+
+    /// Whether a container runs.
+    pub fn has_containers(&self) -> watch::Receiver<bool> {
+        self.has_containers.subscribe()
+    }
+
+    /// The containers, for logs, exec and statistics.
+    pub fn containers(&self) -> Arc<dyn Containers> {
+        Arc::new(PodStreams::new(self.lookup.clone()))
+    }
+
+    /// Runs the node's pods until `shutdown`; they go on after that.
+    ///
+    /// # Errors
+    /// When one of its tasks has died. A node that cannot run pods is no error: its Node says why.
+    pub fn run(self, shutdown: CancellationToken) -> BoxFuture<'static, anyhow::Result<()>> {
+        Box::pin(
+            async move { shutdown.run_until_cancelled(self.run_pods(&shutdown)).await.unwrap_or(Ok(())) },
+        )
+    }
+
+    async fn run_pods(&self, shutdown: &CancellationToken) -> anyhow::Result<()> {
+        let (pressure, mut pressures) = watch::channel(Pressure::default());
+        let (host, pods) = self.start(&pressures).await;
+        tracing::info!(runtime = host.runtime.version(), "running pods");
+        self.lookup.host.get_or_init(|| host.clone());
+        let (sampler, thresholds) = (self.lookup.sampler.clone(), self.config.options.eviction_hard.clone());
+        let eviction = Eviction { host: host.clone(), sampler, thresholds, pressure };
+        let report = async {
+            loop {
+                self.report_ready(&host, *pressures.borrow_and_update());
+                if pressures.changed().await.is_err() {
+                    return;
+                }
+            }
+        };
+        let local_path = volumes::local_path::run(
+            self.config.client.clone(),
+            self.config.state_dir.clone(),
+            shutdown.clone(),
+        );
+        let (images, drain) = (
+            host.images.run(shutdown.clone()),
+            shutdown::run(&host, self.config.stopping.clone(), &self.has_containers),
+        );
+        let others = async { tokio::join!(report, eviction.run(), images, local_path, drain) };
+        tokio::select! {
+            result = pods.run() => result,
+            _ = others => Ok(()),
+        }
+    }
+
+    /// Waits until the node can run pods.
+    async fn start(&self, pressure: &watch::Receiver<Pressure>) -> (Arc<Host>, Pods) {
+        let choice = match self.config.options.runtime {
+            RuntimeOption::Auto => Choice::Auto,
+            RuntimeOption::Crun => Choice::Crun,
+            RuntimeOption::Runc => Choice::Runc,
+            RuntimeOption::None => {
+                self.report_unready("RuntimeDisabled", "the agent was started with --runtime none");
+                return std::future::pending().await;
+            }
+        };
+        let mut reported = String::new();
+        loop {
+            let attempt = async {
+                let host = Arc::new(self.open(choice).await?);
+                anyhow::Ok((
+                    host.clone(),
+                    Pods::restore(host, pressure.clone(), self.config.stopping.clone()).await?,
+                ))
+            };
+            let error = match attempt.await {
+                Ok(started) => return started,
+                Err(error) => format!("{error:#}"),
+            };
+            if error != reported {
+                tracing::warn!(error, "failed to start the container runtime, this node runs no pods");
+                self.report_unready("RuntimeUnavailable", &error);
+                reported = error;
+            }
+            tokio::time::sleep(RUNTIME_RETRY).await;
+        }
+    }
+
+    async fn open(&self, choice: Choice) -> anyhow::Result<Host> {
+        let (client, state_dir) = (self.config.client.clone(), self.config.state_dir.clone());
+        files::private_directory(&state_dir).with_context(|| state_dir.display().to_string())?;
+        let config = litek8s_runtime::Config { choice, ..litek8s_runtime::Config::new(state_dir.clone()) };
+        let runtime = Runtime::open(config).await?;
+        let images = Images::open(&state_dir, client.clone(), &self.config.options.images)
+            .context("failed to open the image store")?;
+        let capacity = machine::capacity(&state_dir, self.config.options.max_pods)
+            .context("failed to measure the machine")?;
+        let context = PodContext {
+            node_name: client.node_name().to_owned(),
+            host_ips: self.config.host_ips.clone(),
+            allocatable: self.allocatable(&capacity),
+            capacity,
+            cluster_domain: CLUSTER_DOMAIN.to_owned(),
+            ..PodContext::default()
+        };
+        let for_pods = litek8s_runtime::Resources {
+            cpu_request_millis: Some(unsigned(context.allocatable.cpu())),
+            cpu_limit_millis: None,
+            memory_limit_bytes: Some(unsigned(context.allocatable.memory())),
+        };
+        if let Err(error) = runtime.set_allocatable(for_pods) {
+            tracing::warn!(%error, "failed to limit pods to the node's allocatable resources");
+        }
+        let (objects, network, table) =
+            (Objects::new(client.clone()), self.config.network.clone(), PodTable::default());
+        Ok(Host { client, runtime, images, objects, network, table, state_dir, context })
+    }
+
+    /// The capacity less what eviction keeps free.
+    fn allocatable(&self, capacity: &Resources) -> Resources {
+        let mut allocatable = capacity.clone();
+        for signal in [Signal::Memory, Signal::Disk] {
+            let total = unsigned(capacity.get(signal.resource()));
+            let reserve = self.config.options.eviction_hard.minimum(signal, total);
+            allocatable.set(signal.resource(), signed(total.saturating_sub(reserve)));
+        }
+        allocatable
+    }
+
+    fn report_ready(&self, host: &Host, pressure: Pressure) {
+        let ready = Condition::new(RUNTIME_READY, true, "RuntimeReady", "a test container has run");
+        let part = NodeStatusPart {
+            capacity: host.context.capacity.to_list(),
+            allocatable: host.context.allocatable.to_list(),
+            conditions: pressure.conditions().into_iter().chain([ready]).collect(),
+            container_runtime_version: Some(host.runtime.version().to_owned()),
+            ..NodeStatusPart::default()
+        };
+        self.config.client.node_status().set(COMPONENT, part);
+    }
+
+    fn report_unready(&self, reason: &str, message: &str) {
+        let conditions = vec![Condition::new(RUNTIME_READY, false, reason, message)];
+        self.config.client.node_status().set(
+            COMPONENT,
+            NodeStatusPart {
+                conditions,
+                container_runtime_version: Some("none".to_owned()),
+                ..NodeStatusPart::default()
+            },
+        );
+    }
+}
+
+/// Ends all pods of a node whose agent is stopped, and removes their mounts, cgroups, files and logs. Images and the
+/// data of persistent volumes stay. Blocks.
+///
+/// # Errors
+/// When something could not be removed.
+pub fn cleanup(state_dir: &Path) -> anyhow::Result<()> {
+    let state_dir = std::path::absolute(state_dir)?;
+    litek8s_runtime::cleanup(&state_dir).context("failed to end the pods")?;
+    let pods = state_dir.join(PODS);
+    for directory in log_files::entries(&pods)? {
+        checkpoint::remove_pod_files(&directory)
+            .with_context(|| format!("failed to remove {}", directory.display()))?;
+    }
+    Ok(log_files::absent(std::fs::remove_dir(pods))?)
+}

@@ -1,0 +1,59 @@
+//! What the machine has, and what is left of it: processors, memory, the disk of the state directory, process IDs.
+
+use std::io;
+use std::path::Path;
+
+use litek8s_podspec::{CPU, EPHEMERAL_STORAGE, MEMORY, PODS, Resources};
+
+/// A total, and what is left of it.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub(crate) struct Supply {
+    pub(crate) capacity: u64,
+    pub(crate) available: u64,
+}
+
+/// The file system of a directory.
+#[derive(Debug, Clone, Copy, Default)]
+pub(crate) struct FileSystem {
+    pub(crate) bytes: Supply,
+    pub(crate) inodes: Supply,
+}
+
+pub(crate) fn file_system(directory: &Path) -> io::Result<FileSystem> {
+    let stats = rustix::fs::statvfs(directory)?;
+    let bytes = |blocks: u64| blocks.saturating_mul(stats.f_frsize);
+    Ok(FileSystem {
+        bytes: Supply { capacity: bytes(stats.f_blocks), available: bytes(stats.f_bavail) },
+        inodes: Supply { capacity: stats.f_files, available: stats.f_favail },
+    })
+}
+
+/// The node's `capacity`.
+pub(crate) fn capacity(state_dir: &Path, max_pods: u16) -> io::Result<Resources> {
+    let cores = rustix::thread::sched_getaffinity(None)?.count();
+    let machine = rustix::system::sysinfo();
+    let mut capacity = Resources::default();
+    capacity.set(CPU, i64::from(cores) * 1000);
+    capacity.set(MEMORY, signed(machine.totalram.saturating_mul(machine.mem_unit.into())));
+    capacity.set(EPHEMERAL_STORAGE, signed(file_system(state_dir)?.bytes.capacity));
+    capacity.set(PODS, max_pods.into());
+    Ok(capacity)
+}
+
+/// Process IDs; every thread takes one.
+pub(crate) fn pids() -> Option<Supply> {
+    let read = |path| std::fs::read_to_string(path).ok();
+    let limit = |path| read(path)?.trim().parse::<u64>().ok();
+    let capacity = limit("/proc/sys/kernel/pid_max")?.min(limit("/proc/sys/kernel/threads-max")?);
+    // The fourth field is `runnable/all`.
+    let used: u64 = read("/proc/loadavg")?.split(['/', ' ']).nth(4)?.parse().ok()?;
+    Some(Supply { capacity, available: capacity.saturating_sub(used) })
+}
+
+pub(crate) fn signed(amount: u64) -> i64 {
+    amount.try_into().unwrap_or(i64::MAX)
+}
+
+pub(crate) fn unsigned(amount: i64) -> u64 {
+    amount.try_into().unwrap_or(0)
+}

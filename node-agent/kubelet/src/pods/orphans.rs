@@ -1,0 +1,39 @@
+//! Removes what pods have left that have no checkpoint and that the API does not know.
+
+use std::collections::BTreeSet;
+
+use tokio::task::spawn_blocking;
+
+use super::Pods;
+use crate::host::{PODS, uid};
+use crate::{checkpoint, log_files};
+
+impl Pods {
+    /// To be called after a complete list. A failure stops no other removal.
+    pub(super) async fn remove_orphans(&mut self, unreadable: impl Fn(&str) -> bool) {
+        let directories = log_files::entries(self.host.state_dir.join(PODS)).unwrap_or_default();
+        let names = directories.iter().filter_map(|directory| directory.file_name()?.to_str());
+        let mut orphans: BTreeSet<String> = names.map(str::to_owned).collect();
+        orphans.extend(self.unclaimed.keys().cloned());
+        orphans.extend(self.host.network.pods().await.unwrap_or_default());
+        orphans.retain(|one| {
+            !self.admitted.contains_key(one)
+                && !unreadable(one)
+                && self.waiting.iter().all(|pod| uid(pod) != one)
+        });
+        for orphan in orphans {
+            if let Err(error) = self.remove_orphan(&orphan).await {
+                tracing::warn!(uid = orphan, error = format!("{error:#}"), "failed to remove orphaned pod");
+            }
+        }
+    }
+
+    async fn remove_orphan(&mut self, uid: &str) -> anyhow::Result<()> {
+        if let Some(sandbox) = self.unclaimed.remove(uid) {
+            sandbox.destroy().await?;
+        }
+        self.host.network.tear_down(uid).await.map_err(anyhow::Error::msg)?;
+        let directory = self.host.pod_dir(uid);
+        Ok(spawn_blocking(move || checkpoint::remove_pod_files(&directory)).await??)
+    }
+}

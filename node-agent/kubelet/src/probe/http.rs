@@ -1,0 +1,158 @@
+//! `httpGet`: one connection for each request, no proxy, no check of the certificate, redirects on the same host only.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use http::header::{ACCEPT, CONNECTION, HOST, LOCATION, USER_AGENT};
+use http::{HeaderMap, HeaderName, HeaderValue, Request, StatusCode, Uri};
+use http_body_util::{BodyExt, Empty};
+use hyper_util::rt::TokioIo;
+use k8s_openapi::api::core::v1::HTTPGetAction;
+use litek8s_daemon::pki::AnyCertificate;
+use rustls::pki_types::ServerName;
+use tokio_rustls::TlsConnector;
+
+use super::Endpoint;
+use crate::streams::Connection;
+
+/// The most bytes of a body that are read.
+const BODY_BYTES: usize = 10 * 1024;
+const MAX_REDIRECTS: usize = 10;
+/// The Kubernetes version in `User-Agent`.
+const VERSION: &str = "1.37";
+
+/// The last answer, after redirects.
+#[derive(Debug)]
+pub(super) struct Answer(StatusCode);
+
+impl Answer {
+    /// The body is not passed on: a probe could otherwise show a pod's author what only the node may read.
+    pub(super) fn into_result(self) -> Result<(), String> {
+        match self.0.as_u16() {
+            200..400 => Ok(()),
+            code => Err(format!("HTTP probe failed with statuscode: {code}")),
+        }
+    }
+}
+
+#[derive(Debug, Clone, PartialEq)]
+struct Url {
+    tls: bool,
+    endpoint: Endpoint,
+    path: String,
+}
+
+pub(super) async fn get(endpoint: Endpoint, action: &HTTPGetAction, agent: &str) -> Result<Answer, String> {
+    let path = action.path.as_deref().unwrap_or_default();
+    let path = format!("/{}", path.strip_prefix('/').unwrap_or(path)).replace(' ', "%20");
+    let mut url = Url { tls: action.scheme.as_deref() == Some("HTTPS"), endpoint, path };
+    let headers = headers(action, agent)?;
+    for _ in 0..=MAX_REDIRECTS {
+        let (status, location) =
+            url.request(&headers).await.map_err(|error| format!("Get \"{url}\": {error}"))?;
+        let next = location.filter(|_| status.is_redirection()).and_then(|location| url.join(&location));
+        match next.filter(|next| next.endpoint.host == url.endpoint.host) {
+            Some(next) => url = next,
+            None => return Ok(Answer(status)),
+        }
+    }
+    Err(format!("Get \"{url}\": stopped after {MAX_REDIRECTS} redirects"))
+}
+
+fn headers(action: &HTTPGetAction, agent: &str) -> Result<HeaderMap, String> {
+    let mut headers = HeaderMap::new();
+    for header in action.http_headers.iter().flatten() {
+        let parsed = HeaderName::try_from(&header.name).ok().zip(HeaderValue::try_from(&header.value).ok());
+        let (name, value) =
+            parsed.ok_or_else(|| format!("the header {:?} is not valid HTTP", header.name))?;
+        headers.append(name, value);
+    }
+    let agent = HeaderValue::try_from(format!("{agent}/{VERSION}")).map_err(|error| error.to_string())?;
+    for (name, default) in [(USER_AGENT, agent), (ACCEPT, HeaderValue::from_static("*/*"))] {
+        // An empty value asks for no such header.
+        if headers.entry(&name).or_insert(default).is_empty() {
+            headers.remove(name);
+        }
+    }
+    headers.insert(CONNECTION, HeaderValue::from_static("close"));
+    Ok(headers)
+}
+
+impl Url {
+    /// The status and `Location` of the answer.
+    async fn request(&self, headers: &HeaderMap) -> anyhow::Result<(StatusCode, Option<String>)> {
+        let mut request = Request::get(&self.path).body(Empty::<Bytes>::new())?;
+        *request.headers_mut() = headers.clone();
+        request.headers_mut().entry(HOST).or_insert(self.endpoint.to_string().try_into()?);
+        let io = TokioIo::new(self.connect().await?);
+        let (mut sender, connection) =
+            hyper::client::conn::http1::Builder::new().title_case_headers(true).handshake(io).await?;
+        let exchange = async {
+            let (head, mut body) = sender.send_request(request).await?.into_parts();
+            let mut read = 0;
+            while read < BODY_BYTES
+                && let Some(frame) = body.frame().await
+            {
+                read += frame?.data_ref().map_or(0, Bytes::len);
+            }
+            let location = head.headers.get(LOCATION).and_then(|value| value.to_str().ok());
+            Ok((head.status, location.map(str::to_owned)))
+        };
+        beside(connection, exchange).await
+    }
+
+    async fn connect(&self) -> anyhow::Result<Box<dyn Connection>> {
+        let stream = self.endpoint.connect().await.map_err(anyhow::Error::msg)?;
+        if !self.tls {
+            return Ok(Box::new(stream));
+        }
+        let provider = Arc::new(rustls::crypto::aws_lc_rs::default_provider());
+        let verifier = Arc::new(AnyCertificate(provider.signature_verification_algorithms));
+        let config =
+            rustls::ClientConfig::builder_with_provider(provider).with_safe_default_protocol_versions()?;
+        let config = config.dangerous().with_custom_certificate_verifier(verifier).with_no_client_auth();
+        let name = ServerName::try_from(self.endpoint.host.clone())?;
+        Ok(Box::new(TlsConnector::from(Arc::new(config)).connect(name, stream).await?))
+    }
+
+    /// Where a `Location` leads from here.
+    fn join(&self, location: &str) -> Option<Self> {
+        let location = location.split('#').next()?;
+        let uri = location.parse::<Uri>().ok().filter(|uri| uri.scheme().is_some());
+        let Some(uri) = uri else {
+            if let Some(rest) = location.strip_prefix("//") {
+                return self.join(&format!("{}://{rest}", self.scheme()));
+            }
+            let directory = self.path.split('?').next()?.rsplit_once('/')?.0;
+            let path = if location.starts_with('/') {
+                location.to_owned()
+            } else {
+                format!("{directory}/{location}")
+            };
+            return Some(Self { path, ..self.clone() });
+        };
+        let tls = uri.scheme_str() == Some("https");
+        let host = uri.host()?.trim_matches(['[', ']']).to_owned();
+        let endpoint = Endpoint { host, port: uri.port_u16().unwrap_or(if tls { 443 } else { 80 }) };
+        Some(Self { tls, endpoint, path: uri.path_and_query().map_or("/", |path| path.as_str()).to_owned() })
+    }
+
+    fn scheme(&self) -> &'static str {
+        if self.tls { "https" } else { "http" }
+    }
+}
+
+impl std::fmt::Display for Url {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(f, "{}://{}{}", self.scheme(), self.endpoint, self.path)
+    }
+}
+
+/// Drives a connection for as long as an exchange on it takes. The exchange reports the connection's errors.
+pub(super) async fn beside<T>(connection: impl Future, exchange: impl Future<Output = T>) -> T {
+    let mut exchange = std::pin::pin!(exchange);
+    tokio::select! {
+        result = &mut exchange => result,
+        _ = connection => exchange.await,
+    }
+}

@@ -1,0 +1,101 @@
+//! Probes against servers on loopback.
+
+use std::convert::Infallible;
+
+use ::http::{HeaderMap, Request, Response};
+use bytes::Bytes;
+use http_body_util::combinators::BoxBody;
+use http_body_util::{BodyExt, Full};
+use hyper::body::Incoming;
+use hyper_util::rt::{TokioExecutor, TokioIo};
+use serde_json::{Value, json};
+use tokio::net::TcpListener;
+
+use super::*;
+
+async fn answer(request: Request<Incoming>) -> Result<Response<BoxBody<Bytes, Infallible>>, Infallible> {
+    let (head, body) = request.into_parts();
+    let header = |name| head.headers.get(name).map(|value| value.to_str().unwrap());
+    let respond = |status: u16| Response::builder().status(status);
+    let response = match head.uri.path() {
+        "/grpc.health.v1.Health/Check" => {
+            let status =
+                if body.collect().await.unwrap().to_bytes().ends_with(b"\x0a\x02db") { 2 } else { 1 };
+            let trailers = HeaderMap::from_iter([("grpc-status".parse().unwrap(), "0".parse().unwrap())]);
+            let body = Full::new(Bytes::from(vec![0, 0, 0, 0, 2, 8, status]))
+                .with_trailers(async { Some(Ok(trailers)) });
+            return Ok(respond(200).body(body.boxed()).unwrap());
+        }
+        "/ok" if header("user-agent").unwrap().starts_with("kube-probe/") => respond(200),
+        "/host" if header("host") == Some("shop.example") && header("accept").is_none() => respond(200),
+        "/a/local" => respond(302).header("location", "broken"),
+        "/foreign" => respond(302).header("location", "http://127.0.0.2:1/"),
+        "/loop" => respond(302).header("location", "/loop"),
+        "/silent" => std::future::pending().await,
+        _ => respond(500),
+    };
+    Ok(response.body(Full::new(Bytes::from(vec![b'x'; 1 << 20])).boxed()).unwrap())
+}
+
+async fn serve() -> u16 {
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let port = listener.local_addr().unwrap().port();
+    tokio::spawn(async move {
+        while let Ok((stream, _)) = listener.accept().await {
+            tokio::spawn(async move {
+                let builder = hyper_util::server::conn::auto::Builder::new(TokioExecutor::new());
+                drop(
+                    builder.serve_connection(TokioIo::new(stream), hyper::service::service_fn(answer)).await,
+                );
+            });
+        }
+    });
+    port
+}
+
+/// The probe's complaint, or `ok`.
+async fn probe(port: u16, mut probe: Value) -> String {
+    probe.as_object_mut().unwrap().entry("timeoutSeconds").or_insert(json!(30));
+    let container =
+        json!({"name": "app", "ports": [{"name": "web", "containerPort": port}], "readinessProbe": probe});
+    let container = &serde_json::from_value(container).unwrap();
+    let target = Target { sandbox: None, container, id: "a".into(), ip: Some([127, 0, 0, 1].into()) };
+    match target.probe(ProbeKind::Readiness).await {
+        ProbeResult::Success => "ok".to_owned(),
+        ProbeResult::Failure(why) => why,
+        ProbeResult::Error(why) => panic!("{why}"),
+    }
+}
+
+#[tokio::test]
+async fn http_probes_follow_upstreams_rules() {
+    let port = serve().await;
+    let headers = json!([{"name": "Host", "value": "shop.example"}, {"name": "Accept", "value": ""}]);
+    for (action, expected) in [
+        (json!({"path": "ok", "port": "web"}), "ok"),
+        (json!({"path": "/host", "port": port, "httpHeaders": headers}), "ok"),
+        (json!({"path": "/host", "port": port}), "statuscode: 500"),
+        (json!({"path": "/a/local", "port": port}), "statuscode: 500"),
+        (json!({"path": "/foreign", "port": port}), "ok"),
+        (json!({"path": "/loop", "port": port}), "stopped after 10 redirects"),
+        (json!({"path": "/ok", "port": "other"}), "no port named \"other\""),
+    ] {
+        let said = probe(port, json!({"httpGet": action})).await;
+        assert!(said.ends_with(expected), "{action}: {said}");
+    }
+    let said = probe(port, json!({"httpGet": {"path": "/silent", "port": port}, "timeoutSeconds": 1})).await;
+    assert!(said.contains("timeout of 1s"), "{said}");
+}
+
+#[tokio::test]
+async fn tcp_and_grpc_probes_tell_healthy_from_not() {
+    let port = serve().await;
+    let closed = tokio::net::TcpSocket::new_v4().unwrap();
+    closed.bind("127.0.0.1:0".parse().unwrap()).unwrap();
+    assert_eq!(probe(port, json!({"tcpSocket": {"port": "web"}})).await, "ok");
+    let said = probe(port, json!({"tcpSocket": {"port": closed.local_addr().unwrap().port()}})).await;
+    assert!(said.contains("refused"), "{said}");
+    assert_eq!(probe(port, json!({"grpc": {"port": port}})).await, "ok");
+    let said = probe(port, json!({"grpc": {"port": port, "service": "db"}})).await;
+    assert_eq!(said, "service unhealthy (responded with \"NOT_SERVING\")");
+}

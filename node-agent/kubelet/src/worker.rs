@@ -1,0 +1,263 @@
+//! The task of one pod. It feeds the state machine with what happens, stores its state, and starts what it asks for.
+//!
+//! Every operation is a task of its own, so a slow pull or hook never keeps the worker from noticing an exit or a
+//! deletion. When the agent ends, workers are simply dropped: containers go on.
+
+mod actions;
+mod observe;
+mod operations;
+mod status_patch;
+mod status_writer;
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use k8s_openapi::api::core::v1::{Pod, PodStatus};
+use k8s_openapi::jiff::Timestamp;
+use litek8s_image::Image;
+use litek8s_pod_worker::{Event, PodState, ResizePending, StatusContext};
+use litek8s_runtime::{Sandbox, SandboxStatus};
+use tokio::sync::{Mutex, mpsc, watch};
+use tokio::task::{AbortHandle, JoinSet, spawn_blocking};
+
+use crate::checkpoint::{self, Checkpoint};
+use crate::config::PodContext;
+use crate::host::{Host, name, namespace, uid};
+use crate::table::{ContainerView, PodView, Progress};
+use crate::volumes::PodVolumes;
+use actions::{Done, TaskKey};
+use status_writer::Report;
+
+/// What a pod is to be.
+#[derive(Debug, Clone, PartialEq)]
+pub(crate) struct Desired {
+    /// With the resources that the node has allocated.
+    pub(crate) pod: Arc<Pod>,
+    pub(crate) resize_pending: Option<ResizePending>,
+    pub(crate) source: Source,
+}
+
+/// Where a pod is known from.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Source {
+    /// Its checkpoint; the API has not answered yet.
+    Checkpoint,
+    Api,
+    /// The API no longer has it.
+    Gone,
+}
+
+/// The worker of one pod.
+pub(crate) struct Worker {
+    host: Arc<Host>,
+    desired: Desired,
+    state: PodState,
+    status: Option<PodStatus>,
+    /// The checkpoint as it is on the disk.
+    stored: Vec<u8>,
+    /// The sandbox, also one that has died and is still to be destroyed.
+    sandbox: Option<Sandbox>,
+    sandbox_status: Option<watch::Receiver<SandboxStatus>>,
+    /// Held while something of the sandbox is removed, so that removals happen one after another.
+    removal: Arc<Mutex<()>>,
+    volumes: PodVolumes,
+    /// The image of each container, which is kept from garbage collection while it is held here.
+    images: BTreeMap<String, Image>,
+    tasks: JoinSet<Done>,
+    cancellable: Vec<(TaskKey, AbortHandle)>,
+    events: (mpsc::UnboundedSender<Event>, mpsc::UnboundedReceiver<Event>),
+}
+
+impl Worker {
+    /// The worker of a pod that is new on this node, with the verdict of its admission.
+    pub(crate) fn new(
+        host: Arc<Host>,
+        desired: Desired,
+        sandbox: Option<Sandbox>,
+        verdict: Option<Event>,
+    ) -> Self {
+        let mut state = PodState::new(&desired.pod, Timestamp::now());
+        if let Some(verdict) = verdict {
+            state.handle(&desired.pod, verdict, Timestamp::now());
+        }
+        Self::with(host, desired, state, sandbox)
+    }
+
+    /// The worker of a pod that an earlier agent ran. Its images are held from now on.
+    pub(crate) fn restore(
+        host: Arc<Host>,
+        desired: Desired,
+        state: PodState,
+        sandbox: Option<Sandbox>,
+    ) -> Self {
+        let mut worker = Self::with(host, desired, state, sandbox);
+        worker.status = worker.desired.pod.status.clone();
+        worker.adopt();
+        worker
+    }
+
+    fn with(host: Arc<Host>, desired: Desired, state: PodState, sandbox: Option<Sandbox>) -> Self {
+        let volumes =
+            PodVolumes::new(host.client.clone(), host.objects.clone(), host.pod_dir(uid(&desired.pod)));
+        Self {
+            host,
+            desired,
+            state,
+            status: None,
+            stored: Vec::new(),
+            sandbox_status: sandbox.as_ref().map(Sandbox::status),
+            sandbox,
+            removal: Arc::default(),
+            volumes,
+            images: BTreeMap::new(),
+            tasks: JoinSet::new(),
+            cancellable: Vec::new(),
+            events: mpsc::unbounded_channel(),
+        }
+    }
+
+    /// Tells the worker of an event before it runs.
+    pub(crate) fn handle(&mut self, event: Event) {
+        self.state.handle(&self.desired.pod, event, Timestamp::now());
+    }
+
+    /// Runs until the pod is gone from the API and from the node.
+    pub(crate) async fn run(mut self, mut desired: watch::Receiver<Desired>) {
+        let (reports, to_write) = watch::channel(None);
+        let writer = status_writer::run(self.host.client.clone(), to_write);
+        self.tasks.spawn(async move {
+            writer.await;
+            Done::Nothing
+        });
+        let mut images = self.host.images.changed();
+        let mut volumes = self.volumes.recovered();
+        loop {
+            self.observe().await;
+            let wake_in = self.sync(&reports).await;
+            if self.desired.source == Source::Gone && self.state.is_finished() {
+                return self.remove().await;
+            }
+            tokio::select! {
+                Ok(()) = desired.changed() => {
+                    self.desired = desired.borrow_and_update().clone();
+                    self.volumes.update(&self.desired.pod, &self.context());
+                }
+                Some(done) = self.tasks.join_next() => match done {
+                    Ok(done) => self.finish(done),
+                    Err(error) if error.is_panic() => std::panic::resume_unwind(error.into_panic()),
+                    Err(_cancelled) => {}
+                },
+                Some(event) = self.events.1.recv() => self.state.handle(&self.desired.pod, event, Timestamp::now()),
+                () = changed(&mut self.sandbox_status) => {}
+                Ok(()) = images.changed() => self.retry_pulls(),
+                Ok(()) = volumes.changed() => self.handle(Event::Retry),
+                () = tokio::time::sleep(wake_in.unwrap_or_default()), if wake_in.is_some() => {}
+            }
+        }
+    }
+
+    /// One step of the state machine. Returns the time until the next one is due.
+    ///
+    /// The order is what makes a restart of the agent harmless: the state is stored before its actions begin, and
+    /// admission sees a pod's room free before the API sees the pod finished.
+    async fn sync(&mut self, reports: &watch::Sender<Option<Report>>) -> Option<Duration> {
+        let (pod, now) = (self.desired.pod.clone(), Timestamp::now());
+        let plan = self.state.sync(&pod, now);
+        let context = StatusContext {
+            runtime: self.host.runtime_name(),
+            host_ips: &self.host.context.host_ips,
+            resize_pending: self.desired.resize_pending.as_ref(),
+            previous: self.status.as_ref(),
+        };
+        let status = self.state.status(&pod, context, now);
+        self.store(&status).await;
+        for action in plan.actions {
+            self.execute(action);
+        }
+        if self.state.is_finished() {
+            self.images.clear();
+        }
+        self.publish(&status);
+        let report = (self.desired.source == Source::Api).then(|| Report { pod, status: status.clone() });
+        reports.send_if_modified(|before| std::mem::replace(before, report) != *before);
+        self.status = Some(status);
+        plan.wake_at.map(|time| Timestamp::now().duration_until(time).try_into().unwrap_or_default())
+    }
+
+    /// A checkpoint that cannot be written stops nothing: on a full disk pods must still be able to end.
+    async fn store(&mut self, status: &PodStatus) {
+        let mut pod = Pod::clone(&self.desired.pod);
+        pod.status = Some(status_patch::merge(pod.status.as_ref(), status));
+        let Ok(encoded) = serde_json::to_vec(&Checkpoint::new(pod, self.state.clone())) else { return };
+        if encoded == self.stored {
+            return;
+        }
+        let directory = self.host.pod_dir(uid(&self.desired.pod));
+        match spawn_blocking(move || checkpoint::write(&directory, &encoded).map(|()| encoded)).await {
+            Ok(Ok(encoded)) => self.stored = encoded,
+            Ok(Err(error)) => tracing::warn!(pod = self.name(), %error, "failed to write pod checkpoint"),
+            Err(_shutting_down) => {}
+        }
+    }
+
+    fn publish(&self, status: &PodStatus) {
+        let statuses = || status.init_container_statuses.iter().chain(&status.container_statuses).flatten();
+        let containers = self.state.instances().map(|(name, instance)| {
+            let state =
+                statuses().find(|status| status.name == name).and_then(|status| status.state.as_ref());
+            let view = ContainerView {
+                id: instance.id.as_str().into(),
+                image: instance.image.name.clone(),
+                restart_count: instance.restart_count,
+                started_at: instance.started_at,
+                running: instance.exit.is_none(),
+                is_last_state: instance.exit.is_some() && state.is_some_and(|state| state.waiting.is_some()),
+            };
+            (name.to_owned(), view)
+        });
+        self.host.table.publish(PodView {
+            pod: self.desired.pod.clone(),
+            start_time: status.start_time.as_ref().map(|time| time.0),
+            sandbox: self.sandbox.clone().filter(|_| self.state.has_sandbox()),
+            volumes: self.volumes.clone(),
+            containers: containers.collect(),
+            progress: Progress {
+                stopped: self.state.is_stopped(),
+                terminating: self.state.is_terminating(),
+                finished: self.state.is_finished(),
+            },
+            events: self.events.0.clone(),
+        });
+    }
+
+    async fn remove(self) {
+        let uid = uid(&self.desired.pod);
+        self.host.table.remove(uid);
+        let directory = self.host.pod_dir(uid);
+        if let Ok(Err(error)) = spawn_blocking(move || checkpoint::remove_pod_files(&directory)).await {
+            tracing::warn!(pod = self.name(), %error, "failed to remove pod files, retrying at the next start");
+        }
+    }
+
+    fn context(&self) -> PodContext {
+        let host_network = self.desired.pod.spec.as_ref().is_some_and(|spec| spec.host_network == Some(true));
+        let node = &self.host.context;
+        let pod_ips = if host_network { node.host_ips.clone() } else { self.state.ips().to_vec() };
+        PodContext { pod_ips, ..node.clone() }
+    }
+
+    fn name(&self) -> String {
+        format!("{}/{}", namespace(&self.desired.pod), name(&self.desired.pod))
+    }
+}
+
+/// Completes when the sandbox's status changes; never without one.
+async fn changed(status: &mut Option<watch::Receiver<SandboxStatus>>) {
+    if let Some(status) = status
+        && status.changed().await.is_ok()
+    {
+        return;
+    }
+    std::future::pending().await
+}

@@ -1,0 +1,164 @@
+//! Starts a task for each action of the state machine, and turns its result into an event.
+
+use std::net::IpAddr;
+
+use k8s_openapi::api::core::v1::Container;
+use litek8s_image::Image;
+use litek8s_pod_worker::{Action, Event, Failure, PulledImage};
+use litek8s_runtime::{Sandbox, Signal};
+
+use super::Worker;
+use super::operations::{Operations, stop_signal};
+
+/// The result of a task.
+pub(super) enum Done {
+    Nothing,
+    Events(Vec<Event>),
+    Sandbox(Result<(Sandbox, Vec<IpAddr>), String>),
+    /// The container as the spec had it, and its image.
+    Pulled(Box<(Container, Result<Image, Failure>)>),
+}
+
+impl From<Event> for Done {
+    fn from(event: Event) -> Self {
+        Self::Events(vec![event])
+    }
+}
+
+/// What a task that may be cancelled is about.
+#[derive(Debug, PartialEq, Eq)]
+pub(super) enum TaskKey {
+    Volumes,
+    /// The pull for the container of this name.
+    Pull(String),
+    /// A hook or probe of the run with this ID.
+    Handler(String),
+}
+
+impl Worker {
+    pub(super) fn execute(&mut self, action: Action) {
+        if let Action::Record(record) = action {
+            return self.host.record(&self.desired.pod, record);
+        }
+        let node = Operations {
+            host: self.host.clone(),
+            pod: self.desired.pod.clone(),
+            context: self.context(),
+            sandbox: self.sandbox.clone(),
+            volumes: self.volumes.clone(),
+            removal: self.removal.clone(),
+        };
+        match action {
+            Action::Record(_) => {}
+            Action::SetUpVolumes => self.spawn(Some(TaskKey::Volumes), async move {
+                Event::VolumesReady(node.set_up_volumes().await).into()
+            }),
+            Action::CreateSandbox => {
+                self.spawn(None, async move { Done::Sandbox(node.create_sandbox().await) })
+            }
+            Action::PullImage { container } => {
+                let key = TaskKey::Pull(container.clone());
+                self.cancel(|other| *other == key);
+                let container = self.container(&container);
+                self.spawn(Some(key), async move {
+                    let image = node.pull(&container).await;
+                    Done::Pulled(Box::new((container, image)))
+                });
+            }
+            Action::CancelPreparation => self.cancel(|key| !matches!(key, TaskKey::Handler(_))),
+            Action::Start { container, id, restart_count } => {
+                let (image, target) = (self.images.get(&container).cloned(), self.debug_target(&container));
+                let container = self.container(&container);
+                self.spawn(None, async move {
+                    Done::Events(node.start(&container, image, id, restart_count, target).await)
+                });
+            }
+            Action::RunHook { container, id, hook } => {
+                let container = self.container(&container);
+                self.spawn(Some(TaskKey::Handler(id.clone())), async move {
+                    let result = node.target(&container, &id).run_hook(hook).await;
+                    Event::HookFinished { id, hook, result }.into()
+                });
+            }
+            Action::Probe { container, id, kind } => {
+                let container = self.container(&container);
+                self.spawn(Some(TaskKey::Handler(id.clone())), async move {
+                    let result = node.target(&container, &id).probe(kind).await;
+                    Event::Probed { id, kind, result }.into()
+                });
+            }
+            Action::Stop { container, id } => {
+                let signal = stop_signal(&self.container(&container), self.images.get(&container));
+                self.spawn(None, node.signal(id, signal));
+            }
+            Action::Kill { id } => self.spawn(None, node.signal(id, Signal::KILL)),
+            Action::Remove { id } => {
+                self.cancel(|key| matches!(key, TaskKey::Handler(of) if *of == id));
+                self.spawn(None, node.remove_container(id));
+            }
+            Action::Resize { containers } => {
+                let containers: Vec<_> =
+                    containers.into_iter().map(|(name, id)| (self.container(&name), id)).collect();
+                self.spawn(None, async move { Event::Resized(node.resize(&containers).await).into() });
+            }
+            Action::TearDown => {
+                self.spawn(None, async move { Event::TornDown(node.tear_down().await).into() })
+            }
+        }
+    }
+
+    pub(super) fn finish(&mut self, done: Done) {
+        self.cancellable.retain(|(_, task)| !task.is_finished());
+        match done {
+            Done::Nothing => {}
+            Done::Events(events) => events.into_iter().for_each(|event| self.handle(event)),
+            Done::Sandbox(result) => {
+                let result = result.map(|(sandbox, ips)| {
+                    self.sandbox_status = Some(sandbox.status());
+                    self.sandbox = Some(sandbox);
+                    ips
+                });
+                self.handle(Event::SandboxCreated(result));
+            }
+            Done::Pulled(pulled) => {
+                let (container, result) = *pulled;
+                if self.container(&container.name).image != container.image {
+                    return;
+                }
+                let name = container.image.unwrap_or_default();
+                let result = result.map(|image| {
+                    let (digest, id) = (image.image_id().to_owned(), image.id.clone());
+                    self.images.insert(container.name.clone(), image);
+                    PulledImage { name: name.clone(), digest, id }
+                });
+                self.handle(Event::ImagePulled { container: container.name, image: name, result });
+            }
+        }
+    }
+
+    fn spawn(&mut self, key: Option<TaskKey>, task: impl Future<Output = Done> + Send + 'static) {
+        let handle = self.tasks.spawn(Box::pin(task) as futures::future::BoxFuture<'static, Done>);
+        self.cancellable.extend(key.map(|key| (key, handle)));
+    }
+
+    fn cancel(&mut self, which: impl Fn(&TaskKey) -> bool) {
+        self.cancellable.extract_if(.., |(key, _)| which(key)).for_each(|(_, task)| task.abort());
+    }
+
+    fn container(&self, name: &str) -> Container {
+        litek8s_pod_worker::container(&self.desired.pod, name).unwrap_or_default().into_owned()
+    }
+
+    /// The ID of the container whose processes an ephemeral container is to see.
+    fn debug_target(&self, name: &str) -> Option<Result<String, String>> {
+        let mut ephemeral = self.desired.pod.spec.as_ref()?.ephemeral_containers.iter().flatten();
+        let target = ephemeral.find(|one| one.name == name)?.target_container_name.as_ref()?;
+        let running =
+            self.state.instances().find(|(name, instance)| name == target && instance.exit.is_none());
+        Some(
+            running
+                .map(|(_, run)| run.id.clone())
+                .ok_or(format!("the target container {target:?} is not running")),
+        )
+    }
+}

@@ -1,0 +1,124 @@
+//! Compares the state with the sandbox as it is: exits, a dead supervisor, and what an earlier agent left.
+
+use std::io::Read;
+
+use k8s_openapi::api::core::v1::Pod;
+use k8s_openapi::jiff::Timestamp;
+use litek8s_pod_worker::{Event, Exit};
+use litek8s_runtime::{ContainerId, SandboxStatus};
+
+use super::Worker;
+use crate::host::uid;
+use crate::{config, log_files};
+
+/// The most bytes of a termination message, and of all those of a pod.
+const MESSAGE_BYTES: usize = 4096;
+const POD_MESSAGE_BYTES: usize = 12 * 1024;
+/// The most lines and bytes that `FallbackToLogsOnError` takes from the log.
+const LOG_TAIL: (usize, usize) = (80, 2048);
+
+impl Worker {
+    fn observed(&mut self) -> SandboxStatus {
+        self.sandbox_status.as_mut().map(|status| status.borrow_and_update().clone()).unwrap_or_default()
+    }
+
+    /// Settles the starts that the earlier agent did not see finish, and holds the images in use.
+    pub(super) fn adopt(&mut self) {
+        let observed = self.observed();
+        let starting: Vec<String> = self.state.starting().map(|(_, instance)| instance.id.clone()).collect();
+        for id in starting {
+            if let Some(container) = observed.containers.get(&id.as_str().into()) {
+                self.handle(Event::Started { id, result: Ok(container.started_at) });
+            }
+        }
+        if self.sandbox.is_none() {
+            self.handle(Event::SandboxLost);
+        }
+        self.state.forget_starts();
+        let images = self.state.instances().filter_map(|(name, instance)| {
+            Some((name.to_owned(), self.host.images.by_id(&instance.image.id)?))
+        });
+        self.images = images.collect();
+    }
+
+    /// Tells the state machine of the exits that it does not know yet.
+    pub(super) async fn observe(&mut self) {
+        let observed = self.observed();
+        let running = self.state.instances().filter(|(_, instance)| instance.exit.is_none());
+        let running: Vec<(String, ContainerId, i32)> =
+            running.map(|(name, run)| (name.to_owned(), run.id.as_str().into(), run.restart_count)).collect();
+        for (name, id, restart_count) in running {
+            let exit = match observed.containers.get(&id).map(|container| container.exit) {
+                Some(None) => continue,
+                Some(Some(exit)) if !exit.unknown => {
+                    let reason = match exit.code {
+                        _ if exit.oom_killed => "OOMKilled",
+                        0 => "Completed",
+                        _ => "Error",
+                    };
+                    Exit {
+                        code: exit.code,
+                        reason: reason.to_owned(),
+                        message: self.termination_message(&name, &id, restart_count, exit.code).await,
+                        ..Exit::unknown(exit.finished_at)
+                    }
+                }
+                Some(Some(_)) | None => Exit::unknown(Timestamp::now()),
+            };
+            self.handle(Event::Exited { id: id.0, exit });
+        }
+        if !observed.alive {
+            self.handle(Event::SandboxLost);
+        }
+    }
+
+    async fn termination_message(
+        &self,
+        name: &str,
+        id: &ContainerId,
+        restart_count: i32,
+        code: i32,
+    ) -> String {
+        let pod = &self.desired.pod;
+        let limit = MESSAGE_BYTES.min(POD_MESSAGE_BYTES / container_count(pod).max(1));
+        let file = config::termination_message_path(&self.host.pod_dir(uid(pod)), id);
+        let read = move || {
+            let mut bytes = Vec::new();
+            std::fs::File::open(file)?.take(limit as u64).read_to_end(&mut bytes).map(|_| bytes)
+        };
+        let mut bytes = tokio::task::spawn_blocking(read).await.ok().and_then(Result::ok).unwrap_or_default();
+        let policy =
+            litek8s_pod_worker::container(pod, name).and_then(|one| one.termination_message_policy.clone());
+        if bytes.is_empty() && code != 0 && policy.as_deref() == Some("FallbackToLogsOnError") {
+            let log = log_files::path(pod, name, restart_count);
+            bytes = litek8s_runtime::logs::tail(&log, LOG_TAIL.0, LOG_TAIL.1.min(limit))
+                .await
+                .unwrap_or_default();
+        }
+        String::from_utf8_lossy(&bytes).into_owned()
+    }
+
+    /// Ends the back-off of pulls if an image that the pod waits for has been imported.
+    pub(super) fn retry_pulls(&mut self) {
+        let Some(status) = &self.status else { return };
+        let lists = [
+            &status.init_container_statuses,
+            &status.container_statuses,
+            &status.ephemeral_container_statuses,
+        ];
+        let arrived = lists.into_iter().flatten().flatten().any(|container| {
+            let reason = container.state.as_ref().and_then(|state| state.waiting.as_ref()?.reason.as_deref());
+            let spec = litek8s_pod_worker::container(&self.desired.pod, &container.name);
+            let image = spec.as_ref().and_then(|spec| spec.image.as_deref());
+            reason.is_some_and(|reason| reason.contains("Image"))
+                && image.is_some_and(|image| self.host.images.is_present(image))
+        });
+        if arrived {
+            self.handle(Event::Retry);
+        }
+    }
+}
+
+fn container_count(pod: &Pod) -> usize {
+    pod.spec.as_ref().map_or(0, |spec| spec.containers.len() + spec.init_containers.iter().flatten().count())
+}

@@ -1,0 +1,261 @@
+//! The operations on one pod, each a few calls to images, volumes, network and runtime. Any of them may be repeated.
+
+use std::collections::BTreeMap;
+use std::net::IpAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use k8s_openapi::api::core::v1::{Container, Pod};
+use k8s_openapi::jiff::Timestamp;
+use litek8s_image::Image;
+use litek8s_pod_worker::{Event, Exit, Failure, Record};
+use litek8s_runtime::{ContainerId, ContainerSpec, Sandbox, Signal, StartError};
+use tokio::sync::Mutex;
+use tokio::task::spawn_blocking;
+
+use super::actions::Done;
+use crate::config::{self, PodContext};
+use crate::host::{Host, field_path, name, uid};
+use crate::log_files;
+use crate::machine::unsigned;
+use crate::probe::Target;
+use crate::volumes::{self, PodVolumes};
+
+/// The exit code of a container whose program could not be started.
+const START_ERROR: i32 = 128;
+const CREATE_ERROR: &str = "CreateContainerError";
+const NO_SANDBOX: &str = "the pod's sandbox is gone";
+
+/// A pod as it was when an operation began.
+pub(super) struct Operations {
+    pub(super) host: Arc<Host>,
+    pub(super) pod: Arc<Pod>,
+    pub(super) context: PodContext,
+    pub(super) sandbox: Option<Sandbox>,
+    pub(super) volumes: PodVolumes,
+    pub(super) removal: Arc<Mutex<()>>,
+}
+
+/// The signal of the spec, else that of the image, else SIGTERM.
+pub(super) fn stop_signal(container: &Container, image: Option<&Image>) -> Signal {
+    let of_spec = container.lifecycle.as_ref().and_then(|lifecycle| lifecycle.stop_signal.as_deref());
+    of_spec
+        .or(image.map(|image| image.config.stop_signal.as_str()))
+        .and_then(Signal::parse)
+        .unwrap_or(Signal::TERM)
+}
+
+impl Operations {
+    pub(super) async fn set_up_volumes(&self) -> Result<(), String> {
+        let mut images = BTreeMap::new();
+        for (name, source) in volumes::image_volumes(&self.pod) {
+            let reference = source.reference.as_deref().unwrap_or_default();
+            let path = format!("spec.volumes{{{name}}}");
+            let image = self.ensure_image(reference, source.pull_policy.as_deref(), &path).await;
+            let image =
+                image.map_err(|error| format!("volume {name:?}: {}: {}", error.reason, error.message))?;
+            images.insert(name.to_owned(), image);
+        }
+        self.volumes.setup(&self.pod, &self.context, &images).await.map_err(|error| error.message)
+    }
+
+    pub(super) async fn create_sandbox(&self) -> Result<(Sandbox, Vec<IpAddr>), String> {
+        self.destroy_sandbox(self.sandbox.as_ref()).await?;
+        let spec = config::sandbox(&self.pod, &self.context).map_err(|error| error.message)?;
+        let sandbox = self.host.runtime.create_sandbox(spec).await.map_err(|error| error.to_string())?;
+        let Some(netns) = sandbox.netns() else { return Ok((sandbox, Vec::new())) };
+        match self.host.network.set_up(&self.pod, &netns).await {
+            Ok(ips) => Ok((sandbox, ips)),
+            Err(error) => {
+                if let Err(error) = self.destroy_sandbox(Some(&sandbox)).await {
+                    tracing::warn!(pod = name(&self.pod), error, "failed to roll back pod sandbox");
+                }
+                Err(error)
+            }
+        }
+    }
+
+    /// The processes end before the addresses are released, so that no other pod meets them.
+    async fn destroy_sandbox(&self, sandbox: Option<&Sandbox>) -> Result<(), String> {
+        let _one_at_a_time = self.removal.lock().await;
+        if let Some(sandbox) = sandbox {
+            sandbox.destroy().await.map_err(|error| error.to_string())?;
+        }
+        self.host.network.tear_down(uid(&self.pod)).await
+    }
+
+    pub(super) async fn tear_down(&self) -> Result<(), String> {
+        self.destroy_sandbox(self.sandbox.as_ref()).await?;
+        self.volumes.teardown().await.map_err(|error| error.message)
+    }
+
+    pub(super) async fn pull(&self, container: &Container) -> Result<Image, Failure> {
+        let (image, policy) =
+            (container.image.as_deref().unwrap_or_default(), container.image_pull_policy.as_deref());
+        self.ensure_image(image, policy, &field_path(&self.pod, &container.name)).await
+    }
+
+    async fn ensure_image(
+        &self,
+        image: &str,
+        policy: Option<&str>,
+        field_path: &str,
+    ) -> Result<Image, Failure> {
+        let secrets = self.volumes.pull_secrets(&self.pod).await;
+        let image = self.host.images.ensure(&self.pod, image, policy, secrets, field_path).await;
+        image.map_err(|error| Failure::new(error.reason, error.message))
+    }
+
+    /// `target` is the container whose PID namespace an ephemeral container joins, or why it cannot.
+    pub(super) async fn start(
+        &self,
+        container: &Container,
+        image: Option<Image>,
+        id: String,
+        restart_count: i32,
+        target: Option<Result<String, String>>,
+    ) -> Vec<Event> {
+        let refused = |failure| vec![Event::Started { id: id.clone(), result: Err(failure) }];
+        let (Some(sandbox), Some(image)) = (&self.sandbox, &image) else {
+            return refused(Failure::new(CREATE_ERROR, NO_SANDBOX));
+        };
+        let spec = match self.container_spec(container, image, &id, restart_count, target).await {
+            Ok(spec) => spec,
+            Err(failure) => return refused(failure),
+        };
+        let record = |warning, reason: &str, message: String| {
+            let record = Record {
+                container: Some(container.name.clone()),
+                warning,
+                reason: reason.to_owned(),
+                message,
+            };
+            self.host.record(&self.pod, record);
+        };
+        let started = sandbox.start(spec).await;
+        let now = Timestamp::now();
+        match started {
+            Ok(()) => {
+                self.link_log(container, restart_count).await;
+                record(false, "Created", "Container created".to_owned());
+                record(false, "Started", "Container started".to_owned());
+                let observed = sandbox.status().borrow().containers.get(&id.as_str().into()).copied();
+                vec![Event::Started {
+                    id,
+                    result: Ok(observed.map_or(now, |container| container.started_at)),
+                }]
+            }
+            Err(StartError::Start(message)) => {
+                self.link_log(container, restart_count).await;
+                record(true, "Failed", format!("Error: {message}"));
+                let exit = Exit {
+                    code: START_ERROR,
+                    reason: "StartError".to_owned(),
+                    message,
+                    ..Exit::unknown(now)
+                };
+                vec![Event::Started { id: id.clone(), result: Ok(now) }, Event::Exited { id, exit }]
+            }
+            Err(StartError::Create(message)) => refused(Failure::new(CREATE_ERROR, message)),
+            Err(StartError::SandboxDead) => refused(Failure::new(CREATE_ERROR, NO_SANDBOX)),
+        }
+    }
+
+    async fn container_spec(
+        &self,
+        container: &Container,
+        image: &Image,
+        id: &str,
+        restart_count: i32,
+        target: Option<Result<String, String>>,
+    ) -> Result<ContainerSpec, Failure> {
+        let mut ephemeral = self.pod.spec.iter().flat_map(|spec| spec.ephemeral_containers.iter().flatten());
+        if ephemeral.any(|one| one.name == container.name) {
+            // It was added after the pod's admission, and may be the first to mount a volume.
+            if let Some((reason, message)) = config::unsupported(&self.pod) {
+                return Err(Failure::new(reason, message));
+            }
+            self.set_up_volumes().await.map_err(|error| Failure::new(CREATE_ERROR, error))?;
+        }
+        let target = target.transpose().map_err(|error| Failure::new(CREATE_ERROR, error))?;
+        let log = log_files::path(&self.pod, &container.name, restart_count);
+        let spec =
+            config::container(&self.pod, container, image, &self.context, &self.volumes, id.into(), log)
+                .await;
+        let spec = spec.map_err(|error| Failure::new(error.reason, error.message))?;
+        // With these the supervisor can stop the container at the machine's shutdown even without an agent.
+        let grace_period = self.pod.spec.as_ref().and_then(|spec| spec.termination_grace_period_seconds);
+        let grace_period = grace_period.map(|seconds| Duration::from_secs(unsigned(seconds)));
+        let stop_signal = Some(stop_signal(container, Some(image)));
+        Ok(ContainerSpec { pid_namespace_of: target.map(ContainerId), stop_signal, grace_period, ..spec })
+    }
+
+    async fn link_log(&self, container: &Container, restart_count: i32) {
+        let (pod, container) = (self.pod.clone(), container.name.clone());
+        if let Ok(Err(error)) =
+            spawn_blocking(move || log_files::rotate(&pod, &container, restart_count)).await
+        {
+            tracing::warn!(pod = name(&self.pod), %error, "failed to link container log");
+        }
+    }
+
+    pub(super) fn target<'a>(&'a self, container: &'a Container, id: &str) -> Target<'a> {
+        Target {
+            sandbox: self.sandbox.as_ref(),
+            container,
+            id: id.into(),
+            ip: self.context.pod_ips.first().copied(),
+        }
+    }
+
+    /// A signal that is lost does no harm: SIGKILL is repeated until the container has exited.
+    pub(super) async fn signal(self, id: String, signal: Signal) -> Done {
+        if let Some(sandbox) = &self.sandbox
+            && let Err(error) = sandbox.signal(&id.into(), signal).await
+        {
+            tracing::warn!(pod = name(&self.pod), %error, "failed to signal container");
+        }
+        Done::Nothing
+    }
+
+    pub(super) async fn remove_container(self, id: String) -> Done {
+        let _one_at_a_time = self.removal.lock().await;
+        let id = ContainerId(id);
+        if let Some(sandbox) = &self.sandbox
+            && let Err(error) = sandbox.remove_container(&id).await
+        {
+            tracing::warn!(pod = name(&self.pod), %error, "failed to remove container, leaving it to the pod's end");
+        }
+        // Like the container, it goes with the pod at the latest.
+        let _ =
+            tokio::fs::remove_file(config::termination_message_path(&self.host.pod_dir(uid(&self.pod)), &id))
+                .await;
+        Done::Nothing
+    }
+
+    /// The pod's cgroup grows before those of its containers and shrinks after them.
+    pub(super) async fn resize(&self, containers: &[(Container, String)]) -> Result<(), String> {
+        let sandbox = self.sandbox.as_ref().ok_or(NO_SANDBOX)?;
+        let usage = sandbox.stats().map_err(|error| error.to_string())?;
+        for (container, id) in containers {
+            let used = usage.containers.get(&id.as_str().into()).map_or(0, |usage| usage.working_set_bytes);
+            if let Some(limit) = config::resources(container).memory_limit_bytes.filter(|limit| *limit < used)
+            {
+                let name = &container.name;
+                return Err(format!(
+                    "cannot decrease memory limits: attempting to set container {name:?} memory limit ({limit}) below current usage ({used})"
+                ));
+            }
+        }
+        let of_pod = config::pod_resources(&self.pod);
+        // cgroup v1 refuses a parent's CPU quota below that of a child. The second update is the one that counts.
+        let _ = sandbox.update_pod(of_pod).await;
+        for (container, id) in containers {
+            sandbox
+                .update(&id.as_str().into(), config::resources(container))
+                .await
+                .map_err(|error| error.to_string())?;
+        }
+        sandbox.update_pod(of_pod).await.map_err(|error| error.to_string())
+    }
+}

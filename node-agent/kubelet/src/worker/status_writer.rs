@@ -1,0 +1,109 @@
+//! Writes one pod's status to the API, and deletes the pod once it has ended after its deletion.
+//!
+//! One request is in flight at a time, and only the newest status is written. The worker never waits for any of it.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use k8s_openapi::api::core::v1::{Pod, PodStatus};
+use kube::Api;
+use kube::api::{DeleteParams, Patch, PatchParams, Preconditions};
+use litek8s_client::{Backoff, Client};
+use litek8s_podspec::is_terminal;
+use tokio::sync::watch;
+use tokio::time::{Instant, sleep, timeout, timeout_at};
+
+use super::status_patch;
+use crate::host::{name, namespace, uid};
+
+const FIELD_MANAGER: &str = "litek8s-agent";
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
+const RETRY: (Duration, Duration) = (Duration::from_millis(200), Duration::from_secs(5));
+/// A pod that runs within this time is written once, as running, and not at each step of its start.
+const START_DEBOUNCE: Duration = Duration::from_millis(300);
+
+/// The node's part of the status, and the pod as the watch last showed it.
+#[derive(Debug, Clone, PartialEq)]
+pub(super) struct Report {
+    pub(super) pod: Arc<Pod>,
+    pub(super) status: PodStatus,
+}
+
+/// Runs until `reports` is closed. `None` means that the pod is not known to be in the API.
+pub(super) async fn run(client: Client, mut reports: watch::Receiver<Option<Report>>) {
+    let started = |report: &Option<Report>| {
+        report.as_ref().is_some_and(|it| it.status.phase.as_deref() != Some("Pending"))
+    };
+    drop(timeout_at(Instant::now() + START_DEBOUNCE, reports.wait_for(started)).await);
+    let mut writer = Writer { client, written: None, deleted: false };
+    let mut backoff = Backoff::new(RETRY.0, RETRY.1);
+    let mut failing = false;
+    loop {
+        let report = reports.borrow_and_update().clone();
+        if let Some(report) = report {
+            let result = timeout(REQUEST_TIMEOUT, writer.write(&report)).await;
+            let error = match result {
+                Ok(Ok(())) => None,
+                // The pod is gone, or its name has another; the watch will say so.
+                Ok(Err(kube::Error::Api(status))) if status.code == 404 => None,
+                Ok(Err(error)) => Some(error.to_string()),
+                Err(elapsed) => Some(elapsed.to_string()),
+            };
+            if let Some(error) = error {
+                if !std::mem::replace(&mut failing, true) {
+                    let pod = format!("{}/{}", namespace(&report.pod), name(&report.pod));
+                    tracing::warn!(pod, error, "failed to write pod status, retrying");
+                }
+                sleep(backoff.next_delay()).await;
+                continue;
+            }
+            failing = false;
+            backoff.reset();
+        }
+        if reports.changed().await.is_err() {
+            return;
+        }
+    }
+}
+
+struct Writer {
+    client: Client,
+    /// The last status that was written, with the pod that the server answered.
+    written: Option<Report>,
+    deleted: bool,
+}
+
+impl Writer {
+    async fn write(&mut self, report: &Report) -> kube::Result<()> {
+        let api = Api::<Pod>::namespaced(self.client.kube(), namespace(&report.pod));
+        // The watch may still show the pod from before our write.
+        let own = self.written.as_ref().filter(|written| revision(&written.pod) >= revision(&report.pod));
+        let mut newest = own.map_or(&report.pod, |written| &written.pod).clone();
+        let repeats = own.is_some_and(|written| written.status == report.status);
+        // A terminal phase is final, whoever wrote it.
+        if !repeats
+            && !is_terminal(&newest)
+            && !status_patch::is_current(newest.status.as_ref(), &report.status)
+        {
+            let patch = status_patch::patch(uid(&newest), newest.status.as_ref(), &report.status);
+            let params =
+                PatchParams { field_manager: Some(FIELD_MANAGER.to_owned()), ..PatchParams::default() };
+            newest = Arc::new(api.patch_status(name(&newest), &params, &Patch::Strategic(patch)).await?);
+            self.written = Some(Report { pod: newest.clone(), status: report.status.clone() });
+        }
+        let ended = matches!(report.status.phase.as_deref(), Some("Succeeded" | "Failed"));
+        if ended && newest.metadata.deletion_timestamp.is_some() && !self.deleted {
+            let preconditions =
+                Some(Preconditions { uid: newest.metadata.uid.clone(), resource_version: None });
+            let params =
+                DeleteParams { grace_period_seconds: Some(0), preconditions, ..DeleteParams::default() };
+            api.delete(name(&newest), &params).await?;
+            self.deleted = true;
+        }
+        Ok(())
+    }
+}
+
+fn revision(pod: &Pod) -> Option<u128> {
+    pod.metadata.resource_version.as_ref()?.parse().ok()
+}

@@ -1,0 +1,40 @@
+//! The kubelet's role as a component of the agent.
+
+use std::sync::Arc;
+
+use futures::future::BoxFuture;
+use litek8s_kubelet::{Config, Kubelet, PodNetwork, SHUTDOWN_TIMEOUT};
+use tokio_util::sync::CancellationToken;
+
+use crate::Options;
+use crate::component::{Component, Context, Drain};
+
+pub(crate) fn new(context: &Context<'_>, network: Arc<dyn PodNetwork>) -> Kubelet {
+    Kubelet::new(Config {
+        options: context.options.kubelet.clone(),
+        state_dir: context.options.state_dir.clone(),
+        host_ips: context.addresses.clone(),
+        client: context.client.clone(),
+        network,
+        stopping: context.stopping.clone(),
+    })
+}
+
+impl Component for Kubelet {
+    fn name(&self) -> &'static str {
+        "kubelet"
+    }
+
+    fn drain(&self) -> Option<Drain> {
+        Some(Drain { what: "containers", busy: self.has_containers(), timeout: SHUTDOWN_TIMEOUT })
+    }
+
+    fn run(self: Box<Self>, shutdown: CancellationToken) -> BoxFuture<'static, anyhow::Result<()>> {
+        Self::run(*self, shutdown)
+    }
+
+    async fn cleanup(options: &Options) -> anyhow::Result<()> {
+        let state_dir = options.state_dir.clone();
+        tokio::task::spawn_blocking(move || litek8s_kubelet::cleanup(&state_dir)).await?
+    }
+}
