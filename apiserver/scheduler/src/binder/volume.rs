@@ -1,0 +1,89 @@
+//! The phase of a volume, and what becomes of it when its claim is gone.
+
+use serde_json::json;
+
+use super::{Binder, local_path};
+use crate::storage::{BOUND_BY_CONTROLLER, Storage, Volume};
+use crate::{Action, Event};
+
+/// On a volume: the provisioner that made it, and deletes it.
+pub(super) const PROVISIONED_BY: &str = "pv.kubernetes.io/provisioned-by";
+
+/// How a volume stands to the claim that it names.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Binding {
+    /// It names none, or is only reserved by name.
+    Free,
+    /// The claim does not name a volume yet.
+    Started,
+    Complete,
+    /// The claim took another volume.
+    Superseded,
+    /// The claim is gone, or took another volume although this one was made for it.
+    Released,
+}
+
+pub(super) fn binding(storage: &Storage, volume: &Volume) -> Binding {
+    let (Some(key), Some(_)) = (&volume.claim, &volume.claim_uid) else { return Binding::Free };
+    let Some(claim) = storage.claims.get(key).filter(|claim| volume.refers_to(claim)) else {
+        return Binding::Released;
+    };
+    let is_disposable = volume.annotations.contains_key(PROVISIONED_BY) && volume.reclaim_policy == "Delete";
+    match claim.volume.as_deref() {
+        None => Binding::Started,
+        Some(name) if name == volume.name() => Binding::Complete,
+        Some(_) if is_disposable => Binding::Released,
+        Some(_) => Binding::Superseded,
+    }
+}
+
+pub(super) fn decide(binder: &Binder, volume: &Volume) -> Vec<Action> {
+    let binding = binding(&binder.storage, volume);
+    let phase = match binding {
+        Binding::Free => "Available",
+        Binding::Started => &volume.phase,
+        Binding::Complete => "Bound",
+        Binding::Superseded => return vec![unbind(volume)],
+        Binding::Released if volume.phase == "Failed" => "Failed",
+        Binding::Released => "Released",
+    };
+    if volume.phase != phase {
+        vec![Action::patch_status(&volume.reference, json!({"phase": phase, "message": null}))]
+    } else if local_path::node_of(volume).is_some() {
+        local_path::reclaim(binder, volume)
+    } else if phase == "Released" && binding == Binding::Released {
+        reclaim(volume)
+    } else {
+        Vec::new()
+    }
+}
+
+/// Frees a volume. A reservation that a user wrote stays.
+fn unbind(volume: &Volume) -> Action {
+    let patch = if volume.annotations.contains_key(BOUND_BY_CONTROLLER) {
+        json!({"metadata": {"annotations": {BOUND_BY_CONTROLLER: null}}, "spec": {"claimRef": null}})
+    } else {
+        json!({"spec": {"claimRef": {"uid": null}}})
+    };
+    Action::patch(&volume.reference, patch)
+}
+
+/// A released volume that is not ours stays: either by its policy, or until its provisioner deletes it. If nobody is
+/// going to carry out its policy, it fails.
+fn reclaim(volume: &Volume) -> Vec<Action> {
+    let has_deleter = volume.is_csi || volume.annotations.contains_key(PROVISIONED_BY);
+    let (reason, message) = match volume.reclaim_policy.as_str() {
+        "Delete" if !has_deleter => (
+            "VolumeFailedDelete",
+            "no provisioner made this volume, so none deletes it: delete it and its data by hand",
+        ),
+        "Recycle" => {
+            ("VolumeFailedRecycle", "the reclaim policy Recycle is not supported: use Retain or Delete")
+        }
+        _ => return Vec::new(),
+    };
+    vec![
+        Action::patch_status(&volume.reference, json!({"phase": "Failed", "message": message})),
+        Action::Record(Event::warning(&volume.reference, reason, message)),
+    ]
+}

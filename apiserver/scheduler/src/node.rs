@@ -1,0 +1,99 @@
+//! What scheduling needs of a Node.
+
+use std::collections::BTreeMap;
+
+use k8s_openapi::api::core::v1::{Node, Taint};
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
+use litek8s_podspec::{Labels, Resources, local_path};
+
+use crate::{Key, Kind, Reference};
+
+/// The condition that is `False` on a node whose agent runs no pods.
+const RUNTIME_READY: &str = "ContainerRuntimeReady";
+
+/// A Node.
+#[derive(Debug)]
+pub(crate) struct NodeInfo {
+    pub(crate) reference: Reference,
+    /// The Node with only its name and labels, for selectors.
+    pub(crate) identity: Node,
+    pub(crate) taints: Vec<Taint>,
+    pub(crate) unschedulable: bool,
+    pub(crate) lacks_runtime: bool,
+    pub(crate) allocatable: Resources,
+    /// Sizes in bytes, by each name of an image.
+    pub(crate) images: BTreeMap<String, i64>,
+    pub(crate) local_path: LocalPathState,
+}
+
+/// The annotations of [`local_path`] on a Node.
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) struct LocalPathState {
+    /// Where the node keeps volumes.
+    pub(crate) directory: Option<String>,
+    /// Paths to delete, by volume.
+    pub(crate) requests: BTreeMap<String, String>,
+    /// The node's answers, by volume.
+    pub(crate) answers: BTreeMap<String, String>,
+}
+
+impl NodeInfo {
+    pub(crate) fn new(key: &Key, node: Node) -> Self {
+        let reference = Reference::new(Kind::Node, key, &node.metadata);
+        let (spec, status) = (node.spec.unwrap_or_default(), node.status.unwrap_or_default());
+        let mut conditions = status.conditions.iter().flatten();
+        let images = status.images.into_iter().flatten().flat_map(|image| {
+            let size = image.size_bytes.unwrap_or(0).max(0);
+            image.names.into_iter().flatten().map(move |name| (name, size))
+        });
+        let metadata = ObjectMeta {
+            name: Some(key.name.to_string()),
+            labels: node.metadata.labels,
+            ..ObjectMeta::default()
+        };
+        Self {
+            reference,
+            identity: Node { metadata, spec: None, status: None },
+            taints: spec.taints.unwrap_or_default(),
+            unschedulable: spec.unschedulable == Some(true),
+            lacks_runtime: conditions.any(|it| it.type_ == RUNTIME_READY && it.status == "False"),
+            allocatable: Resources::from_list(status.allocatable.as_ref()),
+            images: images.collect(),
+            local_path: LocalPathState::new(&node.metadata.annotations.unwrap_or_default()),
+        }
+    }
+
+    pub(crate) fn name(&self) -> &str {
+        &self.reference.key.name
+    }
+
+    pub(crate) fn label(&self, key: &str) -> Option<&str> {
+        self.identity.metadata.labels.as_ref()?.get(key).map(String::as_str)
+    }
+
+    /// Whether every filter gives the same answer for both. It does after a heartbeat.
+    pub(crate) fn filters_alike(&self, other: &Self) -> bool {
+        self.identity == other.identity
+            && self.taints == other.taints
+            && self.unschedulable == other.unschedulable
+            && self.lacks_runtime == other.lacks_runtime
+            && self.allocatable == other.allocatable
+            && self.local_path.directory == other.local_path.directory
+    }
+}
+
+impl LocalPathState {
+    fn new(annotations: &Labels) -> Self {
+        let under = |prefix: &str| {
+            let all = annotations.iter();
+            all.filter_map(|(key, value)| Some((key.strip_prefix(prefix)?.to_owned(), value.clone())))
+                .collect()
+        };
+        let is_usable = |path: &&String| path.starts_with('/') && path.split('/').all(|part| part != "..");
+        Self {
+            directory: annotations.get(local_path::DIRECTORY).filter(is_usable).cloned(),
+            requests: under(local_path::DELETE_PREFIX),
+            answers: under(local_path::DELETED_PREFIX),
+        }
+    }
+}

@@ -1,0 +1,271 @@
+//! Claims, volumes and classes, and which volume suits which claim. The scheduler and the binder both match by this.
+
+use std::cmp::Reverse;
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use k8s_openapi::api::core::v1::{
+    NodeSelector, PersistentVolume, PersistentVolumeClaim, TopologySelectorTerm,
+};
+use k8s_openapi::api::storage::v1::StorageClass;
+use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::LabelSelector;
+use litek8s_podspec::{self as podspec, Labels, local_path, quantity};
+use serde_json::{Value, json};
+
+use crate::node::NodeInfo;
+use crate::object::non_empty;
+use crate::{Action, Key, Kind, LocalPath, Reference};
+
+/// On a claim, by the scheduler: the node for which to provision.
+pub(crate) const SELECTED_NODE: &str = "volume.kubernetes.io/selected-node";
+/// On a claim or a volume: the binding was not written by a user.
+pub(crate) const BOUND_BY_CONTROLLER: &str = "pv.kubernetes.io/bound-by-controller";
+/// On a class: `true` for the default. The second is the older name.
+pub(crate) const IS_DEFAULT: [&str; 2] =
+    ["storageclass.kubernetes.io/is-default-class", "storageclass.beta.kubernetes.io/is-default-class"];
+/// The annotation that named the class before `storageClassName`; it takes precedence.
+const LEGACY_CLASS: &str = "volume.beta.kubernetes.io/storage-class";
+
+/// A PersistentVolumeClaim.
+#[derive(Debug)]
+pub(crate) struct Claim {
+    pub(crate) reference: Reference,
+    pub(crate) annotations: Labels,
+    pub(crate) controller_uid: Option<String>,
+    pub(crate) terminating: bool,
+    /// `None` asks for the default class, an empty name for none.
+    pub(crate) class: Option<String>,
+    pub(crate) attributes_class: Option<String>,
+    pub(crate) volume: Option<String>,
+    pub(crate) size: Quantity,
+    pub(crate) access_modes: Vec<String>,
+    pub(crate) block: bool,
+    pub(crate) selector: Option<LabelSelector>,
+    pub(crate) has_data_source: bool,
+    pub(crate) phase: String,
+}
+
+impl Claim {
+    pub(crate) fn new(key: &Key, claim: PersistentVolumeClaim) -> Self {
+        let reference = Reference::new(Kind::PersistentVolumeClaim, key, &claim.metadata);
+        let (metadata, spec) = (claim.metadata, claim.spec.unwrap_or_default());
+        let annotations = metadata.annotations.unwrap_or_default();
+        let mut owners = metadata.owner_references.into_iter().flatten();
+        Self {
+            reference,
+            controller_uid: owners.find(|owner| owner.controller == Some(true)).map(|owner| owner.uid),
+            terminating: metadata.deletion_timestamp.is_some(),
+            class: annotations.get(LEGACY_CLASS).cloned().or(spec.storage_class_name),
+            attributes_class: non_empty(spec.volume_attributes_class_name),
+            volume: non_empty(spec.volume_name),
+            size: spec.resources.and_then(|it| it.requests?.remove("storage")).unwrap_or_default(),
+            access_modes: spec.access_modes.unwrap_or_default(),
+            block: spec.volume_mode.as_deref() == Some("Block"),
+            selector: spec.selector,
+            has_data_source: spec.data_source.is_some() || spec.data_source_ref.is_some(),
+            phase: claim.status.and_then(|status| status.phase).unwrap_or_default(),
+            annotations,
+        }
+    }
+
+    pub(crate) fn class_name(&self) -> &str {
+        self.class.as_deref().unwrap_or_default()
+    }
+
+    pub(crate) fn selected_node(&self) -> Option<&str> {
+        self.annotations.get(SELECTED_NODE).map(String::as_str)
+    }
+
+    /// The `claimRef` of a volume that is bound to this claim.
+    pub(crate) fn as_claim_ref(&self) -> Value {
+        let Reference { key, uid, resource_version, .. } = &self.reference;
+        json!({
+            "apiVersion": "v1", "kind": "PersistentVolumeClaim", "namespace": &*key.namespace, "name": &*key.name,
+            "uid": uid, "resourceVersion": resource_version,
+        })
+    }
+}
+
+/// A PersistentVolume.
+#[derive(Debug)]
+pub(crate) struct Volume {
+    pub(crate) reference: Reference,
+    labels: Labels,
+    pub(crate) annotations: Labels,
+    pub(crate) finalizers: Vec<String>,
+    pub(crate) terminating: bool,
+    class: String,
+    pub(crate) attributes_class: Option<String>,
+    pub(crate) size: Quantity,
+    pub(crate) access_modes: Vec<String>,
+    block: bool,
+    /// The claim that it is bound to, or reserved for if `claim_uid` is `None`.
+    pub(crate) claim: Option<Key>,
+    pub(crate) claim_uid: Option<String>,
+    node_affinity: Option<NodeSelector>,
+    pub(crate) reclaim_policy: String,
+    /// `spec.local.path`.
+    pub(crate) path: Option<String>,
+    pub(crate) is_csi: bool,
+    pub(crate) phase: String,
+}
+
+impl Volume {
+    pub(crate) fn new(key: &Key, volume: PersistentVolume) -> Self {
+        let reference = Reference::new(Kind::PersistentVolume, key, &volume.metadata);
+        let (metadata, spec) = (volume.metadata, volume.spec.unwrap_or_default());
+        let annotations = metadata.annotations.unwrap_or_default();
+        let claim = spec.claim_ref.as_ref().map(|claim| {
+            Key::new(
+                claim.namespace.as_deref().unwrap_or_default(),
+                claim.name.as_deref().unwrap_or_default(),
+            )
+        });
+        Self {
+            reference,
+            labels: metadata.labels.unwrap_or_default(),
+            finalizers: metadata.finalizers.unwrap_or_default(),
+            terminating: metadata.deletion_timestamp.is_some(),
+            class: annotations.get(LEGACY_CLASS).cloned().or(spec.storage_class_name).unwrap_or_default(),
+            attributes_class: non_empty(spec.volume_attributes_class_name),
+            size: spec.capacity.and_then(|mut capacity| capacity.remove("storage")).unwrap_or_default(),
+            access_modes: spec.access_modes.unwrap_or_default(),
+            block: spec.volume_mode.as_deref() == Some("Block"),
+            claim,
+            claim_uid: non_empty(spec.claim_ref.and_then(|claim| claim.uid)),
+            node_affinity: spec.node_affinity.and_then(|affinity| affinity.required),
+            reclaim_policy: spec.persistent_volume_reclaim_policy.unwrap_or_default(),
+            path: spec.local.map(|local| local.path),
+            is_csi: spec.csi.is_some(),
+            phase: volume.status.and_then(|status| status.phase).unwrap_or_default(),
+            annotations,
+        }
+    }
+
+    pub(crate) fn name(&self) -> &str {
+        &self.reference.key.name
+    }
+
+    pub(crate) fn is_reachable_from(&self, node: &NodeInfo) -> bool {
+        self.node_affinity.as_ref().is_none_or(|it| podspec::matches_node_selector(it, &node.identity))
+    }
+
+    /// Whether it is reserved for this claim, or bound to it.
+    pub(crate) fn refers_to(&self, claim: &Claim) -> bool {
+        self.claim.as_ref() == Some(&claim.reference.key)
+            && self.claim_uid.as_ref().is_none_or(|uid| *uid == claim.reference.uid)
+    }
+
+    /// Why it cannot serve a claim. Its class does not matter if it is reserved for the claim.
+    pub(crate) fn mismatch(&self, claim: &Claim) -> Option<&'static str> {
+        let objections = [
+            (self.terminating, "the volume is marked for deletion"),
+            (quantity::units(&self.size) < quantity::units(&claim.size), "requested PV is too small"),
+            (self.class != claim.class_name() && !self.refers_to(claim), "storageClassName does not match"),
+            (self.attributes_class != claim.attributes_class, "volumeAttributesClassName does not match"),
+            (self.block != claim.block, "incompatible volumeMode"),
+            (claim.access_modes.iter().any(|it| !self.access_modes.contains(it)), "incompatible accessMode"),
+        ];
+        objections.into_iter().find_map(|(applies, reason)| applies.then_some(reason))
+    }
+
+    /// The first half of a binding. The binder then writes the volume's name into the claim.
+    pub(crate) fn bind_to(&self, claim: &Claim) -> Action {
+        let mut patch = json!({"spec": {"claimRef": claim.as_claim_ref()}});
+        if self.claim.is_none() {
+            patch["metadata"] = json!({"annotations": {BOUND_BY_CONTROLLER: "yes"}});
+        }
+        Action::patch(&self.reference, patch)
+    }
+}
+
+/// A StorageClass.
+#[derive(Debug)]
+pub(crate) struct Class {
+    pub(crate) provisioner: String,
+    pub(crate) reclaim_policy: String,
+    pub(crate) waits_for_consumer: bool,
+    pub(crate) mount_options: Option<Vec<String>>,
+    allowed_topologies: Vec<TopologySelectorTerm>,
+    is_default: bool,
+    creation_time: i64,
+}
+
+impl Class {
+    pub(crate) fn new(class: StorageClass) -> Self {
+        let annotations = class.metadata.annotations.unwrap_or_default();
+        Self {
+            provisioner: class.provisioner,
+            reclaim_policy: class.reclaim_policy.unwrap_or_else(|| "Delete".to_owned()),
+            waits_for_consumer: class.volume_binding_mode.as_deref() == Some("WaitForFirstConsumer"),
+            mount_options: class.mount_options,
+            allowed_topologies: class.allowed_topologies.unwrap_or_default(),
+            is_default: IS_DEFAULT.iter().any(|key| annotations.get(*key).is_some_and(|it| it == "true")),
+            creation_time: class.metadata.creation_timestamp.map_or(0, |time| time.0.as_second()),
+        }
+    }
+
+    /// Whether anybody provisions its volumes.
+    pub(crate) fn provisions(&self) -> bool {
+        self.provisioner != "kubernetes.io/no-provisioner"
+    }
+
+    pub(crate) fn allows(&self, node: &NodeInfo) -> bool {
+        let holds = |term: &TopologySelectorTerm| {
+            let mut labels = term.match_label_expressions.iter().flatten();
+            labels.all(|it| node.label(&it.key).is_some_and(|value| it.values.iter().any(|one| one == value)))
+        };
+        self.allowed_topologies.is_empty() || self.allowed_topologies.iter().any(holds)
+    }
+}
+
+/// All claims, volumes and classes.
+#[derive(Debug, Default)]
+pub(crate) struct Storage {
+    pub(crate) local_path: LocalPath,
+    pub(crate) claims: BTreeMap<Key, Arc<Claim>>,
+    pub(crate) volumes: BTreeMap<Arc<str>, Arc<Volume>>,
+    pub(crate) classes: BTreeMap<Arc<str>, Arc<Class>>,
+    /// Volumes whose `claimRef` the scheduler is writing, with the claim and the pod for which it does.
+    pub(crate) assumed: BTreeMap<Arc<str>, (Key, Key)>,
+}
+
+impl Storage {
+    pub(crate) fn class_of(&self, claim: &Claim) -> Option<&Class> {
+        self.classes.get(claim.class_name()).map(|class| &**class)
+    }
+
+    /// The default class; of several the newest, then the first by name.
+    pub(crate) fn default_class(&self) -> Option<&str> {
+        let defaults = self.classes.iter().filter(|(_, class)| class.is_default);
+        defaults.min_by_key(|(_, class)| Reverse(class.creation_time)).map(|(name, _)| &**name)
+    }
+
+    /// Whether the binder provisions the volumes of a class.
+    pub(crate) fn is_built_in(&self, class: &Class) -> bool {
+        self.local_path == LocalPath::BuiltIn && class.provisioner == local_path::PROVISIONER
+    }
+
+    /// The volume that is reserved for a claim and can serve it.
+    pub(crate) fn reserved_for(&self, claim: &Claim) -> Option<&Volume> {
+        let is_assumed =
+            |it: &Volume| self.assumed.get(it.name()).is_some_and(|to| to.0 == claim.reference.key);
+        let mut volumes = self.volumes.values().map(|volume| &**volume);
+        volumes.find(|it| (it.refers_to(claim) || is_assumed(it)) && it.mismatch(claim).is_none())
+    }
+
+    /// The free volumes that can serve a claim: those with the fewest access modes first, then the smallest.
+    pub(crate) fn available_for(&self, claim: &Claim) -> Vec<&Volume> {
+        let suits = |volume: &&Volume| {
+            volume.claim.is_none()
+                && volume.phase == "Available"
+                && !self.assumed.contains_key(volume.name())
+                && volume.mismatch(claim).is_none()
+                && claim.selector.as_ref().is_none_or(|it| podspec::matches_labels(it, &volume.labels))
+        };
+        let mut volumes: Vec<&Volume> = self.volumes.values().map(|volume| &**volume).filter(suits).collect();
+        volumes.sort_by_cached_key(|volume| (volume.access_modes.len(), quantity::units(&volume.size)));
+        volumes
+    }
+}
