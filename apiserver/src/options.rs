@@ -90,6 +90,12 @@ pub struct Options {
     /// Network for the addresses of pods; for dual stack one of each family, separated by a comma.
     #[arg(long, value_name = "CIDR", default_value = "10.42.0.0/16", value_delimiter = ',')]
     pub cluster_cidr: Vec<IpNet>,
+    /// Assign no pods to nodes, because kube-scheduler or another scheduler does; the same on all servers.
+    #[arg(long)]
+    pub disable_scheduler: bool,
+    /// Do not create the StorageClass local-path or provision its volumes; the same on all servers.
+    #[arg(long)]
+    pub disable_local_storage: bool,
     /// The largest object that is accepted, in bytes of JSON; the default is that of kube-apiserver with etcd.
     #[arg(long, value_name = "BYTES", default_value_t = 1_572_864,
         value_parser = clap::value_parser!(u32).range(65_536..=67_108_864))]

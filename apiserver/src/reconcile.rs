@@ -31,7 +31,6 @@ mod pod;
 mod pod_garbage;
 mod protection;
 mod read;
-mod record;
 mod related;
 mod replica_set;
 mod resource_quota;
@@ -44,7 +43,7 @@ mod subject;
 mod taint_eviction;
 mod template;
 
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures::StreamExt;
@@ -55,12 +54,12 @@ use litek8s_store::{Object, View};
 use tokio_util::sync::CancellationToken;
 
 use crate::api::Api;
+use crate::events::EventWriter;
 use crate::registry::Table;
 use act::{Actor, Ending};
 use action::Failed;
 use agenda::Agenda;
 use facts::{Facts, decide};
-use record::Recorder;
 use subject::Subject;
 
 /// How many subjects are worked on concurrently.
@@ -107,7 +106,7 @@ struct Controllers {
     term: u64,
     agenda: Agenda,
     rounds: FuturesUnordered<BoxFuture<'static, Round>>,
-    recorder: Arc<Mutex<Recorder>>,
+    recorder: Arc<EventWriter>,
 }
 
 impl Controllers {

@@ -205,6 +205,7 @@ impl Server {
             health: stack.health.clone(),
             access_url: identities.loopback_url().to_owned(),
             on_leader,
+            scheduling: crate::scheduler::Settings::new(&options),
         };
         background.spawn(lead.run(stop.clone()));
         let upkeep = Upkeep {

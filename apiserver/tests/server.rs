@@ -37,6 +37,8 @@ mod node_rights;
 mod protobuf;
 #[path = "server/restart.rs"]
 mod restart;
+#[path = "server/scheduling.rs"]
+mod scheduling;
 #[path = "server/servers.rs"]
 mod servers;
 #[path = "server/storage.rs"]

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use http::HeaderMap;
 use litek8s_machinery::status::Status;
-use litek8s_store::Object;
+use litek8s_store::{Object, ObjectKey};
 use serde_json::Value;
 
 use super::create::create_object;
@@ -14,7 +14,7 @@ use super::delete_options::{DeleteOptions, Preconditions};
 use super::options::{FieldValidation, WriteOptions};
 use super::update::{Proposal, change};
 use super::write::{Writing, Written};
-use super::{Call, input, metadata};
+use super::{Call, input, metadata, pod_subresources};
 use crate::api::Api;
 use crate::registry::Served;
 use crate::request::{Annotations, RequestContext, RequestInfo, UserInfo, Warnings};
@@ -59,6 +59,32 @@ impl Internal<'_> {
         let call = self.call(served, &ctx);
         let proposal = |_: Option<&Value>| Ok(Proposal { object: object.clone(), owned: false });
         change(&self.writing(&call), false, proposal).await.map(drop)
+    }
+
+    /// Replaces an object, or its `subresource`, by what `edit` makes of its present state.
+    pub(crate) async fn edit(
+        &self,
+        served: &Arc<Served>,
+        key: &ObjectKey,
+        subresource: &str,
+        edit: impl Fn(&Value) -> Result<Value, Failure>,
+    ) -> Result<(), Failure> {
+        let mut ctx = self.context(served, "patch", subresource, &Value::Null);
+        ctx.info.namespace = key.namespace.to_string();
+        ctx.info.name = key.name.to_string();
+        let call = self.call(served, &ctx);
+        let proposal = |current: Option<&Value>| {
+            let mut object = edit(current.ok_or_else(|| call.not_found())?)?;
+            settle(served, &mut object)?;
+            Ok(Proposal { object, owned: false })
+        };
+        change(&self.writing(&call), false, proposal).await.map(drop)
+    }
+
+    /// Assigns the pod that a Binding names to its node.
+    pub(crate) async fn bind(&self, pods: &Arc<Served>, binding: &Value) -> Result<(), Failure> {
+        let ctx = self.context(pods, "create", "binding", binding);
+        pod_subresources::bind(&self.call(pods, &ctx), &binding.to_string().into()).await.map(drop)
     }
 
     /// Deletes the object with the uid of `object`; `at_once` skips the grace period.

@@ -1,21 +1,19 @@
 //! Executes the actions of a decision through the API's own verbs, with admission and validation, bound to the leader's
 //! term.
 
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 use futures::StreamExt;
 use litek8s_machinery::status::{Reason, Status};
 use litek8s_store::Object;
-use serde_json::{Value, json};
 
 use super::action::{Action, Failed, Note};
 use super::kind::Kind;
-use super::read;
-use super::record::{Happening, Recorder};
 use super::subject::Subject;
 use crate::api::Api;
 use crate::endpoints::internal::Internal;
 use crate::endpoints::metadata;
+use crate::events::{EventWriter, NewEvent};
 use crate::registry::Served;
 use crate::request::{AUTHENTICATED, UserInfo};
 
@@ -42,7 +40,7 @@ pub(super) struct Actor {
     term: u64,
     subject: Subject,
     object: Option<Arc<Object>>,
-    recorder: Arc<Mutex<Recorder>>,
+    recorder: Arc<EventWriter>,
 }
 
 impl Actor {
@@ -52,7 +50,7 @@ impl Actor {
         term: u64,
         subject: &Subject,
         object: Option<Arc<Object>>,
-        recorder: Arc<Mutex<Recorder>>,
+        recorder: Arc<EventWriter>,
     ) -> Self {
         let account = subject.duty.account();
         let groups = ["system:serviceaccounts", "system:serviceaccounts:kube-system", AUTHENTICATED];
@@ -154,49 +152,12 @@ impl Actor {
 
     /// Records an Event about the subject, or increments the count of an existing one. Failures are ignored.
     async fn event(&self, ty: &str, reason: &str, message: &str) {
-        let (Some(about), Some(served)) = (&self.object, self.served(Kind::Event)) else { return };
-        let now = self.api.clock.now();
-        let happening =
-            Happening { account: self.subject.duty.account(), uid: &about.meta.uid, ty, reason, message };
-        let told = self.recorder.lock().unwrap_or_else(PoisonError::into_inner).correlate(&happening, now);
-        let Some(told) = told else { return };
-        let namespace = if about.key.namespace.is_empty() { "default" } else { &*about.key.namespace };
-        let name = format!("{}.{:016x}", about.key.name, told.id);
+        let Some(about) = &self.object else { return };
+        let (component, kind) = (self.subject.duty.account(), self.subject.duty.kind());
+        let api_version = &kind.api_version();
+        let new = NewEvent { component, api_version, kind: kind.name(), type_: ty, reason, message };
         let internal = Internal { api: &self.api, user: &self.user, manager: MANAGER, term: self.term };
-        let view = self.api.replica.view();
-        let known = view.get(&Kind::Event.key(namespace, &name)).and_then(|object| read::value(object));
-        let now = metadata::time(now);
-        let written = match known {
-            Some(mut event) => {
-                event["count"] = json!(event["count"].as_i64().unwrap_or(1) + 1);
-                event["lastTimestamp"] = json!(now);
-                event["message"] = json!(told.message);
-                internal.update(&served, "", event).await
-            }
-            None => {
-                let mut event = self.first_event(about, &happening, &now);
-                event["metadata"] = json!({"namespace": namespace, "name": name});
-                event["message"] = json!(told.message);
-                internal.create(&served, event).await.map(drop)
-            }
-        };
-        if let Err(status) = written {
-            tracing::debug!(message = status.message, "an event was not written");
-        }
-    }
-
-    /// The content of an Event that did not occur before, without its name.
-    fn first_event(&self, about: &Object, happening: &Happening<'_>, now: &str) -> Value {
-        let (kind, account) = (self.subject.duty.kind(), happening.account);
-        json!({
-            "involvedObject": {
-                "apiVersion": kind.api_version(), "kind": kind.name(), "namespace": &*about.key.namespace,
-                "name": &*about.key.name, "uid": about.meta.uid, "resourceVersion": about.revision.to_string(),
-            },
-            "type": happening.ty, "reason": happening.reason, "count": 1,
-            "firstTimestamp": now, "lastTimestamp": now,
-            "source": {"component": account}, "reportingComponent": account,
-        })
+        self.recorder.record(&internal, about, new).await;
     }
 }
 

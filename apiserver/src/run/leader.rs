@@ -1,6 +1,6 @@
-//! The work that only the leader does, bound to its term: initial objects, lifecycles, reconcilers, aggregation,
-//! certificates and the suite's controllers. When the term ends, all of it is cancelled, and its late writes are
-//! refused by the store.
+//! The work that only the leader does, bound to its term: initial objects, lifecycles, reconcilers, scheduling,
+//! aggregation, certificates and the suite's controllers. When the term ends, all of it is cancelled, and its late writes
+//! are refused by the store.
 
 use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
@@ -17,7 +17,8 @@ use crate::api::Api;
 use crate::authentication::InProcess;
 use crate::health::Health;
 use crate::{
-    aggregation, authorization, bootstrap, certificates, flow_control, lifecycle, reconcile, servers,
+    aggregation, authorization, bootstrap, certificates, flow_control, lifecycle, reconcile, scheduler,
+    servers,
 };
 
 /// Delay before the initial objects are tried again.
@@ -54,6 +55,7 @@ pub(super) struct Leader {
     pub(super) health: Arc<Health>,
     pub(super) access_url: String,
     pub(super) on_leader: Option<OnLeader>,
+    pub(super) scheduling: scheduler::Settings,
 }
 
 impl Leader {
@@ -92,9 +94,14 @@ impl Leader {
         }
         self.health.set_bootstrapped();
         let tasks = TaskTracker::new();
-        let work =
-            Term { api: self.api.clone(), authority: self.authority.clone(), term, over: over.clone() };
-        for (name, part) in PARTS {
+        let work = Term {
+            api: self.api.clone(),
+            authority: self.authority.clone(),
+            scheduling: self.scheduling,
+            term,
+            over: over.clone(),
+        };
+        for &(name, part) in PARTS {
             let work = work.clone();
             tasks.spawn(supervised(name, over.clone(), move || part(work.clone()).map(Ok)));
         }
@@ -119,6 +126,7 @@ impl Leader {
 struct Term {
     api: Arc<Api>,
     authority: Arc<Authority>,
+    scheduling: scheduler::Settings,
     term: u64,
     over: CancellationToken,
 }
@@ -127,12 +135,13 @@ struct Term {
 type Part = fn(Term) -> BoxFuture<'static, ()>;
 
 /// The tasks of every term, with their names in the logs. If one fails, the others continue.
-const PARTS: [(&str, Part); 10] = [
+const PARTS: &[(&str, Part)] = &[
     ("cluster-role-aggregation", |t| {
         Box::pin(authorization::aggregate_cluster_roles(t.api.replica.clone(), t.term, t.over))
     }),
     ("lifecycle", |t| Box::pin(lifecycle::run(t.api, t.term, t.over))),
     ("reconcile", |t| Box::pin(reconcile::run(t.api, t.term, t.over))),
+    ("scheduler", |t| Box::pin(scheduler::run(t.api, t.scheduling, t.term, t.over))),
     ("servers", |t| Box::pin(servers::publish(t.api, t.term, t.over))),
     ("server-nodes", |t| Box::pin(servers::label_nodes(t.api, t.term, t.over))),
     ("members", |t| Box::pin(servers::converge(t.api, t.term, t.over))),

@@ -1,6 +1,7 @@
 //! Pods: their initial phase, their QoS class, which changes are allowed, and the grace period of their deletion.
 
 mod change;
+mod label_keys;
 mod resize;
 
 use litek8s_machinery::field::FieldError;
@@ -25,6 +26,7 @@ impl Strategy for Pod {
 
     fn prepare_create(&self, _: &WriteContext<'_>, object: &mut Value) -> Result<(), Failure> {
         amount::default_pod_requests(metadata::object(object, "spec"));
+        label_keys::merge(object);
         let class = qos_class(&object["spec"]);
         object["status"] = json!({"phase": "Pending", "qosClass": class});
         if !list(&object["spec"], "schedulingGates").is_empty() {

@@ -92,7 +92,9 @@ async fn a_pod_can_be_relabelled_and_its_image_changed() {
     let server = Running::start().await;
     let admin = server.admin(true).await;
     let pods = "/api/v1/namespaces/default/pods";
-    let pod = json!({"metadata": {"name": "p"}, "spec": {"containers": [{"name": "c", "image": "i:1"}]}});
+    // No scheduler has this name, so none changes the pod between the requests.
+    let spec = json!({"schedulerName": "none", "containers": [{"name": "c", "image": "i:1"}]});
+    let pod = json!({"metadata": {"name": "p"}, "spec": spec});
     let mut made = admin.post(pods, &pod).await.json();
     assert!(made["spec"].as_object().unwrap().values().all(|value| !value.is_null()), "{made}");
     made["metadata"]["labels"] = json!({"a": "b"});

@@ -67,20 +67,16 @@ async fn what_is_stored_is_protected_while_it_is_used() {
     let volume = made(&admin, "/api/v1/persistentvolumes", volume).await;
     assert_eq!(volume["metadata"]["finalizers"], json!(["kubernetes.io/pv-protection"]));
     let path = "/api/v1/persistentvolumes/v";
-    let bound = json!({"status": {"phase": "Bound"}});
-    let patch = admin.with_content("application/merge-patch+json");
-    patch.send(http::Method::PATCH, &format!("{path}/status"), Some(&bound)).await;
+    let claim = made(&admin, CLAIMS, claim("c")).await;
+    assert_eq!(claim["metadata"]["finalizers"], json!(["kubernetes.io/pvc-protection"]));
+    admin.until(path, |volume| volume["status"]["phase"] == "Bound").await;
     admin.send(http::Method::DELETE, path, None).await;
     let kept = admin.get(path).await.json();
     assert!(kept["metadata"]["deletionTimestamp"].is_string(), "{kept:#}");
-    let released = json!({"status": {"phase": "Released"}});
-    patch.send(http::Method::PATCH, &format!("{path}/status"), Some(&released)).await;
-    admin.until(path, |found| found["code"] == 404).await;
 
-    let claim = made(&admin, CLAIMS, claim("c")).await;
-    assert_eq!(claim["metadata"]["finalizers"], json!(["kubernetes.io/pvc-protection"]));
     admin.send(http::Method::DELETE, &format!("{CLAIMS}/c"), None).await;
     admin.until(&format!("{CLAIMS}/c"), |found| found["code"] == 404).await;
+    admin.until(path, |found| found["code"] == 404).await;
     server.stop().await;
 }
 

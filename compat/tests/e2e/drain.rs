@@ -25,7 +25,7 @@ fn pods(kubectl: &Kubectl) -> Result<Vec<Value>> {
 
 /// A Deployment with two replicas, a DaemonSet, a pod without a controller, and one with local storage.
 fn workloads() -> String {
-    let spec = json!({"containers": [{"name": "c", "image": "i"}]});
+    let spec = json!({"schedulerName": "the-test", "containers": [{"name": "c", "image": "i"}]});
     let template = |app: &str| json!({"metadata": {"labels": {"app": app}}, "spec": spec});
     let selector = |app: &str| json!({"matchLabels": {"app": app}});
     let alone = |name: &str, more: Value| {
