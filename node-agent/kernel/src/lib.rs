@@ -39,7 +39,7 @@ pub use datagrams::{Datagram, Datagrams, Mark};
 pub use echo::Echo;
 pub use error::KernelError;
 pub use kernel::{Applied, Kernel};
-pub use links::{Link, Links};
+pub use links::{Link, Links, pod_link, pod_link_number};
 pub use monitor::{Monitor, Notice};
 pub use netns::Netns;
 pub use nft::{PortMapping, map_host_ports, masquerade_pods};

@@ -25,6 +25,8 @@ use rtnetlink::{
 use crate::rtnl::Rtnl;
 use crate::{KernelError, Netns};
 
+const POD_LINK: &str = "litek8s-";
+
 /// A network interface.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Link {
@@ -302,11 +304,13 @@ async fn switch_on(
     rtnl.change(RouteNetlinkMessage::SetLink(message), 0, what).await
 }
 
-/// Deletes a link.
+/// Deletes a link. A veth pair may be gone by itself meanwhile, with the namespace of its other end.
 pub(crate) async fn delete_link(rtnl: &Rtnl, name: &str) -> Result<(), KernelError> {
     let index = link_named(rtnl, name).await?.index;
     let message = LinkUnspec::new_with_index(index).build();
-    rtnl.change(RouteNetlinkMessage::DelLink(message), 0, || format!("link delete {name}")).await
+    rtnl.change(RouteNetlinkMessage::DelLink(message), 0, || format!("link delete {name}"))
+        .await
+        .map_err(|error| no_link(error, name))
 }
 
 pub(crate) async fn list_links(rtnl: &Rtnl) -> Result<Vec<Link>, KernelError> {
@@ -324,8 +328,40 @@ pub(crate) async fn list_links(rtnl: &Rtnl) -> Result<Vec<Link>, KernelError> {
 
 /// The link of that name.
 pub(crate) async fn link_named(rtnl: &Rtnl, name: &str) -> Result<Link, KernelError> {
-    let all = list_links(rtnl).await?;
-    all.into_iter().find(|link| link.name == name).ok_or_else(|| KernelError::NoLink(name.to_owned()))
+    let missing = || KernelError::NoLink(name.to_owned());
+    if name.is_empty() || name.len() >= libc::IFNAMSIZ {
+        return Err(missing());
+    }
+    let mut request = LinkMessage::default();
+    request.attributes.push(LinkAttribute::IfName(name.to_owned()));
+    let answer = rtnl.ask(RouteNetlinkMessage::GetLink(request), || format!("link show {name}")).await;
+    match answer.map_err(|error| no_link(error, name))? {
+        // The kernel also finds a link by an alternative name.
+        RouteNetlinkMessage::NewLink(message) => {
+            link_of(&message).filter(|link| link.name == name).ok_or_else(missing)
+        }
+        _ => Err(missing()),
+    }
+}
+
+/// [`KernelError::NoLink`] in place of the kernel's `ENODEV`.
+fn no_link(error: KernelError, name: &str) -> KernelError {
+    match error {
+        KernelError::Refused { source, .. } if source.raw_os_error() == Some(libc::ENODEV) => {
+            KernelError::NoLink(name.to_owned())
+        }
+        other => other,
+    }
+}
+
+/// The name of the node's end of the veth pair of the pod with this number.
+pub fn pod_link(number: u32) -> String {
+    format!("{POD_LINK}{number}")
+}
+
+/// The number in a name that [`pod_link`] has made.
+pub fn pod_link_number(name: &str) -> Option<u32> {
+    name.strip_prefix(POD_LINK)?.parse().ok()
 }
 
 /// The link-local IPv6 address of a link, unless it is still tentative.

@@ -9,7 +9,8 @@ use netlink_sys::{AsyncSocket, AsyncSocketExt, SocketAddr, TokioSocket};
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 
-use crate::wire::messages;
+use crate::links::pod_link_number;
+use crate::wire::{Attributes, messages};
 use crate::{KernelError, Netns};
 use litek8s_plan::PROTOCOL;
 
@@ -111,6 +112,7 @@ async fn watch(socket: TokioSocket, notices: mpsc::Sender<Notice>, read: fn(u16,
 
 fn route_notice(kind: u16, bytes: &[u8]) -> Option<Notice> {
     match kind {
+        16 | 17 if is_pod_link(bytes) => None,
         16 | 17 => Some(Notice::Link),
         20 | 21 => Some(Notice::Address),
         // Byte 5 of `struct rtmsg` is `rtm_protocol`.
@@ -119,6 +121,16 @@ fn route_notice(kind: u16, bytes: &[u8]) -> Option<Notice> {
         32 | 33 => Some(Notice::Rule),
         _ => None,
     }
+}
+
+/// Whether a link message is about a pod's port of the bridge. These come and go with every pod, and nothing that is
+/// observed depends on them. `IFLA_IFNAME` (3) follows the header and `struct ifinfomsg`, of 16 bytes each.
+fn is_pod_link(bytes: &[u8]) -> bool {
+    bytes
+        .get(32..)
+        .and_then(|attributes| Attributes(attributes).string(3))
+        .and_then(pod_link_number)
+        .is_some()
 }
 
 #[cfg(test)]

@@ -5,7 +5,8 @@ use std::net::IpAddr;
 
 use ipnet::{IpNet, Ipv4Net, Ipv6Net};
 use litek8s_kernel::{
-    KernelError, Links, Netns, PortMapping, forget_udp_flows, map_host_ports, masquerade_pods,
+    KernelError, Links, Netns, PortMapping, forget_udp_flows, map_host_ports, masquerade_pods, pod_link,
+    pod_link_number,
 };
 use litek8s_plan::mesh::{DEVICE, pod_side};
 
@@ -13,13 +14,11 @@ use super::BRIDGE;
 use super::book::Pod;
 use super::protocol::{Connected, End, Failure};
 
-/// The prefix of the node's end of each veth pair; the pod's number follows.
-const PREFIX: &str = "litek8s-";
 const IP_FORWARD: &str = "net/ipv4/ip_forward";
 
 /// The name of the node's end of a pod's veth pair.
 pub(super) fn host_end(pod: &Pod) -> String {
-    format!("{PREFIX}{}", pod.number)
+    pod_link(pod.number)
 }
 
 /// Manages links in the node's own network namespace.
@@ -138,6 +137,8 @@ impl Cables {
         if pod.given.iter().any(|given| given.address.addr().is_ipv6()) {
             inside.write_sysctl(&format!("net/ipv6/conf/{interface}/disable_ipv6"), "0")?;
         }
+        // A port of a bridge needs no address and no routes of its own. A kernel without IPv6 gives it none anyway.
+        let _ = self.netns.write_sysctl(&format!("net/ipv6/conf/{host}/disable_ipv6"), "1");
         self.links.attach(&host, BRIDGE).await?;
         self.links.set_hairpin(&host).await?;
         links.set_up("lo").await?;
@@ -178,9 +179,8 @@ impl Cables {
 
     /// Removes the veth pairs that belong to none of these pods.
     pub(super) async fn remove_strays(&self, pods: &[Pod]) -> Result<(), KernelError> {
-        let number = |name: &str| name.strip_prefix(PREFIX).and_then(|number| number.parse::<u32>().ok());
         for link in self.links.list().await? {
-            if number(&link.name).is_some_and(|number| pods.iter().all(|pod| pod.number != number)) {
+            if pod_link_number(&link.name).is_some_and(|number| pods.iter().all(|pod| pod.number != number)) {
                 self.remove(&link.name).await?;
             }
         }
