@@ -47,21 +47,21 @@ debian_packages() {
         have "$program" || missing+=("$package")
     done <<-'END'
 		buildah buildah
-		crun crun
 		faketime faketime
 		/usr/lib/cni/bridge containernetworking-plugins
 		node nodejs
 		npm npm
 		openssl openssl
-		runc runc
 		setpriv util-linux
 	END
     # Containers of the tests are made of it. Debian's other busybox has the same path, and needs libraries.
     [[ $1 != test && $1 != vm ]] || is_static /bin/busybox || missing+=(busybox-static)
-    # And boot a kernel of their own.
+    # And boot a kernel of their own, and run containers there too.
     [[ $1 != test && $1 != vm ]] || while read -r program package; do
         have "$program" || missing+=("$package")
     done <<-'END'
+		crun crun
+		runc runc
 		qemu-system-x86_64 qemu-system-x86
 		cpio cpio
 		depmod kmod

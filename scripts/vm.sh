@@ -11,8 +11,8 @@ export PATH="$PATH:/usr/sbin:/sbin"
 patience=900 # seconds from power on to the end
 # What the tests use; modules they need come along, and others are not loaded behind their backs.
 modules=(wireguard veth bridge br_netfilter tun nf_tables nf_conntrack nf_conntrack_netlink
-    nft_ct nft_chain_nat nft_nat nft_masq nft_reject_inet nft_fib_inet nft_objref)
-programs=(sh mount modprobe ip ping nft sysctl wg)
+    nft_ct nft_chain_nat nft_nat nft_masq nft_reject_inet nft_fib_inet nft_objref overlay)
+programs=(sh mount modprobe ip ping nft sysctl wg busybox crun runc)
 target=vm memory=1024 threads=2
 if [ "${1:-}" = --clusters ]; then
     shift

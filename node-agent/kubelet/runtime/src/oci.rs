@@ -94,11 +94,20 @@ pub(crate) fn config(spec: &ContainerSpec, placement: &Placement, host: &Host) -
             "cwd": format!("/{}", spec.cwd.trim_start_matches('/')),
             "capabilities": {"bounding": capabilities, "effective": capabilities, "permitted": capabilities},
             "noNewPrivileges": spec.no_new_privileges,
-            "oomScoreAdj": spec.oom_score_adj.max(placement.parent.min_oom_score_adj).min(1000),
+            "oomScoreAdj": oom_score_adj(spec.oom_score_adj, placement.parent.min_oom_score_adj),
         },
         "mounts": mounts::all(spec, &placement.shm)?,
         "linux": linux,
     }))
+}
+
+/// The score nearest to `wanted` that a child of a process with the score `inherited` can get.
+fn oom_score_adj(wanted: i32, inherited: i32) -> i32 {
+    match wanted.max(inherited).min(1000) {
+        // crun 1.8 takes 0 for "unchanged", which would shield the container like its supervisor.
+        0 if inherited < 0 => 1,
+        score => score,
+    }
 }
 
 /// The process of `config`, changed to run `command`.
@@ -182,6 +191,7 @@ mod tests {
     fn the_oom_score_is_clamped_to_what_the_parent_can_give() {
         let config = configure(ContainerSpec { oom_score_adj: -997, ..Default::default() }).unwrap();
         assert_eq!(config["process"]["oomScoreAdj"], 0);
+        assert_eq!([-997, 0, 1000].map(|wanted| oom_score_adj(wanted, -999)), [-997, 1, 1000]);
     }
 
     #[test]

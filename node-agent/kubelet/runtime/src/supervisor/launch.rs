@@ -32,6 +32,7 @@ pub(super) struct Launch {
     /// `None` once it was killed.
     pub(super) deadline: Option<Instant>,
     files: CallFiles,
+    _log: ShortPath,
     /// Where the runtime sends the master of a terminal.
     console: Option<(OwnedFd, ShortPath)>,
     stdio: [OwnedFd; 3],
@@ -85,8 +86,10 @@ impl Launch {
         command: Vec<OsString>,
         tty: bool,
     ) -> io::Result<Self> {
+        // crun takes what comes before a colon for the type of the log.
+        let log = ShortPath::of(&files.path("log"))?;
         let mut arguments =
-            vec!["--log".into(), files.path("log").into(), "--log-format".into(), "json".into()];
+            vec!["--log".into(), log.path.clone().into(), "--log-format".into(), "json".into()];
         arguments.extend(command);
         arguments.extend(["--detach".into(), "--pid-file".into(), files.path("pid").into()]);
         let socket = files.path("sock");
@@ -103,7 +106,7 @@ impl Launch {
         let stdio = [our_in, our_out, our_err];
         stdio.iter().try_for_each(|fd| rustix::io::ioctl_fionbio(fd, true))?;
         let pid = spawn(setup, arguments, &[its_in, its_out, its_err])?;
-        Ok(Self { pid, deadline: Some(Instant::now() + TIMEOUT), files, console, stdio })
+        Ok(Self { pid, deadline: Some(Instant::now() + TIMEOUT), files, _log: log, console, stdio })
     }
 
     /// The process that the runtime left behind when it exited with `code`, or its error message.

@@ -9,7 +9,7 @@ use std::time::Instant;
 use nix::sys::signalfd::SignalFd;
 use rustix::event::{PollFd, PollFlags};
 use rustix::net::SocketType;
-use rustix::process::{Pid, Signal, getpid, kill_process, kill_process_group};
+use rustix::process::{Pid, Signal, getpgid, getpid, kill_process, kill_process_group};
 
 use super::container::Container;
 use super::launch::Launch;
@@ -180,8 +180,10 @@ impl Supervisor {
     }
 }
 
-/// Kills a command with its children. The OCI runtime has made it the leader of a process group.
+/// Kills a command with its children. The OCI runtime has put it in a new process group, which crun's does not lead.
 pub(super) fn kill_command(pid: Pid) {
-    let _ = kill_process_group(pid, Signal::KILL);
+    if let Some(group) = getpgid(Some(pid)).ok().filter(|group| *group != getpid()) {
+        let _ = kill_process_group(group, Signal::KILL);
+    }
     let _ = kill_process(pid, Signal::KILL);
 }

@@ -1,0 +1,34 @@
+//! Real containers on crun and on runc. Needs root, both runtimes and a static busybox.
+
+#![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
+
+mod confinement;
+mod failures;
+mod harness;
+mod limits;
+mod node;
+mod running;
+mod streams;
+
+use std::process::ExitCode;
+
+fn main() -> ExitCode {
+    harness::main(&[
+        harness::on_both!(running::a_container_runs_and_leaves_nothing),
+        harness::on_both!(running::a_start_that_fails_says_why_and_leaves_nothing),
+        harness::on_both!(running::a_shared_pid_namespace_has_a_harmless_first_process),
+        harness::on_both!(confinement::a_container_has_the_rights_it_was_given),
+        harness::on_both!(confinement::mounts_propagate_as_asked),
+        harness::on_both!(limits::limits_hold_and_change_in_place),
+        harness::on_both!(limits::a_fork_bomb_harms_no_other_pod),
+        harness::on_both!(streams::exec_has_streams_a_terminal_and_an_exit_code),
+        harness::on_both!(streams::attach_and_connect_reach_the_main_process),
+        harness::on_crun!(streams::a_flood_is_followed_across_rotations_and_bounded),
+        harness::on_crun!(streams::a_full_disk_blocks_no_container),
+        harness::on_crun!(failures::containers_outlive_the_agent_and_its_upgrade),
+        harness::on_crun!(failures::a_dead_supervisor_takes_only_its_pod),
+        harness::on_crun!(failures::sandboxes_of_another_boot_are_cleared_away),
+        harness::on_crun!(failures::a_stopped_service_gives_containers_their_grace_period),
+        harness::on_crun!(failures::the_self_test_passes_over_a_broken_runtime),
+    ])
+}

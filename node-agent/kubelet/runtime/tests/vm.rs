@@ -1,0 +1,17 @@
+//! The tests that depend on the version of cgroups, for the virtual machine, which has version 2.
+
+#![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
+#![expect(dead_code, unused_macros, unused_imports, reason = "the modules are shared with more tests")]
+
+#[path = "containers/harness.rs"]
+mod harness;
+#[path = "containers/limits.rs"]
+mod limits;
+#[path = "containers/node.rs"]
+mod node;
+
+use std::process::ExitCode;
+
+fn main() -> ExitCode {
+    harness::main(&[harness::on_both!(limits::limits_hold_and_change_in_place)])
+}
