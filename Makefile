@@ -30,8 +30,8 @@ e2e: ## Build the binary and run the end-to-end tests whose name contains T (roo
 		cargo nextest run --locked -p litek8s-features -p litek8s-compat --test e2e $(T)
 
 .PHONY: test-long
-test-long: ## Every test with the default timers, then more seeds, more servers and the clusters in the virtual machine
-	@LITEK8S_TEST_DEFAULT_TIMERS=1 scripts/test.sh
+test-long: ## Every test, then more seeds, more servers and the clusters in the virtual machine
+	@scripts/test.sh
 	@cargo test --quiet --locked --workspace --doc
 	@$(MAKE) --no-print-directory sim sim-mesh nemesis soak test-vm STEPS=$(or $(STEPS),600)
 

@@ -10,7 +10,9 @@ use crate::admission::Admission;
 use crate::aggregation::Aggregation;
 use crate::authorization::Authorizer;
 use crate::metrics::ApiMetrics;
+use crate::options::ControllerTimers;
 use crate::registry::Registry;
+use crate::resource_metrics::Summaries;
 use crate::servers::{Live, Shared};
 use crate::service_account::Issuer;
 use crate::streams::{Dialer, Streams};
@@ -65,6 +67,10 @@ pub struct Api {
     pub streams: Streams,
     /// Connects to webhooks and aggregated servers.
     pub(crate) dialer: Dialer,
+    /// What nodes recently said about their use of CPU and memory.
+    pub(crate) summaries: Summaries,
+    /// The timers of the built-in controllers.
+    pub(crate) timers: ControllerTimers,
     /// Cancelled when the server drains; watches and other streams then end.
     pub shutdown: CancellationToken,
 }

@@ -43,7 +43,7 @@ use crate::response::{self, BoxError, Failure, Offer, Output, Response};
 
 pub(crate) use create::random_name;
 pub(crate) use input::{from_yaml, refine};
-pub(crate) use options::WriteOptions;
+pub(crate) use options::{WriteOptions, include_object};
 pub(crate) use reads::{newest, too_old};
 pub(crate) use selection::Selection;
 pub(crate) use write::Writing;

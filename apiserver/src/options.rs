@@ -128,6 +128,24 @@ pub struct Options {
     /// Seconds that running requests get to finish when the server stops.
     #[arg(long, value_name = "SECONDS", default_value_t = 10)]
     pub shutdown_grace: u64,
+    /// The timers of the built-in controllers.
+    #[command(flatten)]
+    pub timers: ControllerTimers,
+}
+
+/// Timers with the names of kube-controller-manager's flags. Those of the leader apply.
+#[derive(Debug, Clone, Copy, clap::Args)]
+#[cfg_attr(test, derive(Default))]
+pub struct ControllerTimers {
+    /// How long a node may be silent before it counts as unreachable. Nodes report every 10s.
+    #[arg(long, value_name = "DURATION", default_value = "40s", value_parser = node_grace)]
+    pub(crate) node_monitor_grace_period: Duration,
+    /// How often each HorizontalPodAutoscaler is compared with its metrics.
+    #[arg(long, value_name = "DURATION", default_value = "15s", value_parser = sync_period)]
+    pub(crate) horizontal_pod_autoscaler_sync_period: Duration,
+    /// How long usage must stay low before an autoscaler scales down, unless its behavior says otherwise.
+    #[arg(long, value_name = "DURATION", default_value = "5m", value_parser = stabilization)]
+    pub(crate) horizontal_pod_autoscaler_downscale_stabilization: Duration,
 }
 
 /// The flag from which all timers of Raft follow.
@@ -196,6 +214,27 @@ fn interval(text: &str) -> Result<Duration, String> {
     duration.ok_or_else(|| format!("at least {} s are needed", SHORTEST.as_secs()))
 }
 
+/// Below two heartbeats, one that is lost would make a healthy node unreachable.
+fn node_grace(text: &str) -> Result<Duration, String> {
+    timer(text, 20)
+}
+
+fn sync_period(text: &str) -> Result<Duration, String> {
+    timer(text, 1)
+}
+
+fn stabilization(text: &str) -> Result<Duration, String> {
+    timer(text, 0)
+}
+
+/// Parses a duration of at least so many seconds, and of at most an hour.
+fn timer(text: &str, shortest: u64) -> Result<Duration, String> {
+    let duration: jiff::SignedDuration = text.parse().map_err(|error| format!("{error}"))?;
+    let range = Duration::from_secs(shortest)..=Duration::from_secs(3600);
+    let duration = Duration::try_from(duration).ok().filter(|duration| range.contains(duration));
+    duration.ok_or_else(|| format!("expected {shortest}s to 1h"))
+}
+
 /// The given name of the server, or the machine's host name.
 pub(crate) fn server_name(given: Option<&str>) -> String {
     given.map(str::to_owned).unwrap_or_else(|| {
@@ -210,6 +249,21 @@ mod tests {
     use clap::{Args, FromArgMatches};
 
     use super::Options;
+
+    #[test]
+    fn the_timers_of_controllers_have_defaults_and_limits() {
+        let parse = |line: &str| {
+            let command = Options::augment_args(clap::Command::new("apiserver"));
+            let matches = command.try_get_matches_from(line.split(' ')).ok()?;
+            Some(Options::from_arg_matches(&matches).unwrap().timers.node_monitor_grace_period.as_secs())
+        };
+        assert_eq!(parse("apiserver"), Some(40));
+        for (text, seconds) in
+            [("1m30s", Some(90)), ("19s", None), ("61m", None), ("-30s", None), ("40", None)]
+        {
+            assert_eq!(parse(&format!("apiserver --node-monitor-grace-period={text}")), seconds, "{text}");
+        }
+    }
 
     #[test]
     fn the_api_is_advertised_at_the_public_address_and_raft_at_the_private_one() {

@@ -49,7 +49,7 @@ use std::time::Duration;
 use futures::StreamExt;
 use futures::future::BoxFuture;
 use futures::stream::FuturesUnordered;
-use jiff::Timestamp;
+use jiff::{SignedDuration, Timestamp};
 use litek8s_store::{Object, View};
 use tokio_util::sync::CancellationToken;
 
@@ -147,8 +147,9 @@ impl Controllers {
         now: Timestamp,
         failed: Option<&'a Failed>,
     ) -> Facts<'a> {
-        let Api { ca, issuer, .. } = &*self.api;
-        Facts { view, table, ca, issuer, index: &self.agenda.index, now, failed }
+        let Api { ca, issuer, timers, .. } = &*self.api;
+        let node_grace = timers.node_monitor_grace_period.try_into().unwrap_or(SignedDuration::MAX);
+        Facts { view, table, ca, issuer, index: &self.agenda.index, node_grace, now, failed }
     }
 
     /// Completes a round. If a write was refused, the reason is written into the object's status.

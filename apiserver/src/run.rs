@@ -35,6 +35,7 @@ use crate::join::{Join, SERVER_TOKEN_USER, open_token};
 use crate::metrics::ApiMetrics;
 use crate::options::Options;
 use crate::registry::Registry;
+use crate::resource_metrics::Summaries;
 use crate::server::{self, Drain, ServingCertificate, server_config};
 use crate::servers::{self, Application, Joining, Live, PeerTls, Schedule, Shared};
 use crate::service_account::open_issuer;
@@ -129,6 +130,8 @@ impl Server {
             shared: Shared::new(&options.data_dir, server_token, agent_token),
             streams: Streams::default(),
             dialer: Dialer::new(api.clone()),
+            summaries: Summaries::default(),
+            timers: options.timers,
             shutdown: CancellationToken::new(),
         });
         api.streams.dial_kubelets(authority.clone());

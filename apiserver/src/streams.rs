@@ -40,7 +40,7 @@ use crate::authorization::Attributes;
 use crate::filters::{RequestBody, failure};
 use crate::metrics::{Counted, RequestLabels};
 use crate::request::{RequestContext, RequestInfo};
-use crate::response::{Failure, Response};
+use crate::response::{self, Body, Failure, Response};
 
 pub(crate) use dialer::{Dialer, Link};
 pub(crate) use messages::Messages;
@@ -133,6 +133,19 @@ async fn answered(
         ("proxy", _) => proxy::serve(api, ctx, request).await,
         (_, verb) => Err(Status::method_not_allowed(&pods, verb)),
     }
+}
+
+/// Gets a path and query of the kubelet's API from a node, whether it runs an agent or an upstream kubelet.
+///
+/// # Errors
+/// 503 if the node cannot be reached; its own error if its status is not 200.
+pub(crate) async fn get_from_node(api: &Api, node: &str, target: &str) -> Result<Body, Failure> {
+    if let Some(kubelet) = proxy::kubelet::Kubelet::of(api, node) {
+        return Ok(kubelet.get(api, target).await?.into_body());
+    }
+    let request = http::Request::get(format!("http://{node}{target}"));
+    let request = request.body(response::empty()).map_err(Status::internal)?;
+    Ok(nodes::send(api, node, request).await?.into_body())
 }
 
 /// Kept for as long as an upgraded connection is open: counts it in the metrics, and completes its audit record when

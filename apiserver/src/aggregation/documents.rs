@@ -1,10 +1,10 @@
-//! Discovery and OpenAPI documents of this server merged with those of its backends. Without backends this server's
-//! own documents are served unchanged.
+//! Discovery and OpenAPI documents of this server merged with those of its backends. Discovery also names the metrics
+//! API, which is not in the registry because nothing of it is stored.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, OnceLock, PoisonError};
 
-use litek8s_machinery::discovery::{compare_versions, priorities};
+use litek8s_machinery::discovery::{aggregated_resources, compare_versions, priorities};
 use litek8s_machinery::openapi::Swagger;
 use serde_json::{Value, json};
 
@@ -12,6 +12,7 @@ use super::learned::LearnedOf;
 use super::{Aggregation, Backends};
 use crate::api::Api;
 use crate::registry::{Document, Table};
+use crate::resource_metrics;
 
 /// The versions of a group by name, each with its priority and its entry in aggregated discovery.
 type Versions = BTreeMap<String, (i64, Value)>;
@@ -19,7 +20,7 @@ type Versions = BTreeMap<String, (i64, Value)>;
 /// A consistent set of documents for one request.
 pub(crate) struct Shown {
     pub(crate) table: Arc<Table>,
-    merged: Option<Arc<Merged>>,
+    merged: Arc<Merged>,
 }
 
 /// The merged documents for one state of the registry and the backends, each built when it is first requested.
@@ -40,9 +41,6 @@ impl Aggregation {
     pub(crate) fn documents(&self, api: &Api) -> Shown {
         let table = api.registry.table();
         let backends = self.backends(api);
-        if backends.is_empty() {
-            return Shown { table, merged: None };
-        }
         let learned = self.learned();
         let same = |merged: &Arc<Merged>| {
             Arc::ptr_eq(&merged.table, &table)
@@ -63,40 +61,41 @@ impl Aggregation {
             })
         });
         *slot = Some(merged.clone());
-        Shown { table, merged: Some(merged) }
+        Shown { table, merged }
     }
 }
 
 impl Shown {
     /// Aggregated discovery of `/api` (`core`) or `/apis`.
     pub(crate) fn aggregated(&self, core: bool) -> &Document {
-        match &self.merged {
-            Some(merged) if !core => merged.aggregated.get_or_init(|| Document::of(&merged.aggregated())),
-            _ => self.table.aggregated(core),
+        if core {
+            return self.table.aggregated(core);
         }
+        self.merged.aggregated.get_or_init(|| Document::of(&self.merged.aggregated()))
     }
 
     /// `/apis`: the groups and their versions, without those of unavailable backends.
     pub(crate) fn group_list(&self) -> &Document {
-        match &self.merged {
-            Some(merged) => merged.groups.get_or_init(|| Document::of(&merged.group_list())),
-            None => self.table.group_list(),
-        }
+        self.merged.groups.get_or_init(|| Document::of(&self.merged.group_list()))
     }
 
     /// `/apis/GROUP`.
     pub(crate) fn group(&self, group: &str) -> Option<Value> {
-        let Some(merged) = &self.merged else { return self.table.group(group) };
-        let list = merged.group_list();
+        let list: Value = serde_json::from_slice(&self.group_list().bytes()).ok()?;
         let mut found = list["groups"].as_array()?.iter().find(|found| found["name"] == group)?.clone();
         found["kind"] = json!("APIGroup");
         found["apiVersion"] = json!("v1");
         Some(found)
     }
 
+    /// The merged documents, if backends can add schemas to those of this server.
+    fn with_backends(&self) -> Option<&Merged> {
+        Some(&*self.merged).filter(|merged| !merged.backends.is_empty())
+    }
+
     /// `/openapi/v3`.
     pub(crate) fn openapi_index(&self) -> &Document {
-        match &self.merged {
+        match self.with_backends() {
             Some(merged) => merged.index.get_or_init(|| Document::of(&merged.index())),
             None => self.table.openapi_index(),
         }
@@ -104,7 +103,7 @@ impl Shown {
 
     /// `/openapi/v2`.
     pub(crate) fn openapi_v2(&self) -> &Document {
-        match &self.merged {
+        match self.with_backends() {
             Some(merged) => merged.v2.get_or_init(|| Document::of_bytes(merged.swagger().json())),
             None => self.table.openapi_v2(),
         }
@@ -112,7 +111,7 @@ impl Shown {
 
     /// `/openapi/v2` as protobuf.
     pub(crate) fn openapi_v2_protobuf(&self) -> &Document {
-        match &self.merged {
+        match self.with_backends() {
             Some(merged) => {
                 merged.v2_protobuf.get_or_init(|| Document::of_bytes(merged.swagger().protobuf()))
             }
@@ -136,6 +135,12 @@ impl Merged {
                 entry.1.insert(name.to_owned(), (of_version.into(), version.clone()));
             }
         }
+        let (priority, metrics) = groups.entry(resource_metrics::GROUP.to_owned()).or_default();
+        *priority = resource_metrics::PRIORITY.max(*priority);
+        metrics.entry(resource_metrics::VERSION.to_owned()).or_insert_with(|| {
+            let resources = aggregated_resources(&resource_metrics::resource_list());
+            (0, json!({"version": resource_metrics::VERSION, "resources": resources, "freshness": "Current"}))
+        });
         for ((group, version), backend) in &*self.backends {
             let learned = self.learned.get(&(group.clone(), version.clone()));
             let current = backend.unavailable.is_none() && learned.is_some_and(|learned| !learned.stale);

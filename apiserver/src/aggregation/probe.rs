@@ -27,6 +27,15 @@ const ASKED: usize = 5;
 const MOST: usize = 16 << 20;
 
 impl Backend {
+    /// Fetches a JSON document for a controller of this server.
+    pub(crate) async fn get(&self, api: &crate::api::Api, path: &str) -> Result<Bytes, String> {
+        if let Some(why) = &self.unavailable {
+            return Err(format!("APIService {} is unavailable: {why}", self.name));
+        }
+        let endpoint = self.service.pick(&api.replica.view())?;
+        self.fetch(&endpoint, path, "application/json").await
+    }
+
     /// Fetches a document in the media type `accept`.
     pub(super) async fn fetch(&self, endpoint: &str, path: &str, accept: &str) -> Result<Bytes, String> {
         self.ask(endpoint, Method::GET, path, accept).await

@@ -108,6 +108,7 @@ const ROLES: &[Role] = &[
             On(READ, "policy", "poddisruptionbudgets poddisruptionbudgets/status"),
             On(READ, "networking.k8s.io", "ingresses ingresses/status networkpolicies"),
             On(READ, "netwrangler.dev", "vipaddresses vipaddresses/status"),
+            On("get list", "metrics.k8s.io", "nodes pods"),
         ],
         ..PLAIN
     },

@@ -14,6 +14,7 @@ use crate::api::Api;
 use crate::filters::compression;
 use crate::registry::{Document, Table};
 use crate::request::RequestContext;
+use crate::resource_metrics;
 use crate::response::{self, Accepts, Offer, Output, Response, full};
 
 /// The media type of aggregated discovery; the response repeats its parameters.
@@ -55,7 +56,10 @@ pub(crate) fn serve(api: &Arc<Api>, ctx: &RequestContext, parts: &Parts) -> Resp
         ["apis"] => plain(output, Some(shown.group_list())),
         ["apis", group] => shown.group(group).map(|value| response::value(StatusCode::OK, output, &value)),
         ["api", version] => plain(output, table.resource_list("", version)),
-        ["apis", group, version] => plain(output, table.resource_list(group, version)),
+        ["apis", group, version] => plain(output, table.resource_list(group, version)).or_else(|| {
+            let is_metrics = (*group, *version) == (resource_metrics::GROUP, resource_metrics::VERSION);
+            is_metrics.then(|| response::value(StatusCode::OK, output, &resource_metrics::resource_list()))
+        }),
         ["openapi", "v2"] if gnostic => tagged(&parts.headers, shown.openapi_v2_protobuf(), GNOSTIC_ANSWER),
         ["openapi", "v2"] => tagged(&parts.headers, shown.openapi_v2(), JSON),
         ["openapi", "v3"] => tagged(&parts.headers, shown.openapi_index(), JSON),

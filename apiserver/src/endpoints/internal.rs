@@ -3,7 +3,9 @@
 
 use std::sync::Arc;
 
+use bytes::Bytes;
 use http::HeaderMap;
+use http_body_util::BodyExt;
 use litek8s_machinery::status::Status;
 use litek8s_store::{Object, ObjectKey};
 use serde_json::Value;
@@ -14,11 +16,20 @@ use super::delete_options::{DeleteOptions, Preconditions};
 use super::options::{FieldValidation, WriteOptions};
 use super::update::{Proposal, change};
 use super::write::{Writing, Written};
-use super::{Call, input, metadata, pod_subresources};
+use super::{Call, input, metadata, pod_subresources, scale};
 use crate::api::Api;
 use crate::registry::Served;
-use crate::request::{Annotations, RequestContext, RequestInfo, UserInfo, Warnings};
+use crate::request::{AUTHENTICATED, Annotations, Query, RequestContext, RequestInfo, UserInfo, Warnings};
 use crate::response::{Failure, Output};
+
+/// The field manager of the built-in controllers.
+pub(crate) const CONTROLLER_MANAGER: &str = "kube-controller-manager";
+
+/// The user of a controller: its ServiceAccount in kube-system.
+pub(crate) fn controller_user(account: &str) -> UserInfo {
+    let groups = ["system:serviceaccounts", "system:serviceaccounts:kube-system", AUTHENTICATED];
+    UserInfo::new(format!("system:serviceaccount:kube-system:{account}"), groups)
+}
 
 /// A client for writes from within the process.
 pub(crate) struct Internal<'a> {
@@ -107,6 +118,20 @@ impl Internal<'_> {
         let call = self.call(served, &ctx);
         let writing = self.writing(&call);
         delete_object(&writing, &object.key.name, &object.key.namespace, &options).await.map(drop)
+    }
+
+    /// Gets or updates, as `verb` says, the `scale` subresource of the object that `scale` names. Returns the JSON of
+    /// the Scale.
+    pub(crate) async fn scale(
+        &self,
+        served: &Arc<Served>,
+        verb: &str,
+        scale: &Value,
+    ) -> Result<Bytes, Failure> {
+        let mut ctx = self.context(served, verb, "scale", scale);
+        ctx.info.query = Query::parse(Some(&format!("fieldManager={}", self.manager)));
+        let answer = scale::scale(&self.call(served, &ctx), verb, &scale.to_string().into()).await?;
+        Ok(answer.into_body().collect().await.map_err(Status::internal)?.to_bytes())
     }
 
     fn context(&self, served: &Served, verb: &str, subresource: &str, object: &Value) -> RequestContext {

@@ -75,6 +75,8 @@ impl Server {
             shared: crate::servers::Shared::default(),
             streams: crate::streams::Streams::default(),
             dialer: crate::streams::Dialer::new(api.clone()),
+            summaries: crate::resource_metrics::Summaries::default(),
+            timers: crate::options::ControllerTimers::default(),
             shutdown: tokio_util::sync::CancellationToken::new(),
         });
         let user = UserInfo::new("admin", ["system:masters"]);

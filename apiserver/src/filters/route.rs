@@ -9,7 +9,7 @@ use super::{RequestBody, Stack, failure};
 use crate::request::{RequestContext, RequestInfo};
 use crate::response::{self, Response};
 use crate::servers::{self, SERVERS_PATH};
-use crate::{endpoints, join, reviews, streams, version};
+use crate::{endpoints, join, resource_metrics, reviews, streams, version};
 
 /// Whether a path is served without authentication: health, version, the CA, the list of servers, and joining, which
 /// has its own proof of identity.
@@ -68,6 +68,10 @@ impl Stack {
         }
         if let Some(backend) = self.api.aggregation.backend_of(&self.api, &ctx.info) {
             return backend.proxy(&self.api, &ctx, request).await.unwrap_or_else(|status| failure(&status));
+        }
+        if resource_metrics::handles(&self.api, &ctx.info) {
+            let headers = std::mem::take(request.headers_mut());
+            return resource_metrics::serve(&self.api, &ctx, &headers).await;
         }
         if streams::handles(&ctx.info) {
             return streams::serve(&self.api, ctx, request).await;

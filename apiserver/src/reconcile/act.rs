@@ -11,16 +11,14 @@ use super::action::{Action, Failed, Note};
 use super::kind::Kind;
 use super::subject::Subject;
 use crate::api::Api;
-use crate::endpoints::internal::Internal;
+use crate::endpoints::internal::{CONTROLLER_MANAGER, Internal, controller_user};
 use crate::endpoints::metadata;
 use crate::events::{EventWriter, NewEvent};
 use crate::registry::Served;
-use crate::request::{AUTHENTICATED, UserInfo};
+use crate::request::UserInfo;
 
 /// How many writes of one round are in flight.
 const SIDE_BY_SIDE: usize = 16;
-/// The field manager of the controllers' writes.
-const MANAGER: &str = "kube-controller-manager";
 
 /// The outcome of a round.
 #[derive(Debug)]
@@ -52,9 +50,7 @@ impl Actor {
         object: Option<Arc<Object>>,
         recorder: Arc<EventWriter>,
     ) -> Self {
-        let account = subject.duty.account();
-        let groups = ["system:serviceaccounts", "system:serviceaccounts:kube-system", AUTHENTICATED];
-        let user = UserInfo::new(format!("system:serviceaccount:kube-system:{account}"), groups);
+        let user = controller_user(subject.duty.account());
         Self { api, user, term, subject: subject.clone(), object, recorder }
     }
 
@@ -95,7 +91,8 @@ impl Actor {
     }
 
     async fn one(&self, action: Action) -> Ending {
-        let internal = Internal { api: &self.api, user: &self.user, manager: MANAGER, term: self.term };
+        let internal =
+            Internal { api: &self.api, user: &self.user, manager: CONTROLLER_MANAGER, term: self.term };
         match action {
             Action::Create { kind, object, note } => {
                 let Some(served) = self.served(kind) else { return Ending::Done };
@@ -156,7 +153,8 @@ impl Actor {
         let (component, kind) = (self.subject.duty.account(), self.subject.duty.kind());
         let api_version = &kind.api_version();
         let new = NewEvent { component, api_version, kind: kind.name(), type_: ty, reason, message };
-        let internal = Internal { api: &self.api, user: &self.user, manager: MANAGER, term: self.term };
+        let internal =
+            Internal { api: &self.api, user: &self.user, manager: CONTROLLER_MANAGER, term: self.term };
         self.recorder.record(&internal, about, new).await;
     }
 }

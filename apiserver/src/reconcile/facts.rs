@@ -1,6 +1,6 @@
 //! The input of a controller's decision, and the dispatch from each subject to its controller's `decide`.
 
-use jiff::Timestamp;
+use jiff::{SignedDuration, Timestamp};
 use litek8s_store::View;
 
 use super::action::{Decision, Failed};
@@ -25,6 +25,8 @@ pub(super) struct Facts<'a> {
     pub(super) issuer: &'a Issuer,
     /// The index of selectors and orphans, at the same revision as `view`.
     pub(super) index: &'a Index,
+    /// How long a node may be silent before its readiness counts as unknown.
+    pub(super) node_grace: SignedDuration,
     /// The current time.
     pub(super) now: Timestamp,
     /// The refused write of this round, if there was one; then only the status is updated.

@@ -15,9 +15,7 @@ use super::nodes::{NOT_READY, UNREACHABLE};
 use super::read::{self, list, text};
 use crate::endpoints::metadata;
 
-/// How long a node may be silent before its readiness counts as unknown, and how long a new one that has not reported
-/// yet.
-const GRACE: SignedDuration = SignedDuration::from_secs(40);
+/// How long a new node may take to report its readiness, before that counts as unknown.
 const STARTUP_GRACE: SignedDuration = SignedDuration::from_secs(60);
 /// The conditions that every node is expected to report.
 const CONDITIONS: [&str; 4] = ["Ready", "MemoryPressure", "DiskPressure", "PIDPressure"];
@@ -41,7 +39,7 @@ pub(super) fn decide(facts: &Facts<'_>, object: &Arc<Object>) -> Decision {
     let Some(value) = read::value(object) else { return Decision::nothing() };
     let name = &*object.key.name;
     let ready = condition::find(&value["status"], "Ready").map(|ready| text(&ready["status"]));
-    let grace = if ready.is_some() { GRACE } else { STARTUP_GRACE };
+    let grace = if ready.is_some() { facts.node_grace } else { STARTUP_GRACE };
     let end = facts.index.nodes().heard(name).unwrap_or(facts.now) + grace;
     if facts.now >= end && ready != Some("Unknown") {
         let note = Note::new("NodeNotReady", "Node {} status is now: NodeNotReady");

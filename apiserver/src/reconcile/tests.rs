@@ -234,8 +234,8 @@ impl World {
         self.agenda.follow(&view, self.now);
         let subject = self.take()?;
         let (index, now) = (&self.agenda.index, self.now);
-        let (ca, issuer) = ("the CA", &*ISSUER);
-        let facts = Facts { view: &view, table: &table, ca, issuer, index, now, failed: None };
+        let (ca, issuer, node_grace) = ("the CA", &*ISSUER, jiff::SignedDuration::from_secs(40));
+        let facts = Facts { view: &view, table: &table, ca, issuer, index, node_grace, now, failed: None };
         let decision = decide(&facts, &subject);
         let writes = decision.actions.len();
         let failed = self.carry_out(decision.actions, false);
@@ -244,7 +244,7 @@ impl World {
             self.agenda.follow(&view, self.now);
             let index = &self.agenda.index;
             let failed = Some(failed);
-            let facts = Facts { view: &view, table: &table, ca, issuer, index, now, failed };
+            let facts = Facts { view: &view, table: &table, ca, issuer, index, node_grace, now, failed };
             let actions = decide(&facts, &subject).actions;
             self.carry_out(actions, true);
         }

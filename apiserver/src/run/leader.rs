@@ -17,8 +17,8 @@ use crate::api::Api;
 use crate::authentication::InProcess;
 use crate::health::Health;
 use crate::{
-    aggregation, authorization, bootstrap, certificates, flow_control, lifecycle, reconcile, scheduler,
-    servers,
+    aggregation, authorization, autoscaler, bootstrap, certificates, flow_control, lifecycle, reconcile,
+    scheduler, servers,
 };
 
 /// Delay before the initial objects are tried again.
@@ -142,6 +142,7 @@ const PARTS: &[(&str, Part)] = &[
     ("lifecycle", |t| Box::pin(lifecycle::run(t.api, t.term, t.over))),
     ("reconcile", |t| Box::pin(reconcile::run(t.api, t.term, t.over))),
     ("scheduler", |t| Box::pin(scheduler::run(t.api, t.scheduling, t.term, t.over))),
+    ("autoscaler", |t| Box::pin(autoscaler::run(t.api, t.term, t.over))),
     ("servers", |t| Box::pin(servers::publish(t.api, t.term, t.over))),
     ("server-nodes", |t| Box::pin(servers::label_nodes(t.api, t.term, t.over))),
     ("members", |t| Box::pin(servers::converge(t.api, t.term, t.over))),

@@ -3,14 +3,13 @@
 use std::sync::Arc;
 
 use form_urlencoded::Serializer;
+use http::HeaderValue;
 use http::header::CONTENT_TYPE;
-use http::{HeaderValue, Request};
 use litek8s_machinery::field::FieldError;
 use litek8s_machinery::gvk::GroupKind;
 use litek8s_machinery::status::Status;
 
-use super::proxy::kubelet::Kubelet;
-use super::{nodes, pod};
+use super::{get_from_node, pod};
 use crate::api::Api;
 use crate::request::{Query, RequestContext};
 use crate::response::{self, Failure, Response};
@@ -27,14 +26,7 @@ pub(super) async fn log(api: &Arc<Api>, ctx: &RequestContext) -> Result<Response
     if !pod.node().is_empty() {
         let path = format!("/containerLogs/{}/{}/{container}", pod.namespace, pod.name);
         let target = format!("{path}?{}", options.to_query());
-        response = match Kubelet::of(api, pod.node()) {
-            Some(kubelet) => kubelet.log(api, &target).await?,
-            None => {
-                let request = Request::get(format!("http://{}{target}", pod.node()));
-                let request = request.body(response::empty()).map_err(Status::internal)?;
-                Response::new(nodes::send(api, pod.node(), request).await?.into_body())
-            }
-        };
+        response = Response::new(get_from_node(api, pod.node(), &target).await?);
     }
     response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static("text/plain"));
     Ok(response)

@@ -177,6 +177,11 @@ async fn answer(mut request: Request<Incoming>, log: &Mutex<Vec<String>>) -> Res
             &json!({"kind": "APIResourceList", "apiVersion": "v1", "groupVersion": "things.example.com/v1",
                 "resources": [things, echo]}),
         ),
+        "/apis/metrics.k8s.io/v1beta1/namespaces/default/pods" => reply(
+            StatusCode::OK,
+            &json!({"kind": "PodMetricsList", "items": [{"metadata": {"name": "measured"}, "window": "15.04s",
+                "timestamp": "2020-01-01T00:00:00Z", "containers": [{"name": "app", "usage": {"memory": "4Gi"}}]}]}),
+        ),
         "/openapi/v3" => reply(
             StatusCode::OK,
             &json!({"paths": {"apis/things.example.com/v1":

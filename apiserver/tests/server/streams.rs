@@ -11,6 +11,8 @@ mod place;
 mod proxy;
 #[path = "streams/relay.rs"]
 mod relay;
+#[path = "streams/usage.rs"]
+mod usage;
 
 use http::StatusCode;
 use litek8s_node_agent::streams::NoContainers;

@@ -26,8 +26,8 @@ use crate::server::ServingCertificate;
 pub(crate) const KUBELET_CLIENT: &str = "system:litek8s:kubelet-client";
 /// The lifetime of that user's certificate, which is issued for each connection.
 const CERTIFICATE_LIFE: Duration = Duration::from_secs(24 * 60 * 60);
-/// How long a kubelet may take to begin the answer with a log.
-const LOG_TIMEOUT: Duration = Duration::from_secs(30);
+/// How long a kubelet may take to begin the answer to a `GET`.
+const GET_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The CA that signs the client certificates for kubelets.
 #[derive(Default)]
@@ -102,13 +102,13 @@ impl Kubelet {
         Some(Self { address: SocketAddr::new(ip, port) })
     }
 
-    /// Answers with the log that `target`, a path and query of the kubelet's API, names.
-    pub(in crate::streams) async fn log(&self, api: &Api, target: &str) -> Result<Response, Failure> {
+    /// Gets `target`, a path and query of the kubelet's API, such as that of a log.
+    pub(in crate::streams) async fn get(&self, api: &Api, target: &str) -> Result<Response, Failure> {
         let request = Request::get(target).header(header::HOST, self.address.to_string());
         let request = request.body(response::empty()).map_err(Status::internal)?;
         let answer =
-            tokio::time::timeout(LOG_TIMEOUT, dial::send(api, self.connect(api).await?, request)).await;
-        let answer = answer.unwrap_or_else(|_| Err(format!("no answer within {} s", LOG_TIMEOUT.as_secs())));
+            tokio::time::timeout(GET_TIMEOUT, dial::send(api, self.connect(api).await?, request)).await;
+        let answer = answer.unwrap_or_else(|_| Err(format!("no answer within {} s", GET_TIMEOUT.as_secs())));
         let answer = answer.map_err(|why| self.unreachable(&why))?;
         match answer.status() {
             StatusCode::OK => Ok(Response::new(dial::body(answer.into_body()))),

@@ -10,8 +10,8 @@ use futures::StreamExt;
 use futures::future::BoxFuture;
 use http::StatusCode;
 use litek8s_node_agent::streams::{
-    ByteStream, CommandIo, Connection, ContainerName, Containers, Exit, LogOptions, Refusal, Running,
-    TerminalSize,
+    ByteStream, CommandIo, Connection, ContainerName, Containers, Document, Exit, LogOptions, Refusal,
+    Running, TerminalSize,
 };
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
@@ -28,6 +28,8 @@ pub(crate) struct TestContainers {
     followers: Arc<AtomicUsize>,
     running: Arc<AtomicUsize>,
     flooded: Arc<AtomicUsize>,
+    summary: watch::Sender<Bytes>,
+    reports: Arc<AtomicUsize>,
 }
 
 impl TestContainers {
@@ -37,12 +39,24 @@ impl TestContainers {
             followers: Arc::default(),
             running: Arc::default(),
             flooded: Arc::default(),
+            summary: watch::Sender::default(),
+            reports: Arc::default(),
         }
     }
 
     /// Adds a line to the log of `app`.
     pub(crate) fn write(&self, line: &str) {
         self.log.send_modify(|lines| lines.push(line.to_owned()));
+    }
+
+    /// Sets the answer to `/stats/summary`.
+    pub(crate) fn report(&self, summary: &serde_json::Value) {
+        self.summary.send_replace(summary.to_string().into());
+    }
+
+    /// How often that was asked for.
+    pub(crate) fn reports(&self) -> usize {
+        self.reports.load(Ordering::Relaxed)
     }
 
     /// How many bytes `flood` has written.
@@ -154,6 +168,16 @@ impl Containers for TestContainers {
     }
 
     /// The pods' addresses do not exist on this machine, so connections go to the same port on the loopback interface.
+    fn get<'a>(&'a self, path: &'a str) -> BoxFuture<'a, Result<Document, Refusal>> {
+        Box::pin(async move {
+            if path != "/stats/summary" {
+                return Err(Refusal::new(StatusCode::NOT_FOUND, "no such path"));
+            }
+            self.reports.fetch_add(1, Ordering::Relaxed);
+            Ok(Document { content_type: "application/json", body: self.summary.borrow().clone() })
+        })
+    }
+
     fn dial<'a>(&'a self, to: SocketAddr) -> BoxFuture<'a, Result<Box<dyn Connection>, Refusal>> {
         Box::pin(async move {
             let connected = TcpStream::connect(("127.0.0.1", to.port())).await;
