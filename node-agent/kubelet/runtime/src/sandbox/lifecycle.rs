@@ -75,7 +75,10 @@ impl Sandbox {
         let Some(record) =
             read_json::<SandboxRecord>(&dir.record())?.filter(|record| record.boot_id == node.boot_id)
         else {
-            return remove(node, &dir).await.map(|()| None);
+            if let Err(error) = remove(node, &dir).await {
+                tracing::warn!(uid, %error, "failed to remove a sandbox of another boot");
+            }
+            return Ok(None);
         };
         let state = Arc::new(State::new());
         if !watch::is_supervised(&dir)? {

@@ -99,7 +99,10 @@ pub(super) async fn follow(dir: &SandboxDir, state: &State) {
 pub(super) async fn settle_dead(dir: &SandboxDir, cgroup: &Cgroup, state: &Arc<State>) -> Result<()> {
     let (dir, cgroup, state) = (dir.clone(), cgroup.clone(), Arc::clone(state));
     blocking(move || {
-        cgroup.empty()?;
+        // A killed process that is stuck in the kernel runs no more code, and must not hold up the adoption of other pods.
+        if let Err(error) = cgroup.empty() {
+            tracing::warn!(uid = dir.uid, %error, "failed to end the processes of a pod");
+        }
         let mut snapshot = state.snapshot();
         for id in names(&dir.containers())?.into_iter().map(ContainerId) {
             let Some(written) = read_json::<ContainerRecord>(&dir.container_record(&id))? else { continue };
