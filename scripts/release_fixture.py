@@ -31,7 +31,7 @@ FORMATS = {
     "store-entry": "apiserver/store/src/codec/entry.rs",
     "store-snapshot": "apiserver/store/src/snapshot.rs",
     "backup": "apiserver/src/servers/backup.rs",
-    "agent-state": "node-agent/src/state.rs",
+    "agent-state": "node-agent/src/vip/state.rs",
     "raft-messages": "apiserver/raft/src/message.rs",
 }
 CLUSTER = Path("/run/litek8s/dev/default")
