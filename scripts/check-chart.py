@@ -27,6 +27,7 @@ REFUSED = [
     ("mesh.clusterCIDR={10.42.0.0}", "/mesh/clusterCIDR"),
     ("metrics.podMonitor.enabled=true,agent.listen=loopback", "needs agent.listen: node"),
     ("metrics.prometheusRule.enabled=true,metrics.prometheusRule.disabled={VipNonsense}", "no alert VipNonsense"),
+    ("apiServer.host=192.0.2.250:6443", "/apiServer/host"),
     ("agent.port=0", "/agent/port"),
     ("image.digest=sha256:1", "/image/digest"),
     ("controllers.replica=2", "'replica' not allowed"),

@@ -3,6 +3,8 @@ image:
   digest: sha256:0123456789abcdef0123456789abcdef0123456789abcdef0123456789abcdef
 imagePullSecrets: [{name: registry}]
 fullnameOverride: litek8s
+apiServer: {host: 192.0.2.250}
+leaseNamespace: kube-system
 crds: {keep: false}
 log: {format: json}
 vip: {startupTaint: true}

@@ -824,8 +824,8 @@ subjects:
 apiVersion: rbac.authorization.k8s.io/v1
 kind: Role
 metadata:
-  name: litek8s-agent
-  namespace: vips
+  name: vips-litek8s-agent
+  namespace: kube-system
   labels:
     app.kubernetes.io/name: litek8s
     app.kubernetes.io/instance: suite
@@ -842,8 +842,8 @@ rules:
 apiVersion: rbac.authorization.k8s.io/v1
 kind: Role
 metadata:
-  name: litek8s-controllers
-  namespace: vips
+  name: vips-litek8s-controllers
+  namespace: kube-system
   labels:
     app.kubernetes.io/name: litek8s
     app.kubernetes.io/instance: suite
@@ -865,8 +865,8 @@ rules:
 apiVersion: rbac.authorization.k8s.io/v1
 kind: RoleBinding
 metadata:
-  name: litek8s-agent
-  namespace: vips
+  name: vips-litek8s-agent
+  namespace: kube-system
   labels:
     app.kubernetes.io/name: litek8s
     app.kubernetes.io/instance: suite
@@ -877,7 +877,7 @@ metadata:
 roleRef:
   apiGroup: rbac.authorization.k8s.io
   kind: Role
-  name: litek8s-agent
+  name: vips-litek8s-agent
 subjects:
   - kind: ServiceAccount
     name: litek8s-agent
@@ -887,8 +887,8 @@ subjects:
 apiVersion: rbac.authorization.k8s.io/v1
 kind: RoleBinding
 metadata:
-  name: litek8s-controllers
-  namespace: vips
+  name: vips-litek8s-controllers
+  namespace: kube-system
   labels:
     app.kubernetes.io/name: litek8s
     app.kubernetes.io/instance: suite
@@ -899,7 +899,7 @@ metadata:
 roleRef:
   apiGroup: rbac.authorization.k8s.io
   kind: Role
-  name: litek8s-controllers
+  name: vips-litek8s-controllers
 subjects:
   - kind: ServiceAccount
     name: litek8s-controllers
@@ -951,6 +951,14 @@ spec:
           type: RuntimeDefault
       nodeSelector:
         kubernetes.io/os: linux
+      # Not on litek8s nodes, which have an agent of their own.
+      affinity:
+        nodeAffinity:
+          requiredDuringSchedulingIgnoredDuringExecution:
+            nodeSelectorTerms:
+              - matchExpressions:
+                  - key: litek8s.dev/agent
+                    operator: DoesNotExist
       tolerations:
         - operator: Exists
       containers:
@@ -962,7 +970,7 @@ spec:
             - --log=info
             - --log-format=json
             - --in-cluster
-            - --agent-namespace=$(POD_NAMESPACE)
+            - --agent-namespace=kube-system
             - --node-name=$(NODE_NAME)
             - --node-ip=$(NODE_IP)
             - --state-dir=/run/litek8s-agent
@@ -980,6 +988,10 @@ spec:
               valueFrom:
                 fieldRef:
                   fieldPath: status.hostIP
+            - name: KUBERNETES_SERVICE_HOST
+              value: "192.0.2.250"
+            - name: KUBERNETES_SERVICE_PORT
+              value: "6443"
           ports:
             - name: metrics
               containerPort: 9479
@@ -1086,8 +1098,8 @@ spec:
             - controllers
             - --log=info
             - --log-format=json
-            - --namespace=$(POD_NAMESPACE)
-            - --agent-namespace=$(POD_NAMESPACE)
+            - --namespace=kube-system
+            - --agent-namespace=kube-system
             - --manager-name=netwrangler
             - --vips=true
             - --startup-taint=true
@@ -1099,6 +1111,10 @@ spec:
               valueFrom:
                 fieldRef:
                   fieldPath: metadata.namespace
+            - name: KUBERNETES_SERVICE_HOST
+              value: "192.0.2.250"
+            - name: KUBERNETES_SERVICE_PORT
+              value: "6443"
           ports:
             - name: metrics
               containerPort: 9478

@@ -323,6 +323,14 @@ spec:
           type: RuntimeDefault
       nodeSelector:
         kubernetes.io/os: linux
+      # Not on litek8s nodes, which have an agent of their own.
+      affinity:
+        nodeAffinity:
+          requiredDuringSchedulingIgnoredDuringExecution:
+            nodeSelectorTerms:
+              - matchExpressions:
+                  - key: litek8s.dev/agent
+                    operator: DoesNotExist
       tolerations:
         - operator: Exists
       containers:

@@ -14,6 +14,17 @@ fullnameOverride: ""
 # The value of the label netwrangler.dev/managed-by of what the controllers make. What has another is left alone.
 managerName: netwrangler
 
+# Where pods reach the API server when the address of the Service kubernetes leads nowhere, as without kube-proxy.
+apiServer:
+  # An address or name in the API server's certificate. On a litek8s cluster its first server unless given.
+  host: ""
+  # Used with host only.
+  port: 6443
+
+# The namespace of the controllers' and the agents' Leases; the release's unless given. Always kube-system beside the
+# controllers that are built into litek8s API servers.
+leaseNamespace: ""
+
 # What the suite does. Switching a part off leaves what it did in place.
 vip:
   enabled: true

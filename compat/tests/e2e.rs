@@ -12,6 +12,8 @@ mod chart;
 mod chart_mesh;
 #[path = "e2e/chart_permissions.rs"]
 mod chart_permissions;
+#[path = "e2e/chart_pods.rs"]
+mod chart_pods;
 #[path = "e2e/clients.rs"]
 mod clients;
 #[path = "e2e/corpus.rs"]

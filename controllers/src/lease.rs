@@ -2,6 +2,9 @@
 //!
 //! As in client-go, times written by other machines are never compared with the local clock: a Lease has expired when
 //! it did not change for its duration, measured by the local monotonic clock.
+//!
+//! The controllers inside an API server hold the Lease of `kube-system` while no other candidate wants it. They watch it
+//! instead of renewing it, and a candidate that takes it from them gives them [`HANDOVER`] to stop.
 
 mod record;
 
@@ -10,12 +13,13 @@ use std::time::Duration;
 
 use k8s_openapi::api::coordination::v1::Lease;
 use kube::api::PostParams;
+use kube::runtime::wait::await_condition;
 use kube::{Api, Client};
 use litek8s_daemon::serve::Readiness;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
-use record::{Seen, Step};
+use record::{BUILT_IN, Seen, Step};
 
 /// The name of the Lease.
 const NAME: &str = "netwrangler-controllers";
@@ -27,6 +31,8 @@ const DEADLINE: Duration = Duration::from_secs(10);
 const PERIOD: Duration = Duration::from_secs(2);
 /// Timeout of one attempt: a dead connection may not report an error.
 const PATIENCE: Duration = Duration::from_secs(5);
+/// How long a candidate waits after it took the Lease from the built-in controllers. It counts as part of the attempt.
+const HANDOVER: Duration = Duration::from_secs(2);
 
 /// One replica's part in the election.
 pub(crate) struct Election {
@@ -44,6 +50,12 @@ impl Election {
         Self { api: Api::namespaced(client, namespace), identity, readiness }
     }
 
+    /// The part of the controllers inside an API server, for one term of its leadership.
+    pub(crate) fn built_in(client: Client) -> Self {
+        let api = Api::namespaced(client, "kube-system");
+        Self { api, identity: BUILT_IN.to_owned(), readiness: Readiness::new("the Lease was not read yet") }
+    }
+
     /// Runs `work` whenever this process holds the Lease. When the Lease is lost, the token passed to `work` is
     /// cancelled, and `work` is awaited before the next attempt.
     pub(crate) async fn lead<F, W>(&self, shutdown: CancellationToken, work: F) -> anyhow::Result<()>
@@ -52,8 +64,8 @@ impl Election {
         W: Future<Output = anyhow::Result<()>>,
     {
         let mut seen = Seen::default();
-        while !shutdown.is_cancelled() {
-            match self.attempt(&mut seen).await {
+        while let Some(attempt) = self.attempt_unless(&mut seen, &shutdown).await {
+            match attempt {
                 Ok(true) => {
                     tracing::info!(identity = self.identity, "holds the Lease");
                     self.term(&mut seen, &shutdown, &work).await?;
@@ -69,6 +81,19 @@ impl Election {
         Ok(())
     }
 
+    /// `None` after `shutdown`. A process of its own completes the attempt, so that it releases what it took.
+    async fn attempt_unless(
+        &self,
+        seen: &mut Seen,
+        shutdown: &CancellationToken,
+    ) -> Option<anyhow::Result<bool>> {
+        if self.identity == BUILT_IN || shutdown.is_cancelled() {
+            shutdown.run_until_cancelled(self.attempt(seen)).await
+        } else {
+            Some(self.attempt(seen).await)
+        }
+    }
+
     async fn term<F, W>(&self, seen: &mut Seen, shutdown: &CancellationToken, work: &F) -> anyhow::Result<()>
     where
         F: Fn(CancellationToken) -> W,
@@ -77,6 +102,14 @@ impl Election {
         let over = shutdown.child_token();
         let working = work(over.clone());
         tokio::pin!(working);
+        if self.identity == BUILT_IN {
+            tokio::select! {
+                result = &mut working => return result,
+                () = self.taken_over() => over.cancel(),
+            }
+            tracing::info!("other controllers took the Lease; standing by");
+            return working.await;
+        }
         tokio::select! {
             result = &mut working => {
                 self.release().await;
@@ -87,6 +120,17 @@ impl Election {
         let result = working.await;
         self.release().await;
         result
+    }
+
+    /// Returns when the built-in controllers no longer hold the Lease.
+    async fn taken_over(&self) {
+        fn lost(lease: Option<&Lease>) -> bool {
+            lease.and_then(record::holder).is_none_or(|holder| holder != BUILT_IN)
+        }
+        while let Err(error) = await_condition(self.api.clone(), NAME, lost).await {
+            tracing::warn!(%error, "failed to watch the Lease");
+            tokio::time::sleep(HANDOVER / 4).await;
+        }
     }
 
     /// Renews the Lease until it is lost, could not be renewed within [`DEADLINE`], or `over` is cancelled.
@@ -136,7 +180,12 @@ impl Election {
             Step::Wait => Ok(false),
             Step::Write => {
                 let next = record::next(&lease, &self.identity, DURATION, jiff::Timestamp::now());
-                taken(self.api.replace(NAME, &PostParams::default(), &next).await)
+                let holds = taken(self.api.replace(NAME, &PostParams::default(), &next).await)?;
+                let from_built_in = record::holder(&lease).is_some_and(|holder| holder == BUILT_IN);
+                if holds && from_built_in && self.identity != BUILT_IN {
+                    tokio::time::sleep(HANDOVER).await;
+                }
+                Ok(holds)
             }
         }
     }

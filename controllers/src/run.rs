@@ -41,8 +41,8 @@ async fn run_elected(options: Options, shutdown: CancellationToken) -> anyhow::R
         .await
 }
 
-/// Runs the controllers inside the API server's process. They need no Lease: the caller runs them during its term as
-/// leader.
+/// Runs the controllers inside the API server's process, which calls this during its term as leader. The VIP and gateway
+/// controllers stand by while other controllers hold the Lease in `kube-system`; the mesh controller always works.
 pub fn run_in_process(
     access: InProcess,
     settings: Settings,
@@ -51,7 +51,20 @@ pub fn run_in_process(
 ) -> BoxFuture<'static, anyhow::Result<()>> {
     Box::pin(async move {
         let client = connect::in_process(&access, &metrics.requests)?;
-        run_with_client(client, settings, metrics, shutdown).await
+        match shutdown.run_until_cancelled(install::definitions(&client, &settings)).await {
+            Some(installed) => installed?,
+            None => return Ok(()),
+        }
+        let mesh = Settings { vips: false, gateways: false, ..settings.clone() };
+        let elected = Settings { mesh: false, ..settings };
+        let election = Election::built_in(client.clone());
+        let lead = election.lead(shutdown.clone(), |term| -> BoxFuture<'static, anyhow::Result<()>> {
+            let (client, settings, metrics) = (client.clone(), elected.clone(), metrics.clone());
+            Box::pin(
+                async move { leading(&metrics, Box::pin(work(client, &settings, &metrics, term))).await },
+            )
+        });
+        tokio::try_join!(lead, Box::pin(work(client.clone(), &mesh, &metrics, shutdown))).map(drop)
     })
 }
 
@@ -64,11 +77,23 @@ pub fn run_with_client(
     shutdown: CancellationToken,
 ) -> BoxFuture<'static, anyhow::Result<()>> {
     Box::pin(async move {
-        metrics.leading.set(1);
-        let result = work(client, &settings, &metrics, shutdown).await;
-        metrics.leading.set(0);
-        result
+        leading(&metrics, async {
+            match shutdown.run_until_cancelled(install::definitions(&client, &settings)).await {
+                Some(installed) => installed?,
+                None => return Ok(()),
+            }
+            Box::pin(work(client, &settings, &metrics, shutdown)).await
+        })
+        .await
     })
+}
+
+/// Reports in the metrics that this process leads while `work` runs.
+async fn leading<T>(metrics: &ControllerMetrics, work: impl Future<Output = T>) -> T {
+    metrics.leading.set(1);
+    let result = work.await;
+    metrics.leading.set(0);
+    result
 }
 
 async fn work(
@@ -77,10 +102,6 @@ async fn work(
     metrics: &ControllerMetrics,
     shutdown: CancellationToken,
 ) -> anyhow::Result<()> {
-    tokio::select! {
-        () = shutdown.cancelled() => return Ok(()),
-        installed = install::definitions(&client, settings) => installed?,
-    }
     // If one controller fails, the others are stopped too.
     let all = shutdown.child_token();
     let _end = all.clone().drop_guard();

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use anyhow::Context as _;
 use futures::future::BoxFuture;
-use litek8s_client::{Client, Registration};
+use litek8s_client::{Client, Registration, Source};
 use litek8s_daemon::metrics::Metrics;
 use litek8s_daemon::serve::{self, Readiness};
 use litek8s_kernel::{Kernel, Netns};
@@ -20,7 +20,7 @@ use crate::mesh::Mesh;
 use crate::pods::{Cni, KubeletNetwork};
 use crate::streams::StreamServer;
 use crate::vip::Vips;
-use crate::{Options, departure, kubelet};
+use crate::{Options, departure, kubelet, lock};
 
 /// The components of this node.
 fn components(context: &Context<'_>) -> anyhow::Result<Components> {
@@ -52,8 +52,12 @@ fn components(context: &Context<'_>) -> anyhow::Result<Components> {
 /// Removes everything that the agent has added to the kernel, and its saved state. What other programs added stays.
 ///
 /// # Errors
-/// When something could not be removed. An agent that still runs restores it, so stop the agent first.
+/// When something could not be removed, or an agent still runs on this node.
 pub async fn cleanup(options: &Options) -> anyhow::Result<()> {
+    lock::exclusively(Box::pin(remove_all(options))).await
+}
+
+async fn remove_all(options: &Options) -> anyhow::Result<()> {
     // Without the capabilities, fail before anything is removed.
     Kernel::open(Netns::current()?).context(NEEDS_CAPABILITIES)?;
     StreamServer::cleanup(options).await?;
@@ -67,23 +71,28 @@ pub async fn cleanup(options: &Options) -> anyhow::Result<()> {
 /// after that, so traffic continues.
 ///
 /// # Errors
-/// When the flags are contradictory, there is neither a certificate nor a token, or the kernel refuses access. An
-/// unreachable API is not an error.
+/// When the flags are contradictory, there is neither a certificate nor a token, the kernel refuses access, or another
+/// agent runs on this node. An unreachable API is not an error.
 pub fn run(options: Options, shutdown: CancellationToken) -> BoxFuture<'static, anyhow::Result<()>> {
     Box::pin(async move {
         if options.cleanup {
             cleanup_and_stay(&options, shutdown).await
         } else {
-            start(&options, shutdown).await
+            let name = options.node_name()?;
+            let source = options.source(&name)?;
+            source.check()?;
+            lock::exclusively(Box::pin(start(&options, &name, source, shutdown))).await
         }
     })
 }
 
-async fn start(options: &Options, signal: CancellationToken) -> anyhow::Result<()> {
-    let name = options.node_name()?;
-    let source = options.source(&name)?;
-    source.check()?;
-    let (client, driver) = Client::new(&name);
+async fn start(
+    options: &Options,
+    name: &str,
+    source: Source,
+    signal: CancellationToken,
+) -> anyhow::Result<()> {
+    let (client, driver) = Client::new(name);
     let (stopping_tx, stopping) = watch::channel(false);
     let context = Context {
         options,

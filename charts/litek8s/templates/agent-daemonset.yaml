@@ -40,6 +40,14 @@ spec:
       nodeSelector:
         {{- toYaml . | nindent 8 }}
       {{- end }}
+      # Not on litek8s nodes, which have an agent of their own.
+      affinity:
+        nodeAffinity:
+          requiredDuringSchedulingIgnoredDuringExecution:
+            nodeSelectorTerms:
+              - matchExpressions:
+                  - key: litek8s.dev/agent
+                    operator: DoesNotExist
       {{- with .Values.agent.tolerations }}
       tolerations:
         {{- toYaml . | nindent 8 }}
@@ -56,7 +64,7 @@ spec:
             - --cleanup
             {{- else }}
             - --in-cluster
-            - --agent-namespace=$(POD_NAMESPACE)
+            - --agent-namespace={{ include "litek8s.leaseNamespaceArgument" . }}
             - --node-name=$(NODE_NAME)
             - --node-ip=$(NODE_IP)
             {{- if .Values.mesh.enabled }}
@@ -82,6 +90,9 @@ spec:
               valueFrom:
                 fieldRef:
                   fieldPath: status.hostIP
+            {{- with include "litek8s.apiServerEnv" . }}
+            {{- . | nindent 12 }}
+            {{- end }}
           ports:
             - name: metrics
               containerPort: {{ .Values.agent.port }}

@@ -83,8 +83,8 @@ spec:
             - controllers
             - --log={{ .Values.log.filter }}
             - --log-format={{ .Values.log.format }}
-            - --namespace=$(POD_NAMESPACE)
-            - --agent-namespace=$(POD_NAMESPACE)
+            - --namespace={{ include "litek8s.leaseNamespaceArgument" . }}
+            - --agent-namespace={{ include "litek8s.leaseNamespaceArgument" . }}
             - --manager-name={{ .Values.managerName }}
             - --vips={{ .Values.vip.enabled }}
             - --startup-taint={{ .Values.vip.startupTaint }}
@@ -104,6 +104,9 @@ spec:
               valueFrom:
                 fieldRef:
                   fieldPath: metadata.namespace
+            {{- with include "litek8s.apiServerEnv" . }}
+            {{- . | nindent 12 }}
+            {{- end }}
           ports:
             - name: metrics
               containerPort: {{ .Values.controllers.port }}

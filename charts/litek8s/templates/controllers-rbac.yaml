@@ -1,5 +1,7 @@
 {{- $name := printf "%s-controllers" (include "litek8s.fullname" .) }}
 {{- $clusterName := printf "%s-controllers" (include "litek8s.clusterName" .) }}
+{{- $leaseNamespace := include "litek8s.leaseNamespace" . }}
+{{- $roleName := eq $leaseNamespace .Release.Namespace | ternary $name $clusterName }}
 {{- $labels := include "litek8s.labels" (dict "root" . "component" "controllers") }}
 {{- $vip := .Values.vip.enabled }}
 {{- $gateways := .Values.gateways.enabled }}
@@ -110,8 +112,8 @@ subjects:
 apiVersion: rbac.authorization.k8s.io/v1
 kind: Role
 metadata:
-  name: {{ $name }}
-  namespace: {{ .Release.Namespace }}
+  name: {{ $roleName }}
+  namespace: {{ $leaseNamespace }}
   labels:
     {{- $labels | nindent 4 }}
 rules:
@@ -127,14 +129,14 @@ rules:
 apiVersion: rbac.authorization.k8s.io/v1
 kind: RoleBinding
 metadata:
-  name: {{ $name }}
-  namespace: {{ .Release.Namespace }}
+  name: {{ $roleName }}
+  namespace: {{ $leaseNamespace }}
   labels:
     {{- $labels | nindent 4 }}
 roleRef:
   apiGroup: rbac.authorization.k8s.io
   kind: Role
-  name: {{ $name }}
+  name: {{ $roleName }}
 subjects:
   - kind: ServiceAccount
     name: {{ $name }}

@@ -8,3 +8,6 @@
 {{- if and .Values.metrics.podMonitor.enabled (eq .Values.agent.listen "loopback") }}
 {{- fail "metrics.podMonitor.enabled needs agent.listen: node, Prometheus cannot read 127.0.0.1 of the nodes" }}
 {{- end }}
+{{- if and .Values.mesh.enabled (include "litek8s.hasBuiltInControllers" .) }}
+{{- fail "mesh.enabled: the API servers of this cluster run the mesh controller. Leave it off, or start them with --controllers=false and delete the Lease kube-system/netwrangler-controllers" }}
+{{- end }}

@@ -11,11 +11,11 @@ use serde_json::{Value, json};
 
 use super::gateways::{Place, gateway};
 
-const CHART: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../charts/litek8s");
-const SAMPLES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/samples");
+pub(super) const CHART: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../charts/litek8s");
+pub(super) const SAMPLES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/samples");
 const METRICS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/metrics.md");
 pub(super) const NAMESPACE: &str = "vips";
-const ADDRESSES: [&str; 4] = ["203.0.113.10", "203.0.113.11", "203.0.113.12", "203.0.113.13"];
+pub(super) const ADDRESSES: [&str; 4] = ["203.0.113.10", "203.0.113.11", "203.0.113.12", "203.0.113.13"];
 const DEFINITIONS: usize = 6;
 
 /// A cluster with the chart installed, and Helm for it.

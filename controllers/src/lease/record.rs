@@ -7,12 +7,18 @@ use k8s_openapi::api::coordination::v1::{Lease, LeaseSpec};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::MicroTime;
 use kube::api::ObjectMeta;
 
+/// The identity of the controllers inside the API servers. All servers share it, and do not renew the Lease: Raft
+/// decides which of them works. Any other candidate may take the Lease from them.
+pub(super) const BUILT_IN: &str = "litek8s-apiserver";
+/// The label of a Lease that [`BUILT_IN`] has held. It stays under other holders, and the Helm chart looks for it.
+const BUILT_IN_LABEL: &str = "litek8s.dev/built-in-controllers";
+
 /// What to do about the Lease.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Step {
     /// Another process holds it.
     Wait,
-    /// Write it: it is ours, was released, or has expired.
+    /// Write it: it is ours or [`BUILT_IN`]'s, was released, or has expired.
     Write,
 }
 
@@ -32,7 +38,7 @@ impl Seen {
         let seconds = spec.lease_duration_seconds.and_then(|seconds| u64::try_from(seconds).ok());
         let duration = seconds.map_or(least, Duration::from_secs);
         self.last = Some((spec, since));
-        match holder(lease) {
+        match holder(lease).filter(|holder| *holder != BUILT_IN) {
             Some(other) if other != identity && now.duration_since(since) < duration => Step::Wait,
             _ => Step::Write,
         }
@@ -54,6 +60,9 @@ pub(super) fn first(name: &str, identity: &str, duration: Duration, now: Timesta
 pub(super) fn next(lease: &Lease, identity: &str, duration: Duration, now: Timestamp) -> Lease {
     let mut next = lease.clone();
     let same = holder(lease).map(String::as_str) == Some(identity);
+    if identity == BUILT_IN {
+        next.metadata.labels.get_or_insert_default().insert(BUILT_IN_LABEL.to_owned(), "true".to_owned());
+    }
     let spec = next.spec.get_or_insert_default();
     if !same && !identity.is_empty() {
         spec.acquire_time = Some(MicroTime(now));
@@ -103,6 +112,17 @@ mod tests {
         let released = next(&mine, "", DURATION, at(1));
         assert_eq!(holder(&released), None);
         assert_eq!(Seen::default().step(&released, "other", Instant::now(), DURATION), Step::Write);
+    }
+
+    #[test]
+    fn the_built_in_controllers_yield_to_others_and_wait_for_them() {
+        let built_in = first("l", BUILT_IN, DURATION, at(0));
+        assert_eq!(Seen::default().step(&built_in, "pod", Instant::now(), DURATION), Step::Write);
+        let taken = next(&built_in, "pod", DURATION, at(1));
+        assert!(taken.metadata.labels.as_ref().unwrap().contains_key(BUILT_IN_LABEL));
+        let (mut seen, start) = (Seen::default(), Instant::now());
+        assert_eq!(seen.step(&taken, BUILT_IN, start, DURATION), Step::Wait);
+        assert_eq!(seen.step(&taken, BUILT_IN, start + DURATION, DURATION), Step::Write);
     }
 
     #[test]

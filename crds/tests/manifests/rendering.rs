@@ -23,5 +23,7 @@ fn template(definition: &CustomResourceDefinition) -> Rendered {
     }
     let (head, tail) = text.split_once("\nmetadata:\n").ok_or("a definition without metadata")?;
     let annotations = "  {{- include \"litek8s.crdAnnotations\" . | nindent 2 }}\n";
-    Ok(format!("{{{{- if .Values.crds.enabled }}}}\n{head}\nmetadata:\n{annotations}{tail}{{{{- end }}}}\n"))
+    Ok(format!(
+        "{{{{- if include \"litek8s.installsCrds\" . }}}}\n{head}\nmetadata:\n{annotations}{tail}{{{{- end }}}}\n"
+    ))
 }

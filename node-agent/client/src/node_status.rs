@@ -53,6 +53,8 @@ struct Observed {
 #[derive(Deserialize)]
 struct Metadata {
     uid: Option<String>,
+    #[serde(default)]
+    labels: BTreeMap<String, String>,
 }
 
 impl NodeStatusWriter {
@@ -141,6 +143,13 @@ impl NodeWriter<'_> {
             }
             node => node?,
         };
+        // Before the status offers room for pods.
+        if self.registration.is_some()
+            && !node.metadata.labels.contains_key(register::AGENT_LABEL)
+            && let Err(error) = register::label_node(&self.kube, self.name).await
+        {
+            tracing::warn!(%error, label = register::AGENT_LABEL, "failed to label the Node");
+        }
         // The Lease is renewed even if the status is refused.
         let written = self.write_status(reported, node.status.unwrap_or_default()).await;
         if self.registration.is_some() {

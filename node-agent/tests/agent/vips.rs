@@ -351,3 +351,17 @@ fn a_vip_in_place_that_a_stranger_claims_is_defended_and_told_of() {
         agent.stop().await;
     });
 }
+
+#[test]
+fn a_second_agent_on_the_node_refuses_to_work() {
+    Place::run(|place| async move {
+        let api = api();
+        let server = api.serve(CancellationToken::new()).await;
+        let agent = place.agent(server);
+        eventually("the VIP is ready", || is_ready(&api, "web-1")).await;
+        let failure = place.agent(server).failure().await;
+        assert!(failure.contains("another litek8s agent runs on this node"), "{failure}");
+        assert!(place.has_vip());
+        agent.stop().await;
+    });
+}

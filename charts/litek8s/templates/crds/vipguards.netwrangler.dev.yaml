@@ -1,4 +1,4 @@
-{{- if .Values.crds.enabled }}
+{{- if include "litek8s.installsCrds" . }}
 apiVersion: apiextensions.k8s.io/v1
 kind: CustomResourceDefinition
 metadata:

@@ -16,6 +16,9 @@ use super::{NODES, patch_params};
 const LEASES: &str = "/apis/coordination.k8s.io/v1/namespaces/kube-node-lease/leases";
 /// The duration of the Lease in seconds: a kubelet's default.
 const LEASE_SECONDS: i32 = 40;
+/// The label of a Node that has an agent of its own. The Helm chart's DaemonSet avoids such Nodes.
+pub(super) const AGENT_LABEL: &str = "litek8s.dev/agent";
+const STANDALONE: &str = "standalone";
 
 /// The addresses with which an agent registers its Node.
 #[derive(Debug, Clone, Default)]
@@ -37,9 +40,17 @@ impl Registration {
 }
 
 pub(super) fn create_node(name: &str) -> anyhow::Result<http::Request<Vec<u8>>> {
-    let labels = json!({"kubernetes.io/hostname": name, "kubernetes.io/os": "linux", "kubernetes.io/arch": architecture()});
+    let labels = json!({"kubernetes.io/hostname": name, "kubernetes.io/os": "linux",
+        "kubernetes.io/arch": architecture(), AGENT_LABEL: STANDALONE});
     let node = json!({"apiVersion": "v1", "kind": "Node", "metadata": {"name": name, "labels": labels}});
     Ok(Request::new(NODES).create(&PostParams::default(), serde_json::to_vec(&node)?)?)
+}
+
+/// Adds [`AGENT_LABEL`] to a Node that an earlier release or an administrator has created.
+pub(super) async fn label_node(kube: &kube::Client, name: &str) -> anyhow::Result<()> {
+    let patch = Patch::Merge(json!({"metadata": {"labels": {AGENT_LABEL: STANDALONE}}}));
+    kube.request_text(Request::new(NODES).patch(name, &patch_params(), &patch)?).await?;
+    Ok(())
 }
 
 pub(super) async fn renew_lease(

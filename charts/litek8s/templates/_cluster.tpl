@@ -1,0 +1,57 @@
+{{/*
+Not empty on a litek8s cluster whose API servers run the controllers themselves: those label their Lease.
+Other clusters are not asked, and `helm template` has no cluster to ask.
+*/}}
+{{- define "litek8s.hasBuiltInControllers" -}}
+{{- if contains "litek8s" .Capabilities.KubeVersion.Version -}}
+{{- $lease := lookup "coordination.k8s.io/v1" "Lease" "kube-system" "netwrangler-controllers" -}}
+{{- dig "metadata" "labels" "litek8s.dev/built-in-controllers" "" $lease -}}
+{{- end -}}
+{{- end }}
+
+{{/* Not empty if this release has installed the definitions. */}}
+{{- define "litek8s.ownsCrds" -}}
+{{- $crd := lookup "apiextensions.k8s.io/v1" "CustomResourceDefinition" "" "vipconfigs.netwrangler.dev" -}}
+{{- if eq (dig "metadata" "annotations" "meta.helm.sh/release-name" "" $crd) .Release.Name -}}
+true
+{{- end -}}
+{{- end }}
+
+{{/* Built-in controllers apply the definitions. A release that has them already keeps them, or Helm might delete them. */}}
+{{- define "litek8s.installsCrds" -}}
+{{- if and .Values.crds.enabled (or (not (include "litek8s.hasBuiltInControllers" .)) (include "litek8s.ownsCrds" .)) -}}
+true
+{{- end -}}
+{{- end }}
+
+{{- define "litek8s.leaseNamespace" -}}
+{{- if include "litek8s.hasBuiltInControllers" . -}}
+kube-system
+{{- else -}}
+{{ .Values.leaseNamespace | default .Release.Namespace }}
+{{- end -}}
+{{- end }}
+
+{{/* The same as an argument of a container. */}}
+{{- define "litek8s.leaseNamespaceArgument" -}}
+{{- $namespace := include "litek8s.leaseNamespace" . -}}
+{{ eq $namespace .Release.Namespace | ternary "$(POD_NAMESPACE)" $namespace }}
+{{- end }}
+
+{{/* The variables that replace the address of the Service `kubernetes`, if any. Older releases' values lack `apiServer`. */}}
+{{- define "litek8s.apiServerEnv" -}}
+{{- $host := (.Values.apiServer).host -}}
+{{- $port := (.Values.apiServer).port | default 6443 -}}
+{{- if and (not $host) (include "litek8s.hasBuiltInControllers" .) -}}
+{{- with lookup "discovery.k8s.io/v1" "EndpointSlice" "default" "kubernetes" -}}
+{{- $host = first (first .endpoints).addresses -}}
+{{- $port = (first .ports).port -}}
+{{- end -}}
+{{- end -}}
+{{- if $host -}}
+- name: KUBERNETES_SERVICE_HOST
+  value: {{ $host | quote }}
+- name: KUBERNETES_SERVICE_PORT
+  value: {{ $port | int | quote }}
+{{- end -}}
+{{- end }}
