@@ -1,7 +1,8 @@
 #!/usr/bin/env bash
 # Brings into place what building and testing need: pinned programs in .tools/bin, and Debian packages that are missing.
 # `tools.sh test` also brings the other clients that the tests use and what `tools.sh vm` brings: the virtual machine.
-# `tools.sh bench` also brings wireguard-go. `tools.sh build` brings only what cargo needs, so that it can start at once.
+# `tools.sh bench` also brings wireguard-go, containerd and a kubelet.
+# `tools.sh build` brings only what cargo needs, so that it can start at once.
 # Idempotent: the second run only looks. Every program from a registry is a wheel with its hash in scripts/tools.lock.
 set -euo pipefail
 cd "$(dirname "$0")/.."
@@ -13,6 +14,7 @@ helm_version=4.3.1 # the one in release 2.0.0 of the layer that scripts/tools.lo
 kubectl_134_version=1.34.5 # as in release 2.2.2 of the layer of 1.34
 kubectl_132_version=1.32.3 # as in release 2.1.0 of the layer of 1.32, with the Helm below
 helm_3_version=3.17.2
+kubelet_version=1.34.3 # later ones refuse cgroup v1 by default
 nextest_version=0.9.148
 deny_version=0.20.2
 ruff_version=0.17.8
@@ -70,6 +72,15 @@ debian_packages() {
     # What the mesh is compared with.
     [ "$1" != bench ] || have wg || missing+=(wireguard-tools)
     [ "$1" != bench ] || have wireguard-go || missing+=(wireguard-go)
+    # What pods run on, ours and upstream's.
+    [ "$1" != bench ] || while read -r program package; do
+        have "$program" || missing+=("$package")
+    done <<-'END'
+		crun crun
+		/usr/lib/cni/bridge containernetworking-plugins
+		iptables iptables
+		runc runc
+	END
     [ -e /usr/include/stdio.h ] || missing+=(libc6-dev)
     [ "$1" = build ] || python3 -m pip --version >/dev/null 2>&1 || missing+=(python3-pip)
     [ -e /etc/ssl/certs/ca-certificates.crt ] || missing+=(ca-certificates)
@@ -172,6 +183,25 @@ registry() {
     install "$scratch/registry/usr/bin/docker-registry" .tools/bin/docker-registry
 }
 
+# The node that pods are compared with. containerd is unpacked, not installed, for its service would start.
+reference_node() {
+    if [ ! -e .tools/containerd ]; then
+        say "downloading containerd"
+        apt-get update -qq
+        (cd "$scratch" && apt-get download -qq -o APT::Sandbox::User=root containerd catatonit)
+        dpkg-deb -x "$scratch"/containerd_*.deb "$scratch/containerd"
+        dpkg-deb -x "$scratch"/catatonit_*.deb "$scratch/containerd"
+        mv "$scratch/containerd" .tools/containerd
+    fi
+    [ -x .tools/kubelet/bin/kubelet ] && return 0
+    if ! have micromamba; then
+        say "no micromamba: to measure pods, put a kubelet $kubelet_version at .tools/kubelet/bin/kubelet"
+        return 0
+    fi
+    say "downloading kubelet $kubelet_version"
+    micromamba create -q -y -p "$PWD/.tools/kubelet" --override-channels -c conda-forge "kubernetes-node=$kubelet_version"
+}
+
 # The public JavaScript client, with everything it needs, by the hashes of its lockfile.
 javascript_client() {
     local from=compat/clients/node
@@ -211,6 +241,10 @@ case "${1:-}" in
 test | vm)
     debian_kernel
     port_mapper
+    ;;
+bench)
+    python3 scripts/images.py busybox
+    reference_node
     ;;
 esac
 say "tools: kubectl $kubectl_version, helm $helm_version, cargo-nextest $nextest_version, cargo-deny $deny_version"

@@ -1,0 +1,69 @@
+#!/usr/bin/env bash
+# kubelet.sh TOOLS DIRECTORY: containerd and upstream's kubelet, on a node of a dev cluster. pod_node.py starts it in mount
+# and pid namespaces of its own; DIRECTORY has kubelet.conf and pause.tar, and takes everything that the two write.
+set -euo pipefail
+tools=$1
+cd "$2"
+[ "$PPID" = 1 ] || { echo "kubelet.sh needs namespaces of its own: run bench/pods/run.py" >&2; exit 2; }
+export PATH=$tools/containerd/usr/bin:$PATH:/usr/sbin:/sbin
+unset HTTP_PROXY HTTPS_PROXY http_proxy https_proxy
+
+mkdir lib cni sysctl
+mount -t tmpfs tmpfs /run
+mount --bind lib /var/lib
+mount -o remount,bind,ro /sys
+mount --bind /proc/sys/net /proc/sys/net
+mount --rbind /proc/sys /proc/sys
+mount -o remount,bind,ro /proc/sys
+# The kubelet sets these for the whole machine, unless it finds them so.
+for setting in vm/overcommit_memory=1 vm/panic_on_oom=0 kernel/panic=10 kernel/panic_on_oops=1 \
+    kernel/keys/root_maxkeys=1000000 kernel/keys/root_maxbytes=25000000; do
+    path=${setting%=*}
+    echo "${setting#*=}" >"sysctl/${path##*/}"
+    mount --bind "sysctl/${path##*/}" "/proc/sys/$path"
+done
+mount --make-rshared /
+
+cat >cni/10-pods.conflist <<END
+{"cniVersion": "1.0.0", "name": "pods", "plugins": [
+  {"type": "bridge", "bridge": "cni0", "isDefaultGateway": true, "hairpinMode": true,
+   "ipam": {"type": "host-local", "ranges": [[{"subnet": "10.244.0.0/24"}]]}},
+  {"type": "portmap", "capabilities": {"portMappings": true}}]}
+END
+cat >containerd.toml <<END
+version = 2
+disabled_plugins = ["io.containerd.internal.v1.opt", "io.containerd.snapshotter.v1.aufs",
+  "io.containerd.snapshotter.v1.btrfs", "io.containerd.snapshotter.v1.zfs"]
+[plugins."io.containerd.grpc.v1.cri"]
+  sandbox_image = "localhost/pause:1"
+  # Negative scores need CAP_SYS_RESOURCE.
+  restrict_oom_score_adj = true
+  disable_apparmor = true
+  [plugins."io.containerd.grpc.v1.cri".cni]
+    bin_dir = "/usr/lib/cni"
+    conf_dir = "$PWD/cni"
+END
+cat >kubelet.yaml <<END
+apiVersion: kubelet.config.k8s.io/v1beta1
+kind: KubeletConfiguration
+containerRuntimeEndpoint: unix:///run/containerd/containerd.sock
+cgroupDriver: cgroupfs
+failSwapOn: false
+protectKernelDefaults: true
+oomScoreAdj: 0
+maxOpenFiles: $(ulimit -Hn)
+# The default is in /usr, which is the machine's.
+volumePluginDir: /var/lib/kubelet/flex
+# However full the machine's disk is, no pod is evicted and no image removed.
+evictionHard: {memory.available: 100Mi}
+imageGCHighThresholdPercent: 100
+# Without one, every pod gets a warning event.
+clusterDNS: [10.43.0.10]
+END
+
+containerd --config containerd.toml &
+# ctr waits for the socket.
+for archive in pause.tar "$tools/images/busybox.tar"; do
+    ctr --connect-timeout 60s --namespace k8s.io images import "$archive"
+done
+exec "$tools/kubelet/bin/kubelet" --config kubelet.yaml --kubeconfig kubelet.conf --hostname-override upstream --node-ip 192.0.2.1

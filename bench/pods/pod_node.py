@@ -1,0 +1,153 @@
+"""A dev cluster of one node, which runs litek8s' agent or upstream's kubelet, and what that node uses."""
+
+import hashlib
+import io
+import json
+import os
+import platform
+import subprocess
+import tarfile
+import tempfile
+import time
+from collections.abc import Iterator
+from contextlib import contextmanager
+from pathlib import Path
+
+from pod_api import TIMEOUT, read_kubeconfig
+
+HERE = Path(__file__).absolute().parent
+TOOLS = HERE.parent.parent / ".tools"
+BUSYBOX = TOOLS / "images/busybox.tar"
+KUBELET = TOOLS / "kubelet/bin/kubelet"
+CONTAINERD = TOOLS / "containerd/usr/bin/containerd"
+PAUSE = TOOLS / "containerd/usr/bin/catatonit"
+# The API server, as the nodes of a dev cluster reach it.
+SERVER = "https://192.0.2.250:6443"
+
+
+def output(*command: str | Path) -> str:
+    done = subprocess.run(command, capture_output=True, text=True, check=False)
+    if done.returncode != 0:
+        raise RuntimeError(f"{' '.join(map(str, command))} failed:\n{done.stderr}")
+    return done.stdout.strip()
+
+
+class Node:
+    """`node-1` of a dev cluster. All of its processes are below one cgroup; the API server is not."""
+
+    def __init__(self, binary: Path, directory: Path) -> None:
+        self.binary, self.directory = binary, directory
+        self.kubeconfig = directory / "admin.conf"
+        self._children: list[subprocess.Popen[bytes]] = []
+        self._cgroup = Path()
+
+    def _dev(self, verb: str, *arguments: str | Path) -> list[str | Path]:
+        return [self.binary, "dev", verb, "--name", f"bench{os.getpid()}", *arguments]
+
+    def _spawn(self, *command: str | Path) -> subprocess.Popen[bytes]:
+        with open(self.directory / "node.log", "ab") as log:
+            line = self._dev("exec", "node-1", "--", *command)
+            self._children.append(subprocess.Popen(line, stdin=subprocess.DEVNULL, stdout=log, stderr=log))
+        return self._children[-1]
+
+    def kubectl(self, *arguments: str) -> str:
+        return output("kubectl", f"--kubeconfig={self.kubeconfig}", f"--cache-dir={self.directory}/cache", *arguments)
+
+    def up(self) -> None:
+        output(*self._dev("up", "--nodes=1", "--kubeconfig", self.kubeconfig))
+        output(*self._dev("load", BUSYBOX))
+        # The node's cgroups are read through the mounts of one of its processes.
+        root = Path(f"/proc/{self._spawn('sleep', 'infinity').pid}/root/sys/fs/cgroup")
+        self._cgroup = root if Path("/sys/fs/cgroup/cgroup.controllers").exists() else root / "cpuacct"
+        self._await_runtime("node-1")
+
+    def down(self) -> None:
+        output(*self._dev("down"))
+        for child in self._children:
+            child.wait(TIMEOUT)
+
+    def replace_agent_by_kubelet(self) -> None:
+        output(*self._dev("kill", "node-1"))
+        # A new boot would start the agent again, so its helpers are ended by its own cleanup.
+        state = f"/var/lib/litek8s-dev/bench{os.getpid()}/node-1/agent"
+        output(*self._dev("exec", "node-1", "--", self.binary, "agent", "--cleanup", "--state-dir", state))
+        self.kubectl("delete", "node", "node-1")
+        config = read_kubeconfig(self.kubeconfig)
+        config["clusters"][0]["cluster"]["server"] = SERVER
+        (self.directory / "kubelet.conf").touch(mode=0o600)
+        (self.directory / "kubelet.conf").write_text(json.dumps(config))
+        (self.directory / "pause.tar").write_bytes(pause_image())
+        unshare = ["unshare", "--mount", "--pid", "--fork", "--mount-proc"]
+        self._spawn(*unshare, PAUSE, "--", HERE / "kubelet.sh", TOOLS, self.directory)
+        self._await_runtime("upstream")
+
+    def _await_runtime(self, name: str) -> None:
+        """Waits until pods can be scheduled to the Node."""
+        deadline = time.monotonic() + 60
+        while time.monotonic() < deadline and all(child.poll() is None for child in self._children):
+            for node in json.loads(self.kubectl("get", "nodes", "--output=json"))["items"]:
+                status = node["status"]
+                if node["metadata"]["name"] == name and "pods" in status.get("allocatable", {}):
+                    ready = any(one["type"] == "Ready" and one["status"] == "True" for one in status["conditions"])
+                    if ready and not node["spec"].get("taints"):
+                        self.runtime: str = status["nodeInfo"]["containerRuntimeVersion"].replace("://", " ")
+                        return
+            time.sleep(0.5)
+        log = (self.directory / "node.log").read_text(errors="replace")[-4000:]
+        raise RuntimeError(f"node {name} takes no pods:\n{self.kubectl('describe', 'nodes')}\n{log}")
+
+    def cpu(self) -> float:
+        """Seconds used by all processes of the node, also those that have ended."""
+        if self._cgroup.name == "cpuacct":
+            return int((self._cgroup / "cpuacct.usage").read_text()) / 1e9
+        return int((self._cgroup / "cpu.stat").read_text().split()[1]) / 1e6
+
+    def memory(self) -> float:
+        """MiB of proportional set size of the node's processes, without the workload's own."""
+        pids = {pid for procs in self._cgroup.rglob("cgroup.procs") for pid in procs.read_text().split()}
+        return sum(map(proportional_kib, pids)) / 1024
+
+
+def proportional_kib(pid: str) -> int:
+    try:
+        if Path(f"/proc/{pid}/exe").readlink().name == "busybox":
+            return 0
+        return int(Path(f"/proc/{pid}/smaps_rollup").read_text().split("\nPss:")[1].split()[0])
+    except (FileNotFoundError, ProcessLookupError):
+        return 0
+
+
+def tar(files: dict[str, bytes]) -> bytes:
+    packed = io.BytesIO()
+    with tarfile.open(fileobj=packed, mode="w") as archive:
+        for name, content in files.items():
+            info = tarfile.TarInfo(name)
+            info.size, info.mode = len(content), 0o755
+            archive.addfile(info, io.BytesIO(content))
+    return packed.getvalue()
+
+
+def pause_image() -> bytes:
+    """containerd's sandbox image, as `docker save` writes one."""
+    layer = tar({"pause": PAUSE.read_bytes()})
+    config = {
+        "architecture": {"x86_64": "amd64", "aarch64": "arm64"}[platform.machine()],
+        "os": "linux",
+        "config": {"Entrypoint": ["/pause", "-P"]},
+        "rootfs": {"type": "layers", "diff_ids": [f"sha256:{hashlib.sha256(layer).hexdigest()}"]},
+    }
+    manifest = [{"Config": "config.json", "RepoTags": ["localhost/pause:1"], "Layers": ["layer.tar"]}]
+    texts = {"manifest.json": json.dumps(manifest).encode(), "config.json": json.dumps(config).encode()}
+    return tar({**texts, "layer.tar": layer})
+
+
+@contextmanager
+def running(binary: Path) -> Iterator[Node]:
+    # /tmp may be a tmpfs, and both nodes are to write to a disk.
+    with tempfile.TemporaryDirectory(prefix="litek8s-bench-", dir="/var/tmp") as directory:
+        node = Node(binary, Path(directory))
+        try:
+            node.up()
+            yield node
+        finally:
+            node.down()
