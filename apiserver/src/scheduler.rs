@@ -136,13 +136,14 @@ impl Session {
 
     fn apply(&mut self, kind: Kind, object: &Object, json: Option<&[u8]>) {
         let key = Key { namespace: object.key.namespace.clone(), name: object.key.name.clone() };
-        match Change::parse(kind, key.clone(), json) {
-            Ok(change) => {
-                self.scheduler.iter_mut().for_each(|scheduler| scheduler.apply(&change));
-                self.binder.apply(&change);
-            }
-            Err(error) => tracing::warn!(?kind, %key, %error, "failed to read an object for scheduling"),
+        let change = Change::parse(kind, key.clone(), json).unwrap_or_else(|error| {
+            tracing::warn!(?kind, %key, %error, "failed to read an object for scheduling");
+            Change::unreadable(kind, key)
+        });
+        if let Some(scheduler) = &mut self.scheduler {
+            scheduler.apply(&change);
         }
+        self.binder.apply(&change);
     }
 
     fn start_tasks(&mut self, now: Duration) {

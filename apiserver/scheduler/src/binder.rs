@@ -11,7 +11,7 @@ pub(crate) mod local_path;
 mod volume;
 mod work_queue;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -20,7 +20,7 @@ use crate::node::NodeInfo;
 use crate::object::Object;
 use crate::pod::PodInfo;
 use crate::storage::{Claim, Storage, Volume};
-use crate::{Action, Change, Event, Key, LocalPath, Outcome, Task};
+use crate::{Action, Change, Event, Key, Kind, LocalPath, Outcome, Task};
 use work_queue::WorkQueue;
 
 /// What a task of the binder is about.
@@ -47,6 +47,8 @@ pub struct Binder {
     pods: BTreeMap<Key, Arc<PodInfo>>,
     /// Whether the class `local-path` has existed. If it is deleted, this binder does not make it again.
     has_seen_default_class: bool,
+    /// Claims that exist, but cannot be read. Taking one for deleted would destroy its data.
+    unreadable_claims: BTreeSet<Key>,
     queue: WorkQueue<Item>,
     /// The last message about each item that waits, so that it is recorded once.
     messages: BTreeMap<Item, String>,
@@ -76,12 +78,16 @@ impl Binder {
                     self.queue.add(Item::Pod(key.clone()));
                 }
             }
-            Object::Namespace(_) | Object::Budget(_) | Object::Selector(..) => {}
+            Object::Unreadable(Kind::PersistentVolumeClaim) => {
+                self.unreadable_claims.insert(key.clone());
+            }
+            Object::Unreadable(_) | Object::Namespace(_) | Object::Budget(_) | Object::Selector(..) => {}
         }
     }
 
     fn apply_claim(&mut self, key: &Key, claim: Option<&Arc<Claim>>) {
         replace(&mut self.storage.claims, key.clone(), claim);
+        self.unreadable_claims.remove(key);
         self.queue.add(Item::Claim(key.clone()));
         self.queue_volumes(|volume| volume.claim.as_ref() == Some(key));
         for pod in self.pods.values().filter(|pod| pod.claims.iter().any(|used| used.key == *key)) {

@@ -137,6 +137,8 @@ pub(crate) enum Object {
     /// The selector of a Service or a controller, by which its pods are spread.
     Selector(Kind, Option<LabelSelector>),
     Pod(Option<Arc<PodInfo>>),
+    /// An object that exists, but could not be parsed.
+    Unreadable(Kind),
 }
 
 impl Change {
@@ -170,6 +172,12 @@ impl Change {
             Kind::Pod => Object::Pod(read(json)?.map(|it| Arc::new(PodInfo::new(&key, it)))),
         };
         Ok(Self { key, object })
+    }
+
+    /// The change to apply if [`Change::parse`] fails. The last state that could be read stays in force, and the
+    /// object is not taken for deleted.
+    pub fn unreadable(kind: Kind, key: Key) -> Self {
+        Self { key, object: Object::Unreadable(kind) }
     }
 }
 

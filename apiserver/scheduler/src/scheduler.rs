@@ -67,6 +67,7 @@ impl Scheduler {
             Object::Selector(kind, selector) => {
                 replace(&mut cluster.selectors, (*kind, key.clone()), selector.as_ref());
             }
+            Object::Unreadable(_) => {}
         }
     }
 

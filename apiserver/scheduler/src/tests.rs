@@ -76,7 +76,8 @@ impl World {
 
     fn publish(&mut self, kind: Kind, key: Key) {
         let json = self.objects.get(&(kind, key.clone())).map(Value::to_string);
-        let change = Change::parse(kind, key, json.as_deref().map(str::as_bytes)).unwrap();
+        let change = Change::parse(kind, key.clone(), json.as_deref().map(str::as_bytes));
+        let change = change.unwrap_or_else(|_| Change::unreadable(kind, key));
         self.scheduler.apply(&change);
         self.binder.apply(&change);
     }

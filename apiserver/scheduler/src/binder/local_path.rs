@@ -11,7 +11,7 @@ use serde_json::{Map, Value, json};
 use super::volume::{Binding, PROVISIONED_BY, binding};
 use super::{Binder, claim};
 use crate::node::NodeInfo;
-use crate::storage::{Claim, Class, IS_DEFAULT, SELECTED_NODE, Storage, Volume};
+use crate::storage::{Claim, Class, IS_DEFAULT, SELECTED_NODE, Volume};
 use crate::{Action, Event, Kind, LocalPath};
 
 /// The name of the class that every cluster with nodes gets.
@@ -116,14 +116,14 @@ pub(super) fn node_of(volume: &Volume) -> Option<&str> {
 }
 
 /// Whether the directory of one of our volumes is to be deleted.
-fn is_condemned(storage: &Storage, volume: &Volume) -> bool {
-    volume.reclaim_policy == "Delete" && binding(storage, volume) == Binding::Released
+fn is_condemned(binder: &Binder, volume: &Volume) -> bool {
+    volume.reclaim_policy == "Delete" && binding(binder, volume) == Binding::Released
 }
 
 /// Deletes one of our volumes when its node has deleted the directory, and lets go of one that a user deletes.
 pub(super) fn reclaim(binder: &Binder, volume: &Volume) -> Vec<Action> {
     let reference = &volume.reference;
-    if !is_condemned(&binder.storage, volume) {
+    if !is_condemned(binder, volume) {
         return if volume.terminating && volume.phase != "Bound" {
             remove_finalizer(volume)
         } else {
@@ -157,7 +157,7 @@ fn remove_finalizer(volume: &Volume) -> Vec<Action> {
 pub(super) fn request_deletions(binder: &Binder, node: &NodeInfo) -> Vec<Action> {
     let state = &node.local_path;
     let volumes = binder.storage.volumes.values().filter(|volume| node_of(volume) == Some(node.name()));
-    let mut condemned: Vec<_> = volumes.filter(|volume| is_condemned(&binder.storage, volume)).collect();
+    let mut condemned: Vec<_> = volumes.filter(|volume| is_condemned(binder, volume)).collect();
     condemned.sort_by_key(|volume| !state.requests.contains_key(volume.name()));
     let desired: BTreeMap<&str, &String> =
         condemned.iter().take(MAX_REQUESTS).filter_map(|it| Some((it.name(), it.path.as_ref()?))).collect();

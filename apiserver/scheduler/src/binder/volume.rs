@@ -3,7 +3,7 @@
 use serde_json::json;
 
 use super::{Binder, local_path};
-use crate::storage::{BOUND_BY_CONTROLLER, Storage, Volume};
+use crate::storage::{BOUND_BY_CONTROLLER, Volume};
 use crate::{Action, Event};
 
 /// On a volume: the provisioner that made it, and deletes it.
@@ -14,8 +14,8 @@ pub(super) const PROVISIONED_BY: &str = "pv.kubernetes.io/provisioned-by";
 pub(super) enum Binding {
     /// It names none, or is only reserved by name.
     Free,
-    /// The claim does not name a volume yet.
-    Started,
+    /// The claim does not name a volume yet, or cannot be read.
+    Undecided,
     Complete,
     /// The claim took another volume.
     Superseded,
@@ -23,14 +23,17 @@ pub(super) enum Binding {
     Released,
 }
 
-pub(super) fn binding(storage: &Storage, volume: &Volume) -> Binding {
+pub(super) fn binding(binder: &Binder, volume: &Volume) -> Binding {
     let (Some(key), Some(_)) = (&volume.claim, &volume.claim_uid) else { return Binding::Free };
-    let Some(claim) = storage.claims.get(key).filter(|claim| volume.refers_to(claim)) else {
+    if binder.unreadable_claims.contains(key) {
+        return Binding::Undecided;
+    }
+    let Some(claim) = binder.storage.claims.get(key).filter(|claim| volume.refers_to(claim)) else {
         return Binding::Released;
     };
     let is_disposable = volume.annotations.contains_key(PROVISIONED_BY) && volume.reclaim_policy == "Delete";
     match claim.volume.as_deref() {
-        None => Binding::Started,
+        None => Binding::Undecided,
         Some(name) if name == volume.name() => Binding::Complete,
         Some(_) if is_disposable => Binding::Released,
         Some(_) => Binding::Superseded,
@@ -38,10 +41,10 @@ pub(super) fn binding(storage: &Storage, volume: &Volume) -> Binding {
 }
 
 pub(super) fn decide(binder: &Binder, volume: &Volume) -> Vec<Action> {
-    let binding = binding(&binder.storage, volume);
+    let binding = binding(binder, volume);
     let phase = match binding {
         Binding::Free => "Available",
-        Binding::Started => &volume.phase,
+        Binding::Undecided => &volume.phase,
         Binding::Complete => "Bound",
         Binding::Superseded => return vec![unbind(volume)],
         Binding::Released if volume.phase == "Failed" => "Failed",

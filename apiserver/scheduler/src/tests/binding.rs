@@ -311,3 +311,15 @@ fn a_volume_belongs_to_its_node_and_not_to_a_label() {
     world.settle();
     assert_eq!(world.phase(VOLUME, &volume), "gone");
 }
+
+#[test]
+fn a_claim_that_cannot_be_read_keeps_its_data() {
+    let (mut world, volume) = provisioned();
+    world.put(CLAIM, "data", json!({"status": {"conditions": [null]}}));
+    world.restart();
+    world.settle();
+    assert_eq!((world.phase(VOLUME, &volume), request(&world, &volume)), ("Bound", &Value::Null));
+    world.remove(CLAIM, "data");
+    world.settle();
+    assert!(request(&world, &volume).is_string());
+}
