@@ -124,6 +124,12 @@ fn other(name: &str, object: &Value) -> String {
             }
             None => "<none>".to_owned(),
         },
+        "storageclass.name" => {
+            let marks = &object["metadata"]["annotations"];
+            let is_default = marks["storageclass.kubernetes.io/is-default-class"] == "true"
+                || marks["storageclass.beta.kubernetes.io/is-default-class"] == "true";
+            format!("{}{}", text(object, "metadata.name"), if is_default { " (default)" } else { "" })
+        }
         "rbac.role" => {
             format!("{}/{}", text(object, "roleRef.kind"), text(object, "roleRef.name"))
         }

@@ -47,6 +47,16 @@ fn durations_are_for_people() {
 }
 
 #[test]
+fn the_default_storage_class_says_so() {
+    for (mark, name) in [("true", "fast (default)"), ("false", "fast")] {
+        let metadata =
+            json!({"name": "fast", "annotations": {"storageclass.kubernetes.io/is-default-class": mark}});
+        let class = json!({"apiVersion": "storage.k8s.io/v1", "kind": "StorageClass", "metadata": metadata});
+        assert_eq!(cells(&class)[0], name);
+    }
+}
+
+#[test]
 fn a_running_pod_is_printed_as_kubectl_prints_it() {
     let pod = json!({"apiVersion": "v1", "kind": "Pod",
         "metadata": {"name": "web", "creationTimestamp": "2024-01-01T23:58:00Z"},
