@@ -162,7 +162,10 @@ impl NodeWriter<'_> {
         let own = self.registration.map(|registration| registration.status(self.name));
         let (desired, now) = (Desired::new(reported, own, &observed), Timestamp::now());
         let is_written = self.written.as_ref().is_some_and(|last| last.0 == desired && last.1 == observed);
-        if (is_written || desired.holds_in(&observed)) && !desired.is_heartbeat_due(&observed, now) {
+        // Conditions are written once even if the Node has them: their heartbeat shows that this agent has confirmed them.
+        let is_confirmed = self.written.as_ref().is_some_and(|last| last.0.conditions == desired.conditions);
+        let is_current = is_written || (is_confirmed && desired.holds_in(&observed));
+        if is_current && !desired.is_heartbeat_due(&observed, now) {
             return Ok(());
         }
         let patch = Patch::Strategic(desired.patch(&observed, now));

@@ -27,7 +27,7 @@ pub(super) struct Machine {
 #[derive(Debug, Clone, PartialEq)]
 pub(super) struct Desired {
     machine: Option<Machine>,
-    conditions: Vec<Condition>,
+    pub(super) conditions: Vec<Condition>,
     /// Capacity and allocatable.
     resources: Option<(Resources, Resources)>,
     images: Option<Vec<ContainerImage>>,
