@@ -16,6 +16,7 @@ mod vip;
 mod boot;
 mod change;
 mod departure;
+mod gated_network;
 mod lock;
 
 pub use litek8s_kubelet::RuntimeOption;

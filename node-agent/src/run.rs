@@ -16,6 +16,7 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::AbortOnDropHandle;
 
 use crate::component::{self, Component, Components, Context, Mode, NEEDS_CAPABILITIES};
+use crate::gated_network::GatedNetwork;
 use crate::mesh::Mesh;
 use crate::pods::{Cni, KubeletNetwork};
 use crate::streams::StreamServer;
@@ -26,12 +27,14 @@ use crate::{Options, departure, kubelet, lock};
 fn components(context: &Context<'_>) -> anyhow::Result<Components> {
     // The destinations of gateways that are reached over the mesh.
     let (gateways_tx, gateways_rx) = watch::channel(None);
-    let mut all: Components = vec![Box::new(Vips::open(context, gateways_tx)?)];
+    let mut vips = Vips::open(context, gateways_tx)?;
+    let mut all = Components::new();
     let mesh = Mesh::new(context, gateways_rx);
     match context.mode {
         Mode::Standalone => {
             let network = KubeletNetwork::default();
-            let kubelet = kubelet::new(context, Arc::new(network.clone()));
+            let gated = GatedNetwork { network: network.clone(), gate: vips.egress_gate(context) };
+            let kubelet = kubelet::new(context, Arc::new(gated));
             all.push(Box::new(Cni::service(context, network)));
             all.push(Box::new(StreamServer::new(context, kubelet.containers())));
             all.push(Box::new(kubelet));
@@ -43,6 +46,7 @@ fn components(context: &Context<'_>) -> anyhow::Result<Components> {
             }
         }
     }
+    all.push(Box::new(vips));
     if let Some(mesh) = mesh {
         all.push(Box::new(mesh));
     }

@@ -15,6 +15,7 @@ mod contest;
 mod detect;
 mod session;
 
+mod egress;
 mod gateways;
 mod index;
 mod vips;
@@ -45,6 +46,7 @@ use tokio_util::sync::CancellationToken;
 use crate::Options;
 use crate::component::{Component, Context, Drain, NEEDS_CAPABILITIES, Startup};
 pub use diff::diff;
+pub(crate) use egress::EgressGate;
 use index::Index;
 use ledger::Ledger;
 use metrics::AgentMetrics;
@@ -67,6 +69,7 @@ pub(crate) struct Vips {
     owner: Owner,
     monitor: Monitor,
     events: mpsc::Receiver<Event>,
+    events_tx: mpsc::Sender<Event>,
     /// The tasks that feed the owner.
     inputs: Vec<BoxFuture<'static, ()>>,
 }
@@ -105,7 +108,7 @@ impl Vips {
             client: client.clone(),
             lease_namespace: options.agent_namespace.clone(),
             prober: Arc::new(Prober::open(&Netns::current()?)?),
-            events: events_tx,
+            events: events_tx.clone(),
             patches: patches_rx.into(),
             lease: lease_rx,
             metrics: metrics.clone(),
@@ -129,7 +132,15 @@ impl Vips {
             last,
             memory: Memory::default(),
         };
-        Ok(Self { owner, monitor, events, inputs })
+        Ok(Self { owner, monitor, events, events_tx, inputs })
+    }
+
+    /// The gate for the pods that this agent starts.
+    pub(crate) fn egress_gate(&mut self, context: &Context<'_>) -> EgressGate {
+        let (gate, follow) =
+            EgressGate::new(context.client.clone(), &context.options.state_dir, self.events_tx.clone());
+        self.inputs.push(follow.boxed());
+        gate
     }
 }
 
@@ -147,7 +158,7 @@ impl Component for Vips {
     }
 
     fn run(self: Box<Self>, shutdown: CancellationToken) -> BoxFuture<'static, anyhow::Result<()>> {
-        let Self { owner, monitor, events, inputs } = *self;
+        let Self { owner, monitor, events, inputs, .. } = *self;
         Box::pin(async move {
             let stop = shutdown.child_token();
             let mut inputs: JoinSet<_> =
@@ -168,6 +179,7 @@ impl Component for Vips {
 
     async fn cleanup(options: &Options) -> anyhow::Result<()> {
         let kernel = Kernel::open(Netns::current()?).context(NEEDS_CAPABILITIES)?;
-        cleanup::remove(kernel, &options.state_dir).await
+        cleanup::remove(kernel, &options.state_dir).await?;
+        Ok(egress::forget(&options.state_dir)?)
     }
 }

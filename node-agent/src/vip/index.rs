@@ -12,6 +12,7 @@ use litek8s_crds::{
 use litek8s_plan::{Facts, Gateway};
 
 use crate::change::Change;
+use crate::vip::egress::{StartingPods, Update};
 use crate::vip::vips::{self, Unusable};
 use crate::vip::{fitness, gateways};
 
@@ -58,6 +59,8 @@ pub(crate) struct Index {
     gateways: Option<BTreeMap<String, VipGateway>>,
     routes: Option<BTreeMap<String, VipRoute>>,
     guards: Option<BTreeMap<String, VipGuard>>,
+    /// The pods that are guarded before the VipGuard lists them.
+    starting: StartingPods,
     /// The addresses at which the API server was last found.
     api_servers: BTreeSet<IpAddr>,
     /// This node's labels.
@@ -197,6 +200,18 @@ impl Index {
 
     pub(crate) fn guard(&mut self, change: Change<VipGuard>) {
         keep(&mut self.guards, change);
+        self.hand_over();
+    }
+
+    pub(crate) fn starting(&mut self, update: Update) {
+        self.starting.update(update);
+        self.hand_over();
+    }
+
+    fn hand_over(&mut self) {
+        if let Some(guard) = self.guards.as_ref().and_then(|guards| guards.get(&self.node)) {
+            self.starting.hand_over(&guard.spec.pods);
+        }
     }
 
     /// Sets the addresses of the API server. If its name cannot be resolved at the moment, the previous addresses stay.
@@ -263,6 +278,8 @@ impl Index {
         let guard = self.guards.as_ref().and_then(|guards| guards.get(&self.node));
         let pods = guard.into_iter().flat_map(|guard| &guard.spec.pods);
         facts.guarded = pods.filter_map(|pod| pod.address.parse().ok()).collect();
+        let is_default_balancer = self.config.iter().flatten().any(|config| config.default_load_balancer);
+        facts.guarded.extend(self.starting.addresses(is_default_balancer));
         facts.api_servers.clone_from(&self.api_servers);
         for (key, address) in self.addresses() {
             let network = &address.spec.network;

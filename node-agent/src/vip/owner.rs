@@ -21,13 +21,14 @@ use litek8s_daemon::backoff::Backoff;
 use litek8s_kernel::{Kernel, Monitor, Notice};
 use litek8s_plan::{Desired, Facts, Mac, Overlap, Tunnel, parting};
 use serde_json::Value;
-use tokio::sync::{mpsc, watch};
+use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 use crate::change::Change;
 use crate::vip::contest::{Contests, Place};
 use crate::vip::detect::{Ours, Questions};
+use crate::vip::egress;
 use crate::vip::fitness::Says;
 use crate::vip::gateways::{Question, Ways};
 use crate::vip::index::{Index, Seen};
@@ -73,6 +74,8 @@ pub(crate) enum Event {
     Gateway(Change<VipGateway>),
     Route(Change<VipRoute>),
     Guard(Change<VipGuard>),
+    /// A change of the pods that are guarded ahead of the VipGuard, and who waits until the kernel has it.
+    Egress(egress::Update, Option<oneshot::Sender<()>>),
     /// The addresses of the API server.
     ApiServers(BTreeSet<IpAddr>),
     /// The API has not answered since that time.
@@ -192,6 +195,8 @@ pub(crate) struct Memory {
     desired: Option<Desired>,
     /// The number of consecutive passes that had to repair changes of another program.
     undone: u32,
+    /// The pods that start after the next successful pass.
+    admissions: Vec<oneshot::Sender<()>>,
     /// The number of consecutive failed passes.
     failed: u32,
 }
@@ -343,6 +348,14 @@ impl Owner {
                 self.index.guard(change);
                 // The pod may already be sending.
                 return SETTLE_MOVES;
+            }
+            Event::Egress(update, admission) => {
+                self.index.starting(update);
+                if let Some(admission) = admission {
+                    self.memory.admissions.retain(|waiting| !waiting.is_closed());
+                    self.memory.admissions.push(admission);
+                    return SETTLE_MOVES;
+                }
             }
             Event::ApiServers(found) => self.index.api_servers(found),
             Event::Silent(since) => self.memory.silent = Some(since),

@@ -202,6 +202,11 @@ impl<K> Subscription<K> {
         Some(Change::Listed(state.objects.values().cloned().collect()))
     }
 
+    /// The objects as they are now, which may be ahead of the changes read so far. Empty before the first list.
+    pub fn objects(&self) -> Vec<Arc<K>> {
+        self.watch.shared.state().objects.values().cloned().collect()
+    }
+
     /// Whether a version of the object with this UID could not be decoded. If a list lacks it, it may still exist.
     pub fn is_unreadable(&self, uid: &str) -> bool {
         self.watch.shared.state().unreadable.contains(uid)

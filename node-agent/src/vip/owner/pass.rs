@@ -127,6 +127,10 @@ impl Owner {
             self.state.save(&facts);
             self.say(&facts, &plan, &observed);
             self.synced.cancel();
+            for admission in self.memory.admissions.drain(..) {
+                // A pod that has given up asks again.
+                let _ = admission.send(());
+            }
         }
         self.forget(&forgotten);
         if !std::mem::replace(&mut self.memory.rechecked, true) {
