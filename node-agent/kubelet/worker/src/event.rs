@@ -7,7 +7,7 @@ use k8s_openapi::jiff::Timestamp;
 use serde::{Deserialize, Serialize};
 
 use crate::backoff::{self, Backoff, after};
-use crate::spec::{describe, grace_period, members};
+use crate::spec::{Member, Role, describe, grace_period, members};
 use crate::state::{ContainerRecord, Launch, Operation, Sandbox, Step, Termination};
 use crate::{Hook, PodState, ProbeKind, ProbeResult, Record};
 
@@ -47,7 +47,8 @@ pub enum Event {
     Refused(Failure),
     /// The node fails the pod: it does not fit, or is evicted.
     Kill(Kill),
-    /// The machine stops within these seconds. The containers are stopped; the pod goes on after the next boot.
+    /// The machine stops within these seconds. The containers are stopped; those that may restart do so after the
+    /// next boot.
     Shutdown(i64),
 }
 
@@ -158,10 +159,7 @@ impl PodState {
                 self.transient.refusal = Some(failure);
             }
             Event::Kill(kill) => self.kill(pod, kill, now),
-            Event::Shutdown(seconds) => {
-                let deadline = after(now, grace_period(pod).min(seconds));
-                self.transient.shutdown_deadline.get_or_insert(deadline);
-            }
+            Event::Shutdown(seconds) => self.shutdown(pod, seconds, now),
         }
     }
 
@@ -189,6 +187,22 @@ impl PodState {
             Some(Termination { deadline, failure: Some(failure), disruption, torn_down: false });
     }
 
+    /// A container that exits with 0 on its stop signal has not completed its work. If it may not run again, its pod
+    /// fails.
+    fn shutdown(&mut self, pod: &Pod, seconds: i64, now: Timestamp) {
+        self.transient.shutdown_deadline.get_or_insert(after(now, grace_period(pod).min(seconds)));
+        let is_lost = |member: &Member| {
+            member.role != Role::Ephemeral
+                && !member.restarts_after(1)
+                && self.running(member.name()).is_some()
+        };
+        if members(pod).iter().any(is_lost) {
+            let failure =
+                Failure::new("Terminated", "Pod was terminated in response to imminent node shutdown.");
+            self.kill(pod, Kill { failure, max_grace_period: Some(seconds), disruption: true }, now);
+        }
+    }
+
     fn sandbox_created(&mut self, result: Result<Vec<IpAddr>, String>, now: Timestamp) {
         let result = result.map_err(|error| format!("Failed to create pod sandbox: {error}"));
         self.warn(None, "FailedCreatePodSandBox", result.as_ref().err());
@@ -200,7 +214,8 @@ impl PodState {
     }
 
     fn sandbox_lost(&mut self, now: Timestamp) {
-        if self.sandbox.take().is_none() {
+        // A pod that is being torn down loses nothing, and its last status keeps its addresses.
+        if self.sandbox.take().is_none() || (self.is_terminating() && self.is_stopped()) {
             return;
         }
         self.ips.clear();

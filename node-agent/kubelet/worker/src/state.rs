@@ -137,7 +137,7 @@ pub struct Instance {
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub(crate) struct Stop {
     pub(crate) deadline: Timestamp,
-    /// Whether it runs again at once, whatever the restart policy: its spec has changed.
+    /// Whether it runs again at once, whatever the restart policy: its spec has changed, or the machine stops.
     pub(crate) replace: bool,
     pub(crate) pre_stop_done: bool,
     /// When SIGKILL is due; `None` until the stop signal was sent.

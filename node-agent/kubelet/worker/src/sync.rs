@@ -74,7 +74,8 @@ impl PodState {
         // A new sandbox is initialized again, in a pod that may repeat anything.
         let initializes_again =
             member.role == Role::Init && instance.outlived_sandbox && member.restarts_after(1);
-        let replaced = instance.stop.as_ref().is_some_and(|stop| stop.replace);
+        let replaced =
+            member.role != Role::Ephemeral && instance.stop.as_ref().is_some_and(|stop| stop.replace);
         initializes_again || replaced || member.restarts_after(exit.code)
     }
 
@@ -135,7 +136,12 @@ impl PodState {
         }
         let names: Vec<String> = self.containers.keys().cloned().collect();
         for name in names {
-            self.stop_container(&name, deadline, false, &format!("Stopping container {name}"));
+            self.stop_container(
+                &name,
+                deadline,
+                self.termination.is_none(),
+                &format!("Stopping container {name}"),
+            );
         }
     }
 

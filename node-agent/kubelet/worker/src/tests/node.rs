@@ -262,6 +262,7 @@ impl Node {
             Action::TearDown => {
                 assert!(self.running.is_empty(), "torn down under {:?}", self.running);
                 self.has_sandbox = false;
+                self.state.handle(&self.pod, Event::SandboxLost, self.now);
                 self.outcome("teardown").map(Event::TornDown)
             }
             Action::Record(record) => {

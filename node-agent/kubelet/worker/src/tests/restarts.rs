@@ -111,6 +111,18 @@ fn a_shutdown_stops_the_containers_and_the_next_boot_brings_them_back() {
 }
 
 #[test]
+fn work_that_a_shutdown_interrupts_does_not_count_as_done() {
+    for (policy, phase, restarts) in [("OnFailure", "Running", 1), ("Never", "Failed", 0)] {
+        let mut node = Node::started(json!({"restartPolicy": policy, "containers": [plain("app")]}));
+        node.handle(Event::Shutdown(30));
+        assert_eq!(node.reason("app"), "Completed");
+        node.reboot();
+        assert_eq!((node.phase(), node.container("app").restart_count), (phase, restarts));
+        assert_eq!(node.holds("DisruptionTarget"), policy == "Never");
+    }
+}
+
+#[test]
 fn without_a_checkpoint_the_status_keeps_counts_and_completions() {
     let mut node =
         Node::started(json!({"restartPolicy": "OnFailure", "containers": [plain("done"), plain("app")]}));
