@@ -3,6 +3,7 @@
 # `tools.sh test` also brings the other clients that the tests use and what `tools.sh vm` brings: the virtual machine.
 # `tools.sh bench` also brings wireguard-go, containerd and a kubelet.
 # `tools.sh build` brings only what cargo needs, so that it can start at once.
+# `tools.sh up` also brings a container runtime, unless there is one, and the image of nginx.
 # Idempotent: the second run only looks. Every program from a registry is a wheel with its hash in scripts/tools.lock.
 set -euo pipefail
 cd "$(dirname "$0")/.."
@@ -69,6 +70,7 @@ debian_packages() {
 		depmod kmod
 		wg wireguard-tools
 	END
+    [ "$1" != up ] || have crun || have runc || missing+=(crun)
     # What the mesh is compared with.
     [ "$1" != bench ] || have wg || missing+=(wireguard-tools)
     [ "$1" != bench ] || have wireguard-go || missing+=(wireguard-go)
@@ -238,6 +240,7 @@ if [ "${1:-}" = test ]; then
     registry
 fi
 case "${1:-}" in
+up) python3 scripts/images.py nginx ;;
 test | vm)
     debian_kernel
     port_mapper

@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# From a fresh clone to virtual IPs that answer: tools, build, a three-node cluster on this machine, the sample, the proof.
+# From a fresh clone to nginx behind virtual IPs: tools, build, a three-node cluster on this machine, the sample, the proof.
 # The second run keeps what runs and only brings it to what is asked. LITEK8S_BIN names a binary built elsewhere.
 set -euo pipefail
 cd "$(dirname "$0")/.."
@@ -11,7 +11,7 @@ nodes=3
 far_client=198.51.100.1 # behind the router, on neither of the nodes' networks
 patience=60             # seconds any one condition may take
 
-scripts/tools.sh
+scripts/tools.sh up
 binary=${LITEK8S_BIN:-}
 if [ -z "$binary" ]; then
     # The build that the tests use: a third of the time of a release build, and quick enough to look around in.
@@ -35,41 +35,42 @@ await() { # what, command...
     done
 }
 
-say "applying docs/samples"
-kubectl apply -f docs/samples
+kubectl wait nodes --all --for=condition=ContainerRuntimeReady --timeout=15s >/dev/null ||
+    die "the nodes cannot run pods: $(kubectl get node node-1 \
+        -o 'jsonpath={.status.conditions[?(@.type=="ContainerRuntimeReady")].message}')"
 
-say "a responder on every node, in the node's own network"
-for node in $(seq -f 'node-%g' "$nodes"); do
-    on_node() { "$binary" dev exec "$node" -- "$@"; }
-    answers() { on_node "$binary" dev request --timeout 500 http://127.0.0.1/; }
-    if ! answers >/dev/null 2>&1; then
-        on_node setsid "$binary" dev respond --name "$node" --port 80 </dev/null >/dev/null 2>&1 &
-    fi
-    await "the responder on $node" answers
-done
+say "giving nginx to the nodes"
+"$binary" dev load .tools/images/nginx.tar
 
-wanted=$(kubectl get -f docs/samples -o json | python3 -c '
-import json, sys
-items = json.load(sys.stdin)["items"]
-addresses = [ip for item in items if item["kind"] == "Service" for ip in item["spec"].get("externalIPs", [])]
-annotation = "netwrangler.dev/addresses"
-for item in items:
-    listed = item["metadata"].get("annotations", {}).get(annotation, "")
-    addresses += [ip.strip() for ip in listed.split(",") if ip.strip()]
-print("\n".join(addresses))')
+say "applying docs/samples: the network of the virtual IPs, and nginx behind them"
+kubectl apply -f docs/samples/1-vipconfig.yaml -f docs/samples/2-vipnetwork.yaml -f docs/samples/pods
+kubectl rollout status deployment/web --timeout="${patience}s" >/dev/null ||
+    die "nginx does not run: $(kubectl get pods; kubectl events --types=Warning)"
+
+wanted=$(kubectl get service web -o 'jsonpath={.spec.externalIPs[*]}')
 placed() { [ "$(kubectl get vipaddresses -A --no-headers | wc -l)" -ge "$(wc -w <<<"$wanted")" ]; }
 say "waiting until every virtual IP is placed and in place"
 await "$(wc -w <<<"$wanted") VipAddresses" placed
 kubectl wait vipaddresses --all -A --for=condition=Ready --timeout="${patience}s" >/dev/null
 
-echo
-kubectl get vipaddresses -A
+# Prints a command, and runs it.
+show() {
+    printf '\n$ %s\n' "$*"
+    "$@"
+}
+show kubectl get pods -o wide
+show kubectl get vipaddresses
 echo
 ask() { "$binary" dev exec outside -- "$binary" dev request --source "$far_client" "http://$1/"; }
 for address in $wanted; do
     await "an answer from $address" ask "$address"
     printf 'from outside (%s): http://%s/ is answered by %s\n' "$far_client" "$address" "$(ask "$address")"
 done
+show kubectl logs --selector app=web --container nginx --tail 1 --prefix
+show kubectl exec deployment/web --container nginx -- ps
+measured() { [ "$(kubectl top pods --selector app=web --no-headers | wc -l)" -ge "$nodes" ]; }
+await "the pods' metrics" measured
+show kubectl top pods
 echo
 say "up. Next:"
 echo "  export KUBECONFIG=$KUBECONFIG PATH=$PWD/.tools/bin:$(dirname "$binary"):\$PATH"

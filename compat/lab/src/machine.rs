@@ -82,6 +82,11 @@ impl Machine {
             return Ok(());
         }
         self.power_off()?;
+        // The kernel's defaults, which a user's machine has too.
+        network.write_sysctl("net/ipv4/ip_forward", "0")?;
+        if crate::network::has_ipv6() {
+            network.write_sysctl("net/ipv6/conf/all/forwarding", "0")?;
+        }
         self.create_files().with_context(|| format!("create the disk {}", self.disk().display()))?;
         let name = format!("{}{}", namespace_prefix(&self.cluster), self.node);
         let mut boot = Boot { cgroups: Cgroups::plan(&name)?, init: None };
