@@ -12,6 +12,7 @@ mod kubectl;
 mod left;
 mod pod;
 mod seed;
+mod workload;
 
 pub use background::Background;
 pub use binary::litek8s;
@@ -24,3 +25,4 @@ pub use left::{nothing_in_force, nothing_left, vips_on};
 pub use litek8s_lab::{Answerers, Observer, PATIENCE, Seen, Traffic, eventually, within};
 pub use pod::Pod;
 pub use seed::seed;
+pub use workload::Workload;

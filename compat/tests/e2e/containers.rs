@@ -1,0 +1,48 @@
+//! Pods with real containers, from the images of `scripts/images.py`.
+//!
+//! A test applies all of its manifests at once and then checks one scenario after another, so that scenarios share a
+//! cluster and wait for their timers at the same time.
+
+#[path = "containers/bad_input.rs"]
+mod bad_input;
+#[path = "containers/behind_vips.rs"]
+mod behind_vips;
+#[path = "containers/databases.rs"]
+mod databases;
+#[path = "containers/lifecycle.rs"]
+mod lifecycle;
+#[path = "containers/network.rs"]
+mod network;
+#[path = "containers/recovery.rs"]
+mod recovery;
+#[path = "containers/resources.rs"]
+mod resources;
+#[path = "containers/streams.rs"]
+mod streams;
+#[path = "containers/volumes.rs"]
+mod volumes;
+
+use anyhow::{Result, ensure};
+use litek8s_compat::Cluster;
+use litek8s_lab::Member;
+
+const NODE: Member = Member::Node(1);
+
+/// A check with its name.
+type Scenario = (&'static str, fn(&Cluster) -> Result<()>);
+
+/// Runs all scenarios, also after one has failed.
+fn run_all(cluster: &Cluster, scenarios: &[Scenario]) -> Result<()> {
+    let failed = |(name, check): &Scenario| check(cluster).err().map(|error| format!("{name}: {error:#}"));
+    let failures: Vec<String> = scenarios.iter().filter_map(failed).collect();
+    ensure!(failures.is_empty(), "{}", failures.join("\n\n"));
+    Ok(())
+}
+
+/// Runs a shell script on the first node, and returns its output. Pods report through `hostPath` volumes below the
+/// node's own `/var/log` and `/run` what must be seen while the agent or the API is away.
+fn on_node(cluster: &Cluster, script: &str) -> Result<String> {
+    let output = cluster.lab.exec(&NODE, "sh").args(["-c", script]).output()?;
+    ensure!(output.status.success(), "{script}: {output:?}");
+    Ok(String::from_utf8(output.stdout)?)
+}

@@ -1,0 +1,134 @@
+//! What a pod's spec promises, seen from inside its containers and in its status.
+
+use anyhow::{Result, ensure};
+use litek8s_compat::Cluster;
+use litek8s_lab::Runtime;
+
+use super::{network, on_node, resources, run_all};
+
+const READY: &str = r#"{.status.conditions[?(@.type=="Ready")].status}"#;
+
+#[tokio::test]
+async fn pods_get_what_their_specs_ask_for() -> Result<()> {
+    let cluster = Cluster::with_pods("podspecs", 1, Runtime::Auto, &["busybox"]).await?;
+    cluster
+        .kubectl
+        .apply(&[include_str!("lifecycle.yaml"), resources::MANIFEST, network::MANIFEST].join("\n---\n"))?;
+    run_all(
+        &cluster,
+        &[
+            ("variables", variables_are_resolved_and_expanded_once),
+            ("volumes", volumes_follow_their_sources),
+            ("sidecar", a_sidecar_starts_after_init_and_stops_after_the_job),
+            ("probes", probes_decide_readiness_and_restarts),
+            ("hooks", hooks_run_after_the_start_and_before_the_signal),
+            ("grace period", a_container_that_ignores_the_signal_is_killed),
+            ("back-off", a_crashing_container_backs_off),
+            ("ephemeral container", an_ephemeral_container_sees_its_target),
+            ("egress", network::a_pod_reaches_the_outside_as_its_node),
+            ("host port", network::a_host_port_leads_to_its_pod_from_everywhere),
+            ("memory limit", resources::a_container_over_its_limit_is_oom_killed),
+            ("resize", resources::a_resize_changes_the_cgroup_of_a_running_container),
+            ("eviction", resources::a_pod_over_its_size_limit_is_evicted),
+            ("full node", resources::jobs_follow_each_other_on_a_full_node),
+            ("preemption", resources::a_pod_of_higher_priority_takes_the_place_of_another),
+        ],
+    )?;
+    cluster.passed()
+}
+
+fn variables_are_resolved_and_expanded_once(cluster: &Cluster) -> Result<()> {
+    let pod = cluster.pod("variables");
+    pod.await_value("{.status.phase}", "Succeeded")?;
+    let log = pod.logs(&[])?;
+    ensure!(log == "node-1 $(UNKNOWN)|$(GREETING)|large|blue|sesame|32|variables|443|/tmp\n", "{log}");
+    Ok(())
+}
+
+fn volumes_follow_their_sources(cluster: &Cluster) -> Result<()> {
+    let (pod, kubectl) = (cluster.pod("volumes"), &cluster.kubectl);
+    pod.await_ready()?;
+    let files = "cat /settings/colour /fixed /login/password /pod/labels";
+    pod.await_output(files, r#"redredsesametier="one""#)?;
+    for check in [
+        r#"[ "$(id -u) $(id -G)" = "1000 1000 2000" ]"#,
+        r#"[ "$(stat -Lc '%a %g' /login/password)" = "440 2000" ]"#,
+        "grep -q '^CapBnd:.0*$' /proc/1/status && grep -q '^Seccomp:.2' /proc/1/status",
+        "! touch /tmp/new && ! touch /settings/new",
+        "echo small >/memory/file && ! dd if=/dev/zero of=/memory/file bs=1M count=2 && rm /memory/file",
+        "cd /var/run/secrets/kubernetes.io/serviceaccount && test -s token -a -s ca.crt && grep default namespace",
+    ] {
+        pod.shell(check)?;
+    }
+    kubectl.ok(&["patch", "configmap/settings", "-p", r#"{"data": {"colour": "green"}}"#])?;
+    kubectl.ok(&["patch", "secret/login", "-p", r#"{"stringData": {"password": "mellon"}}"#])?;
+    kubectl.ok(&["label", "--overwrite", "pod/volumes", "tier=two"])?;
+    // A subPath is not updated.
+    pod.await_output(files, r#"greenredmellontier="two""#)
+}
+
+fn a_sidecar_starts_after_init_and_stops_after_the_job(cluster: &Cluster) -> Result<()> {
+    cluster.kubectl.ok(&["wait", "job/ordered", "--for=condition=Complete", "--timeout=90s"])?;
+    let order = on_node(cluster, "cat /run/out/ordered")?;
+    ensure!(order == "init\nsidecar\nmain\nsidecar stopped\n", "{order}");
+    Ok(())
+}
+
+fn probes_decide_readiness_and_restarts(cluster: &Cluster) -> Result<()> {
+    let pod = cluster.pod("probed");
+    let state = format!("{READY} {{..restartCount}}");
+    pod.await_event("Unhealthy", "Readiness probe failed: HTTP probe failed with statuscode: 404")?;
+    pod.await_value(&state, "False 0")?;
+    pod.shell("touch /tmp/ready")?;
+    pod.await_value(&state, "True 0")?;
+    pod.shell("rm /tmp/ready")?;
+    pod.await_value(&state, "False 0")?;
+    // The kill may come before the answer.
+    let _ = pod.shell("touch /tmp/dead");
+    pod.await_event("Killing", "failed liveness probe")?;
+    // The new container has a new root file system.
+    pod.await_value(&state, "False 1")?;
+    pod.await_output("ls /tmp", "")
+}
+
+fn hooks_run_after_the_start_and_before_the_signal(cluster: &Cluster) -> Result<()> {
+    cluster.pod("hooked").await_ready()?;
+    ensure!(on_node(cluster, "cat /run/out/hooked")? == "postStart\n");
+    // The pod is gone when its container is, long before the end of its grace period.
+    cluster.kubectl.ok(&["delete", "pod/hooked", "--timeout=90s"])?;
+    let order = on_node(cluster, "cat /run/out/hooked")?;
+    ensure!(order == "postStart\npreStop\nTERM\n", "{order}");
+    Ok(())
+}
+
+fn a_container_that_ignores_the_signal_is_killed(cluster: &Cluster) -> Result<()> {
+    let pod = cluster.pod("deaf");
+    pod.await_ready()?;
+    cluster.kubectl.ok(&["delete", "pod/deaf", "--wait=false"])?;
+    pod.await_value("{.status.phase} {..state.terminated.exitCode}", "Failed 137")
+}
+
+fn a_crashing_container_backs_off(cluster: &Cluster) -> Result<()> {
+    let pod = cluster.pod("crashing");
+    let state = "{.status.phase} {..waiting.reason} {..lastState..exitCode} {..lastState..message}";
+    pod.await_value(state, "Running CrashLoopBackOff 9 no database\n")?;
+    pod.await_event("BackOff", "Back-off restarting failed container main")?;
+    pod.wait("the restart after the back-off", || {
+        let restarts: u32 = pod.get("{..restartCount}")?.parse()?;
+        // The tenth would come after half an hour.
+        ensure!((2..10).contains(&restarts), "{restarts} restarts");
+        let log = pod.logs(&["--previous"])?;
+        ensure!(log == "no database\n", "{log}");
+        Ok(())
+    })
+}
+
+fn an_ephemeral_container_sees_its_target(cluster: &Cluster) -> Result<()> {
+    let debug = "debug volumes --profile=baseline --image=localhost/busybox:debian --container=debugger --target=main";
+    cluster.kubectl.ok(&debug.split(' ').chain(["--", "cat", "/proc/1/cmdline"]).collect::<Vec<_>>())?;
+    let pod = cluster.pod("volumes");
+    pod.await_value("{.status.ephemeralContainerStatuses[0].state.terminated.exitCode}", "0")?;
+    let log = pod.logs(&["-c", "debugger"])?;
+    ensure!(log == "sleep\0infinity\0", "{log:?}");
+    Ok(())
+}

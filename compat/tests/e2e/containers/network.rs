@@ -1,0 +1,47 @@
+//! The ways between a pod and what is outside the pod network, on a node that started without forwarding.
+
+use anyhow::{Result, ensure};
+use litek8s_compat::{Cluster, eventually};
+use litek8s_lab::Member;
+
+use super::NODE;
+
+pub(super) const MANIFEST: &str = r#"
+apiVersion: v1
+kind: Pod
+metadata: {name: published}
+spec:
+  terminationGracePeriodSeconds: 1
+  containers:
+    - name: main
+      image: localhost/busybox:debian
+      command: [sh, -c, 'hostname >/tmp/index.html; httpd -f -h /tmp']
+      ports: [{containerPort: 80, hostPort: 8080}]
+---
+apiVersion: v1
+kind: Pod
+metadata: {name: neighbour}
+spec:
+  containers: [{name: main, image: "localhost/busybox:debian", command: [sleep, infinity]}]
+"#;
+
+const HOST_PORT: &str = "http://192.0.2.1:8080/";
+
+pub(super) fn a_pod_reaches_the_outside_as_its_node(cluster: &Cluster) -> Result<()> {
+    let _responder = cluster.responder(&Member::Outside, 80)?;
+    cluster.pod("neighbour").await_output("timeout 10 wget -qO- http://198.51.100.1/client", "192.0.2.1\n")
+}
+
+pub(super) fn a_host_port_leads_to_its_pod_from_everywhere(cluster: &Cluster) -> Result<()> {
+    for (from, url) in [(Member::Outside, HOST_PORT), (NODE, HOST_PORT), (NODE, "http://127.0.0.1:8080/")] {
+        let answer = eventually(&format!("{url} from {from}"), || cluster.ask(&from, url, None))?;
+        ensure!(answer == "published", "{answer}");
+    }
+    for pod in ["neighbour", "published"] {
+        cluster.pod(pod).await_output(&format!("timeout 10 wget -qO- {HOST_PORT}"), "published\n")?;
+    }
+    cluster.kubectl.ok(&["delete", "pod/published", "--timeout=90s"])?;
+    let _own = cluster.responder(&NODE, 8080)?;
+    ensure!(cluster.answer(&Member::Outside, HOST_PORT)? == "node-1");
+    Ok(())
+}

@@ -1,0 +1,90 @@
+//! Limits hold, can be changed, and a full node makes room.
+
+use anyhow::{Result, ensure};
+use litek8s_compat::Cluster;
+use serde_json::json;
+
+pub(super) const MANIFEST: &str = r#"
+apiVersion: v1
+kind: Pod
+metadata: {name: greedy}
+spec:
+  restartPolicy: Never
+  containers:
+    - name: main
+      image: localhost/busybox:debian
+      command: [dd, if=/dev/zero, of=/dev/null, bs=200M, count=1]
+      resources: {limits: {memory: 24Mi}}
+---
+apiVersion: v1
+kind: Pod
+metadata: {name: resized}
+spec:
+  containers:
+    - {name: main, image: "localhost/busybox:debian", command: [sleep, infinity], resources: {limits: {memory: 32Mi}}}
+---
+apiVersion: v1
+kind: Pod
+metadata: {name: hoarder}
+spec:
+  terminationGracePeriodSeconds: 1
+  containers:
+    - name: main
+      image: localhost/busybox:debian
+      command: [sh, -c, 'dd if=/dev/urandom of=/cache/file bs=1M count=3; sleep infinity']
+      volumeMounts: [{name: cache, mountPath: /cache}]
+  volumes: [{name: cache, emptyDir: {sizeLimit: 1Mi}}]
+"#;
+
+pub(super) fn a_resize_changes_the_cgroup_of_a_running_container(cluster: &Cluster) -> Result<()> {
+    let pod = cluster.pod("resized");
+    let limit = "cd /sys/fs/cgroup; cat memory.max || cat memory/memory.limit_in_bytes";
+    pod.await_output(limit, &format!("{}\n", 32 << 20))?;
+    let patch =
+        json!({"spec": {"containers": [{"name": "main", "resources": {"limits": {"memory": "48Mi"}}}]}});
+    cluster.kubectl.ok(&["patch", "pod/resized", "--subresource=resize", "-p", &patch.to_string()])?;
+    pod.await_value("{.status.containerStatuses[0].resources.limits.memory} {..restartCount}", "48Mi 0")?;
+    pod.await_output(limit, &format!("{}\n", 48 << 20))
+}
+
+pub(super) fn a_pod_over_its_size_limit_is_evicted(cluster: &Cluster) -> Result<()> {
+    let pod = cluster.pod("hoarder");
+    pod.await_value("{.status.phase} {.status.reason}", "Failed Evicted")?;
+    pod.await_event("Evicted", r#"Usage of EmptyDir volume "cache" exceeds the limit "1Mi""#)
+}
+
+pub(super) fn a_container_over_its_limit_is_oom_killed(cluster: &Cluster) -> Result<()> {
+    let state = "{.status.phase} {..terminated.reason} {..terminated.exitCode}";
+    cluster.pod("greedy").await_value(state, "Failed OOMKilled 137")
+}
+
+/// Each pod needs all of the node's CPUs, and is bound as soon as the API shows its predecessor finished
+/// (kubernetes/kubernetes#106884).
+pub(super) fn jobs_follow_each_other_on_a_full_node(cluster: &Cluster) -> Result<()> {
+    let cpu = cluster.kubectl.ok(&["get", "node/node-1", "-o", "jsonpath={.status.allocatable.cpu}"])?;
+    let container = json!({"name": "main", "image": "localhost/busybox:debian", "command": ["true"],
+        "resources": {"requests": {"cpu": cpu}}});
+    let job = json!({"apiVersion": "batch/v1", "kind": "Job", "metadata": {"name": "full"},
+        "spec": {"completions": 6, "parallelism": 6, "backoffLimit": 0,
+            "template": {"spec": {"restartPolicy": "Never", "containers": [container]}}}});
+    cluster.kubectl.apply(&job.to_string())?;
+    let done = cluster.kubectl.ok(&["wait", "job/full", "--for=condition=Complete", "--timeout=90s"]);
+    ensure!(done.is_ok(), "{}", cluster.kubectl.ok(&["get", "pods", "-l", "job-name=full"])?);
+    Ok(())
+}
+
+pub(super) fn a_pod_of_higher_priority_takes_the_place_of_another(cluster: &Cluster) -> Result<()> {
+    let cpu = cluster.kubectl.ok(&["get", "node/node-1", "-o", "jsonpath={.status.allocatable.cpu}"])?;
+    cluster.kubectl.ok(&["create", "priorityclass", "urgent", "--value=1000"])?;
+    for (name, class) in [("victim", ""), ("preemptor", "urgent")] {
+        let container = json!({"name": "main", "image": "localhost/busybox:debian",
+            "command": ["sleep", "infinity"], "resources": {"requests": {"cpu": cpu}}});
+        let pod = json!({"apiVersion": "v1", "kind": "Pod", "metadata": {"name": name},
+            "spec": {"priorityClassName": class, "terminationGracePeriodSeconds": 1, "containers": [container]}});
+        cluster.kubectl.apply(&pod.to_string())?;
+        cluster.pod(name).await_ready()?;
+    }
+    cluster.pod("victim").await_event("Preempted", "on node node-1")?;
+    ensure!(cluster.kubectl.ok(&["get", "pod/victim", "--ignore-not-found"])?.is_empty());
+    Ok(())
+}
