@@ -40,6 +40,12 @@ fn limit(container: &Container) -> Option<u64> {
     Some(unsigned(container_limits(container).get(EPHEMERAL_STORAGE))).filter(|limit| *limit > 0)
 }
 
+/// The `sizeLimit` of an emptyDir as the pod gives it, such as `1Mi`.
+fn size_limit(pod: &Pod, name: &str) -> Option<String> {
+    let volume = pod.spec.as_ref()?.volumes.as_ref()?.iter().find(|volume| volume.name == name)?;
+    Some(volume.empty_dir.as_ref()?.size_limit.as_ref()?.0.clone())
+}
+
 /// Whether there is anything to enforce. An emptyDir in memory is held to its size by the kernel.
 pub(super) fn has_limits(pod: &Pod) -> bool {
     let volumes = pod.spec.iter().flat_map(|spec| spec.volumes.iter().flatten());
@@ -61,6 +67,7 @@ impl Storage {
     pub(super) fn excess(&self, pod: &Pod) -> Option<String> {
         let of_volume = self.empty_dirs.iter().find_map(|volume| {
             let limit = volume.size_limit.filter(|limit| *limit > 0 && volume.bytes > *limit)?;
+            let limit = size_limit(pod, &volume.name).unwrap_or_else(|| limit.to_string());
             Some(format!("Usage of EmptyDir volume {:?} exceeds the limit \"{limit}\". ", volume.name))
         });
         let of_pod = || {
