@@ -72,12 +72,11 @@ impl Credential {
     /// were pulled with these, even if the password has changed. An error never quotes the file.
     pub fn parse_docker_config(json: &[u8], source: &str, uid: Option<&str>) -> Result<Vec<Self>, String> {
         #[derive(Deserialize)]
-        #[serde(untagged)]
-        enum Config {
-            Current { auths: BTreeMap<String, LoginFields> },
-            Legacy(BTreeMap<String, LoginFields>),
+        struct Config {
+            auths: Option<BTreeMap<String, LoginFields>>,
         }
-        let (Config::Current { auths } | Config::Legacy(auths)) = serde_json::from_slice(json)
+        let auths = serde_json::from_slice::<Config>(json)
+            .and_then(|config| config.auths.map_or_else(|| serde_json::from_slice(json), Ok))
             .map_err(|_| r#"it must be JSON of the form {"auths": {"REGISTRY": {"auth": "..."}}}"#)?;
         let mut credentials = Vec::new();
         for (key, fields) in auths {

@@ -8,10 +8,12 @@ mod registries;
 mod session;
 
 use std::path::PathBuf;
+use std::pin::pin;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
-use tokio::sync::Semaphore;
+use futures::{FutureExt, StreamExt};
 use tokio_util::sync::CancellationToken;
 
 use crate::error::{StoreError, verify};
@@ -188,42 +190,49 @@ impl Store {
         let wanted = chain.clone();
         let present: Vec<_> =
             self.blocking(move |store| wanted.iter().map(|id| store.layer(*id)).collect()).await?;
-        let slots = Arc::new(Semaphore::new(MAX_CONCURRENT_DOWNLOADS));
-        let start = |(layer, blob): (Option<Layer>, _)| {
-            layer.ok_or_else(|| Download::join(self, session, blob, &slots))
-        };
-        let steps: Vec<Result<Layer, Arc<Download>>> = present.into_iter().zip(blobs).map(start).collect();
-        let meters: Vec<_> = steps.iter().filter_map(|step| Some(step.as_ref().err()?.meter())).collect();
-        let report = |layers| Progress {
-            bytes: meters.iter().map(|meter| meter.received()).fold(0, u64::saturating_add),
-            total_bytes: meters.iter().map(|meter| meter.size).fold(0, u64::saturating_add),
-            layers,
-            total_layers: blobs.len(),
+        let join =
+            |(layer, blob): (Option<Layer>, _)| layer.ok_or_else(|| Download::join(self, session, blob));
+        let steps: Vec<Result<Layer, Arc<Download>>> = present.into_iter().zip(blobs).map(join).collect();
+        let downloads: Vec<_> = steps.iter().filter_map(|step| step.as_ref().err().cloned()).collect();
+        let meters: Vec<_> = downloads.iter().map(|download| download.meter()).collect();
+        let unpacked = AtomicUsize::new(0);
+        let report = || {
+            progress(Progress {
+                bytes: meters.iter().map(|meter| meter.received()).fold(0, u64::saturating_add),
+                total_bytes: meters.iter().map(|meter| meter.size).fold(0, u64::saturating_add),
+                layers: unpacked.load(Ordering::Relaxed),
+                total_layers: blobs.len(),
+            });
         };
 
-        let mut layers: Vec<Layer> = Vec::new();
-        for (index, step) in steps.into_iter().enumerate() {
-            let layer = match step {
-                Ok(layer) => layer,
-                Err(download) => {
-                    let lower = layers.iter().map(|layer| layer.fs.clone()).collect();
-                    let mut added = std::pin::pin!(self.unpack_download(
-                        &download,
-                        (chain[index], diff_ids[index]),
-                        lower
-                    ));
-                    loop {
-                        progress(report(index));
-                        if let Ok(added) = tokio::time::timeout(PROGRESS_INTERVAL, &mut added).await {
-                            break added?;
-                        }
+        // A failure is noticed when its layer's turn comes, so that the layers below it are kept.
+        let download = futures::stream::iter(downloads)
+            .for_each_concurrent(MAX_CONCURRENT_DOWNLOADS, |download| async move {
+                drop(download.finished().await)
+            });
+        let unpack = async {
+            let mut layers: Vec<Layer> = Vec::new();
+            for (index, step) in steps.into_iter().enumerate() {
+                let lower = layers.iter().map(|layer| layer.fs.clone()).collect();
+                layers.push(match step {
+                    Ok(layer) => layer,
+                    Err(download) => {
+                        self.unpack_download(&download, (chain[index], diff_ids[index]), lower).await?
                     }
-                }
-            };
-            layers.push(layer);
+                });
+                unpacked.store(layers.len(), Ordering::Relaxed);
+            }
+            Ok(layers)
+        };
+        let (mut download, mut unpack) = (pin!(download.fuse()), pin!(unpack));
+        let mut ticks = tokio::time::interval(PROGRESS_INTERVAL);
+        loop {
+            tokio::select! {
+                layers = &mut unpack => return layers.inspect(|_| report()),
+                () = &mut download => {}
+                _ = ticks.tick() => report(),
+            }
         }
-        progress(report(layers.len()));
-        Ok(layers)
     }
 
     async fn unpack_download(

@@ -19,7 +19,13 @@ pub(crate) const MAX_HEADERS: u64 = 1 << 20;
 
 /// A failure to read an archive or a layer.
 pub(crate) fn unreadable(error: io::Error) -> StoreError {
-    StoreError::Invalid(format!("not a complete tar archive (plain, gzip or zstd): {}", excerpt(error)))
+    // Of a file that is no archive at all, `tar` would quote the first bytes.
+    let cause = if error.to_string().starts_with("numeric field") {
+        "a header is damaged".into()
+    } else {
+        excerpt(error)
+    };
+    StoreError::Invalid(format!("not a complete tar archive (plain, gzip or zstd): {cause}"))
 }
 
 /// A range of a file. Clones read independently of each other.

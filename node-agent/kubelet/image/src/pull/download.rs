@@ -10,7 +10,6 @@ use std::sync::{Arc, Mutex, PoisonError, Weak};
 use futures::FutureExt;
 use futures::future::{BoxFuture, Shared};
 use reqwest::StatusCode;
-use tokio::sync::Semaphore;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::AbortOnDropHandle;
 
@@ -52,31 +51,21 @@ impl Meter {
 }
 
 impl Download {
-    /// Joins the download of `blob`, or starts it as soon as one of `slots` is free.
-    pub(super) fn join(
-        store: &Store,
-        session: &Arc<Session>,
-        blob: &Descriptor,
-        slots: &Arc<Semaphore>,
-    ) -> Arc<Self> {
+    /// Joins the download of `blob`. It starts when the first of those who have joined waits for it.
+    pub(super) fn join(store: &Store, session: &Arc<Session>, blob: &Descriptor) -> Arc<Self> {
         let key = (session.endpoint.host.clone(), blob.digest, blob.size);
         let mut downloads = store.transfers.0.lock().unwrap_or_else(PoisonError::into_inner);
         downloads.retain(|_, download| download.strong_count() > 0);
-        let has_failed =
-            |download: &Arc<Self>| matches!(download.result.clone().now_or_never(), Some(Err(_)));
+        let has_failed = |download: &Arc<Self>| matches!(download.result.peek(), Some(Err(_)));
         if let Some(download) = downloads.get(&key).and_then(Weak::upgrade).filter(|it| !has_failed(it)) {
             return download;
         }
         let meter = Arc::new(Meter { size: blob.size, received: AtomicU64::new(0) });
         let work = download(store.clone(), Arc::clone(session), blob.digest, Arc::clone(&meter));
-        // Polled once here, which takes its place in the queue: lower layers are needed first.
-        let mut slot = Box::pin(futures::future::maybe_done(Arc::clone(slots).acquire_owned()));
-        let _ = slot.as_mut().now_or_never();
-        let task = AbortOnDropHandle::new(tokio::spawn(async move {
-            slot.as_mut().await;
-            work.await
-        }));
-        let result = task.map(|joined| joined.map_err(|error| Failure::Protocol(error.to_string()))?);
+        let result = async move {
+            let joined = AbortOnDropHandle::new(tokio::spawn(work)).await;
+            joined.map_err(|error| Failure::Protocol(error.to_string()))?
+        };
         let download = Arc::new(Self { meter, result: result.boxed().shared(), unpacking: Arc::default() });
         downloads.insert(key, Arc::downgrade(&download));
         download

@@ -110,7 +110,7 @@ impl Registries {
             endpoints.push(self.endpoint(address, registry, &rewritten).map_err(in_file)?);
         }
         if default_endpoint || endpoints.is_empty() {
-            let own = self.endpoint(registry, registry, repository).map_err(in_file)?;
+            let own = self.endpoint(registry, registry, repository)?;
             // Whoever lists the registry itself as http:// has said all about it.
             if !endpoints.iter().any(|listed| listed.host == own.host && listed.repository == own.repository)
             {

@@ -66,8 +66,12 @@ impl Store {
         }
         for path in entries(&self.dir.join(TEMPORARY))? {
             let abandoned = self.lock().and_then(|_store| Lock::try_exclusive(&path))?;
-            if abandoned.is_some() {
-                std::fs::remove_dir_all(&path).map_err(|error| StoreError::io("delete", &path, error))?;
+            // Its owner may have deleted it just before it let go.
+            if abandoned.is_some()
+                && let Err(error) = std::fs::remove_dir_all(&path)
+                && error.kind() != std::io::ErrorKind::NotFound
+            {
+                return Err(StoreError::io("delete", &path, error));
             }
         }
         Ok(freed)
