@@ -5,6 +5,7 @@ mod command;
 mod ensure;
 mod folder;
 mod inotify;
+mod volumes;
 
 use std::cmp::Reverse;
 use std::path::{Path, PathBuf};
@@ -23,6 +24,7 @@ pub use ensure::ImageError;
 use ensure::Request;
 use folder::ImportFolder;
 use inotify::FolderWatch;
+pub(crate) use volumes::note_volume_images;
 
 /// Where `registries.yaml` is looked for, in this order.
 const REGISTRY_FILES: [&str; 2] = ["/etc/litek8s/registries.yaml", "/etc/rancher/k3s/registries.yaml"];

@@ -38,7 +38,10 @@ impl Worker {
         let images = self.state.instances().filter_map(|(name, instance)| {
             Some((name.to_owned(), self.host.images.by_id(&instance.image.id)?))
         });
-        self.images = images.collect();
+        // No container's name has a slash.
+        let of_volumes = self.host.images.of_volumes(&self.host.pod_dir(uid(&self.desired.pod)));
+        let of_volumes = of_volumes.into_iter().map(|(name, image)| (format!("volumes/{name}"), image));
+        self.images = images.chain(of_volumes).collect();
     }
 
     /// Tells the state machine of the exits that it does not know yet.

@@ -1,6 +1,5 @@
 //! The operations on one pod, each a few calls to images, volumes, network and runtime. Any of them may be repeated.
 
-use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
@@ -16,6 +15,7 @@ use tokio::task::spawn_blocking;
 use super::actions::Done;
 use crate::config::{self, PodContext};
 use crate::host::{Host, field_path, name, uid};
+use crate::images::note_volume_images;
 use crate::log_files;
 use crate::machine::unsigned;
 use crate::probe::Target;
@@ -47,14 +47,22 @@ pub(super) fn stop_signal(container: &Container, image: Option<&Image>) -> Signa
 
 impl Operations {
     pub(super) async fn set_up_volumes(&self) -> Result<(), String> {
-        let mut images = BTreeMap::new();
+        let pod_dir = self.host.pod_dir(uid(&self.pod));
+        let mut images = self.host.images.of_volumes(&pod_dir);
         for (name, source) in volumes::image_volumes(&self.pod) {
+            if images.contains_key(name) {
+                continue;
+            }
             let reference = source.reference.as_deref().unwrap_or_default();
             let path = format!("spec.volumes{{{name}}}");
             let image = self.ensure_image(reference, source.pull_policy.as_deref(), &path).await;
             let image =
                 image.map_err(|error| format!("volume {name:?}: {}: {}", error.reason, error.message))?;
             images.insert(name.to_owned(), image);
+            let noted = note_volume_images(pod_dir.clone(), &images).await;
+            noted.map_err(|error| {
+                format!("volume {name:?}: failed to write to {}: {error}", pod_dir.display())
+            })?;
         }
         self.volumes.setup(&self.pod, &self.context, &images).await.map_err(|error| error.message)
     }
