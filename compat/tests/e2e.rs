@@ -64,6 +64,8 @@ mod nemesis;
 mod node_death;
 #[path = "e2e/pod_backends.rs"]
 mod pod_backends;
+#[path = "e2e/pod_images.rs"]
+mod pod_images;
 #[path = "e2e/pods.rs"]
 mod pods;
 #[path = "e2e/questions.rs"]

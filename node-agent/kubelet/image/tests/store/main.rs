@@ -1,0 +1,15 @@
+//! The image store as its users see it. Needs root: each test has mount and network namespaces of its own, and a small
+//! file system in memory.
+
+#![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic, reason = "tests and their fixtures")]
+
+mod archives;
+mod node;
+mod registry;
+
+mod collect;
+mod distribution;
+mod fuzz;
+mod import;
+mod pull;
+mod unpack;
