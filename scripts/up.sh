@@ -42,10 +42,12 @@ kubectl wait nodes --all --for=condition=ContainerRuntimeReady --timeout=15s >/d
 say "giving nginx to the nodes"
 "$binary" dev load .tools/images/nginx.tar
 
-say "applying docs/samples: the network of the virtual IPs, and nginx behind them"
-kubectl apply -f docs/samples/1-vipconfig.yaml -f docs/samples/2-vipnetwork.yaml -f docs/samples/pods
+say "applying docs/samples: nginx, and then the network of its virtual IPs"
+kubectl apply -f docs/samples/pods
 kubectl rollout status deployment/web --timeout="${patience}s" >/dev/null ||
     die "nginx does not run: $(kubectl get pods; kubectl events --types=Warning)"
+# Only now: the node of the first ready pod would get all addresses, and keep them until they are rebalanced.
+kubectl apply -f docs/samples/1-vipconfig.yaml -f docs/samples/2-vipnetwork.yaml
 
 wanted=$(kubectl get service web -o 'jsonpath={.spec.externalIPs[*]}')
 placed() { [ "$(kubectl get vipaddresses -A --no-headers | wc -l)" -ge "$(wc -w <<<"$wanted")" ]; }
