@@ -76,7 +76,9 @@ impl PodState {
             member.role == Role::Init && instance.outlived_sandbox && member.restarts_after(1);
         let replaced =
             member.role != Role::Ephemeral && instance.stop.as_ref().is_some_and(|stop| stop.replace);
-        initializes_again || replaced || member.restarts_after(exit.code)
+        // A container that was stopped for a failed probe or hook has failed, whatever it exits with.
+        let unhealthy = instance.stop.is_some() && member.restarts_after(1);
+        initializes_again || replaced || unhealthy || member.restarts_after(exit.code)
     }
 
     /// Whether an init container has done its part in the current sandbox.

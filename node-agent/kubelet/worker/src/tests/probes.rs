@@ -56,6 +56,17 @@ fn a_liveness_failure_runs_the_hook_and_uses_the_probes_grace_period() {
 }
 
 #[test]
+fn a_container_that_exits_with_0_when_a_probe_stops_it_has_not_completed() {
+    let app = container("app", json!({"livenessProbe": {}}));
+    let mut node = Node::started(json!({"restartPolicy": "OnFailure", "containers": [app]}));
+    node.failing.insert("Liveness app".into());
+    node.pass(35.0);
+    assert_eq!(node.journal(), ["0 start app", "30 stop app", "30 start app"]);
+    node.exit("app", 0);
+    assert_eq!(node.phase(), "Succeeded");
+}
+
+#[test]
 fn after_deletion_readiness_goes_on_and_liveness_does_not() {
     let probe = json!({"periodSeconds": 1, "failureThreshold": 1, "terminationGracePeriodSeconds": 1});
     let app = container("app", json!({"readinessProbe": probe, "livenessProbe": probe}));
