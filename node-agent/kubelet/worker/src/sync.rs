@@ -86,7 +86,10 @@ impl PodState {
         self.current(member.name()).is_some_and(|instance| match member.role {
             Role::Sidecar => instance.started,
             Role::Init | Role::Main | Role::Ephemeral => {
-                !instance.outlived_sandbox && instance.exit.as_ref().is_some_and(|exit| exit.code == 0)
+                // One that was interrupted has not finished, whatever it exits with.
+                let interrupted = instance.stop.as_ref().is_some_and(|stop| stop.replace);
+                let succeeded = instance.exit.as_ref().is_some_and(|exit| exit.code == 0);
+                succeeded && !interrupted && !instance.outlived_sandbox
             }
         })
     }

@@ -147,6 +147,19 @@ fn a_new_image_restarts_that_container_only_whatever_the_policy() {
 }
 
 #[test]
+fn an_init_container_that_is_stopped_for_a_new_image_has_not_initialized_the_pod() {
+    let mut node = Node::started(json!({"initContainers": [plain("a")], "containers": [plain("app")]}));
+    node.failing.insert("pull a:2".into());
+    node.edit("/spec/initContainers/0/image", json!("a:2"));
+    assert_eq!(node.journal(), ["0 start a", "0 stop a", "0 pull a:2"]);
+    assert!(!node.holds("Initialized"));
+    node.failing.clear();
+    node.pass(10.0);
+    node.exit("a", 0);
+    assert_eq!(node.journal(), ["10 start a", "10 start app"]);
+}
+
+#[test]
 fn a_resize_is_in_place_unless_the_policy_of_a_changed_resource_says_otherwise() {
     let policy = json!([{"resourceName": "memory", "restartPolicy": "RestartContainer"}]);
     let app = container(
