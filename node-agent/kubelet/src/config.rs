@@ -30,6 +30,7 @@ use litek8s_runtime::{ContainerId, ContainerSpec};
 use litek8s_volume::sub_path;
 
 pub use process::probe_command;
+pub(crate) use process::stop_signal;
 pub use qos::{pod_resources, resources};
 pub use sandbox::sandbox;
 pub(crate) use security::fs_group;
@@ -175,7 +176,7 @@ impl Subject<'_> {
             tty: defaults.tty,
             stdin: container.stdin == Some(true),
             stdin_once: container.stdin_once == Some(true),
-            stop_signal: process::stop_signal(container, &image.config),
+            stop_signal: stop_signal(container, Some(&image.config)),
             grace_period: grace_period
                 .and_then(|seconds| u64::try_from(seconds).ok())
                 .map(Duration::from_secs),

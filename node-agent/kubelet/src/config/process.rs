@@ -45,9 +45,9 @@ pub fn probe_command(container: &Container, command: &[String]) -> Vec<String> {
 }
 
 /// The signal that asks the container to end, if the pod or the image names one.
-pub(super) fn stop_signal(container: &Container, image: &ImageConfig) -> Option<Signal> {
+pub(crate) fn stop_signal(container: &Container, image: Option<&ImageConfig>) -> Option<Signal> {
     let own = container.lifecycle.as_ref().and_then(|lifecycle| lifecycle.stop_signal.as_deref());
-    Signal::parse(own.unwrap_or(&image.stop_signal))
+    own.or(image.map(|image| image.stop_signal.as_str())).and_then(Signal::parse)
 }
 
 /// What a process gets unless the image or the pod says otherwise.

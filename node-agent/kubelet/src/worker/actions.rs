@@ -8,7 +8,8 @@ use litek8s_pod_worker::{Action, Event, Failure, PulledImage};
 use litek8s_runtime::{Sandbox, Signal};
 
 use super::Worker;
-use super::operations::{Operations, stop_signal};
+use super::operations::Operations;
+use crate::config::stop_signal;
 
 /// The result of a task.
 pub(super) enum Done {
@@ -88,7 +89,8 @@ impl Worker {
                 });
             }
             Action::Stop { container, id } => {
-                let signal = stop_signal(&self.container(&container), self.images.get(&container));
+                let image = self.images.get(&container).map(|image| &image.config);
+                let signal = stop_signal(&self.container(&container), image).unwrap_or(Signal::TERM);
                 self.spawn(None, node.signal(id, signal));
             }
             Action::Kill { id } => self.spawn(None, node.signal(id, Signal::KILL)),

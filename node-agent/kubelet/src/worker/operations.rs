@@ -2,7 +2,6 @@
 
 use std::net::IpAddr;
 use std::sync::Arc;
-use std::time::Duration;
 
 use k8s_openapi::api::core::v1::{Container, Pod};
 use k8s_openapi::jiff::Timestamp;
@@ -17,7 +16,6 @@ use crate::config::{self, PodContext};
 use crate::host::{Host, field_path, name, uid};
 use crate::images::note_volume_images;
 use crate::log_files;
-use crate::machine::unsigned;
 use crate::probe::Target;
 use crate::volumes::{self, PodVolumes};
 
@@ -34,15 +32,6 @@ pub(super) struct Operations {
     pub(super) sandbox: Option<Sandbox>,
     pub(super) volumes: PodVolumes,
     pub(super) removal: Arc<Mutex<()>>,
-}
-
-/// The signal of the spec, else that of the image, else SIGTERM.
-pub(super) fn stop_signal(container: &Container, image: Option<&Image>) -> Signal {
-    let of_spec = container.lifecycle.as_ref().and_then(|lifecycle| lifecycle.stop_signal.as_deref());
-    of_spec
-        .or(image.map(|image| image.config.stop_signal.as_str()))
-        .and_then(Signal::parse)
-        .unwrap_or(Signal::TERM)
 }
 
 impl Operations {
@@ -191,11 +180,7 @@ impl Operations {
             config::container(&self.pod, container, image, &self.context, &self.volumes, id.into(), log)
                 .await;
         let spec = spec.map_err(|error| Failure::new(error.reason, error.message))?;
-        // With these the supervisor can stop the container at the machine's shutdown even without an agent.
-        let grace_period = self.pod.spec.as_ref().and_then(|spec| spec.termination_grace_period_seconds);
-        let grace_period = grace_period.map(|seconds| Duration::from_secs(unsigned(seconds)));
-        let stop_signal = Some(stop_signal(container, Some(image)));
-        Ok(ContainerSpec { pid_namespace_of: target.map(ContainerId), stop_signal, grace_period, ..spec })
+        Ok(ContainerSpec { pid_namespace_of: target.map(ContainerId), ..spec })
     }
 
     async fn link_log(&self, container: &Container, restart_count: i32) {
