@@ -22,6 +22,7 @@ use crate::volumes::{self, PodVolumes};
 /// The exit code of a container whose program could not be started.
 const START_ERROR: i32 = 128;
 const CREATE_ERROR: &str = "CreateContainerError";
+const MOUNT_ERROR: &str = "FailedMount";
 const NO_SANDBOX: &str = "the pod's sandbox is gone";
 
 /// A pod as it was when an operation began.
@@ -35,7 +36,7 @@ pub(super) struct Operations {
 }
 
 impl Operations {
-    pub(super) async fn set_up_volumes(&self) -> Result<(), String> {
+    pub(super) async fn set_up_volumes(&self) -> Result<(), Failure> {
         let pod_dir = self.host.pod_dir(uid(&self.pod));
         let mut images = self.host.images.of_volumes(&pod_dir);
         for (name, source) in volumes::image_volumes(&self.pod) {
@@ -45,15 +46,18 @@ impl Operations {
             let reference = source.reference.as_deref().unwrap_or_default();
             let path = format!("spec.volumes{{{name}}}");
             let image = self.ensure_image(reference, source.pull_policy.as_deref(), &path).await;
-            let image =
-                image.map_err(|error| format!("volume {name:?}: {}: {}", error.reason, error.message))?;
+            let image = image.map_err(|error| {
+                Failure::new(MOUNT_ERROR, format!("volume {name:?}: {}: {}", error.reason, error.message))
+            })?;
             images.insert(name.to_owned(), image);
             let noted = note_volume_images(pod_dir.clone(), &images).await;
             noted.map_err(|error| {
-                format!("volume {name:?}: failed to write to {}: {error}", pod_dir.display())
+                let message = format!("volume {name:?}: failed to write to {}: {error}", pod_dir.display());
+                Failure::new(MOUNT_ERROR, message)
             })?;
         }
-        self.volumes.setup(&self.pod, &self.context, &images).await.map_err(|error| error.message)
+        let ready = self.volumes.setup(&self.pod, &self.context, &images).await;
+        ready.map_err(|error| Failure::new(error.reason, error.message))
     }
 
     pub(super) async fn create_sandbox(&self) -> Result<(Sandbox, Vec<IpAddr>), String> {
@@ -172,7 +176,7 @@ impl Operations {
             if let Some((reason, message)) = config::unsupported(&self.pod) {
                 return Err(Failure::new(reason, message));
             }
-            self.set_up_volumes().await.map_err(|error| Failure::new(CREATE_ERROR, error))?;
+            self.set_up_volumes().await.map_err(|error| Failure::new(CREATE_ERROR, error.message))?;
         }
         let target = target.transpose().map_err(|error| Failure::new(CREATE_ERROR, error))?;
         let log = log_files::path(&self.pod, &container.name, restart_count);

@@ -21,7 +21,7 @@ const PULL_ERROR_SHOWN: i64 = 2;
 #[expect(missing_docs, reason = "the fields are described above")]
 pub enum Event {
     /// The result of `Action::SetUpVolumes`.
-    VolumesReady(Result<(), String>),
+    VolumesReady(Result<(), Failure>),
     /// The result of `Action::CreateSandbox`: the pod's addresses.
     SandboxCreated(Result<Vec<IpAddr>, String>),
     /// The sandbox is gone with everything in it: the machine was restarted, or the pod's supervisor died.
@@ -123,8 +123,10 @@ impl PodState {
     pub fn handle(&mut self, pod: &Pod, event: Event, now: Timestamp) {
         match event {
             Event::VolumesReady(result) => {
-                self.warn(None, "FailedMount", result.as_ref().err());
-                self.transient.volumes.finish(result, now);
+                if let Err(failure) = &result {
+                    self.warn(None, &failure.reason, Some(&failure.message));
+                }
+                self.transient.volumes.finish(result.map_err(|failure| failure.message), now);
             }
             Event::SandboxCreated(result) => self.sandbox_created(result, now),
             Event::SandboxLost => self.sandbox_lost(now),

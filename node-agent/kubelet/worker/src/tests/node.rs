@@ -194,7 +194,10 @@ impl Node {
 
     fn execute(&mut self, action: Action) -> Option<Event> {
         match action {
-            Action::SetUpVolumes => self.outcome("volumes").map(Event::VolumesReady),
+            Action::SetUpVolumes => {
+                let result = self.outcome("volumes")?;
+                Some(Event::VolumesReady(result.map_err(|error| Failure::new("FailedMount", error))))
+            }
             Action::CreateSandbox => {
                 assert!(self.running.is_empty(), "a second sandbox");
                 let result = self.outcome("sandbox")?;
