@@ -62,6 +62,8 @@ impl Export {
             self.options.iter().map(String::as_str).chain(self.read_only.then_some("ro")).collect();
         let mut command = Command::new(PROGRAM);
         command.arg(&self.remote).arg(target).stdin(Stdio::null()).kill_on_drop(true);
+        // The agent's environment may hold its token, and `mount.nfs` may leave `rpc.statd` running.
+        command.env_clear().envs(std::env::var_os("PATH").map(|path| ("PATH", path)));
         if !options.is_empty() {
             command.arg("-o").arg(options.join(","));
         }
