@@ -20,7 +20,7 @@ ARROWS = {
     "client": {"daemon"},
     "kubelet": {"client", "image", "runtime", "volume", "pod-worker", "podspec", "kernel", "crds", "daemon"},
     "image": {"daemon"},
-    "runtime": set(),
+    "runtime": {"volume"},
     "volume": {"podspec"},
     "pod-worker": {"podspec"},
     "tunnel": {"plan", "kernel", "daemon"},

@@ -15,13 +15,14 @@ use std::io::{self, Write};
 use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 
+use litek8s_volume::remove::{self, Mounts};
 use rustix::io::Errno;
 use rustix::mount::UnmountFlags;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
 use crate::ContainerId;
-use crate::error::{Context, Result, missing_is_ok};
+use crate::error::{Context, Result, RuntimeError, missing_is_ok};
 
 /// A node's state directory, by its canonical path.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -183,7 +184,29 @@ pub(crate) fn remove_mount_point(path: &Path) -> Result<()> {
     missing_is_ok(if path.is_dir() { fs::remove_dir(path) } else { fs::remove_file(path) }).at("remove", path)
 }
 
-/// Removes a directory without mounts.
+/// Removes a directory without mounts, however deep a container has made it. `fs::remove_dir_all` takes a stack frame and
+/// a descriptor for each level, and enters mounts.
 pub(crate) fn remove_tree(path: &Path) -> Result<()> {
-    missing_is_ok(fs::remove_dir_all(path)).at("remove", path)
+    remove::tree(path, Mounts::Refuse).map_err(|error| RuntimeError::Failed(error.to_string()))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_tree_deeper_than_the_stack_is_removed() {
+        let dir = tempfile::tempdir().unwrap();
+        let (tree, above) = (dir.path().join("tree"), dir.path().join("above"));
+        fs::create_dir(&tree).unwrap();
+        // It grows at the top, so that no path is long.
+        for _ in 0..2000 {
+            fs::create_dir(&above).unwrap();
+            fs::rename(&tree, above.join("d")).unwrap();
+            fs::rename(&above, &tree).unwrap();
+        }
+        let remover = std::thread::Builder::new().stack_size(128 << 10).spawn(move || remove_tree(&tree));
+        remover.unwrap().join().unwrap().unwrap();
+        assert!(names(dir.path()).unwrap().is_empty());
+    }
 }
