@@ -8,6 +8,7 @@ use std::process::Stdio;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use tokio::time::{Instant, sleep, timeout};
 
 use super::Config;
@@ -24,6 +25,8 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(60);
 /// The time for it to execute a new program. Another parent is not started meanwhile.
 const UPGRADE_TIMEOUT: Duration = Duration::from_secs(20);
 const RETRY_INTERVAL: Duration = Duration::from_millis(20);
+/// The most to which this process raises its own limit of open files.
+const OPEN_FILES: u64 = 1 << 20;
 
 /// Locks data that is consistent after every statement.
 pub(crate) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
@@ -50,6 +53,7 @@ pub(crate) struct Node {
 
 impl Node {
     pub(super) async fn open(config: Config) -> Result<Self> {
+        raise_open_files_limit();
         let cgroups = Cgroup::namespace_root()?;
         let state = StateDir::create(&config.state_dir)?;
         let program = config
@@ -116,6 +120,17 @@ impl Node {
         {
             tracing::warn!(%error, "failed to set the CPU weight of burstable pods");
         }
+    }
+}
+
+/// systemd's soft limit is 1,024. Each pod takes several descriptors, and a starting container one for each layer.
+fn raise_open_files_limit() {
+    let Rlimit { current, maximum } = getrlimit(Resource::Nofile);
+    let wanted = maximum.unwrap_or(OPEN_FILES).min(OPEN_FILES);
+    if current.is_some_and(|current| current < wanted)
+        && let Err(error) = setrlimit(Resource::Nofile, Rlimit { current: Some(wanted), maximum })
+    {
+        tracing::warn!(%error, "failed to raise the limit of open files");
     }
 }
 
