@@ -10,7 +10,7 @@ use crate::admission::Admission;
 use crate::aggregation::Aggregation;
 use crate::authorization::Authorizer;
 use crate::metrics::ApiMetrics;
-use crate::options::ControllerTimers;
+use crate::options::ControllerOptions;
 use crate::registry::Registry;
 use crate::resource_metrics::Summaries;
 use crate::servers::{Live, Shared};
@@ -70,7 +70,7 @@ pub struct Api {
     /// What nodes recently said about their use of CPU and memory.
     pub(crate) summaries: Summaries,
     /// The timers of the built-in controllers.
-    pub(crate) timers: ControllerTimers,
+    pub(crate) controllers: ControllerOptions,
     /// Cancelled when the server drains; watches and other streams then end.
     pub shutdown: CancellationToken,
 }

@@ -94,7 +94,7 @@ async fn sync_one(
 ) -> (String, Synced) {
     let spec = autoscaler.spec.clone();
     controller.sync(&object, autoscaler, &mut history).await;
-    let next = Instant::now() + api.timers.horizontal_pod_autoscaler_sync_period;
+    let next = Instant::now() + api.controllers.horizontal_pod_autoscaler_sync_period;
     (object.meta.uid.clone(), Synced { revision: object.revision, spec, next, history })
 }
 

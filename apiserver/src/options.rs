@@ -90,12 +90,6 @@ pub struct Options {
     /// Network for the addresses of pods; for dual stack one of each family, separated by a comma.
     #[arg(long, value_name = "CIDR", default_value = "10.42.0.0/16", value_delimiter = ',')]
     pub cluster_cidr: Vec<IpNet>,
-    /// Assign no pods to nodes, because kube-scheduler or another scheduler does; the same on all servers.
-    #[arg(long)]
-    pub disable_scheduler: bool,
-    /// Do not create the StorageClass local-path or provision its volumes; the same on all servers.
-    #[arg(long)]
-    pub disable_local_storage: bool,
     /// The largest object that is accepted, in bytes of JSON; the default is that of kube-apiserver with etcd.
     #[arg(long, value_name = "BYTES", default_value_t = 1_572_864,
         value_parser = clap::value_parser!(u32).range(65_536..=67_108_864))]
@@ -128,24 +122,39 @@ pub struct Options {
     /// Seconds that running requests get to finish when the server stops.
     #[arg(long, value_name = "SECONDS", default_value_t = 10)]
     pub shutdown_grace: u64,
-    /// The timers of the built-in controllers.
-    #[command(flatten)]
-    pub timers: ControllerTimers,
 }
 
-/// Timers with the names of kube-controller-manager's flags. Those of the leader apply.
-#[derive(Debug, Clone, Copy, clap::Args)]
-#[cfg_attr(test, derive(Default))]
-pub struct ControllerTimers {
+/// The flags of the built-in controllers, named as those of kube-controller-manager. Those of the leader apply.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, clap::Args)]
+#[non_exhaustive]
+pub struct ControllerOptions {
+    /// Assign no pods to nodes, because kube-scheduler or another scheduler does; the same on all servers.
+    #[arg(long)]
+    pub disable_scheduler: bool,
+    /// Do not create the StorageClass local-path or provision its volumes; the same on all servers.
+    #[arg(long)]
+    pub disable_local_storage: bool,
     /// How long a node may be silent before it counts as unreachable. Nodes report every 10s.
     #[arg(long, value_name = "DURATION", default_value = "40s", value_parser = node_grace)]
-    pub(crate) node_monitor_grace_period: Duration,
+    pub node_monitor_grace_period: Duration,
     /// How often each HorizontalPodAutoscaler is compared with its metrics.
     #[arg(long, value_name = "DURATION", default_value = "15s", value_parser = sync_period)]
-    pub(crate) horizontal_pod_autoscaler_sync_period: Duration,
+    pub horizontal_pod_autoscaler_sync_period: Duration,
     /// How long usage must stay low before an autoscaler scales down, unless its behavior says otherwise.
     #[arg(long, value_name = "DURATION", default_value = "5m", value_parser = stabilization)]
-    pub(crate) horizontal_pod_autoscaler_downscale_stabilization: Duration,
+    pub horizontal_pod_autoscaler_downscale_stabilization: Duration,
+}
+
+impl Default for ControllerOptions {
+    fn default() -> Self {
+        Self {
+            disable_scheduler: false,
+            disable_local_storage: false,
+            node_monitor_grace_period: Duration::from_secs(40),
+            horizontal_pod_autoscaler_sync_period: Duration::from_secs(15),
+            horizontal_pod_autoscaler_downscale_stabilization: Duration::from_secs(300),
+        }
+    }
 }
 
 /// The flag from which all timers of Raft follow.
@@ -248,20 +257,21 @@ pub(crate) fn server_name(given: Option<&str>) -> String {
 mod tests {
     use clap::{Args, FromArgMatches};
 
-    use super::Options;
+    use super::{ControllerOptions, Options};
 
     #[test]
     fn the_timers_of_controllers_have_defaults_and_limits() {
         let parse = |line: &str| {
-            let command = Options::augment_args(clap::Command::new("apiserver"));
+            let command = ControllerOptions::augment_args(clap::Command::new("apiserver"));
             let matches = command.try_get_matches_from(line.split(' ')).ok()?;
-            Some(Options::from_arg_matches(&matches).unwrap().timers.node_monitor_grace_period.as_secs())
+            Some(ControllerOptions::from_arg_matches(&matches).unwrap())
         };
-        assert_eq!(parse("apiserver"), Some(40));
+        assert_eq!(parse("apiserver"), Some(ControllerOptions::default()));
         for (text, seconds) in
             [("1m30s", Some(90)), ("19s", None), ("61m", None), ("-30s", None), ("40", None)]
         {
-            assert_eq!(parse(&format!("apiserver --node-monitor-grace-period={text}")), seconds, "{text}");
+            let parsed = parse(&format!("apiserver --node-monitor-grace-period={text}"));
+            assert_eq!(parsed.map(|options| options.node_monitor_grace_period.as_secs()), seconds, "{text}");
         }
     }
 

@@ -147,8 +147,8 @@ impl Controllers {
         now: Timestamp,
         failed: Option<&'a Failed>,
     ) -> Facts<'a> {
-        let Api { ca, issuer, timers, .. } = &*self.api;
-        let node_grace = timers.node_monitor_grace_period.try_into().unwrap_or(SignedDuration::MAX);
+        let Api { ca, issuer, controllers, .. } = &*self.api;
+        let node_grace = controllers.node_monitor_grace_period.try_into().unwrap_or(SignedDuration::MAX);
         Facts { view, table, ca, issuer, index: &self.agenda.index, node_grace, now, failed }
     }
 

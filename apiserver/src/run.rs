@@ -33,7 +33,7 @@ use crate::flow_control::FlowControl;
 use crate::health::Health;
 use crate::join::{Join, SERVER_TOKEN_USER, open_token};
 use crate::metrics::ApiMetrics;
-use crate::options::Options;
+use crate::options::{ControllerOptions, Options};
 use crate::registry::Registry;
 use crate::resource_metrics::Summaries;
 use crate::server::{self, Drain, ServingCertificate, server_config};
@@ -69,8 +69,18 @@ impl Server {
     /// Creates or reads the keys, recovers the store and opens the listeners. This may wait for the network or for
     /// another server. To stop it meanwhile, drop the future; for the data that is the same as a crash.
     pub async fn open(options: Options) -> anyhow::Result<Self> {
-        let inherited = server::inherited().context("cannot use an inherited socket")?;
-        Self::open_on(options, inherited).await
+        Self::open_with(options, ControllerOptions::default()).await
+    }
+
+    /// Like `open`, with other than the default settings of the built-in controllers.
+    pub fn open_with(
+        options: Options,
+        controllers: ControllerOptions,
+    ) -> BoxFuture<'static, anyhow::Result<Self>> {
+        Box::pin(async move {
+            let inherited = server::inherited().context("cannot use an inherited socket")?;
+            Self::recover(options, controllers, inherited).await
+        })
     }
 
     /// Like `open`, but also listens on the `inherited` sockets, which their owner can keep open from one server to the
@@ -79,10 +89,14 @@ impl Server {
         options: Options,
         inherited: Vec<TcpListener>,
     ) -> BoxFuture<'static, anyhow::Result<Self>> {
-        Box::pin(Self::recover(options, inherited))
+        Box::pin(Self::recover(options, ControllerOptions::default(), inherited))
     }
 
-    async fn recover(options: Options, inherited: Vec<TcpListener>) -> anyhow::Result<Self> {
+    async fn recover(
+        options: Options,
+        controllers: ControllerOptions,
+        inherited: Vec<TcpListener>,
+    ) -> anyhow::Result<Self> {
         check(&options)?;
         servers::snapshot::check_restored(&options.data_dir)?;
         let schedule = Schedule::of(&options)?;
@@ -131,7 +145,7 @@ impl Server {
             streams: Streams::default(),
             dialer: Dialer::new(api.clone()),
             summaries: Summaries::default(),
-            timers: options.timers,
+            controllers,
             shutdown: CancellationToken::new(),
         });
         api.streams.dial_kubelets(authority.clone());
@@ -208,7 +222,7 @@ impl Server {
             health: stack.health.clone(),
             access_url: identities.loopback_url().to_owned(),
             on_leader,
-            scheduling: crate::scheduler::Settings::new(&options),
+            scheduling: crate::scheduler::Settings::new(&stack.api.controllers),
         };
         background.spawn(lead.run(stop.clone()));
         let upkeep = Upkeep {

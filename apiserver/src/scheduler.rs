@@ -13,7 +13,7 @@ use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 use crate::api::Api;
-use crate::options::Options;
+use crate::options::ControllerOptions;
 use execute::Executor;
 
 /// How many of the scheduler's tasks are in flight; their writes share log entries.
@@ -33,7 +33,7 @@ pub(crate) struct Settings {
 }
 
 impl Settings {
-    pub(crate) fn new(options: &Options) -> Self {
+    pub(crate) fn new(options: &ControllerOptions) -> Self {
         let local_path = if options.disable_local_storage { LocalPath::External } else { LocalPath::BuiltIn };
         Self { schedules: !options.disable_scheduler, local_path }
     }

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use anyhow::Context;
 use clap::{Args, FromArgMatches};
-use litek8s_apiserver::options::Options;
+use litek8s_apiserver::options::{ControllerOptions, Options};
 use litek8s_apiserver::run::{Access, OnLeader, Server};
 use litek8s_controllers::mesh::PodNetworks;
 use litek8s_controllers::{ControllerMetrics, InProcess, Settings};
@@ -19,6 +19,8 @@ use tokio_util::sync::CancellationToken;
 pub(crate) struct Arguments {
     #[command(flatten)]
     pub(crate) options: Options,
+    #[command(flatten)]
+    built_in: ControllerOptions,
     /// Run the controllers in this process, while it is the leader
     #[arg(long, value_name = "BOOL", default_value_t = true, action = clap::ArgAction::Set)]
     pub(crate) controllers: bool,
@@ -47,9 +49,8 @@ impl Node {
         let Some(state_dir) = self.dir else { return Ok(None) };
         let (url, token) = server.invitation();
         let command = agent::Options::augment_args(clap::Command::new("agent"));
-        let mut usual =
+        let usual =
             agent::Options::from_arg_matches(&command.try_get_matches_from(["agent", "--join", url])?)?;
-        usual.kubelet.runtime = self.runtime.unwrap_or(usual.kubelet.runtime);
         Ok(Some(agent::Options {
             token: TokenSource::file(token),
             node_name: Some(options.node_name()),
@@ -66,20 +67,23 @@ impl Node {
 pub(crate) async fn run(arguments: Arguments, shutdown: CancellationToken) -> anyhow::Result<()> {
     let Arguments { options, node, .. } = arguments;
     let settings = Settings { pod_networks: PodNetworks::of(&options.cluster_cidr), ..Settings::default() };
-    let Some(server) = shutdown.run_until_cancelled(Server::open(options.clone())).await else {
+    let Some(server) =
+        shutdown.run_until_cancelled(Server::open_with(options.clone(), arguments.built_in)).await
+    else {
         return Ok(());
     };
     let server = server?;
     // The metrics of the controllers are part of the server's registry.
     let registry = server.api().metrics.registry.clone();
     let beside = arguments.controllers.then(|| controllers(settings, ControllerMetrics::new(&registry)));
+    let pods = agent::PodOptions::new(node.runtime.unwrap_or(agent::RuntimeOption::Auto));
     let Some(node) = node.agent(&server, options)? else { return server.run(beside, shutdown).await };
 
     // Each ends the other. The agent stops first, because it may have VIPs to hand over through the API.
     let agent_ended = CancellationToken::new();
     let keeping = async {
         let _then = agent_ended.clone().drop_guard();
-        agent::run(node, shutdown.clone()).await.context("the agent of --node-dir")
+        agent::run_with_pods(node, pods, shutdown.clone()).await.context("the agent of --node-dir")
     };
     let serving = async {
         let _then = shutdown.clone().drop_guard();

@@ -38,7 +38,12 @@ pub(crate) enum Command {
     /// Run an API server, with the controllers in it
     Apiserver(Box<apiserver::Arguments>),
     /// Run the node agent: virtual IPs, gateways and the WireGuard mesh of this machine
-    Agent(litek8s_node_agent::Options),
+    Agent {
+        #[command(flatten)]
+        options: litek8s_node_agent::Options,
+        #[command(flatten)]
+        pods: litek8s_node_agent::PodOptions,
+    },
     /// Import, list and remove the container images of this machine
     Image(litek8s_node_agent::ImageCommand),
     /// The CNI plugin, for container runtimes; the same as this program under the name litek8s-cni

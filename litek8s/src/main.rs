@@ -46,7 +46,7 @@ fn fail(error: &anyhow::Error) -> ExitCode {
 fn threads(command: &Command) -> usize {
     if matches!(command, Command::Witness(_)) {
         1
-    } else if matches!(command, Command::Agent(_)) {
+    } else if matches!(command, Command::Agent { .. }) {
         LEAST_THREADS
     } else {
         std::thread::available_parallelism().map_or(1, usize::from).max(LEAST_THREADS)
@@ -68,7 +68,9 @@ fn start(cli: Cli) -> anyhow::Result<()> {
         let shutdown = litek8s_daemon::shutdown::on_signals()?;
         match cli.command {
             Command::Apiserver(arguments) => apiserver::run(*arguments, shutdown).await,
-            Command::Agent(options) => litek8s_node_agent::run(options, shutdown).await,
+            Command::Agent { options, pods } => {
+                litek8s_node_agent::run_with_pods(options, pods, shutdown).await
+            }
             Command::Image(command) => command.run(shutdown).await,
             Command::Cni => litek8s_node_agent::plugin(),
             Command::Tunnel(options) => litek8s_node_agent::tunnel::run(options, shutdown).await,

@@ -19,10 +19,10 @@ mod departure;
 mod gated_network;
 mod lock;
 
-pub use litek8s_kubelet::RuntimeOption;
 pub use litek8s_kubelet::images::ImageCommand;
+pub use litek8s_kubelet::{Options as PodOptions, RuntimeOption};
 pub use litek8s_tunnel as tunnel;
 pub use options::{DiffOptions, Options};
 pub use pods::{PLUGIN, plugin};
-pub use run::{cleanup, run};
+pub use run::{cleanup, run, run_with_pods};
 pub use vip::diff;

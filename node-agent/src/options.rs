@@ -65,9 +65,6 @@ pub struct Options {
     /// Remove everything the agent has put into the kernel, and exit; with --listen stay, and be ready when it is removed
     #[arg(long)]
     pub cleanup: bool,
-    /// How pods are run
-    #[command(flatten)]
-    pub kubelet: litek8s_kubelet::Options,
 }
 
 /// Flags of `litek8s vip diff`.

@@ -21,7 +21,7 @@ use crate::mesh::Mesh;
 use crate::pods::{Cni, KubeletNetwork};
 use crate::streams::StreamServer;
 use crate::vip::Vips;
-use crate::{Options, departure, kubelet, lock};
+use crate::{Options, PodOptions, RuntimeOption, departure, kubelet, lock};
 
 /// The components of this node.
 fn components(context: &Context<'_>) -> anyhow::Result<Components> {
@@ -78,6 +78,19 @@ async fn remove_all(options: &Options) -> anyhow::Result<()> {
 /// When the flags are contradictory, there is neither a certificate nor a token, the kernel refuses access, or another
 /// agent runs on this node. An unreachable API is not an error.
 pub fn run(options: Options, shutdown: CancellationToken) -> BoxFuture<'static, anyhow::Result<()>> {
+    run_with_pods(options, PodOptions::new(RuntimeOption::None), shutdown)
+}
+
+/// Like [`run`], and also runs the node's pods. The program's `main` must begin with
+/// `litek8s_runtime::supervisor::main`, because the pods' supervisors are the same program.
+///
+/// # Errors
+/// As [`run`].
+pub fn run_with_pods(
+    options: Options,
+    pods: PodOptions,
+    shutdown: CancellationToken,
+) -> BoxFuture<'static, anyhow::Result<()>> {
     Box::pin(async move {
         if options.cleanup {
             cleanup_and_stay(&options, shutdown).await
@@ -85,13 +98,14 @@ pub fn run(options: Options, shutdown: CancellationToken) -> BoxFuture<'static, 
             let name = options.node_name()?;
             let source = options.source(&name)?;
             source.check()?;
-            lock::exclusively(Box::pin(start(&options, &name, source, shutdown))).await
+            lock::exclusively(Box::pin(start(&options, &pods, &name, source, shutdown))).await
         }
     })
 }
 
 async fn start(
     options: &Options,
+    pods: &PodOptions,
     name: &str,
     source: Source,
     signal: CancellationToken,
@@ -100,6 +114,7 @@ async fn start(
     let (stopping_tx, stopping) = watch::channel(false);
     let context = Context {
         options,
+        pods,
         mode: options.mode(),
         addresses: options.node_ips()?,
         client,

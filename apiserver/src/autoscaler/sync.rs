@@ -105,7 +105,7 @@ impl Controller {
             }
             Err(_) => (Vec::new(), Ok(Vec::new())),
         };
-        let window = self.api.timers.horizontal_pod_autoscaler_downscale_stabilization;
+        let window = self.api.controllers.horizontal_pod_autoscaler_downscale_stabilization;
         let facts = Facts {
             spec: &autoscaler.spec,
             replicas: replicas(&scale),

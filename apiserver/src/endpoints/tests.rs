@@ -76,7 +76,7 @@ impl Server {
             streams: crate::streams::Streams::default(),
             dialer: crate::streams::Dialer::new(api.clone()),
             summaries: crate::resource_metrics::Summaries::default(),
-            timers: crate::options::ControllerTimers::default(),
+            controllers: crate::options::ControllerOptions::default(),
             shutdown: tokio_util::sync::CancellationToken::new(),
         });
         let user = UserInfo::new("admin", ["system:masters"]);

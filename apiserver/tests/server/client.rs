@@ -10,7 +10,7 @@ use http::{HeaderMap, Method, Request, Response, StatusCode};
 use http_body_util::{BodyExt, Full};
 use hyper::body::Incoming;
 use hyper_util::rt::{TokioExecutor, TokioIo};
-use litek8s_apiserver::options::Options;
+use litek8s_apiserver::options::{ControllerOptions, Options};
 use litek8s_apiserver::run::{OnLeader, Server};
 use litek8s_daemon::join_token::JoinToken;
 use litek8s_daemon::pki::{Identity, der_of_pem, key_and_request};
@@ -25,6 +25,14 @@ use tokio_util::sync::CancellationToken;
 struct Flags {
     #[command(flatten)]
     options: Options,
+    #[command(flatten)]
+    controllers: ControllerOptions,
+}
+
+impl Flags {
+    async fn open(self) -> anyhow::Result<Server> {
+        Server::open_with(self.options, self.controllers).await
+    }
 }
 
 /// Reserves a port while no server listens on it. A socket that is bound but does not listen keeps the kernel from
@@ -101,7 +109,7 @@ impl Running {
     pub(crate) async fn start_after(flags: &[&str], meanwhile: impl Future<Output = ()>) -> Self {
         let directory = Home::new(tempfile::tempdir().unwrap());
         let options = Self::options(&directory, directory.listen.address, flags);
-        let server = Server::open(options).await.unwrap();
+        let server = options.open().await.unwrap();
         meanwhile.await;
         Self::ready(directory, server, None).await
     }
@@ -114,7 +122,7 @@ impl Running {
     /// Like `start_over`, for a server that may refuse to start.
     pub(crate) async fn try_start_over(directory: tempfile::TempDir, flags: &[&str]) -> anyhow::Result<()> {
         let directory = Home::new(directory);
-        let server = Server::open(Self::options(&directory, directory.listen.address, flags)).await?;
+        let server = Self::options(&directory, directory.listen.address, flags).open().await?;
         server.run(None, CancellationToken::new()).await
     }
 
@@ -135,7 +143,7 @@ impl Running {
         inherited.set_nonblocking(true).unwrap();
         let inherited = vec![tokio::net::TcpListener::from_std(inherited).unwrap()];
         let options = Self::options(&directory, directory.listen.address, &[]);
-        Self::ready(directory, Server::open_on(options, inherited).await.unwrap(), None).await
+        Self::ready(directory, Server::open_on(options.options, inherited).await.unwrap(), None).await
     }
 
     async fn start_in(
@@ -145,23 +153,22 @@ impl Running {
         further: &[&str],
     ) -> Self {
         let options = Self::options(&directory, listen, further);
-        Self::ready(directory, Server::open(options).await.unwrap(), on_leader).await
+        Self::ready(directory, options.open().await.unwrap(), on_leader).await
     }
 
-    fn options(directory: &Home, listen: SocketAddr, further: &[&str]) -> Options {
+    fn options(directory: &Home, listen: SocketAddr, further: &[&str]) -> Flags {
         let data = directory.path().join("data");
         let (listen, raft) = (listen.to_string(), directory.raft.address.to_string());
         let flags = ["litek8s", "--data-dir", data.to_str().unwrap(), "--listen", &listen];
         let name: &[&str] = if further.contains(&"--node-name") { &[] } else { &["--node-name", "server"] };
         let flags = flags.iter().chain(name).chain(further);
         let flags = flags.map(|flag| if *flag == ANY { raft.as_str() } else { *flag });
-        let Flags { options } = clap::Parser::try_parse_from(flags).unwrap();
-        options
+        clap::Parser::try_parse_from(flags).unwrap()
     }
 
     /// Like `start_again`, without waiting until the server is ready.
     pub(crate) async fn begin_again(directory: Arc<Home>, listen: SocketAddr, flags: &[&str]) -> Self {
-        let server = Server::open(Self::options(&directory, listen, flags)).await.unwrap();
+        let server = Self::options(&directory, listen, flags).open().await.unwrap();
         Self::run(directory, server, None)
     }
 

@@ -7,6 +7,8 @@ use crate::images::ImageArgs;
 const EVICTION_HARD: &str =
     "memory.available<100Mi,nodefs.available<5%,nodefs.available<2Gi,nodefs.inodesFree<5%";
 
+const MAX_PODS: u16 = 110;
+
 /// Which OCI runtime runs the containers.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
 pub enum RuntimeOption {
@@ -24,12 +26,13 @@ pub enum RuntimeOption {
 #[derive(Debug, Clone, clap::Args)]
 #[group(id = "kubelet")]
 #[command(next_help_heading = "Pods (not with --in-cluster)")]
+#[non_exhaustive]
 pub struct Options {
     /// The OCI runtime that runs this node's pods
     #[arg(long, value_enum, default_value_t = RuntimeOption::Auto)]
     pub runtime: RuntimeOption,
     /// The most pods that run on this node at the same time
-    #[arg(long, value_name = "COUNT", default_value_t = 110, value_parser = clap::value_parser!(u16).range(1..))]
+    #[arg(long, value_name = "COUNT", default_value_t = MAX_PODS, value_parser = clap::value_parser!(u16).range(1..))]
     pub max_pods: u16,
     /// Evict pods when less than this is left; of two thresholds of one signal the lower counts
     #[arg(long, value_name = "SIGNAL<AMOUNT,...", default_value = EVICTION_HARD)]
@@ -37,4 +40,12 @@ pub struct Options {
     /// Where images come from
     #[command(flatten)]
     pub images: ImageArgs,
+}
+
+impl Options {
+    /// The defaults of all flags but `--runtime`.
+    pub fn new(runtime: RuntimeOption) -> Self {
+        let eviction_hard = EVICTION_HARD.parse().unwrap_or_default();
+        Self { runtime, max_pods: MAX_PODS, eviction_hard, images: ImageArgs::default() }
+    }
 }

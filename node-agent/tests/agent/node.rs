@@ -149,7 +149,7 @@ impl Place {
     fn options(&self, arguments: &[&str]) -> Options {
         let state = self.directory.path().join("state");
         let common = ["agent", "--node-name", "n1", "--node-ip", "192.0.2.1", "--mesh", "false"];
-        let common = [&common[..], &["--runtime", "none", "--state-dir", path(&state)]].concat();
+        let common = [&common[..], &["--state-dir", path(&state)]].concat();
         CommandLine::parse_from(common.iter().chain(arguments)).options
     }
 

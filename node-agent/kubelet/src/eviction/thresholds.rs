@@ -46,7 +46,7 @@ enum Threshold {
 }
 
 /// How little of each resource may be left before pods are evicted. Of two thresholds of one signal the lower counts.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Thresholds(Vec<(Signal, Threshold)>);
 
 impl Thresholds {
