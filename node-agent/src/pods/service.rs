@@ -195,7 +195,7 @@ impl Pods {
             let mtu = self.mtu().await?;
             self.cables.keep_bridge(self.stored.book.gateways(&self.stored.networks), mtu).await?;
             let connected = self.cables.plug(&pod, &netns, mtu).await?;
-            self.map_ports(&pod.ports)?;
+            self.map_ports(&self.stored.book, &pod.ports)?;
             Ok(connected)
         };
         match connected.await {
@@ -213,18 +213,19 @@ impl Pods {
     async fn remove(&mut self, key: &Key) -> Result<(), Failure> {
         let Some(pod) = self.stored.book.find(key) else { return Ok(()) };
         self.cables.unplug(pod).await?;
-        let ports = pod.ports.clone();
-        self.stored.book.free(key);
-        self.map_ports(&ports)?;
+        // The book changes only when the kernel has, so that a repeated call finishes the job.
+        let mut book = self.stored.book.clone();
+        book.free(key);
+        self.map_ports(&book, &pod.ports)?;
+        self.stored.book = book;
         self.save()?;
         self.tidy().await
     }
 
     /// Brings the host ports in line with the book, after those of one pod have come or gone.
-    fn map_ports(&self, changed: &[HostPort]) -> Result<(), Failure> {
+    fn map_ports(&self, book: &Book, changed: &[HostPort]) -> Result<(), Failure> {
         if !changed.is_empty() {
-            self.cables
-                .map_ports(&host_ports::mappings(self.stored.book.pods()), &host_ports::udp(changed))?;
+            self.cables.map_ports(&host_ports::mappings(book.pods()), &host_ports::udp(changed))?;
         }
         Ok(())
     }
