@@ -69,7 +69,7 @@ pub struct Api {
     pub(crate) dialer: Dialer,
     /// What nodes recently said about their use of CPU and memory.
     pub(crate) summaries: Summaries,
-    /// The timers of the built-in controllers.
+    /// The settings of the built-in controllers.
     pub(crate) controllers: ControllerOptions,
     /// Cancelled when the server drains; watches and other streams then end.
     pub shutdown: CancellationToken,

@@ -31,7 +31,7 @@ pub use logs::Rotation;
 pub use runtime::{Choice, Config, Runtime, cleanup};
 pub use sandbox::{Io, Sandbox, TerminalSize};
 pub use spec::{
-    Capabilities, ContainerId, ContainerSpec, ExecSpec, Mount, ProcMount, Propagation, Qos, Resources,
-    SandboxSpec, Seccomp, Signal, User,
+    Capabilities, ContainerId, ContainerSpec, ExecSpec, Mount, Propagation, Qos, Resources, SandboxSpec,
+    Seccomp, Signal, User,
 };
 pub use status::{ContainerStatus, DiskUsage, Exit, NodeStats, SandboxStats, SandboxStatus, Usage};

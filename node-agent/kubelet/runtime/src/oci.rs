@@ -13,7 +13,7 @@ pub(crate) use host::Host;
 
 use crate::error::{Result, RuntimeError};
 use crate::protocol::ParentInfo;
-use crate::{ContainerSpec, ProcMount, Propagation, Seccomp};
+use crate::{ContainerSpec, Propagation, Seccomp};
 
 /// Files that reveal the host's memory, keys, timing or hardware.
 const MASKED: [&str; 12] = [
@@ -65,10 +65,8 @@ pub(crate) fn config(spec: &ContainerSpec, placement: &Placement, host: &Host) -
     if spec.privileged {
         linux["devices"] = json!(host.devices);
     } else {
-        if spec.proc_mount == ProcMount::Default {
-            linux["maskedPaths"] = json!(MASKED);
-            linux["readonlyPaths"] = json!(READ_ONLY);
-        }
+        linux["maskedPaths"] = json!(MASKED);
+        linux["readonlyPaths"] = json!(READ_ONLY);
         match &spec.seccomp {
             Seccomp::Unconfined => {}
             Seccomp::RuntimeDefault => linux["seccomp"] = seccomp::default_profile(&capabilities),

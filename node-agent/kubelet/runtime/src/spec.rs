@@ -151,16 +151,6 @@ pub enum Seccomp {
     Localhost(PathBuf),
 }
 
-/// How much of `/proc` and `/sys` a container sees.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub enum ProcMount {
-    /// Paths that reveal or change the host are masked or read-only.
-    #[default]
-    Default,
-    /// Nothing is masked.
-    Unmasked,
-}
-
 /// A container. It runs once: a restart is a new container with another id.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct ContainerSpec {
@@ -188,8 +178,6 @@ pub struct ContainerSpec {
     pub no_new_privileges: bool,
     /// The system call filter.
     pub seccomp: Seccomp,
-    /// The view of `/proc`.
-    pub proc_mount: ProcMount,
     /// From -1000 to 1000. Without `CAP_SYS_RESOURCE` it is at least the agent's own.
     pub oom_score_adj: i32,
     /// Requests and limits.

@@ -3,7 +3,7 @@
 use std::path::Path;
 
 use k8s_openapi::api::core::v1::{Container, Pod, SeccompProfile};
-use litek8s_runtime::{Capabilities, ContainerSpec, ProcMount, Seccomp};
+use litek8s_runtime::{Capabilities, ContainerSpec, Seccomp};
 use litek8s_volume::fs_group::ChangePolicy;
 use litek8s_volume::sub_path;
 
@@ -27,11 +27,6 @@ pub(super) fn privileges(pod: &Pod, container: &Container, profiles: &Path) -> R
             .as_ref()
             .or(shared)
             .map_or(Ok(Seccomp::Unconfined), |one| seccomp(one, profiles))?,
-        proc_mount: if own.proc_mount.as_deref() == Some("Unmasked") {
-            ProcMount::Unmasked
-        } else {
-            ProcMount::Default
-        },
         ..ContainerSpec::default()
     })
 }

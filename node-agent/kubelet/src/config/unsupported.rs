@@ -69,6 +69,8 @@ pub(super) fn container(pod: &Pod, container: &Container) -> Option<Refusal> {
             selinux.is_some_and(|options| needs_selinux(options, *HOST_HAS_SELINUX)),
             "SELinux (seLinuxOptions)",
         ),
+        // Without a user namespace, the container's root could write the host's /proc/sys.
+        (own.is_some_and(|own| own.proc_mount.as_deref() == Some("Unmasked")), "procMount: Unmasked"),
         (is_set(container.volume_devices.as_ref()), "block devices (volumeDevices)"),
         (is_set(container.resources.as_ref().and_then(|all| all.claims.as_ref())), "resource claims"),
         (has_huge_pages(container.resources.as_ref()), "huge pages"),
@@ -124,6 +126,7 @@ mod tests {
             (mounting(json!({"emptyDir": {"medium": "HugePages"}})), UNSUPPORTED, "HugePages"),
             (mounting(json!({"projected": bundle})), UNSUPPORTED, "clusterTrustBundle"),
             (pod(json!({"hostUsers": false})), UNSUPPORTED, "user namespaces"),
+            (pod_with(json!({"securityContext": {"procMount": "Unmasked"}})), UNSUPPORTED, "procMount"),
             (pod(json!({"resourceClaims": [{"name": "gpu"}]})), UNSUPPORTED, "resource claims"),
             (pod(json!({"os": {"name": "windows"}})), "PodOSNotSupported", "OS field"),
             (pod(json!({"securityContext": {"seLinuxOptions": {"type": "t"}}})), UNSUPPORTED, "SELinux"),
