@@ -176,13 +176,14 @@ impl Election {
             let lease = record::first(NAME, &self.identity, DURATION, jiff::Timestamp::now());
             return taken(self.api.create(&PostParams::default(), &lease).await);
         };
+        let from_built_in = record::holder(&lease).is_some_and(|holder| holder == BUILT_IN);
         match seen.step(&lease, &self.identity, Instant::now().into_std(), DURATION) {
             Step::Wait => Ok(false),
+            Step::Write if from_built_in && self.identity == BUILT_IN => Ok(true),
             Step::Write => {
                 let next = record::next(&lease, &self.identity, DURATION, jiff::Timestamp::now());
                 let holds = taken(self.api.replace(NAME, &PostParams::default(), &next).await)?;
-                let from_built_in = record::holder(&lease).is_some_and(|holder| holder == BUILT_IN);
-                if holds && from_built_in && self.identity != BUILT_IN {
+                if holds && from_built_in {
                     tokio::time::sleep(HANDOVER).await;
                 }
                 Ok(holds)
