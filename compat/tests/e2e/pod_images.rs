@@ -31,7 +31,7 @@ fn create_pod(cluster: &Cluster, name: &str, image: &str, policy: &str, secret: 
 /// Waits until the pod's container runs, or waits for one of `states`, and returns its status.
 fn await_state(cluster: &Cluster, pod: &str, states: &[&str]) -> Result<Value> {
     eventually(&format!("{pod} to be {states:?}"), || {
-        let status = cluster.kubectl.json(&["get", "pod", pod])?["status"]["containerStatuses"][0].take();
+        let status = cluster.kubectl.json(&["get", "pod", pod])?["status"]["containerStatuses"][0].clone();
         let running = status["state"].get("running").map(|_| "Running");
         let state = status["state"]["waiting"]["reason"].as_str().or(running);
         ensure!(state.is_some_and(|state| states.contains(&state)), "{status}");
