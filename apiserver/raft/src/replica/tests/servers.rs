@@ -84,7 +84,7 @@ impl Cluster {
             cluster.open(number, Start::Join { cluster: identity, node: number }).await;
             cluster.servers[0].add_server(peer(number)).await.unwrap();
         }
-        cluster
+        cluster.formed().await
     }
 
     /// Starts two servers and a witness. The first server leads.
@@ -102,7 +102,18 @@ impl Cluster {
             cluster.open_as(number, Start::Join { cluster: identity, node: number }, number == 3).await;
             cluster.servers[0].add_server(Peer { witness: number == 3, ..peer(number) }).await.unwrap();
         }
-        cluster
+        cluster.formed().await
+    }
+
+    /// Waits until every server knows all voters. `add_server` returns once a majority does.
+    async fn formed(self) -> Self {
+        let informed = async {
+            while self.servers.iter().any(|server| server.status().voters.len() < self.servers.len()) {
+                tokio::time::sleep(Duration::from_millis(20)).await;
+            }
+        };
+        tokio::time::timeout(PATIENCE, informed).await.unwrap();
+        self
     }
 
     fn config(&self, number: u64, at: usize, start: Start) -> Config {
