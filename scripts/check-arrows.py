@@ -16,7 +16,7 @@ ARROWS = {
     "store": set(),
     "machinery": {"quantity"},
     "controllers": {"client", "crds", "daemon"},
-    "node-agent": {"client", "kubelet", "podspec", "plan", "kernel", "tunnel", "crds", "daemon"},
+    "node-agent": {"client", "kubelet", "proxy", "dns", "nft", "podspec", "plan", "kernel", "tunnel", "crds", "daemon"},
     "client": {"daemon"},
     "kubelet": {"client", "image", "runtime", "volume", "pod-worker", "podspec", "kernel", "crds", "daemon"},
     "image": {"daemon"},
@@ -24,8 +24,11 @@ ARROWS = {
     "volume": {"podspec"},
     "pod-worker": {"podspec"},
     "tunnel": {"plan", "kernel", "daemon"},
-    "plan": {"crds"},
-    "kernel": {"plan"},
+    "proxy": {"client", "kernel", "nft", "crds", "daemon"},
+    "dns": {"client", "kernel", "nft", "daemon"},
+    "nft": set(),
+    "plan": {"nft", "crds"},
+    "kernel": {"plan", "nft"},
     "crds": set(),
     "lb": {"daemon"},
     "daemon": set(),
@@ -36,7 +39,7 @@ ARROWS = {
     "bench": {"lab", "crds", "controllers"},
 }
 # What would bring a clock, a file, a socket or an executor into code that only decides.
-PURE = {"store", "machinery", "plan", "checker", "podspec", "quantity", "scheduler", "pod-worker"}
+PURE = {"store", "machinery", "nft", "plan", "checker", "podspec", "quantity", "scheduler", "pod-worker"}
 IMPURE = {"tokio", "hyper", "hyper-util", "kube", "reqwest", "rtnetlink", "nix", "libc", "rand", "getrandom", "openraft"}
 # Crates only one of ours may name.
 OWNERS = {

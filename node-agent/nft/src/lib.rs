@@ -1,0 +1,1 @@
+//! The model of an nftables table, and the difference between two; never I/O.

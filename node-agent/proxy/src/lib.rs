@@ -1,0 +1,1 @@
+//! The Service proxy: cluster addresses, node ports and LoadBalancer ports.
