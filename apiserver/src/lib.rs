@@ -22,6 +22,7 @@ pub mod health;
 pub mod join;
 pub mod kubeconfig;
 mod lifecycle;
+mod load_balancer;
 pub mod metrics;
 mod node_index;
 pub mod options;

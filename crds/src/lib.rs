@@ -16,6 +16,7 @@ mod schema;
 pub mod names;
 
 mod gateway_on_node;
+mod host_ports;
 mod mesh;
 mod selector;
 #[allow(unreachable_pub, reason = "the schema derive repeats the type inside a function")]
@@ -34,6 +35,7 @@ mod vip_route;
 pub use definitions::definitions;
 pub use finding::Finding;
 pub use gateway_on_node::GatewayOnNode;
+pub use host_ports::{Port, PortProtocol, PortReport, PortReports, PortState};
 pub use mesh::{
     Candidate, CandidateKind, Candidates, DEFAULT_PEER, Endpoint, MAX_TEXT, NatClass, PathState, PeerReport,
     PeerReports, Punch, PunchStep, Punches, Route, Routes, Unreadable, relays,

@@ -126,3 +126,12 @@ pub const ANNOTATION_WIREGUARD_STANDBY: &str = "litek8s.dev/wireguard-standby";
 pub const CONDITION_BEHIND_NAT: &str = "litek8s.dev/BehindNAT";
 /// Condition of a Node, by the controller: an older Node has the same WireGuard key or pod network, and keeps it.
 pub const CONDITION_MESH_CONFLICT: &str = "litek8s.dev/MeshConflict";
+
+/// Annotation of a Node, by its agent: who answers on the ports that Services ask for
+/// ([`PortReports`](crate::PortReports)).
+pub const ANNOTATION_SERVICE_PORTS: &str = "litek8s.dev/service-ports";
+/// Condition of a Service of type LoadBalancer, by the API server: whether the nodes serve its ports. They open the
+/// ports of those Services that have the condition, whatever its status.
+pub const CONDITION_LOAD_BALANCER_PORTS: &str = "litek8s.dev/LoadBalancerPortsReady";
+/// Condition of a Service, by the API server: present, and false, while a node cannot give it a NodePort.
+pub const CONDITION_NODE_PORTS: &str = "litek8s.dev/NodePortsReady";

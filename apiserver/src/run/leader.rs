@@ -143,6 +143,7 @@ const PARTS: &[(&str, Part)] = &[
     ("reconcile", |t| Box::pin(reconcile::run(t.api, t.term, t.over))),
     ("scheduler", |t| Box::pin(scheduler::run(t.api, t.scheduling, t.term, t.over))),
     ("autoscaler", |t| Box::pin(autoscaler::run(t.api, t.term, t.over))),
+    ("load-balancer", |t| Box::pin(crate::load_balancer::run(t.api, t.term, t.over))),
     ("servers", |t| Box::pin(servers::publish(t.api, t.term, t.over))),
     ("server-nodes", |t| Box::pin(servers::label_nodes(t.api, t.term, t.over))),
     ("members", |t| Box::pin(servers::converge(t.api, t.term, t.over))),

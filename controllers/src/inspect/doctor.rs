@@ -283,7 +283,9 @@ fn waits_for_nobody(service: &Service) -> bool {
     let waits = |spec: &ServiceSpec| {
         spec.type_.as_deref() == Some("LoadBalancer") && spec.load_balancer_class.is_none()
     };
-    !served && service.spec.as_ref().is_some_and(waits)
+    let mut conditions = service.status.iter().flat_map(|status| status.conditions.iter().flatten());
+    let on_nodes = conditions.any(|condition| condition.type_ == names::CONDITION_LOAD_BALANCER_PORTS);
+    !served && !on_nodes && service.spec.as_ref().is_some_and(waits)
 }
 
 impl fmt::Display for Diagnosis {

@@ -261,6 +261,8 @@ fn service(service: &Service, balances: bool, endpoints: Vec<EndpointFact>) -> S
 fn unnamed(service: &Service) -> Unnamed {
     let status = service.status.as_ref().and_then(|status| status.load_balancer.as_ref());
     let had = status.and_then(|status| status.ingress.as_ref()).into_iter().flatten();
+    // Such addresses belong to machines that pass the traffic on, as nodes do for LoadBalancer ports.
+    let had = had.filter(|ingress| ingress.ip_mode.as_deref() != Some("Proxy"));
     let had: Vec<IpAddr> = had.filter_map(|ingress| cidr::address(ingress.ip.as_deref()?)).collect();
     let policy = service.spec.as_ref().and_then(|spec| spec.ip_family_policy.as_deref());
     Unnamed {
