@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use http::Request;
 use kube::client::Body;
+use litek8s_daemon::servers::ServerUrl;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 use tower::BoxError;
@@ -23,6 +24,7 @@ const RENEWAL_CHECK: Duration = Duration::from_secs(60 * 60);
 #[derive(Clone)]
 pub struct Session {
     kube: kube::Client,
+    server: Option<ServerUrl>,
     servers: watch::Receiver<BTreeSet<IpAddr>>,
     ended: CancellationToken,
 }
@@ -31,6 +33,11 @@ impl Session {
     /// A client that stays with this session's server.
     pub fn kube(&self) -> kube::Client {
         self.kube.clone()
+    }
+
+    /// This session's server, if the agent has joined the cluster and so chooses among its servers.
+    pub fn server(&self) -> Option<&ServerUrl> {
+        self.server.as_ref()
     }
 
     /// The addresses of all known API servers. They change when further servers are learned.
@@ -102,7 +109,7 @@ impl Sessions {
         loop {
             let (kube, addresses) = connect(&source).await;
             let addresses = watch::Sender::new(addresses);
-            let session = self.begin(kube, addresses.subscribe());
+            let session = self.begin(kube, source.server(), addresses.subscribe());
             tokio::select! {
                 () = session.ended.cancelled() => {}
                 () = source.until_server_lost(&addresses) => {}
@@ -117,12 +124,17 @@ impl Sessions {
     pub(crate) async fn run_with(&self, kube: kube::Client) {
         let addresses = watch::Sender::default();
         loop {
-            self.begin(kube.clone(), addresses.subscribe()).ended.cancelled().await;
+            self.begin(kube.clone(), None, addresses.subscribe()).ended.cancelled().await;
         }
     }
 
-    fn begin(&self, kube: kube::Client, servers: watch::Receiver<BTreeSet<IpAddr>>) -> Session {
-        let session = Session { kube, servers, ended: CancellationToken::new() };
+    fn begin(
+        &self,
+        kube: kube::Client,
+        server: Option<ServerUrl>,
+        servers: watch::Receiver<BTreeSet<IpAddr>>,
+    ) -> Session {
+        let session = Session { kube, server, servers, ended: CancellationToken::new() };
         self.0.send_replace(Some(session.clone()));
         session
     }

@@ -7,6 +7,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::Context;
 use kube::{Client, Config};
+use litek8s_daemon::servers::ServerUrl;
 use tokio::sync::watch;
 
 use crate::credentials::{self, Credentials};
@@ -63,6 +64,12 @@ impl Source {
             }
         };
         Ok((transport::client(config)?, servers))
+    }
+
+    /// The server in use, if there is a choice.
+    pub(crate) fn server(&self) -> Option<ServerUrl> {
+        let Self::Joined(credentials) = self else { return None };
+        Some(credentials.servers().current())
     }
 
     /// Monitors the server in use, and learns about the others. When that server is lost and another one is ready, it
