@@ -58,7 +58,8 @@ pub(crate) fn sweep(name: &ClusterName, directory: &Directory) -> Result<usize> 
     }
     if let Some(state) = &state {
         count += state.processes.iter().filter(|process| process.alive()).count();
-        note(&mut failures, end_processes(&[state.running(), Vec::from_iter(state.proxy)].concat()));
+        let on_host = state.proxy.into_iter().chain(state.publisher).collect();
+        note(&mut failures, end_processes(&[state.running(), on_host].concat()));
         note(&mut failures, remove_copy(state, directory));
     }
     let prefix = namespace_prefix(name);

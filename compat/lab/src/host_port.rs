@@ -1,4 +1,4 @@
-//! The only socket that a cluster has on the host: its API server on 127.0.0.1.
+//! The port of a cluster's API server on the host's 127.0.0.1.
 
 use std::net::TcpListener;
 
@@ -64,6 +64,7 @@ mod tests {
                 suite: false,
                 runtime: Runtime::None,
                 proxy: None,
+                publisher: None,
                 phase: Phase::Up,
                 port: 0,
                 kubeconfig_copy: None,

@@ -2,7 +2,7 @@
 //! A node that runs pods also has mounts and cgroups of its own.
 //!
 //! The lab runs the other components only through the command line of the `litek8s` binary. It does not touch the
-//! host's network, except for one listening socket per cluster on 127.0.0.1.
+//! host's network, except for listening sockets on its loopback: the API, and the published ports of Services.
 
 mod options;
 
@@ -29,6 +29,7 @@ mod probe;
 mod process;
 mod progress;
 mod proxy;
+mod publish;
 mod ready;
 mod router;
 mod start;

@@ -154,6 +154,12 @@ pub(crate) enum Command {
         #[command(flatten)]
         cluster: Cluster,
     },
+    /// Publish the ports of Services on this machine's loopback
+    #[command(hide = true)]
+    Publish {
+        #[command(flatten)]
+        cluster: Cluster,
+    },
     /// Answer HTTP requests with a name, and /client with the client's address
     #[command(hide = true)]
     Respond {

@@ -12,7 +12,8 @@ use crate::progress::Progress;
 use crate::state::Directory;
 use crate::up::{self, Wanted};
 use crate::{
-    Request, Topology, cut, down, faults, inside, load, pod, probe, proxy, request, respond, router, status,
+    Request, Topology, cut, down, faults, inside, load, pod, probe, proxy, publish, request, respond, router,
+    status,
 };
 
 /// Executes the command line.
@@ -38,6 +39,7 @@ async fn obey(options: Options, stop: CancellationToken) -> Result<()> {
             };
             let state = up::up(&wanted, &stop).await?;
             let directory = Directory::of(&cluster.name);
+            publish::start(&wanted.program, &directory)?;
             let kubeconfig = state.kubeconfig_copy.unwrap_or_else(|| directory.kubeconfig());
             wanted.progress.say(format!("cluster {} is up", cluster.name));
             println!("export KUBECONFIG={}", kubeconfig.display());
@@ -96,6 +98,7 @@ async fn obey(options: Options, stop: CancellationToken) -> Result<()> {
         }
         Command::Boot { cluster, node } => Machine::of(&cluster.name, &node).boot(),
         Command::Proxy { cluster } => proxy::run(&cluster.name, stop).await,
+        Command::Publish { cluster } => publish::run(&cluster.name, stop).await,
         Command::Respond { name, port } => respond::respond(&name, port, stop).await,
         Command::Request { url, source, timeout } => {
             let asked = Request { url, source, timeout: Duration::from_millis(timeout) };

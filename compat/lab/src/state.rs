@@ -44,6 +44,8 @@ pub(crate) struct State {
     pub(crate) runtime: Runtime,
     /// The proxy through which nodes pull images.
     pub(crate) proxy: Option<Running>,
+    /// The process that publishes the ports of Services on the host's loopback.
+    pub(crate) publisher: Option<Running>,
     pub(crate) phase: Phase,
     /// The port on the host's 127.0.0.1; 0 until it is bound.
     pub(crate) port: u16,
@@ -255,6 +257,7 @@ mod tests {
             suite: true,
             runtime: Runtime::Auto,
             proxy: None,
+            publisher: None,
             phase: Phase::Starting,
             port: 0,
             kubeconfig_copy: None,

@@ -6,6 +6,7 @@ use anyhow::{Context, Result};
 use litek8s_kernel::{Links, Netns};
 use serde::Serialize;
 
+use crate::publish::{self, Published};
 use crate::state::{Directory, Phase};
 use crate::{ClusterName, Member, Role, Topology, ready};
 
@@ -20,6 +21,8 @@ pub(crate) struct Status {
     server: String,
     kubeconfig: String,
     members: Vec<MemberStatus>,
+    /// The ports of Services on the host's loopback.
+    published: Vec<Published>,
 }
 
 /// The current state of a member.
@@ -94,6 +97,7 @@ pub(crate) async fn status(name: &ClusterName) -> Result<Status> {
         server: format!("https://127.0.0.1:{}", state.port),
         kubeconfig: directory.kubeconfig().display().to_string(),
         members,
+        published: publish::list(&directory, &state),
     })
 }
 
@@ -139,12 +143,24 @@ pub(crate) fn table(status: &Status) -> String {
         "cluster {}: API {api} on {}, kubeconfig {}\n",
         status.name, status.server, status.kubeconfig
     );
+    write_rows(&mut text, &rows);
+    if !status.published.is_empty() {
+        let mut rows = vec![["SERVICE", "PORT", "PUBLISHED AT"].map(str::to_owned).to_vec()];
+        rows.extend(status.published.iter().map(|published| {
+            vec![published.service.clone(), published.port.to_string(), published.address.to_string()]
+        }));
+        text.push('\n');
+        write_rows(&mut text, &rows);
+    }
+    text
+}
+
+fn write_rows(text: &mut String, rows: &[Vec<String>]) {
     let width = |column: usize| rows.iter().map(|row| row[column].len()).max().unwrap_or(0);
     let widths: Vec<usize> = (0..rows[0].len()).map(width).collect();
-    for row in &rows {
+    for row in rows {
         let cells: Vec<String> =
             row.iter().zip(&widths).map(|(cell, width)| format!("{cell:<width$}")).collect();
         let _ = writeln!(text, "{}", cells.join("  ").trim_end());
     }
-    text
 }

@@ -113,6 +113,7 @@ async fn fresh(wanted: &Wanted, directory: &Directory) -> Result<State> {
         suite: wanted.suite,
         runtime: wanted.runtime,
         proxy: None,
+        publisher: None,
         phase: Phase::Starting,
         port: 0,
         kubeconfig_copy: None,

@@ -54,7 +54,8 @@ pub(crate) fn left_of(name: &str) -> Result<Vec<String>> {
     for entry in std::fs::read_dir("/proc")?.flatten() {
         let line = std::fs::read(entry.path().join("cmdline")).unwrap_or_default();
         let line = String::from_utf8_lossy(&line).replace('\0', " ");
-        if line.contains(&format!("{directory}/")) || line.ends_with(&format!(" dev proxy --name {name} ")) {
+        let serves = |verb: &str| line.ends_with(&format!(" dev {verb} --name {name} "));
+        if line.contains(&format!("{directory}/")) || serves("proxy") || serves("publish") {
             left.push(format!("process {} {line}", entry.file_name().to_string_lossy()));
         }
     }

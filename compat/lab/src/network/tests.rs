@@ -133,6 +133,7 @@ fn down_removes_the_copied_kubeconfig_only_while_it_is_ours() {
             suite: true,
             runtime: Runtime::None,
             proxy: None,
+            publisher: None,
             phase: Phase::Up,
             port: 0,
             kubeconfig_copy: Some(copy.clone()),
