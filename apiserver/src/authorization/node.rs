@@ -68,6 +68,8 @@ pub(super) fn authorize(graph: &Graph<'_>, wanted: &Attributes<'_>, fields: &Fie
         {
             allow()
         }
+        // Upstream gives these to kube-proxy's own account; the agent is the node's proxy and DNS server.
+        ("discovery.k8s.io", "endpointslices", "") if read => allow(),
         ("certificates.k8s.io", "clustertrustbundles", "") if read => allow(),
         ("", "endpoints", "") if wanted.verb == "get" => allow(),
         // With these, a kubelet authenticates and authorizes its own clients.
