@@ -30,6 +30,7 @@ pub(crate) struct Arguments {
 
 /// This machine as a node.
 #[derive(Debug, Args)]
+#[command(mut_args = only_with_node_dir())]
 struct Node {
     /// Make this machine a node too: run its agent in this process, with this state directory (usually
     /// /var/lib/litek8s/agent)
@@ -38,9 +39,20 @@ struct Node {
     /// The UDP port of the node's WireGuard, 51820 by default
     #[arg(long, value_name = "PORT", requires = "dir")]
     wireguard_port: Option<u16>,
-    /// The OCI runtime that runs the node's pods, auto by default
-    #[arg(long, value_enum, requires = "dir")]
-    runtime: Option<agent::RuntimeOption>,
+    #[command(flatten)]
+    components: agent::ComponentOptions,
+}
+
+/// Makes the flags of the agent's components require `--node-dir`.
+fn only_with_node_dir() -> impl Fn(clap::Arg) -> clap::Arg {
+    let components = agent::ComponentOptions::augment_args(clap::Command::new("agent"));
+    move |flag| {
+        if components.get_arguments().any(|known| known.get_id() == flag.get_id()) {
+            flag.requires("dir").help_heading("The node (with --node-dir)")
+        } else {
+            flag
+        }
+    }
 }
 
 impl Node {
@@ -76,14 +88,14 @@ pub(crate) async fn run(arguments: Arguments, shutdown: CancellationToken) -> an
     // The metrics of the controllers are part of the server's registry.
     let registry = server.api().metrics.registry.clone();
     let beside = arguments.controllers.then(|| controllers(settings, ControllerMetrics::new(&registry)));
-    let pods = agent::PodOptions::new(node.runtime.unwrap_or(agent::RuntimeOption::Auto));
+    let components = node.components.clone();
     let Some(node) = node.agent(&server, options)? else { return server.run(beside, shutdown).await };
 
     // Each ends the other. The agent stops first, because it may have VIPs to hand over through the API.
     let agent_ended = CancellationToken::new();
     let keeping = async {
         let _then = agent_ended.clone().drop_guard();
-        agent::run_with_pods(node, pods, shutdown.clone()).await.context("the agent of --node-dir")
+        agent::run_with(node, components, shutdown.clone()).await.context("the agent of --node-dir")
     };
     let serving = async {
         let _then = shutdown.clone().drop_guard();

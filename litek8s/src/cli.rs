@@ -42,7 +42,7 @@ pub(crate) enum Command {
         #[command(flatten)]
         options: litek8s_node_agent::Options,
         #[command(flatten)]
-        pods: litek8s_node_agent::PodOptions,
+        components: litek8s_node_agent::ComponentOptions,
     },
     /// Import, list and remove the container images of this machine
     Image(litek8s_node_agent::ImageCommand),
@@ -115,6 +115,15 @@ mod tests {
     #[test]
     fn the_command_line_is_consistent() {
         Cli::command().debug_assert();
+    }
+
+    #[test]
+    fn a_server_takes_the_flags_of_a_node_only_if_it_is_one() {
+        let parses = |line: &str| Cli::try_parse_from(line.split(' ')).is_ok();
+        for flag in ["--runtime none", "--service-proxy false"] {
+            assert!(parses(&format!("litek8s apiserver --node-dir /node {flag}")), "{flag}");
+            assert!(!parses(&format!("litek8s apiserver {flag}")), "{flag}");
+        }
     }
 
     #[test]

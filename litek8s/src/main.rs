@@ -68,8 +68,8 @@ fn start(cli: Cli) -> anyhow::Result<()> {
         let shutdown = litek8s_daemon::shutdown::on_signals()?;
         match cli.command {
             Command::Apiserver(arguments) => apiserver::run(*arguments, shutdown).await,
-            Command::Agent { options, pods } => {
-                litek8s_node_agent::run_with_pods(options, pods, shutdown).await
+            Command::Agent { options, components } => {
+                litek8s_node_agent::run_with(options, components, shutdown).await
             }
             Command::Image(command) => command.run(shutdown).await,
             Command::Cni => litek8s_node_agent::plugin(),

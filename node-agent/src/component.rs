@@ -15,7 +15,7 @@ use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::AbortOnDropHandle;
 
-use crate::{Options, PodOptions};
+use crate::{ComponentOptions, Options};
 
 /// The error if the sockets of the kernel cannot be opened.
 pub(crate) const NEEDS_CAPABILITIES: &str =
@@ -33,7 +33,7 @@ pub(crate) enum Mode {
 /// What a component is built from.
 pub(crate) struct Context<'a> {
     pub(crate) options: &'a Options,
-    pub(crate) pods: &'a PodOptions,
+    pub(crate) components: &'a ComponentOptions,
     pub(crate) mode: Mode,
     /// The addresses at which other nodes reach this one, at most one of each family.
     pub(crate) addresses: Vec<IpAddr>,

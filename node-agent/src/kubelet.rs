@@ -11,7 +11,7 @@ use crate::component::{Component, Context, Drain};
 
 pub(crate) fn new(context: &Context<'_>, network: Arc<dyn PodNetwork>) -> Kubelet {
     Kubelet::new(Config {
-        options: context.pods.clone(),
+        options: context.components.pods.clone(),
         state_dir: context.options.state_dir.clone(),
         host_ips: context.addresses.clone(),
         client: context.client.clone(),

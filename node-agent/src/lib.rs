@@ -21,8 +21,9 @@ mod lock;
 
 pub use litek8s_kubelet::images::ImageCommand;
 pub use litek8s_kubelet::{Options as PodOptions, RuntimeOption};
+pub use litek8s_proxy::ProxyOptions;
 pub use litek8s_tunnel as tunnel;
-pub use options::{DiffOptions, Options};
+pub use options::{ComponentOptions, DiffOptions, Options};
 pub use pods::{PLUGIN, plugin};
-pub use run::{cleanup, run, run_with_pods};
+pub use run::{cleanup, run, run_with, run_with_pods};
 pub use vip::diff;

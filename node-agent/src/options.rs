@@ -8,6 +8,7 @@ use litek8s_crds::{Endpoint, names};
 use litek8s_daemon::join_token::TokenSource;
 
 use crate::component::Mode;
+use crate::{PodOptions, ProxyOptions};
 
 /// How an agent finds its API server, who it is, and where it keeps what it must not lose.
 #[derive(Debug, Clone, clap::Args)]
@@ -65,6 +66,27 @@ pub struct Options {
     /// Remove everything the agent has put into the kernel, and exit; with --listen stay, and be ready when it is removed
     #[arg(long)]
     pub cleanup: bool,
+}
+
+/// The flags of the components that only a standalone agent has.
+#[derive(Debug, Clone, clap::Args)]
+#[non_exhaustive]
+pub struct ComponentOptions {
+    /// How pods are run
+    #[command(flatten)]
+    pub pods: PodOptions,
+    /// How Services are served
+    #[command(flatten)]
+    pub proxy: ProxyOptions,
+}
+
+impl ComponentOptions {
+    /// These pods, with every other component switched off.
+    pub fn only(pods: PodOptions) -> Self {
+        let mut proxy = ProxyOptions::default();
+        proxy.service_proxy = false;
+        Self { pods, proxy }
+    }
 }
 
 /// Flags of `litek8s vip diff`.

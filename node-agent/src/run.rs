@@ -21,7 +21,7 @@ use crate::mesh::Mesh;
 use crate::pods::{Cni, KubeletNetwork};
 use crate::streams::StreamServer;
 use crate::vip::Vips;
-use crate::{Options, PodOptions, RuntimeOption, departure, kubelet, lock};
+use crate::{ComponentOptions, Options, PodOptions, RuntimeOption, departure, kubelet, lock};
 
 /// The components of this node.
 fn components(context: &Context<'_>) -> anyhow::Result<Components> {
@@ -91,6 +91,18 @@ pub fn run_with_pods(
     pods: PodOptions,
     shutdown: CancellationToken,
 ) -> BoxFuture<'static, anyhow::Result<()>> {
+    run_with(options, ComponentOptions::only(pods), shutdown)
+}
+
+/// Like [`run_with_pods`], with all components that `components` switches on.
+///
+/// # Errors
+/// As [`run`].
+pub fn run_with(
+    options: Options,
+    components: ComponentOptions,
+    shutdown: CancellationToken,
+) -> BoxFuture<'static, anyhow::Result<()>> {
     Box::pin(async move {
         if options.cleanup {
             cleanup_and_stay(&options, shutdown).await
@@ -98,14 +110,14 @@ pub fn run_with_pods(
             let name = options.node_name()?;
             let source = options.source(&name)?;
             source.check()?;
-            lock::exclusively(Box::pin(start(&options, &pods, &name, source, shutdown))).await
+            lock::exclusively(Box::pin(start(&options, &components, &name, source, shutdown))).await
         }
     })
 }
 
 async fn start(
     options: &Options,
-    pods: &PodOptions,
+    component_options: &ComponentOptions,
     name: &str,
     source: Source,
     signal: CancellationToken,
@@ -114,7 +126,7 @@ async fn start(
     let (stopping_tx, stopping) = watch::channel(false);
     let context = Context {
         options,
-        pods,
+        components: component_options,
         mode: options.mode(),
         addresses: options.node_ips()?,
         client,
