@@ -35,7 +35,7 @@ use crate::join::Join;
 use crate::metrics::{RequestLabels, dry_run as requested_dry_run};
 use crate::request::{Annotations, RequestContext, RequestInfo, UserInfo, Warnings};
 use crate::response::{self, Output, Response};
-use crate::server::{Drain, Handler};
+use crate::server::{Account, Drain, Handler};
 
 const AUDIT_ID: HeaderName = HeaderName::from_static("audit-id");
 const FLOW_SCHEMA: HeaderName = HeaderName::from_static("x-kubernetes-pf-flowschema-uid");
@@ -191,6 +191,10 @@ impl Pass {
         authentication::settle_websocket(request.headers_mut());
         let (user, bound_term) = self.authenticated(request.headers()).await?;
         self.record(&user, &mut request).await;
+        let account = request.extensions_mut().remove::<Arc<Account>>();
+        if let Some(account) = &account {
+            account.admit(&user, &self.info, &request.body().size_hint())?;
+        }
         let view = stack.api.replica.view();
         let impersonated = impersonation::apply(&stack.api.authorizer, &view, &user, request.headers())?;
         if let (Some(recording), Some(user)) = (&self.recording, &impersonated) {
@@ -219,14 +223,21 @@ impl Pass {
         if info_may_be_old(&self.info) && !stack.api.replica.status().in_touch {
             self.warnings.add("no quorum: what is shown may be old");
         }
+        let is_read = self.info.is_read_only();
         let Self { info, audit_id, warnings, annotations, .. } = self;
         let ctx = RequestContext { info, user, bound_term, audit_id, warnings, annotations, deadline };
         // Boxed, because the future of all verbs is large and would be moved with every future around it.
         let routed = Box::pin(stack.route(ctx, request));
-        let Some(deadline) = deadline else { return Ok(routed.await) };
-        tokio::time::timeout_at(deadline, routed)
-            .await
-            .map_err(|_| Status::timeout("request did not complete within the allotted timeout"))
+        let response = match deadline {
+            None => routed.await,
+            Some(deadline) => tokio::time::timeout_at(deadline, routed)
+                .await
+                .map_err(|_| Status::timeout("request did not complete within the allotted timeout"))?,
+        };
+        if let Some(account) = account {
+            account.admit_response(&response, is_read)?;
+        }
+        Ok(response)
     }
 
     async fn authorize(

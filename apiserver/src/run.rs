@@ -204,13 +204,14 @@ impl Server {
             None => None,
         };
         let (drain, connections, background) = (stack.drain.clone(), TaskTracker::new(), TaskTracker::new());
+        let capacity = server::Capacity::new(&stack.api.metrics.registry);
         for listener in listeners {
             if let Ok(address) = listener.local_addr() {
                 tracing::info!(%address, "serving");
             }
             let stop = stack.api.shutdown.clone();
             let serving =
-                server::serve(listener, tls.clone(), stack.clone(), stop, drain.clone(), connections.clone());
+                server::serve_within(capacity.clone(), listener, tls.clone(), stack.clone(), stop, drain.clone(), connections.clone());
             // Among the connections, so that a stop also waits for the clients in the accept queue.
             connections.spawn(serving);
         }

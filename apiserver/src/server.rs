@@ -1,20 +1,26 @@
 //! The HTTPS server: listeners, TLS, HTTP/1.1 and HTTP/2, and the orderly end of connections. A [`Handler`] answers the
 //! requests.
 
+mod budget;
 mod connection;
 mod listeners;
+mod metered;
+mod socket;
 mod tls;
 
 use std::sync::Arc;
 
 use hyper::body::Incoming;
-use litek8s_daemon::accept::{self, Accepted};
+use litek8s_daemon::connections::{Limiter, Limits};
+use litek8s_daemon::metrics::Metrics;
+use litek8s_daemon::{accept, open_files};
 use litek8s_raft::Signal;
 use tokio::net::TcpListener;
 use tokio_rustls::TlsAcceptor;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
+pub(crate) use budget::Account;
 pub use listeners::{bind, inherited};
 pub(crate) use listeners::{tune, tune_peer};
 pub(crate) use tls::certified_key;
@@ -22,8 +28,9 @@ pub use tls::{ServingCertificate, TlsError, server_config};
 
 use crate::authentication::PeerCertificate;
 use crate::response::Response;
+use budget::{Budgets, Connection};
 
-/// The most connections open at a time. Further ones wait in the accept queue of the kernel.
+/// The most connections open at a time, if the limit of open files allows.
 const MAX_CONNECTIONS: usize = 16_384;
 
 /// Answers requests.
@@ -45,6 +52,31 @@ pub struct Drain {
     pub end: Signal,
 }
 
+/// The limits on connections and clients, which all listeners of a server share.
+#[derive(Debug, Clone)]
+pub(crate) struct Capacity {
+    limiter: Limiter,
+    budgets: Arc<Budgets>,
+}
+
+impl Capacity {
+    /// Clients get half of the open files. The rest is for the log, the other servers, webhooks and the node's agent.
+    pub(crate) fn new(metrics: &Metrics) -> Self {
+        let files = open_files::limit();
+        let connections = (files / 2).min(MAX_CONNECTIONS);
+        if connections < MAX_CONNECTIONS {
+            tracing::info!(
+                files,
+                connections,
+                "the limit of open files (LimitNOFILE) bounds the connections"
+            );
+        }
+        let budgets = Arc::new(Budgets::default());
+        budgets.register(metrics);
+        Self { limiter: Limiter::new("api", Limits::of(connections)), budgets }
+    }
+}
+
 /// Accepts connections until `stop`, and serves them until `drain` ends them. `tasks` has their tasks.
 pub async fn serve<H: Handler>(
     listener: TcpListener,
@@ -54,14 +86,28 @@ pub async fn serve<H: Handler>(
     drain: Drain,
     tasks: TaskTracker,
 ) {
+    serve_within(Capacity::new(&Metrics::default()), listener, tls, handler, stop, drain, tasks).await;
+}
+
+/// Like [`serve`], with limits that other listeners share.
+pub(crate) async fn serve_within<H: Handler>(
+    capacity: Capacity,
+    listener: TcpListener,
+    tls: Arc<rustls::ServerConfig>,
+    handler: Arc<H>,
+    stop: CancellationToken,
+    drain: Drain,
+    tasks: TaskTracker,
+) {
     let acceptor = TlsAcceptor::from(tls);
-    accept::each(listener, MAX_CONNECTIONS, &stop, |Accepted { stream, from, permit }| {
+    accept::limited(listener, &capacity.limiter, &stop, |stream, from, slot| {
+        let shared = Arc::new(Connection::new(slot, capacity.budgets.clone()));
         let (acceptor, handler, drain) = (acceptor.clone(), handler.clone(), drain.clone());
         tasks.spawn(async move {
-            let _permit = permit;
             tokio::select! {
                 () = drain.end.raised() => {}
-                () = connection::connection(stream, from, acceptor, handler, drain.clone()) => {}
+                () = shared.slot.closed() => {}
+                () = connection::connection(stream, from, shared.clone(), acceptor, handler, drain.clone()) => {}
             }
         });
     })

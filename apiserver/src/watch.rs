@@ -23,8 +23,8 @@ use crate::registry::Served;
 use crate::response::BoxError;
 use event::Writer;
 
-/// The size in bytes from which a frame is sent.
-const FRAME: usize = 64 * 1024;
+/// The size in bytes from which a frame is sent: one TLS record. A watch that is not read holds two frames.
+const FRAME: usize = 16 * 1024;
 /// How many events are read before other tasks get their turn.
 const BATCH: usize = 500;
 /// The interval of bookmarks on a quiet watch.

@@ -16,6 +16,8 @@ mod chart_permissions;
 mod chart_pods;
 #[path = "e2e/clients.rs"]
 mod clients;
+#[path = "e2e/connections.rs"]
+mod connections;
 #[path = "e2e/containers.rs"]
 mod containers;
 #[path = "e2e/corpus.rs"]

@@ -12,6 +12,8 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio_util::sync::CancellationToken;
 
+use crate::connections::{Limiter, Slot};
+
 /// The pause after a connection could not be accepted.
 const PAUSE: Duration = Duration::from_millis(100);
 
@@ -38,14 +40,40 @@ pub async fn each(
     while let Some(accepted) = stop.run_until_cancelled(accept(&listener, permits.clone())).await {
         match accepted {
             Ok(accepted) => serve(accepted),
-            Err(error) => {
-                // Usually the process is out of file descriptors. Wait until some are closed.
-                tracing::warn!(%error, "cannot accept a connection");
-                tokio::time::sleep(PAUSE).await;
-            }
+            Err(error) => pause(&error).await,
         }
     }
     queued(listener, &permits).into_iter().for_each(serve);
+}
+
+/// Like [`each`], but `limiter` makes room for new connections, or has them closed at once.
+pub async fn limited(
+    listener: TcpListener,
+    limiter: &Limiter,
+    stop: &CancellationToken,
+    mut serve: impl FnMut(TcpStream, SocketAddr, Slot),
+) {
+    while let Some(accepted) = stop.run_until_cancelled(listener.accept()).await {
+        match accepted {
+            Ok((stream, from)) => {
+                if let Some(slot) = limiter.admit(from.ip()).await {
+                    serve(stream, from, slot);
+                }
+            }
+            Err(error) => pause(&error).await,
+        }
+    }
+    for Accepted { stream, from, .. } in queued(listener, &Arc::new(Semaphore::new(limiter.vacancies()))) {
+        if let Some(slot) = limiter.admit(from.ip()).await {
+            serve(stream, from, slot);
+        }
+    }
+}
+
+/// Usually the process is out of file descriptors. Waits for some to be closed.
+async fn pause(error: &std::io::Error) {
+    tracing::warn!(%error, "cannot accept a connection");
+    tokio::time::sleep(PAUSE).await;
 }
 
 async fn accept(listener: &TcpListener, permits: Arc<Semaphore>) -> std::io::Result<Accepted> {

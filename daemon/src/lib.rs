@@ -2,11 +2,13 @@
 
 pub mod accept;
 pub mod backoff;
+pub mod connections;
 pub mod files;
 pub mod health;
 pub mod join_token;
 pub mod logging;
 pub mod metrics;
+pub mod open_files;
 pub mod pki;
 pub mod serve;
 pub mod servers;

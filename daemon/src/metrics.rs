@@ -20,6 +20,7 @@ impl Default for Metrics {
     fn default() -> Self {
         let mut registry = Registry::default();
         registry.register_collector(Box::new(process::ProcessCollector));
+        crate::connections::register(&mut registry);
         Self(Arc::new(Mutex::new(registry)))
     }
 }

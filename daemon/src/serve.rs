@@ -15,14 +15,16 @@ use hyper_util::rt::{TokioIo, TokioTimer};
 use tokio::net::TcpListener;
 use tokio_util::sync::CancellationToken;
 
-use crate::accept::{self, Accepted};
-use crate::health;
+use crate::connections::{Limiter, Limits, Reason};
 use crate::metrics::{CONTENT_TYPE, Metrics};
+use crate::{accept, health, open_files};
 
 /// The name of the only check in `/readyz`.
 const CHECK: &str = "work";
-/// The most connections at a time. Further ones wait in the accept queue of the kernel.
+/// The most connections at a time. None is authenticated, so a new one replaces an old one.
 const CONNECTIONS: usize = 64;
+/// The largest head of a request in bytes.
+const MAX_HEAD: usize = 16 << 10;
 /// The time limit for the head of a request.
 const PATIENCE: Duration = Duration::from_secs(10);
 
@@ -84,10 +86,11 @@ pub async fn serve(
     readiness: Readiness,
     shutdown: CancellationToken,
 ) {
-    accept::each(listener, CONNECTIONS, &shutdown, |Accepted { stream, permit, .. }| {
+    let total = (open_files::limit() / 16).clamp(2, CONNECTIONS);
+    let limits = Limits { total, unauthenticated: total, per_source: total / 2, per_client: 0 };
+    accept::limited(listener, &Limiter::new("metrics", limits), &shutdown, |stream, _, slot| {
         let (metrics, readiness, shutdown) = (metrics.clone(), readiness.clone(), shutdown.clone());
         tokio::spawn(async move {
-            let _permit = permit;
             let service = service_fn(|request: Request<Incoming>| {
                 let response = answer(request.uri(), &metrics, &readiness);
                 async move { Ok::<_, Infallible>(response) }
@@ -95,10 +98,14 @@ pub async fn serve(
             let connection = hyper::server::conn::http1::Builder::new()
                 .timer(TokioTimer::new())
                 .header_read_timeout(PATIENCE)
+                .max_buf_size(MAX_HEAD)
                 .serve_connection(TokioIo::new(stream), service);
             tokio::select! {
                 // It does not matter if a client closes its connection early.
-                _ = connection => {}
+                served = connection => if served.is_err_and(|error| error.is_timeout()) {
+                    slot.close(Reason::Timeout);
+                },
+                () = slot.closed() => {}
                 () = shutdown.cancelled() => {}
             }
         });
@@ -181,6 +188,10 @@ mod tests {
         assert!(taken.contains(&format!("--listen {address}")), "{taken}");
         let end = CancellationToken::new();
         let serving = tokio::spawn(serve(listener, Metrics::default(), Readiness::new(""), end.clone()));
+        let mut idle = Vec::new();
+        for _ in 0..=CONNECTIONS {
+            idle.push(tokio::net::TcpStream::connect(address).await.unwrap());
+        }
         let stream = tokio::net::TcpStream::connect(address).await.unwrap();
         let (mut sender, connection) =
             hyper::client::conn::http1::handshake(TokioIo::new(stream)).await.unwrap();
@@ -191,6 +202,9 @@ mod tests {
             (response.status().as_u16(), &response.headers()["content-type"]),
             (200, &header::HeaderValue::from_static(CONTENT_TYPE))
         );
+        let text = response.into_body().collect().await.unwrap().to_bytes();
+        let evicted = r#"litek8s_listener_dropped_connections_total{listener="metrics",reason="evicted"}"#;
+        assert!(String::from_utf8_lossy(&text).contains(evicted), "idle connections give way");
         end.cancel();
         serving.await.unwrap();
     }

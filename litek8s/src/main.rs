@@ -53,10 +53,19 @@ fn threads(command: &Command) -> usize {
     }
 }
 
+/// Whether the command runs until it is stopped. The others leave the limit of open files to their children as it is.
+fn is_daemon(command: &Command) -> bool {
+    use Command::{Agent, Apiserver, Controllers, Lb, Tunnel, Witness};
+    matches!(command, Apiserver(_) | Agent { .. } | Tunnel(_) | Witness(_) | Lb(_) | Controllers(_))
+}
+
 fn start(cli: Cli) -> anyhow::Result<()> {
     litek8s_daemon::logging::init(cli.log_format, &cli.log)?;
     if let Err(error) = litek8s_daemon::join_token::hide_in_arguments() {
         tracing::warn!(%error, "--token stays visible to other users: use --token-file");
+    }
+    if is_daemon(&cli.command) {
+        litek8s_daemon::open_files::raise_limit();
     }
     let runtime = tokio::runtime::Builder::new_multi_thread()
         .worker_threads(threads(&cli.command))

@@ -5,15 +5,18 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures::FutureExt;
 use http::header::{CONNECTION, HeaderValue};
 use hyper::body::Incoming;
 use hyper::server::conn::{http1, http2};
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
+use litek8s_daemon::connections::Reason;
 use tokio::net::TcpStream;
 use tokio_rustls::TlsAcceptor;
-use tokio_rustls::server::TlsStream;
 
+use super::budget::{Account, Connection};
+use super::socket::Socket;
 use super::{Drain, Handler, listeners};
 use crate::audit::Source;
 use crate::authentication::PeerCertificate;
@@ -21,6 +24,8 @@ use crate::response::Response;
 
 /// The time limit of the TLS handshake.
 const HANDSHAKE: Duration = Duration::from_secs(10);
+/// How long a connection without credentials may stay without a request.
+const UNAUTHENTICATED_IDLE: Duration = Duration::from_secs(60);
 /// The time limit for the head of the next request, idle time included. Clients close idle connections earlier.
 const HEADER_READ: Duration = Duration::from_secs(180);
 /// The largest head of an HTTP/1.1 request in bytes, which also bounds the read buffer.
@@ -41,35 +46,48 @@ const LINGER: Duration = Duration::from_millis(500);
 pub(super) async fn connection<H: Handler>(
     stream: TcpStream,
     from: SocketAddr,
+    shared: Arc<Connection>,
     acceptor: TlsAcceptor,
     handler: Arc<H>,
     drain: Drain,
 ) {
-    if let Err(error) = listeners::tune(&stream) {
+    if let Err(error) = listeners::tune_client(&stream) {
         tracing::debug!(%from, %error, "cannot tune a connection");
     }
     let stream = match tokio::time::timeout(HANDSHAKE, acceptor.accept(stream)).await {
         Ok(Ok(stream)) => stream,
         Ok(Err(error)) => return tracing::debug!(%from, %error, "TLS handshake failed"),
-        Err(_) => return tracing::debug!(%from, "TLS handshake took too long"),
+        Err(_) => return shared.slot.close(Reason::Timeout),
     };
     let certificate = stream.get_ref().1.peer_certificates().and_then(|chain| chain.first());
     let peer = certificate.and_then(|der| PeerCertificate::read(der)).map(Arc::new);
-    let answer = move |mut request: http::Request<Incoming>| {
+    let (is_http2, has_certificate) = (stream.get_ref().1.alpn_protocol() == Some(b"h2"), peer.is_some());
+    let stream = Socket::new(stream, shared.slot.clone());
+    let answer = |mut request: http::Request<Incoming>| {
+        let account = Account::open(shared.clone());
         request.extensions_mut().insert(Source(from));
-        handler.clone().handle(peer.clone(), request)
+        request.extensions_mut().insert(account.clone());
+        handler.clone().handle(peer.clone(), request).map(|response| account.meter(response))
     };
-    let served = if stream.get_ref().1.alpn_protocol() == Some(b"h2") {
-        two(stream, answer, drain).await
-    } else {
-        one(stream, answer, drain).await
+    let serving =
+        async { if is_http2 { two(stream, answer, drain).await } else { one(stream, answer, drain).await } };
+    let served = tokio::select! {
+        served = serving => served,
+        () = idle_without_credentials(&shared), if !has_certificate => return shared.slot.close(Reason::Timeout),
     };
     if let Err(error) = served {
         tracing::debug!(%from, %error, "connection ended");
     }
 }
 
-async fn two<A, F>(stream: TlsStream<TcpStream>, answer: A, drain: Drain) -> hyper::Result<()>
+async fn idle_without_credentials(shared: &Connection) {
+    while tokio::time::timeout(UNAUTHENTICATED_IDLE, shared.activity.notified()).await.is_ok() {}
+    if shared.slot.is_authenticated() {
+        std::future::pending::<()>().await;
+    }
+}
+
+async fn two<A, F>(stream: Socket, answer: A, drain: Drain) -> hyper::Result<()>
 where
     A: Fn(http::Request<Incoming>) -> F,
     F: Future<Output = Response> + Send + 'static,
@@ -95,7 +113,7 @@ where
     serving.await
 }
 
-async fn one<A, F>(stream: TlsStream<TcpStream>, answer: A, drain: Drain) -> hyper::Result<()>
+async fn one<A, F>(stream: Socket, answer: A, drain: Drain) -> hyper::Result<()>
 where
     A: Fn(http::Request<Incoming>) -> F,
     F: Future<Output = Response> + Send + 'static,

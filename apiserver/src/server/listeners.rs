@@ -14,6 +14,8 @@ const KEEPALIVE: (Duration, Duration, u32) = (Duration::from_secs(30), Duration:
 /// `TCP_USER_TIMEOUT`: how long sent data may stay unacknowledged. The connection of a client that vanished ends within
 /// this time.
 const USER_TIMEOUT: Duration = Duration::from_secs(30);
+/// `TCP_NOTSENT_LOWAT`: the bytes that the kernel queues beyond those in flight.
+const MAX_UNSENT: u32 = 256 << 10;
 
 /// Listens on `address`, even while connections of a previous process linger (`SO_REUSEADDR`).
 pub fn bind(address: SocketAddr) -> io::Result<TcpListener> {
@@ -45,6 +47,12 @@ const PEER_USER_TIMEOUT: Duration = Duration::from_secs(5);
 /// Sets the options of a connection to a client or backend: small writes leave at once, and dead peers are noticed.
 pub(crate) fn tune(stream: &TcpStream) -> io::Result<()> {
     set(stream, KEEPALIVE, USER_TIMEOUT)
+}
+
+/// Like [`tune`], and keeps a client that does not read from filling the kernel's send buffer of several MiB.
+pub(super) fn tune_client(stream: &TcpStream) -> io::Result<()> {
+    tune(stream)?;
+    SockRef::from(stream).set_tcp_notsent_lowat(MAX_UNSENT)
 }
 
 /// Sets the same options for a connection between two servers, with shorter times.

@@ -7,7 +7,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures::future::BoxFuture;
-use litek8s_daemon::accept::{self, Accepted};
+use litek8s_daemon::connections::{Limiter, Limits, Reason};
+use litek8s_daemon::{accept, open_files};
 use tokio::io::BufStream;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{Semaphore, mpsc};
@@ -22,9 +23,9 @@ use crate::server::tune_peer;
 /// How many authenticated connections may be open: two from each server of a large cluster, and twice that while they
 /// are replaced.
 const MOST_CONNECTIONS: usize = 64;
-/// How many connections may be in the handshake. The separate limit keeps unauthenticated clients from using up the
-/// servers' places.
-const MOST_STRANGERS: usize = 512;
+/// How many sockets the port may have, of which half may be in the handshake; never more than an eighth of the limit of
+/// open files.
+const MOST_SOCKETS: usize = 512;
 /// How many calls of one connection are processed concurrently.
 const MOST_CALLS: usize = 256;
 /// Timeout of the TLS handshake.
@@ -41,17 +42,20 @@ pub(crate) async fn serve(
     stop: CancellationToken,
 ) {
     let (tasks, room) = (TaskTracker::new(), Arc::new(Semaphore::new(MOST_CONNECTIONS)));
-    accept::each(listener, MOST_STRANGERS, &stop, |Accepted { stream, from, permit: stranger }| {
+    let limiter = Limiter::new("raft", Limits::of((open_files::limit() / 8).min(MOST_SOCKETS)));
+    accept::limited(listener, &limiter, &stop, |stream, from, slot| {
         let (tls, answering, stop, room) = (tls.clone(), answering.clone(), stop.clone(), room.clone());
         tasks.spawn(async move {
             let serving = async {
-                let stream = greet(stream, &tls).await?;
-                drop(stranger);
+                let greeted = tokio::time::timeout(HANDSHAKE, greet(stream, &tls)).await;
+                let stream = greeted.inspect_err(|_| slot.close(Reason::Timeout))??;
+                slot.authenticate(None);
                 let _permit = room.acquire_owned().await.map_err(io::Error::other)?;
                 connection(stream, answering).await
             };
             let served = tokio::select! {
                 () = stop.cancelled() => Ok(()),
+                () = slot.closed() => Ok(()),
                 served = serving => served,
             };
             if let Err(error) = served {
@@ -67,8 +71,7 @@ pub(crate) async fn serve(
 /// Performs the TLS handshake and refuses anybody but a server or witness of this cluster.
 async fn greet(stream: TcpStream, tls: &PeerTls) -> io::Result<TlsStream<TcpStream>> {
     tune_peer(&stream)?;
-    let handshake = tokio::time::timeout(HANDSHAKE, tls.acceptor.accept(stream));
-    let stream = handshake.await.map_err(|_| io::Error::from(io::ErrorKind::TimedOut))??;
+    let stream = tls.acceptor.accept(stream).await?;
     let chain = stream.get_ref().1.peer_certificates();
     if !chain.and_then(|chain| chain.first()).is_some_and(|der| is_server(der)) {
         return Err(io::Error::other("the other end is not a server of this cluster"));

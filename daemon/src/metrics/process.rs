@@ -5,6 +5,8 @@ use prometheus_client::encoding::{DescriptorEncoder, EncodeMetric};
 use prometheus_client::metrics::counter::ConstCounter;
 use prometheus_client::metrics::gauge::ConstGauge;
 
+use crate::open_files;
+
 /// Clock ticks per second in `/proc/self/stat`: `USER_HZ`, which is 100 on all architectures that Linux supports today.
 const TICKS_PER_SECOND: f64 = 100.0;
 
@@ -58,6 +60,7 @@ impl Collector for ProcessCollector {
             ("process_resident_memory_bytes", "Resident memory size in bytes", figures.resident_bytes),
             ("process_threads", "Threads of the process", figures.threads),
             ("process_open_fds", "Open file descriptors", figures.open_files),
+            ("process_max_fds", "The limit of open file descriptors", open_files::limit().try_into().ok()),
         ];
         for (name, help, value) in gauges {
             let Some(value) = value else { continue };

@@ -2,6 +2,7 @@
 
 use std::time::SystemTime;
 
+use litek8s_daemon::connections::{Limiter, Limits};
 use litek8s_daemon::pki::{Authority, Leaf, Usage};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpListener;
@@ -68,11 +69,20 @@ async fn a_request_that_arrived_before_its_connection_is_closed_is_answered() {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap();
     let drain = Drain::default();
+    let limiter = Limiter::new("test", Limits::of(1024));
     let mut clients = Vec::new();
     for _ in 0..CLIENTS {
         let stream = TcpStream::connect(address).await.unwrap();
         let (accepted, from) = listener.accept().await.unwrap();
-        tokio::spawn(connection(accepted, from, acceptor.clone(), Arc::new(Answering), drain.clone()));
+        let shared = Arc::new(Connection::new(limiter.admit(from.ip()).await.unwrap(), Arc::default()));
+        tokio::spawn(connection(
+            accepted,
+            from,
+            shared,
+            acceptor.clone(),
+            Arc::new(Answering),
+            drain.clone(),
+        ));
         let mut client = connector.connect("server".try_into().unwrap(), stream).await.unwrap();
         client.write_all(REQUEST).await.unwrap();
         response(&mut client).await;

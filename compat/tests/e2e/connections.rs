@@ -1,0 +1,63 @@
+//! A server with few open files under a flood of idle connections, and the connections that a node needs.
+
+use std::net::{TcpListener, TcpStream};
+use std::process::Command;
+
+use anyhow::{Context, Result, ensure};
+use litek8s_compat::{Background, Cluster, Kubectl, eventually};
+use litek8s_lab::Member;
+
+/// The value of a series of the server's metrics.
+fn metric(kubectl: &Kubectl, series: &str) -> Result<u64> {
+    let text = kubectl.ok(&["get", "--raw", "/metrics"])?;
+    let value = text.lines().find_map(|line| line.strip_prefix(series));
+    Ok(value.with_context(|| format!("no {series}"))?.trim().parse()?)
+}
+
+#[tokio::test]
+async fn idle_connections_beyond_the_hard_limit_shut_out_neither_clients_nor_the_log() -> Result<()> {
+    let directory = tempfile::tempdir()?;
+    let kubeconfig = directory.path().join("admin.kubeconfig");
+    // An address of its own, so that no other test is given the port meanwhile.
+    let address = TcpListener::bind("127.0.16.1:0")?.local_addr()?;
+    let mut command = Command::new("prlimit");
+    command.arg("--nofile=64:256").arg(litek8s_compat::litek8s()?).args(["apiserver", "--controllers=false"]);
+    command.args(["--listen", &address.to_string(), "--data-dir"]).arg(directory.path());
+    let server = Background::start(command)?;
+    let kubectl = Kubectl::new(&kubeconfig)?;
+    eventually("a ready server", || {
+        ensure!(kubeconfig.exists(), "it has not written its kubeconfig");
+        kubectl.ok(&["get", "--raw", "/readyz"])
+    })?;
+    ensure!(metric(&kubectl, "process_max_fds")? == 256);
+
+    let _idle = (0..400).map(|_| TcpStream::connect(address)).collect::<Result<Vec<_>, _>>()?;
+    // More than the first segment of the log holds, so the log has to open a file.
+    let value = directory.path().join("value");
+    std::fs::write(&value, "x".repeat(600_000))?;
+    for name in ["one", "two"] {
+        kubectl.ok(&["create", "configmap", name, "--from-file", &value.display().to_string()])?;
+    }
+    let evicted = r#"litek8s_listener_dropped_connections_total{listener="api",reason="evicted"}"#;
+    ensure!(metric(&kubectl, evicted)? > 0);
+    server.terminate()
+}
+
+#[tokio::test]
+async fn an_agent_and_the_controllers_need_few_connections() -> Result<()> {
+    let cluster = Cluster::up("connections", 1).await?;
+    cluster.kubectl.ok(&["wait", "--for=condition=Ready", "node/node-1", "--timeout=120s"])?;
+    eventually("few connections", || {
+        // Watches, other requests, and the streams of pods.
+        let own = cluster.run(&Member::Node(1), &["ss", "-Htn", "state", "established", "dport = :6443"])?;
+        ensure!((1..=3).contains(&own.lines().count()), "the agent has:\n{own}");
+        // Two more for the controllers, and kubectl's.
+        let all = metric(
+            &cluster.kubectl,
+            r#"litek8s_listener_connections{listener="api",state="authenticated"}"#,
+        )?;
+        ensure!(all <= 6, "the server has {all}");
+        Ok(())
+    })?;
+    cluster.passed()
+}
