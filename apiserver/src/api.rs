@@ -13,7 +13,7 @@ use crate::metrics::ApiMetrics;
 use crate::options::ControllerOptions;
 use crate::registry::Registry;
 use crate::resource_metrics::Summaries;
-use crate::servers::{Live, Shared};
+use crate::servers::{Encryption, Live, Shared};
 use crate::service_account::Issuer;
 use crate::streams::{Dialer, Streams};
 
@@ -63,6 +63,8 @@ pub struct Api {
     pub servers: Live,
     /// The paths of the files that all servers share and that a joining server receives.
     pub shared: Shared,
+    /// The encryption of this server's files; `None` only in tests that open a replica by themselves.
+    pub(crate) encryption: Option<Encryption>,
     /// The connections of node agents, which carry the streams of pods (`exec`, logs, port forwarding).
     pub streams: Streams,
     /// Connects to webhooks and aggregated servers.

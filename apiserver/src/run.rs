@@ -107,7 +107,7 @@ impl Server {
         let advertised = advertised(&options, &addresses).await;
         let mut member = Member::prepare(&options, advertised).await?;
         // Opened before anything else is written, because the store's lock keeps a second server out of the directory.
-        let replica = member.open_replica(&options).await?;
+        let (replica, encryption) = member.open_replica(&options).await?;
         let identities = Identities::open(&options, &addresses, advertised.ip())?;
         let authority = identities.authority();
         let (server, _) = identities.server(std::time::SystemTime::now())?;
@@ -142,6 +142,7 @@ impl Server {
             metrics,
             servers: Live::new(options.node_name(), advertised, member.address.clone()),
             shared: Shared::new(&options.data_dir, server_token, agent_token),
+            encryption: Some(encryption),
             streams: Streams::default(),
             dialer: Dialer::new(api.clone()),
             summaries: Summaries::default(),
@@ -199,7 +200,9 @@ impl Server {
             Some(port) => {
                 let tls = PeerTls::new(stack.join.authority.der(), for_servers.clone())?;
                 stack.api.streams.ask_others(tls.api.clone());
-                Some(port.serve(tls, stack.api.replica.clone(), raft_stop.clone())?)
+                let encryption =
+                    stack.api.encryption.clone().context("the store was opened without its keys")?;
+                Some(port.serve(tls, stack.api.replica.clone(), encryption, raft_stop.clone())?)
             }
             None => None,
         };
@@ -210,8 +213,15 @@ impl Server {
                 tracing::info!(%address, "serving");
             }
             let stop = stack.api.shutdown.clone();
-            let serving =
-                server::serve_within(capacity.clone(), listener, tls.clone(), stack.clone(), stop, drain.clone(), connections.clone());
+            let serving = server::serve_within(
+                capacity.clone(),
+                listener,
+                tls.clone(),
+                stack.clone(),
+                stop,
+                drain.clone(),
+                connections.clone(),
+            );
             // Among the connections, so that a stop also waits for the clients in the accept queue.
             connections.spawn(serving);
         }

@@ -21,6 +21,8 @@ mod conformance;
 mod crowding;
 #[path = "server/definitions.rs"]
 mod definitions;
+#[path = "server/encryption.rs"]
+mod encryption;
 #[path = "server/flow_control.rs"]
 mod flow_control;
 #[path = "server/kubelet.rs"]

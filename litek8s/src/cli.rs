@@ -60,6 +60,9 @@ pub(crate) enum Command {
     /// Manage API servers: list and remove them, take and restore backups, recover from a lost majority
     #[command(subcommand)]
     Server(Server),
+    /// Show, enable and rotate the encryption of Secrets on the disks of the servers
+    #[command(subcommand)]
+    SecretsEncrypt(litek8s_apiserver::servers::encryption::command::SecretsEncrypt),
     /// Start and break a throw-away cluster of several nodes on this machine
     Dev(litek8s_lab::Options),
     /// Inspect virtual IPs: where they are and why, and what is wrong

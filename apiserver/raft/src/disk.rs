@@ -7,6 +7,8 @@ mod real;
 use std::io;
 use std::time::{Duration, SystemTime};
 
+use bytes::Bytes;
+
 pub use memory::{Crash, MemoryDisk};
 pub use real::RealDisk;
 
@@ -37,6 +39,15 @@ pub trait Disk: Send + Sync + 'static {
     /// whose syncs take real time.
     fn delay(&self) -> Duration {
         Duration::ZERO
+    }
+
+    /// The bytes that the log stores for an encoded [`litek8s_store::Entry`], for a disk that encrypts.
+    fn seal(&self, entry: Bytes) -> io::Result<Bytes> {
+        Ok(entry)
+    }
+    /// The inverse of [`Disk::seal`].
+    fn unseal(&self, stored: Bytes) -> io::Result<Bytes> {
+        Ok(stored)
     }
 
     /// Reads a whole file.

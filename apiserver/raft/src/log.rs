@@ -87,6 +87,8 @@ pub(crate) struct Shared {
     full: AtomicBool,
     /// Set when the log closes: operations then fail on a full disk, where they would wait otherwise.
     closing: AtomicBool,
+    /// Whether the next record starts a new segment.
+    close_segment: AtomicBool,
     /// When the writer started its current batch, in milliseconds of the clock plus one; 0 while it is idle.
     busy: AtomicU64,
 }
@@ -150,6 +152,7 @@ impl Log {
             grown: AtomicU64::new(0),
             full: AtomicBool::new(false),
             closing: AtomicBool::new(false),
+            close_segment: AtomicBool::new(false),
             busy: AtomicU64::new(0),
         });
         let found = recovery::recover(&shared, options.cache, options.segment_size)?;
@@ -195,7 +198,10 @@ impl Log {
     }
 
     /// Appends entries. They can be read at once, and are durable when `done` is called without an error.
-    pub(crate) fn append(&self, entries: Vec<Record>, done: Done) -> io::Result<()> {
+    pub(crate) fn append(&self, mut entries: Vec<Record>, done: Done) -> io::Result<()> {
+        for entry in entries.iter_mut().filter(|entry| entry.kind == Kind::Command) {
+            entry.payload = self.shared.disk.seal(std::mem::take(&mut entry.payload))?;
+        }
         let mut index = self.shared.index();
         for entry in &entries {
             if !index.push(entry, None) {
@@ -258,10 +264,14 @@ impl Log {
     /// Reads the entries of `range` that the log has, from memory or from the disk.
     pub(crate) fn read(&self, range: Range<u64>) -> io::Result<Vec<Record>> {
         let located = self.shared.index().locate(range);
-        match located.iter().any(|entry| matches!(entry, Located::OnDisk { .. })) {
+        let mut records = match located.iter().any(|entry| matches!(entry, Located::OnDisk { .. })) {
             true => reading(|| self.fetch(located)),
             false => self.fetch(located),
+        }?;
+        for record in records.iter_mut().filter(|record| record.kind == Kind::Command) {
+            record.payload = self.shared.disk.unseal(std::mem::take(&mut record.payload))?;
         }
+        Ok(records)
     }
 
     fn fetch(&self, located: Vec<Located>) -> io::Result<Vec<Record>> {
@@ -282,6 +292,17 @@ impl Log {
                 }
             })
             .collect()
+    }
+
+    /// Makes the next record start a new segment. Returns the names of the segments that hold all earlier records.
+    pub(crate) async fn close_segment(&self) -> io::Result<Vec<String>> {
+        let (sender, flushed) = tokio::sync::oneshot::channel();
+        self.append(Vec::new(), Box::new(move |result| drop(sender.send(result))))?;
+        flushed.await.map_err(io::Error::other)??;
+        let mut names = self.shared.disk.list()?;
+        names.retain(|name| segment::sequence(name).is_some());
+        self.shared.close_segment.store(true, Ordering::SeqCst);
+        Ok(names)
     }
 
     /// From now on, writes to a full disk fail instead of waiting for space.

@@ -8,6 +8,7 @@ pub(crate) mod opening;
 mod proposing;
 mod reading;
 mod receiving;
+mod rewriting;
 mod stalls;
 mod succession;
 mod witness;

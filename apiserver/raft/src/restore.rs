@@ -86,10 +86,23 @@ pub fn verify(open: impl Fn() -> Opened) -> Result<Summary, SnapshotError> {
 pub async fn restore(
     directory: &Path,
     open: impl Fn() -> Opened + Send,
+    peer: Peer,
+    amend: impl FnOnce(&View) -> Vec<Command> + Send,
+) -> Result<Summary, OpenError> {
+    restore_with(Config::new(directory, peer.name.clone()), open, peer, amend).await
+}
+
+/// Like [`restore`], into the directory or disk of `config`.
+///
+/// # Errors
+/// As for [`restore`].
+pub async fn restore_with(
+    config: Config,
+    open: impl Fn() -> Opened + Send,
     mut peer: Peer,
     amend: impl FnOnce(&View) -> Vec<Command> + Send,
 ) -> Result<Summary, OpenError> {
-    let config = Config::new(directory, peer.name.clone());
+    let directory = &config.data_dir;
     let disk = open_disk(&config)?;
     let made = async {
         if disk.list().map_err(failed)?.iter().any(|name| name == "identity") {

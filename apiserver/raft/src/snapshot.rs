@@ -154,6 +154,12 @@ struct Unfinished {
 }
 
 impl Arriving {
+    /// Removes the file of an unfinished transfer. Its sender, if it still has one, starts again.
+    pub(crate) fn abort(&self, disk: &Arc<dyn Disk>) -> io::Result<()> {
+        let unfinished = self.0.lock().unwrap_or_else(PoisonError::into_inner).take();
+        unfinished.map_or(Ok(()), |unfinished| disk.remove(&unfinished.name))
+    }
+
     /// Appends a piece to the file, and returns the file after the last one. The first piece of a transfer aborts any
     /// other transfer.
     pub(crate) fn take(&self, disk: &Arc<dyn Disk>, piece: &Piece) -> io::Result<Option<SnapshotFile>> {

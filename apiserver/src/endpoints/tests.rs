@@ -73,6 +73,7 @@ impl Server {
             metrics: ApiMetrics::default(),
             servers: crate::servers::Live::new("test", ([127, 0, 0, 1], 6443).into(), String::new()),
             shared: crate::servers::Shared::default(),
+            encryption: None,
             streams: crate::streams::Streams::default(),
             dialer: crate::streams::Dialer::new(api.clone()),
             summaries: crate::resource_metrics::Summaries::default(),

@@ -11,7 +11,7 @@ use litek8s_daemon::servers::{ServerUrl, ServersFile};
 use litek8s_raft::{Config, OpenError, Replica};
 
 use crate::options::Options;
-use crate::servers::{Application, Joining, RaftPort, told};
+use crate::servers::{Application, Encryption, Joining, RaftPort, told};
 
 /// The file that marks a server of a cluster of several. It has the listen address of the Raft port.
 const NOTE: &str = "cluster";
@@ -67,7 +67,7 @@ impl Member {
     }
 
     /// Opens the store. If the store is damaged or its cluster was replaced, a server of several joins the others anew.
-    pub(super) async fn open_replica(&mut self, options: &Options) -> anyhow::Result<Replica> {
+    pub(super) async fn open_replica(&mut self, options: &Options) -> anyhow::Result<(Replica, Encryption)> {
         let error = match self.try_open(options).await {
             Err(error) if self.port.is_some() => error,
             opened => return opened,
@@ -128,21 +128,21 @@ impl Member {
     }
 
     /// Opens the replica, on the threads of the Raft port if there is one.
-    async fn try_open(&self, options: &Options) -> anyhow::Result<Replica> {
+    async fn try_open(&self, options: &Options) -> anyhow::Result<(Replica, Encryption)> {
         let mut config = Config::new(&options.data_dir, options.node_name());
         config.address.clone_from(&self.address);
         config.timers = options.heartbeat.timers();
         if let Some(joining) = &self.joining {
             config.start = joining.start()?;
         }
+        config.transport = self.port.as_ref().map(RaftPort::transport);
+        let context = || format!("cannot open the store in {}", options.data_dir.display());
+        let encryption = Encryption::open(&mut config).with_context(context)?;
         let opened = match &self.port {
             None => Replica::open(config).await,
-            Some(port) => {
-                config.transport = Some(port.transport());
-                port.threads().run(Replica::open(config)).await?
-            }
+            Some(port) => port.threads().run(Replica::open(config)).await?,
         };
-        opened.with_context(|| format!("cannot open the store in {}", options.data_dir.display()))
+        Ok((opened.with_context(context)?, encryption))
     }
 
     /// Takes the join that is still to be completed.

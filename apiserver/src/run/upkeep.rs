@@ -34,12 +34,13 @@ pub(super) struct Upkeep {
 type Part = fn(Upkeep) -> BoxFuture<'static, ()>;
 
 /// The tasks, with their names in the logs.
-const PARTS: [(&str, Part); 7] = [
+const PARTS: &[(&str, Part)] = &[
     ("lease", |u| Box::pin(servers::keep(u.api, u.known, u.stop))),
     ("definitions", |u| Box::pin(extensions::follow(u.api, u.stop))),
     ("aggregated-apis", |u| Box::pin(aggregation::learn(u.api, u.stop))),
     ("front-proxy", |u| Box::pin(aggregation::renew(u.api, u.stop))),
     ("certificates", |u| Box::pin(u.identities.renew(u.serving, u.for_servers, u.stop))),
+    ("encryption", |u| Box::pin(servers::encryption::follow(u.api, u.stop))),
     ("other-servers", |u| match u.url {
         Some(url) => Box::pin(servers::seek(u.api, url, u.stop)),
         None => Box::pin(u.stop.cancelled_owned()),
@@ -53,7 +54,7 @@ const PARTS: [(&str, Part); 7] = [
 impl Upkeep {
     /// Starts all tasks. One that panics is restarted.
     pub(super) fn begin(self, tasks: &TaskTracker) {
-        for (name, part) in PARTS {
+        for &(name, part) in PARTS {
             let (upkeep, stop) = (self.clone(), self.stop.clone());
             tasks.spawn(supervised(name, stop, move || part(upkeep.clone()).map(Ok)));
         }

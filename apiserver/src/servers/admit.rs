@@ -22,7 +22,7 @@ use super::backup::content;
 use super::live::living;
 use super::membership::{Entry, Wanted, refusal};
 use super::tls::{self, WITNESSES};
-use super::{SERVERS_PATH, lease};
+use super::{SERVERS_PATH, encryption, lease};
 use crate::api::Api;
 use crate::endpoints::{newest, unproposed};
 use crate::filters::failure;
@@ -101,6 +101,7 @@ where
         return snapshot(api, ctx).await.unwrap_or_else(|status| failure(&status));
     }
     let answered = match (method, rest) {
+        (method, rest) if encryption::handles(&method, rest) => encryption::handle(api, rest).await,
         (Method::POST, "") => match candidate(ctx, request).await {
             Ok(candidate) => admit(api, authority, ctx, &candidate).await,
             Err(status) => Err(status),

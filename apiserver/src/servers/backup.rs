@@ -11,7 +11,7 @@
 //!
 //! The content is a line of JSON with the shared files, followed by the store's snapshot.
 
-mod sealed;
+pub(super) mod sealed;
 
 use std::collections::BTreeMap;
 use std::fs::File;

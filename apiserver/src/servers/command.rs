@@ -73,7 +73,7 @@ pub fn remove(remove: Remove) -> BoxFuture<'static, anyhow::Result<()>> {
 }
 
 impl Asking {
-    async fn ask(&self, method: Method, path: &str) -> anyhow::Result<Value> {
+    pub(crate) async fn ask(&self, method: Method, path: &str) -> anyhow::Result<Value> {
         let mut request = http::Request::builder().method(method).uri(path);
         let config = match &self.server {
             Some(server) => {

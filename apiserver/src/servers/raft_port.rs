@@ -16,6 +16,7 @@ use tokio::runtime::{Builder, Runtime};
 use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
 
+use super::encryption::{self, Encryption};
 use super::links::Links;
 use super::listener::{self, Answering};
 use super::tls::PeerTls;
@@ -101,12 +102,16 @@ impl RaftPort {
         self,
         tls: PeerTls,
         replica: Replica,
+        encryption: Encryption,
         stop: CancellationToken,
     ) -> io::Result<(Threads, JoinHandle<()>)> {
         let Some(runtime) = self.threads.0.as_ref().map(|runtime| runtime.handle().clone()) else {
             return Err(io::Error::other("the threads have ended"));
         };
         let answering: Answering = Arc::new(move |request| {
+            if let Some(report) = encryption::answer(&encryption, &replica, &request) {
+                return std::future::ready(report).boxed();
+            }
             let replica = replica.clone();
             async move { replica.receive(request).await }.boxed()
         });

@@ -14,7 +14,7 @@ use litek8s_store::View;
 
 use super::live::listens;
 use super::snapshot::forget;
-use super::{lease, succession};
+use super::{Encryption, lease, succession};
 
 /// Flags of `litek8s server recover`.
 #[derive(Debug, Clone, Args)]
@@ -30,8 +30,9 @@ pub struct Recover {
 /// Reports what this server has and what may be lost. With `--yes`, makes it the only member of a new cluster.
 pub async fn recover(recover: Recover) -> anyhow::Result<()> {
     let directory = &recover.data_dir;
-    let remains =
-        Remains::read(Config::new(directory, "")).with_context(|| format!("read {}", directory.display()))?;
+    let mut config = Config::new(directory, "");
+    Encryption::open_existing(&mut config).with_context(|| format!("read {}", directory.display()))?;
+    let remains = Remains::read(config).with_context(|| format!("read {}", directory.display()))?;
     let own = remains.own().with_context(|| {
         format!("the server in {} was never a member: there is nothing to recover", directory.display())
     })?;

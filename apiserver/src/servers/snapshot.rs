@@ -19,7 +19,7 @@ use litek8s_store::{Command, Precondition};
 use super::backup::{Backup, Saving};
 use super::joining::{config, fetch_ca};
 use super::shared::SHARED;
-use super::{lease, membership};
+use super::{Encryption, lease, membership};
 use crate::request::SNAPSHOT_PATH;
 
 /// A file that marks a data directory during a restore. Starting a server there before the restore is complete would
@@ -135,7 +135,9 @@ async fn unpack(restore: Restore) -> anyhow::Result<()> {
     files::write_private(&note, b"").with_context(|| format!("write {}", note.display()))?;
     let name = crate::options::server_name(restore.node_name.as_deref());
     let peer = Peer { id: 0, name, address: String::new(), witness: false };
-    let made = litek8s_raft::restore(directory, || backup.snapshot(), peer, forget).await;
+    let mut store = litek8s_raft::Config::new(directory, peer.name.clone());
+    Encryption::open(&mut store).with_context(|| format!("restore into {}", directory.display()))?;
+    let made = litek8s_raft::restore_with(store, || backup.snapshot(), peer, forget).await;
     let summary = made.with_context(|| format!("restore into {}", directory.display()))?;
     for name in SHARED {
         let path = directory.join(name);

@@ -20,7 +20,7 @@ use litek8s_raft::{Config, Replica, Start};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
-use super::{NETWORK, PeerTls, RaftPort, outward_address};
+use super::{Encryption, NETWORK, PeerTls, RaftPort, outward_address};
 use crate::metrics::observe;
 use crate::options::{Heartbeat, server_name};
 use crate::server::ServingCertificate;
@@ -105,12 +105,14 @@ async fn serve_votes(options: Options, shutdown: CancellationToken) -> anyhow::R
     config.timers = options.heartbeat.timers();
     config.start = Start::Join { cluster: pass.cluster()?, node: pass.id()? };
     config.transport = Some(port.transport());
+    let encryption =
+        Encryption::open(&mut config).with_context(|| format!("cannot open {}", directory.display()))?;
     let opened = port.threads().run(Replica::open(config)).await?;
     let replica = opened.with_context(|| format!("cannot open {}", directory.display()))?;
     let certificate = Arc::new(ServingCertificate::new(pass.identity())?);
     let tls = PeerTls::new(&pass.ca_der()?, certificate.clone())?;
     let stop = CancellationToken::new();
-    let (threads, serving) = port.serve(tls, replica.clone(), stop.clone())?;
+    let (threads, serving) = port.serve(tls, replica.clone(), encryption.clone(), stop.clone())?;
     let (metrics, ready) = (Metrics::default(), Readiness::new("no leader was heard of yet"));
     observe(&metrics, replica.clone());
     if let Some(address) = options.metrics_listen {
@@ -120,6 +122,7 @@ async fn serve_votes(options: Options, shutdown: CancellationToken) -> anyhow::R
     tracing::info!(name, address, "a witness: votes, and keeps no state");
     let ended = tokio::select! {
         () = shutdown.cancelled() => Ok(()),
+        never = encryption.rotate(&replica) => match never {},
         Err(error) = vote(&mut pass, joining, &replica, &certificate, &ready) => Err(error),
     };
     // First: what others ask of a replica that has ended is an error in its log.

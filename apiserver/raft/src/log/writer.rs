@@ -167,7 +167,8 @@ impl Writer {
             return Err(io::Error::other("an entry larger than a gibibyte"));
         }
         let footprint = record::footprint(record.payload.len());
-        if self.active.end + self.buffer.len() + footprint > self.active.size {
+        let is_closed = self.shared.close_segment.swap(false, Ordering::SeqCst);
+        if is_closed || self.active.end + self.buffer.len() + footprint > self.active.size {
             self.flush()?;
             self.roll(segment::HEADER + footprint)?;
         }

@@ -102,7 +102,11 @@ fn checked_length(mut from: impl Read) -> io::Result<Option<usize>> {
 pub(crate) fn decode(file: &str, open: impl Fn() -> Opened, limits: Limits) -> Result<State, SnapshotError> {
     let failed = |source| SnapshotError::Io { file: file.to_owned(), source };
     let damaged = |what: &str| SnapshotError::Corrupt { file: file.to_owned(), what: what.to_owned() };
-    let length = open().and_then(checked_length).map_err(failed)?;
+    let length = match open().and_then(checked_length) {
+        // A disk that encrypts notices damage before the checksum does.
+        Err(error) if error.kind() == io::ErrorKind::InvalidData => return Err(damaged(&error.to_string())),
+        length => length.map_err(failed)?,
+    };
     let length = length.ok_or_else(|| damaged("the checksum does not match"))?;
     let mut from = Reader::of(open().map_err(failed)?, length);
     let head = from.take(HEADER).map_err(|_| damaged("too short"))?;

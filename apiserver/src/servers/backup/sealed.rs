@@ -11,18 +11,34 @@ use std::sync::Arc;
 
 use aws_lc_rs::aead::{AES_256_GCM, Aad, LessSafeKey, NONCE_LEN, Nonce, UnboundKey};
 
-const PIECE: usize = 64 << 10;
-const TAG: usize = 16;
+/// The bytes of plaintext in every piece but the last.
+pub(crate) const PIECE: usize = 64 << 10;
+/// The bytes that encryption adds to a piece.
+pub(crate) const TAG: usize = 16;
 
 /// The key of one stream.
 #[derive(Clone)]
-pub(super) struct Key(Arc<LessSafeKey>);
+pub(crate) struct Key(Arc<LessSafeKey>);
 
 impl Key {
-    pub(super) fn new(bytes: &[u8; 32]) -> io::Result<Self> {
+    pub(crate) fn new(bytes: &[u8; 32]) -> io::Result<Self> {
         let key = UnboundKey::new(&AES_256_GCM, bytes);
-        let key = key.map_err(|_| io::Error::other("the key of the backup cannot be used"))?;
+        let key = key.map_err(|_| io::Error::other("the key cannot be used"))?;
         Ok(Self(Arc::new(LessSafeKey::new(key))))
+    }
+
+    /// Encrypts one piece in place, and appends its tag.
+    pub(crate) fn seal(&self, number: u64, last: bool, piece: &mut Vec<u8>) -> io::Result<()> {
+        let sealed = self.0.seal_in_place_append_tag(nonce(number, last), Aad::empty(), piece);
+        sealed.map_err(|_| io::Error::other("failed to encrypt a piece"))
+    }
+
+    /// Verifies and decrypts one piece in place, and removes its tag.
+    pub(crate) fn open(&self, number: u64, last: bool, piece: &mut Vec<u8>) -> io::Result<()> {
+        let opened = self.0.open_in_place(nonce(number, last), Aad::empty(), piece).map(|plain| plain.len());
+        let damaged = |_| io::Error::new(io::ErrorKind::InvalidData, "the authentication tag does not match");
+        piece.truncate(opened.map_err(damaged)?);
+        Ok(())
     }
 }
 
@@ -34,7 +50,7 @@ fn nonce(number: u64, last: bool) -> Nonce {
 }
 
 /// Encrypts what is written.
-pub(super) struct Sealing<W> {
+pub(crate) struct Sealing<W> {
     to: W,
     key: Key,
     number: u64,
@@ -42,14 +58,12 @@ pub(super) struct Sealing<W> {
 }
 
 impl<W: Write> Sealing<W> {
-    pub(super) fn new(to: W, key: Key) -> Self {
+    pub(crate) fn new(to: W, key: Key) -> Self {
         Self { to, key, number: 0, piece: Vec::with_capacity(PIECE + TAG) }
     }
 
     fn seal(&mut self, last: bool) -> io::Result<()> {
-        let sealed =
-            self.key.0.seal_in_place_append_tag(nonce(self.number, last), Aad::empty(), &mut self.piece);
-        sealed.map_err(|_| io::Error::other("the backup cannot be encrypted"))?;
+        self.key.seal(self.number, last, &mut self.piece)?;
         self.to.write_all(&self.piece)?;
         self.piece.clear();
         self.number += 1;
@@ -57,7 +71,7 @@ impl<W: Write> Sealing<W> {
     }
 
     /// Encrypts and writes the last piece.
-    pub(super) fn finish(mut self) -> io::Result<W> {
+    pub(crate) fn finish(mut self) -> io::Result<W> {
         self.seal(true)?;
         Ok(self.to)
     }
@@ -80,7 +94,7 @@ impl<W: Write> Write for Sealing<W> {
 }
 
 /// Decrypts what is read. It returns only bytes of pieces whose tag was verified.
-pub(super) struct Opening<R> {
+pub(crate) struct Opening<R> {
     from: R,
     key: Key,
     number: u64,
@@ -92,7 +106,7 @@ pub(super) struct Opening<R> {
 }
 
 impl<R: Read> Opening<R> {
-    pub(super) fn new(from: R, key: Key) -> Self {
+    pub(crate) fn new(from: R, key: Key) -> Self {
         Self { from, key, number: 0, piece: Vec::new(), at: 0, next: None }
     }
 
@@ -113,12 +127,10 @@ impl<R: Read> Opening<R> {
             None => self.fetch()?,
         };
         let next = self.fetch()?;
-        let opened = self.key.0.open_in_place(nonce(self.number, next.is_empty()), Aad::empty(), &mut piece);
-        let length = opened.map(|opened| opened.len()).map_err(|_| {
+        self.key.open(self.number, next.is_empty(), &mut piece).map_err(|_| {
             let text = "the passphrase is another one, or the backup is damaged";
             io::Error::new(io::ErrorKind::InvalidData, text)
         })?;
-        piece.truncate(length);
         (self.piece, self.at, self.next) = (piece, 0, Some(next));
         self.number += 1;
         Ok(true)
