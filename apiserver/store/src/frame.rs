@@ -8,6 +8,9 @@ use crate::command::Claim;
 use crate::key::{GroupResource, Name, ObjectKey, Revision};
 use crate::object::Object;
 
+/// What a snapshot needs for an object beside its JSON, at most, in bytes: key, revision and claims.
+const OBJECT_OVERHEAD: usize = 256;
+
 pub(crate) type Table = OrdMap<Name, Arc<Object>>;
 
 /// The whole state at one revision. A clone costs a few reference counts.
@@ -19,6 +22,8 @@ pub(crate) struct Frame {
     /// The dependents of each owner by its uid. Sets are never empty.
     pub(crate) dependents: OrdMap<Arc<str>, OrdSet<ObjectKey>>,
     pub(crate) claims: OrdMap<Claim, ObjectKey>,
+    /// The size of all objects in bytes, with [`OBJECT_OVERHEAD`] for each.
+    pub(crate) size: usize,
 }
 
 impl Frame {
@@ -45,6 +50,7 @@ impl Frame {
         if let Some(previous) = &previous {
             self.unindex(previous);
         }
+        self.size += object.json.len() + OBJECT_OVERHEAD;
         for uid in owners(&object) {
             self.dependents.entry(uid).or_default().insert(object.key.clone());
         }
@@ -67,6 +73,7 @@ impl Frame {
     }
 
     fn unindex(&mut self, object: &Object) {
+        self.size -= object.json.len() + OBJECT_OVERHEAD;
         for uid in owners(object) {
             if let Some(set) = self.dependents.get_mut(&uid) {
                 set.remove(&object.key);

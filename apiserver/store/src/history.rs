@@ -66,6 +66,11 @@ impl History {
         self.limits
     }
 
+    /// An upper bound of the bytes that all events take in a snapshot, if the current objects have `current` bytes.
+    pub(crate) fn encoded_size(&self, current: usize) -> usize {
+        2 * self.bytes + current
+    }
+
     /// Adds the event that led to the state `after`.
     pub(crate) fn push(&mut self, event: Event, after: &Frame) {
         if event.revision.is_multiple_of(self.limits.frame_interval.max(1)) {

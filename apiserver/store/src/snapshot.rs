@@ -16,7 +16,7 @@ const VERSION: u8 = 1;
 /// The most events of the history that are saved. Watchers that were behind by no more than these can resume after a
 /// restart.
 const TAIL_EVENTS: usize = 1_000;
-const TAIL_BYTES: usize = 4 << 20;
+pub(crate) const TAIL_BYTES: usize = 4 << 20;
 
 impl Store {
     /// Encodes everything that a server needs to continue from this state. `sink` should be buffered.

@@ -32,7 +32,7 @@ impl Store {
         Self { frame: Frame::default(), history: History::new(limits, 0), sessions: Sessions::default() }
     }
 
-    /// The number of mutations applied.
+    /// The revision of the last mutation. Each mutation adds one.
     pub fn revision(&self) -> Revision {
         self.frame.revision
     }
@@ -40,6 +40,15 @@ impl Store {
     /// An immutable view of the current state, taken in constant time.
     pub fn view(&self) -> View {
         View::new(self.frame.clone(), self.history.clone())
+    }
+
+    /// Continues at `revision` without a history, so that every earlier revision has expired. Objects keep theirs.
+    ///
+    /// This is for a state that was put back, whose clients may have seen later revisions that no longer exist. A
+    /// `revision` that is not ahead of the current one only expires the history.
+    pub fn skip_to(&mut self, revision: Revision) {
+        self.frame.revision = self.frame.revision.max(revision);
+        self.history = History::new(self.history.limits(), self.frame.revision);
     }
 
     /// Applies one entry of the Raft log, which the leader appended in `term`.

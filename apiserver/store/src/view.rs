@@ -9,6 +9,7 @@ use crate::frame::Frame;
 use crate::history::History;
 use crate::key::{GroupResource, Name, ObjectKey, Revision};
 use crate::object::Object;
+use crate::snapshot::TAIL_BYTES;
 
 /// The whole state at one revision, with the history that led to it.
 ///
@@ -31,6 +32,17 @@ impl View {
     /// The revision of the view.
     pub fn revision(&self) -> Revision {
         self.inner.frame.revision
+    }
+
+    /// The size of all objects in bytes, in constant time.
+    pub fn size(&self) -> usize {
+        self.inner.frame.size
+    }
+
+    /// An estimate of the bytes that [`crate::Store::encode`] writes for this state. It is too high rather than too low,
+    /// except that it leaves out the outcomes of proposals in flight.
+    pub fn encoded_size(&self) -> usize {
+        self.size() + self.inner.history.encoded_size(self.size()).min(TAIL_BYTES)
     }
 
     /// The object with this key.
