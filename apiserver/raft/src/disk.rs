@@ -8,9 +8,33 @@ use std::io;
 use std::time::{Duration, SystemTime};
 
 use bytes::Bytes;
+use rustix::io::Errno;
 
 pub use memory::{Crash, MemoryDisk};
 pub use real::RealDisk;
+
+/// The size of a file system in bytes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Space {
+    /// What is free, without the blocks that the file system keeps for root.
+    pub available: u64,
+    /// What it holds when it is full.
+    pub total: u64,
+}
+
+/// Whether the error says that the file system, or the user's quota on it, is full.
+pub(crate) fn is_full(error: &io::Error) -> bool {
+    matches!(error.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded)
+}
+
+/// Whether the error is a shortage that can end without a restart: of disk space, file descriptors or kernel memory.
+pub(crate) fn is_transient(error: &io::Error) -> bool {
+    let shortages = [Errno::MFILE, Errno::NFILE, Errno::NOMEM, Errno::NOBUFS, Errno::AGAIN, Errno::INTR];
+    is_full(error) || Errno::from_io_error(error).is_some_and(|errno| shortages.contains(&errno))
+}
+
+/// How long to wait before an operation is repeated after a transient error.
+pub(crate) const RETRY: Duration = Duration::from_millis(500);
 
 /// A directory of files.
 ///
@@ -39,6 +63,10 @@ pub trait Disk: Send + Sync + 'static {
     /// whose syncs take real time.
     fn delay(&self) -> Duration {
         Duration::ZERO
+    }
+    /// The size of the file system, if it tells. Without it no reserve is kept and no write is refused early.
+    fn space(&self) -> Option<Space> {
+        None
     }
 
     /// The bytes that the log stores for an encoded [`litek8s_store::Entry`], for a disk that encrypts.
@@ -85,4 +113,8 @@ pub trait DiskFile: Send {
     fn sync(&mut self) -> io::Result<()>;
     /// The length in bytes.
     fn size(&self) -> io::Result<u64>;
+    /// Makes an empty file take up `size` bytes of the file system.
+    fn allocate(&mut self, size: usize) -> io::Result<()> {
+        self.write_at(0, &vec![0; size])
+    }
 }

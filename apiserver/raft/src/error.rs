@@ -3,6 +3,12 @@
 use crate::log::LogError;
 use crate::snapshot::SnapshotError;
 
+/// Why a server whose log waits for disk space takes no request.
+pub(crate) const DISK_FULL: &str =
+    "the disk is full: this server goes on when its data directory has free space";
+/// How the reason of a write begins that was refused because disks are nearly full.
+pub(crate) const NO_SPACE: &str = "too little disk space is left";
+
 /// Why a replica cannot be opened.
 #[derive(Debug, thiserror::Error)]
 pub enum OpenError {
@@ -59,6 +65,14 @@ pub enum ProposeError {
     /// The command may have been applied or may still be: a retry could apply it twice.
     #[error("it is not known whether it was applied: {0}")]
     Unknown(String),
+}
+
+impl ProposeError {
+    /// Whether the command was refused because it would make the state larger while disks are nearly full. A retry fails
+    /// too, at any server, until objects are deleted or space is freed.
+    pub fn is_out_of_space(&self) -> bool {
+        matches!(self, Self::NotApplied(why) if why.starts_with(NO_SPACE))
+    }
 }
 
 /// Why a linearizable read is not possible.

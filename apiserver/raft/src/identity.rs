@@ -6,7 +6,7 @@ use std::io;
 use crate::disk::Disk;
 use crate::log::LogError;
 
-const FILE: &str = "identity";
+pub(crate) const FILE: &str = "identity";
 const MAGIC: &[u8; 8] = b"lk8s-sid";
 const VERSION: u32 = 1;
 const LENGTH: usize = 48;
@@ -35,15 +35,6 @@ const IS_WITNESS: u32 = 1;
 const IS_SUPERSEDED: u32 = 2;
 
 impl Identity {
-    /// Reads the identity of the directory, or writes `new` if it has none.
-    pub(crate) fn load_or_create(disk: &dyn Disk, new: Self) -> Result<Self, LogError> {
-        if let Some(found) = Self::load(disk)? {
-            return Ok(found);
-        }
-        new.save(disk)?;
-        Ok(new)
-    }
-
     /// Reads the identity of the directory, if it has one.
     pub(crate) fn load(disk: &dyn Disk) -> Result<Option<Self>, LogError> {
         match disk.read(FILE) {

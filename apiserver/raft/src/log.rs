@@ -1,30 +1,37 @@
 //! The Raft log and the vote on the disk. The log consists of segments in our own format, written by a single flusher
 //! with group commit. This module stores records; [`crate::storage`] translates between them and openraft's entries.
 
+mod end;
 mod flusher;
 mod index;
 mod record;
 mod recovery;
+mod reserve;
 mod segment;
+mod spare;
 mod vote;
 mod writer;
 
 use std::io;
 use std::ops::Range;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::{Duration, SystemTime};
 
+use tokio::sync::{Notify, oneshot};
+
 pub(crate) use record::{Kind, Position, Record};
+pub(crate) use reserve::PIECES;
 pub(crate) use vote::Ballot;
 pub(crate) use writer::Done;
 
 use crate::config::{Clock, Flushing};
-use crate::disk::Disk;
+use crate::disk::{Disk, RETRY, is_full, is_transient};
 use crate::latency::Latency;
 use crate::runtime::reading;
 use flusher::Flusher;
 use index::{Index, Located};
+use reserve::Reserve;
 use vote::Votes;
 use writer::{Operation, Writer};
 
@@ -73,19 +80,53 @@ pub(crate) fn last_written(disk: &dyn Disk) -> Option<SystemTime> {
     segments.filter_map(|name| disk.written(name)).max()
 }
 
+/// Refuses a directory without the vote or without any segment, where a log was created before.
+pub(crate) fn check_present(disk: &dyn Disk) -> Result<(), LogError> {
+    let names = disk.list().map_err(|source| LogError::Io { file: ".".to_owned(), source })?;
+    let missing = |file: &str, what: &str| LogError::Corrupt {
+        file: file.to_owned(),
+        offset: 0,
+        what: what.to_owned(),
+    };
+    if !names.iter().any(|name| segment::sequence(name).is_some()) {
+        return Err(missing("log-*.seg", "a missing segment"));
+    }
+    if !names.iter().any(|name| name == vote::FILE) {
+        return Err(missing(vote::FILE, "a missing vote"));
+    }
+    Ok(())
+}
+
+/// Starts an operation on the log and waits until its result is durable.
+pub(crate) async fn durably(start: impl FnOnce(Done)) -> io::Result<()> {
+    let (sender, receiver) = oneshot::channel();
+    start(Box::new(move |result| {
+        // The receiver is only gone when the replica has stopped.
+        let _ = sender.send(result);
+    }));
+    receiver.await.map_err(io::Error::other)?
+}
+
 /// The state that the log, its readers and its writer share.
 pub(crate) struct Shared {
     pub(crate) disk: Arc<dyn Disk>,
     pub(crate) clock: Arc<dyn Clock>,
     pub(crate) syncs: Latency,
+    pub(crate) reserve: Reserve,
+    /// Notified when the free space may have changed much: the log has grown, or the reserve is in use.
+    pub(crate) changed: Notify,
+    /// The bytes of a new segment: the configured size, or less on a disk with little space.
+    segment_size: AtomicUsize,
+    /// The bytes of all segments.
+    size: AtomicU64,
     index: Mutex<Index>,
     vote: Mutex<Option<Ballot>>,
     failure: OnceLock<String>,
     /// Bytes of entries appended since the last snapshot request.
     grown: AtomicU64,
-    /// Whether the writer waits because the disk is full.
-    full: AtomicBool,
-    /// Set when the log closes: operations then fail on a full disk, where they would wait otherwise.
+    /// The transient error whose end the writer waits for.
+    blocked: Mutex<Option<io::Error>>,
+    /// Set when the log closes: operations then fail at a transient error, where they would wait otherwise.
     closing: AtomicBool,
     /// Whether the next record starts a new segment.
     close_segment: AtomicBool,
@@ -105,10 +146,33 @@ impl Shared {
         }
     }
 
-    /// Records when the writer starts or ends a batch.
+    /// Records when the writer starts or ends a batch. One that continues after a transient error keeps its start.
     fn set_busy(&self, busy: bool) {
-        let since = if busy { self.millis() + 1 } else { 0 };
-        self.busy.store(since, Ordering::Relaxed);
+        if !busy || self.busy.load(Ordering::Relaxed) == 0 {
+            self.busy.store(if busy { self.millis() + 1 } else { 0 }, Ordering::Relaxed);
+        }
+    }
+
+    fn blocked(&self) -> MutexGuard<'_, Option<io::Error>> {
+        self.blocked.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn set_blocked(&self, error: Option<io::Error>) {
+        let mut blocked = self.blocked();
+        match (&*blocked, &error) {
+            (None, Some(error)) => {
+                tracing::error!(%error, "failed to write the raft log; this server waits until it can")
+            }
+            (Some(_), None) if self.failure.get().is_none() => {
+                tracing::info!("the raft log is written again")
+            }
+            _ => {}
+        }
+        *blocked = error;
+    }
+
+    fn segment_size(&self) -> usize {
+        self.segment_size.load(Ordering::Relaxed)
     }
 
     fn millis(&self) -> u64 {
@@ -143,6 +207,10 @@ impl Log {
     ) -> Result<Self, LogError> {
         let (votes, vote) = Votes::open(disk.as_ref())?;
         let shared = Arc::new(Shared {
+            reserve: Reserve::open(disk.as_ref()),
+            changed: Notify::new(),
+            segment_size: AtomicUsize::new(options.segment_size),
+            size: AtomicU64::new(0),
             disk,
             clock,
             syncs: Latency::default(),
@@ -150,7 +218,7 @@ impl Log {
             vote: Mutex::new(vote),
             failure: OnceLock::new(),
             grown: AtomicU64::new(0),
-            full: AtomicBool::new(false),
+            blocked: Mutex::default(),
             closing: AtomicBool::new(false),
             close_segment: AtomicBool::new(false),
             busy: AtomicU64::new(0),
@@ -159,9 +227,7 @@ impl Log {
         // The recovered entries may be newer than the last snapshot, so all of them count.
         shared.grown.store(found.index.bytes(), Ordering::Relaxed);
         *shared.index() = found.index;
-        let patient = options.flushing == Flushing::Thread;
-        let writer =
-            Writer::new(shared.clone(), options.segment_size, found.full, found.active, votes, patient);
+        let writer = Writer::new(shared.clone(), found.full, found.active, found.end, votes);
         let flusher = match options.flushing {
             Flushing::Inline => Flusher::inline(writer),
             Flushing::Task => Flusher::task(writer, shared.disk.clone()),
@@ -188,7 +254,27 @@ impl Log {
 
     /// Whether writes wait because the disk is full.
     pub(crate) fn is_full(&self) -> bool {
-        self.shared.full.load(Ordering::Relaxed)
+        self.shared.blocked().as_ref().is_some_and(is_full)
+    }
+
+    /// The transient error whose end writes wait for.
+    pub(crate) fn blocked(&self) -> Option<String> {
+        self.shared.blocked().as_ref().map(ToString::to_string)
+    }
+
+    /// The bytes of all segments, with what is preallocated.
+    pub(crate) fn size(&self) -> u64 {
+        self.shared.size.load(Ordering::Relaxed)
+    }
+
+    /// Sets the bytes of the segments that are started from now on.
+    pub(crate) fn set_segment_size(&self, size: usize) {
+        self.shared.segment_size.store(size, Ordering::Relaxed);
+    }
+
+    /// Starts a new segment if the active one is much larger than new ones are, so that a purge can remove it.
+    pub(crate) fn shrink(&self, done: Done) {
+        self.flusher.submit(Operation::Shrink, done);
     }
 
     /// How long the writer has worked on its current batch; `None` while it is idle.
@@ -212,8 +298,12 @@ impl Log {
         }
         drop(index);
         let bytes: usize = entries.iter().map(|entry| record::footprint(entry.payload.len())).sum();
-        self.shared.grown.fetch_add(bytes as u64, Ordering::Relaxed);
-        self.flusher.submit(Operation::Append(entries, done));
+        let before = self.shared.grown.fetch_add(bytes as u64, Ordering::Relaxed);
+        let step = (self.shared.segment_size() as u64 / 4).max(1);
+        if before / step != (before + bytes as u64) / step {
+            self.shared.changed.notify_one();
+        }
+        self.flusher.submit(Operation::Append(entries), done);
         Ok(())
     }
 
@@ -225,13 +315,13 @@ impl Log {
             position: last.unwrap_or(Position { term: 0, index: 0 }),
             payload: bytes::Bytes::new(),
         };
-        self.flusher.submit(Operation::Mark(mark, done));
+        self.flusher.submit(Operation::Append(vec![mark]), done);
     }
 
     /// Purges the entries up to and including `upto`, which a durable snapshot must cover.
     pub(crate) fn purge(&self, upto: Position, done: Done) {
         self.shared.index().purge(upto);
-        self.flusher.submit(Operation::Purge(upto, done));
+        self.flusher.submit(Operation::Purge(upto), done);
     }
 
     /// The index up to which the log has to be purged so that at most `most` bytes of entries remain; `None` when it
@@ -258,7 +348,7 @@ impl Log {
 
     pub(crate) fn save_vote(&self, vote: Ballot, done: Done) {
         *self.shared.vote.lock().unwrap_or_else(PoisonError::into_inner) = Some(vote);
-        self.flusher.submit(Operation::Vote(vote, done));
+        self.flusher.submit(Operation::Vote(vote), done);
     }
 
     /// Reads the entries of `range` that the log has, from memory or from the disk.
@@ -272,6 +362,19 @@ impl Log {
             record.payload = self.shared.disk.unseal(std::mem::take(&mut record.payload))?;
         }
         Ok(records)
+    }
+
+    /// Like [`Log::read`], but waits for the end of a transient error: openraft would shut down on it.
+    pub(crate) async fn read_retrying(&self, range: Range<u64>) -> io::Result<Vec<Record>> {
+        loop {
+            match self.read(range.clone()) {
+                Err(error) if is_transient(&error) && !self.shared.closing() => {
+                    tracing::warn!(%error, "failed to read the raft log; it is tried again");
+                    tokio::time::sleep(RETRY).await;
+                }
+                read => return read,
+            }
+        }
     }
 
     fn fetch(&self, located: Vec<Located>) -> io::Result<Vec<Record>> {
@@ -305,7 +408,7 @@ impl Log {
         Ok(names)
     }
 
-    /// From now on, writes to a full disk fail instead of waiting for space.
+    /// From now on, a transient error fails an operation instead of holding it up.
     pub(crate) fn stop_waiting(&self) {
         self.shared.closing.store(true, Ordering::Relaxed);
     }

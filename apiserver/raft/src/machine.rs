@@ -14,12 +14,15 @@ use openraft::storage::{ApplyResponder, EntryResponder, RaftSnapshotBuilder, Raf
 use tokio::sync::watch;
 
 use crate::config::Flushing;
+use crate::disk::{RETRY, is_full, is_transient};
 use crate::signal::Signal;
 use crate::snapshot::{SnapshotFile, Snapshots, State};
 use crate::types::{Answer, LogId, Snapshot, SnapshotMeta, StoredMembership, TypeConfig};
 
 /// How long to wait before a failed snapshot is tried again.
 const AGAIN: Duration = Duration::from_secs(10);
+/// How long no other snapshot is begun after one that did not fit on the disk.
+const FULL: Duration = Duration::from_secs(2);
 /// The most entries that are applied before a new view is published, which bounds how long their proposers wait.
 const BATCH: usize = 256;
 
@@ -29,7 +32,7 @@ pub(crate) struct Published {
     revision: watch::Sender<Revision>,
     /// Every resource that has been subscribed to.
     resources: RwLock<BTreeMap<GroupResource, Subscribers>>,
-    /// The index of the last entry applied, plus one; 0 if none was.
+    /// The index of the last entry applied, plus one; 0 if none was. Whoever reads it finds that entry in `view`.
     applied: AtomicU64,
 }
 
@@ -60,7 +63,7 @@ impl Published {
     }
 
     pub(crate) fn applied(&self) -> Option<u64> {
-        self.applied.load(Ordering::Relaxed).checked_sub(1)
+        self.applied.load(Ordering::Acquire).checked_sub(1)
     }
 
     pub(crate) fn view(&self) -> View {
@@ -81,11 +84,12 @@ impl Published {
     }
 
     fn publish(&self, view: View, applied: Option<LogId>) {
-        self.applied.store(count(applied), Ordering::Relaxed);
         let before = {
             let mut present = self.view.write().unwrap_or_else(PoisonError::into_inner);
             std::mem::replace(&mut *present, view.clone()).revision()
         };
+        // After the view: a linearizable read takes the view as soon as it sees this index.
+        self.applied.store(count(applied), Ordering::Release);
         raise(&self.revision, view.revision());
         let resources = self.resources.read().unwrap_or_else(PoisonError::into_inner);
         match view.events_after(before, usize::MAX) {
@@ -215,17 +219,25 @@ impl RaftStateMachine<TypeConfig> for Machine {
     }
 
     async fn install_snapshot(&mut self, _meta: &SnapshotMeta, snapshot: SnapshotFile) -> io::Result<()> {
-        let snapshots = self.snapshots.clone();
         let (limits, witness) = (self.limits, self.state.witness);
-        let state = blocking(self.flushing, move || {
-            let sent = snapshot.read(limits)?;
-            let whole = sent.witness == witness;
-            let state = sent.kept_by(witness, limits)?;
-            snapshots.install(&state, whole.then_some(&snapshot))?;
-            Ok(state)
-        })
-        .await?;
-        self.state = state;
+        self.state = loop {
+            let (snapshots, snapshot) = (self.snapshots.clone(), snapshot.clone());
+            let installed = blocking(self.flushing, move || {
+                let sent = snapshot.read(limits)?;
+                let whole = sent.witness == witness;
+                let state = sent.kept_by(witness, limits)?;
+                snapshots.install(&state, whole.then_some(&snapshot))?;
+                Ok(state)
+            });
+            match installed.await {
+                // This ends with the replica, whose snapshots then refuse to be written.
+                Err(error) if is_transient(&error) => {
+                    tracing::warn!(%error, "failed to install the leader's snapshot; it is tried again");
+                    tokio::time::sleep(RETRY).await;
+                }
+                installed => break installed?,
+            }
+        };
         self.publish(&mut Vec::new());
         Ok(())
     }
@@ -246,13 +258,23 @@ pub(crate) struct Builder {
 impl RaftSnapshotBuilder<TypeConfig> for Builder {
     type SnapshotData = SnapshotFile;
 
-    /// Repeats until the snapshot is written, for example until the disk has space again. An error would shut down
-    /// openraft, although Raft can continue for a while without a snapshot.
+    /// Repeats until the snapshot is written. An error would shut down openraft, although Raft can continue for a while
+    /// without a snapshot.
+    ///
+    /// On a full disk it returns the previous snapshot instead, which openraft ignores. This copy of the state may
+    /// never fit, and would keep a later one from being written after objects were deleted.
     async fn build_snapshot(&mut self) -> io::Result<Snapshot> {
         loop {
             let (state, snapshots) = (self.state.clone(), self.snapshots.clone());
             match blocking(self.flushing, move || snapshots.save(&state)).await {
                 Ok((meta, snapshot)) => return Ok(Snapshot { meta, snapshot }),
+                Err(error) if is_full(&error) => {
+                    tracing::warn!(%error, "failed to write a snapshot; the log is kept until one fits");
+                    tokio::time::sleep(FULL).await;
+                    self.snapshots.ask();
+                    let (meta, snapshot) = self.snapshots.current_or_empty();
+                    return Ok(Snapshot { meta, snapshot });
+                }
                 Err(error) => tracing::warn!(%error, "no snapshot could be written; it is tried again"),
             }
             tokio::time::sleep(AGAIN).await;
@@ -272,5 +294,29 @@ pub(crate) async fn blocking<T: Send + 'static>(
     match flushing {
         Flushing::Inline | Flushing::Task => work(),
         Flushing::Thread => tokio::task::spawn_blocking(work).await.map_err(io::Error::other)?,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use litek8s_store::Store;
+
+    use super::*;
+    use crate::log::Position;
+
+    #[test]
+    fn an_entry_counts_as_applied_only_once_the_view_has_it() {
+        let published = Published::new(Store::default().view(), None);
+        let applied = Some(Position { term: 1, index: 7 }.into());
+        // While this lock is held, `publish` cannot put its view in place.
+        let reader = published.view.read().unwrap();
+        std::thread::scope(|scope| {
+            scope.spawn(|| published.publish(Store::default().view(), applied));
+            std::thread::sleep(Duration::from_millis(100));
+            let early = published.applied();
+            drop(reader);
+            assert_eq!(early, None);
+        });
+        assert_eq!(published.applied(), Some(7));
     }
 }

@@ -4,6 +4,9 @@
 //! A request is `version, cluster, receiver, sender, sender's address, kind, body`. An answer starts with a tag: `0` is
 //! followed by the body and `1` by the reason of a failure; `2`, followed by a time, says that the cluster was
 //! recovered without the sender then; `3` says that the sender is not a member.
+//!
+//! The answer to an append ends with a tag that says whether the disk is nearly full. Servers that do not know the tag
+//! neither send nor read it.
 
 use std::io;
 use std::time::{Duration, SystemTime};
@@ -63,6 +66,9 @@ pub(crate) enum Forwarded {
     Applied(u64, Outcome),
     /// It was not appended, because the receiver does not lead or its disk is too far behind.
     NotLeading,
+    /// It was not appended, for this reason, and a retry would not help. A server that does not know this answer takes it
+    /// for `Unknown`.
+    Refused(String),
     /// It was appended and may be lost, or there was no answer: whether it was or will be applied is unknown.
     Unknown(String),
 }
@@ -284,6 +290,10 @@ pub(crate) fn write_forwarded(to: &mut Writer<'_>, forwarded: &Forwarded) -> io:
             to.bytes(&outcome.encode())
         }
         Forwarded::NotLeading => to.tag(1),
+        Forwarded::Refused(why) => {
+            to.tag(3)?;
+            to.bytes(why.as_bytes())
+        }
         Forwarded::Unknown(why) => {
             to.tag(2)?;
             to.bytes(why.as_bytes())
@@ -296,6 +306,7 @@ pub(crate) fn read_forwarded(from: &mut Reader) -> Result<Forwarded, DecodeError
         0 => Forwarded::Applied(from.number()?, Outcome::decode(from.bytes()?)?),
         1 => Forwarded::NotLeading,
         2 => Forwarded::Unknown(from.string()?.to_string()),
+        3 => Forwarded::Refused(from.string()?.to_string()),
         other => return Err(from.error(format!("answer {other}"))),
     })
 }

@@ -5,21 +5,25 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::future::Future;
 use std::io;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::{Duration, SystemTime};
 
 use bytes::Bytes;
 use litek8s_store::DecodeError;
 use litek8s_store::codec::Reader;
+use openraft::async_runtime::watch::WatchReceiver;
 use openraft::errors::{NetworkError, RPCError, ReplicationClosed, StreamingError, Unreachable};
 use openraft::network::RPCOption;
 use openraft::raft::{
     AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, VoteRequest, VoteResponse,
 };
 use openraft::raft::{TransferLeaderRequest, TransferLeaderResponse};
-use openraft::{BasicNode, OptionalSend, RaftNetworkFactory, RaftNetworkV2};
+use openraft::type_config::alias::WatchReceiverOf;
+use openraft::{BasicNode, OptionalSend, RaftMetrics, RaftNetworkFactory, RaftNetworkV2};
 use tokio::sync::watch;
+use tokio::time::Instant;
 
+use crate::followers::{Answer, Followers};
 use crate::identity::Identity;
 use crate::message::{
     self, Envelope, Piece, Recovered, Request, SentAway, Superseded, read_appended, read_vote, read_voted,
@@ -55,6 +59,10 @@ pub(crate) struct Network {
     pub(crate) fenced: Arc<AtomicBool>,
     /// Whether a leader answered that this server is not a member, and no leader has been heard of since.
     pub(crate) sent_away: Arc<AtomicBool>,
+    /// What the others have answered while this server leads.
+    pub(crate) followers: Arc<Mutex<Followers>>,
+    /// openraft's state, once it runs.
+    pub(crate) metrics: Arc<OnceLock<WatchReceiverOf<TypeConfig, RaftMetrics<TypeConfig>>>>,
 }
 
 /// The current address of a server that the membership has, or had, at another one.
@@ -102,6 +110,16 @@ impl Network {
                 self.sent_away.store(true, Ordering::Relaxed);
             }
         })
+    }
+
+    pub(crate) fn followers(&self) -> MutexGuard<'_, Followers> {
+        self.followers.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// The sets of voters: one, or two during a membership change.
+    pub(crate) fn voters(&self) -> Vec<BTreeSet<u64>> {
+        let Some(metrics) = self.metrics.get() else { return Vec::new() };
+        metrics.borrow_watched().membership_config.membership().get_joint_config().clone()
     }
 
     pub(crate) fn is_fenced(&self) -> bool {
@@ -186,7 +204,24 @@ impl RaftNetworkV2<TypeConfig> for Link {
     ) -> Result<AppendEntriesResponse<TypeConfig>, RPCError<TypeConfig>> {
         // A heartbeat has to be answered in time to extend the lease; entries may wait for the receiver's disk.
         let time = if rpc.entries.is_empty() { option.hard_ttl() } else { APPEND_TIME };
-        self.ask(Request::Append(rpc), time, read_appended).await
+        let (previous, last) =
+            (rpc.prev_log_id.map(|id| id.index), rpc.entries.last().map(|entry| entry.log_id.index));
+        let sent = self.network.followers().send(self.to.id, rpc.vote.leader_id().term, Instant::now());
+        let read = |from: &mut Reader| Ok((read_appended(from)?, from.tag().is_ok_and(|tag| tag == 1)));
+        let (response, nearly_full) = self.ask(Request::Append(rpc), time, read).await?;
+        let answer = match &response {
+            AppendEntriesResponse::Success => Answer::Stored(last),
+            AppendEntriesResponse::PartialSuccess(_) => Answer::Stored(None),
+            AppendEntriesResponse::Conflict => Answer::Lacks(previous),
+            AppendEntriesResponse::HigherVote(_) => return Ok(response),
+        };
+        let mut followers = self.network.followers();
+        followers.set_nearly_full(&sent, nearly_full);
+        if followers.counts(&self.to.name, &sent, answer, Instant::now(), || self.network.voters()) {
+            return Ok(response);
+        }
+        let error = io::Error::other("it has lost entries that it acknowledged, and does not count yet");
+        Err(RPCError::Unreachable(Unreachable::new(&error)))
     }
 
     async fn vote(

@@ -5,6 +5,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use std::time::SystemTime;
 
 use litek8s_store::{Command, Entry, View};
 
@@ -12,7 +13,7 @@ use crate::config::{Config, MonotonicClock};
 use crate::disk::Disk;
 use crate::error::OpenError;
 use crate::identity::Identity;
-use crate::log::{Log, Position};
+use crate::log::{Log, Position, check_present};
 use crate::peer::Peer;
 use crate::replica::opening::{check_continuity, failed, is_used, log_options, open_disk};
 use crate::restore::Summary;
@@ -57,6 +58,7 @@ impl Remains {
         let identity = identity
             .filter(|found| !found.witness)
             .ok_or_else(|| failed("this directory holds no server"))?;
+        check_present(disk.as_ref())?;
         let (_, found) = Snapshots::open(disk.clone(), config.history)?;
         let state = found.unwrap_or_else(|| State::empty(config.history, false));
         let mut state = state.kept_by(false, config.history)?;
@@ -101,11 +103,11 @@ impl Remains {
     }
 
     /// Makes this server the only member of a new cluster and keeps its data. The commands that `amend` returns are
-    /// applied first.
+    /// applied first. Revisions continue far ahead, and all earlier ones have expired.
     ///
     /// If this is interrupted, the server cannot become leader until it is repeated.
     ///
-    /// # Errors If the disk fails, or this server was never a member.
+    /// # Errors
     /// When the disk fails, or this server was never a member.
     pub fn go_on_alone(mut self, amend: impl FnOnce(&View) -> Vec<Command>) -> Result<Summary, OpenError> {
         let Some(own) = self.own() else {
@@ -115,6 +117,7 @@ impl Remains {
             let entry = Entry { session: 0, sequence: 0, acknowledged: 0, bound_term: None, command };
             self.state.store.apply(self.end.term, entry);
         }
+        self.state.skip_revisions(SystemTime::now());
         let members = BTreeMap::from([(own.id, own.node())]);
         let members = Membership::new(vec![BTreeSet::from([own.id])], members).map_err(failed)?;
         // The new membership counts as an entry after the last one, so the log before it is no longer needed.

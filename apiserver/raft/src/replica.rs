@@ -9,6 +9,7 @@ mod proposing;
 mod reading;
 mod receiving;
 mod rewriting;
+mod space;
 mod stalls;
 mod succession;
 mod witness;
@@ -29,23 +30,25 @@ use tokio::time::{Instant, timeout_at};
 
 use crate::config::{Clock, Config, Flushing};
 use crate::disk::Disk;
-use crate::error::{OpenError, ProposeError};
+use crate::error::{DISK_FULL, OpenError, ProposeError};
+use crate::followers::Followers;
 use crate::identity::{FIRST, Identity};
 use crate::log::{Log, last_written};
 use crate::machine::{Machine, Published, blocking};
 use crate::message::{SentAway, Superseded};
 use crate::network::Network;
-use crate::peer::{Peer, Start};
+use crate::peer::Peer;
 use crate::proposer::Proposer;
 use crate::runtime::{Seeded, kept, spawn};
 use crate::signal::Listener;
-use crate::snapshot::{Arriving, Snapshots, State};
+use crate::snapshot::{Arriving, Snapshots};
 use crate::status::{Leadership, Quorum, ReplicaStatus};
 use crate::storage::LogStorage;
 use crate::types::TypeConfig;
 use heartbeats::beat;
-use opening::{check_continuity, failed, log_options, open_disk, raft_config, seed};
+use opening::{failed, open_disk, open_files, raft_config, seed};
 use reading::Rounds;
+use space::{Admission, keep_space};
 use stalls::watch_disk;
 use succession::give_way;
 use witness::stand_in;
@@ -58,6 +61,9 @@ const STALL: Duration = Duration::from_secs(2);
 
 /// After this many leases without contact a server counts as out of touch.
 const SILENCE: u32 = 4;
+
+/// The failure of a replica whose Raft task has ended without an error of its own.
+const ENDED: &str = "the Raft task has ended";
 
 /// The leader, as far as this server knows.
 enum Lead {
@@ -94,6 +100,7 @@ struct Inner {
     /// When a leader was last heard from, in milliseconds of the clock; 0 if none was.
     heard: AtomicU64,
     rounds: Rounds,
+    admission: Admission,
     observer: Mutex<Option<JoinHandle<()>>>,
     witness: bool,
     /// The former clusters that this one replaced by a recovery, with the time of each.
@@ -113,24 +120,8 @@ impl Replica {
 
     async fn recover(config: Config) -> Result<Self, OpenError> {
         let disk = open_disk(&config)?;
-        let (node, cluster) = match config.start {
-            Start::New => (FIRST, (config.random)()),
-            Start::Join { cluster, node } => (node, cluster),
-        };
-        let new = Identity { node, cluster, witness: config.witness, superseded: false };
-        let identity = Identity::load_or_create(disk.as_ref(), new)?;
-        if identity.superseded {
-            return Err(OpenError::Superseded { directory: config.data_dir.display().to_string() });
-        }
-        let (snapshots, found) = Snapshots::open(disk.clone(), config.history)?;
-        let state = found.unwrap_or_else(|| State::empty(config.history, config.witness));
-        if identity.witness != config.witness || state.witness != config.witness {
-            let (here, asked) = if config.witness { ("server", "witness") } else { ("witness", "server") };
-            return Err(failed(format!("this directory is a {here}'s, and no {asked} can use it")));
-        }
         let written = last_written(disk.as_ref());
-        let log = Log::open(disk.clone(), config.clock.clone(), &log_options(&config))?;
-        check_continuity(&log, &state)?;
+        let (identity, snapshots, state, log) = open_files(&config, &disk)?;
         let storage = LogStorage::new(log.clone(), identity.node);
         let machine = Machine::new(state, snapshots, config.history, config.flushing, config.snapshot_bytes);
         let published = machine.published();
@@ -146,10 +137,13 @@ impl Replica {
             superseded: Arc::default(),
             fenced: Arc::default(),
             sent_away: Arc::default(),
+            followers: Arc::new(Mutex::new(Followers::new(identity.node))),
+            metrics: Arc::default(),
         };
         let raft = Raft::new(identity.node, Arc::new(raft_config), network.clone(), storage.clone(), machine);
         // All random numbers that openraft draws come from this seed, in all of its tasks.
         let raft = Seeded::scope(seed(&config), raft).await.map_err(failed)?;
+        network.metrics.get_or_init(|| raft.metrics());
         let (sender, leadership) = watch::channel(Leadership::default());
         let observer = spawn(observe(raft.metrics(), sender));
         let replica = Self {
@@ -173,6 +167,7 @@ impl Replica {
                 arriving: Arriving::default(),
                 heard: AtomicU64::new(0),
                 rounds: Rounds::default(),
+                admission: Admission::default(),
                 observer: Mutex::new(Some(observer)),
                 witness: config.witness,
                 succeeded: Mutex::default(),
@@ -185,6 +180,7 @@ impl Replica {
             (beat(inner.clone(), replica.leadership(), config.timers.heartbeat), config.witness);
         let leadership = replica.leadership();
         let giving_way = give_way(inner.clone(), written);
+        let keeping = keep_space(inner.clone(), replica.leadership(), config.segment_size);
         let watcher = spawn(async move {
             let watching = async {
                 match witness {
@@ -192,7 +188,7 @@ impl Replica {
                     false => watch_disk(inner, leadership, lease * 2).await,
                 }
             };
-            let working = async { tokio::join!(biased; beating, watching) };
+            let working = async { tokio::join!(biased; beating, watching, keeping) };
             tokio::select! {
                 biased;
                 _ = working => {}
@@ -258,6 +254,8 @@ impl Replica {
         let superseded = self.inner.network.is_fenced();
         let outdated = superseded.then(|| Superseded.to_string());
         let broken = metrics.running_state.as_ref().err().map(ToString::to_string);
+        // A task that panicked reports nothing; the task that observes it ends.
+        let ended = self.inner.leadership.has_changed().is_err().then(|| ENDED.to_owned());
         let now = self.inner.clock.now();
         let quorum = metrics.heartbeat.as_ref().map(|beats| {
             let fresh = |id: &u64| {
@@ -291,10 +289,20 @@ impl Replica {
             sync_p99: syncs.percentile(99),
             full: self.inner.log.is_full(),
             stalled: self.inner.log.busy().filter(|busy| *busy >= STALL),
-            failure: self.inner.log.failure().map(str::to_owned).or(outdated).or(broken),
+            failure: self.inner.log.failure().map(str::to_owned).or(outdated).or(broken).or(ended),
             superseded,
             sent_away: self.inner.network.sent_away.load(Ordering::Relaxed),
         }
+    }
+
+    /// Waits until this replica can never write again, and returns why. Only a new process can continue.
+    ///
+    /// A transient error, such as a full disk, does not end a replica. [`Replica::stop`] does.
+    pub async fn failed(&self) -> String {
+        // Every failure shuts openraft down, one of the log with the next write at the latest.
+        let mut leadership = self.leadership();
+        while leadership.changed().await.is_ok() {}
+        self.status().failure.unwrap_or_else(|| ENDED.to_owned())
     }
 
     pub(crate) fn metrics(&self) -> WatchReceiverOf<TypeConfig, RaftMetrics<TypeConfig>> {
@@ -406,8 +414,12 @@ impl Replica {
 
     fn reason(&self) -> String {
         let status = self.status();
-        if status.full && status.quorum.is_none_or(Quorum::holds) {
-            return "the disk is full".to_owned();
+        // A server that waits for its disk hears of no quorum, although the others may have one.
+        if status.full {
+            return DISK_FULL.to_owned();
+        }
+        if let Some(error) = self.inner.log.blocked() {
+            return format!("this server waits until it can write its log: {error}");
         }
         let lost = status.quorum.filter(|quorum| !quorum.holds());
         let lost = lost.map(|quorum| format!("no quorum: {} of {} answer", quorum.answering, quorum.voters));

@@ -5,17 +5,16 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io::Read;
 use std::path::Path;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
 use litek8s_store::{Command, Entry, Limits, Revision, View};
 use openraft::async_runtime::watch::WatchReceiver;
-use tokio::sync::oneshot;
-use tokio::time::{Instant, timeout_at};
+use tokio::time::timeout;
 
 use crate::config::{Config, MonotonicClock};
 use crate::error::OpenError;
 use crate::identity::{FIRST, Identity};
-use crate::log::{Ballot, Log, Position};
+use crate::log::{Ballot, Log, Position, durably};
 use crate::peer::Peer;
 use crate::replica::Replica;
 use crate::replica::opening::{failed, log_options, open_disk};
@@ -51,21 +50,21 @@ impl Replica {
     /// A description of why no snapshot could be written.
     pub async fn export(&self) -> Result<Box<dyn Read + Send>, String> {
         self.read_barrier().await.map_err(|error| error.to_string())?;
-        let wanted = self.status().applied;
-        let deadline = Instant::now() + WRITING;
-        let mut metrics = self.metrics();
-        let written = async {
-            while self.status().snapshot < wanted {
-                // The request is repeated because openraft ignores it while an older snapshot is being written.
-                self.snapshot().await.map_err(|error| error.to_string())?;
-                if metrics.changed().await.is_err() {
-                    return Err("the replica has ended".to_owned());
-                }
-            }
-            Ok(())
-        };
-        timeout_at(deadline, written).await.map_err(|_| "no snapshot in time".to_owned())??;
+        timeout(WRITING, self.write_snapshot()).await.map_err(|_| "no snapshot in time".to_owned())??;
         self.snapshots().open_current().map_err(|error| format!("the snapshot cannot be read: {error}"))
+    }
+
+    /// Waits until there is a snapshot of everything that this server has applied now.
+    pub(crate) async fn write_snapshot(&self) -> Result<(), String> {
+        let (wanted, mut metrics) = (self.status().applied, self.metrics());
+        while self.status().snapshot < wanted {
+            // The request is repeated because openraft ignores it while an older snapshot is being written.
+            self.snapshot().await.map_err(|error| error.to_string())?;
+            if metrics.changed().await.is_err() {
+                return Err("the replica has ended".to_owned());
+            }
+        }
+        Ok(())
     }
 }
 
@@ -79,7 +78,7 @@ pub fn verify(open: impl Fn() -> Opened) -> Result<Summary, SnapshotError> {
 
 /// Starts a new cluster of one server in an empty directory from a snapshot. The new cluster has an id of its own, so
 /// that members of the snapshot's cluster cannot take part in it. The commands that `amend` returns are applied to the
-/// state first.
+/// state first. Revisions continue far ahead, and all earlier ones have expired.
 ///
 /// # Errors
 /// When the snapshot is damaged, or the directory is in use or not empty.
@@ -115,6 +114,7 @@ pub async fn restore_with(
             let entry = Entry { session: 0, sequence: 0, acknowledged: 0, bound_term: None, command };
             state.store.apply(applied.term, entry);
         }
+        state.skip_revisions(SystemTime::now());
         (peer.id, peer.witness) = (FIRST, false);
         let nodes = BTreeMap::from([(FIRST, peer.node())]);
         let members = Membership::new(vec![BTreeSet::from([FIRST])], nodes).map_err(failed)?;
@@ -122,10 +122,9 @@ pub async fn restore_with(
         state.membership = StoredMembership::new(state.applied, members);
         // The vote is for the term of the snapshot, so that the next election starts a later one.
         let log = Log::open(disk.clone(), Arc::new(MonotonicClock::default()), &log_options(&config))?;
-        let (sender, saved) = oneshot::channel();
         let ballot = Ballot { term: applied.term, node: FIRST, elected: false };
-        log.save_vote(ballot, Box::new(move |result| drop(sender.send(result))));
-        saved.await.map_err(failed)?.map_err(failed)?;
+        log.stop_waiting();
+        durably(|done| log.save_vote(ballot, done)).await.map_err(failed)?;
         log.stop();
         write(&state, &config, &disk)
     };
@@ -141,9 +140,7 @@ fn write(state: &State, config: &Config, disk: &Arc<dyn crate::disk::Disk>) -> R
         return Err(failed("there is a snapshot in the directory already"));
     }
     snapshots.save(state).map_err(failed)?;
-    Identity::load_or_create(
-        disk.as_ref(),
-        Identity { node: FIRST, cluster: (config.random)(), witness: false, superseded: false },
-    )?;
+    Identity { node: FIRST, cluster: (config.random)(), witness: false, superseded: false }
+        .save(disk.as_ref())?;
     Ok(Summary::of(&state.store.view()))
 }

@@ -6,6 +6,7 @@ mod format;
 use std::io;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::SystemTime;
 
 use litek8s_store::{Limits, Outcome, Store};
 use openraft::EntryPayload;
@@ -20,6 +21,8 @@ pub use format::{Opened, check};
 pub(crate) use format::{decode, notes};
 
 const UNFINISHED: &str = "snapshot.tmp";
+/// How far a restore or a recovery advances the revision at least: eleven days of a thousand writes a second.
+const SKIPPED_REVISIONS: u64 = 1_000_000_000;
 
 /// Why a snapshot cannot be used.
 #[derive(Debug, thiserror::Error)]
@@ -102,6 +105,17 @@ impl State {
                 None
             }
         }
+    }
+
+    /// Continues with revisions that no client of the cluster that this state comes from can have seen, and expires all
+    /// earlier ones. A client that resumes a watch or a list then gets 410, and lists again.
+    ///
+    /// The new revision is the time in microseconds, which is ahead of an earlier restore of the same snapshot too. With
+    /// a clock that is not set, it is still a billion ahead of the state.
+    pub(crate) fn skip_revisions(&mut self, now: SystemTime) {
+        let micros = now.duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default().as_micros();
+        let least = self.store.revision().saturating_add(SKIPPED_REVISIONS);
+        self.store.skip_to(u64::try_from(micros).unwrap_or_default().max(least));
     }
 
     pub(crate) fn meta(&self) -> SnapshotMeta {
@@ -226,8 +240,9 @@ impl Snapshots {
         };
         let file = snapshots.file(file_name(newest));
         let state = file.read(limits)?;
-        let kept = snapshots.set_current((state.meta(), file));
-        kept.map_err(|source| SnapshotError::Io { file: file_name(newest), source })?;
+        let size = file.open().and_then(|opened| opened.size());
+        let size = size.map_err(|source| SnapshotError::Io { file: file_name(newest), source })?;
+        snapshots.set_current((state.meta(), file), size);
         snapshots.remove_others();
         Ok((snapshots, Some(state)))
     }
@@ -247,14 +262,23 @@ impl Snapshots {
         self.asked.swap(false, Ordering::Relaxed)
     }
 
-    fn set_current(&self, current: (SnapshotMeta, SnapshotFile)) -> io::Result<()> {
-        self.size.store(current.1.open()?.size()?, Ordering::Relaxed);
+    fn set_current(&self, current: (SnapshotMeta, SnapshotFile), size: u64) {
+        self.size.store(size, Ordering::Relaxed);
         *self.lock() = Some(current);
-        Ok(())
     }
 
     pub(crate) fn current(&self) -> Option<(SnapshotMeta, SnapshotFile)> {
         self.lock().clone()
+    }
+
+    /// The current snapshot, or the description of one that covers no entry.
+    pub(crate) fn current_or_empty(&self) -> (SnapshotMeta, SnapshotFile) {
+        self.current().unwrap_or_else(|| (SnapshotMeta::default(), self.file(file_name(None))))
+    }
+
+    /// Whether a snapshot is being written.
+    pub(crate) fn is_writing(&self) -> bool {
+        self.writing.try_lock().is_err()
     }
 
     /// Opens the current snapshot. Its bytes stay readable when a newer one replaces it.
@@ -284,11 +308,12 @@ impl Snapshots {
     pub(crate) fn install(&self, state: &State, file: Option<&SnapshotFile>) -> io::Result<()> {
         let arrived =
             |file: &&SnapshotFile| file.name.ends_with(TEMPORARY) && Arc::ptr_eq(&file.disk, &self.disk);
-        match file.filter(arrived) {
-            Some(file) => self.make_current(state, || Ok(&file.name)),
-            None => self.save(state),
+        match file.filter(arrived).map(|file| self.make_current(state, || Ok(&file.name))) {
+            Some(Ok(_)) => Ok(()),
+            Some(Err(error)) if error.kind() != io::ErrorKind::NotFound => Err(error),
+            // An earlier attempt may have renamed the file.
+            Some(Err(_)) | None => self.save(state).map(drop),
         }
-        .map(drop)
     }
 
     /// Waits for a snapshot that is being written, and allows no others: another process may own the directory
@@ -313,10 +338,11 @@ impl Snapshots {
             return Ok(present);
         }
         let (unnamed, name) = (unnamed()?, file_name(state.applied.map(Into::into)));
+        let size = self.disk.open(unnamed)?.size()?;
         self.disk.rename(unnamed, &name)?;
         self.disk.sync_directory()?;
         let saved = (state.meta(), self.file(name));
-        self.set_current(saved.clone())?;
+        self.set_current(saved.clone(), size);
         self.remove_others();
         Ok(saved)
     }

@@ -73,3 +73,15 @@ pub struct ReplicaStatus {
     /// Why this server can no longer write. Only a restart helps.
     pub failure: Option<String>,
 }
+
+/// The state of a replica's disk.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct DiskStatus {
+    /// By how many bytes the objects may still grow before this disk is nearly full; `None` if its size is unknown.
+    pub headroom: Option<u64>,
+    /// Whether this disk is nearly full. The cluster refuses to grow when no majority has space.
+    pub nearly_full: bool,
+    /// The transient error whose end the log waits for, such as a full disk or a lack of file descriptors.
+    pub blocked: Option<String>,
+}

@@ -13,9 +13,8 @@ use openraft::entry::RaftEntry as _;
 use openraft::storage::{IOFlushed, LogState, RaftLogReader, RaftLogStorage};
 use openraft::vote::{RaftLeaderId, RaftVote as _};
 use openraft::{EntryPayload, OptionalSend};
-use tokio::sync::oneshot;
 
-use crate::log::{Ballot, Done, Kind, Log, Record};
+use crate::log::{Ballot, Kind, Log, Record, durably};
 use crate::membership;
 use crate::types::{LeaderId, LogId, Membership, Proposal, RaftEntry, RaftVote, TypeConfig};
 
@@ -94,22 +93,12 @@ fn to_range(range: &impl RangeBounds<u64>) -> std::ops::Range<u64> {
     start..end
 }
 
-/// Starts an operation on the log and waits until its result is durable.
-async fn durably(start: impl FnOnce(Done)) -> io::Result<()> {
-    let (sender, receiver) = oneshot::channel();
-    start(Box::new(move |result| {
-        // The receiver is only gone when openraft has stopped.
-        let _ = sender.send(result);
-    }));
-    receiver.await.map_err(io::Error::other)?
-}
-
 impl RaftLogReader<TypeConfig> for LogStorage {
     async fn try_get_log_entries<RB: RangeBounds<u64> + Clone + Debug + OptionalSend>(
         &mut self,
         range: RB,
     ) -> io::Result<Vec<RaftEntry>> {
-        let records = self.log.read(to_range(&range))?;
+        let records = self.log.read_retrying(to_range(&range)).await?;
         records.into_iter().map(to_entry).collect()
     }
 
@@ -120,7 +109,7 @@ impl RaftLogReader<TypeConfig> for LogStorage {
         while next < end {
             // The first entry is read alone, because it may be large.
             let until = if entries.is_empty() { next + 1 } else { end.min(next + SENT) };
-            let records = self.log.read(next..until)?;
+            let records = self.log.read_retrying(next..until).await?;
             if records.is_empty() {
                 break;
             }
@@ -147,9 +136,12 @@ impl RaftLogReader<TypeConfig> for LogStorage {
         let log = self.log.clone();
         let chunks = stream::unfold(range.start, move |start| {
             let end = range.end.min(start.saturating_add(CHUNK));
-            let records = (start < end).then(|| log.read(start..end));
+            let log = log.clone();
             async move {
-                let entries: Vec<_> = match records? {
+                if start >= end {
+                    return None;
+                }
+                let entries: Vec<_> = match log.read_retrying(start..end).await {
                     Ok(records) => records.into_iter().map(to_entry).collect(),
                     Err(error) => vec![Err(error)],
                 };

@@ -1,12 +1,14 @@
 //! An in-memory [`Disk`] for tests and simulations. It can simulate a crash, which loses what was not synced, and
-//! failing or slow operations.
+//! failing or slow operations, a full disk and a lack of file descriptors.
 
 use std::collections::BTreeMap;
 use std::io;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use super::{Disk, DiskFile};
+use rustix::io::Errno;
+
+use super::{Disk, DiskFile, Space};
 
 /// The unit that a crash writes whole or not at all, in bytes.
 const SECTOR: usize = 512;
@@ -43,6 +45,24 @@ struct State {
     /// The prefixes of names whose next creation or removal fails.
     refused: Vec<String>,
     delay: Duration,
+    /// The size of the file system, if it has a limit, and how much of it other programs use.
+    capacity: Option<u64>,
+    foreign: u64,
+    /// Whether the process has no file descriptor left.
+    exhausted: bool,
+}
+
+impl State {
+    fn space(&self) -> Option<Space> {
+        let total = self.capacity?;
+        let files = self.names.values().filter_map(|number| self.inodes.get(number));
+        let used: u64 = files.map(|inode| inode.live.len() as u64).sum();
+        Some(Space { available: total.saturating_sub(used + self.foreign), total })
+    }
+
+    fn descriptor(&self) -> io::Result<()> {
+        if self.exhausted { Err(Errno::MFILE.into()) } else { Ok(()) }
+    }
 }
 
 #[derive(Clone, Default)]
@@ -79,6 +99,12 @@ impl MemoryDisk {
         self.state().fail_at = Some(operation);
     }
 
+    /// Whether the operation given to [`MemoryDisk::fail_at`] was reached.
+    pub fn has_failed(&self) -> bool {
+        let state = self.state();
+        state.fail_at.is_some_and(|at| state.operations >= at)
+    }
+
     /// Makes the next creation or removal of a file whose name has this prefix fail, once.
     pub fn refuse(&self, prefix: &str) {
         self.state().refused.push(prefix.to_owned());
@@ -87,6 +113,27 @@ impl MemoryDisk {
     /// Makes every sync of the log take `delay` in the runtime's time.
     pub fn slow_down(&self, delay: Duration) {
         self.state().delay = delay;
+    }
+
+    /// Limits the size of the file system to `total` bytes.
+    pub fn limit(&self, total: u64) {
+        self.state().capacity = Some(total);
+    }
+
+    /// Lets other programs use all of a limited file system but `left` bytes.
+    pub fn fill(&self, left: u64) {
+        let mut state = self.state();
+        state.foreign += state.space().map_or(0, |space| space.available.saturating_sub(left));
+    }
+
+    /// Undoes [`MemoryDisk::fill`].
+    pub fn free(&self) {
+        self.state().foreign = 0;
+    }
+
+    /// Makes everything that needs a file descriptor fail with `EMFILE`, or work again.
+    pub fn exhaust_descriptors(&self, exhausted: bool) {
+        self.state().exhausted = exhausted;
     }
 
     /// The directory as it would be after a crash now. This one is not changed.
@@ -106,6 +153,8 @@ impl MemoryDisk {
                 durable_names: names.clone(),
                 names,
                 next_inode: state.next_inode,
+                capacity: state.capacity,
+                foreign: state.foreign,
                 ..State::default()
             })),
         }
@@ -222,17 +271,24 @@ impl Disk for MemoryDisk {
         self.state().delay
     }
 
+    fn space(&self) -> Option<Space> {
+        self.state().space()
+    }
+
     fn list(&self) -> io::Result<Vec<String>> {
+        self.state().descriptor()?;
         Ok(self.state().names.keys().cloned().collect())
     }
 
     fn open(&self, name: &str) -> io::Result<Box<dyn DiskFile>> {
+        self.state().descriptor()?;
         let inode = *self.state().names.get(name).ok_or_else(|| missing(name))?;
         Ok(Box::new(MemoryFile { disk: self.clone(), inode }))
     }
 
     fn create(&self, name: &str) -> io::Result<Box<dyn DiskFile>> {
         let mut state = self.operation_on(name)?;
+        state.descriptor()?;
         state.next_inode += 1;
         let inode = state.next_inode;
         state.inodes.insert(inode, Inode::default());
@@ -300,6 +356,11 @@ impl DiskFile for MemoryFile {
     fn write_at(&mut self, offset: u64, bytes: &[u8]) -> io::Result<()> {
         let offset = usize::try_from(offset).map_err(io::Error::other)?;
         let mut state = self.disk.operation()?;
+        let size = state.inodes.get(&self.inode).map_or(0, |inode| inode.live.len());
+        let growth = (offset + bytes.len()).saturating_sub(size) as u64;
+        if growth > 0 && state.space().is_some_and(|space| space.available < growth) {
+            return Err(Errno::NOSPC.into());
+        }
         if let Some(inode) = state.inodes.get_mut(&self.inode) {
             write(&mut inode.live, offset, bytes);
             inode.pending.push((offset, bytes.to_vec()));

@@ -7,7 +7,10 @@ use std::path::{Path, PathBuf};
 use std::sync::{Mutex, PoisonError};
 use std::time::SystemTime;
 
-use super::{Disk, DiskFile};
+use rustix::fs::{FallocateFlags, fallocate, fstatvfs};
+use rustix::io::Errno;
+
+use super::{Disk, DiskFile, Space};
 
 const LOCK: &str = "lock";
 
@@ -85,6 +88,13 @@ impl Disk for RealDisk {
         std::fs::metadata(self.path.join(name)).and_then(|found| found.modified()).ok()
     }
 
+    fn space(&self) -> Option<Space> {
+        // File systems without a limit, such as ramfs, report no blocks.
+        let found = fstatvfs(&self.directory).ok().filter(|found| found.f_blocks > 0)?;
+        let bytes = |blocks: u64| blocks.saturating_mul(found.f_frsize);
+        Some(Space { available: bytes(found.f_bavail), total: bytes(found.f_blocks) })
+    }
+
     fn release(&self) {
         // Closing the file releases the lock.
         drop(self.lock.lock().unwrap_or_else(PoisonError::into_inner).take());
@@ -108,5 +118,12 @@ impl DiskFile for RealFile {
 
     fn size(&self) -> io::Result<u64> {
         Ok(self.0.metadata()?.len())
+    }
+
+    fn allocate(&mut self, size: usize) -> io::Result<()> {
+        match fallocate(&self.0, FallocateFlags::empty(), 0, size as u64) {
+            Err(Errno::OPNOTSUPP) => self.write_at(0, &vec![0; size]),
+            allocated => Ok(allocated?),
+        }
     }
 }

@@ -9,8 +9,8 @@ use std::thread::JoinHandle;
 
 use tokio::sync::mpsc;
 
-use super::writer::{Operation, Writer};
-use crate::disk::Disk;
+use super::writer::{Done, Operation, Progress, Request, Writer};
+use crate::disk::{Disk, RETRY};
 use crate::runtime::spawn;
 
 /// The highest number of operations in one batch.
@@ -18,8 +18,8 @@ const BATCH: usize = 4096;
 
 pub(crate) enum Flusher {
     Inline(Box<Mutex<Writer>>),
-    Task(Mutex<Option<mpsc::UnboundedSender<Operation>>>),
-    Thread { sender: Mutex<Option<Sender<Operation>>>, thread: Mutex<Option<JoinHandle<()>>> },
+    Task(Mutex<Option<mpsc::UnboundedSender<Request>>>),
+    Thread { sender: Mutex<Option<Sender<Request>>>, thread: Mutex<Option<JoinHandle<()>>> },
 }
 
 impl Flusher {
@@ -41,10 +41,12 @@ impl Flusher {
         Ok(Self::Thread { sender: Mutex::new(Some(sender)), thread: Mutex::new(Some(thread)) })
     }
 
-    pub(crate) fn submit(&self, operation: Operation) {
+    pub(crate) fn submit(&self, operation: Operation, done: Done) {
+        let operation = (operation, done);
         let refused = match self {
             Self::Inline(writer) => {
                 let mut writer = writer.lock().unwrap_or_else(PoisonError::into_inner);
+                // What is blocked continues with the next operation.
                 writer.process(vec![operation]);
                 None
             }
@@ -63,13 +65,7 @@ impl Flusher {
                 }
             }
         };
-        if let Some(
-            Operation::Append(_, done)
-            | Operation::Mark(_, done)
-            | Operation::Purge(_, done)
-            | Operation::Vote(_, done),
-        ) = refused
-        {
+        if let Some((_, done)) = refused {
             done(Err(io::Error::other("the log is closed")));
         }
     }
@@ -77,7 +73,7 @@ impl Flusher {
     /// Completes the submitted operations and ends the thread or task.
     pub(crate) fn stop(&self) {
         match self {
-            Self::Inline(_) => {}
+            Self::Inline(writer) => writer.lock().unwrap_or_else(PoisonError::into_inner).close(),
             Self::Task(sender) => drop(sender.lock().unwrap_or_else(PoisonError::into_inner).take()),
             Self::Thread { sender, thread } => {
                 drop(sender.lock().unwrap_or_else(PoisonError::into_inner).take());
@@ -92,17 +88,20 @@ impl Flusher {
     }
 }
 
-fn run(mut writer: Writer, receiver: &Receiver<Operation>) {
+fn run(mut writer: Writer, receiver: &Receiver<Request>) {
     while let Ok(first) = receiver.recv() {
         let mut operations = vec![first];
         operations.extend(receiver.try_iter().take(BATCH - 1));
-        writer.process(operations);
+        while writer.process(std::mem::take(&mut operations)) == Progress::Blocked {
+            std::thread::sleep(RETRY);
+        }
     }
+    writer.close();
 }
 
 async fn run_in_turn(
     mut writer: Writer,
-    mut receiver: mpsc::UnboundedReceiver<Operation>,
+    mut receiver: mpsc::UnboundedReceiver<Request>,
     disk: Arc<dyn Disk>,
 ) {
     while let Some(first) = receiver.recv().await {
@@ -110,6 +109,9 @@ async fn run_in_turn(
         tokio::time::sleep(disk.delay()).await;
         let mut operations = vec![first];
         operations.extend(std::iter::from_fn(|| receiver.try_recv().ok()).take(BATCH - 1));
-        writer.process(operations);
+        while writer.process(std::mem::take(&mut operations)) == Progress::Blocked {
+            tokio::time::sleep(RETRY).await;
+        }
     }
+    writer.close();
 }

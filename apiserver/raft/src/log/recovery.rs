@@ -4,11 +4,12 @@
 use std::collections::VecDeque;
 use std::sync::Arc;
 
+use super::end::End;
 use super::index::{Index, Place};
 use super::record::{Kind, Position, Record};
 use super::segment::{self, Placed};
-use super::writer::{self, Active, Full};
-use super::{LogError, Shared};
+use super::writer::{Active, Full};
+use super::{LogError, Shared, spare};
 use crate::disk::{Disk, TEMPORARY};
 
 /// The size of the first segment in bytes. It is small, so that a new server starts quickly.
@@ -19,6 +20,8 @@ pub(crate) struct Recovered {
     pub(crate) index: Index,
     pub(crate) full: VecDeque<Full>,
     pub(crate) active: Active,
+    /// Where the end marker is.
+    pub(super) end: Option<End>,
 }
 
 /// Reads all segments, cuts off a torn write at the end, and creates the first segment of a new log.
@@ -28,9 +31,14 @@ pub(crate) fn recover(
     segment_size: usize,
 ) -> Result<Recovered, LogError> {
     let disk = shared.disk.as_ref();
-    let (stale, sequences) = segments(disk)?;
+    let names = disk.list().map_err(|source| LogError::Io { file: ".".to_owned(), source })?;
+    let end = names.iter().filter_map(|name| End::of(name)).max();
+    let (stale, sequences) = segments(&names, end);
+    if let Some(end) = end.filter(|_| sequences.is_empty()) {
+        end.check(None)?;
+    }
     let mut recovery =
-        Recovery { index: Index::new(cache), purged: None, full: VecDeque::new(), active: None };
+        Recovery { index: Index::new(cache), purged: None, full: VecDeque::new(), active: None, end };
     for (number, sequence) in sequences.iter().enumerate() {
         recovery.read(disk, *sequence, number + 1 == sequences.len())?;
     }
@@ -56,24 +64,25 @@ pub(crate) fn recover(
     }
     let active = match recovery.active {
         Some(active) => active,
-        None => writer::first(shared, 1, segment_size.min(FIRST))
+        None => spare::first(disk, segment_size.min(FIRST))
             .map_err(|source| LogError::Io { file: segment::name(1), source })?,
     };
-    Ok(Recovered { index: recovery.index, full: recovery.full, active })
+    Ok(Recovered { index: recovery.index, full: recovery.full, active, end })
 }
 
 /// The stale files to remove, and the sequence numbers of the newest consecutive segments.
 ///
 /// A purge removes the oldest segments first, but after a crash any of the removed files may reappear.
-fn segments(disk: &dyn Disk) -> Result<(Vec<String>, Vec<u64>), LogError> {
-    let names = disk.list().map_err(|source| LogError::Io { file: ".".to_owned(), source })?;
-    let mut stale: Vec<_> = names.iter().filter(|name| name.ends_with(TEMPORARY)).cloned().collect();
+fn segments(names: &[String], end: Option<End>) -> (Vec<String>, Vec<u64>) {
+    let is_stale =
+        |name: &&String| name.ends_with(TEMPORARY) || End::of(name).is_some_and(|at| Some(at) < end);
+    let mut stale: Vec<_> = names.iter().filter(is_stale).cloned().collect();
     let mut sequences: Vec<_> = names.iter().filter_map(|name| segment::sequence(name)).collect();
     sequences.sort_unstable();
     let gap = sequences.windows(2).rposition(|pair| pair[0] + 1 != pair[1]);
     let kept = sequences.split_off(gap.map_or(0, |gap| gap + 1));
     stale.extend(sequences.into_iter().map(segment::name));
-    Ok((stale, kept))
+    (stale, kept)
 }
 
 struct Recovery {
@@ -84,6 +93,7 @@ struct Recovery {
     purged: Option<Position>,
     full: VecDeque<Full>,
     active: Option<Active>,
+    end: Option<End>,
 }
 
 impl Recovery {
@@ -92,6 +102,9 @@ impl Recovery {
         let failed = |source| LogError::Io { file: name.clone(), source };
         let bytes = bytes::Bytes::from(disk.read(&name).map_err(failed)?);
         let scan = segment::scan(&bytes, sequence)?;
+        if let Some(end) = self.end.filter(|_| newest) {
+            end.check(Some(End { sequence, offset: scan.end }))?;
+        }
         let mut last = None;
         for placed in &scan.records {
             self.replay(sequence, placed, &bytes)?;
@@ -120,7 +133,7 @@ impl Recovery {
         if newest {
             self.active = Some(Active { file, sequence, size: bytes.len(), end: scan.end, last });
         } else {
-            self.full.push_back(Full { sequence, last });
+            self.full.push_back(Full { sequence, size: bytes.len(), last });
         }
         Ok(())
     }

@@ -9,7 +9,7 @@ use std::io;
 use super::{LogError, segment};
 use crate::disk::{Disk, DiskFile};
 
-const FILE: &str = "vote";
+pub(super) const FILE: &str = "vote";
 const MAGIC: &[u8; 8] = b"lk8svote";
 const VERSION: u32 = 2;
 const LENGTH: usize = 44;

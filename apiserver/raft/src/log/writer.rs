@@ -1,49 +1,50 @@
 //! Writes records into segments and makes each batch durable with one sync. Only the writer modifies segments.
 //!
-//! The first I/O error stops the writer for good: after a failed sync it is unknown what is on the disk. A full disk is
-//! not such an error. The operation that needs space waits and is repeated as a whole, and all later operations wait
-//! behind it. On a copy-on-write file system (Btrfs, ZFS) every write can need new space.
+//! The first I/O error stops the writer for good: after a failed sync it is unknown what is on the disk. A transient
+//! error, such as a full disk, does not. The step that failed is repeated as a whole, from its write on, and all later
+//! operations wait behind it. On a copy-on-write file system (Btrfs, ZFS) every write can need new space.
 
 use std::collections::VecDeque;
 use std::io;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::time::Duration;
 
+use super::end::{End, Marker};
 use super::index::Place;
 use super::record::{self, Kind, Position, Record};
+use super::spare::{INSTALMENT, Spare};
 use super::vote::{Ballot, Votes};
 use super::{Shared, segment};
-use crate::disk::DiskFile;
+use crate::disk::{DiskFile, is_full, is_transient};
 
 /// Called once, when an operation is durable or has failed.
 pub(crate) type Done = Box<dyn FnOnce(io::Result<()>) + Send>;
 
 /// The operations of the log. The writer does them in order.
 pub(crate) enum Operation {
-    Append(Vec<Record>, Done),
-    /// A truncation, written as a record of its own.
-    Mark(Record, Done),
-    Purge(Position, Done),
-    Vote(Ballot, Done),
+    /// Entries, or a truncation as a record of its own.
+    Append(Vec<Record>),
+    Purge(Position),
+    Vote(Ballot),
+    /// Leaves a segment that is much larger than new ones are now, so that a purge can remove it.
+    Shrink,
 }
 
-/// The next segment is preallocated in pieces of this many bytes, between batches.
-const INSTALMENT: usize = 1 << 20;
-const SPARE: &str = "spare.tmp";
-/// How long to wait before an operation is repeated on a full disk.
-const FULL: Duration = Duration::from_millis(500);
+/// An operation and whom to tell its result.
+pub(crate) type Request = (Operation, Done);
 
-struct Spare {
-    file: Box<dyn DiskFile>,
-    filled: usize,
-    size: usize,
-    synced: bool,
+/// Whether the writer has finished its operations.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Progress {
+    Finished,
+    /// A transient error holds it up: call [`Writer::process`] again after a pause.
+    Blocked,
 }
 
 /// A segment that is full.
 pub(crate) struct Full {
     pub(crate) sequence: u64,
+    pub(crate) size: usize,
     /// The highest index among its entries.
     pub(crate) last: Option<u64>,
 }
@@ -59,106 +60,122 @@ pub(crate) struct Active {
 
 pub(crate) struct Writer {
     shared: Arc<Shared>,
-    segment_size: usize,
     full: VecDeque<Full>,
     active: Active,
     spare: Option<Spare>,
+    marker: Marker,
+    votes: Votes,
+    /// The operations that are not in the batch yet, and how many records of the first one are.
+    queue: VecDeque<Request>,
+    staged: usize,
+    /// The batch: its bytes, the places of its entries, and who waits for it.
     buffer: Vec<u8>,
     placed: Vec<(Position, Place)>,
     waiting: Vec<Done>,
-    votes: Votes,
-    /// Whether this thread may block while the disk is full.
-    patient: bool,
 }
 
 impl Writer {
-    pub(crate) fn new(
+    pub(super) fn new(
         shared: Arc<Shared>,
-        segment_size: usize,
         full: VecDeque<Full>,
         active: Active,
+        end: Option<End>,
         votes: Votes,
-        patient: bool,
     ) -> Self {
-        Self {
-            votes,
-            patient,
+        let writer = Self {
             shared,
-            segment_size,
             full,
             active,
             spare: None,
+            marker: Marker::new(end),
+            votes,
+            queue: VecDeque::new(),
+            staged: 0,
             buffer: Vec::new(),
             placed: Vec::new(),
             waiting: Vec::new(),
-        }
+        };
+        writer.report_size();
+        writer
     }
 
-    /// Performs the operations in order and calls `done` for each.
-    pub(crate) fn process(&mut self, operations: Vec<Operation>) {
+    /// Performs the operations in order, after those that were held up, and reports the result of each.
+    pub(crate) fn process(&mut self, requests: Vec<Request>) -> Progress {
+        self.queue.extend(requests);
         self.shared.set_busy(true);
-        self.process_all(operations);
-        self.shared.set_busy(false);
-    }
-
-    fn process_all(&mut self, operations: Vec<Operation>) {
-        let mut result = self.shared.check();
-        for operation in operations {
-            result = match result {
-                Ok(()) => self.start(operation),
-                Err(error) => {
-                    let (Operation::Append(_, done)
-                    | Operation::Mark(_, done)
-                    | Operation::Purge(_, done)
-                    | Operation::Vote(_, done)) = operation;
-                    self.waiting.push(done);
-                    Err(error)
+        let mut result = self.shared.check().and_then(|()| self.work());
+        while result.as_ref().is_err_and(is_full) && self.shared.reserve.release(self.shared.disk.as_ref()) {
+            self.shared.changed.notify_one();
+            result = self.work();
+        }
+        match result.and_then(|()| self.prepare()) {
+            Ok(()) => {
+                self.marker.follow(self.shared.disk.as_ref(), self.active.durable(), self.shared.clock.now())
+            }
+            Err(error) if is_transient(&error) && !self.shared.closing() => {
+                self.shared.set_blocked(Some(error));
+                return Progress::Blocked;
+            }
+            Err(error) => {
+                self.shared.fail(&error);
+                for done in self.waiting.drain(..).chain(self.queue.drain(..).map(|(_, done)| done)) {
+                    done(Err(io::Error::new(error.kind(), error.to_string())));
                 }
-            };
-        }
-        if let Err(error) = result.and_then(|()| self.flush()).and_then(|()| self.prepare()) {
-            self.shared.fail(&error);
-            for done in self.waiting.drain(..) {
-                done(Err(io::Error::new(error.kind(), error.to_string())));
             }
+        }
+        self.report_size();
+        self.shared.set_blocked(None);
+        self.shared.set_busy(false);
+        Progress::Finished
+    }
+
+    /// Records where the log ends, when no more operations come.
+    pub(crate) fn close(&mut self) {
+        if self.shared.check().is_ok() {
+            self.marker.set(self.shared.disk.as_ref(), self.active.durable());
         }
     }
 
-    /// Starts one operation. On an error its `done` stays in `waiting`, so that it gets the error with the others.
-    fn start(&mut self, operation: Operation) -> io::Result<()> {
+    /// Works off the queue. After an error it can be called again, and continues with the step that failed.
+    fn work(&mut self) -> io::Result<()> {
+        while let Some((operation, done)) = self.queue.pop_front() {
+            if let Err(error) = self.perform(&operation) {
+                self.queue.push_front((operation, done));
+                return Err(error);
+            }
+            self.staged = 0;
+            match operation {
+                Operation::Append(_) => self.waiting.push(done),
+                Operation::Purge(_) | Operation::Vote(_) | Operation::Shrink => done(Ok(())),
+            }
+        }
+        self.flush()
+    }
+
+    fn perform(&mut self, operation: &Operation) -> io::Result<()> {
         match operation {
-            Operation::Append(records, done) => {
-                let staged = records.iter().try_for_each(|record| self.stage(record));
-                self.waiting.push(done);
-                staged
-            }
-            Operation::Mark(mark, done) => {
-                let staged = self.stage(&mark);
-                self.waiting.push(done);
-                staged
-            }
-            Operation::Purge(upto, done) => {
-                let mark = Record { kind: Kind::Purge, position: upto, payload: bytes::Bytes::new() };
+            Operation::Append(records) => self.stage_all(records),
+            Operation::Purge(upto) => {
                 // The purge record has to be durable before the segments are removed.
-                let purged = self.stage(&mark).and_then(|()| self.flush());
-                let purged = purged.and_then(|()| self.drop_segments(upto.index));
-                self.finish(purged, done)
+                self.stage_all(&[Record {
+                    kind: Kind::Purge,
+                    position: *upto,
+                    payload: bytes::Bytes::new(),
+                }])?;
+                self.flush()?;
+                self.drop_segments(upto.index)
             }
-            Operation::Vote(ballot, done) => {
-                let saved = self.flush();
-                let (votes, shared, patient) = (&mut self.votes, &self.shared, self.patient);
-                let saved = saved.and_then(|()| with_room(shared, patient, || votes.save(ballot)));
-                self.finish(saved, done)
-            }
+            Operation::Vote(ballot) => self.flush().and_then(|()| self.votes.save(*ballot)),
+            Operation::Shrink => self.flush().and_then(|()| self.shrink()),
         }
     }
 
-    fn finish(&mut self, result: io::Result<()>, done: Done) -> io::Result<()> {
-        match result {
-            Ok(()) => done(Ok(())),
-            Err(_) => self.waiting.push(done),
+    fn stage_all(&mut self, records: &[Record]) -> io::Result<()> {
+        while let Some(record) = records.get(self.staged) {
+            self.stage(record)?;
+            self.staged += 1;
         }
-        result
+        Ok(())
     }
 
     /// Adds a record to the batch, and starts a new segment if the active one is full.
@@ -167,21 +184,22 @@ impl Writer {
             return Err(io::Error::other("an entry larger than a gibibyte"));
         }
         let footprint = record::footprint(record.payload.len());
-        let is_closed = self.shared.close_segment.swap(false, Ordering::SeqCst);
+        let is_closed = self.shared.close_segment.load(Ordering::SeqCst);
         if is_closed || self.active.end + self.buffer.len() + footprint > self.active.size {
             self.flush()?;
-            self.roll(segment::HEADER + footprint)?;
+            let spare = self.filled_spare(segment::HEADER + footprint)?;
+            self.roll(spare)?;
+            if is_closed {
+                self.shared.close_segment.store(false, Ordering::SeqCst);
+            }
         }
         let start = self.active.end + self.buffer.len();
         let batch = u32::try_from(self.active.end).map_err(io::Error::other)?;
         record::encode(&mut self.buffer, record, self.active.sequence, batch);
-        match record.kind {
-            Kind::Blank | Kind::Command | Kind::Membership => {
-                self.active.last = self.active.last.max(Some(record.position.index));
-                let place = Place { sequence: self.active.sequence, offset: start + record::HEADER };
-                self.placed.push((record.position, place));
-            }
-            Kind::Truncate | Kind::TruncateAll | Kind::Purge => {}
+        if record.kind.is_entry() {
+            self.active.last = self.active.last.max(Some(record.position.index));
+            let place = Place { sequence: self.active.sequence, offset: start + record::HEADER };
+            self.placed.push((record.position, place));
         }
         Ok(())
     }
@@ -190,11 +208,8 @@ impl Writer {
     fn flush(&mut self) -> io::Result<()> {
         if !self.buffer.is_empty() {
             let begin = self.shared.clock.now();
-            let (active, buffer) = (&mut self.active, &self.buffer);
-            with_room(&self.shared, self.patient, || {
-                active.file.write_at(active.end as u64, buffer)?;
-                active.file.sync()
-            })?;
+            self.active.file.write_at(self.active.end as u64, &self.buffer)?;
+            self.active.file.sync()?;
             self.shared.syncs.record(self.shared.clock.now().saturating_sub(begin));
             self.active.end += self.buffer.len();
             self.buffer.clear();
@@ -204,6 +219,10 @@ impl Writer {
                 index.place(position, place);
             }
         }
+        // Before the answers, so that nobody who has one finds the disk full.
+        if !self.waiting.is_empty() {
+            self.shared.set_blocked(None);
+        }
         // The newest operation is reported first: it implies all earlier ones, so that their entries are committed and
         // applied together.
         for done in self.waiting.drain(..).rev() {
@@ -212,38 +231,23 @@ impl Writer {
         Ok(())
     }
 
-    /// Starts the next segment, with room for at least `needed` bytes.
-    fn roll(&mut self, needed: usize) -> io::Result<()> {
-        let mut fits = self.spare.take().filter(|spare| spare.size >= needed);
-        let sequence = self.active.sequence + 1;
-        let active = loop {
-            let mut spare = match fits.take() {
-                Some(spare) => spare,
-                None => with_room(&self.shared, self.patient, || self.new_spare(needed))?,
-            };
-            with_room(&self.shared, self.patient, || spare.fill(usize::MAX))?;
-            match begin(&self.shared, spare, sequence) {
-                // Some file systems report a full disk only at the sync. What a failed sync has written is unknown, so
-                // the segment is started anew.
-                Err(error) if is_full(&error) && self.patient && !self.shared.closing() => {
-                    self.shared.full.store(true, Ordering::Relaxed);
-                    std::thread::sleep(FULL);
-                }
-                begun => break begun?,
-            }
-        };
-        let full = std::mem::replace(&mut self.active, active);
-        self.full.push_back(Full { sequence: full.sequence, last: full.last });
-        Ok(())
+    fn take_spare(&mut self) -> io::Result<Spare> {
+        self.spare.take().map_or_else(|| Spare::create(self.shared.disk.as_ref()), Ok)
     }
 
-    fn new_spare(&self, needed: usize) -> io::Result<Spare> {
-        Ok(Spare {
-            file: self.shared.disk.create(SPARE)?,
-            filled: 0,
-            size: self.segment_size.max(needed),
-            synced: false,
-        })
+    /// The next segment, with room for at least `needed` bytes. After an error it is started from scratch, because some
+    /// file systems report a full disk only at the sync.
+    fn filled_spare(&mut self, needed: usize) -> io::Result<Spare> {
+        let mut spare = self.take_spare()?;
+        spare.fill(self.shared.segment_size(), needed)?;
+        Ok(spare)
+    }
+
+    fn roll(&mut self, spare: Spare) -> io::Result<()> {
+        let active = spare.begin(self.shared.disk.as_ref(), self.active.sequence + 1)?;
+        let Active { sequence, size, last, .. } = std::mem::replace(&mut self.active, active);
+        self.full.push_back(Full { sequence, size, last });
+        Ok(())
     }
 
     /// Preallocates a piece of the next segment, so that starting it later takes little time.
@@ -251,25 +255,29 @@ impl Writer {
         if self.active.end < self.active.size / 2 {
             return Ok(());
         }
-        match self.fill_spare() {
-            // The active segment still has room.
-            Err(error) if is_full(&error) && self.patient => Ok(()),
-            filled => filled,
-        }
+        let prepared = self.take_spare().and_then(|mut spare| {
+            spare.prepare(self.shared.segment_size())?;
+            self.spare = Some(spare);
+            Ok(())
+        });
+        // The active segment still has room.
+        prepared.or_else(|error| if is_transient(&error) { Ok(()) } else { Err(error) })
     }
 
-    fn fill_spare(&mut self) -> io::Result<()> {
-        let mut spare = match self.spare.take() {
-            Some(spare) => spare,
-            None => self.new_spare(0)?,
-        };
-        let filled = spare.fill(INSTALMENT);
-        if filled.is_ok() && spare.filled == spare.size && !spare.synced {
-            spare.file.sync()?;
-            spare.synced = true;
+    fn shrink(&mut self) -> io::Result<()> {
+        let large = self.shared.segment_size() * 2;
+        if let Some(spare) = self.spare.take_if(|spare| spare.filled > large) {
+            spare.discard(self.shared.disk.as_ref())?;
         }
-        self.spare = Some(spare);
-        filled
+        if self.active.size <= large {
+            return Ok(());
+        }
+        match self.filled_spare(self.shared.segment_size()) {
+            Ok(spare) => self.roll(spare),
+            // No write has to wait for this.
+            Err(error) if is_transient(&error) => Ok(()),
+            Err(error) => Err(error),
+        }
     }
 
     fn drop_segments(&mut self, upto: u64) -> io::Result<()> {
@@ -287,60 +295,22 @@ impl Writer {
             dropped = true;
         }
         if dropped {
+            self.report_size();
             self.shared.disk.sync_directory()?;
         }
         Ok(())
     }
-}
 
-impl Spare {
-    fn fill(&mut self, most: usize) -> io::Result<()> {
-        let piece = most.min(self.size - self.filled);
-        if piece > 0 {
-            self.file.write_at(self.filled as u64, &vec![0; piece])?;
-            self.filled += piece;
-        }
-        Ok(())
+    fn report_size(&self) {
+        let full: usize = self.full.iter().map(|full| full.size).sum();
+        let size = full + self.active.size + self.spare.as_ref().map_or(0, |spare| spare.filled);
+        self.shared.size.store(size as u64, Ordering::Relaxed);
     }
 }
 
-/// Repeats `work` while the disk is full. All later operations wait meanwhile, as they do behind a slow disk.
-fn with_room<T>(shared: &Shared, patient: bool, mut work: impl FnMut() -> io::Result<T>) -> io::Result<T> {
-    let mut told = false;
-    loop {
-        match work() {
-            Err(error) if is_full(&error) && patient && !shared.closing() => {
-                shared.full.store(true, Ordering::Relaxed);
-                if !std::mem::replace(&mut told, true) {
-                    tracing::error!(%error, "the disk is full: this server waits for room, and writes nothing");
-                }
-                std::thread::sleep(FULL);
-            }
-            done => {
-                shared.full.store(false, Ordering::Relaxed);
-                return done;
-            }
-        }
+impl Active {
+    /// How far the log is durable.
+    fn durable(&self) -> End {
+        End { sequence: self.sequence, offset: self.end }
     }
-}
-
-fn is_full(error: &io::Error) -> bool {
-    matches!(error.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded)
-}
-
-/// Turns a spare file into a segment. The header is written and synced before the rename, so every file with a
-/// segment's name has a durable header.
-fn begin(shared: &Shared, mut spare: Spare, sequence: u64) -> io::Result<Active> {
-    spare.fill(usize::MAX)?;
-    spare.file.write_at(0, &segment::header(sequence))?;
-    spare.file.sync()?;
-    shared.disk.rename(SPARE, &segment::name(sequence))?;
-    shared.disk.sync_directory()?;
-    Ok(Active { file: spare.file, sequence, size: spare.size, end: segment::HEADER, last: None })
-}
-
-/// Creates the first segment of a new log.
-pub(crate) fn first(shared: &Shared, sequence: u64, size: usize) -> io::Result<Active> {
-    let spare = Spare { file: shared.disk.create(SPARE)?, filled: 0, size, synced: false };
-    begin(shared, spare, sequence)
 }

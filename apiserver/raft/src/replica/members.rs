@@ -94,7 +94,8 @@ impl Replica {
         changed.map_err(|_| late())?.map(drop).map_err(refused)
     }
 
-    /// Transfers leadership to the voter with the most complete log, and returns when this server no longer leads.
+    /// Transfers leadership to the voter with the most complete log, among those with disk space if there are any, and
+    /// returns when this server no longer leads.
     ///
     /// # Errors
     /// When no other voter answers, or it did not take over in time.
@@ -109,10 +110,11 @@ impl Replica {
             let at = heard.get(id).copied().flatten();
             at.is_some_and(|at| at.elapsed() <= self.inner.lease)
         };
+        let nearly_full = self.inner.network.followers().nearly_full();
         let successor = replication
             .iter()
             .filter(|(id, _)| **id != own && voters.contains(id) && answers(id) && !witness(id))
-            .max_by_key(|(_, matched)| matched.map(|id| id.index))
+            .max_by_key(|(id, matched)| (!nearly_full.contains(id), matched.map(|id| id.index)))
             .map(|(id, _)| *id);
         let Some(successor) = successor else {
             return Err(ProposeError::NotApplied("there is no other server that answers".to_owned()));

@@ -11,8 +11,10 @@ use super::heartbeats::answer_time;
 use crate::config::Config;
 use crate::disk::{Disk, RealDisk};
 use crate::error::OpenError;
-use crate::log::{Log, LogError, LogOptions, Position};
-use crate::snapshot::State;
+use crate::identity::{self, FIRST, Identity};
+use crate::log::{Log, LogError, LogOptions, Position, check_present};
+use crate::peer::Start;
+use crate::snapshot::{Snapshots, State};
 
 /// The replica's subdirectory in the server's data directory.
 const DIRECTORY: &str = "raft";
@@ -43,18 +45,72 @@ pub(crate) fn log_options(config: &Config) -> LogOptions {
     LogOptions { segment_size: config.segment_size, cache: config.log_cache, flushing: config.flushing }
 }
 
+/// Opens the identity, the snapshot and the log of a directory, or creates them in an empty one.
+///
+/// The identity is written last. So a directory that has one must have a log, and one that has none must not have used
+/// its log yet.
+pub(super) fn open_files(
+    config: &Config,
+    disk: &Arc<dyn Disk>,
+) -> Result<(Identity, Snapshots, State, Log), OpenError> {
+    let known = Identity::load(disk.as_ref())?;
+    if known.is_some_and(|known| known.superseded) {
+        return Err(OpenError::Superseded { directory: config.data_dir.display().to_string() });
+    }
+    if known.is_some() {
+        check_present(disk.as_ref())?;
+    }
+    let (snapshots, found) = Snapshots::open(disk.clone(), config.history)?;
+    let state = found.unwrap_or_else(|| State::empty(config.history, config.witness));
+    if known.is_some_and(|known| known.witness != config.witness) || state.witness != config.witness {
+        let (here, asked) = if config.witness { ("server", "witness") } else { ("witness", "server") };
+        return Err(failed(format!("this directory is a {here}'s, and no {asked} can use it")));
+    }
+    let log = Log::open(disk.clone(), config.clock.clone(), &log_options(config))?;
+    check_continuity(&log, &state)?;
+    let (last, term) = (log.bounds().1, log.vote().map(|vote| vote.term));
+    let empty = last.is_none() && state.applied.is_none();
+    let identity = match known {
+        // The first server of a cluster has an entry or a restored snapshot before it has a term.
+        Some(known) if known.node == FIRST && empty && term > Some(0) => {
+            return Err(corrupt("snapshot-*.snap", "a missing snapshot".to_owned()));
+        }
+        Some(known) => known,
+        None if empty && term.is_none() => create_identity(config, disk.as_ref())?,
+        None => return Err(corrupt(identity::FILE, "a missing identity".to_owned())),
+    };
+    // A vote is durable before the first entry of its term. With an older one, this server could vote twice in a term.
+    if let Some(last) = last.filter(|last| last.term > term.unwrap_or(0)) {
+        return Err(corrupt(
+            "vote",
+            format!("a vote that is older than the log, which is in term {},", last.term),
+        ));
+    }
+    Ok((identity, snapshots, state, log))
+}
+
+fn create_identity(config: &Config, disk: &dyn Disk) -> Result<Identity, LogError> {
+    let (node, cluster) = match config.start {
+        Start::New => (FIRST, (config.random)()),
+        Start::Join { cluster, node } => (node, cluster),
+    };
+    let identity = Identity { node, cluster, witness: config.witness, superseded: false };
+    identity.save(disk).map(|()| identity)
+}
+
+fn corrupt(file: &str, what: String) -> OpenError {
+    OpenError::Log(LogError::Corrupt { file: file.to_owned(), offset: 0, what })
+}
+
 /// Refuses a log that begins after the end of the snapshot: the entries in between would be missing.
 pub(crate) fn check_continuity(log: &Log, state: &State) -> Result<(), OpenError> {
-    let (purged, _) = log.bounds();
-    let applied = state.applied.map(Position::from);
-    if purged > applied {
-        return Err(OpenError::Log(LogError::Corrupt {
-            file: "snapshot".to_owned(),
-            offset: 0,
-            what: format!("the log begins behind {purged:?} and the snapshot ends at {applied:?}"),
-        }));
+    match log.bounds().0.filter(|purged| Some(*purged) > state.applied.map(Position::from)) {
+        Some(Position { index, .. }) => {
+            let what = format!("a missing or older snapshot, which has to hold the entries up to {index},");
+            Err(corrupt("snapshot-*.snap", what))
+        }
+        None => Ok(()),
     }
-    Ok(())
 }
 
 /// The seed of openraft's random election timeouts.
@@ -80,6 +136,8 @@ pub(super) fn raft_config(config: &Config) -> Result<openraft::Config, OpenError
         enable_elect: !config.witness,
         // Every start begins a new term, so that writes bound to an earlier term are fenced.
         enable_leader_restore: Some(false),
+        // A follower that lost entries gets them again, once `followers` lets its answers through.
+        allow_log_reversion: Some(true),
         ..openraft::Config::default()
     }
     .validate()

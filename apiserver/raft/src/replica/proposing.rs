@@ -9,7 +9,7 @@ use openraft::errors::{ClientWriteError, RaftError};
 use tokio::time::{Instant, sleep, timeout_at};
 
 use super::{Lead, RETRY, Replica};
-use crate::error::ProposeError;
+use crate::error::{DISK_FULL, ProposeError};
 use crate::message::{Forwarded, Request, SentAway, read_forwarded};
 use crate::peer::Peer;
 use crate::types::Proposal;
@@ -22,8 +22,28 @@ impl Replica {
     /// replica.
     ///
     /// With `bound_term` the change is made only while this server leads in that term; otherwise it is rejected as
-    /// fenced. If the future is dropped, the change may still be made.
+    /// fenced. If the future is dropped, the change may still be made. While disks are nearly full, a change that makes
+    /// the state larger is refused: see [`ProposeError::is_out_of_space`].
     pub async fn propose(&self, command: Command, bound_term: Option<u64>) -> Result<Outcome, ProposeError> {
+        self.submit(command, bound_term, false).await
+    }
+
+    /// Like [`Replica::propose`] at the leader of `term`, but also on nearly full disks. This is for the bounded set of
+    /// objects without which a server cannot work.
+    pub async fn propose_essential(&self, command: Command, term: u64) -> Result<Outcome, ProposeError> {
+        self.submit(command, Some(term), true).await
+    }
+
+    async fn submit(
+        &self,
+        command: Command,
+        bound_term: Option<u64>,
+        essential: bool,
+    ) -> Result<Outcome, ProposeError> {
+        // The others could commit it, but this server could not apply it, and so not answer.
+        if self.inner.log.is_full() {
+            return Err(ProposeError::NotApplied(DISK_FULL.to_owned()));
+        }
         let ticket = self.inner.proposer.ticket();
         let proposal = Proposal(Arc::new(Entry {
             session: self.inner.proposer.session,
@@ -48,7 +68,7 @@ impl Replica {
                     if !possible && bound_term.is_some_and(|bound| bound != term) {
                         return Ok(Outcome::Rejected(Rejection::Fenced));
                     }
-                    self.append(&proposal, deadline).await?
+                    self.append(&proposal, essential, deadline).await?
                 }
                 // The proposer led the term that it is bound to, and another server leads now.
                 Lead::Other(_) if !possible && bound_term.is_some() => {
@@ -68,6 +88,8 @@ impl Replica {
                     return Ok(outcome);
                 }
                 Forwarded::NotLeading => {}
+                Forwarded::Refused(why) if possible => return Err(ProposeError::Unknown(why)),
+                Forwarded::Refused(why) => return Err(ProposeError::NotApplied(why)),
                 // Repeating the proposal is safe: the store applies each session and sequence number once.
                 Forwarded::Unknown(_) => possible = true,
             }
@@ -76,9 +98,17 @@ impl Replica {
     }
 
     /// Appends a proposal to the log of this server, which was the leader when the caller looked.
-    async fn append(&self, proposal: &Proposal, deadline: Instant) -> Result<Forwarded, ProposeError> {
+    async fn append(
+        &self,
+        proposal: &Proposal,
+        essential: bool,
+        deadline: Instant,
+    ) -> Result<Forwarded, ProposeError> {
         if self.is_behind() {
             return Ok(Forwarded::NotLeading);
+        }
+        if !essential && let Err(why) = self.admit(&proposal.0.command) {
+            return Ok(Forwarded::Refused(why));
         }
         let write = self.inner.raft.client_write(proposal.clone());
         match timeout_at(deadline, write).await {
@@ -92,6 +122,7 @@ impl Replica {
             }
             Ok(Err(RaftError::APIError(error))) => Err(ProposeError::NotApplied(error.to_string())),
             Ok(Err(RaftError::Fatal(error))) => Err(ProposeError::Unknown(error.to_string())),
+            Err(_) if self.inner.log.blocked().is_some() => Err(ProposeError::Unknown(self.reason())),
             Err(_) => Err(ProposeError::Unknown("no quorum answered in time".to_owned())),
         }
     }

@@ -47,12 +47,15 @@ impl Replica {
         let raft = &self.inner.raft;
         Ok(match request {
             Request::Append(append) => {
+                self.check_not_forked(append.vote.leader_id().term).await?;
                 let answered = raft.append_entries(append).await.map_err(io::Error::other)?;
                 let now = u64::try_from(self.inner.clock.now().as_millis()).unwrap_or(u64::MAX);
                 self.inner.heard.store(now.max(1), Ordering::Relaxed);
                 self.inner.network.sent_away.store(false, Ordering::Relaxed);
                 self.bound_log().await;
-                message::answer(|to| write_appended(to, &answered))
+                message::answer(|to| {
+                    write_appended(to, &answered).and_then(|()| to.tag(self.is_nearly_full().into()))
+                })
             }
             Request::Vote(vote) => {
                 let voted = raft.vote(vote).await.map_err(io::Error::other)?;
@@ -93,6 +96,10 @@ impl Replica {
     async fn append_for(&self, entry: Entry) -> Forwarded {
         if self.is_behind() {
             return Forwarded::NotLeading;
+        }
+        let leads = self.inner.leadership.borrow().leader;
+        if leads && let Err(why) = self.admit(&entry.command) {
+            return Forwarded::Refused(why);
         }
         let written = self.inner.raft.client_write(Proposal(Arc::new(entry))).await;
         self.bound_log().await;

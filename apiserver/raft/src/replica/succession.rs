@@ -7,6 +7,7 @@
 //! between the two.
 
 use std::collections::BTreeMap;
+use std::io;
 use std::sync::atomic::Ordering;
 use std::sync::{PoisonError, Weak};
 use std::time::{Duration, SystemTime};
@@ -33,6 +34,34 @@ impl Replica {
         let succeeded = self.inner.succeeded.lock().unwrap_or_else(PoisonError::into_inner);
         succeeded.get(&cluster).copied().filter(|_| cluster != self.inner.identity.cluster)
     }
+
+    /// Ends this replica if it leads as the only voter, and yet another server of its cluster leads in `term`, which is
+    /// not an earlier one. Its directory is then a copy from before the others joined, and what it has applied since its
+    /// start is not in their log.
+    pub(super) async fn check_not_forked(&self, term: u64) -> io::Result<()> {
+        let own = *self.inner.leadership.borrow();
+        let alone = || self.inner.sole_voter.load(Ordering::SeqCst) && self.members().len() == 1;
+        if !(own.leader && term >= own.term && alone()) {
+            return Ok(());
+        }
+        let error =
+            io::Error::other("its data directory is a copy from before the other servers joined the cluster");
+        self.inner.log.shared().fail(&error);
+        supersede(&self.inner).await;
+        // An error means that openraft has ended already.
+        let _ = self.inner.raft.shutdown().await;
+        Err(error)
+    }
+}
+
+/// Stops taking part in the cluster, and records that this server has to join it as a new member.
+async fn supersede(inner: &Inner) {
+    inner.network.fenced.store(true, Ordering::Relaxed);
+    let (disk, identity) = (inner.disk.clone(), Identity { superseded: true, ..inner.identity });
+    let noted = blocking(inner.flushing, move || identity.save(disk.as_ref()).map_err(io::Error::other));
+    if let Err(error) = noted.await {
+        tracing::warn!(%error, "it will have to be told again after its next start");
+    }
 }
 
 /// Waits until another server says that the cluster was recovered without this one. This server then records that in
@@ -47,14 +76,7 @@ pub(super) async fn give_way(replica: Weak<Inner>, written: Option<SystemTime>) 
         let lived_on = written.is_some_and(|written| written > recovered);
         if begun.elapsed() <= YIELDS && !lived_on {
             tracing::error!("the cluster was recovered without this server, which takes no part any more");
-            inner.network.fenced.store(true, Ordering::Relaxed);
-            let (disk, identity) = (inner.disk.clone(), Identity { superseded: true, ..inner.identity });
-            let noted =
-                blocking(inner.flushing, move || identity.save(disk.as_ref()).map_err(std::io::Error::other));
-            if let Err(error) = noted.await {
-                tracing::warn!(%error, "it will have to be told again after its next start");
-            }
-            return;
+            return supersede(&inner).await;
         }
         tracing::error!(
             "another cluster was made of this one by `litek8s server recover`, and both live: stop the servers of one of them and empty their directories"

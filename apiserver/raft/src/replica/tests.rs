@@ -1,6 +1,7 @@
 //! Tests of a single replica, on real files and on a disk that crashes, and openraft's own test suite for our storage.
 
 mod filling;
+mod missing;
 mod reading;
 mod recovering;
 mod servers;
@@ -21,6 +22,7 @@ use super::*;
 use crate::config::{Flushing, MonotonicClock, Timers};
 use crate::disk::{Crash, MemoryDisk, RealDisk};
 use crate::log::LogOptions;
+use crate::snapshot::State;
 use crate::types::Proposal;
 
 fn key(name: &str) -> ObjectKey {
@@ -137,14 +139,16 @@ async fn files_are_for_their_owner_only() {
     let raft = directory.path().join("raft");
     assert_eq!(mode(&raft), 0o700);
     let mut names = Vec::new();
+    replica.stop().await;
     for entry in std::fs::read_dir(&raft).unwrap() {
         let path = entry.unwrap().path();
         assert_eq!(mode(&path), 0o600, "{path:?}");
         names.push(path.file_name().unwrap().to_str().unwrap().to_owned());
     }
+    // These come and go at their own pace.
+    names.retain(|name| !name.starts_with("reserve-") && !name.starts_with("end-"));
     names.sort();
     assert_eq!(names, ["identity", "lock", "log-0000000000000001.seg", "vote"]);
-    replica.stop().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -319,6 +323,7 @@ async fn a_failed_sync_ends_all_writing() {
     assert!(!replica.leadership().borrow().leader);
     assert!(replica.read_barrier().await.is_err());
     assert_eq!(replica.status().failure.as_deref(), Some("the disk failed"));
+    assert_eq!(replica.failed().await, "the disk failed");
     replica.stop().await;
 }
 

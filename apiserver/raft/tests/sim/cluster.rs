@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use litek8s_raft::disk::Crash;
-use litek8s_raft::{OpenError, Peer, Start, Timers};
+use litek8s_raft::disk::{Crash, MemoryDisk};
+use litek8s_raft::{OpenError, Peer, ReplicaStatus, Start, Timers};
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep};
 
@@ -126,6 +126,24 @@ impl Cluster {
         }
     }
 
+    /// Restarts a follower with an older copy of its disk, if no write depends on what it forgets: all other servers
+    /// follow the leader and have applied everything that any server has in its log.
+    pub(crate) async fn roll_back(&mut self, number: u64, copy: MemoryDisk) {
+        let Some(leader) = self.leader().filter(|leader| leader.server != number) else { return };
+        let all: Vec<_> = self.network.running().iter().map(|running| running.replica.status()).collect();
+        let (term, end) =
+            (leader.replica.status().leadership.term, all.iter().filter_map(|status| status.last_log).max());
+        let safe = |status: &ReplicaStatus| {
+            status.leadership.term == term && (status.node == number || status.applied >= end)
+        };
+        if all.len() == self.servers.len() && all.iter().all(safe) {
+            self.crash(number, Crash::Keep);
+            self.history.fault(format!("server {number} gets an older copy of its disk"));
+            self.servers.get_mut(&number).unwrap().disk = copy;
+            self.restart(number).await;
+        }
+    }
+
     /// The voters, according to the leader.
     pub(crate) fn voters(&self) -> Vec<u64> {
         self.leader().map_or_else(Vec::new, |leader| leader.replica.status().voters)
@@ -193,8 +211,11 @@ impl Cluster {
         for number in numbers {
             let server = &self.servers[&number];
             server.disk.slow_down(Duration::ZERO);
+            server.disk.exhaust_descriptors(false);
+            server.disk.free();
             server.running().iter().for_each(|running| running.pause.release());
             let broken = server.running().is_some_and(|running| running.replica.status().failure.is_some());
+            assert!(!broken || server.disk.has_failed(), "server {number} has ended on a sound disk");
             if broken {
                 self.crash(number, Crash::Keep);
             }

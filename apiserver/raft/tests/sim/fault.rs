@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use litek8s_raft::disk::Crash;
+use litek8s_raft::disk::{Crash, MemoryDisk};
 use tokio::time::{Instant, sleep_until};
 
 use crate::cluster::Cluster;
@@ -23,16 +23,22 @@ enum End {
     Clear,
     Fast(u64),
     Resume(u64),
+    /// The disk has space again, and the process has file descriptors.
+    Relieve(u64),
+    /// The copy of the server's disk is put back.
+    RollBack(u64),
 }
 
 pub(crate) struct Faults {
     pub(crate) cluster: Cluster,
     ends: Vec<(Instant, End)>,
+    /// An older copy of a server's disk. It is dropped when the members change.
+    copy: Option<(u64, MemoryDisk)>,
 }
 
 impl Faults {
     pub(crate) fn new(cluster: Cluster) -> Self {
-        Self { cluster, ends: Vec::new() }
+        Self { cluster, ends: Vec::new(), copy: None }
     }
 
     pub(crate) async fn run(&mut self, until: Instant) {
@@ -78,6 +84,17 @@ impl Faults {
                     self.cluster.network.heal();
                 }
                 End::Resume(server) => self.pause(server, false),
+                End::Relieve(server) => {
+                    if let Some(server) = self.cluster.servers.get(&server) {
+                        server.disk.free();
+                        server.disk.exhaust_descriptors(false);
+                    }
+                }
+                End::RollBack(server) => {
+                    if let Some((_, copy)) = self.copy.take_if(|(of, _)| *of == server) {
+                        self.cluster.roll_back(server, copy).await;
+                    }
+                }
                 End::Clear => self.cluster.network.turn(FAIR),
                 End::Fast(server) => {
                     if let Some(server) = self.cluster.servers.get(&server) {
@@ -107,7 +124,7 @@ impl Faults {
 
     async fn begin(&mut self) {
         let server = self.server();
-        match self.cluster.random.within(0..24) {
+        match self.cluster.random.within(0..31) {
             0..2 => self.switch_off(server),
             2..4 => self.switch_off(self.leader()),
             4 => {
@@ -126,6 +143,9 @@ impl Faults {
             18 => self.jump(server),
             19 => self.pause(server, true),
             20..22 => self.pause(self.leader(), true),
+            22..24 => self.fill_disk(server),
+            24 => self.exhaust_descriptors(server),
+            25..29 => self.copy_disk(server).await,
             _ => self.change_members(server).await,
         }
     }
@@ -145,6 +165,38 @@ impl Faults {
         disk.fail_at(disk.operations() + self.cluster.random.within(0..30));
         self.cluster.history.fault(format!("the disk of server {server} is about to fail"));
         self.later(End::Replug(server));
+    }
+
+    fn fill_disk(&mut self, server: u64) {
+        let left = self.cluster.random.within(0..3) * self.cluster.random.within(0..20_000);
+        self.cluster.history.fault(format!("the disk of server {server} is filled but for {left} bytes"));
+        self.cluster.servers[&server].disk.fill(left);
+        self.later(End::Relieve(server));
+    }
+
+    fn exhaust_descriptors(&mut self, server: u64) {
+        // A stopped server would only refuse to start.
+        if self.cluster.servers[&server].running().is_some() {
+            self.cluster.history.fault(format!("server {server} has no file descriptor left"));
+            self.cluster.servers[&server].disk.exhaust_descriptors(true);
+            self.later(End::Relieve(server));
+        }
+    }
+
+    /// Copies the disk of a voter, as a snapshot of its virtual machine does, to put it back later.
+    async fn copy_disk(&mut self, server: u64) {
+        let voters = self.cluster.voters();
+        let running = self.cluster.servers[&server].running();
+        let informed = running.is_some_and(|running| running.replica.status().voters == voters);
+        if informed
+            && voters.len() == self.cluster.servers.len()
+            && self.copy.is_none()
+            && !self.cluster.changes().await
+        {
+            self.copy =
+                self.cluster.servers.get(&server).map(|found| (server, found.disk.crashed(Crash::Keep)));
+            self.later(End::RollBack(server));
+        }
     }
 
     fn isolate(&mut self, server: u64) {
@@ -228,6 +280,7 @@ impl Faults {
         if self.cluster.changes().await {
             return;
         }
+        self.copy = None;
         let voters = self.cluster.voters();
         match self.cluster.damaged {
             Some(damaged) if voters.contains(&damaged) => self.cluster.remove(damaged),

@@ -14,6 +14,9 @@ use crate::history::History;
 use crate::network::{Network, Way, address};
 use crate::random::Random;
 
+/// The size of a disk in bytes: far more than a run writes.
+const DISK: u64 = 4 << 20;
+
 /// A running replica, until its server is switched off. Clones share it.
 #[derive(Clone)]
 pub(crate) struct Running {
@@ -64,7 +67,9 @@ impl Clock for VirtualClock {
 impl Server {
     pub(crate) fn new(number: u64, witness: bool, timers: Option<Timers>) -> Self {
         let shows = Arc::new(AtomicI64::new(1_000_000));
-        Self { number, witness, shows, timers, disk: MemoryDisk::new(), running: None }
+        let disk = MemoryDisk::new();
+        disk.limit(DISK);
+        Self { number, witness, shows, timers, disk, running: None }
     }
 
     /// Moves the wall clock by milliseconds: forward, as after a suspension of the machine, or backward, as after a
@@ -139,11 +144,16 @@ impl Server {
         tokio::spawn(async move { running.replica.stop().await });
     }
 
-    /// Changes a byte in a random file, but not in the newest log segment: damage to its last write could not be told
-    /// from a write that was torn by a crash.
+    /// Removes a random file, or changes a byte in one. The byte is not in the newest log segment: damage to its last
+    /// write could not be told from a write that was torn by a crash.
     pub(crate) fn damage(&self, random: &Random) -> Option<String> {
         let mut names = self.disk.list().unwrap();
         names.sort();
+        if random.chance(50) {
+            let name = random.pick(&names)?;
+            self.disk.remove(name).unwrap();
+            return Some(format!("all of {name}"));
+        }
         let newest = names.iter().rev().find(|name| name.starts_with("log-")).cloned();
         names.retain(|name| Some(name) != newest.as_ref() && !name.ends_with(".tmp"));
         let name = random.pick(&names)?;

@@ -1,11 +1,13 @@
-//! A single server whose disk is temporarily full.
+//! A single server whose disk is temporarily full, or that has no file descriptor left.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use super::stalling::StallingDisk;
-use super::{create, objects};
-use crate::{Config, ProposeError, Replica};
+use super::{create, delete, in_memory, objects};
+use crate::disk::{Disk, MemoryDisk};
+use crate::error::DISK_FULL;
+use crate::{Config, Flushing, ProposeError, Replica};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_full_disk_does_not_fill_the_memory() {
@@ -24,7 +26,7 @@ async fn a_full_disk_does_not_fill_the_memory() {
     let writing = names.iter().map(|name| replica.propose(create(name), None));
     let answers = futures::future::join_all(writing).await;
     let refused = replica.propose(create("late"), None).await;
-    assert_eq!(refused, Err(ProposeError::NotApplied("the disk is full".to_owned())));
+    assert_eq!(refused, Err(ProposeError::NotApplied(DISK_FULL.to_owned())));
     disk.fill(false);
     let written = async { while replica.propose(create("after"), None).await.is_err() {} };
     tokio::time::timeout(Duration::from_secs(60), written).await.unwrap();
@@ -52,5 +54,58 @@ async fn a_file_system_that_copies_is_written_again_when_it_has_room() {
     let (written, ()) = tokio::join!(replica.propose(create("a"), None), room);
     written.unwrap().into_object().unwrap();
     assert_eq!((replica.status().full, replica.status().failure), (false, None));
+    replica.stop().await;
+}
+
+/// A server on a disk of 256 KiB, in virtual time.
+async fn on_small_disk() -> (MemoryDisk, Replica) {
+    let disk = MemoryDisk::new();
+    disk.limit(256 << 10);
+    let config = Config {
+        flushing: Flushing::Task,
+        segment_size: 16 << 10,
+        snapshot_entries: 1_000_000,
+        ..in_memory(&disk)
+    };
+    let replica = Replica::open(config).await.unwrap();
+    tokio::time::sleep(Duration::from_secs(2)).await;
+    (disk, replica)
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_disk_that_something_else_fills_still_takes_deletions() {
+    let (disk, replica) = on_small_disk().await;
+    for number in 0..60 {
+        replica.propose(create(&format!("n{number}")), None).await.unwrap();
+    }
+    disk.fill(0);
+    tokio::time::sleep(Duration::from_secs(2)).await;
+    assert!(replica.propose(create("more"), None).await.unwrap_err().is_out_of_space());
+    for number in 0..60 {
+        replica.propose(delete(&format!("n{number}")), None).await.unwrap().into_object().unwrap();
+    }
+    disk.free();
+    tokio::time::sleep(Duration::from_secs(2)).await;
+    replica.propose(create("more"), None).await.unwrap();
+    assert_eq!(disk.list().unwrap().iter().filter(|name| name.starts_with("reserve-")).count(), 4);
+    replica.stop().await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_lack_of_file_descriptors_is_waited_out() {
+    let (disk, replica) = on_small_disk().await;
+    disk.exhaust_descriptors(true);
+    let writing = async {
+        for number in 0..100 {
+            replica.propose(create(&format!("n{number}")), None).await.unwrap();
+        }
+    };
+    let relief = async {
+        tokio::time::sleep(Duration::from_secs(3)).await;
+        assert!(replica.disk_status().blocked.is_some_and(|error| error.contains("Too many open files")));
+        disk.exhaust_descriptors(false);
+    };
+    tokio::join!(writing, relief);
+    assert_eq!((replica.view().revision(), replica.status().failure), (100, None));
     replica.stop().await;
 }

@@ -41,7 +41,7 @@ async fn a_recovery_that_is_interrupted_is_done_again() {
             assert!(done.is_err() || members == 1, "{crash:?} at {at}");
             seen.insert((same, members));
             let summary = found.go_on_alone(|_| Vec::new()).unwrap();
-            assert_eq!((summary.revision, summary.objects), (20, 20));
+            assert!(summary.revision > 1_000_000_000 && summary.objects == 20, "{summary:?}");
             let replica = Replica::open(in_memory(&disk)).await.unwrap();
             assert_eq!(replica.members().len(), 1);
             replica.propose(create("after"), None).await.unwrap();

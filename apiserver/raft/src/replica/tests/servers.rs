@@ -370,6 +370,30 @@ async fn a_server_that_was_away_for_longer_than_the_log_gets_a_snapshot() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_copy_from_before_the_others_joined_ends_and_has_to_join_anew() {
+    let cluster = Cluster::start().await;
+    let identity = cluster.servers[0].status().cluster;
+    // The first server as it was at the beginning: the only voter of the same cluster.
+    let disk = crate::disk::MemoryDisk::new();
+    let config = Config {
+        disk: Some(Arc::new(disk)),
+        start: Start::New,
+        random: Arc::new(move || identity),
+        ..cluster.config(1, 0, Start::New)
+    };
+    let copy = Replica::open(config.clone()).await.unwrap();
+    cluster.servers[0].transfer_leadership().await.unwrap();
+    let leader = cluster.leader(&[1, 2]).await;
+    cluster.mesh.0.lock().unwrap().insert("a1".to_owned(), copy.clone());
+    let why = tokio::time::timeout(PATIENCE, copy.failed()).await.unwrap();
+    assert!(why.contains("before the other servers joined"), "{why}");
+    copy.stop().await;
+    assert!(Replica::open(config).await.err().unwrap().wants_to_join_anew());
+    cluster.servers[leader].propose(object("after").1, None).await.unwrap();
+    cluster.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_snapshot_becomes_a_cluster_of_its_own_elsewhere() {
     let cluster = Cluster::start().await;
     let (key, create) = object("kept");
@@ -394,7 +418,7 @@ async fn a_snapshot_becomes_a_cluster_of_its_own_elsewhere() {
     let elsewhere = Peer { name: "other".to_owned(), ..peer(9) };
     let restored =
         restore(directory.path(), opens(taken.clone()), elsewhere.clone(), |_| vec![delete]).await.unwrap();
-    assert_eq!(restored, Summary { revision: revision + 1, objects: 2 });
+    assert!(restored.revision > revision + 1_000_000_000 && restored.objects == 2, "{restored:?}");
     assert!(
         restore(directory.path(), opens(taken), elsewhere, |_| Vec::new()).await.is_err(),
         "it is not empty any more"
@@ -403,12 +427,19 @@ async fn a_snapshot_becomes_a_cluster_of_its_own_elsewhere() {
     assert!(replica.view().get(&key).is_some() && replica.view().get(&dropped).is_none());
     assert_ne!(replica.status().cluster, old);
     assert_eq!(replica.status().voters, [1]);
+    for seen in [revision, revision + 100] {
+        let view = replica.view();
+        assert!(
+            view.events_of(&key.resource, seen, 1).is_err() && view.at(seen).is_err(),
+            "{seen} has expired"
+        );
+    }
     let (_, create) = object("later");
     replica.propose(create, None).await.unwrap();
-    assert_eq!(replica.view().revision(), revision + 2, "the revisions go on");
+    assert_eq!(replica.view().revision(), restored.revision + 1);
     replica.stop().await;
     let replica = Replica::open(Config::new(directory.path(), "other")).await.unwrap();
-    assert_eq!(replica.view().revision(), revision + 2);
+    assert_eq!(replica.view().revision(), restored.revision + 1);
     replica.stop().await;
 }
 

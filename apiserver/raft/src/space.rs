@@ -1,0 +1,166 @@
+//! Decides how a replica uses a disk that may fill up: how much the state may still grow, how large log segments are,
+//! and when to compact. Nothing here does I/O.
+//!
+//! Deleting objects frees space only through a new snapshot, which is written beside the old one. So growth ends while
+//! that snapshot still fits, with a margin for the log of the deletions.
+
+use litek8s_store::{Command, ObjectKey, View};
+
+use crate::disk::Space;
+use crate::log::PIECES;
+
+/// By how many bytes an update may enlarge an object on a nearly full disk: enough for a `deletionTimestamp`, a
+/// finalizer or a condition.
+const SLACK: usize = 1 << 10;
+/// The same for an object that is essential or is being deleted.
+const ESSENTIAL_SLACK: usize = 8 << 10;
+
+/// Whether the cluster needs an object to keep running, so that it may be created on a nearly full disk.
+pub(crate) type Essential = fn(&ObjectKey) -> bool;
+
+/// Whether a command has to be refused on a nearly full disk. One that the store is going to reject need not be.
+pub(crate) fn is_growth(command: &Command, view: &View, essential: Essential) -> bool {
+    match command {
+        Command::Create { key, object, .. } => {
+            view.get(key).is_none() && (!essential(key) || object.len() > ESSENTIAL_SLACK)
+        }
+        Command::Update { key, object, .. } => view.get(key).is_some_and(|old| {
+            let slack = if old.meta.is_terminating() || essential(key) { ESSENTIAL_SLACK } else { SLACK };
+            object.len() > old.json.len() + slack
+        }),
+        Command::Delete { .. } => false,
+        Command::Batch(commands) => commands.iter().any(|command| is_growth(command, view, essential)),
+    }
+}
+
+/// The bytes of the objects that a command writes.
+pub(crate) fn written(command: &Command) -> usize {
+    match command {
+        Command::Create { object, .. } | Command::Update { object, .. } => object.len(),
+        Command::Delete { .. } => 0,
+        Command::Batch(commands) => commands.iter().map(written).sum(),
+    }
+}
+
+/// What is on the disk, in bytes.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Usage {
+    pub(crate) space: Space,
+    /// The number of files of the reserve, and their size.
+    pub(crate) reserve: (usize, u64),
+    /// The objects.
+    pub(crate) live: u64,
+    /// A new snapshot.
+    pub(crate) snapshot: u64,
+    /// What a compaction would free.
+    pub(crate) garbage: u64,
+}
+
+/// What to do about the disk.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Plan {
+    /// The bytes that log and snapshot may still grow by; negative on a nearly full disk.
+    pub(crate) headroom: i64,
+    /// The bytes of new log segments.
+    pub(crate) segment_size: u64,
+    /// The size of a file to add to the reserve.
+    pub(crate) reserve: Option<u64>,
+    /// Compact the log, after releasing this many files of the reserve.
+    pub(crate) compact: Option<usize>,
+}
+
+/// Plans for a log with segments of up to `segment` bytes. With the default of 16 MiB the reserve is 16 MiB and the
+/// margin 32 MiB, but neither is more than an eighth of the disk.
+pub(crate) fn plan(usage: Usage, segment: u64) -> Plan {
+    let Usage { space: Space { available, total }, reserve: (pieces, reserved), live, snapshot, garbage } =
+        usage;
+    let piece = (segment.min(total / 8) / PIECES as u64).max(1);
+    let (margin, smallest) = ((2 * segment).min(total / 8), segment / 16);
+    let missing = PIECES.saturating_sub(pieces) as u64 * piece;
+    let headroom = available.checked_signed_diff(missing + snapshot + margin).unwrap_or(i64::MAX);
+    let spare = u64::try_from(headroom).unwrap_or(0);
+    // A compaction rewrites all objects, so it has to free a good part of that, but it must come within the margin.
+    let worthwhile = garbage >= (live / 8).min(margin / 2).max(smallest);
+    let lacking = (snapshot + smallest).saturating_sub(available);
+    let release = usize::try_from(lacking.div_ceil((reserved / pieces.max(1) as u64).max(1))).ok();
+    Plan {
+        headroom,
+        segment_size: (spare / 4).clamp(smallest, segment),
+        reserve: (missing > 0 && available >= piece + snapshot + smallest).then_some(piece),
+        compact: release.filter(|release| spare < margin && worthwhile && *release <= pieces),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use litek8s_store::{Entry, GroupResource, Precondition, Store};
+
+    use super::*;
+
+    const MIB: u64 = 1 << 20;
+
+    /// The plan for a disk of 1 GiB with a complete reserve. All sizes are in MiB.
+    fn planned(available: u64, live: u64, garbage: u64) -> Plan {
+        let (space, live) = (Space { available: available * MIB, total: 1024 * MIB }, live * MIB);
+        plan(
+            Usage { space, reserve: (PIECES, 16 * MIB), live, snapshot: live, garbage: garbage * MIB },
+            16 * MIB,
+        )
+    }
+
+    #[test]
+    fn growth_ends_while_a_snapshot_still_fits() {
+        assert_eq!(
+            planned(500, 100, 60),
+            Plan { headroom: 368 << 20, segment_size: 16 * MIB, reserve: None, compact: None }
+        );
+        assert_eq!(
+            planned(131, 100, 0),
+            Plan { headroom: -1 << 20, segment_size: MIB, reserve: None, compact: None }
+        );
+    }
+
+    #[test]
+    fn a_nearly_full_disk_is_compacted_before_the_margin_is_used_up() {
+        assert_eq!([15, 16].map(|garbage| planned(432 - garbage, 400, garbage).compact), [None, Some(0)]);
+    }
+
+    #[test]
+    fn the_reserve_is_released_only_for_a_snapshot_that_fits() {
+        assert_eq!([6, 15, 16].map(|live| planned(0, live, 50).compact), [Some(2), Some(4), None]);
+    }
+
+    #[test]
+    fn deletions_and_what_they_need_are_no_growth() {
+        let key = |name: &str| ObjectKey::new(GroupResource::new("", "things"), "", name);
+        let object = |more: &str, size| {
+            format!(r#"{{"metadata":{{"uid":"u"{more}}},"x":"{}"}}"#, "x".repeat(size)).into()
+        };
+        let create = |name, more, size| Command::Create {
+            key: key(name),
+            object: object(more, size),
+            claims: Vec::new(),
+        };
+        let update = |name, size| Command::Update {
+            key: key(name),
+            object: object("", size),
+            precondition: Precondition::default(),
+            claims: Vec::new(),
+        };
+        let mut store = Store::default();
+        for command in
+            [create("old", "", 5000), create("going", r#","deletionTimestamp":"2026-01-01T00:00:00Z""#, 0)]
+        {
+            store.apply(1, Entry { session: 0, sequence: 0, acknowledged: 0, bound_term: None, command });
+        }
+        let grows = |command: &Command| is_growth(command, &store.view(), |key| &*key.name == "lease");
+        let delete = Command::Delete { key: key("old"), precondition: Precondition::default() };
+        for allowed in [&delete, &update("old", 5500), &update("going", 4000), &create("lease", "", 500)] {
+            assert!(!grows(allowed), "{allowed:?}");
+        }
+        let batch = Command::Batch(vec![delete, create("new", "", 0)]);
+        for refused in [&batch, &update("old", 7000), &create("lease", "", 9000)] {
+            assert!(grows(refused), "{refused:?}");
+        }
+    }
+}
