@@ -85,7 +85,7 @@ async fn settle(api: &Api, wanted: &[Wanted], term: u64) -> Result<(), Bootstrap
             return Ok(());
         }
         let count = commands.len();
-        let outcome = api.replica.propose(Command::Batch(commands), Some(term)).await;
+        let outcome = api.replica.propose_essential(Command::Batch(commands), term).await;
         match outcome.map_err(|error| BootstrapError::Store(error.to_string()))? {
             Outcome::Rejected(
                 Rejection::AlreadyExists | Rejection::RevisionMismatch { .. } | Rejection::NotFound,

@@ -112,7 +112,9 @@ impl Health {
                 .stalled
                 .map(|stalled| format!("the disk has not answered for {} s", stalled.as_secs()));
             let full = status.full.then(|| "the disk is full".to_owned());
-            results.push((DISK.to_owned(), full.or(slow).map_or(Ok(()), Err)));
+            // A disk that is only nearly full leaves the server ready: deletions have to reach it.
+            let blocked = api.replica.disk_status().blocked.map(|error| format!("the log waits: {error}"));
+            results.push((DISK.to_owned(), full.or(blocked).or(slow).map_or(Ok(()), Err)));
             results.push(check(
                 "shutdown",
                 !self.draining.load(Ordering::Relaxed),
@@ -138,6 +140,8 @@ pub(crate) fn no_quorum(status: &ReplicaStatus) -> String {
         _ if status.sent_away => {
             "the cluster has sent this server away: it may join again with an empty data directory".to_owned()
         }
+        // Such a server hears of no quorum, although the others may have one.
+        _ if status.full => "the disk is full".to_owned(),
         _ if status.in_touch => "this server is still catching up with the others".to_owned(),
         Some(quorum) => format!("no quorum: {} of {}", quorum.answering, quorum.voters),
         None => format!("no leader is heard of by this one of {} servers", status.voters.len()),

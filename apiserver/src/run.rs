@@ -1,6 +1,7 @@
 //! Runs one API server, from its flags to its end: opens keys, store and listeners, starts the leader's tasks and the
 //! background tasks, and stops everything in order.
 
+mod data_dir;
 mod identities;
 mod leader;
 mod member;
@@ -19,6 +20,7 @@ use tokio::net::TcpListener;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
+pub(crate) use data_dir::store_failure;
 pub use leader::{Access, OnLeader};
 
 use crate::admission::Admission;
@@ -108,6 +110,11 @@ impl Server {
         let mut member = Member::prepare(&options, advertised).await?;
         // Opened before anything else is written, because the store's lock keeps a second server out of the directory.
         let (replica, encryption) = member.open_replica(&options).await?;
+        if let Err(error) = data_dir::check_beside_store(&options.data_dir, &replica, member.port.is_some()) {
+            replica.stop().await;
+            return Err(error);
+        }
+        replica.set_essential(servers::is_essential);
         let identities = Identities::open(&options, &addresses, advertised.ip())?;
         let authority = identities.authority();
         let (server, _) = identities.server(std::time::SystemTime::now())?;
@@ -251,6 +258,7 @@ impl Server {
         let application = Application { data_dir: &options.data_dir, name: &name, address: &member.address };
         let ended = tokio::select! {
             () = shutdown.cancelled() => Ok(()),
+            error = store_failure(&stack.api.replica) => Err(error),
             Err(error) = finish(joining, &application, &stack.api) => Err(error),
         };
         stop_in_order(&options, &stack.health, &stack.api, &drain, &connections, &stop).await;

@@ -40,6 +40,7 @@ pub(crate) use converge::converge;
 pub(crate) use encryption::Encryption;
 pub(crate) use joining::{Application, Joining, told};
 pub(crate) use lease::Server;
+pub(crate) use lease::is_essential;
 pub use live::Live;
 pub(crate) use live::{hand_over, keep, leave};
 pub(crate) use nodes::label_nodes;

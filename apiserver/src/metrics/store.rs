@@ -28,7 +28,14 @@ impl Collector for StoreCollector {
             ("litek8s_raft_applied_index", "The last entry applied", count(status.applied.unwrap_or(0))),
             ("litek8s_store_revision", "The cluster's resourceVersion", count(status.revision)),
         ];
-        for (name, help, value) in whole {
+        let headroom = self.0.disk_status().headroom.map(|bytes| {
+            (
+                "litek8s_store_headroom_bytes",
+                "By how much the objects may grow on this server's disk",
+                count(bytes),
+            )
+        });
+        for (name, help, value) in whole.into_iter().chain(headroom) {
             let gauge = ConstGauge::new(value);
             gauge.encode(encoder.encode_descriptor(name, help, None, gauge.metric_type())?)?;
         }

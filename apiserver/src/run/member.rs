@@ -10,6 +10,7 @@ use litek8s_daemon::join_token::TokenSource;
 use litek8s_daemon::servers::{ServerUrl, ServersFile};
 use litek8s_raft::{Config, OpenError, Replica};
 
+use super::data_dir::{advise, check_store};
 use crate::options::Options;
 use crate::servers::{Application, Encryption, Joining, RaftPort, told};
 
@@ -68,13 +69,18 @@ impl Member {
 
     /// Opens the store. If the store is damaged or its cluster was replaced, a server of several joins the others anew.
     pub(super) async fn open_replica(&mut self, options: &Options) -> anyhow::Result<(Replica, Encryption)> {
+        if self.joining.is_none() {
+            check_store(&options.data_dir)?;
+        }
         let error = match self.try_open(options).await {
             Err(error) if self.port.is_some() => error,
-            opened => return opened,
+            opened => return opened.map_err(|error| advise(error, &options.data_dir, false)),
         };
         let anew = error.downcast_ref::<OpenError>().filter(|error| error.wants_to_join_anew());
         let others = ServersFile::of(&options.data_dir).load();
-        let Some(anew) = anew.filter(|_| !others.is_empty()) else { return Err(error) };
+        let Some(anew) = anew.filter(|_| !others.is_empty()) else {
+            return Err(advise(error, &options.data_dir, true));
+        };
         let aside = if matches!(anew, OpenError::Superseded { .. }) {
             // The superseded store may have data that no other server has, so it is never overwritten.
             unused(&options.data_dir.join("raft.superseded"))

@@ -36,6 +36,12 @@ fn leases() -> GroupResource {
     GroupResource::new("coordination.k8s.io", "leases")
 }
 
+/// Whether the cluster needs an object to keep running, also on nearly full disks: any Lease, and the records that the
+/// servers keep about themselves.
+pub(crate) fn is_essential(key: &ObjectKey) -> bool {
+    key.resource == leases() || (&*key.namespace == NAMESPACE && key.name.starts_with("litek8s-"))
+}
+
 /// The key of the Lease of the server `name`.
 pub(super) fn key(name: &str) -> ObjectKey {
     ObjectKey::new(leases(), NAMESPACE, &format!("{PREFIX}{name}"))

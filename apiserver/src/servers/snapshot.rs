@@ -146,7 +146,10 @@ async fn unpack(restore: Restore) -> anyhow::Result<()> {
     }
     std::fs::remove_file(&note).with_context(|| format!("remove {}", note.display()))?;
     report(directory, summary);
-    println!("start it: litek8s apiserver --data-dir {} --cluster-init", directory.display());
+    println!(
+        "start it: litek8s apiserver --data-dir {} --listen 0.0.0.0:6443 --cluster-init",
+        directory.display()
+    );
     Ok(())
 }
 

@@ -108,7 +108,12 @@ async fn serve_votes(options: Options, shutdown: CancellationToken) -> anyhow::R
     let encryption =
         Encryption::open(&mut config).with_context(|| format!("cannot open {}", directory.display()))?;
     let opened = port.threads().run(Replica::open(config)).await?;
-    let replica = opened.with_context(|| format!("cannot open {}", directory.display()))?;
+    let replica = opened.with_context(|| {
+        format!(
+            "cannot open {} (if it is damaged, empty it and join again with --server)",
+            directory.display()
+        )
+    })?;
     let certificate = Arc::new(ServingCertificate::new(pass.identity())?);
     let tls = PeerTls::new(&pass.ca_der()?, certificate.clone())?;
     let stop = CancellationToken::new();
@@ -123,6 +128,7 @@ async fn serve_votes(options: Options, shutdown: CancellationToken) -> anyhow::R
     let ended = tokio::select! {
         () = shutdown.cancelled() => Ok(()),
         never = encryption.rotate(&replica) => match never {},
+        error = crate::run::store_failure(&replica) => Err(error),
         Err(error) = vote(&mut pass, joining, &replica, &certificate, &ready) => Err(error),
     };
     // First: what others ask of a replica that has ended is an error in its log.

@@ -7,7 +7,7 @@ use std::sync::{Arc, PoisonError, RwLock};
 use std::time::{Duration, SystemTime};
 
 use bytes::Bytes;
-use litek8s_raft::disk::{Disk, DiskFile};
+use litek8s_raft::disk::{Disk, DiskFile, Space};
 use litek8s_store::{Command, Entry};
 
 use super::keys::{HEADER, Keyring, MAGIC, MARKER};
@@ -128,6 +128,10 @@ impl Disk for EncryptedDisk {
 
     fn written(&self, name: &str) -> Option<SystemTime> {
         self.disk.written(name)
+    }
+
+    fn space(&self) -> Option<Space> {
+        self.disk.space()
     }
 
     fn delay(&self) -> Duration {
