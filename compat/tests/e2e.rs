@@ -30,6 +30,8 @@ mod dev_cluster;
 mod dev_nodes;
 #[path = "e2e/dev_servers.rs"]
 mod dev_servers;
+#[path = "e2e/disks.rs"]
+mod disks;
 #[path = "e2e/drain.rs"]
 mod drain;
 #[path = "e2e/durability.rs"]

@@ -4,6 +4,7 @@
 //!
 //! `LITEK8S_NEMESIS_SEED=7` chooses another order of the faults, and `random` a new one. `LITEK8S_NEMESIS_MINUTES=10`
 //! makes the run longer, and `LITEK8S_NEMESIS_SERVERS=5` the cluster larger: see `make nemesis`.
+//! `LITEK8S_NEMESIS_WRITES=1000000` goes on until that many writes were acknowledged and none was lost.
 
 #[path = "nemesis/age.rs"]
 mod age;
@@ -15,6 +16,8 @@ mod clients;
 mod faults;
 #[path = "nemesis/jobs.rs"]
 mod jobs;
+#[path = "nemesis/ledger.rs"]
+mod ledger;
 #[path = "nemesis/replicas.rs"]
 mod replicas;
 #[path = "nemesis/services.rs"]
@@ -55,6 +58,8 @@ struct Plan {
     /// The minimum duration. At least one round is run.
     minutes: u64,
     servers: u8,
+    /// The least number of writes of the [`ledger`].
+    writes: u64,
 }
 
 impl Plan {
@@ -64,6 +69,7 @@ impl Plan {
         Ok(Self {
             seed: seed("LITEK8S_NEMESIS_SEED", SEED)?,
             minutes: number("LITEK8S_NEMESIS_MINUTES")?.unwrap_or(0),
+            writes: number("LITEK8S_NEMESIS_WRITES")?.unwrap_or(0),
             servers: number("LITEK8S_NEMESIS_SERVERS")?.map_or(Ok(3), u8::try_from)?,
         })
     }
@@ -145,7 +151,12 @@ impl Arena {
     async fn torment(&self, order: &[Fault], objects: &Objects) -> Result<Seen> {
         let mut seen = Seen::default();
         for fault in order {
-            let victim = self.leader().await?;
+            let mut victim = self.leader().await?;
+            if *fault == Fault::RolledBack {
+                // Only a leader that stays knows what this server had acknowledged.
+                let follower = self.cluster.lab.topology().servers().find(|other| *other != victim);
+                victim = follower.context("no follower")?;
+            }
             let name = victim.to_string();
             let from = objects.now();
             if *fault == Fault::Upgraded {
@@ -171,7 +182,7 @@ impl Arena {
                 seen.planned.push((from, objects.now()));
             }
             println!(
-                "{fault:?} {name}, which led: the others wrote after {outage:.1?}; undone after {lasted:.1?}, all wrote after {:.1?}",
+                "{fault:?} {name}: the others wrote after {outage:.1?}; undone after {lasted:.1?}, all wrote after {:.1?}",
                 mended.elapsed()
             );
         }
@@ -319,7 +330,8 @@ impl Seen {
     }
 }
 
-/// All faults, in an order that depends on the seed.
+/// All faults, in an order that depends on the seed. A full disk comes last: its server compacts the log, and would
+/// lack the history of the round after a restart.
 fn shuffled(seed: u64) -> Vec<Fault> {
     let mut random = seed.wrapping_mul(0x9e37_79b9_7f4a_7c15) | 1;
     let mut left = Fault::ALL.to_vec();
@@ -331,6 +343,7 @@ fn shuffled(seed: u64) -> Vec<Fault> {
         let place = usize::try_from(random >> 33).unwrap_or(0) % left.len();
         order.push(left.swap_remove(place));
     }
+    order.sort_by_key(|fault| *fault == Fault::Full);
     order
 }
 
@@ -365,6 +378,7 @@ async fn what_clients_saw_while_everything_happened_to_the_leaders_was_possible(
             outages.len()
         );
     }
+    ledger::check(&arena, plan.writes, plan.seed).await.with_context(|| format!("seed {}", plan.seed))?;
     age::check(&arena).await?;
     arena.cluster.passed()
 }

@@ -57,6 +57,11 @@ impl Endpoint {
         self.done.load(Ordering::Relaxed)
     }
 
+    /// Counts a write that this endpoint has acknowledged.
+    pub(crate) fn count_write(&self) {
+        self.done.fetch_add(1, Ordering::Relaxed);
+    }
+
     /// Sends a request and waits for its answer, with a time limit.
     pub(crate) async fn call(&self, method: &str, path: &str, body: &Value) -> Result<Value, Answer> {
         let body = if body.is_null() { Vec::new() } else { body.to_string().into_bytes() };
@@ -74,7 +79,7 @@ impl Endpoint {
                 (409, "AlreadyExists") => Answer::Exists,
                 (409, _) => Answer::Conflict,
                 // As documented in docs/consistency.md, these requests had no effect.
-                (429, _) => Answer::Refused,
+                (429 | 507, _) => Answer::Refused,
                 (503, _) if status.details.as_ref().is_some_and(|told| told.retry_after_seconds > 0) => {
                     Answer::Refused
                 }

@@ -1,6 +1,6 @@
 //! The faults that the nemesis injects into API servers, and how each is undone.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
 
@@ -40,6 +40,10 @@ pub(crate) enum Fault {
     Replaced,
     /// A rolling upgrade: all servers are stopped gracefully and started again one after the other, this one last.
     Upgraded,
+    /// It is killed, and comes back with an older copy of its store.
+    RolledBack,
+    /// It is killed, and comes back without the newest segment of its log.
+    SegmentLost,
 }
 
 impl Fault {
@@ -57,6 +61,9 @@ impl Fault {
         Self::Replaced,
         Self::Upgraded,
     ];
+
+    /// The faults of files, which the ledger adds to [`Fault::ALL`].
+    pub(crate) const OF_FILES: [Self; 2] = [Self::RolledBack, Self::SegmentLost];
 
     /// Whether servers are stopped gracefully, which clients of the load balancer must not notice.
     pub(crate) fn is_planned(self) -> bool {
@@ -82,6 +89,19 @@ impl Fault {
             Self::Stalled => blow.frozen = Some(lab.disk(victim).freeze()?),
             Self::Full => lab.disk(victim).fill()?,
             Self::Jumping => lab.clock(victim).set(-600)?,
+            Self::RolledBack => {
+                lab.signal(role, victim, Signal::SIGSTOP)?;
+                let copied = copy(&lab.data_dir(victim).join("raft"), &older(cluster, victim));
+                lab.signal(role, victim, Signal::SIGCONT)?;
+                copied?;
+            }
+            Self::SegmentLost => {
+                kill(cluster, victim)?;
+                let files =
+                    std::fs::read_dir(lab.data_dir(victim).join("raft"))?.flatten().map(|entry| entry.path());
+                let newest = files.filter(|path| path.extension().is_some_and(|end| end == "seg")).max();
+                std::fs::remove_file(newest.context("no segment")?)?;
+            }
             Self::Replaced => {
                 lab.kill(role, victim)?;
                 remove(cluster, victim)?;
@@ -106,7 +126,15 @@ impl Blow {
     pub(crate) fn end(mut self, cluster: &Cluster) -> Result<()> {
         let lab = &cluster.lab;
         match self.fault {
-            Fault::Killed | Fault::Restarted | Fault::Upgraded | Fault::Replaced => {
+            Fault::Killed | Fault::Restarted | Fault::Upgraded | Fault::Replaced | Fault::SegmentLost => {
+                dev(cluster, &["start", &self.victim.to_string()])
+            }
+            Fault::RolledBack => {
+                kill(cluster, &self.victim)?;
+                let (store, older) = (lab.data_dir(&self.victim).join("raft"), older(cluster, &self.victim));
+                std::fs::remove_dir_all(&store)?;
+                copy(&older, &store)?;
+                std::fs::remove_dir_all(&older)?;
                 dev(cluster, &["start", &self.victim.to_string()])
             }
             Fault::Hanging => lab.signal(Role::Apiserver, &self.victim, Signal::SIGCONT),
@@ -136,6 +164,29 @@ impl Blow {
         }
         Ok(())
     }
+}
+
+/// Kills a server, and waits until it has ended.
+fn kill(cluster: &Cluster, victim: &Member) -> Result<()> {
+    cluster.lab.kill(Role::Apiserver, victim)?;
+    eventually("the server to end", || {
+        ensure!(!cluster.lab.process(Role::Apiserver, victim)?.alive(), "{victim} still runs");
+        Ok(())
+    })
+}
+
+/// Where the copy of a server's store is kept, beside its disk.
+fn older(cluster: &Cluster, victim: &Member) -> PathBuf {
+    cluster.lab.data_dir(victim).with_extension("older")
+}
+
+/// Copies a directory. A file that the server renames or removes while it comes to a stop fails one attempt.
+fn copy(from: &Path, to: &Path) -> Result<()> {
+    eventually("the store to be copied", || {
+        let output = Command::new("cp").arg("-aT").args([from, to]).output()?;
+        ensure!(output.status.success(), "{output:?}");
+        Ok(())
+    })
 }
 
 /// Runs `litek8s server remove` until there is a leader that carries it out.

@@ -1,0 +1,118 @@
+//! A single server on a small file system that fills up, and with a data directory of which a part is missing.
+
+use std::process::Command;
+
+use anyhow::{Context, Result, ensure};
+use litek8s_compat::{Cluster, eventually};
+use litek8s_lab::{Member, Role};
+use serde_json::json;
+
+/// The size of the disk in MiB, and of one large object in bytes.
+const DISK: u32 = 64;
+const LARGE: usize = 900_000;
+const REFUSAL: &str = "too little disk space is left";
+
+/// Creates a ConfigMap. Returns false if the server refuses it for lack of space.
+fn create(cluster: &Cluster, name: &str, size: usize, finalizers: &[&str]) -> Result<bool> {
+    let metadata = json!({"name": name, "namespace": "much", "finalizers": finalizers});
+    let object = json!({"apiVersion": "v1", "kind": "ConfigMap", "metadata": metadata, "data": {"x": "x".repeat(size)}});
+    let done = cluster.kubectl.run(&["create", "--validate=false", "-f", "-"], &object.to_string())?;
+    ensure!(done.code == 0 || done.stderr.contains(REFUSAL), "{name}: {}", done.stderr);
+    Ok(done.code == 0)
+}
+
+fn delete_everything(cluster: &Cluster) -> Result<()> {
+    let kubectl = &cluster.kubectl;
+    kubectl.ok(&["delete", "namespace", "much", "--wait=false"])?;
+    kubectl.ok(&["-n", "much", "delete", "configmap", "held", "--wait=false"])?;
+    kubectl.ok(&[
+        "-n",
+        "much",
+        "patch",
+        "configmap",
+        "held",
+        "--type=merge",
+        "-p",
+        r#"{"metadata":{"finalizers":null}}"#,
+    ])?;
+    eventually("the namespace to be gone", || {
+        ensure!(kubectl.ok(&["get", "namespace", "much", "--ignore-not-found"])?.is_empty());
+        Ok(())
+    })
+}
+
+fn begin(cluster: &Cluster) -> Result<()> {
+    eventually("a new namespace", || cluster.kubectl.ok(&["create", "namespace", "much"]))?;
+    eventually("space for an object", || {
+        ensure!(create(cluster, "held", LARGE, &["example.com/hold"])?);
+        Ok(())
+    })
+}
+
+#[tokio::test]
+async fn a_full_disk_takes_deletions_and_a_missing_file_is_refused() -> Result<()> {
+    let cluster = Cluster::with_servers("disks", 1, DISK).await?;
+    let server = cluster.lab.topology().servers().next().context("no server")?;
+
+    // The objects fill the disk.
+    begin(&cluster)?;
+    let mut made = 0;
+    while create(&cluster, &format!("m{made}"), LARGE, &[])? {
+        made += 1;
+        ensure!(made < DISK, "more objects than the disk holds");
+    }
+    ensure!(made >= 4, "only {made} objects fit");
+    ensure!(cluster.kubectl.ok(&["get", "--raw", "/readyz"])?.trim() == "ok");
+    delete_everything(&cluster)?;
+    begin(&cluster)?;
+    for number in 0..made / 2 {
+        eventually("the space of the deleted objects", || {
+            ensure!(create(&cluster, &format!("m{number}"), LARGE, &[])?);
+            Ok(())
+        })?;
+    }
+
+    // Something else fills it.
+    let disk = cluster.lab.disk(&server);
+    disk.fill()?;
+    let mut number = 0;
+    eventually("a refusal", || {
+        number += 1;
+        ensure!(!create(&cluster, &format!("small{number}"), 1, &[])?);
+        Ok(())
+    })?;
+    delete_everything(&cluster)?;
+    disk.free()?;
+    begin(&cluster)?;
+    ensure!(cluster.lab.process(Role::Apiserver, &server)?.alive(), "all of it without a restart");
+
+    refuses_what_is_incomplete(&cluster, &server)?;
+    cluster.passed()
+}
+
+/// Takes away one part of the data directory at a time.
+fn refuses_what_is_incomplete(cluster: &Cluster, server: &Member) -> Result<()> {
+    cluster.lab.kill(Role::Apiserver, server)?;
+    eventually("the server to end", || {
+        ensure!(!cluster.lab.process(Role::Apiserver, server)?.alive());
+        Ok(())
+    })?;
+    let directory = cluster.lab.data_dir(server);
+    let files = std::fs::read_dir(directory.join("raft"))?.flatten().map(|entry| entry.path());
+    let newest = files.filter(|path| path.extension().is_some_and(|end| end == "seg")).max();
+    let parts = ["raft", "raft/vote", "raft/identity", "pki/ca.crt", "pki/service-account.key"];
+    for part in parts.iter().map(|part| directory.join(part)).chain(newest) {
+        let aside = directory.join("aside");
+        std::fs::rename(&part, &aside)?;
+        let mut command: Command = cluster.lab.command(server, "timeout")?;
+        command.arg("60").arg(cluster.program()).args(["apiserver", "--node-name", &server.to_string()]);
+        let output = command.args(["--listen", "0.0.0.0:6443", "--data-dir"]).arg(&directory).output()?;
+        let said = String::from_utf8_lossy(&output.stderr);
+        ensure!(
+            output.status.code() == Some(1) && said.contains("restore a snapshot"),
+            "without {part:?}: {said}"
+        );
+        std::fs::rename(&aside, &part)?;
+    }
+    Ok(())
+}

@@ -1,0 +1,122 @@
+//! Proves that no acknowledged write is lost, over more writes than any history could hold.
+//!
+//! Each writer counts up in an object of its own, and makes every write conditional on the version of its last
+//! acknowledged one. If that write were lost, the next would be a conflict that shows a lower count.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::time::{Duration, Instant};
+
+use anyhow::{Context, Result, bail, ensure};
+use litek8s_checker::history::{Answer, Request, Version};
+
+use super::clients::{Endpoint, Objects};
+use super::faults::Fault;
+use super::{Arena, HEALING, agreement, shuffled};
+
+/// The number of writers at each endpoint, in a short run and in a long one.
+const WRITERS: (usize, usize) = (2, 16);
+/// The pause after a request without a result, and after every request of a short run.
+const PAUSE: Duration = Duration::from_millis(40);
+/// How long writers have a whole cluster between two rounds of faults.
+const CALM: Duration = Duration::from_secs(30);
+
+#[derive(Default)]
+struct Progress {
+    acknowledged: AtomicU64,
+    end: AtomicBool,
+}
+
+/// Writes while data directories lose files and are put back. With `writes` above zero, all faults are repeated until
+/// that many writes were acknowledged.
+pub(super) async fn check(arena: &Arena, writes: u64, seed: u64) -> Result<()> {
+    let objects = Objects { path: "/api/v1/namespaces/default/configmaps".to_owned(), clock: Instant::now() };
+    let (count, pause) = if writes == 0 { (WRITERS.0, PAUSE) } else { (WRITERS.1, Duration::ZERO) };
+    let progress = Arc::new(Progress::default());
+    let endpoints = arena.servers.iter().chain([&arena.balanced]);
+    let mut writers = Vec::new();
+    for (number, at) in endpoints.flat_map(|at| std::iter::repeat_n(at, count)).enumerate() {
+        let writer = Writer { objects: objects.clone(), at: at.clone(), key: format!("ledger-{number}") };
+        let work = writer.count(progress.clone(), pause);
+        writers.push(if at.one_server { arena.inside.spawn(work) } else { tokio::spawn(work) });
+    }
+    let acknowledged = || progress.acknowledged.load(Ordering::Relaxed);
+    let tormented = async {
+        arena.torment(&Fault::OF_FILES, &objects).await?;
+        let mut round = seed;
+        while acknowledged() < writes && !writers.iter().any(|writer| writer.is_finished()) {
+            arena.torment(&[&shuffled(round)[..], &Fault::OF_FILES].concat(), &objects).await?;
+            tokio::time::sleep(CALM).await;
+            println!("{} of {writes} writes after {:.0?}", acknowledged(), objects.clock.elapsed());
+            round = round.wrapping_add(1);
+        }
+        arena.leader().await
+    };
+    let tormented = tormented.await;
+    progress.end.store(true, Ordering::Relaxed);
+    for writer in writers {
+        writer.await??;
+    }
+    tormented?;
+    println!("{} acknowledged writes in {:.0?}, none lost", acknowledged(), objects.clock.elapsed());
+    agreement::check(arena).await
+}
+
+struct Writer {
+    objects: Objects,
+    at: Endpoint,
+    key: String,
+}
+
+impl Writer {
+    async fn count(self, progress: Arc<Progress>, pause: Duration) -> Result<()> {
+        // The last count that is known to be stored, and its version.
+        let (mut count, mut version) = (0_u64, None);
+        // Whether the next count may have been stored without an answer.
+        let mut unsure = false;
+        while !progress.end.load(Ordering::Relaxed) {
+            let next = (count + 1).to_string();
+            let request =
+                if version.is_some() { Request::Update(next, version) } else { Request::Create(next) };
+            match self.objects.ask(&self.at, &self.key, &request).await {
+                Answer::Done(new, _) => {
+                    (count, version, unsure) = (count + 1, Some(new.context("no version")?), false);
+                    progress.acknowledged.fetch_add(1, Ordering::Relaxed);
+                    self.at.count_write();
+                    tokio::time::sleep(pause).await;
+                }
+                Answer::Conflict | Answer::Exists => {
+                    let (found, at) = self.read().await?;
+                    ensure!(
+                        unsure && found == count + 1,
+                        "{}: {count} was acknowledged, {found} is stored",
+                        self.key
+                    );
+                    (count, version, unsure) = (found, Some(at), false);
+                }
+                Answer::NotFound => bail!("{}: {count} was acknowledged, and the object is gone", self.key),
+                answer @ (Answer::Unknown | Answer::Refused) => {
+                    unsure |= answer == Answer::Unknown;
+                    tokio::time::sleep(PAUSE).await;
+                }
+            }
+        }
+        let (found, _) = self.read().await?;
+        let possible = count..=count + u64::from(unsure);
+        ensure!(possible.contains(&found), "{}: {count} was acknowledged, {found} is stored", self.key);
+        Ok(())
+    }
+
+    /// The stored count and its version, by a linearizable read.
+    async fn read(&self) -> Result<(u64, Version)> {
+        let begun = Instant::now();
+        loop {
+            let answer = self.objects.ask(&self.at, &self.key, &Request::Get).await;
+            if let Answer::Done(Some(version), Some(count)) = &answer {
+                return Ok((count.parse()?, *version));
+            }
+            ensure!(answer != Answer::NotFound && begun.elapsed() < HEALING * 2, "{}: {answer:?}", self.key);
+            tokio::time::sleep(PAUSE).await;
+        }
+    }
+}
