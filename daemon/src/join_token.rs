@@ -44,6 +44,19 @@ impl JoinToken {
         Ok(Self { ca_hash: ca_hash.to_owned(), user: user.to_owned(), secret: crate::pki::hex(&bytes) })
     }
 
+    /// This token with another secret.
+    ///
+    /// # Errors
+    /// When the secret is empty, or has other than printable ASCII characters.
+    pub fn with_secret(&self, secret: &str) -> Result<Self, JoinTokenError> {
+        format!("{PREFIX}{}::{}:{secret}", self.ca_hash, self.user).parse()
+    }
+
+    /// The secret alone.
+    pub fn reveal_secret(&self) -> &str {
+        &self.secret
+    }
+
     /// The SHA-256 of the CA certificate in DER, in lower-case hexadecimal.
     pub fn ca_hash(&self) -> &str {
         &self.ca_hash
@@ -71,7 +84,8 @@ impl FromStr for JoinToken {
     type Err = JoinTokenError;
 
     fn from_str(text: &str) -> Result<Self, Self::Err> {
-        let rest = text.trim().strip_prefix(PREFIX).ok_or(JoinTokenError)?;
+        let rest =
+            text.trim_start_matches(crate::text::BOM).trim().strip_prefix(PREFIX).ok_or(JoinTokenError)?;
         let (hash, credentials) = rest.split_once("::").ok_or(JoinTokenError)?;
         let (user, secret) = credentials.split_once(':').ok_or(JoinTokenError)?;
         let hash_ok = hash.len() == HASH_DIGITS && hash.bytes().all(|b| b.is_ascii_hexdigit());
@@ -100,7 +114,7 @@ mod tests {
         let token = JoinToken::generate(&hash, "node").unwrap();
         let text = token.reveal();
         assert!(text.starts_with(&format!("K10{hash}::node:")));
-        let read: JoinToken = format!("{text}\n").parse().unwrap();
+        let read: JoinToken = format!("\u{feff}{text} \r\n\n").parse().unwrap();
         assert_eq!((read.ca_hash(), read.user()), (hash.as_str(), "node"));
         assert!(read.matches(&token));
         assert!(!read.matches(&JoinToken::generate(&hash, "node").unwrap()));

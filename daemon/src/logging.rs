@@ -1,5 +1,6 @@
 //! Sets up logging. Callers never pass secrets to it.
 
+use std::io::{self, Write};
 use std::str::FromStr;
 
 use tracing_subscriber::EnvFilter;
@@ -45,12 +46,26 @@ pub fn init(format: LogFormat, filter: &str) -> Result<(), LoggingError> {
     // This target logs whole responses of the kernel, which include the private keys of WireGuard interfaces.
     let complete = format!("{filter},netlink_proto::codecs=off");
     let filter = EnvFilter::try_new(complete).map_err(|_| LoggingError::Filter(filter.to_owned()))?;
-    let builder = tracing_subscriber::fmt().with_env_filter(filter).with_writer(std::io::stderr);
+    let builder = tracing_subscriber::fmt().with_env_filter(filter).with_writer(|| Readable);
     let done = match format {
         LogFormat::Text => builder.with_ansi(false).try_init(),
         LogFormat::Json => builder.json().flatten_event(true).with_current_span(false).try_init(),
     };
     done.map_err(|_| LoggingError::Twice)
+}
+
+/// Standard error, for lines that have passed [`readable`](crate::message::readable). Each event is one write.
+struct Readable;
+
+impl Write for Readable {
+    fn write(&mut self, line: &[u8]) -> io::Result<usize> {
+        io::stderr().write_all(crate::message::readable(&String::from_utf8_lossy(line)).as_bytes())?;
+        Ok(line.len())
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        io::stderr().flush()
+    }
 }
 
 #[cfg(test)]

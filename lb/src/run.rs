@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use anyhow::Context;
 use futures::future::BoxFuture;
+use litek8s_daemon::lock::DirectoryLock;
 use litek8s_daemon::metrics::Metrics;
 use litek8s_daemon::serve::{self, Readiness};
 use litek8s_daemon::servers::{MOST_SERVERS, ServersFile, merged};
@@ -23,6 +24,10 @@ use crate::watch::Watch;
 /// When the flags contradict each other or the address cannot be listened on. Unreachable servers are no error.
 pub fn run(options: Options, shutdown: CancellationToken) -> BoxFuture<'static, anyhow::Result<()>> {
     Box::pin(async move {
+        let _lock = match &options.state_dir {
+            Some(directory) => Some(DirectoryLock::acquire(directory).await?),
+            None => None,
+        };
         let listener = match inherited().context("the socket that is handed over (LISTEN_FDS)")? {
             Some(listener) => listener,
             None => serve::listen(options.listen).await?,

@@ -58,7 +58,7 @@ pub struct Options {
     #[arg(long, value_name = "DIR")]
     pub cni_config_dir: Option<PathBuf>,
     /// Where the certificate and the last known state are kept
-    #[arg(long, value_name = "DIR", default_value = "/var/lib/litek8s/agent")]
+    #[arg(long, alias = "node-dir", value_name = "DIR", default_value = "/var/lib/litek8s/agent")]
     pub state_dir: PathBuf,
     /// Serve /healthz, /readyz and /metrics on this address, by plain HTTP to whoever reaches it
     #[arg(long, value_name = "ADDRESS:PORT", value_parser = litek8s_daemon::serve::address)]

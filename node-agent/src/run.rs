@@ -6,6 +6,7 @@ use std::sync::Arc;
 use anyhow::Context as _;
 use futures::future::BoxFuture;
 use litek8s_client::{Client, Registration, Source};
+use litek8s_daemon::lock::DirectoryLock;
 use litek8s_daemon::metrics::Metrics;
 use litek8s_daemon::serve::{self, Readiness};
 use litek8s_kernel::{Kernel, Netns};
@@ -64,6 +65,7 @@ pub async fn cleanup(options: &Options) -> anyhow::Result<()> {
 async fn remove_all(options: &Options) -> anyhow::Result<()> {
     // Without the capabilities, fail before anything is removed.
     Kernel::open(Netns::current()?).context(NEEDS_CAPABILITIES)?;
+    let _lock = DirectoryLock::acquire_existing(&options.state_dir).await?;
     StreamServer::cleanup(options).await?;
     Kubelet::cleanup(options).await?;
     Cni::cleanup(options).await?;
@@ -122,6 +124,7 @@ async fn start(
     source: Source,
     signal: CancellationToken,
 ) -> anyhow::Result<()> {
+    let _lock = DirectoryLock::acquire(&options.state_dir).await?;
     let (client, driver) = Client::new(name);
     let (stopping_tx, stopping) = watch::channel(false);
     let context = Context {

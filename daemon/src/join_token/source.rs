@@ -46,7 +46,7 @@ impl TokenSource {
             (Some(text), _) => (text.clone(), "--token".to_owned()),
             (None, Some(path)) => {
                 let from = path.display().to_string();
-                (fs::read_to_string(&path).with_context(|| format!("read {from}"))?, from)
+                (crate::text::read(&path).with_context(|| format!("read {from}"))?, from)
             }
             (None, None) => {
                 let missing =
@@ -54,7 +54,11 @@ impl TokenSource {
                 (env::var(VARIABLE).ok().with_context(missing)?, VARIABLE.to_owned())
             }
         };
-        text.parse().with_context(|| format!("{from} holds no token"))
+        text.parse().with_context(|| {
+            format!(
+                "{from} holds no token; use a server's agent-token or server-token, or `litek8s token create`"
+            )
+        })
     }
 }
 
