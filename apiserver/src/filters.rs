@@ -279,7 +279,7 @@ impl Pass {
 
     async fn authenticated(&self, headers: &HeaderMap) -> Result<(UserInfo, Option<u64>), Status> {
         let stack = &self.stack;
-        if let Some(user) = stack.join.server(headers) {
+        if let Some(user) = crate::join::tokens::joining_server(&stack.api, headers, &self.info.path).await? {
             return Ok((user, None));
         }
         let mut caller = self.caller(headers, &stack.api.replica.view());

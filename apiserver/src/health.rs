@@ -101,7 +101,8 @@ impl Health {
             let registered = api.replica.view().count(&api_services()) > 0;
             // A follower uses the bootstrap objects that a leader created.
             let follows = leader && !status.leadership.leader && registered;
-            let bootstrapped = follows || self.bootstrapped.load(Ordering::Relaxed);
+            let bootstrapped =
+                (follows || self.bootstrapped.load(Ordering::Relaxed)) && api.shared.is_recorded();
             results.push(check("poststarthook/bootstrap", bootstrapped, "not finished"));
             results.push(check("poststarthook/rbac/bootstrap-roles", bootstrapped, "not finished"));
             results.push(check("autoregister-completion", registered, "missing APIServices"));

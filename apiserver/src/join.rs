@@ -1,7 +1,7 @@
 //! How machines join the cluster: a node sends a certificate signing request with a join token, or with its current
 //! certificate for a renewal, and receives a client certificate for its own key.
 
-mod tokens;
+pub(crate) mod tokens;
 
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
@@ -14,10 +14,10 @@ use litek8s_machinery::status::Status;
 use serde::Deserialize;
 use serde_json::{Value, json};
 
-pub use tokens::open as open_token;
+pub use tokens::{Permanent, TokenCommand, open as open_token};
 
-use crate::authentication::bearer;
-use crate::request::{AUTHENTICATED, NODE_USER_PREFIX, NODES, UserInfo};
+use crate::api::Api;
+use crate::request::{NODE_USER_PREFIX, NODES};
 
 /// The path of the CA certificate. It needs no authentication; a joining machine verifies the certificate by the hash
 /// in its token.
@@ -39,7 +39,7 @@ const MAX_NAME: usize = 253;
 pub struct Join {
     /// The cluster's CA, which signs the certificates.
     pub authority: Arc<Authority>,
-    /// The valid join tokens.
+    /// The permanent join tokens at the start of the server.
     pub tokens: Vec<JoinToken>,
 }
 
@@ -50,20 +50,12 @@ struct NodeRequest {
     csr: String,
 }
 
-impl Join {
-    /// The user of a request with the join token for servers.
-    pub(crate) fn server(&self, headers: &HeaderMap) -> Option<UserInfo> {
-        let given = bearer(headers)?.parse::<JoinToken>().ok()?;
-        let good = |token: &&JoinToken| token.user() == SERVER_TOKEN_USER && token.matches(&given);
-        self.tokens.iter().find(good).map(|_| UserInfo::new(SERVER_JOINER, [AUTHENTICATED]))
-    }
-}
-
 /// Answers `POST /v1-litek8s/node-certificate`. `renewing` is the node that the client certificate of the connection
 /// belongs to, if any.
 ///
 /// A request with a join token may ask for any node name, one with only a client certificate for the same name.
 pub(crate) async fn node_certificate<B>(
+    api: &Api,
     join: &Join,
     headers: &HeaderMap,
     renewing: Option<&str>,
@@ -74,7 +66,7 @@ where
     B: hyper::body::Body,
     B::Error: Into<Box<dyn std::error::Error + Send + Sync>>,
 {
-    let with_token = proven(join, headers);
+    let with_token = tokens::admits_node(api, headers).await?;
     if !with_token && renewing.is_none() {
         return Err(Status::unauthorized("Unauthorized"));
     }
@@ -109,13 +101,6 @@ where
     })?;
     tracing::info!(node = request.node_name, "signed a node certificate");
     Ok(json!({"certificate": certificate, "ca": join.authority.pem()}))
-}
-
-/// Whether the request has a valid join token. All tokens are compared, each in constant time, so the response time
-/// reveals nothing.
-fn proven(join: &Join, headers: &HeaderMap) -> bool {
-    let Some(given) = bearer(headers).and_then(|text| text.parse::<JoinToken>().ok()) else { return false };
-    join.tokens.iter().fold(false, |found, token| token.matches(&given) | found)
 }
 
 /// Whether a name is a valid node name (RFC 1123): lower-case labels of letters, digits and hyphens, separated by

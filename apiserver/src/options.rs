@@ -10,6 +10,8 @@ use litek8s_daemon::join_token::TokenSource;
 use litek8s_daemon::serve;
 use litek8s_raft::Timers;
 
+pub use crate::servers::settings::GivenFlags;
+
 /// The shortest interval between two snapshots.
 const SHORTEST: Duration = Duration::from_secs(1);
 
@@ -124,7 +126,7 @@ pub struct Options {
     pub shutdown_grace: u64,
 }
 
-/// The flags of the built-in controllers, named as those of kube-controller-manager. Those of the leader apply.
+/// The flags of the built-in controllers, named as those of kube-controller-manager. They are settings of the cluster.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, clap::Args)]
 #[non_exhaustive]
 pub struct ControllerOptions {
@@ -143,6 +145,12 @@ pub struct ControllerOptions {
     /// How long usage must stay low before an autoscaler scales down, unless its behavior says otherwise.
     #[arg(long, value_name = "DURATION", default_value = "5m", value_parser = stabilization)]
     pub horizontal_pod_autoscaler_downscale_stabilization: Duration,
+    /// Whether the caller runs nothing of the operator suite on the leader. It is stored with the cluster's settings.
+    #[arg(skip)]
+    pub disable_suite: bool,
+    /// Which settings of the cluster were on the command line; by default those that differ from their defaults.
+    #[arg(skip)]
+    pub given: GivenFlags,
 }
 
 impl Default for ControllerOptions {
@@ -153,6 +161,8 @@ impl Default for ControllerOptions {
             node_monitor_grace_period: Duration::from_secs(40),
             horizontal_pod_autoscaler_sync_period: Duration::from_secs(15),
             horizontal_pod_autoscaler_downscale_stabilization: Duration::from_secs(300),
+            disable_suite: false,
+            given: GivenFlags::default(),
         }
     }
 }
@@ -168,6 +178,16 @@ pub struct Heartbeat {
 }
 
 impl Heartbeat {
+    /// The flag's value, if it is given.
+    pub(crate) fn millis(self) -> Option<u64> {
+        self.raft_heartbeat_ms
+    }
+
+    /// The flag, or else `millis`.
+    pub(crate) fn or(self, millis: Option<u64>) -> Self {
+        Self { raft_heartbeat_ms: self.raft_heartbeat_ms.or(millis) }
+    }
+
     pub(crate) fn timers(self) -> Timers {
         self.raft_heartbeat_ms.map(Duration::from_millis).map(Timers::with_heartbeat).unwrap_or_default()
     }

@@ -5,6 +5,7 @@ mod data_dir;
 mod identities;
 mod leader;
 mod member;
+mod startup;
 mod upkeep;
 
 use std::net::SocketAddr;
@@ -15,6 +16,7 @@ use std::time::Duration;
 use anyhow::{Context, bail};
 use futures::future::BoxFuture;
 use litek8s_daemon::join_token::JoinToken;
+use litek8s_daemon::lock::DirectoryLock;
 use litek8s_daemon::servers::ServersFile;
 use tokio::net::TcpListener;
 use tokio_util::sync::CancellationToken;
@@ -44,6 +46,7 @@ use crate::service_account::open_issuer;
 use crate::streams::{Dialer, Streams};
 use identities::Identities;
 use member::Member;
+use startup::Startup;
 use upkeep::Upkeep;
 
 /// Runs a server until `shutdown`, without further tasks on the leader.
@@ -65,6 +68,8 @@ pub struct Server {
     for_servers: Arc<ServingCertificate>,
     schedule: Option<Schedule>,
     member: Member,
+    pending: servers::Pending,
+    lock: DirectoryLock,
 }
 
 impl Server {
@@ -95,26 +100,35 @@ impl Server {
     }
 
     async fn recover(
-        options: Options,
-        controllers: ControllerOptions,
+        mut options: Options,
+        mut controllers: ControllerOptions,
         inherited: Vec<TcpListener>,
     ) -> anyhow::Result<Self> {
         check(&options)?;
-        servers::snapshot::check_restored(&options.data_dir)?;
         let schedule = Schedule::of(&options)?;
         litek8s_daemon::files::private_directory(&options.data_dir)
             .with_context(|| format!("cannot make {}", options.data_dir.display()))?;
+        let lock = DirectoryLock::acquire(&options.data_dir).await?;
+        servers::snapshot::check_restored(&options.data_dir)?;
         let listeners = listen(&options, inherited)?;
         let addresses = local_addresses(&listeners)?;
         let advertised = advertised(&options, &addresses).await;
-        let mut member = Member::prepare(&options, advertised).await?;
-        // Opened before anything else is written, because the store's lock keeps a second server out of the directory.
+        let mut startup = Startup::new(&options, &controllers);
+        startup.check_directory(&options, advertised).await?;
+        let mut member = Member::prepare(&options, advertised, &startup).await?;
+        startup.prepare(&mut options, member.joined());
         let (replica, encryption) = member.open_replica(&options).await?;
         if let Err(error) = data_dir::check_beside_store(&options.data_dir, &replica, member.port.is_some()) {
             replica.stop().await;
             return Err(error);
         }
         replica.set_essential(servers::is_essential);
+        let settled =
+            startup.settle(&replica, (advertised, member.joined()), (&mut options, &mut controllers)).await;
+        if settled.is_err() {
+            replica.stop().await;
+        }
+        let pending = settled?;
         let identities = Identities::open(&options, &addresses, advertised.ip())?;
         let authority = identities.authority();
         let (server, _) = identities.server(std::time::SystemTime::now())?;
@@ -125,6 +139,9 @@ impl Server {
         let for_servers = Arc::new(ServingCertificate::new(&peer)?);
         let (server_token, agent_token) = member::token_files(&options);
         let tokens = join_tokens(&server_token, &agent_token, &authority.fingerprint())?;
+        if let Err(error) = crate::join::tokens::link(&options.data_dir, &server_token) {
+            tracing::warn!(%error, "failed to link join-token to server-token");
+        }
         let issuer = open_issuer(&identities.directory().join("service-account.key"))?;
         let metrics = ApiMetrics::default();
         metrics.observe(replica.clone());
@@ -147,8 +164,9 @@ impl Server {
             admission: Admission::default(),
             aggregation,
             metrics,
-            servers: Live::new(options.node_name(), advertised, member.address.clone()),
-            shared: Shared::new(&options.data_dir, server_token, agent_token),
+            servers: Live::new(options.node_name(), advertised, member.address.clone())
+                .started(member.port.is_some(), servers::settings::of(&options, &controllers)),
+            shared: Shared::new(&options.data_dir, server_token, agent_token).with_tokens(tokens.clone()),
             encryption: Some(encryption),
             streams: Streams::default(),
             dialer: Dialer::new(api.clone()),
@@ -172,7 +190,19 @@ impl Server {
             request_timeout: Duration::from_secs(options.request_timeout),
         };
         let stack = Arc::new(stack);
-        Ok(Self { options, stack, listeners, tls, identities, serving, for_servers, schedule, member })
+        Ok(Self {
+            options,
+            stack,
+            listeners,
+            tls,
+            identities,
+            serving,
+            for_servers,
+            schedule,
+            member,
+            pending,
+            lock,
+        })
     }
 
     /// The addresses of the listeners, inherited sockets last.
@@ -183,6 +213,11 @@ impl Server {
     /// The URL and the token's file with which an agent on this machine joins.
     pub fn invitation(&self) -> (&str, PathBuf) {
         (self.identities.loopback_url(), member::token_files(&self.options).1)
+    }
+
+    /// The options that the server runs with: those it was opened with, and the cluster's settings in their place.
+    pub fn options(&self) -> (&Options, &ControllerOptions) {
+        (&self.options, &self.stack.api.controllers)
     }
 
     /// The parts of the server.
@@ -200,8 +235,19 @@ impl Server {
     }
 
     async fn serve(self, on_leader: Option<OnLeader>, shutdown: CancellationToken) -> anyhow::Result<()> {
-        let Self { options, stack, listeners, tls, identities, serving, for_servers, schedule, mut member } =
-            self;
+        let Self {
+            options,
+            stack,
+            listeners,
+            tls,
+            identities,
+            serving,
+            for_servers,
+            schedule,
+            mut member,
+            pending,
+            lock,
+        } = self;
         let (joining, raft_stop) = (member.joining(), CancellationToken::new());
         let raft = match member.port.take() {
             Some(port) => {
@@ -232,6 +278,9 @@ impl Server {
             // Among the connections, so that a stop also waits for the clients in the accept queue.
             connections.spawn(serving);
         }
+        if joining.is_none() {
+            startup::invite(&options, stack.api.servers.own().address);
+        }
         let stop = CancellationToken::new();
         let lead = leader::Leader {
             api: stack.api.clone(),
@@ -251,6 +300,7 @@ impl Server {
             identities: Arc::new(identities),
             serving,
             for_servers,
+            pending: Arc::new(pending.into()),
             stop: stop.clone(),
         };
         upkeep.begin(&background);
@@ -277,7 +327,7 @@ impl Server {
             None => None,
         };
         stack.api.replica.stop().await;
-        drop(threads);
+        drop((threads, lock));
         tracing::info!("stopped");
         ended
     }

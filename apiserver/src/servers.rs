@@ -8,10 +8,13 @@
 
 mod admit;
 mod backup;
+mod cluster_key;
 pub mod command;
 mod converge;
 pub mod encryption;
+pub(crate) mod features;
 mod joining;
+mod last_start;
 mod lease;
 mod links;
 mod listener;
@@ -19,12 +22,15 @@ mod live;
 mod membership;
 mod nodes;
 mod outward;
+mod passphrase;
 mod publish;
 mod raft_port;
-mod record;
+pub(crate) mod record;
+mod records;
 pub mod recover;
 mod schedule;
 mod seek;
+pub(crate) mod settings;
 mod shared;
 pub mod snapshot;
 mod succession;
@@ -35,10 +41,12 @@ pub mod witness;
 use litek8s_store::{Command, Object, ObjectKey, Precondition};
 use serde_json::{Value, json};
 
-pub(crate) use admit::{handles, serve};
+pub(crate) use admit::{MEMBERS, handles, serve};
+pub(crate) use cluster_key::ClusterKey;
 pub(crate) use converge::converge;
 pub(crate) use encryption::Encryption;
-pub(crate) use joining::{Application, Joining, told};
+pub(crate) use joining::{Application, Joining, member_at, told};
+pub(crate) use last_start::LastStart;
 pub(crate) use lease::Server;
 pub(crate) use lease::is_essential;
 pub use live::Live;
@@ -47,6 +55,7 @@ pub(crate) use nodes::label_nodes;
 pub(crate) use outward::{NETWORK, outward_address};
 pub(crate) use publish::publish;
 pub(crate) use raft_port::RaftPort;
+pub(crate) use records::{Pending, keep_records};
 pub(crate) use schedule::{Schedule, take_snapshots};
 pub(crate) use seek::seek;
 pub use shared::Shared;
@@ -60,7 +69,7 @@ use crate::api::Api;
 pub const SERVERS_PATH: &str = "/v1-litek8s/servers";
 
 /// The answer of [`SERVERS_PATH`]: the names and URLs of all live servers, the address of this server's Raft port, the
-/// id of the cluster, and those of former clusters that it replaced.
+/// id of the cluster, those of former clusters that it replaced, and that of this member.
 pub(crate) fn document(api: &Api) -> Value {
     let servers = api.servers.now(&api.replica.view(), api.clock.now());
     let servers: Vec<Value> = servers
@@ -75,7 +84,14 @@ pub(crate) fn document(api: &Api) -> Value {
         "raftAddress": api.servers.raft_address(),
         "cluster": succession::text(cluster),
         "former": former,
+        "member": member_id(&api.replica),
     })
+}
+
+/// What tells a member from every other of any cluster, and from none of its copies.
+pub(crate) fn member_id(replica: &litek8s_raft::Replica) -> String {
+    let status = replica.status();
+    format!("{}/{}", succession::text(status.cluster), status.node)
 }
 
 /// The command that replaces the object `found`, or creates it if there is none.

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use anyhow::Context;
 use clap::{Args, FromArgMatches};
-use litek8s_apiserver::options::{ControllerOptions, Options};
+use litek8s_apiserver::options::{ControllerOptions, GivenFlags, Options};
 use litek8s_apiserver::run::{Access, OnLeader, Server};
 use litek8s_controllers::mesh::PodNetworks;
 use litek8s_controllers::{ControllerMetrics, InProcess, Settings};
@@ -17,6 +17,8 @@ use tokio_util::sync::CancellationToken;
 /// The flags of the subcommand.
 #[derive(Debug, Args)]
 pub(crate) struct Arguments {
+    #[command(flatten)]
+    given: GivenFlags,
     #[command(flatten)]
     pub(crate) options: Options,
     #[command(flatten)]
@@ -77,17 +79,17 @@ impl Node {
 
 /// Serves until `shutdown` is cancelled.
 pub(crate) async fn run(arguments: Arguments, shutdown: CancellationToken) -> anyhow::Result<()> {
-    let Arguments { options, node, .. } = arguments;
-    let settings = Settings { pod_networks: PodNetworks::of(&options.cluster_cidr), ..Settings::default() };
-    let Some(server) =
-        shutdown.run_until_cancelled(Server::open_with(options.clone(), arguments.built_in)).await
-    else {
+    let Arguments { given, options, mut built_in, node, .. } = arguments;
+    (built_in.given, built_in.disable_suite) = (given, !arguments.controllers);
+    let Some(server) = shutdown.run_until_cancelled(Server::open_with(options, built_in)).await else {
         return Ok(());
     };
     let server = server?;
+    let (options, suite) = (server.options().0.clone(), !server.options().1.disable_suite);
+    let settings = Settings { pod_networks: PodNetworks::of(&options.cluster_cidr), ..Settings::default() };
     // The metrics of the controllers are part of the server's registry.
     let registry = server.api().metrics.registry.clone();
-    let beside = arguments.controllers.then(|| controllers(settings, ControllerMetrics::new(&registry)));
+    let beside = suite.then(|| controllers(settings, ControllerMetrics::new(&registry)));
     let components = node.components.clone();
     let Some(node) = node.agent(&server, options)? else { return server.run(beside, shutdown).await };
 

@@ -63,6 +63,9 @@ pub(crate) enum Command {
     /// Show, enable and rotate the encryption of Secrets on the disks of the servers
     #[command(subcommand)]
     SecretsEncrypt(litek8s_apiserver::servers::encryption::command::SecretsEncrypt),
+    /// Manage the tokens with which machines join: create ones that expire, and rotate the permanent ones
+    #[command(subcommand)]
+    Token(litek8s_apiserver::join::TokenCommand),
     /// Start and break a throw-away cluster of several nodes on this machine
     Dev(litek8s_lab::Options),
     /// Inspect virtual IPs: where they are and why, and what is wrong

@@ -1,6 +1,6 @@
 //! The initial namespaces, the ServiceCIDR, and the Service `kubernetes` with its endpoints.
 
-use std::net::IpAddr;
+use std::net::{IpAddr, SocketAddr};
 
 use ipnet::IpNet;
 use serde_json::{Value, json};
@@ -53,8 +53,7 @@ pub(super) fn service_cidr(api: &Api) -> Option<Wanted> {
             "spec": {"cidrs": cidrs},
             "status": service_cidr::ready(&metadata::time(api.clock.now())),
         }),
-        // If a later start has other ranges on its command line, the object stays as it is, and the command line takes
-        // precedence.
+        // When the ranges of several servers grow, the object stays as it is, and the settings take precedence.
         merge: Merge::Keep,
     })
 }
@@ -70,8 +69,9 @@ pub(super) fn api_service(api: &Api) -> Vec<Wanted> {
     let Some(address) = api.service_cidrs.first().and_then(api_service_address) else { return Vec::new() };
     let serving = api.servers.own().address;
     let live = api.servers.now(&api.replica.view(), api.clock.now());
-    let alike = |ip: &IpAddr| ip.is_ipv4() == serving.is_ipv4();
-    let mut ips: Vec<IpAddr> = live.iter().map(|server| server.address.ip()).filter(alike).collect();
+    let alike = |other: &SocketAddr| other.is_ipv4() == serving.is_ipv4() && other.port() == serving.port();
+    let mut ips: Vec<IpAddr> =
+        live.iter().map(|server| server.address).filter(alike).map(|at| at.ip()).collect();
     ips.sort_unstable();
     ips.dedup();
     let family = |address: IpAddr| if address.is_ipv4() { "IPv4" } else { "IPv6" };

@@ -43,7 +43,7 @@ impl Stack {
             join::NODE_PATH if method == Method::POST => {
                 let (parts, body) = request.into_parts();
                 let now = self.api.clock.now();
-                join::node_certificate(&self.join, &parts.headers, node.as_deref(), body, now)
+                join::node_certificate(&self.api, &self.join, &parts.headers, node.as_deref(), body, now)
                     .await
                     .map_or_else(|status| failure(&status), |answer| json_answer(StatusCode::OK, &answer))
             }

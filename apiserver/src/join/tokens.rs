@@ -1,9 +1,24 @@
-//! The files with the join tokens, which are created if they do not exist.
+//! Join tokens. Two are permanent, one for servers and one for nodes; every server has them in files, which are created
+//! if they do not exist. The cluster stores them too, together with the tokens that expire, so that all servers agree.
+
+mod bearer;
+mod command;
+mod serve;
+mod stored;
+mod sync;
 
 use std::path::{Path, PathBuf};
 
-use litek8s_daemon::files;
 use litek8s_daemon::join_token::{JoinToken, JoinTokenError};
+use litek8s_daemon::{files, text};
+
+pub(crate) use bearer::{admits_node, joining_server};
+pub use command::{Permanent, TokenCommand};
+pub(crate) use serve::{TOKENS, serve};
+pub(crate) use sync::{keep, write_files};
+
+/// Another name of the token for servers in the data directory. That token lets nodes join as well.
+const JOIN_TOKEN: &str = "join-token";
 
 /// Why a token file cannot be used.
 #[derive(Debug, thiserror::Error)]
@@ -42,7 +57,8 @@ pub enum TokenFileError {
 /// certificate, which the token must contain.
 pub fn open(path: &Path, user: &str, ca_hash: &str) -> Result<JoinToken, TokenFileError> {
     let file = |source| TokenFileError::File { path: path.to_owned(), source };
-    if let Some(text) = files::read_if_exists(path).map_err(file)? {
+    if path.try_exists().map_err(file)? {
+        let text = text::read(path).map_err(file)?;
         let token: JoinToken =
             text.parse().map_err(|source| TokenFileError::Content { path: path.to_owned(), source })?;
         if token.user() != user || token.ca_hash() != ca_hash {
@@ -55,8 +71,24 @@ pub fn open(path: &Path, user: &str, ca_hash: &str) -> Result<JoinToken, TokenFi
         return Ok(token);
     }
     let token = JoinToken::generate(ca_hash, user).map_err(file)?;
+    path.parent().map_or(Ok(()), files::private_directory).map_err(file)?;
     files::write_private(path, format!("{}\n", token.reveal()).as_bytes()).map_err(file)?;
     Ok(token)
+}
+
+/// Makes `DIR/join-token` a link to the token for servers. A file of that name is the operator's, and stays.
+pub(crate) fn link(data_dir: &Path, server_token: &Path) -> std::io::Result<()> {
+    let link = data_dir.join(JOIN_TOKEN);
+    let target = server_token
+        .strip_prefix(data_dir)
+        .map(Path::to_owned)
+        .or_else(|_| std::path::absolute(server_token))?;
+    match std::fs::read_link(&link) {
+        Ok(found) if found != target => std::fs::remove_file(&link)?,
+        Err(error) if error.kind() == std::io::ErrorKind::NotFound => {}
+        Ok(_) | Err(_) => return Ok(()),
+    }
+    std::os::unix::fs::symlink(target, link)
 }
 
 #[cfg(test)]

@@ -105,7 +105,9 @@ impl Identities {
         if files::read_if_exists(path).ok().flatten().as_deref() == Some(text.as_str()) {
             return Ok(());
         }
-        files::write_private(path, text.as_bytes())
+        path.parent()
+            .map_or(Ok(()), files::private_directory)
+            .and_then(|()| files::write_private(path, text.as_bytes()))
             .with_context(|| format!("cannot write {}", path.display()))
     }
 

@@ -7,11 +7,13 @@ use std::path::{Path, PathBuf};
 use anyhow::{Context, ensure};
 use litek8s_daemon::files;
 use litek8s_daemon::join_token::TokenSource;
-use litek8s_daemon::servers::{ServerUrl, ServersFile};
+use litek8s_daemon::servers::{ServerUrl, ServersFile, Told};
 use litek8s_raft::{Config, OpenError, Replica};
 
 use super::data_dir::{advise, check_store};
+use super::startup::Startup;
 use crate::options::Options;
+use crate::servers::settings::Settings;
 use crate::servers::{Application, Encryption, Joining, RaftPort, told};
 
 /// The file that marks a server of a cluster of several. It has the listen address of the Raft port.
@@ -33,14 +35,21 @@ pub(super) struct Member {
 
 impl Member {
     /// Opens the Raft port, and starts or resumes a join if the flags or the data directory ask for one.
-    pub(super) async fn prepare(options: &Options, advertised: SocketAddr) -> anyhow::Result<Self> {
+    pub(super) async fn prepare(
+        options: &Options,
+        advertised: SocketAddr,
+        startup: &Startup,
+    ) -> anyhow::Result<Self> {
         let note = options.data_dir.join(NOTE);
         let noted = files::read_if_exists(&note).with_context(|| format!("read {}", note.display()))?;
         let listen = match (&noted, options.raft_listen, options.raft_port) {
             (_, Some(listen), _) => listen,
             (_, None, Some(port)) => SocketAddr::new(first(options)?.ip(), port),
             (Some(text), None, None) => {
-                text.trim().parse().with_context(|| format!("{} holds no address", note.display()))?
+                let noted = text.trim().parse();
+                let noted = noted
+                    .with_context(|| format!("{} holds no address: give --raft-listen", note.display()))?;
+                startup.raft_listen(noted, first(options)?)
             }
             (None, None, None) => {
                 let port = advertised.port().checked_add(1);
@@ -57,7 +66,11 @@ impl Member {
             RaftPort::open(listen).with_context(|| format!("cannot listen on {listen} for servers"))?;
         let number = port.port()?;
         let address = SocketAddr::new(own, number).to_string();
-        let joining = join(options, &address).await?;
+        let own = (advertised, [SocketAddr::new(listen.ip(), number), SocketAddr::new(own, number)]);
+        let joining = join(options, &address, |told, cluster| startup.check_join(own, told, cluster)).await?;
+        if listen.ip().is_loopback() && options.raft_listen.is_none() {
+            tracing::warn!(%listen, "servers on other machines cannot reach this one: add --listen 0.0.0.0:6443");
+        }
         let text = format!("{}\n", SocketAddr::new(listen.ip(), number));
         // Written only if it changed, so that a full disk does not keep the server from starting.
         if noted.as_ref() != Some(&text) {
@@ -151,6 +164,11 @@ impl Member {
         Ok((opened.with_context(context)?, encryption))
     }
 
+    /// The cluster's settings, if this server is joining it.
+    pub(super) fn joined(&self) -> Option<Settings> {
+        self.joining.as_ref().map(|joining| joining.settings.clone())
+    }
+
     /// Takes the join that is still to be completed.
     pub(super) fn joining(&mut self) -> Option<Joining> {
         self.joining.take()
@@ -158,7 +176,11 @@ impl Member {
 }
 
 /// Starts a join, or finds the one that an earlier start began.
-async fn join(options: &Options, address: &str) -> anyhow::Result<Option<Joining>> {
+async fn join(
+    options: &Options,
+    address: &str,
+    fits: impl Fn(&Told, &Settings) -> anyhow::Result<()>,
+) -> anyhow::Result<Option<Joining>> {
     let name = options.node_name();
     let application = Application { data_dir: &options.data_dir, name: &name, address };
     // Checked first, because joining anew may have been interrupted after the old store was moved away.
@@ -178,7 +200,7 @@ async fn join(options: &Options, address: &str) -> anyhow::Result<Option<Joining
         return Ok(None);
     };
     let token = options.token.read()?;
-    application.begin(server, &token).await.map(Some)
+    application.begin_if(server, &token, fits).await.map(Some)
 }
 
 /// A path that does not exist yet: `path`, or `path` with a number if it exists.
@@ -221,11 +243,19 @@ mod tests {
         let known = ["litek8s", "--node-name", "s1", "--data-dir", directory.path().to_str().unwrap()];
         let new = ["--cluster-init", "--raft-listen", "127.0.0.1:0"];
         let Flags { options } = clap::Parser::try_parse_from(known.into_iter().chain(new)).unwrap();
-        drop(Member::prepare(&options, advertised).await.unwrap());
+        drop(
+            Member::prepare(&options, advertised, &Startup::new(&options, &Default::default()))
+                .await
+                .unwrap(),
+        );
         let written = || std::fs::metadata(directory.path().join(NOTE)).unwrap().ino();
         let before = written();
         let Flags { options } = clap::Parser::try_parse_from(known).unwrap();
-        drop(Member::prepare(&options, advertised).await.unwrap());
+        drop(
+            Member::prepare(&options, advertised, &Startup::new(&options, &Default::default()))
+                .await
+                .unwrap(),
+        );
         assert_eq!(written(), before);
     }
 }

@@ -27,6 +27,7 @@ pub(super) struct Upkeep {
     pub(super) identities: Arc<Identities>,
     pub(super) serving: Arc<ServingCertificate>,
     pub(super) for_servers: Arc<ServingCertificate>,
+    pub(super) pending: Arc<tokio::sync::Mutex<servers::Pending>>,
     pub(super) stop: CancellationToken,
 }
 
@@ -36,6 +37,7 @@ type Part = fn(Upkeep) -> BoxFuture<'static, ()>;
 /// The tasks, with their names in the logs.
 const PARTS: &[(&str, Part)] = &[
     ("lease", |u| Box::pin(servers::keep(u.api, u.known, u.stop))),
+    ("records", |u| Box::pin(servers::keep_records(u.api, u.pending, u.stop))),
     ("definitions", |u| Box::pin(extensions::follow(u.api, u.stop))),
     ("aggregated-apis", |u| Box::pin(aggregation::learn(u.api, u.stop))),
     ("front-proxy", |u| Box::pin(aggregation::renew(u.api, u.stop))),

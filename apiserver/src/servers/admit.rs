@@ -21,18 +21,20 @@ use serde_json::{Value, json};
 use super::backup::content;
 use super::live::living;
 use super::membership::{Entry, Wanted, refusal};
+use super::settings::{self, Settings};
 use super::tls::{self, WITNESSES};
-use super::{SERVERS_PATH, encryption, lease};
+use super::{SERVERS_PATH, encryption, features, lease};
 use crate::api::Api;
 use crate::endpoints::{newest, unproposed};
 use crate::filters::failure;
 use crate::filters::route::json_answer;
+use crate::join::tokens::{self, TOKENS};
 use crate::join::{SERVER_JOINER, is_node_name};
 use crate::request::{RequestContext, SNAPSHOT_PATH};
 use crate::response::{BoxError, Failure, Response, streamed};
 
 /// The last path segment of the list of members. The colon keeps it apart from the names of servers.
-pub(super) const MEMBERS: &str = ":members";
+pub(crate) const MEMBERS: &str = ":members";
 /// The largest body of a request to join, in bytes.
 const MAX_BODY: usize = 16 * 1024;
 /// The size of the pieces in which a snapshot is sent, in bytes.
@@ -54,13 +56,16 @@ pub(super) struct Candidate {
     /// The certificate signing request of a witness, in PEM. A witness gets a certificate instead of the shared files.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) request: Option<String>,
+    /// The [`features`] of its version.
+    #[serde(default)]
+    pub(super) features: String,
 }
 
 impl Candidate {
     /// A server that has no node id yet.
     pub(super) fn new(name: &str, address: &str) -> Self {
         let (name, address) = (name.to_owned(), address.to_owned());
-        Self { name, address, id: None, witness: false, request: None }
+        Self { name, address, id: None, witness: false, request: None, features: features::known() }
     }
 }
 
@@ -77,6 +82,9 @@ pub(super) struct Admission {
     /// The certificate of a witness, in PEM.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) certificate: Option<String>,
+    /// The cluster's settings, as far as they are known.
+    #[serde(default)]
+    pub(super) settings: Settings,
 }
 
 /// Whether [`serve`] handles the path.
@@ -102,6 +110,10 @@ where
     }
     let answered = match (method, rest) {
         (method, rest) if encryption::handles(&method, rest) => encryption::handle(api, rest).await,
+        (method, rest) if rest.starts_with(TOKENS) => match body(request).await {
+            Ok(body) => tokens::serve(api, &method, &rest[TOKENS.len()..], &body).await,
+            Err(status) => Err(status),
+        },
         (Method::POST, "") => match candidate(ctx, request).await {
             Ok(candidate) => admit(api, authority, ctx, &candidate).await,
             Err(status) => Err(status),
@@ -155,6 +167,15 @@ fn demand_token(ctx: &RequestContext) -> Result<(), Failure> {
     Err(Status::new(403, Reason::Forbidden, message))
 }
 
+async fn body<B>(request: http::Request<B>) -> Result<Bytes, Failure>
+where
+    B: hyper::body::Body<Data = Bytes> + Send,
+    B::Error: Into<BoxError>,
+{
+    let body = Limited::new(request.into_body(), MAX_BODY).collect().await;
+    Ok(body.map_err(|_| Status::request_entity_too_large(format!("limit is {MAX_BODY}")))?.to_bytes())
+}
+
 /// Reads and checks the body of a request to join. It comes either with the servers' join token, or from a witness that
 /// renews its certificate or has a new address.
 async fn candidate<B>(ctx: &RequestContext, request: http::Request<B>) -> Result<Candidate, Failure>
@@ -166,8 +187,7 @@ where
     if !witness {
         demand_token(ctx)?;
     }
-    let body = Limited::new(request.into_body(), MAX_BODY).collect().await;
-    let body = body.map_err(|_| Status::request_entity_too_large(format!("limit is {MAX_BODY}")))?.to_bytes();
+    let body = body(request).await?;
     let candidate: Candidate =
         serde_json::from_slice(&body).map_err(|error| Status::bad_request(error.to_string()))?;
     if !is_node_name(&candidate.name) {
@@ -205,13 +225,18 @@ async fn admit(
         Some(request) => (BTreeMap::new(), Some(sign(authority, request, &candidate.name, api.clock.now())?)),
         None => {
             demand_token(ctx)?;
+            tokens::write_files(api)?;
             (api.shared.read().map_err(Status::internal)?, None)
         }
     };
     let (name, address, witness) = (&candidate.name, &candidate.address, certificate.is_some());
     tracing::info!(name, address, witness, "a server has asked to join, or for a certificate");
     let cluster = format!("{:032x}", api.replica.status().cluster);
-    let admission = Admission { cluster, id: id.to_string(), files, certificate };
+    let mut settings = settings::RECORD.read(&api.replica.view());
+    if settings.is_empty() && api.replica.members().len() == 1 {
+        settings.clone_from(api.servers.settings());
+    }
+    let admission = Admission { cluster, id: id.to_string(), files, certificate, settings };
     serde_json::to_value(admission).map_err(Status::internal)
 }
 
@@ -243,17 +268,24 @@ async fn enter(api: &Api, ctx: &RequestContext, candidate: &Candidate) -> Result
         check(api, candidate).await?;
     }
     edit(api, |wanted| {
+        // A server whose join was interrupted may come back under another name.
+        wanted.0.retain(|_, other| other.id != entry.id);
         wanted.0.insert(candidate.name.clone(), entry.clone());
         Ok(())
     })
     .await?;
-    Ok(json!({"status": "joining"}))
+    features::record(api, &entry.id, &candidate.features).await?;
+    Ok(json!({"status": "joining", "features": candidate.features}))
 }
 
-/// Returns a 409 or 503 error if the server may not join now.
+/// Returns a 409 or 503 error if the server may not join now, and 422 if waiting does not help.
 async fn check(api: &Api, candidate: &Candidate) -> Result<(), Failure> {
     let name = &candidate.name;
-    newest(&api.replica).await?;
+    let unfit = |why: String| Status::new(422, Reason::Invalid, why);
+    if !api.servers.is_clustered() {
+        return Err(unfit("this server takes no others in: restart it with --cluster-init".to_owned()));
+    }
+    features::check(&newest(&api.replica).await?, &candidate.features, candidate.witness).map_err(unfit)?;
     let members = api.replica.members();
     let live = living(api, &members).await;
     let same = members.iter().find(|member| member.name == *name);
@@ -278,12 +310,18 @@ async fn check(api: &Api, candidate: &Candidate) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Removes a server from the wanted members. Does nothing if it is not among them.
+/// Removes a server from the wanted members. For one that is leaving already this does nothing.
 async fn remove(api: &Api, name: &str) -> Result<Value, Failure> {
     let live = living(api, &api.replica.members()).await;
     edit(api, |wanted| {
         if wanted.0.remove(name).is_none() {
-            return Ok(());
+            if api.replica.members().iter().any(|member| member.name == name) {
+                return Ok(());
+            }
+            let names = wanted.0.keys().map(String::as_str).collect::<Vec<_>>().join(", ");
+            let text =
+                format!("the cluster has no server named {name}, so nothing was removed; it has {names}");
+            return Err(Status::new(404, Reason::NotFound, text));
         }
         if wanted.0.values().all(|entry| entry.witness) {
             let text = format!("{name} cannot be removed: it is the last server with the state");

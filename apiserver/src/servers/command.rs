@@ -1,8 +1,7 @@
 //! `litek8s server list` and `litek8s server remove`: requests to any server, authenticated by a kubeconfig or by the
 //! token with which servers join.
 
-use std::fmt::Write;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use anyhow::{Context, bail};
 use clap::Args;
@@ -16,13 +15,16 @@ use serde_json::Value;
 
 use super::SERVERS_PATH;
 use super::admit::MEMBERS;
-use super::joining::{config, fetch_ca};
+use super::joining::{config, fetch_ca, unanswered};
+
+/// The administrator's kubeconfig of a server with the default data directory.
+const ADMIN_KUBECONFIG: &str = "/var/lib/litek8s/admin.kubeconfig";
 
 /// Whom to ask, and as whom.
 #[derive(Debug, Clone, Args)]
 #[command(group(clap::ArgGroup::new("proof").args(TokenSource::FLAGS).requires("server")))]
 pub struct Asking {
-    /// The kubeconfig to use; KUBECONFIG or ~/.kube/config by default.
+    /// The kubeconfig to use; by default KUBECONFIG, ~/.kube/config or /var/lib/litek8s/admin.kubeconfig.
     #[arg(long, value_name = "FILE", conflicts_with = "server")]
     pub kubeconfig: Option<PathBuf>,
     /// A server to ask with the token from its DIR/server-token, instead of a kubeconfig.
@@ -60,11 +62,11 @@ pub fn list(list: List) -> BoxFuture<'static, anyhow::Result<()>> {
     })
 }
 
-/// Removes a server from the cluster. Removing one that is not a member is a success.
+/// Removes a server from the cluster. Removing one that is not a member is an error.
 pub fn remove(remove: Remove) -> BoxFuture<'static, anyhow::Result<()>> {
     Box::pin(async move {
-        if remove.name.is_empty() || remove.name.contains('/') {
-            bail!("{:?} is no name of a server", remove.name);
+        if remove.name.is_empty() || remove.name.contains(['/', ':', '?', '#', '%', ' ']) {
+            bail!("{:?} is no name of a server: see `litek8s server list`", remove.name);
         }
         remove.asking.ask(Method::DELETE, &format!("{SERVERS_PATH}/{}", remove.name)).await?;
         println!("server {} is no longer wanted in the cluster", remove.name);
@@ -73,40 +75,65 @@ pub fn remove(remove: Remove) -> BoxFuture<'static, anyhow::Result<()>> {
 }
 
 impl Asking {
+    /// Sends a request without a body, and returns the answer.
     pub(crate) async fn ask(&self, method: Method, path: &str) -> anyhow::Result<Value> {
+        self.ask_with(method, path, None).await
+    }
+
+    /// Sends a request, and returns the answer. An error says what to do.
+    pub(crate) async fn ask_with(
+        &self,
+        method: Method,
+        path: &str,
+        body: Option<&Value>,
+    ) -> anyhow::Result<Value> {
         let mut request = http::Request::builder().method(method).uri(path);
         let config = match &self.server {
             Some(server) => {
-                let token = self.token.read()?;
                 let mut config = config(server)?;
+                let token = self.token.read()?;
                 config.root_cert = Some(vec![pki::der_of_pem(&fetch_ca(server, &token).await?)?]);
                 request = request.header(http::header::AUTHORIZATION, format!("Bearer {}", token.reveal()));
                 config
             }
             None => self.kubeconfig().await?,
         };
-        let server = config.cluster_url.clone();
-        let answer = match Client::try_from(config)?.request_text(request.body(Vec::new())?).await {
+        let server = config.cluster_url.to_string().trim_end_matches('/').to_owned();
+        let request = request.header(http::header::CONTENT_TYPE, "application/json");
+        let request = request.body(body.map(Value::to_string).unwrap_or_default().into_bytes())?;
+        let answer = match Client::try_from(config)?.request_text(request).await {
             Ok(answer) => answer,
-            Err(kube::Error::Api(status)) => bail!("{server} refuses: {}", status.message),
-            Err(error) => return Err(error).with_context(|| format!("ask {server}")),
+            Err(kube::Error::Api(status)) => {
+                let next = match status.code {
+                    401 | 403 if self.server.is_none() => {
+                        "; use the admin.kubeconfig of one of the cluster's servers"
+                    }
+                    405 => "; if it runs an older version, upgrade it",
+                    _ => "",
+                };
+                bail!("{server} refuses: {}{next}", status.message)
+            }
+            Err(error) => return Err(error).with_context(|| unanswered(&server)),
         };
         serde_json::from_str(&answer).with_context(|| format!("the answer of {server}"))
     }
 
     async fn kubeconfig(&self) -> anyhow::Result<Config> {
         let options = KubeConfigOptions::default();
-        let config = match &self.kubeconfig {
+        let named = std::env::var_os("KUBECONFIG").is_some_and(|paths| !paths.is_empty());
+        let usual = named || std::env::home_dir().is_some_and(|home| home.join(".kube/config").exists());
+        let admin = Some(Path::new(ADMIN_KUBECONFIG)).filter(|admin| !usual && admin.exists());
+        let config = match self.kubeconfig.as_deref().or(admin) {
             Some(path) => {
                 let read = Kubeconfig::read_from(path).with_context(|| format!("read {}", path.display()))?;
                 Config::from_custom_kubeconfig(read, &options).await
             }
             None => Config::from_kubeconfig(&options).await,
         };
-        // The error lists what was tried.
         config.map_err(|error| {
             anyhow::anyhow!(
-                "no usable kubeconfig: give --kubeconfig FILE, or --server URL and --token-file FILE ({error})"
+                "no usable kubeconfig ({error}): give --kubeconfig FILE (on a server, as root: {ADMIN_KUBECONFIG}), or \
+                 --server URL and --token-file FILE"
             )
         })
     }
@@ -115,25 +142,24 @@ impl Asking {
 /// One line per server, in columns.
 fn table(members: &Value) -> String {
     let text = |row: &Value, field: &str| row[field].as_str().unwrap_or("-").to_owned();
-    let mut rows = vec![["NAME", "ROLE", "LIVE", "RAFT", "URL"].map(str::to_owned)];
-    for row in members["servers"].as_array().into_iter().flatten() {
+    let rows = members["servers"].as_array().into_iter().flatten().map(|row| {
         let live = if row["live"] == true { "yes" } else { "no" };
-        rows.push([
-            text(row, "name"),
-            text(row, "role"),
-            live.to_owned(),
-            text(row, "raftAddress"),
-            text(row, "url"),
-        ]);
-    }
-    let width = |column: usize| rows.iter().map(|row| row[column].len()).max().unwrap_or(0);
-    let widths = [0, 1, 2, 3].map(width);
-    rows.iter().fold(String::new(), |mut out, [name, role, live, raft, url]| {
-        let [a, b, c, d] = widths;
-        let written = writeln!(out, "{name:a$}   {role:b$}   {live:c$}   {raft:d$}   {url}");
-        debug_assert!(written.is_ok(), "writing to a String cannot fail");
-        out
-    })
+        [text(row, "name"), text(row, "role"), live.to_owned(), text(row, "raftAddress"), text(row, "url")]
+    });
+    columns(["NAME", "ROLE", "LIVE", "RAFT", "URL"], rows)
+}
+
+/// A table as kubectl prints one.
+pub(crate) fn columns<const N: usize>(head: [&str; N], rows: impl Iterator<Item = [String; N]>) -> String {
+    let rows: Vec<[String; N]> = std::iter::once(head.map(str::to_owned)).chain(rows).collect();
+    let width = |column: usize| rows.iter().map(|row| row[column].chars().count()).max().unwrap_or(0);
+    let widths: [usize; N] = std::array::from_fn(width);
+    let line = |row: &[String; N]| {
+        let cells: Vec<String> =
+            row.iter().zip(widths).map(|(cell, width)| format!("{cell:width$}")).collect();
+        format!("{}\n", cells.join("   ").trim_end())
+    };
+    rows.iter().map(line).collect()
 }
 
 #[cfg(test)]

@@ -20,6 +20,7 @@ use tokio::time::Instant;
 
 use super::SERVERS_PATH;
 use super::admit::{Admission, Candidate};
+use super::settings::Settings;
 use super::shared::SHARED;
 use crate::join::{CA_PATH, SERVER_TOKEN_USER};
 
@@ -38,6 +39,9 @@ pub(crate) struct Joining {
     server: String,
     cluster: String,
     id: String,
+    /// The cluster's settings at the time.
+    #[serde(default)]
+    pub(crate) settings: Settings,
 }
 
 /// The server that joins.
@@ -65,6 +69,16 @@ impl Application<'_> {
 
     /// Fetches a node id and the shared files from `server`.
     pub(crate) async fn begin(&self, server: &str, token: &JoinToken) -> anyhow::Result<Joining> {
+        self.begin_if(server, token, |_, _| Ok(())).await
+    }
+
+    /// Like [`begin`](Self::begin), but nothing is written unless `fits` accepts the cluster and its settings.
+    pub(crate) async fn begin_if(
+        &self,
+        server: &str,
+        token: &JoinToken,
+        fits: impl Fn(&Told, &Settings) -> anyhow::Result<()>,
+    ) -> anyhow::Result<Joining> {
         ensure!(
             token.user() == SERVER_TOKEN_USER,
             "the token is for a {}, and servers join with the one in DIR/server-token",
@@ -74,17 +88,19 @@ impl Application<'_> {
         let held = files::read_if_exists(&self.data_dir.join("pki/ca.crt"))?;
         ensure!(
             held.is_none_or(|held| pki::der_of_pem(&held).ok() == pki::der_of_pem(&ca).ok()),
-            "{} belongs to another cluster",
+            "{} belongs to another cluster: empty it, or give another --data-dir",
             self.data_dir.display()
         );
+        let told = told(server, &ca).await?;
+        fits(&told, &Settings::new())?;
         let answer = ask(http::Method::POST, server, &ca, &Proof::Token(token), &self.candidate()).await?;
-        let Admission { cluster, id, files, .. } =
+        let Admission { cluster, id, files, settings, .. } =
             serde_json::from_str(&answer).context("the server's answer is no admission")?;
+        fits(&told, &settings)?;
         self.keep(&files)?;
         // If `server` is down later, the join can continue with another one.
-        let told = told(server, &ca).await?;
         ServersFile::of(self.data_dir).save(&told.servers, &told.former)?;
-        let joining = Joining { server: server.to_owned(), cluster, id };
+        let joining = Joining { server: server.to_owned(), cluster, id, settings };
         files::write_private(&self.note(), serde_json::to_string(&joining)?.as_bytes())?;
         tracing::info!(server, "got what all servers of the cluster share");
         Ok(joining)
@@ -207,7 +223,7 @@ pub(super) async fn ask(
                 tokio::time::sleep(REFUSED.1).await;
             }
             Err(kube::Error::Api(status)) => anyhow::bail!("{server} refuses: {}", status.message),
-            Err(error) => return Err(error).with_context(|| format!("ask {server}")),
+            Err(error) => return Err(error).with_context(|| unanswered(server)),
         }
     }
 }
@@ -223,12 +239,30 @@ impl Joining {
 
 /// Fetches what a server tells about its cluster. Its certificate has to be signed by `ca`.
 pub(crate) async fn told(server: &str, ca: &str) -> anyhow::Result<Told> {
+    servers::parse(document(server, ca).await?.as_bytes()).with_context(|| format!("the answer of {server}"))
+}
+
+/// The [`member_id`](super::member_id) of the server at a URL; `None` if none with a certificate of `ca` tells one.
+pub(crate) async fn member_at(server: &str, ca: &str) -> Option<String> {
+    #[derive(Deserialize)]
+    struct Document {
+        member: String,
+    }
+    serde_json::from_str(&document(server, ca).await.ok()?).ok().map(|Document { member }| member)
+}
+
+async fn document(server: &str, ca: &str) -> anyhow::Result<String> {
     let mut config = config(server)?;
     config.root_cert = Some(vec![pki::der_of_pem(ca)?]);
     let request = http::Request::get(SERVERS_PATH).body(Vec::new())?;
-    let answer =
-        Client::try_from(config)?.request_text(request).await.with_context(|| format!("ask {server}"))?;
-    servers::parse(answer.as_bytes()).with_context(|| format!("the answer of {server}"))
+    Client::try_from(config)?.request_text(request).await.with_context(|| unanswered(server))
+}
+
+/// What to say before the reason why a request got no answer.
+pub(super) fn unanswered(server: impl std::fmt::Display) -> String {
+    format!(
+        "no answer from {server} (check that a server runs there, and that its --listen and the firewall let this machine in)"
+    )
 }
 
 /// Fetches the CA of a server. The connection is not authenticated; instead the CA has to match the hash in the token.
@@ -237,9 +271,12 @@ pub(super) async fn fetch_ca(server: &str, token: &JoinToken) -> anyhow::Result<
     config.accept_invalid_certs = true;
     let request = http::Request::get(CA_PATH).body(Vec::new())?;
     let ca = Client::try_from(config)?.request_text(request).await;
-    let ca = ca.with_context(|| format!("get the CA of {server}"))?;
+    let ca = ca.with_context(|| unanswered(server))?;
     let fingerprint = pki::sha256_fingerprint(&pki::der_of_pem(&ca)?);
-    ensure!(fingerprint == token.ca_hash(), "the CA of {server} is not the one in the token");
+    ensure!(
+        fingerprint == token.ca_hash(),
+        "the CA of {server} is not the one in the token: copy the token from that server again"
+    );
     Ok(ca)
 }
 

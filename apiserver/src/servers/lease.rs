@@ -21,6 +21,8 @@ const NAMESPACE: &str = "kube-system";
 const PREFIX: &str = "litek8s-apiserver-";
 /// The annotation with the address and port that the API is served at.
 const ADDRESS: &str = "litek8s.dev/api-address";
+/// The annotation that repeats the time of the renewal. Versions without [`super::features`] leave it as it is.
+const FEATURES_CURRENT: &str = "litek8s.dev/features-current-at";
 
 /// A server as its Lease describes it.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -66,6 +68,13 @@ fn read(lease: &Object) -> Option<(Server, Timestamp)> {
     Some((Server { name, address }, renewed))
 }
 
+/// Whether the server `name` has a Lease that a version without features renewed last.
+pub(super) fn is_of_older_version(view: &View, name: &str) -> bool {
+    let lease = view.get(&key(name)).and_then(|lease| serde_json::from_slice::<Value>(&lease.json).ok());
+    lease
+        .is_some_and(|lease| lease["metadata"]["annotations"][FEATURES_CURRENT] != lease["spec"]["renewTime"])
+}
+
 /// The command that creates or renews the Lease of a server.
 pub(super) fn renewal(found: Option<&Arc<Object>>, server: &Server, now: Timestamp) -> Command {
     let time = now.strftime("%Y-%m-%dT%H:%M:%S.%6fZ").to_string();
@@ -80,6 +89,7 @@ pub(super) fn renewal(found: Option<&Arc<Object>>, server: &Server, now: Timesta
     });
     let annotations = metadata::object(metadata::object(&mut lease, "metadata"), "annotations");
     annotations[ADDRESS] = json!(server.address.to_string());
+    annotations[FEATURES_CURRENT] = json!(time);
     lease["spec"]["holderIdentity"] = json!(server.name);
     lease["spec"]["leaseDurationSeconds"] = json!(DURATION.as_secs());
     lease["spec"]["renewTime"] = json!(time);

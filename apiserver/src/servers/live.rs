@@ -16,6 +16,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::lease::{self, DURATION, RENEWAL, Server};
 use super::membership::Wanted;
+use super::settings::Settings;
 use super::succession::former;
 use crate::api::Api;
 
@@ -34,6 +35,10 @@ pub struct Live {
     own: Server,
     /// The address at which the other servers reach this one.
     raft_address: String,
+    /// Whether its Raft port is open, so that others can join.
+    clustered: bool,
+    /// The settings that it runs with.
+    settings: Settings,
     seen: Mutex<BTreeMap<String, Seen>>,
 }
 
@@ -47,7 +52,23 @@ struct Seen {
 impl Live {
     /// For the server `name`, which serves the API at `address` and the other servers at `raft_address`.
     pub fn new(name: impl Into<String>, address: SocketAddr, raft_address: String) -> Self {
-        Self { own: Server { name: name.into(), address }, raft_address, seen: Mutex::default() }
+        let own = Server { name: name.into(), address };
+        Self { own, raft_address, clustered: true, settings: Settings::new(), seen: Mutex::default() }
+    }
+
+    /// Says how this server was started.
+    pub(crate) fn started(self, clustered: bool, settings: Settings) -> Self {
+        Self { clustered, settings, ..self }
+    }
+
+    /// Whether other servers can join this one.
+    pub(super) fn is_clustered(&self) -> bool {
+        self.clustered
+    }
+
+    /// The settings that this server runs with.
+    pub(super) fn settings(&self) -> &Settings {
+        &self.settings
     }
 
     /// This server.
@@ -173,7 +194,8 @@ async fn renew(api: &Api) -> Result<(), ProposeError> {
     Ok(())
 }
 
-/// Updates the wanted members when the address of this server, or of one that this server has heard from, has changed.
+/// Updates the wanted members when the name or address of this server, or the address of one that it has heard from,
+/// has changed.
 async fn announce(api: &Api) -> Result<(), String> {
     let view = api.replica.view();
     let Some(mut wanted) = Wanted::read(&view)? else { return Ok(()) };
@@ -195,10 +217,16 @@ async fn announce(api: &Api) -> Result<(), String> {
             entry.address = address;
         }
     }
+    let former_name = wanted.rename(&api.replica.status().node.to_string(), &api.servers.own().name);
     if wanted == before {
         return Ok(());
     }
-    let written = api.replica.propose(wanted.write(&view, api.clock.now()), None).await;
+    let mut command = wanted.write(&view, api.clock.now());
+    if let Some(key) = former_name.map(|name| lease::key(&name)).filter(|key| view.get(key).is_some()) {
+        command =
+            Command::Batch(vec![command, Command::Delete { key, precondition: Precondition::default() }]);
+    }
+    let written = api.replica.propose(command, None).await;
     written.map(drop).map_err(|error| error.to_string())
 }
 

@@ -91,6 +91,15 @@ impl Wanted {
         put(found.map(|found| &**found), key(), &object)
     }
 
+    /// Gives the member `id` a name that no other has, and returns its former one.
+    pub(super) fn rename(&mut self, id: &str, name: &str) -> Option<String> {
+        let free = !self.0.contains_key(name);
+        let former = self.0.iter().find(|(_, entry)| free && entry.id == id)?.0.clone();
+        let entry = self.0.remove(&former)?;
+        self.0.insert(name.to_owned(), entry);
+        Some(former)
+    }
+
     fn peers(&self) -> impl Iterator<Item = Peer> {
         self.0.iter().filter_map(|(name, entry)| {
             let (id, address) = (entry.id.parse().ok()?, entry.address.clone());

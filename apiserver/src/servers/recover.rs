@@ -8,6 +8,7 @@ use std::path::PathBuf;
 use anyhow::{Context, bail, ensure};
 use clap::Args;
 use jiff::Timestamp;
+use litek8s_daemon::lock::DirectoryLock;
 use litek8s_daemon::servers::{ServerUrl, ServersFile};
 use litek8s_raft::{Config, Peer, Remains};
 use litek8s_store::View;
@@ -30,6 +31,7 @@ pub struct Recover {
 /// Reports what this server has and what may be lost. With `--yes`, makes it the only member of a new cluster.
 pub async fn recover(recover: Recover) -> anyhow::Result<()> {
     let directory = &recover.data_dir;
+    let _lock = DirectoryLock::acquire_existing(directory).await?;
     let mut config = Config::new(directory, "");
     Encryption::open_existing(&mut config).with_context(|| format!("read {}", directory.display()))?;
     let remains = Remains::read(config).with_context(|| format!("read {}", directory.display()))?;

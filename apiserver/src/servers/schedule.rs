@@ -12,7 +12,7 @@ use litek8s_daemon::files;
 use tokio_util::sync::CancellationToken;
 
 use super::backup::{Backup, Saving, content};
-use super::snapshot::passphrase;
+use super::passphrase::Passphrase;
 use crate::api::Api;
 use crate::options::Options;
 
@@ -40,7 +40,7 @@ impl Schedule {
     /// When the passphrase cannot be used, so that this is found at the start and not when a snapshot is needed.
     pub(crate) fn of(options: &Options) -> anyhow::Result<Option<Self>> {
         let Some(passphrase_file) = options.snapshot_passphrase_file.clone() else { return Ok(None) };
-        passphrase(&passphrase_file)?;
+        Passphrase::read(&passphrase_file)?.for_schedule()?;
         Ok(Some(Self {
             directory: options.snapshot_dir.clone().unwrap_or_else(|| options.data_dir.join("snapshots")),
             passphrase_file,
@@ -99,8 +99,8 @@ impl Schedule {
     }
 
     fn write(&self, mut content: impl Read, path: &Path) -> anyhow::Result<()> {
-        let passphrase = passphrase(&self.passphrase_file)?;
-        let mut file = Saving::begin(path, &passphrase)?;
+        let passphrase = Passphrase::read(&self.passphrase_file)?;
+        let mut file = Saving::begin(path, passphrase.for_schedule()?)?;
         let copied = std::io::copy(&mut content, &mut file).map_err(anyhow::Error::from);
         // Only the checksum is verified. Decoding the snapshot, as `litek8s server snapshot verify` does, would need
         // the memory of a second store.

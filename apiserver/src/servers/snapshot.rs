@@ -12,12 +12,14 @@ use http::Method;
 use http_body_util::BodyExt;
 use kube::Client;
 use litek8s_daemon::join_token::TokenSource;
+use litek8s_daemon::lock::DirectoryLock;
 use litek8s_daemon::{files, pki};
 use litek8s_raft::{Peer, Summary};
 use litek8s_store::{Command, Precondition};
 
-use super::backup::{Backup, Saving};
-use super::joining::{config, fetch_ca};
+use super::backup::Saving;
+use super::joining::{config, fetch_ca, unanswered};
+use super::passphrase::Passphrase;
 use super::shared::SHARED;
 use super::{Encryption, lease, membership};
 use crate::request::SNAPSHOT_PATH;
@@ -27,8 +29,6 @@ use crate::request::SNAPSHOT_PATH;
 const RESTORING: &str = "restoring";
 /// The read timeout of a request for a snapshot, which the server has to write before it answers.
 const WRITING: Duration = Duration::from_secs(600);
-/// The fewest characters of a passphrase.
-const PASSPHRASE: usize = 12;
 
 /// Flags of `litek8s server snapshot save`.
 #[derive(Debug, Clone, Args)]
@@ -78,9 +78,10 @@ pub fn save(save: Save) -> BoxFuture<'static, anyhow::Result<()>> {
 }
 
 async fn fetch(save: Save) -> anyhow::Result<()> {
-    let passphrase = passphrase(&save.passphrase_file)?;
-    let token = save.token.read()?;
+    let passphrase = Passphrase::read(&save.passphrase_file)?;
+    let passphrase = passphrase.for_sealing()?;
     let mut config = config(&save.server)?;
+    let token = save.token.read()?;
     config.read_timeout = Some(WRITING);
     config.root_cert = Some(vec![pki::der_of_pem(&fetch_ca(&save.server, &token).await?)?]);
     let request = http::Request::builder()
@@ -89,13 +90,14 @@ async fn fetch(save: Save) -> anyhow::Result<()> {
         .header(http::header::AUTHORIZATION, format!("Bearer {}", token.reveal()))
         .body(kube::client::Body::empty())?;
     let answer = Client::try_from(config)?.send(request).await;
-    let answer = answer.with_context(|| format!("ask {}", save.server))?;
+    let answer = answer.with_context(|| unanswered(&save.server))?;
     let (code, mut content) = (answer.status(), answer.into_body());
     if !code.is_success() {
         let why = content.collect_bytes().await.unwrap_or_default();
-        bail!("{} refuses: {code} {}", save.server, String::from_utf8_lossy(&why));
+        let why = serde_json::from_slice::<kube::core::Status>(&why).map(|status| status.message);
+        bail!("{} refuses: {} (HTTP {})", save.server, why.unwrap_or_default(), code.as_u16());
     }
-    let mut file = Saving::begin(&save.file, &passphrase)?;
+    let mut file = Saving::begin(&save.file, passphrase)?;
     let written = || format!("write {}", save.file.display());
     while let Some(frame) = content.frame().await {
         let piece = frame.context("the server's answer broke off")?.into_data().unwrap_or_default();
@@ -108,7 +110,7 @@ async fn fetch(save: Save) -> anyhow::Result<()> {
 
 /// Verifies a snapshot by reading all of it, and prints a summary.
 pub async fn verify(verify: Verify) -> anyhow::Result<()> {
-    let backup = Backup::open(&verify.file, &passphrase(&verify.passphrase_file)?)?;
+    let backup = Passphrase::read(&verify.passphrase_file)?.open(&verify.file)?;
     let summary = litek8s_raft::verify(|| backup.snapshot());
     report(&verify.file, summary.with_context(|| verify.file.display().to_string())?);
     Ok(())
@@ -120,8 +122,9 @@ pub fn restore(restore: Restore) -> BoxFuture<'static, anyhow::Result<()>> {
 }
 
 async fn unpack(restore: Restore) -> anyhow::Result<()> {
-    let backup = Backup::open(&restore.file, &passphrase(&restore.passphrase_file)?)?;
+    let backup = Passphrase::read(&restore.passphrase_file)?.open(&restore.file)?;
     let directory = &restore.data_dir;
+    let _lock = DirectoryLock::acquire(directory).await?;
     for name in SHARED {
         let path = directory.join(name);
         if path.exists() {
@@ -171,16 +174,4 @@ pub(super) fn forget(view: &litek8s_store::View) -> Vec<Command> {
 
 fn report(at: &Path, summary: Summary) {
     println!("{}: {} objects at revision {}", at.display(), summary.objects, summary.revision);
-}
-
-/// Reads the passphrase from a file, and checks its length.
-pub(super) fn passphrase(file: &Path) -> anyhow::Result<String> {
-    let text = std::fs::read_to_string(file).with_context(|| format!("read {}", file.display()))?;
-    let text = text.trim_end_matches(['\r', '\n']);
-    ensure!(
-        text.len() >= PASSPHRASE,
-        "{}: a passphrase has {PASSPHRASE} characters at least",
-        file.display()
-    );
-    Ok(text.to_owned())
 }

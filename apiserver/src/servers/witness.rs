@@ -13,6 +13,7 @@ use clap::Args;
 use futures::future::BoxFuture;
 use litek8s_daemon::files;
 use litek8s_daemon::join_token::{JoinToken, TokenSource};
+use litek8s_daemon::lock::DirectoryLock;
 use litek8s_daemon::metrics::Metrics;
 use litek8s_daemon::serve::{self, Readiness};
 use litek8s_daemon::servers::{ServerUrl, ServersFile};
@@ -76,7 +77,9 @@ pub fn run(options: Options, shutdown: CancellationToken) -> BoxFuture<'static, 
 async fn serve_votes(options: Options, shutdown: CancellationToken) -> anyhow::Result<()> {
     let directory = &options.data_dir;
     files::private_directory(directory).with_context(|| format!("make {}", directory.display()))?;
-    let name = server_name(options.node_name.as_deref());
+    let _lock = DirectoryLock::acquire(directory).await?;
+    // A witness keeps its name when its machine gets another.
+    let name = server_name(options.node_name.clone().or_else(|| Pass::name_in(directory)).as_deref());
     let port = RaftPort::open(options.listen)
         .with_context(|| format!("cannot listen on {} for servers", options.listen))?;
     let own = match options.advertise_address {
@@ -96,13 +99,13 @@ async fn serve_votes(options: Options, shutdown: CancellationToken) -> anyhow::R
         Some(server) if !Pass::is_of_member(directory) => Some((server.clone(), options.token.read()?)),
         _ => None,
     };
-    let opening = Pass::open(directory, &name, &address, joining.as_ref());
+    let opening = Pass::open(directory, &name, &address, joining.as_ref(), options.heartbeat);
     let Some(pass) = shutdown.run_until_cancelled(opening).await else { return Ok(()) };
     let mut pass = pass?;
 
     let mut config = Config::witness(directory, name.clone());
     config.address.clone_from(&address);
-    config.timers = options.heartbeat.timers();
+    config.timers = options.heartbeat.or(pass.heartbeat_ms()).timers();
     config.start = Start::Join { cluster: pass.cluster()?, node: pass.id()? };
     config.transport = Some(port.transport());
     let encryption =
@@ -193,6 +196,7 @@ async fn vote(
 /// The periodic requests to the servers: announce a new address, renew the certificate, update the list of servers.
 async fn check(pass: &mut Pass, certificate: &ServingCertificate) -> anyhow::Result<()> {
     pass.announce().await?;
+    pass.announce_features().await;
     if pass.renew().await? {
         certificate.replace(pass.identity())?;
         tracing::info!("the certificate is renewed");

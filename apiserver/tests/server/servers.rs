@@ -213,12 +213,12 @@ async fn a_removed_server_is_gone_and_its_name_is_free() {
         server: Some(one.url()),
         token: TokenSource::file(one.path("server-token")),
     };
-    for _ in 0..2 {
-        let remove = command::Remove { name: "s3".to_owned(), asking: asking.clone() };
-        command::remove(remove).await.unwrap();
-    }
+    let remove = || command::remove(command::Remove { name: "s3".to_owned(), asking: asking.clone() });
+    remove().await.unwrap();
     let gone = |found: &Value| found["servers"].as_array().unwrap().len() == 2;
     admin.until("/v1-litek8s/servers/:members", gone).await;
+    let refused = remove().await.unwrap_err().to_string();
+    assert!(refused.contains("no server named s3") && refused.ends_with("it has s1, s2"), "{refused}");
     // Of two servers both are needed for a quorum.
     let kept = admin.send(Method::DELETE, "/v1-litek8s/servers/s2", None).await;
     assert_eq!(kept.code, StatusCode::OK, "one that lives stays alone: {}", kept.text());

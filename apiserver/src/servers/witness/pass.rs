@@ -15,6 +15,8 @@ use serde::{Deserialize, Serialize};
 
 use super::super::admit::{Admission, Candidate};
 use super::super::joining::{Proof, ask, fetch_ca, told};
+use super::super::settings::HEARTBEAT;
+use crate::options::Heartbeat;
 
 /// The credentials are in one file, so that either all or none of them exist.
 const FILE: &str = "witness.json";
@@ -36,6 +38,9 @@ struct Kept {
     /// Whether the witness has been a voter.
     #[serde(default)]
     member: bool,
+    /// The cluster's `--raft-heartbeat-ms` at the join.
+    #[serde(default)]
+    heartbeat_ms: Option<u64>,
 }
 
 /// A witness's credentials and the servers it knows.
@@ -45,13 +50,27 @@ pub(super) struct Pass {
     kept: Kept,
     identity: Identity,
     servers: ServersFile,
+    /// Whether a server has recorded the features of this version.
+    features_recorded: bool,
 }
 
 impl Pass {
     /// Whether the directory belongs to a witness that has been a voter.
     pub(super) fn is_of_member(directory: &Path) -> bool {
-        let text = files::read_if_exists(&directory.join(FILE)).ok().flatten();
-        text.and_then(|text| serde_json::from_str::<Kept>(&text).ok()).is_some_and(|kept| kept.member)
+        Self::kept_in(directory).is_some_and(|kept| kept.member)
+    }
+
+    /// The name of the witness that the directory belongs to.
+    pub(super) fn name_in(directory: &Path) -> Option<String> {
+        Self::kept_in(directory).map(|kept| kept.name)
+    }
+
+    fn kept_in(directory: &Path) -> Option<Kept> {
+        serde_json::from_str(&files::read_if_exists(&directory.join(FILE)).ok()??).ok()
+    }
+
+    pub(super) fn heartbeat_ms(&self) -> Option<u64> {
+        self.kept.heartbeat_ms
     }
 
     pub(super) fn is_member(&self) -> bool {
@@ -70,6 +89,7 @@ impl Pass {
         name: &str,
         address: &str,
         joining: Option<&(ServerUrl, JoinToken)>,
+        heartbeat: Heartbeat,
     ) -> anyhow::Result<Self> {
         let (path, servers) = (directory.join(FILE), ServersFile::of(directory));
         let found = files::read_if_exists(&path).with_context(|| format!("read {}", path.display()))?;
@@ -78,11 +98,22 @@ impl Pass {
             .transpose()?;
         let kept = match (found, joining) {
             (Some(kept), _) if kept.name != name => {
-                bail!("{} is of the witness {}, and this is to be {name}", directory.display(), kept.name)
+                bail!(
+                    "{} is of the witness {}, not of {name}: leave --node-name out, or empty it and join again",
+                    directory.display(),
+                    kept.name
+                )
             }
             (Some(kept), _) => kept,
             (None, Some((server, token))) => {
                 let kept = buy(server, token, name, address).await?;
+                if let Some((own, cluster)) =
+                    heartbeat.millis().zip(kept.heartbeat_ms).filter(|(own, cluster)| own != cluster)
+                {
+                    bail!(
+                        "--{HEARTBEAT} is {own} here and {cluster} in the cluster: leave that out to take the cluster's value"
+                    );
+                }
                 files::write_private(&path, &serde_json::to_vec(&kept)?)
                     .with_context(|| format!("write {}", path.display()))?;
                 servers.save(std::slice::from_ref(server), &BTreeSet::new())?;
@@ -94,7 +125,7 @@ impl Pass {
             ),
         };
         let identity = Identity { certificate: kept.certificate.clone(), key: kept.key.clone() };
-        Ok(Self { path, address: address.to_owned(), kept, identity, servers })
+        Ok(Self { path, address: address.to_owned(), kept, identity, servers, features_recorded: false })
     }
 
     /// The cluster's ID.
@@ -141,6 +172,15 @@ impl Pass {
         self.ask_any(Method::PUT, &candidate).await?;
         self.kept.address.clone_from(&self.address);
         self.keep()
+    }
+
+    /// Tells the servers the features of this version, until one of them is new enough to record them.
+    pub(super) async fn announce_features(&mut self) {
+        if self.kept.member && !self.features_recorded {
+            let candidate = Candidate { id: Some(self.kept.id.clone()), witness: true, ..self.candidate() };
+            let answer = self.ask_any(Method::PUT, &candidate).await;
+            self.features_recorded = answer.is_ok_and(|answer| answer.contains(&candidate.features));
+        }
     }
 
     fn keep(&self) -> anyhow::Result<()> {
@@ -201,9 +241,10 @@ async fn buy(server: &ServerUrl, token: &JoinToken, name: &str, address: &str) -
     let made = pki::key_and_request(name)?;
     let candidate = Candidate { witness: true, request: Some(made.request), ..Candidate::new(name, address) };
     let answer = ask(Method::POST, &url, &ca, &Proof::Token(token), &candidate).await?;
-    let Admission { cluster, id, certificate, .. } =
+    let Admission { cluster, id, certificate, settings, .. } =
         serde_json::from_str(&answer).context("the server's answer is no admission")?;
     let certificate = certificate.context("the server sent no certificate: is it of an older version?")?;
     let (name, address) = (name.to_owned(), address.to_owned());
-    Ok(Kept { name, address, cluster, id, ca, certificate, key: made.key, member: false })
+    let heartbeat_ms = settings.get(HEARTBEAT).and_then(|millis| millis.parse().ok());
+    Ok(Kept { name, address, cluster, id, ca, certificate, key: made.key, member: false, heartbeat_ms })
 }

@@ -195,7 +195,9 @@ fn remove(cluster: &Cluster, victim: &Member) -> Result<()> {
         let mut command = Command::new(cluster.program());
         command.args(["server", "remove", &victim.to_string(), "--kubeconfig"]).arg(cluster.lab.kubeconfig());
         let output = command.output()?;
-        ensure!(output.status.success(), "{output:?}");
+        // An earlier attempt may have been carried out without an answer.
+        let gone = String::from_utf8_lossy(&output.stderr).contains("has no server named");
+        ensure!(output.status.success() || gone, "{output:?}");
         Ok(())
     })
 }

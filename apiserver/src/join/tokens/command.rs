@@ -1,0 +1,130 @@
+//! `litek8s token create`, `list`, `delete` and `rotate`: requests to any server.
+
+use std::collections::BTreeMap;
+
+use anyhow::{Context, bail};
+use clap::{Subcommand, ValueEnum};
+use futures::future::BoxFuture;
+use http::Method;
+use jiff::{Span, SpanRelativeTo};
+use litek8s_daemon::join_token::JoinToken;
+use serde_json::json;
+
+use super::serve::{Creation, ROTATE, Rotation, TOKENS};
+use super::stored::{Created, id_of};
+use crate::servers::SERVERS_PATH;
+use crate::servers::command::{Asking, columns};
+
+/// The subcommands of `litek8s token`.
+#[derive(Debug, Clone, Subcommand)]
+#[non_exhaustive]
+pub enum TokenCommand {
+    /// Print a new token with which nodes can join until it expires
+    Create {
+        /// How long it is valid, for example 30m, 12h or 7d; 0 for ever
+        #[arg(long, value_name = "DURATION", default_value = "24h", value_parser = seconds)]
+        ttl: u64,
+        /// What it is for, as `litek8s token list` shows it
+        #[arg(long, value_name = "TEXT", default_value = "")]
+        description: String,
+        /// Whom to ask.
+        #[command(flatten)]
+        asking: Asking,
+    },
+    /// List the created tokens that are valid, without their secrets
+    List {
+        /// Whom to ask.
+        #[command(flatten)]
+        asking: Asking,
+    },
+    /// Delete a created token; nodes that have joined with it stay
+    Delete {
+        /// Its ID, or the whole token
+        id: String,
+        /// Whom to ask.
+        #[command(flatten)]
+        asking: Asking,
+    },
+    /// Replace the tokens in server-token and agent-token on all servers; what has joined stays
+    Rotate {
+        /// Replace only this one
+        #[arg(value_enum)]
+        only: Option<Permanent>,
+        /// Whom to ask.
+        #[command(flatten)]
+        asking: Asking,
+    },
+}
+
+/// One of the two permanent tokens.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
+pub enum Permanent {
+    /// DIR/server-token
+    Server,
+    /// DIR/agent-token
+    Agent,
+}
+
+impl TokenCommand {
+    /// Carries the command out, and prints its result.
+    pub fn run(self) -> BoxFuture<'static, anyhow::Result<()>> {
+        Box::pin(async move {
+            let path = format!("{SERVERS_PATH}/{TOKENS}");
+            match self {
+                Self::Create { ttl, description, asking } => {
+                    let body = json!(Creation { ttl_seconds: ttl, description });
+                    let answer = asking.ask_with(Method::POST, &path, Some(&body)).await?;
+                    println!("{}", answer["token"].as_str().context("the server sent no token")?);
+                }
+                Self::List { asking } => {
+                    let all: BTreeMap<String, Created> =
+                        serde_json::from_value(asking.ask(Method::GET, &path).await?)?;
+                    let rows = all.into_iter().map(|(id, Created { expires, description, .. })| {
+                        [id, expires.unwrap_or_else(|| "never".to_owned()), description]
+                    });
+                    print!("{}", columns(["ID", "EXPIRES", "DESCRIPTION"], rows));
+                }
+                Self::Delete { id, asking } => {
+                    let id = id_in(&id)?;
+                    asking.ask(Method::DELETE, &format!("{path}/{id}")).await?;
+                    println!("token {id} is deleted");
+                }
+                Self::Rotate { only, asking } => {
+                    let (server, agent) = (only != Some(Permanent::Agent), only != Some(Permanent::Server));
+                    let body = json!(Rotation { server, agent });
+                    asking.ask_with(Method::POST, &format!("{path}/{ROTATE}"), Some(&body)).await?;
+                    for (_, file) in
+                        [(server, "server-token"), (agent, "agent-token")].iter().filter(|(done, _)| *done)
+                    {
+                        println!("{file} is rotated: the new one is in the data directory of every server");
+                    }
+                }
+            }
+            Ok(())
+        })
+    }
+}
+
+/// The id in an argument. Nothing else of it is sent or repeated, because it may be a secret.
+fn id_in(argument: &str) -> anyhow::Result<String> {
+    let token = argument.parse::<JoinToken>().ok();
+    match token.as_ref().map_or(argument, |token| id_of(token.reveal_secret())) {
+        "" if token.is_some() => {
+            bail!("that token is a permanent one: replace it with `litek8s token rotate`")
+        }
+        id if id.len() == 6 && id.bytes().all(|byte| byte.is_ascii_alphanumeric()) => Ok(id.to_owned()),
+        _ => bail!("expected a whole token, or its ID of six characters as `litek8s token list` shows it"),
+    }
+}
+
+fn seconds(text: &str) -> Result<u64, String> {
+    if text == "0" {
+        return Ok(0);
+    }
+    let duration =
+        text.parse::<Span>().and_then(|span| span.to_duration(SpanRelativeTo::days_are_24_hours()));
+    let seconds = duration.ok().and_then(|duration| u64::try_from(duration.as_secs()).ok());
+    seconds
+        .filter(|seconds| *seconds > 0)
+        .ok_or_else(|| "expected 1s or more, as in 30m, 12h or 7d, or 0".to_owned())
+}

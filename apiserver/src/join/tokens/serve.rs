@@ -1,0 +1,136 @@
+//! The requests behind `litek8s token`, for administrators and holders of the server token. No answer contains a
+//! permanent token: the one for servers is worth more than an administrator's certificate.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use http::Method;
+use jiff::Timestamp;
+use litek8s_daemon::join_token::JoinToken;
+use litek8s_machinery::status::{Reason, Status};
+use serde::{Deserialize, Serialize};
+use serde_json::{Value, json};
+
+use super::stored::{self, Created, RECORD};
+use crate::api::Api;
+use crate::endpoints::{metadata, newest};
+use crate::join::SERVER_TOKEN_USER;
+use crate::response::Failure;
+use crate::servers::features::{self, JOIN_TOKENS};
+
+/// The path of the tokens below that of the servers. The colon keeps it apart from the names of servers.
+pub(crate) const TOKENS: &str = ":tokens";
+/// The path below [`TOKENS`] that replaces permanent tokens.
+pub(super) const ROTATE: &str = "rotate";
+const MAX_TOKENS: usize = 1000;
+/// The longest description, in bytes.
+const MAX_DESCRIPTION: usize = 200;
+/// The length of a created token's id. Id and secret have the form of a bootstrap token.
+const ID: usize = 6;
+
+/// The body of a request to create a token.
+#[derive(Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub(super) struct Creation {
+    /// 0 for a token that never expires.
+    pub(super) ttl_seconds: u64,
+    pub(super) description: String,
+}
+
+/// The body of a request to rotate: which of the permanent tokens are replaced.
+#[derive(Serialize, Deserialize)]
+pub(super) struct Rotation {
+    pub(super) server: bool,
+    pub(super) agent: bool,
+}
+
+/// Answers an authorized request; `rest` is the path after [`TOKENS`].
+pub(crate) async fn serve(api: &Api, method: &Method, rest: &str, body: &Bytes) -> Result<Value, Failure> {
+    let invalid = |error: serde_json::Error| Status::bad_request(error.to_string());
+    match (method, rest.trim_start_matches('/')) {
+        (&Method::GET, "") => {
+            let record = RECORD.read(&newest(&api.replica).await?);
+            let all = stored::created(&record, api.clock.now());
+            let all =
+                all.map(|(id, created)| (id.to_owned(), json!(Created { mac: String::new(), ..created })));
+            Ok(all.collect::<serde_json::Map<_, _>>().into())
+        }
+        (&Method::POST, "") => create(api, serde_json::from_slice(body).map_err(invalid)?).await,
+        (&Method::POST, ROTATE) => rotate(api, serde_json::from_slice(body).map_err(invalid)?).await,
+        (&Method::DELETE, id) => delete(api, id).await,
+        _ => {
+            Err(Status::new(405, Reason::MethodNotAllowed, "the server does not allow this method on tokens"))
+        }
+    }
+}
+
+fn generate(like: &JoinToken) -> Result<JoinToken, Failure> {
+    JoinToken::generate(like.ca_hash(), like.user()).map_err(Status::internal)
+}
+
+async fn create(api: &Api, Creation { ttl_seconds, description }: Creation) -> Result<Value, Failure> {
+    if description.len() > MAX_DESCRIPTION || description.contains(char::is_control) {
+        return Err(Status::bad_request(format!(
+            "a description is one line of at most {MAX_DESCRIPTION} bytes"
+        )));
+    }
+    let now = api.clock.now();
+    let end = (ttl_seconds > 0).then(|| now.checked_add(Duration::from_secs(ttl_seconds))).transpose();
+    let end: Option<Timestamp> =
+        end.map_err(|_| Status::bad_request("the lifetime is too long; 0 means for ever"))?;
+    let created = Created { expires: end.map(metadata::time), description, mac: String::new() };
+    features::activate(api, JOIN_TOKENS).await?;
+    let key = api.shared.key().map_err(Status::internal)?;
+    let own = api.shared.tokens().into_iter().find(|own| own.user() != SERVER_TOKEN_USER);
+    let own = own.ok_or_else(|| Status::internal("this server has no token for nodes"))?;
+    let secret = RECORD.update(api, |record| {
+        let ids: Vec<String> = stored::created(record, now).map(|(id, _)| id.to_owned()).collect();
+        if ids.len() >= MAX_TOKENS {
+            return Err(Status::new(
+                409,
+                Reason::Conflict,
+                format!("there are {MAX_TOKENS} tokens: delete some first"),
+            ));
+        }
+        let mut id = String::new();
+        while id.is_empty() || ids.contains(&id) {
+            id = generate(&own)?.reveal_secret().chars().take(ID).collect();
+        }
+        let secret = format!("{id}.{}", generate(&own)?.reveal_secret());
+        stored::create(record, &key, &secret, created.clone(), now);
+        Ok(secret)
+    });
+    let token = own.with_secret(&secret.await?).map_err(Status::internal)?;
+    tracing::info!(
+        id = stored::id_of(token.reveal_secret()),
+        expires = created.expires,
+        "created a join token"
+    );
+    Ok(json!({"token": token.reveal()}))
+}
+
+async fn delete(api: &Api, id: &str) -> Result<Value, Failure> {
+    let unknown =
+        || Status::new(404, Reason::NotFound, format!("there is no token {id}: see `litek8s token list`"));
+    RECORD.update(api, |record| if stored::delete(record, id) { Ok(()) } else { Err(unknown()) }).await?;
+    tracing::info!(id, "deleted a join token");
+    Ok(json!({"status": "deleted"}))
+}
+
+async fn rotate(api: &Api, Rotation { server, agent }: Rotation) -> Result<Value, Failure> {
+    features::activate(api, JOIN_TOKENS).await?;
+    let key = api.shared.key().map_err(Status::internal)?;
+    let mut tokens = api.shared.tokens();
+    tokens.retain(|own| if own.user() == SERVER_TOKEN_USER { server } else { agent });
+    let rotated = RECORD.update(api, |record| {
+        tokens.iter().try_for_each(|own| {
+            // The record may not have had this one yet.
+            stored::retire(record, &key, own);
+            stored::replace(record, &key, &generate(own)?).map_err(Status::internal)
+        })
+    });
+    rotated.await?;
+    tracing::info!(server, agent, "rotated the join tokens");
+    super::write_files(api)?;
+    Ok(json!({"status": "rotated"}))
+}

@@ -1,0 +1,124 @@
+//! The join tokens as the ConfigMap `kube-system/litek8s-tokens` has them. Reading it reveals no token, and writing it
+//! cannot make one: everything is sealed or authenticated with the [`ClusterKey`].
+//!
+//! | key | value |
+//! |---|---|
+//! | `server`, `node` | the secret of the permanent token, sealed |
+//! | `retired` | digests of the permanent tokens that were replaced, oldest first |
+//! | `token.ID` | a created token: its description, its end, and a MAC of id, secret and end |
+
+use jiff::Timestamp;
+use litek8s_daemon::join_token::JoinToken;
+use litek8s_daemon::pki::hex;
+use serde::{Deserialize, Serialize};
+use subtle::ConstantTimeEq;
+
+use crate::servers::ClusterKey;
+use crate::servers::record::{Data, Record};
+
+pub(super) const RECORD: Record = Record("litek8s-tokens");
+const RETIRED: &str = "retired";
+const CREATED: &str = "token.";
+/// How many replaced tokens are remembered.
+const MAX_RETIRED: usize = 1000;
+
+/// A token that was made by `litek8s token create`. It lets nodes join.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub(super) struct Created {
+    /// When it expires, in RFC 3339; `None` if it never does.
+    pub(super) expires: Option<String>,
+    pub(super) description: String,
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub(super) mac: String,
+}
+
+impl Created {
+    /// An end that cannot be parsed counts as passed.
+    fn is_expired(&self, now: Timestamp) -> bool {
+        self.expires.as_ref().is_some_and(|end| !end.parse::<Timestamp>().is_ok_and(|end| now < end))
+    }
+
+    fn mac(&self, key: &ClusterKey, secret: &str) -> String {
+        let signed = format!("{secret} {}", self.expires.as_deref().unwrap_or_default());
+        hex(&key.derive("created-token", signed.as_bytes()))
+    }
+}
+
+/// The cluster's permanent token for the same user as `own`, with the CA hash of `own`.
+pub(super) fn permanent(record: &Data, key: &ClusterKey, own: &JoinToken) -> Option<JoinToken> {
+    let secret = key.open(&purpose(own), record.get(own.user())?)?;
+    own.with_secret(std::str::from_utf8(&secret).ok()?).ok()
+}
+
+fn purpose(token: &JoinToken) -> String {
+    format!("join-token/{}", token.user())
+}
+
+fn digest(key: &ClusterKey, token: &JoinToken) -> String {
+    hex(&key.derive(&purpose(token), format!("digest {}", token.reveal_secret()).as_bytes())[..8])
+}
+
+/// Whether `token` was replaced. A server that has it in its file was away at the time.
+pub(super) fn is_retired(record: &Data, key: &ClusterKey, token: &JoinToken) -> bool {
+    record.get(RETIRED).is_some_and(|retired| retired.contains(&digest(key, token)))
+}
+
+/// Makes `token` the permanent one for its user.
+pub(super) fn replace(record: &mut Data, key: &ClusterKey, token: &JoinToken) -> std::io::Result<()> {
+    if let Some(old) = permanent(record, key, token) {
+        retire(record, key, &old);
+    }
+    record.insert(token.user().to_owned(), key.seal(&purpose(token), token.reveal_secret().as_bytes())?);
+    Ok(())
+}
+
+/// Remembers that `token` was replaced.
+pub(super) fn retire(record: &mut Data, key: &ClusterKey, token: &JoinToken) {
+    if !is_retired(record, key, token) {
+        let (before, digest) = (record.remove(RETIRED).unwrap_or_default(), digest(key, token));
+        let all: Vec<&str> = before.split_whitespace().chain([digest.as_str()]).collect();
+        record.insert(RETIRED.to_owned(), all[all.len().saturating_sub(MAX_RETIRED)..].join(" "));
+    }
+}
+
+/// The created tokens that have not expired, with their ids.
+pub(super) fn created(record: &Data, now: Timestamp) -> impl Iterator<Item = (&str, Created)> {
+    let all = record.iter().filter_map(|(key, text)| Some((key.strip_prefix(CREATED)?, parse(text)?)));
+    all.filter(move |(_, created)| !created.is_expired(now))
+}
+
+fn parse(text: &str) -> Option<Created> {
+    serde_json::from_str(text).ok()
+}
+
+/// Adds the token with the secret `ID.SECRET`, and drops the expired ones.
+pub(super) fn create(
+    record: &mut Data,
+    key: &ClusterKey,
+    secret: &str,
+    mut created: Created,
+    now: Timestamp,
+) {
+    record
+        .retain(|key, text| !key.starts_with(CREATED) || parse(text).is_some_and(|old| !old.is_expired(now)));
+    created.mac = created.mac(key, secret);
+    record.insert(format!("{CREATED}{}", id_of(secret)), serde_json::json!(created).to_string());
+}
+
+/// Removes a created token, and returns whether there was one.
+pub(super) fn delete(record: &mut Data, id: &str) -> bool {
+    record.remove(&format!("{CREATED}{id}")).is_some()
+}
+
+/// The id in the secret of a created token.
+pub(super) fn id_of(secret: &str) -> &str {
+    secret.split_once('.').map_or("", |(id, _)| id)
+}
+
+/// Whether `secret` is that of a created token that has not expired.
+pub(super) fn is_created(record: &Data, key: &ClusterKey, secret: &str, now: Timestamp) -> bool {
+    let found = record.get(&format!("{CREATED}{}", id_of(secret))).and_then(|text| parse(text));
+    found.is_some_and(|found| {
+        !found.is_expired(now) && found.mac(key, secret).as_bytes().ct_eq(found.mac.as_bytes()).into()
+    })
+}
