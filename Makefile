@@ -33,7 +33,7 @@ e2e: ## Build the binary and run the end-to-end tests whose name contains T (roo
 test-long: ## Every test, then more seeds, more servers and the clusters in the virtual machine
 	@scripts/test.sh
 	@cargo test --quiet --locked --workspace --doc
-	@$(MAKE) --no-print-directory sim sim-mesh nemesis soak test-vm STEPS=$(or $(STEPS),600) WRITES=$(or $(WRITES),1000000)
+	@$(MAKE) --no-print-directory sim sim-mesh nemesis upgrade soak test-vm STEPS=$(or $(STEPS),600) WRITES=$(or $(WRITES),1000000)
 
 .PHONY: build
 build: ## Compile the binary and every test
@@ -59,6 +59,11 @@ sim: ## Simulate clusters with faults: SEEDS=1000 new ones, or SEED=7 with all i
 nemesis: ## Let everything happen to SERVERS=5 real API servers for MINUTES=10, then until WRITES=0 are acknowledged
 	@scripts/tools.sh test
 	@scripts/nemesis.sh $(or $(MINUTES),10) $(or $(SERVERS),5) $(or $(WRITES),0)
+
+.PHONY: upgrade
+upgrade: ## Upgrade three servers and their agents from the release FROM=eb5fb55, while clients write
+	@scripts/tools.sh test
+	@scripts/upgrade.sh $(or $(FROM),eb5fb55)
 
 .PHONY: sim-mesh
 sim-mesh: ## Simulate the mesh with SIM_SEEDS seeds (5000), or the one of SIM_SEED

@@ -62,6 +62,8 @@ mod manifests;
 mod mesh;
 #[path = "e2e/mesh_gateways.rs"]
 mod mesh_gateways;
+#[path = "e2e/mistakes.rs"]
+mod mistakes;
 #[path = "e2e/nemesis.rs"]
 mod nemesis;
 #[path = "e2e/node_death.rs"]
@@ -88,6 +90,8 @@ mod soak;
 mod strangers;
 #[path = "e2e/underlays.rs"]
 mod underlays;
+#[path = "e2e/upgrade.rs"]
+mod upgrade;
 #[path = "e2e/vips.rs"]
 mod vips;
 #[path = "e2e/workloads.rs"]

@@ -6,20 +6,20 @@ use anyhow::{Context, Result, ensure};
 use litek8s_compat::{Background, Cluster, eventually};
 use litek8s_lab::Member;
 
-const FIRST: &str = "https://192.0.2.1:6443";
+pub(super) const FIRST: &str = "https://192.0.2.1:6443";
 
 /// Machines with the addresses 192.0.2.1 and up, and a directory that command lines call `DIR`.
-struct Machines {
-    cluster: Cluster,
+pub(super) struct Machines {
+    pub(super) cluster: Cluster,
     directory: tempfile::TempDir,
 }
 
 impl Machines {
-    async fn new(name: &str, count: u8) -> Result<Self> {
+    pub(super) async fn new(name: &str, count: u8) -> Result<Self> {
         Ok(Self { cluster: Cluster::without_suite(name, count).await?, directory: tempfile::tempdir()? })
     }
 
-    fn path(&self, name: &str) -> PathBuf {
+    pub(super) fn path(&self, name: &str) -> PathBuf {
         self.directory.path().join(name)
     }
 
@@ -33,20 +33,20 @@ impl Machines {
         line.split_whitespace().map(word).collect()
     }
 
-    fn run(&self, machine: u8, line: &str) -> Result<String> {
+    pub(super) fn run(&self, machine: u8, line: &str) -> Result<String> {
         let words = self.words(line);
         self.cluster.run(&Member::Node(machine), &words.iter().map(String::as_str).collect::<Vec<_>>())
     }
 
     /// Starts a daemon. Its log is part of the test's output.
-    fn start(&self, machine: u8, line: &str) -> Result<Background> {
+    pub(super) fn start(&self, machine: u8, line: &str) -> Result<Background> {
         let mut command = self.cluster.lab.command(&Member::Node(machine), "env")?;
         command.args(self.words(line));
         Background::start(command)
     }
 
     /// Starts the server `s1`, `s2`, … and waits until it is ready.
-    fn server(&self, n: u8, flags: &str) -> Result<Background> {
+    pub(super) fn server(&self, n: u8, flags: &str) -> Result<Background> {
         let own = format!("--node-name s{n} --data-dir DIR/s{n} --listen 0.0.0.0:6443 --node-ip 192.0.2.{n}");
         let server =
             self.start(n, &format!("LITEK8S_RAFT_HEARTBEAT_MS=300 litek8s apiserver {own} {flags}"))?;
@@ -55,7 +55,7 @@ impl Machines {
     }
 
     /// Runs kubectl on a server's machine.
-    fn kubectl(&self, n: u8, line: &str) -> Result<String> {
+    pub(super) fn kubectl(&self, n: u8, line: &str) -> Result<String> {
         let flags =
             format!("--kubeconfig DIR/s{n}/admin.kubeconfig --cache-dir DIR/cache --request-timeout 10s");
         self.run(n, &format!("kubectl {flags} {line}"))
@@ -67,7 +67,7 @@ impl Machines {
 }
 
 /// Waits until a command prints `word` so many times.
-fn prints(word: &str, times: usize, command: impl Fn() -> Result<String>) -> Result<()> {
+pub(super) fn prints(word: &str, times: usize, command: impl Fn() -> Result<String>) -> Result<()> {
     eventually(&format!("{times} times {word:?}"), || {
         let text = command()?;
         ensure!(text.matches(word).count() == times, "{text}");
