@@ -37,7 +37,7 @@ pub enum KernelError {
     /// The kernel's answer could not be parsed as an answer to the request.
     #[error("the kernel's answer about {0} cannot be read")]
     Malformed(&'static str),
-    /// Another process committed an nftables transaction since the rule set was read, so the plan may be outdated.
+    /// Another process changed our nftables table since it was read, so the plan may be outdated.
     #[error("nftables was changed by another program meanwhile")]
     Changed,
     /// The task or socket behind a netlink connection is gone.

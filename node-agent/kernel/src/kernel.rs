@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::sync::{Arc, Mutex, PoisonError};
 
-use litek8s_plan::nft::{Change, Table};
+use litek8s_plan::nft::{Change, TABLE, Table};
 use litek8s_plan::{AddressKey, Desired, Flow, Mac, NextHop, Observed, Op, Route, Tunnel};
 use rtnetlink::packet_core::{NLM_F_CREATE, NLM_F_EXCL, NLM_F_REPLACE};
 use rtnetlink::packet_route::RouteNetlinkMessage;
@@ -16,10 +16,7 @@ use crate::routing::{address_message, route_message, rule_message};
 use crate::rtnl::Rtnl;
 use crate::wire::NetfilterSocket;
 use crate::wireguard::Wireguard;
-use crate::{KernelError, Netns, Prober, conntrack, neighbour, nft, observe, resolve, untagged};
-
-/// How often an nftables transaction is attempted while other processes keep changing their own tables.
-const COMMIT_ATTEMPTS: usize = 20;
+use crate::{KernelError, Netns, Prober, TableWriter, conntrack, neighbour, observe, resolve, untagged};
 
 /// The kernel as seen from one network namespace.
 pub struct Kernel {
@@ -30,11 +27,16 @@ pub struct Kernel {
     announcer: Announcer,
 }
 
-/// The netfilter socket, and our nftables table as it was last read or written.
+/// The writer of the VIPs' nftables table, and the table as it was last read or written.
 struct Netfilter {
-    socket: NetfilterSocket,
-    generation: u32,
+    writer: TableWriter,
     table: Option<Table>,
+}
+
+impl Netfilter {
+    fn read(&mut self) -> Result<Option<Table>, KernelError> {
+        Ok(self.writer.read()?.as_ref().map(Table::lift))
+    }
 }
 
 /// The result of applying a list of ops.
@@ -56,9 +58,9 @@ impl Kernel {
     pub fn open(netns: Netns) -> Result<Self, KernelError> {
         let rtnl = Arc::new(Rtnl::open(&netns)?);
         let wireguard = Wireguard::open(&netns)?;
-        let socket = NetfilterSocket::open(&netns)?;
+        let writer = TableWriter::open(&netns, TABLE)?;
         let announcer = Announcer::open(&netns, rtnl.clone())?;
-        let netfilter = Netfilter { socket, generation: 0, table: None };
+        let netfilter = Netfilter { writer, table: None };
         let (netns, netfilter) = (Arc::new(netns), Arc::new(Mutex::new(netfilter)));
         Ok(Self { netns, rtnl, wireguard, netfilter, announcer })
     }
@@ -71,10 +73,8 @@ impl Kernel {
         let mut observed = observe::observe(&self.netns, &self.rtnl, &self.wireguard).await?;
         observed.nft = self
             .netfilter(|netfilter| {
-                let (generation, table) = nft::read_table(&mut netfilter.socket)?;
-                netfilter.generation = generation;
-                netfilter.table.clone_from(&table);
-                Ok(table)
+                netfilter.table = netfilter.read()?;
+                Ok(netfilter.table.clone())
             })
             .await?;
         Ok(observed)
@@ -197,7 +197,7 @@ impl Kernel {
     ) -> Result<(), KernelError> {
         match op {
             Op::PromoteSecondaries(interface) => promote_secondaries(&self.rtnl, interface).await,
-            Op::Nft(changes) => self.commit(changes.clone()).await,
+            Op::Nft(changes) => self.commit(changes).await,
             Op::Forget(flow) => self.forget(vec![flow.clone()]).await,
             Op::Announce { interface, addresses } => self.announce(interface, addresses).await,
             Op::AddAllowedIp(key, peer) => self.wireguard.add(key, *peer, || op.to_string()).await,
@@ -295,28 +295,19 @@ impl Kernel {
         }
     }
 
-    /// Commits the changes if our table is still as it was last read. Changes that other processes make to their own
-    /// tables only cause another attempt.
-    async fn commit(&self, changes: Vec<Change>) -> Result<(), KernelError> {
+    /// Commits the changes if our table is still as it was last read.
+    async fn commit(&self, changes: &[Change]) -> Result<(), KernelError> {
+        let changes: Vec<_> = changes.iter().map(Change::lower).collect();
         self.netfilter(move |netfilter| {
-            for _ in 0..COMMIT_ATTEMPTS {
-                match nft::commit(&mut netfilter.socket, &changes, netfilter.generation) {
-                    Err(KernelError::Changed) => {}
-                    Err(error) => return Err(error),
-                    Ok(()) => {
-                        let (generation, table) = nft::read_table(&mut netfilter.socket)?;
-                        netfilter.generation = generation;
-                        netfilter.table = table;
-                        return Ok(());
-                    }
-                }
-                let (generation, table) = nft::read_table(&mut netfilter.socket)?;
-                if table != netfilter.table {
-                    return Err(KernelError::Changed);
-                }
-                netfilter.generation = generation;
+            if netfilter.writer.is_outdated() && netfilter.read()? != netfilter.table {
+                return Err(KernelError::Changed);
             }
-            Err(KernelError::Changed)
+            match netfilter.writer.apply(&changes) {
+                Err(_) if netfilter.writer.is_outdated() => return Err(KernelError::Changed),
+                applied => applied?,
+            }
+            netfilter.table = netfilter.read()?;
+            Ok(())
         })
         .await
     }

@@ -40,9 +40,12 @@ pub use echo::Echo;
 pub use error::KernelError;
 pub use kernel::{Applied, Kernel};
 pub use links::{Link, Links, pod_link, pod_link_number};
+pub use litek8s_plan::pods::PortMapping;
 pub use monitor::{Monitor, Notice};
 pub use netns::Netns;
-pub use nft::{PortMapping, map_host_ports, masquerade_pods};
+pub use nft::{
+    BaseChain, Counters, PodTables, TableWatch, TableWriter, base_chains, map_host_ports, masquerade_pods,
+};
 pub use overlay::Overlay;
 pub use probe::{MissingFeature, probe};
 pub use prober::{Asker, Claim, Prober};

@@ -10,14 +10,14 @@ use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 
 use crate::links::pod_link_number;
-use crate::wire::{Attributes, messages};
+use crate::nft::{NFTABLES_GROUP, concerns};
+use crate::wire::{Attributes, Received, messages};
 use crate::{KernelError, Netns};
 use litek8s_plan::PROTOCOL;
+use litek8s_plan::nft::TABLE;
 
 /// `RTNLGRP_LINK`, and `_IFADDR`, `_ROUTE` and `_RULE` of both families as bits.
 const ROUTE_GROUPS: u32 = 1 | 1 << 4 | 1 << 6 | 1 << 7 | 1 << 8 | 1 << 10 | 1 << 18;
-/// `NFNLGRP_NFTABLES` as a bit.
-const NFTABLES_GROUP: u32 = 1 << 6;
 
 /// The kind of kernel state that changed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -32,7 +32,7 @@ pub enum Notice {
     ForeignRoute,
     /// A routing policy rule.
     Rule,
-    /// Any nftables table.
+    /// The VIPs' nftables table.
     Nft,
     /// The socket's receive buffer overflowed, and notifications were lost.
     Lost,
@@ -57,7 +57,7 @@ impl Monitor {
         let netfilter = subscribe(namespace, netlink_sys::protocols::NETLINK_NETFILTER, NFTABLES_GROUP)?;
         let mut tasks = JoinSet::new();
         tasks.spawn(watch(route, sender.clone(), route_notice));
-        tasks.spawn(watch(netfilter, sender, |_, _| Some(Notice::Nft)));
+        tasks.spawn(watch(netfilter, sender, |message| concerns(message, TABLE).then_some(Notice::Nft)));
         Ok(Self { notices, tasks })
     }
 
@@ -85,13 +85,17 @@ fn subscribe(namespace: &Netns, protocol: isize, groups: u32) -> Result<TokioSoc
     opened.map_err(KernelError::Socket)
 }
 
-async fn watch(socket: TokioSocket, notices: mpsc::Sender<Notice>, read: fn(u16, &[u8]) -> Option<Notice>) {
+async fn watch(
+    socket: TokioSocket,
+    notices: mpsc::Sender<Notice>,
+    read: fn(&Received<'_>) -> Option<Notice>,
+) {
     loop {
         let received = socket.recv_from_full().await;
         let found: Vec<Notice> = match received {
             Ok((datagram, _)) => {
                 let mut found: Vec<Notice> =
-                    messages(&datagram).filter_map(|message| read(message.kind, message.bytes)).collect();
+                    messages(&datagram).filter_map(|message| read(&message)).collect();
                 found.sort();
                 found.dedup();
                 found
@@ -110,8 +114,9 @@ async fn watch(socket: TokioSocket, notices: mpsc::Sender<Notice>, read: fn(u16,
     }
 }
 
-fn route_notice(kind: u16, bytes: &[u8]) -> Option<Notice> {
-    match kind {
+fn route_notice(message: &Received<'_>) -> Option<Notice> {
+    let bytes = message.bytes;
+    match message.kind {
         16 | 17 if is_pod_link(bytes) => None,
         16 | 17 => Some(Notice::Link),
         20 | 21 => Some(Notice::Address),

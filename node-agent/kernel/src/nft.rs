@@ -1,20 +1,24 @@
-//! nf_tables over netlink: writes our table in one transaction, and reads it back into the plan's model.
+//! nf_tables over netlink: writes the model of `litek8s-nft` in transactions, and reads tables back into it.
 //!
 //! This is our own implementation because no crate with a suitable licence can express maps, concatenations and
 //! conntrack keys, and because a general parser takes seconds for a large map.
 
-mod batch;
 mod constants;
-mod encode;
+mod datum;
 mod expression;
-mod host_ports;
-pub(crate) mod overlay;
-mod pods;
+mod set;
+
+mod encode;
 mod read;
 mod transaction;
-mod whole;
 
-pub use host_ports::{PortMapping, map_host_ports};
-pub use pods::masquerade_pods;
-pub(crate) use read::read_table;
-pub(crate) use transaction::commit;
+mod inspect;
+mod pods;
+mod watch;
+mod writer;
+
+pub use inspect::{BaseChain, Counters, base_chains};
+pub use pods::{PodTables, map_host_ports, masquerade_pods};
+pub use watch::TableWatch;
+pub(crate) use watch::{NFTABLES_GROUP, concerns};
+pub use writer::TableWriter;

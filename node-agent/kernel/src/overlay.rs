@@ -6,13 +6,14 @@
     reason = "the kernel's attributes are an open set: those we do not use are passed over"
 )]
 
+use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr};
 use std::sync::{Arc, Mutex, PoisonError};
 
 use ipnet::IpNet;
 use litek8s_plan::IPVS_INTERFACE;
 use litek8s_plan::mesh::{
-    DEVICE, LinkOp, MESH_METRIC, MESH_PROTOCOL, MeshRoute, ObservedLink, OverlayFilter,
+    DEVICE, FILTER_TABLE, LinkOp, MESH_METRIC, MESH_PROTOCOL, MeshRoute, ObservedLink, OverlayFilter,
 };
 use rtnetlink::packet_core::{NLM_F_CREATE, NLM_F_EXCL, NLM_F_REPLACE};
 use rtnetlink::packet_route::address::{AddressAttribute, AddressMessage, AddressScope};
@@ -23,18 +24,16 @@ use rtnetlink::packet_route::route::{
 use rtnetlink::packet_route::{AddressFamily, RouteNetlinkMessage};
 
 use crate::links::{Link, address_message, allow_forwarding, delete_link, link_named, list_links};
-use crate::nft::overlay as filter;
 use crate::routing::ip_of;
 use crate::rtnl::Rtnl;
-use crate::wire::NetfilterSocket;
-use crate::{KernelError, Netns};
+use crate::{Counters, KernelError, Netns, TableWatch, TableWriter};
 
 const PROTOCOL: RouteProtocol = RouteProtocol::Other(MESH_PROTOCOL);
 
 /// The mesh's addresses, routes and filter in one network namespace.
 pub struct Overlay {
     rtnl: Rtnl,
-    netfilter: Arc<Mutex<NetfilterSocket>>,
+    netfilter: Arc<Mutex<TableWriter>>,
 }
 
 impl Overlay {
@@ -43,7 +42,7 @@ impl Overlay {
     /// # Errors
     /// When netlink is not allowed.
     pub fn open(namespace: &Netns) -> Result<Self, KernelError> {
-        let netfilter = Arc::new(Mutex::new(NetfilterSocket::open(namespace)?));
+        let netfilter = Arc::new(Mutex::new(TableWriter::open(namespace, FILTER_TABLE)?));
         Ok(Self { rtnl: Rtnl::open(namespace)?, netfilter })
     }
 
@@ -167,13 +166,26 @@ impl Overlay {
         Ok(routers.into_iter().min().map(|(_, router)| router))
     }
 
-    /// Replaces the packet filter.
+    /// Makes this the packet filter. Chains that are already right are not touched.
     ///
     /// # Errors
     /// When the kernel refuses it; the previous filter stays in force then.
     pub async fn filter(&self, wanted: &OverlayFilter) -> Result<(), KernelError> {
-        let wanted = wanted.chains();
-        self.netfilter(move |socket| filter::replace(socket, &wanted)).await
+        let wanted = wanted.table();
+        self.netfilter(move |writer| writer.sync(&wanted).map(drop)).await
+    }
+
+    /// A watch for other programs' changes to the filter.
+    pub fn watch_filter(&self) -> TableWatch {
+        self.netfilter.lock().unwrap_or_else(PoisonError::into_inner).watch()
+    }
+
+    /// What each chain of the filter has let through; empty if there is no filter.
+    ///
+    /// # Errors
+    /// When the filter cannot be read.
+    pub async fn counters(&self) -> Result<BTreeMap<String, Counters>, KernelError> {
+        self.netfilter(TableWriter::counters).await
     }
 
     /// The number of rules in the filter and the bytes that it let through, or `None` if there is no filter.
@@ -181,7 +193,8 @@ impl Overlay {
     /// # Errors
     /// When the filter cannot be read.
     pub async fn relayed(&self) -> Result<Option<(usize, u64)>, KernelError> {
-        self.netfilter(filter::read).await
+        let chains = self.counters().await?.into_values().map(|chain| (chain.rules, chain.bytes));
+        Ok(chains.reduce(|sum, chain| (sum.0 + chain.0, sum.1 + chain.1)))
     }
 
     /// Removes the device, its routes and the filter. Parts that do not exist are no error.
@@ -189,7 +202,7 @@ impl Overlay {
     /// # Errors
     /// When the kernel refuses a removal.
     pub async fn remove(&self) -> Result<(), KernelError> {
-        self.netfilter(filter::remove).await?;
+        self.netfilter(TableWriter::remove).await?;
         match delete_link(&self.rtnl, DEVICE).await {
             Err(KernelError::NoLink(_)) => Ok(()),
             other => other,
@@ -199,7 +212,7 @@ impl Overlay {
     /// Runs blocking netlink calls outside the async runtime's worker threads.
     async fn netfilter<T: Send + 'static>(
         &self,
-        work: impl FnOnce(&mut NetfilterSocket) -> Result<T, KernelError> + Send + 'static,
+        work: impl FnOnce(&mut TableWriter) -> Result<T, KernelError> + Send + 'static,
     ) -> Result<T, KernelError> {
         let netfilter = self.netfilter.clone();
         let run = move || work(&mut netfilter.lock().unwrap_or_else(PoisonError::into_inner));

@@ -58,6 +58,13 @@ impl Writer {
         self.bytes[start..start + 4].copy_from_slice(&length.to_ne_bytes());
     }
 
+    /// Sets more flags on the message that begins at `start`.
+    pub(crate) fn add_flags(&mut self, start: usize, flags: u16) {
+        for (place, bits) in self.bytes.iter_mut().skip(start + 6).zip(flags.to_ne_bytes()) {
+            *place |= bits;
+        }
+    }
+
     /// An attribute with a value.
     pub(crate) fn put(&mut self, kind: u16, value: &[u8]) {
         self.attribute(kind, |writer| writer.bytes.extend_from_slice(value));
@@ -81,8 +88,9 @@ impl Writer {
         self.attribute(kind | NESTED, body);
     }
 
-    /// The length field has 16 bits, so the caller has to split anything of 64 KiB and more.
-    fn attribute(&mut self, kind: u16, body: impl FnOnce(&mut Self)) {
+    /// An attribute whose value `body` appends. The length field has 16 bits, so the caller has to split anything of
+    /// 64 KiB and more.
+    pub(crate) fn attribute(&mut self, kind: u16, body: impl FnOnce(&mut Self)) {
         let start = self.bytes.len();
         self.bytes.extend_from_slice(&[0; 2]);
         self.bytes.extend_from_slice(&kind.to_ne_bytes());
@@ -114,6 +122,10 @@ impl<'a> Attributes<'a> {
         self.get(kind)?.try_into().ok().map(u32::from_be_bytes)
     }
 
+    pub(crate) fn be64(self, kind: u16) -> Option<u64> {
+        self.get(kind)?.try_into().ok().map(u64::from_be_bytes)
+    }
+
     pub(crate) fn string(self, kind: u16) -> Option<&'a str> {
         let bytes = self.get(kind)?;
         let end = bytes.iter().position(|byte| *byte == 0).unwrap_or(bytes.len());
@@ -143,6 +155,11 @@ pub(crate) struct Received<'a> {
 }
 
 impl<'a> Received<'a> {
+    /// `nfgen_family` of the netfilter header.
+    pub(crate) fn family(&self) -> Option<u8> {
+        self.bytes.get(HEADER).copied()
+    }
+
     /// The attributes behind the netfilter header.
     pub(crate) fn attributes(&self) -> Attributes<'a> {
         Attributes(self.bytes.get(NETFILTER_HEADER..).unwrap_or_default())
@@ -210,6 +227,7 @@ impl Answer {
 /// A blocking netfilter netlink socket, bound to the namespace it was opened in.
 pub(crate) struct NetfilterSocket {
     socket: Socket,
+    port: u32,
     buffer: Vec<u8>,
 }
 
@@ -220,11 +238,16 @@ impl NetfilterSocket {
 
     fn open_here() -> io::Result<Self> {
         let mut socket = Socket::new(netlink_sys::protocols::NETLINK_NETFILTER)?;
-        socket.bind_auto()?;
+        let port = socket.bind_auto()?.port_number();
         socket.set_ext_ack(true)?;
         socket.set_cap_ack(true)?;
         setsockopt(&socket, sockopt::RcvBufForce, &(4 << 20))?;
-        Ok(Self { socket, buffer: Vec::with_capacity(1 << 17) })
+        Ok(Self { socket, port, buffer: Vec::with_capacity(1 << 17) })
+    }
+
+    /// The socket's netlink address, by which notifications name the sender of a transaction.
+    pub(crate) fn port(&self) -> u32 {
+        self.port
     }
 
     /// Sends messages. A transaction goes out as a single datagram, whatever its size.
@@ -236,6 +259,11 @@ impl NetfilterSocket {
         }
         let kernel = SocketAddr::new(0, 0);
         self.socket.send_to(bytes, &kernel, 0).map(drop).map_err(KernelError::Socket)
+    }
+
+    /// Discards the answers to an earlier request that failed halfway.
+    pub(crate) fn discard_answers(&mut self) {
+        while matches!(self.receive(false), Ok(Some(_))) {}
     }
 
     /// The next datagram. Without `wait`, returns `None` when none is queued.
@@ -292,14 +320,6 @@ impl NetfilterSocket {
             }
             None => read(&message).map(Some).ok_or(KernelError::Malformed(subject)),
         }
-    }
-}
-
-/// The address in network byte order.
-pub(crate) fn octets(address: IpAddr) -> Vec<u8> {
-    match address {
-        IpAddr::V4(address) => address.octets().to_vec(),
-        IpAddr::V6(address) => address.octets().to_vec(),
     }
 }
 

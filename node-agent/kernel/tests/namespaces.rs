@@ -37,3 +37,7 @@ mod relay;
 mod repair;
 #[path = "namespaces/scratch.rs"]
 mod scratch;
+#[path = "namespaces/table_events.rs"]
+mod table_events;
+#[path = "namespaces/tables.rs"]
+mod tables;

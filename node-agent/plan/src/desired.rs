@@ -6,6 +6,7 @@ use std::net::IpAddr;
 
 use ipnet::IpNet;
 
+use crate::family::ip_flag;
 use crate::{AllowedIp, Family, PeerKey, nft};
 
 /// The identity of an address.
@@ -256,7 +257,7 @@ impl fmt::Display for Desired {
         for rule in &self.rules {
             if rule.family != family {
                 family = rule.family;
-                writeln!(f, "ip {}rule:", family.flag())?;
+                writeln!(f, "ip {}rule:", ip_flag(family))?;
             }
             writeln!(f, "{}: {rule}", rule.priority)?;
         }

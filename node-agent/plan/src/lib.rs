@@ -12,6 +12,7 @@ mod tunnel;
 
 pub mod mesh;
 pub mod nft;
+pub mod pods;
 
 mod desired;
 mod observed;

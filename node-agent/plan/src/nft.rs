@@ -1,16 +1,18 @@
-//! A model of our nftables table: sets, maps, chains, and the few kinds of rules that we use.
+//! The VIPs' nftables table in the terms that the plan reasons in: its sets, maps, chains, and few kinds of rules.
 //!
-//! The model is what the diff compares. The output of `nft list` is not suitable for that, because it differs from the
-//! text that was loaded.
+//! It is a view of the general model in `litek8s-nft`, which compares, prints and encodes it: [`Table::lower`] leads
+//! there, and [`Table::lift`] back.
 
 mod change;
+mod lift;
+mod lower;
 mod names;
-mod text;
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 
 use ipnet::IpNet;
+pub use litek8s_nft::Verdict;
 
 pub use change::{Change, changes};
 pub(crate) use names::{GATEWAY_HARDWARE, Names, VIP_MARKS, both, names};
@@ -67,21 +69,6 @@ impl From<IpAddr> for Part {
     fn from(address: IpAddr) -> Self {
         Self::Addresses(address, address)
     }
-}
-
-/// The verdict on a packet.
-#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Verdict {
-    /// Accepts the packet: no further rule of this base chain is evaluated.
-    Accept,
-    /// Drops the packet.
-    Drop,
-    /// Returns to the calling chain, or in a base chain applies the policy.
-    Return,
-    /// Continues in another chain, and returns when that ends.
-    Jump(String),
-    /// Continues in another chain without returning.
-    Goto(String),
 }
 
 /// The value of an element.

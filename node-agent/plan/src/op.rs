@@ -7,6 +7,7 @@ use std::net::IpAddr;
 use ipnet::IpNet;
 
 use crate::desired::{next_hops, route_line};
+use crate::family::ip_flag;
 use crate::nft::Change;
 use crate::{Address, AddressKey, AllowedIp, PROTOCOL, PeerKey, Route, RouteKey, Rule};
 
@@ -99,8 +100,8 @@ impl fmt::Display for Op {
             Self::AddRoute(key, route) => write_route(f, "add", key, route),
             Self::ReplaceRoute(key, route) => write_route(f, "replace", key, route),
             Self::DeleteRoute(key, route) => write_route(f, "del", key, route),
-            Self::AddRule(rule) => write!(f, "ip {}rule add {}", rule.family.flag(), rule_words(rule)),
-            Self::DeleteRule(rule) => write!(f, "ip {}rule del {}", rule.family.flag(), rule_words(rule)),
+            Self::AddRule(rule) => write!(f, "ip {}rule add {}", ip_flag(rule.family), rule_words(rule)),
+            Self::DeleteRule(rule) => write!(f, "ip {}rule del {}", ip_flag(rule.family), rule_words(rule)),
             Self::AddAllowedIp(key, peer) => {
                 write!(f, "wg set {} peer {peer} allowed-ips +{}", key.interface, key.network)
             }
@@ -119,7 +120,7 @@ fn write_route(f: &mut fmt::Formatter<'_>, verb: &str, key: &RouteKey, route: &R
     write!(
         f,
         "ip {}route {verb} {} table {}{}",
-        key.family().flag(),
+        ip_flag(key.family()),
         route_line(key, route),
         key.table,
         next_hops(route)

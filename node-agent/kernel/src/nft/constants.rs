@@ -29,30 +29,28 @@ pub(super) mod message {
     pub(in crate::nft) const NEW_ELEMENTS: u16 = 12;
     pub(in crate::nft) const GET_ELEMENTS: u16 = 13;
     pub(in crate::nft) const DELETE_ELEMENTS: u16 = 14;
-    pub(in crate::nft) const GET_GENERATION: u16 = 16;
 }
 
 /// `enum nft_set_flags`
 pub(super) mod set_flag {
+    pub(in crate::nft) const ANONYMOUS: u32 = 0x1;
     pub(in crate::nft) const INTERVAL: u32 = 0x4;
     pub(in crate::nft) const MAP: u32 = 0x8;
+    pub(in crate::nft) const TIMEOUT: u32 = 0x10;
+    pub(in crate::nft) const DYNAMIC: u32 = 0x20;
     pub(in crate::nft) const CONCATENATION: u32 = 0x80;
 }
 
 /// `NFT_SET_ELEM_INTERVAL_END`
 pub(super) const INTERVAL_END: u32 = 1;
 
-/// The numbers that `nft` gives to data types. The kernel only stores them, for `nft list`. A concatenation has six
-/// bits for each.
-pub(super) mod data_type {
-    pub(in crate::nft) const ADDRESS_V4: u32 = 7;
-    pub(in crate::nft) const ADDRESS_V6: u32 = 8;
-    pub(in crate::nft) const HARDWARE: u32 = 9;
-    pub(in crate::nft) const MARK: u32 = 19;
-    pub(in crate::nft) const INTERFACE: u32 = 41;
-    /// `NFT_DATA_VERDICT`
-    pub(in crate::nft) const VERDICT: u32 = 0xffff_ff00;
-}
+/// `NFT_DATA_VERDICT`, as the type of a map's values.
+pub(super) const VERDICT_TYPE: u32 = 0xffff_ff00;
+
+/// `NFT_TABLE_F_DORMANT`: the table's base chains see no packets.
+pub(super) const TABLE_DORMANT: u32 = 0x1;
+/// `NFT_CHAIN_BINDING`: the chain is part of a rule, and goes with it.
+pub(super) const CHAIN_BINDING: u32 = 0x4;
 
 /// `NF_*` and `NFT_*` verdict codes as they appear in messages.
 pub(super) mod verdict {

@@ -1,248 +1,115 @@
-//! Encodes changes of the nftables model as netlink messages.
+//! Encodes changes of a table as netlink messages.
 
-use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
+use litek8s_nft::{Base, Change, Elements, Key, SetType, Value};
 
-use litek8s_plan::Family;
-use litek8s_plan::nft::{Base, Change, Field, Kind, Part, Set, TABLE, Value};
+use super::constants::{INET, SUBSYSTEM, message, verdict};
+use super::expression::write_rule;
+use super::set::{element, write_type};
+use crate::wire::{NLM_F_APPEND, NLM_F_CREATE, NLM_F_EXCL, NLM_F_REQUEST, Writer};
 
-use super::constants::{INET, INTERVAL_END, SUBSYSTEM, data_type, message, set_flag};
-use super::expression::{write_rule, write_verdict};
-use crate::wire::{NLM_F_APPEND, NLM_F_CREATE, NLM_F_EXCL, NLM_F_REQUEST, Writer, octets};
-
-/// An element takes at most 160 bytes, and a netlink attribute with a list of them has to stay below 64 KiB.
-const ELEMENTS_PER_MESSAGE: usize = 350;
+/// The size in bytes at which a list of elements continues in another message. A netlink attribute has to stay below
+/// 64 KiB, and an element takes less than 1 KiB.
+const LIST_SIZE: usize = 60 << 10;
 
 /// A message of a transaction, kept so that the kernel's error can be traced to the change or element it is about.
 pub(super) struct Sent<'a> {
     pub(super) change: &'a Change,
+    /// Where the message begins in the batch.
+    pub(super) start: usize,
     /// The offset of each element within the message, with its key and value.
-    pub(super) elements: Vec<(usize, &'a [Part], &'a Value)>,
+    pub(super) elements: Vec<(usize, &'a Key, &'a Value)>,
 }
 
-/// Writes the messages of one change. A large list of elements is split over several messages.
-pub(super) fn write_change<'a>(
-    writer: &mut Writer,
-    change: &'a Change,
-    sequence: &mut u32,
-    sent: &mut Vec<Sent<'a>>,
-) {
-    let mut message = |kind: u16, flags: u16, body: &dyn Fn(&mut Writer)| {
-        let kind = SUBSYSTEM << 8 | kind;
-        writer.message(kind, NLM_F_REQUEST | flags, *sequence, (INET, 0), |writer| body(writer));
-        *sequence += 1;
-        sent.push(Sent { change, elements: Vec::new() });
-    };
-    match change {
-        Change::AddTable => {
-            message(message::NEW_TABLE, NLM_F_CREATE | NLM_F_EXCL, &|writer| writer.string(1, TABLE));
-        }
-        Change::DeleteTable => message(message::DELETE_TABLE, 0, &|writer| writer.string(1, TABLE)),
-        Change::AddSet(name, set) => {
-            message(message::NEW_SET, NLM_F_CREATE | NLM_F_EXCL, &|writer| write_set(writer, name, set));
-        }
-        Change::DeleteSet(name) => message(message::DELETE_SET, 0, &|writer| {
-            writer.string(1, TABLE);
-            writer.string(2, name);
-        }),
-        Change::AddChain(name, base) => {
-            message(message::NEW_CHAIN, NLM_F_CREATE | NLM_F_EXCL, &|writer| {
-                write_chain(writer, TABLE, name, *base)
-            });
-        }
-        Change::DeleteChain(name) => message(message::DELETE_CHAIN, 0, &|writer| {
-            writer.string(1, TABLE);
-            writer.string(3, name);
-        }),
-        // Without a rule handle the kernel deletes all rules of the chain.
-        Change::FlushChain(name) => message(message::DELETE_RULE, 0, &|writer| {
-            writer.string(1, TABLE);
-            writer.string(2, name);
-        }),
-        Change::AddRule(chain, rule) => {
-            message(message::NEW_RULE, NLM_F_CREATE | NLM_F_APPEND, &|writer| {
-                writer.string(1, TABLE);
-                writer.string(2, chain);
-                writer.nest(4, |writer| write_rule(writer, rule));
-            });
-        }
-        Change::AddElements(name, set, elements) => {
-            let list: Vec<_> = elements.iter().collect();
-            write_elements(
-                writer,
-                (message::NEW_ELEMENTS, NLM_F_CREATE),
-                (change, name, set),
-                &list,
-                sequence,
-                sent,
-            );
-        }
-        Change::DeleteElements(name, set, elements) => {
-            let list: Vec<_> = elements.iter().collect();
-            write_elements(writer, (message::DELETE_ELEMENTS, 0), (change, name, set), &list, sequence, sent);
-        }
-    }
+/// Appends changes to a batch. The sequence number of a message is one more than its index in `sent`.
+pub(super) struct Encoder<'a> {
+    pub(super) table: &'a str,
+    pub(super) writer: Writer,
+    pub(super) sent: Vec<Sent<'a>>,
 }
 
-fn write_elements<'a>(
-    writer: &mut Writer,
-    (kind, flags): (u16, u16),
-    (change, name, set): (&'a Change, &str, &Set),
-    elements: &[(&'a Vec<Part>, &'a Value)],
-    sequence: &mut u32,
-    sent: &mut Vec<Sent<'a>>,
-) {
-    for chunk in elements.chunks(ELEMENTS_PER_MESSAGE) {
-        let start = writer.bytes.len();
-        let mut places = Vec::with_capacity(chunk.len());
-        let kind = SUBSYSTEM << 8 | kind;
-        writer.message(kind, NLM_F_REQUEST | flags, *sequence, (INET, 0), |writer| {
-            writer.string(1, TABLE);
-            writer.string(2, name);
-            writer.nest(3, |writer| {
-                for &(key, value) in chunk {
-                    places.push((writer.bytes.len() - start, key.as_slice(), value));
-                    write_element(writer, set, key, value);
-                }
-            });
-        });
-        *sequence += 1;
-        sent.push(Sent { change, elements: places });
-    }
-}
-
-/// Writes one element. An interval over a single column becomes two elements: its first address, and the address behind
-/// its last one. An interval over several columns is one element with a start key and an end key.
-fn write_element(writer: &mut Writer, set: &Set, key: &[Part], value: &Value) {
-    let first = key_bytes(key, true);
-    let last = key_bytes(key, false);
-    let several = set.key.len() > 1;
-    writer.nest(1, |writer| {
-        writer.nest(1, |writer| writer.put(1, &first));
-        if set.interval && several {
-            writer.nest(10, |writer| writer.put(1, &last));
-        }
-        match value {
-            Value::Nothing => {}
-            Value::Verdict(verdict) => writer.nest(2, |writer| write_verdict(writer, verdict)),
-            Value::Address(address) => writer.nest(2, |writer| writer.put(1, &octets(*address))),
-        }
-    });
-    if set.interval
-        && !several
-        && let [Part::Addresses(_, last)] = key
-        && let Some(after) = following(*last)
-    {
-        writer.nest(1, |writer| {
-            writer.nest(1, |writer| writer.put(1, &octets(after)));
-            writer.be32(3, INTERVAL_END);
-        });
-    }
-}
-
-/// The next address, or `None` after the last one of the family.
-fn following(address: IpAddr) -> Option<IpAddr> {
-    match address {
-        IpAddr::V4(address) => address.to_bits().checked_add(1).map(|bits| Ipv4Addr::from_bits(bits).into()),
-        IpAddr::V6(address) => address.to_bits().checked_add(1).map(|bits| Ipv6Addr::from_bits(bits).into()),
-    }
-}
-
-fn key_bytes(key: &[Part], first: bool) -> Vec<u8> {
-    let mut bytes = Vec::with_capacity(36);
-    for part in key {
-        match part {
-            Part::Addresses(from, to) => bytes.extend(octets(*if first { from } else { to })),
-            Part::Mark(mark) => bytes.extend(mark.to_ne_bytes()),
-            Part::Interface(name) => {
-                let start = bytes.len();
-                bytes.extend(name.as_bytes().iter().take(15));
-                bytes.resize(start + 16, 0);
+impl<'a> Encoder<'a> {
+    /// Writes the messages of one change.
+    pub(super) fn change(&mut self, change: &'a Change) {
+        const NEW: u16 = NLM_F_CREATE | NLM_F_EXCL;
+        match change {
+            Change::AddTable => self.message(change, message::NEW_TABLE, NEW, |_| {}),
+            Change::DeleteTable => self.message(change, message::DELETE_TABLE, 0, |_| {}),
+            Change::AddSet(name, kind) => self.message(change, message::NEW_SET, NEW, |writer| {
+                writer.string(2, name);
+                write_type(writer, kind);
+            }),
+            Change::DeleteSet(name) => {
+                self.message(change, message::DELETE_SET, 0, |writer| writer.string(2, name))
             }
-            Part::Hardware(mac) => bytes.extend(mac),
-        }
-    }
-    bytes
-}
-
-/// The size of a column in bytes.
-pub(super) fn width(field: Field) -> u32 {
-    match field {
-        Field::Address(Family::V4) | Field::Mark => 4,
-        Field::Address(Family::V6) | Field::Interface => 16,
-        Field::Hardware => 6,
-    }
-}
-
-/// The number that `nft` uses for the type of a key. Reading recognises our sets by it.
-pub(super) fn key_type(key: &[Field]) -> u32 {
-    key.iter().fold(0, |packed, field| {
-        packed << 6
-            | match field {
-                Field::Address(family) => address_type(*family),
-                Field::Mark => data_type::MARK,
-                Field::Interface => data_type::INTERFACE,
-                Field::Hardware => data_type::HARDWARE,
+            Change::AddElements(name, kind, elements) | Change::DeleteElements(name, kind, elements) => {
+                self.elements(change, name, kind, elements);
             }
-    })
-}
-
-fn address_type(family: Family) -> u32 {
-    match family {
-        Family::V4 => data_type::ADDRESS_V4,
-        Family::V6 => data_type::ADDRESS_V6,
-    }
-}
-
-fn write_set(writer: &mut Writer, name: &str, set: &Set) {
-    let several = set.key.len() > 1;
-    let mut flags = 0;
-    if set.interval {
-        flags |= set_flag::INTERVAL;
-    }
-    if set.interval && several {
-        flags |= set_flag::CONCATENATION;
-    }
-    if set.kind != Kind::Set {
-        flags |= set_flag::MAP;
-    }
-    writer.string(1, TABLE);
-    writer.string(2, name);
-    writer.be32(3, flags);
-    writer.be32(4, key_type(&set.key));
-    writer.be32(5, set.key.iter().map(|field| width(*field)).sum());
-    match set.kind {
-        Kind::Set => {}
-        Kind::VerdictMap => {
-            writer.be32(6, data_type::VERDICT);
-            writer.be32(7, 16);
-        }
-        Kind::AddressMap(family) => {
-            writer.be32(6, address_type(family));
-            writer.be32(7, width(Field::Address(family)));
+            Change::AddChain(name, base) => {
+                self.message(change, message::NEW_CHAIN, NEW, |writer| write_chain(writer, name, *base));
+            }
+            Change::DeleteChain(name) => {
+                self.message(change, message::DELETE_CHAIN, 0, |writer| writer.string(3, name));
+            }
+            // Without a rule handle the kernel deletes all rules of the chain.
+            Change::FlushChain(name) => {
+                self.message(change, message::DELETE_RULE, 0, |writer| writer.string(2, name));
+            }
+            Change::AddRule(chain, rule) => {
+                self.message(change, message::NEW_RULE, NLM_F_CREATE | NLM_F_APPEND, |writer| {
+                    writer.string(2, chain);
+                    writer.nest(4, |writer| write_rule(writer, rule));
+                });
+            }
         }
     }
-    if set.interval && several {
-        writer.nest(9, |writer| {
-            writer.nest(2, |writer| {
-                for field in &set.key {
-                    writer.nest(1, |writer| writer.be32(1, width(*field)));
-                }
-            });
+
+    /// The sequence number of the last message.
+    pub(super) fn sequence(&self) -> u32 {
+        u32::try_from(self.sent.len()).unwrap_or(u32::MAX)
+    }
+
+    /// Writes one message. In every kind of message, the first attribute is the table's name.
+    fn message(&mut self, change: &'a Change, kind: u16, flags: u16, body: impl FnOnce(&mut Writer)) {
+        self.sent.push(Sent { change, start: self.writer.bytes.len(), elements: Vec::new() });
+        let (table, sequence) = (self.table, self.sequence());
+        self.writer.message(SUBSYSTEM << 8 | kind, NLM_F_REQUEST | flags, sequence, (INET, 0), |writer| {
+            writer.string(1, table);
+            body(writer);
         });
     }
-    // The kernel requires a set id for references within the transaction. We refer to sets by name only.
-    writer.be32(10, 1);
+
+    fn elements(&mut self, change: &'a Change, set: &str, kind: &SetType, elements: &'a Elements) {
+        let adding = matches!(change, Change::AddElements(..));
+        let (verb, flags) =
+            if adding { (message::NEW_ELEMENTS, NLM_F_CREATE) } else { (message::DELETE_ELEMENTS, 0) };
+        let mut rest = elements.iter().peekable();
+        while rest.peek().is_some() {
+            let start = self.writer.bytes.len();
+            let mut places = Vec::new();
+            self.message(change, verb, flags, |writer| {
+                writer.string(2, set);
+                writer.nest(3, |writer| {
+                    while let Some((key, value)) = rest.next_if(|_| writer.bytes.len() - start < LIST_SIZE) {
+                        places.push((writer.bytes.len() - start, key, value));
+                        element::write(writer, kind, key, if adding { value } else { &Value::None });
+                    }
+                });
+            });
+            if let Some(sent) = self.sent.last_mut() {
+                sent.elements = places;
+            }
+        }
+    }
 }
 
-pub(super) fn write_chain(writer: &mut Writer, table: &str, name: &str, base: Option<Base>) {
-    writer.string(1, table);
+fn write_chain(writer: &mut Writer, name: &str, base: Option<Base>) {
     writer.string(3, name);
     if let Some(base) = base {
         writer.nest(4, |writer| {
-            writer.be32(1, base.hook);
+            writer.be32(1, base.hook as u32);
             writer.put(2, &base.priority.to_be_bytes());
         });
-        writer.be32(5, 1);
-        writer.string(7, base.kind);
+        writer.put(5, &verdict::ACCEPT.to_be_bytes());
+        writer.string(7, base.kind.name());
     }
 }

@@ -1,132 +1,208 @@
 //! Translates rules into the kernel's nftables expressions, and expressions back into rules.
 //!
-//! A rule is a small program over registers. This module holds what both directions need to know about registers and
-//! packet headers.
+//! A rule is a small program over sixteen registers of four bytes. [`Expression`] is one instruction of it, and `wire`
+//! its form in netlink. `compile` gives a rule's instructions, and `decompile` is its inverse.
 
-mod read;
-mod write;
+mod compile;
+mod decompile;
+mod wire;
 
-use litek8s_plan::Family;
-use litek8s_plan::nft::Selector;
+use litek8s_nft::{Family, Rule, Selector, Verdict, protocol};
 
 use super::constants::{IPV4, IPV6};
+use super::datum::width;
+use crate::wire::{Attributes, Writer};
 
-pub(super) use read::{read_rule, read_verdict};
-pub(super) use write::{
-    counter, dnat, from_device, immediate, in_network, is_dnat, masquerade, port_is, set_port, to_device,
-    to_local_address, to_port, udp, write_rule, write_verdict,
-};
+/// Writes the rule's expressions into `NFTA_RULE_EXPRESSIONS`.
+pub(super) fn write_rule(writer: &mut Writer, rule: &Rule) {
+    compile::compile(rule).iter().for_each(|expression| wire::write(writer, expression));
+}
 
-/// `NFT_REG_VERDICT`
-const VERDICT_REGISTER: u32 = 0;
-/// `NFT_REG_1`, the first register of 16 bytes. It shares its storage with [`FIRST_WORD`].
-const FIRST: u32 = 1;
-/// `NFT_REG_2`
-const SECOND: u32 = 2;
-/// `NFT_REG32_00`, the first register of four bytes.
-const FIRST_WORD: u32 = 8;
+/// Reads `NFTA_RULE_EXPRESSIONS`; `None` if the model cannot express the rule.
+pub(super) fn read_rule(expressions: Attributes<'_>) -> Option<Rule> {
+    let program = expressions.map(|(_, expression)| wire::read(Attributes(expression)));
+    decompile::decompile(program.collect::<Option<Vec<_>>>()?)
+}
 
-const META_MARK: u32 = 3;
-const META_INPUT: u32 = 6;
-const META_OUTPUT: u32 = 7;
-const META_LINK_TYPE: u32 = 8;
-const META_PROTOCOL: u32 = 15;
-const META_TRANSPORT: u32 = 16;
+/// The index of a register of four bytes. A wider value continues in the following ones.
+type Register = u32;
+
+/// One instruction. A test that fails ends the rule.
+#[derive(Debug, Clone, PartialEq, Eq)]
+enum Expression {
+    Load(Register, Origin),
+    Store(Origin, Register),
+    Constant(Register, Vec<u8>),
+    /// `register = register & mask ^ xor`
+    Bitwise {
+        register: Register,
+        mask: Vec<u8>,
+        xor: Vec<u8>,
+    },
+    /// Tests for a range; `first == last` for a single value.
+    Compare {
+        register: Register,
+        first: Vec<u8>,
+        last: Vec<u8>,
+        negated: bool,
+    },
+    Member {
+        key: Register,
+        set: String,
+        negated: bool,
+    },
+    /// Loads the key's value from a map; into `None` for a verdict.
+    Map {
+        key: Register,
+        map: String,
+        into: Option<Register>,
+    },
+    Update {
+        key: Register,
+        set: String,
+        value: Option<Register>,
+        milliseconds: u64,
+    },
+    Nat {
+        destination: bool,
+        family: Family,
+        address: Register,
+        port: Option<Register>,
+        fully_random: bool,
+    },
+    Masquerade {
+        fully_random: bool,
+    },
+    /// `NFT_REJECT_…`, and the code of the ICMP message.
+    Reject(u32, u8),
+    Verdict(Verdict),
+    Counter,
+    Notrack,
+}
+
+/// Where a register's value comes from, or goes to.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Origin {
+    /// `NFT_META_…`
+    Meta(u32),
+    /// `NFT_PAYLOAD_…_HEADER`, and offset and length in bytes.
+    Payload(u32, u32, u32),
+    /// `NFT_CT_…` of the connection.
+    Ct(u32),
+    /// `NFT_CT_…` of the connection's original direction.
+    Original(u32),
+    /// The routing type of the address that `NFTA_FIB_F_…` selects.
+    AddressType(u32),
+    /// A random number below this one.
+    Random(u32),
+}
+
 const LINK_HEADER: u32 = 0;
 const NETWORK_HEADER: u32 = 1;
 const TRANSPORT_HEADER: u32 = 2;
-const TCP: u8 = 6;
-const UDP: u8 = 17;
-/// `NFT_PAYLOAD_CSUM_INET`, and the offset of the checksum in a UDP header.
-const CHECKSUM_INET: u32 = 1;
-const UDP_CHECKSUM: u32 = 6;
-/// `NFT_FIB_RESULT_ADDRTYPE` of `NFTA_FIB_F_SADDR`, and `RTN_LOCAL`.
-const FIB_TYPE: u32 = 3;
-const FIB_SOURCE: u32 = 1;
-const LOCAL: u32 = 2;
-/// `NFT_CT_STATE`, and the bits `NF_CT_STATE_INVALID_BIT` and `NF_CT_STATE_UNTRACKED_BIT`.
-const CT_STATE: u32 = 0;
-const NO_CONNECTION: u32 = 0x41;
-/// `NFTA_FIB_F_DADDR`
-const FIB_DESTINATION: u32 = 2;
-/// `NFT_CT_STATUS`, and its bit `IPS_DST_NAT`.
-const CT_STATUS: u32 = 2;
-const DESTINATION_NAT: u32 = 0x20;
-/// `NFT_NAT_DNAT`
-const NAT_DESTINATION: u32 = 1;
-/// The offset of the destination port in the headers of TCP, UDP and SCTP.
-const DESTINATION_PORT: u32 = 2;
-/// The name of the loopback interface as a register holds it.
-const LOOPBACK: &[u8; 16] = b"lo\0\0\0\0\0\0\0\0\0\0\0\0\0\0";
-/// `ARPHRD_ETHER`, and the offset of the source address in an Ethernet header.
-const ETHERNET: u16 = 1;
-const HARDWARE_SOURCE: (u32, u32) = (6, 6);
-/// `NFT_CMP_EQ` and `NFT_CMP_NEQ`.
-const EQUAL: u32 = 0;
-const UNEQUAL: u32 = 1;
-/// `NF_NAT_RANGE_PROTO_RANDOM_FULLY`
-const FULLY_RANDOM: u32 = 0x10;
 
-/// `NFT_REJECT_TCP_RST`, `NFT_REJECT_ICMPX_UNREACH` and `NFT_REJECT_ICMPX_ADMIN_PROHIBITED`.
-const REJECT_RESET: u32 = 1;
-const REJECT_ICMPX: u32 = 2;
-const ICMPX_PROHIBITED: u8 = 3;
+const MARK: Origin = Origin::Meta(3);
+const LINK_TYPE: Origin = Origin::Meta(8);
+const FAMILY: Origin = Origin::Meta(15);
+const PROTOCOL: Origin = Origin::Meta(16);
+const ICMP_TYPE: Origin = Origin::Payload(TRANSPORT_HEADER, 0, 1);
+const SOURCE_PORT: Origin = Origin::Payload(TRANSPORT_HEADER, 0, 2);
+const DESTINATION_PORT: Origin = Origin::Payload(TRANSPORT_HEADER, 2, 2);
+const CT_STATE: Origin = Origin::Ct(0);
+const CT_STATUS: Origin = Origin::Ct(2);
+const CT_MARK: Origin = Origin::Ct(3);
+const SOURCE_TYPE: Origin = Origin::AddressType(1);
+const DESTINATION_TYPE: Origin = Origin::AddressType(2);
 
-/// Where the header of an address family holds its addresses.
-struct Layout {
-    /// `NFPROTO_…`
-    protocol: u8,
-    /// The size of an address in bytes.
-    width: u32,
-    /// The offset of the source address in the IP header.
-    source: u32,
-    destination: u32,
-    /// `NFT_CT_SRC_IP…` and `NFT_CT_DST_IP…`
-    original_source: u32,
-    original_destination: u32,
-    /// The protocol number of the family's ICMP, and the type of its redirect message.
-    icmp: u8,
-    redirect: u8,
-}
+/// `ARPHRD_ETHER`
+const ETHERNET: [u8; 2] = 1_u16.to_ne_bytes();
+/// `RTN_LOCAL`
+const LOCAL: [u8; 4] = 2_u32.to_ne_bytes();
 
-const LAYOUT_V4: Layout = Layout {
-    protocol: IPV4,
-    width: 4,
-    source: 12,
-    destination: 16,
-    original_source: 19,
-    original_destination: 20,
-    icmp: 1,
-    redirect: 5,
-};
-const LAYOUT_V6: Layout = Layout {
-    protocol: IPV6,
-    width: 16,
-    source: 8,
-    destination: 24,
-    original_source: 21,
-    original_destination: 22,
-    icmp: 58,
-    redirect: 137,
-};
-const FAMILIES: [(Family, &Layout); 2] = [(Family::V4, &LAYOUT_V4), (Family::V6, &LAYOUT_V6)];
+/// Each kind of rejection with its `NFT_REJECT_…` and its `NFT_REJECT_ICMPX_…`.
+const REJECTS: [(litek8s_nft::Reject, u32, u8); 4] = [
+    (litek8s_nft::Reject::TcpReset, 1, 0),
+    (litek8s_nft::Reject::PortUnreachable, 2, 1),
+    (litek8s_nft::Reject::HostUnreachable, 2, 2),
+    (litek8s_nft::Reject::AdminProhibited, 2, 3),
+];
 
-fn layout(family: Family) -> &'static Layout {
-    match family {
-        Family::V4 => &LAYOUT_V4,
-        Family::V6 => &LAYOUT_V6,
+/// Where the kernel has a property. A mark is masked after it is loaded.
+fn origin(selector: Selector) -> Origin {
+    match selector {
+        Selector::Source(Family::V4) => Origin::Payload(NETWORK_HEADER, 12, 4),
+        Selector::Destination(Family::V4) => Origin::Payload(NETWORK_HEADER, 16, 4),
+        Selector::Source(Family::V6) => Origin::Payload(NETWORK_HEADER, 8, 16),
+        Selector::Destination(Family::V6) => Origin::Payload(NETWORK_HEADER, 24, 16),
+        Selector::Protocol => PROTOCOL,
+        Selector::SourcePort => SOURCE_PORT,
+        Selector::DestinationPort => DESTINATION_PORT,
+        Selector::HardwareSource => Origin::Payload(LINK_HEADER, 6, 6),
+        Selector::InputInterface => Origin::Meta(6),
+        Selector::OutputInterface => Origin::Meta(7),
+        Selector::Mark(_) => MARK,
+        Selector::CtMark(_) => CT_MARK,
+        Selector::OriginalSourcePort => Origin::Original(11),
+        Selector::OriginalDestinationPort => Origin::Original(12),
+        Selector::OriginalSource(Family::V4) => Origin::Original(19),
+        Selector::OriginalDestination(Family::V4) => Origin::Original(20),
+        Selector::OriginalSource(Family::V6) => Origin::Original(21),
+        Selector::OriginalDestination(Family::V6) => Origin::Original(22),
+        Selector::Random(modulus) => Origin::Random(modulus),
     }
 }
 
-/// The number of four-byte registers that a column occupies.
-fn words(selector: Selector) -> u32 {
-    match selector {
-        Selector::Source(family)
-        | Selector::Destination(family)
-        | Selector::OriginalSource(family)
-        | Selector::OriginalDestination(family) => layout(family).width / 4,
-        Selector::MaskedMark(_) => 1,
-        Selector::OutputInterface => 4,
-        Selector::HardwareSource => 2,
+/// The inverse of [`origin`].
+fn selector(of: Origin) -> Option<Selector> {
+    if let Origin::Random(modulus) = of {
+        return Some(Selector::Random(modulus));
+    }
+    let addresses =
+        [Selector::Source, Selector::Destination, Selector::OriginalSource, Selector::OriginalDestination];
+    let others = [
+        Selector::Protocol,
+        Selector::SourcePort,
+        Selector::DestinationPort,
+        Selector::HardwareSource,
+        Selector::InputInterface,
+        Selector::OutputInterface,
+        Selector::Mark(u32::MAX),
+        Selector::CtMark(u32::MAX),
+        Selector::OriginalSourcePort,
+        Selector::OriginalDestinationPort,
+    ];
+    let mut all = addresses.into_iter().flat_map(|address| Family::ALL.map(address)).chain(others);
+    all.find(|selector| origin(*selector) == of)
+}
+
+/// The number of registers that a column occupies.
+fn words(field: litek8s_nft::Field) -> u32 {
+    width(field).div_ceil(4)
+}
+
+/// The family that these columns restrict a rule to.
+fn family_of(columns: &[Selector]) -> Option<Family> {
+    columns.iter().find_map(|selector| {
+        if let litek8s_nft::Field::Address(family) = selector.field() { Some(family) } else { None }
+    })
+}
+
+/// `NFPROTO_…`
+fn family_number(family: Family) -> u8 {
+    match family {
+        Family::V4 => IPV4,
+        Family::V6 => IPV6,
+    }
+}
+
+fn numbered_family(number: u32) -> Option<Family> {
+    Family::ALL.into_iter().find(|family| u32::from(family_number(*family)) == number)
+}
+
+/// The protocol number of the family's ICMP.
+fn icmp(family: Family) -> u8 {
+    match family {
+        Family::V4 => protocol::ICMP,
+        Family::V6 => protocol::ICMPV6,
     }
 }

@@ -1,45 +1,85 @@
-//! The nftables table of the node's pods: masquerades their traffic to destinations outside the cluster's pod networks.
+//! Writes the two tables of the node's pods, as `litek8s_plan::pods` describes them.
+
+use std::sync::{Mutex, PoisonError};
 
 use ipnet::IpNet;
-use litek8s_plan::Family;
-use litek8s_plan::mesh::DEVICE;
-use litek8s_plan::nft::{Base, Verdict};
+use litek8s_nft::Table;
+use litek8s_plan::pods::{HOST_PORTS_TABLE, PODS_TABLE, PortMapping, host_ports_table, pods_table};
 
-use super::expression::{immediate, in_network, masquerade, to_device};
-use super::whole::{self, Whole};
-use crate::wire::NetfilterSocket;
+use super::{TableWatch, TableWriter};
 use crate::{KernelError, Netns};
 
-/// The table's name, in family `inet`.
-const TABLE: &str = "litek8s-pods";
-const CHAIN: &str = "leaving";
-/// Priority 110 comes after `srcnat` (100), where pods with a VIP get it as their source: the first translation of a
-/// connection counts.
-const BASE: Base = Base { kind: "nat", hook: 4, priority: 110 };
+/// The writers of the tables for masquerading and for host ports.
+#[derive(Debug)]
+pub struct PodTables {
+    pods: Mutex<TableWriter>,
+    host_ports: Mutex<TableWriter>,
+}
 
-/// Masquerades packets from these pod networks, unless they go to other pods, over `bridge` or the mesh. A table that
-/// is already right is not touched, and without networks the table is removed.
+impl PodTables {
+    /// Opens the sockets inside `namespace`.
+    ///
+    /// # Errors
+    /// When netlink is not allowed.
+    pub fn open(namespace: &Netns) -> Result<Self, KernelError> {
+        let open = |name| TableWriter::open(namespace, name).map(Mutex::new);
+        Ok(Self { pods: open(PODS_TABLE)?, host_ports: open(HOST_PORTS_TABLE)? })
+    }
+
+    /// Masquerades packets that leave the cluster from these pod networks. Without networks the table is removed.
+    ///
+    /// # Errors
+    /// When the kernel refuses the transaction.
+    pub fn masquerade(&self, networks: &[IpNet], bridge: &str) -> Result<(), KernelError> {
+        converge(&self.pods, pods_table(networks, bridge).as_ref())
+    }
+
+    /// Makes these the host ports of the pods on `bridge`, which is a link of `namespace`. Without mappings the table is
+    /// removed.
+    ///
+    /// Reaching a pod from 127.0.0.1 needs `route_localnet` on the bridge. It is on only while the table keeps pods away
+    /// from the node's loopback addresses.
+    ///
+    /// # Errors
+    /// When the kernel refuses the transaction.
+    pub fn map_host_ports(
+        &self,
+        namespace: &Netns,
+        mappings: &[PortMapping],
+        bridge: &str,
+    ) -> Result<(), KernelError> {
+        let table = host_ports_table(mappings, bridge);
+        let route_localnet = format!("net/ipv4/conf/{bridge}/route_localnet");
+        if table.is_none() && namespace.read_sysctl(&route_localnet).is_ok_and(|value| value.trim() != "0") {
+            namespace.write_sysctl(&route_localnet, "0")?;
+        }
+        converge(&self.host_ports, table.as_ref())?;
+        if table.is_some() { namespace.write_sysctl(&route_localnet, "1") } else { Ok(()) }
+    }
+
+    /// The watches of the table for masquerading and of the one for host ports.
+    pub fn watches(&self) -> [TableWatch; 2] {
+        [&self.pods, &self.host_ports]
+            .map(|writer| writer.lock().unwrap_or_else(PoisonError::into_inner).watch())
+    }
+}
+
+fn converge(writer: &Mutex<TableWriter>, desired: Option<&Table>) -> Result<(), KernelError> {
+    writer.lock().unwrap_or_else(PoisonError::into_inner).converge(desired).map(drop)
+}
+
+/// [`PodTables::masquerade`], for a single use.
 ///
 /// # Errors
 /// When the kernel refuses the transaction.
 pub fn masquerade_pods(namespace: &Netns, networks: &[IpNet], bridge: &str) -> Result<(), KernelError> {
-    let mut socket = NetfilterSocket::open(namespace)?;
-    if networks.is_empty() {
-        return whole::remove(&mut socket, TABLE);
-    }
-    let mut table = Whole::new(TABLE);
-    table.chain(CHAIN, Some(BASE));
-    for device in [DEVICE, bridge] {
-        table.rule(CHAIN, |writer| {
-            to_device(writer, device);
-            immediate(writer, &Verdict::Accept);
-        });
-    }
-    for network in networks {
-        table.rule(CHAIN, |writer| {
-            in_network(writer, Family::of(network.addr()), true, *network);
-            masquerade(writer);
-        });
-    }
-    table.replace(&mut socket)
+    PodTables::open(namespace)?.masquerade(networks, bridge)
+}
+
+/// [`PodTables::map_host_ports`], for a single use.
+///
+/// # Errors
+/// When the kernel refuses the transaction.
+pub fn map_host_ports(namespace: &Netns, mappings: &[PortMapping], bridge: &str) -> Result<(), KernelError> {
+    PodTables::open(namespace)?.map_host_ports(namespace, mappings, bridge)
 }

@@ -1,220 +1,148 @@
-//! Reads our table from the kernel into the plan's model.
+//! Reads a table from the kernel into the model.
+//!
+//! A table takes several dumps, so the result is consistent only if nobody changed the table meanwhile. The caller
+//! checks that. Transactions on other tables may go on: waiting for a pause in them could take for ever.
 
-use std::collections::BTreeMap;
 use std::io::ErrorKind;
-use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
-use litek8s_plan::Family;
-use litek8s_plan::nft::{Base, Chain, Field, Kind, Part, Set, TABLE, Table, Value};
+use litek8s_nft::{Base, Chain, ChainType, Elements, Hook, Rule, SetType, Table};
 
-use super::constants::{INET, INTERVAL_END, SUBSYSTEM, data_type, message, set_flag};
-use super::encode::{key_type, width};
-use super::expression::{read_rule, read_verdict};
+use super::constants::{CHAIN_BINDING, INET, SUBSYSTEM, TABLE_DORMANT, message, set_flag, verdict};
+use super::expression::read_rule;
+use super::set::element::Collector;
+use super::set::read_type;
 use crate::KernelError;
-use crate::wire::{Attributes, NLM_F_DUMP, NLM_F_REQUEST, NetfilterSocket, Writer, read_address};
+use crate::wire::{Attributes, NLM_F_DUMP, NLM_F_REQUEST, NetfilterSocket, Received, Writer};
 
-/// How often the table is read again when it changes during the read.
-const ATTEMPTS: usize = 10;
+/// How often a read is attempted while what it reads keeps changing.
+pub(super) const ATTEMPTS: usize = 20;
 
-/// The keys of our sets. A set with any other key is read as one without columns, which equals none of ours.
-const KEYS: [&[Field]; 9] = [
-    &[FOUR],
-    &[FOUR, FOUR],
-    &[Field::Mark, FOUR, Field::Interface],
-    &[SIX],
-    &[SIX, SIX],
-    &[Field::Mark, SIX, Field::Interface],
-    &[Field::Mark],
-    &[Field::Mark, Field::Interface],
-    &[Field::Hardware],
-];
-const FOUR: Field = Field::Address(Family::V4);
-const SIX: Field = Field::Address(Family::V6);
-
-/// The generation of the namespace's rule set: every committed transaction increments it.
-pub(crate) fn generation(socket: &mut NetfilterSocket) -> Result<u32, KernelError> {
-    let request = request(message::GET_GENERATION, 0, |_| {});
-    let number = socket.get(&request, "nftables generation", |message| message.attributes().be32(1))?;
-    number.ok_or(KernelError::Malformed("nftables generation"))
+/// The table with this name, or `None` if there is none.
+pub(super) fn read_table(socket: &mut NetfilterSocket, name: &str) -> Result<Option<Table>, KernelError> {
+    socket.discard_answers();
+    let get = request(message::GET_TABLE, 0, INET, &[name]);
+    let flags = socket.get(&get, "nftables table", |message| message.attributes().be32(2))?;
+    let Some(flags) = flags else { return Ok(None) };
+    let mut table = Table::new(name);
+    let chains = list(socket, message::GET_CHAIN, name, |chain| {
+        let bound = chain.be32(10).is_some_and(|flags| flags & CHAIN_BINDING != 0);
+        let base = chain
+            .nest(4)
+            .map(|_| read_base(chain).filter(|_| flags & TABLE_DORMANT == 0).unwrap_or(Base::FOREIGN));
+        Some((chain.string(3).filter(|_| !bound)?.to_owned(), Chain { base, rules: Vec::new() }))
+    })?;
+    table.chains.extend(chains);
+    let rules = list(socket, message::GET_RULE, name, |rule| {
+        Some((rule.string(2)?.to_owned(), rule.nest(4).and_then(read_rule).unwrap_or(Rule::FOREIGN)))
+    })?;
+    for (chain, rule) in rules {
+        if let Some(chain) = table.chains.get_mut(&chain) {
+            chain.rules.push(rule);
+        }
+    }
+    for (set, kind) in read_types(socket, name)? {
+        let elements = if kind.dynamic.is_some() {
+            Some(Elements::new())
+        } else {
+            read_elements(socket, name, &set, &kind)?
+        };
+        let read = elements.map_or(SetType::FOREIGN.into(), |elements| litek8s_nft::Set { kind, elements });
+        table.sets.insert(set, read);
+    }
+    Ok(Some(table))
 }
 
-/// Our table, or `None` if there is none, and the generation it belongs to.
-pub(crate) fn read_table(socket: &mut NetfilterSocket) -> Result<(u32, Option<Table>), KernelError> {
+/// The named sets of a table. An anonymous set is part of a rule, and goes with it.
+pub(super) fn read_types(
+    socket: &mut NetfilterSocket,
+    table: &str,
+) -> Result<Vec<(String, SetType)>, KernelError> {
+    list(socket, message::GET_SET, table, |set| {
+        let anonymous = set.be32(3).is_some_and(|flags| flags & set_flag::ANONYMOUS != 0);
+        Some((set.string(2).filter(|_| !anonymous)?.to_owned(), read_type(set).unwrap_or(SetType::FOREIGN)))
+    })
+}
+
+/// The elements of a set; `None` if the model cannot express them.
+pub(super) fn read_elements(
+    socket: &mut NetfilterSocket,
+    table: &str,
+    set: &str,
+    kind: &SetType,
+) -> Result<Option<Elements>, KernelError> {
+    if kind.key.is_empty() {
+        return Ok(None);
+    }
+    let mut collector = Collector::new(kind);
+    // The kernel calls this dump interrupted after any transaction, but its position counts only this set's elements.
+    dump(socket, &request(message::GET_ELEMENTS, NLM_F_DUMP, INET, &[table, set]), |message| {
+        for (_, element) in message.attributes().nest(3).into_iter().flatten() {
+            collector.push(Attributes(element));
+        }
+    })?;
+    Ok(collector.finish())
+}
+
+/// What `read` makes of each chain, rule or set of a table.
+pub(super) fn list<T>(
+    socket: &mut NetfilterSocket,
+    kind: u16,
+    table: &str,
+    read: impl Fn(Attributes<'_>) -> Option<T>,
+) -> Result<Vec<T>, KernelError> {
+    // The kernel lists the chains of all tables, whatever the request names.
+    collect(socket, &request(kind, NLM_F_DUMP, INET, &[table]), |message| {
+        Some(message.attributes()).filter(|attributes| attributes.string(1) == Some(table)).and_then(&read)
+    })
+}
+
+/// What `read` makes of each message of a dump that no transaction interrupted.
+pub(super) fn collect<T>(
+    socket: &mut NetfilterSocket,
+    request: &Writer,
+    read: impl Fn(&Received<'_>) -> Option<T>,
+) -> Result<Vec<T>, KernelError> {
     for _ in 0..ATTEMPTS {
-        let before = generation(socket)?;
-        let table = match read_once(socket) {
-            // The table or one of its sets was deleted meanwhile, so that listing it failed.
-            Err(KernelError::Refused { source, .. }) if source.kind() == ErrorKind::NotFound => None,
-            read => read?,
-        };
-        if let Some(table) = table
-            && generation(socket)? == before
-        {
-            return Ok((before, table));
+        let mut found = Vec::new();
+        if dump(socket, request, |message| found.extend(read(message)))? {
+            return Ok(found);
         }
     }
     Err(KernelError::Interrupted("nftables"))
 }
 
-/// `None` when the rule set changed during the read.
-fn read_once(socket: &mut NetfilterSocket) -> Result<Option<Option<Table>>, KernelError> {
-    let there = request(message::GET_TABLE, 0, |writer| writer.string(1, TABLE));
-    if socket.get(&there, "nftables table", |_| Some(()))?.is_none() {
-        return Ok(Some(None));
+/// Returns whether the dump was not interrupted. What does not exist is listed as empty.
+fn dump(
+    socket: &mut NetfilterSocket,
+    request: &Writer,
+    each: impl FnMut(&Received<'_>),
+) -> Result<bool, KernelError> {
+    match socket.dump(request, "nftables", each) {
+        Err(KernelError::Refused { source, .. }) if source.kind() == ErrorKind::NotFound => Ok(true),
+        dumped => dumped,
     }
-    let mut table = Table::default();
-    let mut whole =
-        socket.dump(&request(message::GET_CHAIN, NLM_F_DUMP, |_| {}), "nftables chains", |message| {
-            let attributes = message.attributes();
-            if attributes.string(1) == Some(TABLE)
-                && let Some(name) = attributes.string(3)
-            {
-                let chain = Chain { base: read_base(attributes), rules: Vec::new() };
-                table.chains.insert(name.to_owned(), chain);
-            }
-        })?;
-    let rules = request(message::GET_RULE, NLM_F_DUMP, |writer| writer.string(1, TABLE));
-    whole &= socket.dump(&rules, "nftables rules", |message| {
-        let attributes = message.attributes();
-        let chain = attributes.string(2).and_then(|name| table.chains.get_mut(name));
-        if let Some(chain) = chain
-            && attributes.string(1) == Some(TABLE)
-        {
-            let expressions = attributes.nest(4).unwrap_or(Attributes(&[]));
-            chain.rules.push(read_rule(expressions));
-        }
-    })?;
-    let sets = request(message::GET_SET, NLM_F_DUMP, |writer| writer.string(1, TABLE));
-    whole &= socket.dump(&sets, "nftables sets", |message| {
-        let attributes = message.attributes();
-        if attributes.string(1) == Some(TABLE)
-            && let Some(name) = attributes.string(2)
-        {
-            table.sets.insert(name.to_owned(), read_set(attributes));
-        }
-    })?;
-    for (name, set) in &mut table.sets {
-        whole &= read_elements(socket, name, set)?;
-    }
-    Ok(whole.then_some(Some(table)))
 }
 
-fn request(kind: u16, flags: u16, body: impl FnOnce(&mut Writer)) -> Writer {
+/// A request whose attributes are these names: of a table, and of an object in it.
+pub(super) fn request(kind: u16, flags: u16, family: u8, names: &[&str]) -> Writer {
     let mut writer = Writer::default();
-    writer.message(SUBSYSTEM << 8 | kind, NLM_F_REQUEST | flags, 1, (INET, 0), body);
+    writer.message(SUBSYSTEM << 8 | kind, NLM_F_REQUEST | flags, 1, (family, 0), |writer| {
+        names.iter().zip(1..).for_each(|(name, attribute)| writer.string(attribute, name));
+    });
     writer
 }
 
-fn read_base(chain: Attributes<'_>) -> Option<Base> {
+/// The type, hook and priority of a base chain, and whether its policy is accept.
+pub(super) fn read_hook(chain: Attributes<'_>) -> Option<(Base, bool)> {
     let hook = chain.nest(4)?;
-    let kind = match chain.string(7)? {
-        "filter" => "filter",
-        "route" => "route",
-        "nat" => "nat",
-        _ => "unknown",
+    let base = Base {
+        kind: ChainType::named(chain.string(7)?),
+        hook: Hook::numbered(hook.be32(1)?)?,
+        priority: hook.be32(2)?.cast_signed(),
     };
-    // A chain with a policy other than accept must not compare equal to ours.
-    let kind = if chain.be32(5) == Some(1) { kind } else { "unknown" };
-    Some(Base { kind, hook: hook.be32(1)?, priority: i32::from_be_bytes(hook.get(2)?.try_into().ok()?) })
+    Some((base, chain.be32(5)?.cast_signed() == verdict::ACCEPT))
 }
 
-fn read_set(attributes: Attributes<'_>) -> Set {
-    let flags = attributes.be32(3).unwrap_or_default();
-    let known = set_flag::INTERVAL | set_flag::MAP | set_flag::CONCATENATION;
-    let packed = attributes.be32(4).unwrap_or_default();
-    let key = KEYS.iter().find(|key| key_type(key) == packed && flags & !known == 0);
-    let kind = match attributes.be32(6) {
-        None => Kind::Set,
-        Some(data_type::VERDICT) => Kind::VerdictMap,
-        Some(data_type::ADDRESS_V6) => Kind::AddressMap(Family::V6),
-        Some(_) => Kind::AddressMap(Family::V4),
-    };
-    Set {
-        key: key.map(|key| key.to_vec()).unwrap_or_default(),
-        kind,
-        interval: flags & set_flag::INTERVAL != 0,
-        elements: BTreeMap::new(),
-    }
-}
-
-fn read_elements(socket: &mut NetfilterSocket, name: &str, set: &mut Set) -> Result<bool, KernelError> {
-    if set.key.is_empty() {
-        return Ok(true);
-    }
-    let list = request(message::GET_ELEMENTS, NLM_F_DUMP, |writer| {
-        writer.string(1, TABLE);
-        writer.string(2, name);
-    });
-    // The bounds of single-column intervals: the start, or the first address behind the end.
-    let mut bounds: Vec<(IpAddr, bool)> = Vec::new();
-    let pairs = set.interval && set.key.len() == 1;
-    let whole = socket.dump(&list, "nftables elements", |message| {
-        let elements = message.attributes().nest(3).unwrap_or(Attributes(&[]));
-        for (_, element) in elements {
-            let element = Attributes(element);
-            let Some(first) = element.nest(1).and_then(|key| key.get(1)) else { continue };
-            if pairs {
-                if let Some(at) = read_address(first) {
-                    let ends = element.be32(3).is_some_and(|flags| flags & INTERVAL_END != 0);
-                    bounds.push((at, ends));
-                }
-                continue;
-            }
-            let last = element.nest(10).and_then(|key| key.get(1)).unwrap_or(first);
-            if let Some(key) = read_key(&set.key, first, last) {
-                set.elements.insert(key, read_value(element));
-            }
-        }
-    })?;
-    // Where one interval ends and the next begins at the same address, the end sorts first.
-    bounds.sort_by_key(|&(at, ends)| (at, !ends));
-    let mut begun = None;
-    for (at, ends) in bounds {
-        if !ends {
-            begun = Some(at);
-        } else if let Some(first) = begun.take() {
-            set.elements.insert(vec![Part::Addresses(first, preceding(at))], Value::Nothing);
-        }
-    }
-    if let Some(first) = begun {
-        set.elements.insert(vec![Part::Addresses(first, Family::of(first).last())], Value::Nothing);
-    }
-    Ok(whole)
-}
-
-fn read_key(fields: &[Field], first: &[u8], last: &[u8]) -> Option<Vec<Part>> {
-    let mut at = 0;
-    fields
-        .iter()
-        .map(|field| {
-            let range = at..at + usize::try_from(width(*field)).ok()?;
-            at = range.end;
-            let (first, last) = (first.get(range.clone())?, last.get(range)?);
-            Some(match field {
-                Field::Address(_) => Part::Addresses(read_address(first)?, read_address(last)?),
-                Field::Hardware => Part::Hardware(first.try_into().ok()?),
-                Field::Mark => Part::Mark(u32::from_ne_bytes(first.try_into().ok()?)),
-                Field::Interface => {
-                    let end = first.iter().position(|byte| *byte == 0).unwrap_or(first.len());
-                    Part::Interface(String::from_utf8_lossy(&first[..end]).into_owned())
-                }
-            })
-        })
-        .collect()
-}
-
-fn read_value(element: Attributes<'_>) -> Value {
-    let Some(data) = element.nest(2) else { return Value::Nothing };
-    if let Some(verdict) = read_verdict(data) {
-        return Value::Verdict(verdict);
-    }
-    data.get(1).and_then(read_address).map_or(Value::Nothing, Value::Address)
-}
-
-/// The previous address. `address` is never the first one of its family.
-fn preceding(address: IpAddr) -> IpAddr {
-    match address {
-        IpAddr::V4(address) => Ipv4Addr::from_bits(address.to_bits().saturating_sub(1)).into(),
-        IpAddr::V6(address) => Ipv6Addr::from_bits(address.to_bits().saturating_sub(1)).into(),
-    }
+fn read_base(chain: Attributes<'_>) -> Option<Base> {
+    read_hook(chain).and_then(|(base, accepts)| accepts.then_some(base))
 }

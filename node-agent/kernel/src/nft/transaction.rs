@@ -2,38 +2,37 @@
 
 use std::io;
 
-use litek8s_plan::nft::Change;
+use litek8s_nft::{Change, Key, Value};
 
 use super::constants::{BATCH_BEGIN, BATCH_END, SUBSYSTEM};
-use super::encode::{Sent, write_change};
+use super::encode::{Encoder, Sent};
 use crate::KernelError;
 use crate::wire::{Answer, NLM_F_ACK, NLM_F_REQUEST, NetfilterSocket, Writer, messages};
 
-/// Commits `changes` if the rule set is still at `generation`.
+/// Commits `changes` to the table with this name.
 ///
 /// # Errors
-/// [`KernelError::Changed`] when another process committed a transaction meanwhile; [`KernelError::Refused`] names the
-/// element that the kernel rejected.
-pub(crate) fn commit(
+/// [`KernelError::Refused`] names the change or element that was rejected.
+pub(super) fn commit(
     socket: &mut NetfilterSocket,
+    table: &str,
     changes: &[Change],
-    generation: u32,
 ) -> Result<(), KernelError> {
-    let mut writer = Writer::default();
-    let mut sent = Vec::new();
-    // The first sequence number belongs to the batch itself: when the kernel rejects the transaction as a whole, its
-    // answer carries that number.
-    let mut sequence = 1;
-    writer.message(BATCH_BEGIN, NLM_F_REQUEST, 0, (0, SUBSYSTEM), |writer| writer.be32(1, generation));
+    let mut batch = Encoder { table, writer: Writer::default(), sent: Vec::new() };
+    // When the kernel rejects the transaction as a whole, its answer carries this message's sequence number.
+    batch.writer.message(BATCH_BEGIN, NLM_F_REQUEST, 0, (0, SUBSYSTEM), |_| {});
     for change in changes {
-        write_change(&mut writer, change, &mut sequence, &mut sent);
+        check(table, change)?;
+        batch.change(change);
     }
-    let last = acknowledge_last(&mut writer.bytes);
-    writer.message(BATCH_END, NLM_F_REQUEST, sequence, (0, SUBSYSTEM), |_| {});
+    let Some(last) = batch.sent.last() else { return Ok(()) };
+    // One acknowledgement is enough, but older kernels send none for the end of a batch.
+    batch.writer.add_flags(last.start, NLM_F_ACK);
+    let last = batch.sequence();
+    batch.writer.message(BATCH_END, NLM_F_REQUEST, last.saturating_add(1), (0, SUBSYSTEM), |_| {});
 
-    // Discard answers left over from an earlier transaction that failed halfway.
-    while socket.receive(false)?.is_some() {}
-    socket.send(&writer.bytes)?;
+    socket.discard_answers();
+    socket.send(&batch.writer.bytes)?;
     let mut acknowledged = false;
     let mut refused: Option<Answer> = None;
     // The kernel handles the batch within `send`, so all answers are already queued.
@@ -41,64 +40,58 @@ pub(crate) fn commit(
         for answer in messages(datagram).filter_map(|message| Answer::of(&message)) {
             match answer.errno {
                 0 => acknowledged |= answer.sequence == last,
-                libc::ERESTART => return Err(KernelError::Changed),
                 _ if refused.is_none() => refused = Some(answer),
                 _ => {}
             }
         }
     }
     match refused {
-        Some(answer) => Err(refusal(&answer, &sent)),
+        Some(answer) => {
+            Err(KernelError::Refused { what: at_fault(table, &answer, &batch.sent), source: answer.error() })
+        }
         None if acknowledged => Ok(()),
         None => Err(KernelError::Malformed("nftables")),
     }
 }
 
-/// Requests an acknowledgement for the last message only, since older kernels do not acknowledge the end of a batch.
-/// Returns that message's sequence number.
-fn acknowledge_last(bytes: &mut [u8]) -> u32 {
-    let mut last = 0;
-    let mut at = 0;
-    while let Some(header) = bytes.get(at..at + 16) {
-        let length = header.first_chunk().map_or(0, |bytes| u32::from_ne_bytes(*bytes));
-        let Ok(length @ 16..) = usize::try_from(length) else { break };
-        last = at;
-        at += length.next_multiple_of(4);
-    }
-    let word = |range: std::ops::Range<usize>| bytes.get(range).and_then(|bytes| bytes.try_into().ok());
-    let sequence = word(last + 8..last + 12).map_or(0, u32::from_ne_bytes);
-    if let Some(flags) = bytes.get_mut(last + 6..last + 8) {
-        flags.copy_from_slice(&(NLM_F_REQUEST | flag_bits(flags) | NLM_F_ACK).to_ne_bytes());
-    }
-    sequence
-}
-
-fn flag_bits(flags: &[u8]) -> u16 {
-    flags.try_into().map_or(0, u16::from_ne_bytes)
-}
-
-fn refusal(answer: &Answer, sent: &[Sent<'_>]) -> KernelError {
-    let index = usize::try_from(answer.sequence).ok().and_then(|sequence| sequence.checked_sub(1));
-    let what = match index.and_then(|index| sent.get(index)) {
-        None => "nftables transaction".to_owned(),
-        Some(sent) => {
-            // The element at fault is the last one that begins before the reported offset.
-            let fault = answer.offset.unwrap_or_default();
-            let element = sent.elements.iter().rfind(|(start, ..)| *start <= fault && fault > 0);
-            match (element, sent.change) {
-                (
-                    Some((_, key, value)),
-                    Change::AddElements(name, set, _) | Change::DeleteElements(name, set, _),
-                ) => {
-                    let one = [((*key).to_vec(), (*value).clone())].into();
-                    let adding = matches!(sent.change, Change::AddElements(..));
-                    let change = if adding { Change::AddElements } else { Change::DeleteElements };
-                    change(name.clone(), set.clone(), one).to_string()
-                }
-                _ => sent.change.to_string(),
-            }
-        }
+/// Refuses an element of the wrong type. The kernel knows only sizes, and would take a range for its first value.
+fn check(table: &str, change: &Change) -> Result<(), KernelError> {
+    let (Change::AddElements(_, kind, elements) | Change::DeleteElements(_, kind, elements)) = change else {
+        return Ok(());
     };
-    let source = if answer.errno == 0 { io::Error::other("refused") } else { answer.error() };
-    KernelError::Refused { what, source }
+    let adding = matches!(change, Change::AddElements(..));
+    let misfit =
+        elements.iter().find(|(key, value)| !kind.admits_key(key) || adding && !kind.admits_value(value));
+    misfit.map_or(Ok(()), |(key, value)| {
+        let source = io::Error::new(io::ErrorKind::InvalidInput, format!("the set is declared as `{kind}`"));
+        Err(KernelError::Refused { what: for_one(table, change, key, value), source })
+    })
+}
+
+/// The change that the kernel's error is about, reduced to one element where it names one.
+fn at_fault(table: &str, answer: &Answer, sent: &[Sent<'_>]) -> String {
+    let index = usize::try_from(answer.sequence).ok().and_then(|sequence| sequence.checked_sub(1));
+    let Some(sent) = index.and_then(|index| sent.get(index)) else {
+        return format!("transaction on nftables table inet {table}");
+    };
+    // The element at fault is the last one that begins before the reported offset. An error about the set has none, and
+    // then the first element stands for thousands.
+    let fault = answer.offset.unwrap_or_default();
+    match sent.elements.iter().rfind(|(start, ..)| *start <= fault).or(sent.elements.first()) {
+        Some((_, key, value)) => for_one(table, sent.change, key, value),
+        None => sent.change.display(table).to_string(),
+    }
+}
+
+/// The text of a change of elements, for this element alone.
+fn for_one(table: &str, change: &Change, key: &Key, value: &Value) -> String {
+    let one = [(key.clone(), value.clone())].into();
+    let reduced = if let Change::AddElements(set, kind, _) = change {
+        Change::AddElements(set.clone(), kind.clone(), one)
+    } else if let Change::DeleteElements(set, kind, _) = change {
+        Change::DeleteElements(set.clone(), kind.clone(), one)
+    } else {
+        change.clone()
+    };
+    reduced.display(table).to_string()
 }

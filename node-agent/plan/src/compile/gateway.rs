@@ -9,6 +9,7 @@ use std::net::IpAddr;
 use ipnet::IpNet;
 
 use super::{Accepted, MAIN_RULE, Plan, RESERVED_TABLES, tunnels};
+use crate::family::unmarked;
 use crate::{
     FALLBACK_METRIC, Facts, Family, Gateway, GatewayPod, Hop, IPVS_INTERFACE, NextHop, Route, RouteKey, Rule,
 };
@@ -106,7 +107,7 @@ pub(super) fn place(plan: &mut Plan, facts: &Facts, accepted: &[Accepted<'_>]) -
 fn judge(plan: &Plan, facts: &Facts, gateway: &Gateway, accepted: &[Accepted<'_>]) -> Result<IpNet, Refusal> {
     let destination = gateway.destination.trunc();
     let overlaps = |other: &IpNet| destination.contains(other) || other.contains(&destination);
-    let unmarked = Family::of(destination.addr()).unmarked();
+    let unmarked = unmarked(Family::of(destination.addr()));
     let refusals = [
         unmarked.into_iter().find(|network| overlaps(network)).map(Refusal::LinkLocal),
         facts.cluster_networks.iter().find(|network| overlaps(network)).map(|n| Refusal::ClusterNetwork(*n)),

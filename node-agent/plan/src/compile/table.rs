@@ -13,6 +13,7 @@ use std::net::IpAddr;
 use ipnet::IpNet;
 
 use super::{Accepted, egress_claims};
+use crate::family::{multicast_routers, unmarked};
 use crate::nft::{
     Base, Chain, Field, Kind, Names, Part, Rule, Selector, Set, Table, VIP_MARKS, Value, Verdict, mark_chain,
     names,
@@ -44,7 +45,7 @@ pub(super) fn table(facts: &Facts, accepted: &[Accepted<'_>], destinations: &[Ip
     let mut table = Table { sets: sets(families), chains: fixed_chains(facts.mask, families) };
     for &family in families {
         let nodes = facts.node_addresses.iter().copied().map(IpNet::from);
-        let all = facts.cluster_networks.iter().copied().chain(nodes).chain(family.unmarked());
+        let all = facts.cluster_networks.iter().copied().chain(nodes).chain(unmarked(family));
         for network in merged(all.filter(|network| Family::of(network.addr()) == family)) {
             add(&mut table, names(family).cluster_networks, vec![network.into()], Value::Nothing);
         }
@@ -191,7 +192,7 @@ fn fixed_chains(mask: u32, families: &[Family]) -> BTreeMap<String, Chain> {
 /// Lets the kernel's multicast reports pass whatever their mark seems to be. It builds them with a length in
 /// `sk_buff.reserved_tailroom`, which shares its storage with the mark.
 fn reports(family: Family) -> Rule {
-    Rule::To(family.multicast_routers(), Verdict::Accept)
+    Rule::To(multicast_routers(family), Verdict::Accept)
 }
 
 fn within(selector: Selector, set: &str) -> Rule {

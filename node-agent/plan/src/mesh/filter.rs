@@ -13,6 +13,7 @@ use std::fmt;
 use std::net::SocketAddr;
 
 use ipnet::IpNet;
+use litek8s_nft::{Chain, Datum, Hook, Match, Rule, Selector, Statement, Table, Verdict, protocol};
 
 use super::DEVICE;
 
@@ -75,6 +76,22 @@ pub enum OverlayRule {
 }
 
 impl OverlayFilter {
+    /// The filter as an nftables table.
+    pub fn table(&self) -> Table {
+        let mut table = Table::new(FILTER_TABLE);
+        for OverlayChain { name, hook, rules } in self.chains() {
+            let rules = rules.into_iter().map(OverlayRule::lower);
+            let chain = match hook {
+                Some(OverlayHook::Forward) => Chain::filter(Hook::Forward, 0, rules),
+                Some(OverlayHook::Arrive) => Chain::filter(Hook::Prerouting, -300, rules),
+                Some(OverlayHook::Leave) => Chain::filter(Hook::Postrouting, 300, rules),
+                None => Chain::regular(rules),
+            };
+            table.chains.insert(name.to_owned(), chain);
+        }
+        table
+    }
+
     /// The chains of the filter. A chain that others jump to comes after them.
     pub fn chains(&self) -> Vec<OverlayChain> {
         let chain = |name, rules: Vec<OverlayRule>| OverlayChain { name, hook: None, rules };
@@ -107,6 +124,36 @@ impl OverlayFilter {
         // There is no forwarding between the destinations of two gateways, since neither address belongs to a pod.
         chains.push(chain("from-gateways", [to(&self.pods), last].concat()));
         chains
+    }
+}
+
+impl OverlayRule {
+    fn lower(self) -> Rule {
+        let goto = |chain: &str| [Statement::Verdict(Verdict::Goto(chain.to_owned()))];
+        let port = |selector: Selector, port: u16| Match::is(selector, Datum::port(port));
+        // The peer's port 0 stands for every port.
+        let udp = |address: Match, (theirs, peer): (Selector, u16), own: Match| {
+            let theirs = (peer != 0).then(|| port(theirs, peer));
+            [Match::protocol(protocol::UDP), address].into_iter().chain(theirs).chain([own])
+        };
+        match self {
+            Self::Back(chain) => Rule::new([Match::input(DEVICE), Match::output(DEVICE)], goto(chain)),
+            Self::From(network, chain) => Rule::new([Match::source(network)], goto(chain)),
+            Self::To(network) => {
+                Rule::new([Match::destination(network)], [Statement::Counter, Verdict::Accept.into()])
+            }
+            Self::Drop => Rule::always(Verdict::Drop),
+            Self::Leave(peer, from, to) => {
+                let theirs = (Selector::DestinationPort, peer.port());
+                let matches = udp(Match::destination(peer.ip()), theirs, port(Selector::SourcePort, from));
+                Rule::new(matches, [Statement::SetUdpSourcePort(to)])
+            }
+            Self::Arrive(peer, from, to) => {
+                let theirs = (Selector::SourcePort, peer.port());
+                let matches = udp(Match::source(peer.ip()), theirs, port(Selector::DestinationPort, from));
+                Rule::new(matches, [Statement::SetUdpDestinationPort(to)])
+            }
+        }
     }
 }
 
