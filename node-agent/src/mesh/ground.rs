@@ -97,25 +97,12 @@ impl Ground {
         })
     }
 
-    /// Returns the bytes that the filter let through. If rules are missing, because another program flushed the
-    /// nftables rule set, the next pass restores the filter.
-    pub(super) async fn look_after_filter(&mut self) -> Option<u64> {
-        match self.overlay.relayed().await {
-            Ok(Some((rules, bytes))) => {
-                let wanted = self
-                    .filter
-                    .as_ref()
-                    .map(|filter| filter.chains().iter().map(|chain| chain.rules.len()).sum::<usize>());
-                if wanted != Some(rules) {
-                    self.filter = None;
-                }
-                Some(bytes)
-            }
-            Ok(None) => {
-                self.filter = None;
-                None
-            }
-            Err(_) => None,
+    /// Undoes what another program did to the filter. If that fails, the next pass writes it.
+    pub(super) async fn repair_filter(&mut self) {
+        let Some(filter) = &self.filter else { return };
+        let repaired = self.overlay.filter(filter).await;
+        if self.report("failed to repair the filter", repaired).is_err() {
+            self.filter = None;
         }
     }
 

@@ -1,9 +1,11 @@
 //! Metrics about the mesh and its peers.
 
+use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};
 
 use litek8s_crds::{PathState, Route};
 use litek8s_daemon::metrics::{GaugeFamily, Gauges, Metrics};
+use litek8s_kernel::Counters;
 use litek8s_plan::mesh::{Navigator, ObservedDevice};
 
 /// The mesh's metrics; clones share them.
@@ -14,12 +16,12 @@ pub(crate) struct MeshMetrics {
     relayed: Arc<Mutex<Relayed>>,
 }
 
-/// The relayed bytes. The kernel's counters restart at zero whenever the filter is replaced, while the exported total
+/// The relayed bytes. A chain's counters restart at zero whenever it is rewritten, while the exported total
 /// keeps growing.
 #[derive(Debug, Default)]
 struct Relayed {
-    before: u64,
-    now: u64,
+    total: u64,
+    last: BTreeMap<String, Counters>,
 }
 
 impl MeshMetrics {
@@ -30,17 +32,18 @@ impl MeshMetrics {
         own
     }
 
-    /// Updates the relayed bytes. `bytes` counts from the last replacement of the filter.
-    pub(super) fn relayed(&self, bytes: u64) {
+    /// Updates the relayed bytes from the counters of the filter's chains.
+    pub(super) fn relayed(&self, chains: BTreeMap<String, Counters>) {
         let mut relayed = self.relayed.lock().unwrap_or_else(PoisonError::into_inner);
-        if bytes < relayed.now {
-            relayed.before += relayed.now;
+        for (name, chain) in &chains {
+            let last = relayed.last.get(name).map_or(0, |last| last.bytes);
+            relayed.total += chain.bytes.checked_sub(last).unwrap_or(chain.bytes);
         }
-        relayed.now = bytes;
+        relayed.last = chains;
         self.relay.set(vec![GaugeFamily::single(
             "litek8s_overlay_relayed_bytes_total",
             "Bytes forwarded between other nodes",
-            signed(relayed.before + relayed.now),
+            signed(relayed.total),
         )]);
     }
 

@@ -126,6 +126,7 @@ impl<'a> Owner<'a> {
             Some(mapping) => mapping.port.clone(),
             None => watch::channel(None).1,
         };
+        let mut filter = self.ground.overlay.watch_filter();
         loop {
             let wake = self.wake();
             tokio::select! {
@@ -151,6 +152,10 @@ impl<'a> Owner<'a> {
                     }
                 }
                 Ok(()) = resolved.changed() => self.full = Instant::now(),
+                () = filter.changed() => {
+                    self.ground.repair_filter().await;
+                    self.navigator.iter_mut().for_each(Navigator::again);
+                }
                 Ok(()) = mapped.changed() => {
                     mapped.borrow_and_update();
                     if self.introduced {
@@ -341,8 +346,8 @@ impl<'a> Owner<'a> {
             }
             Err(error) => tracing::warn!(%error, "cannot look at the networks around this node"),
         }
-        if let Some(bytes) = self.ground.look_after_filter().await {
-            self.metrics.relayed(bytes);
+        if let Ok(counters) = self.ground.overlay.counters().await {
+            self.metrics.relayed(counters);
         }
         self.ground.doubt();
         navigator.again();

@@ -5,8 +5,7 @@ use std::net::IpAddr;
 
 use ipnet::{IpNet, Ipv4Net, Ipv6Net};
 use litek8s_kernel::{
-    KernelError, Links, Netns, PortMapping, forget_udp_flows, map_host_ports, masquerade_pods, pod_link,
-    pod_link_number,
+    KernelError, Links, Netns, PodTables, PortMapping, forget_udp_flows, pod_link, pod_link_number,
 };
 use litek8s_plan::mesh::{DEVICE, pod_side};
 
@@ -26,12 +25,14 @@ pub(super) fn host_end(pod: &Pod) -> String {
 pub(super) struct Cables {
     netns: Netns,
     links: Links,
+    pub(super) tables: PodTables,
 }
 
 impl Cables {
     pub(super) fn open(netns: Netns) -> Result<Self, KernelError> {
         let links = Links::open(&netns)?;
-        Ok(Self { netns, links })
+        let tables = PodTables::open(&netns)?;
+        Ok(Self { netns, links, tables })
     }
 
     /// Creates the bridge or corrects it: it gets exactly these addresses, forwards packets of pods, and masquerades
@@ -72,12 +73,12 @@ impl Cables {
     /// Masquerades the pods' packets to destinations outside the pod networks. Does nothing if that is already set up.
     pub(super) fn masquerade(&self, bridge: impl IntoIterator<Item = IpNet>) -> Result<(), KernelError> {
         let networks: Vec<IpNet> = bridge.into_iter().map(|address| address.trunc()).collect();
-        masquerade_pods(&self.netns, &networks, BRIDGE)
+        self.tables.masquerade(&networks, BRIDGE)
     }
 
     /// Sets the host ports, and deletes the flows of the UDP ports that have changed.
     pub(super) fn map_ports(&self, mappings: &[PortMapping], changed_udp: &[u16]) -> Result<(), KernelError> {
-        map_host_ports(&self.netns, mappings, BRIDGE)?;
+        self.tables.map_host_ports(&self.netns, mappings, BRIDGE)?;
         if changed_udp.is_empty() { Ok(()) } else { forget_udp_flows(&self.netns, changed_udp) }
     }
 
@@ -108,7 +109,7 @@ impl Cables {
     pub(super) async fn remove_bridge(&self) -> Result<(), KernelError> {
         // The bridge is removed last, so its absence means that nothing else is left.
         if self.links.get(BRIDGE).await.is_ok() {
-            masquerade_pods(&self.netns, &[], BRIDGE)?;
+            self.tables.masquerade(&[], BRIDGE)?;
             self.map_ports(&[], &[])?;
         }
         self.remove(BRIDGE).await

@@ -26,7 +26,7 @@ const FILE: &str = "05-litek8s.conflist";
 /// The directory where the plugin `host-local` records allocated addresses. It does not survive a reboot, and neither
 /// do the pods that hold the addresses.
 const BOOK: &str = "/run/litek8s-cni";
-/// The interval between two checks of the file and the nftables table while the pod CIDRs do not change.
+/// The interval between two checks of the file and the mesh's MTU while the pod CIDRs do not change.
 const LOOK: Duration = Duration::from_secs(5);
 
 /// Keeps the CNI configuration in `directory` in line with the node's pod CIDRs until `shutdown`. The file stays after
@@ -36,13 +36,18 @@ pub(crate) async fn configure(
     mut networks: watch::Receiver<Option<Vec<IpNet>>>,
     shutdown: CancellationToken,
 ) {
+    let cables = match Netns::current().and_then(Cables::open) {
+        Ok(cables) => cables,
+        Err(error) => return tracing::error!(%error, "failed to open the pod network"),
+    };
+    let [mut masquerading, _] = cables.tables.watches();
     let mut failing = false;
     loop {
         let known = networks.borrow_and_update().clone();
         let kept = match known.as_deref() {
             None => Ok(()),
             Some([]) => forget(&directory).map_err(anyhow::Error::from),
-            Some(known) => keep(&directory, known).await,
+            Some(known) => keep(&cables, &directory, known).await,
         };
         if let Err(error) = &kept
             && !failing
@@ -56,13 +61,13 @@ pub(crate) async fn configure(
         tokio::select! {
             () = shutdown.cancelled() => return,
             Ok(()) = networks.changed() => {}
+            () = masquerading.changed() => {}
             () = tokio::time::sleep(LOOK) => {}
         }
     }
 }
 
-async fn keep(directory: &Path, networks: &[IpNet]) -> anyhow::Result<()> {
-    let cables = Cables::open(Netns::current()?)?;
+async fn keep(cables: &Cables, directory: &Path, networks: &[IpNet]) -> anyhow::Result<()> {
     // A pod that starts before the mesh device is configured would not reach other nodes.
     let Some(mtu) = cables.mesh_mtu(networks).await? else { return Ok(()) };
     cables.masquerade(networks.iter().copied())?;

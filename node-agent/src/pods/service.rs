@@ -11,13 +11,14 @@ use std::time::Duration;
 use anyhow::Context;
 use ipnet::IpNet;
 use litek8s_daemon::files;
-use litek8s_kernel::Netns;
+use litek8s_kernel::{KernelError, Netns};
 use litek8s_plan::mesh;
 use serde::{Deserialize, Serialize};
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
 use tokio::net::{UnixListener, UnixStream};
 use tokio::sync::{Mutex, watch};
 use tokio::task::JoinSet;
+use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 use super::SOCKET;
@@ -33,8 +34,8 @@ const FILE: &str = "pods.json";
 const PATIENCE: Duration = Duration::from_secs(10);
 /// The MTU of Ethernet in bytes.
 const ETHERNET: u32 = 1500;
-/// How often to check that the pods' nftables table still exists.
-const LOOK: Duration = Duration::from_secs(5);
+/// How soon a failed repair of the pods' nftables tables is tried again.
+const RETRY: Duration = Duration::from_secs(5);
 /// How many plugins may be connected at the same time.
 const MOST: usize = 64;
 
@@ -102,11 +103,20 @@ fn load(file: &Path) -> anyhow::Result<Stored> {
 
 async fn answer_all(listener: &UnixListener, pods: Arc<Mutex<Pods>>, shutdown: &CancellationToken) {
     let mut tasks = JoinSet::new();
-    let mut looks = tokio::time::interval(LOOK);
+    let [mut masquerading, mut host_ports] = pods.lock().await.cables.tables.watches();
+    // The tables may have been changed while no agent ran.
+    let mut repair = Some(Instant::now());
     loop {
         tokio::select! {
             () = shutdown.cancelled() => break,
-            _ = looks.tick() => pods.lock().await.mend(),
+            () = masquerading.changed() => repair = Some(Instant::now()),
+            () = host_ports.changed() => repair = Some(Instant::now()),
+            () = tokio::time::sleep_until(repair.unwrap_or_else(Instant::now)), if repair.is_some() => {
+                repair = pods.lock().await.repair_tables().err().map(|error| {
+                    tracing::warn!(%error, "failed to repair the pods' nftables tables");
+                    Instant::now() + RETRY
+                });
+            }
             Some(_) = tasks.join_next() => {}
             accepted = listener.accept(), if tasks.len() < MOST => match accepted {
                 Ok((stream, _)) => {
@@ -270,20 +280,13 @@ impl Pods {
         Ok(())
     }
 
-    /// Restores the pods' nftables tables, in case another program flushed the whole rule set.
-    fn mend(&self) {
+    /// Undoes what other programs did to the pods' nftables tables.
+    fn repair_tables(&self) -> Result<(), KernelError> {
         if self.stored.book.pods().is_empty() {
-            return;
+            return Ok(());
         }
-        if let Err(error) = self.cables.masquerade(self.stored.book.gateways(&self.stored.networks)) {
-            tracing::warn!(%error, "the pods' table cannot be looked after");
-        }
-        let mappings = host_ports::mappings(self.stored.book.pods());
-        if !mappings.is_empty()
-            && let Err(error) = self.cables.map_ports(&mappings, &[])
-        {
-            tracing::warn!(%error, "failed to restore host ports");
-        }
+        let masquerading = self.cables.masquerade(self.stored.book.gateways(&self.stored.networks));
+        masquerading.and(self.cables.map_ports(&host_ports::mappings(self.stored.book.pods()), &[]))
     }
 
     /// Removes the bridge when no pod is left.
