@@ -5,13 +5,34 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use litek8s_compat::{Cluster, eventually};
-use litek8s_lab::Member;
+use litek8s_lab::{Member, Runtime};
 use serde_json::Value;
 
 use super::manifests::{config, endpoints, list, network, service};
 use super::questions::vip;
 
 const VIP: &str = "203.0.113.10";
+
+/// Our tables, each with one of its base chains.
+const TABLES: [(&str, &str); 4] = [
+    ("netwrangler", "nat-postrouting"),
+    ("litek8s-mesh", "forward"),
+    ("litek8s-pods", "leaving"),
+    ("litek8s-host-ports", "prerouting"),
+];
+
+const POD_WITH_HOST_PORT: &str = r#"
+apiVersion: v1
+kind: Pod
+metadata: {name: published}
+spec:
+  terminationGracePeriodSeconds: 1
+  containers:
+    - name: main
+      image: localhost/busybox:debian
+      command: [sh, -c, 'hostname >/tmp/index.html; httpd -f -h /tmp']
+      ports: [{containerPort: 80, hostPort: 8080}]
+"#;
 
 #[tokio::test]
 async fn what_others_remove_comes_back() -> Result<()> {
@@ -77,6 +98,54 @@ async fn what_others_remove_comes_back() -> Result<()> {
         ensure!(text.contains("Undone"), "{text}");
         Ok(())
     })?;
+    cluster.passed()
+}
+
+#[tokio::test]
+async fn every_table_comes_back_whatever_is_removed_from_it() -> Result<()> {
+    let cluster = Cluster::with_pods("tables", 1, Runtime::Auto, &["busybox"]).await?;
+    let node = Member::Node(1);
+    let slice = endpoints("web", &[("node-1", "192.0.2.1")]);
+    cluster.kubectl.apply(&list(&[config(), network(), service("web", &[VIP]), slice]))?;
+    cluster.kubectl.apply(POD_WITH_HOST_PORT)?;
+    eventually("the address to be in place", || cluster.holder(VIP))?;
+    let host_port = || eventually("the host port", || cluster.ask_from_outside("http://192.0.2.1:8080/"));
+    host_port()?;
+    // Without `--stateless` the counters would differ; `sort` hides the order in which chains were created.
+    let listing = |table: &str| {
+        let script =
+            format!("set -e; listed=$(nft --stateless list table inet {table}); echo \"$listed\" | sort");
+        cluster.run(&node, &["sh", "-c", &script])
+    };
+    let all = || TABLES.iter().map(|(table, _)| listing(table)).collect::<Result<String>>();
+    let whole = eventually("tables that stay as they are", || {
+        let before = all()?;
+        std::thread::sleep(Duration::from_secs(3));
+        ensure!(all()? == before, "they change");
+        Ok(before)
+    })?;
+
+    let mut damages = vec!["nft flush ruleset".to_owned()];
+    for (table, chain) in TABLES {
+        let chain = format!("inet {table} {chain}");
+        let last_handle = format!("$(nft -a list chain {chain} | sed -n 's/.*# handle //p' | tail -1)");
+        damages.extend([
+            format!("nft delete table inet {table}"),
+            format!("nft 'flush chain {chain}; delete chain {chain}'"),
+            format!("nft delete rule {chain} handle {last_handle}"),
+            format!("nft insert rule {chain} ip saddr 198.18.0.1 drop"),
+        ]);
+    }
+    damages.push("nft delete element inet netwrangler vip-marks { 1 }".to_owned());
+    for damage in damages {
+        cluster.run(&node, &["sh", "-c", &damage])?;
+        eventually(&damage, || {
+            let now = all()?;
+            ensure!(now == whole, "after {damage}:\n{now}\nwanted:\n{whole}");
+            Ok(())
+        })?;
+    }
+    ensure!(host_port()? == "published");
     cluster.passed()
 }
 
