@@ -5,6 +5,7 @@ mod budget;
 mod connection;
 mod listeners;
 mod metered;
+mod plain_http;
 mod socket;
 mod tls;
 

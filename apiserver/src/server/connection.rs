@@ -54,7 +54,8 @@ pub(super) async fn connection<H: Handler>(
     if let Err(error) = listeners::tune_client(&stream) {
         tracing::debug!(%from, %error, "cannot tune a connection");
     }
-    let stream = match tokio::time::timeout(HANDSHAKE, acceptor.accept(stream)).await {
+    let handshake = async { acceptor.accept(super::plain_http::refuse(stream).await?).await };
+    let stream = match tokio::time::timeout(HANDSHAKE, handshake).await {
         Ok(Ok(stream)) => stream,
         Ok(Err(error)) => return tracing::debug!(%from, %error, "TLS handshake failed"),
         Err(_) => return shared.slot.close(Reason::Timeout),

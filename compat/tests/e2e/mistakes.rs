@@ -3,6 +3,8 @@
 
 use anyhow::{Context, Result, ensure};
 use litek8s_compat::{Background, eventually};
+use litek8s_daemon::message::readable;
+use serde_json::{Value, json};
 
 use super::by_hand::{FIRST, Machines, prints};
 
@@ -20,6 +22,20 @@ fn refused(machines: &Machines, machine: u8, line: &str, words: &str) -> Result<
 fn cluster_ip(machines: &Machines, server: u8, name: &str) -> Result<String> {
     machines
         .kubectl(server, &format!("create service clusterip {name} --tcp 80 -o jsonpath={{.spec.clusterIP}}"))
+}
+
+#[test]
+fn the_errors_of_the_client_library_are_sentences() -> Result<()> {
+    for details in [json!(null), json!({"name": "a", "causes": [{"message": "b"}]})] {
+        let status = json!({"status": "Failure", "code": 403, "reason": "Forbidden", "message": "no: not \"a\"", "details": details});
+        let error = kube::Error::Api(serde_json::from_value(status)?);
+        let error = anyhow::Error::from(kube::runtime::watcher::Error::WatchFailed(error)).context("ask");
+        let (text, expected) = (format!("{error:#}"), "ask: watch stream failed: no: not \"a\" (HTTP 403)");
+        ensure!(readable(&text) == expected, "{text} became {}", readable(&text));
+        let line = json!({"error": text}).to_string();
+        ensure!(serde_json::from_str::<Value>(&readable(&line))?["error"] == expected, "{}", readable(&line));
+    }
+    Ok(())
 }
 
 #[tokio::test]
@@ -64,6 +80,7 @@ fn wrong_flags(machines: &Machines) -> Result<[Background; 3]> {
         "litek8s server list --server https://192.0.2.1:1 --token-file DIR/s1/server-token",
         "no answer",
     )?;
+    prints("only TLS", 1, || machines.run(4, "curl -s --noproxy * http://192.0.2.1:6443/api"))?;
     let lb = format!("litek8s lb --listen 127.0.0.1:7443 --server {FIRST} --state-dir DIR/s1");
     refused(machines, 4, &lb, "is in use by another process")?;
     Ok([first, second, third])
