@@ -122,7 +122,10 @@ fn add_family(table: &mut Table, suffix: &str, pods: IpNet, pod: IpAddr) {
             !Match::destination(pod),
             !Match::member(frontend.clone(), name("ranges")),
         ]),
-        drop(vec![Match::is(Selector::OriginalDestination(family), Datum::Addresses(pod, pods.broadcast()))]),
+        drop(vec![
+            Match::source(pods),
+            Match::is(Selector::OriginalDestination(family), Datum::Addresses(pod, pods.broadcast())),
+        ]),
         drop(vec![Test::IcmpType(family, family.icmp_redirect()).into(), !Match::source(pods)]),
         Rule::always(Statement::VerdictMap(frontend, name("count"))),
     ]);
@@ -160,8 +163,17 @@ fn every_part_of_the_model_reads_back_as_it_was_written() {
 fn nft_lists_our_table_as_it_lists_the_one_it_made_from_our_text() {
     let (ours, mut writer) = open();
     writer.sync(&everything()).unwrap();
+    let listed = ours.sh("nft list ruleset");
+    assert!(listed.contains("ip daddr . meta l4proto . th dport != @ranges4 drop"), "{listed}");
+    assert!(listed.contains("proto-dst timeout 3h : ip6 daddr }"), "{listed}");
+    // nft 1.0.6 lists these rules but cannot load them: a protocol in a key of ranges, and an IPv6 value in `update`.
+    let mut table = everything();
+    for chain in table.chains.values_mut() {
+        chain.rules.retain(|rule| !rule.sets().any(|set| ["ranges4", "ranges6", "affinity6"].contains(&set)));
+    }
+    writer.sync(&table).unwrap();
     let theirs = Scratch::new();
-    std::fs::write(theirs.file("table.nft"), everything().to_string()).unwrap();
+    std::fs::write(theirs.file("table.nft"), table.to_string()).unwrap();
     theirs.sh(&format!("nft -f {}", theirs.file("table.nft").display()));
     // Chains are listed in the order of their creation, which differs.
     let lines = |scratch: &Scratch| {
