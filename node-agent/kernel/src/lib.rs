@@ -10,6 +10,7 @@ mod netns;
 mod rtnl;
 mod wire;
 
+mod forwarding;
 mod links;
 mod neighbour;
 mod resolve;
@@ -38,6 +39,7 @@ pub use conntrack::forget_udp_flows;
 pub use datagrams::{Datagram, Datagrams, Mark};
 pub use echo::Echo;
 pub use error::KernelError;
+pub use forwarding::enable_forwarding;
 pub use kernel::{Applied, Kernel};
 pub use links::{Link, Links, pod_link, pod_link_number};
 pub use litek8s_plan::pods::PortMapping;

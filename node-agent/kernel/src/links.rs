@@ -194,6 +194,22 @@ impl Links {
             .await
     }
 
+    /// Like [`Links::add_address`], but without the prefix route (`IFA_F_NOPREFIXROUTE`): no other address of the
+    /// network counts as on-link.
+    ///
+    /// # Errors
+    /// When the address exists already, or the link does not.
+    pub async fn add_address_without_route(&self, name: &str, address: IpNet) -> Result<(), KernelError> {
+        let mut message = address_message(self.get(name).await?.index, address);
+        message.attributes.retain(|attribute| !matches!(attribute, AddressAttribute::Flags(_)));
+        message.attributes.push(AddressAttribute::Flags(AddressFlags::Nodad | AddressFlags::Noprefixroute));
+        self.rtnl
+            .change(RouteNetlinkMessage::NewAddress(message), NLM_F_CREATE | NLM_F_EXCL, || {
+                format!("addr add {address} dev {name} noprefixroute")
+            })
+            .await
+    }
+
     /// Deletes an address.
     ///
     /// # Errors

@@ -5,15 +5,15 @@ use std::net::IpAddr;
 
 use ipnet::{IpNet, Ipv4Net, Ipv6Net};
 use litek8s_kernel::{
-    KernelError, Links, Netns, PodTables, PortMapping, forget_udp_flows, pod_link, pod_link_number,
+    KernelError, Links, Netns, PodTables, PortMapping, enable_forwarding, forget_udp_flows, pod_link,
+    pod_link_number,
 };
+use litek8s_plan::Family;
 use litek8s_plan::mesh::{DEVICE, pod_side};
 
 use super::BRIDGE;
 use super::book::Pod;
 use super::protocol::{Connected, End, Failure};
-
-const IP_FORWARD: &str = "net/ipv4/ip_forward";
 
 /// The name of the node's end of a pod's veth pair.
 pub(super) fn host_end(pod: &Pod) -> String {
@@ -65,8 +65,14 @@ impl Cables {
                 self.links.delete_address(BRIDGE, address).await?;
             }
         }
+        // Answers to pods, and clients of host ports, may arrive on any interface.
+        for address in addresses.clone() {
+            enable_forwarding(&self.netns, Family::of(address.addr()))?;
+        }
         self.masquerade(addresses)?;
         self.netns.write_sysctl(&format!("net/ipv4/conf/{BRIDGE}/forwarding"), "1")?;
+        // No pod may become the node's router. A kernel without IPv6 lacks the setting.
+        let _ = self.netns.write_sysctl(&format!("net/ipv6/conf/{BRIDGE}/accept_ra"), "0");
         self.links.set_up(BRIDGE).await
     }
 
@@ -80,14 +86,6 @@ impl Cables {
     pub(super) fn map_ports(&self, mappings: &[PortMapping], changed_udp: &[u16]) -> Result<(), KernelError> {
         self.tables.map_host_ports(&self.netns, mappings, BRIDGE)?;
         if changed_udp.is_empty() { Ok(()) } else { forget_udp_flows(&self.netns, changed_udp) }
-    }
-
-    /// Lets the node forward IPv4: answers to pods, and clients of host ports, may arrive on any interface.
-    pub(super) fn enable_forwarding(&self) -> Result<(), KernelError> {
-        match self.netns.read_sysctl(IP_FORWARD)?.trim() {
-            "0" => self.netns.write_sysctl(IP_FORWARD, "1"),
-            _ => Ok(()),
-        }
     }
 
     /// The MTU of the mesh's device in bytes; `None` while the mesh does not carry these networks yet.
@@ -138,6 +136,7 @@ impl Cables {
         if pod.given.iter().any(|given| given.address.addr().is_ipv6()) {
             inside.write_sysctl(&format!("net/ipv6/conf/{interface}/disable_ipv6"), "0")?;
         }
+        ignore_redirects(&inside, pod, interface)?;
         // A port of a bridge needs no address and no routes of its own. A kernel without IPv6 gives it none anyway.
         let _ = self.netns.write_sysctl(&format!("net/ipv6/conf/{host}/disable_ipv6"), "1");
         self.links.attach(&host, BRIDGE).await?;
@@ -145,7 +144,10 @@ impl Cables {
         links.set_up("lo").await?;
         links.set_up(interface).await?;
         for given in &pod.given {
-            links.add_address(interface, given.address).await?;
+            // Only the node is on-link. An answer that was bridged from pod to pod would pass by conntrack, and so
+            // keep the address to which a Service had translated the request.
+            links.add_address_without_route(interface, given.address).await?;
+            links.add_route(given.gateway.into(), None, interface).await?;
             links.add_route(everywhere(given.gateway), Some(given.gateway), interface).await?;
         }
         let end = |name: &str, mac: Option<[u8; 6]>| End { name: name.to_owned(), mac: text(mac) };
@@ -205,6 +207,21 @@ impl Cables {
             Err(error) => Err(unusable(error.to_string())),
         }
     }
+}
+
+/// Keeps a pod from learning, by an ICMP redirect of the node, that its neighbours are on its own link.
+fn ignore_redirects(inside: &Netns, pod: &Pod, interface: &str) -> Result<(), KernelError> {
+    for given in &pod.given {
+        // IPv4 accepts them if either setting does.
+        let (family, scopes) = match given.address {
+            IpNet::V4(_) => ("ipv4", &["all", interface][..]),
+            IpNet::V6(_) => ("ipv6", &[interface][..]),
+        };
+        for scope in scopes {
+            inside.write_sysctl(&format!("net/{family}/conf/{scope}/accept_redirects"), "0")?;
+        }
+    }
+    Ok(())
 }
 
 /// A unique, locally administered hardware address that contains the last four bytes of the IP address.

@@ -58,7 +58,6 @@ impl PodNetwork for KubeletNetwork {
             let attachment = Attachment { key, netns: Some(netns.to_string_lossy().into_owned()) };
             let mut pods = self.lock().await?;
             pods.follow_networks();
-            pods.cables.enable_forwarding().map_err(|error| sentence(error.into()))?;
             let connected = pods.add(attachment, HostPort::of(pod)).await.map_err(sentence)?;
             Ok(connected.iter().flat_map(|pod| &pod.addresses).map(|given| given.address.addr()).collect())
         })
