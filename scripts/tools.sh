@@ -52,6 +52,7 @@ debian_packages() {
 		buildah buildah
 		faketime faketime
 		/usr/lib/cni/bridge containernetworking-plugins
+		iptables iptables
 		node nodejs
 		npm npm
 		openssl openssl

@@ -126,6 +126,8 @@ pub const ANNOTATION_WIREGUARD_STANDBY: &str = "litek8s.dev/wireguard-standby";
 pub const CONDITION_BEHIND_NAT: &str = "litek8s.dev/BehindNAT";
 /// Condition of a Node, by the controller: an older Node has the same WireGuard key or pod network, and keeps it.
 pub const CONDITION_MESH_CONFLICT: &str = "litek8s.dev/MeshConflict";
+/// Condition of a Node, by its agent: the host's firewall drops most of what the node forwards.
+pub const CONDITION_FIREWALL_DROPS: &str = "litek8s.dev/FirewallDrops";
 
 /// Annotation of a Node, by its agent: who answers on the ports that Services ask for
 /// ([`PortReports`](crate::PortReports)).

@@ -7,6 +7,7 @@ mod component;
 mod options;
 mod run;
 
+mod forwarding;
 mod kubelet;
 mod mesh;
 mod pods;

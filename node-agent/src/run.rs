@@ -17,6 +17,7 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::AbortOnDropHandle;
 
 use crate::component::{self, Component, Components, Context, Mode, NEEDS_CAPABILITIES};
+use crate::forwarding::Forwarding;
 use crate::gated_network::GatedNetwork;
 use crate::mesh::Mesh;
 use crate::pods::{Cni, KubeletNetwork};
@@ -36,6 +37,7 @@ fn components(context: &Context<'_>) -> anyhow::Result<Components> {
             let network = KubeletNetwork::default();
             let gated = GatedNetwork { network: network.clone(), gate: vips.egress_gate(context) };
             let kubelet = kubelet::new(context, Arc::new(gated));
+            all.push(Box::new(Forwarding::open(context).context(NEEDS_CAPABILITIES)?));
             all.push(Box::new(Cni::service(context, network)));
             all.push(Box::new(StreamServer::new(context, kubelet.containers())));
             all.push(Box::new(kubelet));
@@ -69,6 +71,7 @@ async fn remove_all(options: &Options) -> anyhow::Result<()> {
     StreamServer::cleanup(options).await?;
     Kubelet::cleanup(options).await?;
     Cni::cleanup(options).await?;
+    Forwarding::cleanup(options).await?;
     Mesh::cleanup(options).await?;
     Vips::cleanup(options).await
 }

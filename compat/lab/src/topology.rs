@@ -286,30 +286,44 @@ impl Topology {
     /// The initial sysctls of a member. They are set explicitly, because a new namespace inherits some of the host's
     /// settings.
     pub fn sysctls(&self, member: &Member) -> &'static [(&'static str, &'static str)] {
-        let forwards = match member {
-            Member::Node(_) | Member::Outside | Member::Home(_) => true,
-            Member::Server | Member::Peer(_) => self.layout.servers_are_nodes,
-            Member::Pod(_) | Member::Witness => false,
-            Member::Lan => return &[],
-        };
-        if forwards {
-            &[
-                ("net/ipv4/ip_forward", "1"),
-                ("net/ipv4/conf/all/rp_filter", "0"),
-                ("net/ipv4/conf/default/rp_filter", "2"),
-                ("net/ipv4/conf/all/arp_ignore", "0"),
-                ("net/ipv4/conf/default/arp_ignore", "0"),
-                ("net/ipv4/conf/all/send_redirects", "0"),
-                ("net/ipv4/conf/default/send_redirects", "0"),
-                ("net/ipv6/conf/all/disable_ipv6", "0"),
-                ("net/ipv6/conf/default/disable_ipv6", "0"),
-                ("net/ipv6/conf/all/forwarding", "1"),
-            ]
-        } else {
-            &[("net/ipv6/conf/all/disable_ipv6", "0"), ("net/ipv6/conf/default/disable_ipv6", "0")]
+        match member {
+            Member::Outside | Member::Home(_) => ROUTER_SYSCTLS,
+            Member::Node(_) => NODE_SYSCTLS,
+            Member::Server | Member::Peer(_) if self.layout.servers_are_nodes => NODE_SYSCTLS,
+            Member::Lan => &[],
+            Member::Server | Member::Peer(_) | Member::Pod(_) | Member::Witness => {
+                &[("net/ipv6/conf/all/disable_ipv6", "0"), ("net/ipv6/conf/default/disable_ipv6", "0")]
+            }
         }
     }
 }
+
+/// What a machine has after its installation: the kernel's defaults, and systemd's loose reverse path filter.
+const NODE_SYSCTLS: &[(&str, &str)] = &[
+    ("net/ipv4/ip_forward", "0"),
+    ("net/ipv4/conf/all/rp_filter", "0"),
+    ("net/ipv4/conf/default/rp_filter", "2"),
+    ("net/ipv4/conf/all/arp_ignore", "0"),
+    ("net/ipv4/conf/default/arp_ignore", "0"),
+    ("net/ipv4/conf/all/send_redirects", "1"),
+    ("net/ipv4/conf/default/send_redirects", "1"),
+    ("net/ipv6/conf/all/disable_ipv6", "0"),
+    ("net/ipv6/conf/default/disable_ipv6", "0"),
+    ("net/ipv6/conf/all/forwarding", "0"),
+];
+
+const ROUTER_SYSCTLS: &[(&str, &str)] = &[
+    ("net/ipv4/ip_forward", "1"),
+    ("net/ipv4/conf/all/rp_filter", "0"),
+    ("net/ipv4/conf/default/rp_filter", "2"),
+    ("net/ipv4/conf/all/arp_ignore", "0"),
+    ("net/ipv4/conf/default/arp_ignore", "0"),
+    ("net/ipv4/conf/all/send_redirects", "0"),
+    ("net/ipv4/conf/default/send_redirects", "0"),
+    ("net/ipv6/conf/all/disable_ipv6", "0"),
+    ("net/ipv6/conf/default/disable_ipv6", "0"),
+    ("net/ipv6/conf/all/forwarding", "1"),
+];
 
 /// The common prefix of all namespaces of a cluster, which no other namespace has.
 pub(crate) fn namespace_prefix(name: &ClusterName) -> String {

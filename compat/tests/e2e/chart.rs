@@ -34,6 +34,9 @@ pub(super) async fn installed_with(
     let helm = cluster.kubectl.with_client("bin/helm")?;
     for number in 1..=machines {
         register(&cluster, number)?;
+        // The network plugin of an existing cluster has done that.
+        let forward = ["sysctl", "-qw", "net.ipv4.ip_forward=1", "net.ipv6.conf.all.forwarding=1"];
+        cluster.run(&Member::Node(number), &forward)?;
     }
     let image = "image.repository=example.org/litek8s";
     let options = ["install", "suite", chart, "-n", NAMESPACE, "--create-namespace", "--set", image];

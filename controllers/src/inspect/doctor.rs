@@ -47,6 +47,7 @@ pub(super) fn doctor(snapshot: &Snapshot) -> Diagnosis {
     diagnosis.definitions(snapshot);
     diagnosis.objects(snapshot);
     diagnosis.agents(snapshot);
+    diagnosis.firewalls(snapshot);
     diagnosis.statuses(snapshot);
     diagnosis.gateways(snapshot);
     diagnosis.mistaken(snapshot);
@@ -143,6 +144,15 @@ impl Diagnosis {
             let holds = snapshot.facts.addresses.iter().any(|address| address.spec.node == node.name);
             let message = "no agent has run there: its VIPs are not programmed";
             self.find(holds, format!("Node {}", node.name), "NoAgent", message);
+        }
+    }
+
+    /// Reports nodes whose firewall drops what they forward.
+    fn firewalls(&mut self, snapshot: &Snapshot) {
+        for node in &snapshot.objects.nodes {
+            if let Some(message) = super::tree::firewall_drops(node) {
+                self.find(true, format!("Node {}", node.name_any()), "FirewallDrops", message);
+            }
         }
     }
 

@@ -26,6 +26,9 @@ struct Branch {
     pod_networks: Vec<String>,
     /// The kind of NAT in front of the node, in the words of the node's condition.
     nat: &'static str,
+    /// Why the node does not forward, if its firewall keeps it from that.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    firewall: Option<String>,
     /// The routes to other nodes that are not direct.
     ways: Vec<Way>,
     pods: Vec<Leaf>,
@@ -60,6 +63,7 @@ pub(super) fn tree(nodes: &[Arc<Node>], pods: &[Pod]) -> Tree {
             relay: fact.relay,
             pod_networks: fact.pod_cidrs.iter().map(ToString::to_string).collect(),
             nat: class(nodes, &fact.name).reason(),
+            firewall: node.and_then(|node| firewall_drops(node)).map(str::to_owned),
             ways: facts.iter().filter_map(|other| way(nodes, fact, other)).collect(),
             pods: pods.iter().filter(|pod| is_on(pod, &fact.name)).map(leaf).collect(),
         }
@@ -71,6 +75,13 @@ fn condition<'a>(node: &'a Node, kind: &str) -> Option<(&'a str, &'a str)> {
     let all = node.status.as_ref()?.conditions.as_ref()?;
     let found = all.iter().find(|condition| condition.type_ == kind)?;
     Some((&found.status, found.reason.as_deref().unwrap_or_default()))
+}
+
+/// The cause and the cure, if the node's agent sees its firewall drop forwarded packets.
+pub(super) fn firewall_drops(node: &Node) -> Option<&str> {
+    let all = node.status.as_ref()?.conditions.as_ref()?;
+    let found = all.iter().find(|condition| condition.type_ == names::CONDITION_FIREWALL_DROPS)?;
+    found.message.as_deref().filter(|_| found.status == "True")
 }
 
 fn class(nodes: &[Arc<Node>], name: &str) -> NatClass {
@@ -128,7 +139,7 @@ impl fmt::Display for Tree {
             let pods = node.pods.iter().map(|pod| {
                 format!("{}  {} {}", pod.name, pod.phase, pod.ip.as_deref().unwrap_or("without an address"))
             });
-            let lines: Vec<String> = ways.chain(pods).collect();
+            let lines: Vec<String> = node.firewall.iter().cloned().chain(ways).chain(pods).collect();
             for (place, line) in lines.iter().enumerate() {
                 writeln!(f, "{} {line}", if place + 1 == lines.len() { "└─" } else { "├─" })?;
             }

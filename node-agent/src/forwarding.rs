@@ -1,0 +1,126 @@
+//! Keeps the node forwarding packets, and reports on the Node when the host's firewall drops them.
+//!
+//! A drop in one nftables table cannot be overruled by another, and other programs' tables are not ours to change.
+
+mod firewall;
+
+use std::time::{Duration, Instant};
+
+use futures::future::BoxFuture;
+use ipnet::IpNet;
+use litek8s_client::{Client, NodeStatusPart};
+use litek8s_kernel::{KernelError, Netns, TableWriter, base_chains, enable_forwarding};
+use litek8s_plan::Family;
+use tokio::time::MissedTickBehavior;
+use tokio_util::sync::CancellationToken;
+
+use crate::Options;
+use crate::component::{Component, Context};
+use firewall::{Counts, DropDetector};
+
+const NAME: &str = "forwarding";
+/// Neither sysctls nor counters have events.
+const POLL_INTERVAL: Duration = Duration::from_secs(4);
+
+/// The component.
+pub(crate) struct Forwarding {
+    client: Client,
+    /// Whether the node forwards even without pods, as it does for Services.
+    enable: bool,
+    netns: Netns,
+    counters: TableWriter,
+    /// Whether the table of counters may exist.
+    counting: bool,
+    detector: DropDetector,
+}
+
+impl Forwarding {
+    pub(crate) fn open(context: &Context<'_>) -> Result<Self, KernelError> {
+        let netns = Netns::current()?;
+        Ok(Self {
+            client: context.client.clone(),
+            enable: context.components.proxy.service_proxy,
+            counters: TableWriter::open(&netns, firewall::TABLE)?,
+            counting: true,
+            netns,
+            detector: DropDetector::default(),
+        })
+    }
+
+    /// Enables IPv4, and IPv6 if the node has an IPv6 pod network.
+    fn enable(&self) -> Result<(), KernelError> {
+        let node = self.client.node().borrow().clone();
+        let networks = node.iter().filter_map(|node| node.spec.as_ref()?.pod_cidrs.as_ref()).flatten();
+        let ipv6 =
+            networks.filter_map(|network| network.parse::<IpNet>().ok()).any(|one| one.addr().is_ipv6())
+                && std::path::Path::new("/proc/sys/net/ipv6").exists();
+        for family in [Family::V4].into_iter().chain(ipv6.then_some(Family::V6)) {
+            if enable_forwarding(&self.netns, family)? {
+                tracing::info!(?family, "enabled packet forwarding");
+            }
+        }
+        Ok(())
+    }
+
+    /// Counts packets only while another program filters them, so other nodes pay nothing.
+    fn check_firewall(&mut self) -> Result<(), KernelError> {
+        let legacy = std::fs::read_to_string("/proc/net/ip_tables_names").unwrap_or_default();
+        let suspects = firewall::suspects(&base_chains(&self.netns)?, &legacy);
+        if suspects.is_empty() {
+            self.detector = DropDetector::default();
+            if self.counting {
+                self.counters.remove()?;
+            }
+        } else {
+            self.counters.sync(&firewall::table())?;
+            self.detector.observe(Counts::of(&self.counters.counters()?), Instant::now());
+        }
+        self.counting = !suspects.is_empty();
+        let conditions = vec![self.detector.condition(&suspects)];
+        self.client.node_status().set(NAME, NodeStatusPart { conditions, ..NodeStatusPart::default() });
+        Ok(())
+    }
+
+    async fn poll(mut self) {
+        let mut node = self.client.node();
+        let mut ticks = tokio::time::interval(POLL_INTERVAL);
+        ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        let mut warned = [None, None];
+        loop {
+            tokio::select! {
+                _ = ticks.tick() => warn_once(&mut warned[0], "check the host's firewall", self.check_firewall()),
+                Ok(()) = node.changed() => {}
+            }
+            if self.enable {
+                warn_once(&mut warned[1], "enable packet forwarding", self.enable());
+            }
+        }
+    }
+}
+
+/// Logs a failure unless it is the same as the `last` one.
+fn warn_once(last: &mut Option<String>, action: &str, result: Result<(), KernelError>) {
+    let error = result.err().map(|error| format!("{:#}", anyhow::Error::from(error)));
+    if let Some(error) = error.as_ref().filter(|error| last.as_ref() != Some(error)) {
+        tracing::warn!(error, "failed to {action}, retrying");
+    }
+    *last = error;
+}
+
+impl Component for Forwarding {
+    fn name(&self) -> &'static str {
+        NAME
+    }
+
+    fn run(self: Box<Self>, shutdown: CancellationToken) -> BoxFuture<'static, anyhow::Result<()>> {
+        Box::pin(async move {
+            shutdown.run_until_cancelled(self.poll()).await;
+            Ok(())
+        })
+    }
+
+    /// Forwarding stays on: other programs may rely on it by now.
+    async fn cleanup(_: &Options) -> anyhow::Result<()> {
+        Ok(TableWriter::open(&Netns::current()?, firewall::TABLE)?.remove()?)
+    }
+}
