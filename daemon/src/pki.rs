@@ -2,17 +2,23 @@
 //! their owner can read. Private keys never arrive from outside.
 
 mod authority;
+mod bundle;
 mod certificate;
+mod clock;
 mod name;
 mod request;
+mod serial;
 mod unverified;
 
 use std::fmt::Write;
 use std::path::PathBuf;
 
 pub use authority::{Authority, Identity, Leaf, Usage};
+pub use bundle::{ders_of_pem, is_signed_by, pinned};
 pub use certificate::{CertificateInfo, der_of_pem, inspect, inspect_der, renewal_due, sha256_fingerprint};
+pub use clock::{ClockError, check_clock, date};
 pub use request::{KeyAndRequest, key_and_request, request_for};
+pub use serial::epoch_of;
 pub use unverified::AnyCertificate;
 
 /// Why a certificate cannot be made or read.

@@ -1,6 +1,7 @@
 //! The certificate authority. It is created once, kept in two files, and signs certificates for servers and clients.
 
 use std::net::IpAddr;
+use std::ops::Range;
 use std::path::Path;
 use std::time::{Duration, SystemTime};
 
@@ -10,9 +11,8 @@ use rcgen::{
 };
 
 use super::certificate::{der_of_pem, pem_of_der, sha256_fingerprint};
-use super::{PkiError, inspect, inspect_der, name, renewal_due, request};
-use x509_parser::prelude::{FromDer, X509Certificate};
-
+use super::serial::serial_number;
+use super::{CertificateInfo, PkiError, epoch_of, inspect, inspect_der, is_signed_by, name, request};
 use crate::files;
 
 /// How far `notBefore` lies in the past, because machines without a battery-backed clock start with an old time.
@@ -68,6 +68,9 @@ pub struct Authority {
     issuer: Issuer<'static, KeyPair>,
     pem: String,
     der: Vec<u8>,
+    epoch: u32,
+    /// What follows every certificate that it signs.
+    chain: String,
 }
 
 impl std::fmt::Debug for Authority {
@@ -105,31 +108,41 @@ impl Authority {
         }
     }
 
-    fn from_pem(certificate: &str, key: &str) -> Result<Option<Self>, PkiError> {
+    /// The CA with this certificate and key; `None` if they do not belong together.
+    pub fn from_pem(certificate: &str, key: &str) -> Result<Option<Self>, PkiError> {
         let der = der_of_pem(certificate)?;
         let key = KeyPair::from_pem(key)?;
         if inspect_der(&der)?.public_key != key.subject_public_key_info() {
             return Ok(None);
         }
         let issuer = Issuer::from_ca_cert_pem(certificate, key)?;
-        Ok(Some(Self { issuer, pem: certificate.to_owned(), der }))
+        Ok(Some(Self { issuer, pem: certificate.to_owned(), der, epoch: 0, chain: String::new() }))
     }
 
     fn create(common_name: &str, key: Option<&str>, now: SystemTime) -> Result<(Self, String), PkiError> {
         let key = key.map_or_else(KeyPair::generate, KeyPair::from_pem)?;
-        let mut params = CertificateParams::default();
-        params.distinguished_name = DistinguishedName::new();
-        params.distinguished_name.push(DnType::CommonName, format!("litek8s-{common_name}"));
-        params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
-        params.key_usages =
-            vec![KeyUsagePurpose::DigitalSignature, KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
-        params.not_before = (now - BACKDATE).into();
-        params.not_after = (now + CA_LIFE).into();
-        let certificate = params.self_signed(&key)?;
+        let certificate = ca_params(common_name, now - BACKDATE..now + CA_LIFE).self_signed(&key)?;
         let key_pem = key.serialize_pem();
         let (pem, der) = (certificate.pem(), certificate.der().to_vec());
         let issuer = Issuer::from_ca_cert_pem(&pem, key)?;
-        Ok((Self { issuer, pem, der }, key_pem))
+        Ok((Self { issuer, pem, der, epoch: 0, chain: String::new() }, key_pem))
+    }
+
+    /// Creates the CA that replaces this one, and its cross-certificate (RFC 5280 §3.5) in PEM. With that in their
+    /// chain, the new CA's certificates are accepted by whoever trusts this one.
+    pub fn successor(&self, name: &str, now: SystemTime) -> Result<(Identity, String), PkiError> {
+        let key = KeyPair::generate()?;
+        let mut params = ca_params(name, inspect_der(&self.der)?.not_before..now + CA_LIFE);
+        let certificate = params.self_signed(&key)?.pem();
+        params.use_authority_key_identifier_extension = true;
+        let cross = params.signed_by(&key, &self.issuer)?.pem();
+        Ok((Identity { certificate, key: key.serialize_pem() }, cross))
+    }
+
+    /// The same CA, which from now on signs in `epoch` (see [`epoch_of`]) and appends `chain` to its certificates.
+    #[must_use]
+    pub fn in_epoch(self, epoch: u32, chain: String) -> Self {
+        Self { epoch, chain, ..self }
     }
 
     /// The CA certificate in PEM.
@@ -149,17 +162,15 @@ impl Authority {
 
     /// Whether this CA signed the first certificate in a PEM text.
     pub fn signed(&self, pem: &str) -> bool {
-        let Ok(der) = der_of_pem(pem) else { return false };
-        let (Ok((_, own)), Ok((_, leaf))) =
-            (X509Certificate::from_der(&self.der), X509Certificate::from_der(&der))
-        else {
-            return false;
-        };
-        leaf.verify_signature(Some(own.public_key())).is_ok()
+        der_of_pem(pem).is_ok_and(|der| is_signed_by(&der, &self.der))
     }
 
-    /// The identity in `DIR/NAME.crt` and `DIR/NAME.key`. It is issued anew if it is missing, is signed by another CA,
-    /// differs from `leaf`, or has two thirds of its lifetime behind it. The flag says whether it was issued now.
+    /// The identity in `DIR/NAME.crt` and `DIR/NAME.key`. It is issued anew if it is missing, is signed by another CA or
+    /// in an earlier epoch, differs from `leaf`, or has less than a third of its lifetime left. The flag says whether
+    /// it was issued now.
+    ///
+    /// The new certificate is valid whenever the old one was, from that one's issue on. So if `now` is wrong, in either
+    /// direction, clients with the right time accept it nevertheless.
     pub fn identity(
         &self,
         directory: &Path,
@@ -171,33 +182,42 @@ impl Authority {
         let [certificate_path, key_path] = &paths;
         let file = |path: &Path, source| PkiError::File { path: path.to_owned(), source };
         let read = |path: &Path| files::read_if_exists(path).map_err(|source| file(path, source));
+        let mut validity = validity(leaf, now);
         if let (Some(certificate), Some(key)) = (read(certificate_path)?, read(key_path)?)
-            && self.still_good(&certificate, &key, leaf, now)
+            && let Ok(old) = inspect(&certificate)
         {
-            return Ok((Identity { certificate, key }, false));
+            let present = Identity { certificate, key };
+            if self.still_good(&present, &old, leaf, now) {
+                return Ok((present, false));
+            }
+            let issued = old.not_after.checked_sub(leaf.life + BACKDATE).unwrap_or(old.not_before);
+            validity = validity.start.min(issued.max(old.not_before))..validity.end.max(old.not_after);
         }
-        let identity = self.issue(leaf, now)?;
+        let key = KeyPair::generate()?;
+        let identity = Identity { certificate: self.sign(leaf, &key, validity)?, key: key.serialize_pem() };
         for (path, text) in [(key_path, &identity.key), (certificate_path, &identity.certificate)] {
             files::write_private(path, text.as_bytes()).map_err(|source| file(path, source))?;
         }
         Ok((identity, true))
     }
 
-    fn still_good(&self, certificate: &str, key: &str, leaf: &Leaf, now: SystemTime) -> bool {
-        let Ok(info) = inspect(certificate) else { return false };
+    fn still_good(&self, identity: &Identity, info: &CertificateInfo, leaf: &Leaf, now: SystemTime) -> bool {
+        let Identity { certificate, key } = identity;
         info.common_name == leaf.common_name
             && info.organizations == leaf.organizations
             && info.hostnames == leaf.hostnames
             && info.addresses == leaf.addresses
             && info.has_key(key)
-            && !renewal_due(&info, now)
+            && info.not_before <= now
+            && now + leaf.life / 3 < info.not_after
+            && der_of_pem(certificate).is_ok_and(|der| epoch_of(&der) >= self.epoch)
             && self.signed(certificate)
     }
 
     /// Creates a key and signs a certificate for it.
     pub fn issue(&self, leaf: &Leaf, now: SystemTime) -> Result<Identity, PkiError> {
         let key = KeyPair::generate()?;
-        Ok(Identity { certificate: self.sign(leaf, &key, now)?, key: key.serialize_pem() })
+        Ok(Identity { certificate: self.sign(leaf, &key, validity(leaf, now))?, key: key.serialize_pem() })
     }
 
     /// Signs the public key of a certificate request, which must be signed with that key. Everything else in the
@@ -206,10 +226,15 @@ impl Authority {
         request::refuse_odd_subject(pem)?;
         let request = CertificateSigningRequestParams::from_pem(pem)
             .map_err(|error| PkiError::Request(error.to_string()))?;
-        self.sign(leaf, &request.public_key, now)
+        self.sign(leaf, &request.public_key, validity(leaf, now))
     }
 
-    fn sign(&self, leaf: &Leaf, key: &impl PublicKeyData, now: SystemTime) -> Result<String, PkiError> {
+    fn sign(
+        &self,
+        leaf: &Leaf,
+        key: &impl PublicKeyData,
+        validity: Range<SystemTime>,
+    ) -> Result<String, PkiError> {
         let mut params = CertificateParams::default();
         params.distinguished_name = DistinguishedName::new();
         params.is_ca = IsCa::ExplicitNoCa;
@@ -225,12 +250,29 @@ impl Authority {
             params.subject_alt_names.push(SanType::DnsName(san));
         }
         params.subject_alt_names.extend(leaf.addresses.iter().map(|address| SanType::IpAddress(*address)));
-        // The holder of a short-lived certificate renews it by its age. With the full backdate it would do so at once.
-        params.not_before = (now - BACKDATE.min(leaf.life / 12)).into();
-        params.not_after = (now + leaf.life).into();
+        params.serial_number = Some(serial_number(self.epoch, key.der_bytes(), validity.end));
+        params.not_before = validity.start.into();
+        params.not_after = validity.end.into();
         let certificate = params.signed_by(key, &self.issuer)?;
         let key = self.issuer.key();
         let der = name::with_subject(certificate.der(), &leaf.common_name, &leaf.organizations, key)?;
-        Ok(pem_of_der(&der))
+        Ok(pem_of_der(&der) + &self.chain)
     }
+}
+
+fn validity(leaf: &Leaf, now: SystemTime) -> Range<SystemTime> {
+    // The holder of a short-lived certificate renews it by its age. With the full backdate it would do so at once.
+    now - BACKDATE.min(leaf.life / 12)..now + leaf.life
+}
+
+fn ca_params(common_name: &str, validity: Range<SystemTime>) -> CertificateParams {
+    let mut params = CertificateParams::default();
+    params.distinguished_name = DistinguishedName::new();
+    params.distinguished_name.push(DnType::CommonName, format!("litek8s-{common_name}"));
+    params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
+    params.key_usages =
+        vec![KeyUsagePurpose::DigitalSignature, KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
+    params.not_before = validity.start.into();
+    params.not_after = validity.end.into();
+    params
 }

@@ -26,7 +26,8 @@ fn accepted_as_client(authority: &Authority, pem: &str) -> bool {
     let verifier =
         rustls::server::WebPkiClientVerifier::builder_with_provider(roots.into(), provider).build().unwrap();
     let now = rustls_pki_types::UnixTime::now();
-    verifier.verify_client_cert(&der_of_pem(pem).unwrap().into(), &[], now).is_ok()
+    let chain: Vec<_> = ders_of_pem(pem).unwrap().into_iter().map(Into::into).collect();
+    verifier.verify_client_cert(&chain[0], &chain[1..], now).is_ok()
 }
 
 #[test]
@@ -170,4 +171,50 @@ fn an_identity_is_kept_until_it_no_longer_fits() {
     let other = tempfile::tempdir().unwrap();
     let foreign = Authority::open(other.path(), "ca", now).unwrap();
     assert!(foreign.identity(directory.path(), "alice", &leaf, now).unwrap().1);
+}
+
+#[test]
+fn a_wrong_clock_never_makes_an_identity_useless_at_the_right_time() {
+    let directory = tempfile::tempdir().unwrap();
+    let now = SystemTime::now();
+    let authority = Authority::open(directory.path(), "ca", now).unwrap();
+    for (name, wrong) in [("ahead", now + 2000 * DAY), ("behind", now - 200 * DAY)] {
+        let open = |at| authority.identity(directory.path(), name, &client(&[]), at).unwrap();
+        open(now);
+        assert!(accepted_as_client(&authority, &open(wrong).0.certificate), "{name}");
+        assert!(!open(now).1, "{name}");
+    }
+}
+
+#[test]
+fn a_clock_outside_of_the_cas_lifetime_is_wrong() {
+    let directory = tempfile::tempdir().unwrap();
+    let now = SystemTime::now();
+    let ca = inspect(Authority::open(directory.path(), "ca", now).unwrap().pem()).unwrap();
+    for right in [now, now - DAY / 2, now + 400 * DAY] {
+        assert_eq!((check_clock(right, None), check_clock(right, Some(&ca))), (Ok(()), Ok(())));
+    }
+    for wrong in [SystemTime::UNIX_EPOCH, now - 2 * DAY, now + 3700 * DAY] {
+        assert!(check_clock(wrong, Some(&ca)).is_err());
+    }
+    assert!(check_clock(now + 30_000 * DAY, None).is_err());
+    let error = check_clock(SystemTime::UNIX_EPOCH + DAY, None).unwrap_err().to_string();
+    assert!(error.starts_with("the clock of this machine shows 1970-01-02, "), "{error}");
+}
+
+#[test]
+fn a_successor_is_accepted_by_who_trusts_its_predecessor_and_not_the_reverse() {
+    let directory = tempfile::tempdir().unwrap();
+    let now = SystemTime::now();
+    let old = Authority::open(directory.path(), "ca", now).unwrap();
+    let (next, cross) = old.successor("ca-7", now).unwrap();
+    let new = Authority::from_pem(&next.certificate, &next.key).unwrap().unwrap().in_epoch(7, cross);
+    let [before, after] = [&old, &new].map(|ca| ca.issue(&client(&[]), now).unwrap().certificate);
+    assert!(accepted_as_client(&old, &after) && accepted_as_client(&new, &after));
+    assert!(!accepted_as_client(&new, &before));
+    let epochs = [before.as_str(), after.as_str(), old.pem()].map(|pem| epoch_of(&der_of_pem(pem).unwrap()));
+    assert_eq!(epochs, [0, 7, 0]);
+    let bundle = [new.pem(), old.pem()].concat();
+    assert_eq!(pinned(&bundle, &old.fingerprint()).as_deref(), Some(old.pem()));
+    assert_eq!(pinned(new.pem(), &old.fingerprint()), None);
 }
