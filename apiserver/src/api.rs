@@ -45,8 +45,10 @@ pub struct Api {
     pub clock: Arc<dyn Clock>,
     /// Issues and verifies ServiceAccount tokens.
     pub issuer: Arc<Issuer>,
-    /// The cluster's CA certificate (PEM).
+    /// The cluster's CA certificate (PEM) when the server started.
     pub ca: Arc<str>,
+    /// The CAs that are trusted now, and the revocations.
+    pub(crate) pki: Arc<crate::pki::Pki>,
     /// The ranges for the cluster IPs of Services, the preferred address family first.
     pub service_cidrs: Vec<IpNet>,
     /// The ranges for the pod CIDRs of nodes, the preferred address family first.

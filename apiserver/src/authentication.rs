@@ -5,6 +5,7 @@ mod bootstrap_token;
 mod certificate;
 mod in_process;
 mod websocket;
+mod withdrawal;
 
 use http::HeaderMap;
 use http::header::AUTHORIZATION;
@@ -14,6 +15,7 @@ pub(crate) use bootstrap_token::find as bootstrapper;
 pub use certificate::PeerCertificate;
 pub use in_process::{CONTROLLERS, InProcess, TermToken};
 pub(crate) use websocket::settle as settle_websocket;
+pub(crate) use withdrawal::{OpenStreams, Withdrawal};
 
 use crate::request::UserInfo;
 use crate::service_account::{Issuer, TokenError};

@@ -91,6 +91,11 @@ impl Handler for Stack {
         let gzip = compression::wanted(request.headers());
         let dry_run = requested_dry_run(&info);
         let long_running = info.is_long_running();
+        if let Some(peer) =
+            peer.as_ref().filter(|_| long_running || request.headers().contains_key(http::header::UPGRADE))
+        {
+            self.api.pki.streams.add(peer);
+        }
         let method = request.method().clone();
         let path = info.path.clone();
         let recording = self.audit.record(&info, &request, &audit_id, &annotations, self.api.clock.now());
@@ -186,7 +191,7 @@ impl Pass {
         let deadline = deadline::of(&self.info, stack.request_timeout)?;
         if route::is_public(&self.info) {
             self.record(&UserInfo::anonymous(), &mut request).await;
-            return Ok(stack.public(&self.info, self.node(), request).await);
+            return Ok(stack.public(&self.info, self.peer.as_ref(), request).await);
         }
         authentication::settle_websocket(request.headers_mut());
         let (user, bound_term) = self.authenticated(request.headers()).await?;
@@ -271,16 +276,13 @@ impl Pass {
         }
     }
 
-    /// The node whose valid client certificate the connection has.
-    fn node(&self) -> Option<String> {
-        let user = self.peer.as_ref()?.user(self.stack.api.clock.now().as_second()).ok()?;
-        user.node_name().map(str::to_owned)
-    }
-
     async fn authenticated(&self, headers: &HeaderMap) -> Result<(UserInfo, Option<u64>), Status> {
         let stack = &self.stack;
         if let Some(user) = crate::join::tokens::joining_server(&stack.api, headers, &self.info.path).await? {
             return Ok((user, None));
+        }
+        if let Some(peer) = &self.peer {
+            peer.check(&stack.api).await?;
         }
         let mut caller = self.caller(headers, &stack.api.replica.view());
         // Another server may have created the ServiceAccount or pod a moment ago, so the newest state decides.

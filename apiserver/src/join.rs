@@ -4,12 +4,11 @@
 pub(crate) mod tokens;
 
 use std::sync::Arc;
-use std::time::{Duration, SystemTime};
+use std::time::Duration;
 
-use http::HeaderMap;
 use http_body_util::{BodyExt, Limited};
 use litek8s_daemon::join_token::JoinToken;
-use litek8s_daemon::pki::{Authority, Leaf, PkiError, Usage};
+use litek8s_daemon::pki::{self, Authority, Leaf, PkiError, Usage};
 use litek8s_machinery::status::Status;
 use serde::Deserialize;
 use serde_json::{Value, json};
@@ -17,7 +16,10 @@ use serde_json::{Value, json};
 pub use tokens::{Permanent, TokenCommand, open as open_token};
 
 use crate::api::Api;
-use crate::request::{NODE_USER_PREFIX, NODES};
+use crate::audit::Source;
+use crate::authentication::{PeerCertificate, bearer};
+use crate::node_keys::{self, Applicant, key_id};
+use crate::request::{NODE_USER_PREFIX, NODES, Query};
 
 /// The path of the CA certificate. It needs no authentication; a joining machine verifies the certificate by the hash
 /// in its token.
@@ -37,7 +39,7 @@ const MAX_NAME: usize = 253;
 /// What is needed to admit machines.
 #[derive(Debug, Clone)]
 pub struct Join {
-    /// The cluster's CA, which signs the certificates.
+    /// The cluster's CA at the start of the server.
     pub authority: Arc<Authority>,
     /// The permanent join tokens at the start of the server.
     pub tokens: Vec<JoinToken>,
@@ -48,35 +50,44 @@ pub struct Join {
 struct NodeRequest {
     node_name: String,
     csr: String,
+    /// The certificate that the key has had, even if it has expired.
+    certificate: Option<String>,
+    #[serde(default)]
+    keeps_key: bool,
 }
 
-/// Answers `POST /v1-litek8s/node-certificate`. `renewing` is the node that the client certificate of the connection
-/// belongs to, if any.
-///
-/// A request with a join token may ask for any node name, one with only a client certificate for the same name.
+/// Answers `GET /v1-litek8s/ca`: every CA that a token may name. With `?trusted` only those that are trusted now, the
+/// signing one last, or 401 for a withdrawn client certificate.
+pub(crate) async fn authorities(
+    api: &Arc<Api>,
+    peer: Option<&Arc<PeerCertificate>>,
+    query: &Query,
+) -> Result<String, Status> {
+    if query.get("trusted").is_none() {
+        return Ok(api.pki.trust().published.clone());
+    }
+    if let Some(peer) = peer {
+        peer.check(api).await?;
+    }
+    Ok(api.pki.trust().bundle.to_string())
+}
+
+/// Answers `POST /v1-litek8s/node-certificate`. A free name needs a join token, a bound one its key.
 pub(crate) async fn node_certificate<B>(
-    api: &Api,
-    join: &Join,
-    headers: &HeaderMap,
-    renewing: Option<&str>,
-    body: B,
-    now: jiff::Timestamp,
+    api: &Arc<Api>,
+    peer: Option<&Arc<PeerCertificate>>,
+    request: http::Request<B>,
 ) -> Result<Value, Status>
 where
     B: hyper::body::Body,
     B::Error: Into<Box<dyn std::error::Error + Send + Sync>>,
 {
-    let with_token = tokens::admits_node(api, headers).await?;
-    if !with_token && renewing.is_none() {
-        return Err(Status::unauthorized("Unauthorized"));
-    }
+    let ((parts, body), now) = (request.into_parts(), api.clock.now());
+    let authority = api.pki.signer(now.into())?;
     let body = Limited::new(body, MAX_BODY).collect().await;
     let body = body.map_err(|_| Status::request_entity_too_large(format!("limit is {MAX_BODY}")))?.to_bytes();
     let request: NodeRequest =
         serde_json::from_slice(&body).map_err(|error| Status::bad_request(error.to_string()))?;
-    if !with_token && renewing != Some(request.node_name.as_str()) {
-        return Err(Status::unauthorized("Unauthorized"));
-    }
     if !is_node_name(&request.node_name) {
         return Err(Status::bad_request(format!(
             "nodeName {:?} is not a lower-case RFC 1123 name",
@@ -91,7 +102,41 @@ where
         usage: Usage::Client,
         life: NODE_LIFE,
     };
-    let signed = join.authority.sign_request(&request.csr, &leaf, SystemTime::from(now));
+    let key = requested_key(&request.csr)
+        .ok_or_else(|| Status::bad_request("csr is no PKCS #10 request in PEM"))?;
+    let token = tokens::admits_node(api, &parts.headers).await;
+    let has_token = matches!(token, Ok(true));
+    let is_for_servers = bearer(&parts.headers)
+        .and_then(|text| text.parse::<JoinToken>().ok())
+        .is_some_and(|token| has_token && token.user() == SERVER_TOKEN_USER);
+    let is_node = match peer {
+        Some(peer)
+            if peer.user(now.as_second()).is_ok_and(|user| user.node_name() == Some(&request.node_name)) =>
+        {
+            peer.check(api).await.is_ok()
+        }
+        _ => false,
+    };
+    let had_certificate = request.certificate.and_then(|pem| pki::der_of_pem(&pem).ok()).is_some_and(|der| {
+        pki::inspect_der(&der).is_ok_and(|old| {
+            (&old.common_name, &old.organizations, &old.public_key)
+                == (&leaf.common_name, &leaf.organizations, &key)
+        }) && api.pki.trust().has_signed(&der)
+    });
+    let source = parts.extensions.get::<Source>().map(|source| source.0.ip().to_canonical());
+    let names_other_server =
+        !is_for_servers && node_keys::is_of_other_server(api, &request.node_name, source);
+    let applicant = Applicant {
+        key: key_id(&key),
+        has_token,
+        is_node,
+        had_certificate,
+        keeps_key: request.keeps_key,
+        source,
+        names_other_server,
+    };
+    // Before the name is bound, because this verifies that the applicant has the key.
+    let signed = authority.sign_request(&request.csr, &leaf, now.into());
     let certificate = signed.map_err(|error| {
         if matches!(error, PkiError::Request(_)) {
             Status::bad_request(error.to_string())
@@ -99,8 +144,19 @@ where
             Status::internal(error)
         }
     })?;
+    // What is wrong with the token matters only if it was needed.
+    let admitted = node_keys::admit(api, &request.node_name, &applicant).await;
+    admitted.map_err(|refusal| token.err().filter(|_| refusal.code == 401).unwrap_or(refusal))?;
     tracing::info!(node = request.node_name, "signed a node certificate");
-    Ok(json!({"certificate": certificate, "ca": join.authority.pem()}))
+    Ok(json!({"certificate": certificate, "ca": &*api.pki.trust().bundle}))
+}
+
+/// The SubjectPublicKeyInfo of a certificate request.
+fn requested_key(pem: &str) -> Option<Vec<u8>> {
+    use x509_parser::prelude::{FromDer, X509CertificationRequest};
+    let (_, block) = x509_parser::pem::parse_x509_pem(pem.as_bytes()).ok()?;
+    let (_, request) = X509CertificationRequest::from_der(&block.contents).ok()?;
+    Some(request.certification_request_info.subject_pki.raw.to_vec())
 }
 
 /// Whether a name is a valid node name (RFC 1123): lower-case labels of letters, digits and hyphens, separated by

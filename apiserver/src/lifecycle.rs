@@ -40,7 +40,8 @@ const RETRY: Duration = Duration::from_millis(500);
 pub(crate) async fn run(api: Arc<Api>, term: u64, over: CancellationToken) {
     let mut applied = api.replica.applied();
     let mut contents = api.aggregation.contents();
-    let mut lifecycle = Lifecycle { api, term, agenda: Agenda::default() };
+    let mut lifecycle =
+        Lifecycle { ca: api.pki.trust().bundle.clone(), api, term, agenda: Agenda::default() };
     loop {
         applied.borrow_and_update();
         let failed = lifecycle.settle().await;
@@ -67,6 +68,8 @@ async fn sleep(wake: Option<Duration>) {
 }
 
 struct Lifecycle {
+    /// The trusted CAs at the last pass.
+    ca: Arc<str>,
     api: Arc<Api>,
     term: u64,
     agenda: Agenda,
@@ -79,13 +82,17 @@ impl Lifecycle {
         loop {
             let (view, table) = (self.api.replica.view(), self.api.registry.table());
             let now = self.api.clock.now();
+            let ca = self.api.pki.trust().bundle.clone();
+            if std::mem::replace(&mut self.ca, ca) != self.ca {
+                self.agenda = Agenda::default();
+            }
             self.agenda.follow(&view, &table, now);
             let contents = self.api.aggregation.contents().borrow().clone();
             let aggregated = !self.api.aggregation.backends(&self.api).is_empty();
             let facts = Facts {
                 view: &view,
                 table: &table,
-                ca: &self.api.ca,
+                ca: &self.ca,
                 service_cidrs: &self.api.service_cidrs,
                 now,
                 aggregated: aggregated.then_some(&contents),

@@ -78,6 +78,7 @@ struct Round {
 pub(crate) async fn run(api: Arc<Api>, term: u64, over: CancellationToken) {
     let mut applied = api.replica.applied();
     let mut controllers = Controllers {
+        ca: api.pki.trust().bundle.clone(),
         api,
         term,
         agenda: Agenda::default(),
@@ -102,6 +103,8 @@ pub(crate) async fn run(api: Arc<Api>, term: u64, over: CancellationToken) {
 }
 
 struct Controllers {
+    /// The trusted CAs at the last pass.
+    ca: Arc<str>,
     api: Arc<Api>,
     term: u64,
     agenda: Agenda,
@@ -115,6 +118,10 @@ impl Controllers {
     fn begin(&mut self) -> bool {
         let (view, table) = (self.api.replica.view(), self.api.registry.table());
         let now = self.api.clock.now();
+        let ca = self.api.pki.trust().bundle.clone();
+        if std::mem::replace(&mut self.ca, ca) != self.ca {
+            self.agenda.look_at_everything(&view, now);
+        }
         self.agenda.follow(&view, now);
         for _ in 0..IN_A_ROW {
             if self.rounds.len() >= AT_ONCE {
@@ -147,7 +154,8 @@ impl Controllers {
         now: Timestamp,
         failed: Option<&'a Failed>,
     ) -> Facts<'a> {
-        let Api { ca, issuer, controllers, .. } = &*self.api;
+        let (Api { issuer, controllers, pki, .. }, ca) = (&*self.api, &*self.ca);
+        let issuer = pki.check_clock(now.into()).ok().map(|()| &**issuer);
         let node_grace = controllers.node_monitor_grace_period.try_into().unwrap_or(SignedDuration::MAX);
         Facts { view, table, ca, issuer, index: &self.agenda.index, node_grace, now, failed }
     }

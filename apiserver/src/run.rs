@@ -40,7 +40,7 @@ use crate::metrics::ApiMetrics;
 use crate::options::{ControllerOptions, Options};
 use crate::registry::Registry;
 use crate::resource_metrics::Summaries;
-use crate::server::{self, Drain, ServingCertificate, server_config};
+use crate::server::{self, Drain, ServingCertificate, server_config_trusting};
 use crate::servers::{self, Application, Joining, Live, PeerTls, Schedule, Shared};
 use crate::service_account::open_issuer;
 use crate::streams::{Dialer, Streams};
@@ -110,6 +110,7 @@ impl Server {
             .with_context(|| format!("cannot make {}", options.data_dir.display()))?;
         let lock = DirectoryLock::acquire(&options.data_dir).await?;
         servers::snapshot::check_restored(&options.data_dir)?;
+        crate::pki::wait_for_clock(&options.data_dir).await;
         let listeners = listen(&options, inherited)?;
         let addresses = local_addresses(&listeners)?;
         let advertised = advertised(&options, &addresses).await;
@@ -130,15 +131,17 @@ impl Server {
         }
         let pending = settled?;
         let identities = Identities::open(&options, &addresses, advertised.ip())?;
-        let authority = identities.authority();
+        let (pki, trust) = (identities.pki(), identities.pki().trust());
+        let authority = trust.authority().clone();
         let (server, _) = identities.server(std::time::SystemTime::now())?;
         let serving = Arc::new(ServingCertificate::new(&server)?);
-        let tls = Arc::new(server_config(&authority, serving.clone())?);
+        let tls = Arc::new(server_config_trusting(pki.roots.clone(), serving.clone())?);
         identities.write_kubeconfig(std::time::SystemTime::now())?;
         let (peer, _) = identities.peer(std::time::SystemTime::now())?;
         let for_servers = Arc::new(ServingCertificate::new(&peer)?);
         let (server_token, agent_token) = member::token_files(&options);
-        let tokens = join_tokens(&server_token, &agent_token, &authority.fingerprint())?;
+        pki.repin(&server_token).and_then(|()| pki.repin(&agent_token))?;
+        let tokens = join_tokens(&server_token, &agent_token, &trust.pin())?;
         if let Err(error) = crate::join::tokens::link(&options.data_dir, &server_token) {
             tracing::warn!(%error, "failed to link join-token to server-token");
         }
@@ -157,7 +160,8 @@ impl Server {
             authorizer: Authorizer::default(),
             clock: Arc::new(SystemClock),
             issuer,
-            ca: authority.pem().into(),
+            ca: trust.bundle.clone(),
+            pki,
             service_cidrs: options.service_cidr.clone(),
             cluster_cidrs: options.cluster_cidr.clone(),
             max_object: options.max_object_bytes as usize,
@@ -174,7 +178,6 @@ impl Server {
             controllers,
             shutdown: CancellationToken::new(),
         });
-        api.streams.dial_kubelets(authority.clone());
         // Custom resources in a recovered store are served from the first request on.
         extensions::load(&api);
         let seats = options.max_requests_inflight.saturating_add(options.max_mutating_requests_inflight);
@@ -251,7 +254,7 @@ impl Server {
         let (joining, raft_stop) = (member.joining(), CancellationToken::new());
         let raft = match member.port.take() {
             Some(port) => {
-                let tls = PeerTls::new(stack.join.authority.der(), for_servers.clone())?;
+                let tls = PeerTls::new(stack.api.pki.roots.clone(), for_servers.clone())?;
                 stack.api.streams.ask_others(tls.api.clone());
                 let encryption =
                     stack.api.encryption.clone().context("the store was opened without its keys")?;
@@ -285,7 +288,6 @@ impl Server {
         let lead = leader::Leader {
             api: stack.api.clone(),
             in_process: stack.in_process.clone(),
-            authority: stack.join.authority.clone(),
             health: stack.health.clone(),
             access_url: identities.loopback_url().to_owned(),
             on_leader,

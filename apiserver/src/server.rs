@@ -6,6 +6,7 @@ mod connection;
 mod listeners;
 mod metered;
 mod plain_http;
+mod roots;
 mod socket;
 mod tls;
 
@@ -24,8 +25,9 @@ use tokio_util::task::TaskTracker;
 pub(crate) use budget::Account;
 pub use listeners::{bind, inherited};
 pub(crate) use listeners::{tune, tune_peer};
-pub(crate) use tls::certified_key;
+pub(crate) use roots::Roots;
 pub use tls::{ServingCertificate, TlsError, server_config};
+pub(crate) use tls::{certified_key, server_config_trusting};
 
 use crate::authentication::PeerCertificate;
 use crate::response::Response;

@@ -8,6 +8,7 @@
 
 mod admit;
 mod backup;
+mod clocks;
 mod cluster_key;
 pub mod command;
 mod converge;
@@ -42,6 +43,7 @@ use litek8s_store::{Command, Object, ObjectKey, Precondition};
 use serde_json::{Value, json};
 
 pub(crate) use admit::{MEMBERS, handles, serve};
+pub(crate) use clocks::clocks_of_others;
 pub(crate) use cluster_key::ClusterKey;
 pub(crate) use converge::converge;
 pub(crate) use encryption::Encryption;

@@ -28,7 +28,6 @@ mod websocket;
 use std::sync::Arc;
 
 use http::HeaderMap;
-use litek8s_daemon::pki::Authority;
 use litek8s_daemon::streams;
 use litek8s_machinery::gvk::GroupResource;
 use litek8s_machinery::status::Status;
@@ -52,7 +51,6 @@ pub(crate) use upgrade::splice;
 pub struct Streams {
     nodes: nodes::Nodes,
     relay: relay::Relay,
-    signer: proxy::kubelet::Signer,
     tasks: TaskTracker,
 }
 
@@ -60,12 +58,6 @@ impl Streams {
     /// Enables relaying: nodes that are connected to other servers are reached through these from now on.
     pub(crate) fn ask_others(&self, connector: tokio_rustls::TlsConnector) {
         self.relay.open(connector);
-    }
-
-    /// Enables streams to upstream kubelets, which get client certificates of this CA.
-    pub(crate) fn dial_kubelets(&self, authority: Arc<Authority>) {
-        // Called only once, so this cannot fail.
-        let _ = self.signer.0.set(authority);
     }
 
     /// Waits until all streams have ended. They are cancelled when the server drains.

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use anyhow::{Context, ensure};
+use anyhow::Context;
 use litek8s_daemon::join_token::TokenSource;
 use litek8s_daemon::pki;
 use rustls::{ClientConfig, RootCertStore};
@@ -48,13 +48,10 @@ impl Trust {
     /// # Errors
     /// When it is another certificate.
     pub(crate) fn recognise(&self, pem: &str) -> anyhow::Result<Self> {
-        let der = pki::der_of_pem(pem)?;
-        let known = matches!(self, Self::Hash(hash) if *hash == pki::sha256_fingerprint(&der));
-        ensure!(
-            known,
-            "it shows another CA than the one with the hash given: another cluster, or an impostor"
-        );
-        Ok(Self::Ca(der))
+        let is_known =
+            |der: &Vec<u8>| matches!(self, Self::Hash(hash) if *hash == pki::sha256_fingerprint(der));
+        let known = pki::ders_of_pem(pem)?.into_iter().find(is_known).map(Self::Ca);
+        known.context("it shows another CA than the one with the hash given: another cluster, or an impostor")
     }
 
     fn tls(&self) -> anyhow::Result<Arc<ClientConfig>> {

@@ -66,6 +66,9 @@ pub(crate) enum Command {
     /// Manage the tokens with which machines join: create ones that expire, and rotate the permanent ones
     #[command(subcommand)]
     Token(litek8s_apiserver::join::TokenCommand),
+    /// Check, rotate and revoke certificates, and replace the CA
+    #[command(subcommand)]
+    Certificate(litek8s_apiserver::pki::CertificateCommand),
     /// Start and break a throw-away cluster of several nodes on this machine
     Dev(litek8s_lab::Options),
     /// Inspect virtual IPs: where they are and why, and what is wrong

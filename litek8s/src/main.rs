@@ -93,6 +93,7 @@ fn start(cli: Cli) -> anyhow::Result<()> {
             Command::Server(Server::Snapshot(Snapshot::Verify(verify))) => snapshot::verify(verify).await,
             Command::Server(Server::Snapshot(Snapshot::Restore(restore))) => snapshot::restore(restore).await,
             Command::SecretsEncrypt(command) => command.run(shutdown).await,
+            Command::Certificate(command) => command.run().await,
             Command::Token(command) => command.run().await,
             Command::Dev(options) => litek8s_lab::run(options, shutdown).await,
             Command::Vip(Vip::Explain(options)) => litek8s_controllers::inspect::explain(options).await,

@@ -95,7 +95,9 @@ pub(crate) async fn renew(api: Arc<Api>, stop: CancellationToken) {
             () = stop.cancelled() => return,
             () = tokio::time::sleep(RENEWAL_CHECK) => {}
         }
-        if let Err(error) = api.aggregation.front_proxy().refresh(SystemTime::now()) {
+        if api.pki.check_clock(SystemTime::now()).is_ok()
+            && let Err(error) = api.aggregation.front_proxy().refresh(SystemTime::now())
+        {
             tracing::warn!(%error, "the certificate for aggregated servers cannot be renewed");
         }
     }

@@ -1,18 +1,28 @@
 //! The user of a client certificate, parsed once per connection. The TLS handshake has already verified that the
 //! cluster's CA signed the certificate.
 
+use std::net::IpAddr;
+use std::sync::Arc;
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use litek8s_daemon::pki;
 
+use super::withdrawal::Checks;
+use crate::node_keys::{Keys, key_id};
 use crate::request::{AUTHENTICATED, UserInfo};
 
 /// The identity in a connection's client certificate.
 #[derive(Debug, Clone)]
 pub struct PeerCertificate {
-    user: UserInfo,
+    pub(super) user: UserInfo,
     /// Expiry in Unix seconds, checked for every request because a connection can outlive the certificate.
-    not_after: i64,
+    pub(super) not_after: i64,
+    pub(super) der: Vec<u8>,
+    pub(super) epoch: u32,
+    /// For a node: where its binding is, and the id of this key.
+    pub(super) node: Option<(Keys, String)>,
+    pub(super) source: Option<IpAddr>,
+    pub(super) checks: Arc<Checks>,
 }
 
 impl PeerCertificate {
@@ -29,7 +39,14 @@ impl PeerCertificate {
             "authentication.kubernetes.io/credential-id".to_owned(),
             vec![format!("X509SHA256={}", pki::sha256_fingerprint(der))],
         );
-        Some(Self { user, not_after: unix(info.not_after) })
+        let node = user.node_name().map(|name| (Keys::of(name), key_id(&info.public_key)));
+        let (not_after, epoch) = (unix(info.not_after), pki::epoch_of(der));
+        Some(Self { user, not_after, der: der.to_vec(), epoch, node, source: None, checks: Arc::default() })
+    }
+
+    /// The same, for a connection from `source`.
+    pub(crate) fn at(self, source: IpAddr) -> Self {
+        Self { source: Some(source.to_canonical()), ..self }
     }
 
     /// The user, or an error if the certificate has expired at `now` (Unix seconds).

@@ -15,7 +15,7 @@ const RBAC: &str = "rbac.authorization.k8s.io";
 pub(super) fn extension_authentication(api: &Api) -> Vec<Wanted> {
     let list = |names: &[&str]| json!(names).to_string();
     let data = json!({
-        "client-ca-file": &*api.ca,
+        "client-ca-file": &*api.pki.trust().bundle,
         "requestheader-allowed-names": list(&[FRONT_PROXY]),
         "requestheader-client-ca-file": api.aggregation.front_proxy().ca(),
         "requestheader-extra-headers-prefix": list(&[REMOTE_EXTRA]),

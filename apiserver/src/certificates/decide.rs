@@ -92,9 +92,20 @@ fn due(request: &Value, now: Timestamp) -> Timestamp {
 }
 
 fn expiry(request: &Value) -> Option<Timestamp> {
+    Timestamp::try_from(certificate(request)?.not_after).ok()
+}
+
+fn certificate(request: &Value) -> Option<litek8s_daemon::pki::CertificateInfo> {
     let pem = STANDARD.decode(text(&request["status"]["certificate"])).ok()?;
-    let info = inspect(std::str::from_utf8(&pem).ok()?).ok()?;
-    Timestamp::try_from(info.not_after).ok()
+    inspect(std::str::from_utf8(&pem).ok()?).ok()
+}
+
+/// The name of the node and the id of its key, if the request has a client certificate of a node.
+pub(super) fn node_and_key(request: &Value) -> Option<(String, String)> {
+    let info =
+        certificate(request).filter(|_| text(&request["spec"]["signerName"]) != signer::NODE_SERVING)?;
+    let node = UserInfo::new(info.common_name, info.organizations).node_name()?.to_owned();
+    Some((node, crate::node_keys::key_id(&info.public_key)))
 }
 
 /// Why a request is approved automatically. That is possible only for the client certificate of a node whose
@@ -107,6 +118,10 @@ fn approval(spec: &Value, facts: &Facts<'_>) -> Option<String> {
     signer::leaf(spec, &asked).ok()?;
     let user = requester(spec);
     let own = (asked.common_name == user.name).then_some("selfnodeclient");
+    let node = asked.common_name.strip_prefix(crate::request::NODE_USER_PREFIX)?;
+    if own.is_none() && crate::node_keys::is_of_agent(facts.view, node) {
+        return None;
+    }
     for subresource in own.into_iter().chain(["nodeclient"]) {
         let wanted = Attributes {
             verb: "create",

@@ -11,7 +11,7 @@ use litek8s_store::{Command, GroupResource, Object, ObjectKey, Precondition, Rev
 use serde_json::Value;
 use tokio_util::sync::CancellationToken;
 
-use super::decide::{Facts, Step, decide};
+use super::decide::{Facts, Step, decide, node_and_key};
 use super::{GROUP, RESOURCE};
 use crate::api::Api;
 
@@ -19,7 +19,7 @@ use crate::api::Api;
 const RETRY: Duration = Duration::from_millis(500);
 
 /// Approves, signs and deletes requests until `over`. Every write is bound to `term`.
-pub(crate) async fn run(api: Arc<Api>, authority: Arc<Authority>, term: u64, over: CancellationToken) {
+pub(crate) async fn run(api: Arc<Api>, term: u64, over: CancellationToken) {
     let requests = GroupResource::new(GROUP, RESOURCE);
     let mut changes = api.replica.changes(&requests);
     // The revision at which each request was last handled, and when it is due next.
@@ -31,6 +31,10 @@ pub(crate) async fn run(api: Arc<Api>, authority: Arc<Authority>, term: u64, ove
         let mut failed = false;
         let mut present = BTreeMap::new();
         for object in view.list(&requests, None) {
+            let Ok(authority) = api.pki.signer(now.into()) else {
+                failed = true;
+                break;
+            };
             if let Some(seen) = known.get(&object.key)
                 && seen.0 == object.revision
                 && seen.1 > now
@@ -42,7 +46,14 @@ pub(crate) async fn run(api: Arc<Api>, authority: Arc<Authority>, term: u64, ove
                 Look::Again(due) => {
                     present.insert(object.key.clone(), (object.revision, due));
                 }
-                Look::Write(command) => {
+                Look::Write(command, node) => {
+                    if let Some((node, key)) = node
+                        && let Err(status) = crate::node_keys::grant(&api, &node, &key).await
+                    {
+                        tracing::warn!(error = status.message, node, "failed to bind the name of a node");
+                        failed = true;
+                        continue;
+                    }
                     if let Err(error) = api.replica.propose(*command, Some(term)).await {
                         tracing::warn!(%error, name = &*object.key.name, "a certificate request will be tried again");
                         failed = true;
@@ -68,8 +79,8 @@ pub(crate) async fn run(api: Arc<Api>, authority: Arc<Authority>, term: u64, ove
 enum Look {
     /// Nothing to do before this time.
     Again(Timestamp),
-    /// Propose this command.
-    Write(Box<Command>),
+    /// Propose this command, after the name of a node is bound to a key.
+    Write(Box<Command>, Option<(String, String)>),
 }
 
 /// Decides the next step for a request and turns it into a command.
@@ -87,13 +98,16 @@ fn look(api: &Api, authority: &Authority, view: &View, object: &Object, now: Tim
     match decide(&request, &facts) {
         Step::Wait(due) => Look::Again(due),
         Step::Remove if object.meta.finalizers.is_empty() => {
-            Look::Write(Box::new(Command::Delete { key, precondition }))
+            Look::Write(Box::new(Command::Delete { key, precondition }), None)
         }
         // The owner of the finalizer decides when the request is deleted.
         Step::Remove => Look::Again(Timestamp::MAX),
         Step::Change(request) => {
             let (object, claims) = (Bytes::from(request.to_string()), object.claims.to_vec());
-            Look::Write(Box::new(Command::Update { key, object, precondition, claims }))
+            Look::Write(
+                Box::new(Command::Update { key, object, precondition, claims }),
+                node_and_key(&request),
+            )
         }
     }
 }

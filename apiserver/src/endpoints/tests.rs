@@ -64,6 +64,7 @@ impl Server {
             clock: Arc::new(SystemClock),
             issuer: open_issuer(&dir.path().join("issuer.key")).unwrap(),
             ca: Arc::from(""),
+            pki: Arc::new(crate::pki::Pki::open(dir.path(), std::time::SystemTime::now()).unwrap()),
             service_cidrs: vec!["10.43.0.0/16".parse().unwrap()],
             cluster_cidrs: vec!["10.42.0.0/16".parse().unwrap()],
             max_object: 1_572_864,

@@ -1,11 +1,14 @@
 //! Routes a request to its handler: public paths, the server's own documents, access reviews, and the API itself.
 
+use std::sync::Arc;
+
 use http::header::CONTENT_TYPE;
 use http::{HeaderValue, Method, StatusCode};
 use litek8s_machinery::status::{Reason, Status};
 use serde_json::{Value, json};
 
 use super::{RequestBody, Stack, failure};
+use crate::authentication::PeerCertificate;
 use crate::request::{RequestContext, RequestInfo};
 use crate::response::{self, Response};
 use crate::servers::{self, SERVERS_PATH};
@@ -26,27 +29,24 @@ pub(super) fn is_public(info: &RequestInfo) -> bool {
 impl Stack {
     /// Answers a request for a public path.
     ///
-    /// `node` is the node in the client certificate of the connection, if any.
+    /// `peer` is the client certificate of the connection, if any.
     pub(super) async fn public(
         &self,
         info: &RequestInfo,
-        node: Option<String>,
+        peer: Option<&Arc<PeerCertificate>>,
         request: http::Request<RequestBody>,
     ) -> Response {
         let method = request.method().clone();
         let get = method == Method::GET || method == Method::HEAD;
         match info.path.as_str() {
-            join::CA_PATH if get => {
-                text(StatusCode::OK, "application/x-pem-file", self.api.ca.as_bytes().to_vec())
-            }
+            join::CA_PATH if get => match join::authorities(&self.api, peer, &info.query).await {
+                Ok(pem) => text(StatusCode::OK, "application/x-pem-file", pem.into_bytes()),
+                Err(status) => failure(&status),
+            },
             SERVERS_PATH if get => json_answer(StatusCode::OK, &servers::document(&self.api)),
-            join::NODE_PATH if method == Method::POST => {
-                let (parts, body) = request.into_parts();
-                let now = self.api.clock.now();
-                join::node_certificate(&self.api, &self.join, &parts.headers, node.as_deref(), body, now)
-                    .await
-                    .map_or_else(|status| failure(&status), |answer| json_answer(StatusCode::OK, &answer))
-            }
+            join::NODE_PATH if method == Method::POST => join::node_certificate(&self.api, peer, request)
+                .await
+                .map_or_else(|status| failure(&status), |answer| json_answer(StatusCode::OK, &answer)),
             "/version" | "/version/" if get => json_answer(StatusCode::OK, &version::document()),
             path if get => self.health.answer(path, &info.query, &self.api),
             _ => failure(&Status::new(
@@ -90,7 +90,7 @@ impl Stack {
             };
         }
         if servers::handles(&ctx.info.path) {
-            return servers::serve(&self.api, &self.join.authority, &ctx, request).await;
+            return servers::serve(&self.api, &ctx, request).await;
         }
         if !matches!(ctx.info.verb.as_str(), "get" | "head") {
             return failure(&Status::unknown_resource());

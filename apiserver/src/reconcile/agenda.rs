@@ -59,7 +59,7 @@ impl Agenda {
         self.cursor = Some(cursor);
     }
 
-    fn look_at_everything(&mut self, view: &View, now: Timestamp) {
+    pub(super) fn look_at_everything(&mut self, view: &View, now: Timestamp) {
         self.cursor = Some(view.revision());
         self.index = Index::default();
         let resources: Vec<_> = view.resources().map(|(resource, _)| resource.clone()).collect();

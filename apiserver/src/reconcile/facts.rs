@@ -21,8 +21,8 @@ pub(super) struct Facts<'a> {
     pub(super) table: &'a Table,
     /// The cluster's CA certificate, in PEM.
     pub(super) ca: &'a str,
-    /// Signs ServiceAccount tokens.
-    pub(super) issuer: &'a Issuer,
+    /// Signs ServiceAccount tokens; `None` while the clock cannot be right.
+    pub(super) issuer: Option<&'a Issuer>,
     /// The index of selectors and orphans, at the same revision as `view`.
     pub(super) index: &'a Index,
     /// How long a node may be silent before its readiness counts as unknown.

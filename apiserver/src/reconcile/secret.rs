@@ -65,6 +65,9 @@ fn account(facts: &Facts<'_>, object: &Arc<Object>, mut value: Value) -> Decisio
     if !needs_token && !lacks("namespace") && data["ca.crt"] == ca.as_str() {
         return Decision::nothing();
     }
+    if needs_token && facts.issuer.is_none() {
+        return Decision { actions: Vec::new(), again: Some(crate::time::seconds_after(facts.now, 1)) };
+    }
     let token = if needs_token { sign(facts, object, account) } else { None };
     let data = metadata::object(&mut value, "data");
     data["ca.crt"] = json!(ca);
@@ -88,7 +91,7 @@ fn sign(facts: &Facts<'_>, secret: &Object, account: &Object) -> Option<String> 
     // The Secret's UID serves as the token ID, because a Secret holds one token.
     let id = secret.meta.uid.clone();
     let claims = Claims::new((&*secret.key.namespace, reference(account)), bound, audiences, times, id);
-    facts.issuer.sign(&claims).ok()
+    facts.issuer?.sign(&claims).ok()
 }
 
 fn bootstrap(facts: &Facts<'_>, object: &Arc<Object>, value: &Value) -> Decision {

@@ -235,7 +235,16 @@ impl World {
         let subject = self.take()?;
         let (index, now) = (&self.agenda.index, self.now);
         let (ca, issuer, node_grace) = ("the CA", &*ISSUER, jiff::SignedDuration::from_secs(40));
-        let facts = Facts { view: &view, table: &table, ca, issuer, index, node_grace, now, failed: None };
+        let facts = Facts {
+            view: &view,
+            table: &table,
+            ca,
+            issuer: Some(issuer),
+            index,
+            node_grace,
+            now,
+            failed: None,
+        };
         let decision = decide(&facts, &subject);
         let writes = decision.actions.len();
         let failed = self.carry_out(decision.actions, false);
@@ -244,7 +253,16 @@ impl World {
             self.agenda.follow(&view, self.now);
             let index = &self.agenda.index;
             let failed = Some(failed);
-            let facts = Facts { view: &view, table: &table, ca, issuer, index, node_grace, now, failed };
+            let facts = Facts {
+                view: &view,
+                table: &table,
+                ca,
+                issuer: Some(issuer),
+                index,
+                node_grace,
+                now,
+                failed,
+            };
             let actions = decide(&facts, &subject).actions;
             self.carry_out(actions, true);
         }

@@ -48,6 +48,7 @@ pub(super) fn issue(
     }
     let bound = bound(view, info, &spec["boundObjectRef"])?;
     let now = api.clock.now();
+    api.pki.check_clock(now.into())?;
     let id = uuid::Uuid::new_v4().to_string();
     let mut claims = Claims::new(
         (&info.namespace, reference(account)),

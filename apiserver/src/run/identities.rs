@@ -8,20 +8,22 @@ use std::time::{Duration, SystemTime};
 
 use anyhow::Context;
 use litek8s_daemon::files;
-use litek8s_daemon::pki::{Authority, Identity, Leaf, Usage};
+use litek8s_daemon::pki::{Identity, Leaf, Usage};
 use tokio_util::sync::CancellationToken;
 
 use crate::bootstrap::api_service_address;
 use crate::kubeconfig;
 use crate::options::Options;
+use crate::pki::Pki;
 use crate::request::MASTERS;
 use crate::server::ServingCertificate;
 use crate::servers;
 
 const YEAR: Duration = Duration::from_secs(365 * 24 * 60 * 60);
-/// How often the certificates are checked for renewal. The interval is short, because a corrected clock may jump past
-/// their expiry.
+/// How often the certificates are checked for renewal, by the time of day, so that a corrected clock is noticed.
 const RENEWAL_CHECK: Duration = Duration::from_secs(60);
+/// How often the clock is read.
+const CLOCK_CHECK: Duration = Duration::from_secs(1);
 /// The DNS names of the API within a cluster.
 const SERVICE_NAMES: [&str; 5] = [
     "localhost",
@@ -33,7 +35,7 @@ const SERVICE_NAMES: [&str; 5] = [
 
 /// The CA, and the certificates that it signs for this server.
 pub(super) struct Identities {
-    authority: Arc<Authority>,
+    pki: Arc<Pki>,
     directory: PathBuf,
     server: Leaf,
     peer: Leaf,
@@ -52,10 +54,10 @@ impl Identities {
         let directory = options.data_dir.join("pki");
         files::private_directory(&directory)
             .with_context(|| format!("cannot make {}", directory.display()))?;
-        let authority = Arc::new(Authority::open(&directory, "ca", SystemTime::now())?);
+        let pki = Arc::new(Pki::open(&directory, SystemTime::now())?);
         let loopback_url = addresses.first().map(reachable).unwrap_or_default();
         Ok(Self {
-            authority,
+            pki,
             directory,
             server: server_leaf(options, addresses, advertised),
             peer: servers::leaf(&options.node_name()),
@@ -65,8 +67,8 @@ impl Identities {
         })
     }
 
-    pub(super) fn authority(&self) -> Arc<Authority> {
-        self.authority.clone()
+    pub(super) fn pki(&self) -> Arc<Pki> {
+        self.pki.clone()
     }
 
     /// The directory of keys and certificates.
@@ -81,12 +83,12 @@ impl Identities {
 
     /// The serving certificate of the API, and whether it was just issued.
     pub(super) fn server(&self, now: SystemTime) -> anyhow::Result<(Identity, bool)> {
-        Ok(self.authority.identity(&self.directory, "server", &self.server, now)?)
+        Ok(self.pki.trust().authority().identity(&self.directory, "server", &self.server, now)?)
     }
 
     /// The certificate for connections to other servers, and whether it was just issued.
     pub(super) fn peer(&self, now: SystemTime) -> anyhow::Result<(Identity, bool)> {
-        Ok(self.authority.identity(&self.directory, "peer", &self.peer, now)?)
+        Ok(self.pki.trust().authority().identity(&self.directory, "peer", &self.peer, now)?)
     }
 
     /// Writes the administrator's kubeconfig, unless the present one is up to date.
@@ -99,8 +101,8 @@ impl Identities {
             usage: Usage::Client,
             life: YEAR,
         };
-        let (admin, _) = self.authority.identity(&self.directory, "admin", &leaf, now)?;
-        let text = kubeconfig::render(&self.kubeconfig_server, self.authority.pem(), &admin);
+        let (admin, _) = self.pki.trust().authority().identity(&self.directory, "admin", &leaf, now)?;
+        let text = kubeconfig::render(&self.kubeconfig_server, &self.pki.trust().bundle, &admin);
         let path = &self.kubeconfig;
         if files::read_if_exists(path).ok().flatten().as_deref() == Some(text.as_str()) {
             return Ok(());
@@ -118,23 +120,33 @@ impl Identities {
         for_servers: Arc<ServingCertificate>,
         stop: CancellationToken,
     ) {
+        let (mut changed, mut checked) = (self.pki.changed.listen(), None::<SystemTime>);
         loop {
             tokio::select! {
                 () = stop.cancelled() => return,
-                () = tokio::time::sleep(RENEWAL_CHECK) => {}
+                () = changed.next() => checked = None,
+                () = tokio::time::sleep(CLOCK_CHECK) => {}
             }
             let now = SystemTime::now();
+            let is_recent =
+                checked.is_some_and(|at| now.duration_since(at).is_ok_and(|age| age < RENEWAL_CHECK));
+            if is_recent || self.pki.check_clock(now).is_err() {
+                continue;
+            }
+            checked = Some(now);
             let renewed = self.server(now).and_then(|(server, new)| {
                 if new {
                     serving.replace(&server)?;
                     tracing::info!("the server's certificate is renewed");
                 }
+                self.write_kubeconfig(now)?;
+                // Last, because the other servers see by this one that a change is applied.
                 let (peer, new) = self.peer(now)?;
                 if new {
                     for_servers.replace(&peer)?;
                     tracing::info!("the server's certificate for the other servers is renewed");
                 }
-                self.write_kubeconfig(now)
+                Ok(())
             });
             if let Err(error) = renewed {
                 tracing::warn!(error = format!("{error:#}"), "certificates cannot be renewed");

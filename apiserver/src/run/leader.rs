@@ -8,7 +8,6 @@ use std::time::Duration;
 
 use futures::FutureExt;
 use futures::future::BoxFuture;
-use litek8s_daemon::pki::Authority;
 use litek8s_raft::Leadership;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
@@ -51,7 +50,6 @@ pub type OnLeader =
 pub(super) struct Leader {
     pub(super) api: Arc<Api>,
     pub(super) in_process: InProcess,
-    pub(super) authority: Arc<Authority>,
     pub(super) health: Arc<Health>,
     pub(super) access_url: String,
     pub(super) on_leader: Option<OnLeader>,
@@ -94,13 +92,7 @@ impl Leader {
         }
         self.health.set_bootstrapped();
         let tasks = TaskTracker::new();
-        let work = Term {
-            api: self.api.clone(),
-            authority: self.authority.clone(),
-            scheduling: self.scheduling,
-            term,
-            over: over.clone(),
-        };
+        let work = Term { api: self.api.clone(), scheduling: self.scheduling, term, over: over.clone() };
         for &(name, part) in PARTS {
             let work = work.clone();
             tasks.spawn(supervised(name, over.clone(), move || part(work.clone()).map(Ok)));
@@ -109,7 +101,7 @@ impl Leader {
         if let Some(on_leader) = self.on_leader.clone() {
             let access = Access {
                 url: self.access_url.clone(),
-                ca_pem: self.api.ca.to_string(),
+                ca_pem: self.api.pki.trust().bundle.to_string(),
                 token: token.token().to_owned(),
             };
             let until = over.clone();
@@ -125,7 +117,6 @@ impl Leader {
 #[derive(Clone)]
 struct Term {
     api: Arc<Api>,
-    authority: Arc<Authority>,
     scheduling: scheduler::Settings,
     term: u64,
     over: CancellationToken,
@@ -148,7 +139,7 @@ const PARTS: &[(&str, Part)] = &[
     ("server-nodes", |t| Box::pin(servers::label_nodes(t.api, t.term, t.over))),
     ("members", |t| Box::pin(servers::converge(t.api, t.term, t.over))),
     ("flow-control", |t| Box::pin(flow_control::keep(t.api, t.term, t.over))),
-    ("certificates", |t| Box::pin(certificates::run(t.api, t.authority, t.term, t.over))),
+    ("certificates", |t| Box::pin(certificates::run(t.api, t.term, t.over))),
     ("aggregation", |t| Box::pin(aggregation::look_after(t.api, t.term, t.over))),
     ("aggregated-namespaces", |t| Box::pin(aggregation::empty_namespaces(t.api, t.over))),
 ];

@@ -41,6 +41,7 @@ const PARTS: &[(&str, Part)] = &[
     ("definitions", |u| Box::pin(extensions::follow(u.api, u.stop))),
     ("aggregated-apis", |u| Box::pin(aggregation::learn(u.api, u.stop))),
     ("front-proxy", |u| Box::pin(aggregation::renew(u.api, u.stop))),
+    ("pki", |u| Box::pin(crate::pki::follow(u.api, u.stop))),
     ("certificates", |u| Box::pin(u.identities.renew(u.serving, u.for_servers, u.stop))),
     ("encryption", |u| Box::pin(servers::encryption::follow(u.api, u.stop))),
     ("other-servers", |u| match u.url {

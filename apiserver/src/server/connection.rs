@@ -19,7 +19,7 @@ use super::budget::{Account, Connection};
 use super::socket::Socket;
 use super::{Drain, Handler, listeners};
 use crate::audit::Source;
-use crate::authentication::PeerCertificate;
+use crate::authentication::{PeerCertificate, Withdrawal};
 use crate::response::Response;
 
 /// The time limit of the TLS handshake.
@@ -61,9 +61,10 @@ pub(super) async fn connection<H: Handler>(
         Err(_) => return shared.slot.close(Reason::Timeout),
     };
     let certificate = stream.get_ref().1.peer_certificates().and_then(|chain| chain.first());
-    let peer = certificate.and_then(|der| PeerCertificate::read(der)).map(Arc::new);
+    let peer =
+        certificate.and_then(|der| PeerCertificate::read(der)).map(|peer| Arc::new(peer.at(from.ip())));
     let (is_http2, has_certificate) = (stream.get_ref().1.alpn_protocol() == Some(b"h2"), peer.is_some());
-    let stream = Socket::new(stream, shared.slot.clone());
+    let stream = Socket::new(stream, shared.slot.clone(), peer.as_ref().map(Withdrawal::of));
     let answer = |mut request: http::Request<Incoming>| {
         let account = Account::open(shared.clone());
         request.extensions_mut().insert(Source(from));

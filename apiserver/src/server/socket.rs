@@ -11,14 +11,17 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::TcpStream;
 use tokio_rustls::server::TlsStream;
 
+use crate::authentication::Withdrawal;
+
 pub(super) struct Socket {
+    withdrawal: Option<Withdrawal>,
     tls: TlsStream<TcpStream>,
     _slot: Arc<Slot>,
 }
 
 impl Socket {
-    pub(super) fn new(tls: TlsStream<TcpStream>, slot: Arc<Slot>) -> Self {
-        Self { tls, _slot: slot }
+    pub(super) fn new(tls: TlsStream<TcpStream>, slot: Arc<Slot>, withdrawal: Option<Withdrawal>) -> Self {
+        Self { withdrawal, tls, _slot: slot }
     }
 
     /// Waits until the kernel has the previous write. rustls would collect 64 KiB for a client that does not read; a
@@ -37,6 +40,7 @@ impl AsyncRead for Socket {
         cx: &mut Context<'_>,
         to: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
+        self.withdrawal.as_mut().map_or(Ok(()), |withdrawal| withdrawal.check(cx))?;
         Pin::new(&mut self.tls).poll_read(cx, to)
     }
 }

@@ -4,12 +4,14 @@
 use std::sync::{Arc, PoisonError, RwLock};
 
 use litek8s_daemon::pki::{Authority, Identity};
+use rustls::ServerConfig;
 use rustls::client::ResolvesClientCert;
-use rustls::server::{ClientHello, ResolvesServerCert, WebPkiClientVerifier};
+use rustls::server::{ClientHello, ResolvesServerCert};
 use rustls::sign::CertifiedKey;
-use rustls::{RootCertStore, ServerConfig};
 use rustls_pki_types::pem::PemObject;
 use rustls_pki_types::{CertificateDer, PrivateKeyDer};
+
+use super::Roots;
 
 /// Why TLS cannot be set up.
 #[derive(Debug, thiserror::Error)]
@@ -73,12 +75,15 @@ pub fn server_config(
     authority: &Authority,
     serving: Arc<ServingCertificate>,
 ) -> Result<ServerConfig, TlsError> {
-    let provider = Arc::new(rustls::crypto::aws_lc_rs::default_provider());
-    let mut roots = RootCertStore::empty();
-    roots.add(authority.der().to_vec().into())?;
-    let clients = WebPkiClientVerifier::builder_with_provider(roots.into(), provider.clone())
-        .allow_unauthenticated()
-        .build()?;
+    server_config_trusting(Arc::new(Roots::new(&[authority.der().to_vec()])?), serving)
+}
+
+/// Like [`server_config`], with CAs that can change.
+pub(crate) fn server_config_trusting(
+    roots: Arc<Roots>,
+    serving: Arc<ServingCertificate>,
+) -> Result<ServerConfig, TlsError> {
+    let (provider, clients) = (Arc::new(rustls::crypto::aws_lc_rs::default_provider()), roots.clients(false));
     let mut config = ServerConfig::builder_with_provider(provider)
         .with_safe_default_protocol_versions()?
         .with_client_cert_verifier(clients)

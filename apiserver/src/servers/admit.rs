@@ -93,12 +93,7 @@ pub(crate) fn handles(path: &str) -> bool {
 }
 
 /// Answers an authorized request.
-pub(crate) async fn serve<B>(
-    api: &Api,
-    authority: &Authority,
-    ctx: &RequestContext,
-    request: http::Request<B>,
-) -> Response
+pub(crate) async fn serve<B>(api: &Api, ctx: &RequestContext, request: http::Request<B>) -> Response
 where
     B: hyper::body::Body<Data = Bytes> + Send,
     B::Error: Into<BoxError>,
@@ -114,8 +109,12 @@ where
             Ok(body) => tokens::serve(api, &method, &rest[TOKENS.len()..], &body).await,
             Err(status) => Err(status),
         },
+        (method, crate::pki::CERTIFICATES) if !ctx.user.in_group(WITNESSES) => match body(request).await {
+            Ok(body) => crate::pki::serve(api, &method, &body).await,
+            Err(status) => Err(status),
+        },
         (Method::POST, "") => match candidate(ctx, request).await {
-            Ok(candidate) => admit(api, authority, ctx, &candidate).await,
+            Ok(candidate) => admit(api, ctx, &candidate).await,
             Err(status) => Err(status),
         },
         (Method::PUT, name) if !name.is_empty() => match candidate(ctx, request).await {
@@ -205,12 +204,7 @@ where
 }
 
 /// Gives a server a node id and the secrets that it needs. The server is not a member yet.
-async fn admit(
-    api: &Api,
-    authority: &Authority,
-    ctx: &RequestContext,
-    candidate: &Candidate,
-) -> Result<Value, Failure> {
+async fn admit(api: &Api, ctx: &RequestContext, candidate: &Candidate) -> Result<Value, Failure> {
     if ctx.user.in_group(WITNESSES) {
         let wanted = Wanted::read(&newest(&api.replica).await?).map_err(Status::internal)?;
         if wanted.is_none_or(|wanted| wanted.0.get(&candidate.name).is_none_or(|entry| !entry.witness)) {
@@ -222,7 +216,10 @@ async fn admit(
     // A node id must never be used twice, even when a server name is. A random one never is.
     let id = u64::try_from(uuid::Uuid::new_v4().as_u128() >> 65).unwrap_or(u64::MAX);
     let (files, certificate) = match &candidate.request {
-        Some(request) => (BTreeMap::new(), Some(sign(authority, request, &candidate.name, api.clock.now())?)),
+        Some(request) => (
+            BTreeMap::new(),
+            Some(sign(&*api.pki.signer(api.clock.now().into())?, request, &candidate.name, api.clock.now())?),
+        ),
         None => {
             demand_token(ctx)?;
             tokens::write_files(api)?;

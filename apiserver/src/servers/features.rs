@@ -40,9 +40,13 @@ impl Feature {
 pub(crate) const CLUSTER_SETTINGS: Feature = Feature::new("cluster-settings");
 /// The join tokens are stored in the cluster, where they are rotated and expire.
 pub(crate) const JOIN_TOKENS: Feature = Feature::new("join-tokens");
+/// The name of a node is bound to its key.
+pub(crate) const NODE_KEYS: Feature = Feature::new("node-keys");
+/// Certificates are revoked, and the CA is rotated.
+pub(crate) const CERTIFICATE_ROTATION: Feature = Feature { name: "certificate-rotation", witnesses: true };
 
 /// The features of this version. None is ever removed.
-const KNOWN: &[Feature] = &[CLUSTER_SETTINGS, JOIN_TOKENS];
+const KNOWN: &[Feature] = &[CLUSTER_SETTINGS, JOIN_TOKENS, NODE_KEYS, CERTIFICATE_ROTATION];
 
 /// The features of this version, as the record and a request to join list them.
 pub(super) fn known() -> String {

@@ -272,12 +272,11 @@ pub(super) async fn fetch_ca(server: &str, token: &JoinToken) -> anyhow::Result<
     let request = http::Request::get(CA_PATH).body(Vec::new())?;
     let ca = Client::try_from(config)?.request_text(request).await;
     let ca = ca.with_context(|| unanswered(server))?;
-    let fingerprint = pki::sha256_fingerprint(&pki::der_of_pem(&ca)?);
-    ensure!(
-        fingerprint == token.ca_hash(),
-        "the CA of {server} is not the one in the token: copy the token from that server again"
-    );
-    Ok(ca)
+    pki::pinned(&ca, token.ca_hash()).with_context(|| {
+        format!(
+            "the CA of {server} is not the one in the token: copy the token from a server of that cluster"
+        )
+    })
 }
 
 /// The client configuration for requests to a server.

@@ -26,7 +26,7 @@ pub(crate) async fn seek(api: Arc<Api>, url: String, stop: CancellationToken) {
             continue;
         }
         let found = async {
-            let address = told(&url, &api.ca).await?.raft_address;
+            let address = told(&url, &api.pki.trust().bundle).await?.raft_address;
             let found = api.replica.find(&address).await;
             found.with_context(|| format!("{url} is no other member of this cluster"))
         };

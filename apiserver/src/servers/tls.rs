@@ -5,12 +5,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use litek8s_daemon::pki::{Leaf, Usage, inspect_der};
-use rustls::server::WebPkiClientVerifier;
+use rustls::client::Resumption;
 use rustls::version::TLS13;
-use rustls::{ClientConfig, RootCertStore, ServerConfig};
+use rustls::{ClientConfig, ServerConfig};
 use tokio_rustls::{TlsAcceptor, TlsConnector};
 
-use crate::server::{ServingCertificate, TlsError};
+use crate::server::{Roots, ServingCertificate, TlsError};
 
 /// The organisation in a server's certificate. The cluster's certificate signers never issue it to others.
 pub(crate) const SERVERS: &str = "litek8s:servers";
@@ -55,20 +55,22 @@ pub(crate) struct PeerTls {
 
 impl PeerTls {
     /// Uses the cluster's CA and this server's certificate, which may be renewed at any time.
-    pub(crate) fn new(ca: &[u8], own: Arc<ServingCertificate>) -> Result<Self, TlsError> {
+    pub(crate) fn new(roots: Arc<Roots>, own: Arc<ServingCertificate>) -> Result<Self, TlsError> {
         let provider = Arc::new(rustls::crypto::aws_lc_rs::default_provider());
-        let mut roots = RootCertStore::empty();
-        roots.add(ca.to_vec().into())?;
-        let roots = Arc::new(roots);
-        let clients = WebPkiClientVerifier::builder_with_provider(roots.clone(), provider.clone()).build()?;
-        let server = ServerConfig::builder_with_provider(provider.clone())
+        let clients = roots.clone().clients(true);
+        let mut server = ServerConfig::builder_with_provider(provider.clone())
             .with_protocol_versions(&[&TLS13])?
             .with_client_cert_verifier(clients)
             .with_cert_resolver(own.clone());
-        let client = ClientConfig::builder_with_provider(provider)
+        let mut client = ClientConfig::builder_with_provider(provider)
             .with_protocol_versions(&[&TLS13])?
-            .with_root_certificates(roots)
+            .dangerous()
+            .with_custom_certificate_verifier(roots)
             .with_client_cert_resolver(own);
+        // A resumed session would keep a certificate of a CA that has been retired since.
+        server.session_storage = Arc::new(rustls::server::NoServerSessionStorage {});
+        server.send_tls13_tickets = 0;
+        client.resumption = Resumption::disabled();
         let mut api = client.clone();
         api.alpn_protocols = vec![b"h2".to_vec()];
         Ok(Self {

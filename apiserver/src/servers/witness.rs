@@ -24,13 +24,13 @@ use tokio_util::sync::CancellationToken;
 use super::{Encryption, NETWORK, PeerTls, RaftPort, outward_address};
 use crate::metrics::observe;
 use crate::options::{Heartbeat, server_name};
-use crate::server::ServingCertificate;
+use crate::server::{Roots, ServingCertificate};
 use pass::Pass;
 
 /// Intervals at which a witness checks whether the cluster answers (`LOOK`), and whether its address has to be
 /// announced, its certificate renewed or its list of servers updated (`CHECK`).
 const LOOK: Duration = Duration::from_secs(1);
-const CHECK: Duration = Duration::from_secs(60);
+const CHECK: Duration = Duration::from_secs(10);
 /// Delay before a failed check is repeated.
 const AGAIN: Duration = Duration::from_secs(5);
 /// How long the cluster may take to make the witness a voter.
@@ -118,7 +118,8 @@ async fn serve_votes(options: Options, shutdown: CancellationToken) -> anyhow::R
         )
     })?;
     let certificate = Arc::new(ServingCertificate::new(pass.identity())?);
-    let tls = PeerTls::new(&pass.ca_der()?, certificate.clone())?;
+    let roots = Arc::new(Roots::new(&pass.authorities()?)?);
+    let tls = PeerTls::new(roots.clone(), certificate.clone())?;
     let stop = CancellationToken::new();
     let (threads, serving) = port.serve(tls, replica.clone(), encryption.clone(), stop.clone())?;
     let (metrics, ready) = (Metrics::default(), Readiness::new("no leader was heard of yet"));
@@ -132,7 +133,7 @@ async fn serve_votes(options: Options, shutdown: CancellationToken) -> anyhow::R
         () = shutdown.cancelled() => Ok(()),
         never = encryption.rotate(&replica) => match never {},
         error = crate::run::store_failure(&replica) => Err(error),
-        Err(error) = vote(&mut pass, joining, &replica, &certificate, &ready) => Err(error),
+        Err(error) = vote(&mut pass, joining, &replica, (&certificate, &roots), &ready) => Err(error),
     };
     // First: what others ask of a replica that has ended is an error in its log.
     stop.cancel();
@@ -149,7 +150,7 @@ async fn vote(
     pass: &mut Pass,
     joining: Option<(ServerUrl, JoinToken)>,
     replica: &Replica,
-    certificate: &ServingCertificate,
+    (certificate, roots): (&ServingCertificate, &Roots),
     ready: &Readiness,
 ) -> anyhow::Result<std::convert::Infallible> {
     let id = pass.id()?;
@@ -183,7 +184,7 @@ async fn vote(
         }
         if checked.is_none_or(|at: Instant| at.elapsed() >= CHECK) {
             checked = Some(Instant::now());
-            if let Err(error) = check(pass, certificate).await {
+            if let Err(error) = check(pass, certificate, roots).await {
                 tracing::warn!(error = format!("{error:#}"), "will ask the servers again");
                 tokio::time::sleep(AGAIN).await;
                 checked = None;
@@ -194,9 +195,12 @@ async fn vote(
 }
 
 /// The periodic requests to the servers: announce a new address, renew the certificate, update the list of servers.
-async fn check(pass: &mut Pass, certificate: &ServingCertificate) -> anyhow::Result<()> {
+async fn check(pass: &mut Pass, certificate: &ServingCertificate, roots: &Roots) -> anyhow::Result<()> {
     pass.announce().await?;
     pass.announce_features().await;
+    if pass.follow_authorities().await? {
+        roots.replace(&pass.authorities()?)?;
+    }
     if pass.renew().await? {
         certificate.replace(pass.identity())?;
         tracing::info!("the certificate is renewed");

@@ -4,6 +4,8 @@
 //! The cluster's CA certificate is fetched over an untrusted connection, and accepted only if its hash equals the one
 //! in the token. The private key never leaves the node. Key, certificate and CA are files with mode 0600.
 
+mod obtain;
+
 use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime};
 
@@ -13,15 +15,16 @@ use futures::stream::FuturesUnordered;
 use kube::config::AuthInfo;
 use kube::{Client, Config};
 use litek8s_daemon::files;
-use litek8s_daemon::join_token::{JoinToken, TokenSource};
+use litek8s_daemon::join_token::TokenSource;
 use litek8s_daemon::pki::{self, CertificateInfo};
-use litek8s_daemon::servers::{self, CA_PATH, SERVERS_PATH, ServerUrl, ServersFile, Told};
-use serde::Deserialize;
+use litek8s_daemon::servers::{self, SERVERS_PATH, ServerUrl, ServersFile, Told};
 
 use crate::servers::{self as choice, Servers};
 use crate::transport;
 
 const NODE_PATH: &str = "/v1-litek8s/node-certificate";
+/// The file with earlier CAs of the cluster. They are not trusted, but a token may name one.
+const PINS: &str = "earlier-ca.crt";
 
 /// The time limit for one server while joining; after that the request is repeated.
 const PATIENCE: Duration = Duration::from_secs(5);
@@ -33,12 +36,6 @@ pub struct Credentials {
     token: TokenSource,
     node: String,
     directory: PathBuf,
-}
-
-#[derive(Deserialize)]
-struct Signed {
-    certificate: String,
-    ca: String,
 }
 
 impl Credentials {
@@ -154,91 +151,23 @@ impl Credentials {
         }
     }
 
-    /// The certificate for this node and the token's cluster, also when it has expired.
+    fn read(&self, name: &str) -> Option<String> {
+        files::read_if_exists(&self.file(name)).ok().flatten()
+    }
+
+    /// The certificate and key of this node in PEM. After a crash, the stored key may belong to another certificate.
+    fn identity(&self) -> Option<(String, String)> {
+        let (certificate, key) = (self.read("node.crt")?, self.read("node.key")?);
+        let info = pki::inspect(&certificate).ok()?;
+        (info.common_name == self.user() && info.has_key(&key)).then_some((certificate, key))
+    }
+
+    /// The certificate for this node and the token's cluster, also when it has expired. The state directory may be left
+    /// over from another cluster; without a readable token that cannot be checked.
     fn certificate(&self) -> Option<CertificateInfo> {
-        let read = |name| files::read_if_exists(&self.file(name)).ok().flatten();
-        let info = pki::inspect(&read("node.crt")?).ok()?;
-        // After a crash, the stored key may belong to another certificate.
-        let complete = read("node.key").is_some_and(|key| info.has_key(&key)) && read("ca.crt").is_some();
-        let mine = info.common_name == self.user();
-        (complete && mine && self.ca_is_the_tokens()).then_some(info)
-    }
-
-    /// Whether the stored CA is the one that the token names: the state directory may be left over from another
-    /// cluster. Without a readable token this cannot be checked, and the CA is accepted.
-    fn ca_is_the_tokens(&self) -> bool {
-        let Ok(token) = self.token.read() else { return true };
-        let ca = files::read_if_exists(&self.file("ca.crt")).ok().flatten();
-        ca.and_then(|pem| pki::der_of_pem(&pem).ok())
-            .is_some_and(|der| pki::sha256_fingerprint(&der) == token.ca_hash())
-    }
-
-    /// Obtains a certificate from the first server that issues one. If all fail, returns the first error.
-    async fn obtain_anywhere(&self) -> anyhow::Result<()> {
-        let mut first = None;
-        for server in self.servers.circle() {
-            match self.obtain(&server).await {
-                Ok(()) => {
-                    self.servers.choose(server);
-                    return Ok(());
-                }
-                Err(error) => first = first.or_else(|| Some(error.context(server.to_string()))),
-            }
-        }
-        first.map_or(Ok(()), Err)
-    }
-
-    /// Obtains a certificate with the token or, without one, with the present certificate.
-    async fn obtain(&self, server: &ServerUrl) -> anyhow::Result<()> {
-        match self.token.read() {
-            Ok(token) => self.join(server, &token).await,
-            Err(_) if self.is_valid() => self.renew(server).await,
-            Err(error) => Err(error),
-        }
-    }
-
-    async fn join(&self, server: &ServerUrl, token: &JoinToken) -> anyhow::Result<()> {
-        let ca = fetch_ca(server, token).await?;
-        let pki::KeyAndRequest { key, request } = pki::key_and_request(&self.user())?;
-        let mut config = joining_config(server)?;
-        config.root_cert = Some(vec![pki::der_of_pem(&ca)?]);
-        config.auth_info.token = Some(token.reveal().into());
-        let certificate = self.sign(config, &request).await?;
-        files::private_directory(&self.directory)?;
-        files::write_private(&self.file("ca.crt"), ca.as_bytes())?;
-        files::write_private(&self.file("node.key"), key.as_bytes())?;
-        files::write_private(&self.file("node.crt"), certificate.as_bytes())?;
-        tracing::info!(node = self.node, "joined");
-        Ok(())
-    }
-
-    /// The key stays, so that only one file changes: a crash between two would lock out a node without a token.
-    async fn renew(&self, server: &ServerUrl) -> anyhow::Result<()> {
-        let request = pki::request_for(&std::fs::read_to_string(self.file("node.key"))?, &self.user())?;
-        let (stored, mut config) = (self.stored(server)?, joining_config(server)?);
-        (config.root_cert, config.auth_info) = (stored.root_cert, stored.auth_info);
-        files::write_private(&self.file("node.crt"), self.sign(config, &request).await?.as_bytes())?;
-        tracing::info!(node = self.node, "the certificate is renewed");
-        Ok(())
-    }
-
-    /// Has a server sign a certificate request, and returns the certificate.
-    async fn sign(&self, config: Config, request: &str) -> anyhow::Result<String> {
-        let trusted = config.root_cert.clone().unwrap_or_default();
-        let body = serde_json::to_vec(&serde_json::json!({"nodeName": self.node, "csr": request}))?;
-        let request = http::Request::post(NODE_PATH)
-            .header(http::header::CONTENT_TYPE, "application/json")
-            .body(body)?;
-        let answer =
-            transport::client(config)?.request_text(request).await.context("get a node certificate")?;
-        let signed: Signed =
-            serde_json::from_str(&answer).context("the server's answer is no certificate")?;
-        pki::inspect(&signed.certificate)?;
-        ensure!(
-            trusted.contains(&pki::der_of_pem(&signed.ca)?),
-            "the server signs with another CA than it shows"
-        );
-        Ok(signed.certificate)
+        let known = self.read("ca.crt")? + &self.read(PINS).unwrap_or_default();
+        let is_foreign = self.token.read().is_ok_and(|token| pki::pinned(&known, token.ca_hash()).is_none());
+        pki::inspect(&self.identity().filter(|_| !is_foreign)?.0).ok()
     }
 
     fn user(&self) -> String {
@@ -249,7 +178,7 @@ impl Credentials {
         let ca = std::fs::read_to_string(self.file("ca.crt"))?;
         let path = |name| self.file(name).display().to_string();
         let mut config = Config::new(server.to_string().parse()?);
-        config.root_cert = Some(vec![pki::der_of_pem(&ca)?]);
+        config.root_cert = Some(pki::ders_of_pem(&ca)?);
         config.auth_info = AuthInfo {
             client_certificate: Some(path("node.crt")),
             client_key: Some(path("node.key")),
@@ -257,18 +186,6 @@ impl Credentials {
         };
         Ok(config)
     }
-}
-
-/// Fetches the CA certificate over an unverified connection. Only the hash in the token decides whether it is accepted.
-async fn fetch_ca(server: &ServerUrl, token: &JoinToken) -> anyhow::Result<String> {
-    tracing::info!(%server, "reading the server's CA, to compare it with the token");
-    let mut config = joining_config(server)?;
-    config.accept_invalid_certs = true;
-    let request = http::Request::get(CA_PATH).body(Vec::new())?;
-    let ca = transport::client(config)?.request_text(request).await.context("get the server's CA")?;
-    let fingerprint = pki::sha256_fingerprint(&pki::der_of_pem(&ca)?);
-    ensure!(fingerprint == token.ca_hash(), "the server's CA is not the one in the token");
-    Ok(ca)
 }
 
 fn joining_config(server: &ServerUrl) -> anyhow::Result<Config> {

@@ -1,5 +1,5 @@
 //! Sessions. A session is the time in which one server is used with one certificate. It ends when the server is lost,
-//! when the certificate is due for renewal, or on request.
+//! when the certificate was renewed, or on request.
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;
@@ -17,8 +17,8 @@ use crate::source::Source;
 
 /// The delays between attempts to get credentials.
 const BACKOFF: Backoff = Backoff::new(Duration::from_millis(500), Duration::from_millis(1500));
-/// The interval at which the age of the certificate is checked.
-const RENEWAL_CHECK: Duration = Duration::from_secs(60 * 60);
+/// The interval at which the certificate and the CA are checked.
+const RENEWAL_CHECK: Duration = Duration::from_secs(5);
 
 /// One session.
 #[derive(Clone)]
@@ -113,7 +113,7 @@ impl Sessions {
             tokio::select! {
                 () = session.ended.cancelled() => {}
                 () = source.until_server_lost(&addresses) => {}
-                () = source.until_renewal_due(RENEWAL_CHECK) => {}
+                () = source.until_renewed(&session.kube, RENEWAL_CHECK) => {}
             }
             session.end();
             self.0.send_replace(None);
@@ -141,12 +141,13 @@ impl Sessions {
 }
 
 async fn connect(source: &Source) -> (kube::Client, BTreeSet<IpAddr>) {
-    let (mut backoff, mut reported) = (BACKOFF, false);
+    let (mut backoff, mut reported) = (BACKOFF, String::new());
     loop {
         match source.client().await {
             Ok(connected) => return connected,
-            Err(error) if !std::mem::replace(&mut reported, true) => {
-                tracing::warn!(error = format!("{error:#}"), "cannot join yet");
+            Err(error) if format!("{error:#}") != reported => {
+                reported = format!("{error:#}");
+                tracing::warn!(error = reported, "cannot join yet");
             }
             Err(_) => {}
         }

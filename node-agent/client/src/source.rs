@@ -108,13 +108,19 @@ impl Source {
         }
     }
 
-    /// Returns once two thirds of the certificate's lifetime have passed, which is checked once in each `interval`.
-    pub(crate) async fn until_renewal_due(&self, interval: Duration) {
+    /// Returns once the node has a new certificate. Whether it needs one is checked once in each `interval`.
+    pub(crate) async fn until_renewed(&self, client: &Client, interval: Duration) {
         let Self::Joined(credentials) = self else { return std::future::pending().await };
+        let mut reported = String::new();
         loop {
             tokio::time::sleep(interval).await;
-            if credentials.renewal_due() {
-                return;
+            match Box::pin(credentials.refresh(client)).await.map_err(|error| format!("{error:#}")) {
+                Ok(true) => return,
+                Err(error) if error != reported => {
+                    tracing::warn!(error, "failed to renew the node's certificate");
+                    reported = error;
+                }
+                Ok(false) | Err(_) => {}
             }
         }
     }

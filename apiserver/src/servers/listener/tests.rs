@@ -16,7 +16,11 @@ const PATIENCE: Duration = Duration::from_secs(30);
 
 fn tls(authority: &Authority, leaf: &Leaf) -> PeerTls {
     let identity = authority.issue(leaf, SystemTime::now()).unwrap();
-    PeerTls::new(authority.der(), Arc::new(ServingCertificate::new(&identity).unwrap())).unwrap()
+    PeerTls::new(
+        Arc::new(crate::server::Roots::new(&[authority.der().to_vec()]).unwrap()),
+        Arc::new(ServingCertificate::new(&identity).unwrap()),
+    )
+    .unwrap()
 }
 
 fn authority(directory: &tempfile::TempDir) -> Authority {

@@ -147,9 +147,26 @@ impl Pass {
         &self.identity
     }
 
-    /// The cluster's CA certificate, in DER.
-    pub(super) fn ca_der(&self) -> anyhow::Result<Vec<u8>> {
-        Ok(pki::der_of_pem(&self.kept.ca)?)
+    /// The trusted CA certificates in DER, the signing one last.
+    pub(super) fn authorities(&self) -> anyhow::Result<Vec<Vec<u8>>> {
+        Ok(pki::ders_of_pem(&self.kept.ca)?)
+    }
+
+    /// Takes the trusted CAs from the first server that answers. Returns whether they have changed.
+    pub(super) async fn follow_authorities(&mut self) -> anyhow::Result<bool> {
+        for server in self.servers.load() {
+            let mut config = super::super::joining::config(&server.to_string())?;
+            config.root_cert = Some(self.authorities()?);
+            let request =
+                http::Request::get(format!("{}?trusted=1", crate::join::CA_PATH)).body(Vec::new())?;
+            let Ok(bundle) = kube::Client::try_from(config)?.request_text(request).await else { continue };
+            if pki::ders_of_pem(&bundle)? == self.authorities()? {
+                break;
+            }
+            self.kept.ca = bundle;
+            return self.keep().map(|()| true);
+        }
+        Ok(false)
     }
 
     fn candidate(&self) -> Candidate {
@@ -203,7 +220,9 @@ impl Pass {
 
     /// Renews the certificate once two thirds of its lifetime have passed. Returns whether it did.
     pub(super) async fn renew(&mut self) -> anyhow::Result<bool> {
-        if !pki::renewal_due(&pki::inspect(&self.kept.certificate)?, SystemTime::now()) {
+        let own = pki::der_of_pem(&self.kept.certificate)?;
+        let is_current = self.authorities()?.last().is_some_and(|ca| pki::is_signed_by(&own, ca));
+        if is_current && !pki::renewal_due(&pki::inspect(&self.kept.certificate)?, SystemTime::now()) {
             return Ok(false);
         }
         let made = pki::key_and_request(&self.kept.name)?;

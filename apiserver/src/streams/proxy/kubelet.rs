@@ -4,11 +4,11 @@
 //! As with kube-apiserver's defaults, the kubelet's certificate is not verified: most kubelets sign their own.
 
 use std::net::{IpAddr, SocketAddr};
-use std::sync::{Arc, OnceLock};
+use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 use http::{HeaderValue, Request, StatusCode, header};
-use litek8s_daemon::pki::{Authority, Leaf, Usage};
+use litek8s_daemon::pki::{Leaf, Usage};
 use litek8s_machinery::status::Status;
 use litek8s_store::{GroupResource, ObjectKey};
 use serde::Deserialize;
@@ -28,16 +28,6 @@ pub(crate) const KUBELET_CLIENT: &str = "system:litek8s:kubelet-client";
 const CERTIFICATE_LIFE: Duration = Duration::from_secs(24 * 60 * 60);
 /// How long a kubelet may take to begin the answer to a `GET`.
 const GET_TIMEOUT: Duration = Duration::from_secs(30);
-
-/// The CA that signs the client certificates for kubelets.
-#[derive(Default)]
-pub(in crate::streams) struct Signer(pub(in crate::streams) OnceLock<Arc<Authority>>);
-
-impl std::fmt::Debug for Signer {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Signer").finish_non_exhaustive()
-    }
-}
 
 /// The API of a node's kubelet.
 #[derive(Debug, PartialEq, Eq)]
@@ -151,8 +141,7 @@ impl Kubelet {
     }
 
     async fn connect(&self, api: &Api) -> Result<dial::Stream, Failure> {
-        let authority =
-            api.streams.signer.0.get().ok_or_else(|| self.unreachable("the server is starting"))?;
+        let authority = api.pki.signer(SystemTime::now())?;
         let leaf = Leaf {
             common_name: KUBELET_CLIENT.to_owned(),
             organizations: Vec::new(),

@@ -4,7 +4,9 @@ use std::sync::Arc;
 
 use http_body_util::BodyExt;
 use hyper_util::rt::TokioIo;
+use litek8s_daemon::join_token::JoinToken;
 use litek8s_daemon::pki::{Authority, Leaf, Usage};
+use litek8s_daemon::servers::CA_PATH;
 use rustls_pki_types::pem::PemObject;
 use rustls_pki_types::{CertificateDer, PrivateKeyDer};
 use serde_json::{Value, json};
@@ -140,13 +142,15 @@ async fn renewal(with_token: bool) {
     let source = Source::Joined(
         Credentials::new(&url, TokenSource::file(path("token")), "n1", directory.path()).unwrap(),
     );
+    let Source::Joined(credentials) = &source else { unreachable!() };
+    let old = credentials.prober(&url.parse().unwrap()).unwrap();
     let ends_within = async |limit| {
-        tokio::time::timeout(limit, source.until_renewal_due(Duration::from_millis(1))).await.is_ok()
+        tokio::time::timeout(limit, source.until_renewed(&old, Duration::from_millis(1))).await.is_ok()
     };
     assert!(ends_within(Duration::from_secs(30)).await);
 
     let (client, _) = source.client().await.unwrap();
-    assert_eq!(read("node.key") != old_key, with_token, "whether the key is new");
+    assert_eq!(read("node.key"), old_key, "the name is bound to the key");
     let shown = client.request_text(http::Request::get("/peer").body(Vec::new()).unwrap()).await.unwrap();
     assert_eq!(shown, pki::sha256_fingerprint(&pki::der_of_pem(&read("node.crt")).unwrap()));
     assert!(!ends_within(Duration::from_millis(50)).await);

@@ -1,0 +1,157 @@
+//! Client certificates that TLS accepts and the cluster no longer does: revoked ones, those of a retired CA, and those
+//! of a node that was deleted or whose name is another key's. They open no request, and their streams are closed.
+//!
+//! A request costs one comparison, and a node's two lookups besides. The rest is done once for each connection and epoch.
+
+use std::io;
+use std::pin::pin;
+use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
+use std::sync::{Arc, Mutex, PoisonError, Weak};
+use std::task::Context;
+use std::time::Duration;
+
+use litek8s_machinery::status::Status;
+use litek8s_raft::{Listener, Signal};
+use litek8s_store::View;
+
+use super::PeerCertificate;
+use crate::api::Api;
+use crate::endpoints::newest;
+use crate::node_keys::{self, Name, Seen};
+use crate::pki::Trust;
+use crate::response::Failure;
+use crate::servers::{SERVERS, WITNESSES};
+
+/// The pause after a node's certificate could not be recorded.
+const RETRY: Duration = Duration::from_secs(1);
+
+/// What is known of the certificate of one connection.
+#[derive(Debug, Default)]
+pub(super) struct Checks {
+    /// The last epoch in which it was found neither revoked nor retired. Nothing is either in epoch 0.
+    valid_in: AtomicU32,
+    /// Whether it is in its node's binding, and whether a task is putting it there.
+    recorded: AtomicBool,
+    recording: AtomicBool,
+    /// Whether the connection is among the [`OpenStreams`].
+    has_streams: AtomicBool,
+    withdrawn: Signal,
+}
+
+impl PeerCertificate {
+    /// Checks that the cluster has not withdrawn the certificate. An expired one is no credential, and passes.
+    ///
+    /// # Errors
+    /// 401 with the reason and the next step.
+    pub(crate) async fn check(self: &Arc<Self>, api: &Arc<Api>) -> Result<(), Failure> {
+        if self.user(api.clock.now().as_second()).is_err() {
+            return Ok(());
+        }
+        self.check_epoch(&api.pki.trust())?;
+        let is_bound = match self.check_node(&api.replica.view()) {
+            Ok(is_bound) => is_bound,
+            // The node may have joined through another server a moment ago.
+            Err(_) => self.check_node(&newest(&api.replica).await?)?,
+        };
+        if self.node.is_some() && !(is_bound && self.checks.recorded.load(Ordering::Relaxed)) {
+            self.record(api);
+        }
+        Ok(())
+    }
+
+    fn check_epoch(&self, trust: &Trust) -> Result<(), Failure> {
+        if self.checks.valid_in.load(Ordering::Relaxed) == trust.epoch() {
+            return Ok(());
+        }
+        let is_member = self.user.in_group(SERVERS) || self.user.in_group(WITNESSES);
+        let reason = if trust.is_retired(&self.der) {
+            "is of a CA that was replaced"
+        } else if !is_member && trust.is_revoked(&self.user.name, self.epoch) {
+            "was revoked"
+        } else {
+            self.checks.valid_in.store(trust.epoch(), Ordering::Relaxed);
+            return Ok(());
+        };
+        let next = "every server has a valid admin.kubeconfig";
+        Err(Status::unauthorized(&format!("Unauthorized: the client certificate {reason}; {next}")))
+    }
+
+    /// Returns whether the node's binding is complete.
+    fn check_node(&self, view: &View) -> Result<bool, Failure> {
+        let Some((keys, own)) = &self.node else { return Ok(true) };
+        let reason = match keys.name(view) {
+            Name::Unbound => return Ok(false),
+            Name::Bound { key, previous_key, complete } if key == own || previous_key == Some(own) => {
+                return Ok(complete || key != own);
+            }
+            Name::Bound { .. } => "this node's name belongs to another key",
+            Name::Deleted => "this Node was deleted; joining again needs a valid token",
+        };
+        Err(Status::unauthorized(&format!("Unauthorized: {reason}")))
+    }
+
+    /// Records the certificate in its node's binding. No request waits for that, so reads go on without a quorum.
+    fn record(self: &Arc<Self>, api: &Arc<Api>) {
+        if self.checks.recording.swap(true, Ordering::Relaxed) {
+            return;
+        }
+        let (peer, api) = (self.clone(), api.clone());
+        tokio::spawn(api.shutdown.clone().run_until_cancelled_owned(async move {
+            let Some((keys, key)) = &peer.node else { return };
+            let seen = Seen { epoch: peer.epoch, not_after: peer.not_after, from: peer.source };
+            if node_keys::is_enforced(&api) && node_keys::record(&api, keys, key, seen).await.is_ok() {
+                peer.checks.recorded.store(true, Ordering::Relaxed);
+            } else {
+                tokio::time::sleep(RETRY).await;
+            }
+            peer.checks.recording.store(false, Ordering::Relaxed);
+        }));
+    }
+}
+
+/// The connections with a client certificate that have carried a watch, a tunnel or another stream.
+#[derive(Debug, Default)]
+pub(crate) struct OpenStreams(Mutex<Vec<Weak<PeerCertificate>>>);
+
+impl OpenStreams {
+    pub(crate) fn add(&self, peer: &Arc<PeerCertificate>) {
+        if !peer.checks.has_streams.swap(true, Ordering::Relaxed) {
+            self.0.lock().unwrap_or_else(PoisonError::into_inner).push(Arc::downgrade(peer));
+        }
+    }
+
+    /// Closes the connections whose certificates are withdrawn, and forgets those that have ended.
+    pub(crate) fn close_withdrawn(&self, trust: &Trust, view: &View) {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner).retain(|peer| {
+            let Some(peer) = peer.upgrade() else { return false };
+            let Err(refusal) = peer.check_epoch(trust).and_then(|()| peer.check_node(view)) else {
+                return true;
+            };
+            tracing::info!(user = peer.user.name, reason = refusal.message, "closing a connection");
+            peer.checks.withdrawn.raise();
+            false
+        });
+    }
+}
+
+/// The part of a connection that fails it when its certificate is withdrawn. It is in the socket, which outlives HTTP
+/// after an upgrade.
+#[derive(Debug)]
+pub(crate) struct Withdrawal(Arc<PeerCertificate>, Listener);
+
+impl Withdrawal {
+    pub(crate) fn of(peer: &Arc<PeerCertificate>) -> Self {
+        Self(peer.clone(), peer.checks.withdrawn.listen())
+    }
+
+    /// Fails once the certificate is withdrawn, and wakes the task then.
+    pub(crate) fn check(&mut self, cx: &mut Context<'_>) -> io::Result<()> {
+        if pin!(self.1.next()).poll(cx).is_ready() || self.0.checks.withdrawn.was_raised() {
+            return Err(io::Error::new(
+                io::ErrorKind::ConnectionAborted,
+                "the client certificate is withdrawn",
+            ));
+        }
+        Ok(())
+    }
+}

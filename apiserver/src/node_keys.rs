@@ -1,0 +1,186 @@
+//! Binds the name of a node to the key of the machine that has it, in the ConfigMap `kube-system/litek8s-node.NAME`.
+//!
+//! The binding names the Node's uid, so deleting the Node is the one write that both frees the name and withdraws the
+//! key. The binding then stays, and keeps the key out. Nothing is bound before all servers understand it; a node that
+//! joined earlier is bound when it next connects.
+
+mod binding;
+mod decide;
+
+use std::net::IpAddr;
+use std::time::SystemTime;
+
+use litek8s_machinery::status::Status;
+use litek8s_store::{GroupResource, Object, Outcome, Rejection, View};
+
+pub(crate) use binding::{Keys, Name, Seen, key_id};
+pub(crate) use decide::Applicant;
+
+use crate::api::Api;
+use crate::endpoints::{newest, unproposed};
+use crate::response::Failure;
+use crate::servers::features::{self, NODE_KEYS};
+use binding::{Binding, Machine};
+
+/// How often an update is tried while others update the same binding.
+const ATTEMPTS: usize = 16;
+
+/// Whether names are bound. An older server would sign for any name and bind none.
+pub(crate) fn is_enforced(api: &Api) -> bool {
+    features::is_active(&api.replica.view(), NODE_KEYS) || features::lagging(api, NODE_KEYS).is_empty()
+}
+
+/// Decides whether `applicant` gets a certificate for `name`, and binds the name if so.
+///
+/// # Errors
+/// 401 without proof, or for a withdrawn key; 409 with the next step if the name is another machine's.
+pub(crate) async fn admit(api: &Api, name: &str, applicant: &Applicant) -> Result<(), Failure> {
+    if !is_enforced(api) {
+        return applicant.has_credentials().then_some(()).ok_or_else(|| Status::unauthorized("Unauthorized"));
+    }
+    let (keys, now) = (Keys::of(name), api.clock.now().as_second());
+    let decide = |view: &View, binding: &mut Binding| {
+        decide::decide(name, applicant, (keys.name(view), Machine::of(keys.node(view)), now), binding)
+    };
+    if !applicant.has_credentials() {
+        // A stranger is refused without asking the leader.
+        let view = api.replica.view();
+        decide(&view, &mut Binding::read(keys.binding(&view)))?;
+    }
+    update(api, &keys, decide).await
+}
+
+/// Lets `key` act as the node `name`, for which a CertificateSigningRequest was approved.
+pub(crate) async fn grant(api: &Api, name: &str, key: &str) -> Result<(), Failure> {
+    let (keys, now) = (Keys::of(name), api.clock.now().as_second());
+    update(api, &keys, |view, binding| {
+        binding.add_key(key, keys.name(view), now);
+        Ok(())
+    })
+    .await
+}
+
+/// Whether `name` is an agent's. A bootstrap token does not suffice to take it.
+pub(crate) fn is_of_agent(view: &View, name: &str) -> bool {
+    let keys = Keys::of(name);
+    let is_bound =
+        matches!(keys.name(view), Name::Bound { .. }) && Binding::read(keys.binding(view)).details.keeps_key;
+    is_bound || Machine::of(keys.node(view)).is_some_and(|machine| machine.has_agent())
+}
+
+/// Records that a node has connected with `key` and this certificate. A name that is not bound yet is bound to it.
+pub(crate) async fn record(api: &Api, keys: &Keys, key: &str, seen: Seen) -> Result<(), Failure> {
+    let now = api.clock.now().as_second();
+    update(api, keys, |view, binding| {
+        let name = keys.name(view);
+        if name == Name::Unbound {
+            binding.add_key(key, name, now);
+        }
+        if name != Name::Deleted && binding.key.as_deref() == Some(key) {
+            binding.previous_key = None;
+            binding.node_uid = keys.node(view).map(|node| node.meta.uid.clone());
+            // A connection with an earlier certificate may still be opened while the node changes to its new one.
+            if binding.details.certificate.is_none_or(|known| known.epoch <= seen.epoch) {
+                binding.details.certificate = Some(seen);
+            }
+        }
+        Ok(())
+    })
+    .await
+}
+
+/// Makes sure that the deletion of `object`, if it is a Node, withdraws its machine's key, even one that no server has
+/// seen yet. If the deletion then fails, this has changed nothing for the machine.
+pub(crate) async fn prepare_deletion(api: &Api, object: &Object) -> Result<(), Failure> {
+    if !object.key.resource.group.is_empty() || &*object.key.resource.resource != "nodes" {
+        return Ok(());
+    }
+    let keys = Keys::of(&object.key.name);
+    update(api, &keys, |view, binding| {
+        let node = keys.node(view).filter(|node| node.meta.uid == object.meta.uid);
+        let has_machine = match keys.name(view) {
+            Name::Bound { .. } => node.is_some(),
+            Name::Unbound => Machine::of(node).is_some(),
+            Name::Deleted => false,
+        };
+        if has_machine {
+            binding.node_uid = Some(object.meta.uid.clone());
+        }
+        Ok(())
+    })
+    .await
+}
+
+/// The Nodes that have a machine, each with the epoch and the end of the certificate that it last connected with.
+pub(crate) fn certificates(view: &View) -> Vec<(String, Option<(u32, SystemTime)>)> {
+    let of = |node: &std::sync::Arc<Object>| {
+        let keys = Keys::of(&node.key.name);
+        let seen = match keys.name(view) {
+            Name::Bound { .. } => Binding::read(keys.binding(view)).details.certificate,
+            Name::Unbound => Machine::of(Some(node)).map(|_| None)?,
+            Name::Deleted => return None,
+        };
+        let seen = seen
+            .and_then(|seen| Some((seen.epoch, jiff::Timestamp::from_second(seen.not_after).ok()?.into())));
+        Some((node.key.name.to_string(), seen))
+    };
+    view.list(&GroupResource::new("", "nodes"), None).filter_map(of).collect()
+}
+
+/// Whether `name` is that of a server on another machine than the one at `source`.
+pub(crate) fn is_of_other_server(api: &Api, name: &str, source: Option<IpAddr>) -> bool {
+    let members = api.replica.members();
+    let Some(member) = members.iter().find(|member| member.name == name && !member.witness) else {
+        return false;
+    };
+    let Some(source) = source else { return true };
+    let live = api.servers.now(&api.replica.view(), api.clock.now());
+    let served = live.iter().filter(|server| server.name == name).map(|server| server.address);
+    let is_its_own =
+        served.chain(member.address.parse()).any(|address| address.ip().to_canonical() == source);
+    !(is_its_own || (name == api.servers.own().name && is_local(source)))
+}
+
+/// Whether this machine has the address: only to such a one does it send from the same. No packet is sent.
+fn is_local(address: IpAddr) -> bool {
+    let any: IpAddr = if address.is_ipv4() { [0_u8; 4].into() } else { [0_u8; 16].into() };
+    let socket = std::net::UdpSocket::bind((any, 0));
+    let from = socket.and_then(|socket| socket.connect((address, 1)).and_then(|()| socket.local_addr()));
+    address.is_loopback() || from.is_ok_and(|from| from.ip() == address)
+}
+
+/// Applies `change` to the newest binding, again after a conflict. Does nothing while names are not bound.
+async fn update(
+    api: &Api,
+    keys: &Keys,
+    change: impl Fn(&View, &mut Binding) -> Result<(), Failure>,
+) -> Result<(), Failure> {
+    if !is_enforced(api) {
+        return Ok(());
+    }
+    for _ in 0..ATTEMPTS {
+        let view = newest(&api.replica).await?;
+        let before = Binding::read(keys.binding(&view));
+        let mut after = before.clone();
+        change(&view, &mut after)?;
+        if after == before {
+            return Ok(());
+        }
+        features::activate(api, NODE_KEYS).await?;
+        match api
+            .replica
+            .propose(after.write(keys, &view, api.clock.now()), None)
+            .await
+            .map_err(unproposed)?
+        {
+            Outcome::Rejected(
+                Rejection::AlreadyExists | Rejection::RevisionMismatch { .. } | Rejection::NotFound,
+            ) => {}
+            Outcome::Rejected(other) => return Err(Status::internal(other)),
+            Outcome::Created(_) | Outcome::Updated(_) | Outcome::Deleted(_) | Outcome::Batch(_) => {
+                return Ok(());
+            }
+        }
+    }
+    Err(Status::service_unavailable("others keep changing the key of this node").retry_after(1))
+}

@@ -1,0 +1,87 @@
+//! Keeps a server from signing by a clock that cannot be right: one outside the CA's lifetime, or one that most other
+//! servers contradict.
+
+use std::path::Path;
+use std::sync::{Arc, PoisonError};
+use std::time::{Duration, SystemTime};
+
+use jiff::{SignedDuration, Timestamp};
+use litek8s_daemon::files;
+use litek8s_daemon::pki::{self, Authority};
+use litek8s_machinery::status::Status;
+
+use super::Pki;
+use crate::response::Failure;
+
+/// How often a wrong clock is read again.
+const INTERVAL: Duration = Duration::from_millis(500);
+/// The largest difference to the other servers' clocks at which a server still signs.
+const MAX_SKEW: SignedDuration = SignedDuration::from_hours(1);
+
+/// Returns once the clock can be right for the cluster in `data_dir`, or for a new one.
+pub(crate) async fn wait_for_clock(data_dir: &Path) {
+    let ca = files::read_if_exists(&data_dir.join("pki/ca.crt")).ok().flatten();
+    let (ca, mut waited) = (ca.and_then(|pem| pki::inspect(&pem).ok()), false);
+    while let Err(error) = pki::check_clock(SystemTime::now(), ca.as_ref()) {
+        if !std::mem::replace(&mut waited, true) {
+            tracing::warn!("{error}; this server waits until then");
+        }
+        tokio::time::sleep(INTERVAL).await;
+    }
+    if waited {
+        tracing::info!("the clock was set; starting");
+    }
+}
+
+impl Pki {
+    /// Checks that certificates and tokens may be signed at `now`.
+    ///
+    /// # Errors
+    /// 503 with the reason.
+    pub(crate) fn check_clock(&self, now: SystemTime) -> Result<(), Failure> {
+        let reason = match pki::check_clock(now, Some(&self.trust().signer_info)) {
+            Ok(()) => self.skew.lock().unwrap_or_else(PoisonError::into_inner).clone(),
+            Err(error) => Some(error.to_string()),
+        };
+        reason.map_or(Ok(()), |reason| {
+            Err(Status::service_unavailable(format!("this server signs nothing: {reason}")))
+        })
+    }
+
+    /// The CA, if it may sign at `now`.
+    pub(crate) fn signer(&self, now: SystemTime) -> Result<Arc<Authority>, Failure> {
+        self.check_clock(now).map(|()| self.trust().signer.clone())
+    }
+
+    /// Compares `now` with the times that the other live servers have just shown.
+    pub(super) fn compare_clocks(&self, now: Timestamp, others: &[Timestamp]) {
+        let reason = || "its clock is more than an hour from those of most servers: set the clock".to_owned();
+        *self.skew.lock().unwrap_or_else(PoisonError::into_inner) = is_outvoted(now, others).then(reason);
+    }
+}
+
+/// Whether a majority of all servers agrees on another time.
+fn is_outvoted(now: Timestamp, others: &[Timestamp]) -> bool {
+    let agree = |one: Timestamp, other: Timestamp| one.duration_since(other).abs() <= MAX_SKEW;
+    let is_majority =
+        |time| others.iter().filter(|other| agree(time, **other)).count() * 2 > others.len() + 1;
+    others.iter().any(|time| !agree(now, *time) && is_majority(*time))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_majority_that_agrees_outvotes_a_clock() {
+        let outvoted = |others: &[i64]| {
+            let others: Vec<_> =
+                others.iter().map(|hour| Timestamp::from_second(hour * 3600).unwrap()).collect();
+            is_outvoted(Timestamp::UNIX_EPOCH, &others)
+        };
+        assert!(outvoted(&[5, 5]) && outvoted(&[-5, -5, -5, 0]));
+        for others in [&[][..], &[5], &[5, 0], &[5, -5], &[1, 1], &[5, 5, 0, 0]] {
+            assert!(!outvoted(others), "{others:?}");
+        }
+    }
+}

@@ -1,0 +1,159 @@
+//! `litek8s certificate check`, `rotate`, `revoke` and `rotate-ca`. Each change is one write, which the cluster carries
+//! out by itself; the command only watches, so it can be interrupted.
+
+use std::time::Duration;
+
+use anyhow::{Context, bail, ensure};
+use clap::{Args, Subcommand};
+use futures::future::BoxFuture;
+use http::Method;
+use tokio::time::Instant;
+
+use super::report::{Holder, Report, Row};
+use super::serve::{CERTIFICATES, Change};
+use crate::servers::SERVERS_PATH;
+use crate::servers::command::{Asking, columns};
+
+const POLL: Duration = Duration::from_secs(1);
+
+/// The subcommands of `litek8s certificate`.
+#[derive(Debug, Clone, Subcommand)]
+#[non_exhaustive]
+pub enum CertificateCommand {
+    /// Show when the certificates of CAs, servers and nodes expire; fails if one does within 30 days
+    Check {
+        /// Whom to ask.
+        #[command(flatten)]
+        asking: Asking,
+    },
+    /// Give every server new keys and certificates, and a new admin.kubeconfig; the earlier ones stay valid
+    Rotate {
+        /// Whom to ask, and how long to wait.
+        #[command(flatten)]
+        waiting: Waiting,
+    },
+    /// Withdraw all certificates that a user has got so far, on all servers
+    Revoke {
+        /// The user as `kubectl auth whoami` shows it; system:admin for every copy of admin.kubeconfig
+        user: String,
+        /// Whom to ask, and how long to wait.
+        #[command(flatten)]
+        waiting: Waiting,
+    },
+    /// Replace the cluster's CA. The old one stays trusted until this is run again with --finish
+    RotateCa {
+        /// Stop trusting the old CA, and so every kubeconfig with a certificate of it
+        #[arg(long)]
+        finish: bool,
+        /// Finish although some nodes have no certificate of the new CA yet
+        #[arg(long, requires = "finish")]
+        force: bool,
+        /// Whom to ask, and how long to wait.
+        #[command(flatten)]
+        waiting: Waiting,
+    },
+}
+
+/// Whom to ask for a change, and how long to watch it.
+#[derive(Debug, Clone, Args)]
+pub struct Waiting {
+    /// How long to wait until the change is applied everywhere; it goes on without this command
+    #[arg(long, value_name = "SECONDS", default_value_t = 120)]
+    timeout: u32,
+    #[command(flatten)]
+    asking: Asking,
+}
+
+impl CertificateCommand {
+    /// Carries the command out, and prints its progress.
+    pub fn run(self) -> BoxFuture<'static, anyhow::Result<()>> {
+        Box::pin(async move {
+            match self {
+                Self::Check { asking } => return check(&ask(&asking, None).await?),
+                Self::Rotate { waiting } => {
+                    waiting.apply(&Change::Rotate, &[Holder::Server]).await?;
+                    println!("all servers have new certificates");
+                }
+                Self::Revoke { user, waiting } => {
+                    waiting.apply(&Change::Revoke { user: user.clone() }, &[Holder::Server]).await?;
+                    println!("all servers refuse the certificates that {user} has got so far");
+                    println!("every server has a new admin.kubeconfig");
+                }
+                Self::RotateCa { finish: false, waiting, .. } => {
+                    waiting
+                        .apply(&Change::BeginCaRotation, &[Holder::Server, Holder::Witness, Holder::Node])
+                        .await?;
+                    println!(
+                        "all servers and nodes have certificates of the new CA; the old one is still trusted"
+                    );
+                    println!(
+                        "next: copy admin.kubeconfig from a server again, renew the certificates of other users,"
+                    );
+                    println!("and run `litek8s certificate rotate-ca --finish`");
+                }
+                Self::RotateCa { finish: true, force, waiting } => {
+                    waiting.apply(&Change::FinishCaRotation { force }, &[Holder::Server]).await?;
+                    println!("all servers trust only the newest CA; take a new backup");
+                }
+            }
+            Ok(())
+        })
+    }
+}
+
+impl Waiting {
+    /// Makes a change, and waits until all of these holders have applied it.
+    async fn apply(&self, change: &Change, holders: &[Holder]) -> anyhow::Result<()> {
+        let deadline = Instant::now() + Duration::from_secs(self.timeout.into());
+        let (mut report, mut shown) = (Ok(ask(&self.asking, Some(change)).await?), String::new());
+        loop {
+            let progress = match report.map(|report| report.pending(holders)) {
+                Ok(None) => return Ok(()),
+                Ok(Some(pending)) => format!("waiting for {pending}"),
+                Err(error) => format!("failed to read the progress: {error:#}"),
+            };
+            if Instant::now() >= deadline {
+                bail!(
+                    "{progress}; the change is stored and goes on by itself: see `litek8s certificate check`"
+                );
+            }
+            if progress != shown {
+                println!("{progress}");
+                shown = progress;
+            }
+            tokio::time::sleep(POLL).await;
+            report = ask(&self.asking, None).await;
+        }
+    }
+}
+
+async fn ask(asking: &Asking, change: Option<&Change>) -> anyhow::Result<Report> {
+    let method = if change.is_some() { Method::POST } else { Method::GET };
+    let body = change.map(serde_json::to_value).transpose()?;
+    let answer = asking.ask_with(method, &format!("{SERVERS_PATH}/{CERTIFICATES}"), body.as_ref()).await?;
+    serde_json::from_value(answer).context("the server's answer is no list of certificates")
+}
+
+fn check(report: &Report) -> anyhow::Result<()> {
+    let line = |row: &Row| {
+        let status = match row {
+            Row { expires: None, .. } => "not seen",
+            Row { expires_soon: true, .. } => "expires soon",
+            Row { current: false, .. } => "to be replaced",
+            Row { .. } => "ok",
+        };
+        [row.holder.name(), &row.name, row.expires.as_deref().unwrap_or("-"), status].map(str::to_owned)
+    };
+    print!("{}", columns(["KIND", "NAME", "EXPIRES", "STATUS"], report.rows.iter().map(line)));
+    if !report.revoked.is_empty() {
+        println!("earlier certificates are revoked of: {}", report.revoked.join(", "));
+    }
+    if report.rotating {
+        println!("the CA is being rotated: finish with `litek8s certificate rotate-ca --finish`");
+    }
+    ensure!(
+        !report.rows.iter().any(|row| row.expires_soon),
+        "a certificate expires within 30 days: look at its holder's log, or for a CA use `litek8s certificate rotate-ca`"
+    );
+    Ok(())
+}

@@ -1,0 +1,126 @@
+//! Which certificates the cluster uses. A member's is the one that its Raft port shows now, a node's the one that it
+//! last connected with.
+
+use std::sync::Arc;
+use std::time::{Duration, SystemTime};
+
+use litek8s_daemon::pki::{self, AnyCertificate};
+use litek8s_raft::Peer;
+use rustls_pki_types::ServerName;
+use serde::{Deserialize, Serialize};
+use tokio::net::TcpStream;
+use tokio_rustls::TlsConnector;
+
+use super::state::State;
+use crate::api::Api;
+use crate::node_keys;
+
+/// The time limit for reading a member's certificate.
+const TIMEOUT: Duration = Duration::from_secs(3);
+/// A certificate that ends this soon was not renewed in time.
+const SOON: Duration = Duration::from_secs(30 * 24 * 60 * 60);
+
+/// The answer to all requests of `litek8s certificate`.
+#[derive(Debug, Serialize, Deserialize)]
+pub(super) struct Report {
+    /// Whether a rotation of the CA has begun and is not finished.
+    pub(super) rotating: bool,
+    pub(super) rows: Vec<Row>,
+    /// The users whose earlier certificates are revoked.
+    pub(super) revoked: Vec<String>,
+}
+
+/// One certificate.
+#[derive(Debug, Serialize, Deserialize)]
+pub(super) struct Row {
+    pub(super) holder: Holder,
+    pub(super) name: String,
+    /// The day on which it expires, if it was seen.
+    pub(super) expires: Option<String>,
+    pub(super) expires_soon: bool,
+    /// Whether it was seen, and is the result of the last change that concerns its holder.
+    pub(super) current: bool,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub(super) enum Holder {
+    Ca,
+    Server,
+    Witness,
+    Node,
+}
+
+impl Holder {
+    pub(super) fn name(self) -> &'static str {
+        match self {
+            Self::Ca => "ca",
+            Self::Server => "server",
+            Self::Witness => "witness",
+            Self::Node => "node",
+        }
+    }
+}
+
+impl Report {
+    /// Observes the cluster, and compares it with `state`.
+    pub(super) async fn observe(api: &Api, state: &State) -> Self {
+        let now = SystemTime::from(api.clock.now());
+        let row = |holder, name: String, seen: Option<(u32, SystemTime)>, epoch: u32| Row {
+            holder,
+            name,
+            expires: seen.map(|(_, end)| pki::date(end)),
+            expires_soon: seen.is_some_and(|(_, end)| end < now + SOON),
+            current: seen.is_some_and(|(seen, _)| seen >= epoch),
+        };
+        let bundle = state.bundle().unwrap_or_else(|| api.pki.trust().bundle.to_string());
+        let authorities = pki::ders_of_pem(&format!("{bundle}{}", api.aggregation.front_proxy().ca()));
+        let authorities = authorities.into_iter().flatten().filter_map(|der| pki::inspect_der(&der).ok());
+        let mut rows: Vec<Row> =
+            authorities.map(|ca| row(Holder::Ca, ca.common_name, Some((0, ca.not_after)), 0)).collect();
+
+        let mut members = api.replica.members();
+        members.sort_by(|one, other| one.name.cmp(&other.name));
+        let shown = futures::future::join_all(members.iter().map(|member| shown_by(api, member))).await;
+        for (member, der) in members.into_iter().zip(shown) {
+            let seen =
+                der.and_then(|der| Some((pki::epoch_of(&der), pki::inspect_der(&der).ok()?.not_after)));
+            rows.push(match member.witness {
+                true => row(Holder::Witness, member.name, seen, state.since()),
+                false => row(Holder::Server, member.name, seen, state.epoch),
+            });
+        }
+        let nodes = node_keys::certificates(&api.replica.view());
+        rows.extend(nodes.into_iter().map(|(name, seen)| row(Holder::Node, name, seen, state.since())));
+        Self { rotating: state.is_rotating(), rows, revoked: state.revoked.keys().cloned().collect() }
+    }
+
+    /// Those that are not known to have applied the last change, as in `server b, node n`.
+    pub(super) fn pending(&self, holders: &[Holder]) -> Option<String> {
+        let pending = self.rows.iter().filter(|row| !row.current && holders.contains(&row.holder));
+        let names: Vec<String> = pending.map(|row| format!("{} {}", row.holder.name(), row.name)).collect();
+        (!names.is_empty()).then(|| names.join(", "))
+    }
+}
+
+/// The certificate of a member for the Raft ports, in DER. A server replaces this one last.
+async fn shown_by(api: &Api, member: &Peer) -> Option<Vec<u8>> {
+    if member.id == api.replica.status().node {
+        return pki::der_of_pem(&std::fs::read_to_string(api.pki.directory.join("peer.crt")).ok()?).ok();
+    }
+    // The certificate is verified below, without the clock, so that an expired one is reported as that.
+    let provider = Arc::new(rustls::crypto::aws_lc_rs::default_provider());
+    let any = Arc::new(AnyCertificate(provider.signature_verification_algorithms));
+    let builder =
+        rustls::ClientConfig::builder_with_provider(provider).with_safe_default_protocol_versions().ok()?;
+    let config = builder.dangerous().with_custom_certificate_verifier(any).with_no_client_auth();
+    let handshake = async {
+        let stream = TcpStream::connect(&member.address).await?;
+        let name = ServerName::IpAddress(stream.peer_addr()?.ip().into());
+        TlsConnector::from(Arc::new(config)).connect(name, stream).await
+    };
+    let stream = tokio::time::timeout(TIMEOUT, handshake).await.ok()?.ok()?;
+    let der = stream.get_ref().1.peer_certificates()?.first()?.to_vec();
+    let is_its_own = pki::inspect_der(&der).is_ok_and(|info| info.common_name == member.name);
+    (is_its_own && api.pki.trust().has_signed(&der)).then_some(der)
+}

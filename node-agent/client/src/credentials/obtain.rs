@@ -1,0 +1,219 @@
+//! Obtains the node's certificate, and follows the cluster's CA.
+//!
+//! The name of a node is bound to its key, so the key stays, and suffices for a renewal. A new one is made only to join.
+
+use std::time::SystemTime;
+
+use anyhow::{Context, anyhow, ensure};
+use kube::{Client, Config};
+use litek8s_daemon::files;
+use litek8s_daemon::join_token::JoinToken;
+use litek8s_daemon::pki;
+use litek8s_daemon::servers::{CA_PATH, ServerUrl};
+use serde::Deserialize;
+
+use super::{Credentials, NODE_PATH, PATIENCE, PINS, joining_config};
+use crate::transport;
+
+/// The key of a join that has begun. It is stored before a server binds the name to it.
+const NEW_KEY: &str = "node.key.new";
+
+#[derive(Deserialize)]
+struct Signed {
+    certificate: String,
+    ca: String,
+}
+
+impl Credentials {
+    /// Obtains a certificate from the first server that issues one. If all fail, returns the first error.
+    pub(super) async fn obtain_anywhere(&self) -> anyhow::Result<()> {
+        let ca = self.certificate().and(self.read("ca.crt")).and_then(|pem| pki::inspect(&pem).ok());
+        pki::check_clock(SystemTime::now(), ca.as_ref())?;
+        let mut first = None;
+        for server in self.servers.circle() {
+            match self.obtain(&server).await {
+                Ok(()) => {
+                    self.servers.choose(server);
+                    return Ok(());
+                }
+                Err(error) => first = first.or_else(|| Some(name_clock(error).context(server.to_string()))),
+            }
+        }
+        first.map_or(Ok(()), Err)
+    }
+
+    /// Renews the certificate if that is due, the CA was rotated, or the server refuses it. Returns whether it did.
+    pub(crate) async fn refresh(&self, client: &Client) -> anyhow::Result<bool> {
+        let mut bundle = trusted(client).await;
+        let refused = bundle.as_ref().is_err_and(|error| status(error) == Some(401));
+        if bundle.is_err() && !refused {
+            // The handshake fails for a certificate of a retired CA.
+            bundle = trusted(&transport::client(self.anonymous(&self.servers.current())?)?).await;
+        }
+        match bundle {
+            Ok(bundle) => self.trust(&bundle)?,
+            // Whether the server answers is watched elsewhere.
+            Err(_) if !refused => return Ok(false),
+            Err(_) => {}
+        }
+        if !refused && !self.renewal_due() && self.is_of_signing_ca() {
+            return Ok(false);
+        }
+        self.obtain_anywhere().await.map(|()| true)
+    }
+
+    fn is_of_signing_ca(&self) -> bool {
+        let ders = |name| self.read(name).and_then(|pem| pki::ders_of_pem(&pem).ok()).unwrap_or_default();
+        ders("node.crt")
+            .first()
+            .zip(ders("ca.crt").last())
+            .is_some_and(|(own, ca)| pki::is_signed_by(own, ca))
+    }
+
+    /// Stores the CAs that a verified server trusts. A token that names an earlier one still names this cluster.
+    fn trust(&self, bundle: &str) -> anyhow::Result<()> {
+        let before = self.read("ca.crt").unwrap_or_default();
+        if pki::ders_of_pem(&before).ok() == Some(pki::ders_of_pem(bundle)?) {
+            return Ok(());
+        }
+        self.write(PINS, &format!("{}{before}", self.read(PINS).unwrap_or_default()))?;
+        self.write("ca.crt", bundle)
+    }
+
+    fn write(&self, name: &str, text: &str) -> anyhow::Result<()> {
+        files::private_directory(&self.directory)?;
+        files::write_private(&self.file(name), text.as_bytes()).with_context(|| format!("write {name}"))
+    }
+
+    fn anonymous(&self, server: &ServerUrl) -> anyhow::Result<Config> {
+        let mut config = joining_config(server)?;
+        config.root_cert = self.stored(server)?.root_cert;
+        Ok(config)
+    }
+
+    /// Asks with the present key and, if there is none or it was withdrawn, joins with the token and a new one.
+    async fn obtain(&self, server: &ServerUrl) -> anyhow::Result<()> {
+        let token = self.token.read();
+        let (config, pinned) = match (self.certificate(), &token) {
+            (Some(_), _) => (self.anonymous(server)?, None),
+            (None, Err(error)) => return Err(anyhow!("{error:#}")),
+            (None, Ok(token)) => {
+                let (ca, mut config) = (fetch_ca(server, token).await?, joining_config(server)?);
+                config.root_cert = Some(vec![pki::der_of_pem(&ca)?]);
+                (config, Some(ca))
+            }
+        };
+        let (token, mut renewed) = (token.ok(), None);
+        if let Some((certificate, key)) = self.identity() {
+            let mut config = config.clone();
+            // An older server renews only by the certificate or the token.
+            if self.is_valid() && self.is_of_signing_ca() {
+                config.auth_info = self.stored(server)?.auth_info;
+            }
+            let anonymous =
+                config.auth_info.client_certificate.is_some().then(|| self.anonymous(server)).transpose()?;
+            let mut signed = self.sign(config, token.as_ref(), &key, Some(&certificate)).await;
+            if let Some(config) =
+                anonymous.filter(|_| signed.as_ref().is_err_and(|error| status(error).is_none()))
+            {
+                signed = self.sign(config, token.as_ref(), &key, Some(&certificate)).await;
+            }
+            match signed {
+                Err(error) if status(&error) == Some(401) && token.is_some() => {}
+                signed => renewed = Some((key, signed?)),
+            }
+        }
+        let is_renewal = renewed.is_some();
+        let (key, signed) = match renewed {
+            Some(renewed) => renewed,
+            None => {
+                let key = self.new_key()?;
+                let signed = self.sign(config, token.as_ref(), &key, None).await?;
+                (key, signed)
+            }
+        };
+        let is_old = pki::renewal_due(&pki::inspect(&signed.certificate)?, SystemTime::now());
+        if is_old && is_renewal && self.is_valid() && self.is_of_signing_ca() {
+            return Err(clocks_differ());
+        }
+        match pinned {
+            Some(ca) => self.write(PINS, &ca).and_then(|()| self.write("ca.crt", &signed.ca))?,
+            None => self.trust(&signed.ca)?,
+        }
+        self.write("node.key", &key)?;
+        self.write("node.crt", &signed.certificate)?;
+        // There is none after a renewal.
+        let _ = std::fs::remove_file(self.file(NEW_KEY));
+        tracing::info!(
+            node = self.node,
+            "{}",
+            if is_renewal { "the certificate is renewed" } else { "joined" }
+        );
+        Ok(())
+    }
+
+    fn new_key(&self) -> anyhow::Result<String> {
+        if let Some(key) = self.read(NEW_KEY) {
+            return Ok(key);
+        }
+        let key = pki::key_and_request(&self.user())?.key;
+        self.write(NEW_KEY, &key).map(|()| key)
+    }
+
+    /// Has a server sign `key`, which has had `certificate`.
+    async fn sign(
+        &self,
+        mut config: Config,
+        token: Option<&JoinToken>,
+        key: &str,
+        certificate: Option<&str>,
+    ) -> anyhow::Result<Signed> {
+        config.auth_info.token = token.map(|token| token.reveal().into());
+        let csr = pki::request_for(key, &self.user())?;
+        let body = serde_json::json!({"nodeName": self.node, "csr": csr, "certificate": certificate, "keepsKey": true});
+        let request = http::Request::post(NODE_PATH).header(http::header::CONTENT_TYPE, "application/json");
+        let request = request.body(serde_json::to_vec(&body)?)?;
+        let answer =
+            transport::client(config)?.request_text(request).await.context("get a node certificate")?;
+        let signed: Signed =
+            serde_json::from_str(&answer).context("the server's answer is no certificate")?;
+        let own = pki::der_of_pem(&signed.certificate)?;
+        let is_signed = pki::ders_of_pem(&signed.ca)?.iter().any(|ca| pki::is_signed_by(&own, ca));
+        ensure!(is_signed, "the server signs with another CA than it shows");
+        Ok(signed)
+    }
+}
+
+/// The CAs that the server trusts, the signing one last.
+async fn trusted(client: &Client) -> anyhow::Result<String> {
+    let request = http::Request::get(format!("{CA_PATH}?trusted=1")).body(Vec::new())?;
+    Ok(tokio::time::timeout(PATIENCE, client.request_text(request)).await??)
+}
+
+/// Fetches the CA certificate over an unverified connection. Only the hash in the token decides whether it is accepted.
+async fn fetch_ca(server: &ServerUrl, token: &JoinToken) -> anyhow::Result<String> {
+    tracing::debug!(%server, "reading the server's CA, to compare it with the token");
+    let mut config = joining_config(server)?;
+    config.accept_invalid_certs = true;
+    let request = http::Request::get(CA_PATH).body(Vec::new())?;
+    let bundle = transport::client(config)?.request_text(request).await.context("get the server's CA")?;
+    pki::pinned(&bundle, token.ca_hash()).context("the server's CA is not the one in the token")
+}
+
+/// The status with which a server has refused.
+fn status(error: &anyhow::Error) -> Option<u16> {
+    if let Some(kube::Error::Api(status)) = error.downcast_ref() { Some(status.code) } else { None }
+}
+
+/// Replaces rustls's error about the lifetime of the server's certificate, which reaches here only as text.
+fn name_clock(error: anyhow::Error) -> anyhow::Error {
+    let text = format!("{error:#}");
+    let is_about_time =
+        ["certificate expired", "certificate not valid yet"].iter().any(|words| text.contains(words));
+    if is_about_time { clocks_differ() } else { error }
+}
+
+fn clocks_differ() -> anyhow::Error {
+    let today = pki::date(SystemTime::now());
+    anyhow!("the clock of this machine shows {today}, far from the server's: set the clock that is wrong")
+}
