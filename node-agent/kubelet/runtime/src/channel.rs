@@ -154,8 +154,17 @@ pub(crate) struct Call(Channel<UnixStream>);
 impl Call {
     /// Sends `request` to the socket at `path`. `None` if nobody listens.
     pub(crate) fn send(path: &Path, request: &impl Serialize) -> io::Result<Option<Self>> {
+        Self::send_with(path, request, &[])
+    }
+
+    /// As [`Call::send`], with descriptors.
+    pub(crate) fn send_with(
+        path: &Path,
+        request: &impl Serialize,
+        fds: &[BorrowedFd<'_>],
+    ) -> io::Result<Option<Self>> {
         let Some(channel) = Channel::connect(path)? else { return Ok(None) };
-        match channel.send(request, &[]) {
+        match channel.send(request, fds) {
             Ok(()) => Ok(Some(Self(Channel(UnixStream::from_std(channel.0.into())?)))),
             Err(error)
                 if matches!(error.kind(), io::ErrorKind::BrokenPipe | io::ErrorKind::ConnectionReset) =>

@@ -16,6 +16,7 @@ mod status;
 mod runtime;
 mod sandbox;
 
+pub mod fd_store;
 pub mod logs;
 pub mod supervisor;
 

@@ -13,7 +13,7 @@ use crate::layout::SandboxDir;
 use crate::{ContainerId, ContainerStatus, Exit, Rotation, SandboxSpec, Signal};
 
 /// Raised with every addition.
-pub(crate) const VERSION: u32 = 1;
+pub(crate) const VERSION: u32 = 2;
 /// The most containers of a sandbox, so that its [`Snapshot`] fits in a packet.
 pub(crate) const MAX_CONTAINERS: usize = 256;
 
@@ -34,6 +34,10 @@ pub(crate) enum ParentRequest {
     Spawn(Box<Setup>),
     /// Ends the parent, without an answer.
     Quit,
+    /// Keeps the descriptors that come along, in place of earlier ones. Answered with `Done`; the connection stays open.
+    StoreFds,
+    /// Answered with `Done` and the stored descriptors.
+    FetchFds,
 }
 
 /// What a supervisor needs to know.

@@ -3,7 +3,7 @@
 
 use std::fs::{File, TryLockError};
 use std::io;
-use std::os::fd::OwnedFd;
+use std::os::fd::{AsFd, OwnedFd};
 use std::os::unix::fs::MetadataExt;
 use std::os::unix::process::CommandExt;
 use std::path::Path;
@@ -45,6 +45,8 @@ struct Parent {
     listener: OwnedFd,
     signals: SignalFd,
     connections: Vec<Channel>,
+    /// See [`crate::fd_store`].
+    stored: Vec<OwnedFd>,
     /// Until then it waits for an agent. `None` once one was there.
     waits_until: Option<Instant>,
     stopping: bool,
@@ -95,6 +97,7 @@ pub(super) fn run(state_dir: &Path, mode: Mode) -> Result<()> {
         listener,
         signals: signals()?,
         connections: Vec::new(),
+        stored: Vec::new(),
         waits_until: Some(Instant::now() + FIRST_CONNECTION_TIMEOUT),
         stopping: false,
     };
@@ -146,7 +149,11 @@ impl Parent {
 
     /// Answers the request on a connection, if there is one, and keeps the connection if it is still needed.
     fn answer(&mut self, channel: Channel) -> Option<Outcome> {
-        match channel.receive().map(|received| received.map(|(request, _)| request)) {
+        let (request, fds) = match channel.receive() {
+            Ok(Some((request, fds))) => (Ok(Some(request)), fds),
+            other => (other.map(|_| None), Vec::new()),
+        };
+        match request {
             Ok(Some(ParentRequest::Hello { upgrade_to: Some(program) })) if is_another_program(&program) => {
                 channel.reply(&Reply::Upgrading);
                 self.waits_until = Some(Instant::now() + FIRST_CONNECTION_TIMEOUT);
@@ -165,6 +172,15 @@ impl Parent {
                 Err(error) => channel.refuse(&error),
             },
             Ok(Some(ParentRequest::Quit)) => return Some(self.quit()),
+            Ok(Some(ParentRequest::StoreFds)) => {
+                self.stored = fds;
+                channel.reply(&Reply::Done);
+                self.connections.push(channel);
+            }
+            Ok(Some(ParentRequest::FetchFds)) => {
+                // An agent that is gone needs no answer.
+                let _ = channel.send(&Reply::Done, &self.stored.iter().map(AsFd::as_fd).collect::<Vec<_>>());
+            }
             Ok(None) => {}
             Err(error) if error.kind() == io::ErrorKind::WouldBlock => self.connections.push(channel),
             Err(error) => channel.refuse(&error),
