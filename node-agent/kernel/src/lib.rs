@@ -11,6 +11,7 @@ mod rtnl;
 mod wire;
 
 mod forwarding;
+mod dns_link;
 mod links;
 mod neighbour;
 mod resolve;
@@ -37,6 +38,7 @@ mod tun;
 
 pub use conntrack::forget_udp_flows;
 pub use datagrams::{Datagram, Datagrams, Mark};
+pub use dns_link::{DNS_DEVICE, DnsLink};
 pub use echo::Echo;
 pub use error::KernelError;
 pub use forwarding::enable_forwarding;

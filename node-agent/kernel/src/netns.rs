@@ -6,7 +6,7 @@
 use std::ffi::CStr;
 use std::fs::{self, File};
 use std::io;
-use std::os::fd::{AsRawFd, RawFd};
+use std::os::fd::{AsFd, AsRawFd, BorrowedFd, OwnedFd, RawFd};
 use std::os::unix::fs::MetadataExt;
 use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
@@ -33,7 +33,34 @@ pub struct Netns {
     file: File,
 }
 
+impl From<OwnedFd> for Netns {
+    fn from(fd: OwnedFd) -> Self {
+        Self { name: "(unnamed)".to_owned(), file: fd.into() }
+    }
+}
+
+impl AsFd for Netns {
+    fn as_fd(&self) -> BorrowedFd<'_> {
+        self.file.as_fd()
+    }
+}
+
 impl Netns {
+    /// Creates a namespace without a name, which ends with its last handle and socket.
+    ///
+    /// # Errors
+    /// When the caller is not root.
+    pub fn unnamed() -> Result<Self, KernelError> {
+        let create = || -> io::Result<File> {
+            unshare(CloneFlags::CLONE_NEWNET)?;
+            File::open(OWN)
+        };
+        let file = Self::current()?
+            .run(create)?
+            .map_err(|source| namespace_error("(unnamed)", "create it", source))?;
+        Ok(OwnedFd::from(file).into())
+    }
+
     /// Creates a namespace with this name.
     ///
     /// # Errors
