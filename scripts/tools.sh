@@ -50,6 +50,7 @@ debian_packages() {
         have "$program" || missing+=("$package")
     done <<-'END'
 		buildah buildah
+		dig bind9-dnsutils
 		faketime faketime
 		/usr/lib/cni/bridge containernetworking-plugins
 		iptables iptables

@@ -32,6 +32,8 @@ mod dev_nodes;
 mod dev_servers;
 #[path = "e2e/disks.rs"]
 mod disks;
+#[path = "e2e/dns.rs"]
+mod dns;
 #[path = "e2e/drain.rs"]
 mod drain;
 #[path = "e2e/durability.rs"]

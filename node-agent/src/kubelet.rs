@@ -3,18 +3,19 @@
 use std::sync::Arc;
 
 use futures::future::BoxFuture;
-use litek8s_kubelet::{Config, Kubelet, PodNetwork, SHUTDOWN_TIMEOUT};
+use litek8s_kubelet::{ClusterDns, Config, Kubelet, PodNetwork, SHUTDOWN_TIMEOUT};
 use tokio_util::sync::CancellationToken;
 
 use crate::Options;
 use crate::component::{Component, Context, Drain};
 
-pub(crate) fn new(context: &Context<'_>, network: Arc<dyn PodNetwork>) -> Kubelet {
+pub(crate) fn new(context: &Context<'_>, network: Arc<dyn PodNetwork>, dns: ClusterDns) -> Kubelet {
     Kubelet::new(Config {
         options: context.components.pods.clone(),
         state_dir: context.options.state_dir.clone(),
         host_ips: context.addresses.clone(),
         client: context.client.clone(),
+        dns,
         network,
         stopping: context.stopping.clone(),
     })

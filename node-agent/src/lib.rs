@@ -8,6 +8,7 @@ mod options;
 mod run;
 
 mod forwarding;
+mod dns;
 mod kubelet;
 mod mesh;
 mod pods;
@@ -20,6 +21,7 @@ mod departure;
 mod gated_network;
 mod lock;
 
+pub use litek8s_dns::DnsOptions;
 pub use litek8s_kubelet::images::ImageCommand;
 pub use litek8s_kubelet::{Options as PodOptions, RuntimeOption};
 pub use litek8s_proxy::ProxyOptions;

@@ -8,7 +8,7 @@ use litek8s_crds::{Endpoint, names};
 use litek8s_daemon::join_token::TokenSource;
 
 use crate::component::Mode;
-use crate::{PodOptions, ProxyOptions};
+use crate::{DnsOptions, PodOptions, ProxyOptions};
 
 /// How an agent finds its API server, who it is, and where it keeps what it must not lose.
 #[derive(Debug, Clone, clap::Args)]
@@ -78,6 +78,9 @@ pub struct ComponentOptions {
     /// How Services are served
     #[command(flatten)]
     pub proxy: ProxyOptions,
+    /// How DNS is answered
+    #[command(flatten)]
+    pub dns: DnsOptions,
 }
 
 impl ComponentOptions {
@@ -85,7 +88,9 @@ impl ComponentOptions {
     pub fn only(pods: PodOptions) -> Self {
         let mut proxy = ProxyOptions::default();
         proxy.service_proxy = false;
-        Self { pods, proxy }
+        let mut dns = DnsOptions::default();
+        dns.dns = false;
+        Self { pods, dns, proxy }
     }
 }
 

@@ -18,6 +18,7 @@ use tokio_util::task::AbortOnDropHandle;
 
 use crate::component::{self, Component, Components, Context, Mode, NEEDS_CAPABILITIES};
 use crate::forwarding::Forwarding;
+use crate::dns::NodeDns;
 use crate::gated_network::GatedNetwork;
 use crate::mesh::Mesh;
 use crate::pods::{Cni, KubeletNetwork};
@@ -36,8 +37,10 @@ fn components(context: &Context<'_>) -> anyhow::Result<Components> {
         Mode::Standalone => {
             let network = KubeletNetwork::default();
             let gated = GatedNetwork { network: network.clone(), gate: vips.egress_gate(context) };
-            let kubelet = kubelet::new(context, Arc::new(gated));
             all.push(Box::new(Forwarding::open(context).context(NEEDS_CAPABILITIES)?));
+            let (dns, cluster_dns) = NodeDns::open(context)?;
+            let kubelet = kubelet::new(context, Arc::new(gated), cluster_dns);
+            all.push(Box::new(dns));
             all.push(Box::new(Cni::service(context, network)));
             all.push(Box::new(StreamServer::new(context, kubelet.containers())));
             all.push(Box::new(kubelet));
@@ -70,6 +73,7 @@ async fn remove_all(options: &Options) -> anyhow::Result<()> {
     let _lock = DirectoryLock::acquire_existing(&options.state_dir).await?;
     StreamServer::cleanup(options).await?;
     Kubelet::cleanup(options).await?;
+    NodeDns::cleanup(options).await?;
     Cni::cleanup(options).await?;
     Forwarding::cleanup(options).await?;
     Mesh::cleanup(options).await?;

@@ -1,1 +1,39 @@
-//! Cluster DNS, answered on every node.
+//! Cluster DNS, answered on every node: Kubernetes' DNS specification 1.1.0, node names and static hosts. All other
+//! names are forwarded.
+//!
+//! ```text
+//! watches ─► follow ─► view ◄─► checkpoint           link: routes the address of kube-dns to the sockets
+//!                       │
+//! sockets ─► server ─► resolver ─► zone (pure)
+//!                          └─────► forward ─► cache, the host's resolvers
+//! ```
+//!
+//! The sockets are in a network namespace of their own, so they compete with no resolver of the host for port 53.
+
+mod dns;
+mod options;
+
+mod checkpoint;
+mod follow;
+mod index;
+mod objects;
+mod settings;
+mod view;
+
+mod forward;
+mod message;
+mod name;
+mod resolver;
+mod zone;
+
+mod limiter;
+mod link;
+mod metrics;
+mod server;
+mod sockets;
+
+#[cfg(test)]
+mod fixtures;
+
+pub use dns::{Config, Dns, cleanup};
+pub use options::DnsOptions;

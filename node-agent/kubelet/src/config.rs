@@ -29,6 +29,7 @@ use litek8s_podspec::Resources;
 use litek8s_runtime::{ContainerId, ContainerSpec};
 use litek8s_volume::sub_path;
 
+pub(crate) use dns::uses_cluster_dns;
 pub use process::probe_command;
 pub(crate) use process::stop_signal;
 pub use qos::{pod_resources, resources};
@@ -59,6 +60,8 @@ pub struct PodContext {
     pub cluster_dns: Vec<IpAddr>,
     /// The cluster's zone, such as `cluster.local`.
     pub cluster_domain: String,
+    /// The host's `resolv.conf`.
+    pub resolv_conf: PathBuf,
 }
 
 /// Why a sandbox or a container cannot be configured. Trying again may succeed.

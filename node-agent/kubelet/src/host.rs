@@ -9,11 +9,11 @@ use litek8s_client::{Client, EventType};
 use litek8s_pod_worker::Record;
 use litek8s_runtime::Runtime;
 
-use crate::PodNetwork;
 use crate::config::PodContext;
 use crate::images::Images;
 use crate::objects::Objects;
 use crate::table::PodTable;
+use crate::{ClusterDns, PodNetwork};
 
 /// The directory in the agent's state directory that has one directory for each pod, named by its UID.
 pub(crate) const PODS: &str = "pods";
@@ -25,6 +25,7 @@ pub(crate) struct Host {
     pub(crate) images: Images,
     pub(crate) objects: Objects,
     pub(crate) network: Arc<dyn PodNetwork>,
+    pub(crate) dns: ClusterDns,
     pub(crate) table: PodTable,
     pub(crate) state_dir: PathBuf,
     /// The node's part of every pod's context.

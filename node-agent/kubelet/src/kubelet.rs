@@ -24,7 +24,7 @@ use crate::objects::Objects;
 use crate::pods::Pods;
 use crate::streams::{Containers, PodStreams};
 use crate::table::PodTable;
-use crate::{Options, PodNetwork, RuntimeOption, checkpoint, log_files, shutdown, volumes};
+use crate::{ClusterDns, Options, PodNetwork, RuntimeOption, checkpoint, log_files, shutdown, volumes};
 
 /// The name of the kubelet's part of the Node's status.
 const COMPONENT: &str = "kubelet";
@@ -32,7 +32,6 @@ const COMPONENT: &str = "kubelet";
 const RUNTIME_READY: &str = "ContainerRuntimeReady";
 /// How often a node without a runtime looks whether one has been installed.
 const RUNTIME_RETRY: Duration = Duration::from_secs(30);
-const CLUSTER_DOMAIN: &str = "cluster.local";
 
 /// What a kubelet is built from.
 pub struct Config {
@@ -44,6 +43,8 @@ pub struct Config {
     pub host_ips: Vec<IpAddr>,
     /// The agent's client.
     pub client: Client,
+    /// Where pods find DNS.
+    pub dns: ClusterDns,
     /// Connects the pods.
     pub network: Arc<dyn PodNetwork>,
     /// Becomes true when the machine shuts down. All containers are stopped then.
@@ -162,7 +163,8 @@ impl Kubelet {
             host_ips: self.config.host_ips.clone(),
             allocatable: self.allocatable(&capacity),
             capacity,
-            cluster_domain: CLUSTER_DOMAIN.to_owned(),
+            cluster_domain: self.config.dns.domain.clone(),
+            resolv_conf: self.config.dns.resolv_conf.clone(),
             ..PodContext::default()
         };
         let for_pods = litek8s_runtime::Resources {
@@ -175,7 +177,17 @@ impl Kubelet {
         }
         let (objects, network, table) =
             (Objects::new(client.clone()), self.config.network.clone(), PodTable::default());
-        Ok(Host { client, runtime, images, objects, network, table, state_dir, context })
+        Ok(Host {
+            dns: self.config.dns.clone(),
+            client,
+            runtime,
+            images,
+            objects,
+            network,
+            table,
+            state_dir,
+            context,
+        })
     }
 
     /// The capacity less what eviction keeps free.

@@ -13,6 +13,7 @@ mod options;
 
 mod admission;
 mod checkpoint;
+mod cluster_dns;
 mod host;
 mod pods;
 mod table;
@@ -33,8 +34,10 @@ mod shutdown;
 mod stats;
 pub mod streams;
 
+pub use cluster_dns::ClusterDns;
 pub use eviction::Thresholds;
 pub use kubelet::{Config, Kubelet, cleanup};
+pub use litek8s_runtime::fd_store;
 pub use network::PodNetwork;
 pub use options::{Options, RuntimeOption};
 pub use shutdown::SHUTDOWN_TIMEOUT;

@@ -1,6 +1,7 @@
 //! A pod's `/etc/resolv.conf`, by its `dnsPolicy` and `dnsConfig`.
 
 use std::net::IpAddr;
+use std::path::Path;
 
 use k8s_openapi::api::core::v1::{Pod, PodDNSConfig};
 
@@ -20,11 +21,11 @@ pub(super) struct HostResolver {
 }
 
 impl HostResolver {
-    pub(super) fn read() -> Self {
-        let read = |path: &str| Some(String::from_utf8_lossy(&std::fs::read(path).ok()?).into_owned());
-        let upstream = read("/run/systemd/resolve/resolv.conf")
-            .or_else(|| read("/run/NetworkManager/no-stub-resolv.conf"));
-        Self { own: read("/etc/resolv.conf").unwrap_or_default(), upstream: upstream.unwrap_or_default() }
+    pub(super) fn read(resolv_conf: &Path) -> Self {
+        let read = |path: &Path| Some(String::from_utf8_lossy(&std::fs::read(path).ok()?).into_owned());
+        let upstream = read("/run/systemd/resolve/resolv.conf".as_ref())
+            .or_else(|| read("/run/NetworkManager/no-stub-resolv.conf".as_ref()));
+        Self { own: read(resolv_conf).unwrap_or_default(), upstream: upstream.unwrap_or_default() }
     }
 
     /// The host's settings as they work in a pod, whose loopback is its own. No public server is ever made up.
@@ -107,13 +108,18 @@ fn distinct(words: &[String]) -> impl Iterator<Item = &str> {
         .map(|(_, word)| word.as_str())
 }
 
+pub(crate) fn uses_cluster_dns(pod: &Pod) -> bool {
+    let spec = pod_spec(pod);
+    let policy = spec.dns_policy.as_deref().unwrap_or("ClusterFirst");
+    policy == "ClusterFirstWithHostNet" || (policy == "ClusterFirst" && spec.host_network != Some(true))
+}
+
 pub(super) fn resolv_conf(pod: &Pod, context: &PodContext, host: &HostResolver) -> String {
     let spec = pod_spec(pod);
     let host_network = spec.host_network == Some(true);
     let policy = spec.dns_policy.as_deref().unwrap_or("ClusterFirst");
     let mut resolver = if policy == "None" { Resolver::default() } else { host.for_pod(host_network) };
-    let cluster_first = policy == "ClusterFirstWithHostNet" || (policy == "ClusterFirst" && !host_network);
-    if cluster_first && !context.cluster_dns.is_empty() {
+    if uses_cluster_dns(pod) && !context.cluster_dns.is_empty() {
         let zone = &context.cluster_domain;
         let searches = [format!("{}.svc.{zone}", namespace(pod)), format!("svc.{zone}"), zone.clone()];
         resolver = Resolver {

@@ -41,6 +41,7 @@ pub(crate) fn context() -> PodContext {
         capacity: resources(json!({"cpu": "2", "memory": "4Gi"})),
         cluster_dns: vec!["10.43.0.10".parse().unwrap()],
         cluster_domain: "cluster.local".to_owned(),
+        resolv_conf: "/etc/resolv.conf".into(),
     }
 }
 

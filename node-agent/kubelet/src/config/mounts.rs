@@ -113,7 +113,7 @@ fn own_files(subject: Subject<'_>, layout: &Layout, id: &ContainerId) -> Result<
     let mut files = vec![
         etc("hosts", hosts::hosts_file(pod, context, &String::from_utf8_lossy(&of_host))),
         etc("hostname", hosts::kernel_hostname(pod, context)? + "\n"),
-        etc("resolv.conf", resolv_conf(pod, context, &HostResolver::read())),
+        etc("resolv.conf", resolv_conf(pod, context, &HostResolver::read(&context.resolv_conf))),
     ];
     if let Some(path) = container.termination_message_path.as_deref().filter(|path| !path.is_empty()) {
         let (source, destination) = (termination_message_path(&layout.0, id), in_container(path));

@@ -180,11 +180,28 @@ impl Operations {
         }
         let target = target.transpose().map_err(|error| Failure::new(CREATE_ERROR, error))?;
         let log = log_files::path(&self.pod, &container.name, restart_count);
+        let context = PodContext { cluster_dns: self.name_servers().await?, ..self.context.clone() };
         let spec =
-            config::container(&self.pod, container, image, &self.context, &self.volumes, id.into(), log)
-                .await;
+            config::container(&self.pod, container, image, &context, &self.volumes, id.into(), log).await;
         let spec = spec.map_err(|error| Failure::new(error.reason, error.message))?;
         Ok(ContainerSpec { pid_namespace_of: target.map(ContainerId), ..spec })
+    }
+
+    /// The cluster's name servers, if the pod uses them.
+    async fn name_servers(&self) -> Result<Vec<IpAddr>, Failure> {
+        if !config::uses_cluster_dns(&self.pod) {
+            return Ok(Vec::new());
+        }
+        let server = self.host.dns.name_server(&self.context.pod_ips).await;
+        let server = server.map_err(|error| Failure::new("CreateContainerConfigError", error.to_string()))?;
+        if server.is_none() {
+            let message =
+                "the pod gets the host's resolvers; the Node's condition DNSReady says why".to_owned();
+            let record =
+                Record { container: None, warning: true, reason: "MissingClusterDNS".to_owned(), message };
+            self.host.record(&self.pod, record);
+        }
+        Ok(server.into_iter().collect())
     }
 
     async fn link_log(&self, container: &Container, restart_count: i32) {

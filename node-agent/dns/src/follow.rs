@@ -1,0 +1,83 @@
+//! Feeds the view from the agent's shared watches.
+
+use k8s_openapi::api::core::v1::{ConfigMap, Node, Service};
+use k8s_openapi::api::discovery::v1::EndpointSlice;
+use kube::Resource;
+use litek8s_client::{Change, Client, EventType, Selector};
+use tokio::sync::watch;
+
+use crate::metrics::{Metrics, gauge};
+use crate::settings::{self, Settings};
+use crate::view::View;
+
+/// The reason of the event and of the Node's condition.
+pub(crate) const INVALID_SETTINGS: &str = "InvalidConfiguration";
+
+/// Follows everything that has records; never returns.
+pub(crate) async fn records(client: &Client, domain: &str, view: &watch::Sender<View>, metrics: &Metrics) {
+    let mut services = client.watch::<Service>(Selector::all());
+    let mut slices = client.watch::<EndpointSlice>(Selector::all());
+    let mut nodes = client.watch::<Node>(Selector::all());
+    let mut config_maps =
+        client.watch::<ConfigMap>(Selector::named(settings::NAME).in_namespace(settings::NAMESPACE));
+    loop {
+        metrics.services.set(gauge(view.borrow().services.index.len()));
+        metrics.invalid_settings.set(view.borrow().invalid_settings.is_some().into());
+        // The settings are checked against the address of kube-dns.
+        let knows_own_address = view.borrow().knows_kube_dns;
+        tokio::select! {
+            change = services.next() => {
+                view.send_if_modified(|view| view.follow_kube_dns(&change) | view.services.apply(&change))
+            }
+            change = slices.next() => view.send_if_modified(|view| view.slices.apply(&change)),
+            change = nodes.next() => view.send_if_modified(|view| view.nodes.apply(&change)),
+            change = config_maps.next(), if knows_own_address => {
+                view.send_if_modified(|view| configure(client, domain, view, change))
+            }
+        };
+    }
+}
+
+/// Follows only `kube-dns`, on a node that does not answer; never returns.
+pub(crate) async fn kube_dns(client: &Client, view: &watch::Sender<View>) {
+    let mut services = client.watch::<Service>(Selector::all());
+    loop {
+        let change = services.next().await;
+        view.send_if_modified(|view| view.follow_kube_dns(&change));
+    }
+}
+
+/// Returns whether anything has changed.
+fn configure(client: &Client, domain: &str, view: &mut View, change: Change<ConfigMap>) -> bool {
+    let config_map = match change {
+        Change::Listed(mut all) => all.pop(),
+        Change::Applied(config_map) => Some(config_map),
+        Change::Deleted(_) => None,
+    };
+    let config_map = config_map.unwrap_or_default();
+    let parse = |data| Settings::parse(data, domain, view.own_addresses());
+    match config_map.data.as_ref().map_or_else(|| Ok(Settings::default()), parse) {
+        Ok(settings) => {
+            let changed = view.invalid_settings.take().is_some() || view.settings != settings;
+            view.settings = settings;
+            changed
+        }
+        Err(error) => {
+            let (namespace, name) = (settings::NAMESPACE, settings::NAME);
+            let message =
+                format!("ConfigMap {namespace}/{name}: {error}; the last valid configuration stays in force");
+            if view.invalid_settings.as_ref() == Some(&message) {
+                return false;
+            }
+            tracing::warn!(namespace, name, %error, "failed to apply the DNS configuration");
+            client.recorder().record(
+                config_map.object_ref(&()),
+                EventType::Warning,
+                INVALID_SETTINGS,
+                &message,
+            );
+            view.invalid_settings = Some(message);
+            true
+        }
+    }
+}

@@ -1,0 +1,119 @@
+//! The server on loopback, with `dig` as its client and mocks as its forwarders.
+
+use std::net::SocketAddr;
+
+use hickory_proto::op::{Message, Query};
+use hickory_proto::rr::{RData, Record, RecordType};
+use prometheus_client::registry::Registry;
+use proptest::prelude::*;
+use tokio::sync::watch;
+
+use super::*;
+use crate::fixtures::{name, seeded, view};
+use crate::forward::Forwarder;
+use crate::metrics::Metrics;
+use crate::settings::Settings;
+use crate::view::View;
+use crate::zone::Zone;
+
+fn resolver(view: &watch::Sender<View>) -> Resolver {
+    let metrics = Metrics::new(&mut Registry::default());
+    let forwarder = Forwarder::new("/dev/null".into(), metrics.clone());
+    Resolver::new(Zone::new("cluster.local").unwrap(), view.subscribe(), forwarder, metrics)
+}
+
+/// Returns the addresses of UDP and TCP.
+async fn start(view: &watch::Sender<View>) -> (SocketAddr, SocketAddr) {
+    let udp = UdpSocket::bind("127.0.0.1:0").await.unwrap();
+    let tcp = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let (addresses, resolver) = ((udp.local_addr().unwrap(), tcp.local_addr().unwrap()), resolver(view));
+    tokio::spawn(async move { serve(udp, tcp, resolver, &CancellationToken::new()).await });
+    addresses
+}
+
+async fn dig(server: SocketAddr, arguments: &str, expected: &str) {
+    let line = format!("-r @127.0.0.1 -p {} +time=30 +tries=1 {arguments}", server.port());
+    let output = tokio::process::Command::new("dig").args(line.split(' ')).output().await.unwrap();
+    let printed = String::from_utf8(output.stdout).unwrap().split_whitespace().collect::<Vec<_>>().join(" ");
+    assert!(printed.contains(expected), "{arguments}: {printed}");
+}
+
+/// Precedes each answer with one that has another id and one to another question.
+async fn mock_forwarder() -> SocketAddr {
+    let socket = UdpSocket::bind("127.0.0.1:0").await.unwrap();
+    let address = socket.local_addr().unwrap();
+    tokio::spawn(async move {
+        let mut packet = [0; 512];
+        while let Ok((length, client)) = socket.recv_from(&mut packet).await {
+            for (id, type_, last) in [(1, RecordType::A, 66), (0, RecordType::MX, 66), (0, RecordType::A, 9)]
+            {
+                let mut response = Message::from_vec(&packet[..length]).unwrap().into_response();
+                response.metadata.id ^= id;
+                response.queries[0].query_type = type_;
+                let data = RData::from(IpAddr::from([192, 0, 2, last]));
+                response.answers.push(Record::from_rdata(response.queries[0].name.clone(), 60, data));
+                socket.send_to(&response.to_vec().unwrap(), client).await.unwrap();
+            }
+        }
+    });
+    address
+}
+
+#[tokio::test]
+async fn dig_gets_answers_and_refusals() {
+    let view = watch::Sender::new(view());
+    let (udp, tcp) = start(&view).await;
+    let _idle = TcpStream::connect(tcp).await.unwrap();
+    dig(udp, "wEb.ns.svc.cluster.local", "wEb.ns.svc.cluster.local. 5 IN A 10.43.0.5").await;
+    dig(udp, "no.ns.svc.cluster.local", "NXDOMAIN").await;
+    dig(udp, "+noedns +ignore big.ns.svc.cluster.local", "aa tc rd").await;
+    dig(tcp, "+tcp big.ns.svc.cluster.local", "ANSWER: 100,").await;
+    dig(udp, "+edns=1 +noednsnegotiation a.example", "BADVERS").await;
+    dig(udp, "+opcode=5 a.example", "NOTIMP").await;
+    dig(udp, "+header-only a.example", "FORMERR").await;
+    dig(udp, "version.bind CH TXT", "REFUSED").await;
+    // There is no resolver.
+    dig(udp, "a.example", "SERVFAIL").await;
+}
+
+#[tokio::test]
+async fn only_the_right_answer_of_a_forwarder_counts_and_a_loop_ends() {
+    let view = watch::Sender::new(view());
+    let (udp, _) = start(&view).await;
+    let silent = UdpSocket::bind("127.0.0.1:0").await.unwrap();
+    let text = format!("example {} {}\nloop {udp}", silent.local_addr().unwrap(), mock_forwarder().await);
+    let settings = Settings::parse(&[("forwarders".to_owned(), text)].into(), "cluster.local", &[]).unwrap();
+    view.send_modify(|view| view.settings = settings);
+    tokio::join!(
+        dig(udp, "+short out.ns.svc.cluster.local", "a.example. 192.0.2.9"),
+        dig(udp, "a.loop", "SERVFAIL")
+    );
+}
+
+#[tokio::test]
+async fn no_name_is_denied_before_the_first_list() {
+    let view = watch::Sender::new(View::default());
+    dig(start(&view).await.0, "web.ns.svc.cluster.local", "SERVFAIL").await;
+}
+
+proptest! {
+    #![proptest_config(seeded(2000))]
+
+    #[test]
+    fn a_damaged_query_gets_a_valid_response_or_none(
+        damage in proptest::collection::vec((0..50_usize, any::<u8>()), 0..4),
+        length in prop_oneof![Just(53_usize), 0..1400_usize],
+    ) {
+        thread_local!(static RESOLVER: Resolver = resolver(&watch::Sender::new(view())));
+        let mut query = Message::query();
+        query.metadata.id = 7;
+        query.queries.push(Query::query(name("_http._tcp.web.ns.svc.cluster.local"), RecordType::SRV));
+        let (mut packet, mut response) = (query.to_vec()?, Vec::new());
+        damage.into_iter().for_each(|(at, byte)| packet[at] = byte);
+        packet.resize(length, 0);
+        if let Outcome::Responded = RESOLVER.with(|resolver| resolver.handle(&packet, Transport::Udp, &mut response)) {
+            prop_assert!(response.len() <= usize::from(MAX_DATAGRAM) && response[..2] == packet[..2]);
+            Message::from_vec(&response)?;
+        }
+    }
+}

@@ -1,0 +1,222 @@
+//! The ConfigMap `kube-system/litek8s-dns`: forwarders by zone, and static hosts. Pure.
+
+use std::collections::BTreeMap;
+use std::net::{IpAddr, SocketAddr};
+use std::sync::Arc;
+
+use serde::{Deserialize, Serialize};
+
+use crate::index::{Index, Key};
+use crate::name;
+use crate::objects::Host;
+use crate::sockets::PORT;
+
+pub(crate) const NAMESPACE: &str = "kube-system";
+pub(crate) const NAME: &str = "litek8s-dns";
+
+const MAX_ZONES: usize = 256;
+pub(crate) const MAX_SERVERS: usize = 8;
+const MAX_HOSTS: usize = 10_000;
+const MAX_HOST_ADDRESSES: usize = 64;
+/// The most characters of the user's text that an error repeats.
+const MAX_QUOTED: usize = 80;
+
+/// Name servers in the order in which they are asked.
+pub(crate) type Servers = Arc<[SocketAddr]>;
+
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Settings {
+    /// By zone. Those of the root replace the host's resolvers.
+    forwarders: BTreeMap<String, Servers>,
+    pub(crate) hosts: Index<Host>,
+}
+
+/// The first mistake in the ConfigMap.
+#[derive(Debug, PartialEq, Eq, thiserror::Error)]
+pub(crate) enum SettingsError {
+    #[error("unknown key {0}: the keys are \"forwarders\" and \"hosts\"")]
+    UnknownKey(String),
+    #[error("{key}, line {line}: {problem}")]
+    Line { key: &'static str, line: usize, problem: String },
+}
+
+impl Settings {
+    /// Reads the ConfigMap's data for a cluster with this domain, whose DNS is at `own`.
+    pub(crate) fn parse(
+        data: &BTreeMap<String, String>,
+        domain: &str,
+        own: &[IpAddr],
+    ) -> Result<Self, SettingsError> {
+        if let Some(key) = data.keys().find(|key| !matches!(key.as_str(), "forwarders" | "hosts")) {
+            return Err(SettingsError::UnknownKey(quoted(key)));
+        }
+        let (mut forwarders, mut hosts) = (BTreeMap::new(), BTreeMap::new());
+        each_line(data, "forwarders", |zone, servers| {
+            add_forwarder(&mut forwarders, zone, servers, domain, own)
+        })?;
+        each_line(data, "hosts", |address, names| add_host(&mut hosts, address, names, domain))?;
+        Ok(Self { forwarders, hosts: hosts.into() })
+    }
+
+    /// The forwarders of the smallest zone that contains the name.
+    pub(crate) fn forwarders_of(&self, name: &str) -> Option<&Servers> {
+        name::ancestors(name).find_map(|zone| self.forwarders.get(zone))
+    }
+}
+
+/// Passes the first word and the other words of each line that is not empty or a comment.
+fn each_line(
+    data: &BTreeMap<String, String>,
+    key: &'static str,
+    mut read: impl FnMut(&str, &[&str]) -> Result<(), String>,
+) -> Result<(), SettingsError> {
+    for (text, line) in data.get(key).into_iter().flat_map(|text| text.lines()).zip(1..) {
+        let words: Vec<&str> = text.split('#').next().unwrap_or_default().split_whitespace().collect();
+        if let [first, rest @ ..] = words.as_slice() {
+            read(first, rest).map_err(|problem| SettingsError::Line { key, line, problem })?;
+        }
+    }
+    Ok(())
+}
+
+fn add_forwarder(
+    forwarders: &mut BTreeMap<String, Servers>,
+    zone: &str,
+    servers: &[&str],
+    domain: &str,
+    own: &[IpAddr],
+) -> Result<(), String> {
+    if !(1..=MAX_SERVERS).contains(&servers.len()) || zone.parse::<IpAddr>().is_ok() {
+        return Err(format!(
+            "write a zone and 1 to {MAX_SERVERS} servers, such as \"corp.example 192.0.2.53\""
+        ));
+    }
+    let key = if zone == "." { String::new() } else { outside_name(zone, domain)? };
+    let servers = servers.iter().map(|text| server(text, own)).collect::<Result<_, _>>()?;
+    if forwarders.insert(key, servers).is_some() {
+        return Err(format!("the zone {} has a line already: put all its servers there", quoted(zone)));
+    }
+    if forwarders.len() > MAX_ZONES {
+        return Err(format!("there are more than {MAX_ZONES} zones"));
+    }
+    Ok(())
+}
+
+fn server(text: &str, own: &[IpAddr]) -> Result<SocketAddr, String> {
+    let server = text.parse().or_else(|_| text.parse().map(|address| SocketAddr::new(address, PORT))).ok();
+    let usable = |server: &SocketAddr| {
+        server.port() != 0 && !server.ip().is_unspecified() && !server.ip().is_multicast()
+    };
+    match server.filter(usable) {
+        Some(server) if own.contains(&server.ip()) => {
+            Err(format!("{server} is the cluster's DNS itself: queries would go in a circle"))
+        }
+        Some(server) => Ok(server),
+        None => Err(format!("{} is not a server: write ADDRESS, ADDRESS:PORT or [IPV6]:PORT", quoted(text))),
+    }
+}
+
+fn add_host(
+    hosts: &mut BTreeMap<Key, Host>,
+    address: &str,
+    names: &[&str],
+    domain: &str,
+) -> Result<(), String> {
+    let address: IpAddr = match address.parse() {
+        Ok(address) if !names.is_empty() => address,
+        _ => return Err("write an address and its names, such as \"192.0.2.7 nas.example\"".to_owned()),
+    };
+    for name in names {
+        let Host(addresses) = hosts.entry(outside_name(name, domain)?.into()).or_default();
+        if !addresses.contains(&address) {
+            addresses.push(address);
+        }
+        if addresses.len() > MAX_HOST_ADDRESSES {
+            return Err(format!("{} has more than {MAX_HOST_ADDRESSES} addresses", quoted(name)));
+        }
+        if hosts.len() > MAX_HOSTS {
+            return Err(format!("there are more than {MAX_HOSTS} names"));
+        }
+    }
+    Ok(())
+}
+
+fn outside_name(text: &str, domain: &str) -> Result<String, String> {
+    match name::normalize(text) {
+        Some(name) if name::relative(&name, domain).is_some() => {
+            Err(format!("{} is in the cluster's zone {domain}, whose names come from Services", quoted(text)))
+        }
+        Some(name) => Ok(name),
+        None => Err(format!("{} is not a domain name: use letters, digits, '-', '_' and dots", quoted(text))),
+    }
+}
+
+fn quoted(text: &str) -> String {
+    format!("{:?}", &text[..text.floor_char_boundary(MAX_QUOTED)])
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::{prop_assert, proptest};
+
+    use super::*;
+    use crate::fixtures::seeded;
+
+    fn parse(key: &str, text: &str) -> Result<Settings, SettingsError> {
+        Settings::parse(
+            &[(key.to_owned(), text.to_owned())].into(),
+            "cluster.local",
+            &[[10, 43, 0, 10].into()],
+        )
+    }
+
+    #[test]
+    fn the_smallest_zone_has_the_forwarders() {
+        let text = "# zones\nCorp.Example. 192.0.2.1 [fd00::1]:5353 # two\n\nlab.corp.example fd00::2\n";
+        let settings = parse("forwarders", text).unwrap();
+        let of = |name| settings.forwarders_of(name).map(|servers| format!("{servers:?}"));
+        assert_eq!(of("a.corp.example").unwrap(), "[192.0.2.1:53, [fd00::1]:5353]");
+        assert_eq!(of("lab.corp.example").unwrap(), "[[fd00::2]:53]");
+        assert_eq!(of("mycorp.example"), None);
+        assert!(parse("forwarders", ". 192.0.2.1").unwrap().forwarders_of("any.example").is_some());
+    }
+
+    #[test]
+    fn a_mistake_is_named_with_its_line() {
+        let many: String = (0..=MAX_HOSTS).map(|number| format!("192.0.2.1 host-{number}\n")).collect();
+        let cases = [
+            ("Corefile", "", "unknown key \"Corefile\""),
+            ("forwarders", "\ncorp.example", "forwarders, line 2: write a zone and 1 to 8 servers"),
+            ("forwarders", "192.0.2.1 corp.example", "write a zone"),
+            ("forwarders", "a dns.example", "\"dns.example\" is not a server"),
+            ("forwarders", "a 0.0.0.0", "is not a server"),
+            ("forwarders", "a 10.43.0.10", "the cluster's DNS itself"),
+            ("forwarders", "a 192.0.2.1\nA. 192.0.2.2", "line 2: the zone \"A.\" has a line already"),
+            ("forwarders", "svc.cluster.local 192.0.2.1", "is in the cluster's zone"),
+            ("hosts", "nas 192.0.2.7", "hosts, line 1: write an address and its names"),
+            ("hosts", "192.0.2.7 *.example", "\"*.example\" is not a domain name"),
+            ("hosts", &many, "line 10001: there are more than 10000 names"),
+        ];
+        for (key, text, expected) in cases {
+            let error = parse(key, text).unwrap_err().to_string();
+            assert!(error.contains(expected), "{error}");
+        }
+    }
+
+    proptest! {
+        #![proptest_config(seeded(1000))]
+
+        #[test]
+        fn any_text_is_accepted_or_refused_briefly(
+            key in "forwarders|hosts",
+            text in r"((192\.0\.2\.[0-9]{1,3}|\[?fd00::[0-9]\]?|[a-c.]{1,70}|\PC{0,99})(:[0-9]{1,6})?[ \n#]){0,6}",
+        ) {
+            match parse(&key, &text) {
+                Ok(settings) => prop_assert!(
+                    serde_json::from_str::<Settings>(&serde_json::to_string(&settings)?)? == settings
+                ),
+                Err(error) => prop_assert!(error.to_string().len() < 1024),
+            }
+        }
+    }
+}

@@ -1,0 +1,97 @@
+//! All that this node knows of the cluster's names, and how the watches change it. Pure.
+
+use std::collections::BTreeMap;
+use std::net::IpAddr;
+
+use k8s_openapi::api::core::v1 as core;
+use litek8s_client::Change;
+use serde::{Deserialize, Serialize};
+
+use crate::index::{Index, Indexed};
+use crate::objects::{self, Extract, Host, KUBE_DNS, KubeDns, Service, Slice};
+use crate::settings::Settings;
+
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct View {
+    pub(crate) services: Table<Service>,
+    pub(crate) slices: Table<Slice>,
+    pub(crate) nodes: Table<Host>,
+    pub(crate) kube_dns: Option<KubeDns>,
+    /// Whether `kube_dns` is from a list of Services, of this agent or an earlier one.
+    pub(crate) knows_kube_dns: bool,
+    /// The last valid ones.
+    pub(crate) settings: Settings,
+    /// Why the present ConfigMap is not in force.
+    #[serde(skip)]
+    pub(crate) invalid_settings: Option<String>,
+}
+
+/// The objects of one kind.
+#[derive(Debug, Serialize, Deserialize)]
+#[serde(bound(deserialize = "T: Indexed + Deserialize<'de>"))]
+pub(crate) struct Table<T> {
+    pub(crate) index: Index<T>,
+    pub(crate) origin: Origin,
+}
+
+/// Where a table's contents come from. It decides whether a name that is not there can be denied.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub(crate) enum Origin {
+    /// The table is empty because nothing is known yet.
+    #[default]
+    Nothing,
+    /// An earlier agent saved them. That is what a listed table becomes when it is written.
+    #[serde(rename = "Saved")]
+    Checkpoint,
+    #[serde(rename(serialize = "Saved"), skip_deserializing)]
+    Listed,
+}
+
+impl<T> Default for Table<T> {
+    fn default() -> Self {
+        Self { index: Index::default(), origin: Origin::Nothing }
+    }
+}
+
+impl<T: Extract> Table<T> {
+    /// Returns whether anything has changed.
+    pub(crate) fn apply(&mut self, change: &Change<T::Object>) -> bool {
+        match change {
+            Change::Listed(all) => {
+                let extracted = all.iter().filter_map(|one| Some((objects::key(&**one), T::extract(one)?)));
+                let index = Index::from(extracted.collect::<BTreeMap<_, _>>());
+                let changed = self.origin != Origin::Listed || self.index != index;
+                *self = Self { index, origin: Origin::Listed };
+                changed
+            }
+            Change::Applied(object) => self.index.set(objects::key(&**object), T::extract(object)),
+            Change::Deleted(object) => self.index.set(objects::key(&**object), None),
+        }
+    }
+}
+
+impl View {
+    pub(crate) fn own_addresses(&self) -> &[IpAddr] {
+        self.kube_dns.as_ref().map(KubeDns::own_addresses).unwrap_or_default()
+    }
+
+    /// Follows `kube-dns` through a change of Services. Returns whether anything has changed.
+    pub(crate) fn follow_kube_dns(&mut self, change: &Change<core::Service>) -> bool {
+        let is_it = |service: &core::Service| &*objects::key(service) == KUBE_DNS;
+        let service = match change {
+            Change::Listed(all) => all.iter().find(|service| is_it(service)),
+            Change::Applied(service) if is_it(service) => Some(service),
+            Change::Deleted(service) if is_it(service) => None,
+            Change::Applied(_) | Change::Deleted(_) => return false,
+        };
+        let kube_dns = match service {
+            Some(service) => KubeDns::of(service),
+            // Running pods have its address in their resolv.conf, and the server creates it again.
+            None => self.kube_dns.clone().filter(|last| last.built_in),
+        };
+        let changed = !self.knows_kube_dns || self.kube_dns != kube_dns;
+        (self.knows_kube_dns, self.kube_dns) = (true, kube_dns);
+        changed
+    }
+}

@@ -1,0 +1,179 @@
+//! The names that a node answers itself: the cluster's zone, nodes, static hosts, and the reverse names of their
+//! addresses. Pure. A name in the cluster's zone is never forwarded.
+
+mod reverse;
+mod service;
+#[cfg(test)]
+mod tests;
+
+use std::net::IpAddr;
+
+use hickory_proto::op::{Query, ResponseCode};
+use hickory_proto::rr::rdata::{CNAME, NS, SOA, TXT};
+use hickory_proto::rr::{Name, RData, Record, RecordType};
+
+use crate::message::Answer;
+use crate::name;
+use crate::objects::KUBE_DNS;
+use crate::view::{Origin, View};
+
+/// In seconds.
+const TTL: u32 = 5;
+/// How long a client may remember that a name does not exist: members of a StatefulSet look for each other early.
+const NEGATIVE_TTL: u32 = 1;
+/// The version of Kubernetes' DNS specification.
+const SCHEMA_VERSION: &str = "1.1.0";
+/// The longest chain of ExternalName Services.
+const MAX_ALIASES: usize = 8;
+
+#[derive(Debug)]
+pub(crate) struct Zone {
+    domain: String,
+    soa: Record,
+    name_server: Name,
+}
+
+/// How far a query could be answered.
+#[derive(Debug)]
+pub(crate) enum Resolution {
+    Answered(Answer),
+    /// The name does not exist, according to a table of this origin.
+    Denied(Answer, Origin),
+    /// The query is for a name outside, or these aliases lead to one.
+    Forward {
+        aliases: Vec<Record>,
+        name: Name,
+    },
+}
+
+/// What one name has.
+enum Found {
+    /// Records of the type that was asked for, which may be none, and additional ones.
+    Records(Vec<Record>, Vec<Record>),
+    Alias(Name),
+    NoName(Origin),
+    Outside,
+}
+
+const NO_DATA: Found = Found::Records(Vec::new(), Vec::new());
+
+/// One name and type to look up.
+#[derive(Clone, Copy)]
+struct Lookup<'a> {
+    domain: &'a str,
+    view: &'a View,
+    /// As the client spelled it.
+    name: &'a Name,
+    type_: RecordType,
+}
+
+impl Zone {
+    /// `None` if `domain` is not a domain name, or leaves no room for names below it.
+    pub(crate) fn new(domain: &str) -> Option<Self> {
+        let domain = name::normalize(domain)?;
+        let name_server = name::join([KUBE_DNS, "svc", &domain])?;
+        // The numbers are for secondary servers, of which there are none.
+        let soa = SOA::new(
+            name_server.clone(),
+            name::join(["hostmaster", &domain])?,
+            1,
+            7200,
+            1800,
+            86400,
+            NEGATIVE_TTL,
+        );
+        let soa = Record::from_rdata(name::join([domain.as_str()])?, NEGATIVE_TTL, RData::SOA(soa));
+        Some(Self { domain, soa, name_server })
+    }
+
+    pub(crate) fn resolve(&self, view: &View, query: &Query) -> Resolution {
+        let (mut name, type_) = (query.name.clone(), query.query_type);
+        let mut answer = Answer { authoritative: true, ..Answer::default() };
+        while answer.answers.len() <= MAX_ALIASES {
+            match self.find(Lookup { domain: &self.domain, view, name: &name, type_ }) {
+                Found::Records(records, additionals) => {
+                    if records.is_empty() && self.soa.name.zone_of(&name) {
+                        answer.authorities = vec![self.soa.clone()];
+                    }
+                    answer.answers.extend(records);
+                    return Resolution::Answered(Answer { additionals, ..answer });
+                }
+                Found::Alias(target) => {
+                    answer.answers.push(Record::from_rdata(name, TTL, RData::CNAME(CNAME(target.clone()))));
+                    if matches!(type_, RecordType::CNAME | RecordType::ANY) {
+                        return Resolution::Answered(answer);
+                    }
+                    name = target;
+                }
+                Found::NoName(origin) => {
+                    let authorities = vec![self.soa.clone()];
+                    return Resolution::Denied(
+                        Answer { code: ResponseCode::NXDomain, authorities, ..answer },
+                        origin,
+                    );
+                }
+                Found::Outside => return Resolution::Forward { aliases: answer.answers, name },
+            }
+        }
+        Resolution::Answered(ResponseCode::ServFail.into())
+    }
+
+    fn find(&self, lookup: Lookup<'_>) -> Found {
+        let text = name::text(lookup.name);
+        let Some(relative) = name::relative(&text, &self.domain) else { return lookup.outside(&text) };
+        match relative.rsplit_once('.').unwrap_or(("", relative)) {
+            ("", "") => lookup.records([self.soa.data.clone(), RData::NS(NS(self.name_server.clone()))]),
+            ("", "dns-version") => lookup.records([RData::TXT(TXT::new(vec![SCHEMA_VERSION.to_owned()]))]),
+            ("", "svc" | "pod") => NO_DATA,
+            (labels, "svc") => service::find(lookup, labels),
+            (labels, "pod") => lookup.pod(labels),
+            _ => Found::NoName(Origin::Listed),
+        }
+    }
+}
+
+impl Lookup<'_> {
+    fn wants(self, type_: RecordType) -> bool {
+        self.type_ == type_ || self.type_ == RecordType::ANY
+    }
+
+    /// The name exists, and has these data of any type.
+    fn records(self, data: impl IntoIterator<Item = RData>) -> Found {
+        let wanted = data.into_iter().filter(|data| self.wants(data.record_type()));
+        Found::Records(
+            wanted.map(|data| Record::from_rdata(self.name.clone(), TTL, data)).collect(),
+            Vec::new(),
+        )
+    }
+
+    fn addresses(self, addresses: impl IntoIterator<Item = IpAddr>) -> Found {
+        self.records(addresses.into_iter().map(RData::from))
+    }
+
+    /// The name of a Service, or with a `label` that of one of its endpoints.
+    fn service_name(self, label: Option<&str>, key: &str) -> Option<Name> {
+        name::join(label.into_iter().chain([key, "svc", self.domain]))
+    }
+
+    /// `ADDRESS.NAMESPACE`. Whether there is such a pod is not checked: a node knows only its own.
+    fn pod(self, labels: &str) -> Found {
+        let Some((label, namespace)) = labels.split_once('.') else { return NO_DATA };
+        match name::undashed(label) {
+            Some(address) if !namespace.contains('.') => self.addresses([address]),
+            _ => Found::NoName(Origin::Listed),
+        }
+    }
+
+    /// Only the addresses of a node or a static host are ours. Its other records may exist elsewhere.
+    fn outside(self, text: &str) -> Found {
+        if self.type_ == RecordType::PTR {
+            return reverse::find(self);
+        }
+        match self.view.settings.hosts.get(text).or_else(|| self.view.nodes.index.get(text)) {
+            Some(host) if self.wants(RecordType::A) || self.wants(RecordType::AAAA) => {
+                self.addresses(host.0.iter().copied())
+            }
+            _ => Found::Outside,
+        }
+    }
+}

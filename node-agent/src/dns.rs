@@ -1,0 +1,67 @@
+//! Cluster DNS as a component of the agent. The parent of the pods' supervisors holds its sockets, so queries wait in
+//! them while no agent runs.
+
+use std::os::fd::OwnedFd;
+use std::path::PathBuf;
+
+use anyhow::Context as _;
+use futures::future::BoxFuture;
+use litek8s_dns::{Config, Dns};
+use litek8s_kubelet::{ClusterDns, fd_store};
+use tokio_util::sync::CancellationToken;
+
+use crate::component::{Component, Context};
+use crate::pods::BRIDGE;
+use crate::{Options, RuntimeOption};
+
+pub(crate) struct NodeDns {
+    dns: Dns,
+    state_dir: PathBuf,
+    /// `None` on a node that runs no pods, and so has no parent.
+    descriptors: Option<Vec<OwnedFd>>,
+}
+
+impl NodeDns {
+    /// Also returns what the kubelet has to know.
+    pub(crate) fn open(context: &Context<'_>) -> anyhow::Result<(Self, ClusterDns)> {
+        let (options, state_dir) = (&context.components.dns, &context.options.state_dir);
+        let dns = Dns::new(Config {
+            options: options.clone(),
+            state_dir: state_dir.clone(),
+            client: context.client.clone(),
+            metrics: context.metrics.clone(),
+            bridge: BRIDGE,
+            inherited: fd_store::fetch(state_dir),
+        });
+        let for_pods = ClusterDns {
+            domain: options.cluster_domain.clone(),
+            name_servers: dns.name_servers(),
+            resolv_conf: options.resolv_conf.clone(),
+        };
+        let runs_pods = context.components.pods.runtime != RuntimeOption::None;
+        let descriptors =
+            runs_pods.then(|| dns.descriptors()).transpose().context("failed to copy the DNS sockets")?;
+        Ok((Self { dns, state_dir: state_dir.clone(), descriptors }, for_pods))
+    }
+}
+
+impl Component for NodeDns {
+    fn name(&self) -> &'static str {
+        "dns"
+    }
+
+    fn run(self: Box<Self>, shutdown: CancellationToken) -> BoxFuture<'static, anyhow::Result<()>> {
+        let Self { dns, state_dir, descriptors } = *self;
+        let Some(descriptors) = descriptors else { return dns.run(shutdown) };
+        Box::pin(async move {
+            tokio::select! {
+                result = dns.run(shutdown) => result,
+                () = fd_store::store(&state_dir, &descriptors) => Ok(()),
+            }
+        })
+    }
+
+    async fn cleanup(options: &Options) -> anyhow::Result<()> {
+        litek8s_dns::cleanup(&options.state_dir).await
+    }
+}
