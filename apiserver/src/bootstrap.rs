@@ -1,6 +1,7 @@
 //! Creates the objects that every cluster needs before the first client arrives: namespaces, RBAC roles, FlowSchemas,
-//! the ServiceCIDR and the Service `kubernetes`. Every new leader creates or completes them in one log entry.
+//! the ServiceCIDR and the Services `kubernetes` and `kube-dns`. Every new leader creates or completes them in one log entry.
 
+mod dns;
 mod flow_control;
 mod front_proxy;
 mod objects;
@@ -62,15 +63,19 @@ pub async fn ensure(api: &Api, term: u64) -> Result<(), BootstrapError> {
         .chain(objects::priority_classes())
         .chain(objects::service_cidr(api))
         .chain(objects::api_service(api))
+        .chain(dns::service(&api.service_cidrs, &api.replica.view()))
         .chain(front_proxy::extension_authentication(api))
         .chain(flow_control::all())
         .collect();
     settle(api, &wanted, term).await
 }
 
-/// Updates the endpoints of the Service `kubernetes` to the present addresses of the API servers.
+/// Updates the endpoints of the Service `kubernetes` to the present addresses of the API servers, and creates
+/// `kube-dns` again if it was deleted.
 pub(crate) async fn keep_endpoints(api: &Api, term: u64) -> Result<(), BootstrapError> {
-    settle(api, &objects::api_service(api), term).await
+    let mut wanted = objects::api_service(api);
+    wanted.extend(dns::service(&api.service_cidrs, &api.replica.view()));
+    settle(api, &wanted, term).await
 }
 
 /// Restores the initial FlowSchemas and PriorityLevelConfigurations.

@@ -20,6 +20,8 @@ use graph::Graph;
 const LEASE_NAMESPACE: &str = "kube-node-lease";
 /// The namespace of the VIP agents' Leases, and the prefix of their names; the node's name follows.
 const AGENT_LEASE: (&str, &str) = ("kube-system", "netwrangler-agent.");
+/// The namespace and the name of the ConfigMap that configures DNS on all nodes.
+const DNS_CONFIG: (&str, &str) = ("kube-system", "litek8s-dns");
 /// The API group of the VIP resources.
 const VIP_GROUP: &str = "netwrangler.dev";
 /// The API groups of storage and of dynamic resource allocation.
@@ -103,6 +105,7 @@ pub(super) fn authorize(graph: &Graph<'_>, wanted: &Attributes<'_>, fields: &Fie
         ("", "pods", "" | "eviction") if wanted.verb == "create" => allow(),
         ("", "pods", "") if wanted.verb == "delete" => allow(),
         ("", "pods", "status") if write => allow(),
+        ("", "configmaps", "") if read && (wanted.namespace, wanted.name) == DNS_CONFIG => allow(),
         ("", "secrets" | "configmaps" | "persistentvolumeclaims", "") => referred(graph, wanted),
         ("", "persistentvolumes", "") if read => related(graph, wanted),
         ("", "persistentvolumeclaims", "status") if write || wanted.verb == "get" => related(graph, wanted),
