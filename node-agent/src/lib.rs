@@ -7,8 +7,8 @@ mod component;
 mod options;
 mod run;
 
-mod forwarding;
 mod dns;
+mod forwarding;
 mod kubelet;
 mod mesh;
 mod pods;

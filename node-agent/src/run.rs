@@ -17,8 +17,8 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::AbortOnDropHandle;
 
 use crate::component::{self, Component, Components, Context, Mode, NEEDS_CAPABILITIES};
-use crate::forwarding::Forwarding;
 use crate::dns::NodeDns;
+use crate::forwarding::Forwarding;
 use crate::gated_network::GatedNetwork;
 use crate::mesh::Mesh;
 use crate::pods::{Cni, KubeletNetwork};

@@ -10,8 +10,8 @@ mod netns;
 mod rtnl;
 mod wire;
 
-mod forwarding;
 mod dns_link;
+mod forwarding;
 mod links;
 mod neighbour;
 mod resolve;
