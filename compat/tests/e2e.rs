@@ -50,6 +50,8 @@ mod gateways;
 mod hand_over;
 #[path = "e2e/homes.rs"]
 mod homes;
+#[path = "e2e/identity.rs"]
+mod identity;
 #[path = "e2e/image.rs"]
 mod image;
 #[path = "e2e/ipv6.rs"]

@@ -1,0 +1,117 @@
+//! Node names, withdrawn certificates and the rotation of the CA, as kubectl and openssl see them.
+
+use std::fs;
+use std::path::Path;
+use std::process::Command;
+
+use anyhow::{Context, Result, ensure};
+use litek8s_compat::{Cluster, Kubectl, eventually};
+use litek8s_lab::{Member, Role};
+
+const ONE: Member = Member::Node(1);
+const TWO: Member = Member::Node(2);
+
+fn certificate(cluster: &Cluster, line: &str) -> Result<String> {
+    let mut command = Command::new(cluster.program());
+    let output = command
+        .arg("certificate")
+        .args(line.split(' '))
+        .env("KUBECONFIG", cluster.lab.kubeconfig())
+        .output()?;
+    ensure!(output.status.success(), "{line}: {output:?}");
+    Ok(String::from_utf8(output.stdout)?)
+}
+
+fn is_signed_by(certificate: &Path, ca: &Path) -> Result<bool> {
+    Ok(Command::new("openssl")
+        .args(["verify", "-CAfile"])
+        .arg(ca)
+        .arg(certificate)
+        .output()?
+        .status
+        .success())
+}
+
+/// Waits until the node's agent answers through its tunnel.
+fn connected(cluster: &Cluster, node: &Member) -> Result<String> {
+    eventually("the agent's tunnel", || {
+        cluster.kubectl.ok(&["get", "--raw", &format!("/api/v1/nodes/{node}/proxy/healthz")])
+    })
+}
+
+#[tokio::test]
+async fn credentials_are_withdrawn_and_the_ca_is_replaced() -> Result<()> {
+    let cluster = Cluster::up("identity", 2).await?;
+    let (lab, copies) = (&cluster.lab, tempfile::tempdir()?);
+    let copy_of_admin = |name: &str| {
+        fs::copy(lab.kubeconfig(), copies.path().join(name))?;
+        Kubectl::new(&copies.path().join(name))
+    };
+    let works = |kubectl: &Kubectl| kubectl.ok(&["get", "nodes"]).is_ok();
+    let ca = lab.data_dir(&Member::Server).join("pki/ca.crt");
+    connected(&cluster, &ONE)?;
+    connected(&cluster, &TWO)?;
+
+    let first = copy_of_admin("first")?;
+    certificate(&cluster, "rotate")?;
+    ensure!(works(&first) && fs::read(copies.path().join("first"))? != fs::read(lab.kubeconfig())?);
+    certificate(&cluster, "revoke system:admin")?;
+    ensure!(!works(&first) && works(&cluster.kubectl));
+
+    // A machine without the key of a node is a second machine.
+    let (key, away) = (lab.state_dir(&TWO).join("node.key"), copies.path().join("node.key"));
+    lab.kill(Role::Agent, &TWO)?;
+    fs::copy(&key, &away)?;
+    fs::remove_file(&key)?;
+    let killed = lab.process(Role::Agent, &TWO)?;
+    eventually("the agent to end", || (!killed.alive()).then_some(()).context("it runs"))?;
+    let (log, token) = (copies.path().join("log"), lab.data_dir(&Member::Server).join("agent-token"));
+    let line = format!(
+        "exec {} agent --join https://192.0.2.250:6443 --token-file {} --node-name node-2 --node-ip 192.0.2.2 \
+         --runtime none --state-dir {} >{} 2>&1",
+        cluster.program().display(),
+        token.display(),
+        lab.state_dir(&TWO).display(),
+        log.display()
+    );
+    let twin = cluster.start(&TWO, &["sh", "-c", &line])?;
+    eventually("the refusal of the name", || {
+        let log = fs::read_to_string(&log)?;
+        ensure!(log.contains("kubectl delete node node-2"), "{log}");
+        Ok(())
+    })?;
+    twin.terminate()?;
+    ensure!(!key.exists());
+    cluster.kubectl.ok(&["delete", "node", "node-2"])?;
+    lab.revive().await?;
+    connected(&cluster, &TWO)?;
+    ensure!(fs::read(&key)? != fs::read(&away)?);
+
+    // One node is away during the whole rotation.
+    let (second, old_ca) = (copy_of_admin("second")?, copies.path().join("ca.crt"));
+    fs::copy(&ca, &old_ca)?;
+    lab.kill(Role::Agent, &TWO)?;
+    eventually("only the absent node to be waited for", || {
+        let progress =
+            format!("{:#}", certificate(&cluster, "rotate-ca --timeout 0").err().context("it is done")?);
+        ensure!(progress.contains("waiting for node node-2;"), "{progress}");
+        Ok(())
+    })?;
+    ensure!(works(&second) && certificate(&cluster, "rotate-ca --finish").is_err());
+    certificate(&cluster, "rotate-ca --finish --force")?;
+    ensure!(!works(&second) && works(&cluster.kubectl) && fs::read(&ca)? != fs::read(&old_ca)?);
+    lab.revive().await?;
+    for node in [ONE, TWO] {
+        connected(&cluster, &node)?;
+        let own = lab.state_dir(&node).join("node.crt");
+        eventually("a certificate of the new CA", || is_signed_by(&own, &ca)?.then_some(()).context("none"))?;
+        ensure!(!is_signed_by(&own, &old_ca)?);
+    }
+    eventually("the new CA for pods", || {
+        let published = cluster.kubectl.json(&["get", "configmap", "kube-root-ca.crt"])?;
+        ensure!(published["data"]["ca.crt"] == fs::read_to_string(&ca)?, "{published}");
+        Ok(())
+    })?;
+    ensure!(certificate(&cluster, "check")?.contains("litek8s-ca-"));
+    cluster.passed()
+}
