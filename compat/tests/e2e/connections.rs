@@ -47,17 +47,13 @@ async fn idle_connections_beyond_the_hard_limit_shut_out_neither_clients_nor_the
 async fn an_agent_and_the_controllers_need_few_connections() -> Result<()> {
     let cluster = Cluster::up("connections", 1).await?;
     cluster.kubectl.ok(&["wait", "--for=condition=Ready", "node/node-1", "--timeout=120s"])?;
-    eventually("few connections", || {
-        // Watches, other requests, and the streams of pods.
-        let own = cluster.run(&Member::Node(1), &["ss", "-Htn", "state", "established", "dport = :6443"])?;
-        ensure!((1..=3).contains(&own.lines().count()), "the agent has:\n{own}");
-        // Two more for the controllers, and kubectl's.
-        let all = metric(
-            &cluster.kubectl,
-            r#"litek8s_listener_connections{listener="api",state="authenticated"}"#,
-        )?;
-        ensure!(all <= 6, "the server has {all}");
-        Ok(())
-    })?;
+    // The agent: watches, other requests, the streams of pods, and the check of its server. The controllers: the first two.
+    for (member, most) in [(Member::Node(1), 4), (Member::Server, 2)] {
+        eventually("few connections", || {
+            let own = cluster.run(&member, &["ss", "-Htn", "state", "established", "dport = :6443"])?;
+            ensure!((1..=most).contains(&own.lines().count()), "{member} has:\n{own}");
+            Ok(())
+        })?;
+    }
     cluster.passed()
 }
