@@ -125,9 +125,20 @@ def remove_secrets(directory: Path) -> list[bytes]:
     return pieces
 
 
+def use_placeholder_key(binary: Path) -> None:
+    """Rotates the server to a key that is no secret: the fixture's log and snapshot cannot be read without it."""
+    path = CLUSTER / "server/secrets-encryption/keys.json"
+    placeholder = {"generation": 2, "secret": "placeholder"}
+    run(binary, "dev", "kill", "server")
+    path.write_text(json.dumps({"keys": [*json.loads(path.read_text())["keys"], placeholder]}))
+    run(binary, "dev", "up", "--nodes", "1")
+    wait_for("the rotation", lambda: json.loads(path.read_text())["keys"] == [placeholder])
+
+
 def store_cluster(binary: Path, out: Path) -> list[bytes]:
     """Fills a dev cluster, takes a backup, writes some more, and kills it. Returns pieces of its secrets."""
     run(binary, "dev", "up", "--nodes", "1")
+    use_placeholder_key(binary)
     apply = "apply --server-side --filename - --field-manager"
     kubectl(f"{apply} first", (RELEASES / "definitions.yaml").read_text())
     kubectl("wait --for condition=Established crd/kettles.example.org")
