@@ -3,8 +3,8 @@
 //! The kernel cannot filter a conntrack dump by the addresses that are needed here. So the whole table is dumped, and
 //! each matching connection is deleted by its tuple.
 
-use std::collections::BTreeMap;
-use std::net::IpAddr;
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::{IpAddr, SocketAddr};
 
 use litek8s_plan::Flow;
 
@@ -57,19 +57,65 @@ pub(crate) fn forget(socket: &mut NetfilterSocket, flows: &[Flow]) -> Result<usi
     delete_where(socket, |connection| read_tuple(connection).is_some_and(|tuple| selected(&tuple)))
 }
 
-/// Deletes the UDP flows that began towards one of `ports`, so that their next packets are translated again.
+/// A UDP flow that conntrack knows.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct UdpFlow {
+    /// Where its client sends to.
+    pub destination: SocketAddr,
+    /// Whether that is an address of this node.
+    pub is_local: bool,
+    /// Where the packets go: the destination after DNAT.
+    pub replier: SocketAddr,
+}
+
+/// Deletes the UDP flows that began towards one of `ports` of this node, so that their next packets are translated
+/// again.
 ///
 /// # Errors
 /// When the kernel refuses.
 pub fn forget_udp_flows(namespace: &Netns, ports: &[u16]) -> Result<(), KernelError> {
-    // `CTA_TUPLE_PROTO` is 2; in it `CTA_PROTO_NUM` is 1 and `CTA_PROTO_DST_PORT` is 3.
-    let selected = |connection: Attributes<'_>| {
-        connection.nest(ORIGINAL).and_then(|tuple| tuple.nest(2)).is_some_and(|protocol| {
-            protocol.get(1) == Some(&[UDP])
-                && ports.iter().any(|port| protocol.get(3) == Some(&port.to_be_bytes()))
-        })
+    forget_udp_flows_where(namespace, |flow| flow.is_local && ports.contains(&flow.destination.port()))
+        .map(drop)
+}
+
+/// Deletes the UDP flows that are `stale`, and returns how many there were. Reads the whole table, and blocks.
+///
+/// # Errors
+/// When the kernel refuses.
+pub fn forget_udp_flows_where(
+    namespace: &Netns,
+    stale: impl Fn(&UdpFlow) -> bool,
+) -> Result<usize, KernelError> {
+    let local = namespace.run(local_addresses)??;
+    let selected =
+        |connection: Attributes<'_>| read_udp_flow(connection, &local).is_some_and(|flow| stale(&flow));
+    delete_where(&mut NetfilterSocket::open(namespace)?, selected)
+}
+
+fn local_addresses() -> Result<BTreeSet<IpAddr>, KernelError> {
+    let interfaces = nix::ifaddrs::getifaddrs().map_err(|errno| KernelError::Socket(errno.into()))?;
+    let ips = interfaces.filter_map(|interface| {
+        let address = interface.address?;
+        let four = address.as_sockaddr_in().map(|address| IpAddr::V4(address.ip()));
+        four.or_else(|| address.as_sockaddr_in6().map(|address| IpAddr::V6(address.ip())))
+    });
+    Ok(ips.collect())
+}
+
+fn read_udp_flow(connection: Attributes<'_>, local: &BTreeSet<IpAddr>) -> Option<UdpFlow> {
+    // `CTA_TUPLE_PROTO` is 2; in it `CTA_PROTO_NUM` is 1, `CTA_PROTO_SRC_PORT` 2 and `CTA_PROTO_DST_PORT` 3.
+    let port = |tuple: u16, which: u16| {
+        let protocol = connection.nest(tuple)?.nest(2).filter(|protocol| protocol.get(1) == Some(&[UDP]))?;
+        Some(u16::from_be_bytes(protocol.get(which)?.try_into().ok()?))
     };
-    delete_where(&mut NetfilterSocket::open(namespace)?, selected).map(drop)
+    let (destination_port, reply_port) = (port(ORIGINAL, 3)?, port(REPLY, 2)?);
+    let Tuple { original_destination: ip, reply_source, .. } = read_tuple(connection)?;
+    Some(UdpFlow {
+        destination: SocketAddr::new(ip, destination_port),
+        is_local: ip.is_loopback() || local.contains(&ip),
+        replier: SocketAddr::new(reply_source, reply_port),
+    })
 }
 
 fn delete_where(

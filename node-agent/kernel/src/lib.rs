@@ -36,7 +36,7 @@ mod probe;
 mod prober;
 mod tun;
 
-pub use conntrack::forget_udp_flows;
+pub use conntrack::{UdpFlow, forget_udp_flows, forget_udp_flows_where};
 pub use datagrams::{Datagram, Datagrams, Mark};
 pub use dns_link::{DNS_DEVICE, DnsLink};
 pub use echo::Echo;
