@@ -12,6 +12,7 @@ mod forwarding;
 mod kubelet;
 mod mesh;
 mod pods;
+mod proxy;
 pub mod streams;
 mod vip;
 

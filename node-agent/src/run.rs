@@ -11,6 +11,7 @@ use litek8s_daemon::metrics::Metrics;
 use litek8s_daemon::serve::{self, Readiness};
 use litek8s_kernel::{Kernel, Netns};
 use litek8s_kubelet::Kubelet;
+use litek8s_proxy::Proxy;
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
@@ -24,7 +25,7 @@ use crate::mesh::Mesh;
 use crate::pods::{Cni, KubeletNetwork};
 use crate::streams::StreamServer;
 use crate::vip::Vips;
-use crate::{ComponentOptions, Options, PodOptions, RuntimeOption, departure, kubelet, lock};
+use crate::{ComponentOptions, Options, PodOptions, RuntimeOption, departure, kubelet, lock, proxy};
 
 /// The components of this node.
 fn components(context: &Context<'_>) -> anyhow::Result<Components> {
@@ -44,6 +45,7 @@ fn components(context: &Context<'_>) -> anyhow::Result<Components> {
             all.push(Box::new(Cni::service(context, network)));
             all.push(Box::new(StreamServer::new(context, kubelet.containers())));
             all.push(Box::new(kubelet));
+            all.push(Box::new(proxy::new(context, mesh.is_some())));
         }
         // The container runtime connects the pods, and the kubelet serves their streams.
         Mode::BesideKubelet => {
@@ -74,6 +76,7 @@ async fn remove_all(options: &Options) -> anyhow::Result<()> {
     StreamServer::cleanup(options).await?;
     Kubelet::cleanup(options).await?;
     NodeDns::cleanup(options).await?;
+    Proxy::cleanup().await?;
     Cni::cleanup(options).await?;
     Forwarding::cleanup(options).await?;
     Mesh::cleanup(options).await?;

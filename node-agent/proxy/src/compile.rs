@@ -1,0 +1,227 @@
+//! Computes the frontends of one Service from it and its EndpointSlices. Pure; no other Service has a say.
+
+mod endpoints;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::{IpAddr, SocketAddr};
+use std::sync::Arc;
+use std::time::Duration;
+
+use ipnet::IpNet;
+use k8s_openapi::api::core::v1::{Service, ServicePort, ServiceSpec};
+use k8s_openapi::api::discovery::v1::EndpointSlice;
+use litek8s_crds::names;
+use litek8s_nft::Family;
+
+use crate::frontend::{Action, Address, Affinity, Claim, Compiled, Frontend, HealthCheck, Kind, Pool};
+use crate::inputs::{HostPorts, Protocol, ServiceKey};
+use crate::topology::Topology;
+use endpoints::Endpoints;
+
+/// Marks a Service that another proxy implements (KEP-2447).
+const PROXY_NAME: &str = "service.kubernetes.io/service-proxy-name";
+/// The default of `sessionAffinityConfig.clientIP.timeoutSeconds`.
+const AFFINITY_SECONDS: u64 = 10_800;
+const LOCAL: Option<&str> = Some("Local");
+
+/// What holds for all Services on this node.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct NodeFacts {
+    pub(crate) topology: Topology,
+    pub(crate) host_ports: Arc<HostPorts>,
+    /// Replace the endpoints of [`api_service`] in their families.
+    pub(crate) api_servers: Vec<SocketAddr>,
+}
+
+/// The Service by which pods reach the API.
+pub(crate) fn api_service() -> ServiceKey {
+    ServiceKey::new("default", "kubernetes")
+}
+
+/// What a Service amounts to on this node. A field that makes no sense is skipped, and the rest is served.
+pub(crate) fn compile(service: &Service, slices: &[&EndpointSlice], node: &NodeFacts) -> Compiled {
+    let Some(spec) = service.spec.as_ref().filter(|spec| spec.type_.as_deref() != Some("ExternalName"))
+    else {
+        return Compiled::default();
+    };
+    // A headless Service has none.
+    let mut cluster_ips = parse_ips(spec.cluster_ips.iter().flatten().chain(&spec.cluster_ip));
+    cluster_ips.sort();
+    cluster_ips.dedup_by_key(|ip| Family::of(*ip));
+    if service.metadata.labels.as_ref().is_some_and(|labels| labels.contains_key(PROXY_NAME)) {
+        return Compiled { foreign_ips: cluster_ips, ..Compiled::default() };
+    }
+    let key = Arc::new(ServiceKey::of(&service.metadata));
+    let mut compiler = Compiler {
+        service,
+        spec,
+        key,
+        slices,
+        node,
+        frontends: BTreeMap::new(),
+        ready_here: BTreeSet::new(),
+    };
+    let mut seen = BTreeSet::new();
+    for port in spec.ports.iter().flatten() {
+        if let (Some(protocol), Some(number)) =
+            (Protocol::parse(port.protocol.as_deref()), port_number(port.port))
+            && seen.insert((protocol, number))
+        {
+            cluster_ips.iter().for_each(|&ip| compiler.port(port, Address { ip, protocol, port: number }));
+        }
+    }
+    let health_check = compiler.health_check();
+    let frontends = compiler.frontends.into_values().map(Arc::new).collect();
+    Compiled { frontends, cluster_ips, foreign_ips: Vec::new(), health_check }
+}
+
+struct Compiler<'a> {
+    service: &'a Service,
+    spec: &'a ServiceSpec,
+    key: Arc<ServiceKey>,
+    slices: &'a [&'a EndpointSlice],
+    node: &'a NodeFacts,
+    frontends: BTreeMap<Address, Frontend>,
+    ready_here: BTreeSet<IpAddr>,
+}
+
+impl<'a> Compiler<'a> {
+    /// Adds the frontends of one port in the family of `internal`, which is that port at the cluster IP.
+    fn port(&mut self, port: &ServicePort, internal: Address) {
+        let endpoints = self.endpoints(port, internal);
+        self.ready_here.extend(endpoints.ready_here());
+        let balance = |endpoints: Vec<_>, local| {
+            let pool = Pool { affinity: self.affinity(internal, local), endpoints };
+            (!pool.endpoints.is_empty()).then(|| Action::Balance(Arc::new(pool)))
+        };
+        let cluster = balance(endpoints.cluster(), false).unwrap_or(Action::Reject);
+        let none_here = if cluster == Action::Reject { Action::Reject } else { Action::Drop };
+        let local = balance(endpoints.local(), true).unwrap_or(none_here);
+        let is_udp = internal.protocol == Protocol::Udp;
+        let serving: Arc<[SocketAddr]> = endpoints.serving().filter(|_| is_udp).collect();
+        // The node that has a VIP answers it, as it does without a proxy: nobody takes a dead node out of endpoints
+        // that are written by hand, and its share of the connections would be lost.
+        let untranslated_vips = self.has_vips() && endpoints.are_nodes_at(internal.port);
+        let sources = self.sources(internal.family());
+
+        for (kind, address) in self.addresses(port, internal) {
+            let (action, outside) = if kind == Kind::ClusterIp {
+                let is_local = self.spec.internal_traffic_policy.as_deref() == LOCAL;
+                (Some(if is_local { &local } else { &cluster }), None)
+            } else if untranslated_vips && !address.is_of_node() {
+                (None, None)
+            } else {
+                (Some(&cluster), (self.spec.external_traffic_policy.as_deref() == LOCAL).then_some(&local))
+            };
+            let created = self.service.metadata.creation_timestamp.as_ref().map(|time| time.0);
+            self.frontends.entry(address).or_insert_with(|| Frontend {
+                address,
+                claim: Claim { kind, created, service: self.key.clone() },
+                sources: sources.clone().filter(|_| kind == Kind::LoadBalancer),
+                action: action.cloned(),
+                outside: outside.cloned(),
+                serving: serving.clone(),
+            });
+        }
+    }
+
+    fn endpoints(&self, port: &ServicePort, internal: Address) -> Endpoints<'a> {
+        let NodeFacts { topology, api_servers, .. } = self.node;
+        let servers =
+            api_servers.iter().copied().filter(|server| Family::of(server.ip()) == internal.family());
+        if servers.clone().next().is_some() && *self.key == api_service() {
+            return Endpoints::given(servers, topology);
+        }
+        let name = port.name.as_deref().unwrap_or_default();
+        Endpoints::merge(self.slices, (name, internal.protocol), internal.family(), topology)
+    }
+
+    /// The addresses of a port in the family of `internal`, in the order of [`Kind`].
+    fn addresses(&self, port: &ServicePort, internal: Address) -> Vec<(Kind, Address)> {
+        let (family, protocol) = (internal.family(), internal.protocol);
+        let HostPorts { load_balancers, refused_node_ports } = &*self.node.host_ports;
+        let at = |kind, ips: Vec<IpAddr>| {
+            let ips = ips.into_iter().filter(move |ip| Family::of(*ip) == family);
+            ips.map(move |ip| (kind, Address { ip, ..internal }))
+        };
+        let mut addresses = vec![(Kind::ClusterIp, internal)];
+        let node_port = port.node_port.and_then(port_number);
+        if let Some(number) = node_port.filter(|number| !refused_node_ports.contains(&(protocol, *number))) {
+            addresses.push((Kind::NodePort, Address::of_node(family, protocol, number)));
+        }
+        if self.spec.type_.as_deref() == Some("LoadBalancer") {
+            if load_balancers.get(&(protocol, internal.port)) == Some(&*self.key) {
+                addresses.push((Kind::LoadBalancer, Address::of_node(family, protocol, internal.port)));
+            }
+            let status = self.service.status.as_ref().and_then(|status| status.load_balancer.as_ref());
+            let ingress = status.and_then(|status| status.ingress.as_ref()).into_iter().flatten();
+            // Packets for an address in the mode `Proxy` have to reach whoever has it (KEP-1860).
+            let ingress = ingress.filter(|ingress| ingress.ip_mode.as_deref() != Some("Proxy"));
+            addresses
+                .extend(at(Kind::LoadBalancer, parse_ips(ingress.filter_map(|ingress| ingress.ip.as_ref()))));
+        }
+        addresses.extend(at(Kind::ExternalIp, parse_ips(self.spec.external_ips.iter().flatten())));
+        addresses
+    }
+
+    /// Whether the Service's external addresses are VIPs, which are assigned to the interface of a node.
+    fn has_vips(&self) -> bool {
+        let label = self.service.metadata.labels.as_ref().and_then(|labels| labels.get(names::LABEL_INGRESS));
+        let conditions = self.service.status.as_ref().and_then(|status| status.conditions.as_ref());
+        label.is_some_and(|value| value == names::ENABLED)
+            || conditions
+                .into_iter()
+                .flatten()
+                .any(|condition| condition.type_ == names::CONDITION_VIPS_READY)
+    }
+
+    /// `loadBalancerSourceRanges`. A list without a range of this family admits nobody.
+    fn sources(&self, family: Family) -> Option<Arc<[IpNet]>> {
+        let ranges = self.spec.load_balancer_source_ranges.as_ref().filter(|ranges| !ranges.is_empty())?;
+        let ranges = ranges.iter().filter_map(|range| range.trim().parse::<IpNet>().ok());
+        let ranges: Vec<IpNet> = ranges.filter(|range| Family::of(range.addr()) == family).collect();
+        let everybody = ranges.iter().any(|range| range.prefix_len() == 0);
+        (!everybody).then(|| ranges.iter().map(IpNet::trunc).collect())
+    }
+
+    fn affinity(&self, internal: Address, local: bool) -> Option<Affinity> {
+        if self.spec.session_affinity.as_deref() != Some("ClientIP") {
+            return None;
+        }
+        let config = self.spec.session_affinity_config.as_ref();
+        let seconds =
+            config.and_then(|config| u64::try_from(config.client_ip.as_ref()?.timeout_seconds?).ok());
+        Some(Affinity {
+            port: format!("{}/{}-{}", self.key, internal.protocol, internal.port),
+            local,
+            timeout: Duration::from_secs(seconds.filter(|seconds| *seconds > 0).unwrap_or(AFFINITY_SECONDS)),
+        })
+    }
+
+    fn health_check(&self) -> Option<HealthCheck> {
+        let port = port_number(self.spec.health_check_node_port?)?;
+        // A pod of a dual-stack Service has an address of each family.
+        let four = self.ready_here.iter().filter(|ip| ip.is_ipv4()).count();
+        Some(HealthCheck { port, local_endpoints: four.max(self.ready_here.len() - four) })
+    }
+}
+
+fn parse_ips<'a>(texts: impl Iterator<Item = &'a String>) -> Vec<IpAddr> {
+    texts.filter_map(|text| text.parse().ok()).filter(|ip| is_unicast(*ip)).collect()
+}
+
+/// Whether an address can be that of a Service or of an endpoint.
+fn is_unicast(ip: IpAddr) -> bool {
+    let link_local = match ip {
+        IpAddr::V4(ip) => ip.is_link_local(),
+        IpAddr::V6(ip) => ip.is_unicast_link_local(),
+    };
+    !(link_local || ip.is_unspecified() || ip.is_loopback() || ip.is_multicast())
+}
+
+fn port_number(number: i32) -> Option<u16> {
+    u16::try_from(number).ok().filter(|number| *number != 0)
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,119 @@
+//! Which endpoints a frontend gets.
+
+use serde_json::{Value, json};
+
+use super::*;
+use crate::index::{Event, Index};
+use crate::objects::{applied, list_all, service, slice, topology};
+
+fn compiled(events: impl IntoIterator<Item = Event>) -> Compiled {
+    let mut index = Index::new(topology());
+    list_all(&mut index);
+    events.into_iter().for_each(|event| index.apply(event));
+    index.take_dirty().remove(0).1
+}
+
+/// What happens to TCP connections to an address: from this node, and from outside if that differs.
+fn at(compiled: &Compiled, address: &str) -> String {
+    let text = |action: &Action| match action {
+        Action::Balance(pool) => {
+            pool.endpoints.iter().map(|(endpoint, _)| endpoint.ip().to_string()).collect::<Vec<_>>().join(" ")
+        }
+        Action::Reject | Action::Drop => format!("{action:?}"),
+    };
+    let frontend = compiled.frontends.iter().find(|one| one.address.to_string() == format!("{address}/TCP"));
+    let actions = frontend.into_iter().flat_map(|one| one.action.iter().chain(&one.outside));
+    actions.map(text).collect::<Vec<_>>().join(" | ")
+}
+
+fn web(spec: &Value, endpoints: &[&str]) -> Compiled {
+    compiled([applied(&service("web", 1, spec)), applied(&slice("web-1", "web", endpoints))])
+}
+
+#[test]
+fn each_policy_takes_ready_endpoints_before_terminating_ones() {
+    let local = json!({"internalTrafficPolicy": "Local", "externalTrafficPolicy": "Local"});
+    for (endpoints, cluster, here) in [
+        (&["10.42.1.5 here", "10.42.2.5 there"][..], "10.42.1.5 10.42.2.5", "10.42.1.5"),
+        (&["10.42.1.5 here terminating", "10.42.2.5 there"], "10.42.2.5", "10.42.1.5"),
+        (&["10.42.1.5 here down", "10.42.2.5 there terminating"], "10.42.2.5", "Drop"),
+        (&["10.42.1.5 here down"], "Reject", "Reject"),
+    ] {
+        assert_eq!(at(&web(&json!({}), endpoints), "10.43.0.1:80"), cluster);
+        assert_eq!(at(&web(&local, endpoints), "10.43.0.1:80"), here);
+        assert_eq!(at(&web(&local, endpoints), "0.0.0.0:30001"), format!("{cluster} | {here}"));
+    }
+}
+
+#[test]
+fn hints_count_only_if_every_ready_endpoint_has_one_and_one_is_for_this_node() {
+    let zone = |name| json!({"forZones": [{"name": name}]});
+    let node = |name| json!({"forNodes": [{"name": name}], "forZones": [{"name": "here"}]});
+    for (hints, expected) in [
+        ([zone("here"), zone("there")], "10.42.1.5"),
+        ([zone("there"), zone("there")], "10.42.1.5 10.42.2.5"),
+        ([zone("here"), Value::Null], "10.42.1.5 10.42.2.5"),
+        ([node("there"), node("here")], "10.42.2.5"),
+        ([node("there"), zone("there")], "10.42.1.5"),
+    ] {
+        let mut slice = slice("web-1", "web", &["10.42.1.5 here", "10.42.2.5 there"]);
+        [slice["endpoints"][0]["hints"], slice["endpoints"][1]["hints"]] = hints;
+        let compiled = compiled([applied(&service("web", 1, &json!({}))), applied(&slice)]);
+        assert_eq!(at(&compiled, "10.43.0.1:80"), expected, "{slice}");
+    }
+}
+
+#[test]
+fn duplicate_and_unusable_endpoints_are_left_out() {
+    let mut other_port = slice("web-3", "web", &["10.42.2.7 there"]);
+    other_port["ports"] = json!([{"name": "other", "port": 8080}, {"name": "TCP"}]);
+    let objects = [
+        service("web", 1, &json!({})),
+        slice("web-1", "web", &["10.42.1.5 here down", "nonsense here", "127.0.0.1 here", "10.42.2.5 there"]),
+        slice("web-2", "web", &["10.42.1.5 here", "10.42.2.5 there"]),
+        other_port,
+    ];
+    let compiled = compiled(objects.iter().map(applied));
+    assert_eq!(at(&compiled, "10.43.0.1:80"), "10.42.1.5 10.42.2.5");
+    assert_eq!(at(&compiled, "[fd43::1]:80"), "Reject");
+}
+
+#[test]
+fn a_vip_whose_endpoints_are_the_nodes_is_not_translated() {
+    let mut vip = service("web", 1, &json!({"externalIPs": ["203.0.113.10"]}));
+    vip["metadata"]["labels"] = json!({names::LABEL_INGRESS: names::ENABLED});
+    for (endpoint, port, expected) in [
+        ("192.0.2.2 there", 80, ""),
+        ("192.0.2.2 there", 8080, "192.0.2.2"),
+        ("10.42.2.5 there", 80, "10.42.2.5"),
+    ] {
+        let mut slice = slice("web-1", "web", &[endpoint]);
+        slice["ports"][0]["port"] = port.into();
+        let compiled = compiled([applied(&vip), applied(&slice)]);
+        assert_eq!(at(&compiled, "203.0.113.10:80"), expected);
+        assert!(endpoint.starts_with(&at(&compiled, "10.43.0.1:80")));
+    }
+}
+
+#[test]
+fn a_load_balancer_has_its_addresses_and_the_ports_that_it_was_given() {
+    let mut web = service("web", 1, &json!({"type": "LoadBalancer"}));
+    let ingress = json!([{"ip": "203.0.113.10"}, {"ip": "192.0.2.1", "ipMode": "Proxy"}]);
+    web["status"] = json!({"loadBalancer": {"ingress": ingress}});
+    let ports = HostPorts {
+        load_balancers: [((Protocol::Tcp, 80), ServiceKey::new("default", "web"))].into(),
+        refused_node_ports: [(Protocol::Tcp, 30001)].into(),
+    };
+    let compiled = compiled([applied(&web), Event::HostPorts(Arc::new(ports))]);
+    let found =
+        ["203.0.113.10:80", "0.0.0.0:80", "192.0.2.1:80", "0.0.0.0:30001"].map(|one| at(&compiled, one));
+    assert_eq!(found, ["Reject", "Reject", "", ""]);
+}
+
+#[test]
+fn headless_services_and_those_of_other_proxies_have_no_frontends() {
+    assert_eq!(web(&json!({"clusterIPs": ["None"]}), &["10.42.1.5 here"]), Compiled::default());
+    let mut other = service("web", 1, &json!({}));
+    other["metadata"]["labels"] = json!({PROXY_NAME: "other"});
+    assert_eq!(compiled([applied(&other)]).frontends, []);
+}

@@ -1,0 +1,128 @@
+//! What a Service amounts to on this node: frontends, and what happens to a new connection to each.
+
+use std::fmt;
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
+use std::sync::Arc;
+use std::time::Duration;
+
+use ipnet::IpNet;
+use k8s_openapi::jiff::Timestamp;
+use litek8s_nft::Family;
+
+use crate::inputs::{Protocol, ServiceKey};
+use crate::topology::Place;
+
+/// Where clients connect to.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct Address {
+    /// The unspecified address stands for all of this node's in that family.
+    pub(crate) ip: IpAddr,
+    pub(crate) protocol: Protocol,
+    pub(crate) port: u16,
+}
+
+impl Address {
+    /// A port of this node.
+    pub(crate) fn of_node(family: Family, protocol: Protocol, port: u16) -> Self {
+        let ip = match family {
+            Family::V4 => Ipv4Addr::UNSPECIFIED.into(),
+            Family::V6 => Ipv6Addr::UNSPECIFIED.into(),
+        };
+        Self { ip, protocol, port }
+    }
+
+    pub(crate) fn family(self) -> Family {
+        Family::of(self.ip)
+    }
+
+    pub(crate) fn is_of_node(self) -> bool {
+        self.ip.is_unspecified()
+    }
+}
+
+impl fmt::Display for Address {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}/{}", SocketAddr::new(self.ip, self.port), self.protocol)
+    }
+}
+
+/// Why a Service has an address. What the API server allocates comes before what anybody may write into a Service.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Kind {
+    ClusterIp,
+    NodePort,
+    LoadBalancer,
+    ExternalIp,
+}
+
+/// A Service's claim to an address. Of several claims the least one wins, so nobody takes over an address in use.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct Claim {
+    pub(crate) kind: Kind,
+    pub(crate) created: Option<Timestamp>,
+    pub(crate) service: Arc<ServiceKey>,
+}
+
+/// One address and port of a Service.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct Frontend {
+    pub(crate) address: Address,
+    pub(crate) claim: Claim,
+    /// The only networks that may connect, if there is such a limit.
+    pub(crate) sources: Option<Arc<[IpNet]>>,
+    /// `None` if connections are left as they are.
+    pub(crate) action: Option<Action>,
+    /// Takes the place of `action` for clients that are neither this node nor its pods.
+    pub(crate) outside: Option<Action>,
+    /// For UDP, the endpoints with which existing flows may stay; sorted.
+    pub(crate) serving: Arc<[SocketAddr]>,
+}
+
+/// What happens to a new connection.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) enum Action {
+    /// The Service has no endpoint.
+    Reject,
+    /// It has none on this node. A load balancer's next attempt may reach another node.
+    Drop,
+    /// It goes to one of these.
+    Balance(Arc<Pool>),
+}
+
+/// The endpoints among which connections are spread.
+#[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct Pool {
+    pub(crate) affinity: Option<Affinity>,
+    /// Sorted, of one family, and never empty.
+    pub(crate) endpoints: Vec<(SocketAddr, Place)>,
+}
+
+/// `sessionAffinity: ClientIP`
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct Affinity {
+    /// Names the Service's port. A client has one endpoint at all of that port's frontends.
+    pub(crate) port: String,
+    /// Whether the pool is that of the traffic policy `Local`.
+    pub(crate) local: bool,
+    pub(crate) timeout: Duration,
+}
+
+/// What `healthCheckNodePort` answers.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct HealthCheck {
+    pub(crate) port: u16,
+    /// The ready endpoints on this node.
+    pub(crate) local_endpoints: usize,
+}
+
+/// All that one Service amounts to.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub(crate) struct Compiled {
+    /// No two have the same address.
+    pub(crate) frontends: Vec<Arc<Frontend>>,
+    /// Their other ports are refused.
+    pub(crate) cluster_ips: Vec<IpAddr>,
+    /// The cluster IPs of a Service that another proxy implements. If this node has one, node ports keep off it.
+    pub(crate) foreign_ips: Vec<IpAddr>,
+    pub(crate) health_check: Option<HealthCheck>,
+}

@@ -1,0 +1,195 @@
+//! The objects as the watches have told them, and which Services have to be compiled again. Pure.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::SocketAddr;
+use std::sync::Arc;
+
+use k8s_openapi::api::core::v1::{Node, Service};
+use k8s_openapi::api::discovery::v1::EndpointSlice;
+use litek8s_client::Change;
+
+use crate::compile::{NodeFacts, api_service, compile};
+use crate::frontend::Compiled;
+use crate::inputs::{HostPorts, ServiceKey};
+use crate::topology::Topology;
+
+/// Ties an EndpointSlice to its Service.
+const SERVICE_NAME: &str = "kubernetes.io/service-name";
+
+/// Something that the proxy is told.
+#[derive(Debug, Clone)]
+pub(crate) enum Event {
+    Services(Change<Service>),
+    Slices(Change<EndpointSlice>),
+    Nodes(Change<Node>),
+    HostPorts(Arc<HostPorts>),
+    ApiServers(Vec<SocketAddr>),
+}
+
+/// What has to be known before the rules of an earlier agent may be replaced.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Input {
+    Services,
+    EndpointSlices,
+    Nodes,
+    HostPorts,
+}
+
+#[derive(Debug)]
+pub(crate) struct Index {
+    node: NodeFacts,
+    services: BTreeMap<ServiceKey, Arc<Service>>,
+    /// The slices of each Service, sorted by name. The Service need not exist.
+    slices: BTreeMap<ServiceKey, Vec<Arc<EndpointSlice>>>,
+    /// The Service of each slice, by the slice's own namespace and name: its label may change.
+    owners: BTreeMap<ServiceKey, ServiceKey>,
+    missing: BTreeSet<Input>,
+    dirty: BTreeSet<ServiceKey>,
+}
+
+impl Index {
+    pub(crate) fn new(topology: Topology) -> Self {
+        Self {
+            node: NodeFacts { topology, ..NodeFacts::default() },
+            services: BTreeMap::new(),
+            slices: BTreeMap::new(),
+            owners: BTreeMap::new(),
+            missing: [Input::Services, Input::EndpointSlices, Input::Nodes, Input::HostPorts].into(),
+            dirty: BTreeSet::new(),
+        }
+    }
+
+    pub(crate) fn node(&self) -> &NodeFacts {
+        &self.node
+    }
+
+    pub(crate) fn service(&self, key: &ServiceKey) -> Option<&Service> {
+        self.services.get(key).map(Arc::as_ref)
+    }
+
+    /// The inputs that have not been heard of yet.
+    pub(crate) fn missing(&self) -> &BTreeSet<Input> {
+        &self.missing
+    }
+
+    pub(crate) fn is_dirty(&self) -> bool {
+        !self.dirty.is_empty()
+    }
+
+    /// Compiles the Services that events have touched since the last call. One that is gone amounts to nothing.
+    pub(crate) fn take_dirty(&mut self) -> Vec<(ServiceKey, Compiled)> {
+        let dirty = std::mem::take(&mut self.dirty);
+        let compiled = dirty.into_iter().map(|key| {
+            let slices: Vec<_> = self.slices.get(&key).into_iter().flatten().map(Arc::as_ref).collect();
+            let compiled = self.service(&key).map(|service| compile(service, &slices, &self.node));
+            (key, compiled.unwrap_or_default())
+        });
+        compiled.collect()
+    }
+
+    pub(crate) fn apply(&mut self, event: Event) {
+        match event {
+            Event::Services(change) => self.apply_service(change),
+            Event::Slices(change) => self.apply_slice(change),
+            Event::Nodes(change) => self.apply_node(change),
+            Event::HostPorts(ports) => self.apply_host_ports(ports),
+            Event::ApiServers(servers) => {
+                self.node.api_servers = servers;
+                self.dirty.insert(api_service());
+            }
+        }
+    }
+
+    fn apply_service(&mut self, change: Change<Service>) {
+        match change {
+            Change::Listed(all) => {
+                self.missing.remove(&Input::Services);
+                self.dirty.extend(std::mem::take(&mut self.services).into_keys());
+                all.into_iter().for_each(|service| self.apply_service(Change::Applied(service)));
+            }
+            Change::Applied(service) => {
+                let key = ServiceKey::of(&service.metadata);
+                self.services.insert(key.clone(), service);
+                self.dirty.insert(key);
+            }
+            Change::Deleted(service) => {
+                let key = ServiceKey::of(&service.metadata);
+                self.services.remove(&key);
+                self.dirty.insert(key);
+            }
+        }
+    }
+
+    fn apply_slice(&mut self, change: Change<EndpointSlice>) {
+        match change {
+            Change::Listed(all) => {
+                self.missing.remove(&Input::EndpointSlices);
+                self.owners.clear();
+                self.dirty.extend(std::mem::take(&mut self.slices).into_keys());
+                all.into_iter().for_each(|slice| self.insert_slice(slice));
+            }
+            Change::Applied(slice) => {
+                self.remove_slice(&slice);
+                self.insert_slice(slice);
+            }
+            Change::Deleted(slice) => self.remove_slice(&slice),
+        }
+    }
+
+    fn insert_slice(&mut self, slice: Arc<EndpointSlice>) {
+        let Some(name) = slice.metadata.labels.as_ref().and_then(|labels| labels.get(SERVICE_NAME)) else {
+            return;
+        };
+        let own = ServiceKey::of(&slice.metadata);
+        let owner = ServiceKey::new(&own.namespace, name);
+        let siblings = self.slices.entry(owner.clone()).or_default();
+        let position = siblings.partition_point(|other| other.metadata.name < slice.metadata.name);
+        siblings.insert(position, slice);
+        self.owners.insert(own, owner.clone());
+        self.dirty.insert(owner);
+    }
+
+    fn remove_slice(&mut self, slice: &EndpointSlice) {
+        let Some(owner) = self.owners.remove(&ServiceKey::of(&slice.metadata)) else { return };
+        if let Some(siblings) = self.slices.get_mut(&owner) {
+            siblings.retain(|other| other.metadata.name != slice.metadata.name);
+            if siblings.is_empty() {
+                self.slices.remove(&owner);
+            }
+        }
+        self.dirty.insert(owner);
+    }
+
+    fn apply_node(&mut self, change: Change<Node>) {
+        let topology = &mut self.node.topology;
+        let changed = match change {
+            Change::Listed(all) => {
+                self.missing.remove(&Input::Nodes);
+                let listed = topology.among(all.iter().map(Arc::as_ref));
+                std::mem::replace(topology, listed) != *topology
+            }
+            Change::Applied(node) => topology.update(&node, true),
+            Change::Deleted(node) => topology.update(&node, false),
+        };
+        if changed {
+            self.touch_all();
+        }
+    }
+
+    fn apply_host_ports(&mut self, ports: Arc<HostPorts>) {
+        self.missing.remove(&Input::HostPorts);
+        let before = std::mem::replace(&mut self.node.host_ports, ports.clone());
+        if before.refused_node_ports != ports.refused_node_ports {
+            self.touch_all();
+        }
+        for (one, other) in [(&before, &ports), (&ports, &before)] {
+            let moved =
+                one.load_balancers.iter().filter(|(port, key)| other.load_balancers.get(port) != Some(key));
+            self.dirty.extend(moved.map(|(_, key)| key.clone()));
+        }
+    }
+
+    fn touch_all(&mut self) {
+        self.dirty.extend(self.services.keys().cloned());
+    }
+}

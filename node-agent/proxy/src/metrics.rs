@@ -1,0 +1,57 @@
+//! The proxy's metrics.
+
+use litek8s_daemon::metrics::Metrics;
+use prometheus_client::metrics::counter::Counter;
+use prometheus_client::metrics::gauge::Gauge;
+use prometheus_client::metrics::histogram::{Histogram, exponential_buckets};
+
+/// Clones share the values.
+#[derive(Debug, Clone)]
+pub(crate) struct ProxyMetrics {
+    pub(crate) in_sync: Gauge,
+    pub(crate) services: Gauge,
+    pub(crate) frontends: Gauge,
+    pub(crate) sync_duration: Histogram,
+    pub(crate) sync_failures: Counter,
+    pub(crate) repairs: Counter,
+    pub(crate) stale_flows: Counter,
+}
+
+impl ProxyMetrics {
+    pub(crate) fn new(metrics: &Metrics) -> Self {
+        let own = Self {
+            in_sync: Gauge::default(),
+            services: Gauge::default(),
+            frontends: Gauge::default(),
+            // From 0.25 ms to 4 s.
+            sync_duration: Histogram::new(exponential_buckets(0.000_25, 4.0, 8)),
+            sync_failures: Counter::default(),
+            repairs: Counter::default(),
+            stale_flows: Counter::default(),
+        };
+        metrics.register(|registry| {
+            let registry = registry.sub_registry_with_prefix("litek8s_proxy");
+            registry.register(
+                "in_sync",
+                "1 when the kernel has the rules of all Services",
+                own.in_sync.clone(),
+            );
+            registry.register("services", "Services with a cluster IP", own.services.clone());
+            registry.register("frontends", "Addresses and ports of Services", own.frontends.clone());
+            let help = "Time to compute a change of the rules and to write it";
+            registry.register("sync_duration_seconds", help, own.sync_duration.clone());
+            registry.register(
+                "sync_failures",
+                "Transactions that the kernel refused",
+                own.sync_failures.clone(),
+            );
+            registry.register("repairs", "Changes by other programs that were undone", own.repairs.clone());
+            registry.register(
+                "stale_flows",
+                "UDP flows that were deleted from conntrack",
+                own.stale_flows.clone(),
+            );
+        });
+        own
+    }
+}

@@ -1,0 +1,84 @@
+//! API objects for tests. This node is `here`, and the other one `there`.
+
+use std::sync::Arc;
+
+use litek8s_client::Change;
+use serde_json::{Value, from_value, json};
+
+use crate::index::{Event, Index};
+use crate::topology::Topology;
+
+pub(crate) fn topology() -> Topology {
+    Topology::new("here", true)
+}
+
+/// A Node with the pod networks 10.42.`number`.0/24 and fd42:`number`::/64.
+pub(crate) fn node(name: &str, number: u8) -> Event {
+    let node = json!({
+        "metadata": {"name": name, "labels": {"topology.kubernetes.io/zone": name}},
+        "spec": {"podCIDRs": [format!("10.42.{number}.0/24"), format!("fd42:{number}::/64")]},
+    });
+    Event::Nodes(Change::Applied(Arc::new(from_value(node).unwrap())))
+}
+
+/// Tells the index that there are two nodes and nothing else.
+pub(crate) fn list_all(index: &mut Index) {
+    index.apply(Event::Services(Change::Listed(Vec::new())));
+    index.apply(Event::Slices(Change::Listed(Vec::new())));
+    index.apply(Event::Nodes(Change::Listed(Vec::new())));
+    index.apply(Event::HostPorts(Arc::default()));
+    index.apply(node("here", 1));
+    index.apply(node("there", 2));
+}
+
+/// A Service with the addresses 10.43.0.`number` and fd43::`number`, and port 80 of each protocol with the node port
+/// 30000 + `number`. The members of `spec` replace those of its own.
+pub(crate) fn service(name: &str, number: u16, spec: &Value) -> Value {
+    let port =
+        |protocol| json!({"name": protocol, "protocol": protocol, "port": 80, "nodePort": 30000 + number});
+    let mut service = json!({
+        "metadata": {"namespace": "default", "name": name},
+        "spec": {"clusterIPs": [format!("10.43.{}.{}", number / 256, number % 256), format!("fd43::{number}")],
+            "ports": [port("TCP"), port("UDP"), port("SCTP")]},
+    });
+    for (field, value) in spec.as_object().into_iter().flatten() {
+        service["spec"][field] = value.clone();
+    }
+    service
+}
+
+/// A slice with port 8080. An endpoint is `ADDRESS NODE`, followed by `terminating` or `down` unless it is ready.
+pub(crate) fn slice(name: &str, service: &str, endpoints: &[&str]) -> Value {
+    let endpoint = |text: &&str| {
+        let words: Vec<&str> = text.split(' ').collect();
+        let conditions = match words.get(2) {
+            None => json!({}),
+            Some(&"terminating") => json!({"ready": false, "serving": true, "terminating": true}),
+            Some(_) => json!({"ready": false, "serving": false}),
+        };
+        json!({"addresses": [words[0]], "nodeName": words[1], "conditions": conditions})
+    };
+    let port = |protocol| json!({"name": protocol, "protocol": protocol, "port": 8080});
+    let family = if endpoints.iter().any(|text| text.contains(':')) { "IPv6" } else { "IPv4" };
+    json!({
+        "metadata": {"namespace": "default", "name": name, "labels": {"kubernetes.io/service-name": service}},
+        "addressType": family, "ports": [port("TCP"), port("UDP"), port("SCTP")],
+        "endpoints": endpoints.iter().map(endpoint).collect::<Vec<_>>(),
+    })
+}
+
+pub(crate) fn applied(object: &Value) -> Event {
+    if object["addressType"].is_string() {
+        Event::Slices(Change::Applied(Arc::new(from_value(object.clone()).unwrap())))
+    } else {
+        Event::Services(Change::Applied(Arc::new(from_value(object.clone()).unwrap())))
+    }
+}
+
+pub(crate) fn deleted(object: &Value) -> Event {
+    if object["addressType"].is_string() {
+        Event::Slices(Change::Deleted(Arc::new(from_value(object.clone()).unwrap())))
+    } else {
+        Event::Services(Change::Deleted(Arc::new(from_value(object.clone()).unwrap())))
+    }
+}

@@ -1,0 +1,177 @@
+//! The nftables table of all Services, kept as a sum of entries so that a change costs what the changed Service costs.
+//! Pure.
+//!
+//! Each address belongs to the frontend with the least claim. That frontend needs entries (elements, chains, sets),
+//! some of which others need too; so they are counted, and the kernel hears of those whose count leaves or reaches zero.
+
+mod entry;
+mod layout;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use ipnet::IpNet;
+use litek8s_nft::{Change, Family, Table, diff};
+
+use crate::flows::UdpFrontends;
+use crate::frontend::{Address, Compiled, Frontend};
+use crate::inputs::{Protocol, ServiceKey};
+use entry::Entry;
+pub(crate) use layout::TABLE;
+
+/// A Service that does not get one of its addresses.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct Conflict {
+    pub(crate) address: Address,
+    pub(crate) loser: Arc<ServiceKey>,
+    pub(crate) winner: Arc<ServiceKey>,
+}
+
+#[derive(Debug, Default)]
+pub(crate) struct Ruleset {
+    services: BTreeMap<ServiceKey, Compiled>,
+    /// The frontends at each address, sorted by their claims.
+    claims: BTreeMap<Address, Vec<Arc<Frontend>>>,
+    /// The table as it was taken last: this node's pod networks, and how often each entry is needed.
+    pod_networks: Vec<IpNet>,
+    counts: BTreeMap<Entry, i32>,
+    /// What has happened to the counts since.
+    pending: BTreeMap<Entry, i32>,
+    /// The UDP addresses that have changed since their flows were last looked at.
+    changed_udp: BTreeSet<Address>,
+}
+
+impl Ruleset {
+    /// The number of Services that have frontends, and that of their addresses.
+    pub(crate) fn size(&self) -> (usize, usize) {
+        (self.services.len(), self.claims.len())
+    }
+
+    /// Replaces what a Service amounts to, and returns the conflicts that begin with that.
+    pub(crate) fn set(&mut self, key: ServiceKey, new: Compiled) -> Vec<Conflict> {
+        let old = self.services.remove(&key).unwrap_or_default();
+        let mut conflicts = Vec::new();
+        if old != new {
+            self.count(entry::of_service(&old), -1);
+            self.count(entry::of_service(&new), 1);
+            let gone = old.frontends.iter().map(|frontend| (frontend.address, None));
+            let present = new.frontends.iter().map(|frontend| (frontend.address, Some(frontend.clone())));
+            let mut addresses: BTreeMap<_, _> = gone.collect();
+            addresses.extend(present);
+            for (address, frontend) in addresses {
+                conflicts.extend(self.claim(&key, address, frontend));
+            }
+        }
+        if new != Compiled::default() {
+            self.services.insert(key, new);
+        }
+        conflicts
+    }
+
+    /// Replaces or withdraws the frontend that a Service has at an address.
+    fn claim(
+        &mut self,
+        key: &ServiceKey,
+        address: Address,
+        frontend: Option<Arc<Frontend>>,
+    ) -> Vec<Conflict> {
+        let before = self.claims.remove(&address).unwrap_or_default();
+        let others = before.iter().filter(|other| *other.claim.service != *key).cloned();
+        let mut after: Vec<_> = others.chain(frontend).collect();
+        after.sort_by(|one, other| one.claim.cmp(&other.claim));
+        if before.first() != after.first() {
+            for (winner, step) in [(before.first(), -1), (after.first(), 1)] {
+                self.count(winner.map(|winner| entry::of_frontend(winner)).unwrap_or_default(), step);
+            }
+            if address.protocol == Protocol::Udp {
+                self.changed_udp.insert(address);
+            }
+        }
+        let known: BTreeSet<_> = before.iter().skip(1).map(|loser| &loser.claim.service).collect();
+        let losers =
+            after.iter().skip(1).map(|loser| &loser.claim.service).filter(|key| !known.contains(key));
+        let conflict = |loser: &Arc<ServiceKey>| {
+            Some(Conflict { address, loser: loser.clone(), winner: after.first()?.claim.service.clone() })
+        };
+        let conflicts = losers.filter_map(conflict).collect();
+        if !after.is_empty() {
+            self.claims.insert(address, after);
+        }
+        conflicts
+    }
+
+    fn count(&mut self, entries: Vec<Entry>, step: i32) {
+        for entry in entries {
+            *self.pending.entry(entry).or_default() += step;
+        }
+    }
+
+    /// The changes from the table that was taken last to the present one.
+    pub(crate) fn take_changes(&mut self, pod_networks: &[IpNet]) -> Vec<Change> {
+        // Two tables that hold only what differs have the same difference as the whole ones.
+        let mut before = self.skeleton();
+        let (removed, added) = self.commit(pod_networks);
+        let mut after = self.skeleton();
+        removed.iter().for_each(|entry| entry.add_to(&mut before));
+        added.iter().for_each(|entry| entry.add_to(&mut after));
+        diff(Some(&after), Some(&before))
+    }
+
+    /// The whole present table.
+    pub(crate) fn take_table(&mut self, pod_networks: &[IpNet]) -> Table {
+        self.commit(pod_networks);
+        let mut table = self.skeleton();
+        self.counts.keys().for_each(|entry| entry.add_to(&mut table));
+        table
+    }
+
+    /// Makes the pending counts the present ones, and returns the entries that went and those that came.
+    fn commit(&mut self, pod_networks: &[IpNet]) -> (Vec<Entry>, Vec<Entry>) {
+        pod_networks.clone_into(&mut self.pod_networks);
+        let (mut removed, mut added) = (Vec::new(), Vec::new());
+        for (entry, step) in std::mem::take(&mut self.pending).into_iter().filter(|(_, step)| *step != 0) {
+            match self.counts.get_mut(&entry) {
+                Some(count) if *count + step != 0 => *count += step,
+                Some(_) => {
+                    self.counts.remove(&entry);
+                    removed.push(entry);
+                }
+                None => {
+                    self.counts.insert(entry.clone(), step);
+                    added.push(entry);
+                }
+            }
+        }
+        (removed, added)
+    }
+
+    fn skeleton(&self) -> Table {
+        let families =
+            Family::ALL.into_iter().filter(|family| self.counts.contains_key(&Entry::Family(*family)));
+        layout::skeleton(families, &self.pod_networks)
+    }
+
+    /// Has the flows of all UDP frontends looked at again: while the table was not ours, any may have gone astray.
+    pub(crate) fn suspect_all_flows(&mut self) {
+        self.changed_udp.extend(self.claims.keys().filter(|address| address.protocol == Protocol::Udp));
+    }
+
+    /// What tells stale UDP flows from others, if a UDP frontend has changed since the last call.
+    pub(crate) fn take_udp_frontends(&mut self) -> Option<UdpFrontends> {
+        if self.changed_udp.is_empty() {
+            return None;
+        }
+        let changed = std::mem::take(&mut self.changed_udp);
+        let winners = self.claims.iter().filter(|(address, _)| address.protocol == Protocol::Udp);
+        let winners = winners.filter_map(|(address, claims)| Some((*address, claims.first()?.clone())));
+        Some(UdpFrontends { present: winners.collect(), changed })
+    }
+
+    /// Takes back the result of [`Ruleset::take_udp_frontends`], whose flows could not be deleted.
+    pub(crate) fn return_udp_frontends(&mut self, frontends: UdpFrontends) {
+        self.changed_udp.extend(frontends.changed);
+    }
+}
+
+#[cfg(test)]
+mod tests;

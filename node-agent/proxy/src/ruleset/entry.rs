@@ -1,0 +1,191 @@
+//! The pieces of the table that Services need, and their form in nftables.
+//!
+//! An ordinary Service is only elements of hash maps. Chains and sets of its own, whose cost in the kernel grows with
+//! their number, exist only for session affinity and source ranges.
+
+use std::net::{IpAddr, SocketAddr};
+use std::sync::Arc;
+
+use ipnet::IpNet;
+use litek8s_nft::{
+    Chain, Datum, Family, Field, Key, Match, Nat, Rule, Selector, Set, Statement, Table, Value, Verdict,
+};
+
+use super::layout::{CLUSTER_IPS, FOREIGN_IPS, HAIRPINS, Lookup, MASQUERADED, REFUSE, Stage, name};
+use crate::frontend::{Action, Address, Affinity, Compiled, Frontend, Pool};
+use crate::topology::Place;
+
+/// How many clients an endpoint remembers: the kernel's default. Further ones are served without affinity.
+const MAX_CLIENTS: u32 = 65_535;
+
+/// One element, chain or set.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Entry {
+    /// The skeleton of a family.
+    Family(Family),
+    ClusterIp(IpAddr),
+    ForeignIp(IpAddr),
+    /// An endpoint on this node, which may be its own client.
+    Hairpin(IpAddr),
+    /// An endpoint whose answers come back only to this node's own address.
+    Masqueraded(IpAddr),
+    /// A frontend's element in the verdict map of a stage.
+    Frontend(Stage, Address, Target),
+    /// The endpoint with a number of a frontend.
+    Endpoint(Stage, Address, u32, SocketAddr),
+    /// The chain that picks one of so many endpoints.
+    Pick(Lookup, u32),
+    /// The chain with this name, which admits these networks.
+    Sources(Arc<str>, Arc<[IpNet]>),
+    /// The chain with this name, which picks an endpoint of a pool with affinity.
+    Affinity(Arc<str>, Family, Arc<Pool>),
+    /// The set with this name, of the clients that stay with one endpoint.
+    Clients(Arc<str>, Family),
+}
+
+/// Where a frontend's element leads.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Target {
+    Reject,
+    Drop,
+    Pick(u32),
+    Chain(Arc<str>),
+}
+
+/// What a Service needs besides its frontends.
+pub(super) fn of_service(service: &Compiled) -> Vec<Entry> {
+    let own = service.cluster_ips.iter().map(|ip| [Entry::Family(Family::of(*ip)), Entry::ClusterIp(*ip)]);
+    let foreign =
+        service.foreign_ips.iter().map(|ip| [Entry::Family(Family::of(*ip)), Entry::ForeignIp(*ip)]);
+    own.chain(foreign).flatten().collect()
+}
+
+/// What a frontend needs while it has its address.
+pub(super) fn of_frontend(frontend: &Frontend) -> Vec<Entry> {
+    let (address, mut entries) = (frontend.address, Vec::new());
+    if let Some(sources) = &frontend.sources {
+        let chain: Arc<str> = name(&format!("sources/{}", frontend.claim.service), address.family()).into();
+        entries.push(Entry::Sources(chain.clone(), sources.clone()));
+        entries.push(Entry::Frontend(Stage::Restricted, address, Target::Chain(chain)));
+    }
+    for (stage, action) in [(Stage::Local, &frontend.outside), (Stage::Any, &frontend.action)] {
+        let target = match action {
+            None => continue,
+            Some(Action::Reject) => Target::Reject,
+            Some(Action::Drop) => Target::Drop,
+            Some(Action::Balance(pool)) => balance(stage, address, pool, &mut entries),
+        };
+        entries.push(Entry::Frontend(stage, address, target));
+    }
+    entries
+}
+
+fn balance(stage: Stage, address: Address, pool: &Arc<Pool>, entries: &mut Vec<Entry>) -> Target {
+    let family = address.family();
+    entries.extend(pool.endpoints.iter().filter_map(|(endpoint, place)| match place {
+        Place::Here => Some(Entry::Hairpin(endpoint.ip())),
+        Place::Mesh => None,
+        Place::Elsewhere => Some(Entry::Masqueraded(endpoint.ip())),
+    }));
+    let endpoints = pool.endpoints.iter().map(|(endpoint, _)| *endpoint);
+    if let Some(affinity) = &pool.affinity {
+        let policy = if affinity.local { "local" } else { "cluster" };
+        let chain: Arc<str> = name(&format!("affinity/{}/{policy}", affinity.port), family).into();
+        entries.extend(endpoints.map(|endpoint| Entry::Clients(clients(affinity, endpoint).into(), family)));
+        entries.push(Entry::Affinity(chain.clone(), family, pool.clone()));
+        return Target::Chain(chain);
+    }
+    let mut count = 0;
+    for endpoint in endpoints {
+        entries.push(Entry::Endpoint(stage, address, count, endpoint));
+        count += 1;
+    }
+    entries.extend([1, count].map(|count| Entry::Pick(Lookup::new(stage, address), count)));
+    Target::Pick(count)
+}
+
+/// The name of the set of an endpoint's clients. The syntax of `nft` has no colons in names.
+fn clients(affinity: &Affinity, endpoint: SocketAddr) -> String {
+    format!("clients/{}/{}-{}", affinity.port, endpoint.ip(), endpoint.port()).replace(':', ".")
+}
+
+/// Each endpoint has a set of its clients, so they are forgotten in the transaction that removes it.
+fn affinity_chain(family: Family, pool: &Pool) -> Chain {
+    let Some(affinity) = &pool.affinity else { return Chain::default() };
+    let client = Selector::Source(family);
+    let dnat = |endpoint| Statement::Dnat(Nat::Socket(endpoint));
+    let remember = |endpoint| {
+        let (set, timeout) = (clients(affinity, endpoint), affinity.timeout);
+        [Statement::Update { set, key: vec![client], value: Vec::new(), timeout }, dnat(endpoint)]
+    };
+    let endpoints = || pool.endpoints.iter().map(|(endpoint, _)| *endpoint);
+    // Each of the `left` remaining endpoints is equally likely.
+    let by_chance = || {
+        let chance = |left| (left > 1).then(|| Match::is(Selector::Random(left), Datum::Index(0)));
+        let count = u32::try_from(pool.endpoints.len()).unwrap_or(u32::MAX);
+        (1..=count).rev().map(chance).zip(endpoints())
+    };
+    let known =
+        endpoints().map(|one| Rule::new([Match::member([client], clients(affinity, one))], remember(one)));
+    let new = by_chance().map(|(chance, one)| Rule::new(chance, remember(one)));
+    // A full set ends the rule that would add to it.
+    let overflow = by_chance().map(|(chance, one)| Rule::new(chance, [dnat(one)]));
+    Chain::regular(known.chain(new).chain(overflow))
+}
+
+impl Entry {
+    /// Adds the entry to a table that has the skeleton of its family.
+    pub(super) fn add_to(&self, table: &mut Table) {
+        match self {
+            Self::Family(_) => {}
+            Self::ClusterIp(ip) => add_address(table, CLUSTER_IPS, *ip, 1),
+            Self::ForeignIp(ip) => add_address(table, FOREIGN_IPS, *ip, 1),
+            Self::Hairpin(ip) => add_address(table, HAIRPINS, *ip, 2),
+            Self::Masqueraded(ip) => add_address(table, MASQUERADED, *ip, 1),
+            Self::Frontend(stage, address, target) => {
+                let lookup = Lookup::new(*stage, *address);
+                let verdict = match target {
+                    Target::Reject => Verdict::Goto(REFUSE.to_owned()),
+                    Target::Drop => Verdict::Drop,
+                    Target::Pick(count) => Verdict::Goto(lookup.pick(*count)),
+                    Target::Chain(chain) => Verdict::Jump(chain.to_string()),
+                };
+                put(table, &lookup.frontends(), Lookup::key(*address), verdict.into());
+            }
+            Self::Endpoint(stage, address, number, endpoint) => {
+                let mut key = Lookup::key(*address);
+                key.push(Datum::Index(*number));
+                let value = [endpoint.ip().into(), Datum::port(endpoint.port())];
+                put(table, &Lookup::new(*stage, *address).endpoints(), key, value.into());
+            }
+            Self::Pick(lookup, count) => {
+                table.chains.insert(lookup.pick(*count), lookup.pick_chain(*count));
+            }
+            Self::Sources(chain, networks) => {
+                let admit =
+                    networks.iter().map(|net| Rule::new([Match::source(*net)], [Verdict::Return.into()]));
+                table
+                    .chains
+                    .insert(chain.to_string(), Chain::regular(admit.chain([Rule::always(Verdict::Drop)])));
+            }
+            Self::Affinity(chain, family, pool) => {
+                table.chains.insert(chain.to_string(), affinity_chain(*family, pool));
+            }
+            Self::Clients(set, family) => {
+                table.sets.insert(set.to_string(), Set::new([Field::Address(*family)]).dynamic(MAX_CLIENTS));
+            }
+        }
+    }
+}
+
+/// Adds an address to a set whose keys have it in each of their `columns`.
+fn add_address(table: &mut Table, stem: &str, ip: IpAddr, columns: usize) {
+    put(table, &name(stem, Family::of(ip)), vec![ip.into(); columns], Value::None);
+}
+
+fn put(table: &mut Table, set: &str, key: Key, value: Value) {
+    debug_assert!(table.sets.contains_key(set), "the skeleton lacks {set}");
+    if let Some(set) = table.sets.get_mut(set) {
+        set.put(key, value);
+    }
+}

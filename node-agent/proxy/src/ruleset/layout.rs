@@ -1,0 +1,212 @@
+//! The part of the table that does not depend on any Service: hooks, lookups and source NAT. `docs/services.md`
+//! describes it.
+//!
+//! No packet mark is used, so none can collide with those of VIPs or of other programs: source NAT is decided by the
+//! connection's status and by where the packet goes.
+
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
+
+use ipnet::{IpNet, Ipv4Net};
+use litek8s_nft::{
+    Chain, CtStatus, Datum, Family, Field, Hook, Match, Nat, Reject, Rule, Selector, Set, Statement, Table,
+    Test, Verdict, protocol,
+};
+use litek8s_plan::mesh::{DEVICE, pod_side};
+
+use crate::frontend::Address;
+
+/// The table's name, in family `inet`.
+pub(crate) const TABLE: &str = "litek8s-services";
+pub(super) const REFUSE: &str = "refuse";
+pub(super) const CLUSTER_IPS: &str = "cluster-ips";
+pub(super) const FOREIGN_IPS: &str = "foreign-ips";
+pub(super) const HAIRPINS: &str = "hairpins";
+pub(super) const MASQUERADED: &str = "masqueraded-endpoints";
+
+/// The first translation of a connection counts. Host ports of pods and of Docker (-100) match every local address: they
+/// must not capture a Service's own address, but keep their port against a node port.
+const ADDRESS_PRIORITY: i32 = -110;
+const NODE_PORT_PRIORITY: i32 = -90;
+/// After the SNAT to a VIP (90), before the masquerading of pods that leave the cluster (110).
+const SNAT_PRIORITY: i32 = 100;
+
+/// The lookups that a new connection meets, in order.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Stage {
+    /// `loadBalancerSourceRanges`
+    Restricted,
+    /// `externalTrafficPolicy: Local`, for clients outside this node.
+    Local,
+    /// All other connections.
+    Any,
+}
+
+/// One verdict map of frontends, with the map of their endpoints and the chains that pick one.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct Lookup {
+    stage: Stage,
+    family: Family,
+    /// Whether it is for ports of the node, whose keys have no address.
+    of_node: bool,
+}
+
+impl Lookup {
+    pub(super) fn new(stage: Stage, address: Address) -> Self {
+        Self { stage, family: address.family(), of_node: address.is_of_node() }
+    }
+
+    /// The name of the verdict map.
+    pub(super) fn frontends(self) -> String {
+        let stage = match self.stage {
+            Stage::Restricted => "restricted-",
+            Stage::Local => "local-",
+            Stage::Any => "",
+        };
+        let what = if self.of_node { "node-ports" } else { "services" };
+        format!("{stage}{what}-{}", suffix(self.family))
+    }
+
+    /// The name of the map from a frontend and a number below its count of endpoints to an endpoint.
+    pub(super) fn endpoints(self) -> String {
+        format!("{}-endpoints", self.frontends())
+    }
+
+    /// The name of the chain for frontends with `count` endpoints.
+    pub(super) fn pick(self, count: u32) -> String {
+        format!("{}-pick-{count}", self.frontends())
+    }
+
+    /// That chain. A packet may look up its count before a transaction and its endpoint after it. If that is gone, the
+    /// first one is tried; a packet that went on untranslated would pin its connection to nowhere.
+    pub(super) fn pick_chain(self, count: u32) -> Chain {
+        let key = [self.selectors(), vec![Selector::Random(count)]].concat();
+        let dnat = Statement::Dnat(Nat::SocketMap(self.family, key, self.endpoints()));
+        let otherwise = if count > 1 { Verdict::Goto(self.pick(1)) } else { Verdict::Drop };
+        Chain::regular([Rule::always(dnat), Rule::always(otherwise)])
+    }
+
+    pub(super) fn key(address: Address) -> Vec<Datum> {
+        let ip = (!address.is_of_node()).then(|| address.ip.into());
+        ip.into_iter()
+            .chain([Datum::Protocol(address.protocol.number()), Datum::port(address.port)])
+            .collect()
+    }
+
+    fn selectors(self) -> Vec<Selector> {
+        let ip = (!self.of_node).then_some(Selector::Destination(self.family));
+        ip.into_iter().chain([Selector::Protocol, Selector::DestinationPort]).collect()
+    }
+
+    fn rule(self, matches: impl IntoIterator<Item = Match>) -> Rule {
+        Rule::new(matches, [Statement::VerdictMap(self.selectors(), self.frontends())])
+    }
+
+    fn declare(self, table: &mut Table) {
+        let key: Vec<Field> = self.selectors().into_iter().map(Selector::field).collect();
+        if self.stage != Stage::Restricted {
+            let slot = [key.as_slice(), &[Field::Index]].concat();
+            table.sets.insert(self.endpoints(), Set::map(slot, [Field::Address(self.family), Field::Port]));
+        }
+        table.sets.insert(self.frontends(), Set::verdict_map(key));
+    }
+}
+
+pub(super) fn suffix(family: Family) -> &'static str {
+    match family {
+        Family::V4 => "ipv4",
+        Family::V6 => "ipv6",
+    }
+}
+
+/// The name of a set or chain that exists once per family.
+pub(super) fn name(stem: &str, family: Family) -> String {
+    format!("{stem}-{}", suffix(family))
+}
+
+/// The table without Services, on a node with these pod networks.
+pub(super) fn skeleton(families: impl Iterator<Item = Family>, pod_networks: &[IpNet]) -> Table {
+    let mut table = Table::new(TABLE);
+    let reset = Rule::new([Match::protocol(protocol::TCP)], [Statement::Reject(Reject::TcpReset)]);
+    let unreachable = Rule::always(Statement::Reject(Reject::PortUnreachable));
+    // A refused packet leaves no conntrack entry, so the next one of its flow is looked up again.
+    table.chains.insert(REFUSE.to_owned(), Chain::regular([reset, unreachable]));
+    for family in families {
+        let pods = pod_networks.iter().copied().find(|network| Family::of(network.addr()) == family);
+        let address = Field::Address(family);
+        for stem in [CLUSTER_IPS, FOREIGN_IPS, MASQUERADED] {
+            table.sets.insert(name(stem, family), Set::new([address]));
+        }
+        table.sets.insert(name(HAIRPINS, family), Set::new([address, address]));
+        service_addresses(&mut table, family, pods);
+        node_ports(&mut table, family, pods);
+        source_nat(&mut table, family, pods);
+    }
+    table
+}
+
+/// Declares the maps of all stages. Returns the rules for arriving packets, and the lookup for this node's own.
+fn lookups(table: &mut Table, family: Family, of_node: bool, pods: Option<IpNet>) -> (Vec<Rule>, Lookup) {
+    let all = [Stage::Restricted, Stage::Local, Stage::Any].map(|stage| Lookup { stage, family, of_node });
+    all.iter().for_each(|lookup| lookup.declare(table));
+    let [restricted, local, any] = all;
+    (vec![restricted.rule([]), local.rule(pods.map(|pods| !Match::source(pods))), any.rule([])], any)
+}
+
+fn service_addresses(table: &mut Table, family: Family, pods: Option<IpNet>) {
+    let (arriving, any) = lookups(table, family, false, pods);
+    let is_cluster_ip = Match::member([Selector::Destination(family)], name(CLUSTER_IPS, family));
+    let other_port = Rule::new([is_cluster_ip], [goto(REFUSE)]);
+    let arriving = arriving.into_iter().chain([other_port.clone()]);
+    hook(table, "prerouting-services", Hook::Prerouting, ADDRESS_PRIORITY).extend(arriving);
+    hook(table, "output-services", Hook::Output, ADDRESS_PRIORITY).extend([any.rule([]), other_port]);
+}
+
+fn node_ports(table: &mut Table, family: Family, pods: Option<IpNet>) {
+    let (arriving, any) = lookups(table, family, true, pods);
+    // Translating loopback needs `route_localnet`, which opens the node's loopback to its neighbours (CVE-2020-8558).
+    let loopback = match family {
+        Family::V4 => IpNet::V4(Ipv4Net::new_assert(Ipv4Addr::new(127, 0, 0, 0), 8)),
+        Family::V6 => IpAddr::V6(Ipv6Addr::LOCALHOST).into(),
+    };
+    let to_node = [
+        !Match::destination(loopback),
+        Test::LocalDestination.into(),
+        !Match::member([Selector::Destination(family)], name(FOREIGN_IPS, family)),
+    ];
+    let chain = name("to-node", family);
+    let enter = Rule::new(to_node.clone(), [goto(&chain)]);
+    table.chains.insert(chain, Chain::regular(arriving));
+    hook(table, "prerouting-node-ports", Hook::Prerouting, NODE_PORT_PRIORITY).push(enter);
+    hook(table, "output-node-ports", Hook::Output, NODE_PORT_PRIORITY).push(any.rule(to_node));
+}
+
+/// A client keeps its address unless the endpoint's answer would not come back through this node.
+fn source_nat(table: &mut Table, family: Family, pods: Option<IpNet>) {
+    let (source, destination) = (Selector::Source(family), Selector::Destination(family));
+    let masquerade = Statement::Masquerade { fully_random: true };
+    let mut rules = vec![
+        Rule::new([Match::output("lo")], [Verdict::Accept.into()]),
+        Rule::new([Match::member([source, destination], name(HAIRPINS, family))], [masquerade.clone()]),
+    ];
+    if let Some(pods) = pods {
+        rules.push(Rule::new([Match::source(pods)], [Verdict::Accept.into()]));
+        // `masquerade` might take the device's probe address, which relays do not carry.
+        let snat = Statement::Snat { to: Nat::Address(pod_side(pods)), fully_random: true };
+        rules.push(Rule::new([Match::output(DEVICE)], [snat]));
+    }
+    rules.push(Rule::new([Match::member([destination], name(MASQUERADED, family))], [masquerade]));
+    let chain = name("translated", family);
+    let enter =
+        Rule::new([Test::Family(family).into(), Test::CtStatus(CtStatus::DNAT).into()], [goto(&chain)]);
+    table.chains.insert(chain, Chain::regular(rules));
+    hook(table, "postrouting", Hook::Postrouting, SNAT_PRIORITY).push(enter);
+}
+
+/// The rules of a base chain, which both families share.
+fn hook<'a>(table: &'a mut Table, name: &str, hook: Hook, priority: i32) -> &'a mut Vec<Rule> {
+    &mut table.chains.entry(name.to_owned()).or_insert_with(|| Chain::nat(hook, priority, [])).rules
+}
+
+fn goto(chain: &str) -> Statement {
+    Verdict::Goto(chain.to_owned()).into()
+}

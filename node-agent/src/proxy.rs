@@ -1,0 +1,32 @@
+//! The Service proxy as a component of the agent.
+
+use futures::future::BoxFuture;
+use litek8s_proxy::{Config, Proxy};
+use tokio_util::sync::CancellationToken;
+
+use crate::Options;
+use crate::component::{Component, Context};
+
+pub(crate) fn new(context: &Context<'_>, mesh: bool) -> Proxy {
+    Proxy::new(Config {
+        options: context.components.proxy.clone(),
+        client: context.client.clone(),
+        metrics: context.metrics.clone(),
+        mesh,
+    })
+}
+
+/// The agent's readiness does not wait for it: a server of an earlier release refuses its watch of EndpointSlices.
+impl Component for Proxy {
+    fn name(&self) -> &'static str {
+        "proxy"
+    }
+
+    fn run(self: Box<Self>, shutdown: CancellationToken) -> BoxFuture<'static, anyhow::Result<()>> {
+        Proxy::run(*self, shutdown)
+    }
+
+    async fn cleanup(_: &Options) -> anyhow::Result<()> {
+        Proxy::cleanup().await
+    }
+}
