@@ -3,7 +3,8 @@
 //!
 //! A relay forwards between pod addresses, and between those and the destinations of applied gateways. All other
 //! packets that came from the overlay and would return into it are dropped; a node that is not a relay drops all of
-//! them. Packets that arrive on or leave by another interface are not filtered.
+//! them. Packets that arrive on or leave by another interface are not filtered, nor are those of a Service that this
+//! node translates.
 //!
 //! When hole punching opened a path on another port than WireGuard's, the packets exchanged with that peer are
 //! rewritten to use it. That happens outside connection tracking, so a firewall on the node sees the unchanged packets.
@@ -13,7 +14,9 @@ use std::fmt;
 use std::net::SocketAddr;
 
 use ipnet::IpNet;
-use litek8s_nft::{Chain, Datum, Hook, Match, Rule, Selector, Statement, Table, Verdict, protocol};
+use litek8s_nft::{
+    Chain, CtStatus, Datum, Hook, Match, Rule, Selector, Statement, Table, Test, Verdict, protocol,
+};
 
 use super::DEVICE;
 
@@ -82,7 +85,9 @@ impl OverlayFilter {
         for OverlayChain { name, hook, rules } in self.chains() {
             let rules = rules.into_iter().map(OverlayRule::lower);
             let chain = match hook {
-                Some(OverlayHook::Forward) => Chain::filter(Hook::Forward, 0, rules),
+                Some(OverlayHook::Forward) => {
+                    Chain::filter(Hook::Forward, 0, [translated()].into_iter().chain(rules))
+                }
                 Some(OverlayHook::Arrive) => Chain::filter(Hook::Prerouting, -300, rules),
                 Some(OverlayHook::Leave) => Chain::filter(Hook::Postrouting, 300, rules),
                 None => Chain::regular(rules),
@@ -157,13 +162,20 @@ impl OverlayRule {
     }
 }
 
+/// A connection to a port of this node is not relayed, even if its endpoint is on another node.
+fn translated() -> Rule {
+    Rule::new([Test::CtStatus(CtStatus::DNAT).into()], [Verdict::Accept.into()])
+}
+
 impl fmt::Display for OverlayFilter {
     /// The contents of the table in the syntax of `nft`.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         for OverlayChain { name, hook, rules } in self.chains() {
             writeln!(f, "chain {name} {{")?;
             match hook {
-                Some(OverlayHook::Forward) => writeln!(f, "  type filter hook forward priority 0;")?,
+                Some(OverlayHook::Forward) => {
+                    writeln!(f, "  type filter hook forward priority 0;\n  {}", translated())?
+                }
                 Some(OverlayHook::Arrive) => writeln!(f, "  type filter hook prerouting priority -300;")?,
                 Some(OverlayHook::Leave) => writeln!(f, "  type filter hook postrouting priority 300;")?,
                 None => {}
@@ -214,6 +226,7 @@ mod tests {
     const HOOK: &str = "\
 chain forward {
   type filter hook forward priority 0;
+  ct status dnat accept
   iifname \"litek8s-wg\" oifname \"litek8s-wg\" goto relay
 }
 ";
