@@ -90,6 +90,8 @@ mod reloads;
 mod repair;
 #[path = "e2e/scale.rs"]
 mod scale;
+#[path = "e2e/services.rs"]
+mod services;
 #[path = "e2e/soak.rs"]
 mod soak;
 #[path = "e2e/strangers.rs"]

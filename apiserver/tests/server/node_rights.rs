@@ -93,6 +93,7 @@ async fn a_node_reads_its_own_pods_and_what_they_need() {
         assert_eq!(answer.code.as_u16(), code, "{path}: {}", answer.text());
     }
     assert_eq!(n1.get("/apis/node.k8s.io/v1/runtimeclasses").await.code, StatusCode::OK);
+    assert_eq!(n1.get("/apis/discovery.k8s.io/v1/endpointslices").await.code, StatusCode::OK);
 
     let own = "/api/v1/pods?fieldSelector=spec.nodeName%3Dn1";
     let page = n1.get(&format!("{own}&limit=2")).await.json();

@@ -53,6 +53,17 @@ impl Mesh {
         Ok(())
     }
 
+    /// The pods of two nodes ask each other by the Services that have their names, and see each other's pod IPs.
+    fn ask_by_services(&self, one: &Member, other: &Member) -> Result<()> {
+        for (from, to) in [(one, other), (other, one)] {
+            let service = ["get", "service", &to.to_string(), "-o", "jsonpath={.spec.clusterIP}"];
+            let url = format!("http://{}/client", self.cluster.kubectl.ok(&service)?);
+            let seen = within(GUARD, "an answer by a Service", || self.cluster.ask(&pod(from), &url, None))?;
+            ensure!(seen == self.address(from)?.to_string(), "{to} takes {from} for {seen}");
+        }
+        Ok(())
+    }
+
     /// Every pod sends a request to every other.
     pub(crate) fn all_ask(&self) -> Result<()> {
         for (from, _) in &self.pods {
@@ -176,6 +187,10 @@ async fn homes_that_cannot_reach_each_other_are_relayed_until_they_can() -> Resu
     mesh.all_ask()?;
     mesh.goes(&one, &other, "via server")?;
     mesh.goes(&one, &SERVER, "direct")?;
+    for name in ["node-1", "node-2"] {
+        mesh.cluster.kubectl.ok(&["expose", "pod", name, "--port=80", "--type=NodePort"])?;
+    }
+    mesh.ask_by_services(&one, &other)?;
     let pulse = mesh.pulse(&one, &other)?;
     eventually("relayed bytes", || {
         ensure!(mesh.measures(&SERVER, "litek8s_overlay_relayed_bytes_total")? > 0.0);
@@ -194,15 +209,8 @@ async fn homes_that_cannot_reach_each_other_are_relayed_until_they_can() -> Resu
     ensure!(String::from_utf8_lossy(&tree.stdout).contains("to node-2 via server"), "{tree:?}");
 
     // M22: a node that forwards for a Service replaces the client's address by one that the other end allows.
-    let service = format!(
-        "table ip service {{
-            chain arriving {{ type nat hook prerouting priority dstnat; tcp dport 30080 dnat to {}:80; }}
-            chain leaving {{ type nat hook postrouting priority srcnat; ct status dnat masquerade; }}
-        }}",
-        mesh.address(&other)?
-    );
-    mesh.cluster.run(&one, &["nft", &service])?;
-    ensure!(mesh.cluster.answer(&Member::Home(1), "http://10.99.0.2:30080/")? == "node-2");
+    let port = mesh.cluster.kubectl.ok(&["get", "service/node-2", "-o", "jsonpath={..nodePort}"])?;
+    ensure!(mesh.cluster.answer(&Member::Home(1), &format!("http://10.99.0.2:{port}/"))? == "node-2");
 
     // M17, M20: a relayed machine reboots and has lost its sessions. Nothing else is restarted.
     mesh.switch_off(&other)?;
@@ -215,10 +223,12 @@ async fn homes_that_cannot_reach_each_other_are_relayed_until_they_can() -> Resu
         ensure!(mesh.measures(&one, "litek8s_overlay_peer_relayed")? == 0.0);
         Ok(())
     })?;
+    mesh.ask_by_services(&one, &other)?;
     pulse.lives()?;
     mesh.dev(&["cut", "home-1", "home-2"])?;
     pulse.answers_within(GUARD)?;
     mesh.goes(&one, &other, "via server")?;
+    mesh.ask_by_services(&one, &other)?;
     pulse.lives()?;
     mesh.dev(&["heal", "home-1", "home-2"])?;
     mesh.goes(&one, &other, "direct")?;
