@@ -52,7 +52,7 @@ pub fn pods_table(networks: &[IpNet], bridge: &str) -> Option<Table> {
 
 /// The table that leads ports of the node to pods on `bridge`. `None` without mappings.
 ///
-/// A client outside keeps its address. Only the node's own loopback and the pods beside the target are masqueraded,
+/// A client keeps its address. Only the node's own loopback and the target itself are masqueraded,
 /// because their answers would otherwise not come back through the translation. The table also keeps pods away from the
 /// node's loopback addresses, which `route_localnet` on the bridge would expose (CVE-2020-8558).
 pub fn host_ports_table(mappings: &[PortMapping], bridge: &str) -> Option<Table> {
@@ -91,7 +91,7 @@ fn dnat(mapping: &PortMapping) -> Rule {
 
 fn masquerades(mapping: &PortMapping, bridge: &str) -> Vec<Rule> {
     let pod = mapping.pod.addr();
-    let sources = [mapping.pod.trunc(), LOOPBACK].into_iter();
+    let sources = [IpNet::from(pod), LOOPBACK].into_iter();
     let rules = sources.filter(|source| source.addr().is_ipv4() == pod.is_ipv4()).map(|source| {
         let matches = [
             Match::output(bridge),
