@@ -24,7 +24,7 @@ ARROWS = {
     "volume": {"podspec"},
     "pod-worker": {"podspec"},
     "tunnel": {"plan", "kernel", "daemon"},
-    "proxy": {"client", "kernel", "nft", "plan", "crds", "daemon"},
+    "proxy": {"podspec", "client", "kernel", "nft", "plan", "crds", "daemon"},
     "dns": {"client", "kernel", "nft", "daemon"},
     "nft": set(),
     "plan": {"nft", "crds"},

@@ -14,6 +14,8 @@ use litek8s_daemon::join_token::TokenSource;
 use litek8s_node_agent as agent;
 use tokio_util::sync::CancellationToken;
 
+use crate::in_cluster_port::InClusterPort;
+
 /// The flags of the subcommand.
 #[derive(Debug, Args)]
 pub(crate) struct Arguments {
@@ -26,6 +28,8 @@ pub(crate) struct Arguments {
     /// Run the controllers in this process, while it is the leader
     #[arg(long, value_name = "BOOL", default_value_t = true, action = clap::ArgAction::Set)]
     pub(crate) controllers: bool,
+    #[command(flatten)]
+    in_cluster_port: InClusterPort,
     #[command(flatten)]
     node: Node,
 }
@@ -79,7 +83,8 @@ impl Node {
 
 /// Serves until `shutdown` is cancelled.
 pub(crate) async fn run(arguments: Arguments, shutdown: CancellationToken) -> anyhow::Result<()> {
-    let Arguments { given, options, mut built_in, node, .. } = arguments;
+    let Arguments { given, mut options, mut built_in, node, .. } = arguments;
+    arguments.in_cluster_port.add_to(&mut options.listen, !node.components.proxy.disable_loadbalancer_ports);
     (built_in.given, built_in.disable_suite) = (given, !arguments.controllers);
     let Some(server) = shutdown.run_until_cancelled(Server::open_with(options, built_in)).await else {
         return Ok(());

@@ -2,6 +2,7 @@
 
 mod apiserver;
 mod cli;
+mod in_cluster_port;
 mod memory;
 
 use std::ffi::OsStr;

@@ -16,8 +16,10 @@ mod index;
 mod ruleset;
 mod topology;
 
+mod api_service;
 mod dataplane;
 mod health;
+mod host_ports;
 mod metrics;
 mod run;
 

@@ -18,7 +18,6 @@ use tokio::task::{JoinHandle, spawn_blocking};
 use tokio::time::{Instant, sleep_until};
 use tokio_util::sync::CancellationToken;
 
-use crate::ProxyOptions;
 use crate::dataplane::{Dataplane, Outcome};
 use crate::flows::UdpFrontends;
 use crate::health::HealthChecks;
@@ -27,6 +26,7 @@ use crate::inputs::HostPorts;
 use crate::metrics::ProxyMetrics;
 use crate::ruleset::{Conflict, TABLE};
 use crate::topology::Topology;
+use crate::{ProxyOptions, api_service, host_ports};
 
 /// The delays after the kernel has refused something.
 const BACKOFF: Backoff = Backoff::new(Duration::from_millis(100), Duration::from_secs(10));
@@ -83,12 +83,14 @@ async fn serve(config: Config) -> anyhow::Result<()> {
         if let Err(error) = Proxy::cleanup().await {
             tracing::warn!(%error, "failed to remove the rules of Services");
         }
+        host_ports::withdraw(&client).await;
         return std::future::pending().await;
     }
-    let (_host_ports, host_ports) = watch::channel(Some(Arc::default()));
-    let (applied, _applied) = watch::channel(None);
-    let (_api_servers, api_servers) = watch::channel(Vec::new());
-    let inputs = Inputs::new(&client, host_ports, api_servers);
+    let ((wanted_tx, wanted), (applied, applied_rx)) = (watch::channel(None), watch::channel(None));
+    let (api_servers_tx, api_servers) = watch::channel(Vec::new());
+    let inputs = Inputs::new(&client, wanted, api_servers);
+    let ports = host_ports::run(client.clone(), !options.disable_loadbalancer_ports, wanted_tx, applied_rx);
+    let api = api_service::run(client.clone(), api_servers_tx);
 
     let (netns, metrics) = (Arc::new(Netns::current()?), ProxyMetrics::new(&metrics));
     let topology = Topology::new(client.node_name(), mesh);
@@ -96,7 +98,10 @@ async fn serve(config: Config) -> anyhow::Result<()> {
     let health_checks = HealthChecks::default();
     let task =
         Task { client, netns, metrics, health_checks, applied, backoff: BACKOFF, retry: None, sweep: None };
-    task.run(inputs, Box::new(dataplane)).await
+    tokio::select! {
+        ended = task.run(inputs, Box::new(dataplane)) => ended,
+        _ = futures::future::join(ports, api) => anyhow::bail!("the API client has stopped"),
+    }
 }
 
 /// Everything that the index is told.

@@ -1,0 +1,160 @@
+//! Which ports of this node's addresses the Services get. DNAT takes a port from whoever listens on it, so a port that
+//! a program of the machine or a pod uses is left out, and reported on the Node.
+//!
+//! No socket is held on a port that a Service has. It would make sshd or an API server fail when they start after the
+//! agent. Instead the machine's sockets are read again and again, and a Service yields to a program that appears.
+
+mod decide;
+mod report;
+mod sockets;
+#[cfg(test)]
+mod tests;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use k8s_openapi::api::core::v1::{Pod, Service};
+use kube::ResourceExt;
+use litek8s_client::{Change, Client, Object, Selector, Subscription};
+use litek8s_crds::{Port, PortReports, PortState};
+use tokio::sync::watch;
+
+use crate::inputs::HostPorts;
+use decide::{Decision, MachinePorts};
+pub(crate) use report::withdraw;
+
+/// How often the machine's sockets are read while a Service asks for a port. The kernel has no event for a new one.
+const INTERVAL: Duration = Duration::from_secs(2);
+
+/// Sends the ports to the proxy by `wanted`, and reports them once they are `applied`; never returns. Without
+/// `load_balancers`, Services get only their NodePorts.
+pub(crate) async fn run(
+    client: Client,
+    load_balancers: bool,
+    wanted: watch::Sender<Option<Arc<HostPorts>>>,
+    applied: watch::Receiver<Option<Arc<HostPorts>>>,
+) {
+    let (decided_tx, decided) = watch::channel(None);
+    tokio::join!(
+        allocate(&client, load_balancers, &wanted, &decided_tx),
+        report::run(&client, load_balancers, decided, applied)
+    );
+}
+
+async fn allocate(
+    client: &Client,
+    load_balancers: bool,
+    wanted: &watch::Sender<Option<Arc<HostPorts>>>,
+    decided: &watch::Sender<Option<Decision>>,
+) {
+    let own_pods = Selector::all().fields(&format!("spec.nodeName={}", client.node_name()));
+    let mut pods = Selection::new(client.watch::<Pod>(own_pods), decide::has_host_ports);
+    let mut services = Selection::new(client.watch::<Service>(Selector::all()), |service| {
+        decide::asks_for_ports(service) || is_cluster_dns(service)
+    });
+    let (used, (), ()) = tokio::join!(used_before(client), services.changed(), pods.changed());
+    let mut machine = MachinePorts::new(used, Instant::now());
+    loop {
+        let claims = decide::claims(services.objects.values().map(AsRef::as_ref), load_balancers);
+        let sockets =
+            if claims.is_empty() { Ok(BTreeSet::new()) } else { sockets::read(&dns_addresses(&services)) };
+        match sockets {
+            Ok(sockets) => {
+                machine.observe(sockets.into_iter().filter(|port| claims.contains_key(port)), Instant::now());
+                let pods: Vec<&Pod> = pods.objects.values().map(AsRef::as_ref).collect();
+                let decision = decide::decide(&claims, &pods, &machine);
+                if wanted.borrow().as_ref() != Some(&decision.ports) {
+                    wanted.send_replace(Some(decision.ports.clone()));
+                }
+                if decided.borrow().as_ref() != Some(&decision) {
+                    log_changes(decided.borrow().as_ref(), &decision);
+                    decided.send_replace(Some(decision));
+                }
+            }
+            Err(error) => tracing::warn!(%error, "failed to read the machine's sockets"),
+        }
+        let poll = !claims.is_empty();
+        tokio::select! {
+            () = services.changed() => {}
+            () = pods.changed() => {}
+            () = tokio::time::sleep(INTERVAL), if poll => {}
+        }
+    }
+}
+
+/// The ports that the machine used according to the agent's previous run. After a boot, their programs may not have
+/// started yet.
+async fn used_before(client: &Client) -> Vec<Port> {
+    let mut node = client.node();
+    let reports = node.wait_for(Option::is_some).await.ok().and_then(|node| PortReports::of(node.as_ref()?));
+    let reports = reports.unwrap_or_default().0.into_iter();
+    reports.filter(|(_, report)| report.state == PortState::UsedByMachine).map(|(port, _)| port).collect()
+}
+
+fn is_cluster_dns(service: &Service) -> bool {
+    let metadata = &service.metadata;
+    metadata.namespace.as_deref() == Some("kube-system") && metadata.name.as_deref() == Some("kube-dns")
+}
+
+/// The addresses on which this node answers the cluster's DNS. Node ports do not apply to them.
+fn dns_addresses(services: &Selection<Service>) -> Vec<IpAddr> {
+    let specs = services.objects.values().filter(|service| is_cluster_dns(service)).flat_map(|dns| &dns.spec);
+    specs.flat_map(|spec| spec.cluster_ips.iter().flatten()).filter_map(|ip| ip.parse().ok()).collect()
+}
+
+fn log_changes(before: Option<&Decision>, after: &Decision) {
+    for (port, report) in &after.reports.0 {
+        if report.state != PortState::Open && before.and_then(|old| old.reports.0.get(port)) != Some(report) {
+            tracing::warn!(%port, service = report.service, state = ?report.state, "failed to open a Service's port");
+        }
+    }
+    if after.surplus > before.map_or(0, |old| old.surplus) {
+        let (ports, limit) = (after.surplus, PortReports::MAX);
+        tracing::warn!(ports, limit, "failed to open LoadBalancer ports beyond the limit");
+    }
+}
+
+/// Those objects of a watch that matter here, ordered by namespace and name.
+struct Selection<K> {
+    subscription: Subscription<K>,
+    matters: fn(&K) -> bool,
+    objects: BTreeMap<(Option<String>, String), Arc<K>>,
+}
+
+impl<K: Object> Selection<K> {
+    fn new(subscription: Subscription<K>, matters: fn(&K) -> bool) -> Self {
+        Self { subscription, matters, objects: BTreeMap::new() }
+    }
+
+    /// Waits for a list, or a change of an object that matters. Cancel-safe.
+    async fn changed(&mut self) {
+        loop {
+            let change = self.subscription.next().await;
+            let mut changed = self.apply(change);
+            while let Some(change) = self.subscription.try_next() {
+                changed |= self.apply(change);
+            }
+            if changed {
+                return;
+            }
+        }
+    }
+
+    fn apply(&mut self, change: Change<K>) -> bool {
+        let (key, matters) = (|object: &K| (object.namespace(), object.name_any()), self.matters);
+        match change {
+            Change::Listed(all) => {
+                let all = all.into_iter().filter(|object| matters(object));
+                self.objects = all.map(|object| (key(&object), object)).collect();
+                true
+            }
+            Change::Applied(object) if matters(&object) => {
+                self.objects.insert(key(&object), object);
+                true
+            }
+            Change::Applied(object) | Change::Deleted(object) => self.objects.remove(&key(&object)).is_some(),
+        }
+    }
+}

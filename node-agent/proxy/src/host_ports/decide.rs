@@ -1,0 +1,157 @@
+//! Who gets each port of the node: a pod's `hostPort`, then a program of the machine, then a NodePort, then the first
+//! LoadBalancer Service by namespace and name. Pure.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use k8s_openapi::api::core::v1::{Pod, Service, ServicePort};
+use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
+use kube::ResourceExt;
+use litek8s_crds::{Port, PortProtocol, PortReport, PortReports, PortState, names};
+use litek8s_podspec::{HostPort, host_ports, is_terminal};
+
+use crate::inputs::{HostPorts, Protocol, ServiceKey};
+
+/// How long a port stays the machine's after its socket is gone, so that a program keeps it through a restart.
+pub(super) const GRACE: Duration = Duration::from_secs(10);
+
+/// The first claim to a port.
+#[derive(Debug)]
+pub(super) struct Claim<'a> {
+    service: &'a Service,
+    port: &'a ServicePort,
+    is_node_port: bool,
+    /// Whether any Service wants it as a LoadBalancer port.
+    for_load_balancer: bool,
+}
+
+/// What the proxy is to do, and what is to be reported when it has.
+#[derive(Debug, Clone, PartialEq)]
+pub(super) struct Decision {
+    pub(super) ports: Arc<HostPorts>,
+    pub(super) reports: PortReports,
+    /// The number of LoadBalancer ports that stay closed because the report is full.
+    pub(super) surplus: usize,
+}
+
+/// The ports that the machine's programs use, each with the time when it was last seen.
+#[derive(Debug)]
+pub(super) struct MachinePorts(BTreeMap<Port, Instant>);
+
+impl MachinePorts {
+    pub(super) fn new(used: impl IntoIterator<Item = Port>, now: Instant) -> Self {
+        Self(used.into_iter().map(|port| (port, now)).collect())
+    }
+
+    pub(super) fn observe(&mut self, used: impl IntoIterator<Item = Port>, now: Instant) {
+        self.0.extend(used.into_iter().map(|port| (port, now)));
+        self.0.retain(|_, seen| now.duration_since(*seen) < GRACE);
+    }
+}
+
+pub(super) fn has_host_ports(pod: &Pod) -> bool {
+    !is_terminal(pod) && pod.spec.as_ref().is_some_and(|spec| !host_ports(spec).is_empty())
+}
+
+pub(super) fn asks_for_ports(service: &Service) -> bool {
+    let type_ = service.spec.as_ref().and_then(|spec| spec.type_.as_deref());
+    matches!(type_, Some("NodePort" | "LoadBalancer"))
+        && !service.labels().contains_key("service.kubernetes.io/service-proxy-name")
+}
+
+/// The API server decides which LoadBalancer Services are the nodes', and marks them with its condition.
+fn is_for_nodes(service: &Service) -> bool {
+    let mut conditions = service.status.iter().flat_map(|status| status.conditions.iter().flatten());
+    service.spec.as_ref().is_some_and(|spec| spec.type_.as_deref() == Some("LoadBalancer"))
+        && conditions.any(|condition| condition.type_ == names::CONDITION_LOAD_BALANCER_PORTS)
+}
+
+/// The claims of `services`, which are ordered by namespace and name.
+pub(super) fn claims<'a>(
+    services: impl Iterator<Item = &'a Service> + Clone,
+    load_balancers: bool,
+) -> BTreeMap<Port, Claim<'a>> {
+    let ports = services.filter(|service| asks_for_ports(service)).flat_map(|service| {
+        service.spec.iter().flat_map(|spec| spec.ports.iter().flatten()).map(move |port| (service, port))
+    });
+    let mut claims = BTreeMap::new();
+    for (service, port) in ports.clone() {
+        let claim = Claim { service, port, is_node_port: true, for_load_balancer: false };
+        claims.extend(Port::node_port(port).map(|number| (number, claim)));
+    }
+    for (service, port) in ports.filter(|(service, _)| load_balancers && is_for_nodes(service)) {
+        let Some(number) = Port::load_balancer(port) else { continue };
+        let claim = Claim { service, port, is_node_port: false, for_load_balancer: true };
+        claims.entry(number).or_insert(claim).for_load_balancer = true;
+    }
+    claims
+}
+
+pub(super) fn decide(claims: &BTreeMap<Port, Claim<'_>>, pods: &[&Pod], machine: &MachinePorts) -> Decision {
+    let of_pods: BTreeMap<Port, (&Pod, HostPort)> = pods
+        .iter()
+        .flat_map(|&pod| pod.spec.iter().flat_map(host_ports).map(move |port| (pod, port)))
+        .filter(|(_, port)| !port.ip.is_some_and(|ip| ip.is_loopback()))
+        .filter_map(|(pod, port)| {
+            Some((Port { number: port.port, protocol: PortProtocol::parse(&port.protocol)? }, (pod, port)))
+        })
+        .collect();
+    let (mut ports, mut reports, mut surplus) = (HostPorts::default(), PortReports::default(), 0);
+    for (&port, claim) in claims {
+        let (state, translate) = match of_pods.get(&port) {
+            Some((pod, host_port)) if claim.is_served_by(pod, host_port) => (PortState::Open, false),
+            Some(_) => (PortState::UsedByPod, false),
+            None if machine.0.contains_key(&port) => (PortState::UsedByMachine, false),
+            None => (PortState::Open, true),
+        };
+        if claim.is_node_port && !translate {
+            ports.refused_node_ports.insert(key(port));
+        }
+        if state == PortState::Open && !claim.for_load_balancer {
+            continue;
+        }
+        if reports.0.len() == PortReports::MAX {
+            surplus += usize::from(!claim.is_node_port);
+            continue;
+        }
+        let (namespace, name) = (claim.service.namespace().unwrap_or_default(), claim.service.name_any());
+        reports.0.insert(port, PortReport { service: format!("{namespace}/{name}"), state });
+        if translate && !claim.is_node_port {
+            ports.load_balancers.insert(key(port), ServiceKey { namespace, name });
+        }
+    }
+    Decision { ports: Arc::new(ports), reports, surplus }
+}
+
+impl Claim<'_> {
+    /// Whether the pod that has the port is one of the Service's own, as an ingress controller on the host's network is.
+    fn is_served_by(&self, pod: &Pod, host_port: &HostPort) -> bool {
+        let selector = self.service.spec.as_ref().and_then(|spec| spec.selector.as_ref());
+        let selects = selector.is_some_and(|selector| {
+            !selector.is_empty() && selector.iter().all(|(key, value)| pod.labels().get(key) == Some(value))
+        });
+        let target = match &self.port.target_port {
+            Some(IntOrString::Int(number)) => Some(*number),
+            Some(IntOrString::String(name)) => {
+                let containers = pod.spec.iter().flat_map(|spec| &spec.containers);
+                let mut ports = containers.flat_map(|container| container.ports.iter().flatten());
+                ports.find(|port| port.name.as_ref() == Some(name)).map(|port| port.container_port)
+            }
+            None => Some(self.port.port),
+        };
+        selects
+            && pod.metadata.namespace == self.service.metadata.namespace
+            && host_port.ip.is_none()
+            && target == Some(host_port.container_port.into())
+    }
+}
+
+fn key(port: Port) -> (Protocol, u16) {
+    let protocol = match port.protocol {
+        PortProtocol::Tcp => Protocol::Tcp,
+        PortProtocol::Udp => Protocol::Udp,
+        PortProtocol::Sctp => Protocol::Sctp,
+    };
+    (protocol, port.number)
+}

@@ -1,0 +1,116 @@
+//! The ports on which programs of this network namespace wait for clients, from `/proc/net` (proc_net(5)). Nothing is
+//! bound to find out, so no program can fail because it starts at that moment.
+
+use std::collections::BTreeSet;
+use std::fs::File;
+use std::io::{self, BufRead, BufReader, ErrorKind};
+use std::net::IpAddr;
+
+use litek8s_crds::{Port, PortProtocol};
+
+/// `TCP_LISTEN`, and `TCP_CLOSE`, which is the state of a UDP socket that is not connected.
+const LISTEN: &str = "0A";
+const UNCONNECTED: &str = "07";
+/// The kernel formats as many lines as are read, and a machine may have a million connections behind its listeners.
+const BUFFER: usize = 512;
+
+/// The ports in use, except those on loopback addresses and on `ignored` ones.
+pub(super) fn read(ignored: &[IpAddr]) -> io::Result<BTreeSet<Port>> {
+    let mut ports = BTreeSet::new();
+    for (table, protocol) in [
+        ("tcp", PortProtocol::Tcp),
+        ("tcp6", PortProtocol::Tcp),
+        ("udp", PortProtocol::Udp),
+        ("udp6", PortProtocol::Udp),
+        ("sctp/eps", PortProtocol::Sctp),
+    ] {
+        let file = match File::open(format!("/proc/thread-self/net/{table}")) {
+            // The kernel lacks IPv6, or nobody has loaded SCTP.
+            Err(error) if error.kind() == ErrorKind::NotFound => continue,
+            file => file?,
+        };
+        for (address, number) in parse(BufReader::with_capacity(BUFFER, file), protocol)? {
+            if !address.is_loopback() && !ignored.contains(&address) {
+                ports.insert(Port { number, protocol });
+            }
+        }
+    }
+    Ok(ports)
+}
+
+fn parse(table: impl BufRead, protocol: PortProtocol) -> io::Result<Vec<(IpAddr, u16)>> {
+    let mut found = Vec::new();
+    for line in table.lines().skip(1) {
+        let line = line?;
+        let fields: Vec<&str> = line.split_ascii_whitespace().collect();
+        match (protocol, fields.as_slice()) {
+            (PortProtocol::Tcp, [_, local, _, LISTEN, ..])
+            | (PortProtocol::Udp, [_, local, _, UNCONNECTED, ..]) => {
+                found.extend(socket_address(local));
+            }
+            // All listeners come first (`tcp_get_idx`).
+            (PortProtocol::Tcp, _) => break,
+            // ENDPT SOCK STY SST HBKT LPORT UID INODE LADDRS
+            (PortProtocol::Sctp, [_, _, _, _, _, port, _, _, addresses @ ..]) => {
+                let bound =
+                    |address: &&str| Some((address.parse::<IpAddr>().ok()?, port.parse::<u16>().ok()?));
+                found.extend(addresses.iter().filter_map(bound));
+            }
+            (PortProtocol::Udp | PortProtocol::Sctp, _) => {}
+        }
+    }
+    Ok(found)
+}
+
+/// `ADDRESS:PORT` in hexadecimal. The address is printed as 32-bit words in the machine's byte order.
+fn socket_address(text: &str) -> Option<(IpAddr, u16)> {
+    let (address, port) = text.split_once(':')?;
+    let mut bytes = Vec::new();
+    for at in (0..address.len()).step_by(8) {
+        bytes.extend(u32::from_str_radix(address.get(at..at + 8)?, 16).ok()?.to_ne_bytes());
+    }
+    let address = match <[u8; 4]>::try_from(bytes.as_slice()) {
+        Ok(four) => IpAddr::from(four),
+        Err(_) => IpAddr::from(<[u8; 16]>::try_from(bytes).ok()?).to_canonical(),
+    };
+    Some((address, u16::from_str_radix(port, 16).ok()?))
+}
+
+#[cfg(test)]
+mod tests {
+    use std::net::{TcpListener, TcpStream, UdpSocket};
+
+    use super::*;
+
+    #[test]
+    fn the_kernels_tables_show_servers_and_no_clients() {
+        let table = |name: &str, protocol| {
+            parse(BufReader::new(File::open(format!("/proc/thread-self/net/{name}")).unwrap()), protocol)
+                .unwrap()
+        };
+        let pair = |address: std::net::SocketAddr| (address.ip(), address.port());
+        let (tcp, udp) = (TcpListener::bind("127.0.0.1:0").unwrap(), UdpSocket::bind("127.0.0.1:0").unwrap());
+        let client = TcpStream::connect(tcp.local_addr().unwrap()).unwrap();
+        // A table is read in pieces, so a socket of another test that closes meanwhile can hide a line.
+        let shows = |name, protocol, address| (0..20).any(|_| table(name, protocol).contains(&pair(address)));
+        assert!(shows("tcp", PortProtocol::Tcp, tcp.local_addr().unwrap()));
+        assert!(shows("udp", PortProtocol::Udp, udp.local_addr().unwrap()));
+        assert!(!table("tcp", PortProtocol::Tcp).contains(&pair(client.local_addr().unwrap())));
+    }
+
+    #[test]
+    fn addresses_of_both_families_and_sctp_are_read() {
+        let words = |ip: &str| {
+            let octets = ip.parse::<std::net::Ipv6Addr>().unwrap().octets();
+            let words =
+                octets.chunks(4).map(|word| format!("{:08X}", u32::from_ne_bytes(word.try_into().unwrap())));
+            format!("{}:0035", words.collect::<Vec<_>>().concat())
+        };
+        let on = |ip: &str| (ip.parse::<IpAddr>().unwrap(), 53);
+        assert_eq!(socket_address(&words("2001:db8::1")), Some(on("2001:db8::1")));
+        assert_eq!(socket_address(&words("::ffff:127.0.0.1")), Some(on("127.0.0.1")));
+        assert_eq!(socket_address("0100007:0035"), None);
+        let sctp = " ENDPT SOCK STY SST HBKT LPORT UID INODE LADDRS\n0 0 2 10 29 53 0 1234 192.0.2.1 ::1 \n";
+        assert_eq!(parse(sctp.as_bytes(), PortProtocol::Sctp).unwrap(), [on("192.0.2.1"), on("::1")]);
+    }
+}

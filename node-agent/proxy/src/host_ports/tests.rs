@@ -1,0 +1,95 @@
+//! Who gets a port that several want.
+
+use std::time::Instant;
+
+use k8s_openapi::api::core::v1::{Pod, Service};
+use litek8s_crds::{Port, PortReports, names};
+use serde_json::{Value, json};
+
+use super::decide::{Decision, GRACE, MachinePorts, claims, decide};
+
+fn service(name: &str, ports: &Value) -> Service {
+    let condition = json!({"type": names::CONDITION_LOAD_BALANCER_PORTS, "status": "False", "reason": "NoNodes",
+        "message": "", "lastTransitionTime": "2026-01-01T00:00:00Z"});
+    let service = json!({"metadata": {"namespace": "shop", "name": name}, "status": {"conditions": [condition]},
+        "spec": {"type": "LoadBalancer", "selector": {"app": name}, "ports": ports}});
+    serde_json::from_value(service).unwrap()
+}
+
+fn machine(ports: &[&str]) -> MachinePorts {
+    MachinePorts::new(ports.iter().map(|&port| Port::try_from(port.to_owned()).unwrap()), Instant::now())
+}
+
+fn reported(decision: &Decision) -> Vec<String> {
+    let reports = decision.reports.0.iter();
+    reports.map(|(port, report)| format!("{port} {} {:?}", report.service, report.state)).collect()
+}
+
+fn translated(decision: &Decision) -> Vec<u16> {
+    decision.ports.load_balancers.keys().map(|(_, number)| *number).collect()
+}
+
+#[test]
+fn the_machine_comes_first_then_a_node_port_then_the_first_service() {
+    let services = [
+        service("a", &json!([{"port": 22}, {"port": 80, "nodePort": 30001}, {"port": 30002}])),
+        service(
+            "b",
+            &json!([{"port": 80, "nodePort": 30002}, {"port": 22, "protocol": "UDP", "nodePort": 30003}]),
+        ),
+        Service { status: None, ..service("of-a-vip", &json!([{"port": 443}])) },
+    ];
+    let machine = machine(&["22/TCP", "30001/TCP"]);
+    let decision = decide(&claims(services.iter(), true), &[], &machine);
+    let refused = "30001/TCP shop/a UsedByMachine";
+    assert_eq!(
+        reported(&decision),
+        [
+            "22/TCP shop/a UsedByMachine",
+            "22/UDP shop/b Open",
+            "80/TCP shop/a Open",
+            refused,
+            "30002/TCP shop/b Open"
+        ]
+    );
+    assert_eq!(translated(&decision), [80, 22]);
+    assert_eq!(decision.ports.refused_node_ports.iter().map(|port| port.1).collect::<Vec<_>>(), [30001]);
+    let disabled = decide(&claims(services.iter(), false), &[], &machine);
+    assert_eq!((reported(&disabled), translated(&disabled)), (vec![refused.to_owned()], vec![]));
+}
+
+#[test]
+fn a_host_port_stays_with_its_pod_and_serves_the_pods_own_service() {
+    let pod = json!({"metadata": {"namespace": "shop", "labels": {"app": "a"}}, "spec": {"containers": [{"name": "c",
+        "ports": [{"name": "http", "containerPort": 8080, "hostPort": 80}, {"containerPort": 81, "hostPort": 81},
+            {"containerPort": 82, "hostPort": 82, "hostIP": "127.0.0.1"}]}]}});
+    let pod: Pod = serde_json::from_value(pod).unwrap();
+    let services = [
+        service("a", &json!([{"port": 80, "targetPort": "http"}])),
+        service("b", &json!([{"port": 81}, {"port": 82}])),
+    ];
+    let decision = decide(&claims(services.iter(), true), &[&pod], &machine(&[]));
+    assert_eq!(reported(&decision), ["80/TCP shop/a Open", "81/TCP shop/b UsedByPod", "82/TCP shop/b Open"]);
+    assert_eq!(translated(&decision), [82]);
+}
+
+#[test]
+fn a_program_keeps_its_port_through_a_restart_and_no_longer() {
+    let services = [service("a", &json!([{"port": 22}]))];
+    let (claims, start) = (claims(services.iter(), true), Instant::now());
+    let mut machine = MachinePorts::new(claims.keys().copied(), start);
+    machine.observe([], start + GRACE / 2);
+    assert!(translated(&decide(&claims, &[], &machine)).is_empty());
+    machine.observe([], start + GRACE);
+    assert_eq!(translated(&decide(&claims, &[], &machine)), [22]);
+    machine.observe(claims.keys().copied(), start + GRACE * 2);
+    assert!(translated(&decide(&claims, &[], &machine)).is_empty());
+}
+
+#[test]
+fn no_port_is_opened_that_the_report_has_no_room_for() {
+    let ports: Value = (1..=PortReports::MAX + 2).map(|port| json!({"port": port})).collect();
+    let services = [service("a", &ports)];
+    let decision = decide(&claims(services.iter(), true), &[], &machine(&[]));
+    assert_eq!((translated(&decision).len(), decision.surplus), (PortReports::MAX, 2));
+}
