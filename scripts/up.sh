@@ -69,7 +69,8 @@ for address in $wanted; do
     printf 'from outside (%s): http://%s/ is answered by %s\n' "$far_client" "$address" "$(ask "$address")"
 done
 show kubectl logs --selector app=web --container nginx --tail 1 --prefix
-show kubectl exec deployment/web --container nginx -- ps
+show kubectl get service web
+show kubectl exec deployment/web --container nginx -- wget -qO- http://web/
 measured() { [ "$(kubectl top pods --selector app=web --no-headers | wc -l)" -ge "$nodes" ]; }
 await "the pods' metrics" measured
 show kubectl top pods

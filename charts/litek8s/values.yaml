@@ -16,7 +16,7 @@ managerName: netwrangler
 
 # Where pods reach the API server when the address of the Service kubernetes leads nowhere, as without kube-proxy.
 apiServer:
-  # An address or name in the API server's certificate. On a litek8s cluster its first server unless given.
+  # An address or name in the API server's certificate.
   host: ""
   # Used with host only.
   port: 6443

@@ -15,7 +15,7 @@ use serde_json::{Value, json};
 
 use crate::{Background, Cluster, eventually};
 
-/// The API server's address for pods of a lab, which has no Service proxy for the `kubernetes` Service.
+/// The API server's address for these containers, whose machines have no Service proxy.
 const API: (&str, &str) = ("192.0.2.250", "6443");
 /// The directory where a kubelet puts the ServiceAccount token. The container has a `/run` of its own.
 const ACCOUNT: &str = "/run/secrets/kubernetes.io/serviceaccount";

@@ -40,18 +40,10 @@ kube-system
 
 {{/* The variables that replace the address of the Service `kubernetes`, if any. Older releases' values lack `apiServer`. */}}
 {{- define "litek8s.apiServerEnv" -}}
-{{- $host := (.Values.apiServer).host -}}
-{{- $port := (.Values.apiServer).port | default 6443 -}}
-{{- if and (not $host) (include "litek8s.hasBuiltInControllers" .) -}}
-{{- with lookup "discovery.k8s.io/v1" "EndpointSlice" "default" "kubernetes" -}}
-{{- $host = first (first .endpoints).addresses -}}
-{{- $port = (first .ports).port -}}
-{{- end -}}
-{{- end -}}
-{{- if $host -}}
+{{- if (.Values.apiServer).host -}}
 - name: KUBERNETES_SERVICE_HOST
-  value: {{ $host | quote }}
+  value: {{ .Values.apiServer.host | quote }}
 - name: KUBERNETES_SERVICE_PORT
-  value: {{ $port | int | quote }}
+  value: {{ .Values.apiServer.port | default 6443 | int | quote }}
 {{- end -}}
 {{- end }}

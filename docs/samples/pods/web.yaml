@@ -7,16 +7,19 @@ spec:
   replicas: 3
   selector:
     matchLabels: {app: web}
-  # A node has only one port 80, so an old pod must go before its successor can come.
-  strategy:
-    rollingUpdate: {maxSurge: 0, maxUnavailable: 1}
   template:
     metadata:
       labels: {app: web}
     spec:
-      # litek8s has no Service proxy: what arrives at a virtual IP is answered in the node's own network. The scheduler
-      # puts no two pods with the same host port on a node.
-      hostNetwork: true
+      # One pod on each node.
+      topologySpreadConstraints:
+        - maxSkew: 1
+          topologyKey: kubernetes.io/hostname
+          whenUnsatisfiable: DoNotSchedule
+          nodeTaintsPolicy: Honor
+          labelSelector:
+            matchLabels: {app: web}
+          matchLabelKeys: [pod-template-hash]
       initContainers:
         - name: page
           # Made by scripts/images.py from Debian's package. Docker Hub's nginx has the same paths.
@@ -54,6 +57,8 @@ metadata:
 spec:
   # Virtual IPs go to the nodes with a ready pod, and leave a node whose pod is no longer ready.
   selector: {app: web}
+  # A virtual IP is answered by the pod on its own node, which sees the client's address.
+  externalTrafficPolicy: Local
   externalIPs:
     - 203.0.113.10
     - 203.0.113.11
