@@ -52,7 +52,20 @@ impl Cluster {
     /// # Errors
     /// As [`Cluster::up`].
     pub async fn with_pods(name: &str, nodes: u8, runtime: Runtime, images: &[&str]) -> Result<Self> {
-        let cluster = Self::start_lab(name, Layout::lan(nodes), true, None, runtime).await?;
+        Self::with_layout_and_pods(name, Layout::lan(nodes), runtime, images).await
+    }
+
+    /// Like [`Cluster::with_pods`], with the machines of this layout.
+    ///
+    /// # Errors
+    /// As [`Cluster::up`].
+    pub async fn with_layout_and_pods(
+        name: &str,
+        layout: Layout,
+        runtime: Runtime,
+        images: &[&str],
+    ) -> Result<Self> {
+        let cluster = Self::start_lab(name, layout, true, None, runtime).await?;
         for image in images {
             cluster.lab.load(&crate::tool(&format!("images/{image}.tar"))?)?;
         }

@@ -54,6 +54,8 @@ mod homes;
 mod identity;
 #[path = "e2e/image.rs"]
 mod image;
+#[path = "e2e/ingress.rs"]
+mod ingress;
 #[path = "e2e/ipv6.rs"]
 mod ipv6;
 #[path = "e2e/kubectl_read.rs"]
