@@ -94,6 +94,7 @@ async fn a_disk_that_something_else_fills_still_takes_deletions() {
 #[tokio::test(start_paused = true)]
 async fn a_lack_of_file_descriptors_is_waited_out() {
     let (disk, replica) = on_small_disk().await;
+    disk.limit(4 << 20);
     disk.exhaust_descriptors(true);
     let writing = async {
         for number in 0..100 {

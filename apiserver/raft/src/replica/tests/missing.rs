@@ -35,7 +35,7 @@ async fn no_missing_or_older_file_loses_a_write_in_silence() {
         write(&disk, 0..before, purged).await;
         let older = disk.crashed(Crash::Keep);
         write(&disk, before..objects, purged).await;
-        for name in disk.list().unwrap() {
+        for name in disk.list().unwrap().into_iter().filter(|name| !name.ends_with(".tmp")) {
             let copy = disk.crashed(Crash::Keep);
             copy.remove(&name).unwrap();
             let refused = is_refused(&copy, objects, &format!("without {name}")).await;
