@@ -1,4 +1,4 @@
-//! A single server on a small file system that fills up, and with a data directory of which a part is missing.
+//! A single server on a small file system that fills up or refuses writes, and with a data directory of which a part is missing.
 
 use std::process::Command;
 
@@ -86,17 +86,34 @@ async fn a_full_disk_takes_deletions_and_a_missing_file_is_refused() -> Result<(
     begin(&cluster)?;
     ensure!(cluster.lab.process(Role::Apiserver, &server)?.alive(), "all of it without a restart");
 
+    ends_when_it_cannot_write(&cluster, &server)?;
     refuses_what_is_incomplete(&cluster, &server)?;
     cluster.passed()
 }
 
-/// Takes away one part of the data directory at a time.
-fn refuses_what_is_incomplete(cluster: &Cluster, server: &Member) -> Result<()> {
-    cluster.lab.kill(Role::Apiserver, server)?;
+/// Makes the files of the store immutable, so that a write fails with an error that does not pass.
+fn ends_when_it_cannot_write(cluster: &Cluster, server: &Member) -> Result<()> {
+    let chattr = |change: &str| {
+        eventually("chattr to change every file", || {
+            let store = cluster.lab.data_dir(server).join("raft");
+            let output = Command::new("chattr").args(["-R", change]).arg(store).output()?;
+            ensure!(output.status.success(), "{output:?}");
+            Ok(())
+        })
+    };
+    chattr("+i")?;
+    // The renewal of its Lease is the next write.
     eventually("the server to end", || {
         ensure!(!cluster.lab.process(Role::Apiserver, server)?.alive());
         Ok(())
     })?;
+    let log = std::fs::read_to_string(cluster.lab.log(Role::Apiserver, server))?;
+    ensure!(log.contains("can no longer write, and ends: Operation not permitted"), "{log}");
+    chattr("-i")
+}
+
+/// Takes away one part of the data directory of a stopped server at a time.
+fn refuses_what_is_incomplete(cluster: &Cluster, server: &Member) -> Result<()> {
     let directory = cluster.lab.data_dir(server);
     let files = std::fs::read_dir(directory.join("raft"))?.flatten().map(|entry| entry.path());
     let newest = files.filter(|path| path.extension().is_some_and(|end| end == "seg")).max();
