@@ -123,7 +123,7 @@ impl Zone {
         let Some(relative) = name::relative(&text, &self.domain) else { return lookup.outside(&text) };
         match relative.rsplit_once('.').unwrap_or(("", relative)) {
             ("", "") => lookup.records([self.soa.data.clone(), RData::NS(NS(self.name_server.clone()))]),
-            ("", "dns-version") => lookup.records([RData::TXT(TXT::new(vec![SCHEMA_VERSION.to_owned()]))]),
+            ("", "dns-version") => lookup.records(TXT::try_from(SCHEMA_VERSION.to_owned()).map(RData::TXT)),
             ("", "svc" | "pod") => NO_DATA,
             (labels, "svc") => service::find(lookup, labels),
             (labels, "pod") => lookup.pod(labels),
