@@ -1,11 +1,15 @@
-//! Cluster DNS with a real pod. Only names that the node answers itself are asked for.
+//! Cluster DNS with a real pod. Names outside go to a mock on the node's loopback.
 
-use anyhow::{Result, ensure};
+use std::process::Stdio;
+
+use anyhow::{Context, Result, ensure};
 use litek8s_compat::{Cluster, eventually};
 use litek8s_lab::{Member, Role, Runtime};
 
 const NODE: Member = Member::Node(1);
 const DNS: &str = "10.43.0.10";
+const POD: &str = "db-0.db.default.svc.cluster.local.";
+const DIG: &str = "dig -r @10.43.0.10 +tries=1";
 const MANIFEST: &str = "
 apiVersion: v1
 kind: Service
@@ -19,29 +23,10 @@ spec:
   hostname: db-0
   subdomain: db
   containers: [{name: main, image: 'localhost/busybox:debian', command: [sleep, '3600']}]
----
-apiVersion: v1
-kind: ConfigMap
-metadata: {name: litek8s-dns, namespace: kube-system}
-data: {hosts: nas 192.0.2.7}
 ";
 
-/// Asks once for the pod's address, and waits long for the answer.
-fn dig(transport: &str) -> [&str; 8] {
-    [
-        "dig",
-        "-r",
-        "@10.43.0.10",
-        "+short",
-        "+tries=1",
-        "+time=120",
-        transport,
-        "db-0.db.default.svc.cluster.local",
-    ]
-}
-
 #[tokio::test]
-async fn names_resolve_in_a_pod_and_through_a_killed_agent() -> Result<()> {
+async fn names_resolve_for_the_cluster_through_restarts_and_without_the_server() -> Result<()> {
     let cluster = Cluster::with_pods("dns", 1, Runtime::Auto, &["busybox"]).await?;
     cluster.kubectl.apply(MANIFEST)?;
     let pod = cluster.pod("db-0");
@@ -49,36 +34,110 @@ async fn names_resolve_in_a_pod_and_through_a_killed_agent() -> Result<()> {
     let address = pod.get("{.status.podIP}")?;
     let resolv_conf = pod.shell("cat /etc/resolv.conf")?;
     ensure!(resolv_conf.contains(&format!("nameserver {DNS}\n")), "{resolv_conf}");
-    pod.wait("its name", || {
-        pod.shell(&format!("nslookup -type=a db.default.svc.cluster.local | grep -w {address}"))
-    })?;
-    eventually("the mistake in the ConfigMap", || {
+    pod.wait("its name", || pod.shell(&format!("nslookup -type=a {POD} | grep -w {address}")))?;
+    answers(&cluster, &format!("+tcp +short -x {address}"), POD)?;
+
+    outside_names_go_to_the_hosts_resolver(&cluster).context("forwarding")?;
+    other_machines_have_no_way_to_it(&cluster).context("from outside")?;
+    a_query_waits_for_the_next_agent(&cluster, &address).await.context("kill -9 of the agent")?;
+    a_rebooted_node_answers_without_the_server(&cluster, &address).await.context("reboot")?;
+
+    cluster.lab.kill(Role::Agent, &NODE)?;
+    let (program, state) = (cluster.program().display(), cluster.lab.state_dir(&NODE));
+    on_node(&cluster, &format!("{program} agent --cleanup --state-dir {}", state.display()))?;
+    let left = on_node(&cluster, "ip link; ip rule; ip -6 rule")?;
+    ensure!(!left.contains("litek8s-dns") && !left.contains("lookup 5353"), "{left}");
+    ensure!(!state.join("dns.json").exists());
+    cluster.passed()
+}
+
+fn on_node(cluster: &Cluster, script: &str) -> Result<String> {
+    let output = cluster.lab.exec(&NODE, "sh").args(["-c", script]).output()?;
+    ensure!(output.status.success(), "{script}: {output:?}");
+    Ok(String::from_utf8(output.stdout)?)
+}
+
+fn answers(cluster: &Cluster, query: &str, expected: &str) -> Result<()> {
+    eventually(query, || {
+        let answer = on_node(cluster, &format!("{DIG} {query}"))?;
+        ensure!(answer.contains(expected), "{answer}");
+        Ok(())
+    })
+}
+
+/// coredns/coredns#2087
+fn outside_names_go_to_the_hosts_resolver(cluster: &Cluster) -> Result<()> {
+    // The node has mounts of its own, and has not read the file yet.
+    let stub =
+        "echo nameserver 127.0.0.53 >/run/resolv.conf && mount --bind /run/resolv.conf /etc/resolv.conf";
+    on_node(cluster, stub)?;
+    let _resolver = cluster.start(&NODE, &["python3", "-c", include_str!("dns_resolver.py")])?;
+    let pod = cluster.pod("db-0");
+    pod.wait("a name outside", || pod.shell("nslookup -type=a www.example | grep -w 192.0.2.9"))?;
+
+    let configure = |hosts: &str| {
+        let metadata = "{name: litek8s-dns, namespace: kube-system}";
+        cluster.kubectl.apply(&format!(
+            "apiVersion: v1\nkind: ConfigMap\nmetadata: {metadata}\ndata: {{hosts: {hosts}}}"
+        ))
+    };
+    configure("192.0.2.7 nas.example")?;
+    answers(cluster, "+short nas.example", "192.0.2.7")?;
+    configure("nas.example 192.0.2.8")?;
+    eventually("the mistake in the Node's status and in an event", || {
         let node = cluster.kubectl.ok(&["get", "node", "node-1", "-o", "jsonpath={.status.conditions}"])?;
-        ensure!(node.contains("hosts, line 1"), "{node}");
+        let events = cluster.kubectl.ok(&["get", "events", "-n", "kube-system"])?;
+        ensure!(node.contains("hosts, line 1") && events.contains("hosts, line 1"), "{node}\n{events}");
         Ok(())
     })?;
-    let resolves = |transport| {
-        eventually("the pod's address", || {
-            let answer = cluster.run(&NODE, &dig(transport))?;
-            ensure!(answer.trim() == address, "{answer}");
-            Ok(())
-        })
-    };
-    resolves("+tcp")?;
-    ensure!(!cluster.run(&NODE, &["ip", "address"])?.contains(DNS), "it is an address of the node");
-    cluster.run(&NODE, &["ip", "rule", "flush", "protocol", "112"])?;
-    eventually("the rules", || cluster.run(&NODE, &["sh", "-c", "ip rule | grep 'iif lo lookup 5353'"]))?;
+    answers(cluster, "+short nas.example", "192.0.2.7")
+}
 
-    // A query that is sent while no agent runs is answered by the next one.
+fn other_machines_have_no_way_to_it(cluster: &Cluster) -> Result<()> {
+    ensure!(!on_node(cluster, "ip address")?.contains(DNS), "it is an address of the node");
+    // The same lookup decides whether a packet is delivered and whether an ARP request is answered.
+    let lookup = format!("ip route get {DNS} from 192.0.2.254 iif eth0 2>&1; true");
+    let route = on_node(cluster, &lookup)?;
+    ensure!(
+        !route.contains("litek8s-dns") && !route.starts_with("local") && !route.contains("device"),
+        "{route}"
+    );
+
+    on_node(cluster, "ip rule del priority 53 iif lo")?;
+    eventually("the rule to be repaired", || on_node(cluster, "ip rule | grep 'iif lo lookup 5353'"))
+        .map(drop)
+}
+
+async fn a_query_waits_for_the_next_agent(cluster: &Cluster, address: &str) -> Result<()> {
+    // The parent has the sockets once it has a descriptor of a network namespace.
+    let held = format!(
+        "for comm in $(grep -lsx litek8s-pods /proc/[0-9]*/comm); do process=$(dirname $comm); \
+         grep -qsF {} $process/cmdline && ls -l $process/fd; done | grep 'net:'",
+        cluster.lab.state_dir(&NODE).display()
+    );
+    eventually("the parent to hold the sockets", || on_node(cluster, &held))?;
     cluster.lab.kill(Role::Agent, &NODE)?;
-    let [program, arguments @ ..] = dig("+notcp");
-    let waiting =
-        cluster.lab.exec(&NODE, program).args(arguments).stdout(std::process::Stdio::piped()).spawn()?;
-    let sent =
-        eventually("the query", || cluster.run(&NODE, &["sh", "-c", &format!("ss -un | grep {DNS}:53")]));
-    cluster.lab.revive().await?;
+    let query = format!("exec {DIG} +time=120 +short {POD}");
+    let waiting = cluster.lab.exec(&NODE, "sh").args(["-c", &query]).stdout(Stdio::piped()).spawn()?;
+    let sent = eventually("the query", || on_node(cluster, &format!("ss -un | grep {DNS}:53")));
+    let revived = cluster.lab.revive().await;
     let output = waiting.wait_with_output()?;
-    sent?;
+    sent.and(revived)?;
     ensure!(String::from_utf8_lossy(&output.stdout).trim() == address, "{output:?}");
-    cluster.passed()
+    Ok(())
+}
+
+async fn a_rebooted_node_answers_without_the_server(cluster: &Cluster, address: &str) -> Result<()> {
+    let saved = cluster.lab.state_dir(&NODE).join("dns.json");
+    eventually("the saved records", || {
+        ensure!(std::fs::read_to_string(&saved)?.contains(r#""hostname":"db-0","ready":true"#));
+        Ok(())
+    })?;
+    cluster.lab.kill(Role::Apiserver, &Member::Server)?;
+    cluster.lab.reboot(&NODE).await?;
+    // Before that, the query would take the default route.
+    eventually("the route", || on_node(cluster, &format!("ip route get {DNS} | grep litek8s-dns")))?;
+    answers(cluster, &format!("+short {POD}"), address)?;
+    answers(cluster, "nothing.default.svc.cluster.local", "NXDOMAIN")?;
+    cluster.lab.revive_server().await.map(drop)
 }
