@@ -189,14 +189,17 @@ impl Pass {
     async fn passed(self, mut request: http::Request<RequestBody>) -> Result<Response, Status> {
         let stack = self.stack.clone();
         let deadline = deadline::of(&self.info, stack.request_timeout)?;
+        let account = request.extensions_mut().remove::<Arc<Account>>();
         if route::is_public(&self.info) {
+            if let Some(account) = &account {
+                account.admit_public(&request.body().size_hint());
+            }
             self.record(&UserInfo::anonymous(), &mut request).await;
             return Ok(stack.public(&self.info, self.peer.as_ref(), request).await);
         }
         authentication::settle_websocket(request.headers_mut());
         let (user, bound_term) = self.authenticated(request.headers()).await?;
         self.record(&user, &mut request).await;
-        let account = request.extensions_mut().remove::<Arc<Account>>();
         if let Some(account) = &account {
             account.admit(&user, &self.info, &request.body().size_hint())?;
         }

@@ -34,6 +34,8 @@ const MAX_CHARGE: usize = MAX_BYTES / 4;
 const LARGE: usize = 64 << 10;
 /// The most unread responses on an unauthenticated connection.
 const MAX_UNAUTHENTICATED: usize = 32;
+/// The most requests with a body for public paths on an unauthenticated connection.
+const MAX_UPLOADS: usize = 4;
 /// Seconds after which a refused client may retry.
 const RETRY_AFTER: u32 = 1;
 const POD_UID: &str = "authentication.kubernetes.io/pod-uid";
@@ -122,11 +124,13 @@ pub(super) struct Connection {
     pub(super) activity: Notify,
     budgets: Arc<Budgets>,
     unauthenticated: Arc<Usage>,
+    uploads: Arc<Usage>,
 }
 
 impl Connection {
     pub(super) fn new(slot: Slot, budgets: Arc<Budgets>) -> Self {
-        Self { slot: Arc::new(slot), activity: Notify::new(), budgets, unauthenticated: Arc::default() }
+        let (unauthenticated, uploads) = (Arc::default(), Arc::default());
+        Self { slot: Arc::new(slot), activity: Notify::new(), budgets, unauthenticated, uploads }
     }
 }
 
@@ -172,6 +176,18 @@ impl Account {
             return Err(budgets.refuse_bytes());
         }
         Ok(())
+    }
+
+    /// Counts a request for a public path. A joining node's proof may be in its body, so that is read from anybody.
+    pub(crate) fn admit_public(&self, body: &SizeHint) {
+        let Connection { slot, uploads, .. } = &*self.connection;
+        if !slot.is_authenticated() && body.exact() != Some(0) {
+            let (charge, open) = Charge::request(uploads.clone());
+            self.charge.get_or_init(|| (charge, false));
+            if open > MAX_UPLOADS {
+                slot.close(Reason::Unread);
+            }
+        }
     }
 
     /// Counts the response instead of the request's body. Fails with 429, but never for a write, which has taken effect.

@@ -74,3 +74,18 @@ async fn a_connection_without_credentials_that_reads_nothing_is_closed() {
     unread.push(answer());
     assert!(connection.slot.closed().now_or_never().is_some());
 }
+
+#[tokio::test]
+async fn a_connection_without_credentials_sends_few_bodies_at_a_time() {
+    let connection = connection().await;
+    let upload = |body: SizeHint| {
+        let account = Account::open(connection.clone());
+        account.admit_public(&body);
+        account
+    };
+    let mut open: Vec<_> = (0..MAX_UPLOADS).map(|_| upload(SizeHint::default())).collect();
+    open.push(upload(SizeHint::with_exact(0)));
+    assert!(connection.slot.closed().now_or_never().is_none());
+    open.push(upload(SizeHint::with_exact(1)));
+    assert!(connection.slot.closed().now_or_never().is_some());
+}
