@@ -107,7 +107,7 @@ impl Dataplane {
             self.metrics.repairs.inc();
             tracing::warn!(table = TABLE, "another program changed the rules of Services; they are restored");
         }
-        self.ruleset.suspect_all_flows();
+        self.ruleset.suspect_all_flows(&changes);
         Ok(())
     }
 }

@@ -152,7 +152,13 @@ impl Ruleset {
     }
 
     /// Has the flows of all UDP frontends looked at again: while the table was not ours, any may have gone astray.
-    pub(crate) fn suspect_all_flows(&mut self) {
+    /// `repairs` has made it ours again, and names the frontends that went meanwhile.
+    pub(crate) fn suspect_all_flows(&mut self, repairs: &[Change]) {
+        for change in repairs {
+            if let Change::DeleteElements(set, _, elements) = change {
+                self.changed_udp.extend(elements.keys().filter_map(|key| layout::udp_frontend(set, key)));
+            }
+        }
         self.changed_udp.extend(self.claims.keys().filter(|address| address.protocol == Protocol::Udp));
     }
 

@@ -142,6 +142,25 @@ async fn a_udp_flow_follows_the_endpoints() {
     dataplane.index.apply(deleted(&web));
     apply(&mut dataplane, &[]);
     assert_eq!(flows[1](), REFUSED);
+
+    // The Service is deleted while no agent runs.
+    apply(&mut dataplane, &[web]);
+    assert_eq!(flows[1](), "b 198.51.100.2");
+    apply(&mut start(&network), &[service("other", 2, &json!({}))]);
+    assert_eq!(flows[1](), REFUSED);
+}
+
+#[tokio::test]
+async fn no_external_ip_takes_the_cluster_ip_of_another_proxy() {
+    let network = Network::new();
+    network.node.sh("ip addr add 10.43.0.2 dev lo");
+    let mut dns = service("dns", 2, &json!({}));
+    dns["metadata"]["labels"] = json!({"service.kubernetes.io/service-proxy-name": "other"});
+    let web = service("web", 1, &json!({"externalIPs": ["10.43.0.2"]}));
+    apply(&mut start(&network), &[dns, web, slice("web", "web", &[A])]);
+    for from in [&network.node, &network.b] {
+        assert_eq!([from.ask("10.43.0.2:80"), from.ask("10.43.0.2:30001")], [REFUSED; 2]);
+    }
 }
 
 /// With raw sockets, because many kernels track SCTP but have no sockets for it.

@@ -14,6 +14,7 @@ use litek8s_nft::{
 use litek8s_plan::mesh::{DEVICE, pod_side};
 
 use crate::frontend::Address;
+use crate::inputs::Protocol;
 
 /// The table's name, in family `inet`.
 pub(crate) const TABLE: &str = "litek8s-services";
@@ -111,6 +112,20 @@ impl Lookup {
     }
 }
 
+/// The UDP frontend that a key of the verdict map `set` stands for: the reverse of [`Lookup::key`].
+pub(super) fn udp_frontend(set: &str, key: &[Datum]) -> Option<Address> {
+    match *key {
+        [Datum::Addresses(ip, _), Datum::Protocol(protocol::UDP), Datum::Ports(port, _)] => {
+            Some(Address { ip, protocol: Protocol::Udp, port })
+        }
+        [Datum::Protocol(protocol::UDP), Datum::Ports(port, _)] => {
+            let family = Family::ALL.into_iter().find(|family| set.ends_with(suffix(*family)))?;
+            Some(Address::of_node(family, Protocol::Udp, port))
+        }
+        _ => None,
+    }
+}
+
 pub(super) fn suffix(family: Family) -> &'static str {
     match family {
         Family::V4 => "ipv4",
@@ -156,9 +171,12 @@ fn service_addresses(table: &mut Table, family: Family, pods: Option<IpNet>) {
     let (arriving, any) = lookups(table, family, false, pods);
     let is_cluster_ip = Match::member([Selector::Destination(family)], name(CLUSTER_IPS, family));
     let other_port = Rule::new([is_cluster_ip], [goto(REFUSE)]);
-    let arriving = arriving.into_iter().chain([other_port.clone()]);
+    // No Service takes the address of the cluster's DNS by naming it as an external IP.
+    let is_foreign = Match::member([Selector::Destination(family)], name(FOREIGN_IPS, family));
+    let skip = Rule::new([is_foreign], [Verdict::Return.into()]);
+    let arriving = [skip.clone()].into_iter().chain(arriving).chain([other_port.clone()]);
     hook(table, "prerouting-services", Hook::Prerouting, ADDRESS_PRIORITY).extend(arriving);
-    hook(table, "output-services", Hook::Output, ADDRESS_PRIORITY).extend([any.rule([]), other_port]);
+    hook(table, "output-services", Hook::Output, ADDRESS_PRIORITY).extend([skip, any.rule([]), other_port]);
 }
 
 fn node_ports(table: &mut Table, family: Family, pods: Option<IpNet>) {
