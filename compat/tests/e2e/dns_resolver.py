@@ -1,4 +1,4 @@
-"""A resolver of the host, for dns.rs: holds port 53 of all addresses, and answers every query at 127.0.0.53 with 192.0.2.9."""
+"""A resolver of the host: holds port 53 of all addresses, and answers every query at 127.0.0.53 with 192.0.2.9."""
 
 import socket
 
