@@ -82,8 +82,9 @@ pub(super) fn write_type(writer: &mut Writer, kind: &SetType) {
     }
     // The kernel requires a set id for references within the transaction. We refer to sets by name only.
     writer.be32(10, 1);
-    if kind.needs_typeof() {
-        writer.put(13, &userdata::type_of(kind));
+    let for_nft = userdata::describe(kind);
+    if !for_nft.is_empty() {
+        writer.put(13, &for_nft);
     }
 }
 

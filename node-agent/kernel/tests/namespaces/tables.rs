@@ -41,6 +41,9 @@ pub(crate) fn everything() -> Table {
     let mut hardware = Set::new([Field::Hardware]);
     hardware.insert([Datum::Hardware([2, 0, 0, 0, 0, 1])]);
     table.sets.extend([("ports".into(), ports), ("links".into(), links), ("hardware".into(), hardware)]);
+    let mut marks = Set::map([Field::Mark], [Field::Mark]);
+    marks.put([Datum::Mark(1)], [Datum::Mark(2)]);
+    table.sets.insert("marks".into(), marks);
     table.chains.insert("input".into(), Chain::filter(Hook::Input, 5, filter_rules()));
     let raw = [Statement::Notrack, Statement::SetUdpSourcePort(7), Statement::SetUdpDestinationPort(8)];
     let raw = Rule::new([Match::protocol(UDP), Match::destination_port(9)], raw);

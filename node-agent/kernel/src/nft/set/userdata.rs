@@ -1,12 +1,13 @@
-//! The `typeof` of a set, in the format that `nft` keeps in the set's user data. The kernel does not read it.
+//! What `nft` keeps in a set's user data, and needs to list the elements. The kernel does not read it.
 //!
-//! The type `integer` has no size, so without this `nft list ruleset` could not take apart a key that holds the result
-//! of `numgen`. Each column is described by an expression of its type.
+//! Without its byte order a single mark is listed with its bytes swapped. And the type `integer` has no size, so a key
+//! that holds the result of `numgen` can be taken apart only by `typeof`: an expression for each column.
 
 use litek8s_nft::{Data, Family, Field, SetType};
 
-/// `NFTNL_UDATA_SET_KEYBYTEORDER`, `_KEY_TYPEOF` and `_DATA_TYPEOF`.
+/// `NFTNL_UDATA_SET_KEYBYTEORDER`, `_DATABYTEORDER`, `_KEY_TYPEOF` and `_DATA_TYPEOF`.
 const KEY_BYTE_ORDER: u8 = 0;
+const DATA_BYTE_ORDER: u8 = 1;
 const KEY_TYPEOF: u8 = 3;
 const DATA_TYPEOF: u8 = 4;
 
@@ -17,10 +18,27 @@ const META: u32 = 9;
 const CONCATENATION: u32 = 13;
 const NUMGEN: u32 = 23;
 
-pub(super) fn type_of(kind: &SetType) -> Vec<u8> {
-    let host_order = u32::from(kind.key == [Field::Index]);
-    let mut bytes =
-        [item(KEY_BYTE_ORDER, &host_order.to_ne_bytes()), item(KEY_TYPEOF, &columns(&kind.key))].concat();
+/// `BYTEORDER_HOST_ENDIAN`
+const HOST_ORDER: [u8; 4] = 1_u32.to_ne_bytes();
+
+/// The user data of a set; empty if `nft` needs none.
+pub(super) fn describe(kind: &SetType) -> Vec<u8> {
+    let in_host_order = |fields: &[Field]| matches!(fields, [Field::Mark | Field::Index | Field::Interface]);
+    let mut bytes = Vec::new();
+    if in_host_order(&kind.key) {
+        bytes.extend(item(KEY_BYTE_ORDER, &HOST_ORDER));
+    }
+    if matches!(&kind.data, Data::Fields(fields) if in_host_order(fields)) {
+        bytes.extend(item(DATA_BYTE_ORDER, &HOST_ORDER));
+    }
+    if kind.needs_typeof() {
+        bytes.extend(type_of(kind));
+    }
+    bytes
+}
+
+fn type_of(kind: &SetType) -> Vec<u8> {
+    let mut bytes = item(KEY_TYPEOF, &columns(&kind.key));
     match &kind.data {
         Data::None => {}
         Data::Verdict => bytes.extend(item(DATA_TYPEOF, &expression(VERDICT, &[]))),
