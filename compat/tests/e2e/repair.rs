@@ -14,11 +14,12 @@ use super::questions::vip;
 const VIP: &str = "203.0.113.10";
 
 /// Our tables, each with one of its base chains.
-const TABLES: [(&str, &str); 4] = [
+const TABLES: [(&str, &str); 5] = [
     ("netwrangler", "nat-postrouting"),
     ("litek8s-mesh", "forward"),
     ("litek8s-pods", "leaving"),
     ("litek8s-host-ports", "prerouting"),
+    ("litek8s-services", "prerouting-services"),
 ];
 
 const POD_WITH_HOST_PORT: &str = r#"
@@ -136,7 +137,8 @@ async fn every_table_comes_back_whatever_is_removed_from_it() -> Result<()> {
             format!("nft insert rule {chain} ip saddr 198.18.0.1 drop"),
         ]);
     }
-    damages.push("nft delete element inet netwrangler vip-marks { 1 }".to_owned());
+    damages.push(format!("nft delete element inet netwrangler ingress-marks-default-ipv4 {{ {VIP} }}"));
+    damages.push("nft flush map inet litek8s-services services-ipv4".to_owned());
     for damage in damages {
         cluster.run(&node, &["sh", "-c", &damage])?;
         eventually(&damage, || {
