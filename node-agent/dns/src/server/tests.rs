@@ -2,7 +2,7 @@
 
 use std::net::SocketAddr;
 
-use hickory_proto::op::{Message, Query};
+use hickory_proto::op::{Message, Query, ResponseCode};
 use hickory_proto::rr::{RData, Record, RecordType};
 use prometheus_client::registry::Registry;
 use proptest::prelude::*;
@@ -94,6 +94,66 @@ async fn only_the_right_answer_of_a_forwarder_counts_and_a_loop_ends() {
 async fn no_name_is_denied_before_the_first_list() {
     let view = watch::Sender::new(View::default());
     dig(start(&view).await.0, "web.ns.svc.cluster.local", "SERVFAIL").await;
+}
+
+fn query(text: &str) -> Vec<u8> {
+    let mut query = Message::query();
+    query.queries.push(Query::query(name(text), RecordType::A));
+    query.to_vec().unwrap()
+}
+
+#[tokio::test]
+async fn a_flood_for_a_silent_forwarder_is_refused_and_the_cluster_still_resolves() {
+    let view = watch::Sender::new(view());
+    let (udp, _) = start(&view).await;
+    let silent = UdpSocket::bind("127.0.0.1:0").await.unwrap();
+    let data = [("forwarders".to_owned(), format!(". {}", silent.local_addr().unwrap()))];
+    view.send_modify(|view| view.settings = Settings::parse(&data.into(), "cluster.local", &[]).unwrap());
+    let client = UdpSocket::bind("127.0.0.1:0").await.unwrap();
+    let (mut packet, mut refused) = ([0; 512], false);
+    for number in 0..10_000 {
+        client.send_to(&query(&format!("{number}.example")), udp).await.unwrap();
+        client.send_to(&query("web.ns.svc.cluster.local"), udp).await.unwrap();
+        // The answer from the cluster's zone paces the flood, so the kernel drops nothing.
+        loop {
+            let length = timeout(Duration::from_secs(30), client.recv(&mut packet)).await.unwrap().unwrap();
+            let response = Message::from_vec(&packet[..length]).unwrap();
+            refused |= response.response_code == ResponseCode::Refused;
+            if !response.answers.is_empty() {
+                break;
+            }
+        }
+        if refused {
+            break;
+        }
+    }
+    assert!(refused);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_connection_ends_when_its_query_is_slow_or_too_long() {
+    let resolver = resolver(&watch::Sender::new(view()));
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    for (sent, expected) in [([0, 40], io::ErrorKind::TimedOut), ([255, 255], io::ErrorKind::InvalidData)] {
+        let mut client = TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();
+        client.write_all(&sent).await.unwrap();
+        let (stream, _) = listener.accept().await.unwrap();
+        // The clock jumps as soon as the server waits.
+        stream.readable().await.unwrap();
+        let ended = serve_connection(stream, &resolver, &CancellationToken::new()).await;
+        assert_eq!(ended.unwrap_err().kind(), expected);
+    }
+}
+
+#[test]
+fn the_first_address_varies() {
+    let (resolver, mut response) = (resolver(&watch::Sender::new(view())), Vec::new());
+    let mut first = || {
+        resolver.handle(&query("big.ns.svc.cluster.local"), Transport::Udp, &mut response);
+        Message::from_vec(&response).unwrap().answers[0].data.clone()
+    };
+    let once = first();
+    assert!((0..20).any(|_| first() != once));
 }
 
 proptest! {
