@@ -1,6 +1,7 @@
 //! The proxy's task: feeds the index, and writes each change at once. Changes are merged only if they arrive while the
 //! kernel is busy with an earlier one.
 
+use std::collections::BTreeSet;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
@@ -21,7 +22,7 @@ use tokio_util::sync::CancellationToken;
 use crate::dataplane::{Dataplane, Outcome};
 use crate::flows::UdpFrontends;
 use crate::health::HealthChecks;
-use crate::index::Event;
+use crate::index::{Event, Input};
 use crate::inputs::HostPorts;
 use crate::metrics::ProxyMetrics;
 use crate::ruleset::{Conflict, TABLE};
@@ -104,6 +105,13 @@ async fn serve(config: Config) -> anyhow::Result<()> {
     }
 }
 
+fn report_missing(missing: &BTreeSet<Input>) {
+    let hint = missing
+        .contains(&Input::EndpointSlices)
+        .then_some("a server of an earlier release does not let nodes read EndpointSlices");
+    tracing::warn!(?missing, hint, "the rules of Services stay as they are until everything is listed");
+}
+
 /// Everything that the index is told.
 struct Inputs {
     services: Subscription<Service>,
@@ -169,11 +177,7 @@ impl Task {
                 Some(swept) = OptionFuture::from(self.sweep.as_mut()) => self.swept(swept?, &mut dataplane),
                 Some(()) = OptionFuture::from(warning.map(sleep_until)) => {
                     warning = None;
-                    tracing::warn!(
-                        waiting_for = ?dataplane.index.missing(),
-                        "the rules of Services stay as they are until the API has listed everything; \
-                         a server of an earlier release does not let nodes read EndpointSlices"
-                    );
+                    report_missing(dataplane.index.missing());
                 }
             }
             while let Some(event) = inputs.next().now_or_never() {
