@@ -72,7 +72,10 @@ pub(super) fn advise(error: anyhow::Error, directory: &Path, clustered: bool) ->
         directory.display()
     );
     let join = if clustered { join.as_str() } else { "" };
-    anyhow::anyhow!("{error:#}. Next: {join}put the file back as it was when the server ended, or {RESTORE}")
+    anyhow::anyhow!(
+        "{error:#}. Next: {join}put the file back as it was when the server ended, or {RESTORE}. If a file end-* is \
+         named above, removing it starts the server without the lost writes"
+    )
 }
 
 /// Waits until the replica can never write again. The process then has to end, so that its supervisor restarts it.
