@@ -8,8 +8,7 @@ use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 use litek8s_store::{Command, Entry, Limits, Revision, View};
-use openraft::async_runtime::watch::WatchReceiver;
-use tokio::time::timeout;
+use tokio::time::{sleep, timeout};
 
 use crate::config::{Config, MonotonicClock};
 use crate::error::OpenError;
@@ -25,6 +24,8 @@ use crate::types::{Membership, StoredMembership};
 const NAME: &str = "the snapshot";
 /// How long writing a snapshot may take.
 const WRITING: Duration = Duration::from_secs(600);
+/// How often it is checked whether a snapshot is written.
+const POLL: Duration = Duration::from_millis(50);
 
 /// A summary of the contents of a snapshot.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -56,13 +57,12 @@ impl Replica {
 
     /// Waits until there is a snapshot of everything that this server has applied now.
     pub(crate) async fn write_snapshot(&self) -> Result<(), String> {
-        let (wanted, mut metrics) = (self.status().applied, self.metrics());
+        let wanted = self.status().applied;
         while self.status().snapshot < wanted {
             // The request is repeated because openraft ignores it while an older snapshot is being written.
             self.snapshot().await.map_err(|error| error.to_string())?;
-            if metrics.changed().await.is_err() {
-                return Err("the replica has ended".to_owned());
-            }
+            // Waiting for a change of the metrics would spin, because the request itself causes one.
+            sleep(POLL).await;
         }
         Ok(())
     }
