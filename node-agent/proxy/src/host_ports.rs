@@ -11,7 +11,6 @@ mod sockets;
 mod tests;
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -51,15 +50,12 @@ async fn allocate(
 ) {
     let own_pods = Selector::all().fields(&format!("spec.nodeName={}", client.node_name()));
     let mut pods = Selection::new(client.watch::<Pod>(own_pods), decide::has_host_ports);
-    let mut services = Selection::new(client.watch::<Service>(Selector::all()), |service| {
-        decide::asks_for_ports(service) || is_cluster_dns(service)
-    });
+    let mut services = Selection::new(client.watch::<Service>(Selector::all()), decide::asks_for_ports);
     let (used, (), ()) = tokio::join!(used_before(client), services.changed(), pods.changed());
     let mut machine = MachinePorts::new(used, Instant::now());
     loop {
         let claims = decide::claims(services.objects.values().map(AsRef::as_ref), load_balancers);
-        let sockets =
-            if claims.is_empty() { Ok(BTreeSet::new()) } else { sockets::read(&dns_addresses(&services)) };
+        let sockets = if claims.is_empty() { Ok(BTreeSet::new()) } else { sockets::read() };
         match sockets {
             Ok(sockets) => {
                 machine.observe(sockets.into_iter().filter(|port| claims.contains_key(port)), Instant::now());
@@ -91,17 +87,6 @@ async fn used_before(client: &Client) -> Vec<Port> {
     let reports = node.wait_for(Option::is_some).await.ok().and_then(|node| PortReports::of(node.as_ref()?));
     let reports = reports.unwrap_or_default().0.into_iter();
     reports.filter(|(_, report)| report.state == PortState::UsedByMachine).map(|(port, _)| port).collect()
-}
-
-fn is_cluster_dns(service: &Service) -> bool {
-    let metadata = &service.metadata;
-    metadata.namespace.as_deref() == Some("kube-system") && metadata.name.as_deref() == Some("kube-dns")
-}
-
-/// The addresses on which this node answers the cluster's DNS. Node ports do not apply to them.
-fn dns_addresses(services: &Selection<Service>) -> Vec<IpAddr> {
-    let specs = services.objects.values().filter(|service| is_cluster_dns(service)).flat_map(|dns| &dns.spec);
-    specs.flat_map(|spec| spec.cluster_ips.iter().flatten()).filter_map(|ip| ip.parse().ok()).collect()
 }
 
 fn log_changes(before: Option<&Decision>, after: &Decision) {

@@ -14,8 +14,8 @@ const UNCONNECTED: &str = "07";
 /// The kernel formats as many lines as are read, and a machine may have a million connections behind its listeners.
 const BUFFER: usize = 512;
 
-/// The ports in use, except those on loopback addresses and on `ignored` ones.
-pub(super) fn read(ignored: &[IpAddr]) -> io::Result<BTreeSet<Port>> {
+/// The ports in use, except those on loopback addresses.
+pub(super) fn read() -> io::Result<BTreeSet<Port>> {
     let mut ports = BTreeSet::new();
     for (table, protocol) in [
         ("tcp", PortProtocol::Tcp),
@@ -30,7 +30,7 @@ pub(super) fn read(ignored: &[IpAddr]) -> io::Result<BTreeSet<Port>> {
             file => file?,
         };
         for (address, number) in parse(BufReader::with_capacity(BUFFER, file), protocol)? {
-            if !address.is_loopback() && !ignored.contains(&address) {
+            if !address.is_loopback() {
                 ports.insert(Port { number, protocol });
             }
         }
