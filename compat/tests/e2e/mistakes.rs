@@ -4,6 +4,7 @@
 use anyhow::{Context, Result, ensure};
 use litek8s_compat::{Background, eventually};
 use litek8s_daemon::message::readable;
+use litek8s_daemon::pki::key_and_request;
 use serde_json::{Value, json};
 
 use super::by_hand::{FIRST, Machines, prints};
@@ -90,11 +91,15 @@ fn wrong_flags(machines: &Machines) -> Result<[Background; 3]> {
 fn tokens(machines: &Machines, third: Background) -> Result<Background> {
     let token = |line: &str| machines.run(1, &format!("litek8s token {line} {ADMIN}"));
     let read = |name: &str| std::fs::read_to_string(machines.path(name));
-    // The status with which the second server answers a node that joins; 400 is for the missing request.
+    // The status with which the second server answers a new node.
+    let nodes = std::cell::Cell::new(0_u32);
     let answer = |token: &str| {
+        let name = format!("n{}", nodes.replace(nodes.get() + 1));
+        let body = json!({"nodeName": name, "csr": key_and_request(&name)?.request});
+        std::fs::write(machines.path("body"), body.to_string())?;
         std::fs::write(machines.path("header"), format!("Authorization: Bearer {}", token.trim()))?;
         let url = "https://192.0.2.2:6443/v1-litek8s/node-certificate";
-        machines.run(4, &format!("curl -s --noproxy * --cacert DIR/s1/pki/ca.crt -H @DIR/header -d {{}} -o /dev/null -w %{{http_code}} {url}"))
+        machines.run(4, &format!("curl -s --noproxy * --cacert DIR/s1/pki/ca.crt -H @DIR/header -d @DIR/body -o /dev/null -w %{{http_code}} {url}"))
     };
     let (day, brief) = (token("create --description garden")?, token("create --ttl 1s")?);
     eventually("a token to expire", || (answer(&brief)? == "401").then_some(()).context("it is valid"))?;
@@ -118,7 +123,7 @@ fn tokens(machines: &Machines, third: Background) -> Result<Background> {
     let (old_server, old_agent) = (read("s1/server-token")?, read("s1/agent-token")?);
     third.terminate()?;
     token("rotate")?;
-    ensure!(answer(&old_agent)? == "401" && answer(&read("s1/agent-token")?)? == "400");
+    ensure!(answer(&old_agent)? == "401" && answer(&read("s1/agent-token")?)? == "200");
     let third = machines.server(3, "")?;
     ensure!(read("s3/server-token")? == read("s1/server-token")? && read("s3/agent-token")? != old_agent);
     // As Windows PowerShell saves a file.
