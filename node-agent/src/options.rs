@@ -118,13 +118,22 @@ pub struct DiffOptions {
 impl DiffOptions {
     /// The credentials of the agent that runs on this machine.
     pub(crate) fn source(&self) -> anyhow::Result<Source> {
+        // Joining as the node that was asked about would replace the agent's certificate, or take a free name.
+        let node = self.joined_as().unwrap_or_else(|| self.node.clone());
         Ok(match (&self.join, &self.kubeconfig) {
             (Some(server), _) => {
-                Source::Joined(Credentials::new(server, self.token.clone(), &self.node, &self.state_dir)?)
+                Source::Joined(Credentials::new(server, self.token.clone(), &node, &self.state_dir)?)
             }
             (_, Some(file)) => Source::Kubeconfig(file.clone()),
-            _ => Credentials::kept(&self.node, &self.state_dir).map_or(Source::Inferred, Source::Joined),
+            _ => Credentials::kept(&node, &self.state_dir).map_or(Source::Inferred, Source::Joined),
         })
+    }
+
+    /// The node whose certificate is in the state directory.
+    fn joined_as(&self) -> Option<String> {
+        let pem = std::fs::read_to_string(self.state_dir.join("node.crt")).ok()?;
+        let user = litek8s_daemon::pki::inspect(&pem).ok()?.common_name;
+        user.strip_prefix("system:node:").map(str::to_owned)
     }
 }
 
