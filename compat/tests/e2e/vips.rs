@@ -7,7 +7,6 @@ use litek8s_lab::{Member, Role};
 use serde_json::json;
 
 use super::manifests::{config, endpoints, list, network, pooled, service};
-use super::questions::vip;
 
 const NODES: [(&str, &str); 3] = [("node-1", "192.0.2.1"), ("node-2", "192.0.2.2"), ("node-3", "192.0.2.3")];
 const ADDRESSES: [&str; 3] = ["203.0.113.10", "203.0.113.11", "203.0.113.12"];
@@ -76,11 +75,14 @@ async fn a_service_of_type_load_balancer_gets_its_annotated_addresses() -> Resul
     for address in ["203.0.113.20", "203.0.113.21"] {
         eventually("an answer", || cluster.ask_from_outside(&format!("http://{address}/")))?;
     }
-    // A Service without a class and without an address gets one from the pool, if no other load balancer handles such
-    // Services.
+    // A Service without a class has the nodes' addresses, until the VipConfig asks for such Services. Then it gets one
+    // from the pool.
     cluster.kubectl.apply(&list(&[pooled("plain"), endpoints("plain", &NODES[..1])]))?;
-    let diagnosis = vip(&cluster, &["doctor"])?.0;
-    ensure!(diagnosis.contains("Service default/plain: NotAsked"), "{diagnosis}");
+    eventually("the node's address", || {
+        let shown = cluster.kubectl.ok(&["get", "service", "plain"])?;
+        ensure!(shown.contains(" 192.0.2.1"), "{shown}");
+        Ok(())
+    })?;
     let mut ours = config();
     ours["spec"]["defaultLoadBalancer"] = true.into();
     cluster.kubectl.apply(&ours.to_string())?;
