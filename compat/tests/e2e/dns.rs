@@ -27,7 +27,7 @@ spec:
 
 #[tokio::test]
 async fn names_resolve_for_the_cluster_through_restarts_and_without_the_server() -> Result<()> {
-    let cluster = Cluster::with_pods("dns", 1, Runtime::Auto, &["busybox"]).await?;
+    let cluster = Cluster::with_pods("resolve", 1, Runtime::Auto, &["busybox"]).await?;
     cluster.kubectl.apply(MANIFEST)?;
     let pod = cluster.pod("db-0");
     pod.await_ready()?;
