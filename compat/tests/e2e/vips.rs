@@ -75,12 +75,12 @@ async fn a_service_of_type_load_balancer_gets_its_annotated_addresses() -> Resul
     for address in ["203.0.113.20", "203.0.113.21"] {
         eventually("an answer", || cluster.ask_from_outside(&format!("http://{address}/")))?;
     }
-    // A Service without a class has the nodes' addresses, until the VipConfig asks for such Services. Then it gets one
-    // from the pool.
+    // A Service without a class waits for the node's port 80, which the responder has. Once the VipConfig asks for such
+    // Services, it gets an address from the pool.
     cluster.kubectl.apply(&list(&[pooled("plain"), endpoints("plain", &NODES[..1])]))?;
-    eventually("the node's address", || {
-        let shown = cluster.kubectl.ok(&["get", "service", "plain"])?;
-        ensure!(shown.contains(" 192.0.2.1"), "{shown}");
+    eventually("the conflict on the node's port", || {
+        let status = cluster.kubectl.json(&["get", "service", "plain"])?["status"].to_string();
+        ensure!(status.contains("PortConflict"), "{status}");
         Ok(())
     })?;
     let mut ours = config();
