@@ -7,7 +7,10 @@ import sys
 # Crate → the crates of ours it may use. `daemon` (logs, health, shutdown, PKI) is a leaf that every daemon shares.
 ARROWS = {
     "litek8s": {"apiserver", "runtime", "controllers", "node-agent", "lab", "lb", "daemon"},
-    "apiserver": {"raft", "store", "machinery", "scheduler", "podspec", "daemon", "crds"},
+    "apiserver": {"workloads", "cel", "cluster", "raft", "store", "machinery", "scheduler", "podspec", "daemon", "crds"},
+    "cel": {"machinery", "quantity"},
+    "cluster": {"raft", "store", "machinery", "daemon"},
+    "workloads": {"store", "machinery", "podspec"},
     "scheduler": {"podspec"},
     "podspec": {"quantity"},
     "quantity": set(),
@@ -15,8 +18,9 @@ ARROWS = {
     "base2histogram": set(),
     "store": set(),
     "machinery": {"quantity"},
-    "controllers": {"client", "crds", "daemon"},
-    "node-agent": {"client", "kubelet", "proxy", "dns", "nft", "podspec", "plan", "kernel", "tunnel", "crds", "daemon"},
+    "controllers": {"policy-compiler", "client", "crds", "daemon"},
+    "policy-compiler": {"crds"},
+    "node-agent": {"client", "kubelet", "proxy", "policy", "dns", "nft", "podspec", "plan", "kernel", "tunnel", "crds", "daemon"},
     "client": {"daemon"},
     "kubelet": {"client", "image", "runtime", "volume", "pod-worker", "podspec", "kernel", "crds", "daemon"},
     "image": {"daemon"},
@@ -25,6 +29,7 @@ ARROWS = {
     "pod-worker": {"podspec"},
     "tunnel": {"plan", "kernel", "daemon"},
     "proxy": {"podspec", "client", "kernel", "nft", "plan", "crds", "daemon"},
+    "policy": {"client", "kernel", "nft", "crds", "daemon"},
     "dns": {"client", "kernel", "nft", "daemon"},
     "nft": set(),
     "plan": {"nft", "crds"},
@@ -40,6 +45,7 @@ ARROWS = {
 }
 # What would bring a clock, a file, a socket or an executor into code that only decides.
 PURE = {"store", "machinery", "nft", "plan", "checker", "podspec", "quantity", "scheduler", "pod-worker"}
+PURE |= {"workloads", "policy-compiler"}
 IMPURE = {"tokio", "hyper", "hyper-util", "kube", "reqwest", "rtnetlink", "nix", "libc", "rand", "getrandom", "openraft"}
 # Crates only one of ours may name.
 OWNERS = {

@@ -1,0 +1,1 @@
+//! What makes servers a cluster: peer transport, joining, the witness, backup files.

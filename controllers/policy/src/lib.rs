@@ -1,0 +1,1 @@
+//! The meaning of network policies, and their incremental compiler, as pure code.

@@ -1,0 +1,1 @@
+//! Enforces network policies on a node, in nftables.
