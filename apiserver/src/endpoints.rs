@@ -14,7 +14,6 @@ mod get;
 pub(crate) mod input;
 pub(crate) mod internal;
 mod list;
-pub(crate) mod metadata;
 mod options;
 mod patch;
 mod pod_subresources;
@@ -32,6 +31,7 @@ use bytes::Bytes;
 use http::HeaderMap;
 use http_body_util::{BodyExt, LengthLimitError, Limited};
 use litek8s_machinery::gvk::{GroupKind, GroupResource};
+pub(crate) use litek8s_machinery::object::metadata;
 use litek8s_machinery::status::{Reason, Status};
 use litek8s_store::View;
 

@@ -4,11 +4,11 @@ mod record;
 
 use std::sync::{Mutex, PoisonError};
 
+use litek8s_machinery::object::metadata;
 use litek8s_store::Object;
 use serde_json::{Value, json};
 
 use crate::endpoints::internal::Internal;
-use crate::endpoints::metadata;
 use record::{Happening, Recorder};
 
 /// An Event to record.

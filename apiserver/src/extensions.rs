@@ -11,7 +11,6 @@ mod served;
 mod validate;
 mod versions;
 
-pub(crate) use condition::{Condition, is_condition_true, set_condition};
 pub(crate) use definition::Definitions;
 pub(crate) use names::settle_among;
 pub(crate) use served::{follow, load, look_again};

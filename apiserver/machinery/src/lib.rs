@@ -3,12 +3,15 @@
 
 pub mod field;
 pub mod gvk;
+pub mod object;
 pub mod status;
+pub mod time;
 
 pub mod resource;
 pub mod schema;
 pub mod types;
 
+pub mod cron;
 pub mod decode;
 pub mod defaults;
 pub mod jsonpath;

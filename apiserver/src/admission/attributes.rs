@@ -5,11 +5,11 @@ use std::borrow::Cow;
 use std::sync::Arc;
 
 use litek8s_machinery::gvk::GroupResource;
+use litek8s_machinery::object::metadata;
 use litek8s_machinery::status::Status;
 use litek8s_store::{GroupResource as StoreResource, ObjectKey};
 use serde_json::{Map, Value, json};
 
-use crate::endpoints::metadata;
 use crate::registry::Served;
 use crate::response::Failure;
 use crate::strategy::WriteContext;

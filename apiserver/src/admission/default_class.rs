@@ -4,11 +4,11 @@
 use std::cmp::Reverse;
 use std::sync::Arc;
 
+use litek8s_machinery::object::metadata;
 use litek8s_store::{GroupResource, Object, View};
 use serde_json::Value;
 
 use super::attributes::Attributes;
-use crate::endpoints::metadata;
 
 /// The annotations that mark a StorageClass as the default, and the legacy annotation by which a claim names its
 /// class.

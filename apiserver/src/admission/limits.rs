@@ -3,12 +3,12 @@
 
 use std::collections::BTreeMap;
 
+use litek8s_machinery::object::metadata;
 use litek8s_store::GroupResource;
 use serde_json::{Map, Value, json};
 
 use super::amount::{self, Amounts, show};
 use super::attributes::{Attributes, Operation};
-use crate::endpoints::metadata;
 use crate::response::Failure;
 
 /// The annotation that lists the defaults that the plugin filled in.

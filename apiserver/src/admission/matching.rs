@@ -3,11 +3,11 @@
 
 use std::sync::Arc;
 
+use litek8s_machinery::object::metadata;
 use litek8s_machinery::selector::LabelSelector;
 use serde_json::{Map, Value};
 
 use super::attributes::Attributes;
-use crate::endpoints::metadata;
 use crate::registry::Served;
 
 /// The compiled match criteria. A selector that does not parse is an error only when it is needed.

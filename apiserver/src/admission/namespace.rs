@@ -2,11 +2,11 @@
 //! exist and are not terminating, and some namespaces cannot be deleted.
 
 use litek8s_machinery::gvk::GroupResource;
+use litek8s_machinery::object::metadata;
 use litek8s_machinery::status::Status;
 use litek8s_store::{GroupResource as StoreResource, ObjectKey};
 use serde_json::Value;
 
-use crate::endpoints::metadata;
 use crate::response::Failure;
 use crate::strategy::WriteContext;
 

@@ -6,10 +6,10 @@ mod restricted;
 mod seen;
 
 use litek8s_machinery::gvk::GroupResource;
+use litek8s_machinery::object::metadata;
 use serde_json::{Map, Value};
 
 use super::attributes::{Attributes, Operation};
-use crate::endpoints::metadata;
 use crate::response::Failure;
 
 use seen::Seen;

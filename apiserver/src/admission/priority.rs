@@ -1,11 +1,11 @@
 //! The `Priority` plugin: sets a pod's priority from its PriorityClass. A pod that gives another value itself is
 //! refused.
 
+use litek8s_machinery::object::metadata;
 use litek8s_store::{GroupResource, ObjectKey};
 use serde_json::{Value, json};
 
 use super::attributes::Attributes;
-use crate::endpoints::metadata;
 use crate::response::Failure;
 
 /// The PriorityClasses that exist in every cluster, even before their objects have been created.

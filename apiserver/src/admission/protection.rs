@@ -1,10 +1,10 @@
 //! The `StorageObjectInUseProtection` plugin: puts a finalizer on new PersistentVolumes and PersistentVolumeClaims,
 //! which the protection controllers remove when the object is no longer used.
 
+use litek8s_machinery::object::metadata;
 use serde_json::Value;
 
 use super::attributes::Attributes;
-use crate::endpoints::metadata;
 
 /// The finalizer of a PersistentVolumeClaim.
 pub(crate) const CLAIM_PROTECTION: &str = "kubernetes.io/pvc-protection";

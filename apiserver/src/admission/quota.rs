@@ -10,13 +10,13 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 use bytes::Bytes;
 use litek8s_machinery::gvk::GroupResource as Gr;
+use litek8s_machinery::object::metadata;
 use litek8s_machinery::status::Status;
 use litek8s_store::{Command, GroupResource, Object, Precondition, View};
 use serde_json::{Value, json};
 use tokio::sync::OwnedMutexGuard;
 
 use super::amount;
-use crate::endpoints::metadata;
 use crate::registry::Served;
 use crate::response::Failure;
 

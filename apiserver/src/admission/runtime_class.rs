@@ -1,11 +1,11 @@
 //! The `RuntimeClass` plugin: a pod that names a RuntimeClass gets the class's overhead, node selector and
 //! tolerations.
 
+use litek8s_machinery::object::metadata;
 use litek8s_store::{GroupResource, ObjectKey};
 use serde_json::Value;
 
 use super::attributes::Attributes;
-use crate::endpoints::metadata;
 use crate::response::Failure;
 
 /// Merges the RuntimeClass of a new pod into its spec; 403 if the class does not exist or conflicts with the spec.

@@ -2,12 +2,13 @@
 //! projected volume.
 
 use litek8s_machinery::gvk::GroupResource;
+use litek8s_machinery::object::metadata;
 use litek8s_machinery::status::Status;
 use litek8s_store::{GroupResource as StoreResource, ObjectKey};
 use serde_json::{Value, json};
 
 use crate::authorization::MIRROR;
-use crate::endpoints::{metadata, random_name};
+use crate::endpoints::random_name;
 use crate::response::Failure;
 use crate::strategy::WriteContext;
 

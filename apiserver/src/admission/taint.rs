@@ -1,10 +1,10 @@
 //! The `TaintNodesByCondition` plugin: a new Node is tainted as not ready, so that no pods are scheduled to it until
 //! the node controller removes the taint.
 
+use litek8s_machinery::object::metadata;
 use serde_json::{Value, json};
 
 use super::attributes::Attributes;
-use crate::endpoints::metadata;
 
 const NOT_READY: &str = "node.kubernetes.io/not-ready";
 

@@ -1,9 +1,8 @@
 //! The `DefaultTolerationSeconds` plugin: a pod stays bound to a node that is not ready or unreachable for five
 //! minutes, unless its own tolerations say otherwise.
 
+use litek8s_machinery::object::metadata;
 use serde_json::{Value, json};
-
-use crate::endpoints::metadata;
 
 /// How long pods tolerate these taints, in seconds.
 const SECONDS: u32 = 300;

@@ -9,6 +9,7 @@ use std::time::Duration;
 use futures::StreamExt;
 use futures::future::{BoxFuture, join_all};
 use futures::stream::FuturesUnordered;
+use litek8s_machinery::object::condition::{self, Condition};
 use litek8s_store::{Command, GroupResource, ObjectKey, View};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
@@ -17,8 +18,7 @@ use super::backend::Backend;
 use super::registration::Registrar;
 use super::{Backends, api_services, probe, registration};
 use crate::api::Api;
-use crate::endpoints::metadata;
-use crate::extensions::{Condition, DEFINITIONS, is_condition_true, set_condition};
+use crate::extensions::DEFINITIONS;
 use crate::service_endpoints::Unreachable;
 
 /// How often an available backend is probed.
@@ -166,9 +166,10 @@ impl Keeper {
         let Ok(before) = serde_json::from_slice::<serde_json::Value>(&object.json) else { return };
         let mut after = before.clone();
         let (reason, message) = (verdict.reason, &*verdict.message);
-        let condition = Condition { ty: "Available", holds: reason == "Passed", reason, message };
-        set_condition(&mut after, &condition, &metadata::time(self.api.clock.now()));
-        let lost = (!condition.holds && is_condition_true(&before, "Available")).then_some(reason);
+        let condition =
+            Condition { ty: "Available", status: condition::status_of(reason == "Passed"), reason, message };
+        condition::set_observed(&mut after, &condition, self.api.clock.now());
+        let lost = (reason != "Passed" && condition::is_true(&before, "Available")).then_some(reason);
         self.api.metrics.api_service(name, condition.holds, lost);
         self.shown.insert(name.to_owned());
         if let Some(command) = registration::update(object, &before, after) {

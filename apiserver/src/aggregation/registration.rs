@@ -8,14 +8,16 @@ use bytes::Bytes;
 use jiff::Timestamp;
 use litek8s_machinery::discovery::priorities;
 use litek8s_machinery::gvk::GroupVersion;
+use litek8s_machinery::object::condition;
+use litek8s_machinery::object::metadata;
 use litek8s_machinery::resource::builtin;
 use litek8s_store::{Command, GroupResource, Object, ObjectKey, Precondition, Revision, View};
 use serde_json::{Value, json};
 
 use super::strategy::set_local;
 use super::{API_SERVICES, api_services};
-use crate::endpoints::metadata;
-use crate::extensions::{DEFINITIONS, is_condition_true};
+use crate::extensions::DEFINITIONS;
+use crate::object_meta;
 
 /// The label of the APIServices that are maintained here. An administrator who removes it keeps the object as it is.
 const MANAGED: &str = "kube-aggregator.kubernetes.io/automanaged";
@@ -94,7 +96,7 @@ fn specification(group: &str, version: &str) -> Value {
 /// The versions that this server serves because of a definition.
 fn served(object: &Object) -> Vec<GroupVersion> {
     let definition: Value = serde_json::from_slice(&object.json).unwrap_or_default();
-    if !is_condition_true(&definition, "Established") {
+    if !condition::is_true(&definition, "Established") {
         return Vec::new();
     }
     let group = definition["spec"]["group"].as_str().unwrap_or_default();
@@ -112,7 +114,7 @@ fn create(key: ObjectKey, spec: &Value, managed: &str, now: Timestamp) -> Comman
     let mut object = json!({
         "apiVersion": format!("{}/{}", API_SERVICES.0, API_SERVICES.1),
         "kind": "APIService",
-        "metadata": metadata::fresh(&key, now),
+        "metadata": object_meta::fresh(&key, now),
         "spec": spec,
     });
     object["metadata"]["labels"] = json!({MANAGED: managed});

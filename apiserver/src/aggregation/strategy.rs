@@ -3,10 +3,9 @@
 
 use jiff::Timestamp;
 use litek8s_machinery::field::FieldError;
+use litek8s_machinery::object::condition::{self, Condition};
 use serde_json::Value;
 
-use crate::endpoints::metadata;
-use crate::extensions::{Condition, set_condition};
 use crate::response::Failure;
 use crate::strategy::{Strategy, WriteContext};
 
@@ -55,9 +54,9 @@ impl Strategy for ApiServices {
 pub(super) fn set_local(object: &mut Value, now: Timestamp) {
     let condition = Condition {
         ty: "Available",
-        holds: true,
+        status: "True",
         reason: "Local",
         message: "Local APIServices are always available",
     };
-    set_condition(object, &condition, &metadata::time(now));
+    condition::set_observed(object, &condition, now);
 }

@@ -3,11 +3,11 @@
 use std::net::{IpAddr, SocketAddr};
 
 use ipnet::IpNet;
+use litek8s_machinery::object::metadata;
 use serde_json::{Value, json};
 
 use super::{Merge, Wanted};
 use crate::api::Api;
-use crate::endpoints::metadata;
 use crate::strategy::service_cidr;
 
 /// The namespaces of every cluster.

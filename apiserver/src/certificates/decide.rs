@@ -6,6 +6,7 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use jiff::{SignedDuration, Timestamp};
 use litek8s_daemon::pki::{Authority, inspect};
+use litek8s_machinery::time::after;
 use litek8s_store::View;
 use serde_json::{Value, json};
 
@@ -13,7 +14,6 @@ use super::asked::Asked;
 use super::{APPROVED, DENIED, FAILED, GROUP, RESOURCE, has_condition, signer};
 use crate::authorization::{Attributes, Authorizer};
 use crate::request::UserInfo;
-use crate::time::after;
 
 /// How long a request is kept after it was signed, denied or marked as failed.
 const ANSWERED: SignedDuration = SignedDuration::from_hours(1);
@@ -163,7 +163,7 @@ fn sign(request: &Value, facts: &Facts<'_>) -> Value {
 }
 
 fn add_condition(request: &mut Value, (kind, reason, message): (&str, &str, &str), now: Timestamp) {
-    let now = crate::endpoints::metadata::time(now);
+    let now = litek8s_machinery::object::metadata::time(now);
     let condition = json!({"type": kind, "status": "True", "reason": reason, "message": message,
         "lastUpdateTime": now, "lastTransitionTime": now});
     let mut list = request["status"]["conditions"].as_array().cloned().unwrap_or_default();

@@ -6,13 +6,13 @@ use std::collections::BTreeSet;
 
 use litek8s_machinery::field::FieldError;
 use litek8s_machinery::gvk::GroupResource;
+use litek8s_machinery::object::metadata;
 use litek8s_machinery::status::Status;
 use serde_json::{Value, json};
 
 use super::asked::Asked;
 use super::{APPROVED, DENIED, FAILED, GROUP, RESOURCE, has_condition, signer};
 use crate::authorization::Attributes;
-use crate::endpoints::metadata;
 use crate::request::MASTERS;
 use crate::response::Failure;
 use crate::strategy::{Strategy, WriteContext};

@@ -13,6 +13,7 @@ use super::options::WriteOptions;
 use super::write::{ATTEMPTS, Writing, Written, rejected};
 use super::{Call, input, metadata};
 use crate::admission::{self, Attributes, Operation};
+use crate::object_meta;
 use crate::response::{Failure, Response};
 use crate::strategy::Change;
 
@@ -128,7 +129,7 @@ async fn prepare(writing: &Writing<'_>, view: &View, object: &mut Value, owned: 
             defaults::apply(served.resource.schema.get(), object);
         }
     }
-    metadata::drop_duplicate_owners(object, &call.ctx.warnings);
+    object_meta::drop_duplicate_owners(object, &call.ctx.warnings);
     if !owned {
         update_managed(served.resource.schema.get(), None, object, &writing.writer());
     }

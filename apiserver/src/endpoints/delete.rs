@@ -6,6 +6,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use http::StatusCode;
 use litek8s_machinery::status::{self, Status};
+use litek8s_machinery::time::seconds_after;
 use litek8s_store::{Command, Object, Outcome, Precondition, Rejection};
 use serde_json::Value;
 
@@ -16,7 +17,6 @@ use super::{Call, answer, metadata, reads};
 use crate::admission::{self, Attributes, Operation};
 use crate::response::{Failure, Response};
 use crate::strategy::Change;
-use crate::time::seconds_after;
 
 /// The finalizer that keeps an object until its dependents are orphaned.
 const ORPHAN: &str = "orphan";

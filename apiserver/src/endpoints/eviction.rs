@@ -7,6 +7,7 @@ use bytes::Bytes;
 use http::StatusCode;
 use jiff::Timestamp;
 use litek8s_machinery::gvk::GroupResource;
+use litek8s_machinery::object::condition::{self, Condition};
 use litek8s_machinery::selector::LabelSelector;
 use litek8s_machinery::status::{Reason, Status};
 use litek8s_store::{Object, View};
@@ -243,19 +244,13 @@ async fn remove(call: &Call<'_>, options: &DeleteOptions) -> Result<(), Failure>
 }
 
 fn target(pod: &mut Value, now: Timestamp) {
-    let status = metadata::object(pod, "status");
-    if !status["conditions"].is_array() {
-        status["conditions"] = json!([]);
-    }
-    let Some(conditions) = status["conditions"].as_array_mut() else { return };
-    let known = conditions.iter().position(|condition| condition["type"] == TARGET);
-    let before = known.map(|at| conditions.remove(at));
-    let since = before.filter(|before| before["status"] == "True").map(|b| b["lastTransitionTime"].clone());
-    conditions.push(json!({
-        "type": TARGET, "status": "True", "reason": "EvictionByEvictionAPI",
-        "message": "Eviction API: evicting",
-        "lastTransitionTime": since.unwrap_or_else(|| json!(metadata::time(now))),
-    }));
+    let target = Condition {
+        ty: TARGET,
+        status: "True",
+        reason: "EvictionByEvictionAPI",
+        message: "Eviction API: evicting",
+    };
+    condition::set(metadata::object(pod, "status"), &target, now);
 }
 
 /// A request context for the server's own write of a status subresource: the right to evict does not include the

@@ -5,6 +5,7 @@ use bytes::Bytes;
 use http::StatusCode;
 use litek8s_machinery::field::FieldError;
 use litek8s_machinery::gvk::GroupKind;
+use litek8s_machinery::object::condition;
 use litek8s_machinery::status::Status;
 use serde_json::{Value, json};
 
@@ -117,16 +118,11 @@ fn binding_resource(call: &Call<'_>) -> litek8s_machinery::gvk::GroupResource {
 
 /// Sets the condition `PodScheduled` to true.
 fn set_condition(object: &mut Value, writing: &Writing<'_>) {
-    let status = metadata::object(object, "status");
-    if !status["conditions"].is_array() {
-        status["conditions"] = json!([]);
-    }
-    let Some(conditions) = status["conditions"].as_array_mut() else { return };
-    conditions.retain(|c| c["type"] != "PodScheduled");
-    conditions.push(json!({
+    let scheduled = json!({
         "type": "PodScheduled",
         "status": "True",
         "lastProbeTime": null,
         "lastTransitionTime": metadata::time(writing.now),
-    }));
+    });
+    condition::put(metadata::object(object, "status"), scheduled);
 }

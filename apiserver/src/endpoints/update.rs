@@ -19,6 +19,7 @@ use super::write::{ATTEMPTS, Writing, Written, rejected};
 use super::{Call, input, metadata};
 use crate::admission::{self, Operation};
 use crate::authorization::Attributes;
+use crate::object_meta;
 use crate::response::{Failure, Response};
 use crate::strategy::Change;
 
@@ -97,7 +98,7 @@ async fn once(
     check_preconditions(call, &new, current)?;
     keep_system_fields(&mut new, old);
     separate_subresources(writing, &mut new, old);
-    metadata::drop_duplicate_owners(&mut new, &call.ctx.warnings);
+    object_meta::drop_duplicate_owners(&mut new, &call.ctx.warnings);
     if !owned {
         update_managed(served.resource.schema.get(), Some(old), &mut new, &writing.writer());
     }

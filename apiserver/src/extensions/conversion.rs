@@ -6,6 +6,7 @@ mod memory;
 use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
+use litek8s_machinery::object::metadata;
 use litek8s_machinery::status::Status;
 use litek8s_raft::Replica;
 use serde_json::{Value, json};
@@ -14,7 +15,6 @@ use tokio::sync::Semaphore;
 
 use crate::admission::webhook::Target;
 use crate::api::Api;
-use crate::endpoints::metadata;
 use crate::response::Failure;
 use crate::streams::Dialer;
 use memory::{Key, Memory};

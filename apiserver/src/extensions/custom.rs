@@ -4,13 +4,14 @@
 use std::sync::{Arc, OnceLock};
 
 use litek8s_machinery::field::{FieldError, Path};
+use litek8s_machinery::object::metadata;
 use litek8s_machinery::schema::SchemaRef;
 use litek8s_machinery::{decode, defaults};
 use serde_json::Value;
 
 use super::cel::{Rules, has_rules};
 use super::conversion::Converter;
-use crate::endpoints::{MAX_BODY, metadata};
+use crate::endpoints::MAX_BODY;
 use crate::response::Failure;
 use crate::strategy::{Strategy, WriteContext};
 

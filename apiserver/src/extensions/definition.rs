@@ -2,14 +2,15 @@
 //! server serve a definition as soon as it is written.
 
 use litek8s_machinery::field::FieldError;
+use litek8s_machinery::object::condition::{self, Condition};
+use litek8s_machinery::object::metadata;
 use serde_json::{Value, json};
 
 use super::condition::observe;
 use super::names::settle_among;
 use super::served::Serving;
-use super::{CLEANUP_FINALIZER, Condition, set_condition, validate};
+use super::{CLEANUP_FINALIZER, validate};
 use crate::api::Api;
-use crate::endpoints::metadata;
 use crate::response::Failure;
 use crate::strategy::{Change, Strategy, WriteContext};
 
@@ -30,7 +31,7 @@ impl Strategy for Definitions {
             finalizers.push(CLEANUP_FINALIZER.to_owned());
         }
         metadata::set(object, "finalizers", Some(Value::from(finalizers)));
-        settle_among(cx.view, object, &metadata::time(cx.now));
+        settle_among(cx.view, object, cx.now);
         observe(object, generation(object));
         Ok(())
     }
@@ -38,7 +39,7 @@ impl Strategy for Definitions {
     fn prepare_update(&self, cx: &WriteContext<'_>, object: &mut Value, old: &Value) -> Result<(), Failure> {
         set_defaults(object);
         note_stored_version(object);
-        settle_among(cx.view, object, &metadata::time(cx.now));
+        settle_among(cx.view, object, cx.now);
         // The caller increments `generation` after this if the spec changed.
         let changed = object["spec"] != old["spec"];
         observe(object, generation(old).max(0) + i64::from(changed));
@@ -50,14 +51,14 @@ impl Strategy for Definitions {
     }
 
     fn mark_deleting(&self, object: &mut Value) {
-        let since = metadata::text(object, "deletionTimestamp").to_owned();
+        let since = metadata::text(object, "deletionTimestamp").parse().unwrap_or_default();
         let condition = Condition {
             ty: "Terminating",
-            holds: true,
+            status: "True",
             reason: "InstanceDeletionPending",
             message: "CustomResourceDefinition marked for deletion; CustomResource deletion will begin soon",
         };
-        set_condition(object, &condition, &since);
+        condition::set_observed(object, &condition, since);
     }
 
     fn after_write(&self, api: &Api, change: Change<'_>) {

@@ -3,12 +3,13 @@
 
 use std::collections::BTreeSet;
 
+use litek8s_machinery::object::condition::{self, Condition};
+use litek8s_machinery::object::metadata;
 use litek8s_machinery::resource::builtin;
 use litek8s_store::{GroupResource, View};
 use serde_json::{Map, Value, json};
 
-use super::{Condition, DEFINITIONS, is_condition_true, set_condition};
-use crate::endpoints::metadata;
+use super::DEFINITIONS;
 
 /// The names in use in a group.
 #[derive(Debug, Default)]
@@ -48,7 +49,7 @@ fn strings(names: &Value, field: &str) -> Vec<String> {
 }
 
 /// Decides on the names of a definition, given the built-in kinds and the other definitions of its group in `view`.
-pub(crate) fn settle_among(view: &View, definition: &mut Value, now: &str) {
+pub(crate) fn settle_among(view: &View, definition: &mut Value, now: jiff::Timestamp) {
     let group = definition.pointer("/spec/group").and_then(Value::as_str).unwrap_or_default().to_owned();
     let name = metadata::text(definition, "name").to_owned();
     let (api_group, _, plural) = DEFINITIONS;
@@ -69,7 +70,7 @@ pub(crate) fn settle_among(view: &View, definition: &mut Value, now: &str) {
 /// Sets `status.acceptedNames` and the conditions `NamesAccepted` and `Established`.
 ///
 /// A definition is served as soon as its write is answered, so it is established as soon as its names are accepted.
-pub(super) fn settle(definition: &mut Value, taken: &Taken, now: &str) {
+pub(super) fn settle(definition: &mut Value, taken: &Taken, now: jiff::Timestamp) {
     let wanted = definition.pointer("/spec/names").cloned().unwrap_or_else(|| json!({}));
     let granted = definition.pointer("/status/acceptedNames").cloned().unwrap_or_else(|| json!({}));
     let mut accepted = granted.as_object().cloned().unwrap_or_default();
@@ -111,27 +112,31 @@ fn set(names: &mut Map<String, Value>, field: &str, value: Option<Value>) {
     };
 }
 
-fn set_conditions(definition: &mut Value, conflict: Option<(&str, String)>, now: &str) {
+fn set_conditions(definition: &mut Value, conflict: Option<(&str, String)>, now: jiff::Timestamp) {
     let holds = conflict.is_none();
     let (reason, message) = conflict.unwrap_or_else(|| ("NoConflicts", "no conflicts found".to_owned()));
-    set_condition(definition, &Condition { ty: "NamesAccepted", holds, reason, message: &message }, now);
-    if is_condition_true(definition, "Established") {
+    condition::set_observed(
+        definition,
+        &Condition { ty: "NamesAccepted", status: condition::status_of(holds), reason, message: &message },
+        now,
+    );
+    if condition::is_true(definition, "Established") {
         return;
     }
     let established = if holds {
         Condition {
             ty: "Established",
-            holds: true,
+            status: "True",
             reason: "InitialNamesAccepted",
             message: "the initial names have been accepted",
         }
     } else {
         Condition {
             ty: "Established",
-            holds: false,
+            status: "False",
             reason: "NotAccepted",
             message: "not all names are accepted",
         }
     };
-    set_condition(definition, &established, now);
+    condition::set_observed(definition, &established, now);
 }

@@ -5,14 +5,16 @@ use std::collections::hash_map::DefaultHasher;
 use std::hash::{Hash, Hasher};
 use std::sync::{Arc, Mutex, PoisonError};
 
+use litek8s_machinery::object::condition;
+use litek8s_machinery::object::metadata;
 use litek8s_store::{GroupResource, Object, ObjectKey};
 use serde_json::Value;
 use tokio_util::sync::CancellationToken;
 
 use super::conversion::Converter;
-use super::{DEFINITIONS, is_condition_true, versions};
+use super::{DEFINITIONS, versions};
 use crate::api::Api;
-use crate::endpoints::{metadata, newest};
+use crate::endpoints::newest;
 use crate::response::Failure;
 use crate::strategy::{Change, Strategy};
 
@@ -52,7 +54,7 @@ impl Serving {
 
     fn serve(api: &Api, prints: &mut BTreeMap<String, u64>, name: &str, stored: Option<&Object>) {
         let definition = stored.and_then(|object| serde_json::from_slice::<Value>(&object.json).ok());
-        let Some(definition) = definition.filter(|d| is_condition_true(d, "Established")) else {
+        let Some(definition) = definition.filter(|d| condition::is_true(d, "Established")) else {
             prints.remove(name);
             api.registry.set_custom(name, Vec::new());
             return;

@@ -2,11 +2,12 @@
 
 use std::path::Path;
 
+use litek8s_machinery::object::condition;
 use serde_json::{Value, json};
 
 use super::definition::set_defaults;
 use super::names::{Taken, settle};
-use super::{is_condition_true, validate, versions};
+use super::{validate, versions};
 
 fn version(name: &str, storage: bool) -> Value {
     json!({
@@ -140,24 +141,24 @@ fn group_names_and_scope_stay() {
 #[test]
 fn free_names_are_accepted_and_establish_the_definition() {
     let mut settled = definition();
-    settle(&mut settled, &Taken::default(), "2024-01-01T00:00:00Z");
+    settle(&mut settled, &Taken::default(), "2024-01-01T00:00:00Z".parse().unwrap());
     assert_eq!(settled["status"]["acceptedNames"], settled["spec"]["names"]);
-    assert!(is_condition_true(&settled, "NamesAccepted") && is_condition_true(&settled, "Established"));
+    assert!(condition::is_true(&settled, "NamesAccepted") && condition::is_true(&settled, "Established"));
     let again = settled.clone();
-    settle(&mut settled, &Taken::default(), "2024-01-02T00:00:00Z");
+    settle(&mut settled, &Taken::default(), "2024-01-02T00:00:00Z".parse().unwrap());
     assert_eq!(settled, again, "settling twice changes nothing");
 }
 
 #[test]
 fn names_of_another_definition_are_not_accepted() {
     let mut other = definition();
-    settle(&mut other, &Taken::default(), "2024-01-01T00:00:00Z");
+    settle(&mut other, &Taken::default(), "2024-01-01T00:00:00Z".parse().unwrap());
     let mut taken = Taken::default();
     taken.add(&other);
     let mut second = definition();
     second["spec"]["names"] = json!({"plural": "stuff", "singular": "stuff", "kind": "Thing", "listKind": "StuffList", "shortNames": ["th"]});
-    settle(&mut second, &taken, "2024-01-01T00:00:00Z");
-    assert!(!is_condition_true(&second, "NamesAccepted") && !is_condition_true(&second, "Established"));
+    settle(&mut second, &taken, "2024-01-01T00:00:00Z".parse().unwrap());
+    assert!(!condition::is_true(&second, "NamesAccepted") && !condition::is_true(&second, "Established"));
     let conditions = second["status"]["conditions"].as_array().unwrap();
     let reason = |ty: &str| conditions.iter().find(|c| c["type"] == ty).unwrap()["reason"].clone();
     assert_eq!(
@@ -165,8 +166,8 @@ fn names_of_another_definition_are_not_accepted() {
         (json!("ShortNamesConflict"), json!("NotAccepted"))
     );
     assert_eq!(second["status"]["acceptedNames"]["plural"], "stuff");
-    settle(&mut second, &Taken::default(), "2024-01-01T00:00:00Z");
-    assert!(is_condition_true(&second, "Established"), "accepted once the names are free");
+    settle(&mut second, &Taken::default(), "2024-01-01T00:00:00Z".parse().unwrap());
+    assert!(condition::is_true(&second, "Established"), "accepted once the names are free");
 }
 
 #[test]
@@ -174,7 +175,7 @@ fn every_served_version_is_a_resource_stored_in_one() {
     let mut two = definition();
     two["spec"]["versions"] = json!([version("v1beta1", false), version("v1", true), {"name": "v0", "served": false, "storage": false,
         "schema": {"openAPIV3Schema": {"type": "object"}}}]);
-    settle(&mut two, &Taken::default(), "2024-01-01T00:00:00Z");
+    settle(&mut two, &Taken::default(), "2024-01-01T00:00:00Z".parse().unwrap());
     let served = versions::of_definition(&two, None).unwrap();
     let names: Vec<(&str, &str)> =
         served.iter().map(|v| (&*v.resource.version, &*v.storage_version)).collect();
@@ -189,7 +190,7 @@ fn every_served_version_is_a_resource_stored_in_one() {
         1,
         "nobody converts, so one version is all"
     );
-    settle(&mut definition(), &Taken::default(), "2024-01-01T00:00:00Z");
+    settle(&mut definition(), &Taken::default(), "2024-01-01T00:00:00Z".parse().unwrap());
     assert!(!versions::of_definition(&definition(), None).unwrap()[0].strategy.rewrites_reads());
 }
 
@@ -205,7 +206,7 @@ fn the_definitions_of_this_project_are_accepted_and_served() {
         let errors: Vec<String> =
             validate::definition(&manifest, None).iter().map(ToString::to_string).collect();
         assert_eq!(errors, Vec::<String>::new());
-        settle(&mut manifest, &Taken::default(), "2024-01-01T00:00:00Z");
+        settle(&mut manifest, &Taken::default(), "2024-01-01T00:00:00Z".parse().unwrap());
         kinds.extend(
             versions::of_definition(&manifest, None).unwrap().iter().map(|v| v.resource.kind.to_string()),
         );
@@ -220,9 +221,9 @@ fn a_definition_with_the_names_of_a_built_in_kind_is_not_established() {
     definition["spec"]["group"] = json!("networking.k8s.io");
     definition["spec"]["names"] =
         json!({"plural": "ingresses", "singular": "way", "kind": "Ingress", "listKind": "WayList"});
-    settle(&mut definition, &Taken::by_builtin("networking.k8s.io"), "2024-01-01T00:00:00Z");
+    settle(&mut definition, &Taken::by_builtin("networking.k8s.io"), "2024-01-01T00:00:00Z".parse().unwrap());
     assert!(
-        !is_condition_true(&definition, "Established") && !is_condition_true(&definition, "NamesAccepted")
+        !condition::is_true(&definition, "Established") && !condition::is_true(&definition, "NamesAccepted")
     );
     let accepted = &definition["status"]["conditions"][0];
     assert_eq!(

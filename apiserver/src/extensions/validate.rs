@@ -7,9 +7,9 @@ mod version;
 use std::collections::BTreeSet;
 
 use litek8s_machinery::field::{FieldError, Path};
+use litek8s_machinery::object::condition;
 use serde_json::Value;
 
-use super::is_condition_true;
 use conversion::check_conversion;
 use names::{check_names, dns1035_label, dns1123_subdomain};
 use version::check_version;
@@ -172,7 +172,7 @@ fn check_stored_versions(definition: &Value, errors: &mut Vec<FieldError>) {
 fn check_immutable(new: &Value, old: &Value, errors: &mut Vec<FieldError>) {
     let always = ["/spec/group", "/spec/names/plural"];
     let established = ["/spec/scope", "/spec/names/kind"];
-    let more = if is_condition_true(old, "Established") { established.as_slice() } else { &[] };
+    let more = if condition::is_true(old, "Established") { established.as_slice() } else { &[] };
     for pointer in always.iter().chain(more) {
         if text(new, pointer) != text(old, pointer) {
             let path = pointer.trim_start_matches('/').replace('/', ".");

@@ -3,12 +3,12 @@
 use std::sync::Arc;
 
 use litek8s_machinery::field::aggregate;
+use litek8s_machinery::object::metadata;
 use litek8s_machinery::resource::custom;
 use serde_json::Value;
 
 use super::conversion::Converter;
 use super::custom::CustomObjects;
-use crate::endpoints::metadata;
 use crate::registry::CustomVersion;
 
 /// The served versions, with the accepted names.

@@ -5,14 +5,15 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use litek8s_machinery::object::condition::{self, Condition};
+use litek8s_machinery::object::metadata;
 use litek8s_store::{Command, ObjectKey, Outcome, Precondition, Rejection, View};
-use serde_json::{Value, json};
+use serde_json::Value;
 use tokio_util::sync::CancellationToken;
 
 use super::{levels, schemas};
 use crate::api::Api;
 use crate::bootstrap;
-use crate::endpoints::metadata;
 
 /// The pause after a failed write.
 const RETRY: Duration = Duration::from_secs(1);
@@ -67,18 +68,11 @@ fn told(view: &View, now: jiff::Timestamp) -> Vec<Command> {
         let mut value: Value = serde_json::from_slice(&object.json).ok()?;
         let level = value["spec"]["priorityLevelConfiguration"]["name"].as_str()?.to_owned();
         let there = view.get(&ObjectKey::new(levels(), "", &level)).is_some();
-        let told = condition(&level, there, now);
-        let conditions = metadata::object(&mut value, "status")["conditions"].take();
-        let mut conditions = conditions.as_array().cloned().unwrap_or_default();
-        let known = conditions.iter().position(|condition| condition["type"] == DANGLING);
-        match known {
-            Some(at) if ["status", "reason", "message"].iter().all(|f| conditions[at][*f] == told[*f]) => {
-                return None;
-            }
-            Some(at) => conditions[at] = told,
-            None => conditions.push(told),
+        let before = value["status"].clone();
+        set_dangling(metadata::object(&mut value, "status"), &level, there, now);
+        if value["status"] == before {
+            return None;
         }
-        value["status"]["conditions"] = Value::Array(conditions);
         value["metadata"].as_object_mut()?.remove("resourceVersion");
         Some(Command::Update {
             key: object.key.clone(),
@@ -90,13 +84,12 @@ fn told(view: &View, now: jiff::Timestamp) -> Vec<Command> {
     stale.collect()
 }
 
-fn condition(level: &str, there: bool, now: jiff::Timestamp) -> Value {
+fn set_dangling(status: &mut Value, level: &str, there: bool, now: jiff::Timestamp) {
     let about = format!("This FlowSchema references the PriorityLevelConfiguration object named {level:?}");
-    let (status, reason, why) = if there {
+    let (dangling, reason, why) = if there {
         ("False", "Found", format!("{about} and it exists"))
     } else {
         ("True", "NotFound", format!("{about} but there is no such object"))
     };
-    json!({"type": DANGLING, "status": status, "reason": reason, "message": why,
-        "lastTransitionTime": metadata::time(now)})
+    condition::set(status, &Condition { ty: DANGLING, status: dangling, reason, message: &why }, now);
 }

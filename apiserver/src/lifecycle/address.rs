@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 
 use super::decide::Facts;
 use super::edit;
-use crate::endpoints::metadata;
+use crate::object_meta;
 use crate::strategy::IP_SPACE;
 
 /// The label that names the manager of an IPAddress.
@@ -53,7 +53,7 @@ fn create(facts: &Facts<'_>, key: ObjectKey, address: &str, parent: &Value) -> C
     let mut object = json!({
         "apiVersion": "networking.k8s.io/v1",
         "kind": "IPAddress",
-        "metadata": metadata::fresh(&key, facts.now),
+        "metadata": object_meta::fresh(&key, facts.now),
         "spec": {"parentRef": parent},
     });
     object["metadata"]["labels"] =

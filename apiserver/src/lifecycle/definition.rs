@@ -1,14 +1,14 @@
 //! Deletes CustomResourceDefinitions: first all custom resources, then the definition itself. After that, a definition
 //! that waited for the same names can have them accepted.
 
+use litek8s_machinery::object::condition::{self, Condition};
 use litek8s_store::{Command, GroupResource, Object, ObjectKey};
 use serde_json::Value;
 
 use super::decide::Facts;
 use super::edit;
 use super::removal::{Propagation, remove};
-use crate::endpoints::metadata;
-use crate::extensions::{CLEANUP_FINALIZER, Condition, is_condition_true, set_condition, settle_among};
+use crate::extensions::{CLEANUP_FINALIZER, settle_among};
 use crate::registry::is_stored_by_builtin;
 
 fn key(name: &str) -> ObjectKey {
@@ -38,7 +38,7 @@ pub(super) fn decide(facts: &Facts<'_>, name: &str) -> Vec<Command> {
     }
     let instances: Vec<&Object> = facts.view.list(&resource, None).map(|object| &**object).collect();
     if instances.is_empty() {
-        let (reason, message) = if is_condition_true(&value, "Established") {
+        let (reason, message) = if condition::is_true(&value, "Established") {
             ("InstanceDeletionCompleted", "removed all instances")
         } else {
             ("NeverEstablished", "resource was never established")
@@ -49,21 +49,21 @@ pub(super) fn decide(facts: &Facts<'_>, name: &str) -> Vec<Command> {
         instances.into_iter().filter_map(|object| remove(facts, object, Propagation::Background)).collect();
     let condition = Condition {
         ty: "Terminating",
-        holds: true,
+        status: "True",
         reason: "InstanceDeletionInProgress",
         message: "CustomResource deletion is in progress",
     };
-    set_condition(&mut value, &condition, &metadata::time(facts.now));
+    condition::set_observed(&mut value, &condition, facts.now);
     commands.extend(edit::update(definition, &value));
     commands
 }
 
 /// Accepts a definition's names if they are no longer in conflict with those of another one.
 fn accept_names(facts: &Facts<'_>, definition: &Object, mut value: Value) -> Option<Command> {
-    if is_condition_true(&value, "NamesAccepted") {
+    if condition::is_true(&value, "NamesAccepted") {
         return None;
     }
-    settle_among(facts.view, &mut value, &metadata::time(facts.now));
+    settle_among(facts.view, &mut value, facts.now);
     edit::update(definition, &value)
 }
 
@@ -74,8 +74,8 @@ fn finish(
     reason: &str,
     message: &str,
 ) -> Vec<Command> {
-    let condition = Condition { ty: "Terminating", holds: false, reason, message };
-    set_condition(&mut value, &condition, &metadata::time(facts.now));
+    let condition = Condition { ty: "Terminating", status: "False", reason, message };
+    condition::set_observed(&mut value, &condition, facts.now);
     edit::drop_finalizer(&mut value, CLEANUP_FINALIZER);
     edit::finish(definition, &value, false).into_iter().collect()
 }

@@ -1,10 +1,9 @@
 //! Commands that change an object exactly as it was read: their preconditions prevent overwriting a concurrent change.
 
 use bytes::Bytes;
+use litek8s_machinery::object::metadata;
 use litek8s_store::{Command, Object, Precondition};
 use serde_json::Value;
-
-use crate::endpoints::metadata;
 
 /// The object as JSON. `None` if it cannot be parsed, which the store prevents.
 pub(super) fn value(object: &Object) -> Option<Value> {

@@ -4,11 +4,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use jiff::{SignedDuration, Timestamp};
+use litek8s_machinery::time::after;
 use litek8s_store::{Event, EventKind, Object, ObjectKey};
 use serde_json::Value;
 
 use super::edit;
-use crate::time::after;
 
 /// How long an Event is kept after its last occurrence.
 const TTL: SignedDuration = SignedDuration::from_hours(1);

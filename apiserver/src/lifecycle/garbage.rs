@@ -5,6 +5,7 @@
 //! An object is left unchanged if one of its owners has a kind that is not served, or exists in another namespace.
 //! The latter is reported by an Event.
 
+use litek8s_machinery::object::metadata;
 use litek8s_store::{Command, GroupResource, Object, ObjectKey, OwnerReference, View};
 use serde_json::{Value, json};
 
@@ -12,7 +13,7 @@ use super::decide::Facts;
 use super::edit;
 use super::removal::{Propagation, remove};
 use super::subject::namespace_key;
-use crate::endpoints::metadata;
+use crate::object_meta;
 use crate::registry::Table;
 
 /// The finalizer that keeps an owner until its dependents no longer refer to it.
@@ -149,7 +150,7 @@ fn warn_of_namespace(facts: &Facts<'_>, object: &Object, owner: &OwnerReference)
     );
     let (now, component) = (metadata::time(facts.now), "garbage-collector-controller");
     let event = json!({
-        "apiVersion": "v1", "kind": "Event", "metadata": metadata::fresh(&key, facts.now),
+        "apiVersion": "v1", "kind": "Event", "metadata": object_meta::fresh(&key, facts.now),
         "involvedObject": involved, "type": "Warning", "reason": "OwnerRefInvalidNamespace", "message": message,
         "count": 1, "firstTimestamp": now, "lastTimestamp": now,
         "source": {"component": component}, "reportingComponent": component, "reportingInstance": "",

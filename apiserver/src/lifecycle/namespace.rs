@@ -3,15 +3,16 @@
 
 use std::collections::BTreeMap;
 
+use litek8s_machinery::object::condition::{self, Condition};
+use litek8s_machinery::object::metadata;
 use litek8s_store::{Command, Object};
-use serde_json::{Value, json};
+use serde_json::Value;
 
 use super::decide::Facts;
 use super::edit;
 use super::removal::{Propagation, remove};
 use super::subject::namespace_key;
 use crate::aggregation::Content;
-use crate::endpoints::metadata;
 
 /// The finalizer in `spec.finalizers` that is removed when the namespace is empty.
 const FINALIZER: &str = "kubernetes";
@@ -168,21 +169,8 @@ fn set_conditions(namespace: &mut Value, remaining: &Remaining, facts: &Facts<'_
         },
     ];
     let status = metadata::object(namespace, "status");
-    if !status["conditions"].is_array() {
-        status["conditions"] = json!([]);
-    }
-    let Some(conditions) = status["conditions"].as_array_mut() else { return };
     for (ty, holds, reason, message) in states {
-        let holds = if holds { "True" } else { "False" };
-        let condition = json!({
-            "type": ty, "status": holds, "reason": reason, "message": message,
-            "lastTransitionTime": metadata::time(facts.now),
-        });
-        match conditions.iter_mut().find(|c| c["type"] == ty) {
-            None => conditions.push(condition),
-            Some(known)
-                if known["status"] == holds && known["reason"] == reason && known["message"] == message => {}
-            Some(known) => *known = condition,
-        }
+        let state = Condition { ty, status: condition::status_of(holds), reason, message: &message };
+        condition::set(status, &state, facts.now);
     }
 }

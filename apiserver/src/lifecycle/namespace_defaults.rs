@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 use super::decide::Facts;
 use super::edit;
 use super::subject::namespace_key;
-use crate::endpoints::metadata;
+use crate::object_meta;
 
 const ACCOUNT: &str = "default";
 const CA: &str = "kube-root-ca.crt";
@@ -41,6 +41,6 @@ pub(super) fn decide(facts: &Facts<'_>, name: &str) -> Vec<Command> {
 fn create(facts: &Facts<'_>, key: ObjectKey, kind: &str, mut object: Value) -> Command {
     object["apiVersion"] = json!("v1");
     object["kind"] = json!(kind);
-    object["metadata"] = metadata::fresh(&key, facts.now);
+    object["metadata"] = object_meta::fresh(&key, facts.now);
     Command::Create { key, object: Bytes::from(object.to_string()), claims: Vec::new() }
 }

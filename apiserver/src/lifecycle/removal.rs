@@ -1,14 +1,14 @@
 //! Deletes an object as a client's `DELETE` request would: immediately, or by marking it for its finalizers or grace
 //! period.
 
+use litek8s_machinery::object::metadata;
+use litek8s_machinery::time::seconds_after;
 use litek8s_store::{Command, Object};
 use serde_json::Value;
 
 use super::decide::Facts;
 use super::edit;
 use super::garbage::{FOREGROUND, ORPHAN};
-use crate::endpoints::metadata;
-use crate::time::seconds_after;
 
 /// What happens to the dependents, as in `DeleteOptions.propagationPolicy`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

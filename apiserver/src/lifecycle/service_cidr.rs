@@ -4,13 +4,12 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 use ipnet::IpNet;
+use litek8s_machinery::object::condition::{self, Condition};
 use litek8s_store::{Command, Event, GroupResource, Object, ObjectKey, View};
 use serde_json::Value;
 
 use super::decide::Facts;
 use super::edit;
-use crate::endpoints::metadata;
-use crate::extensions::{Condition, set_condition};
 use crate::strategy::{IP_SPACE, service_cidr};
 
 fn resource() -> GroupResource {
@@ -47,12 +46,12 @@ pub(super) fn decide(facts: &Facts<'_>, name: &str) -> Vec<Command> {
     if is_needed(facts, &value) {
         let condition = Condition {
             ty: "Ready",
-            holds: false,
+            status: "False",
             reason: "Terminating",
             message: "There are still IPAddresses referencing the ServiceCIDR, please remove them or create a new \
                       ServiceCIDR",
         };
-        set_condition(&mut value, &condition, &metadata::time(facts.now));
+        condition::set_observed(&mut value, &condition, facts.now);
         return edit::update(object, &value).into_iter().collect();
     }
     edit::drop_finalizer(&mut value, service_cidr::FINALIZER);

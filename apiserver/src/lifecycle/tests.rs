@@ -478,7 +478,7 @@ fn names_that_become_free_go_to_the_definition_that_waits() {
     world.settle();
     let established = |world: &World| {
         let stuff = world.get(api, kind, "", "stuff.example.com").unwrap();
-        crate::extensions::is_condition_true(&stuff, "Established")
+        litek8s_machinery::object::condition::is_true(&stuff, "Established")
     };
     assert!(!established(&world));
     let key = world.key(api, kind, "", "things.example.com");

@@ -8,7 +8,7 @@ use litek8s_store::{Command, GroupResource, Object, ObjectKey, Precondition, Vie
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
-use crate::endpoints::metadata;
+use crate::object_meta;
 
 const KEY: &str = "litek8s.dev/node-key";
 const PREVIOUS_KEY: &str = "litek8s.dev/previous-node-key";
@@ -134,7 +134,7 @@ impl Binding {
     pub(super) fn write(&self, keys: &Keys, view: &View, now: Timestamp) -> Command {
         let (found, key) = (keys.binding(view), keys.binding.clone());
         let mut object = found.and_then(|found| serde_json::from_slice(&found.json).ok()).unwrap_or_else(
-            || json!({"apiVersion": "v1", "kind": "ConfigMap", "metadata": metadata::fresh(&key, now)}),
+            || json!({"apiVersion": "v1", "kind": "ConfigMap", "metadata": object_meta::fresh(&key, now)}),
         );
         let labels = [(KEY, &self.key), (PREVIOUS_KEY, &self.previous_key), (NODE_UID, &self.node_uid)];
         object["metadata"]["labels"] =

@@ -4,6 +4,7 @@
 use std::sync::Arc;
 
 use futures::StreamExt;
+use litek8s_machinery::object::metadata;
 use litek8s_machinery::status::{Reason, Status};
 use litek8s_store::Object;
 
@@ -12,7 +13,6 @@ use super::kind::Kind;
 use super::subject::Subject;
 use crate::api::Api;
 use crate::endpoints::internal::{CONTROLLER_MANAGER, Internal, controller_user};
-use crate::endpoints::metadata;
 use crate::events::{EventWriter, NewEvent};
 use crate::registry::Served;
 use crate::request::UserInfo;

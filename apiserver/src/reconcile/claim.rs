@@ -3,6 +3,7 @@
 
 use std::sync::Arc;
 
+use litek8s_machinery::object::metadata;
 use litek8s_store::Object;
 use serde_json::{Value, json};
 
@@ -12,7 +13,6 @@ use super::job;
 use super::kind::Kind;
 use super::pod::Pod;
 use super::read;
-use crate::endpoints::metadata;
 
 /// The objects that belong to an owner, and the writes that adopt or release others.
 pub(super) struct Claimed<'a> {

@@ -7,6 +7,8 @@ use std::sync::Arc;
 
 use jiff::tz::TimeZone;
 use jiff::{SignedDuration, Timestamp};
+use litek8s_machinery::cron::{self, Schedule};
+use litek8s_machinery::object::metadata;
 use litek8s_store::Object;
 use serde_json::{Value, json};
 
@@ -16,8 +18,6 @@ use super::facts::Facts;
 use super::job;
 use super::kind::Kind;
 use super::read::{self, list, text};
-use super::schedule::{self, Schedule};
-use crate::endpoints::metadata;
 
 /// The annotation on a Job that records the scheduled time for which it was created.
 const SCHEDULED: &str = "batch.kubernetes.io/cronjob-scheduled-timestamp";
@@ -79,7 +79,7 @@ pub(super) fn decide(facts: &Facts<'_>, object: &Arc<Object>) -> Decision {
         return Decision::nothing();
     }
     // Validation has checked both. If one is invalid anyway, nothing is started.
-    let Ok(zone) = schedule::zone(cron.spec()["timeZone"].as_str()) else { return Decision::nothing() };
+    let Ok(zone) = cron::zone(cron.spec()["timeZone"].as_str()) else { return Decision::nothing() };
     match Schedule::parse(text(&cron.spec()["schedule"]), zone.clone()) {
         Ok(schedule) => start(facts, &cron, &schedule, &zone),
         Err(_) => Decision::nothing(),

@@ -9,6 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use jiff::Timestamp;
+use litek8s_machinery::object::metadata;
 use litek8s_store::Object;
 use serde_json::{Value, json};
 
@@ -21,7 +22,6 @@ use super::placement::{self, Node};
 use super::pod::Pod;
 use super::revision::{self, Revision};
 use super::{read, template};
-use crate::endpoints::metadata;
 use crate::strategy::TEMPLATE_GENERATION;
 
 /// The label of pods and ControllerRevisions that holds the hash of the template.

@@ -110,7 +110,7 @@ fn changed(mut value: Value, status: Value) -> Decision {
 
 fn tell(status: &mut Value, (truth, reason, message): (&str, &str, &str), generation: i64, now: Timestamp) {
     let condition = condition::Condition { ty: ALLOWED, status: truth, reason, message };
-    let mut made = condition::made(status, &condition, now);
+    let mut made = condition::build(status, &condition, now);
     made["observedGeneration"] = json!(generation);
     condition::put(status, made);
 }

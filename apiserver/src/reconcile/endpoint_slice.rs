@@ -7,6 +7,7 @@ mod pack;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use litek8s_machinery::object::metadata;
 use litek8s_store::Object;
 use serde_json::{Value, json};
 
@@ -16,7 +17,6 @@ use super::facts::Facts;
 use super::kind::Kind;
 use super::read;
 use super::service::{self, Family, MANAGED_BY, NAME_LABEL, Service, TRIGGER_TIME};
-use crate::endpoints::metadata;
 use endpoint::{Identity, Wanted, endpoint, identity};
 use pack::{Group, Packed, Slice};
 

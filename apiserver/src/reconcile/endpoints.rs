@@ -7,6 +7,7 @@ mod truncate;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use litek8s_machinery::object::metadata;
 use litek8s_store::Object;
 use serde_json::{Value, json};
 
@@ -18,7 +19,6 @@ use super::kind::Kind;
 use super::read;
 use super::service::{Backend, Family, Service, TRIGGER_TIME};
 use super::subject::Subject;
-use crate::endpoints::metadata;
 
 /// The label that marks the controller of an Endpoints object, and its value for this one.
 const MANAGED_BY: (&str, &str) = ("endpoints.kubernetes.io/managed-by", "endpoint-controller");

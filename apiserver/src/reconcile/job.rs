@@ -12,6 +12,7 @@ mod track;
 
 use std::sync::Arc;
 
+use litek8s_machinery::object::metadata;
 use litek8s_store::Object;
 use serde_json::{Value, json};
 
@@ -23,7 +24,6 @@ use super::index::selector;
 use super::kind::Kind;
 use super::pod::Pod;
 use super::read;
-use crate::endpoints::metadata;
 pub(super) use backoff::History;
 use count::Count;
 

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::sync::Arc;
 
+use litek8s_machinery::object::metadata;
 use litek8s_store::Object;
 use serde_json::{Value, json};
 
@@ -16,7 +17,6 @@ use super::kind::Kind;
 use super::read;
 use super::service::{self, Family, MANAGED_BY, NAME_LABEL, TRIGGER_TIME, has_selector};
 use super::subject::Subject;
-use crate::endpoints::metadata;
 
 /// The value of the label `endpointslice.kubernetes.io/managed-by` for these slices.
 const CONTROLLER: &str = "endpointslicemirroring-controller.k8s.io";

@@ -4,6 +4,7 @@
 use std::sync::Arc;
 
 use jiff::{SignedDuration, Timestamp};
+use litek8s_machinery::object::metadata;
 use litek8s_store::Object;
 use serde_json::{Value, json};
 
@@ -13,7 +14,6 @@ use super::facts::Facts;
 use super::kind::Kind;
 use super::nodes::{NOT_READY, UNREACHABLE};
 use super::read::{self, list, text};
-use crate::endpoints::metadata;
 
 /// How long a new node may take to report its readiness, before that counts as unknown.
 const STARTUP_GRACE: SignedDuration = SignedDuration::from_secs(60);

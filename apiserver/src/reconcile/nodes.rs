@@ -6,13 +6,13 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use jiff::{SignedDuration, Timestamp};
+use litek8s_machinery::time;
 use litek8s_store::Object;
 use serde_json::Value;
 
 use super::condition;
 use super::read::{self, list, text};
 use super::service::ZONE;
-use crate::time;
 
 /// The namespace of the nodes' heartbeat Leases.
 pub(super) const LEASES: &str = "kube-node-lease";

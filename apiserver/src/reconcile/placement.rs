@@ -4,13 +4,13 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use litek8s_machinery::object::metadata;
 use litek8s_store::Object;
 use serde_json::{Map, Value, json};
 
 use super::facts::Facts;
 use super::kind::Kind;
 use super::read::{self, list, text};
-use crate::endpoints::metadata;
 
 /// The only field that `matchFields` of a node selector supports.
 const NAME: &str = "metadata.name";

@@ -4,11 +4,10 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use jiff::{SignedDuration, Timestamp};
+use litek8s_machinery::time::seconds_after;
 use litek8s_store::Object;
 use serde::Deserialize;
 use serde_json::{Map, Value};
-
-use crate::time::seconds_after;
 
 /// A pod with its parsed fields.
 #[derive(Debug, Clone)]

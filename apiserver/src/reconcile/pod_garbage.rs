@@ -73,7 +73,7 @@ fn ended(facts: &Facts<'_>, object: &Arc<Object>, why: Option<&Condition<'_>>) -
     if !matches!(text(&value["status"]["phase"]), "Succeeded" | "Failed") {
         value["status"]["phase"] = json!("Failed");
         if let Some(why) = why {
-            condition::set(&mut value["status"], why, facts.now);
+            condition::set_if_new_reason(&mut value["status"], why, facts.now);
         }
         actions.push(Action::status(Kind::Pod, value));
     }

@@ -3,6 +3,7 @@
 
 use std::sync::Arc;
 
+use litek8s_machinery::object::metadata;
 use litek8s_store::Object;
 use serde_json::Value;
 
@@ -11,7 +12,6 @@ use super::facts::Facts;
 use super::kind::Kind;
 use super::read::{self, list, text};
 use crate::admission::{CLAIM_PROTECTION, VOLUME_PROTECTION};
-use crate::endpoints::metadata;
 
 /// The writes that a claim needs. It is in use while a scheduled pod of its namespace refers to it.
 pub(super) fn of_claim(facts: &Facts<'_>, object: &Arc<Object>) -> Decision {

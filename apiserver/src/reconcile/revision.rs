@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use litek8s_machinery::object::metadata;
 use litek8s_store::Object;
 use serde_json::{Value, json};
 
@@ -11,7 +12,6 @@ use super::facts::Facts;
 use super::hash;
 use super::kind::Kind;
 use super::read;
-use crate::endpoints::metadata;
 
 /// How many bytes of the owner's name a revision's name contains at most.
 const NAME: usize = 223;

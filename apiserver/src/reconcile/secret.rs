@@ -7,6 +7,7 @@ use std::sync::Arc;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use jiff::Timestamp;
+use litek8s_machinery::object::metadata;
 use litek8s_store::{Object, View};
 use serde_json::{Value, json};
 
@@ -15,7 +16,6 @@ use super::facts::Facts;
 use super::kind::Kind;
 use super::read;
 use super::subject::{Duty, Subject};
-use crate::endpoints::metadata;
 use crate::service_account::{Bound, Claims, ISSUER, Reference};
 
 /// The type of a Secret with a ServiceAccount token.
@@ -66,7 +66,10 @@ fn account(facts: &Facts<'_>, object: &Arc<Object>, mut value: Value) -> Decisio
         return Decision::nothing();
     }
     if needs_token && facts.issuer.is_none() {
-        return Decision { actions: Vec::new(), again: Some(crate::time::seconds_after(facts.now, 1)) };
+        return Decision {
+            actions: Vec::new(),
+            again: Some(litek8s_machinery::time::seconds_after(facts.now, 1)),
+        };
     }
     let token = if needs_token { sign(facts, object, account) } else { None };
     let data = metadata::object(&mut value, "data");

@@ -5,6 +5,8 @@
 use std::sync::Arc;
 
 use jiff::{SignedDuration, Timestamp};
+use litek8s_machinery::object::metadata;
+use litek8s_machinery::time::seconds_after;
 use litek8s_store::Object;
 use serde_json::{Value, json};
 
@@ -14,8 +16,6 @@ use super::facts::Facts;
 use super::kind::Kind;
 use super::nodes::{Driving, Health, tolerates};
 use super::read::{self, list, text};
-use crate::endpoints::metadata;
-use crate::time::seconds_after;
 
 /// The condition of a pod that is about to be ended by a disruption.
 pub(super) const TARGET: &str = "DisruptionTarget";
@@ -103,7 +103,7 @@ fn evicted(pod: Value, object: &Arc<Object>, now: Timestamp) -> Vec<Action> {
     let known = condition::find(status, TARGET).is_some_and(|known| known["status"] == "True");
     let mut actions = Vec::new();
     if !known {
-        condition::set(status, &condition, now);
+        condition::set_if_new_reason(status, &condition, now);
         actions.push(Action::status(Kind::Pod, changed));
     }
     let place = format!("{}/{}", object.key.namespace, object.key.name);
@@ -124,6 +124,6 @@ pub(super) fn kept(pod: &Value, now: Timestamp) -> Option<Result<Action, Timesta
     }
     let mut changed = pod.clone();
     let condition = Condition { ty: TARGET, status: "False", reason: "", message: "" };
-    condition::set(&mut changed["status"], &condition, now);
+    condition::set_if_new_reason(&mut changed["status"], &condition, now);
     Some(Ok(Action::status(Kind::Pod, changed)))
 }

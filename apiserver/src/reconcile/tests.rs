@@ -8,6 +8,7 @@ mod server;
 use std::sync::LazyLock;
 
 use jiff::{SignedDuration, Timestamp};
+use litek8s_machinery::object::metadata;
 use litek8s_store::{Command, Entry, Object, ObjectKey, Outcome, Precondition, Store};
 use serde_json::{Value, json};
 
@@ -17,7 +18,7 @@ use super::facts::{Facts, decide};
 use super::kind::Kind;
 use super::subject::{Duty, Subject};
 use super::{placement, read};
-use crate::endpoints::{metadata, refine};
+use crate::endpoints::refine;
 use crate::registry::Registry;
 use crate::service_account::Issuer;
 

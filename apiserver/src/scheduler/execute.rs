@@ -3,6 +3,8 @@
 
 use std::sync::Arc;
 
+use litek8s_machinery::object::condition::{self, Condition};
+use litek8s_machinery::object::metadata;
 use litek8s_machinery::patch;
 use litek8s_machinery::status::{Reason, Status};
 use litek8s_scheduler::{
@@ -13,9 +15,7 @@ use serde_json::{Value, json};
 
 use crate::api::Api;
 use crate::endpoints::internal::Internal;
-use crate::endpoints::metadata;
 use crate::events::{EventWriter, NewEvent};
-use crate::extensions::{Condition, set_condition};
 use crate::registry::Served;
 use crate::request::{AUTHENTICATED, UserInfo};
 
@@ -79,7 +79,7 @@ impl Executor {
 
     async fn execute(&self, identity: &Identity, action: Action) -> Result<(), Status> {
         let internal = self.internal(identity);
-        let now = metadata::time(self.api.clock.now());
+        let now = self.api.clock.now();
         match action {
             Action::Bind { pod, node } => {
                 let binding = json!({
@@ -89,12 +89,12 @@ impl Executor {
                 internal.bind(&self.served(Kind::Pod)?, &binding).await
             }
             Action::MarkUnschedulable { pod, message, nominated_node } => {
-                let edit = |pod: &Value| unschedulable(pod, &message, nominated_node.as_deref(), &now);
+                let edit = |pod: &Value| unschedulable(pod, &message, nominated_node.as_deref(), now);
                 self.edit(identity, &pod, "status", &edit).await
             }
             Action::MarkPreempted(pod) if self.get(&pod).is_none() => Ok(()),
             Action::MarkPreempted(pod) => {
-                self.edit(identity, &pod, "status", &|pod| Ok(preempted(pod, &now))).await
+                self.edit(identity, &pod, "status", &|pod| Ok(preempted(pod, now))).await
             }
             Action::Create(kind, object) => internal.create(&self.served(kind)?, object).await.map(drop),
             Action::Patch { target, subresource, patch } => {
@@ -172,26 +172,26 @@ fn unschedulable(
     pod: &Value,
     message: &str,
     nominated_node: Option<&str>,
-    now: &str,
+    now: jiff::Timestamp,
 ) -> Result<Value, Status> {
     if pod["spec"]["nodeName"].as_str().is_some_and(|node| !node.is_empty()) {
         let pods = litek8s_machinery::gvk::GroupResource::new("", "pods");
         return Err(Status::modified(&pods, metadata::text(pod, "name")));
     }
     let mut pod = patch::merge(pod, &json!({"status": {"nominatedNodeName": nominated_node}}))?;
-    set_condition(
+    condition::set_observed(
         &mut pod,
-        &Condition { ty: "PodScheduled", holds: false, reason: "Unschedulable", message },
+        &Condition { ty: "PodScheduled", status: "False", reason: "Unschedulable", message },
         now,
     );
     Ok(pod)
 }
 
-fn preempted(pod: &Value, now: &str) -> Value {
+fn preempted(pod: &Value, now: jiff::Timestamp) -> Value {
     let message = &format!("{SCHEDULER_NAME}: preempting to accommodate a higher priority pod");
     let condition =
-        Condition { ty: "DisruptionTarget", holds: true, reason: "PreemptionByScheduler", message };
+        Condition { ty: "DisruptionTarget", status: "True", reason: "PreemptionByScheduler", message };
     let mut pod = pod.clone();
-    set_condition(&mut pod, &condition, now);
+    condition::set_observed(&mut pod, &condition, now);
     pod
 }

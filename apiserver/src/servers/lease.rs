@@ -6,11 +6,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use jiff::Timestamp;
+use litek8s_machinery::object::metadata;
 use litek8s_store::{Command, GroupResource, Object, ObjectKey, View};
 use serde_json::{Value, json};
 
 use super::put;
-use crate::endpoints::metadata;
+use crate::object_meta;
 
 /// How long a Lease is valid after a renewal, as in kube-apiserver's lease reconciler.
 pub(super) const DURATION: Duration = Duration::from_secs(15);
@@ -83,7 +84,7 @@ pub(super) fn renewal(found: Option<&Arc<Object>>, server: &Server, now: Timesta
         json!({
             "apiVersion": "coordination.k8s.io/v1",
             "kind": "Lease",
-            "metadata": metadata::fresh(&key(&server.name), now),
+            "metadata": object_meta::fresh(&key(&server.name), now),
             "spec": {"acquireTime": time},
         })
     });

@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
 use super::put;
-use crate::endpoints::metadata;
+use crate::object_meta;
 
 const NAMESPACE: &str = "kube-system";
 const NAME: &str = "litek8s-servers";
@@ -23,7 +23,7 @@ pub(super) fn config_maps() -> GroupResource {
 
 /// A new ConfigMap without data.
 pub(super) fn config_map(key: &ObjectKey, now: Timestamp) -> Value {
-    json!({"apiVersion": "v1", "kind": "ConfigMap", "metadata": metadata::fresh(key, now)})
+    json!({"apiVersion": "v1", "kind": "ConfigMap", "metadata": object_meta::fresh(key, now)})
 }
 
 /// The key of that ConfigMap.

@@ -5,12 +5,12 @@ use std::collections::BTreeMap;
 use std::time::SystemTime;
 
 use jiff::Timestamp;
+use litek8s_machinery::object::metadata;
 use litek8s_store::{Command, Object, ObjectKey, View};
 use serde_json::{Value, json};
 
 use super::membership::{config_map, config_maps};
 use super::put;
-use crate::endpoints::metadata;
 
 const NAMESPACE: &str = "kube-system";
 const NAME: &str = "litek8s-cluster";

@@ -2,10 +2,10 @@
 //! metric, the CPU utilization. Fields that v1 lacks are shown in annotations, and read back from them when a client
 //! writes v1.
 
+use litek8s_machinery::object::metadata;
 use serde_json::{Map, Value, json};
 
 use super::Strategy;
-use crate::endpoints::metadata;
 use crate::response::Failure;
 
 /// The version that is stored.

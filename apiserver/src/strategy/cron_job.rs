@@ -1,11 +1,11 @@
 //! CronJobs: the schedule must be valid and the time zone known.
 
+use litek8s_machinery::cron::{Schedule, zone};
 use litek8s_machinery::field::FieldError;
+use litek8s_machinery::object::metadata;
 use serde_json::Value;
 
 use super::{Strategy, WriteContext};
-use crate::endpoints::metadata;
-use crate::reconcile::schedule::{Schedule, zone};
 
 /// The longest name in bytes. The names of its Jobs are eleven characters longer, and must still be valid label values.
 const NAME: usize = 52;

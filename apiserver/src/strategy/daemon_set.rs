@@ -1,10 +1,10 @@
 //! DaemonSets: the generation of the pod template, which is counted in an annotation since the field was removed from
 //! the spec.
 
+use litek8s_machinery::object::metadata;
 use serde_json::Value;
 
 use super::{Strategy, WriteContext};
-use crate::endpoints::metadata;
 use crate::response::Failure;
 
 /// The annotation that upstream calls `DeprecatedTemplateGeneration`.

@@ -1,11 +1,11 @@
 //! Jobs: unless the user sets a selector, a Job selects pods by its uid, so that no Job takes the pods of another one.
 
 use litek8s_machinery::field::FieldError;
+use litek8s_machinery::object::metadata;
 use litek8s_machinery::selector::LabelSelector;
 use serde_json::{Map, Value, json};
 
 use super::{Strategy, WriteContext};
-use crate::endpoints::metadata;
 use crate::response::Failure;
 
 /// The label by which a Job selects its pods.

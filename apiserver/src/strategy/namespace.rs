@@ -2,10 +2,10 @@
 //! deleted.
 
 use litek8s_machinery::field::FieldError;
+use litek8s_machinery::object::metadata;
 use serde_json::{Value, json};
 
 use super::{Strategy, WriteContext};
-use crate::endpoints::metadata;
 use crate::response::Failure;
 
 /// The label that every namespace has, with its name as the value.

@@ -1,9 +1,9 @@
 //! PersistentVolumes: the time of the last change of their phase.
 
+use litek8s_machinery::object::metadata;
 use serde_json::Value;
 
 use super::{Strategy, WriteContext};
-use crate::endpoints::metadata;
 use crate::response::Failure;
 
 const SINCE: &str = "lastPhaseTransitionTime";

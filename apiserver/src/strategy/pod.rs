@@ -5,12 +5,12 @@ mod label_keys;
 mod resize;
 
 use litek8s_machinery::field::FieldError;
+use litek8s_machinery::object::metadata;
 use serde_json::{Value, json};
 
 use super::{Strategy, WriteContext};
 use crate::admission::amount;
 use crate::authorization::MIRROR;
-use crate::endpoints::metadata;
 use crate::response::Failure;
 
 /// The default grace period of a pod's deletion, in seconds.

@@ -4,11 +4,11 @@ mod allocate;
 mod validate;
 
 use litek8s_machinery::field::FieldError;
+use litek8s_machinery::object::metadata;
 use litek8s_store::Claim;
 use serde_json::{Value, json};
 
 use super::{Strategy, WriteContext};
-use crate::endpoints::metadata;
 use crate::response::Failure;
 
 /// The claim space of cluster IPs.

@@ -2,11 +2,11 @@
 
 use ipnet::IpNet;
 use litek8s_machinery::field::FieldError;
+use litek8s_machinery::object::metadata;
 use litek8s_store::{GroupResource, View};
 use serde_json::{Value, json};
 
 use super::{Strategy, WriteContext};
-use crate::endpoints::metadata;
 use crate::response::Failure;
 
 /// The finalizer that keeps a range while Services use it.

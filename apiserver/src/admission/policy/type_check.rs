@@ -4,11 +4,11 @@
 
 use std::sync::Arc;
 
+use litek8s_machinery::object::metadata;
 use serde_json::{Value, json};
 
 use super::super::expressions::{NAMES_AND_PARAMS, compiling};
 use super::definition::Head;
-use crate::endpoints::metadata;
 use crate::extensions::cel::Program;
 use crate::registry::Served;
 use crate::strategy::WriteContext;

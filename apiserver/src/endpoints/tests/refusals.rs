@@ -51,7 +51,7 @@ async fn writes_get_the_recorded_answers() {
 async fn what_was_stored_before_a_rule_existed_gets_its_status_and_loses_its_finalizers() {
     let server = Server::start().await;
     let key = ObjectKey::new(GroupResource::new("policy", "poddisruptionbudgets"), "default", "old");
-    let mut metadata = crate::endpoints::metadata::fresh(&key, server.api.clock.now());
+    let mut metadata = crate::object_meta::fresh(&key, server.api.clock.now());
     metadata["finalizers"] = json!(["example.com/hold"]);
     let object = json!({"apiVersion": "policy/v1", "kind": "PodDisruptionBudget", "metadata": metadata,
         "spec": {"minAvailable": 1, "maxUnavailable": 1}});
@@ -73,7 +73,7 @@ async fn what_was_stored_before_a_rule_existed_gets_its_status_and_loses_its_fin
 async fn a_default_that_a_stored_pod_lacks_is_no_change_of_it() {
     let server = Server::start().await;
     let key = ObjectKey::new(GroupResource::new("", "pods"), "default", "old");
-    let metadata = crate::endpoints::metadata::fresh(&key, server.api.clock.now());
+    let metadata = crate::object_meta::fresh(&key, server.api.clock.now());
     let object = json!({"apiVersion": "v1", "kind": "Pod", "metadata": metadata,
         "spec": {"containers": [{"name": "c", "image": "i"}]}});
     let create = Command::Create { key, object: object.to_string().into(), claims: Vec::new() };

@@ -7,13 +7,14 @@ use bytes::Bytes;
 use http::Method;
 use jiff::Timestamp;
 use litek8s_daemon::join_token::JoinToken;
+use litek8s_machinery::object::metadata;
 use litek8s_machinery::status::{Reason, Status};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
 use super::stored::{self, Created, RECORD};
 use crate::api::Api;
-use crate::endpoints::{metadata, newest};
+use crate::endpoints::newest;
 use crate::join::SERVER_TOKEN_USER;
 use crate::response::Failure;
 use crate::servers::features::{self, JOIN_TOKENS};

@@ -30,7 +30,7 @@ fn status(world: &World) -> Value {
 }
 
 fn end(world: &mut World, name: &str, how: &str) {
-    let now = crate::endpoints::metadata::time(world.now);
+    let now = litek8s_machinery::object::metadata::time(world.now);
     world.edit(Kind::Job, name, |job| {
         job["status"]["conditions"] = json!([{"type": how, "status": "True", "lastTransitionTime": now}]);
         if how == "Complete" {

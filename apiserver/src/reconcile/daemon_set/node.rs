@@ -1,12 +1,12 @@
 //! Makes sure that each eligible node has a pod of the DaemonSet and no other node has one.
 
 use jiff::SignedDuration;
+use litek8s_machinery::time::after;
 
 use super::super::action::{Action, Decision};
 use super::super::facts::Facts;
 use super::super::pod::Pod;
 use super::{BURST, Daemons, delete};
-use crate::time::after;
 
 /// The age at which a failed pod is replaced. It limits how often a node that rejects pods gets a new one.
 const PATIENCE: SignedDuration = SignedDuration::from_secs(10);

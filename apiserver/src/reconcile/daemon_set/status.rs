@@ -1,5 +1,6 @@
 //! The status of a DaemonSet, counted node by node.
 
+use litek8s_machinery::object::metadata;
 use serde_json::json;
 
 use super::super::action::{Action, Decision};
@@ -7,7 +8,6 @@ use super::super::facts::Facts;
 use super::super::kind::Kind;
 use super::super::read;
 use super::Daemons;
-use crate::endpoints::metadata;
 
 #[derive(Default)]
 struct Counts {

@@ -47,8 +47,8 @@ fn put(object: &mut Value, name: &str, value: &str) -> bool {
     if get(object, name) == value {
         return false;
     }
-    let metadata = crate::endpoints::metadata::object(object, "metadata");
-    crate::endpoints::metadata::object(metadata, "annotations")[name] = json!(value);
+    let metadata = litek8s_machinery::object::metadata::object(object, "metadata");
+    litek8s_machinery::object::metadata::object(metadata, "annotations")[name] = json!(value);
     true
 }
 

@@ -1,6 +1,8 @@
 //! The status of a Deployment: the number of pods, and the conditions `Available`, `Progressing` and `ReplicaFailure`.
 
 use jiff::Timestamp;
+use litek8s_machinery::object::metadata;
+use litek8s_machinery::time::seconds_after;
 use serde_json::{Value, json};
 
 use super::super::action::{Action, Decision};
@@ -10,8 +12,6 @@ use super::super::kind::Kind;
 use super::super::read;
 use super::Deployment;
 use super::set::Set;
-use crate::endpoints::metadata;
-use crate::time::seconds_after;
 
 /// The condition that tells whether a rollout makes progress.
 pub(super) const PROGRESSING: &str = "Progressing";
@@ -36,7 +36,7 @@ pub(super) fn set(status: &mut Value, condition: &Condition<'_>, now: Timestamp)
 
 /// Sets a condition with a new `lastUpdateTime`, from which the progress deadline counts.
 fn renew(status: &mut Value, condition: &Condition<'_>, now: Timestamp) {
-    let mut made = condition::made(status, condition, now);
+    let mut made = condition::build(status, condition, now);
     made["lastUpdateTime"] = json!(metadata::time(now));
     condition::put(status, made);
 }

@@ -1,6 +1,7 @@
 //! What happens after a Job has finished: its final condition, and its deletion after `ttlSecondsAfterFinished`.
 
 use jiff::SignedDuration;
+use litek8s_machinery::object::metadata;
 use serde_json::{Value, json};
 
 use super::super::action::{Action, Decision, Note};
@@ -10,7 +11,6 @@ use super::super::kind::Kind;
 use super::super::read;
 use super::finish::Finish;
 use super::{Job, counted, track};
-use crate::endpoints::metadata;
 
 /// Sets the final condition, once all pods are counted and have ended.
 pub(super) fn declare(facts: &Facts<'_>, job: &Job<'_>, finish: &Finish) -> Action {

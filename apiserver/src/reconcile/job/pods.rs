@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use jiff::Timestamp;
+use litek8s_machinery::object::metadata;
 use serde_json::{Value, json};
 
 use super::super::action::{Action, Note};
@@ -13,7 +14,6 @@ use super::super::{read, template};
 use super::count::Count;
 use super::indexes::Indexes;
 use super::{Job, backoff, counted, policy};
-use crate::endpoints::metadata;
 
 /// The annotation and label that hold a pod's completion index.
 pub(super) const INDEX: &str = "batch.kubernetes.io/job-completion-index";

@@ -48,7 +48,7 @@ fn active(world: &World) -> Vec<String> {
 
 /// Ends a pod with an exit code.
 fn end(world: &mut World, name: &str, code: i64) {
-    let now = crate::endpoints::metadata::time(world.now);
+    let now = litek8s_machinery::object::metadata::time(world.now);
     world.edit(Kind::Pod, name, |pod| {
         pod["status"]["phase"] = json!(if code == 0 { "Succeeded" } else { "Failed" });
         let terminated = json!({"exitCode": code, "finishedAt": now});

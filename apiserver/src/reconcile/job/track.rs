@@ -4,6 +4,7 @@
 
 use std::collections::BTreeSet;
 
+use litek8s_machinery::object::metadata;
 use serde_json::{Value, json};
 
 use super::super::action::{Action, Note};
@@ -15,7 +16,6 @@ use super::super::read;
 use super::count::{Count, uids};
 use super::finish::Finish;
 use super::{Job, counted, is_tracked, policy};
-use crate::endpoints::metadata;
 
 /// The largest number of UIDs that the status holds at a time.
 const WAITING: usize = 500;
@@ -158,7 +158,7 @@ pub(super) fn put(status: &mut Value, condition: &Condition<'_>, facts: &Facts<'
     if known.is_some_and(same) {
         return;
     }
-    let mut made = condition::made(status, condition, facts.now);
+    let mut made = condition::build(status, condition, facts.now);
     made["lastProbeTime"] = json!(metadata::time(facts.now));
     condition::put(status, made);
 }

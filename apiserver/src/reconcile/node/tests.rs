@@ -1,11 +1,11 @@
 //! Nodes that stop sending heartbeats, and the consequences for their pods.
 
 use jiff::SignedDuration;
+use litek8s_machinery::object::metadata;
 use serde_json::{Value, json};
 
 use super::super::kind::Kind;
 use super::super::tests::World;
-use crate::endpoints::metadata;
 
 fn world() -> World {
     let mut world = World::new();

@@ -44,7 +44,7 @@ pub(super) fn decide(facts: &Facts<'_>, kind: Kind, value: &Value, pods: &[Pod<'
         Some(failed) => {
             let condition =
                 Condition { ty: FAILURE, status: "True", reason: failed.reason, message: &failed.message };
-            condition::set(&mut status, &condition, facts.now);
+            condition::set_if_new_reason(&mut status, &condition, facts.now);
         }
         None => condition::remove(&mut status, FAILURE),
     }

@@ -1,5 +1,6 @@
 //! The identity of a StatefulSet's pod: its name, its ordinal and its labels.
 
+use litek8s_machinery::object::metadata;
 use serde_json::{Value, json};
 
 use super::super::action::Action;
@@ -7,7 +8,6 @@ use super::super::kind::Kind;
 use super::super::{read, template};
 use super::member::Member;
 use super::{REVISION, Set, storage};
-use crate::endpoints::metadata;
 
 const POD_NAME: &str = "statefulset.kubernetes.io/pod-name";
 const POD_INDEX: &str = "apps.kubernetes.io/pod-index";

@@ -1,5 +1,6 @@
 //! The status of a StatefulSet.
 
+use litek8s_machinery::object::metadata;
 use serde_json::json;
 
 use super::super::action::{Action, Decision};
@@ -8,7 +9,6 @@ use super::super::kind::Kind;
 use super::super::read;
 use super::Set;
 use super::member::Member;
-use crate::endpoints::metadata;
 
 /// Writes the status if it has changed.
 pub(super) fn decide(facts: &Facts<'_>, set: &Set<'_>) -> Decision {

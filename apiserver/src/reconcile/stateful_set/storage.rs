@@ -1,6 +1,7 @@
 //! The PersistentVolumeClaims of a StatefulSet's pods: created before the pod, and owned according to the retention
 //! policy.
 
+use litek8s_machinery::object::metadata;
 use litek8s_store::{Object, OwnerReference};
 use serde_json::{Value, json};
 
@@ -10,7 +11,6 @@ use super::super::kind::Kind;
 use super::super::read;
 use super::Set;
 use super::member::Member;
-use crate::endpoints::metadata;
 
 /// The names of a pod's claims, each with its template.
 fn named<'s>(set: &'s Set<'_>, ordinal: i64) -> impl Iterator<Item = (String, &'s Value)> {

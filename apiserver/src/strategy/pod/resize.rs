@@ -1,11 +1,11 @@
 //! `pods/resize`: changes the CPU and memory of containers and nothing else, as `ValidatePodResize` upstream.
 
 use litek8s_machinery::field::FieldError;
+use litek8s_machinery::object::metadata;
 use serde_json::Value;
 
 use super::change::{LISTS, same};
 use super::{list, qos_class};
-use crate::endpoints::metadata;
 
 /// Reverts all changes to the pod except those of its containers' resources. Added, removed or renamed containers are
 /// left for [`validate`] to refuse.

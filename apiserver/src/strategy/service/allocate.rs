@@ -7,6 +7,7 @@ use std::net::IpAddr;
 use ipnet::IpNet;
 use litek8s_machinery::field::FieldError;
 use litek8s_machinery::gvk::GroupKind;
+use litek8s_machinery::object::metadata;
 use litek8s_machinery::status::Status;
 use litek8s_store::{Claim, View};
 use serde_json::{Value, json};
@@ -15,7 +16,6 @@ use super::{
     IP_SPACE, PORT_SPACE, addresses as taken_by, has_node_ports, is_checked, is_headless, is_published, kind,
     protocol,
 };
-use crate::endpoints::metadata;
 use crate::response::Failure;
 use crate::strategy::{WriteContext, service_cidr};
 

@@ -5,13 +5,13 @@ use jiff::{SignedDuration, Timestamp};
 /// The time `wait` after `at`, or the last that there is (in the year 9999).
 ///
 /// jiff's `+` panics where this says the last.
-pub(crate) fn after(at: Timestamp, wait: SignedDuration) -> Timestamp {
+pub fn after(at: Timestamp, wait: SignedDuration) -> Timestamp {
     let bound = if wait.is_negative() { Timestamp::MIN } else { Timestamp::MAX };
     at.checked_add(wait).unwrap_or(bound)
 }
 
 /// As [`after`], for a number of seconds.
-pub(crate) fn seconds_after(at: Timestamp, seconds: i64) -> Timestamp {
+pub fn seconds_after(at: Timestamp, seconds: i64) -> Timestamp {
     after(at, SignedDuration::from_secs(seconds))
 }
 

@@ -13,7 +13,7 @@ const MINUTE: i64 = 60;
 
 /// A schedule.
 #[derive(Debug, Clone)]
-pub(crate) enum Schedule {
+pub enum Schedule {
     /// At a fixed interval of whole seconds.
     Every(SignedDuration),
     /// At local times in a time zone.
@@ -22,7 +22,7 @@ pub(crate) enum Schedule {
 
 /// The allowed values of each field.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Clock {
+pub struct Clock {
     minute: Field,
     hour: Field,
     day: Field,
@@ -61,7 +61,7 @@ const MONTH: Bounds = Bounds { least: 1, most: 12, names: &MONTHS };
 const WEEKDAY: Bounds = Bounds { least: 0, most: 6, names: &WEEKDAYS };
 
 /// The time zone with this name; UTC without a name.
-pub(crate) fn zone(name: Option<&str>) -> Result<TimeZone, String> {
+pub fn zone(name: Option<&str>) -> Result<TimeZone, String> {
     match name {
         None => Ok(TimeZone::UTC),
         Some(name) => TimeZone::get(name).map_err(|_| format!("unknown time zone {name}")),
@@ -70,7 +70,7 @@ pub(crate) fn zone(name: Option<&str>) -> Result<TimeZone, String> {
 
 impl Schedule {
     /// Parses a schedule. The error tells what is wrong with it.
-    pub(crate) fn parse(text: &str, zone: TimeZone) -> Result<Self, String> {
+    pub fn parse(text: &str, zone: TimeZone) -> Result<Self, String> {
         let fields = match text {
             "@yearly" | "@annually" => "0 0 1 1 *",
             "@monthly" => "0 0 1 * *",
@@ -102,7 +102,7 @@ impl Schedule {
     }
 
     /// The first time after `after`; `None` if there is none within five years.
-    pub(crate) fn next(&self, after: Timestamp) -> Option<Timestamp> {
+    pub fn next(&self, after: Timestamp) -> Option<Timestamp> {
         match self {
             Self::Every(every) => Timestamp::from_second(after.as_second()).ok()?.checked_add(*every).ok(),
             Self::At(clock, zone) => clock.next(after, zone),
@@ -111,7 +111,7 @@ impl Schedule {
 
     /// The latest time in the interval from `after` (exclusive) to `now` (inclusive), and an estimate of how many there
     /// were.
-    pub(crate) fn latest(&self, after: Timestamp, now: Timestamp) -> Option<(Timestamp, i64)> {
+    pub fn latest(&self, after: Timestamp, now: Timestamp) -> Option<(Timestamp, i64)> {
         let first = self.next(after).filter(|first| *first <= now)?;
         let elapsed = now.as_second() - first.as_second();
         if let Self::Every(every) = self {

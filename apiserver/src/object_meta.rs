@@ -1,0 +1,37 @@
+//! The parts of `metadata` that only the server fills in or mends.
+
+use std::collections::BTreeSet;
+
+use jiff::Timestamp;
+use litek8s_machinery::object::metadata::{field, set, time};
+use litek8s_store::ObjectKey;
+use serde_json::{Value, json};
+
+/// The metadata of an object that the server itself creates at `key`.
+pub(crate) fn fresh(key: &ObjectKey, now: Timestamp) -> Value {
+    let mut metadata =
+        json!({"name": &*key.name, "uid": uuid::Uuid::new_v4().to_string(), "creationTimestamp": time(now)});
+    if !key.namespace.is_empty() {
+        metadata["namespace"] = json!(&*key.namespace);
+    }
+    metadata
+}
+
+/// Removes duplicate owner references, with a warning.
+pub(crate) fn drop_duplicate_owners(object: &mut Value, warnings: &crate::request::Warnings) {
+    let Some(list) = field(object, "ownerReferences").and_then(Value::as_array) else { return };
+    let mut seen = BTreeSet::new();
+    let (kept, repeated): (Vec<&Value>, Vec<&Value>) =
+        list.iter().partition(|owner| seen.insert(owner.to_string()));
+    let kept: Vec<Value> = kept.into_iter().cloned().collect();
+    let duplicates: Vec<&str> = repeated.iter().filter_map(|owner| owner["uid"].as_str()).collect();
+    if duplicates.is_empty() {
+        return;
+    }
+    warnings.add(format!(
+        ".metadata.ownerReferences contains duplicate entries; API server dedups owner references in 1.20+, and may \
+         reject such requests as early as 1.24; please fix your requests; duplicate UID(s) observed: {}",
+        duplicates.join(", ")
+    ));
+    set(object, "ownerReferences", Some(Value::Array(kept)));
+}
