@@ -59,11 +59,6 @@ impl<'a> Path<'a> {
         self.is_root()
     }
 
-    /// Whether the last part of the path is this field.
-    pub(crate) fn ends_with(&self, field: &str) -> bool {
-        matches!(self.segment, Segment::Field(name) if name == field)
-    }
-
     fn write(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let inner = self.parent.filter(|parent| !parent.is_root());
         if let Some(parent) = inner {

@@ -1,6 +1,8 @@
 //! Validation: the types, limits and formats in the schema, the rules for metadata, and for built-in types the rows of
-//! `types/validations.txt`. Messages are those of kube-apiserver.
+//! `types/validations/`. Messages are those of kube-apiserver.
 
+mod checks;
+mod cursor;
 mod decodable;
 mod format;
 mod limits;
@@ -8,18 +10,21 @@ mod lists;
 mod meta;
 mod name;
 mod rows;
+mod rules;
 mod special;
+mod walk;
 
 use serde_json::Value;
 
 use crate::field::{FieldError, Path};
-use crate::resource::Resource;
-use crate::schema::{Schema, Type};
+use crate::resource::{Resource, type_of};
+use crate::schema::Schema;
 
+pub use cursor::{Field, check, same};
 pub use decodable::{mistyped, well_typed, well_typed_metadata};
 pub use meta::{MetaRules, object_meta, object_meta_update};
 pub use name::{is_dns_label, is_dns_subdomain, label_value_errors, name_errors, qualified_name_errors};
-pub(crate) use rows::each_type;
+pub(crate) use walk::each_type;
 
 /// Validation of an object stops after about this many errors.
 pub const MAX_ERRORS: usize = 1000;
@@ -54,9 +59,13 @@ pub fn object(resource: &Resource, new: &Value, old: Option<&Value>) -> Vec<Fiel
             keep_names(meta);
         }
         errors.extend(structural(schema, &body, &Path::root()));
-    } else {
-        enums(schema, new, &Path::root(), &mut errors);
-        rows::check(schema, new, old, &Path::root(), &mut errors);
+    } else if let Some(ty) = type_of(&resource.gvk()) {
+        errors.extend(check(new, old, |object| {
+            walk::types(ty, object, &mut |ty, value| {
+                rows::apply(ty, value);
+                !value.is_full()
+            });
+        }));
     }
     errors
 }
@@ -65,45 +74,6 @@ pub fn object(resource: &Resource, new: &Value, old: Option<&Value>) -> Vec<Fiel
 fn keep_names(meta: &mut Value) {
     if let Value::Object(fields) = meta {
         fields.retain(|name, _| matches!(name.as_str(), "name" | "generateName"));
-    }
-}
-
-/// Checks the fields of a built-in type that have a closed set of values. A status is accepted as written, and the
-/// schemas in a CustomResourceDefinition have their own rules.
-fn enums(schema: &Schema, value: &Value, path: &Path<'_>, errors: &mut Vec<FieldError>) {
-    if full(errors) {
-        return;
-    }
-    match value {
-        Value::Object(fields) => {
-            for (name, value) in fields {
-                if matches!(name.as_str(), "status" | "metadata" | "openAPIV3Schema") {
-                    continue;
-                }
-                if let Some(schema) = schema.field(name) {
-                    enums(schema, value, &path.child(name), errors);
-                }
-            }
-        }
-        Value::Array(items) => {
-            if let Some(schema) = schema.item() {
-                for (at, item) in items.iter().enumerate() {
-                    enums(schema, item, &path.index(at), errors);
-                }
-            }
-        }
-        Value::String(text) if schema.ty == Type::String => {
-            let known = schema.constraints.as_ref().map_or(&[][..], |limits| &limits.enumeration);
-            // An empty value counts as absent. Whether it is required is for other rules to check.
-            if !text.is_empty()
-                && !known.is_empty()
-                && !known.iter().any(|value| value.as_str() == Some(text))
-            {
-                let known = known.iter().filter_map(Value::as_str);
-                errors.push(FieldError::not_supported(path, text.as_str(), known));
-            }
-        }
-        Value::Null | Value::Bool(_) | Value::Number(_) | Value::String(_) => {}
     }
 }
 

@@ -80,7 +80,8 @@ pub(super) fn labels(labels: Option<&Value>, path: &Path<'_>, errors: &mut Vec<F
     }
 }
 
-fn annotations(annotations: Option<&Value>, path: &Path<'_>, errors: &mut Vec<FieldError>) {
+/// Checks a map of annotations.
+pub(super) fn annotations(annotations: Option<&Value>, path: &Path<'_>, errors: &mut Vec<FieldError>) {
     let mut bytes = 0;
     for (key, value) in annotations.and_then(Value::as_object).into_iter().flatten() {
         // Annotation keys follow the rules for label keys, except that upper case is allowed.

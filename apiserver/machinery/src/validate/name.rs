@@ -9,6 +9,8 @@ pub(super) const LABEL: &str = "a lowercase RFC 1123 label must consist of lower
 const DNS1035: &str = "a DNS-1035 label must consist of lower case alphanumeric characters or '-', start with an alphabetic character, and end with an alphanumeric character (e.g. 'my-name',  or 'abc-123', regex used for validation is '[a-z]([-a-z0-9]*[a-z0-9])?')";
 const QUALIFIED: &str = "name part must consist of alphanumeric characters, '-', '_' or '.', and must start and end with an alphanumeric character (e.g. 'MyName',  or 'my.name',  or '123-abc', regex used for validation is '([A-Za-z0-9][-A-Za-z0-9_.]*)?[A-Za-z0-9]')";
 const LABEL_VALUE: &str = "a valid label must be an empty string or consist of alphanumeric characters, '-', '_' or '.', and must start and end with an alphanumeric character (e.g. 'MyValue',  or 'my_value',  or '12345', regex used for validation is '(([A-Za-z0-9][-A-Za-z0-9_.]*)?[A-Za-z0-9])?')";
+/// The message for an invalid IP address.
+pub(super) const IP: &str = "must be a valid IP address, (e.g. 10.9.8.7 or 2001:db8::ffff)";
 
 fn lower_alnum(byte: u8) -> bool {
     byte.is_ascii_lowercase() || byte.is_ascii_digit()
@@ -79,7 +81,7 @@ fn path_segment(name: &str, prefix: bool) -> Vec<String> {
 /// An IP address in canonical form, so that each address has exactly one name.
 fn address(name: &str) -> Vec<String> {
     match name.parse::<std::net::IpAddr>() {
-        Err(_) => vec![super::special::IP.to_owned()],
+        Err(_) => vec![IP.to_owned()],
         Ok(std::net::IpAddr::V6(v6)) if v6.to_ipv4_mapped().is_some() => {
             vec!["must not be an IPv4-mapped IPv6 address".to_owned()]
         }
@@ -97,10 +99,9 @@ pub(super) fn too_long(most: usize) -> String {
 /// The errors in the key of a label or annotation: `prefix/name` or `name`.
 pub fn qualified_name_errors(key: &str) -> Vec<String> {
     let mut errors = Vec::new();
-    let parts: Vec<&str> = key.split('/').collect();
-    let name = match parts.as_slice() {
-        [name] => name,
-        [prefix, name] => {
+    let name = match key.split_once('/') {
+        None => key,
+        Some((prefix, name)) if !name.contains('/') => {
             if prefix.is_empty() {
                 errors.push("prefix part must be non-empty".to_owned());
             } else if prefix.len() > 253 {
@@ -110,7 +111,7 @@ pub fn qualified_name_errors(key: &str) -> Vec<String> {
             }
             name
         }
-        _ => {
+        Some(_) => {
             let shape = QUALIFIED.strip_prefix("name part must ").unwrap_or(QUALIFIED);
             return vec![format!(
                 "a qualified name must {shape} with an optional DNS subdomain prefix and '/' (e.g. 'example.com/MyName')"
@@ -146,4 +147,19 @@ fn label_name_shape(text: &str) -> bool {
         |byte| byte.is_ascii_alphanumeric(),
         |byte| byte.is_ascii_alphanumeric() || b"-_.".contains(&byte),
     )
+}
+
+/// The errors in the name of a port: a service name of RFC 6335.
+pub(super) fn port_name_errors(name: &str) -> Vec<String> {
+    let broken = [
+        (name.len() > 15, "must be no more than 15 characters"),
+        (
+            name.is_empty() || !name.bytes().all(|byte| lower_alnum(byte) || byte == b'-'),
+            "must contain only alpha-numeric characters (a-z, 0-9), and hyphens (-)",
+        ),
+        (!name.bytes().any(|byte| byte.is_ascii_lowercase()), "must contain at least one letter (a-z)"),
+        (name.contains("--"), "must not contain consecutive hyphens"),
+        (name.starts_with('-') || name.ends_with('-'), "must not begin or end with a hyphen"),
+    ];
+    broken.into_iter().filter(|(is, _)| *is).map(|(_, detail)| detail.to_owned()).collect()
 }

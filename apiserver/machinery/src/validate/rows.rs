@@ -1,174 +1,161 @@
-//! Parses and applies the rows of `types/validations.txt`.
+//! The tables in `types/validations/`: one rule a line, applied to every value of the type outside of a status.
+//!
+//! ```text
+//! TYPE FIELD[,FIELD…] RULE [if CONDITION…]
+//! ```
+//!
+//! A field may be dotted, and `-` is the value itself. A condition is `FIELD` (is set), `!FIELD`, `FIELD=a|b`,
+//! `FIELD!=a|b`, `@create` or `@update`; all must hold.
+//!
+//! | rule | holds if the field |
+//! | --- | --- |
+//! | `required [DETAIL]` | is there, and is not `""` or `[]` |
+//! | `forbidden DETAIL` | is absent |
+//! | `range LOW..HIGH`, `min LOW` | is such a number |
+//! | `max-items N`, `max-bytes N` | is no longer |
+//! | `name KIND` | is empty, or a `label`, `subdomain`, `dns1035`, `path` segment or `qualified` name |
+//! | `valid-name KIND` | is absent or such a name |
+//! | `enum A\|B` | is absent or one of these |
+//! | `any` | has any value, although its schema lists some |
+//! | `unique KEY+KEY`, `unique -` | has no two items with the same keys, or no two equal items |
+//! | `one-of NOUN A\|B` | has exactly one of these fields |
+//! | `immutable`, `immutable-once-set` | is not changed by an update |
+//! | `frozen-by FLAG` | is not changed once the object's field `FLAG` is true |
+//! | `labels`, `annotations`, `label-value`, `selector`, `port`, `int-or-percent`, `non-negative-quantity` | is that |
+//! | `call CHECK` | is absent or passes a function of `checks` |
+//! | `each RULE` | is a list or map whose values all pass the rule |
+//!
+//! A field whose schema lists its values gets an `enum` rule that also allows `""`, unless it has `enum` or `any`.
 
-use std::collections::{BTreeMap, BTreeSet};
 use std::sync::OnceLock;
 
 use serde_json::Value;
 
-use super::full;
-use super::meta::{self, IMMUTABLE};
-use super::name::{name_errors, qualified_name_errors};
-use super::special;
-use crate::field::{FieldError, Path};
+use super::checks::{self, Check};
+use super::{Field, special};
 use crate::resource::NameRule;
-use crate::schema::{Schema, SchemaRef, TypeName};
+use crate::schema::TypeName;
 
-const TABLE: &str = include_str!("../types/validations.txt");
+const TABLES: &[&str] = &[
+    include_str!("../types/validations/cluster.txt"),
+    // Pods, and what creates or serves them.
+    include_str!("../types/validations/pod.txt"),
+];
 
-/// Applies the rows of every built-in type in an object, outer types first. The status is skipped.
-pub(super) fn check(
-    schema: &Schema,
-    new: &Value,
-    old: Option<&Value>,
-    path: &Path<'_>,
-    errors: &mut Vec<FieldError>,
-) {
-    let kind = new.get("kind").and_then(Value::as_str).unwrap_or("");
-    let version = new.get("apiVersion").and_then(Value::as_str).unwrap_or("");
-    let ty = crate::gvk::GroupVersion::parse(version)
-        .and_then(|version| crate::resource::type_of(&version.with_kind(kind)));
-    if let Some(ty) = ty {
-        apply(ty, new, old, path, errors);
-    }
-    walk(schema, new, path, &mut |ty, value, path| {
-        apply(ty, value, None, path, errors);
-        !full(errors)
-    });
-}
-
-/// Called for each value of a built-in type. Returning false ends the walk.
-pub(crate) type Visit<'v> = dyn FnMut(TypeName, &Value, &Path<'_>) -> bool + 'v;
-
-/// Visits an object and every value in it that has a built-in type, outer ones first. The status is skipped.
-pub(crate) fn each_type(ty: TypeName, object: &Value, visit: &mut Visit<'_>) {
-    if visit(ty, object, &Path::root()) {
-        walk(ty.schema(), object, &Path::root(), visit);
-    }
-}
-
-fn walk(schema: &Schema, value: &Value, path: &Path<'_>, visit: &mut Visit<'_>) -> bool {
-    match value {
-        Value::Object(fields) => fields.iter().all(|(name, value)| {
-            if name == "status" || name == "metadata" && path.is_top() {
-                return true;
-            }
-            match schema.property(name) {
-                Some(property) => enter(&property.schema, value, &path.child(name), visit),
-                None => schema.additional.as_ref().is_none_or(|of| enter(of, value, &path.key(name), visit)),
-            }
-        }),
-        Value::Array(items) => schema.items.as_ref().is_none_or(|of| {
-            items.iter().enumerate().all(|(at, item)| enter(of, item, &path.index(at), visit))
-        }),
-        Value::Null | Value::Bool(_) | Value::Number(_) | Value::String(_) => true,
-    }
-}
-
-fn enter(schema: &SchemaRef, value: &Value, path: &Path<'_>, visit: &mut Visit<'_>) -> bool {
-    let here = match schema {
-        SchemaRef::Type(ty) if value.is_object() => inlined(*ty, value, path, visit),
-        SchemaRef::Type(_) | SchemaRef::Inline(_) => true,
-    };
-    here && walk(schema.get(), value, path, visit)
-}
-
-/// Visits a value as its type, and as the types whose fields are inline in it.
-fn inlined(ty: TypeName, value: &Value, path: &Path<'_>, visit: &mut Visit<'_>) -> bool {
-    visit(ty, value, path) && ty.schema().inlined.iter().all(|inner| inlined(inner.ty, value, path, visit))
-}
-
-fn apply(ty: TypeName, new: &Value, old: Option<&Value>, path: &Path<'_>, errors: &mut Vec<FieldError>) {
-    for row in rows().get(ty.as_str()).into_iter().flatten() {
-        row.check(new, old, path, errors);
-    }
-}
-
-fn rows() -> &'static BTreeMap<&'static str, Vec<Row>> {
-    static ROWS: OnceLock<BTreeMap<&'static str, Vec<Row>>> = OnceLock::new();
-    ROWS.get_or_init(|| {
-        let mut rows: BTreeMap<&'static str, Vec<Row>> = BTreeMap::new();
-        for line in TABLE.lines().filter(|line| !line.starts_with('#')) {
-            if let Some((ty, rest)) = line.split_once(' ')
-                && let Some(row) = Row::parse(rest)
-            {
-                rows.entry(ty).or_default().push(row);
+/// Applies the rows of a type to a value of that type.
+pub(super) fn apply(ty: TypeName, value: Field) {
+    static ROWS: OnceLock<Vec<OnceLock<Box<[Row]>>>> = OnceLock::new();
+    let types = ROWS.get_or_init(|| crate::types::all().map(|_| OnceLock::new()).collect());
+    let Some(rows) = types.get(usize::from(ty.0)) else { return };
+    for row in rows.get_or_init(|| rows_of(ty)) {
+        if row.conditions.iter().all(|condition| condition.holds(value)) {
+            for &name in &row.fields {
+                row.rule.check(if name == "-" { value } else { value.get(name) }, value);
             }
         }
-        rows
-    })
+    }
 }
 
-/// One rule for one field.
+fn lines() -> impl Iterator<Item = &'static str> {
+    TABLES.iter().flat_map(|table| table.lines()).filter(|line| !line.is_empty() && !line.starts_with('#'))
+}
+
+fn rows_of(ty: TypeName) -> Box<[Row]> {
+    let own = lines().filter_map(|line| line.strip_prefix(ty.as_str())?.strip_prefix(' '));
+    let mut rows: Vec<Row> = own.filter_map(Row::parse).collect();
+    // Inlined fields have no number; they get their rules from their own type.
+    for (name, property) in ty.schema().properties.iter().filter(|(_, property)| property.number > 0) {
+        let Some(limits) = &property.schema.get().constraints else { continue };
+        let has_own =
+            |row: &Row| matches!(row.rule, Rule::Enum(_) | Rule::Any) && row.fields.contains(&&**name);
+        if !limits.enumeration.is_empty() && !rows.iter().any(has_own) {
+            let rule = Rule::Listed(limits.enumeration.iter().filter_map(Value::as_str).collect());
+            rows.push(Row { fields: vec![&**name], rule, conditions: Vec::new() });
+        }
+    }
+    rows.into()
+}
+
 struct Row {
-    field: &'static str,
+    fields: Vec<&'static str>,
     rule: Rule,
-    condition: Option<(&'static str, Vec<&'static str>, bool)>,
-}
-
-enum Rule {
-    Required,
-    Range(i64, i64),
-    Min(i64),
-    Unique(Vec<&'static str>),
-    Name(NameRule),
-    Qualified,
-    Labels,
-    OneOf(&'static str, Vec<&'static str>),
-    Enum(Vec<&'static str>),
-    Immutable,
-    ImmutableOnceSet,
-    FrozenBy(&'static str),
-    Call(special::Check),
-    Each(Box<Rule>),
+    conditions: Vec<Condition>,
 }
 
 impl Row {
-    /// `FIELD RULE [ARGUMENT] [if FIELD=a|b]`.
+    /// A line without its type.
     fn parse(text: &'static str) -> Option<Self> {
-        let (text, condition) = match text.split_once(" if ") {
-            Some((text, condition)) => (text, Some(condition)),
-            None => (text, None),
-        };
-        let condition = condition.and_then(|text| {
-            let (positive, text) = match text.split_once("!=") {
-                Some(parts) => (false, parts),
-                None => (true, text.split_once('=')?),
-            };
-            Some((text.0, text.1.split('|').collect(), positive))
-        });
-        let (field, rule) = text.split_once(' ')?;
-        let rule = Rule::parse(rule)?;
-        Some(Self { field, rule, condition })
+        let (text, conditions) = text.rsplit_once(" if ").unwrap_or((text, ""));
+        let (fields, rule) = text.split_once(' ')?;
+        Some(Self {
+            fields: fields.split(',').collect(),
+            rule: Rule::parse(rule)?,
+            conditions: conditions.split_whitespace().map(Condition::parse).collect(),
+        })
+    }
+}
+
+enum Condition {
+    Update(bool),
+    Set(&'static str, bool),
+    Among(&'static str, Vec<&'static str>, bool),
+}
+
+impl Condition {
+    fn parse(text: &'static str) -> Self {
+        match (text, text.split_once('=')) {
+            ("@create" | "@update", _) => Self::Update(text == "@update"),
+            (_, Some((field, values))) => {
+                Self::Among(field.trim_end_matches('!'), values.split('|').collect(), !field.ends_with('!'))
+            }
+            (_, None) => Self::Set(text.trim_start_matches('!'), !text.starts_with('!')),
+        }
     }
 
-    fn check(&self, new: &Value, old: Option<&Value>, path: &Path<'_>, errors: &mut Vec<FieldError>) {
-        if let Some((field, values, positive)) = &self.condition {
-            let value = at(new, field).map(crate::jsonpath::text).unwrap_or_default();
-            if values.contains(&value.as_str()) != *positive {
-                return;
+    fn holds(&self, owner: Field) -> bool {
+        match self {
+            Self::Update(wanted) => owner.old().is_some() == *wanted,
+            Self::Set(name, wanted) => owner.get(name).is_set() == *wanted,
+            Self::Among(name, values, wanted) => {
+                let field = owner.get(name);
+                let found = match field.value() {
+                    Value::String(text) => values.contains(&text.as_str()),
+                    Value::Bool(true) => values.contains(&"true"),
+                    Value::Bool(false) => values.contains(&"false"),
+                    Value::Number(number) => values.iter().any(|value| value.parse().ok() == number.as_i64()),
+                    Value::Null | Value::Array(_) | Value::Object(_) => {
+                        field.is_empty() && values.contains(&"")
+                    }
+                };
+                found == *wanted
             }
         }
-        nested(self.field, path, &mut |path| {
-            self.rule.check(self.field, new, old, path, errors);
-        });
     }
 }
 
-/// Calls `then` with the path of a dotted field name.
-fn nested(field: &str, path: &Path<'_>, then: &mut dyn FnMut(&Path<'_>)) {
-    match field.split_once('.') {
-        Some((first, rest)) => nested(rest, &path.child(first), then),
-        None if field == "-" => then(path),
-        None => then(&path.child(field)),
-    }
-}
-
-/// The value of a dotted field name. `-` is the object itself, and `null` counts as absent.
-fn at<'a>(object: &'a Value, field: &str) -> Option<&'a Value> {
-    if field == "-" {
-        return Some(object);
-    }
-    field.split('.').try_fold(object, |value, name| value.get(name)).filter(|value| !value.is_null())
+enum Rule {
+    Required(&'static str),
+    Forbidden(&'static str),
+    Range(i64, i64),
+    Min(i64),
+    MaxItems(usize),
+    MaxBytes(usize),
+    /// `None` is a qualified name.
+    Name {
+        kind: Option<NameRule>,
+        may_be_empty: bool,
+    },
+    Enum(Vec<&'static str>),
+    Listed(Vec<&'static str>),
+    Any,
+    Unique(Vec<&'static str>),
+    OneOf(&'static str, Vec<&'static str>),
+    Immutable,
+    ImmutableOnceSet,
+    FrozenBy(&'static str),
+    Call(Check),
+    Special(special::Check),
+    Each(Box<Rule>),
 }
 
 impl Rule {
@@ -176,154 +163,84 @@ impl Rule {
     fn parse(text: &'static str) -> Option<Self> {
         let (rule, argument) = text.split_once(' ').unwrap_or((text, ""));
         Some(match rule {
-            "required" => Self::Required,
+            "required" => Self::Required(argument),
+            "forbidden" => Self::Forbidden(argument),
             "range" => {
                 let (low, high) = argument.split_once("..")?;
                 Self::Range(low.parse().ok()?, high.parse().ok()?)
             }
             "min" => Self::Min(argument.parse().ok()?),
-            "unique" => Self::Unique(argument.split('+').collect()),
-            "name" if argument == "qualified" => Self::Qualified,
-            "name" => Self::Name(match argument {
-                "label" => NameRule::Label,
-                "path" => NameRule::PathSegment,
-                _ => NameRule::Subdomain,
-            }),
-            "labels" => Self::Labels,
+            "max-items" => Self::MaxItems(argument.parse().ok()?),
+            "max-bytes" => Self::MaxBytes(argument.parse().ok()?),
+            "name" | "valid-name" => {
+                let kind = match argument {
+                    "label" => Some(NameRule::Label),
+                    "subdomain" => Some(NameRule::Subdomain),
+                    "dns1035" => Some(NameRule::Dns1035),
+                    "path" => Some(NameRule::PathSegment),
+                    "qualified" => None,
+                    _ => return None,
+                };
+                Self::Name { kind, may_be_empty: rule == "name" }
+            }
+            "enum" => Self::Enum(argument.split('|').collect()),
+            "any" => Self::Any,
+            "unique" => Self::Unique(argument.split('+').filter(|key| *key != "-").collect()),
             "one-of" => {
                 let (noun, names) = argument.split_once(' ')?;
                 Self::OneOf(noun, names.split('|').collect())
             }
-            "enum" => Self::Enum(argument.split('|').collect()),
             "immutable" => Self::Immutable,
             "immutable-once-set" => Self::ImmutableOnceSet,
             "frozen-by" => Self::FrozenBy(argument),
+            "labels" => Self::Call(|field| field.labels()),
+            "annotations" => Self::Call(|field| field.annotations()),
+            "label-value" => Self::Call(|field| field.label_value()),
+            "selector" => Self::Call(|field| field.label_selector()),
+            "port" => Self::Call(|field| field.port()),
+            "int-or-percent" => Self::Call(|field| field.int_or_percent()),
+            "non-negative-quantity" => Self::Call(|field| field.non_negative_quantity()),
+            "call" => match checks::find(argument) {
+                Some(check) => Self::Call(check),
+                None => Self::Special(special::Check::find(argument)?),
+            },
             "each" => Self::Each(Box::new(Self::parse(argument)?)),
-            "call" => Self::Call(special::Check::find(argument)?),
             _ => return None,
         })
     }
 
-    fn check(
-        &self,
-        field: &str,
-        object: &Value,
-        old: Option<&Value>,
-        path: &Path<'_>,
-        errors: &mut Vec<FieldError>,
-    ) {
-        let value = at(object, field);
-        let before = old.map(|old| at(old, field));
-        match (self, value) {
-            (Self::Required, value) => {
-                if value.is_none_or(is_empty) {
-                    errors.push(FieldError::required(path, ""));
-                }
+    /// `owner` is the value of the row's type.
+    fn check(&self, field: Field, owner: Field) {
+        match self {
+            Self::Required(detail) if field.is_empty() && !field.value().is_object() => {
+                field.required(*detail)
             }
-            (Self::Immutable, value) => {
-                if before.is_some_and(|before| before != value) {
-                    errors.push(FieldError::invalid(path, value.cloned().unwrap_or_default(), IMMUTABLE));
-                }
+            Self::Immutable => field.immutable(),
+            Self::ImmutableOnceSet if field.changed_once_set() => field.immutable(),
+            Self::FrozenBy(flag) if owner.old().is_some_and(|old| old[*flag] == true) && field.changed() => {
+                field.forbidden(format!("field is immutable when `{flag}` is set"));
             }
-            (Self::ImmutableOnceSet, value) => {
-                if before.flatten().is_some_and(|before| !is_empty(before) && Some(before) != value) {
-                    errors.push(FieldError::invalid(path, value.cloned().unwrap_or_default(), IMMUTABLE));
-                }
-            }
-            (Self::FrozenBy(flag), value) => {
-                let was_set = old.is_some_and(|old| old.get(*flag) == Some(&Value::Bool(true)));
-                let loosened = !path.ends_with(flag) || object.get(*flag) != Some(&Value::Bool(true));
-                if was_set && loosened && before.is_some_and(|before| before != value) {
-                    let detail = format!("field is immutable when `{flag}` is set");
-                    errors.push(FieldError::forbidden(path, detail));
-                }
-            }
-            (Self::OneOf(noun, names), Some(value)) => one_of(noun, names, value, path, errors),
-            (Self::Call(call), value) => call.run(value, before.flatten(), object, path, errors),
-            (_, None) => {}
-            (Self::Each(rule), Some(value)) => {
-                for (at, item) in value.as_array().into_iter().flatten().enumerate() {
-                    rule.check("-", item, None, &path.index(at), errors);
-                }
-            }
-            (Self::Qualified, Some(value)) => {
-                let name = value.as_str().unwrap_or("");
-                for detail in qualified_name_errors(name).into_iter().filter(|_| !name.is_empty()) {
-                    errors.push(FieldError::invalid(path, name, detail));
-                }
-            }
-            (Self::Range(low, high), Some(value)) => {
-                if value.as_i64().is_some_and(|number| !(*low..=*high).contains(&number)) {
-                    let detail = format!("must be between {low} and {high}, inclusive");
-                    errors.push(FieldError::invalid(path, value.clone(), detail));
-                }
-            }
-            (Self::Min(low), Some(value)) => {
-                if value.as_i64().is_some_and(|number| number < *low) {
-                    let detail = match low {
-                        0 => "must be greater than or equal to 0".to_owned(),
-                        low => format!("must be greater than {}", low - 1),
-                    };
-                    errors.push(FieldError::invalid(path, value.clone(), detail));
-                }
-            }
-            (Self::Unique(keys), Some(value)) => unique(keys, value, path, errors),
-            (Self::Name(rule), Some(value)) => {
-                let name = value.as_str().unwrap_or("");
-                for detail in name_errors(*rule, name, false).into_iter().filter(|_| !name.is_empty()) {
-                    errors.push(FieldError::invalid(path, name, detail));
-                }
-            }
-            (Self::Labels, Some(value)) => meta::labels(Some(value), path, errors),
-            (Self::Enum(known), Some(value)) => {
-                if value.as_str().is_some_and(|text| !known.contains(&text)) {
-                    errors.push(FieldError::not_supported(path, value.clone(), known));
-                }
-            }
-        }
-    }
-}
-
-fn is_empty(value: &Value) -> bool {
-    match value {
-        Value::Null => true,
-        Value::String(text) => text.is_empty(),
-        Value::Array(items) => items.is_empty(),
-        Value::Object(_) | Value::Bool(_) | Value::Number(_) => false,
-    }
-}
-
-/// Checks that exactly one of these fields is set, as for the source of a volume or the action of a probe.
-fn one_of(noun: &str, names: &[&'static str], value: &Value, path: &Path<'_>, errors: &mut Vec<FieldError>) {
-    let mut there = names.iter().filter(|name| value.get(**name).is_some_and(|value| !value.is_null()));
-    if there.next().is_none() {
-        errors.push(FieldError::required(path, format!("must specify a {noun} type")));
-    }
-    for extra in there {
-        errors.push(FieldError::forbidden(
-            path.child(extra),
-            format!("may not specify more than 1 {noun} type"),
-        ));
-    }
-}
-
-fn unique(keys: &[&'static str], list: &Value, path: &Path<'_>, errors: &mut Vec<FieldError>) {
-    let items = list.as_array().map_or(&[][..], Vec::as_slice);
-    let mut seen = BTreeSet::new();
-    for (at, item) in items.iter().enumerate() {
-        let this: Vec<Value> = keys.iter().map(|key| item.get(*key).cloned().unwrap_or_default()).collect();
-        if this.iter().all(Value::is_null) || seen.insert(Value::from(this.clone()).to_string()) {
-            continue;
-        }
-        if full(errors) {
-            return;
-        }
-        let here = path.index(at);
-        match (keys, this.as_slice()) {
-            ([name], [value]) => errors.push(FieldError::duplicate(here.child(name), value.clone())),
-            _ => {
-                let fields = keys.iter().map(|&key| key.to_owned()).zip(this);
-                errors.push(FieldError::duplicate(here, fields.collect::<Value>()));
+            Self::Required(_) | Self::ImmutableOnceSet | Self::FrozenBy(_) | Self::Any => {}
+            _ if !field.is_set() => {}
+            Self::Forbidden(detail) => field.forbidden(*detail),
+            Self::Range(low, high) => field.range(*low, *high),
+            Self::Min(low) => field.min(*low),
+            Self::MaxItems(most) => _ = field.max_items(*most),
+            Self::MaxBytes(most) => field.max_bytes(*most),
+            Self::Name { may_be_empty: true, .. } | Self::Listed(_) if field.str().is_empty() => {}
+            Self::Name { kind: Some(kind), .. } => field.name(*kind),
+            Self::Name { kind: None, .. } => field.qualified_name(),
+            Self::Enum(known) | Self::Listed(known) => _ = field.among(known),
+            Self::Unique(keys) => field.unique(keys),
+            Self::OneOf(noun, names) => field.one_of(noun, names),
+            Self::Call(check) => check(field),
+            Self::Special(check) => field.append(|path, errors| {
+                let before = field.old().filter(|old| !old.is_null());
+                check.run(Some(field.value()), before, owner.value(), path, errors);
+            }),
+            Self::Each(rule) => {
+                let values = field.items().chain(field.entries().map(|(_, value)| value));
+                values.for_each(|value| rule.check(value, owner));
             }
         }
     }
@@ -334,11 +251,19 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_row_is_understood_and_a_choice_names_all_fields_of_its_type() {
-        for line in TABLE.lines().filter(|line| !line.starts_with('#')) {
+    fn every_row_is_understood_and_names_fields_of_its_type() {
+        for line in lines() {
             let (ty, rest) = line.split_once(' ').unwrap();
             let schema = TypeName::find(ty).expect(line).schema();
-            if let Rule::OneOf(_, mut names) = Row::parse(rest).expect(line).rule {
+            let row = Row::parse(rest).expect(line);
+            let asked = row.conditions.iter().filter_map(|condition| match condition {
+                Condition::Update(_) => None,
+                Condition::Set(name, _) | Condition::Among(name, ..) => Some(name),
+            });
+            for name in row.fields.iter().chain(asked).filter(|name| **name != "-") {
+                assert!(name.split('.').try_fold(schema, |of, name| of.field(name)).is_some(), "{line}");
+            }
+            if let Rule::OneOf(_, mut names) = row.rule {
                 names.sort_unstable();
                 assert!(schema.properties.keys().map(|name| &**name).eq(names), "{line}");
             }

@@ -13,8 +13,6 @@ use serde_json::Value;
 
 use crate::field::{FieldError, Path};
 
-pub(super) use network::IP;
-
 /// A check that the table refers to by name.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Check {
