@@ -14,6 +14,7 @@ mod finding;
 mod schema;
 
 pub mod names;
+pub mod policy;
 
 mod gateway_on_node;
 mod host_ports;
