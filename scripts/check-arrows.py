@@ -37,7 +37,7 @@ ARROWS = {
     "crds": set(),
     "lb": {"daemon"},
     "daemon": set(),
-    "lab": {"kernel", "crds"},
+    "lab": {"kernel", "crds", "daemon"},
     "checker": set(),
     "features": set(),
     "compat": {"lab", "checker", "crds"},

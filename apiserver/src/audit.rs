@@ -55,7 +55,7 @@ impl Audit {
         let policy = match &settings.policy_file {
             None => Policy::metadata_of_everything(),
             Some(file) => {
-                let text = std::fs::read_to_string(file)
+                let text = litek8s_daemon::text::read(file)
                     .with_context(|| format!("cannot read the audit policy {}", file.display()))?;
                 Policy::parse(&text).with_context(|| format!("the audit policy {}", file.display()))?
             }

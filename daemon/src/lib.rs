@@ -17,3 +17,4 @@ pub mod servers;
 pub mod shutdown;
 pub mod streams;
 pub mod text;
+pub mod yaml;

@@ -1,6 +1,8 @@
 //! The audit policy (`audit.k8s.io/v1` Policy): the first rule that matches a request determines how much of it is
 //! logged.
 
+use anyhow::Context;
+use litek8s_daemon::yaml::{self, null_as_default};
 use serde::Deserialize;
 use serde::de::IgnoredAny;
 
@@ -59,17 +61,17 @@ impl Stage {
 #[derive(Debug, Default, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub(super) struct Policy {
-    #[serde(default)]
+    #[serde(default, deserialize_with = "null_as_default")]
     api_version: String,
-    #[serde(default)]
+    #[serde(default, deserialize_with = "null_as_default")]
     kind: String,
     #[serde(default, rename = "metadata")]
     _metadata: Option<IgnoredAny>,
-    #[serde(default)]
+    #[serde(default, deserialize_with = "null_as_default")]
     rules: Vec<Rule>,
-    #[serde(default)]
+    #[serde(default, deserialize_with = "null_as_default")]
     omit_stages: Vec<Stage>,
-    #[serde(default)]
+    #[serde(default, deserialize_with = "null_as_default")]
     omit_managed_fields: bool,
 }
 
@@ -77,19 +79,19 @@ pub(super) struct Policy {
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 struct Rule {
     level: Level,
-    #[serde(default)]
+    #[serde(default, deserialize_with = "null_as_default")]
     users: Vec<String>,
-    #[serde(default)]
+    #[serde(default, deserialize_with = "null_as_default")]
     user_groups: Vec<String>,
-    #[serde(default)]
+    #[serde(default, deserialize_with = "null_as_default")]
     verbs: Vec<String>,
-    #[serde(default)]
+    #[serde(default, deserialize_with = "null_as_default")]
     resources: Vec<Resources>,
-    #[serde(default)]
+    #[serde(default, deserialize_with = "null_as_default")]
     namespaces: Vec<String>,
-    #[serde(default, rename = "nonResourceURLs")]
+    #[serde(default, rename = "nonResourceURLs", deserialize_with = "null_as_default")]
     non_resource_urls: Vec<String>,
-    #[serde(default)]
+    #[serde(default, deserialize_with = "null_as_default")]
     omit_stages: Vec<Stage>,
     omit_managed_fields: Option<bool>,
 }
@@ -97,11 +99,11 @@ struct Rule {
 #[derive(Debug, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 struct Resources {
-    #[serde(default)]
+    #[serde(default, deserialize_with = "null_as_default")]
     group: String,
-    #[serde(default)]
+    #[serde(default, deserialize_with = "null_as_default")]
     resources: Vec<String>,
-    #[serde(default)]
+    #[serde(default, deserialize_with = "null_as_default")]
     resource_names: Vec<String>,
 }
 
@@ -125,7 +127,7 @@ impl Policy {
 
     /// Parses a policy in YAML or JSON.
     pub(super) fn parse(text: &str) -> anyhow::Result<Self> {
-        let policy: Self = serde_saphyr::from_str(text)?;
+        let policy: Self = yaml::parse(text)?.context("it is empty")?;
         anyhow::ensure!(
             policy.api_version == "audit.k8s.io/v1" && policy.kind == "Policy",
             "expected kind Policy of audit.k8s.io/v1, found {:?} of {:?}",

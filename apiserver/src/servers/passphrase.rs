@@ -9,7 +9,7 @@ use litek8s_daemon::text::{self, BOM};
 
 use super::backup::Backup;
 
-/// The fewest bytes of a passphrase.
+/// The fewest characters of a passphrase. Earlier versions counted bytes.
 const MIN_LENGTH: usize = 12;
 
 /// The content of a passphrase file.
@@ -39,7 +39,10 @@ impl Passphrase {
     /// The text to encrypt a new backup with.
     pub(super) fn for_sealing(&self) -> anyhow::Result<&str> {
         let path = self.path.display();
-        ensure!(self.normal.len() >= MIN_LENGTH, "{path}: a passphrase has {MIN_LENGTH} characters at least");
+        ensure!(
+            self.normal.chars().count() >= MIN_LENGTH,
+            "{path}: a passphrase has {MIN_LENGTH} characters at least"
+        );
         Ok(&self.normal)
     }
 
@@ -109,6 +112,7 @@ mod tests {
         assert_eq!(saved(b"first line \r\nsecond line\r\n").normal, "first line\nsecond line");
         let short = saved("\u{feff}too short\n".as_bytes());
         assert!(short.for_sealing().is_err() && short.for_schedule().is_ok());
+        assert!(saved("пароль".as_bytes()).for_sealing().is_err());
         assert!(saved(b"").for_schedule().is_err());
     }
 

@@ -2,13 +2,13 @@
 //! in or read from a file.
 
 use std::fmt;
-use std::fs;
 use std::net::IpAddr;
 use std::path::PathBuf;
 use std::str::FromStr;
 
 use anyhow::{Context, Result, ensure};
 use clap::ValueEnum;
+use litek8s_daemon::{text, yaml};
 use serde::{Deserialize, Serialize};
 
 /// The maximum number of nodes. A node's number is the last byte of its address, and must stay below those of the
@@ -34,6 +34,7 @@ pub struct Layout {
     /// The number of nodes with a public address.
     pub nodes: u8,
     /// The routers with nodes behind them; the first one is `home-1`.
+    #[serde(deserialize_with = "yaml::null_as_default")]
     pub homes: Vec<Home>,
     /// Whether the machines have no IPv4 addresses. Pods have both families all the same.
     pub ipv6_only: bool,
@@ -201,11 +202,12 @@ impl Choice {
             Self::Lan => Layout::lan(nodes.unwrap_or(NODES)),
             Self::Homes => Layout::homes(),
             Self::File(path) => {
-                let text = fs::read_to_string(path).with_context(|| {
+                let text = text::read(path).with_context(|| {
                     format!("--topology takes lan, homes or a file; read {}", path.display())
                 })?;
-                let layout: Layout =
-                    serde_saphyr::from_str(&text).with_context(|| path.display().to_string())?;
+                let layout: Option<Layout> =
+                    yaml::parse(&text).with_context(|| path.display().to_string())?;
+                let layout = layout.with_context(|| format!("{} is empty", path.display()))?;
                 layout.check().with_context(|| path.display().to_string())?;
                 layout
             }
@@ -228,7 +230,7 @@ mod tests {
     fn read(text: &str) -> Result<Layout> {
         let directory = tempfile::tempdir().unwrap();
         let path = directory.path().join("topology.yaml");
-        fs::write(&path, text).unwrap();
+        std::fs::write(&path, text).unwrap();
         path.to_str().unwrap().parse::<Choice>().unwrap().layout(None, None, false)
     }
 

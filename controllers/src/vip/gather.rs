@@ -237,7 +237,7 @@ fn service(service: &Service, balances: bool, endpoints: Vec<EndpointFact>) -> S
         let text = service.annotations().get(names::ANNOTATION_ADDRESSES).map(String::as_str);
         // `loadBalancerIP`, which is deprecated but still widely used.
         let field = service.spec.as_ref().and_then(|spec| spec.load_balancer_ip.as_deref());
-        let parts = text.into_iter().chain(field).flat_map(|text| text.split(',')).map(str::trim);
+        let parts = text.into_iter().chain(field).flat_map(|text| text.split(is_separator));
         requested.extend(parts.filter(|part| !part.is_empty()).map(str::to_owned));
     }
     let unnamed = (balances && requested.is_empty()).then(|| unnamed(service));
@@ -256,6 +256,11 @@ fn service(service: &Service, balances: bool, endpoints: Vec<EndpointFact>) -> S
         terminating: if release { Terminating::Release } else { Terminating::Keep },
         endpoints,
     }
+}
+
+/// What people put between addresses: commas, semicolons, white space, and the marks of a JSON list.
+fn is_separator(c: char) -> bool {
+    c.is_whitespace() || matches!(c, ',' | ';' | '[' | ']' | '"' | '\'')
 }
 
 fn unnamed(service: &Service) -> Unnamed {

@@ -13,7 +13,9 @@ pub enum Refusal {
     #[error("only the first {0} addresses of a Service count")]
     TooMany(usize),
     /// It is not an address.
-    #[error("it is not an address; leading zeros are not read")]
+    #[error(
+        "it is not a single IP address: list each one, without a prefix length, port, range or leading zeros"
+    )]
     Invalid,
     /// No VipNetwork contains it.
     #[error("no VipNetwork contains it")]

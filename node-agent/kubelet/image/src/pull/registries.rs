@@ -43,6 +43,7 @@ pub(super) struct Tls {
     pub(super) ca_file: Option<PathBuf>,
     pub(super) cert_file: Option<PathBuf>,
     pub(super) key_file: Option<PathBuf>,
+    #[serde(deserialize_with = "litek8s_daemon::yaml::null_as_default")]
     pub(super) insecure_skip_verify: bool,
 }
 
@@ -81,17 +82,15 @@ impl fmt::Display for Endpoint {
 impl Registries {
     pub(super) fn load(path: Option<&Path>) -> Result<Self, String> {
         let Some(path) = path else { return Ok(Self::default()) };
-        let text =
-            std::fs::read_to_string(path).map_err(|e| format!("failed to read {}: {e}", path.display()))?;
+        let text = litek8s_daemon::text::read(path)
+            .map_err(|e| format!("failed to read {}: {e}", path.display()))?;
         Self::parse(&text, path)
     }
 
     fn parse(text: &str, path: &Path) -> Result<Self, String> {
         // The parser's own message quotes the file, which holds passwords, and this one goes into a pod's events.
-        let parsed: Option<Self> = serde_saphyr::from_str(text).map_err(|error| {
-            let place = error.location().map(|at| format!(" at line {}, column {}", at.line(), at.column()));
-            format!("{} is not valid{}: see docs/images.md", path.display(), place.unwrap_or_default())
-        })?;
+        let parsed: Option<Self> = litek8s_daemon::yaml::parse(text)
+            .map_err(|error| format!("{}: {}; see docs/images.md", path.display(), error.redacted()))?;
         Ok(Self { path: path.to_owned(), ..parsed.unwrap_or_default() })
     }
 
@@ -227,7 +226,7 @@ configs:
     #[test]
     fn a_mistake_is_located_but_not_quoted() {
         for (text, expected) in [
-            ("configs:\n  a.io:\n    auth: hunter2\n", "r.yaml is not valid at line 3"),
+            ("configs:\n  a.io:\n    auth: hunter2\n", "r.yaml: it is not valid at line 3"),
             ("mirrors: {a.io: {endpoint: ['https://u:hunter2@b.io']}}", "r.yaml: an endpoint of a.io"),
             ("mirrors: {a.io: {rewrite: {'(': x}}}", "no regular expression"),
             ("mirrors: {a.io: {rewrite: {'b': '../c'}}}", "no repository"),
