@@ -80,8 +80,9 @@ impl Schedule {
             _ => text,
         };
         if let Some(duration) = fields.strip_prefix("@every ") {
-            let seconds = seconds(duration).ok_or_else(|| format!("failed to parse duration {text}"))?;
-            return Ok(Self::Every(SignedDuration::from_secs(seconds.max(1))));
+            let nanos =
+                crate::duration::parse(duration).ok_or_else(|| format!("failed to parse duration {text}"))?;
+            return Ok(Self::Every(SignedDuration::from_secs((nanos / 1_000_000_000).max(1))));
         }
         if fields.starts_with('@') {
             return Err(format!("unrecognized descriptor: {text}"));
@@ -224,30 +225,6 @@ fn named(text: &str, bounds: &Bounds) -> Result<u32, String> {
 
 fn number(text: &str) -> Result<u32, String> {
     text.parse().map_err(|_| format!("failed to parse int from {text}"))
-}
-
-/// Parses a duration in Go's notation into whole seconds.
-fn seconds(text: &str) -> Option<i64> {
-    const UNITS: [(&str, f64); 8] = [
-        ("ns", 1e-9),
-        ("us", 1e-6),
-        ("µs", 1e-6),
-        ("μs", 1e-6),
-        ("ms", 1e-3),
-        ("h", 3600.0),
-        ("m", 60.0),
-        ("s", 1.0),
-    ];
-    let mut rest = text;
-    let mut total = SignedDuration::ZERO;
-    while !rest.is_empty() {
-        let digits = rest.find(|c: char| !c.is_ascii_digit() && c != '.').filter(|at| *at > 0)?;
-        let amount: f64 = rest[..digits].parse().ok()?;
-        let (unit, size) = UNITS.iter().find(|(unit, _)| rest[digits..].starts_with(unit))?;
-        total = total.checked_add(SignedDuration::try_from_secs_f64(amount * size).ok()?)?;
-        rest = &rest[digits + unit.len()..];
-    }
-    (!text.is_empty()).then(|| total.as_secs())
 }
 
 #[cfg(test)]

@@ -2,6 +2,7 @@
 //! its schema.
 
 mod fields;
+mod mend;
 mod scalars;
 mod tree;
 
@@ -9,6 +10,8 @@ use serde_json::Value;
 
 pub use crate::protobuf::{MAGIC, from_protobuf};
 pub use fields::{normalize, normalize_metadata, prune, unknown_fields};
+pub use mend::{is_damaged, mend};
+pub(crate) use scalars::bytes as base64_bytes;
 
 /// Limits of a request body.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -65,27 +68,56 @@ pub fn from_json(bytes: &[u8], limits: &Limits) -> Result<Decoded, DecodeError> 
     Ok(decoded)
 }
 
-/// Decodes one YAML document. Numbers are read as in YAML 1.1, where `0644` is octal.
+/// Decodes one YAML document; empty ones after it do not count. Numbers are read as in YAML 1.1, where `0644` is octal.
 pub fn from_yaml(bytes: &[u8], limits: &Limits) -> Result<Decoded, DecodeError> {
     check_size(bytes, limits)?;
     let options = yaml(limits, serde_saphyr::DuplicateKeyPolicy::PassThrough);
     let mut deep = false;
-    serde_saphyr::with_deserializer_from_slice_with_options(bytes, options, |reader| {
-        tree::read(reader, limits.depth).map_err(|(error, too_deep)| {
-            deep = too_deep;
-            error
-        })
+    serde_saphyr::with_deserializer_from_slice_with_options(
+        without_empty_documents(bytes),
+        options,
+        |reader| {
+            tree::read(reader, limits.depth).map_err(|(error, too_deep)| {
+                deep = too_deep;
+                error
+            })
+        },
+    )
+    .map_err(|error| {
+        if matches!(error, serde_saphyr::Error::MultipleDocuments { .. }) {
+            DecodeError::Malformed(
+                "the YAML has several documents; send each in a request of its own".to_owned(),
+            )
+        } else {
+            refuse(&error, deep, limits)
+        }
     })
-    .map_err(|error| refuse(&error, deep, limits))
+}
+
+/// A text up to the first `---` after which there are only comments.
+fn without_empty_documents(bytes: &[u8]) -> &[u8] {
+    let is_blank = |line: &[u8]| matches!(line.trim_ascii_start(), [] | [b'#', ..]);
+    let (mut kept, mut start) = (bytes.len(), bytes.len());
+    for line in bytes.split_inclusive(|byte| *byte == b'\n').rev() {
+        start -= line.len();
+        match line.strip_prefix(b"---").or_else(|| line.strip_prefix(b"...")) {
+            Some(rest) if is_blank(rest) && !rest.starts_with(b"#") => kept = start,
+            None if is_blank(line) => {}
+            Some(_) | None => break,
+        }
+    }
+    &bytes[..kept]
 }
 
 /// The error about the first duplicate key of a YAML document, with its line, in the form that clients know from their
 /// own parsers.
 pub fn yaml_duplicate(bytes: &[u8], limits: &Limits) -> Option<String> {
     let options = yaml(limits, serde_saphyr::DuplicateKeyPolicy::Error);
-    let read = serde_saphyr::with_deserializer_from_slice_with_options(bytes, options, |reader| {
-        tree::read(reader, limits.depth).map_err(|(error, _)| error)
-    });
+    let read = serde_saphyr::with_deserializer_from_slice_with_options(
+        without_empty_documents(bytes),
+        options,
+        |reader| tree::read(reader, limits.depth).map_err(|(error, _)| error),
+    );
     match read {
         Err(serde_saphyr::Error::DuplicateMappingKey { key: Some(key), location }) => {
             let key = crate::field::quote(&key);
@@ -98,8 +130,8 @@ pub fn yaml_duplicate(bytes: &[u8], limits: &Limits) -> Option<String> {
 fn yaml(limits: &Limits, duplicates: serde_saphyr::DuplicateKeyPolicy) -> serde_saphyr::Options {
     let mut budget = serde_saphyr::Budget::default();
     budget.max_depth = limits.depth;
-    budget.max_documents = 1;
     // Aliases count with what they expand to, so that a small body cannot become a large object.
+    budget.enforce_alias_anchor_ratio = false;
     budget.max_nodes = 1_000_000;
     budget.max_total_scalar_bytes = 4 * limits.bytes;
     let mut options = serde_saphyr::Options::default();

@@ -491,8 +491,8 @@ fn a_body_is_as_deep_as_the_limit_and_no_deeper() {
 fn aliases_expand_to_so_much_and_no_more() {
     let limits = Limits::default();
     let aliased = |count: usize| format!("a: &a [{}1]\nb: [{}1]\n", "1, ".repeat(999), "*a, ".repeat(count));
-    assert!(from_yaml(aliased(90).as_bytes(), &limits).is_ok());
-    assert!(from_yaml(aliased(110).as_bytes(), &limits).is_err());
+    assert!(from_yaml(aliased(150).as_bytes(), &limits).is_ok());
+    assert!(from_yaml(aliased(1100).as_bytes(), &limits).is_err());
     let long = |count: usize| format!("a: &a {}\nb: [{}1]\n", "x".repeat(1 << 20), "*a, ".repeat(count));
     assert!(from_yaml(long(10).as_bytes(), &limits).is_ok());
     assert!(from_yaml(long(12).as_bytes(), &limits).is_err());

@@ -14,6 +14,7 @@ pub mod types;
 pub mod cron;
 pub mod decode;
 pub mod defaults;
+pub mod duration;
 pub mod jsonpath;
 pub mod pattern;
 pub mod protobuf;

@@ -148,7 +148,12 @@ async fn prepare(writing: &Writing<'_>, view: &View, object: &mut Value, owned: 
     served.strategy.prepare_create(&cx, object)?;
     writing.validate(&cx, object, None)?;
     served.strategy.authorize(&cx, object, None)?;
-    admission::judge(&attributes, Some(object)).await
+    admission::judge(&attributes, Some(object)).await?;
+    // kube-apiserver adds the default of a custom status when it reads the object, so admission does not see it.
+    if served.resource.custom && served.resource.has_status {
+        defaults::apply(served.resource.schema.get(), object);
+    }
+    Ok(())
 }
 
 /// Sets the object's namespace to that of the request. If the object names another one, the request is invalid.

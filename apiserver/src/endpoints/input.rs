@@ -80,6 +80,12 @@ pub(crate) fn raw(coding: Coding, body: &Bytes) -> Result<Raw, String> {
 ///
 /// kubectl, Helm and client libraries often send JSON as YAML; that is parsed as JSON, without the thread.
 pub(crate) fn from_yaml(body: &[u8], limits: &Limits) -> Result<Decoded, DecodeError> {
+    // Windows PowerShell saves UTF-16.
+    if let [0xff, 0xfe, ..] | [0xfe, 0xff, ..] = body {
+        let text =
+            litek8s_daemon::text::decode(body).map_err(|error| DecodeError::Malformed(error.to_string()))?;
+        return from_yaml(text.as_bytes(), limits);
+    }
     if body.trim_ascii_start().starts_with(b"{")
         && let Ok(decoded) = decode::from_json(body, limits)
     {
@@ -190,9 +196,14 @@ pub(crate) fn patched(
     settle_fields(expected.schema, expected.custom, value)
 }
 
-/// Removes fields that the schema does not know, and fills in defaults. 413 if the defaults alone exceed the size
-/// limit.
+/// Removes fields that the schema does not know, and fills in defaults. 400 if a typed client could not read the
+/// object, 413 if the defaults alone exceed the size limit.
 pub(crate) fn refine(resource: &Resource, value: &mut Value) -> Result<(), Failure> {
+    if resource.custom {
+        validate::well_typed_metadata(value)?;
+    } else {
+        validate::well_typed(resource.schema.get(), &resource.kind, &resource.version, value)?;
+    }
     settle_fields(resource.schema.get(), resource.custom, value)
 }
 

@@ -129,19 +129,3 @@ fn what_is_wrong_is_said() {
     }
     assert!(zone(Some("Mars/Olympus")).is_err() && zone(None).is_ok());
 }
-
-#[test]
-fn durations_are_those_of_go() {
-    let cases = [
-        ("1h30m", Some(5400)),
-        ("1.5h", Some(5400)),
-        ("300ms", Some(0)),
-        ("2m3s", Some(123)),
-        ("5", None),
-        ("h", None),
-        ("", None),
-    ];
-    for (text, wanted) in cases {
-        assert_eq!(seconds(text), wanted, "{text}");
-    }
-}

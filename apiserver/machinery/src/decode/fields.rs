@@ -4,7 +4,7 @@ use serde_json::{Map, Value};
 
 use super::scalars;
 use crate::field::Path;
-use crate::schema::{Property, Schema, SchemaRef, Type, Zero};
+use crate::schema::{Property, Schema, SchemaRef, Type, Wire, Zero};
 
 /// No more unknown fields than this are listed, as in kube-apiserver.
 const MAX_UNKNOWN: usize = 100;
@@ -66,7 +66,7 @@ fn known<'a>(schema: &'a Schema, name: &str) -> Known<'a> {
     }
 }
 
-fn object_meta() -> Option<&'static Schema> {
+pub(super) fn object_meta() -> Option<&'static Schema> {
     crate::schema::TypeName::find("meta/v1.ObjectMeta").map(crate::schema::TypeName::schema)
 }
 
@@ -91,14 +91,14 @@ pub fn prune(schema: &Schema, value: &mut Value) {
 }
 
 /// Brings an object of a built-in type into the form that it has after a round trip through kube-apiserver's Go
-/// structs: quantities and times in their canonical notation, no `null`, and no zero values in fields where they mean
+/// structs: quantities, times and bytes in their canonical notation, no `null`, and no zero values in fields where they mean
 /// the same as absent. Idempotent. Not for custom resources, where a zero value is a value of its own.
 pub fn normalize(schema: &Schema, value: &mut Value) {
     match value {
         Value::Object(fields) => normalize_object(schema, fields),
         Value::Array(items) => {
             if let Some(schema) = schema.item() {
-                items.iter_mut().for_each(|item| normalize(schema, item));
+                items.retain_mut(|item| normalize_item(schema, item));
             }
         }
         Value::Number(_) | Value::String(_) => scalars::normalize(schema.wire, value),
@@ -116,12 +116,7 @@ pub fn normalize_metadata(object: &mut Value) {
 fn normalize_object(schema: &Schema, fields: &mut Map<String, Value>) {
     if schema.properties.is_empty() {
         if let Some(of) = schema.additional.as_ref().map(SchemaRef::get) {
-            for value in fields.values_mut() {
-                if value.is_null() && of.ty == Type::String {
-                    *value = Value::from("");
-                }
-                normalize(of, value);
-            }
+            fields.retain(|_, value| normalize_item(of, value));
         }
         return;
     }
@@ -132,6 +127,28 @@ fn normalize_object(schema: &Schema, fields: &mut Map<String, Value>) {
         }
         None => true,
     });
+}
+
+/// Normalizes an item of a list or a map, and returns whether it stays.
+fn normalize_item(schema: &Schema, item: &mut Value) -> bool {
+    normalize(schema, item);
+    !item.is_null() || replace_null(schema, item)
+}
+
+/// Replaces a `null` item of a list or a map by the zero value, as Go's decoder does. Returns whether the item stays:
+/// the zero of a time is `null` again, which only Go reads.
+pub(super) fn replace_null(schema: &Schema, item: &mut Value) -> bool {
+    *item = match (schema.ty, schema.wire) {
+        (_, Wire::Time | Wire::MicroTime | Wire::SchemaOrStrings) => return false,
+        (_, Wire::RawExtension | Wire::RawJson) | (Type::Any, _) => Value::Null,
+        (_, Wire::Quantity) => "0".into(),
+        (Type::String, _) => "".into(),
+        (Type::Boolean, _) => false.into(),
+        (Type::Integer | Type::Number | Type::IntOrString, _) => 0.into(),
+        (Type::Array, _) => Value::Array(Vec::new()),
+        (Type::Object, _) => Value::Object(Map::new()),
+    };
+    true
 }
 
 fn means_absent(property: &Property, value: &Value) -> bool {

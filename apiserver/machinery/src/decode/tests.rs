@@ -203,3 +203,24 @@ proptest! {
         prop_assert_eq!(decoded.value, object);
     }
 }
+
+#[test]
+fn yaml_is_taken_as_people_write_it() {
+    let read = |text: &str| from_yaml(text.as_bytes(), &Limits::default()).map(|decoded| decoded.value);
+    for text in ["a: 127\n---\n", "---\r\na: 0x7F\r\n--- # end\r\n# b: 1\r\n---", "\u{feff}a: 0X7F\n...\n"] {
+        assert_eq!(read(text), Ok(json!({"a": 127})), "{text:?}");
+    }
+    assert_eq!(read("a: |\n  ---\n  # b\n---\n"), Ok(json!({"a": "---\n# b\n"})));
+    let several = read("a: 1\n---\nb: 2\n").unwrap_err().to_string();
+    assert!(several.contains("several documents"), "{several}");
+}
+
+#[test]
+fn bytes_may_have_line_breaks() {
+    let schema = crate::schema::TypeName::find("core/v1.Secret").unwrap().schema();
+    let mut secret = json!({"data": {"wrapped": "YWJj\r\nZGVm\n", "bits": "YR==", "null": null}});
+    assert_eq!(crate::validate::mistyped(schema, &secret), None);
+    normalize(schema, &mut secret);
+    assert_eq!(secret["data"], json!({"wrapped": "YWJjZGVm", "bits": "YQ==", "null": ""}));
+    assert!(crate::validate::mistyped(schema, &json!({"data": {"spaced": "YWJj ZGVm"}})).is_some());
+}

@@ -138,7 +138,7 @@ impl Reader<'_> {
             (Wire::MicroTime, Field::Bytes(bytes)) => instant(bytes, time::micros_text)?,
             (Wire::Duration, Field::Bytes(bytes)) => {
                 let nanos = number_in(bytes, 1)?.unwrap_or(0);
-                Value::String(time::duration_text(nanos.cast_signed()))
+                Value::String(crate::duration::format(nanos.cast_signed()))
             }
             (Wire::Quantity, Field::Bytes(bytes)) => match bytes_in(bytes, 1)? {
                 Some(text) => Value::String(utf8(text)?),

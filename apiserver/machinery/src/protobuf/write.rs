@@ -112,7 +112,7 @@ fn single(out: &mut Vec<u8>, number: u32, schema: &Schema, value: &Value) {
             put_number(&mut inner, 2, i64::from(nanos).cast_unsigned());
         }
         (Wire::Duration, Value::String(text)) => {
-            put_number(&mut inner, 1, time::duration(text).unwrap_or(0).cast_unsigned());
+            put_number(&mut inner, 1, crate::duration::parse(text).unwrap_or(0).cast_unsigned());
         }
         (Wire::Quantity, value) => put_bytes(&mut inner, 1, crate::jsonpath::text(value).as_bytes()),
         (Wire::IntOrString, Value::String(text)) => {

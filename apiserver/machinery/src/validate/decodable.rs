@@ -1,7 +1,6 @@
 //! Whether a value can be decoded into a built-in type at all: checks the JSON type of every field.
 
-use base64::engine::general_purpose::STANDARD;
-use base64::{DecodeError, Engine as _};
+use base64::DecodeError;
 use serde_json::Value;
 
 use crate::field::Path;
@@ -32,7 +31,8 @@ pub fn well_typed_metadata(value: &Value) -> Result<(), Status> {
 
 fn mismatch(schema: &Schema, value: &Value, path: &Path<'_>) -> Option<String> {
     match (schema.ty, value) {
-        (_, Value::Null) | (Type::Any, _) => None,
+        (_, Value::Null) => None,
+        (Type::Any, value) => schema_or(schema.wire, value, path),
         (Type::Object, Value::Object(fields)) => fields.iter().find_map(|(name, value)| {
             let schema = schema.field(name)?;
             mismatch(schema, value, &path.child(name))
@@ -43,10 +43,13 @@ fn mismatch(schema: &Schema, value: &Value, path: &Path<'_>) -> Option<String> {
         }
         (Type::Boolean, Value::Bool(_)) | (Type::Number, Value::Number(_)) => None,
         (Type::String, Value::String(text)) => scalar(schema, text),
-        (Type::Integer, Value::Number(number)) => integer(schema, number, path),
-        (Type::IntOrString, Value::Number(_)) => None,
+        (Type::Integer, Value::Number(number)) => {
+            integer(schema.format.as_deref().unwrap_or("int64"), number, path)
+        }
+        (Type::IntOrString, Value::Number(_)) if schema.wire == Wire::Quantity => None,
+        (Type::IntOrString, Value::Number(number)) => integer("int32", number, path),
         (Type::IntOrString, Value::String(text)) => {
-            let bad = schema.wire == Wire::Quantity && !crate::quantity::is_quantity(text);
+            let bad = schema.wire == Wire::Quantity && !crate::quantity::is_quantity(text.trim());
             bad.then(|| QUANTITY.to_owned())
         }
         (wanted, found) => Some(format!(
@@ -60,15 +63,46 @@ fn mismatch(schema: &Schema, value: &Value, path: &Path<'_>) -> Option<String> {
 const QUANTITY: &str =
     "quantities must match the regular expression '^([+-]?[0-9.]+)([eEinumkKMGTP]*[-+]?[0-9]*)$'";
 
+/// The fields of a JSON schema that hold a schema or something else.
+fn schema_or(wire: Wire, value: &Value, path: &Path<'_>) -> Option<String> {
+    if !matches!(wire, Wire::SchemaOrArray | Wire::SchemaOrBool | Wire::SchemaOrStrings) {
+        return None;
+    }
+    let props = TypeName::find("apiextensions/v1.JSONSchemaProps")?.schema();
+    match (wire, value) {
+        (Wire::SchemaOrBool, Value::Bool(_)) => None,
+        (Wire::SchemaOrStrings, Value::Array(items)) if items.iter().all(Value::is_string) => None,
+        (Wire::SchemaOrArray, Value::Array(items)) => {
+            items.iter().find_map(|item| mismatch(props, item, path))
+        }
+        _ => mismatch(props, value, path),
+    }
+}
+
+/// Whether a time is RFC 3339 as Go reads it. A `MicroTime` has exactly six digits after the seconds.
+fn is_time(text: &str, micro: bool) -> bool {
+    let shape: String = text.chars().map(|c| if c.is_ascii_digit() { '0' } else { c }).collect();
+    let zoned = |rest: &str| {
+        let fraction = ["Z", "+00:00", "-00:00"].iter().find_map(|zone| rest.strip_suffix(zone));
+        fraction.is_some_and(|fraction| !micro || fraction.len() == ".000000".len())
+    };
+    shape.strip_prefix("0000-00-00T00:00:00").is_some_and(zoned) && text.parse::<jiff::Timestamp>().is_ok()
+}
+
 fn scalar(schema: &Schema, text: &str) -> Option<String> {
-    if matches!(schema.wire, Wire::Time | Wire::MicroTime) && !text.is_empty() {
-        let error = text.parse::<jiff::Timestamp>().err()?;
-        return Some(format!("parsing time {}: {error}", crate::field::quote(text)));
+    if matches!(schema.wire, Wire::Time | Wire::MicroTime) {
+        let micro = schema.wire == Wire::MicroTime;
+        let layout = if micro { "2006-01-02T15:04:05.000000Z07:00" } else { "2006-01-02T15:04:05Z07:00" };
+        return (!is_time(text, micro))
+            .then(|| format!("parsing time {} as {layout:?}", crate::field::quote(text)));
+    }
+    if schema.wire == Wire::Duration && crate::duration::parse(text).is_none() {
+        return Some(format!("time: invalid duration {}", crate::field::quote(text)));
     }
     if schema.wire != Wire::Bytes {
         return None;
     }
-    let at = match STANDARD.decode(text).err()? {
+    let at = match crate::decode::base64_bytes(text).err()? {
         DecodeError::InvalidByte(at, _) | DecodeError::InvalidLastSymbol(at, _) => at,
         DecodeError::InvalidLength(at) => at,
         DecodeError::InvalidPadding => text.len(),
@@ -76,8 +110,7 @@ fn scalar(schema: &Schema, text: &str) -> Option<String> {
     Some(format!("illegal base64 data at input byte {at}"))
 }
 
-fn integer(schema: &Schema, number: &serde_json::Number, path: &Path<'_>) -> Option<String> {
-    let format = schema.format.as_deref().unwrap_or("int64");
+fn integer(format: &str, number: &serde_json::Number, path: &Path<'_>) -> Option<String> {
     let fits = match (number.as_i64(), format) {
         (Some(value), "int32") => i32::try_from(value).is_ok(),
         (Some(_), _) => true,

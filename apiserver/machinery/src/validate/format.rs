@@ -1,17 +1,16 @@
 //! String formats: those that kube-apiserver checks in custom resources and that occur in practice. Unknown formats are
 //! not checked.
 
-use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
+use std::net::{IpAddr, Ipv6Addr};
 
 /// Whether a text has a format.
 pub(super) fn matches(format: &str, text: &str) -> bool {
     match format {
         "date-time" | "datetime" => is_date_time(text),
         "date" => text.parse::<jiff::civil::Date>().is_ok() && text.len() == 10,
-        "duration" => is_duration(text),
-        "ipv4" => text.parse::<Ipv4Addr>().is_ok(),
+        "duration" => crate::duration::parse_format(text).is_some(),
+        "ipv4" => sloppy_address(text).is_some() && text.contains('.'),
         "ipv6" => text.parse::<Ipv6Addr>().is_ok(),
-        "ip" => text.parse::<IpAddr>().is_ok(),
         "cidr" => is_cidr(text),
         "mac" => is_mac(text),
         "uuid" | "uuid3" | "uuid4" | "uuid5" => is_uuid(text),
@@ -28,54 +27,18 @@ fn is_date_time(text: &str) -> bool {
     shaped && text.parse::<jiff::Timestamp>().is_ok()
 }
 
-/// A duration in Go's notation, as `1h30m`, or in words, as `3 days`.
-fn is_duration(text: &str) -> bool {
-    let units = ["ns", "us", "µs", "ms", "s", "m", "h", "d", "w"];
-    let mut rest = text.strip_prefix(['-', '+']).unwrap_or(text).trim();
-    if rest == "0" {
-        return true;
-    }
-    if rest.is_empty() {
-        return false;
-    }
-    while !rest.is_empty() {
-        let digits = rest.find(|c: char| !c.is_ascii_digit() && c != '.').unwrap_or(rest.len());
-        let (number, after) = rest.split_at(digits);
-        let after = after.trim_start();
-        let end = after.find(|c: char| c.is_ascii_digit() || c == ' ').unwrap_or(after.len());
-        let (unit, next) = after.split_at(end);
-        let word = unit.trim_end_matches('s');
-        let known = units.contains(&unit)
-            || matches!(
-                word,
-                "sec"
-                    | "second"
-                    | "min"
-                    | "minute"
-                    | "hr"
-                    | "hour"
-                    | "day"
-                    | "week"
-                    | "milli"
-                    | "micro"
-                    | "nano"
-            );
-        if number.parse::<f64>().is_err() || !known {
-            return false;
-        }
-        rest = next.trim_start();
-    }
-    true
+/// An IP address as Go read it before 1.17, where the numbers of an IPv4 address may have leading zeros.
+fn sloppy_address(text: &str) -> Option<IpAddr> {
+    let numbers = text.split('.').map(|part| part.parse::<u8>().ok().filter(|_| !part.starts_with('+')));
+    let four = || <[u8; 4]>::try_from(numbers.collect::<Option<Vec<u8>>>()?).ok().map(IpAddr::from);
+    text.parse().ok().or_else(four)
 }
 
 fn is_cidr(text: &str) -> bool {
     let Some((address, length)) = text.split_once('/') else { return false };
-    let most = match address.parse::<IpAddr>() {
-        Ok(IpAddr::V4(_)) => 32,
-        Ok(IpAddr::V6(_)) => 128,
-        Err(_) => return false,
-    };
-    length.parse::<u8>().is_ok_and(|length| length <= most)
+    let Some(address) = sloppy_address(address) else { return false };
+    let most = if address.is_ipv4() { 32 } else { 128 };
+    !length.starts_with('+') && length.parse::<u8>().is_ok_and(|length| length <= most)
 }
 
 fn is_mac(text: &str) -> bool {
