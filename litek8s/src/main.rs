@@ -43,9 +43,9 @@ fn fail(error: &anyhow::Error) -> ExitCode {
 }
 
 /// The number of worker threads. Each takes memory of its own, so the roles that have little to do do not get one per
-/// core.
+/// core. The tunnel's tasks hand each packet on: on one thread they work in batches, on two they wake each other.
 fn threads(command: &Command) -> usize {
-    if matches!(command, Command::Witness(_)) {
+    if matches!(command, Command::Witness(_) | Command::Tunnel(_)) {
         1
     } else if matches!(command, Command::Agent { .. }) {
         LEAST_THREADS

@@ -1,5 +1,6 @@
 //! A TUN device: a network interface whose packets are read and written by a process.
 
+use std::ffi::{c_int, c_uint, c_ulong};
 use std::fs::File;
 use std::io;
 use std::os::fd::{AsRawFd, OwnedFd};
@@ -26,8 +27,26 @@ impl Tun {
     /// # Errors
     /// When the kernel has no TUN support, another process has the device open, or a link of another kind has the name.
     pub fn open(namespace: &Netns, name: &str) -> Result<Self, KernelError> {
+        Self::attach(namespace, name, 0, 0)
+    }
+
+    /// The same, as a device that computes checksums and segments TCP. Each packet that is read or written starts with a
+    /// `struct virtio_net_hdr`, and a TCP packet may be up to 64 KiB long.
+    ///
+    /// # Errors
+    /// As [`Self::open`].
+    pub fn open_with_offloads(namespace: &Netns, name: &str) -> Result<Self, KernelError> {
+        Self::attach(
+            namespace,
+            name,
+            libc::IFF_VNET_HDR,
+            libc::TUN_F_CSUM | libc::TUN_F_TSO4 | libc::TUN_F_TSO6,
+        )
+    }
+
+    fn attach(namespace: &Netns, name: &str, flags: c_int, offloads: c_uint) -> Result<Self, KernelError> {
         let refused = |source| KernelError::Refused { what: format!("tuntap add {name} mode tun"), source };
-        let file = namespace.run(|| attached(name))?.map_err(refused)?;
+        let file = namespace.run(|| attached(name, flags, offloads))?.map_err(refused)?;
         Ok(Self { device: registered(file.into())? })
     }
 
@@ -70,9 +89,9 @@ fn write(device: &OwnedFd, packet: &[u8]) -> io::Result<()> {
 }
 
 #[allow(unsafe_code, reason = "no safe wrapper makes a TUN device")]
-fn attached(name: &str) -> io::Result<File> {
+fn attached(name: &str, flags: c_int, offloads: c_uint) -> io::Result<File> {
     let file = File::options().read(true).write(true).custom_flags(libc::O_NONBLOCK).open(CONTROL)?;
-    let flags = libc::c_short::try_from(libc::IFF_TUN | libc::IFF_NO_PI).unwrap_or_default();
+    let flags = libc::c_short::try_from(libc::IFF_TUN | libc::IFF_NO_PI | flags).unwrap_or_default();
     let mut request = libc::ifreq {
         ifr_name: [0; libc::IFNAMSIZ],
         ifr_ifru: libc::__c_anonymous_ifr_ifru { ifru_flags: flags },
@@ -83,12 +102,13 @@ fn attached(name: &str) -> io::Result<File> {
     for (place, byte) in request.ifr_name.iter_mut().zip(name.bytes()) {
         *place = byte.cast_signed();
     }
-    // SAFETY: the request lives until the calls return; the first reads and writes it, the second takes a number.
-    let made = unsafe {
-        match libc::ioctl(file.as_raw_fd(), libc::TUNSETIFF, std::ptr::from_mut(&mut request)) {
-            0 => libc::ioctl(file.as_raw_fd(), libc::TUNSETPERSIST, 1),
-            failed => failed,
-        }
+    let device = file.as_raw_fd();
+    // The offloads are always set: a persistent device keeps those of its last user.
+    // SAFETY: the request lives until the calls return; the first reads and writes it, the others take a number.
+    let failed = unsafe {
+        libc::ioctl(device, libc::TUNSETIFF, std::ptr::from_mut(&mut request)) < 0
+            || libc::ioctl(device, libc::TUNSETOFFLOAD, c_ulong::from(offloads)) < 0
+            || libc::ioctl(device, libc::TUNSETPERSIST, 1) < 0
     };
-    if made < 0 { Err(io::Error::last_os_error()) } else { Ok(file) }
+    if failed { Err(io::Error::last_os_error()) } else { Ok(file) }
 }

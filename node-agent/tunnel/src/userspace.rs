@@ -6,8 +6,11 @@
 
 mod client;
 mod device;
+mod offload;
 mod process;
 mod protocol;
+mod tun;
+mod udp;
 
 pub(crate) use client::{Client, end};
 pub use process::{Options, run};

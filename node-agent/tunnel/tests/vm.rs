@@ -9,6 +9,8 @@
 
 #[path = "planes/node.rs"]
 mod node;
+#[path = "planes/offloads.rs"]
+mod offloads;
 #[path = "../../kernel/tests/namespaces/scratch.rs"]
 mod scratch;
 #[path = "planes/suite.rs"]

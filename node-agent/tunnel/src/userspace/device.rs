@@ -5,16 +5,11 @@
 //! another peer must also be deleted from its old peer's list, because the next change of that peer would bring it
 //! back.
 
-use std::io;
 use std::net::SocketAddr;
-use std::sync::Arc;
 
 use anyhow::{Context, ensure};
 use gotatun::device::configure::{DeviceWrite, PeerStats};
 use gotatun::device::{Device, DeviceBuilder, Peer};
-use gotatun::packet::{Ip, Packet, PacketBufPool};
-use gotatun::tun::{IpRecv, IpSend, MtuWatcher};
-use gotatun::udp::socket::UdpSocketFactory;
 use gotatun::x25519::PublicKey;
 use ipnet::IpNet;
 use ipnetwork::IpNetwork;
@@ -23,12 +18,11 @@ use litek8s_plan::PeerKey;
 use litek8s_plan::mesh::{KEEPALIVE, MeshOp, ObservedDevice, ObservedPeer};
 use tokio::sync::watch;
 
+use super::tun::{self, TunReader, TunWriter};
+use super::udp::GsoSocketFactory;
 use crate::KeyPair;
 
-type Transports = (UdpSocketFactory, Packets, Packets);
-
-/// The size of the UDP socket's buffers in bytes. The kernel limits it to `net.core.rmem_max`.
-const BUFFER: usize = 4 << 20;
+type Transports = (GsoSocketFactory, TunWriter, TunReader);
 
 /// A userspace WireGuard device on a TUN interface.
 pub(super) struct Userspace {
@@ -38,47 +32,19 @@ pub(super) struct Userspace {
     mtu: watch::Sender<u16>,
 }
 
-/// The library's interface to the TUN device.
-#[derive(Clone)]
-struct Packets {
-    tun: Arc<Tun>,
-    mtu: MtuWatcher,
-}
-
-impl IpSend for Packets {
-    async fn send(&mut self, packet: Packet<Ip>) -> io::Result<()> {
-        self.tun.send(&packet.into_bytes()).await
-    }
-}
-
-impl IpRecv for Packets {
-    async fn recv<'a>(
-        &'a mut self,
-        pool: &mut PacketBufPool,
-    ) -> io::Result<impl Iterator<Item = Packet<Ip>> + Send + 'a> {
-        let mut packet = pool.get();
-        let length = self.tun.receive(&mut packet).await?;
-        packet.truncate(length);
-        // Anything that is not an IP packet is ignored.
-        Ok(packet.try_into_ip().into_iter())
-    }
-
-    fn mtu(&self) -> MtuWatcher {
-        self.mtu.clone()
-    }
-}
-
 impl Userspace {
     /// Opens the device in the network namespace of the calling thread. It has no port and no peers yet.
     pub(super) async fn open(name: &str, key: &KeyPair) -> anyhow::Result<Self> {
         let namespace = Netns::current()?;
-        let tun = Arc::new(Tun::open(&namespace, name)?);
+        let tun = Tun::open_with_offloads(&namespace, name)?;
         let links = Links::open(&namespace)?;
         links.set_up(name).await?;
         let (mtu, watched) = watch::channel(u16::try_from(links.get(name).await?.mtu)?);
-        let packets = Packets { tun, mtu: watched.into() };
-        let udp = UdpSocketFactory { recv_buffer_size: Some(BUFFER), send_buffer_size: Some(BUFFER) };
-        let wireguard = DeviceBuilder::new().with_udp(udp).with_ip(packets).with_private_key(key.secret());
+        let (writer, reader) = tun::split(tun, watched.into());
+        let wireguard = DeviceBuilder::new()
+            .with_udp(GsoSocketFactory)
+            .with_ip_pair(writer, reader)
+            .with_private_key(key.secret());
         Ok(Self { name: name.to_owned(), links, wireguard: wireguard.build().await?, mtu })
     }
 

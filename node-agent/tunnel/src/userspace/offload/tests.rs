@@ -1,0 +1,130 @@
+use proptest::collection::vec;
+use proptest::prelude::*;
+
+use super::*;
+
+/// RFC 1071 as it is written.
+fn plain_sum(bytes: &[u8]) -> u16 {
+    let word = |pair: &[u8]| u16::from_be_bytes([pair[0], pair.get(1).copied().unwrap_or(0)]);
+    bytes.chunks(2).map(word).fold(0, |sum, word| {
+        let (sum, carry) = sum.overflowing_add(word);
+        sum + u16::from(carry)
+    })
+}
+
+/// The segments that a sender without offloads makes of `data`, with a timestamp option.
+fn stream(is_ipv6: bool, sequence: u32, data: &[u8], size: usize) -> Vec<Vec<u8>> {
+    let count = data.len().div_ceil(size);
+    let segment = |(index, payload): (usize, &[u8])| {
+        let sequence = sequence.wrapping_add(u32::try_from(index * size).unwrap()).to_be_bytes();
+        let flags = if index + 1 == count { ACK | PSH } else { ACK };
+        let rest = [0, 0, 0, 9, 0x80, flags, 1, 0, 0, 0, 0, 0, 1, 1, 8, 10, 0, 0, 0, 1, 0, 0, 0, 2];
+        let mut tcp = [&[0x9c, 0x40, 0, 80][..], &sequence, &rest, payload].concat();
+        let addresses: Vec<u8> = (1..=if is_ipv6 { 32 } else { 8 }).collect();
+        let tcp_length = length(tcp.len()).to_be_bytes();
+        let checksum = !plain_sum(&[&addresses[..], &[0, 6], &tcp_length, &tcp].concat());
+        set_u16(&mut tcp, TCP_CHECKSUM, checksum);
+        if is_ipv6 {
+            return [&[0x60, 0, 0, 0][..], &tcp_length, &[6, 64], &addresses, &tcp].concat();
+        }
+        let (total, id) = (length(20 + tcp.len()), 0xfffe_u16.wrapping_add(length(index)));
+        let mut ip =
+            [&[0x45, 0][..], &total.to_be_bytes(), &id.to_be_bytes(), &[0x40, 0, 64, 6, 0, 0], &addresses]
+                .concat();
+        let checksum = !plain_sum(&ip);
+        set_u16(&mut ip, IPV4_CHECKSUM, checksum);
+        [ip, tcp].concat()
+    };
+    data.chunks(size).enumerate().map(segment).collect()
+}
+
+fn coalesce(mut packets: &[Vec<u8>]) -> Vec<Vec<u8>> {
+    let (mut coalescer, mut frames) = (Coalescer::default(), Vec::new());
+    while let Some((first, following)) = packets.split_first() {
+        let (frame, count) = coalescer.next(first, following);
+        frames.push(frame.to_vec());
+        packets = &packets[count..];
+    }
+    frames
+}
+
+fn segment(frame: &[u8]) -> Vec<Vec<u8>> {
+    let Some(segments) = Segments::parse(frame) else { return Vec::new() };
+    let packet = |index| {
+        let mut packet = vec![0; segments.len_of(index)];
+        segments.write(index, &mut packet);
+        packet
+    };
+    (0..segments.count()).map(packet).collect()
+}
+
+fn round_trip(packets: &[Vec<u8>]) -> Vec<Vec<u8>> {
+    coalesce(packets).iter().flat_map(|frame| segment(frame)).collect()
+}
+
+proptest! {
+    #[test]
+    fn the_checksum_is_that_of_rfc_1071(bytes in vec(any::<u8>(), 0..200)) {
+        prop_assert_eq!(checksum::sum(&bytes), plain_sum(&bytes));
+    }
+
+    #[test]
+    fn a_stream_becomes_one_frame_and_the_same_segments_again(
+        is_ipv6: bool,
+        sequence in prop_oneof![any::<u32>(), Just(u32::MAX - 100)],
+        data in vec(any::<u8>(), 1..2000),
+        size in 1..700_usize,
+    ) {
+        let packets = stream(is_ipv6, sequence, &data, size);
+        prop_assert_eq!(coalesce(&packets).len(), 1);
+        prop_assert_eq!(round_trip(&packets), packets);
+    }
+
+    #[test]
+    fn damaged_cut_lost_and_reordered_packets_arrive_as_they_were(
+        is_ipv6: bool,
+        faults in vec((0..4_u8, 0..6_usize, 0..120_usize, 1..=255_u8), 1..4),
+    ) {
+        let mut packets = stream(is_ipv6, 7, &[0x5a; 500], 50);
+        for (kind, index, at, bits) in faults {
+            match kind {
+                0 => packets[index].iter_mut().skip(at).take(1).for_each(|byte| *byte ^= bits),
+                1 => packets[index].truncate(at),
+                2 => drop(packets.remove(index)),
+                _ => packets.swap(index, index + 1),
+            }
+        }
+        prop_assert_eq!(round_trip(&packets), packets);
+    }
+
+    #[test]
+    fn a_frame_with_any_header_gives_packets_no_longer_than_itself(
+        is_ipv6: bool,
+        gso_type in 0..6_u8,
+        (flags, gso_size, csum_start, csum_offset) in (0..2_u8, 0..80_u16, 0..140_u16, 0..140_u16),
+        cut in 0..140_usize,
+    ) {
+        let header = VirtioHeader { flags, gso_type, hdr_len: 0, gso_size, csum_start, csum_offset };
+        let mut packet = stream(is_ipv6, 0, &[0x5a; 60], 60).remove(0);
+        packet.truncate(cut);
+        let packets = segment(&[&header.encode()[..], &packet].concat());
+        prop_assert!(packets.iter().all(|segment| segment.len() <= packet.len()));
+    }
+}
+
+#[test]
+fn a_frame_ends_at_the_largest_ip_packet() {
+    let packets = stream(false, 0, &vec![1; 100_000], 1368);
+    let frames = coalesce(&packets);
+    assert_eq!(frames.len(), 2);
+    assert!((MAX_FRAME - 1368..=MAX_FRAME).contains(&frames[0].len()));
+    assert_eq!(round_trip(&packets), packets);
+}
+
+#[test]
+fn a_udp_checksum_of_zero_is_sent_as_all_ones() {
+    let header =
+        VirtioHeader { flags: NEEDS_CSUM, csum_start: 20, csum_offset: 6, ..VirtioHeader::default() };
+    let packet = [&[0x45; 20][..], &[0xff, 0, 0, 0xf0, 0, 8, 0, 7]].concat();
+    assert_eq!(segment(&[&header.encode()[..], &packet].concat())[0][26..], [0xff, 0xff]);
+}

@@ -1,0 +1,80 @@
+//! The TUN device as the WireGuard library wants it: plain IP packets, one at a time.
+
+use std::io;
+use std::sync::Arc;
+
+use gotatun::packet::{Ip, Packet, PacketBufPool};
+use gotatun::tun::{IpRecv, IpSend, MtuWatcher};
+use litek8s_kernel::Tun;
+use tokio::sync::mpsc;
+
+use super::offload::{Coalescer, MAX_FRAME, Segments};
+
+/// How many packets may wait for the device. Those that wait together can be coalesced.
+const QUEUE_LEN: usize = 256;
+
+/// Reads frames from the device and segments them.
+pub(super) struct TunReader {
+    tun: Arc<Tun>,
+    mtu: MtuWatcher,
+    frame: Vec<u8>,
+    packets: Vec<Packet<Ip>>,
+}
+
+/// Queues packets for the task that coalesces and writes them. The task ends when this is dropped.
+pub(super) struct TunWriter {
+    queue: mpsc::Sender<Packet>,
+}
+
+/// The two directions of a device that was opened with offloads.
+pub(super) fn split(tun: Tun, mtu: MtuWatcher) -> (TunWriter, TunReader) {
+    let tun = Arc::new(tun);
+    let (queue, queued) = mpsc::channel(QUEUE_LEN);
+    tokio::spawn(write_queued(Arc::clone(&tun), queued));
+    (TunWriter { queue }, TunReader { tun, mtu, frame: vec![0; MAX_FRAME], packets: Vec::new() })
+}
+
+impl IpRecv for TunReader {
+    async fn recv<'a>(
+        &'a mut self,
+        pool: &mut PacketBufPool,
+    ) -> io::Result<impl Iterator<Item = Packet<Ip>> + Send + 'a> {
+        let length = self.tun.receive(&mut self.frame).await?;
+        // Anything that is not an IP packet is ignored.
+        if let Some(segments) = self.frame.get(..length).and_then(Segments::parse) {
+            self.packets.extend((0..segments.count()).filter_map(|index| {
+                let mut packet = pool.get();
+                packet.buf_mut().resize(segments.len_of(index), 0);
+                segments.write(index, packet.buf_mut());
+                packet.try_into_ip().ok()
+            }));
+        }
+        Ok(self.packets.drain(..))
+    }
+
+    fn mtu(&self) -> MtuWatcher {
+        self.mtu.clone()
+    }
+}
+
+impl IpSend for TunWriter {
+    async fn send(&mut self, packet: Packet<Ip>) -> io::Result<()> {
+        self.queue.send(packet.into_bytes()).await.map_err(|_| io::ErrorKind::BrokenPipe.into())
+    }
+}
+
+/// Writes whatever is queued, without waiting for more. That the device was deleted is noticed by the reader.
+async fn write_queued(tun: Arc<Tun>, mut queued: mpsc::Receiver<Packet>) {
+    let (mut coalescer, mut batch) = (Coalescer::default(), Vec::new());
+    while queued.recv_many(&mut batch, QUEUE_LEN).await > 0 {
+        let mut rest = batch.as_slice();
+        while let Some((first, following)) = rest.split_first() {
+            let (frame, count) = coalescer.next(first, following);
+            if let Err(error) = tun.send(frame).await {
+                tracing::debug!(%error, "failed to write to the TUN device, dropping the packets");
+            }
+            rest = &rest[count..];
+        }
+        batch.clear();
+    }
+}
