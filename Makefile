@@ -81,17 +81,11 @@ verify: tools ## Those checks, then generated manifests and clippy; changes noth
 fix: ## Rewrite what verify would refuse and a tool can mend
 	@scripts/fix.sh
 
-# The part `pods` is a program of its own. Without any --part, all parts run.
-bench_args = $(subst --part pods,,$(subst --part=,--part ,$(BENCH_ARGS)))
-bench_pods = $(if $(findstring --part,$(BENCH_ARGS)),$(filter pods --part=pods,$(BENCH_ARGS)),all)
-bench_others = $(if $(findstring --part,$(BENCH_ARGS)),$(findstring --part,$(bench_args)),all)
-
 .PHONY: bench
 bench: ## Measure against the targets, results in bench/results/
 	@scripts/tools.sh bench
 	@cargo build --release --locked -p litek8s -p litek8s-bench
-	@$(if $(bench_others),built=$$(scripts/target-dir.sh)/release; "$$built/litek8s-bench" --binary "$$built/litek8s" $(bench_args))
-	@$(if $(bench_pods),python3 bench/pods/run.py "$$(scripts/target-dir.sh)/release/litek8s")
+	@scripts/bench.sh "$$(scripts/target-dir.sh)/release" $(BENCH_ARGS)
 
 .PHONY: tools
 tools: ## Bring pinned kubectl, Helm and the Debian tools into place

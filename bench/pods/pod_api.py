@@ -45,15 +45,15 @@ class PodApi:
         connection.connect()
         return connection
 
-    def start(self, names: list[str]) -> float:
-        """Creates pods. Returns the seconds from the first request until the last pod is Running."""
+    def start(self, names: list[str], command: list[str] = COMMAND, app: str = "sleep") -> float:
+        """Creates pods with the label `app`. Returns the seconds from the first request until all are Running."""
         connection = self.connect()
         began = time.monotonic()
         for name in names:
-            spec = {"containers": [{"name": "c", "image": IMAGE, "command": COMMAND}]}
-            pod = {"apiVersion": "v1", "kind": "Pod", "metadata": {"name": name}, "spec": spec}
+            spec = {"containers": [{"name": "c", "image": IMAGE, "command": command}]}
+            pod = {"apiVersion": "v1", "kind": "Pod", "metadata": {"name": name, "labels": {"app": app}}, "spec": spec}
             send(connection, "POST", PODS, json.dumps(pod))
-        return max(self._when(name, "Running") for name in names) - began
+        return max(self.when(name, "Running") for name in names) - began
 
     def delete(self, names: list[str]) -> None:
         """Returns when the node has removed the pods."""
@@ -61,7 +61,7 @@ class PodApi:
         for name in names:
             send(connection, "DELETE", f"{PODS}/{name}", None)
         for name in names:
-            self._when(name, "deleted")
+            self.when(name, "deleted")
 
     def _follow(self, events: http.client.HTTPResponse) -> None:
         try:
@@ -73,19 +73,21 @@ class PodApi:
                     self._seen.setdefault((pod["metadata"]["name"], stage), now)
                     self._changed.notify_all()
         except (OSError, http.client.HTTPException):
-            # The cluster is being removed. Otherwise `_when` reports the pod that it misses.
+            # The cluster is being removed. Otherwise `when` reports the pod that it misses.
             return
 
-    def _when(self, name: str, stage: str) -> float:
+    def when(self, name: str, stage: str) -> float:
+        """Waits for a phase of the pod, or for "deleted". Returns when the watch showed it."""
         with self._changed:
             if not self._changed.wait_for(lambda: (name, stage) in self._seen, TIMEOUT):
                 raise TimeoutError(f"pod {name} is not {stage} after {TIMEOUT} s")
             return self._seen[name, stage]
 
 
-def send(connection: http.client.HTTPSConnection, method: str, path: str, body: str | None) -> None:
+def send(connection: http.client.HTTPSConnection, method: str, path: str, body: str | None) -> str:
     connection.request(method, path, body, {"content-type": "application/json"})
     response = connection.getresponse()
     text = response.read().decode()
     if response.status >= 300:
         raise RuntimeError(f"{method} {path}: {response.status} {text}")
+    return text

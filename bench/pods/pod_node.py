@@ -10,7 +10,7 @@ import tarfile
 import tempfile
 import time
 from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from pathlib import Path
 
 from pod_api import TIMEOUT, read_kubeconfig
@@ -39,14 +39,14 @@ class Node:
         self.binary, self.directory = binary, directory
         self.kubeconfig = directory / "admin.conf"
         self._children: list[subprocess.Popen[bytes]] = []
-        self._cgroup = Path()
+        self._cgroup, self.netns = Path(), Path()
 
-    def _dev(self, verb: str, *arguments: str | Path) -> list[str | Path]:
+    def dev(self, verb: str, *arguments: str | Path) -> list[str | Path]:
         return [self.binary, "dev", verb, "--name", f"bench{os.getpid()}", *arguments]
 
-    def _spawn(self, *command: str | Path) -> subprocess.Popen[bytes]:
+    def spawn(self, *command: str | Path) -> subprocess.Popen[bytes]:
         with open(self.directory / "node.log", "ab") as log:
-            line = self._dev("exec", "node-1", "--", *command)
+            line = self.dev("exec", "node-1", "--", *command)
             self._children.append(subprocess.Popen(line, stdin=subprocess.DEVNULL, stdout=log, stderr=log))
         return self._children[-1]
 
@@ -54,23 +54,24 @@ class Node:
         return output("kubectl", f"--kubeconfig={self.kubeconfig}", f"--cache-dir={self.directory}/cache", *arguments)
 
     def up(self) -> None:
-        output(*self._dev("up", "--nodes=1", "--kubeconfig", self.kubeconfig))
-        output(*self._dev("load", BUSYBOX))
+        output(*self.dev("up", "--nodes=1", "--kubeconfig", self.kubeconfig))
+        output(*self.dev("load", BUSYBOX))
         # The node's cgroups are read through the mounts of one of its processes.
-        root = Path(f"/proc/{self._spawn('sleep', 'infinity').pid}/root/sys/fs/cgroup")
+        process = Path(f"/proc/{self.spawn('sleep', 'infinity').pid}")
+        root, self.netns = process / "root/sys/fs/cgroup", process / "ns/net"
         self._cgroup = root if Path("/sys/fs/cgroup/cgroup.controllers").exists() else root / "cpuacct"
         self._await_runtime("node-1")
 
     def down(self) -> None:
-        output(*self._dev("down"))
+        output(*self.dev("down"))
         for child in self._children:
             child.wait(TIMEOUT)
 
     def replace_agent_by_kubelet(self) -> None:
-        output(*self._dev("kill", "node-1"))
+        output(*self.dev("kill", "node-1"))
         # A new boot would start the agent again, so its helpers are ended by its own cleanup.
         state = f"/var/lib/litek8s-dev/bench{os.getpid()}/node-1/agent"
-        output(*self._dev("exec", "node-1", "--", self.binary, "agent", "--cleanup", "--state-dir", state))
+        output(*self.dev("exec", "node-1", "--", self.binary, "agent", "--cleanup", "--state-dir", state))
         self.kubectl("delete", "node", "node-1")
         config = read_kubeconfig(self.kubeconfig)
         config["clusters"][0]["cluster"]["server"] = SERVER
@@ -78,7 +79,7 @@ class Node:
         (self.directory / "kubelet.conf").write_text(json.dumps(config))
         (self.directory / "pause.tar").write_bytes(pause_image())
         unshare = ["unshare", "--mount", "--pid", "--fork", "--mount-proc"]
-        self._spawn(*unshare, PAUSE, "--", HERE / "kubelet.sh", TOOLS, self.directory)
+        self.spawn(*unshare, PAUSE, "--", HERE / "kubelet.sh", TOOLS, self.directory)
         self._await_runtime("upstream")
 
     def _await_runtime(self, name: str) -> None:
@@ -106,6 +107,15 @@ class Node:
         """MiB of proportional set size of the node's processes, without the workload's own."""
         pids = {pid for procs in self._cgroup.rglob("cgroup.procs") for pid in procs.read_text().split()}
         return sum(map(proportional_kib, pids)) / 1024
+
+    def server_memory(self) -> float:
+        """MiB of proportional set size of the cluster's API server."""
+        for process in Path("/proc").glob("[0-9]*"):
+            with suppress(OSError):
+                line = (process / "cmdline").read_text(errors="replace")
+                if "\0apiserver\0" in line and f"/bench{os.getpid()}/" in line:
+                    return proportional_kib(process.name) / 1024
+        raise RuntimeError("the API server does not run")
 
 
 def proportional_kib(pid: str) -> int:

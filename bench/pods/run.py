@@ -1,9 +1,5 @@
 """Measures pods on a litek8s node and on upstream's kubelet with containerd. Writes pods.md; asserts no speed."""
 
-import argparse
-import os
-import platform
-import signal
 import statistics
 import sys
 import time
@@ -11,7 +7,8 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from pod_api import PodApi
-from pod_node import BUSYBOX, CONTAINERD, HERE, KUBELET, PAUSE, TOOLS, Node, output, running
+from pod_node import KUBELET, Node, output, running
+from pod_report import HEADER, main, row
 
 # Seconds after a change until the node counts as idle, and after Running until a start has done all its work.
 SETTLE, AFTER_START = 3.0, 0.3
@@ -20,8 +17,8 @@ IDLE_SECONDS = 30
 METHOD = f"""## Method
 
 `make bench BENCH_ARGS="--part pods"`, or `python3 bench/pods/run.py BINARY`. Each node is measured alone, in a dev
-cluster of its own whose API server and scheduler are litek8s'. Upstream's has the bridge plugin, and neither kube-
-proxy nor DNS.
+cluster of its own whose API server and scheduler are litek8s'. Ours runs all its components. Upstream's has the
+bridge plugin, and neither kube-proxy nor DNS.
 
 - A pod is one BusyBox container that sleeps, with a pod network and a ServiceAccount token. Its image is on the node,
   and one pod has run before.
@@ -104,27 +101,10 @@ def measure(node: Node) -> Figures:
     return Figures(node.runtime, first, last, twenty, idle, memory)
 
 
-def number(value: float) -> str:
-    return f"{value:.0f}" if value >= 100 else f"{value:.1f}" if value >= 10 else f"{value:.2f}"
-
-
-def row(what: str, unit: str, pair: list[float], factor: float | None = None, limit: float | None = None) -> str:
-    """`pair` is our figure and upstream's. A target is a least `factor` between them, or a `limit` of ours."""
-    ours, theirs = pair
-    target, met = "–", ""
-    if factor is not None:
-        target, met = f"ratio ≥ {factor:g}×", "yes" if theirs >= factor * ours else "no"
-    elif limit is not None:
-        target, met = f"≤ {limit:g}{unit}", "yes" if ours <= limit else "no"
-    ratio = f"{number(theirs / ours)}×" if ours > 0 else "–"
-    return f"| {what} | {number(ours)}{unit} | {number(theirs)}{unit} | {ratio} | {target} | {met} |"
-
-
 def table(both: list[Figures]) -> list[str]:
     full = "at 110 pods against at 10"
     return [
-        "| what | litek8s | upstream | ratio | target | met |",
-        "| --- | --- | --- | --- | --- | --- |",
+        *HEADER,
         row("one pod: create to Running, p50", " ms", [one.first.latency for one in both], factor=7),
         row("20 pods at once: first create to last Running", " ms", [one.twenty for one in both], factor=5),
         row("one pod: CPU of its start, p50", " ms", [one.first.cpu for one in both], factor=7),
@@ -138,51 +118,16 @@ def table(both: list[Figures]) -> list[str]:
     ]
 
 
-def machine() -> str:
-    def field(path: str, name: str) -> str:
-        lines = (line for line in Path(path).read_text().splitlines() if line.startswith(name))
-        return next(lines, ": unknown").split(":", 1)[1].strip()
-
-    memory = int(field("/proc/meminfo", "MemTotal").split()[0]) // 1024
-    cgroups = 2 if Path("/sys/fs/cgroup/cgroup.controllers").exists() else 1
-    return (
-        f"{len(os.sched_getaffinity(0))} cores ({field('/proc/cpuinfo', 'model name')}), {memory} MiB of memory, "
-        f"Linux {platform.release().split('-')[0]}, cgroup v{cgroups}, load {os.getloadavg()[0]:.2f}."
-    )
-
-
-def main() -> None:
-    parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("binary", type=Path, help="the litek8s binary to measure")
-    parser.add_argument("--results", type=Path, default=HERE.parent / "results", help="where pods.md is written")
-    options = parser.parse_args()
-    if os.geteuid() != 0:
-        sys.exit("the nodes need root")
-    if not options.binary.is_file():
-        sys.exit(f"{options.binary} is no file: build it with `cargo build --release`")
-    for tool in (BUSYBOX, CONTAINERD, PAUSE, KUBELET):
-        if not tool.exists():
-            sys.exit(f"{tool} is missing: run `scripts/tools.sh bench`")
-    os.environ["PATH"] = f"{TOOLS}/bin:{os.environ['PATH']}:/usr/sbin:/sbin"
-    # The cluster is removed then too.
-    signal.signal(signal.SIGTERM, signal.default_int_handler)
-
-    facts = machine()
-    with running(options.binary.resolve()) as node:
+def compare(binary: Path) -> list[str]:
+    with running(binary) as node:
         ours = measure(node)
-    with running(options.binary.resolve()) as node:
+    with running(binary) as node:
         node.replace_agent_by_kubelet()
         theirs = measure(node)
     kubelet, runc = output(KUBELET, "--version").split()[-1], output("runc", "--version").split()[2]
     programs = f"litek8s runs {ours.runtime}. Upstream is kubelet {kubelet} with {theirs.runtime} and runc {runc}."
-    text = "\n".join(["# Measured figures: pods", "", facts, programs, "", *table([ours, theirs]), "", METHOD])
-    options.results.mkdir(parents=True, exist_ok=True)
-    (options.results / "pods.md").write_text(text)
-    print(text)
+    return [programs, "", *table([ours, theirs]), "", METHOD]
 
 
 if __name__ == "__main__":
-    try:
-        main()
-    except (RuntimeError, TimeoutError) as error:
-        sys.exit(str(error))
+    main("pods", compare)

@@ -1,0 +1,32 @@
+#!/usr/bin/env bash
+# Runs the benchmarks on a built binary: bench.sh DIRECTORY [--part NAME]... [flags of litek8s-bench]
+# Without any --part, all parts run.
+set -euo pipefail
+cd "$(dirname "$0")/.."
+built=$1
+shift
+
+# The parts that are programs of their own. Each takes the binary's path. All others are litek8s-bench's.
+declare -A programs=(
+    [pods]=bench/pods/run.py
+    [services]=bench/pods/services.py
+)
+
+own=() parts=() flags=()
+while [ $# != 0 ]; do
+    case $1 in
+    --part) part=${2:?--part needs a name} && shift ;;
+    --part=*) part=${1#--part=} ;;
+    *) flags+=("$1") && shift && continue ;;
+    esac
+    shift
+    if [ -n "${programs[$part]:-}" ]; then own+=("$part"); else parts+=(--part "$part"); fi
+done
+
+if [ ${#parts[@]} != 0 ] || [ ${#own[@]} = 0 ]; then
+    "$built/litek8s-bench" --binary "$built/litek8s" "${parts[@]}" "${flags[@]}"
+    [ ${#parts[@]} != 0 ] || own=("${!programs[@]}")
+fi
+for part in "${own[@]}"; do
+    python3 "${programs[$part]}" "$built/litek8s"
+done
