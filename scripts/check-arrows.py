@@ -24,7 +24,7 @@ ARROWS = {
     "client": {"daemon"},
     "kubelet": {"client", "image", "runtime", "volume", "pod-worker", "podspec", "kernel", "crds", "daemon"},
     "image": {"daemon"},
-    "runtime": {"volume"},
+    "runtime": {"volume", "daemon"},
     "volume": {"podspec"},
     "pod-worker": {"podspec"},
     "tunnel": {"plan", "kernel", "daemon"},

@@ -1,17 +1,73 @@
-//! Backoff for failed writes. Each write has its own pause, so that one which is always refused neither stops the
-//! others nor is repeated with every decision. Time is an argument.
+//! Exponential backoff: the schedule, the delays of one operation with jitter, and pauses for many writes. Time is an
+//! argument.
 
 use std::collections::BTreeMap;
+use std::hash::{BuildHasher, RandomState};
 use std::time::{Duration, Instant};
 
-/// The first and the longest pause. Pauses double in between.
-const PAUSE: (Duration, Duration) = (Duration::from_millis(500), Duration::from_secs(30));
+/// The pauses of [`Backoff`].
+const WRITES: Exponential = Exponential::new(Duration::from_millis(500), Duration::from_secs(30));
 
-/// Failed writes, identified by a text that describes the whole write, each with its last pause and the end of that
-/// pause.
+/// Delays that double with each failure, for callers that count the failures themselves.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Exponential {
+    first: Duration,
+    max: Duration,
+}
+
+impl Exponential {
+    /// Delays that double from `first` to `max`.
+    pub const fn new(first: Duration, max: Duration) -> Self {
+        Self { first, max }
+    }
+
+    /// The delay after a failure that follows `earlier_failures` others.
+    pub fn delay(self, earlier_failures: u32) -> Duration {
+        self.first.saturating_mul(2_u32.saturating_pow(earlier_failures)).min(self.max)
+    }
+}
+
+/// The delays between the attempts of one operation. They have jitter, so that the nodes of a cluster do not all retry
+/// at the same moment.
+#[derive(Debug, Clone)]
+pub struct Retry {
+    schedule: Exponential,
+    failures: u32,
+}
+
+impl Retry {
+    /// Delays that double from `first` to `max`.
+    pub const fn new(first: Duration, max: Duration) -> Self {
+        Self { schedule: Exponential::new(first, max), failures: 0 }
+    }
+
+    /// The delay after another failure: between half of the current step and all of it.
+    pub fn next_delay(&mut self) -> Duration {
+        let step = self.schedule.delay(self.failures);
+        self.failures = self.failures.saturating_add(1);
+        jitter(step / 2, step)
+    }
+
+    /// Starts again with the first delay.
+    pub fn reset(&mut self) {
+        self.failures = 0;
+    }
+}
+
+/// A random duration in `min..=max`.
+pub fn jitter(min: Duration, max: Duration) -> Duration {
+    // Each `RandomState` has other keys.
+    let [low, high, ..] = RandomState::new().hash_one(()).to_le_bytes();
+    let fraction = f64::from(u16::from_le_bytes([low, high])) / f64::from(u16::MAX);
+    min + max.saturating_sub(min).mul_f64(fraction)
+}
+
+/// Failed writes, identified by a text that describes the whole write. Each has its own pause, so that one which is
+/// always refused neither stops the others nor is repeated with every decision.
 #[derive(Debug, Default)]
 pub struct Backoff {
-    failed: BTreeMap<String, (Duration, Instant)>,
+    /// The number of failures in a row, and the end of the pause.
+    failed: BTreeMap<String, (u32, Instant)>,
 }
 
 impl Backoff {
@@ -26,9 +82,8 @@ impl Backoff {
             self.failed.remove(write);
             return;
         }
-        let before = self.failed.get(write).map(|(pause, _)| (*pause * 2).min(PAUSE.1));
-        let pause = before.unwrap_or(PAUSE.0);
-        self.failed.insert(write.to_owned(), (pause, now + pause));
+        let earlier = self.failed.get(write).map_or(0, |(failures, _)| *failures);
+        self.failed.insert(write.to_owned(), (earlier.saturating_add(1), now + WRITES.delay(earlier)));
     }
 
     /// Removes the writes that are not wanted any more.
@@ -44,7 +99,26 @@ impl Backoff {
 
 #[cfg(test)]
 mod tests {
+    use std::collections::BTreeSet;
+
     use super::*;
+
+    #[test]
+    fn delays_double_up_to_the_maximum_and_differ() {
+        let mut backoff = Retry::new(Duration::from_millis(200), Duration::from_secs(1));
+        for _ in 0..2 {
+            for step in [200, 400, 800, 1000, 1000].map(Duration::from_millis) {
+                assert!((step / 2..=step).contains(&backoff.next_delay()));
+            }
+            assert!((0..20).map(|_| backoff.next_delay()).collect::<BTreeSet<_>>().len() > 1);
+            backoff.reset();
+        }
+    }
+
+    #[test]
+    fn no_number_of_failures_overflows() {
+        assert_eq!(WRITES.delay(u32::MAX), Duration::from_secs(30));
+    }
 
     #[test]
     fn a_write_that_fails_waits_longer_each_time_and_others_do_not() {

@@ -9,6 +9,7 @@ use std::time::Duration;
 use futures::StreamExt;
 use futures::future::{BoxFuture, join_all};
 use futures::stream::FuturesUnordered;
+use litek8s_daemon::backoff::Exponential;
 use litek8s_machinery::object::condition::{self, Condition};
 use litek8s_store::{Command, GroupResource, ObjectKey, View};
 use tokio::time::Instant;
@@ -24,7 +25,7 @@ use crate::service_endpoints::Unreachable;
 /// How often an available backend is probed.
 const PERIOD: Duration = Duration::from_secs(10);
 /// The backoff for an unavailable backend: first and longest delay.
-const RETRY: (Duration, Duration) = (Duration::from_millis(200), Duration::from_secs(10));
+const RETRY: Exponential = Exponential::new(Duration::from_millis(200), Duration::from_secs(10));
 /// The delay before a failed write is retried.
 const REWRITE: Duration = Duration::from_millis(500);
 
@@ -150,7 +151,7 @@ impl Keeper {
                 Verdict { reason: "Passed", message: "all checks passed".to_owned() }
             }
             Err(message) => {
-                let wait = RETRY.0.saturating_mul(1 << watched.failures.min(10)).min(RETRY.1);
+                let wait = RETRY.delay(watched.failures);
                 watched.failures += 1;
                 watched.due = watched.due.min(Instant::now() + wait);
                 Verdict { reason: "FailedDiscoveryCheck", message }

@@ -13,8 +13,8 @@ use kube::core::Request;
 use serde_json::json;
 use tokio::sync::mpsc;
 
+use crate::Backoff;
 use crate::FIELD_MANAGER;
-use crate::backoff::Backoff;
 use correlate::{Correlator, Counted};
 
 /// The events that may wait; further ones are dropped.

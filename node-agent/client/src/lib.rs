@@ -19,15 +19,14 @@ mod servers;
 mod source;
 pub mod transport;
 
-mod backoff;
 mod events;
 mod node_status;
 mod watch;
 
-pub use backoff::Backoff;
 pub use client::{Client, Driver};
 pub use credentials::Credentials;
 pub use events::{EventType, Recorder};
+pub use litek8s_daemon::backoff::Retry as Backoff;
 pub use node_status::{Condition, ConditionStatus, NodeStatusPart, NodeStatusWriter, Registration};
 pub use session::Session;
 pub use source::Source;

@@ -16,8 +16,8 @@ use serde::Deserialize;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
+use crate::Backoff;
 use crate::FIELD_MANAGER;
-use crate::backoff::Backoff;
 use desired::Desired;
 pub use part::{Condition, ConditionStatus, NodeStatusPart};
 pub use register::Registration;

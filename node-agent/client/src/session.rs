@@ -12,7 +12,7 @@ use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 use tower::BoxError;
 
-use crate::backoff::Backoff;
+use crate::Backoff;
 use crate::source::Source;
 
 /// The delays between attempts to get credentials.

@@ -20,6 +20,7 @@ use http::header::{CONNECTION, UPGRADE};
 use http::{Request, StatusCode};
 use kube::Client;
 use kube::client::Body;
+use litek8s_daemon::backoff::Retry;
 use litek8s_daemon::metrics::Metrics;
 use litek8s_daemon::serve::Readiness;
 use litek8s_daemon::streams;
@@ -33,7 +34,7 @@ pub use pods::{ContainerHandle, PodLookup, PodStreams};
 
 /// The first and the longest pause between two connection attempts. Webhooks on this node may be out of reach
 /// meanwhile.
-const RETRY: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(4));
+const RETRY: Retry = Retry::new(Duration::from_secs(1), Duration::from_secs(4));
 /// A connection that lasted this long resets the pause.
 const GOOD: Duration = Duration::from_secs(30);
 
@@ -50,7 +51,7 @@ pub struct Services {
 
 /// Connects, serves requests, and connects again; never returns.
 pub async fn keep(client: Client, node: String, services: Services) {
-    let mut pause = RETRY.0;
+    let mut retry = RETRY;
     let mut failing = false;
     loop {
         let begun = Instant::now();
@@ -60,7 +61,7 @@ pub async fn keep(client: Client, node: String, services: Services) {
                 failing = false;
                 serve::connection(upgraded, services.clone()).await;
                 if begun.elapsed() >= GOOD {
-                    pause = RETRY.0;
+                    retry.reset();
                 }
             }
             Err(error) => {
@@ -70,8 +71,7 @@ pub async fn keep(client: Client, node: String, services: Services) {
                 failing = true;
             }
         }
-        tokio::time::sleep(pause).await;
-        pause = (pause * 2).min(RETRY.1);
+        tokio::time::sleep(retry.next_delay()).await;
     }
 }
 

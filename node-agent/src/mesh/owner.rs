@@ -7,6 +7,7 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use ipnet::IpNet;
 use litek8s_crds::{Candidate, CandidateKind, Candidates, Endpoint, NatClass, names};
+use litek8s_daemon::backoff::Exponential;
 use litek8s_plan::PeerKey;
 use litek8s_plan::mesh::{MeshTask, Navigator, ObservedDevice, Own, Rejected, Surroundings, is_private};
 use tokio::sync::{mpsc, watch};
@@ -27,7 +28,7 @@ use super::{Means, MeshMetrics, Says};
 const FULL_PASS: Duration = Duration::from_secs(10);
 /// The first and the longest delay before a retry after a failure; it doubles in between.
 const RETRY: Duration = Duration::from_secs(1);
-const LONGEST: Duration = Duration::from_secs(30);
+const BACKOFF: Exponential = Exponential::new(RETRY, Duration::from_secs(30));
 /// The maximum age, in milliseconds, of the device state by which paths are judged. Reading a device takes longer the
 /// more peers it has, so the actual limit is one millisecond per peer, up to this value.
 const OLDEST: u64 = 200;
@@ -52,8 +53,8 @@ pub(super) struct Owner<'a> {
     /// The latest state of the device, and when it was read.
     device: ObservedDevice,
     seen: Option<Instant>,
-    /// After a failure: when to try again, and the delay after that.
-    retry: Option<(Instant, Duration)>,
+    /// After a failure: when to try again, and how many attempts have failed.
+    retry: Option<(Instant, u32)>,
     /// While there is no device: when to try to create one.
     blind: Option<Instant>,
     /// Whether the Node's annotation holds this node's public key, and the UID of the Node.
@@ -457,7 +458,7 @@ impl<'a> Owner<'a> {
                 tracing::warn!(error, "the device is gone and cannot be made anew");
                 self.says.send_modify(|says| says.broken(&error));
                 // The retry will report the recovery.
-                self.retry.get_or_insert((Instant::now() + RETRY, RETRY));
+                self.retry.get_or_insert((Instant::now() + RETRY, 0));
             }
         }
         None
@@ -520,8 +521,8 @@ impl<'a> Owner<'a> {
                 if before.is_some() {
                     self.says.send_modify(|says| says.broken(&why));
                 }
-                let pause = before.map_or(RETRY, |(_, pause)| pause);
-                self.retry = Some((Instant::now() + pause, (pause * 2).min(LONGEST)));
+                let failures = before.map_or(0, |(_, failures)| failures);
+                self.retry = Some((Instant::now() + BACKOFF.delay(failures), failures.saturating_add(1)));
             }
         }
     }

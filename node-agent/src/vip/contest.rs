@@ -8,6 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::time::Duration;
 
+use litek8s_daemon::backoff::Exponential;
 use litek8s_plan::{Contest, Mac};
 use tokio::time::Instant;
 
@@ -23,8 +24,7 @@ const WHOLE: Duration = Duration::from_secs(2);
 /// How long an address counts as free after nobody answered for it.
 const FREE: Duration = Duration::from_secs(10);
 /// The pause before a host that has the address is asked again. It doubles each time, up to the longest one.
-const PAUSE: Duration = Duration::from_secs(2);
-const LONGEST_PAUSE: Duration = Duration::from_secs(60);
+const PAUSE: Exponential = Exponential::new(Duration::from_secs(2), Duration::from_secs(60));
 /// The delay before a claim is answered: the API may be about to report that the address moved.
 const HOLD_BACK: Duration = Duration::from_secs(1);
 /// The shortest interval between two defences of an address (RFC 5227, section 2.4, `DEFEND_INTERVAL`).
@@ -62,7 +62,8 @@ struct Held {
     mac: Mac,
     heard: Instant,
     again: Instant,
-    pause: Duration,
+    /// How many later probes it has answered.
+    answers: u32,
 }
 
 /// Another host claims an address that this node has.
@@ -161,13 +162,13 @@ impl Contests {
         let asked = self.asked.get(&place).copied();
         if let Some(held) = self.held.get_mut(&place) {
             if asked.is_some_and(|asked| asked > held.heard) {
-                held.pause = (held.pause * 2).min(LONGEST_PAUSE);
-                held.again = now + held.pause;
+                held.answers = held.answers.saturating_add(1);
+                held.again = now + PAUSE.delay(held.answers);
             }
             (held.mac, held.heard) = (mac, now);
         } else if asked.is_some_and(|asked| now < asked + WHOLE) {
             self.claims.remove(&place);
-            self.held.insert(place, Held { mac, heard: now, again: now + PAUSE, pause: PAUSE });
+            self.held.insert(place, Held { mac, heard: now, again: now + PAUSE.delay(0), answers: 0 });
         } else {
             let claim =
                 self.claims.entry(place).or_insert(Claim { mac, heard: now, defend: None, defended: None });

@@ -17,7 +17,7 @@ use std::time::{Duration, SystemTime};
 use ipnet::IpNet;
 use litek8s_client::Client;
 use litek8s_crds::{VipAddress, VipConfig, VipGateway, VipGuard, VipNetwork, VipRoute};
-use litek8s_daemon::backoff::Backoff;
+use litek8s_daemon::backoff::{Backoff, Exponential};
 use litek8s_kernel::{Kernel, Monitor, Notice};
 use litek8s_plan::{Desired, Facts, Mac, Overlap, Tunnel, parting};
 use serde_json::Value;
@@ -437,8 +437,7 @@ impl Owner {
         if notice != Notice::Nft {
             self.memory.asked = None;
         }
-        let doubled = SETTLE_KERNEL.saturating_mul(1 << self.memory.undone.min(10));
-        doubled.min(SETTLE_KERNEL_MOST)
+        Exponential::new(SETTLE_KERNEL, SETTLE_KERNEL_MOST).delay(self.memory.undone)
     }
 
     /// Whether a WireGuard interface that gateways depend on has changed since the last pass.
@@ -470,7 +469,7 @@ impl Owner {
                 self.metrics.failures.inc();
                 self.memory.tunnels.clear();
                 self.memory.desired = None;
-                let delay = RETRY.saturating_mul(1 << self.memory.failed.min(7)).min(FULL_PASS);
+                let delay = Exponential::new(RETRY, FULL_PASS).delay(self.memory.failed);
                 self.memory.failed += 1;
                 tracing::warn!(error = format!("{error:#}"), ?delay, "the node is not as it should be");
                 Some(delay)

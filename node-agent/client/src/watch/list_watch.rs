@@ -10,11 +10,12 @@ use futures::{AsyncBufRead, AsyncBufReadExt};
 use kube::api::{ListParams, WatchParams};
 use kube::core::{Request, Status};
 use kube::runtime::watcher::Event;
+use litek8s_daemon::backoff::jitter;
 use serde::Deserialize;
 use tokio::time::Instant;
 
 use super::{Selector, split};
-use crate::backoff::{Backoff, jitter};
+use crate::Backoff;
 
 const BACKOFF: Backoff = Backoff::new(Duration::from_millis(200), Duration::from_secs(2));
 /// The objects on a page of a list: as many as client-go asks for.

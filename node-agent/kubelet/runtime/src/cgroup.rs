@@ -14,6 +14,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use litek8s_daemon::backoff::Retry;
 use rustix::process::{Pid, Signal};
 
 pub(crate) use usage::machine_usage;
@@ -206,13 +207,12 @@ impl Cgroup {
             return Err(RuntimeError::Invalid(format!("refusing to {verb} the root cgroup")));
         }
         let deadline = Instant::now() + KILL_TIMEOUT;
-        let mut pause = Duration::from_millis(1);
+        let mut retry = Retry::new(Duration::from_millis(1), Duration::from_millis(100));
         loop {
             match attempt() {
-                Err(_) if Instant::now() < deadline => std::thread::sleep(pause),
+                Err(_) if Instant::now() < deadline => std::thread::sleep(retry.next_delay()),
                 result => return result.context(&format!("{verb} cgroup {}", self.path)),
             }
-            pause = (pause * 2).min(Duration::from_millis(100));
         }
     }
 }

@@ -7,13 +7,15 @@ use std::os::fd::{AsFd, OwnedFd};
 use std::path::Path;
 use std::time::Duration;
 
+use litek8s_daemon::backoff::Retry;
+
 use crate::channel::{Call, Channel, is_readable};
 use crate::layout::StateDir;
 use crate::protocol::{ParentRequest, Reply};
 
 const FETCH_TIMEOUT: Duration = Duration::from_secs(5);
 /// The first and the longest pause while there is no parent, or one of a release without a store.
-const RETRY: (Duration, Duration) = (Duration::from_millis(50), Duration::from_secs(5));
+const RETRY: Retry = Retry::new(Duration::from_millis(50), Duration::from_secs(5));
 
 /// What the previous agent stored; empty if that is lost. Blocks. Call it before [`Runtime::open`](crate::Runtime::open),
 /// which may upgrade the parent.
@@ -31,16 +33,15 @@ pub fn fetch(state_dir: &Path) -> Vec<OwnedFd> {
 pub async fn store(state_dir: &Path, fds: &[OwnedFd]) {
     let socket = StateDir(state_dir.to_owned()).parent_socket();
     let fds: Vec<_> = fds.iter().map(AsFd::as_fd).collect();
-    let mut pause = RETRY.0;
+    let mut retry = RETRY;
     loop {
         if let Ok(Some(call)) = Call::send_with(&socket, &ParentRequest::StoreFds, &fds)
             && let Ok(Some((Reply::Done, _))) = call.next().await
         {
             // Nothing more comes but the end of the connection.
             let _ = call.next().await;
-            pause = RETRY.0;
+            retry.reset();
         }
-        tokio::time::sleep(pause).await;
-        pause = (pause * 2).min(RETRY.1);
+        tokio::time::sleep(retry.next_delay()).await;
     }
 }
