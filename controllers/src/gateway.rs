@@ -17,7 +17,7 @@ mod gather;
 mod metrics;
 mod status;
 
-pub(crate) use control::run;
+pub(crate) use control::GatewayController;
 pub use decide::decide;
 pub use facts::{AgentFact, Facts, GatewayFact, PodFact, RouteFact};
 pub(crate) use metrics::GatewayMetrics;

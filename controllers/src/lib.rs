@@ -5,7 +5,7 @@
 //! function `decide` turns facts into a decision, and `execute` writes it to the API. `run` starts those that are
 //! enabled and makes sure, by a Lease or the API server's leader term, that only one process writes.
 
-mod changes;
+mod cidr;
 mod connect;
 mod definitions;
 mod install;
@@ -14,6 +14,7 @@ mod metrics;
 mod options;
 mod requests;
 mod run;
+mod runtime;
 
 pub mod gateway;
 pub mod inspect;

@@ -12,14 +12,13 @@ mod relay;
 mod decide;
 mod pod_cidrs;
 
-mod caches;
 mod control;
 mod execute;
 pub(crate) mod gather;
 mod metrics;
 
 pub use conflict::Conflict;
-pub(crate) use control::run;
+pub(crate) use control::MeshController;
 pub use decide::{Decision, decide};
 pub use facts::NodeFact;
 pub(crate) use metrics::MeshMetrics;

@@ -1,18 +1,23 @@
 //! Starts the enabled controllers and stops them in order: as a process of their own (`litek8s controllers`), inside
 //! the API server, or with a client of the caller's.
 
-use anyhow::{Context, ensure};
-use futures::future::BoxFuture;
+use anyhow::ensure;
+use futures::FutureExt;
+use futures::future::{BoxFuture, join_all};
 use kube::Client;
 use litek8s_daemon::metrics::Metrics;
 use litek8s_daemon::serve::{self, Readiness};
 use tokio_util::sync::CancellationToken;
 
 use crate::connect::{self, InProcess};
+use crate::gateway::GatewayController;
+use crate::install;
 use crate::lease::Election;
+use crate::mesh::MeshController;
 use crate::metrics::ControllerMetrics;
 use crate::options::{Options, Settings};
-use crate::{gateway, install, mesh, vip};
+use crate::runtime::{self, Watches};
+use crate::vip::VipController;
 
 /// `litek8s controllers`: runs the controllers whenever this process holds the Lease, until `shutdown`.
 pub fn run(options: Options, shutdown: CancellationToken) -> BoxFuture<'static, anyhow::Result<()>> {
@@ -102,31 +107,21 @@ async fn work(
     metrics: &ControllerMetrics,
     shutdown: CancellationToken,
 ) -> anyhow::Result<()> {
-    // If one controller fails, the others are stopped too.
-    let all = shutdown.child_token();
-    let _end = all.clone().drop_guard();
-    let vips = async {
-        if settings.vips {
-            let run = vip::run(client.clone(), settings, &metrics.vips, all.clone());
-            run.await.context("the VIP controller")?;
-        }
-        anyhow::Ok(())
-    };
-    let gateways = async {
-        if settings.gateways {
-            let run = gateway::run(client.clone(), settings, &metrics.gateways, all.clone());
-            run.await.context("the gateway controller")?;
-        }
-        Ok(())
-    };
-    let mesh = async {
-        if settings.mesh {
-            let run = mesh::run(client.clone(), settings, &metrics.mesh, all.clone());
-            run.await.context("the mesh controller")?;
-        }
-        Ok(())
-    };
-    tokio::try_join!(vips, gateways, mesh).map(drop)
+    let (watches, mut all) = (Watches::new(client), Vec::new());
+    if settings.vips {
+        let controller = VipController::new(&watches, settings, metrics.vips.clone());
+        all.push(runtime::run(controller, shutdown.clone()).boxed());
+    }
+    if settings.gateways {
+        let controller = GatewayController::new(&watches, settings, metrics.gateways.clone());
+        all.push(runtime::run(controller, shutdown.clone()).boxed());
+    }
+    if settings.mesh {
+        let controller = MeshController::new(&watches, settings, metrics.mesh.clone());
+        all.push(runtime::run(controller, shutdown.clone()).boxed());
+    }
+    join_all(all).await;
+    Ok(())
 }
 
 #[cfg(test)]

@@ -3,7 +3,6 @@
 //! [`decide`] is pure: it takes the facts and the memory of earlier decisions, and returns changes with their reasons.
 //! The modules around it gather the facts and carry out the changes.
 
-pub(crate) mod cidr;
 mod facts;
 
 mod config;
@@ -13,7 +12,6 @@ mod networks;
 
 mod claims;
 mod endpoints;
-mod liveness;
 mod pool;
 mod refusal;
 mod release;
@@ -34,30 +32,27 @@ mod report;
 
 mod caches;
 mod control;
+mod events;
 mod execute;
 mod gather;
 mod metrics;
-mod recorder;
 mod status;
 
 #[cfg(test)]
 pub(crate) mod fixture;
 
-pub(crate) use control::run;
+pub(crate) use control::VipController;
 pub use decide::decide;
 pub use decision::{Action, Decision, Note, NoteKind, Subject};
-pub(crate) use execute::brief;
 pub use facts::{
     AddressFact, ConfigFact, EndpointFact, Facts, Freed, NetworkFact, NodeFact, ServiceFact, Terminating,
     Unnamed,
 };
 pub(crate) use gather::{Objects, facts};
-pub(crate) use liveness::{Heard, LeaseFact, judge};
 pub use memory::Memory;
 pub(crate) use metrics::VipMetrics;
 pub(crate) use names::label;
-pub(crate) use recorder::Recorder;
 pub use refusal::Refusal;
-pub(crate) use report::few;
-pub use report::{AddressReport, AddressState, ConfigReport, NetworkReport, ServiceReport, Verdict};
-pub(crate) use status::condition;
+pub use report::{AddressReport, AddressState, ConfigReport, NetworkReport, ServiceReport};
+
+pub use crate::runtime::Verdict;

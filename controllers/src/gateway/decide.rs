@@ -11,7 +11,9 @@ use litek8s_crds::{VipRoute, VipRoutePod, VipRouteSpec, names};
 use super::facts::{AgentFact, Facts, GatewayFact, PodFact};
 use super::names as route_names;
 use super::verdict::{Action, Decision, GatewayReport};
-use crate::vip::{Note, NoteKind, Subject, Verdict, cidr, few, label};
+use crate::cidr;
+use crate::runtime::{Verdict, few};
+use crate::vip::{Note, NoteKind, Subject, label};
 
 /// The priority of the kernel's rule for the main table. A gateway's rule needs a lower number, so that it is tried
 /// first.

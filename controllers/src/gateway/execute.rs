@@ -16,7 +16,7 @@ use serde_json::json;
 use super::gather::Objects;
 use super::status;
 use super::verdict::{Action, Decision};
-use crate::vip::{Recorder, brief};
+use crate::runtime::{Recorder, brief};
 
 /// How many requests are in flight at once.
 const CONCURRENCY: usize = 16;
@@ -42,7 +42,7 @@ impl Executor {
         let mut failed = missing.len() + self.all(deleted).await.len();
         failed += self.statuses(decision, objects, now).await;
         for note in &decision.notes {
-            self.recorder.tell(note, now);
+            self.recorder.record(note.report(), now);
         }
         failed
     }

@@ -8,7 +8,7 @@ use kube::ResourceExt;
 use litek8s_crds::{VipGateway, VipRoute, names};
 
 use super::facts::{AgentFact, Facts, GatewayFact, PodFact, RouteFact};
-use crate::vip::cidr;
+use crate::cidr;
 
 /// All cached objects, and the report that each agent wrote into its Lease.
 #[derive(Debug, Default)]

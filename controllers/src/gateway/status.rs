@@ -4,7 +4,7 @@ use jiff::Timestamp;
 use litek8s_crds::{VipGatewayStatus, names};
 
 use super::verdict::GatewayReport;
-use crate::vip::condition;
+use crate::runtime::condition;
 
 /// The status of a VipGateway.
 pub(crate) fn gateway(report: &GatewayReport, before: &VipGatewayStatus, now: Timestamp) -> VipGatewayStatus {

@@ -5,7 +5,8 @@ use std::fmt;
 
 use litek8s_crds::VipRoute;
 
-use crate::vip::{Note, Verdict};
+use crate::runtime::Verdict;
+use crate::vip::Note;
 
 /// A decision. Its `Display` output is meant for people.
 #[derive(Debug, Clone, Default, PartialEq)]

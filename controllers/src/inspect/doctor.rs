@@ -11,8 +11,9 @@ use litek8s_crds::names;
 use serde::Serialize;
 
 use super::snapshot::Snapshot;
+use crate::cidr;
 use crate::definitions;
-use crate::vip::{Memory, cidr, decide};
+use crate::vip::{Memory, decide};
 
 /// How to mend a missing or outdated definition.
 const APPLY: &str = "apply crds/manifests, or upgrade the chart with crds.enabled=true";

@@ -11,7 +11,8 @@ use kube::{Api, Client, ResourceExt};
 use litek8s_client::{Object, Selector};
 use litek8s_crds::{Finding, names};
 
-use crate::vip::{Facts, LeaseFact, Objects, facts};
+use crate::runtime::liveness::LeaseFact;
+use crate::vip::{Facts, Objects, facts};
 
 /// An agent counts as silent when its Lease was not renewed for this long. Agents renew every 2 s; the rest allows for
 /// differing clocks, because here the Lease's time is compared with the local clock.

@@ -16,7 +16,7 @@ use serde_json::{Value, json};
 
 use super::conflict::Conflict;
 use super::decide::Decision;
-use crate::vip::brief;
+use crate::runtime::brief;
 
 /// How many requests are in flight at once.
 const CONCURRENCY: usize = 16;

@@ -13,7 +13,6 @@ use kube::api::ObjectMeta;
 use litek8s_crds::{VipAddress, VipAddressSpec, VipService, names as labels};
 
 use super::board::{Place, Seat, Table, Why};
-use super::cidr;
 use super::claims::Claim;
 use super::decision::{Action, Note, NoteKind, Subject};
 use super::facts::{AddressFact, Facts, ServiceFact};
@@ -22,6 +21,7 @@ use super::memory::{Intent, Memory};
 use super::names;
 use super::networks::Network;
 use super::release;
+use crate::cidr;
 
 /// The actions, and the VipAddresses that stay, by UID.
 #[derive(Debug, Default)]

@@ -6,11 +6,11 @@ use std::net::IpAddr;
 
 use litek8s_crds::VipService;
 
-use super::cidr;
 use super::facts::{AddressFact, Facts, ServiceFact};
 use super::memory::Memory;
 use super::networks::{Network, Networks};
 use super::refusal::Refusal;
+use crate::cidr;
 
 /// An address that a Service may have.
 #[derive(Debug, Clone, Copy)]

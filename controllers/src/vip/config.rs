@@ -5,9 +5,9 @@ use std::collections::BTreeSet;
 
 use litek8s_crds::VipConfigSpec;
 
-use super::cidr;
 use super::facts::{ConfigFact, Facts};
 use super::marks::{LAST_PRIORITY, Slots};
+use crate::cidr;
 
 /// The contents of the VipConfig in force, validated.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -1,12 +1,8 @@
-//! The VIP controller's loop: one task that decides when a cache has changed, and at the times that a decision asks
-//! for.
+//! One round of the VIP controller: gather the facts, decide, and carry the decision out.
 
 use std::time::{Duration, Instant};
 
 use jiff::Timestamp;
-use kube::Client;
-use tokio_util::sync::CancellationToken;
-use tokio_util::task::TaskTracker;
 
 use super::caches::Caches;
 use super::decide::decide;
@@ -14,93 +10,74 @@ use super::execute::Executor;
 use super::gather;
 use super::memory::Memory;
 use super::metrics::{Moving, VipMetrics};
-use super::recorder::Recorder;
 use crate::options::Settings;
+use crate::runtime::{Controller, Debounce, Outcome, Recorder, Trigger, Watches};
 
-/// A decision is made once no change arrived for this long.
-const QUIET: Duration = Duration::from_millis(20);
-/// A decision is made at the latest this long after the first change.
-const MOST: Duration = Duration::from_millis(100);
-/// The longest time between two decisions, even when nothing changes.
-const RESYNC: Duration = Duration::from_secs(30);
-
-/// Runs the VIP controller until `shutdown`.
-pub(crate) async fn run(
-    client: Client,
-    settings: &Settings,
-    metrics: &VipMetrics,
-    shutdown: CancellationToken,
-) -> anyhow::Result<()> {
-    let (tasks, stop) = (TaskTracker::new(), shutdown.child_token());
-    let caches = Caches::start(&client, &settings.agent_namespace, &tasks, &stop);
-    let recorder = Recorder::start(client.clone(), &tasks, stop.clone());
-    tasks.close();
-    let mut executor = Executor::new(client, recorder, settings.manager.clone(), metrics.clone());
-    let result = work(&caches, &mut executor, settings.startup_taint, &shutdown).await;
-    stop.cancel();
-    tasks.wait().await;
-    metrics.ended();
-    result
+pub(crate) struct VipController {
+    caches: Caches,
+    executor: Executor,
+    startup_taint: bool,
+    /// The memory of the previous decision, and the time of that decision.
+    memory: Option<(Memory, Timestamp)>,
+    moving: Moving,
 }
 
-async fn work(
-    caches: &Caches,
-    executor: &mut Executor,
-    startup_taint: bool,
-    shutdown: &CancellationToken,
-) -> anyhow::Result<()> {
-    tokio::select! {
-        () = shutdown.cancelled() => return Ok(()),
-        synced = caches.synced() => synced?,
+impl VipController {
+    pub(crate) fn new(watches: &Watches, settings: &Settings, metrics: VipMetrics) -> Self {
+        let recorder = Recorder::start(watches.client());
+        Self {
+            caches: Caches::subscribe(watches, &settings.agent_namespace),
+            executor: Executor::new(watches.client(), recorder, settings.manager.clone(), metrics),
+            startup_taint: settings.startup_taint,
+            memory: None,
+            moving: Moving::new(),
+        }
     }
-    tracing::info!("the VIP controller knows all objects and decides from now on");
-    let mut memory: Option<Memory> = None;
-    let mut moving = Moving::new();
-    let mut before = Timestamp::MIN;
-    loop {
+}
+
+impl Controller for VipController {
+    const NAME: &str = "vips";
+    const DEBOUNCE: Option<Debounce> =
+        Some(Debounce { quiet: Duration::from_millis(20), max: Duration::from_millis(100) });
+    const RESYNC: Duration = Duration::from_secs(30);
+
+    fn trigger(&self) -> Trigger {
+        self.caches.trigger.clone()
+    }
+
+    async fn synced(&self) {
+        self.caches.synced().await;
+    }
+
+    async fn reconcile(&mut self) -> Outcome {
         let now = Timestamp::now();
         // The memory holds the times at which waits began. After the clock was set back they lie in the future, and the
         // waits would last that much longer.
-        memory = memory.filter(|_| now >= before);
-        before = now;
-        let objects = caches.objects();
+        let memory = self.memory.take().filter(|(_, then)| now >= *then).map(|(memory, _)| memory);
+        let objects = self.caches.objects();
         let started = Instant::now();
         let (decision, nodes) = {
-            let mut facts = gather::facts(&objects, &executor.manager, now);
-            if !startup_taint {
+            let mut facts = gather::facts(&objects, &self.executor.manager, now);
+            if !self.startup_taint {
                 facts.nodes.iter_mut().for_each(|node| node.freed = None);
             }
             (decide(&facts, &memory.unwrap_or_else(|| Memory::recall(&facts))), facts.nodes)
         };
-        executor.metrics.decided(&nodes, &decision, started.elapsed());
-        executor.metrics.time_handovers(&mut moving, &decision, started);
+        self.executor.metrics.decided(&nodes, &decision, started.elapsed());
+        self.executor.metrics.time_handovers(&mut self.moving, &decision, started);
         tracing::debug!("{decision}");
-        memory = Some(decision.memory.clone());
-        let retry = tokio::select! {
-            () = shutdown.cancelled() => return Ok(()),
-            retry = executor.execute(&decision, &objects, caches, now) => retry,
-        };
-        let wait = [decision.wake.map(until), retry].into_iter().flatten().fold(RESYNC, Duration::min);
-        tokio::select! {
-            () = shutdown.cancelled() => return Ok(()),
-            () = tokio::time::sleep(wait) => {}
-            () = quiet(caches) => {}
-        }
+        self.memory = Some((decision.memory.clone(), now));
+        // Each write has a backoff of its own.
+        let retry = self.executor.execute(&decision, &objects, &self.caches, now).await;
+        Outcome::Done([decision.wake.map(until), retry].into_iter().flatten().min())
+    }
+
+    fn stopped(&self) {
+        self.executor.metrics.ended();
     }
 }
 
 /// The time left until `time`; zero if it has passed.
 fn until(time: Timestamp) -> Duration {
     Duration::try_from(time.duration_since(Timestamp::now())).unwrap_or(Duration::ZERO)
-}
-
-/// Returns once something changed and no further change arrived for [`QUIET`].
-async fn quiet(caches: &Caches) {
-    caches.changed().await;
-    let calm = async { while tokio::time::timeout(QUIET, caches.changed()).await.is_ok() {} };
-    tokio::select! {
-        // Under a steady stream of changes, a decision is not delayed for longer than this.
-        _ = tokio::time::timeout(MOST, calm) => {}
-        () = caches.pressing() => {}
-    }
 }

@@ -2,8 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use super::cidr;
 use super::facts::{EndpointFact, ServiceFact};
+use crate::cidr;
 
 /// The endpoints of one node.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]

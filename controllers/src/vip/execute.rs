@@ -22,9 +22,9 @@ use super::decision::{self, Action, Decision, Note};
 use super::facts::{AddressFact, Freed};
 use super::gather::{Objects, address};
 use super::metrics::VipMetrics;
-use super::recorder::Recorder;
 use super::report::ServiceReport;
 use super::status;
+use crate::runtime::{Recorder, brief};
 
 /// How many requests are in flight at once: a third of the mutating requests that kube-apiserver handles at a time by
 /// default. With fewer, many new VIPs would queue behind the agents' status updates of the first ones.
@@ -140,7 +140,7 @@ impl Executor {
     fn note<'a>(&self, notes: impl IntoIterator<Item = &'a Note>, now: Timestamp) {
         let counted = notes.into_iter().inspect(|note| self.metrics.noted(note.kind));
         for note in decision::together(counted) {
-            self.recorder.tell(&note, now);
+            self.recorder.record(note.report(), now);
         }
     }
 
@@ -451,11 +451,6 @@ fn free<'a>(mut actions: Vec<&'a Action>, there: &[AddressFact]) -> Vec<&'a Acti
         | Action::Untaint { .. } => true,
     });
     actions
-}
-
-/// The API's error message, without the rest of its Status object.
-pub(crate) fn brief(error: &kube::Error) -> String {
-    if let kube::Error::Api(status) = error { status.message.clone() } else { error.to_string() }
 }
 
 /// Returns once the cache reflects the writes.

@@ -5,20 +5,21 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 use jiff::Timestamp;
-use k8s_openapi::api::core::v1::{Namespace, Node, Pod, Service, ServiceSpec, Taint};
+use k8s_openapi::api::core::v1::{Namespace, Node, Service, ServiceSpec, Taint};
 use k8s_openapi::api::discovery::v1::{Endpoint, EndpointSlice};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Condition;
 use kube::ResourceExt;
 use litek8s_crds::{VipAddress, VipConfig, VipGateway, VipGuard, VipNetwork, VipService, names};
 use serde_json::json;
 
-use super::cidr;
 use super::facts::{
     AddressFact, ConfigFact, EndpointFact, Facts, Freed, GuardFact, NetworkFact, NodeFact, ServiceFact,
     Terminating, Unnamed,
 };
-use super::liveness::{self, LeaseFact, Life};
 use super::status;
+use crate::cidr;
+use crate::runtime::PodSummary;
+use crate::runtime::liveness::{self, LeaseFact, Life};
 
 /// The label of an EndpointSlice that names its Service.
 const SERVICE_NAME: &str = "kubernetes.io/service-name";
@@ -38,8 +39,8 @@ pub(crate) struct Objects {
     pub(crate) gateways: Vec<Arc<VipGateway>>,
     pub(crate) guards: Vec<Arc<VipGuard>>,
     pub(crate) addresses: Vec<Arc<VipAddress>>,
-    /// Pods, reduced to their addresses. `None` while no Service needs them, or while they are not listed yet.
-    pub(crate) pods: Option<Vec<Arc<Pod>>>,
+    /// `None` while no Service needs them, or while they are not listed yet.
+    pub(crate) pods: Option<Vec<Arc<PodSummary>>>,
     pub(crate) leases: Vec<LeaseFact>,
 }
 
@@ -125,9 +126,8 @@ pub(crate) fn facts(objects: &Objects, manager: &str, now: Timestamp) -> Facts {
 }
 
 /// A pod's UID and all its addresses, if it has more than one.
-pub(crate) fn addresses_of(pod: &Pod) -> Option<(String, Vec<IpAddr>)> {
-    let all = pod.status.as_ref()?.pod_ips.as_ref()?;
-    let all: Vec<IpAddr> = all.iter().filter_map(|one| cidr::address(&one.ip)).collect();
+pub(crate) fn addresses_of(pod: &PodSummary) -> Option<(String, Vec<IpAddr>)> {
+    let all: Vec<IpAddr> = pod.addresses.iter().filter_map(|text| cidr::address(text)).collect();
     (all.len() > 1).then_some((pod.uid()?, all))
 }
 

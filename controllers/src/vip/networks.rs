@@ -5,10 +5,10 @@ use std::net::IpAddr;
 
 use ipnet::IpNet;
 
-use super::cidr;
 use super::facts::{Facts, NetworkFact, NodeFact};
 use super::memory::Memory;
 use super::pool::{self, Range};
+use crate::cidr;
 
 /// A VipNetwork in force.
 #[derive(Debug, Clone, PartialEq, Eq)]

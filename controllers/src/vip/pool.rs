@@ -8,12 +8,12 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
 use litek8s_crds::VipService;
 
-use super::cidr;
 use super::claims::{admits, eligible};
 use super::facts::{Facts, ServiceFact, Unnamed};
 use super::memory::Memory;
 use super::networks::{self, Network, Networks};
 use super::refusal::Refusal;
+use crate::cidr;
 
 /// A range of addresses, from the first to the last.
 pub(crate) type Range = (IpAddr, IpAddr);

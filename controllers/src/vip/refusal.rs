@@ -4,7 +4,7 @@
 use litek8s_crds::VipService;
 
 use super::decision::NoteKind;
-use super::report::few;
+use crate::runtime::few;
 
 /// Why an address has no place.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]

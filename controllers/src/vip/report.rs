@@ -1,7 +1,6 @@
 //! The status of each object: conditions, and explanations for users.
 
 use litek8s_crds::{VipConfigSpec, VipService};
-use std::fmt;
 use std::net::IpAddr;
 
 use ipnet::IpNet;
@@ -9,38 +8,13 @@ use jiff::SignedDuration;
 
 use super::allocate::{Allocator, later};
 use super::board::{Seat, Table, Why};
-use super::cidr;
 use super::config::ConfigJudgement;
 use super::facts::{AddressFact, ConfigFact, Facts, NetworkFact};
 use super::memory::SeatKey;
 use super::networks::{NetworkProblem, Networks};
 use super::pool::Taken;
-
-/// How many nodes or addresses a condition names.
-const MOST_NAMED: usize = 8;
-
-/// A condition's status, reason and message.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Verdict {
-    /// True or False.
-    pub good: bool,
-    /// The CamelCase reason, for programs.
-    pub reason: String,
-    /// The message, for people.
-    pub message: String,
-}
-
-impl Verdict {
-    pub(crate) fn new(good: bool, reason: &str, message: impl Into<String>) -> Self {
-        Self { good, reason: reason.to_owned(), message: message.into() }
-    }
-}
-
-impl fmt::Display for Verdict {
-    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(formatter, "{}: {}", self.reason, self.message)
-    }
-}
+use crate::cidr;
+use crate::runtime::{Verdict, few};
 
 /// The status of the VipConfig.
 #[derive(Debug, Clone, PartialEq)]
@@ -216,15 +190,6 @@ fn degraded(network: &NetworkFact, facts: &Facts) -> Verdict {
 fn listed(mut all: Vec<String>) -> Option<String> {
     all.sort();
     (!all.is_empty()).then(|| few(&all))
-}
-
-/// Joins the first [`MOST_NAMED`] entries and counts the rest: a condition's message has a limited length.
-pub(crate) fn few(all: &[String]) -> String {
-    let named = all[..all.len().min(MOST_NAMED)].join("; ");
-    match all.len().saturating_sub(MOST_NAMED) {
-        0 => named,
-        more => format!("{named}; and {more} more"),
-    }
 }
 
 pub(crate) fn service(table: &Table<'_>, allocator: &Allocator<'_>) -> ServiceReport {

@@ -1,33 +1,12 @@
-//! Turns reports into status objects. A condition whose status did not change keeps its `lastTransitionTime`, so an
-//! unchanged status is not written again.
+//! Turns reports into status objects.
 
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Service;
-use k8s_openapi::apimachinery::pkg::apis::meta::v1::{Condition, Time};
 use litek8s_crds::{VipConfigStatus, VipNetworkStatus, names};
 use serde_json::{Value, json};
 
-use super::report::{ConfigReport, NetworkReport, ServiceReport, Verdict};
-
-/// Builds a condition; if its status did not change, it keeps its `lastTransitionTime`.
-pub(crate) fn condition(
-    kind: &str,
-    verdict: &Verdict,
-    generation: Option<i64>,
-    before: &[Condition],
-    now: Timestamp,
-) -> Condition {
-    let status = if verdict.good { "True" } else { "False" };
-    let old = before.iter().find(|old| old.type_ == kind && old.status == status);
-    Condition {
-        type_: kind.to_owned(),
-        status: status.to_owned(),
-        reason: verdict.reason.clone(),
-        message: verdict.message.clone(),
-        observed_generation: generation,
-        last_transition_time: old.map_or(Time(now), |old| old.last_transition_time.clone()),
-    }
-}
+use super::report::{ConfigReport, NetworkReport, ServiceReport};
+use crate::runtime::condition;
 
 /// The status of the VipConfig.
 pub(crate) fn config(report: &ConfigReport, before: &VipConfigStatus, now: Timestamp) -> VipConfigStatus {
@@ -102,6 +81,7 @@ mod tests {
 
     use super::super::fixture::at;
     use super::*;
+    use crate::runtime::Verdict;
 
     fn report(good: bool, placed: &[&str]) -> ServiceReport {
         ServiceReport {
@@ -126,15 +106,5 @@ mod tests {
         assert_eq!(service(&report(true, &["203.0.113.10"]), &written, true, at(9)), None);
         assert!(service(&report(true, &[]), &written, true, at(9)).is_some());
         assert!(service(&report(false, &["203.0.113.10"]), &written, true, at(9)).is_some());
-    }
-
-    #[test]
-    fn a_condition_that_stays_keeps_its_time() {
-        let (good, bad) = (Verdict::new(true, "A", ""), Verdict::new(false, "B", ""));
-        let first = condition("Ready", &good, Some(1), &[], at(1));
-        let again =
-            condition("Ready", &Verdict::new(true, "C", ""), Some(2), std::slice::from_ref(&first), at(9));
-        assert_eq!(again.last_transition_time, first.last_transition_time);
-        assert_eq!(condition("Ready", &bad, Some(2), &[first], at(9)).last_transition_time, Time(at(9)));
     }
 }

@@ -10,8 +10,8 @@ use super::super::facts::{EndpointFact, NodeFact, Terminating};
 use super::super::fixture::{
     address, at, config, endpoint, execute, facts, network, placements, service, settle,
 };
-use super::super::report::Verdict;
 use super::*;
+use crate::runtime::Verdict;
 
 const STABLE: i64 = 60;
 

@@ -9,15 +9,12 @@ use k8s_openapi::api::core::v1::{Event, EventSource, ObjectReference};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use kube::api::{ObjectMeta, Patch, PatchParams, PostParams};
 use kube::{Api, Client};
-use litek8s_crds::names;
 use serde_json::json;
 use sha2::{Digest, Sha256};
 use tokio::sync::mpsc;
-use tokio_util::sync::CancellationToken;
-use tokio_util::task::TaskTracker;
+use tokio_util::task::AbortOnDropHandle;
 
-use super::decision::{Note, Subject};
-use super::execute::brief;
+use super::brief;
 
 /// The reporting component of the Events.
 const COMPONENT: &str = "netwrangler-controller";
@@ -32,40 +29,45 @@ const QUEUE: usize = 2048;
 /// How many Events are written concurrently.
 const CONCURRENCY: usize = 8;
 
-/// Writes Events in a task of its own, so that no decision waits for them.
-#[derive(Clone)]
-pub(crate) struct Recorder(mpsc::Sender<(Note, Timestamp)>);
+/// What an Event says.
+#[derive(Debug, Clone, PartialEq)]
+pub(crate) struct Report {
+    pub(crate) object: ObjectReference,
+    pub(crate) reason: &'static str,
+    pub(crate) is_warning: bool,
+    pub(crate) message: String,
+}
+
+/// Writes Events in a task of its own, so that no decision waits for them. The task ends when this is dropped.
+pub(crate) struct Recorder {
+    queue: mpsc::Sender<(Report, Timestamp)>,
+    _task: AbortOnDropHandle<()>,
+}
 
 impl Recorder {
-    /// Starts the task; it ends with `shutdown`.
-    pub(crate) fn start(client: Client, tasks: &TaskTracker, shutdown: CancellationToken) -> Self {
-        let (sender, receiver) = mpsc::channel(QUEUE);
-        tasks.spawn(async move {
-            tokio::select! {
-                () = shutdown.cancelled() => {}
-                () = write(&client, receiver) => {}
-            }
-        });
-        Self(sender)
+    pub(crate) fn start(client: Client) -> Self {
+        let (queue, receiver) = mpsc::channel(QUEUE);
+        let task = tokio::spawn(async move { write(&client, receiver).await });
+        Self { queue, _task: AbortOnDropHandle::new(task) }
     }
 
     /// Queues an Event. When the queue is full, the Event is dropped: the conditions carry the same information.
-    pub(crate) fn tell(&self, note: &Note, now: Timestamp) {
-        if self.0.try_send((note.clone(), now)).is_err() {
-            tracing::warn!("an Event was dropped: {}", note.message);
+    pub(crate) fn record(&self, report: Report, now: Timestamp) {
+        if let Err(error) = self.queue.try_send((report, now)) {
+            tracing::warn!(event = error.into_inner().0.message, "failed to queue Event, dropping it");
         }
     }
 }
 
-async fn write(client: &Client, mut receiver: mpsc::Receiver<(Note, Timestamp)>) {
+async fn write(client: &Client, mut receiver: mpsc::Receiver<(Report, Timestamp)>) {
     // How often this process recorded each Event. Reading the count back would require another permission.
     let mut told: BTreeMap<String, i32> = BTreeMap::new();
     let mut batch = Vec::new();
     while receiver.recv_many(&mut batch, CONCURRENCY).await > 0 {
         let writes: Vec<_> = batch
             .drain(..)
-            .map(|(note, now)| {
-                let event = event(&note, now);
+            .map(|(report, now)| {
+                let event = event(report, now);
                 if told.len() >= REMEMBERED {
                     told.clear();
                 }
@@ -76,7 +78,7 @@ async fn write(client: &Client, mut receiver: mpsc::Receiver<(Note, Timestamp)>)
             .collect();
         for result in join_all(writes).await {
             if let Err(error) = result {
-                tracing::warn!(error = brief(&error), "an Event was not written");
+                tracing::warn!(error = brief(&error), "failed to write Event");
             }
         }
     }
@@ -95,35 +97,22 @@ async fn record(client: &Client, event: Event, count: i32) -> Result<(), kube::E
     }
 }
 
-fn event(note: &Note, now: Timestamp) -> Event {
-    let config = names::CONFIG_NAME.to_owned();
-    let (version, kind, namespace, name, uid) = match &note.subject {
-        Subject::Service(key, uid) => ("v1".to_owned(), "Service", Some(&key.namespace), &key.name, uid),
-        Subject::Config(uid) => (format!("{}/v1", names::GROUP), "VipConfig", None, &config, uid),
-        Subject::Network(name, uid) => (format!("{}/v1", names::GROUP), "VipNetwork", None, name, uid),
-        Subject::Gateway(name, uid) => (format!("{}/v1", names::GROUP), "VipGateway", None, name, uid),
-    };
-    let reason = note.kind.reason();
-    let digest = Sha256::digest(format!("{uid}\n{reason}\n{}", note.message));
+fn event(report: Report, now: Timestamp) -> Event {
+    let Report { object, reason, is_warning, message } = report;
+    let (name, uid) = (object.name.as_deref().unwrap_or_default(), object.uid.as_deref().unwrap_or_default());
+    let digest = Sha256::digest(format!("{uid}\n{reason}\n{message}"));
     let hash: String = digest.iter().take(8).map(|byte| format!("{byte:02x}")).collect();
     let short: String = name.chars().take(NAME_LENGTH).collect();
     Event {
         metadata: ObjectMeta {
             name: Some(format!("{}.{hash}", short.trim_end_matches(['.', '-']))),
-            namespace: Some(namespace.cloned().unwrap_or_else(|| "default".to_owned())),
+            namespace: Some(object.namespace.clone().unwrap_or_else(|| "default".to_owned())),
             ..ObjectMeta::default()
         },
-        involved_object: ObjectReference {
-            api_version: Some(version),
-            kind: Some(kind.to_owned()),
-            namespace: namespace.cloned(),
-            name: Some(name.clone()),
-            uid: Some(uid.clone()),
-            ..ObjectReference::default()
-        },
+        involved_object: object,
         reason: Some(reason.to_owned()),
-        message: Some(note.message.clone()),
-        type_: Some(if note.kind.warning() { "Warning" } else { "Normal" }.to_owned()),
+        message: Some(message),
+        type_: Some(if is_warning { "Warning" } else { "Normal" }.to_owned()),
         source: Some(EventSource { component: Some(COMPONENT.to_owned()), host: None }),
         reporting_component: Some(COMPONENT.to_owned()),
         first_timestamp: Some(Time(now)),
@@ -137,22 +126,21 @@ fn event(note: &Note, now: Timestamp) -> Event {
 mod tests {
     use litek8s_crds::VipService;
 
-    use super::super::decision::NoteKind;
-    use super::super::fixture::at;
     use super::*;
+    use crate::vip::fixture::at;
+    use crate::vip::{Note, NoteKind, Subject};
 
     #[test]
     fn the_same_words_are_the_same_event() {
         let service = VipService { namespace: "shop".into(), name: "web".into() };
-        let note = |message: &str| Note {
-            subject: Subject::Service(service.clone(), "uid".into()),
-            kind: NoteKind::VipUnplaced,
-            message: message.into(),
+        let report = |message: &str| {
+            let subject = Subject::Service(service.clone(), "uid".into());
+            Note { subject, kind: NoteKind::VipUnplaced, message: message.into() }.report()
         };
-        let name = |note: &Note, second| event(note, at(second)).metadata.name;
-        assert_eq!(name(&note("a"), 1), name(&note("a"), 2));
-        assert_ne!(name(&note("a"), 1), name(&note("b"), 1));
-        let event = event(&note("a"), at(1));
+        let name = |message, second| event(report(message), at(second)).metadata.name;
+        assert_eq!(name("a", 1), name("a", 2));
+        assert_ne!(name("a", 1), name("b", 1));
+        let event = event(report("a"), at(1));
         assert_eq!(event.metadata.namespace.as_deref(), Some("shop"));
         assert_eq!(event.type_.as_deref(), Some("Warning"));
         assert_eq!(event.involved_object.uid.as_deref(), Some("uid"));

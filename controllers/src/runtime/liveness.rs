@@ -95,7 +95,7 @@ pub(crate) fn judge(leases: &[LeaseFact], now: Timestamp) -> (BTreeMap<String, L
         }
         let spans = [Some(EXPIRY), (witnesses >= WITNESSES).then_some(OVERDUE)];
         for span in spans.into_iter().flatten() {
-            let due = super::allocate::later(lease.heard, span);
+            let due = lease.heard.saturating_add(span).unwrap_or(Timestamp::MAX);
             if due > now {
                 wake = Some(wake.map_or(due, |wake| wake.min(due)));
             }
@@ -164,8 +164,8 @@ impl Heard {
 mod tests {
     use k8s_openapi::jiff::Timestamp as Time;
 
-    use super::super::fixture::at;
     use super::*;
+    use crate::vip::fixture::at;
 
     fn lease(node: &str, heard: i64, unreachable: &[&str]) -> LeaseFact {
         let unreachable = unreachable.iter().map(|&node| node.to_owned()).collect();

@@ -1,0 +1,78 @@
+//! Conditions of a status. One whose status did not change keeps its `lastTransitionTime`, so that an unchanged status
+//! is not written again. Pure.
+
+use std::fmt;
+
+use jiff::Timestamp;
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::{Condition, Time};
+
+/// How many nodes or addresses a condition names.
+const MAX_NAMED: usize = 8;
+
+/// A condition's status, reason and message.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Verdict {
+    /// True or False.
+    pub good: bool,
+    /// The CamelCase reason, for programs.
+    pub reason: String,
+    /// The message, for people.
+    pub message: String,
+}
+
+impl Verdict {
+    pub(crate) fn new(good: bool, reason: &str, message: impl Into<String>) -> Self {
+        Self { good, reason: reason.to_owned(), message: message.into() }
+    }
+}
+
+impl fmt::Display for Verdict {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(formatter, "{}: {}", self.reason, self.message)
+    }
+}
+
+/// Builds a condition; if its status did not change, it keeps its `lastTransitionTime`.
+pub(crate) fn condition(
+    kind: &str,
+    verdict: &Verdict,
+    generation: Option<i64>,
+    before: &[Condition],
+    now: Timestamp,
+) -> Condition {
+    let status = if verdict.good { "True" } else { "False" };
+    let old = before.iter().find(|old| old.type_ == kind && old.status == status);
+    Condition {
+        type_: kind.to_owned(),
+        status: status.to_owned(),
+        reason: verdict.reason.clone(),
+        message: verdict.message.clone(),
+        observed_generation: generation,
+        last_transition_time: old.map_or(Time(now), |old| old.last_transition_time.clone()),
+    }
+}
+
+/// Joins the first [`MAX_NAMED`] entries and counts the rest: a condition's message has a limited length.
+pub(crate) fn few(all: &[String]) -> String {
+    let named = all[..all.len().min(MAX_NAMED)].join("; ");
+    match all.len().saturating_sub(MAX_NAMED) {
+        0 => named,
+        more => format!("{named}; and {more} more"),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::vip::fixture::at;
+
+    #[test]
+    fn a_condition_that_stays_keeps_its_time() {
+        let (good, bad) = (Verdict::new(true, "A", ""), Verdict::new(false, "B", ""));
+        let first = condition("Ready", &good, Some(1), &[], at(1));
+        let again =
+            condition("Ready", &Verdict::new(true, "C", ""), Some(2), std::slice::from_ref(&first), at(9));
+        assert_eq!(again.last_transition_time, first.last_transition_time);
+        assert_eq!(condition("Ready", &bad, Some(2), &[first], at(9)).last_transition_time, Time(at(9)));
+    }
+}
