@@ -21,6 +21,7 @@ use anyhow::Context;
 use litek8s_daemon::files;
 use litek8s_daemon::join_token::JoinToken;
 use litek8s_daemon::pki::{self, Authority, CertificateInfo};
+use litek8s_daemon::tls::Roots;
 use litek8s_raft::Signal;
 
 pub(crate) use clock::wait_for_clock;
@@ -29,7 +30,6 @@ pub(crate) use follow::follow;
 pub(crate) use serve::{CERTIFICATES, serve};
 
 use crate::authentication::OpenStreams;
-use crate::server::Roots;
 use state::State;
 
 /// The copy of the state that a server needs before it can reach the others.

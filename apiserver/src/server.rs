@@ -3,13 +3,12 @@
 
 mod budget;
 mod connection;
-mod listeners;
 mod metered;
 mod plain_http;
-mod roots;
 mod socket;
 mod tls;
 
+use std::io;
 use std::sync::Arc;
 
 use hyper::body::Incoming;
@@ -23,11 +22,10 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
 pub(crate) use budget::Account;
-pub use listeners::{bind, inherited};
-pub(crate) use listeners::{tune, tune_peer};
-pub(crate) use roots::Roots;
-pub use tls::{ServingCertificate, TlsError, server_config};
-pub(crate) use tls::{certified_key, server_config_trusting};
+pub use litek8s_daemon::socket::bind;
+pub use litek8s_daemon::tls::{ServingCertificate, TlsError};
+pub use tls::server_config;
+pub(crate) use tls::server_config_trusting;
 
 use crate::authentication::PeerCertificate;
 use crate::response::Response;
@@ -115,4 +113,17 @@ pub(crate) async fn serve_within<H: Handler>(
         });
     })
     .await;
+}
+
+/// The sockets that the parent process opened for this one, by the protocol of `sd_listen_fds(3)`.
+pub fn inherited() -> io::Result<Vec<TcpListener>> {
+    let mut given = listenfd::ListenFd::from_env();
+    let mut listeners = Vec::new();
+    for index in 0..given.len() {
+        if let Some(listener) = given.take_tcp_listener(index)? {
+            listener.set_nonblocking(true)?;
+            listeners.push(TcpListener::from_std(listener)?);
+        }
+    }
+    Ok(listeners)
 }

@@ -15,6 +15,8 @@ pub mod pki;
 pub mod serve;
 pub mod servers;
 pub mod shutdown;
+pub mod socket;
 pub mod streams;
 pub mod text;
+pub mod tls;
 pub mod yaml;

@@ -7,13 +7,13 @@ use std::sync::{Arc, PoisonError, RwLock};
 use std::time::{Duration, SystemTime};
 
 use litek8s_daemon::pki::{Authority, Identity, Leaf, PkiError, Usage};
+use litek8s_daemon::tls::certified_key;
 use rustls::SignatureScheme;
 use rustls::client::ResolvesClientCert;
 use rustls::sign::CertifiedKey;
 use tokio_util::sync::CancellationToken;
 
 use crate::api::Api;
-use crate::server::certified_key;
 
 /// The certificate's common name, which backends are told to accept (`requestheader-allowed-names`).
 pub(crate) const NAME: &str = "front-proxy-client";

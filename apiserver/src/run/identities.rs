@@ -9,6 +9,7 @@ use std::time::{Duration, SystemTime};
 use anyhow::Context;
 use litek8s_daemon::files;
 use litek8s_daemon::pki::{Identity, Leaf, Usage};
+use litek8s_daemon::tls::ServingCertificate;
 use tokio_util::sync::CancellationToken;
 
 use crate::bootstrap::api_service_address;
@@ -16,7 +17,6 @@ use crate::kubeconfig;
 use crate::options::Options;
 use crate::pki::Pki;
 use crate::request::MASTERS;
-use crate::server::ServingCertificate;
 use crate::servers;
 
 const YEAR: Duration = Duration::from_secs(365 * 24 * 60 * 60);

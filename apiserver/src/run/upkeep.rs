@@ -5,13 +5,13 @@ use std::sync::Arc;
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use litek8s_daemon::servers::ServersFile;
+use litek8s_daemon::tls::ServingCertificate;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
 use super::identities::Identities;
 use super::leader::supervised;
 use crate::api::Api;
-use crate::server::ServingCertificate;
 use crate::servers::Schedule;
 use crate::{aggregation, extensions, servers};
 

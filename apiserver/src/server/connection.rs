@@ -12,12 +12,13 @@ use hyper::server::conn::{http1, http2};
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
 use litek8s_daemon::connections::Reason;
+use litek8s_daemon::socket::tune_client;
 use tokio::net::TcpStream;
 use tokio_rustls::TlsAcceptor;
 
 use super::budget::{Account, Connection};
 use super::socket::Socket;
-use super::{Drain, Handler, listeners};
+use super::{Drain, Handler};
 use crate::audit::Source;
 use crate::authentication::{PeerCertificate, Withdrawal};
 use crate::response::Response;
@@ -51,7 +52,7 @@ pub(super) async fn connection<H: Handler>(
     handler: Arc<H>,
     drain: Drain,
 ) {
-    if let Err(error) = listeners::tune_client(&stream) {
+    if let Err(error) = tune_client(&stream) {
         tracing::debug!(%from, %error, "cannot tune a connection");
     }
     let handshake = async { acceptor.accept(super::plain_http::refuse(stream).await?).await };

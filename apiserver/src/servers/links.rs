@@ -10,6 +10,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures::FutureExt;
 use futures::future::BoxFuture;
+use litek8s_daemon::socket::tune_peer;
 use tokio::io::BufStream;
 use tokio::net::TcpStream;
 use tokio::runtime::Handle;
@@ -18,7 +19,6 @@ use tokio_rustls::client::TlsStream;
 
 use super::tls::{HOST, PeerTls, is_server};
 use super::wire;
-use crate::server::tune_peer;
 
 /// How many calls may queue for a connection, and how many may be awaiting answers on it.
 const MOST: (usize, usize) = (256, 1024);

@@ -8,6 +8,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use litek8s_daemon::connections::{Limiter, Limits, Reason};
+use litek8s_daemon::socket::tune_peer;
 use litek8s_daemon::{accept, open_files};
 use tokio::io::BufStream;
 use tokio::net::{TcpListener, TcpStream};
@@ -18,7 +19,6 @@ use tokio_util::task::TaskTracker;
 
 use super::tls::{PeerTls, is_server};
 use super::wire;
-use crate::server::tune_peer;
 
 /// How many authenticated connections may be open: two from each server of a large cluster, and twice that while they
 /// are replaced.

@@ -10,6 +10,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures::FutureExt;
 use futures::future::BoxFuture;
+use litek8s_daemon::socket::bind;
 use litek8s_raft::{Peer, Replica, Transport};
 use tokio::net::TcpListener;
 use tokio::runtime::{Builder, Runtime};
@@ -20,7 +21,6 @@ use super::encryption::{self, Encryption};
 use super::links::Links;
 use super::listener::{self, Answering};
 use super::tls::PeerTls;
-use crate::server::bind;
 
 /// Raft itself is a single task; the rest are connections.
 const THREADS: usize = 2;

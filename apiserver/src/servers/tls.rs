@@ -5,12 +5,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use litek8s_daemon::pki::{Leaf, Usage, inspect_der};
+use litek8s_daemon::tls::{Roots, ServingCertificate, TlsError};
 use rustls::client::Resumption;
 use rustls::version::TLS13;
 use rustls::{ClientConfig, ServerConfig};
 use tokio_rustls::{TlsAcceptor, TlsConnector};
-
-use crate::server::{Roots, ServingCertificate, TlsError};
 
 /// The organisation in a server's certificate. The cluster's certificate signers never issue it to others.
 pub(crate) const SERVERS: &str = "litek8s:servers";

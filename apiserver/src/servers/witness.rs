@@ -17,6 +17,7 @@ use litek8s_daemon::lock::DirectoryLock;
 use litek8s_daemon::metrics::Metrics;
 use litek8s_daemon::serve::{self, Readiness};
 use litek8s_daemon::servers::{ServerUrl, ServersFile};
+use litek8s_daemon::tls::{Roots, ServingCertificate};
 use litek8s_raft::{Config, Replica, Start};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
@@ -24,7 +25,6 @@ use tokio_util::sync::CancellationToken;
 use super::{Encryption, NETWORK, PeerTls, RaftPort, outward_address};
 use crate::metrics::observe;
 use crate::options::{Heartbeat, server_name};
-use crate::server::{Roots, ServingCertificate};
 use pass::Pass;
 
 /// Intervals at which a witness checks whether the cluster answers (`LOOK`), and whether its address has to be

@@ -12,13 +12,13 @@ use std::time::Duration;
 
 use futures::future::BoxFuture;
 use hyper_util::client::legacy::connect::{Connected, Connection};
+use litek8s_daemon::socket::tune;
 use litek8s_daemon::streams::MAX_STREAMS;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::TcpStream;
 
 use super::proxy::{dial, target};
 use crate::api::Api;
-use crate::server::tune;
 use crate::service_endpoints::ServicePort;
 
 /// How long an agent is waited for before a direct connection is tried as well (RFC 8305 recommends this delay). An

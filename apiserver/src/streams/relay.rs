@@ -12,6 +12,7 @@ use http::{HeaderMap, HeaderName, Request, Response, StatusCode};
 use http_body_util::BodyExt;
 use hyper::body::Incoming;
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
+use litek8s_daemon::socket::tune_peer;
 use litek8s_daemon::streams;
 use litek8s_machinery::status::{Reason, Status};
 use rustls_pki_types::ServerName;
@@ -23,7 +24,6 @@ use crate::api::Api;
 use crate::filters::RequestBody;
 use crate::request::{RELAY_PREFIX, RequestContext};
 use crate::response::{self, Body, Failure};
-use crate::server::tune_peer;
 use crate::servers::{SERVERS, Server};
 
 /// How long a server may take to say whether a node is connected to it.

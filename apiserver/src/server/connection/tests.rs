@@ -4,13 +4,14 @@ use std::time::SystemTime;
 
 use litek8s_daemon::connections::{Limiter, Limits};
 use litek8s_daemon::pki::{Authority, Leaf, Usage};
+use litek8s_daemon::tls::ServingCertificate;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpListener;
 use tokio_rustls::TlsConnector;
 
 use super::*;
 use crate::response::full;
-use crate::server::{ServingCertificate, server_config};
+use crate::server::server_config;
 
 const CLIENTS: usize = 16;
 const REQUEST: &[u8] = b"GET / HTTP/1.1\r\nhost: server\r\n\r\n";

@@ -5,19 +5,20 @@ use std::time::SystemTime;
 
 use futures::FutureExt;
 use litek8s_daemon::pki::{Authority, Leaf, Usage};
+use litek8s_daemon::socket::bind;
+use litek8s_daemon::tls::ServingCertificate;
 use tokio::runtime::Handle;
 
 use super::super::links::Links;
 use super::super::tls::leaf;
 use super::*;
-use crate::server::{ServingCertificate, bind};
 
 const PATIENCE: Duration = Duration::from_secs(30);
 
 fn tls(authority: &Authority, leaf: &Leaf) -> PeerTls {
     let identity = authority.issue(leaf, SystemTime::now()).unwrap();
     PeerTls::new(
-        Arc::new(crate::server::Roots::new(&[authority.der().to_vec()]).unwrap()),
+        Arc::new(litek8s_daemon::tls::Roots::new(&[authority.der().to_vec()]).unwrap()),
         Arc::new(ServingCertificate::new(&identity).unwrap()),
     )
     .unwrap()

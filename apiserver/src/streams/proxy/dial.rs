@@ -12,6 +12,8 @@ use http::Request;
 use http_body_util::BodyExt;
 use hyper::body::Incoming;
 use hyper_util::rt::TokioIo;
+use litek8s_daemon::socket::tune;
+use litek8s_daemon::tls::ServingCertificate;
 use rustls::ClientConfig;
 use rustls::client::Resumption;
 use rustls_pki_types::ServerName;
@@ -25,7 +27,6 @@ use super::super::{nodes, tunnel};
 use crate::aggregation::{causes, trust};
 use crate::api::Api;
 use crate::response::Body;
-use crate::server::{ServingCertificate, tune};
 
 /// The timeout of the TCP handshake, and that of the TLS handshake.
 const HANDSHAKE: Duration = Duration::from_secs(10);

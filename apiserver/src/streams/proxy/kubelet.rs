@@ -9,6 +9,7 @@ use std::time::{Duration, SystemTime};
 
 use http::{HeaderValue, Request, StatusCode, header};
 use litek8s_daemon::pki::{Leaf, Usage};
+use litek8s_daemon::tls::ServingCertificate;
 use litek8s_machinery::status::Status;
 use litek8s_store::{GroupResource, ObjectKey};
 use serde::Deserialize;
@@ -20,7 +21,6 @@ use crate::api::Api;
 use crate::filters::RequestBody;
 use crate::request::RequestContext;
 use crate::response::{self, Failure, Response};
-use crate::server::ServingCertificate;
 
 /// The user as which servers authenticate to kubelets. It has the role `system:kubelet-api-admin` and no other.
 pub(crate) const KUBELET_CLIENT: &str = "system:litek8s:kubelet-client";

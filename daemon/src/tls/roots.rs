@@ -13,7 +13,7 @@ use super::TlsError;
 
 /// Verifies servers, and through [`Roots::clients`] clients.
 #[derive(Debug)]
-pub(crate) struct Roots(RwLock<Verifiers>);
+pub struct Roots(RwLock<Verifiers>);
 
 #[derive(Debug, Clone)]
 struct Verifiers {
@@ -38,19 +38,19 @@ impl Verifiers {
 
 impl Roots {
     /// Trusts these CA certificates, in DER.
-    pub(crate) fn new(authorities: &[Vec<u8>]) -> Result<Self, TlsError> {
+    pub fn new(authorities: &[Vec<u8>]) -> Result<Self, TlsError> {
         Ok(Self(RwLock::new(Verifiers::new(authorities)?)))
     }
 
     /// Trusts these instead, from the next full handshake on.
-    pub(crate) fn replace(&self, authorities: &[Vec<u8>]) -> Result<(), TlsError> {
+    pub fn replace(&self, authorities: &[Vec<u8>]) -> Result<(), TlsError> {
         let verifiers = Verifiers::new(authorities)?;
         *self.0.write().unwrap_or_else(PoisonError::into_inner) = verifiers;
         Ok(())
     }
 
     /// The verifier of clients, which must have a certificate if it is `mandatory`.
-    pub(crate) fn clients(self: Arc<Self>, mandatory: bool) -> Arc<dyn ClientCertVerifier> {
+    pub fn clients(self: Arc<Self>, mandatory: bool) -> Arc<dyn ClientCertVerifier> {
         Arc::new(Clients { roots: self, mandatory })
     }
 

@@ -1,4 +1,4 @@
-//! The listening sockets, our own and inherited ones, and the TCP options of connections.
+//! Listening sockets, and the TCP options of connections.
 
 use std::io;
 use std::net::SocketAddr;
@@ -27,36 +27,23 @@ pub fn bind(address: SocketAddr) -> io::Result<TcpListener> {
     TcpListener::from_std(socket.into())
 }
 
-/// The sockets that the parent process opened for this one, by the protocol of `sd_listen_fds(3)`.
-pub fn inherited() -> io::Result<Vec<TcpListener>> {
-    let mut given = listenfd::ListenFd::from_env();
-    let mut listeners = Vec::new();
-    for index in 0..given.len() {
-        if let Some(listener) = given.take_tcp_listener(index)? {
-            listener.set_nonblocking(true)?;
-            listeners.push(TcpListener::from_std(listener)?);
-        }
-    }
-    Ok(listeners)
-}
-
 /// TCP keepalive between servers, where a dead peer must be noticed before its leases expire.
 const PEER_KEEPALIVE: (Duration, Duration, u32) = (Duration::from_secs(2), Duration::from_secs(1), 3);
 const PEER_USER_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Sets the options of a connection to a client or backend: small writes leave at once, and dead peers are noticed.
-pub(crate) fn tune(stream: &TcpStream) -> io::Result<()> {
+pub fn tune(stream: &TcpStream) -> io::Result<()> {
     set(stream, KEEPALIVE, USER_TIMEOUT)
 }
 
 /// Like [`tune`], and keeps a client that does not read from filling the kernel's send buffer of several MiB.
-pub(super) fn tune_client(stream: &TcpStream) -> io::Result<()> {
+pub fn tune_client(stream: &TcpStream) -> io::Result<()> {
     tune(stream)?;
     SockRef::from(stream).set_tcp_notsent_lowat(MAX_UNSENT)
 }
 
 /// Sets the same options for a connection between two servers, with shorter times.
-pub(crate) fn tune_peer(stream: &TcpStream) -> io::Result<()> {
+pub fn tune_peer(stream: &TcpStream) -> io::Result<()> {
     set(stream, PEER_KEEPALIVE, PEER_USER_TIMEOUT)
 }
 
