@@ -6,7 +6,7 @@
 
 pub(crate) mod amount;
 mod attributes;
-pub(crate) mod authorizer;
+mod authorizer;
 mod compiled;
 mod default_class;
 mod expressions;

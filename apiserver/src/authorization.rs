@@ -10,7 +10,7 @@ mod index;
 mod node;
 mod rule;
 
-use std::sync::{PoisonError, RwLock};
+use std::sync::{Arc, PoisonError, RwLock};
 
 use litek8s_machinery::gvk::GroupResource;
 use litek8s_machinery::selector::FieldSelector;
@@ -84,12 +84,12 @@ impl Decision {
     }
 }
 
-/// The authorizer of this process.
-#[derive(Debug, Default)]
+/// The authorizer of this process. Clones share its indexes.
+#[derive(Debug, Clone, Default)]
 pub struct Authorizer {
-    cached: RwLock<Cached>,
+    cached: Arc<RwLock<Cached>>,
     /// The pods of each node. Lists by `spec.nodeName` read it too.
-    pub(crate) node_index: NodeIndex,
+    pub(crate) node_index: Arc<NodeIndex>,
 }
 
 #[derive(Debug, Default)]

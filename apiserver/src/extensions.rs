@@ -1,7 +1,6 @@
 //! CustomResourceDefinitions: their validation, the resources that they make the server serve, and the CEL rules and
 //! conversion of their objects.
 
-pub(crate) mod cel;
 mod condition;
 mod conversion;
 mod custom;

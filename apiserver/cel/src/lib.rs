@@ -1,1 +1,31 @@
-//! CEL as Kubernetes has it: compilation, cost and evaluation.
+//! CEL as Kubernetes has it: the validation rules of schemas ([`Rules`]), the expressions of admission ([`dynamic`]),
+//! their estimated cost, and their evaluation within a budget of steps, memory and processor time.
+//!
+//! Nothing here reads the store or knows a request.
+
+#![allow(
+    clippy::wildcard_enum_match_arm,
+    reason = "CEL's values and types are an open set: what an operation does not know, it refuses or estimates as any other"
+)]
+
+pub mod authorizer;
+mod budget;
+mod cost;
+pub mod dynamic;
+mod functions;
+mod literal;
+mod macros;
+mod operands;
+mod patterns;
+mod program;
+mod rules;
+mod sizes;
+mod stack;
+mod value;
+
+pub use budget::OUT_OF_BUDGET;
+pub use literal::Returns;
+pub use program::Program;
+pub use rules::{Rules, definition, has_rules};
+pub use stack::on_large_stack;
+pub use value::{to_cel, to_json};

@@ -4,13 +4,13 @@
 use std::sync::Arc;
 
 use kube_cel::cel::{Context, Value as Cel};
+use litek8s_cel::authorizer::Check;
+use litek8s_cel::dynamic::{REQUEST_RESOURCE, Variables, describe, exhausted};
+use litek8s_cel::{OUT_OF_BUDGET, Program, on_large_stack, to_cel};
 use serde_json::{Value, json};
 
 use super::attributes::Attributes;
-use super::authorizer::Question;
-use crate::authorization;
-use crate::extensions::cel::dynamic::{REQUEST_RESOURCE, Variables, describe, exhausted};
-use crate::extensions::cel::{OUT_OF_BUDGET, Program, on_large_stack, to_cel};
+use super::authorizer::RequestAuthorizer;
 use crate::registry::Served;
 
 /// The variables in scope of a webhook's match conditions and of a policy without parameters.
@@ -101,14 +101,18 @@ pub(super) fn bindings(
     old: Option<&Value>,
 ) -> Vec<(&'static str, Cel)> {
     let cx = attributes.cx;
-    let question = Question::about(cx.api, cx.view, cx.user);
-    let wanted = authorization::Attributes {
-        group: &cx.resource.group,
-        resource: &cx.resource.plural,
-        subresource: cx.subresource,
-        namespace: if attributes.is_namespace() { attributes.name } else { cx.namespace },
-        name: attributes.name,
-        ..authorization::Attributes::default()
+    let authorizer = Arc::new(RequestAuthorizer {
+        authorizer: cx.api.authorizer.clone(),
+        view: cx.view.clone(),
+        user: cx.user.clone(),
+    });
+    let request_resource = Check {
+        group: cx.resource.group.to_string(),
+        resource: cx.resource.plural.to_string(),
+        subresource: cx.subresource.to_owned(),
+        namespace: if attributes.is_namespace() { attributes.name } else { cx.namespace }.to_owned(),
+        name: attributes.name.to_owned(),
+        ..Check::default()
     };
     let value = |object: Option<&Value>| object.map_or(Cel::Null, |object| to_cel(object, None));
     vec![
@@ -116,8 +120,8 @@ pub(super) fn bindings(
         ("oldObject", value(old)),
         ("request", to_cel(&attributes.request(served), None)),
         ("namespaceObject", value(attributes.namespace_object().map(shown).as_ref())),
-        (REQUEST_RESOURCE, question.clone().of_resource(&wanted).into_value()),
-        ("authorizer", question.into_value()),
+        (REQUEST_RESOURCE, request_resource.into_value(authorizer.clone())),
+        ("authorizer", Check::default().into_value(authorizer)),
     ]
 }
 

@@ -4,6 +4,7 @@
 use bytes::Bytes;
 use http::HeaderMap;
 use http::header::CONTENT_TYPE;
+use litek8s_cel::on_large_stack;
 use litek8s_machinery::decode::{DecodeError, Decoded, Limits, strict_texts};
 use litek8s_machinery::field::FieldError;
 use litek8s_machinery::gvk::{GroupKind, GroupVersion};
@@ -15,7 +16,6 @@ use serde_json::Value;
 
 use super::options::FieldValidation;
 use super::{Call, MAX_BODY};
-use crate::extensions::cel::on_large_stack;
 use crate::response::Failure;
 
 /// The encoding of a request body.

@@ -3,13 +3,13 @@
 
 use std::sync::{Arc, OnceLock};
 
+use litek8s_cel::{Rules, has_rules};
 use litek8s_machinery::field::{FieldError, Path};
 use litek8s_machinery::object::metadata;
 use litek8s_machinery::schema::SchemaRef;
 use litek8s_machinery::{decode, defaults};
 use serde_json::Value;
 
-use super::cel::{Rules, has_rules};
 use super::conversion::Converter;
 use crate::endpoints::MAX_BODY;
 use crate::response::Failure;

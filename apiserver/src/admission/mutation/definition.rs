@@ -3,14 +3,14 @@
 
 use std::sync::Arc;
 
+use litek8s_cel::dynamic::Variables;
+use litek8s_cel::{Program, Returns};
 use litek8s_machinery::field::FieldError;
 use serde_json::Value;
 
 use super::super::expressions::{self, Condition, compiling};
 use super::super::matching::Matching;
 use super::super::policy::definition::{Head, ParamKind, refusal};
-use crate::extensions::cel::dynamic::Variables;
-use crate::extensions::cel::{Program, Returns};
 use crate::strategy::{Strategy, WriteContext};
 
 /// The operations that mutating policies may match.

@@ -4,14 +4,14 @@
 use std::sync::Arc;
 
 use kube_cel::cel::Value as Cel;
+use litek8s_cel::dynamic::evaluate;
+use litek8s_cel::{Returns, to_cel, to_json};
 use litek8s_machinery::{apply, patch};
 use serde_json::{Value, json};
 
 use super::super::attributes::Attributes;
 use super::super::expressions::{self, Verdict, run};
 use super::definition::{Mutation, Policy, Rules};
-use crate::extensions::cel::dynamic::evaluate;
-use crate::extensions::cel::{Returns, to_cel, to_json};
 use crate::registry::Served;
 
 /// What stays the same while a policy changes an object.

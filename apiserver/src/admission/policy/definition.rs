@@ -3,14 +3,14 @@
 
 use std::sync::Arc;
 
+use litek8s_cel::Program;
+use litek8s_cel::dynamic::Variables;
 use litek8s_machinery::field::FieldError;
 use serde_json::Value;
 
 use super::super::expressions::{self, Condition, NAMES, NAMES_AND_PARAMS, compiling};
 use super::super::matching::Matching;
 use super::type_check;
-use crate::extensions::cel::Program;
-use crate::extensions::cel::dynamic::Variables;
 use crate::response::Failure;
 use crate::strategy::{Strategy, WriteContext};
 

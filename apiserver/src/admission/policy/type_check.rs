@@ -4,12 +4,12 @@
 
 use std::sync::Arc;
 
+use litek8s_cel::Program;
 use litek8s_machinery::object::metadata;
 use serde_json::{Value, json};
 
 use super::super::expressions::{NAMES_AND_PARAMS, compiling};
 use super::definition::Head;
-use crate::extensions::cel::Program;
 use crate::registry::Served;
 use crate::strategy::WriteContext;
 

@@ -3,14 +3,14 @@
 use std::sync::Arc;
 
 use kube_cel::cel::{Context, Value as Cel};
+use litek8s_cel::dynamic::{evaluate, exhausted};
+use litek8s_cel::{OUT_OF_BUDGET, to_cel};
 use serde_json::Value;
 
 use super::super::attributes::Attributes;
 use super::super::expressions::{self, Verdict, run};
 use super::MAX_ANNOTATION;
 use super::definition::{Policy, Rules, Validation};
-use crate::extensions::cel::dynamic::{evaluate, exhausted};
-use crate::extensions::cel::{OUT_OF_BUDGET, to_cel};
 use crate::registry::Served;
 
 /// The longest message that a `messageExpression` may produce, in bytes; longer ones are ignored.

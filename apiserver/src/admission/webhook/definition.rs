@@ -2,12 +2,12 @@
 
 use std::collections::BTreeSet;
 
+use litek8s_cel::dynamic::Variables;
 use litek8s_machinery::field::FieldError;
 use serde_json::Value;
 
 use super::super::expressions::{self, NAMES, compiling};
 use super::review::VERSIONS;
-use crate::extensions::cel::dynamic::Variables;
 use crate::strategy::{Strategy, WriteContext};
 
 /// The expected form of a URL, appended to error messages.

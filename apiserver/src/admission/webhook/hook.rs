@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use litek8s_cel::dynamic::{Variables, evaluate};
 use litek8s_machinery::status::Status;
 use litek8s_store::Object;
 use serde_json::Value;
@@ -16,7 +17,6 @@ use super::super::matching::Matching;
 use super::client::MAX_ANSWER;
 use super::review::VERSIONS;
 use super::target::Target;
-use crate::extensions::cel::dynamic::{Variables, evaluate};
 use crate::registry::Served;
 use crate::response::Failure;
 

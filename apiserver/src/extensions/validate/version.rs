@@ -1,12 +1,12 @@
 //! Validates one version of a CustomResourceDefinition: its schema and rules, subresources, printer columns and
 //! selectable fields.
 
+use litek8s_cel::definition;
 use litek8s_machinery::field::{FieldError, Path};
 use litek8s_machinery::jsonpath::JsonPath;
 use litek8s_machinery::schema::{Schema, SchemaRef, Type, from_crd_at};
 use serde_json::Value;
 
-use super::super::cel::definition;
 use super::{list, text};
 
 /// The most selectable fields of a version.

@@ -12,12 +12,12 @@ use kube_cel::cel::{ExecutionError, Value};
 use nix::time::{ClockId, clock_gettime};
 
 /// The error message when a limit is reached.
-pub(crate) const OUT_OF_BUDGET: &str =
+pub const OUT_OF_BUDGET: &str =
     "validation failed due to running out of cost budget, no further validation rules will be run";
 /// The limit of iterations of all loops together.
 const MAX_STEPS: u64 = 1_000_000;
 /// The limit of what is produced during evaluation: bytes of strings plus elements of lists.
-pub(super) const MAX_MADE: u64 = 64 * 1024 * 1024;
+pub(crate) const MAX_MADE: u64 = 64 * 1024 * 1024;
 /// The limit of CPU time for all rules of one object. It is not wall time, so the load of the machine does not change
 /// the result.
 const MAX_TIME: Duration = Duration::from_secs(1);
@@ -48,7 +48,7 @@ pub(crate) fn exhausted() -> bool {
 }
 
 /// Whether more than half of the budget is left. A rule that exhausts the rest is too expensive by itself.
-pub(super) fn is_ample() -> bool {
+pub(crate) fn is_ample() -> bool {
     let left = LEFT.get();
     left.steps > MAX_STEPS / 2 && left.made > MAX_MADE / 2
 }
@@ -61,7 +61,7 @@ pub(crate) fn step(condition: Value) -> Result<Value, ExecutionError> {
 
 /// Charges one rule for one element. It does not check the CPU time: the number of these calls is bounded by the
 /// object's size, and a slow machine should not refuse an object that others accept.
-pub(super) fn rule() -> Result<(), ExecutionError> {
+pub(crate) fn rule() -> Result<(), ExecutionError> {
     let mut left = LEFT.get();
     match left.steps.checked_sub(1).filter(|_| !left.exhausted) {
         Some(steps) => left.steps = steps,
@@ -87,7 +87,7 @@ pub(crate) fn charge(value: Value) -> Result<Value, ExecutionError> {
 }
 
 /// Charges bytes that are about to be produced, or an equivalent number of comparisons.
-pub(super) fn reserve(made: u64) -> Result<(), ExecutionError> {
+pub(crate) fn reserve(made: u64) -> Result<(), ExecutionError> {
     spend(0, made)
 }
 

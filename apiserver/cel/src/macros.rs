@@ -10,14 +10,14 @@ use kube_cel::cel::common::ast::{
 use kube_cel::cel::objects::{Key, Map, OptionalValue};
 use kube_cel::cel::{ExecutionError, Value};
 
-use super::budget::reserve;
+use crate::budget::reserve;
 
 /// The accumulator variable of comprehensions, as the parser names it.
 const RESULT: &str = "@result";
 /// The function that inserts an entry, or all entries of a map, into a map.
-pub(super) const INSERT: &str = "@insert";
+pub(crate) const INSERT: &str = "@insert";
 /// The function that sorts a list by a list of keys.
-pub(super) const SORT_BY: &str = "@sortBy";
+pub(crate) const SORT_BY: &str = "@sortBy";
 /// The function that converts a map or a list to a list of pairs.
 const ENTRIES: &str = "@entries";
 const ENTRY: &str = "@entry";
@@ -27,7 +27,7 @@ const ENTRY: &str = "@entry";
 const REPEATED: usize = 1000;
 
 /// Expands all macros in an expression.
-pub(super) fn expanded(expression: IdedExpr) -> Result<IdedExpr, String> {
+pub(crate) fn expanded(expression: IdedExpr) -> Result<IdedExpr, String> {
     let IdedExpr { id, expr } = expression;
     let all = |list: Vec<IdedExpr>| list.into_iter().map(expanded).collect::<Result<Vec<_>, _>>();
     let boxed = |one: Box<IdedExpr>| expanded(*one).map(Box::new);
@@ -225,7 +225,7 @@ fn one_variable(iter_range: IdedExpr, name: String, value: IdedExpr) -> Expr {
 
 /// Rewrites a comprehension with two variables to one with a single variable, the only form that the interpreter
 /// supports.
-pub(super) fn lowered(mut inner: ComprehensionExpr) -> ComprehensionExpr {
+pub(crate) fn lowered(mut inner: ComprehensionExpr) -> ComprehensionExpr {
     let Some(second) = inner.iter_var2.take() else { return inner };
     let part = |at: i64| function(operators::INDEX, vec![ident(ENTRY), number(at)]);
     let first = std::mem::replace(&mut inner.iter_var, ENTRY.to_owned());
@@ -235,7 +235,7 @@ pub(super) fn lowered(mut inner: ComprehensionExpr) -> ComprehensionExpr {
 }
 
 /// Whether a comprehension only binds a variable.
-pub(super) fn is_binding(inner: &ComprehensionExpr) -> bool {
+pub(crate) fn is_binding(inner: &ComprehensionExpr) -> bool {
     let nothing = matches!(&inner.iter_range.expr, Expr::List(list) if list.elements.is_empty());
     let never = matches!(&inner.loop_cond.expr, Expr::Literal(LiteralValue::Boolean(go)) if !*go.inner());
     nothing && never && inner.accu_var != RESULT
@@ -292,7 +292,7 @@ fn number(value: i64) -> IdedExpr {
 }
 
 /// Registers the functions that the expansions call.
-pub(super) fn register(base: &mut kube_cel::cel::Context<'_>) {
+pub(crate) fn register(base: &mut kube_cel::cel::Context<'_>) {
     base.add_function(ENTRIES, pairs);
     base.add_function(INSERT, insert);
     base.add_function(SORT_BY, sort_by);

@@ -3,9 +3,9 @@
 use litek8s_machinery::schema::{Schema, from_crd};
 use serde_json::{Value, json};
 
-use super::super::definition;
 use super::place::{Known, Place};
 use super::{Costs, times_inside};
+use crate::definition;
 
 /// Schemas with rules, and the recorded cost of each rule.
 const RECORDED: &str = include_str!("recorded.json");

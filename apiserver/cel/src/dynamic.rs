@@ -9,12 +9,13 @@ use kube_cel::cel::common::ast::{CallExpr, EntryExpr, Expr, IdedExpr, SelectExpr
 use kube_cel::cel::extractors::Identifier;
 use kube_cel::cel::{Context, ExecutionError, FunctionContext, Value};
 
-use super::{Program, SMALL_DEPTH, budget, functions, literal, on_large_stack};
+use crate::stack::SMALL_DEPTH;
+use crate::{Program, budget, functions, literal, on_large_stack};
 
 /// The function call that replaces `variables.NAME`.
-pub(super) const VARIABLE: &str = "@variable";
+pub(crate) const VARIABLE: &str = "@variable";
 /// The name that replaces `authorizer.requestResource`.
-pub(crate) const REQUEST_RESOURCE: &str = "@requestResource";
+pub const REQUEST_RESOURCE: &str = "@requestResource";
 
 /// Variables that can be null, each with a second name under which its fields are read. The second name is undefined
 /// if the value is null, so that reading a field fails; the interpreter would evaluate a field of null to false.
@@ -26,7 +27,7 @@ const NULLABLE: [(&str, &str); 4] = [
 ];
 
 /// The `variables` of a policy, by name.
-pub(crate) type Variables = BTreeMap<String, Program>;
+pub type Variables = BTreeMap<String, Program>;
 
 struct Frame {
     programs: Arc<Variables>,
@@ -41,7 +42,7 @@ thread_local! {
 /// started.
 ///
 /// `depth` is the nesting depth of the deepest expression that `act` evaluates.
-pub(crate) fn evaluate<T: Send>(
+pub fn evaluate<T: Send>(
     bindings: Vec<(&'static str, Value)>,
     variables: Arc<Variables>,
     depth: usize,
@@ -68,12 +69,12 @@ pub(crate) fn evaluate<T: Send>(
 }
 
 /// Whether the budget of the current evaluation is exhausted.
-pub(crate) fn exhausted() -> bool {
+pub fn exhausted() -> bool {
     budget::exhausted()
 }
 
 /// The error message of cel-go where it differs from the interpreter's, because clients may know it.
-pub(crate) fn describe(error: &ExecutionError) -> String {
+pub fn describe(error: &ExecutionError) -> String {
     if let ExecutionError::NoSuchKey(key) = error {
         return format!("no such key: {key}");
     }
@@ -88,7 +89,7 @@ pub(crate) fn describe(error: &ExecutionError) -> String {
 }
 
 /// Evaluates `variables.NAME`, or returns the value from its first evaluation.
-pub(super) fn variable(
+pub(crate) fn variable(
     context: &FunctionContext<'_, '_>,
     Identifier(name): Identifier,
 ) -> Result<Value, ExecutionError> {
@@ -116,13 +117,13 @@ pub(super) fn variable(
 }
 
 /// Whether the expression is `variables.NAME`.
-pub(super) fn is_variable(select: &SelectExpr) -> bool {
+pub(crate) fn is_variable(select: &SelectExpr) -> bool {
     matches!(&select.operand.expr, Expr::Ident(name) if name == "variables")
 }
 
 /// Rewrites expressions that have no direct equivalent in the interpreter: `variables.NAME`,
 /// `authorizer.requestResource`, fields of nullable variables, and object literals.
-pub(super) fn lower(expression: &mut IdedExpr, bound: &mut Vec<String>) {
+pub(crate) fn lower(expression: &mut IdedExpr, bound: &mut Vec<String>) {
     if let Expr::Struct(written) = &mut expression.expr {
         expression.expr = literal::as_map(std::mem::take(written));
     }

@@ -23,10 +23,10 @@ const NAMED: usize = 4;
 
 /// How many times a value at some position of the schema can occur in one object; `None` if the schema does not limit
 /// it.
-pub(super) type Times = Option<u64>;
+pub(crate) type Times = Option<u64>;
 
 /// How many times the elements or fields of a value can occur, given how many times the value itself can.
-pub(super) fn times_inside(schema: &Schema, outside: Times) -> Times {
+pub(crate) fn times_inside(schema: &Schema, outside: Times) -> Times {
     let limits = schema.constraints.as_deref();
     let each = match schema.ty {
         Type::Object if schema.additional.is_some() => limits.and_then(|limits| limits.max_properties),
@@ -38,7 +38,7 @@ pub(super) fn times_inside(schema: &Schema, outside: Times) -> Times {
 
 /// The costs of all rules of one schema.
 #[derive(Default)]
-pub(super) struct Costs {
+pub(crate) struct Costs {
     known: Known,
     total: u64,
     /// The most expensive rules, with their paths.
@@ -47,7 +47,7 @@ pub(super) struct Costs {
 
 impl Costs {
     /// Adds the cost of a rule at `schema`; an error if the rule alone costs too much.
-    pub(super) fn rule(
+    pub(crate) fn rule(
         &mut self,
         text: &str,
         schema: &Schema,
@@ -66,7 +66,7 @@ impl Costs {
     }
 
     /// Adds the cost of a `messageExpression`, which is evaluated at most once.
-    pub(super) fn message(
+    pub(crate) fn message(
         &mut self,
         text: &str,
         schema: &Schema,
@@ -98,7 +98,7 @@ impl Costs {
     }
 
     /// The errors if all rules together cost too much.
-    pub(super) fn finish(self, path: &str) -> Vec<FieldError> {
+    pub(crate) fn finish(self, path: &str) -> Vec<FieldError> {
         if self.total <= SCHEMA {
             return Vec::new();
         }

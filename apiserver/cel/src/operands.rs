@@ -9,7 +9,7 @@ const OPERATORS: [&str; 10] = ["_+_", "_-_", "_*_", "_/_", "_<_", "_<=_", "_>_",
 
 /// The error for an operator with operands that do not match, in the words of cel-go. `schemas` are the operands'
 /// schemas, where they are known.
-pub(super) fn mismatch(call: &CallExpr, schemas: &[Option<&Schema>]) -> Option<String> {
+pub(crate) fn mismatch(call: &CallExpr, schemas: &[Option<&Schema>]) -> Option<String> {
     let ([left, right], [of_left, of_right]) = (call.args.as_slice(), schemas) else { return None };
     if !OPERATORS.contains(&&*call.func_name) {
         return None;

@@ -4,15 +4,16 @@
 use litek8s_machinery::field::FieldError;
 use litek8s_machinery::schema::{ListType, MapType, Rule, Schema, SchemaRef};
 
-use super::cost::{Costs, Times, times_inside};
-use super::{CompiledRule, has_rules, on_large_stack};
+use super::{CompiledRule, has_rules};
+use crate::cost::{Costs, Times, times_inside};
+use crate::on_large_stack;
 
 /// The valid reasons of a rule.
 const REASONS: [&str; 4] =
     ["FieldValueDuplicate", "FieldValueForbidden", "FieldValueInvalid", "FieldValueRequired"];
 
 /// All errors in the rules of a schema at `path`.
-pub(crate) fn check(schema: &SchemaRef, path: &str) -> Vec<FieldError> {
+pub fn check(schema: &SchemaRef, path: &str) -> Vec<FieldError> {
     if !has_rules(schema.get()) {
         return Vec::new();
     }

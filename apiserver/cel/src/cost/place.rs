@@ -7,8 +7,8 @@ use std::collections::BTreeMap;
 use litek8s_machinery::schema::{Constraints, Schema, SchemaRef, Type};
 use serde_json::Value;
 
-use super::super::value::escaped;
 use super::kind::Kind;
+use crate::value::escaped;
 
 /// The largest request, in bytes. Upstream's estimates depend on this number, so it must not change with our own
 /// limits.

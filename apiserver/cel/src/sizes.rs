@@ -11,7 +11,7 @@ use kube_cel::cel::common::ast::{CallExpr, Expr, IdedExpr};
 use kube_cel::cel::extractors::{Arguments, This};
 use kube_cel::cel::{Context, Value};
 
-use super::budget::{MAX_MADE, reserve};
+use crate::budget::{MAX_MADE, reserve};
 
 /// An upper bound for the bytes that a call produces or the comparisons that it makes, given its target (for methods)
 /// and arguments.
@@ -46,7 +46,7 @@ thread_local! {
 }
 
 /// Replaces the original functions by guarded ones.
-pub(super) fn register(base: &mut Context<'_>) {
+pub(crate) fn register(base: &mut Context<'_>) {
     for (name, size) in METHODS {
         base.add_function(name, move |This(target): This<Value>, Arguments(args): Arguments| {
             let values: Vec<Value> = std::iter::once(target).chain(args.iter().cloned()).collect();

@@ -3,24 +3,8 @@
 //! The evaluation of an object's rules has a budget of steps, memory and time. As in kube-apiserver, an object that
 //! exceeds it is rejected.
 
-#![allow(
-    clippy::wildcard_enum_match_arm,
-    reason = "CEL's values and types are an open set: what an operation does not know, it refuses or estimates as any other"
-)]
-
-mod budget;
-mod cost;
-pub(crate) mod definition;
-pub(crate) mod dynamic;
+pub mod definition;
 mod evaluate;
-pub(crate) mod functions;
-mod literal;
-mod macros;
-mod operands;
-mod patterns;
-mod program;
-mod sizes;
-mod value;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -29,19 +13,12 @@ use litek8s_machinery::field::{FieldError, Path};
 use litek8s_machinery::schema::{Rule, Schema, SchemaRef};
 use serde_json::Value;
 
-pub(crate) use budget::OUT_OF_BUDGET;
-pub(crate) use literal::Returns;
-pub(crate) use program::Program;
-pub(crate) use value::{to_cel, to_json};
-
-/// The stack size for parsing and for deep expressions, in bytes. The kernel maps only what is used.
-const LARGE_STACK: usize = 64 * 1024 * 1024;
-/// Expressions up to this depth are evaluated on the stack of the request's thread.
-const SMALL_DEPTH: usize = 20;
+use crate::program::Program;
+use crate::stack::{SMALL_DEPTH, on_large_stack};
 
 /// The compiled rules of one schema, in a tree like the schema's. Parts of the schema without rules are left out.
 #[derive(Default)]
-pub(crate) struct Rules {
+pub struct Rules {
     root: Option<Node>,
     /// The depth of the deepest expression.
     depth: usize,
@@ -70,7 +47,7 @@ struct CompiledRule {
 impl Rules {
     /// Compiles all rules of a schema. `path` is the schema's path in its definition. The errors name the rules that
     /// cannot be compiled.
-    pub(crate) fn compile(schema: &SchemaRef, path: &str) -> (Self, Vec<FieldError>) {
+    pub fn compile(schema: &SchemaRef, path: &str) -> (Self, Vec<FieldError>) {
         if !has_rules(schema.get()) {
             return (Self::default(), Vec::new());
         }
@@ -88,7 +65,7 @@ impl Rules {
     }
 
     /// Evaluates the rules on `object`, which replaces `old`, and returns the violations.
-    pub(crate) fn check(&self, object: &Value, old: Option<&Value>) -> Vec<FieldError> {
+    pub fn check(&self, object: &Value, old: Option<&Value>) -> Vec<FieldError> {
         match &self.root {
             None => Vec::new(),
             Some(root) if self.depth <= SMALL_DEPTH => evaluate::evaluate(root, object, old),
@@ -99,16 +76,8 @@ impl Rules {
     }
 }
 
-/// Runs `act` on a thread with a large stack, for recursion that is too deep for the threads of the runtime.
-pub(crate) fn on_large_stack<T: Send>(act: impl FnOnce() -> T + Send) -> Option<T> {
-    std::thread::scope(|scope| {
-        let thread = std::thread::Builder::new().name("deep".to_owned()).stack_size(LARGE_STACK);
-        thread.spawn_scoped(scope, act).ok()?.join().ok()
-    })
-}
-
 /// Whether any part of a schema has a rule.
-pub(super) fn has_rules(schema: &Schema) -> bool {
+pub fn has_rules(schema: &Schema) -> bool {
     let inner = schema.properties.values().map(|p| &p.schema).chain(&schema.items).chain(&schema.additional);
     let in_place =
         |reference: &SchemaRef| matches!(reference, SchemaRef::Inline(schema) if has_rules(schema));

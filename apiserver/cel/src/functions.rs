@@ -7,12 +7,12 @@ use kube_cel::KubeCelExt;
 use kube_cel::cel::common::ast::{CallExpr, Expr, IdedExpr};
 use kube_cel::cel::{Context, ExecutionError, Value};
 
-use super::budget::{charge, step};
-use super::dynamic::{VARIABLE, variable};
-use super::macros;
-use super::patterns::matches;
-use super::sizes;
-use crate::admission::authorizer;
+use crate::authorizer;
+use crate::budget::{charge, step};
+use crate::dynamic::{VARIABLE, variable};
+use crate::macros;
+use crate::patterns::matches;
+use crate::sizes;
 
 pub(crate) const STEP: &str = "@step";
 pub(crate) const CHARGE: &str = "@charge";

@@ -9,11 +9,11 @@ use kube_cel::cel::common::ast::{
     CallExpr, ComprehensionExpr, EntryExpr, Expr, IdedExpr, LiteralValue, SelectExpr,
 };
 
-use super::super::macros::is_binding;
 use super::functions;
 use super::kind::{Kind, Ty};
 use super::place::{Known, Place};
 use super::size::Size;
+use crate::macros::is_binding;
 
 /// The cost of reading a variable or a field.
 const LOOK: u64 = 1;

@@ -9,13 +9,13 @@ use kube_cel::cel::parser::Parser;
 use kube_cel::cel::{Context, ExecutionError, Value};
 use litek8s_machinery::schema::{Schema, Type};
 
-use super::dynamic;
-use super::functions::{self, CHARGE, STEP, TYPES};
-use super::literal::{self, Returns};
-use super::macros;
-use super::operands;
-use super::value::escaped;
-use crate::admission::authorizer;
+use crate::authorizer;
+use crate::dynamic;
+use crate::functions::{self, CHARGE, STEP, TYPES};
+use crate::literal::{self, Returns};
+use crate::macros;
+use crate::operands;
+use crate::value::escaped;
 
 /// The longest expression in bytes.
 const MAX_LENGTH: usize = 16 * 1024;
@@ -23,7 +23,7 @@ const MAX_LENGTH: usize = 16 * 1024;
 const MAX_DEPTH: usize = 64;
 
 /// An expression that is ready for evaluation.
-pub(crate) struct Program {
+pub struct Program {
     expression: IdedExpr,
     uses_old_self: bool,
     depth: usize,
@@ -31,7 +31,7 @@ pub(crate) struct Program {
 
 impl Program {
     /// Compiles a rule over `self` and `oldSelf`, which have this schema.
-    pub(crate) fn compile(text: &str, schema: &Schema, is_root: bool) -> Result<Self, String> {
+    pub fn compile(text: &str, schema: &Schema, is_root: bool) -> Result<Self, String> {
         let expression = parse(text)?;
         let mut check = Check {
             root: is_root.then_some(schema),
@@ -53,7 +53,7 @@ impl Program {
 
     /// Compiles an expression over the values `names`, which have no schema. It can refer to `variables` as
     /// `variables.NAME`.
-    pub(crate) fn compile_dynamic(
+    pub fn compile_dynamic(
         text: &str,
         names: &[&str],
         variables: &BTreeMap<String, Program>,
@@ -63,7 +63,7 @@ impl Program {
 
     /// Checks an expression against the schemas of its values, where they are known. The error names a field that the
     /// values do not have, or an operator whose operands do not match.
-    pub(crate) fn confused(
+    pub fn confused(
         text: &str,
         names: &[(&str, Option<&Schema>)],
         variables: &BTreeMap<String, Program>,
@@ -81,7 +81,7 @@ impl Program {
 
     /// Like [`Self::compile_dynamic`], for the expression of a mutation, which may contain `Object{…}` and
     /// `JSONPatch{…}`.
-    pub(crate) fn compile_patch(
+    pub fn compile_patch(
         text: &str,
         names: &[&str],
         variables: &BTreeMap<String, Program>,
@@ -107,17 +107,17 @@ impl Program {
     }
 
     /// Whether the expression uses `oldSelf`, so that it applies to updates only.
-    pub(crate) fn uses_old_self(&self) -> bool {
+    pub fn uses_old_self(&self) -> bool {
         self.uses_old_self
     }
 
     /// The depth of the expression.
-    pub(crate) fn depth(&self) -> usize {
+    pub fn depth(&self) -> usize {
         self.depth
     }
 
     /// Evaluates the expression. Panics of the interpreter become errors.
-    pub(crate) fn run(&self, scope: &Context<'_>) -> Result<Value, ExecutionError> {
+    pub fn run(&self, scope: &Context<'_>) -> Result<Value, ExecutionError> {
         catch_unwind(AssertUnwindSafe(|| Value::resolve(&self.expression, scope))).unwrap_or_else(|_| {
             Err(ExecutionError::function_error("rule", "the expression cannot be evaluated"))
         })
@@ -125,7 +125,7 @@ impl Program {
 }
 
 /// Parses an expression and expands its macros.
-pub(super) fn parse(text: &str) -> Result<IdedExpr, String> {
+pub(crate) fn parse(text: &str) -> Result<IdedExpr, String> {
     if text.len() > MAX_LENGTH {
         return Err(format!("the expression is longer than {MAX_LENGTH} bytes"));
     }

@@ -55,7 +55,7 @@ pub(crate) fn escaped(name: &str) -> Option<Cow<'_, str>> {
 }
 
 /// Reverses [`escaped`].
-pub(super) fn unescaped(name: &str) -> Cow<'_, str> {
+pub(crate) fn unescaped(name: &str) -> Cow<'_, str> {
     let reserved = name.strip_prefix("__").and_then(|rest| rest.strip_suffix("__"));
     if let Some(reserved) = reserved.filter(|word| RESERVED.contains(word)) {
         return Cow::Borrowed(reserved);
@@ -68,7 +68,7 @@ pub(super) fn unescaped(name: &str) -> Cow<'_, str> {
 }
 
 /// Converts the result of an expression to JSON, with sorted fields.
-pub(crate) fn to_json(value: &Cel) -> Result<Value, String> {
+pub fn to_json(value: &Cel) -> Result<Value, String> {
     Ok(match value {
         Cel::Null => Value::Null,
         Cel::Bool(truth) => Value::Bool(*truth),
@@ -96,7 +96,7 @@ pub(crate) fn to_json(value: &Cel) -> Result<Value, String> {
 }
 
 /// Converts a JSON value to CEL.
-pub(crate) fn to_cel(value: &Value, schema: Option<&Schema>) -> Cel {
+pub fn to_cel(value: &Value, schema: Option<&Schema>) -> Cel {
     match value {
         Value::Null => Cel::Null,
         Value::Bool(truth) => Cel::Bool(*truth),

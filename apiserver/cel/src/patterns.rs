@@ -8,7 +8,7 @@ use kube_cel::cel::ExecutionError;
 use kube_cel::cel::extractors::This;
 use regex::{Regex, RegexBuilder};
 
-use super::budget::reserve;
+use crate::budget::reserve;
 
 /// The size limits for a compiled pattern, and again for its lazy DFA, in bytes. The second is tried if the first is
 /// too small, e.g. for large repetitions of Unicode classes.
@@ -20,7 +20,7 @@ const ROOM: usize = 64 * 1024 * 1024;
 static PATTERNS: RwLock<BTreeMap<String, (Regex, usize)>> = RwLock::new(BTreeMap::new());
 
 /// Whether a string contains a match of a pattern.
-pub(super) fn matches(This(text): This<Arc<String>>, pattern: Arc<String>) -> Result<bool, ExecutionError> {
+pub(crate) fn matches(This(text): This<Arc<String>>, pattern: Arc<String>) -> Result<bool, ExecutionError> {
     // The worst case is the product of both lengths; four such steps are charged as one comparison.
     let work = text.len().saturating_add(1).saturating_mul(pattern.len()) / 4;
     reserve(u64::try_from(work).unwrap_or(u64::MAX))?;
@@ -47,8 +47,8 @@ pub(super) fn matches(This(text): This<Arc<String>>, pattern: Arc<String>) -> Re
 
 #[cfg(test)]
 mod tests {
-    use super::super::budget;
     use super::*;
+    use crate::budget;
 
     fn ask(text: &str, pattern: &str) -> Result<bool, ExecutionError> {
         matches(This(Arc::new(text.to_owned())), Arc::new(pattern.to_owned()))

@@ -2,10 +2,10 @@
 
 use std::rc::Rc;
 
-use super::super::macros::{INSERT, SORT_BY};
 use super::estimate::{Estimator, Made, sum};
 use super::kind::{Kind, Ty};
 use super::size::{PATTERN, READING, Size, scaled};
+use crate::macros::{INSERT, SORT_BY};
 
 /// The type of a function's result.
 #[derive(Clone, Copy)]

@@ -8,10 +8,12 @@ use serde_json::Value;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use super::budget::OUT_OF_BUDGET;
-use super::dynamic::describe;
-use super::value::to_cel;
-use super::{CompiledRule, Node, budget, functions};
+use super::{CompiledRule, Node};
+use crate::budget;
+use crate::budget::OUT_OF_BUDGET;
+use crate::dynamic::describe;
+use crate::functions;
+use crate::value::to_cel;
 
 /// The longest message that a `messageExpression` may produce, in bytes; longer ones are ignored.
 const MAX_MESSAGE: usize = 5 * 1024;

@@ -7,7 +7,7 @@ use kube_cel::cel::common::ast::{
 };
 use kube_cel::cel::common::types::CelString;
 
-use super::value::unescaped;
+use crate::value::unescaped;
 
 const OBJECT: &str = "Object";
 const PATCH: &str = "JSONPatch";
@@ -15,7 +15,7 @@ const PATCH_FIELDS: [&str; 4] = ["op", "path", "from", "value"];
 
 /// The required result type of a mutation's expression.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Returns {
+pub enum Returns {
     /// `Object{...}`: an apply configuration.
     Object,
     /// A list of `JSONPatch{...}`.
@@ -24,7 +24,7 @@ pub(crate) enum Returns {
 
 impl Returns {
     /// Refuses an expression whose result obviously has another type.
-    pub(super) fn check(self, expression: &IdedExpr) -> Result<(), String> {
+    pub(crate) fn check(self, expression: &IdedExpr) -> Result<(), String> {
         let fits = match (self, &expression.expr) {
             (_, Expr::Call(call)) if call.func_name == "_?_:_" => {
                 return call.args.iter().skip(1).try_for_each(|branch| self.check(branch));
@@ -53,7 +53,7 @@ fn is_plain(expression: &Expr) -> bool {
 }
 
 /// Refuses unknown types, and object literals whose type name does not match the field that they are assigned to.
-pub(super) fn check(literal: &StructExpr) -> Result<(), String> {
+pub(crate) fn check(literal: &StructExpr) -> Result<(), String> {
     let name = literal.type_name.trim_start_matches('.');
     if name == PATCH {
         let unknown = fields(literal).find(|(field, _)| !PATCH_FIELDS.contains(field));
@@ -96,7 +96,7 @@ fn fields(literal: &StructExpr) -> impl Iterator<Item = (&str, &IdedExpr)> {
 }
 
 /// Converts an object literal to a map literal with its field names as keys.
-pub(super) fn as_map(literal: StructExpr) -> Expr {
+pub(crate) fn as_map(literal: StructExpr) -> Expr {
     let entry = |entry: IdedEntryExpr| {
         let expr = match entry.expr {
             EntryExpr::StructField(field) => {
