@@ -8,6 +8,7 @@ pub(crate) mod amount;
 mod attributes;
 mod authorizer;
 mod compiled;
+mod context;
 mod default_class;
 mod expressions;
 mod limits;
@@ -32,16 +33,16 @@ use std::time::Instant;
 use serde_json::Value;
 
 use crate::response::Failure;
-use crate::strategy::WriteContext;
 use rounds::Rounds;
 
 pub(crate) use attributes::{Attributes, Operation};
-pub(crate) use mutation::{MutatingBindings, MutatingPolicies};
+pub(crate) use context::{Catalog, Context, ServedResource};
+pub(crate) use mutation::{validate_mutating_binding, validate_mutating_policy};
 pub(crate) use namespace::check_home;
-pub(crate) use policy::Policies;
+pub(crate) use policy::{type_check_policy, validate_policy};
 pub(crate) use priority::SYSTEM as SYSTEM_PRIORITIES;
 pub(crate) use protection::{CLAIM_PROTECTION, VOLUME_PROTECTION};
-pub(crate) use webhook::WebhookConfigurations;
+pub(crate) use webhook::validate_webhooks;
 
 /// The values of the `type` label of the admission metrics, one for each phase.
 const ADMIT: &str = "admit";
@@ -103,7 +104,7 @@ async fn ask(
     object: &mut Value,
     again: fn(&Attributes<'_>, &mut Value) -> Result<(), Failure>,
 ) -> Result<bool, Failure> {
-    let Admission { mutations, webhooks, .. } = &attributes.cx.api.admission;
+    let Admission { mutations, webhooks, .. } = attributes.cx.admission;
     let (mut policies, mut hooks) = (Rounds::default(), Rounds::default());
     counted(attributes, "MutatingAdmissionPolicy", ADMIT, || {
         mutations.mutate(attributes, object, &mut policies, false)
@@ -152,7 +153,7 @@ async fn check(attributes: &Attributes<'_>, object: Option<&Value>) -> Result<()
     if deletes && !attributes.is_of_other_kind() {
         let mut rounds = Rounds::default();
         let mut nothing = None;
-        let asked = attributes.cx.api.admission.webhooks.mutate(attributes, &mut nothing, &mut rounds, false);
+        let asked = attributes.cx.admission.webhooks.mutate(attributes, &mut nothing, &mut rounds, false);
         waited(attributes, "MutatingAdmissionWebhook", ADMIT, asked).await?;
     }
     if let Some(object) = object {
@@ -167,7 +168,7 @@ async fn check(attributes: &Attributes<'_>, object: Option<&Value>) -> Result<()
 
 /// Calls validating policies, then validating webhooks.
 async fn be_judged(attributes: &Attributes<'_>, object: Option<&Value>) -> Result<(), Failure> {
-    let admission = &attributes.cx.api.admission;
+    let admission = attributes.cx.admission;
     counted(attributes, "ValidatingAdmissionPolicy", VALIDATE, || {
         admission.policies.check(attributes, object)
     })?;
@@ -216,8 +217,8 @@ async fn waited<T>(
 }
 
 /// Waits for this request's turn to write in a namespace that has ResourceQuotas.
-pub(crate) async fn enter(cx: &WriteContext<'_>) -> quota::Turn {
-    cx.api.admission.turns.enter(cx.view, cx.namespace).await
+pub(crate) async fn enter(cx: &Context<'_>) -> quota::Turn {
+    cx.admission.turns.enter(cx.view, cx.namespace).await
 }
 
 /// The built-in mutating plugins. They run again when a policy or a webhook changed the object.
@@ -247,6 +248,6 @@ fn built_in(attributes: &Attributes<'_>, object: &mut Value) -> Result<(), Failu
 }
 
 /// NodeRestriction: a kubelet may write only objects of its own node, and may not set every label of them.
-fn own_of_node(cx: &WriteContext<'_>, old: Option<&Value>, object: &Value) -> Result<(), Failure> {
-    cx.api.authorizer.check_node(cx.user, &cx.resource.group, &cx.resource.plural, old, object)
+fn own_of_node(cx: &Context<'_>, old: Option<&Value>, object: &Value) -> Result<(), Failure> {
+    cx.authorizer.check_node(cx.user, &cx.resource.group, &cx.resource.plural, old, object)
 }

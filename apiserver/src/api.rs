@@ -1,4 +1,11 @@
 //! The state that all request handlers share. `run` builds it once; its parts update themselves.
+//!
+//! The table of resources and the trait of strategies are in this module because the three refer to each other: the
+//! `Api` has the registry, each resource has a strategy, and a strategy's context has the `Api`.
+
+mod admission;
+pub mod registry;
+pub(crate) mod strategy;
 
 use std::sync::Arc;
 
@@ -8,10 +15,10 @@ use tokio_util::sync::CancellationToken;
 
 use crate::admission::Admission;
 use crate::aggregation::Aggregation;
+use crate::api::registry::Registry;
 use crate::authorization::Authorizer;
 use crate::metrics::ApiMetrics;
 use crate::options::ControllerOptions;
-use crate::registry::Registry;
 use crate::resource_metrics::Summaries;
 use crate::servers::{Encryption, Live, Shared};
 use crate::service_account::Issuer;

@@ -18,7 +18,6 @@ mod options;
 mod patch;
 mod pod_subresources;
 mod ratchet;
-mod reads;
 pub(crate) mod scale;
 mod selection;
 mod update;
@@ -27,6 +26,7 @@ mod write;
 
 use std::sync::Arc;
 
+pub use crate::request::MAX_BODY;
 use bytes::Bytes;
 use http::HeaderMap;
 use http_body_util::{BodyExt, LengthLimitError, Limited};
@@ -36,21 +36,15 @@ use litek8s_machinery::status::{Reason, Status};
 use litek8s_store::View;
 
 use crate::api::Api;
+use crate::api::registry::Served;
 use crate::extensions;
-use crate::registry::Served;
 use crate::request::{RequestContext, RequestInfo};
 use crate::response::{self, BoxError, Failure, Offer, Output, Response};
+use crate::storage::newest;
 
-pub(crate) use create::random_name;
-pub(crate) use input::{from_yaml, refine};
-pub(crate) use options::{WriteOptions, include_object};
-pub(crate) use reads::{newest, too_old};
+pub(crate) use options::WriteOptions;
 pub(crate) use selection::Selection;
 pub(crate) use write::Writing;
-pub(crate) use write::unproposed;
-
-/// The largest accepted request body, in bytes, unless twice `--max-object-bytes` is more.
-pub const MAX_BODY: usize = 3 * 1024 * 1024;
 
 /// Answers a request for a resource, a discovery document or an OpenAPI document.
 ///

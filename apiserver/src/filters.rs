@@ -1,13 +1,11 @@
 //! The filter chain of every request before it reaches a handler, in this order: authentication, audit, impersonation,
 //! flow control, authorization and the deadline.
 
-pub(crate) mod compression;
 mod deadline;
 mod ending;
 mod impersonation;
 mod inflight;
 pub(crate) mod route;
-mod unread;
 
 use std::panic::AssertUnwindSafe;
 use std::sync::{Arc, OnceLock};
@@ -15,27 +13,25 @@ use std::time::Duration;
 
 use futures::FutureExt;
 use http::HeaderMap;
-use http::header::{CACHE_CONTROL, HeaderName, HeaderValue, RETRY_AFTER, WARNING};
+use http::header::{CACHE_CONTROL, HeaderName, HeaderValue, WARNING};
 use hyper::body::{Body, Incoming};
 use litek8s_machinery::selector::FieldSelector;
-use litek8s_machinery::status::{Reason, Status};
+use litek8s_machinery::status::Status;
 use litek8s_store::View;
 use tokio::time::Instant;
-
-pub(crate) use unread::RequestBody;
 
 use crate::api::Api;
 use crate::audit::{Audit, Recording, UntilEnd};
 use crate::authentication::{self, Caller, InProcess, PeerCertificate};
 use crate::authorization::{Attributes, Authorizer, Decision};
-use crate::endpoints::newest;
 use crate::flow_control::{Flow, FlowControl};
 use crate::health::Health;
 use crate::join::Join;
 use crate::metrics::{RequestLabels, dry_run as requested_dry_run};
-use crate::request::{Annotations, RequestContext, RequestInfo, UserInfo, Warnings};
-use crate::response::{self, Output, Response};
+use crate::request::{Annotations, RequestBody, RequestContext, RequestInfo, UserInfo, Warnings};
+use crate::response::{self, Response, compression, failure};
 use crate::server::{Account, Drain, Handler};
+use crate::storage::newest;
 
 const AUDIT_ID: HeaderName = HeaderName::from_static("audit-id");
 const FLOW_SCHEMA: HeaderName = HeaderName::from_static("x-kubernetes-pf-flowschema-uid");
@@ -111,7 +107,7 @@ impl Handler for Stack {
             flow: flow.clone(),
         };
         let (parts, body) = request.into_parts();
-        let (body, unread) = unread::watched(body);
+        let (body, unread) = crate::request::body::watched(body);
         let mut response = pass.guarded(http::Request::from_parts(parts, body)).await;
         unread.read().await;
         let took = started.elapsed();
@@ -314,20 +310,6 @@ impl Pass {
 /// Whether a request accepts any state that this server has, however old.
 fn info_may_be_old(info: &RequestInfo) -> bool {
     info.verb == "watch" || (info.is_read_only() && info.query.get("resourceVersion") == Some("0"))
-}
-
-/// A response with a `Status` as JSON, as filters return it.
-pub(crate) fn failure(status: &Status) -> Response {
-    let mut response = response::status(status, Output::JSON);
-    let retry = status.details.as_ref().map_or(0, |details| details.retry_after_seconds);
-    if retry > 0 && !response.headers().contains_key(RETRY_AFTER) {
-        response.headers_mut().insert(RETRY_AFTER, retry.into());
-    }
-    if status.reason == Reason::Unauthorized {
-        let bearer = HeaderValue::from_static("Bearer realm=\"litek8s\"");
-        response.headers_mut().insert(http::header::WWW_AUTHENTICATE, bearer);
-    }
-    response
 }
 
 /// Adds the headers that every response has.

@@ -1,7 +1,6 @@
 //! API priority and fairness (KEP-1040): assigns each request to a FlowSchema and thereby to a priority level, and
 //! decides whether the request runs now, waits or is refused.
 
-mod keep;
 mod schema;
 mod seats;
 
@@ -12,20 +11,19 @@ use litek8s_raft::Replica;
 use litek8s_store::{GroupResource, Revision, View};
 use tokio::sync::watch;
 
-use crate::metrics::{ApiMetrics, FlowMetrics};
+use crate::metrics::{ApiMetrics, FlowLabels, FlowMetrics};
 use crate::request::{RequestInfo, UserInfo};
-pub(crate) use keep::keep;
 use schema::{Schema, shares};
 pub(crate) use seats::{Refusal, Seat};
 use seats::{Seats, Share};
 
 const GROUP: &str = "flowcontrol.apiserver.k8s.io";
 
-fn schemas() -> GroupResource {
+pub(crate) fn schemas() -> GroupResource {
     GroupResource::new(GROUP, "flowschemas")
 }
 
-fn levels() -> GroupResource {
+pub(crate) fn levels() -> GroupResource {
     GroupResource::new(GROUP, "prioritylevelconfigurations")
 }
 
@@ -40,6 +38,13 @@ pub(crate) struct Flow {
     pub(crate) exempt: bool,
     /// What separates the requests of the FlowSchema into flows.
     pub(crate) by: Distinguisher,
+}
+
+impl Flow {
+    /// The labels of its metrics.
+    pub(crate) fn labels(&self) -> FlowLabels {
+        FlowLabels { priority_level: self.level.0.clone(), flow_schema: self.schema.0.clone() }
+    }
 }
 
 /// What separates the requests of one FlowSchema into flows.

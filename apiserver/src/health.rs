@@ -9,9 +9,8 @@ use litek8s_raft::ReplicaStatus;
 
 use crate::aggregation::api_services;
 use crate::api::Api;
-use crate::filters::{failure, route};
 use crate::request::Query;
-use crate::response::Response;
+use crate::response::{Response, failure};
 
 /// The name of the check for a leader and a quorum.
 const LEADER: &str = "leader";
@@ -127,7 +126,7 @@ impl Health {
 }
 
 fn text(code: StatusCode, body: String) -> Response {
-    let mut response = route::text(code, "text/plain; charset=utf-8", body.into_bytes());
+    let mut response = crate::response::text(code, "text/plain; charset=utf-8", body.into_bytes());
     response.headers_mut().insert(X_CONTENT_TYPE_OPTIONS, HeaderValue::from_static("nosniff"));
     response
 }

@@ -19,9 +19,9 @@ use serde::de::DeserializeOwned;
 use tokio_util::sync::CancellationToken;
 
 use crate::api::Api;
+use crate::api::registry::Served;
 use crate::endpoints::internal::{Internal, controller_user};
 use crate::events::{EventWriter, NewEvent};
-use crate::registry::Served;
 use crate::response::Failure;
 use decide::{Decision, Facts, NodeFact};
 

@@ -9,6 +9,7 @@ mod watches;
 use std::time::Duration;
 
 use litek8s_daemon::metrics::Metrics;
+use litek8s_machinery::resource::Resource;
 use litek8s_raft::Replica;
 use prometheus_client::encoding::EncodeLabelSet;
 use prometheus_client::metrics::counter::Counter;
@@ -17,12 +18,11 @@ use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::metrics::histogram::Histogram;
 
 pub(crate) use admission::{AdmissionMetrics, Called};
-pub(crate) use flow_control::{Executing, FlowMetrics};
+pub(crate) use flow_control::{Executing, FlowLabels, FlowMetrics};
 pub use requests::RequestLabels;
 pub(crate) use requests::dry_run;
 pub(crate) use watches::Sent;
 
-use crate::registry::Served;
 use requests::{AskedLabels, CodeLabels};
 use watches::Watches;
 
@@ -197,8 +197,8 @@ impl ApiMetrics {
     }
 
     /// The counters for the watch events of one resource.
-    pub(crate) fn watch_events(&self, served: &Served) -> Sent {
-        self.watches.of(served)
+    pub(crate) fn watch_events(&self, resource: &Resource) -> Sent {
+        self.watches.of(resource)
     }
 
     /// Records whether an APIService is available. `lost` is the reason when it has just become unavailable.

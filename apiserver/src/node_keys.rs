@@ -17,9 +17,9 @@ pub(crate) use binding::{Keys, Name, Seen, key_id};
 pub(crate) use decide::Applicant;
 
 use crate::api::Api;
-use crate::endpoints::{newest, unproposed};
 use crate::response::Failure;
 use crate::servers::features::{self, NODE_KEYS};
+use crate::storage::{newest, unproposed};
 use binding::{Binding, Machine};
 
 /// How often an update is tried while others update the same binding.

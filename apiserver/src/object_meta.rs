@@ -35,3 +35,21 @@ pub(crate) fn drop_duplicate_owners(object: &mut Value, warnings: &crate::reques
     ));
     set(object, "ownerReferences", Some(Value::Array(kept)));
 }
+
+/// The longest prefix of a generated name, in characters. A longer one is cut.
+const GENERATE_NAME_MAX: usize = 58;
+
+/// The characters of the random suffix, without vowels and characters that look alike.
+const ALPHABET: &[u8; 27] = b"bcdfghjklmnpqrstvwxz2456789";
+
+/// Appends five random characters to the prefix.
+pub(crate) fn random_name(prefix: &str) -> String {
+    let mut name: String = prefix.chars().take(GENERATE_NAME_MAX).collect();
+    let mut random = uuid::Uuid::new_v4().as_u128();
+    for _ in 0..5 {
+        let index = usize::try_from(random % ALPHABET.len() as u128).unwrap_or(0);
+        name.push(char::from(ALPHABET[index]));
+        random /= ALPHABET.len() as u128;
+    }
+    name
+}

@@ -53,8 +53,8 @@ use litek8s_store::{Object, View};
 use tokio_util::sync::CancellationToken;
 
 use crate::api::Api;
+use crate::api::registry::Table;
 use crate::events::EventWriter;
-use crate::registry::Table;
 use act::{Actor, Ending};
 use action::Failed;
 use agenda::Agenda;

@@ -1,16 +1,20 @@
 //! The context of a request: what it asks for, and for which user. The filters parse it once, and everything behind
-//! them reads it. It does not include the body.
+//! them reads it. The body is handed on beside it.
 
+pub(crate) mod body;
 mod info;
 mod query;
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};
 
+pub(crate) use body::RequestBody;
 pub use info::{RequestInfo, RequestInfoError};
 pub use query::Query;
 pub(crate) use query::decode;
 
+/// The largest accepted request body, in bytes, unless twice `--max-object-bytes` is more.
+pub const MAX_BODY: usize = 3 * 1024 * 1024;
 /// The name of the user of requests without credentials.
 pub const ANONYMOUS: &str = "system:anonymous";
 /// The group of every user without credentials.

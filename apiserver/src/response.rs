@@ -1,14 +1,18 @@
 //! Responses: negotiation of the media type, encoding, and the body type that all responses share.
 
 mod body;
+pub(crate) mod compression;
 mod encode;
 mod negotiate;
+mod plain;
 mod transform;
 
 pub use body::{Body, BoxError, full, streamed};
 pub(crate) use body::{Item, ListBody, empty, in_turns, until};
 pub(crate) use encode::{bytes, list, status, value};
 pub(crate) use negotiate::{Accepts, Form, Media, Offer, Output, PROTOBUF_STREAM};
+pub(crate) use plain::{failure, json_answer, text};
+pub(crate) use transform::include_object;
 pub(crate) use transform::{partial_object, partial_value, table};
 
 /// A response of the API server.

@@ -16,10 +16,10 @@ use serde_json::{Value, json};
 
 use crate::admission::{self, Attributes, Operation};
 use crate::api::Api;
-use crate::endpoints::{Call, MAX_BODY, WriteOptions, Writing, check_path, input, newest};
-use crate::filters::failure;
-use crate::request::{RequestContext, RequestInfo, UserInfo};
-use crate::response::{self, BoxError, Failure, Offer, Output, Response};
+use crate::endpoints::{Call, WriteOptions, Writing, check_path, input};
+use crate::request::{MAX_BODY, RequestContext, RequestInfo, UserInfo};
+use crate::response::{self, BoxError, Failure, Offer, Output, Response, failure};
+use crate::storage::newest;
 
 const AUTHORIZATION: &str = "authorization.k8s.io";
 const AUTHENTICATION: &str = "authentication.k8s.io";
@@ -129,8 +129,8 @@ async fn admit(writing: &Writing<'_>, view: &View, object: &mut Value) -> Result
     let cx = writing.context(view);
     let options = writing.options_object();
     let attributes = Attributes {
-        cx: &cx,
-        served: &writing.call.served,
+        cx: &cx.for_admission(),
+        served: &writing.call.served.for_admission(),
         operation: Operation::Create,
         name: writing.call.name(),
         old: None,

@@ -28,6 +28,7 @@ pub use leader::{Access, OnLeader};
 
 use crate::admission::Admission;
 use crate::aggregation::Aggregation;
+use crate::api::registry::Registry;
 use crate::api::{Api, SystemClock};
 use crate::audit::Audit;
 use crate::authentication::InProcess;
@@ -39,7 +40,6 @@ use crate::health::Health;
 use crate::join::{Join, SERVER_TOKEN_USER, open_token};
 use crate::metrics::ApiMetrics;
 use crate::options::{ControllerOptions, Options};
-use crate::registry::Registry;
 use crate::resource_metrics::Summaries;
 use crate::server::{self, Drain, server_config_trusting};
 use crate::servers::{self, Application, Joining, Live, PeerTls, Schedule, Shared};

@@ -1,6 +1,7 @@
 //! The behaviour of single kinds beyond their schema: allocation, phases, immutable fields and the like. As in
 //! kube-apiserver, each such kind has a strategy, which the endpoints call at fixed points of a read or write.
 
+mod admission_registration;
 mod autoscaler;
 mod component_status;
 mod config;
@@ -15,157 +16,22 @@ mod rbac;
 mod service;
 pub(crate) mod service_cidr;
 
-use std::sync::Arc;
-
-use litek8s_machinery::field::FieldError;
-use litek8s_machinery::resource::Resource;
-use litek8s_store::{Claim, View};
-use serde_json::Value;
-
-use crate::api::Api;
-use crate::request::{Annotations, UserInfo, Warnings};
-use crate::response::Failure;
-
+pub use crate::api::strategy::{Change, Strategy, WriteContext};
 pub(crate) use daemon_set::TEMPLATE_GENERATION;
 pub(crate) use plain::for_builtin;
 pub(crate) use service::IP_SPACE;
 
-/// What a strategy can use while it prepares or validates an object.
-pub struct WriteContext<'a> {
-    /// The parts of the server.
-    pub api: &'a Arc<Api>,
-    /// The state the write is based on.
-    pub view: &'a View,
-    /// The resource that is written.
-    pub resource: &'a Resource,
-    /// The subresource, empty for the object itself.
-    pub subresource: &'a str,
-    /// The namespace, empty for cluster-scoped objects.
-    pub namespace: &'a str,
-    /// The user who writes.
-    pub user: &'a UserInfo,
-    /// Collects the warnings of the response.
-    pub warnings: &'a Warnings,
-    /// Collects annotations for the audit log.
-    pub annotations: &'a Annotations,
-    /// The time of the write.
-    pub now: jiff::Timestamp,
-    /// Whether nothing will be stored.
-    pub dry_run: bool,
+use crate::api::registry::Registry;
+
+impl Registry {
+    /// A registry of the built-in resources, with their strategies.
+    pub fn new() -> Self {
+        Self::with_strategies(for_builtin)
+    }
 }
 
-/// A change of an object in the store.
-#[derive(Debug, Clone, Copy)]
-pub enum Change<'a> {
-    /// The object was created or updated to this state, in the storage version and without a resourceVersion.
-    Stored(&'a Value),
-    /// The object was deleted; this was its last state.
-    Deleted(&'a Value),
-}
-
-/// The behaviour of one kind.
-///
-/// The `prepare_*` functions change the object before validation, in the order of kube-apiserver. The caller sets the
-/// status and the system fields of `metadata`. When a write is retried, all functions are called again.
-pub trait Strategy: Send + Sync {
-    /// The uid of the CustomResourceDefinition that the kind comes from.
-    fn definition(&self) -> Option<&str> {
-        None
+impl Default for Registry {
+    fn default() -> Self {
+        Self::new()
     }
-
-    /// Whether `DELETE` returns the deleted object instead of a `Status`.
-    fn returns_deleted(&self) -> bool {
-        false
-    }
-
-    /// Whether a create keeps the `status` in the request.
-    fn keeps_status(&self) -> bool {
-        false
-    }
-
-    /// Sets the fields of a new object that the server decides.
-    fn prepare_create(&self, _cx: &WriteContext<'_>, _object: &mut Value) -> Result<(), Failure> {
-        Ok(())
-    }
-
-    /// Sets the fields of an updated object that the server decides. `cx.subresource` says which part is written.
-    fn prepare_update(
-        &self,
-        _cx: &WriteContext<'_>,
-        _object: &mut Value,
-        _old: &Value,
-    ) -> Result<(), Failure> {
-        Ok(())
-    }
-
-    /// Validates the object beyond its schema. `old` is the state that it replaces.
-    fn validate(&self, _cx: &WriteContext<'_>, _object: &Value, _old: Option<&Value>) -> Vec<FieldError> {
-        Vec::new()
-    }
-
-    /// An additional error for an object that violates its schema, for which [`Strategy::validate`] is not called.
-    fn unchecked(&self) -> Option<FieldError> {
-        None
-    }
-
-    /// Checks whether the user may write this content (privilege escalation).
-    fn authorize(
-        &self,
-        _cx: &WriteContext<'_>,
-        _object: &Value,
-        _old: Option<&Value>,
-    ) -> Result<(), Failure> {
-        Ok(())
-    }
-
-    /// The values that this object holds and no other object may hold, such as cluster IPs and node ports.
-    fn claims(&self, _object: &Value) -> Vec<Claim> {
-        Vec::new()
-    }
-
-    /// Whether a delete without a propagation policy orphans the dependents, as for the oldest kinds.
-    fn orphans_by_default(&self) -> bool {
-        false
-    }
-
-    /// The grace period of a deletion in seconds; `None` when the object is deleted at once.
-    ///
-    /// `asked` is `gracePeriodSeconds` of the request.
-    fn grace_period(&self, _object: &Value, _asked: Option<i64>) -> Option<i64> {
-        None
-    }
-
-    /// Changes an object that gets its `deletionTimestamp` and remains because of its finalizers.
-    fn mark_deleting(&self, _object: &mut Value) {}
-
-    /// Whether something besides `metadata.finalizers` delays the removal, such as a namespace's `spec.finalizers`.
-    fn held(&self, _object: &Value) -> bool {
-        false
-    }
-
-    /// Changes an object between the store and the response, for example to add the defaults of a custom resource.
-    fn on_read(&self, _object: &mut Value) {}
-
-    /// Whether [`Strategy::convert`] calls a webhook, so that objects are better converted in batches.
-    fn converts(&self) -> bool {
-        false
-    }
-
-    /// Converts objects to the version `to`. `None` if the versions differ in `apiVersion` only.
-    fn convert(&self, _objects: &[&Value], _to: &str) -> Option<Result<Vec<Value>, Failure>> {
-        None
-    }
-
-    /// The objects of a kind that is not stored but computed for every read.
-    fn told(&self, _api: &Api) -> Option<View> {
-        None
-    }
-
-    /// Whether `on_read` changes anything. If not, the stored bytes are sent as they are.
-    fn rewrites_reads(&self) -> bool {
-        false
-    }
-
-    /// Called after a change is stored and before the response is sent.
-    fn after_write(&self, _api: &Api, _change: Change<'_>) {}
 }

@@ -36,10 +36,9 @@ use tokio_util::task::TaskTracker;
 use crate::api::Api;
 use crate::audit::UntilEnd;
 use crate::authorization::Attributes;
-use crate::filters::{RequestBody, failure};
 use crate::metrics::{Counted, RequestLabels};
-use crate::request::{RequestContext, RequestInfo};
-use crate::response::{self, Body, Failure, Response};
+use crate::request::{RequestBody, RequestContext, RequestInfo};
+use crate::response::{self, Body, Failure, Response, failure};
 
 pub(crate) use dialer::{Dialer, Link};
 pub(crate) use messages::Messages;

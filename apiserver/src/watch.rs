@@ -18,8 +18,8 @@ use tokio::time::{Instant, Sleep};
 pub(crate) use shape::{Encodings, Shape};
 
 use crate::api::Api;
+use crate::api::registry::Served;
 use crate::endpoints::Selection;
-use crate::registry::Served;
 use crate::response::BoxError;
 use event::Writer;
 
@@ -147,7 +147,7 @@ impl Watch {
         let events = match view.events_of(&self.served.key, self.cursor, BATCH) {
             Ok(events) => events,
             Err(expired) => {
-                self.writer.error(&crate::endpoints::too_old(expired.requested, expired.oldest), out);
+                self.writer.error(&crate::storage::too_old(expired.requested, expired.oldest), out);
                 self.ended = true;
                 return false;
             }

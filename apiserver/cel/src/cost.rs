@@ -80,7 +80,7 @@ impl Costs {
 
     fn most(&self, text: &str, place: Place<'_>, old_is_optional: bool) -> u64 {
         // Invalid expressions have been refused before.
-        let Ok(expression) = super::program::parse(text) else { return 0 };
+        let Ok(expression) = crate::program::parse(text) else { return 0 };
         Estimator::new(place, old_is_optional, &self.known).value(&expression).cost
     }
 

@@ -10,9 +10,8 @@ use litek8s_machinery::status::Status;
 use litek8s_store::{GroupResource as StoreResource, ObjectKey};
 use serde_json::{Map, Value, json};
 
-use crate::registry::Served;
+use crate::admission::{Context, ServedResource};
 use crate::response::Failure;
-use crate::strategy::WriteContext;
 
 /// The operation, as admission rules name it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -66,10 +65,9 @@ const OTHER_KINDS: [&str; 3] = ["scale", "binding", "eviction"];
 
 /// One write.
 pub(crate) struct Attributes<'a> {
-    /// The write context that strategies get.
-    pub(crate) cx: &'a WriteContext<'a>,
+    pub(crate) cx: &'a Context<'a>,
     /// The resource in the version that the request names.
-    pub(crate) served: &'a Arc<Served>,
+    pub(crate) served: &'a Arc<dyn ServedResource>,
     pub(crate) operation: Operation,
     /// The object's name; empty as long as `generateName` has not been resolved.
     pub(crate) name: &'a str,
@@ -82,7 +80,7 @@ pub(crate) struct Attributes<'a> {
 impl Attributes<'_> {
     /// Records one phase of the admission of this write in the metrics.
     pub(super) fn step(&self, r#type: &'static str, rejected: bool, took: std::time::Duration) {
-        self.cx.api.metrics.admission().step(r#type, self.operation.as_str(), rejected, took);
+        self.cx.metrics.step(r#type, self.operation.as_str(), rejected, took);
     }
 
     /// Records one plugin's work on this write in the metrics.
@@ -93,7 +91,7 @@ impl Attributes<'_> {
         rejected: bool,
         took: std::time::Duration,
     ) {
-        self.cx.api.metrics.admission().plugin(name, r#type, self.operation.as_str(), rejected, took);
+        self.cx.metrics.plugin(name, r#type, self.operation.as_str(), rejected, took);
     }
 
     /// Whether neither policies nor webhooks are called for this resource.
@@ -152,10 +150,10 @@ impl Attributes<'_> {
     }
 
     /// The `request` of an AdmissionReview, in the version `served`, without `uid`, `object` and `oldObject`.
-    pub(super) fn request(&self, served: &Served) -> Value {
-        let own = &self.served.resource;
-        let kind = |of: &Served| {
-            let resource = &of.resource;
+    pub(super) fn request(&self, served: &Arc<dyn ServedResource>) -> Value {
+        let own = self.served.resource();
+        let kind = |of: &Arc<dyn ServedResource>| {
+            let resource = of.resource();
             match resource.subresource(self.cx.subresource).filter(|s| !s.kind.is_empty()) {
                 Some(sub) if *sub.kind != *resource.kind => {
                     json!({"group": sub.group, "version": sub.version, "kind": sub.kind})
@@ -163,8 +161,8 @@ impl Attributes<'_> {
                 _ => json!({"group": resource.group, "version": resource.version, "kind": resource.kind}),
             }
         };
-        let plural = |of: &Served| {
-            let resource = &of.resource;
+        let plural = |of: &Arc<dyn ServedResource>| {
+            let resource = of.resource();
             json!({"group": resource.group, "version": resource.version, "resource": resource.plural})
         };
         let user = self.cx.user;
@@ -214,14 +212,18 @@ impl Attributes<'_> {
 }
 
 /// Converts an object between versions of its resource.
-pub(super) fn converted<'a>(value: &'a Value, from: &Served, to: &Served) -> Result<Cow<'a, Value>, Failure> {
-    if from.api_version == to.api_version {
+pub(super) fn converted<'a>(
+    value: &'a Value,
+    from: &Arc<dyn ServedResource>,
+    to: &Arc<dyn ServedResource>,
+) -> Result<Cow<'a, Value>, Failure> {
+    if from.api_version() == to.api_version() {
         return Ok(Cow::Borrowed(value));
     }
     let mut value = value.clone();
     let revision = metadata::field(&value, "resourceVersion").cloned();
-    from.stored(&mut value)?;
-    let mut value = to.shown(value)?;
+    from.convert_to_storage(&mut value)?;
+    let mut value = to.convert_from_storage(value)?;
     metadata::set(&mut value, "resourceVersion", revision);
     Ok(Cow::Owned(value))
 }

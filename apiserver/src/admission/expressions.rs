@@ -11,7 +11,7 @@ use serde_json::{Value, json};
 
 use super::attributes::Attributes;
 use super::authorizer::RequestAuthorizer;
-use crate::registry::Served;
+use crate::admission::ServedResource;
 
 /// The variables in scope of a webhook's match conditions and of a policy without parameters.
 pub(super) const NAMES: [&str; 5] = ["object", "oldObject", "request", "authorizer", "namespaceObject"];
@@ -96,13 +96,13 @@ pub(super) fn run(program: &Program, text: &str, scope: &Context<'_>) -> Result<
 /// The variables in scope, with the objects in the version `served`.
 pub(super) fn bindings(
     attributes: &Attributes<'_>,
-    served: &Arc<Served>,
+    served: &Arc<dyn ServedResource>,
     object: Option<&Value>,
     old: Option<&Value>,
 ) -> Vec<(&'static str, Cel)> {
     let cx = attributes.cx;
     let authorizer = Arc::new(RequestAuthorizer {
-        authorizer: cx.api.authorizer.clone(),
+        authorizer: cx.authorizer.clone(),
         view: cx.view.clone(),
         user: cx.user.clone(),
     });

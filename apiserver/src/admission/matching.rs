@@ -8,7 +8,7 @@ use litek8s_machinery::selector::LabelSelector;
 use serde_json::{Map, Value};
 
 use super::attributes::Attributes;
-use crate::registry::Served;
+use crate::admission::ServedResource;
 
 /// The compiled match criteria. A selector that does not parse is an error only when it is needed.
 pub(super) struct Matching {
@@ -60,7 +60,7 @@ impl Matching {
         &self,
         attributes: &Attributes<'_>,
         object: Option<&Value>,
-    ) -> Result<Option<Arc<Served>>, String> {
+    ) -> Result<Option<Arc<dyn ServedResource>>, String> {
         if self.excluded.iter().any(|rule| rule.matches(attributes, attributes.served)) {
             return Ok(None);
         }
@@ -83,7 +83,7 @@ impl Matching {
         Ok(selected.then_some(found))
     }
 
-    fn version(&self, rules: &[Rule], attributes: &Attributes<'_>) -> Option<Arc<Served>> {
+    fn version(&self, rules: &[Rule], attributes: &Attributes<'_>) -> Option<Arc<dyn ServedResource>> {
         let own = attributes.served;
         if rules.iter().any(|rule| rule.matches(attributes, own)) {
             return Some(own.clone());
@@ -91,12 +91,11 @@ impl Matching {
         if !self.equivalent {
             return None;
         }
-        let table = attributes.cx.api.registry.table();
+        let equivalents = attributes.cx.catalog.stored_under(own.key());
         rules.iter().find_map(|rule| {
-            let mut others = table.resources().filter(|other| {
-                other.key == own.key
-                    && other.api_version != own.api_version
-                    && other.resource.namespaced == own.resource.namespaced
+            let mut others = equivalents.iter().filter(|other| {
+                other.api_version() != own.api_version()
+                    && other.resource().namespaced == own.resource().namespaced
             });
             others.find(|other| rule.matches(attributes, other)).cloned()
         })
@@ -119,9 +118,9 @@ impl Rule {
         }
     }
 
-    fn matches(&self, attributes: &Attributes<'_>, served: &Served) -> bool {
+    fn matches(&self, attributes: &Attributes<'_>, served: &Arc<dyn ServedResource>) -> bool {
         let has = |list: &[String], wanted: &str| list.iter().any(|item| item == "*" || item == wanted);
-        let resource = &served.resource;
+        let resource = served.resource();
         let namespaced = !attributes.cx.namespace.is_empty();
         let in_scope = match self.scope.as_str() {
             "Namespaced" => namespaced,

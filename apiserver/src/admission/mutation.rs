@@ -16,11 +16,11 @@ use super::compiled::Compiled;
 use super::policy::binding::Binding;
 use super::policy::params;
 use super::rounds::Rounds;
-use crate::registry::Served;
+use crate::admission::ServedResource;
 use crate::response::Failure;
 
 use definition::Policy;
-pub(crate) use definition::{MutatingBindings, MutatingPolicies};
+pub(crate) use definition::{validate_mutating_binding, validate_mutating_policy};
 
 const GROUP: &str = "admissionregistration.k8s.io";
 
@@ -113,7 +113,7 @@ impl Policy {
     fn change(
         &self,
         attributes: &Attributes<'_>,
-        served: &Arc<Served>,
+        served: &Arc<dyn ServedResource>,
         object: &mut Value,
         param: Option<&Value>,
     ) -> Result<Option<bool>, String> {
@@ -133,7 +133,7 @@ impl Policy {
             return Ok(Some(false));
         }
         let mut now = converted(&now, served, attributes.served).map_err(|error| error.message)?.into_owned();
-        crate::endpoints::refine(&attributes.served.resource, &mut now).map_err(|error| error.message)?;
+        crate::decoding::refine(attributes.served.resource(), &mut now).map_err(|error| error.message)?;
         let changed = now != *object;
         *object = now;
         Ok(Some(changed))

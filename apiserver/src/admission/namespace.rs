@@ -7,14 +7,14 @@ use litek8s_machinery::status::Status;
 use litek8s_store::{GroupResource as StoreResource, ObjectKey};
 use serde_json::Value;
 
+use crate::admission::Context;
 use crate::response::Failure;
-use crate::strategy::WriteContext;
 
 /// The namespaces that cannot be deleted.
 const IMMORTAL: [&str; 3] = ["default", "kube-public", "kube-system"];
 
 /// Checks that the namespace of a new object exists and is not terminating.
-pub(super) fn admit_create(cx: &WriteContext<'_>, object: &Value) -> Result<(), Failure> {
+pub(super) fn admit_create(cx: &Context<'_>, object: &Value) -> Result<(), Failure> {
     // Access reviews are exempt, because their answer must not reveal whether the namespace exists.
     if *cx.resource.group == *"authorization.k8s.io" {
         return Ok(());
@@ -24,7 +24,7 @@ pub(super) fn admit_create(cx: &WriteContext<'_>, object: &Value) -> Result<(), 
 
 /// Checks that what contains an object still exists: its namespace and, for a custom resource, the
 /// CustomResourceDefinition with the uid `definition`. Another definition with the same name may have another schema.
-pub(crate) fn check_home(cx: &WriteContext<'_>, definition: Option<&str>, name: &str) -> Result<(), Failure> {
+pub(crate) fn check_home(cx: &Context<'_>, definition: Option<&str>, name: &str) -> Result<(), Failure> {
     if let Some(uid) = definition {
         let definitions = StoreResource::new("apiextensions.k8s.io", "customresourcedefinitions");
         let of = format!("{}.{}", cx.resource.plural, cx.resource.group);
@@ -40,7 +40,7 @@ pub(crate) fn check_home(cx: &WriteContext<'_>, definition: Option<&str>, name: 
     check_namespace(cx, name)
 }
 
-fn check_namespace(cx: &WriteContext<'_>, name: &str) -> Result<(), Failure> {
+fn check_namespace(cx: &Context<'_>, name: &str) -> Result<(), Failure> {
     if cx.namespace.is_empty() {
         return Ok(());
     }
@@ -64,7 +64,7 @@ fn check_namespace(cx: &WriteContext<'_>, name: &str) -> Result<(), Failure> {
 }
 
 /// Refuses to delete the namespaces in [`IMMORTAL`].
-pub(super) fn admit_delete(cx: &WriteContext<'_>, name: &str) -> Result<(), Failure> {
+pub(super) fn admit_delete(cx: &Context<'_>, name: &str) -> Result<(), Failure> {
     let namespace = cx.resource.group.is_empty() && *cx.resource.plural == *"namespaces";
     if namespace && IMMORTAL.contains(&name) {
         return Err(Status::forbidden(

@@ -18,8 +18,9 @@ use super::compiled::Compiled;
 use crate::response::Failure;
 
 use binding::Binding;
-pub(crate) use definition::Policies;
 use definition::Policy;
+pub(crate) use definition::validate_policy;
+pub(crate) use type_check::observe as type_check_policy;
 use verdict::Finding;
 
 const GROUP: &str = "admissionregistration.k8s.io";

@@ -17,7 +17,7 @@ use serde_json::{Value, json};
 use tokio::sync::OwnedMutexGuard;
 
 use super::amount;
-use crate::registry::Served;
+use crate::admission::ServedResource;
 use crate::response::Failure;
 
 pub(crate) use count::{is_recounted, status};
@@ -57,7 +57,7 @@ fn quotas<'a>(view: &'a View, namespace: &'a str) -> impl Iterator<Item = &'a Ar
 /// `new` is the object that is written; `old` is the stored object that it replaces, if any.
 pub(crate) fn charge(
     view: &View,
-    served: &Served,
+    served: &dyn ServedResource,
     namespace: &str,
     new: &Value,
     old: Option<&Value>,
@@ -78,7 +78,7 @@ pub(crate) fn charge(
 /// The quota object with its new usage, or `None` if the write does not increase anything that the quota limits.
 fn charge_one(
     view: &View,
-    served: &Served,
+    served: &dyn ServedResource,
     namespace: &str,
     quota: &Value,
     new: &Value,
@@ -86,12 +86,12 @@ fn charge_one(
 ) -> Result<Option<Bytes>, Failure> {
     let spec = &quota["spec"];
     let Some(hard) = spec["hard"].as_object() else { return Ok(None) };
-    let resource = &served.key;
+    let resource = served.key();
     if !scope::covers(spec, resource, new) {
         return Ok(None);
     }
     let refuse = |why: String| {
-        let gr = Gr::new(served.resource.group.clone(), served.resource.plural.clone());
+        let gr = Gr::new(served.resource().group.clone(), served.resource().plural.clone());
         Err(Status::forbidden(&gr, metadata::text(new, "name"), why))
     };
     let name = metadata::text(quota, "name");

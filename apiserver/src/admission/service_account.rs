@@ -7,10 +7,10 @@ use litek8s_machinery::status::Status;
 use litek8s_store::{GroupResource as StoreResource, ObjectKey};
 use serde_json::{Value, json};
 
+use crate::admission::Context;
 use crate::authorization::MIRROR;
-use crate::endpoints::random_name;
+use crate::object_meta::random_name;
 use crate::response::Failure;
-use crate::strategy::WriteContext;
 
 /// The beginning of the token volume's name.
 const VOLUME_PREFIX: &str = "kube-api-access-";
@@ -22,7 +22,7 @@ const TOKEN_SECONDS: u32 = 3607;
 
 /// Sets the ServiceAccount of a new pod (`default` unless it names one) and mounts its token; 403 if the account does
 /// not exist.
-pub(super) fn admit_create(cx: &WriteContext<'_>, object: &mut Value) -> Result<(), Failure> {
+pub(super) fn admit_create(cx: &Context<'_>, object: &mut Value) -> Result<(), Failure> {
     // A mirror pod has no ServiceAccount.
     if metadata::field(object, "annotations").is_some_and(|a| a.get(MIRROR).is_some()) {
         return Ok(());

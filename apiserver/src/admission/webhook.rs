@@ -18,11 +18,12 @@ use serde_json::Value;
 use super::attributes::{Attributes, converted};
 use super::compiled::Compiled;
 use super::rounds::Rounds;
+use crate::admission::ServedResource;
 use crate::metrics::Called;
 use crate::response::Failure;
 
 pub(crate) use client::system_bundle;
-pub(crate) use definition::{WebhookConfigurations, check_config};
+pub(crate) use definition::{check_config, validate_webhooks};
 use hook::{Hook, Problem};
 pub(crate) use target::Target;
 
@@ -132,13 +133,13 @@ fn count<T>(
         Err(Problem::Calling(_)) => Called::Failed,
     };
     let operation = attributes.operation.as_str();
-    attributes.cx.api.metrics.admission().webhook(&hook.name, r#type, operation, called, took);
+    attributes.cx.metrics.webhook(&hook.name, r#type, operation, called, took);
 }
 
 async fn mutate_one(
     hook: &Hook,
     attributes: &Attributes<'_>,
-    served: &Arc<crate::registry::Served>,
+    served: &Arc<dyn ServedResource>,
     object: &mut Option<&mut Value>,
 ) -> Result<bool, Problem> {
     let answer = ask(hook, attributes, served, object.as_deref(), true).await?;
@@ -159,7 +160,7 @@ async fn mutate_one(
 async fn validate_one(
     hook: &Hook,
     attributes: &Attributes<'_>,
-    served: &Arc<crate::registry::Served>,
+    served: &Arc<dyn ServedResource>,
     object: Option<&Value>,
 ) -> Result<(), Problem> {
     ask(hook, attributes, served, object, false).await.map(drop)
@@ -170,7 +171,7 @@ async fn validate_one(
 async fn ask(
     hook: &Hook,
     attributes: &Attributes<'_>,
-    served: &Arc<crate::registry::Served>,
+    served: &Arc<dyn ServedResource>,
     object: Option<&Value>,
     mutating: bool,
 ) -> Result<review::Answer, Problem> {

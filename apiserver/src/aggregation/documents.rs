@@ -11,7 +11,7 @@ use serde_json::{Value, json};
 use super::learned::LearnedOf;
 use super::{Aggregation, Backends};
 use crate::api::Api;
-use crate::registry::{Document, Table};
+use crate::api::registry::{Document, Table};
 use crate::resource_metrics;
 
 /// The versions of a group by name, each with its priority and its entry in aggregated discovery.

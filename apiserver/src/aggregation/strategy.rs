@@ -6,8 +6,8 @@ use litek8s_machinery::field::FieldError;
 use litek8s_machinery::object::condition::{self, Condition};
 use serde_json::Value;
 
+use crate::api::strategy::{Strategy, WriteContext};
 use crate::response::Failure;
-use crate::strategy::{Strategy, WriteContext};
 
 /// The strategy of APIServices.
 pub(crate) struct ApiServices;

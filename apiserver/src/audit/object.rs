@@ -5,7 +5,8 @@ use litek8s_machinery::decode;
 use litek8s_machinery::resource::type_of;
 use serde_json::Value;
 
-use crate::endpoints::{MAX_BODY, from_yaml};
+use crate::decoding::from_yaml;
+use crate::request::MAX_BODY;
 
 /// Decodes a body in any of the API's media types; `None` if it is empty or invalid.
 pub(super) fn read(content_type: &str, body: &[u8]) -> Option<Value> {

@@ -16,11 +16,11 @@ use litek8s_store::View;
 
 use super::PeerCertificate;
 use crate::api::Api;
-use crate::endpoints::newest;
 use crate::node_keys::{self, Name, Seen};
 use crate::pki::Trust;
 use crate::response::Failure;
 use crate::servers::{SERVERS, WITNESSES};
+use crate::storage::newest;
 
 /// The pause after a node's certificate could not be recorded.
 const RETRY: Duration = Duration::from_secs(1);

@@ -15,9 +15,9 @@ use super::decide::{Event, Facts, Fault, Report, Rescale, decide};
 use super::history::History;
 use super::{GROUP, RESOURCE};
 use crate::api::Api;
+use crate::api::registry::Served;
 use crate::endpoints::internal::{CONTROLLER_MANAGER, Internal, controller_user};
 use crate::events::{EventWriter, NewEvent};
-use crate::registry::Served;
 use crate::request::UserInfo;
 use crate::resource_metrics;
 

@@ -12,10 +12,10 @@ use serde_json::{Value, json};
 
 use super::asked::Asked;
 use super::{APPROVED, DENIED, FAILED, GROUP, RESOURCE, has_condition, signer};
+use crate::api::strategy::{Strategy, WriteContext};
 use crate::authorization::Attributes;
 use crate::request::MASTERS;
 use crate::response::Failure;
-use crate::strategy::{Strategy, WriteContext};
 
 /// The supported key usages.
 const USAGES: [&str; 23] = [
@@ -141,7 +141,7 @@ fn may(cx: &WriteContext<'_>, verb: &str, signer_name: &str) -> bool {
             is_resource: true,
             ..Attributes::default()
         };
-        cx.api.authorizer.authorize(cx.user, &wanted, cx.view).allowed()
+        cx.authorizer().authorize(cx.user, &wanted, cx.view).allowed()
     })
 }
 

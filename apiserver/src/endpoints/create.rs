@@ -13,16 +13,13 @@ use super::options::WriteOptions;
 use super::write::{ATTEMPTS, Writing, Written, rejected};
 use super::{Call, input, metadata};
 use crate::admission::{self, Attributes, Operation};
+use crate::api::strategy::Change;
 use crate::object_meta;
+use crate::object_meta::random_name;
 use crate::response::{Failure, Response};
-use crate::strategy::Change;
 
 /// The most names that are tried for a `generateName`.
 const NAMES: usize = 8;
-/// The longest prefix of a generated name, in characters. A longer one is cut.
-const GENERATE_NAME_MAX: usize = 58;
-/// The characters of the random suffix, without vowels and characters that look alike.
-const ALPHABET: &[u8; 27] = b"bcdfghjklmnpqrstvwxz2456789";
 
 /// Creates the object in the body.
 pub(crate) async fn create(call: &Call<'_>, body: &Bytes) -> Result<Response, Failure> {
@@ -59,9 +56,9 @@ pub(crate) async fn create_object(
         let key = call.served.object_key(call.namespace(), metadata::text(&new, "name"));
         // In a namespace with ResourceQuotas, the writes of this server take turns from counting to storing. What
         // others stored before is in the view.
-        let _turn = admission::enter(&writing.context(&view)).await;
+        let _turn = admission::enter(&writing.context(&view).for_admission()).await;
         let now = call.api.replica.view();
-        let charges = admission::quota::charge(&now, &call.served, call.namespace(), &new, None)?;
+        let charges = admission::quota::charge(&now, &*call.served, call.namespace(), &new, None)?;
         if writing.options.dry_run {
             writing.check_size(new.to_string().len(), 0)?;
             return match view.get(&key) {
@@ -137,8 +134,8 @@ async fn prepare(writing: &Writing<'_>, view: &View, object: &mut Value, owned: 
     let options = writing.options_object();
     let name = metadata::text(object, "name").to_owned();
     let attributes = Attributes {
-        cx: &cx,
-        served,
+        cx: &cx.for_admission(),
+        served: &served.for_admission(),
         operation: Operation::Create,
         name: &name,
         old: None,
@@ -187,21 +184,13 @@ fn taken(call: &Call<'_>, view: &View, key: &ObjectKey, generated: bool) -> Fail
 async fn undo_if_homeless(writing: &Writing<'_>, key: &ObjectKey, uid: &str) -> Result<(), Failure> {
     let call = writing.call;
     let view = call.api.replica.view();
-    let home = admission::check_home(&writing.context(&view), call.served.strategy.definition(), &key.name);
+    let home = admission::check_home(
+        &writing.context(&view).for_admission(),
+        call.served.strategy.definition(),
+        &key.name,
+    );
     let Err(failure) = home else { return Ok(()) };
     let precondition = Precondition { uid: Some(uid.into()), revision: None };
     writing.propose(Command::Delete { key: key.clone(), precondition }).await?;
     Err(failure)
-}
-
-/// Appends five random characters to the prefix.
-pub(crate) fn random_name(prefix: &str) -> String {
-    let mut name: String = prefix.chars().take(GENERATE_NAME_MAX).collect();
-    let mut random = uuid::Uuid::new_v4().as_u128();
-    for _ in 0..5 {
-        let index = usize::try_from(random % ALPHABET.len() as u128).unwrap_or(0);
-        name.push(char::from(ALPHABET[index]));
-        random /= ALPHABET.len() as u128;
-    }
-    name
 }

@@ -13,10 +13,11 @@ use serde_json::Value;
 use super::delete_options::{DeleteOptions, Propagation};
 use super::options::{FieldValidation, WriteOptions};
 use super::write::{ATTEMPTS, Writing, rejected};
-use super::{Call, answer, metadata, reads};
+use super::{Call, answer, metadata};
 use crate::admission::{self, Attributes, Operation};
+use crate::api::strategy::Change;
 use crate::response::{Failure, Response};
-use crate::strategy::Change;
+use crate::storage;
 
 /// The finalizer that keeps an object until its dependents are orphaned.
 const ORPHAN: &str = "orphan";
@@ -83,15 +84,15 @@ pub(crate) async fn delete_object(
     let key = call.served.object_key(namespace, name);
     let missing = || Status::not_found(&call.group_resource(), name);
     for _ in 0..ATTEMPTS {
-        let view = reads::newest(&call.api.replica).await?;
+        let view = storage::newest(&call.api.replica).await?;
         let current = view.get(&key).ok_or_else(missing)?;
         check_preconditions(call, options, &current.meta.uid, &current.revision.to_string())?;
         let old = call.served.value(current)?;
         let cx = writing.context(&view);
         let options_object = writing.options_object();
         let attributes = Attributes {
-            cx: &cx,
-            served: &call.served,
+            cx: &cx.for_admission(),
+            served: &call.served.for_admission(),
             operation: Operation::Delete,
             name,
             old: Some(&old),

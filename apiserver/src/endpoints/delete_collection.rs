@@ -12,8 +12,9 @@ use super::delete::{Deleted, delete_object, writing};
 use super::delete_options::DeleteOptions;
 use super::options::ListOptions;
 use super::selection::Selection;
-use super::{Call, answer, reads};
+use super::{Call, answer};
 use crate::response::{Failure, Response};
+use crate::storage;
 
 /// Deletes the selected objects and returns them as a list.
 pub(crate) async fn delete_collection(call: &Call<'_>, body: &Bytes) -> Result<Response, Failure> {
@@ -23,7 +24,7 @@ pub(crate) async fn delete_collection(call: &Call<'_>, body: &Bytes) -> Result<R
     if options.preconditions.as_ref().is_some_and(|p| p.uid.is_some()) {
         return Err(Status::bad_request("a precondition on the uid makes no sense for a collection"));
     }
-    let view = reads::newest(&call.api.replica).await?;
+    let view = storage::newest(&call.api.replica).await?;
     let namespace = Some(call.namespace()).filter(|n| !n.is_empty());
     let limit = if list.limit == 0 { usize::MAX } else { list.limit };
     let selected: Vec<Arc<Object>> = view

@@ -11,11 +11,10 @@ use litek8s_machinery::discovery;
 use litek8s_machinery::status::{Reason, Status};
 
 use crate::api::Api;
-use crate::filters::compression;
-use crate::registry::{Document, Table};
+use crate::api::registry::{Document, Table};
 use crate::request::RequestContext;
 use crate::resource_metrics;
-use crate::response::{self, Accepts, Offer, Output, Response, full};
+use crate::response::{self, Accepts, Offer, Output, Response, compression, full};
 
 /// The media type of aggregated discovery; the response repeats its parameters.
 const AGGREGATED: &str = "application/json;g=apidiscovery.k8s.io;v=v2;as=APIGroupDiscoveryList";

@@ -19,11 +19,12 @@ use super::options::{FieldValidation, WriteOptions};
 use super::pod_subresources::admit;
 use super::update::{Proposal, change};
 use super::write::{ATTEMPTS, Writing, Written};
-use super::{Call, answer, input, metadata, reads};
+use super::{Call, answer, input, metadata};
 use crate::admission::Operation;
-use crate::registry::Served;
+use crate::api::registry::Served;
 use crate::request::{AUTHENTICATED, RequestContext, UserInfo};
 use crate::response::{Failure, Response};
+use crate::storage;
 
 /// The type of the cause in a Status that refuses an eviction because of a budget.
 const CAUSE: &str = "DisruptionBudget";
@@ -67,7 +68,7 @@ pub(crate) async fn evict(call: &Call<'_>, body: &Bytes) -> Result<Response, Fai
 }
 
 async fn attempt_eviction(call: &Call<'_>, options: &DeleteOptions) -> Result<(), Failure> {
-    let view = reads::newest(&call.api.replica).await?;
+    let view = storage::newest(&call.api.replica).await?;
     let key = call.served.object_key(call.namespace(), call.name());
     let object = view.get(&key).ok_or_else(|| call.not_found())?;
     let pod = call.served.value(object)?;

@@ -5,17 +5,18 @@ use bytes::Bytes;
 use http::HeaderMap;
 use http::header::CONTENT_TYPE;
 use litek8s_cel::on_large_stack;
-use litek8s_machinery::decode::{DecodeError, Decoded, Limits, strict_texts};
+use litek8s_machinery::decode::{Decoded, Limits, strict_texts};
 use litek8s_machinery::field::FieldError;
 use litek8s_machinery::gvk::{GroupKind, GroupVersion};
-use litek8s_machinery::resource::{Resource, type_of};
+use litek8s_machinery::resource::type_of;
 use litek8s_machinery::schema::Schema;
 use litek8s_machinery::status::Status;
-use litek8s_machinery::{decode, defaults, validate};
+use litek8s_machinery::{decode, validate};
 use serde_json::Value;
 
 use super::options::FieldValidation;
 use super::{Call, MAX_BODY};
+use crate::decoding::{from_yaml, settle_fields};
 use crate::response::Failure;
 
 /// The encoding of a request body.
@@ -73,26 +74,6 @@ pub(crate) fn raw(coding: Coding, body: &Bytes) -> Result<Raw, String> {
         }
     };
     decoded.map(|d| Raw { value: d.value, duplicates: d.duplicate_keys }).map_err(|e| e.to_string())
-}
-
-/// Parses YAML on a thread with a large stack: the parser needs about 20 KiB of stack per nesting level, and a
-/// hundred levels are allowed.
-///
-/// kubectl, Helm and client libraries often send JSON as YAML; that is parsed as JSON, without the thread.
-pub(crate) fn from_yaml(body: &[u8], limits: &Limits) -> Result<Decoded, DecodeError> {
-    // Windows PowerShell saves UTF-16.
-    if let [0xff, 0xfe, ..] | [0xfe, 0xff, ..] = body {
-        let text =
-            litek8s_daemon::text::decode(body).map_err(|error| DecodeError::Malformed(error.to_string()))?;
-        return from_yaml(text.as_bytes(), limits);
-    }
-    if body.trim_ascii_start().starts_with(b"{")
-        && let Ok(decoded) = decode::from_json(body, limits)
-    {
-        return Ok(decoded);
-    }
-    on_large_stack(|| decode::from_yaml(body, limits))
-        .unwrap_or_else(|| Err(DecodeError::Malformed("the YAML cannot be read".to_owned())))
 }
 
 /// The first duplicate key of a YAML document; runs on a large stack like [`from_yaml`].
@@ -194,29 +175,6 @@ pub(crate) fn patched(
     problems.extend(strict_texts(&decode::unknown_fields(expected.schema, value), &[]));
     report(call, problems, validation, |texts| invalid(format!("strict decoding error: {texts}")))?;
     settle_fields(expected.schema, expected.custom, value)
-}
-
-/// Removes fields that the schema does not know, and fills in defaults. 400 if a typed client could not read the
-/// object, 413 if the defaults alone exceed the size limit.
-pub(crate) fn refine(resource: &Resource, value: &mut Value) -> Result<(), Failure> {
-    if resource.custom {
-        validate::well_typed_metadata(value)?;
-    } else {
-        validate::well_typed(resource.schema.get(), &resource.kind, &resource.version, value)?;
-    }
-    settle_fields(resource.schema.get(), resource.custom, value)
-}
-
-fn settle_fields(schema: &Schema, custom: bool, value: &mut Value) -> Result<(), Failure> {
-    decode::prune(schema, value);
-    if custom {
-        decode::normalize_metadata(value);
-        defaults::drop_nulls(schema, value);
-    } else {
-        decode::normalize(schema, value);
-    }
-    defaults::apply_within(schema, value, MAX_BODY)
-        .map_err(|error| Status::request_entity_too_large(error.to_string()))
 }
 
 /// Sets a missing `apiVersion` and `kind`; 400 if they are not those of the path.

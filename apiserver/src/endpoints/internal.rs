@@ -18,7 +18,8 @@ use super::update::{Proposal, change};
 use super::write::{Writing, Written};
 use super::{Call, input, metadata, pod_subresources, scale};
 use crate::api::Api;
-use crate::registry::Served;
+use crate::api::registry::Served;
+use crate::decoding::refine;
 use crate::request::{AUTHENTICATED, Annotations, Query, RequestContext, RequestInfo, UserInfo, Warnings};
 use crate::response::{Failure, Output};
 
@@ -185,5 +186,5 @@ impl Internal<'_> {
 fn settle(served: &Served, object: &mut Value) -> Result<(), Failure> {
     let resource = &served.resource;
     input::settle_type(object, &resource.group, &resource.version, &resource.kind)?;
-    input::refine(resource, object)
+    refine(resource, object)
 }

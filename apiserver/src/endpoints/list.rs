@@ -10,8 +10,9 @@ use serde_json::{Value, json};
 use super::continuation::Continuation;
 use super::options::{self, ListOptions, VersionMatch};
 use super::selection::Selection;
-use super::{Call, answer, reads};
+use super::{Call, answer};
 use crate::response::{Failure, Response};
+use crate::storage;
 
 /// How long the `continue` tokens of one list stay valid, in seconds. A kube-apiserver compacts its history every
 /// five minutes, so a slower client gets 410 there too. Without this limit it would finish a snapshot that is long
@@ -52,8 +53,8 @@ impl Start {
         let exact = options.version_match == Some(VersionMatch::Exact)
             || (options.version_match.is_none() && options.limit > 0);
         let view = match revision {
-            Some(wanted) if wanted > 0 && exact => reads::exactly(replica, wanted).await?,
-            other => reads::not_older_than(replica, other).await?,
+            Some(wanted) if wanted > 0 && exact => storage::exactly(replica, wanted).await?,
+            other => storage::not_older_than(replica, other).await?,
         };
         Ok(Self { view, after: None, since })
     }
@@ -68,12 +69,12 @@ impl Start {
         let after = Some((token.namespace.clone(), token.name.clone()));
         let now = call.api.clock.now().as_second();
         let Some(pinned) = token.revision else {
-            return Ok(Self { view: reads::newest(&call.api.replica).await?, after, since: now });
+            return Ok(Self { view: storage::newest(&call.api.replica).await?, after, since: now });
         };
         if now.saturating_sub(token.since) > LIST_LIFETIME {
             return Err(expired(&token));
         }
-        match reads::exactly(&call.api.replica, pinned).await {
+        match storage::exactly(&call.api.replica, pinned).await {
             Ok(view) => Ok(Self { view, after, since: token.since }),
             Err(status) if status.code == 410 => Err(expired(&token)),
             Err(status) => Err(status),

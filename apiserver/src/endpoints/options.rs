@@ -4,7 +4,6 @@ use jiff::SignedDuration;
 use litek8s_machinery::field::FieldError;
 use litek8s_machinery::gvk::GroupKind;
 use litek8s_machinery::status::Status;
-use litek8s_machinery::table::IncludeObject;
 
 use crate::request::Query;
 use crate::response::Failure;
@@ -235,20 +234,6 @@ pub(crate) fn revision(text: &str) -> Result<Option<u64>, Failure> {
         let error = FieldError::invalid("resourceVersion", text, detail);
         Status::bad_request(format!("invalid resource version: {error}"))
     })
-}
-
-/// How much of each object a table includes.
-pub(crate) fn include_object(query: &Query) -> Result<IncludeObject, Failure> {
-    match query.get("includeObject").unwrap_or_default() {
-        "" | "Metadata" => Ok(IncludeObject::Metadata),
-        "Object" => Ok(IncludeObject::Object),
-        "None" => Ok(IncludeObject::None),
-        other => {
-            let detail = "must be 'Metadata', 'Object', 'None', or empty";
-            let error = FieldError::invalid("includeObject", other, detail);
-            Err(Status::bad_request(error.to_string()))
-        }
-    }
 }
 
 fn integer(query: &Query, name: &str) -> Result<Option<i64>, Failure> {

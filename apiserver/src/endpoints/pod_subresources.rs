@@ -12,10 +12,11 @@ use serde_json::{Value, json};
 use super::options::{FieldValidation, WriteOptions};
 use super::update::{Proposal, change};
 use super::write::Writing;
-use super::{Call, answer, input, metadata, reads};
+use super::{Call, answer, input, metadata};
 use crate::admission::{self, Attributes, Operation};
-use crate::registry::Served;
+use crate::api::registry::Served;
 use crate::response::{Failure, Response};
+use crate::storage;
 
 /// Assigns a pod to a node.
 pub(crate) async fn bind(call: &Call<'_>, body: &Bytes) -> Result<Response, Failure> {
@@ -90,10 +91,21 @@ pub(super) async fn admit(
     body: &mut Value,
 ) -> Result<(), Failure> {
     let call = writing.call;
-    let view = reads::newest(&call.api.replica).await?;
+    let view = storage::newest(&call.api.replica).await?;
     let (cx, options) = (writing.context(&view), writing.options_object());
     let (served, name) = (&call.served, call.name());
-    admission::body(&Attributes { cx: &cx, served, operation, name, old, options: &options }, body).await
+    admission::body(
+        &Attributes {
+            cx: &cx.for_admission(),
+            served: &served.for_admission(),
+            operation,
+            name,
+            old,
+            options: &options,
+        },
+        body,
+    )
+    .await
 }
 
 /// Whether this is the legacy `bindings` resource, a collection that only accepts creates and is equivalent to

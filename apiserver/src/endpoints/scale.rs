@@ -15,9 +15,11 @@ use super::patch::{Kind, Patch};
 use super::pod_subresources::admit;
 use super::update::{Proposal, change, match_name};
 use super::write::{ATTEMPTS, Writing, Written};
-use super::{Call, answer, input, metadata, options, reads};
+use super::{Call, answer, input, metadata, options};
 use crate::admission::Operation;
+use crate::decoding::refine;
 use crate::response::{Failure, Response};
+use crate::storage;
 
 /// The `apiVersion` of a Scale.
 const SCALE_VERSION: &str = "autoscaling/v1";
@@ -36,7 +38,7 @@ pub(crate) async fn scale(call: &Call<'_>, verb: &str, body: &Bytes) -> Result<R
     let query = &call.ctx.info.query;
     if verb == "get" {
         let revision = options::revision(query.get("resourceVersion").unwrap_or_default())?;
-        let view = reads::not_older_than(&call.api.replica, revision).await?;
+        let view = storage::not_older_than(&call.api.replica, revision).await?;
         let object = view
             .get(&call.served.object_key(call.namespace(), call.name()))
             .ok_or_else(|| call.not_found())?;
@@ -129,7 +131,7 @@ async fn set_scale(
             let mut object = apply::apply(schema, Some(current), &applied, &writing.writer(), force)?;
             // kubectl's last-applied annotation describes the Scale, not the scaled object.
             metadata::set(&mut object, "annotations", metadata::field(current, "annotations").cloned());
-            input::refine(&call.served.resource, &mut object)?;
+            refine(&call.served.resource, &mut object)?;
             object
         } else {
             let mut object = current.clone();

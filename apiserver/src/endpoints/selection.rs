@@ -12,8 +12,8 @@ use litek8s_store::{Object, View};
 use serde_json::Value;
 
 use crate::api::Api;
+use crate::api::registry::Served;
 use crate::node_index::{self, NODE_NAME, OnNode};
-use crate::registry::Served;
 use crate::request::RequestInfo;
 use crate::response::Failure;
 

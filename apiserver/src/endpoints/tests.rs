@@ -21,10 +21,10 @@ use litek8s_raft::{Config, Replica};
 use litek8s_store::Limits;
 use serde_json::{Value, json};
 
+use crate::api::registry::Registry;
 use crate::api::{Api, SystemClock};
 use crate::authorization::Authorizer;
 use crate::metrics::ApiMetrics;
-use crate::registry::Registry;
 use crate::request::{Annotations, RequestContext, RequestInfo, UserInfo, Warnings};
 use crate::response::Response;
 use crate::service_account::open_issuer;

@@ -18,10 +18,10 @@ use super::options::WriteOptions;
 use super::write::{ATTEMPTS, Writing, Written, rejected};
 use super::{Call, input, metadata};
 use crate::admission::{self, Operation};
+use crate::api::strategy::Change;
 use crate::authorization::Attributes;
 use crate::object_meta;
 use crate::response::{Failure, Response};
-use crate::strategy::Change;
 
 /// Replaces the object in the path by the one in the body.
 pub(crate) async fn update(call: &Call<'_>, body: &Bytes) -> Result<Response, Failure> {
@@ -105,8 +105,8 @@ async fn once(
     let cx = writing.context(view);
     let options = writing.options_object();
     let attributes = admission::Attributes {
-        cx: &cx,
-        served,
+        cx: &cx.for_admission(),
+        served: &served.for_admission(),
         operation: Operation::Update,
         name: call.name(),
         old: Some(old),
@@ -133,10 +133,10 @@ async fn once(
         return Ok(Some(Written::Stored { object: current.clone(), created: false }));
     }
     let counted = !ends && matches!(writing.subresource(), "" | "resize");
-    let _turn = if counted { admission::enter(&cx).await } else { None };
+    let _turn = if counted { admission::enter(&cx.for_admission()).await } else { None };
     let charges = if counted {
         let now = call.api.replica.view();
-        admission::quota::charge(&now, served, call.namespace(), &new, Some(old))?
+        admission::quota::charge(&now, &**served, call.namespace(), &new, Some(old))?
     } else {
         Vec::new()
     };

@@ -6,10 +6,11 @@ use http::StatusCode;
 use http::header::{CACHE_CONTROL, CONTENT_TYPE, HeaderValue};
 use tokio::time::Instant;
 
+use super::Call;
 use super::options::{self, ListOptions};
 use super::selection::Selection;
-use super::{Call, reads};
 use crate::response::{Failure, Form, Media, PROTOBUF_STREAM, Response, streamed};
+use crate::storage;
 use crate::watch::{Shape, Watch, WatchPlan};
 
 /// The shortest timeout of a watch without `timeoutSeconds`; the longest is twice as long.
@@ -29,7 +30,7 @@ pub(crate) async fn watch(call: &Call<'_>) -> Result<Response, Failure> {
     let with_existing = options.initial_events == Some(true);
     let (cursor, existing) = match revision {
         _ if with_existing => {
-            let view = reads::not_older_than(replica, revision).await?;
+            let view = storage::not_older_than(replica, revision).await?;
             let objects = match selection.indexed(call.api, &view, namespace.as_deref()) {
                 Some(pods) => pods.into_iter().cloned().collect(),
                 None => view.list(&call.served.key, namespace.as_deref()).cloned().collect(),
@@ -37,7 +38,7 @@ pub(crate) async fn watch(call: &Call<'_>) -> Result<Response, Failure> {
             (view.revision(), objects)
         }
         Some(from) if from > 0 => (from, Vec::new()),
-        _ => (reads::newest(replica).await?.revision(), Vec::new()),
+        _ => (storage::newest(replica).await?.revision(), Vec::new()),
     };
     let timeout = options.timeout.and_then(|t| Duration::try_from(t).ok());
     let timeout = timeout.map_or_else(random_timeout, |timeout| timeout.min(MAX_TIMEOUT));

@@ -7,18 +7,18 @@ use jiff::Timestamp;
 use litek8s_machinery::apply::Writer;
 use litek8s_machinery::field::FieldErrorKind;
 use litek8s_machinery::resource::type_of;
-use litek8s_machinery::status::{Reason, Status};
+use litek8s_machinery::status::Status;
 use litek8s_machinery::validate;
 use litek8s_machinery::warn::warnings;
-use litek8s_raft::ProposeError;
 use litek8s_store::{Command, Object, Outcome, Rejection, View};
 use serde_json::{Value, json};
 
 use super::generation::desired_differs;
 use super::options::WriteOptions;
 use super::{Call, answer, metadata, ratchet, scale};
+use crate::api::strategy::{Change, WriteContext};
 use crate::response::{Failure, Response};
-use crate::strategy::{Change, WriteContext};
+use crate::storage::unproposed;
 
 /// How many times a write is attempted when other writes change the object concurrently.
 pub(crate) const ATTEMPTS: usize = 16;
@@ -234,19 +234,6 @@ pub(crate) async fn propose(call: &Call<'_>, command: Command) -> Result<Outcome
     match call.api.replica.propose(command, call.ctx.bound_term).await {
         Ok(outcome) => Ok(outcome),
         Err(error) => Err(unproposed(error)),
-    }
-}
-
-/// The response for a proposal without a result.
-pub(crate) fn unproposed(error: ProposeError) -> Failure {
-    let out_of_space = error.is_out_of_space();
-    match error {
-        // Without Retry-After: clients would repeat it in vain, and hide the reason meanwhile.
-        ProposeError::NotApplied(why) if out_of_space => Status::new(507, Reason::Unknown, why),
-        // Nothing was applied, so the client can safely retry.
-        ProposeError::NotApplied(why) => Status::service_unavailable(why).retry_after(1),
-        // The command may have been applied; a client that blindly retries could apply it twice.
-        ProposeError::Unknown(why) => Status::timeout(why),
     }
 }
 

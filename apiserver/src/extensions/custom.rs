@@ -11,9 +11,9 @@ use litek8s_machinery::{decode, defaults};
 use serde_json::Value;
 
 use super::conversion::Converter;
-use crate::endpoints::MAX_BODY;
+use crate::api::strategy::{Strategy, WriteContext};
+use crate::request::MAX_BODY;
 use crate::response::Failure;
-use crate::strategy::{Strategy, WriteContext};
 
 /// The strategy of one version of a custom resource.
 pub(super) struct CustomObjects {

@@ -11,8 +11,8 @@ use super::names::settle_among;
 use super::served::Serving;
 use super::{CLEANUP_FINALIZER, validate};
 use crate::api::Api;
+use crate::api::strategy::{Change, Strategy, WriteContext};
 use crate::response::Failure;
-use crate::strategy::{Change, Strategy, WriteContext};
 
 /// The strategy of CustomResourceDefinitions.
 #[derive(Default)]

@@ -14,9 +14,9 @@ use tokio_util::sync::CancellationToken;
 use super::conversion::Converter;
 use super::{DEFINITIONS, versions};
 use crate::api::Api;
-use crate::endpoints::newest;
+use crate::api::strategy::{Change, Strategy};
 use crate::response::Failure;
-use crate::strategy::{Change, Strategy};
+use crate::storage::newest;
 
 /// The number of events that are read from the history at a time.
 const CHANGES: usize = 1000;

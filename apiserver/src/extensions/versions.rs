@@ -9,7 +9,7 @@ use serde_json::Value;
 
 use super::conversion::Converter;
 use super::custom::CustomObjects;
-use crate::registry::CustomVersion;
+use crate::api::registry::CustomVersion;
 
 /// The served versions, with the accepted names.
 ///

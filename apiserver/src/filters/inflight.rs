@@ -42,20 +42,20 @@ pub(super) async fn enter(
         let seat = match futures::poll!(seat.as_mut()) {
             Poll::Ready(seat) => seat,
             Poll::Pending => {
-                let _waiting = flow.map(|flow| metrics.flows().waiting(flow));
+                let _waiting = flow.map(|flow| metrics.flows().waiting(flow.labels()));
                 seat.await
             }
         };
         let seat = seat.map_err(|refusal| {
             metrics.terminated(kind);
             if let Some(flow) = flow {
-                metrics.flows().rejected(flow, refusal);
+                metrics.flows().rejected(flow.labels(), refusal.as_str());
             }
             Status::too_many_requests("Too many requests, please try again later.", RETRY_AFTER)
         })?;
         Some(seat)
     };
-    let executing = flow.map(|flow| metrics.flows().dispatched(flow));
+    let executing = flow.map(|flow| metrics.flows().dispatched(flow.labels()));
     Ok(Room { _seat: seat, _counted: Some((metrics.in_flight(kind), executing)) })
 }
 

@@ -2,15 +2,14 @@
 
 use std::sync::Arc;
 
-use http::header::CONTENT_TYPE;
-use http::{HeaderValue, Method, StatusCode};
+use http::{Method, StatusCode};
 use litek8s_machinery::status::{Reason, Status};
 use serde_json::{Value, json};
 
-use super::{RequestBody, Stack, failure};
+use super::Stack;
 use crate::authentication::PeerCertificate;
-use crate::request::{RequestContext, RequestInfo};
-use crate::response::{self, Response};
+use crate::request::{RequestBody, RequestContext, RequestInfo};
+use crate::response::{Response, failure, json_answer, text};
 use crate::servers::{self, SERVERS_PATH};
 use crate::{endpoints, join, resource_metrics, reviews, streams, version};
 
@@ -98,7 +97,11 @@ impl Stack {
         match path {
             "/" => json_answer(StatusCode::OK, &paths()),
             "/.well-known/openid-configuration" => json_answer(StatusCode::OK, &self.api.issuer.discovery()),
-            "/openid/v1/jwks" => typed(StatusCode::OK, "application/jwk-set+json", self.api.issuer.jwks()),
+            "/openid/v1/jwks" => text(
+                StatusCode::OK,
+                "application/jwk-set+json",
+                self.api.issuer.jwks().to_string().into_bytes(),
+            ),
             "/metrics" => match self.api.metrics.registry.encode() {
                 Ok(body) => text(StatusCode::OK, litek8s_daemon::metrics::CONTENT_TYPE, body.into_bytes()),
                 Err(error) => failure(&Status::internal(error)),
@@ -118,20 +121,4 @@ fn paths() -> Value {
         "/.well-known/openid-configuration", "/api", "/api/v1", "/apis", "/healthz", "/livez", "/metrics",
         "/metrics/slis", "/openapi/v2", "/openapi/v3", "/openid/v1/jwks", "/readyz", "/version",
     ]})
-}
-
-pub(crate) fn json_answer(code: StatusCode, value: &Value) -> Response {
-    typed(code, "application/json", value)
-}
-
-fn typed(code: StatusCode, content_type: &'static str, value: &Value) -> Response {
-    text(code, content_type, value.to_string().into_bytes())
-}
-
-/// A response with a body of this content type.
-pub(crate) fn text(code: StatusCode, content_type: &'static str, body: Vec<u8>) -> Response {
-    let mut response = http::Response::new(response::full(body));
-    *response.status_mut() = code;
-    response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static(content_type));
-    response
 }

@@ -9,7 +9,7 @@ use litek8s_store::{Command, Revision, View};
 use super::decide::{Facts, decide};
 use super::expiry::Expiries;
 use super::subject::{self, Subject};
-use crate::registry::Table;
+use crate::api::registry::Table;
 
 /// How many changes are read from the history at a time.
 const CHANGES: usize = 1000;

@@ -7,7 +7,7 @@ use litek8s_store::{Command, View};
 use super::subject::Subject;
 use super::{address, definition, edit, garbage, namespace, namespace_defaults, service_cidr};
 use crate::aggregation::Contents;
-use crate::registry::Table;
+use crate::api::registry::Table;
 
 /// The facts on which a decision is based.
 pub(super) struct Facts<'a> {

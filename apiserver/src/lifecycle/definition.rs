@@ -8,8 +8,8 @@ use serde_json::Value;
 use super::decide::Facts;
 use super::edit;
 use super::removal::{Propagation, remove};
+use crate::api::registry::is_stored_by_builtin;
 use crate::extensions::{CLEANUP_FINALIZER, settle_among};
-use crate::registry::is_stored_by_builtin;
 
 fn key(name: &str) -> ObjectKey {
     ObjectKey::new(GroupResource::new("apiextensions.k8s.io", "customresourcedefinitions"), "", name)

@@ -13,8 +13,8 @@ use super::decide::Facts;
 use super::edit;
 use super::removal::{Propagation, remove};
 use super::subject::namespace_key;
+use crate::api::registry::Table;
 use crate::object_meta;
-use crate::registry::Table;
 
 /// The finalizer that keeps an owner until its dependents no longer refer to it.
 pub(super) const ORPHAN: &str = "orphan";

@@ -7,7 +7,7 @@ use litek8s_store::{Event, EventKind, GroupResource, Object, ObjectKey, View};
 
 use super::garbage::{owner_key, waits_for_collector};
 use super::{address, service_cidr};
-use crate::registry::Table;
+use crate::api::registry::Table;
 
 /// One thing that the lifecycle loop decides on.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]

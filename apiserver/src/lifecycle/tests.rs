@@ -7,10 +7,10 @@ use serde_json::{Value, json};
 use super::agenda::Agenda;
 use super::decide::Facts;
 use super::subject::Subject;
+use crate::api::registry::Registry;
 use std::collections::BTreeMap;
 
 use crate::aggregation::{Content, Contents};
-use crate::registry::Registry;
 
 /// A store, and an agenda that works on it as the leader would.
 pub(super) struct World {

@@ -11,15 +11,14 @@ use prometheus_client::metrics::histogram::Histogram;
 use prometheus_client::registry::Registry;
 
 use super::Counted;
-use crate::flow_control::{Flow, Refusal};
 
 /// Upper bounds in seconds.
 const EXECUTION: [f64; 12] = [0.005, 0.02, 0.05, 0.1, 0.2, 0.5, 1.0, 2.0, 5.0, 10.0, 15.0, 30.0];
 
 #[derive(Debug, Clone, PartialEq, Eq, Hash, EncodeLabelSet)]
-struct FlowLabels {
-    priority_level: String,
-    flow_schema: String,
+pub(crate) struct FlowLabels {
+    pub(crate) priority_level: String,
+    pub(crate) flow_schema: String,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Hash, EncodeLabelSet)]
@@ -123,9 +122,8 @@ impl FlowMetrics {
     }
 
     /// Counts a request that got a seat, and that it is running until the result is dropped.
-    pub(crate) fn dispatched(&self, flow: &Flow) -> Executing {
-        let (priority_level, flow_schema) = names(flow);
-        let labels = FlowLabels { priority_level: priority_level.clone(), flow_schema: flow_schema.clone() };
+    pub(crate) fn dispatched(&self, labels: FlowLabels) -> Executing {
+        let FlowLabels { priority_level, flow_schema } = labels.clone();
         self.dispatched.get_or_create(&labels).inc();
         let execution = ExecutionLabels { priority_level, flow_schema, r#type: "regular" };
         Executing {
@@ -136,19 +134,14 @@ impl FlowMetrics {
     }
 
     /// Counts a request as waiting until the result is dropped.
-    pub(crate) fn waiting(&self, flow: &Flow) -> Counted {
-        let (priority_level, flow_schema) = names(flow);
-        Counted::new(self.queued.get_or_create_owned(&FlowLabels { priority_level, flow_schema }))
+    pub(crate) fn waiting(&self, flow: FlowLabels) -> Counted {
+        Counted::new(self.queued.get_or_create_owned(&flow))
     }
 
     /// Counts a request that got no seat.
-    pub(crate) fn rejected(&self, flow: &Flow, refusal: Refusal) {
-        let (priority_level, flow_schema) = names(flow);
-        let labels = RejectionLabels { priority_level, flow_schema, reason: refusal.as_str() };
+    pub(crate) fn rejected(&self, flow: FlowLabels, reason: &'static str) {
+        let FlowLabels { priority_level, flow_schema } = flow;
+        let labels = RejectionLabels { priority_level, flow_schema, reason };
         self.rejected.get_or_create(&labels).inc();
     }
-}
-
-fn names(flow: &Flow) -> (String, String) {
-    (flow.level.0.clone(), flow.schema.0.clone())
 }

@@ -2,9 +2,9 @@
 
 use http::HeaderMap;
 use http::header::CONTENT_TYPE;
+use litek8s_machinery::resource::Resource;
 use prometheus_client::encoding::EncodeLabelSet;
 
-use crate::registry::Served;
 use crate::request::RequestInfo;
 
 /// Paths other than resources that have a label of their own.
@@ -49,7 +49,7 @@ pub(super) struct CodeLabels {
 
 impl RequestLabels {
     /// The labels of a request. Names are taken only from `served`, the resource that the request is for.
-    pub fn of(info: &RequestInfo, served: Option<&Served>, headers: &HeaderMap) -> Self {
+    pub(crate) fn of_resource(info: &RequestInfo, served: Option<&Resource>, headers: &HeaderMap) -> Self {
         let scope = match info {
             _ if !info.is_resource_request => "",
             info if !info.name.is_empty() => "resource",
@@ -57,7 +57,7 @@ impl RequestLabels {
             _ => "cluster",
         };
         let text = |text: &str| if served.is_some() { text.to_owned() } else { String::new() };
-        let known_sub = served.is_some_and(|served| served.resource.subresource(&info.subresource).is_some());
+        let known_sub = served.is_some_and(|served| served.subresource(&info.subresource).is_some());
         let path = info.path.trim_end_matches('/');
         let subresource = match info.subresource.as_str() {
             sub if known_sub => sub.to_owned(),
@@ -113,7 +113,7 @@ pub(crate) fn dry_run(info: &RequestInfo) -> &'static str {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::registry::Registry;
+    use crate::api::registry::Registry;
 
     fn labels(method: &str, url: &str) -> (RequestLabels, &'static str) {
         let info = RequestInfo::parse(&method.parse().unwrap(), &url.parse().unwrap()).unwrap();

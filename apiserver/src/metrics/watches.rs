@@ -4,13 +4,12 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
+use litek8s_machinery::resource::Resource;
 use prometheus_client::encoding::{EncodeLabelSet, EncodeMetric, MetricEncoder, NoLabelSet};
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::{MetricType, TypedMetric};
 use prometheus_client::registry::Registry;
-
-use crate::registry::Served;
 
 /// Upper bounds of the sizes in bytes: 1 KiB to 128 KiB.
 const BOUNDS: [u32; 8] = [1 << 10, 1 << 11, 1 << 12, 1 << 13, 1 << 14, 1 << 15, 1 << 16, 1 << 17];
@@ -41,8 +40,7 @@ impl Watches {
     }
 
     /// The counters of one resource. Each watch keeps them.
-    pub(super) fn of(&self, served: &Served) -> Sent {
-        let resource = &served.resource;
+    pub(super) fn of(&self, resource: &Resource) -> Sent {
         let labels = Labels {
             group: resource.group.to_string(),
             version: resource.version.to_string(),

@@ -12,9 +12,9 @@ use super::action::{Action, Failed, Note};
 use super::kind::Kind;
 use super::subject::Subject;
 use crate::api::Api;
+use crate::api::registry::Served;
 use crate::endpoints::internal::{CONTROLLER_MANAGER, Internal, controller_user};
 use crate::events::{EventWriter, NewEvent};
-use crate::registry::Served;
 use crate::request::UserInfo;
 
 /// How many writes of one round are in flight.

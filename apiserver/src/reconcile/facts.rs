@@ -10,7 +10,7 @@ use super::{
     cron_job, daemon_set, deployment, disruption, endpoint_slice, endpoints, job, mirroring, node,
     pod_garbage, protection, replica_set, resource_quota, secret, stateful_set, taint_eviction,
 };
-use crate::registry::Table;
+use crate::api::registry::Table;
 use crate::service_account::Issuer;
 
 /// The facts on which a decision is based.

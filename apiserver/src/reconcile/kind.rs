@@ -119,7 +119,7 @@ mod tests {
 
     #[test]
     fn rows_are_in_the_order_of_the_kinds_and_served() {
-        let table = crate::registry::Registry::new().table();
+        let table = crate::api::registry::Registry::new().table();
         for (at, (kind, group, version, plural, name)) in ROWS.iter().enumerate() {
             assert_eq!(*kind as usize, at);
             let served = table.get(group, version, plural).unwrap();

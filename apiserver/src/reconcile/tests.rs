@@ -18,8 +18,8 @@ use super::facts::{Facts, decide};
 use super::kind::Kind;
 use super::subject::{Duty, Subject};
 use super::{placement, read};
-use crate::endpoints::refine;
-use crate::registry::Registry;
+use crate::api::registry::Registry;
+use crate::decoding::refine;
 use crate::service_account::Issuer;
 
 /// The token issuer of all worlds. It is shared, because generating its key takes a while.

@@ -15,9 +15,9 @@ use super::summaries::{Fetched, failures};
 use super::table::{Row, table};
 use super::{GROUP, VERSION};
 use crate::api::Api;
-use crate::endpoints::{include_object, newest};
 use crate::request::{RequestContext, RequestInfo};
-use crate::response::{self, Failure, Form, Offer, Output, Response};
+use crate::response::{self, Failure, Form, Offer, Output, Response, include_object};
+use crate::storage::newest;
 
 /// How many nodes without a summary the warnings of a list name.
 const MAX_WARNINGS: usize = 5;

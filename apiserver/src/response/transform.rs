@@ -1,6 +1,7 @@
 //! Converts objects into the forms that a client can request: the object itself, its metadata, or rows of a table.
 
 use bytes::Bytes;
+use litek8s_machinery::field::FieldError;
 use litek8s_machinery::resource::Resource;
 use litek8s_machinery::status::Status;
 use litek8s_machinery::table::IncludeObject;
@@ -8,6 +9,7 @@ use serde::Deserialize;
 use serde_json::{Value, json};
 
 use super::Failure;
+use crate::request::Query;
 
 /// The metadata of an object, read without building the rest of it.
 #[derive(Deserialize)]
@@ -46,4 +48,18 @@ pub(crate) fn table(
         map.insert("metadata".to_owned(), metadata);
     }
     table
+}
+
+/// How much of each object a table includes.
+pub(crate) fn include_object(query: &Query) -> Result<IncludeObject, Failure> {
+    match query.get("includeObject").unwrap_or_default() {
+        "" | "Metadata" => Ok(IncludeObject::Metadata),
+        "Object" => Ok(IncludeObject::Object),
+        "None" => Ok(IncludeObject::None),
+        other => {
+            let detail = "must be 'Metadata', 'Object', 'None', or empty";
+            let error = FieldError::invalid("includeObject", other, detail);
+            Err(Status::bad_request(error.to_string()))
+        }
+    }
 }

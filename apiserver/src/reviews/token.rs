@@ -7,9 +7,9 @@ use serde_json::{Value, json};
 use super::user_info;
 use crate::api::Api;
 use crate::authentication;
-use crate::endpoints::newest;
 use crate::request::UserInfo;
 use crate::service_account::{ISSUER, TokenError};
+use crate::storage::newest;
 
 /// The status of a TokenReview.
 pub(super) async fn review(api: &Api, view: &View, spec: &Value) -> Result<Value, Status> {

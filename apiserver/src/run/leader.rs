@@ -16,8 +16,7 @@ use crate::api::Api;
 use crate::authentication::InProcess;
 use crate::health::Health;
 use crate::{
-    aggregation, authorization, autoscaler, bootstrap, certificates, flow_control, lifecycle, reconcile,
-    scheduler, servers,
+    aggregation, authorization, autoscaler, bootstrap, certificates, lifecycle, reconcile, scheduler, servers,
 };
 
 /// Delay before the initial objects are tried again.
@@ -138,7 +137,7 @@ const PARTS: &[(&str, Part)] = &[
     ("servers", |t| Box::pin(servers::publish(t.api, t.term, t.over))),
     ("server-nodes", |t| Box::pin(servers::label_nodes(t.api, t.term, t.over))),
     ("members", |t| Box::pin(servers::converge(t.api, t.term, t.over))),
-    ("flow-control", |t| Box::pin(flow_control::keep(t.api, t.term, t.over))),
+    ("flow-control", |t| Box::pin(bootstrap::reconcile_flow_control(t.api, t.term, t.over))),
     ("certificates", |t| Box::pin(certificates::run(t.api, t.term, t.over))),
     ("aggregation", |t| Box::pin(aggregation::look_after(t.api, t.term, t.over))),
     ("aggregated-namespaces", |t| Box::pin(aggregation::empty_namespaces(t.api, t.over))),

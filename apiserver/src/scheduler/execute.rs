@@ -14,9 +14,9 @@ use litek8s_store::{GroupResource, Object, ObjectKey};
 use serde_json::{Value, json};
 
 use crate::api::Api;
+use crate::api::registry::Served;
 use crate::endpoints::internal::Internal;
 use crate::events::{EventWriter, NewEvent};
-use crate::registry::Served;
 use crate::request::{AUTHENTICATED, UserInfo};
 
 /// Who writes, as admission, `managedFields` and Events name it.

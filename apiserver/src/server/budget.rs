@@ -18,8 +18,7 @@ use prometheus_client::metrics::family::Family;
 use tokio::sync::Notify;
 
 use super::metered;
-use crate::endpoints::MAX_BODY;
-use crate::request::{MASTERS, RequestInfo, UserInfo};
+use crate::request::{MASTERS, MAX_BODY, RequestInfo, UserInfo};
 use crate::response::Response;
 
 /// The most open requests of a client. A request is open until its response has been sent.

@@ -25,13 +25,11 @@ use super::settings::{self, Settings};
 use super::tls::{self, WITNESSES};
 use super::{SERVERS_PATH, encryption, features, lease};
 use crate::api::Api;
-use crate::endpoints::{newest, unproposed};
-use crate::filters::failure;
-use crate::filters::route::json_answer;
 use crate::join::tokens::{self, TOKENS};
 use crate::join::{SERVER_JOINER, is_node_name};
 use crate::request::{RequestContext, SNAPSHOT_PATH};
-use crate::response::{BoxError, Failure, Response, streamed};
+use crate::response::{BoxError, Failure, Response, failure, json_answer, streamed};
+use crate::storage::{newest, unproposed};
 
 /// The last path segment of the list of members. The colon keeps it apart from the names of servers.
 pub(crate) const MEMBERS: &str = ":members";

@@ -8,8 +8,8 @@ use tokio_util::sync::CancellationToken;
 
 use super::lease::RENEWAL;
 use crate::api::Api;
+use crate::api::registry::Served;
 use crate::endpoints::internal::Internal;
-use crate::registry::Served;
 use crate::request::{AUTHENTICATED, UserInfo};
 use crate::response::Failure;
 

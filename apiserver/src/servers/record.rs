@@ -11,8 +11,8 @@ use serde_json::{Value, json};
 use super::membership::{config_map, config_maps};
 use super::put;
 use crate::api::Api;
-use crate::endpoints::{newest, unproposed};
 use crate::response::Failure;
+use crate::storage::{newest, unproposed};
 
 /// How often an update is tried while others update the same record.
 const ATTEMPTS: usize = 16;

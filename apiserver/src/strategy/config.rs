@@ -48,7 +48,7 @@ impl Strategy for Config {
             }
         }
         // The ratio of the defaults, which leaves room for base64 and the metadata.
-        let limit = MAX_SIZE.max(cx.api.max_object / 3 * 2);
+        let limit = MAX_SIZE.max(cx.max_object() / 3 * 2);
         if size > limit {
             errors.push(FieldError::too_long(if self.secret { "data" } else { "" }, limit));
         }

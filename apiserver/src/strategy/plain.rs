@@ -5,6 +5,7 @@ use std::sync::Arc;
 use litek8s_machinery::resource::Resource;
 
 use super::Strategy;
+use super::admission_registration::{MutatingBindings, MutatingPolicies, Policies, WebhookConfigurations};
 use super::autoscaler::Autoscaler;
 use super::component_status::ComponentStatus;
 use super::config::Config;
@@ -17,7 +18,6 @@ use super::pod::Pod;
 use super::rbac::Rbac;
 use super::service::Service;
 use super::service_cidr::ServiceCidr;
-use crate::admission::{MutatingBindings, MutatingPolicies, Policies, WebhookConfigurations};
 use crate::aggregation::ApiServices;
 use crate::certificates::CertificateRequests;
 use crate::extensions::Definitions;

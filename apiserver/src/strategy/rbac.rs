@@ -10,6 +10,6 @@ pub(super) struct Rbac;
 
 impl Strategy for Rbac {
     fn authorize(&self, cx: &WriteContext<'_>, object: &Value, old: Option<&Value>) -> Result<(), Failure> {
-        cx.api.authorizer.check_escalation(cx.user, cx.view, &cx.resource.kind, old, object)
+        cx.authorizer().check_escalation(cx.user, cx.view, &cx.resource.kind, old, object)
     }
 }

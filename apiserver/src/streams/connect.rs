@@ -7,9 +7,9 @@ use serde_json::Value;
 
 use crate::admission::{self, Attributes, Operation};
 use crate::api::Api;
+use crate::api::strategy::WriteContext;
 use crate::request::RequestContext;
 use crate::response::Failure;
-use crate::strategy::WriteContext;
 
 /// Runs admission, which may change the options or refuse the stream.
 pub(super) async fn admit(api: &Arc<Api>, ctx: &RequestContext, options: &mut Value) -> Result<(), Failure> {
@@ -28,8 +28,8 @@ pub(super) async fn admit(api: &Arc<Api>, ctx: &RequestContext, options: &mut Va
         dry_run: false,
     };
     let attributes = Attributes {
-        cx: &cx,
-        served: &served,
+        cx: &cx.for_admission(),
+        served: &served.for_admission(),
         operation: Operation::Connect,
         name: &ctx.info.name,
         old: None,

@@ -16,9 +16,8 @@ use tokio_tungstenite::tungstenite::Message;
 
 use super::{Open, websocket};
 use crate::api::Api;
-use crate::filters::failure;
 use crate::request::RequestContext;
-use crate::response::{Body, Response};
+use crate::response::{Body, Response, failure};
 
 /// The supported subprotocols; the empty one stands for a client that offers none.
 const PROTOCOLS: [&str; 3] = ["binary.k8s.io", "base64.binary.k8s.io", ""];

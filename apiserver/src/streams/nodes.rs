@@ -21,7 +21,7 @@ use tokio_util::sync::CancellationToken;
 use super::{relay, upgrade};
 use crate::api::Api;
 use crate::audit::UntilEnd;
-use crate::filters::RequestBody;
+use crate::request::RequestBody;
 use crate::response::{Body, BoxError, Failure, Response};
 
 /// The interval of HTTP/2 keep-alive pings, and the timeout for their answers.

@@ -7,9 +7,9 @@ use litek8s_machinery::status::Status;
 use serde_json::Value;
 
 use crate::api::Api;
-use crate::endpoints::newest;
 use crate::request::RequestContext;
 use crate::response::Failure;
+use crate::storage::newest;
 
 /// The fields with containers, in the order in which error messages list them.
 const LISTS: [&str; 3] = ["initContainers", "containers", "ephemeralContainers"];

@@ -20,8 +20,7 @@ use super::proxy::kubelet::Kubelet;
 use super::websocket::{self, Handshake};
 use super::{Open, connect, nodes, pod, tunnel};
 use crate::api::Api;
-use crate::filters::RequestBody;
-use crate::request::{Query, RequestContext};
+use crate::request::{Query, RequestBody, RequestContext};
 use crate::response::{Failure, Response};
 
 /// The subprotocol that tunnels SPDY through WebSocket messages (KEP-4006).

@@ -21,8 +21,7 @@ use tokio_rustls::TlsConnector;
 
 use super::nodes::NodeStream;
 use crate::api::Api;
-use crate::filters::RequestBody;
-use crate::request::{RELAY_PREFIX, RequestContext};
+use crate::request::{RELAY_PREFIX, RequestBody, RequestContext};
 use crate::response::{self, Body, Failure};
 use crate::servers::{SERVERS, Server};
 

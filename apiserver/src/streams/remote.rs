@@ -18,8 +18,7 @@ use super::nodes::NodeStream;
 use super::proxy::kubelet::Kubelet;
 use super::{Open, connect, nodes, pod, tunnel};
 use crate::api::Api;
-use crate::filters::RequestBody;
-use crate::request::{Query, RequestContext};
+use crate::request::{Query, RequestBody, RequestContext};
 use crate::response::{Failure, Response};
 
 /// How long a client may take to close the connection after the session has ended.

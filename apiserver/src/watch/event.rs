@@ -10,9 +10,9 @@ use serde_json::{Value, json};
 
 use super::Shape;
 use crate::api::Api;
+use crate::api::registry::Served;
 use crate::endpoints::Selection;
 use crate::metrics::Sent;
-use crate::registry::Served;
 
 /// The annotation of the bookmark that ends the initial events.
 const INITIAL_EVENTS_END: &str = "k8s.io/initial-events-end";
@@ -32,7 +32,7 @@ pub(super) struct Writer {
 impl Writer {
     /// A writer of objects of `served` in `shape`.
     pub(super) fn new(served: Arc<Served>, shape: Shape, api: Arc<Api>) -> Self {
-        let sent = api.metrics.watch_events(&served);
+        let sent = api.metrics.watch_events(&served.resource);
         Self { api, served, shape, failed: false, first: true, sent }
     }
 

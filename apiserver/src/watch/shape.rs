@@ -10,7 +10,7 @@ use litek8s_machinery::table::IncludeObject;
 use litek8s_store::{Object, Revision};
 use serde_json::{Value, json};
 
-use crate::registry::Served;
+use crate::api::registry::Served;
 use crate::response::{self, Failure, Form, Media};
 
 /// How many encoded objects are kept for a resource: as many as a burst of events has, for watchers that are not at the

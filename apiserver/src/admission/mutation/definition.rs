@@ -11,7 +11,6 @@ use serde_json::Value;
 use super::super::expressions::{self, Condition, compiling};
 use super::super::matching::Matching;
 use super::super::policy::definition::{Head, ParamKind, refusal};
-use crate::strategy::{Strategy, WriteContext};
 
 /// The operations that mutating policies may match.
 const OPERATIONS: [&str; 3] = ["*", "CREATE", "UPDATE"];
@@ -101,41 +100,33 @@ impl Mutation {
     }
 }
 
-/// The strategy of MutatingAdmissionPolicies.
-pub(crate) struct MutatingPolicies;
-
-impl Strategy for MutatingPolicies {
-    fn validate(&self, _: &WriteContext<'_>, object: &Value, old: Option<&Value>) -> Vec<FieldError> {
-        let spec = &object["spec"];
-        // An unchanged spec stays valid, even if the compiler has become stricter since it was stored.
-        if old.is_some_and(|old| old["spec"] == *spec) {
-            return Vec::new();
-        }
-        let mut errors = Vec::new();
-        let empty = |value: &Value| value.as_array().is_none_or(Vec::is_empty);
-        let constraints = &spec["matchConstraints"];
-        if constraints.is_object() && empty(&constraints["resourceRules"]) {
-            errors.push(FieldError::required("spec.matchConstraints.resourceRules", ""));
-        }
-        check_operations(constraints, "spec.matchConstraints", &mut errors);
-        if empty(&spec["mutations"]) {
-            let detail = "mutations must contain at least one item";
-            errors.push(FieldError::required("spec.mutations", detail));
-        }
-        errors.extend(refusal(|| Rules::compile(spec).map(drop)));
-        errors
+/// Validates a MutatingAdmissionPolicy that replaces `old`.
+pub(crate) fn validate_mutating_policy(object: &Value, old: Option<&Value>) -> Vec<FieldError> {
+    let spec = &object["spec"];
+    // An unchanged spec stays valid, even if the compiler has become stricter since it was stored.
+    if old.is_some_and(|old| old["spec"] == *spec) {
+        return Vec::new();
     }
+    let mut errors = Vec::new();
+    let empty = |value: &Value| value.as_array().is_none_or(Vec::is_empty);
+    let constraints = &spec["matchConstraints"];
+    if constraints.is_object() && empty(&constraints["resourceRules"]) {
+        errors.push(FieldError::required("spec.matchConstraints.resourceRules", ""));
+    }
+    check_operations(constraints, "spec.matchConstraints", &mut errors);
+    if empty(&spec["mutations"]) {
+        let detail = "mutations must contain at least one item";
+        errors.push(FieldError::required("spec.mutations", detail));
+    }
+    errors.extend(refusal(|| Rules::compile(spec).map(drop)));
+    errors
 }
 
-/// The strategy of MutatingAdmissionPolicyBindings.
-pub(crate) struct MutatingBindings;
-
-impl Strategy for MutatingBindings {
-    fn validate(&self, _: &WriteContext<'_>, object: &Value, _: Option<&Value>) -> Vec<FieldError> {
-        let mut errors = Vec::new();
-        check_operations(&object["spec"]["matchResources"], "spec.matchResources", &mut errors);
-        errors
-    }
+/// Validates a MutatingAdmissionPolicyBinding.
+pub(crate) fn validate_mutating_binding(object: &Value) -> Vec<FieldError> {
+    let mut errors = Vec::new();
+    check_operations(&object["spec"]["matchResources"], "spec.matchResources", &mut errors);
+    errors
 }
 
 /// Mutating policies can match `CREATE` and `UPDATE` only.

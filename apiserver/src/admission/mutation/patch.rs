@@ -12,13 +12,13 @@ use serde_json::{Value, json};
 use super::super::attributes::Attributes;
 use super::super::expressions::{self, Verdict, run};
 use super::definition::{Mutation, Policy, Rules};
-use crate::registry::Served;
+use crate::admission::ServedResource;
 
 /// What stays the same while a policy changes an object.
 pub(super) struct Scene<'a> {
     pub(super) attributes: &'a Attributes<'a>,
     /// The version of the resource that the policy's rules match.
-    pub(super) served: &'a Arc<Served>,
+    pub(super) served: &'a Arc<dyn ServedResource>,
     pub(super) old: Option<&'a Value>,
     pub(super) param: Option<&'a Value>,
     pub(super) policy: &'a Policy,
@@ -71,19 +71,19 @@ impl Scene<'_> {
         if !changed.is_object() {
             return Err("the patch leaves no object".to_owned());
         }
-        crate::endpoints::refine(&self.served.resource, &mut changed).map_err(|error| error.message)?;
+        crate::decoding::refine(self.served.resource(), &mut changed).map_err(|error| error.message)?;
         Ok(changed)
     }
 }
 
-fn laid_over(served: &Served, object: &Value, mut given: Value) -> Result<Value, String> {
+fn laid_over(served: &Arc<dyn ServedResource>, object: &Value, mut given: Value) -> Result<Value, String> {
     if !given.is_object() {
         return Err("unsupported return type from ApplyConfiguration expression".to_owned());
     }
     for field in ["apiVersion", "kind"] {
         given[field] = object[field].clone();
     }
-    apply::lay_over(served.resource.schema.get(), object, &given)
+    apply::lay_over(served.resource().schema.get(), object, &given)
         .map_err(|error| format!("error applying patch: {error}"))
 }
 

@@ -63,7 +63,7 @@ pub(super) fn admit(node: &str, attributes: &Attributes<'_>, request: &Value) ->
         is_resource: true,
         ..authorization::Attributes::default()
     };
-    if asks_for(cx.view, &pod, audience) || cx.api.authorizer.authorize(cx.user, &wanted, cx.view).allowed() {
+    if asks_for(cx.view, &pod, audience) || cx.authorizer.authorize(cx.user, &wanted, cx.view).allowed() {
         return Ok(());
     }
     Err(format!(

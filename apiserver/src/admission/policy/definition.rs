@@ -10,9 +10,6 @@ use serde_json::Value;
 
 use super::super::expressions::{self, Condition, NAMES, NAMES_AND_PARAMS, compiling};
 use super::super::matching::Matching;
-use super::type_check;
-use crate::response::Failure;
-use crate::strategy::{Strategy, WriteContext};
 
 /// A compiled ValidatingAdmissionPolicy.
 pub(super) struct Policy {
@@ -164,38 +161,21 @@ impl Rules {
     }
 }
 
-/// The strategy of ValidatingAdmissionPolicies.
-pub(crate) struct Policies;
-
-impl Strategy for Policies {
-    fn prepare_create(&self, cx: &WriteContext<'_>, object: &mut Value) -> Result<(), Failure> {
-        type_check::observe(cx, object, 1);
-        Ok(())
+/// Validates a ValidatingAdmissionPolicy that replaces `old`.
+pub(crate) fn validate_policy(object: &Value, old: Option<&Value>) -> Vec<FieldError> {
+    let spec = &object["spec"];
+    // An unchanged spec stays valid, even if the compiler has become stricter since it was stored.
+    if old.is_some_and(|old| old["spec"] == *spec) {
+        return Vec::new();
     }
-
-    fn prepare_update(&self, cx: &WriteContext<'_>, object: &mut Value, old: &Value) -> Result<(), Failure> {
-        if cx.subresource.is_empty() && object["spec"] != old["spec"] {
-            let before = old["metadata"]["generation"].as_i64().unwrap_or(0);
-            type_check::observe(cx, object, before.max(0) + 1);
-        }
-        Ok(())
+    let none = |field: &str| spec[field].as_array().is_none_or(Vec::is_empty);
+    if none("validations") && none("auditAnnotations") {
+        let detail = "validations or auditAnnotations must be specified";
+        return ["validations", "auditAnnotations"]
+            .map(|field| FieldError::required(format!("spec.{field}"), detail))
+            .to_vec();
     }
-
-    fn validate(&self, _: &WriteContext<'_>, object: &Value, old: Option<&Value>) -> Vec<FieldError> {
-        let spec = &object["spec"];
-        // An unchanged spec stays valid, even if the compiler has become stricter since it was stored.
-        if old.is_some_and(|old| old["spec"] == *spec) {
-            return Vec::new();
-        }
-        let none = |field: &str| spec[field].as_array().is_none_or(Vec::is_empty);
-        if none("validations") && none("auditAnnotations") {
-            let detail = "validations or auditAnnotations must be specified";
-            return ["validations", "auditAnnotations"]
-                .map(|field| FieldError::required(format!("spec.{field}"), detail))
-                .to_vec();
-        }
-        refusal(|| Rules::compile(spec).map(drop))
-    }
+    refusal(|| Rules::compile(spec).map(drop))
 }
 
 /// Runs `compile` on a large stack and returns its error as a list for the response.

@@ -10,30 +10,29 @@ use serde_json::{Value, json};
 
 use super::super::expressions::{NAMES_AND_PARAMS, compiling};
 use super::definition::Head;
-use crate::registry::Served;
-use crate::strategy::WriteContext;
+use crate::admission::{Catalog, ServedResource};
 
 /// The most kinds that a policy is checked against, as in kube-apiserver.
 const MAX_KINDS: usize = 10;
 
 /// Writes the warnings into the status, with the generation that they are about.
-pub(super) fn observe(cx: &WriteContext<'_>, policy: &mut Value, generation: i64) {
-    let warnings = warnings(cx, &policy["spec"]);
+pub(crate) fn observe(catalog: &dyn Catalog, policy: &mut Value, generation: i64) {
+    let warnings = warnings(catalog, &policy["spec"]);
     let status = metadata::object(policy, "status");
     status["observedGeneration"] = json!(generation);
     status["typeChecking"] =
         if warnings.is_empty() { json!({}) } else { json!({"expressionWarnings": warnings}) };
 }
 
-fn warnings(cx: &WriteContext<'_>, spec: &Value) -> Vec<Value> {
-    let kinds = kinds(cx, spec);
+fn warnings(catalog: &dyn Catalog, spec: &Value) -> Vec<Value> {
+    let kinds = kinds(catalog, spec);
     let expressions = expressions(spec);
     let checked = compiling(|| {
         let head = Head::compile(spec).map_err(|error| error.body())?;
         let told = expressions.iter().map(|(path, text)| {
             let found = kinds.iter().filter_map(|kind| {
                 let error = confused(kind, text, &head)?;
-                Some(format!("{}, Kind={}: {error}", kind.api_version, kind.resource.kind))
+                Some(format!("{}, Kind={}: {error}", kind.api_version(), kind.resource().kind))
             });
             (path, found.collect::<Vec<_>>().join("\n"))
         });
@@ -44,20 +43,20 @@ fn warnings(cx: &WriteContext<'_>, spec: &Value) -> Vec<Value> {
     checked.unwrap_or_default()
 }
 
-fn confused(kind: &Served, text: &str, head: &Head) -> Option<String> {
-    let schema = kind.resource.schema.get();
+fn confused(kind: &Arc<dyn ServedResource>, text: &str, head: &Head) -> Option<String> {
+    let schema = kind.resource().schema.get();
     let names = NAMES_AND_PARAMS.map(|name| (name, matches!(name, "object" | "oldObject").then_some(schema)));
     Program::confused(text, &names, &head.variables).err()
 }
 
 /// The kinds that the policy matches by name, without wildcards.
-fn kinds(cx: &WriteContext<'_>, spec: &Value) -> Vec<Arc<Served>> {
-    let mut kinds: Vec<Arc<Served>> = Vec::new();
+fn kinds(catalog: &dyn Catalog, spec: &Value) -> Vec<Arc<dyn ServedResource>> {
+    let mut kinds: Vec<Arc<dyn ServedResource>> = Vec::new();
     for rule in spec["matchConstraints"]["resourceRules"].as_array().into_iter().flatten() {
         let words = |field: &str| rule[field].as_array().into_iter().flatten().filter_map(Value::as_str);
         for (group, version) in words("apiGroups").flat_map(|g| words("apiVersions").map(move |v| (g, v))) {
             for plural in words("resources") {
-                let Some(served) = cx.api.registry.get(group, version, plural) else { continue };
+                let Some(served) = catalog.by_resource(group, version, plural) else { continue };
                 if kinds.len() < MAX_KINDS && !kinds.iter().any(|known| Arc::ptr_eq(known, &served)) {
                     kinds.push(served);
                 }

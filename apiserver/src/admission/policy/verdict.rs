@@ -11,7 +11,7 @@ use super::super::attributes::Attributes;
 use super::super::expressions::{self, Verdict, run};
 use super::MAX_ANNOTATION;
 use super::definition::{Policy, Rules, Validation};
-use crate::registry::Served;
+use crate::admission::ServedResource;
 
 /// The longest message that a `messageExpression` may produce, in bytes; longer ones are ignored.
 const MAX_MESSAGE: usize = 5 * 1024;
@@ -39,7 +39,7 @@ impl Policy {
     pub(super) fn judge(
         &self,
         attributes: &Attributes<'_>,
-        served: &Arc<Served>,
+        served: &Arc<dyn ServedResource>,
         object: Option<&Value>,
         old: Option<&Value>,
         param: Option<&Value>,

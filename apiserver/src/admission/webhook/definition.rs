@@ -1,4 +1,4 @@
-//! The strategy of webhook configurations: validates webhooks when they are written.
+//! Validates webhook configurations when they are written.
 
 use std::collections::BTreeSet;
 
@@ -8,31 +8,26 @@ use serde_json::Value;
 
 use super::super::expressions::{self, NAMES, compiling};
 use super::review::VERSIONS;
-use crate::strategy::{Strategy, WriteContext};
 
 /// The expected form of a URL, appended to error messages.
 const FORM: &str = "; desired format: https://host[/path]";
 
-/// The strategy of MutatingWebhookConfigurations and ValidatingWebhookConfigurations.
-pub(crate) struct WebhookConfigurations;
-
-impl Strategy for WebhookConfigurations {
-    fn validate(&self, _: &WriteContext<'_>, object: &Value, old: Option<&Value>) -> Vec<FieldError> {
-        if old.is_some_and(|old| old["webhooks"] == object["webhooks"]) {
-            return Vec::new();
-        }
-        let mut errors = Vec::new();
-        let mut names = BTreeSet::new();
-        for (index, hook) in object["webhooks"].as_array().into_iter().flatten().enumerate() {
-            let path = format!("webhooks[{index}]");
-            let name = hook["name"].as_str().unwrap_or_default();
-            if !names.insert(name) {
-                errors.push(FieldError::duplicate(format!("{path}.name"), name));
-            }
-            check(hook, &path, &mut errors);
-        }
-        errors
+/// Validates a mutating or validating webhook configuration that replaces `old`.
+pub(crate) fn validate_webhooks(object: &Value, old: Option<&Value>) -> Vec<FieldError> {
+    if old.is_some_and(|old| old["webhooks"] == object["webhooks"]) {
+        return Vec::new();
     }
+    let mut errors = Vec::new();
+    let mut names = BTreeSet::new();
+    for (index, hook) in object["webhooks"].as_array().into_iter().flatten().enumerate() {
+        let path = format!("webhooks[{index}]");
+        let name = hook["name"].as_str().unwrap_or_default();
+        if !names.insert(name) {
+            errors.push(FieldError::duplicate(format!("{path}.name"), name));
+        }
+        check(hook, &path, &mut errors);
+    }
+    errors
 }
 
 fn check(hook: &Value, path: &str, errors: &mut Vec<FieldError>) {

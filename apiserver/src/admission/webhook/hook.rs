@@ -17,7 +17,7 @@ use super::super::matching::Matching;
 use super::client::MAX_ANSWER;
 use super::review::VERSIONS;
 use super::target::Target;
-use crate::registry::Served;
+use crate::admission::ServedResource;
 use crate::response::Failure;
 
 /// The default of `timeoutSeconds`.
@@ -116,7 +116,7 @@ impl Hook {
         &self,
         attributes: &Attributes<'_>,
         object: Option<&Value>,
-    ) -> Result<Option<Arc<Served>>, Problem> {
+    ) -> Result<Option<Arc<dyn ServedResource>>, Problem> {
         let matched = self.matching.matches(attributes, object);
         let found = matched.map_err(|error| Problem::Refused(Status::internal(error)))?;
         let Some(served) = found else { return Ok(None) };
@@ -138,7 +138,11 @@ impl Hook {
 
     /// Match conditions that cannot be evaluated: 403 with `failurePolicy: Fail`, otherwise the webhook is not
     /// called.
-    fn unknown(&self, attributes: &Attributes<'_>, error: &str) -> Result<Option<Arc<Served>>, Problem> {
+    fn unknown(
+        &self,
+        attributes: &Attributes<'_>,
+        error: &str,
+    ) -> Result<Option<Arc<dyn ServedResource>>, Problem> {
         if self.fails { Err(Problem::Refused(attributes.forbidden(error))) } else { Ok(None) }
     }
 
@@ -157,7 +161,7 @@ impl Hook {
         let url = format!("{}?timeout={}s", self.target.url(), self.timeout.as_secs());
         let post = |why: &dyn fmt::Display| format!("Post {url:?}: {why}");
         let (address, client) = self.target.reach(attributes.cx.view).map_err(|why| failed(post(&why)))?;
-        let sent = client.post(&attributes.cx.api.dialer, &address, &url, body, MAX_ANSWER);
+        let sent = client.post(attributes.cx.dialer, &address, &url, body, MAX_ANSWER);
         match tokio::time::timeout(self.timeout, sent).await {
             Ok(Ok((code, body))) if (200..300).contains(&code) => Ok(body),
             Ok(Ok((code, body))) => {

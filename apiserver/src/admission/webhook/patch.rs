@@ -7,15 +7,15 @@ use litek8s_machinery::status::Status;
 use serde_json::Value;
 
 use super::super::attributes::{Attributes, Operation, converted};
-use crate::endpoints::refine;
-use crate::registry::Served;
+use crate::admission::ServedResource;
+use crate::decoding::refine;
 use crate::response::Failure;
 
 /// Applies a JSON patch to the object in the version that the webhook saw, and converts the result back. Returns
 /// whether the object changed.
 pub(super) fn apply(
     attributes: &Attributes<'_>,
-    served: &Arc<Served>,
+    served: &Arc<dyn ServedResource>,
     object: &mut Value,
     patch: &Value,
 ) -> Result<bool, Failure> {
@@ -27,7 +27,7 @@ pub(super) fn apply(
     }
     // Stream options are not objects of the resource, so its schema does not apply to them.
     if attributes.operation != Operation::Connect {
-        refine(&attributes.served.resource, &mut patched)?;
+        refine(attributes.served.resource(), &mut patched)?;
     }
     let changed = patched != *object;
     *object = patched;

@@ -2,6 +2,7 @@
 //! `v1beta1` get that version, which differs only in the fields that a response may omit.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
@@ -9,7 +10,7 @@ use litek8s_machinery::status::{Reason, Status};
 use serde_json::{Value, json};
 
 use super::super::attributes::Attributes;
-use crate::registry::Served;
+use crate::admission::ServedResource;
 
 /// The supported versions of AdmissionReview, in order of preference.
 pub(super) const VERSIONS: [&str; 2] = ["v1", "v1beta1"];
@@ -17,7 +18,7 @@ pub(super) const VERSIONS: [&str; 2] = ["v1", "v1beta1"];
 /// The body of an AdmissionReview request in the given version.
 pub(super) fn request(
     attributes: &Attributes<'_>,
-    served: &Served,
+    served: &Arc<dyn ServedResource>,
     (version, uid): (&str, &str),
     object: Option<&Value>,
     old: Option<&Value>,

@@ -9,11 +9,11 @@ use litek8s_store::View;
 use super::stored::{self, RECORD};
 use crate::api::Api;
 use crate::authentication::bearer;
-use crate::endpoints::newest;
 use crate::join::{SERVER_JOINER, SERVER_TOKEN_USER};
 use crate::request::{AUTHENTICATED, UserInfo};
 use crate::response::Failure;
 use crate::servers::MEMBERS;
+use crate::storage::newest;
 
 /// The join token of a request, valid or not.
 fn presented(headers: &HeaderMap) -> Option<JoinToken> {

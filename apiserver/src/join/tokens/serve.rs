@@ -14,10 +14,10 @@ use serde_json::{Value, json};
 
 use super::stored::{self, Created, RECORD};
 use crate::api::Api;
-use crate::endpoints::newest;
 use crate::join::SERVER_TOKEN_USER;
 use crate::response::Failure;
 use crate::servers::features::{self, JOIN_TOKENS};
+use crate::storage::newest;
 
 /// The path of the tokens below that of the servers. The colon keeps it apart from the names of servers.
 pub(crate) const TOKENS: &str = ":tokens";

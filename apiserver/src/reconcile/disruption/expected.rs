@@ -11,8 +11,8 @@ use super::super::facts::Facts;
 use super::super::kind::Kind;
 use super::super::pod::Pod;
 use super::super::read;
+use crate::api::registry::Served;
 use crate::endpoints::scale;
-use crate::registry::Served;
 
 /// The expected pods of a budget.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

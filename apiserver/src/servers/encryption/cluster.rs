@@ -16,10 +16,10 @@ use tokio_util::sync::CancellationToken;
 
 use super::{Encryption, Report};
 use crate::api::Api;
-use crate::endpoints::newest;
 use crate::response::Failure;
 use crate::servers::membership::config_maps;
 use crate::servers::record::{Data, Record};
+use crate::storage::newest;
 
 /// The route below the path of the servers.
 pub(super) const ROUTE: &str = ":encryption";

@@ -29,7 +29,7 @@ pub(super) fn addresses(cx: &WriteContext<'_>, object: &mut Value) -> Result<(),
     if kind(object) == "ExternalName" {
         return Ok(());
     }
-    let ranges = service_cidr::ranges(&cx.api.service_cidrs, cx.view);
+    let ranges = service_cidr::ranges(cx.service_cidrs(), cx.view);
     if is_headless(object) && object["spec"]["selector"].is_null() {
         any_families(&mut object["spec"], ranges.first().map_or("IPv4", family));
         return Ok(());

@@ -10,7 +10,7 @@ use hyper::upgrade::OnUpgrade;
 use super::path;
 use crate::aggregation::{forwarded_for, strip_hop_by_hop, strip_private, upgrade};
 use crate::audit::Source;
-use crate::filters::RequestBody;
+use crate::request::RequestBody;
 use crate::response::Body;
 
 /// The path that the client requested.

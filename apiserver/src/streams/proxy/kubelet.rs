@@ -18,8 +18,7 @@ use super::super::nodes::refusal;
 use super::head::{self, Outgoing};
 use super::{dial, passed};
 use crate::api::Api;
-use crate::filters::RequestBody;
-use crate::request::RequestContext;
+use crate::request::{RequestBody, RequestContext};
 use crate::response::{self, Failure, Response};
 
 /// The user as which servers authenticate to kubelets. It has the role `system:kubelet-api-admin` and no other.

@@ -10,10 +10,10 @@ use litek8s_store::View;
 use serde_json::Value;
 
 use crate::api::Api;
-use crate::endpoints::newest;
 use crate::request::RequestContext;
 use crate::response::Failure;
 use crate::service_endpoints::ServicePort;
+use crate::storage::newest;
 
 /// The target of a proxied request.
 #[derive(Debug, PartialEq, Eq)]

@@ -10,10 +10,10 @@ use std::sync::{Arc, PoisonError, RwLock};
 use litek8s_machinery::resource::{Resource, builtin};
 use litek8s_store::GroupResource;
 
+use crate::api::strategy::Strategy;
+
 pub use documents::{Document, Documents};
 pub use served::Served;
-
-use crate::strategy::{Strategy, for_builtin};
 
 /// One served version of a custom resource.
 #[derive(Clone)]
@@ -76,26 +76,25 @@ impl Table {
     }
 }
 
+/// Makes the strategy of a built-in resource.
+type Strategies = fn(&Resource) -> Arc<dyn Strategy>;
+
 /// The current [`Table`].
 pub struct Registry {
+    strategies: Strategies,
     changed: tokio::sync::watch::Sender<()>,
     custom: RwLock<BTreeMap<String, Vec<CustomVersion>>>,
     table: RwLock<Arc<Table>>,
 }
 
-impl Default for Registry {
-    fn default() -> Self {
-        Self::new()
-    }
-}
-
 impl Registry {
     /// A registry of the built-in resources.
-    pub fn new() -> Self {
+    pub(crate) fn with_strategies(strategies: Strategies) -> Self {
         Self {
+            strategies,
             changed: tokio::sync::watch::Sender::new(()),
             custom: RwLock::default(),
-            table: RwLock::new(Arc::new(build(&BTreeMap::new(), None))),
+            table: RwLock::new(Arc::new(build(strategies, &BTreeMap::new(), None))),
         }
     }
 
@@ -135,14 +134,18 @@ impl Registry {
             custom.insert(name.to_owned(), versions);
         }
         let before = self.table();
-        let after = Arc::new(build(&custom, Some(&before)));
+        let after = Arc::new(build(self.strategies, &custom, Some(&before)));
         *self.table.write().unwrap_or_else(PoisonError::into_inner) = after;
         self.changed.send_replace(());
     }
 }
 
 /// Builds the table. Groups and versions that did not change keep their maps, so that their documents stay cached.
-fn build(custom: &BTreeMap<String, Vec<CustomVersion>>, before: Option<&Table>) -> Table {
+fn build(
+    strategies: Strategies,
+    custom: &BTreeMap<String, Vec<CustomVersion>>,
+    before: Option<&Table>,
+) -> Table {
     let mut groups: BTreeMap<Arc<str>, BTreeMap<Arc<str>, GroupVersionTable>> = BTreeMap::new();
     let mut add = |served: Arc<Served>| {
         let resource = &served.resource;
@@ -158,7 +161,7 @@ fn build(custom: &BTreeMap<String, Vec<CustomVersion>>, before: Option<&Table>) 
     };
     for resource in builtin() {
         add(known(resource)
-            .unwrap_or_else(|| Arc::new(Served::builtin(resource.clone(), for_builtin(resource)))));
+            .unwrap_or_else(|| Arc::new(Served::builtin(resource.clone(), strategies(resource)))));
     }
     for version in custom.values().flatten().filter(|version| !is_built_in(&version.resource)) {
         let served = known(&version.resource).filter(|s| Arc::ptr_eq(&s.strategy, &version.strategy));

@@ -31,7 +31,7 @@ pub(crate) fn wanted(headers: &HeaderMap) -> bool {
 }
 
 /// Compresses the body of a response if it is complete, successful and large.
-pub(super) fn compressed(response: Response) -> Response {
+pub(crate) fn compressed(response: Response) -> Response {
     let large = response.body().size_hint().exact().is_some_and(|size| size > LEAST);
     if !large
         || response.status() != http::StatusCode::OK

@@ -13,7 +13,7 @@ use http_body_util::BodyExt;
 use hyper::body::{Body, Frame, Incoming, SizeHint};
 use tokio::sync::oneshot;
 
-use crate::endpoints::MAX_BODY;
+use crate::request::MAX_BODY;
 
 /// The most bytes that are read of an unwanted body. A longer one is reset.
 const MOST: usize = 256 << 10;
@@ -28,24 +28,24 @@ pub(crate) struct RequestBody {
 }
 
 /// The unread rest of a body, available once the handler has dropped the body.
-pub(super) struct Unread(oneshot::Receiver<Incoming>);
+pub(crate) struct Unread(oneshot::Receiver<Incoming>);
 
 /// Splits a body into the part for the handler and the handle for its unread rest.
-pub(super) fn watched(body: Incoming) -> (RequestBody, Unread) {
+pub(crate) fn watched(body: Incoming) -> (RequestBody, Unread) {
     let (back, unread) = oneshot::channel();
     (RequestBody { body: Some(body), copy: None, back: Some(back) }, Unread(unread))
 }
 
 impl RequestBody {
     /// Copies everything that is read from now on into `copy` as well.
-    pub(super) fn copy_to(&mut self, copy: Arc<Mutex<Vec<u8>>>) {
+    pub(crate) fn copy_to(&mut self, copy: Arc<Mutex<Vec<u8>>>) {
         self.copy = Some(copy);
     }
 }
 
 impl Unread {
     /// Reads the rest of the body, if the handler has dropped the body.
-    pub(super) async fn read(mut self) {
+    pub(crate) async fn read(mut self) {
         let Ok(mut body) = self.0.try_recv() else { return };
         let reading = async {
             let mut read = 0;

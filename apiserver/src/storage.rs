@@ -3,8 +3,8 @@
 
 use std::time::Duration;
 
-use litek8s_machinery::status::Status;
-use litek8s_raft::Replica;
+use litek8s_machinery::status::{Reason, Status};
+use litek8s_raft::{ProposeError, Replica};
 use litek8s_store::View;
 
 use crate::response::Failure;
@@ -55,4 +55,17 @@ pub(crate) async fn exactly(replica: &Replica, revision: u64) -> Result<View, Fa
 /// 410: the resource version is no longer kept.
 pub(crate) fn too_old(requested: u64, oldest: u64) -> Failure {
     Status::expired(format!("too old resource version: {requested} ({oldest})"))
+}
+
+/// The response for a proposal without a result.
+pub(crate) fn unproposed(error: ProposeError) -> Failure {
+    let out_of_space = error.is_out_of_space();
+    match error {
+        // Without Retry-After: clients would repeat it in vain, and hide the reason meanwhile.
+        ProposeError::NotApplied(why) if out_of_space => Status::new(507, Reason::Unknown, why),
+        // Nothing was applied, so the client can safely retry.
+        ProposeError::NotApplied(why) => Status::service_unavailable(why).retry_after(1),
+        // The command may have been applied; a client that blindly retries could apply it twice.
+        ProposeError::Unknown(why) => Status::timeout(why),
+    }
 }

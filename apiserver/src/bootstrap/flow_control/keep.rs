@@ -11,9 +11,9 @@ use litek8s_store::{Command, ObjectKey, Outcome, Precondition, Rejection, View};
 use serde_json::Value;
 use tokio_util::sync::CancellationToken;
 
-use super::{levels, schemas};
 use crate::api::Api;
 use crate::bootstrap;
+use crate::flow_control::{levels, schemas};
 
 /// The pause after a failed write.
 const RETRY: Duration = Duration::from_secs(1);

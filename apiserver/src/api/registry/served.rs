@@ -5,6 +5,7 @@ use std::borrow::Cow;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use http::HeaderMap;
 use litek8s_machinery::gvk::GroupVersion;
 use litek8s_machinery::resource::Resource;
 use litek8s_machinery::status::Status;
@@ -12,8 +13,10 @@ use litek8s_store::{GroupResource, Object, ObjectKey};
 use serde_json::Value;
 
 use super::CustomVersion;
+use crate::api::strategy::Strategy;
+use crate::metrics::RequestLabels;
+use crate::request::RequestInfo;
 use crate::response::{Failure, Item};
-use crate::strategy::Strategy;
 use crate::watch::Encodings;
 
 /// A resource in one version, with its behaviour.
@@ -228,5 +231,12 @@ fn rename<'a>(value: &mut Value, names: impl Iterator<Item = (&'a str, &'a str)>
         if let Some(moved) = map.remove(from) {
             map.insert(to.to_owned(), moved);
         }
+    }
+}
+
+impl RequestLabels {
+    /// The labels of a request. Names are taken only from `served`, the resource that the request is for.
+    pub fn of(info: &RequestInfo, served: Option<&Served>, headers: &HeaderMap) -> Self {
+        Self::of_resource(info, served.map(|served| &*served.resource), headers)
     }
 }

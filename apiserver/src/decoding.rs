@@ -1,0 +1,56 @@
+//! The steps of decoding that do not depend on a request: YAML, pruning and defaults.
+
+use litek8s_cel::on_large_stack;
+use litek8s_machinery::decode::{DecodeError, Decoded, Limits};
+use litek8s_machinery::resource::Resource;
+use litek8s_machinery::schema::Schema;
+use litek8s_machinery::status::Status;
+use litek8s_machinery::{decode, defaults, validate};
+use serde_json::Value;
+
+use crate::request::MAX_BODY;
+use crate::response::Failure;
+
+/// Parses YAML on a thread with a large stack: the parser needs about 20 KiB of stack per nesting level, and a
+/// hundred levels are allowed.
+///
+/// kubectl, Helm and client libraries often send JSON as YAML; that is parsed as JSON, without the thread.
+pub(crate) fn from_yaml(body: &[u8], limits: &Limits) -> Result<Decoded, DecodeError> {
+    // Windows PowerShell saves UTF-16.
+    if let [0xff, 0xfe, ..] | [0xfe, 0xff, ..] = body {
+        let text =
+            litek8s_daemon::text::decode(body).map_err(|error| DecodeError::Malformed(error.to_string()))?;
+        return from_yaml(text.as_bytes(), limits);
+    }
+    if body.trim_ascii_start().starts_with(b"{")
+        && let Ok(decoded) = decode::from_json(body, limits)
+    {
+        return Ok(decoded);
+    }
+    on_large_stack(|| decode::from_yaml(body, limits))
+        .unwrap_or_else(|| Err(DecodeError::Malformed("the YAML cannot be read".to_owned())))
+}
+
+/// Removes fields that the schema does not know, and fills in defaults. 400 if a typed client could not read the
+/// object, 413 if the defaults alone exceed the size limit.
+pub(crate) fn refine(resource: &Resource, value: &mut Value) -> Result<(), Failure> {
+    if resource.custom {
+        validate::well_typed_metadata(value)?;
+    } else {
+        validate::well_typed(resource.schema.get(), &resource.kind, &resource.version, value)?;
+    }
+    settle_fields(resource.schema.get(), resource.custom, value)
+}
+
+/// [`refine`] by any schema; `custom` if it is that of a custom resource.
+pub(crate) fn settle_fields(schema: &Schema, custom: bool, value: &mut Value) -> Result<(), Failure> {
+    decode::prune(schema, value);
+    if custom {
+        decode::normalize_metadata(value);
+        defaults::drop_nulls(schema, value);
+    } else {
+        decode::normalize(schema, value);
+    }
+    defaults::apply_within(schema, value, MAX_BODY)
+        .map_err(|error| Status::request_entity_too_large(error.to_string()))
+}
