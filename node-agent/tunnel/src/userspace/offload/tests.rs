@@ -1,3 +1,5 @@
+//! Segmentation and coalescing are inverse to each other, also for packets that must stay apart.
+
 use proptest::collection::vec;
 use proptest::prelude::*;
 
