@@ -11,7 +11,7 @@ use std::str::FromStr;
 
 use subtle::ConstantTimeEq;
 
-pub use source::{TokenSource, hide_in_arguments};
+pub use source::{TokenSource, VARIABLE, hide_in_arguments};
 
 /// The prefix of all tokens in this format.
 const PREFIX: &str = "K10";

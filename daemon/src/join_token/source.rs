@@ -8,7 +8,7 @@ use anyhow::Context;
 
 use super::JoinToken;
 
-const VARIABLE: &str = "LITEK8S_TOKEN";
+pub const VARIABLE: &str = "LITEK8S_TOKEN";
 const FILE_VARIABLE: &str = "LITEK8S_TOKEN_FILE";
 
 /// The flags for a join token. Either of them takes precedence over the environment.

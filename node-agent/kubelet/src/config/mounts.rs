@@ -31,7 +31,9 @@ pub(super) fn prepare(
             let target = layout.sub_path(container, index)?;
             // The cause is kept from the pod's owner: with links, it would tell which files the host has.
             sub_path::bind(&mount.source, &path, &target).map_err(|error| {
-                tracing::warn!(%error, "failed to prepare a subPath");
+                // A variable in a subPathExpr may come from a Secret.
+                let error = error.without_paths();
+                tracing::warn!(container, volume = name, error, "failed to prepare a subPath");
                 format!("failed to prepare subPath for volumeMount {name:?} of container {container:?}")
             })?;
             mount.source = target;

@@ -45,6 +45,20 @@ pub enum DiskError {
     },
 }
 
+impl DiskError {
+    /// The message without any path, for paths that may hold a secret.
+    #[must_use]
+    pub fn without_paths(&self) -> String {
+        match self {
+            Self::Io { action, cause, .. } => format!("failed to {action} the path: {cause}"),
+            Self::InvalidPath { rule, .. } => format!("invalid path: {rule}"),
+            Self::OutsideVolume(_) => "the path leads out of its volume".to_owned(),
+            Self::MountPoint { .. } => "a mount point is in the way".to_owned(),
+            Self::WrongType { expected, .. } => format!("the path is not a {expected}"),
+        }
+    }
+}
+
 /// Adds the operation and its object to the error of a system call.
 pub(crate) trait Context<T> {
     fn context(self, action: &'static str, path: &Path) -> Result<T, DiskError>;
@@ -53,5 +67,17 @@ pub(crate) trait Context<T> {
 impl<T, E: Into<io::Error>> Context<T> for Result<T, E> {
     fn context(self, action: &'static str, path: &Path) -> Result<T, DiskError> {
         self.map_err(|cause| DiskError::Io { action, path: path.to_owned(), cause: cause.into() })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_message_without_paths_keeps_the_cause() {
+        let denied = Err::<(), _>(io::Error::other("no room")).context("create", Path::new("/v/hunter2"));
+        assert_eq!(denied.unwrap_err().without_paths(), "failed to create the path: no room");
+        assert!(!DiskError::OutsideVolume("hunter2".to_owned()).without_paths().contains("hunter2"));
     }
 }

@@ -139,6 +139,8 @@ impl Client {
             .args(["--log", LOG, "tunnel", "--device", &self.settings.device])
             .args(["--key-file".into(), path(&self.settings.key_file)])
             .args(["--socket".into(), path(&self.settings.socket)])
+            // The process outlives the agent, and has no use for its token.
+            .env_remove(litek8s_daemon::join_token::VARIABLE)
             .stdin(Stdio::null())
             .stdout(Stdio::null())
             .stderr(append(&log)?)
