@@ -167,7 +167,7 @@ impl Arena {
             }
             let begun = Instant::now();
             let blow = fault.happen(&self.cluster, &victim)?;
-            if *fault == Fault::Full {
+            if matches!(fault, Fault::Full | Fault::OutOfFiles) {
                 self.write_much().await?;
             }
             let others = self.servers.iter().filter(|endpoint| endpoint.name != name).collect();

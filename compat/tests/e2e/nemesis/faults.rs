@@ -7,6 +7,7 @@ use std::time::Duration;
 use anyhow::{Context, Result, ensure};
 use litek8s_compat::{Cluster, eventually};
 use litek8s_lab::{Delay, Frozen, Member, Role};
+use nix::sys::resource::{Resource, getrlimit};
 use nix::sys::signal::Signal;
 
 /// The latency added to connections between the affected server and the others, in each direction, as on an
@@ -44,6 +45,8 @@ pub(crate) enum Fault {
     RolledBack,
     /// It is killed, and comes back without the newest segment of its log.
     SegmentLost,
+    /// It can open no file and accept no connection (`EMFILE`), while its log needs a new segment.
+    OutOfFiles,
 }
 
 impl Fault {
@@ -63,7 +66,7 @@ impl Fault {
     ];
 
     /// The faults of files, which the ledger adds to [`Fault::ALL`].
-    pub(crate) const OF_FILES: [Self; 2] = [Self::RolledBack, Self::SegmentLost];
+    pub(crate) const OF_FILES: [Self; 3] = [Self::RolledBack, Self::SegmentLost, Self::OutOfFiles];
 
     /// Whether servers are stopped gracefully, which clients of the load balancer must not notice.
     pub(crate) fn is_planned(self) -> bool {
@@ -89,6 +92,7 @@ impl Fault {
             Self::Stalled => blow.frozen = Some(lab.disk(victim).freeze()?),
             Self::Full => lab.disk(victim).fill()?,
             Self::Jumping => lab.clock(victim).set(-600)?,
+            Self::OutOfFiles => limit_open_files(cluster, victim, 0)?,
             Self::RolledBack => {
                 lab.signal(role, victim, Signal::SIGSTOP)?;
                 let copied = copy(&lab.data_dir(victim).join("raft"), &older(cluster, victim));
@@ -149,6 +153,10 @@ impl Blow {
             }
             Fault::Full => lab.disk(&self.victim).free(),
             Fault::Jumping => lab.clock(&self.victim).set(0),
+            // A daemon's soft limit is the hard one, which it has inherited from this process.
+            Fault::OutOfFiles => {
+                limit_open_files(cluster, &self.victim, getrlimit(Resource::RLIMIT_NOFILE)?.1)
+            }
         }
     }
 
@@ -173,6 +181,15 @@ fn kill(cluster: &Cluster, victim: &Member) -> Result<()> {
         ensure!(!cluster.lab.process(Role::Apiserver, victim)?.alive(), "{victim} still runs");
         Ok(())
     })
+}
+
+/// Sets the soft limit of a running server. Files that are open stay so.
+fn limit_open_files(cluster: &Cluster, victim: &Member, limit: u64) -> Result<()> {
+    let pid = cluster.lab.process(Role::Apiserver, victim)?.pid;
+    let output =
+        Command::new("prlimit").args([format!("--pid={pid}"), format!("--nofile={limit}:")]).output()?;
+    ensure!(output.status.success(), "{output:?}");
+    Ok(())
 }
 
 /// Where the copy of a server's store is kept, beside its disk.
