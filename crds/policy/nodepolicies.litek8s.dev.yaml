@@ -23,8 +23,8 @@ spec:
     additionalPrinterColumns:
     - {name: Node, type: string, jsonPath: .spec.node}
     - {name: Part, type: string, jsonPath: .spec.part}
-    - {name: State, type: string, jsonPath: .spec.state, priority: 1}
-    - {name: Applied, type: string, jsonPath: .status.applied, priority: 1}
+    - {name: Serial, type: integer, jsonPath: .spec.serial}
+    - {name: Applied, type: integer, jsonPath: .status.applied}
     - {name: Error, type: string, jsonPath: .status.error}
     - {name: Age, type: date, jsonPath: .metadata.creationTimestamp}
     schema:
@@ -35,7 +35,7 @@ spec:
         properties:
           spec:
             type: object
-            required: [node, part, digest, state]
+            required: [node, part, digest, state, serial]
             properties:
               node:
                 type: string
@@ -51,6 +51,11 @@ spec:
               state:
                 type: string
                 description: The sum of the digests of all the node's objects, as of the change that wrote this one.
+              serial:
+                type: integer
+                format: int64
+                minimum: 0
+                description: The number of that change.
               policies:
                 type: array
                 description: Policies that select a pod of the node.
@@ -67,9 +72,10 @@ spec:
             type: object
             properties:
               applied:
-                type: string
-                pattern: '^[0-9a-f]{16}$'
-                description: The state that the node has loaded into its kernel.
+                type: integer
+                format: int64
+                minimum: 0
+                description: The serial of the state that the node has loaded into its kernel.
               error:
                 type: string
                 maxLength: 1024

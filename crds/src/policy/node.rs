@@ -24,12 +24,14 @@ use super::Id;
 pub struct NodePolicySpec {
     /// The node that enforces it.
     pub node: String,
-    /// What it holds, for people: `policies`, `pods`, `dns` or `peers on NODE`.
+    /// What it holds, for people: `policies`, `pods`, `peers on NODE` or `nodes and DNS`.
     pub part: String,
     /// The digest of `policies`, `pods` and `members`; [`Id::EMPTY`] if they are empty.
     pub digest: Id,
     /// The sum of the digests of all the node's objects, as of the change that wrote this one.
     pub state: Id,
+    /// The number of that change. Changes of one node count up from 1.
+    pub serial: u64,
     /// Policies that select a pod of the node.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub policies: Vec<Policy>,
@@ -41,12 +43,12 @@ pub struct NodePolicySpec {
     pub members: Vec<Members>,
 }
 
-/// What the node says. It writes this into one object whose `spec.state` it has loaded.
+/// What the node says. It writes this into one object of the change that it has loaded.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NodePolicyStatus {
-    /// The state that is in the kernel.
+    /// The `spec.serial` of the state that is in the kernel.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub applied: Option<Id>,
+    pub applied: Option<u64>,
     /// Why the node failed to load `spec.state`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub error: Option<String>,

@@ -8,8 +8,10 @@ use super::{Id, LocalPod, NodePolicySpec, Policy, Port};
 /// All that one node enforces.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct NodeRules {
-    /// The digest of it all. The node acknowledges it in an object with this `spec.state`.
+    /// The digest of it all.
     pub state: Id,
+    /// The number of the last change. The node acknowledges it in an object with this `spec.serial`.
+    pub serial: u64,
     /// The policies, in the order in which they are asked.
     pub policies: Vec<Policy>,
     /// The node's own pods, by UID.
@@ -34,10 +36,11 @@ impl NodeRules {
     pub fn assemble<'a>(parts: impl IntoIterator<Item = &'a NodePolicySpec>) -> Option<NodeRules> {
         let parts: Vec<&NodePolicySpec> = parts.into_iter().collect();
         let state: Id = parts.iter().map(|part| part.digest).sum();
-        if !parts.is_empty() && !parts.iter().any(|part| part.state == state) {
+        let serial = parts.iter().map(|part| part.serial).max().unwrap_or(0);
+        if !parts.is_empty() && !parts.iter().any(|part| part.serial == serial && part.state == state) {
             return None;
         }
-        let mut rules = NodeRules { state, ..NodeRules::default() };
+        let mut rules = NodeRules { state, serial, ..NodeRules::default() };
         for part in parts {
             rules.policies.extend(part.policies.iter().cloned());
             rules.pods.extend(part.pods.iter().map(|pod| (pod.uid.clone(), pod.clone())));
