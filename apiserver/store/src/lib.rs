@@ -6,6 +6,7 @@
 
 pub mod codec;
 mod command;
+mod derived;
 mod event;
 mod frame;
 mod history;
@@ -20,6 +21,7 @@ mod view;
 
 pub use codec::DecodeError;
 pub use command::{Claim, Command, Entry, Precondition};
+pub use derived::Derived;
 pub use event::{Event, EventKind, Expired};
 pub use history::Limits;
 pub use key::{GroupResource, ObjectKey, Revision};

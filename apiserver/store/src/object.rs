@@ -6,6 +6,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use crate::command::Claim;
+use crate::derived::Derived;
 use crate::key::{ObjectKey, Revision};
 use crate::metadata::{self, Meta};
 
@@ -24,6 +25,8 @@ pub struct Object {
     pub json: Bytes,
     /// The values that only this object may hold, sorted.
     pub claims: Arc<[Claim]>,
+    /// What readers have computed from this state.
+    pub derived: Derived,
     /// The offset in `json` of the first digit of the resourceVersion.
     pub(crate) version_at: usize,
 }
@@ -56,7 +59,8 @@ impl Object {
         stored.shrink_to_fit();
         claims.sort();
         claims.dedup();
-        Ok(Self { key, revision, meta: parsed.meta, json: stored.into(), claims: claims.into(), version_at })
+        let (meta, derived) = (parsed.meta, Derived::default());
+        Ok(Self { key, revision, meta, json: stored.into(), claims: claims.into(), derived, version_at })
     }
 
     /// Restores an object from a snapshot, which has its JSON exactly as it was stored.
@@ -68,7 +72,8 @@ impl Object {
         version_at: usize,
     ) -> Result<Self, String> {
         let parsed = metadata::parse(&json).map_err(|error| error.to_string())?;
-        let object = Self { key, revision, meta: parsed.meta, json, claims: claims.into(), version_at };
+        let (meta, derived) = (parsed.meta, Derived::default());
+        let object = Self { key, revision, meta, json, claims: claims.into(), derived, version_at };
         let (_, rest) = object.around_version().ok_or("misplaced resourceVersion")?;
         if rest.first() == Some(&b'"') { Ok(object) } else { Err("misplaced resourceVersion".to_owned()) }
     }
