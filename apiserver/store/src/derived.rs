@@ -2,6 +2,7 @@
 //! replicated state: they are never written, compared or cloned.
 
 use std::fmt;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use bytes::Bytes;
@@ -11,7 +12,11 @@ const MAX_ENTRIES: usize = 12;
 
 /// What was computed from one object, by tags that the readers choose. It is freed with the object.
 #[derive(Default)]
-pub struct Derived(Mutex<Vec<(u64, Bytes)>>);
+pub struct Derived {
+    entries: Mutex<Vec<(u64, Bytes)>>,
+    /// The reader that last found the object's JSON to be fit to send as it is; 0 for none.
+    verbatim_for: AtomicU64,
+}
 
 impl Derived {
     /// Calls `read` with the entry under `tag`, if there is one. The entries are locked meanwhile.
@@ -40,8 +45,18 @@ impl Derived {
         entries.shrink_to_fit();
     }
 
+    /// Notes that `reader`, which is not 0, sends the object's JSON unchanged. One reader is remembered.
+    pub fn set_verbatim(&self, reader: u64) {
+        self.verbatim_for.store(reader, Ordering::Relaxed);
+    }
+
+    /// Whether [`Self::set_verbatim`] was last called with this reader.
+    pub fn is_verbatim(&self, reader: u64) -> bool {
+        self.verbatim_for.load(Ordering::Relaxed) == reader
+    }
+
     fn entries(&self) -> MutexGuard<'_, Vec<(u64, Bytes)>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.entries.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
