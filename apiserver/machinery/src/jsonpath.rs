@@ -71,6 +71,11 @@ impl JsonPath {
             .collect()
     }
 
+    /// The names of the fields before the first step of another kind. The path reads nothing outside of them.
+    pub(crate) fn leading_fields(&self) -> impl Iterator<Item = &str> {
+        self.steps.iter().map_while(|step| if let Step::Field(name) = step { Some(&**name) } else { None })
+    }
+
     /// The values at the path, in order. None when the path matches nothing or an evaluation would visit too many
     /// values.
     pub fn find<'a>(&self, value: &'a Value) -> Vec<&'a Value> {

@@ -15,6 +15,7 @@ pub mod cron;
 pub mod decode;
 pub mod defaults;
 pub mod duration;
+pub mod json;
 pub mod jsonpath;
 pub mod pattern;
 pub mod protobuf;

@@ -3,6 +3,7 @@
 
 mod message;
 pub(crate) mod time;
+mod transcode;
 pub(crate) mod varint;
 mod write;
 
@@ -13,7 +14,8 @@ use crate::gvk::{GroupVersion, GroupVersionKind};
 use crate::schema::{Schema, TypeName};
 use varint::{Field, Fields};
 
-pub use write::{encode, put_watch_event, to_protobuf};
+pub use transcode::{ENVELOPE_END, envelope, list_start, transcode};
+pub use write::{encode, put_watch_event, to_protobuf, watch_event_start};
 
 /// The prefix of every body in protobuf.
 pub const MAGIC: &[u8] = b"k8s\0";

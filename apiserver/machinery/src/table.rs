@@ -2,10 +2,12 @@
 //! printers of built-in kinds.
 
 mod age;
+mod cell;
 mod event;
 mod network;
 mod pod;
 mod printer;
+mod row;
 mod workload;
 
 use jiff::Timestamp;
@@ -13,8 +15,10 @@ use serde_json::{Value, json};
 
 use crate::jsonpath;
 use crate::resource::{Column, ColumnSource, Resource};
+use cell::Cell;
 
 pub use age::{human_duration, since};
+pub use row::{RowPrinter, put_row};
 
 /// What each row includes of its object, beside the cells.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
@@ -30,12 +34,16 @@ pub enum IncludeObject {
 
 /// A `Table` of meta.k8s.io/v1. Its metadata is empty; the caller sets the resourceVersion of a list.
 pub fn table(resource: &Resource, objects: &[&Value], include: IncludeObject, now: Timestamp) -> Value {
-    let definitions: Vec<Value> = resource.columns.iter().map(definition).collect();
     let rows: Vec<Value> = objects.iter().map(|object| row(resource, object, include, now)).collect();
     json!({
         "kind": "Table", "apiVersion": "meta.k8s.io/v1", "metadata": {},
-        "columnDefinitions": definitions, "rows": rows,
+        "columnDefinitions": column_definitions(resource), "rows": rows,
     })
+}
+
+/// The `columnDefinitions` of a resource's tables.
+pub fn column_definitions(resource: &Resource) -> Value {
+    resource.columns.iter().map(definition).collect()
 }
 
 fn definition(column: &Column) -> Value {
@@ -46,7 +54,7 @@ fn definition(column: &Column) -> Value {
 }
 
 fn row(resource: &Resource, object: &Value, include: IncludeObject, now: Timestamp) -> Value {
-    let cells: Vec<Value> = resource.columns.iter().map(|column| cell(column, object, now)).collect();
+    let cells: Vec<Value> = resource.columns.iter().map(|column| cell(column, object).at(now)).collect();
     let mut row = json!({"cells": cells});
     if let Some(conditions) = pod::conditions(resource, object) {
         row["conditions"] = conditions;
@@ -64,16 +72,16 @@ fn row(resource: &Resource, object: &Value, include: IncludeObject, now: Timesta
     row
 }
 
-fn cell(column: &Column, object: &Value, now: Timestamp) -> Value {
+fn cell(column: &Column, object: &Value) -> Cell {
     match &column.source {
-        ColumnSource::Age => Value::from(since(object.pointer("/metadata/creationTimestamp"), now)),
-        ColumnSource::Printer(name) => printer::print(name, object, now),
+        ColumnSource::Age => Cell::age(printer::at(object, "metadata.creationTimestamp")),
+        ColumnSource::Printer(name) => printer::print(name, object),
         ColumnSource::Path { path, absent } => {
             let found = path.find(object);
             match found.as_slice() {
-                [] | [Value::Null] => nothing(column, absent),
-                [one] => typed(column, one, now),
-                several => Value::from(jsonpath::joined(several)),
+                [] | [Value::Null] => nothing(column, absent).into(),
+                [one] => typed(column, one),
+                several => jsonpath::joined(several).into(),
             }
         }
     }
@@ -89,8 +97,8 @@ fn nothing(column: &Column, absent: &str) -> Value {
     }
 }
 
-fn typed(column: &Column, value: &Value, now: Timestamp) -> Value {
-    match (&*column.ty, value) {
+fn typed(column: &Column, value: &Value) -> Cell {
+    Cell::Fixed(match (&*column.ty, value) {
         ("integer", Value::Number(number)) => number
             .as_i64()
             .map(Value::from)
@@ -100,9 +108,9 @@ fn typed(column: &Column, value: &Value, now: Timestamp) -> Value {
         ("integer" | "number" | "boolean", _) => Value::Null,
         // The creation times of roles and definitions are printed as timestamps, all other dates as ages.
         ("date", Value::String(text)) if &*column.name == "Created At" => Value::from(text.as_str()),
-        ("date", value) => Value::from(since(Some(value), now)),
+        ("date", value) => return Cell::age(Some(value)),
         (_, value) => Value::from(jsonpath::text(value)),
-    }
+    })
 }
 
 #[cfg(test)]

@@ -35,14 +35,23 @@ pub fn encode(object: &Value) -> Option<Vec<u8>> {
 /// Appends one frame of a watch stream: the length as four bytes, the most significant first, and a `WatchEvent` with
 /// an object in its envelope.
 pub fn put_watch_event(out: &mut impl Extend<u8>, kind: &str, object: &[u8]) {
-    let mut raw = Vec::with_capacity(object.len() + 8);
-    put_bytes(&mut raw, 1, object);
-    let mut event = Vec::with_capacity(raw.len() + 24);
-    put_bytes(&mut event, 1, kind.as_bytes());
-    put_bytes(&mut event, 2, &raw);
+    out.extend(watch_event_start(kind, object.len()));
+    out.extend(object.iter().copied());
+}
+
+/// What precedes an object of `length` bytes in its frame of a watch stream.
+pub fn watch_event_start(kind: &str, length: usize) -> Vec<u8> {
+    let mut raw = vec![0x0a];
+    put_varint(&mut raw, length as u64);
+    let mut start = vec![0; 4];
+    put_bytes(&mut start, 1, kind.as_bytes());
+    start.push(0x12);
+    put_varint(&mut start, (raw.len() + length) as u64);
+    start.extend(raw);
     // An object is far smaller than 4 GiB.
-    out.extend(u32::try_from(event.len()).unwrap_or(u32::MAX).to_be_bytes());
-    out.extend(event);
+    let frame = u32::try_from(start.len() - 4 + length).unwrap_or(u32::MAX);
+    start[..4].copy_from_slice(&frame.to_be_bytes());
+    start
 }
 
 fn message(out: &mut Vec<u8>, schema: &Schema, object: &Value) {
@@ -89,7 +98,7 @@ fn field(out: &mut Vec<u8>, number: u32, schema: &Schema, value: &Value) {
     }
 }
 
-fn single(out: &mut Vec<u8>, number: u32, schema: &Schema, value: &Value) {
+pub(super) fn single(out: &mut Vec<u8>, number: u32, schema: &Schema, value: &Value) {
     let mut inner = Vec::new();
     match (schema.wire, value) {
         (Wire::Plain, Value::Bool(flag)) => return put_number(out, number, u64::from(*flag)),

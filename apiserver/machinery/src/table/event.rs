@@ -1,12 +1,11 @@
 //! The cells of events, in their core form and in that of events.k8s.io.
 
-use jiff::Timestamp;
 use serde_json::Value;
 
-use super::age;
+use super::cell::Cell;
 use super::printer::{at, number, text};
 
-pub(super) fn print(name: &str, event: &Value, now: Timestamp) -> Value {
+pub(super) fn print(name: &str, event: &Value) -> Cell {
     let either = |core: &str, new: &str| match text(event, core) {
         found if found.is_empty() => text(event, new),
         found => found,
@@ -15,9 +14,9 @@ pub(super) fn print(name: &str, event: &Value, now: Timestamp) -> Value {
         "event.last_seen" => {
             let series = at(event, "series.lastObservedTime");
             let last = series.or_else(|| first(event, &["lastTimestamp", "deprecatedLastTimestamp"]));
-            age::since(last.or_else(|| first_seen(event)), now)
+            return Cell::age(last.or_else(|| first_seen(event)));
         }
-        "event.first_seen" => age::since(first_seen(event), now),
+        "event.first_seen" => return Cell::age(first_seen(event)),
         "event.object" => {
             let kind = either("involvedObject.kind", "regarding.kind").to_lowercase();
             let name = either("involvedObject.name", "regarding.name");
@@ -32,7 +31,7 @@ pub(super) fn print(name: &str, event: &Value, now: Timestamp) -> Value {
         }
         _ => String::new(),
     };
-    Value::from(cell)
+    cell.into()
 }
 
 fn first<'a>(event: &'a Value, paths: &[&str]) -> Option<&'a Value> {

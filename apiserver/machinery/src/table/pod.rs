@@ -3,9 +3,27 @@
 use jiff::Timestamp;
 use serde_json::{Value, json};
 
-use super::age;
+use super::cell::Cell;
 use super::printer::{at, condition, items, number, or_none, text};
 use crate::resource::Resource;
+
+/// The fields that the functions of this module read.
+pub(super) const READS: [&str; 14] = [
+    "metadata.deletionTimestamp",
+    "spec.containers.name",
+    "spec.initContainers.name",
+    "spec.initContainers.restartPolicy",
+    "spec.readinessGates",
+    "status.conditions.reason",
+    "status.conditions.status",
+    "status.conditions.type",
+    "status.containerStatuses",
+    "status.initContainerStatuses",
+    "status.phase",
+    "status.podIP",
+    "status.podIPs",
+    "status.reason",
+];
 
 /// Ready containers of all containers, as `1/2`. Restartable init containers (sidecars) count too.
 pub(super) fn ready(pod: &Value) -> String {
@@ -112,7 +130,7 @@ fn terminated(status: &Value) -> String {
 }
 
 /// The number of restarts and the time since the last one, as `3 (5m ago)`.
-pub(super) fn restarts(pod: &Value, now: Timestamp) -> String {
+pub(super) fn restarts(pod: &Value) -> Cell {
     let statuses: Vec<&Value> = items(pod, "status.containerStatuses").iter().collect();
     let init: Vec<&Value> = items(pod, "status.initContainerStatuses").iter().collect();
     let initializing = init_reason(pod).0;
@@ -123,10 +141,8 @@ pub(super) fn restarts(pod: &Value, now: Timestamp) -> String {
         .filter_map(|status| text(status, "lastState.terminated.finishedAt").parse::<Timestamp>().ok())
         .max();
     match last {
-        Some(last) if count > 0 => {
-            format!("{count} ({} ago)", age::human_duration(age::seconds_between(last, now)))
-        }
-        _ => count.to_string(),
+        Some(since) if count > 0 => Cell::Age { before: format!("{count} ("), since, after: " ago)" },
+        _ => count.to_string().into(),
     }
 }
 

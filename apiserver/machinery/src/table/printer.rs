@@ -1,40 +1,56 @@
 //! The table of printers by name, and the short printers themselves.
 
-use jiff::Timestamp;
 use serde_json::{Map, Value};
 
+use super::cell::Cell;
 use super::{age, event, network, pod, workload};
 use crate::jsonpath;
 
+/// The dotted paths that a printer reads; `None` if it may read anything but `managedFields`. Only the printers of
+/// kinds with many or large objects are listed.
+pub(super) fn reads(name: &str) -> Option<Vec<&str>> {
+    let paths: &[&str] = match name.split_once('.').unwrap_or((name, "")) {
+        ("count" | "labels" | "age" | "join" | "integer" | "number" | "truth", paths) => {
+            return Some(paths.split('+').collect());
+        }
+        ("pod", _) => &pod::READS,
+        ("selector", "") => &["spec.selector"],
+        ("ready_of_desired", _) => &["spec.replicas", "status.readyReplicas"],
+        ("template", _) => &["spec.template.spec.containers.name", "spec.template.spec.containers.image"],
+        _ => return None,
+    };
+    Some(paths.to_vec())
+}
+
 /// A cell of a built-in kind. A name that is not known prints nothing.
-pub(super) fn print(name: &str, object: &Value, now: Timestamp) -> Value {
+pub(super) fn print(name: &str, object: &Value) -> Cell {
     if let Some(fields) = name.strip_prefix("count.") {
         let count: usize = fields.split('+').map(|field| at(object, field).map_or(0, length)).sum();
-        return Value::from(count);
+        return count.into();
     }
     if let Some(path) = name.strip_prefix("labels.") {
-        return Value::from(labels(at(object, path)));
+        return labels(at(object, path)).into();
     }
     if let Some(path) = name.strip_prefix("age.") {
-        return Value::from(at(object, path).map_or("<none>".to_owned(), |time| age::since(Some(time), now)));
+        return at(object, path).map_or_else(|| "<none>".into(), |time| Cell::age(Some(time)));
     }
     if let Some(path) = name.strip_prefix("join.") {
         return items(object, path).iter().map(jsonpath::text).collect::<Vec<_>>().join(",").into();
     }
     // Upstream declares these columns as strings, but their cells are numbers or booleans.
     if let Some(path) = name.strip_prefix("integer.") {
-        return at(object, path).cloned().unwrap_or_else(|| Value::from(0));
+        return at(object, path).cloned().unwrap_or_else(|| Value::from(0)).into();
     }
     if let Some(path) = name.strip_prefix("number.") {
-        return at(object, path).cloned().unwrap_or_else(|| Value::from("<none>"));
+        return at(object, path).cloned().unwrap_or_else(|| Value::from("<none>")).into();
     }
     if let Some(path) = name.strip_prefix("truth.") {
-        return at(object, path).cloned().unwrap_or_else(|| Value::from(false));
+        return at(object, path).cloned().unwrap_or_else(|| Value::from(false)).into();
     }
     match name {
         "pod.ready" => pod::ready(object).into(),
         "pod.status" => pod::status(object).into(),
-        "pod.restarts" => pod::restarts(object, now).into(),
+        "pod.restarts" => pod::restarts(object),
         "pod.ip" => pod::ip(object).into(),
         "pod.readiness_gates" => pod::readiness_gates(object).into(),
         "node.status" => network::node_status(object).into(),
@@ -62,11 +78,11 @@ pub(super) fn print(name: &str, object: &Value, now: Timestamp) -> Value {
         "cronjob.suspend" => python_bool(at(object, "spec.suspend")).into(),
         "job.status" => workload::job_status(object).into(),
         "job.completions" => workload::job_completions(object).into(),
-        "job.duration" => workload::job_duration(object, now).into(),
+        "job.duration" => workload::job_duration(object),
         "hpa.reference" => workload::hpa_reference(object).into(),
         "hpa.targets" => workload::hpa_targets(object).into(),
         "controller" => workload::controller(object).into(),
-        _ if name.starts_with("event.") => event::print(name, object, now),
+        _ if name.starts_with("event.") => event::print(name, object),
         _ => other(name, object).into(),
     }
 }

@@ -4,6 +4,7 @@ use jiff::Timestamp;
 use serde_json::{Map, Value};
 
 use super::age;
+use super::cell::Cell;
 use super::printer::{at, condition, items, labels, number, or_none, text};
 
 /// Ready replicas of the desired ones, as `1/3`.
@@ -66,11 +67,12 @@ pub(super) fn job_completions(job: &Value) -> String {
 }
 
 /// The time from the start of a job to its completion, or to now.
-pub(super) fn job_duration(job: &Value, now: Timestamp) -> String {
+pub(super) fn job_duration(job: &Value) -> Cell {
     let time = |path: &str| text(job, path).parse::<Timestamp>().ok();
     match (time("status.startTime"), time("status.completionTime")) {
-        (Some(start), end) => age::human_duration(age::seconds_between(start, end.unwrap_or(now))),
-        (None, _) => String::new(),
+        (Some(start), Some(end)) => age::human_duration(age::seconds_between(start, end)).into(),
+        (Some(start), None) => Cell::since(start),
+        (None, _) => "".into(),
     }
 }
 
