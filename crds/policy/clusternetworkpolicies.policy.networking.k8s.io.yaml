@@ -25,6 +25,7 @@ spec:
     additionalPrinterColumns:
     - {name: Tier, type: string, jsonPath: .spec.tier}
     - {name: Priority, type: string, jsonPath: .spec.priority}
+    - {name: Status, type: string, jsonPath: '.status.conditions[?(@.type=="Enforced")].message'}
     - {name: Age, type: date, jsonPath: .metadata.creationTimestamp}
     schema:
       openAPIV3Schema:

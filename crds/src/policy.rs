@@ -20,6 +20,7 @@ mod fence;
 mod id;
 mod node;
 mod rules;
+mod status;
 
 use k8s_openapi::apiextensions_apiserver::pkg::apis::apiextensions::v1::CustomResourceDefinition;
 
@@ -34,6 +35,7 @@ pub use node::{
     PolicyRef, Port, PortRange, Ports, Protocol, Rule, Tier,
 };
 pub use rules::{NodeRules, Set};
+pub use status::{CONDITION_ENFORCED, Enforcement, NetworkPolicyStatus, NetworkPolicyStatusSpec};
 
 /// The API group of [`NodePolicy`].
 pub const GROUP: &str = "litek8s.dev";
@@ -57,6 +59,14 @@ pub const MAX_PAIRS: usize = 100_000;
 /// If the manifest in this crate is malformed.
 pub fn node_policy_definition() -> Result<CustomResourceDefinition, serde_saphyr::Error> {
     serde_saphyr::from_str(include_str!("../policy/nodepolicies.litek8s.dev.yaml"))
+}
+
+/// The definition of [`NetworkPolicyStatus`].
+///
+/// # Errors
+/// If the manifest in this crate is malformed.
+pub fn network_policy_status_definition() -> Result<CustomResourceDefinition, serde_saphyr::Error> {
+    serde_saphyr::from_str(include_str!("../policy/networkpolicystatuses.litek8s.dev.yaml"))
 }
 
 /// The definition of [`ClusterNetworkPolicy`]. It has the name of upstream's, so it is created only where there is
