@@ -136,6 +136,9 @@ pub struct ControllerOptions {
     /// Do not create the StorageClass local-path or provision its volumes; the same on all servers.
     #[arg(long)]
     pub disable_local_storage: bool,
+    /// Store NetworkPolicies and ClusterNetworkPolicies without enforcing them; the same on all servers.
+    #[arg(long)]
+    pub disable_network_policy: bool,
     /// How long a node may be silent before it counts as unreachable. Nodes report every 10s.
     #[arg(long, value_name = "DURATION", default_value = "40s", value_parser = node_grace)]
     pub node_monitor_grace_period: Duration,
@@ -158,6 +161,7 @@ impl Default for ControllerOptions {
         Self {
             disable_scheduler: false,
             disable_local_storage: false,
+            disable_network_policy: false,
             node_monitor_grace_period: Duration::from_secs(40),
             horizontal_pod_autoscaler_sync_period: Duration::from_secs(15),
             horizontal_pod_autoscaler_downscale_stabilization: Duration::from_secs(300),

@@ -43,6 +43,11 @@ pub(super) fn admit(attributes: &Attributes<'_>, object: Option<&Value>) -> Resu
         {
             Err("can only write ResourceSlice with the same NodeName as the requesting node".to_owned())
         }
+        ("litek8s.dev", "nodepolicies", subresource)
+            if subresource != "status" || attributes.old.is_none_or(|old| old["spec"]["node"] != node) =>
+        {
+            Err(format!("node {node:?} can only update the status of its own NodePolicies"))
+        }
         _ => Ok(()),
     };
     verdict.map_err(|why| attributes.forbidden(why))

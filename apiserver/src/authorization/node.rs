@@ -3,6 +3,7 @@
 //! the `NodeRestriction` plugin.
 
 pub(super) mod graph;
+mod policies;
 
 use litek8s_daemon::streams;
 use litek8s_machinery::gvk::GroupResource;
@@ -90,6 +91,7 @@ pub(super) fn authorize(graph: &Graph<'_>, wanted: &Attributes<'_>, fields: &Fie
                 ))
             }
         }
+        (litek8s_crds::policy::GROUP, "nodepolicies", _) => policies::authorize(node, view, wanted, fields),
         // The request does not contain the new object's name; `check_node` checks the object itself.
         ("", "nodes", "") if wanted.verb == "create" => allow(),
         ("", "nodes", "" | "status") if write => {

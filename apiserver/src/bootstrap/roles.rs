@@ -271,6 +271,12 @@ const ROLES: &[Role] = &[
         ..PLAIN
     },
     Role {
+        name: "system:litek8s:aggregate-to-view",
+        label: Some("aggregate-to-view"),
+        rules: &[On(READ, "litek8s.dev", "networkpolicystatuses")],
+        ..PLAIN
+    },
+    Role {
         name: "system:litek8s:controllers",
         rules: &[
             On(ALL, "netwrangler.dev", "*"),
@@ -279,6 +285,16 @@ const ROLES: &[Role] = &[
             On(NODE_WRITE, "core events.k8s.io", "events"),
             On(READ, "discovery.k8s.io", "endpointslices"),
             On(READ, "networking.k8s.io", "networkpolicies"),
+            On(READ, "policy.networking.k8s.io", "clusternetworkpolicies"),
+            On("patch", "policy.networking.k8s.io", "clusternetworkpolicies/status"),
+            On(ALL, "litek8s.dev", "networkpolicystatuses nodepolicies"),
+            Named("delete", "apiextensions.k8s.io", "customresourcedefinitions", "nodepolicies.litek8s.dev"),
+            Named(
+                "delete",
+                "apiextensions.k8s.io",
+                "customresourcedefinitions",
+                "networkpolicystatuses.litek8s.dev",
+            ),
             On("create get list patch update watch", "apiextensions.k8s.io", "customresourcedefinitions"),
             On("create get list patch update watch", "coordination.k8s.io", "leases"),
         ],

@@ -28,7 +28,7 @@ struct Setting {
     value: fn(&Options, &ControllerOptions) -> String,
 }
 
-const SETTINGS: [Setting; 10] = [
+const SETTINGS: [Setting; 11] = [
     Setting { flag: SERVICE_CIDR, default: "10.43.0.0/16", value: |o, _| list(&o.service_cidr) },
     Setting { flag: CLUSTER_CIDR, default: "10.42.0.0/16", value: |o, _| list(&o.cluster_cidr) },
     Setting { flag: "max-object-bytes", default: "1572864", value: |o, _| o.max_object_bytes.to_string() },
@@ -43,6 +43,11 @@ const SETTINGS: [Setting; 10] = [
         flag: "disable-local-storage",
         default: "false",
         value: |_, c| c.disable_local_storage.to_string(),
+    },
+    Setting {
+        flag: "disable-network-policy",
+        default: "false",
+        value: |_, c| c.disable_network_policy.to_string(),
     },
     Setting {
         flag: "node-monitor-grace-period",
@@ -139,6 +144,7 @@ pub(crate) fn apply(
     controllers.disable_suite = suite.is_some_and(|suite| suite == "false");
     controllers.disable_scheduler = parsed.controllers.disable_scheduler;
     controllers.disable_local_storage = parsed.controllers.disable_local_storage;
+    controllers.disable_network_policy = parsed.controllers.disable_network_policy;
     controllers.node_monitor_grace_period = parsed.controllers.node_monitor_grace_period;
     controllers.horizontal_pod_autoscaler_sync_period =
         parsed.controllers.horizontal_pod_autoscaler_sync_period;
@@ -202,7 +208,7 @@ mod tests {
         assert_eq!(flags(""), Settings::new(), "the defaults are those of the flags");
         let (options, mut controllers) = parse(
             "--service-cidr 10.200.0.0/16,fd43::/112 --cluster-cidr 10.100.0.0/16 --max-object-bytes 70000 \
-             --raft-heartbeat-ms 300 --disable-scheduler --disable-local-storage --node-monitor-grace-period 1m30s \
+             --raft-heartbeat-ms 300 --disable-scheduler --disable-local-storage --disable-network-policy --node-monitor-grace-period 1m30s \
              --horizontal-pod-autoscaler-sync-period 1500ms --horizontal-pod-autoscaler-downscale-stabilization 0s",
         );
         controllers.disable_suite = true;

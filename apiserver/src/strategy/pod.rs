@@ -2,6 +2,7 @@
 
 mod change;
 mod label_keys;
+mod policy_fence;
 mod resize;
 
 use litek8s_machinery::field::FieldError;
@@ -24,7 +25,8 @@ impl Strategy for Pod {
         true
     }
 
-    fn prepare_create(&self, _: &WriteContext<'_>, object: &mut Value) -> Result<(), Failure> {
+    fn prepare_create(&self, cx: &WriteContext<'_>, object: &mut Value) -> Result<(), Failure> {
+        policy_fence::prepare(cx.view, cx.namespace, object, None);
         amount::default_pod_requests(metadata::object(object, "spec"));
         label_keys::merge(object);
         let class = qos_class(&object["spec"]);
@@ -66,6 +68,7 @@ impl Strategy for Pod {
             }
             _ => {}
         }
+        policy_fence::prepare(cx.view, cx.namespace, object, Some(old));
         Ok(())
     }
 

@@ -270,3 +270,103 @@ async fn upstreams_components_have_their_roles_also_in_a_cluster_that_was_made_w
     create(&scheduler, &binding, &target).await;
     server.stop().await;
 }
+
+/// Creates a definition of network policy and waits until its kind is served.
+async fn define(admin: &Client, definition: Value, path: &str) {
+    create(admin, "/apis/apiextensions.k8s.io/v1/customresourcedefinitions", &definition).await;
+    for _ in 0..600 {
+        if admin.get(path).await.code == StatusCode::OK {
+            return;
+        }
+        tokio::time::sleep(std::time::Duration::from_millis(50)).await;
+    }
+    panic!("{path} is not served");
+}
+
+const NODE_POLICIES: &str = "/apis/litek8s.dev/v1/nodepolicies";
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_node_reads_and_acknowledges_only_its_own_part_of_the_policies() {
+    let server = Running::start().await;
+    let (admin, n1) = (server.admin(true).await, node(&server, "n1").await);
+    let own = format!("{NODE_POLICIES}?fieldSelector=spec.node%3Dn1");
+    assert_eq!(n1.get(&own).await.code, StatusCode::NOT_FOUND);
+    define(&admin, json!(litek8s_crds::policy::node_policy_definition().unwrap()), NODE_POLICIES).await;
+    let state = "0123456789abcdef";
+    let part = |name: &str, node: &str| {
+        json!({"apiVersion": "litek8s.dev/v1", "kind": "NodePolicy", "metadata": {"name": name},
+            "spec": {"node": node, "part": "pods", "digest": state, "state": state}})
+    };
+    create(&admin, NODE_POLICIES, &part("own", "n1")).await;
+    create(&admin, NODE_POLICIES, &part("other", "n11")).await;
+    assert_eq!(names(&n1.get(&own).await.json()), ["own"]);
+    for (query, code) in [
+        ("", 403),
+        ("?fieldSelector=spec.node%3Dn11", 403),
+        ("?fieldSelector=spec.node%21%3Dn1", 403),
+        ("?watch=1&fieldSelector=metadata.name%3Dother", 403),
+        ("/own", 200),
+        ("/other", 403),
+        ("/other/status", 403),
+        ("/other?fieldSelector=spec.node%3Dn1", 403),
+    ] {
+        assert_eq!(n1.get(&format!("{NODE_POLICIES}{query}")).await.code.as_u16(), code, "{query}");
+    }
+    assert_eq!(n1.get("/apis/networking.k8s.io/v1/networkpolicies").await.code, StatusCode::FORBIDDEN);
+
+    let write = json!({"spec": {"node": "n11"}, "status": {"applied": state}});
+    for (target, code) in [("own/status", 200), ("other/status", 403), ("gone/status", 404), ("own", 403)] {
+        assert_eq!(patch(&n1, &format!("{NODE_POLICIES}/{target}"), write.clone()).await, code, "{target}");
+    }
+    let stored = admin.get(&format!("{NODE_POLICIES}/own")).await.json();
+    assert_eq!((&stored["spec"]["node"], &stored["status"]["applied"]), (&json!("n1"), &json!(state)));
+    assert_eq!(n1.post(NODE_POLICIES, &part("new", "n1")).await.code, StatusCode::FORBIDDEN);
+
+    // NodeRestriction also binds a node that RBAC allows everything.
+    let binding = json!({"metadata": {"name": "n1"}, "subjects": [{"kind": "User", "name": "system:node:n1"}],
+        "roleRef": {"apiGroup": "rbac.authorization.k8s.io", "kind": "ClusterRole", "name": "cluster-admin"}});
+    create(&admin, "/apis/rbac.authorization.k8s.io/v1/clusterrolebindings", &binding).await;
+    for target in ["other/status", "own"] {
+        assert_eq!(patch(&n1, &format!("{NODE_POLICIES}/{target}"), write.clone()).await, 403, "{target}");
+    }
+    server.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn only_the_server_says_which_policies_a_pod_waits_for() {
+    let server = Running::start().await;
+    let (admin, n1) = (server.admin(true).await, node(&server, "n1").await);
+    let name = litek8s_crds::policy::ANNOTATION_FENCE;
+    let fence = async |pod: &str| {
+        admin.get(&format!("{PODS}/{pod}")).await.json()["metadata"]["annotations"][name].clone()
+    };
+    let claiming = |pod_name: &str, node: &str| {
+        let mut pod = pod(pod_name, node);
+        pod["metadata"]["annotations"] = json!({name: "7,7"});
+        pod
+    };
+    let policy = json!({"metadata": {"name": "deny"}, "spec": {"podSelector": {}}});
+    let policies = "/apis/networking.k8s.io/v1/namespaces/default/networkpolicies";
+    let policy = create(&admin, policies, &policy).await;
+    create(&admin, PODS, &claiming("not-compiled", "n1")).await;
+    assert_eq!(fence("not-compiled").await, Value::Null);
+
+    define(&admin, json!(litek8s_crds::policy::node_policy_definition().unwrap()), NODE_POLICIES).await;
+    let expected = json!(format!("{},0", policy["metadata"]["resourceVersion"].as_str().unwrap()));
+    let mut on_host = claiming("on-host", "n1");
+    on_host["spec"]["hostNetwork"] = json!(true);
+    for pod in [claiming("placed", "n1"), claiming("bound", ""), on_host] {
+        create(&admin, PODS, &pod).await;
+    }
+    assert_eq!((fence("bound").await, fence("on-host").await), (Value::Null, Value::Null));
+    create(&admin, &format!("{PODS}/bound/binding"), &json!({"target": {"name": "n1"}})).await;
+    let removal = json!({"metadata": {"annotations": {name: null}}});
+    assert_eq!(patch(&admin, &format!("{PODS}/placed"), removal.clone()).await, 200);
+    assert_eq!(patch(&n1, &format!("{PODS}/bound/status"), removal).await, 200);
+    assert_eq!((fence("placed").await, fence("bound").await), (expected.clone(), expected));
+
+    assert_eq!(admin.send(Method::DELETE, &format!("{policies}/deny"), None).await.code, StatusCode::OK);
+    create(&admin, PODS, &claiming("no-policy", "n1")).await;
+    assert_eq!(fence("no-policy").await, Value::Null);
+    server.stop().await;
+}
