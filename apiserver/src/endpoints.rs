@@ -19,7 +19,6 @@ mod patch;
 mod pod_subresources;
 mod ratchet;
 pub(crate) mod scale;
-mod selection;
 mod update;
 mod watch;
 mod write;
@@ -40,10 +39,10 @@ use crate::api::registry::Served;
 use crate::extensions;
 use crate::request::{RequestContext, RequestInfo};
 use crate::response::{self, BoxError, Failure, Offer, Output, Response};
+use crate::selection::Selection;
 use crate::storage::newest;
 
 pub(crate) use options::WriteOptions;
-pub(crate) use selection::Selection;
 pub(crate) use write::Writing;
 
 /// Answers a request for a resource, a discovery document or an OpenAPI document.
@@ -102,6 +101,11 @@ impl Call<'_> {
     /// The object's name in the path.
     pub(crate) fn name(&self) -> &str {
         &self.ctx.info.name
+    }
+
+    /// The selectors of the request.
+    fn selection(&self) -> Result<Selection, Failure> {
+        Selection::parse(&self.served.resource, self.served.selectable(), &self.ctx.info)
     }
 
     /// The resource, for error messages.

@@ -37,6 +37,7 @@ pub mod response;
 pub mod reviews;
 pub mod run;
 mod scheduler;
+mod selection;
 pub mod server;
 pub mod servers;
 pub mod service_account;
@@ -46,5 +47,6 @@ pub mod strategy;
 pub mod streams;
 pub mod version;
 pub mod watch;
+mod watch_cache;
 
 pub use api::registry;

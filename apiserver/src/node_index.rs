@@ -4,11 +4,13 @@
 //! that it is asked with: if pods were bound or removed after that view, the view is scanned instead.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, LazyLock, Mutex, PoisonError};
 
+use litek8s_machinery::resource::builtin;
 use litek8s_store::{Event, EventKind, GroupResource, Object, ObjectKey, Revision, View};
-use memchr::memmem::Finder;
 use serde::Deserialize;
+
+use crate::watch_cache::SelectableFields;
 
 /// The field of a pod that is indexed, as field selectors name it.
 pub(crate) const NODE_NAME: &str = "spec.nodeName";
@@ -39,8 +41,7 @@ impl NodeIndex {
             return state.by_node.get(node).into_iter().flatten().filter_map(|key| view.get(key)).collect();
         }
         drop(state);
-        let on_node = OnNode::new(node);
-        view.list(&pods(), None).filter(|pod| on_node.matches(pod)).collect()
+        view.list(&pods(), None).filter(|pod| node_of_pod(pod).is_some_and(|bound| bound == node)).collect()
     }
 }
 
@@ -63,7 +64,7 @@ impl State {
         self.by_node.clear();
         self.unchanged_since = view.revision();
         for pod in view.list(&pods(), None) {
-            if let Some(node) = node_name(pod) {
+            if let Some(node) = node_of_pod(pod) {
                 self.by_node.entry(node).or_default().insert(pod.key.clone());
             }
         }
@@ -71,9 +72,11 @@ impl State {
 
     fn apply(&mut self, event: &Event) {
         let (before, after) = match event.kind {
-            EventKind::Added => (None, node_name(&event.object)),
-            EventKind::Modified => (event.previous.as_deref().and_then(node_name), node_name(&event.object)),
-            EventKind::Deleted => (node_name(&event.object), None),
+            EventKind::Added => (None, node_of_pod(&event.object)),
+            EventKind::Modified => {
+                (event.previous.as_ref().and_then(node_of_pod), node_of_pod(&event.object))
+            }
+            EventKind::Deleted => (node_of_pod(&event.object), None),
         };
         if before == after {
             return;
@@ -93,30 +96,16 @@ impl State {
     }
 }
 
-/// Tests whether pods are bound to one node. Every node's watch sees every change of a pod, so the pods of other nodes
-/// are ruled out by a search in their bytes, without parsing.
-pub(crate) struct OnNode {
-    node: String,
-    /// The field as it stands in stored JSON, which is always written without white space.
-    field: Finder<'static>,
-}
-
-impl OnNode {
-    /// The test for a node; the name must not be empty.
-    pub(crate) fn new(node: &str) -> Self {
-        let field = format!("\"nodeName\":{}", serde_json::Value::from(node));
-        Self { node: node.to_owned(), field: Finder::new(&field).into_owned() }
-    }
-
-    /// The node's name.
-    pub(crate) fn node(&self) -> &str {
-        &self.node
-    }
-
-    /// Whether the pod is bound to the node.
-    pub(crate) fn matches(&self, pod: &Object) -> bool {
-        self.field.find(&pod.json).is_some() && node_name(pod).is_some_and(|node| node == self.node)
-    }
+/// Like [`node_name`] for a pod, from the values that selectors read too.
+fn node_of_pod(pod: &Arc<Object>) -> Option<String> {
+    static FIELDS: LazyLock<Option<SelectableFields>> = LazyLock::new(|| {
+        let pods = builtin().iter().find(|resource| resource.group.is_empty() && *resource.plural == *"pods");
+        pods.map(|pods| SelectableFields::of(pods))
+    });
+    let fields = FIELDS.as_ref()?;
+    let index = fields.index(NODE_NAME)?;
+    let node = fields.read(pod, |values| String::from_utf8_lossy(values.get(index)).into_owned());
+    (!node.is_empty()).then_some(node)
 }
 
 /// The resource of pods in the store.

@@ -1,5 +1,5 @@
 //! Watches. Each watcher is a cursor into the shared history and has no queue of its own. An object is encoded once for
-//! all watchers of its form.
+//! all watchers of its form, and a watcher that selects by an equality is woken only for the objects that have it.
 //!
 //! A watcher whose cursor falls behind the history gets a 410 in its stream and has to list again.
 
@@ -15,12 +15,13 @@ use litek8s_raft::Listener;
 use litek8s_store::{Object, Revision};
 use tokio::time::{Instant, Sleep};
 
-pub(crate) use shape::{Encodings, Shape};
+pub(crate) use shape::Shape;
 
 use crate::api::Api;
 use crate::api::registry::Served;
-use crate::endpoints::Selection;
 use crate::response::BoxError;
+use crate::selection::Selection;
+use crate::watch_cache::Subscription;
 use event::Writer;
 
 /// The size in bytes from which a frame is sent: one TLS record. A watch that is not read holds two frames.
@@ -63,7 +64,9 @@ pub(crate) struct Watch {
     existing: Option<std::vec::IntoIter<Arc<Object>>>,
     end_of_existing: bool,
     cursor: Revision,
-    /// Wakes only for events of the resource.
+    /// Tells which events need not be read; `None` if any event of the resource can concern the watch.
+    subscription: Option<Subscription>,
+    /// Wakes only for events of the subscription, or of the resource.
     changes: Listener,
     /// Whether there may be events after the cursor that `changes` will not announce.
     behind: bool,
@@ -80,7 +83,10 @@ pub(crate) struct Watch {
 impl Watch {
     /// A watch that has sent nothing yet.
     pub(crate) fn new(api: Arc<Api>, plan: WatchPlan) -> Self {
-        let changes = api.replica.listen(&plan.served.key);
+        let trigger = plan.selection.trigger(plan.namespace.as_deref());
+        let subscribe = |trigger| plan.served.subscriptions().subscribe(&api.replica, trigger);
+        let (subscription, changes) = trigger.map(subscribe).unzip();
+        let changes = changes.unwrap_or_else(|| api.replica.listen(&plan.served.key));
         let bookmark_at = plan.bookmarks.then(|| next_bookmark(plan.deadline)).flatten();
         Self {
             served: plan.served.clone(),
@@ -91,6 +97,7 @@ impl Watch {
             existing: Some(plan.existing.into_iter()),
             end_of_existing: plan.end_of_existing,
             cursor: plan.cursor,
+            subscription,
             changes,
             behind: true,
             timer: Box::pin(tokio::time::sleep_until(bookmark_at.unwrap_or(plan.deadline))),
@@ -143,6 +150,9 @@ impl Watch {
 
     /// Writes events after the cursor. Returns true if more events are waiting.
     fn write_events(&mut self, out: &mut BytesMut) -> bool {
+        if let Some(subscription) = &mut self.subscription {
+            self.cursor = subscription.skip(self.cursor);
+        }
         let view = self.api.replica.view();
         let events = match view.events_of(&self.served.key, self.cursor, BATCH) {
             Ok(events) => events,

@@ -13,6 +13,7 @@ use litek8s_store::GroupResource;
 use crate::api::strategy::Strategy;
 
 pub use documents::{Document, Documents};
+pub(crate) use served::Encoder;
 pub use served::Served;
 
 /// One served version of a custom resource.

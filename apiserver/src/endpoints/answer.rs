@@ -10,17 +10,24 @@ use litek8s_store::Object;
 use serde_json::{Value, json};
 
 use super::{Call, metadata, options};
-use crate::response::{self, Failure, Form, Item, Response};
+use crate::response::{self, Failure, Form, Item, META_VERSION, Media, Response};
 
 /// A response with a stored object.
 pub(crate) fn object(call: &Call<'_>, code: StatusCode, object: &Arc<Object>) -> Result<Response, Failure> {
-    match call.output.form {
-        Form::Object => Ok(response::bytes(code, call.output, call.served.read(object)?.into_owned())),
-        Form::Partial => {
-            Ok(response::bytes(code, call.output, response::partial_object(&call.served.read(object)?)?))
+    let (encoder, output) = (call.served.encoder(object), call.output);
+    match output.form {
+        Form::Object | Form::Partial if output.media == Media::Protobuf => {
+            Ok(response::protobuf(code, encoder.body(output.media, output.form)?))
+        }
+        Form::Object | Form::Partial => {
+            Ok(response::bytes(code, output, encoder.body(output.media, output.form)?))
         }
         Form::PartialList => Err(not_a_list()),
-        Form::Table => self::value(call, code, call.served.value(object)?),
+        Form::Table => {
+            let row = encoder.row(options::include_object(&call.ctx.info.query)?, call.api.clock.now())?;
+            let table = response::table_of_one(Some(&call.served.resource), object.revision, &row);
+            Ok(response::bytes(code, output, table))
+        }
     }
 }
 
@@ -28,10 +35,7 @@ pub(crate) fn object(call: &Call<'_>, code: StatusCode, object: &Arc<Object>) ->
 pub(crate) fn value(call: &Call<'_>, code: StatusCode, object: Value) -> Result<Response, Failure> {
     match call.output.form {
         Form::Object => Ok(response::value(code, call.output, &object)),
-        Form::Partial => {
-            let partial = response::partial_object(object.to_string().as_bytes())?;
-            Ok(response::bytes(code, call.output, partial))
-        }
+        Form::Partial => Ok(response::value(code, call.output, &response::partial_value(object))),
         Form::PartialList => Err(not_a_list()),
         Form::Table => {
             let include = options::include_object(&call.ctx.info.query)?;
@@ -53,24 +57,25 @@ pub(crate) fn list(call: &Call<'_>, objects: &[Arc<Object>], list: Value) -> Res
     let served = &call.served;
     let (kind, api_version): (&str, &str) = match call.output.form {
         Form::Object => (&served.resource.list_kind, &served.api_version),
-        Form::PartialList => ("PartialObjectMetadataList", "meta.k8s.io/v1"),
+        Form::PartialList => ("PartialObjectMetadataList", META_VERSION),
         Form::Partial => {
             let message = "you requested PartialObjectMetadata, but the requested object is a list";
             return Err(Status::new(406, litek8s_machinery::status::Reason::NotAcceptable, message));
         }
         Form::Table => {
             let include = options::include_object(&call.ctx.info.query)?;
-            let values = served.values(objects)?;
-            let table = response::table(&served.resource, &values, include, call.api.clock.now(), list);
-            return Ok(response::value(StatusCode::OK, call.output, &table));
+            let (encoders, now) = (served.encoders(objects)?, call.api.clock.now());
+            let rows = encoders.iter().map(|encoder| encoder.row(include, now)).collect::<Result<_, _>>()?;
+            let head = response::table_start(Some(&served.resource), &list);
+            return Ok(response::list(call.output, head, rows, b"]}\n"));
         }
     };
-    let items = if call.output.form == Form::PartialList {
-        let partial = |json: &Bytes| response::partial_object(json).map(Item::whole);
-        served.read_all(objects)?.iter().map(partial).collect::<Result<_, _>>()?
-    } else {
-        served.items(objects)?
-    };
+    let encoders = served.encoders(objects)?;
+    let items = encoders.iter().map(|encoder| encoder.item(call.output.media, call.output.form));
+    let items: Vec<Item> = items.collect::<Result<_, _>>()?;
+    if call.output.media == Media::Protobuf {
+        return Ok(response::protobuf_list(api_version, kind, &list, items));
+    }
     let head = format!(
         r#"{{"kind":{},"apiVersion":{},"metadata":{list},"items":["#,
         Value::from(kind),

@@ -89,6 +89,7 @@ pub(crate) async fn create_object(
                 return Err(Status::internal("the store answered a create with something else"));
             }
             Outcome::Created(stored) => {
+                call.served.mark_written(&stored);
                 undo_if_homeless(writing, &key, &stored.meta.uid).await?;
                 writing.after(Change::Stored(&new));
                 return Ok(Written::Stored { object: stored, created: true });

@@ -11,7 +11,6 @@ use serde_json::json;
 use super::delete::{Deleted, delete_object, writing};
 use super::delete_options::DeleteOptions;
 use super::options::ListOptions;
-use super::selection::Selection;
 use super::{Call, answer};
 use crate::response::{Failure, Response};
 use crate::storage;
@@ -19,7 +18,7 @@ use crate::storage;
 /// Deletes the selected objects and returns them as a list.
 pub(crate) async fn delete_collection(call: &Call<'_>, body: &Bytes) -> Result<Response, Failure> {
     let list = ListOptions::parse(&call.ctx.info.query, false)?;
-    let selection = Selection::parse(&call.served, &call.ctx.info)?;
+    let selection = call.selection()?;
     let options = DeleteOptions::parse(call, body)?;
     if options.preconditions.as_ref().is_some_and(|p| p.uid.is_some()) {
         return Err(Status::bad_request("a precondition on the uid makes no sense for a collection"));

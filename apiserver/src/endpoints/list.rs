@@ -9,9 +9,9 @@ use serde_json::{Value, json};
 
 use super::continuation::Continuation;
 use super::options::{self, ListOptions, VersionMatch};
-use super::selection::Selection;
 use super::{Call, answer};
 use crate::response::{Failure, Response};
+use crate::selection::Selection;
 use crate::storage;
 
 /// How long the `continue` tokens of one list stay valid, in seconds. A kube-apiserver compacts its history every
@@ -22,7 +22,7 @@ const LIST_LIFETIME: i64 = 300;
 /// Answers with the collection.
 pub(crate) async fn list(call: &Call<'_>) -> Result<Response, Failure> {
     let options = ListOptions::parse(&call.ctx.info.query, false)?;
-    let selection = Selection::parse(&call.served, &call.ctx.info)?;
+    let selection = call.selection()?;
     let (start, limit) = match call.served.strategy.told(call.api) {
         // Computed resources have few objects and no history, so they are not paginated.
         Some(view) => (Start { view, after: None, since: 0 }, 0),
@@ -85,17 +85,11 @@ impl Start {
         let resource = &call.served.key;
         let namespace = Some(call.namespace()).filter(|n| !n.is_empty());
         let mut page = Page::default();
-        if let (Some(name), Some(namespace)) = (selection.only_name(), scope(call, namespace)) {
-            let found = self.view.get(&call.served.object_key(namespace, name));
-            page.objects.extend(found.filter(|o| selection.matches(o)).cloned());
-            return page;
-        }
         let everything = selection.is_everything();
-        let indexed = selection.indexed(call.api, &self.view, namespace);
-        let matches = if indexed.is_some() { Selection::matches_indexed } else { Selection::matches };
+        let indexed = selection.indexed(&call.api.authorizer.node_index, &self.view, resource, namespace);
         let mut take = |objects: &mut dyn Iterator<Item = &Arc<Object>>| {
             for object in objects {
-                if !everything && !matches(selection, object) {
+                if !everything && !selection.matches(object) {
                     continue;
                 }
                 if limit == 0 || page.objects.len() < limit {
@@ -112,19 +106,14 @@ impl Start {
         };
         let after = self.after.as_ref().map(|(namespace, name)| (namespace.as_str(), name.as_str()));
         match (indexed, after) {
-            (Some(pods), _) => {
-                take(&mut pods.into_iter().filter(|pod| Some((&*pod.key.namespace, &*pod.key.name)) > after));
+            (Some(objects), _) => {
+                take(&mut objects.into_iter().filter(|o| Some((&*o.key.namespace, &*o.key.name)) > after));
             }
             (None, Some(after)) => take(&mut self.view.list_from(resource, namespace, after)),
             (None, None) => take(&mut self.view.list(resource, namespace)),
         }
         page
     }
-}
-
-/// The namespace in which a name identifies one object; `None` for a list over all namespaces.
-fn scope<'a>(call: &Call<'_>, namespace: Option<&'a str>) -> Option<&'a str> {
-    if call.served.resource.namespaced { namespace } else { Some("") }
 }
 
 #[derive(Default)]

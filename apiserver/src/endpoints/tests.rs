@@ -5,6 +5,7 @@ mod custom;
 mod deletes;
 mod documents;
 mod every_kind;
+mod forms;
 mod limits;
 mod lists;
 mod refusals;

@@ -168,6 +168,7 @@ async fn once(
             Err(Status::internal("the store answered an update with something else"))
         }
         Outcome::Updated(object) => {
+            served.mark_written(&object);
             writing.after(Change::Stored(&new));
             Ok(Some(Written::Stored { object, created: false }))
         }

@@ -8,7 +8,6 @@ use tokio::time::Instant;
 
 use super::Call;
 use super::options::{self, ListOptions};
-use super::selection::Selection;
 use crate::response::{Failure, Form, Media, PROTOBUF_STREAM, Response, streamed};
 use crate::storage;
 use crate::watch::{Shape, Watch, WatchPlan};
@@ -23,7 +22,7 @@ const MAX_TIMEOUT: Duration = Duration::from_secs(366 * 24 * 3600);
 pub(crate) async fn watch(call: &Call<'_>) -> Result<Response, Failure> {
     let info = &call.ctx.info;
     let options = ListOptions::parse(&info.query, true)?;
-    let selection = Selection::parse(&call.served, info)?;
+    let selection = call.selection()?;
     let revision = options::revision(&options.resource_version)?;
     let replica = &call.api.replica;
     let namespace = Some(call.namespace()).filter(|n| !n.is_empty()).map(str::to_owned);
@@ -31,8 +30,9 @@ pub(crate) async fn watch(call: &Call<'_>) -> Result<Response, Failure> {
     let (cursor, existing) = match revision {
         _ if with_existing => {
             let view = storage::not_older_than(replica, revision).await?;
-            let objects = match selection.indexed(call.api, &view, namespace.as_deref()) {
-                Some(pods) => pods.into_iter().cloned().collect(),
+            let nodes = &call.api.authorizer.node_index;
+            let objects = match selection.indexed(nodes, &view, &call.served.key, namespace.as_deref()) {
+                Some(objects) => objects.into_iter().cloned().collect(),
                 None => view.list(&call.served.key, namespace.as_deref()).cloned().collect(),
             };
             (view.revision(), objects)

@@ -122,13 +122,18 @@ impl hyper::body::Body for Turns {
     }
 }
 
-/// An item of a list. Its JSON is in up to three parts, which are not copied before they are sent.
+/// An item of a list. Its encoding is in up to three parts, which are not copied before they are sent.
 pub(crate) struct Item(pub(super) [Bytes; 3]);
 
 impl Item {
-    /// An item with its whole JSON.
-    pub(crate) fn whole(json: Bytes) -> Self {
-        Self([json, Bytes::new(), Bytes::new()])
+    /// An item of these parts.
+    pub(crate) fn of(parts: [Bytes; 3]) -> Self {
+        Self(parts)
+    }
+
+    /// An item in one part.
+    pub(crate) fn whole(bytes: Bytes) -> Self {
+        Self([bytes, Bytes::new(), Bytes::new()])
     }
 
     /// An item without `apiVersion` and `kind`: without the first `version` bytes of its JSON, which are the opening
@@ -137,16 +142,22 @@ impl Item {
         Self([Bytes::from_static(b"{"), json.slice(version..kind.start), json.slice(kind.end..)])
     }
 
-    fn len(&self) -> usize {
+    /// The parts, copied into one.
+    pub(crate) fn joined(&self) -> Bytes {
+        self.0.concat().into()
+    }
+
+    pub(super) fn len(&self) -> usize {
         self.0.iter().map(Bytes::len).sum()
     }
 }
 
-/// The body of a list: a head, the items joined by commas, and a tail. Items are copied into frames only as the
+/// The body of a list: a head, the items with separators, and a tail. Items are copied into frames only as the
 /// connection accepts them.
 pub(crate) struct ListBody {
     head: Option<Bytes>,
     items: std::vec::IntoIter<Item>,
+    separator: &'static [u8],
     first: bool,
     tail: Option<Bytes>,
     left: u64,
@@ -155,11 +166,17 @@ pub(crate) struct ListBody {
 impl ListBody {
     /// A body of `head`, the comma-joined `items` and `tail`.
     pub(crate) fn new(head: Bytes, items: Vec<Item>, tail: Bytes) -> Self {
-        let commas = items.len().saturating_sub(1);
-        let length: usize = items.iter().map(Item::len).sum::<usize>() + head.len() + tail.len() + commas;
+        Self::separated(head, items, b",", tail)
+    }
+
+    /// The same with another separator.
+    pub(crate) fn separated(head: Bytes, items: Vec<Item>, separator: &'static [u8], tail: Bytes) -> Self {
+        let separators = items.len().saturating_sub(1) * separator.len();
+        let length = items.iter().map(Item::len).sum::<usize>() + head.len() + tail.len() + separators;
         Self {
             head: Some(head),
             items: items.into_iter(),
+            separator,
             first: true,
             tail: Some(tail),
             left: length as u64,
@@ -187,7 +204,7 @@ impl hyper::body::Body for ListBody {
                 break;
             };
             if !std::mem::take(&mut this.first) {
-                frame.extend_from_slice(b",");
+                frame.extend_from_slice(this.separator);
             }
             item.0.iter().for_each(|part| frame.extend_from_slice(part));
         }

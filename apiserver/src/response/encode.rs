@@ -3,6 +3,7 @@
 use bytes::Bytes;
 use http::StatusCode;
 use http::header::{CACHE_CONTROL, CONTENT_TYPE, HeaderValue, RETRY_AFTER};
+use http_body_util::BodyExt;
 use litek8s_machinery::protobuf;
 use litek8s_machinery::status::Status;
 use serde_json::Value;
@@ -31,6 +32,18 @@ pub(crate) fn value(code: StatusCode, output: Output, value: &Value) -> Response
     }
 }
 
+/// Responds with a body that is protobuf already.
+pub(crate) fn protobuf(code: StatusCode, body: Bytes) -> Response {
+    with_body(code, Media::Protobuf.content_type(), full(body))
+}
+
+/// Responds with a list whose items are protobuf already. They are joined while the body is sent.
+pub(crate) fn protobuf_list(api_version: &str, kind: &str, metadata: &Value, items: Vec<Item>) -> Response {
+    let head = protobuf::list_start(api_version, kind, metadata, items.iter().map(Item::len).sum());
+    let body = ListBody::separated(head.into(), items, b"", protobuf::ENVELOPE_END.into());
+    with_body(StatusCode::OK, Media::Protobuf.content_type(), body.boxed_unsync())
+}
+
 /// Responds with a failure as a `Status` object, and with `Retry-After` if the failure has a time to retry.
 pub(crate) fn status(status: &Status, output: Output) -> Response {
     let code = StatusCode::from_u16(status.code).unwrap_or(StatusCode::INTERNAL_SERVER_ERROR);
@@ -45,7 +58,6 @@ pub(crate) fn status(status: &Status, output: Output) -> Response {
 
 /// Responds with a list of encoded items, which are joined while the body is sent.
 pub(crate) fn list(output: Output, head: String, items: Vec<Item>, tail: &'static [u8]) -> Response {
-    use http_body_util::BodyExt;
     if output.media == Media::Json && !output.pretty {
         let body = ListBody::new(Bytes::from(head), items, Bytes::from_static(tail)).boxed_unsync();
         return with_body(StatusCode::OK, output.media.content_type(), body);

@@ -4,34 +4,38 @@ use bytes::Bytes;
 use litek8s_machinery::field::FieldError;
 use litek8s_machinery::resource::Resource;
 use litek8s_machinery::status::Status;
-use litek8s_machinery::table::IncludeObject;
-use serde::Deserialize;
+use litek8s_machinery::table::{IncludeObject, column_definitions};
 use serde_json::{Value, json};
 
-use super::Failure;
+use super::{Failure, Item};
 use crate::request::Query;
 
-/// The metadata of an object, read without building the rest of it.
-#[derive(Deserialize)]
-struct OnlyMetadata {
-    #[serde(default)]
-    metadata: Value,
-}
-
-/// The object as `PartialObjectMetadata`.
-pub(crate) fn partial_object(json: &[u8]) -> Result<Bytes, Failure> {
-    let read: OnlyMetadata = serde_json::from_slice(json)
-        .map_err(|error| Status::internal(format!("the stored object cannot be read: {error}")))?;
-    Ok(Bytes::from(partial(read.metadata).to_string()))
-}
+/// The `apiVersion` of tables and of partial objects.
+pub(crate) const META_VERSION: &str = "meta.k8s.io/v1";
+/// The kind of an object's metadata alone.
+pub(crate) const PARTIAL_KIND: &str = "PartialObjectMetadata";
+/// The JSON of a `PartialObjectMetadata` up to its metadata.
+pub(crate) const PARTIAL_START: &[u8] =
+    br#"{"apiVersion":"meta.k8s.io/v1","kind":"PartialObjectMetadata","metadata":"#;
 
 /// A parsed object as `PartialObjectMetadata`.
 pub(crate) fn partial_value(mut object: Value) -> Value {
-    partial(object["metadata"].take())
+    json!({"kind": PARTIAL_KIND, "apiVersion": META_VERSION, "metadata": object["metadata"].take()})
 }
 
-fn partial(metadata: Value) -> Value {
-    json!({"kind": "PartialObjectMetadata", "apiVersion": "meta.k8s.io/v1", "metadata": metadata})
+/// The JSON of a `Table` up to its first row, with the column definitions of the resource if one is given.
+pub(crate) fn table_start(columns: Option<&Resource>, metadata: &Value) -> String {
+    let columns = columns.map_or(Value::Null, column_definitions);
+    format!(
+        r#"{{"apiVersion":"{META_VERSION}","columnDefinitions":{columns},"kind":"Table","metadata":{metadata},"rows":["#
+    )
+}
+
+/// The JSON of a `Table` with the row of one object at `revision`.
+pub(crate) fn table_of_one(columns: Option<&Resource>, revision: u64, row: &Item) -> Bytes {
+    let start = table_start(columns, &json!({"resourceVersion": revision.to_string()}));
+    let [cells, object, end] = &row.0;
+    [start.as_bytes(), cells, object, end, b"]}"].concat().into()
 }
 
 /// The objects as a `Table`; `metadata` is the list's, or the object's own for one row.

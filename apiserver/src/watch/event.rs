@@ -11,8 +11,8 @@ use serde_json::{Value, json};
 use super::Shape;
 use crate::api::Api;
 use crate::api::registry::Served;
-use crate::endpoints::Selection;
 use crate::metrics::Sent;
+use crate::selection::Selection;
 
 /// The annotation of the bookmark that ends the initial events.
 const INITIAL_EVENTS_END: &str = "k8s.io/initial-events-end";
@@ -58,31 +58,29 @@ impl Writer {
             (true, false) if event.kind == EventKind::Deleted => self.write("DELETED", &event.object, out),
             (true, false) => {
                 if let Some(previous) = before {
-                    self.write_left(previous, event.revision, out);
+                    self.write_state("DELETED", &event.object, Some(previous), out);
                 }
             }
         }
     }
 
     /// Writes an object in its current state.
-    pub(super) fn write(&mut self, kind: &str, object: &Object, out: &mut BytesMut) {
-        let first = std::mem::take(&mut self.first);
-        match self.shape.encode(&self.served, object, first, self.api.clock.now()) {
-            Ok(object) => self.put(kind, &object, out),
-            Err(status) => self.error(&status, out),
-        }
+    pub(super) fn write(&mut self, kind: &str, object: &Arc<Object>, out: &mut BytesMut) {
+        self.write_state(kind, object, None, out);
     }
 
-    /// Writes that an object is no longer selected, as `DELETED` with its last selected state at the revision that
-    /// changed it.
-    fn write_left(&mut self, previous: &Object, revision: Revision, out: &mut BytesMut) {
+    /// With `previous`, writes that state at the revision of `object`: the last state in which it was selected.
+    fn write_state(
+        &mut self,
+        kind: &str,
+        object: &Arc<Object>,
+        previous: Option<&Object>,
+        out: &mut BytesMut,
+    ) {
         let first = std::mem::take(&mut self.first);
-        let encoded = self.served.value(previous).and_then(|mut value| {
-            value["metadata"]["resourceVersion"] = Value::from(revision.to_string());
-            self.shape.encode_value(&self.served, value, first, self.api.clock.now())
-        });
-        match encoded {
-            Ok(object) => self.put("DELETED", &object, out),
+        let encoder = self.served.encoder(object).before(previous);
+        match self.shape.encode(&self.served, &encoder, object.revision, first, self.api.clock.now()) {
+            Ok(object) => self.put(kind, &object, out),
             Err(status) => self.error(&status, out),
         }
     }

@@ -103,7 +103,7 @@ impl Transcoder {
                     self.field(property.number, property.schema.get(), scanner)?;
                     self.fields.push((property.number, from..self.out.len()));
                 }
-                Some(_) | None => drop(scanner.skip()?),
+                Some(_) | None => _ = scanner.skip()?,
             }
             more = scanner.advance()?;
         }

@@ -1,23 +1,33 @@
 //! One resource in one version, as requests find it: its descriptor and behaviour, and the conversion between the
 //! stored and the served form. The store is never read here.
 
+mod encoder;
+
 use std::borrow::Cow;
-use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, OnceLock};
 
 use bytes::Bytes;
 use http::HeaderMap;
+use litek8s_machinery::decode::is_damaged;
 use litek8s_machinery::gvk::GroupVersion;
 use litek8s_machinery::resource::Resource;
 use litek8s_machinery::status::Status;
+use litek8s_machinery::table::RowPrinter;
 use litek8s_store::{GroupResource, Object, ObjectKey};
 use serde_json::Value;
+
+pub(crate) use encoder::Encoder;
 
 use super::CustomVersion;
 use crate::api::strategy::Strategy;
 use crate::metrics::RequestLabels;
 use crate::request::RequestInfo;
-use crate::response::{Failure, Item};
-use crate::watch::Encodings;
+use crate::response::Failure;
+use crate::watch_cache::{SelectableFields, Subscriptions};
+
+/// The [`Served::id`] of the next resource.
+static NEXT_ID: AtomicU64 = AtomicU64::new(1);
 
 /// A resource in one version, with its behaviour.
 pub struct Served {
@@ -31,8 +41,13 @@ pub struct Served {
     pub storage_version: Arc<str>,
     /// The behaviour of the resource.
     pub strategy: Arc<dyn Strategy>,
-    /// Encoded objects that its watchers share.
-    pub(crate) encodings: Encodings,
+    /// Tells this resource from all others of the process, also from those of earlier states of its definition.
+    id: u64,
+    selectable: OnceLock<Arc<SelectableFields>>,
+    subscriptions: OnceLock<Arc<Subscriptions>>,
+    rows: OnceLock<RowPrinter>,
+    /// The `kind` as it stands in stored JSON.
+    kind_field: Vec<u8>,
     /// The beginning of stored JSON in this version. Objects that begin otherwise are converted.
     prefix: Vec<u8>,
     /// The beginning of the JSON that is stored now.
@@ -69,7 +84,11 @@ impl Served {
             storage_version: Arc::from(storage),
             api_version: Arc::from(api_version),
             strategy,
-            encodings: Encodings::default(),
+            id: NEXT_ID.fetch_add(1, Ordering::Relaxed),
+            selectable: OnceLock::new(),
+            subscriptions: OnceLock::new(),
+            rows: OnceLock::new(),
+            kind_field: format!("\"kind\":{},", Value::from(&*resource.kind)).into_bytes(),
             resource,
         }
     }
@@ -80,9 +99,36 @@ impl Served {
         ObjectKey { resource: self.key.clone(), namespace: Arc::from(namespace), name: Arc::from(name) }
     }
 
-    /// Whether this version serves the object exactly as it is stored.
-    pub(crate) fn is_stored_form(&self, object: &Object) -> bool {
-        !self.strategy.rewrites_reads() && object.json.starts_with(&self.prefix)
+    /// The fields that selectors can name.
+    pub(crate) fn selectable(&self) -> &Arc<SelectableFields> {
+        self.selectable.get_or_init(|| Arc::new(SelectableFields::of(&self.resource)))
+    }
+
+    /// The subscriptions of the watchers that select some of the objects.
+    pub(crate) fn subscriptions(&self) -> &Arc<Subscriptions> {
+        let new = || Arc::new(Subscriptions::new(self.key.clone(), self.selectable().clone()));
+        self.subscriptions.get_or_init(new)
+    }
+
+    /// Whether this version serves the object exactly as it is stored. The object remembers a yes.
+    fn is_stored_form(&self, object: &Object) -> bool {
+        if object.derived.is_verbatim(self.id) {
+            return true;
+        }
+        let is_verbatim = !self.strategy.rewrites_reads()
+            && object.json.starts_with(&self.prefix)
+            && !is_damaged(&self.resource, &object.json);
+        if is_verbatim {
+            object.derived.set_verbatim(self.id);
+        }
+        is_verbatim
+    }
+
+    /// Notes that the object was just written through this resource, so that no read has to look for damage in it.
+    pub(crate) fn mark_written(&self, object: &Object) {
+        if !self.resource.custom && self.api_version == self.storage_version {
+            object.derived.set_verbatim(self.id);
+        }
     }
 
     /// The object as this version serves it: the stored bytes themselves when nothing has to change.
@@ -105,64 +151,6 @@ impl Served {
         }
         self.show(&mut value);
         Ok(value)
-    }
-
-    /// Like [`Self::value`] for each object. Objects that need conversion are converted together.
-    pub(crate) fn values(&self, objects: &[Arc<Object>]) -> Result<Vec<Value>, Failure> {
-        self.all(objects, |shown| shown, |object| self.value(object))
-    }
-
-    /// Like [`Self::read`] for each object. Objects that need conversion are converted together.
-    pub(crate) fn read_all(&self, objects: &[Arc<Object>]) -> Result<Vec<Bytes>, Failure> {
-        let encoded = |shown: Value| Bytes::from(shown.to_string());
-        self.all(objects, encoded, |object| self.read(object).map(Cow::into_owned))
-    }
-
-    /// The objects as items of a list. Items of built-in types have no `kind` and `apiVersion`, as upstream: clients
-    /// that compare an item with the object itself rely on that.
-    pub(crate) fn items(&self, objects: &[Arc<Object>]) -> Result<Vec<Item>, Failure> {
-        if self.resource.custom {
-            return Ok(self.read_all(objects)?.into_iter().map(Item::whole).collect());
-        }
-        let field = format!("\"kind\":{},", Value::from(&*self.resource.kind));
-        let item = |object: &Arc<Object>| {
-            if self.is_stored_form(object)
-                && let Some(kind) = object.before_metadata(field.as_bytes())
-            {
-                return Ok(Item::without(&object.json, self.prefix.len(), kind));
-            }
-            let mut value = self.value(object)?;
-            if let Some(fields) = value.as_object_mut() {
-                fields.retain(|name, _| name != "apiVersion" && name != "kind");
-            }
-            Ok(Item::whole(Bytes::from(value.to_string())))
-        };
-        objects.iter().map(item).collect()
-    }
-
-    fn all<T>(
-        &self,
-        objects: &[Arc<Object>],
-        converted: impl Fn(Value) -> T,
-        own: impl Fn(&Object) -> Result<T, Failure>,
-    ) -> Result<Vec<T>, Failure> {
-        if !self.strategy.converts() {
-            return objects.iter().map(|object| own(object)).collect();
-        }
-        let is_other = |object: &Object| !object.json.starts_with(&self.prefix);
-        let others = objects.iter().filter(|object| is_other(object));
-        let others = others.map(|object| parsed(object)).collect::<Result<Vec<_>, _>>()?;
-        let others: Vec<&Value> = others.iter().collect();
-        let shown = self.strategy.convert(&others, &self.api_version).unwrap_or_else(|| Ok(Vec::new()))?;
-        let mut shown = shown.into_iter();
-        let one = |object: &Arc<Object>| match is_other(object).then(|| shown.next()).flatten() {
-            Some(mut value) => {
-                self.show(&mut value);
-                Ok(converted(value))
-            }
-            None => own(object),
-        };
-        objects.iter().map(one).collect()
     }
 
     fn convert(&self, value: &mut Value, to: &str) -> Result<(), Failure> {
