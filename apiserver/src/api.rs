@@ -10,6 +10,9 @@ pub(crate) mod strategy;
 use std::sync::Arc;
 
 use ipnet::IpNet;
+use litek8s_cluster::encryption::Encryption;
+use litek8s_cluster::live::Live;
+use litek8s_cluster::shared::Shared;
 use litek8s_raft::Replica;
 use tokio_util::sync::CancellationToken;
 
@@ -20,7 +23,6 @@ use crate::authorization::Authorizer;
 use crate::metrics::ApiMetrics;
 use crate::options::ControllerOptions;
 use crate::resource_metrics::Summaries;
-use crate::servers::{Encryption, Live, Shared};
 use crate::service_account::Issuer;
 use crate::streams::{Dialer, Streams};
 

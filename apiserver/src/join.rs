@@ -13,6 +13,7 @@ use litek8s_machinery::status::Status;
 use serde::Deserialize;
 use serde_json::{Value, json};
 
+pub use litek8s_cluster::protocol::{CA_PATH, SERVER_TOKEN_USER};
 pub use tokens::{Permanent, TokenCommand, open as open_token};
 
 use crate::api::Api;
@@ -21,14 +22,8 @@ use crate::authentication::{PeerCertificate, bearer};
 use crate::node_keys::{self, Applicant, key_id};
 use crate::request::{NODE_USER_PREFIX, NODES, Query};
 
-/// The path of the CA certificate. It needs no authentication; a joining machine verifies the certificate by the hash
-/// in its token.
-pub const CA_PATH: &str = "/v1-litek8s/ca";
 /// The path at which nodes request their certificates.
 pub const NODE_PATH: &str = "/v1-litek8s/node-certificate";
-/// The user in the token for joining servers, and the user that its bearer is authenticated as.
-pub const SERVER_TOKEN_USER: &str = "server";
-pub(crate) const SERVER_JOINER: &str = "system:litek8s:joining-server";
 /// The lifetime of a node's certificate; agents renew it after two thirds.
 const NODE_LIFE: Duration = Duration::from_secs(365 * 24 * 60 * 60);
 /// The largest body of a join request, in bytes.

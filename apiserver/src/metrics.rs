@@ -3,7 +3,6 @@
 mod admission;
 mod flow_control;
 mod requests;
-mod store;
 mod watches;
 
 use std::time::Duration;
@@ -155,15 +154,10 @@ impl Default for ApiMetrics {
     }
 }
 
-/// Adds the metrics of a replica to the registry.
-pub(crate) fn observe(registry: &Metrics, replica: Replica) {
-    registry.register(|r| r.register_collector(Box::new(store::StoreCollector(replica))));
-}
-
 impl ApiMetrics {
     /// Adds the metrics of the replica and its store.
     pub fn observe(&self, replica: Replica) {
-        observe(&self.registry, replica);
+        litek8s_cluster::metrics::observe(&self.registry, replica);
     }
 
     /// Counts one response. `took` is absent for watches, whose duration says nothing, and `size` where it is unknown.

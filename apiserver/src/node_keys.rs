@@ -10,6 +10,8 @@ mod decide;
 use std::net::IpAddr;
 use std::time::SystemTime;
 
+use litek8s_cluster::features;
+use litek8s_cluster::features::NODE_KEYS;
 use litek8s_machinery::status::Status;
 use litek8s_store::{GroupResource, Object, Outcome, Rejection, View};
 
@@ -18,7 +20,6 @@ pub(crate) use decide::Applicant;
 
 use crate::api::Api;
 use crate::response::Failure;
-use crate::servers::features::{self, NODE_KEYS};
 use crate::storage::{newest, unproposed};
 use binding::{Binding, Machine};
 
@@ -27,7 +28,8 @@ const ATTEMPTS: usize = 16;
 
 /// Whether names are bound. An older server would sign for any name and bind none.
 pub(crate) fn is_enforced(api: &Api) -> bool {
-    features::is_active(&api.replica.view(), NODE_KEYS) || features::lagging(api, NODE_KEYS).is_empty()
+    features::is_active(&api.replica.view(), NODE_KEYS)
+        || features::lagging(&api.replica, NODE_KEYS).is_empty()
 }
 
 /// Decides whether `applicant` gets a certificate for `name`, and binds the name if so.
@@ -166,7 +168,7 @@ async fn update(
         if after == before {
             return Ok(());
         }
-        features::activate(api, NODE_KEYS).await?;
+        features::activate(&api.replica, api.clock.now(), NODE_KEYS).await?;
         match api
             .replica
             .propose(after.write(keys, &view, api.clock.now()), None)

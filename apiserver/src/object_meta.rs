@@ -2,20 +2,10 @@
 
 use std::collections::BTreeSet;
 
-use jiff::Timestamp;
-use litek8s_machinery::object::metadata::{field, set, time};
-use litek8s_store::ObjectKey;
-use serde_json::{Value, json};
+use litek8s_machinery::object::metadata::{field, set};
+use serde_json::Value;
 
-/// The metadata of an object that the server itself creates at `key`.
-pub(crate) fn fresh(key: &ObjectKey, now: Timestamp) -> Value {
-    let mut metadata =
-        json!({"name": &*key.name, "uid": uuid::Uuid::new_v4().to_string(), "creationTimestamp": time(now)});
-    if !key.namespace.is_empty() {
-        metadata["namespace"] = json!(&*key.namespace);
-    }
-    metadata
-}
+pub(crate) use litek8s_cluster::storage::fresh;
 
 /// Removes duplicate owner references, with a warning.
 pub(crate) fn drop_duplicate_owners(object: &mut Value, warnings: &crate::request::Warnings) {

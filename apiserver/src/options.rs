@@ -1,16 +1,19 @@
 //! The flags of `litek8s apiserver`.
 
+pub(crate) mod settings;
+
 use std::net::{IpAddr, Ipv6Addr, SocketAddr};
 use std::num::NonZeroUsize;
 use std::path::PathBuf;
 use std::time::Duration;
 
 use ipnet::IpNet;
+use litek8s_cluster::options::server_name;
 use litek8s_daemon::join_token::TokenSource;
 use litek8s_daemon::serve;
-use litek8s_raft::Timers;
 
-pub use crate::servers::settings::GivenFlags;
+pub use litek8s_cluster::options::Heartbeat;
+pub use settings::GivenFlags;
 
 /// The shortest interval between two snapshots.
 const SHORTEST: Duration = Duration::from_secs(1);
@@ -171,32 +174,6 @@ impl Default for ControllerOptions {
     }
 }
 
-/// The flag from which all timers of Raft follow.
-#[derive(Debug, Clone, Copy, Default, clap::Args)]
-pub struct Heartbeat {
-    /// Milliseconds between the leader's heartbeats, 100 by default; the same on all servers. More suits slow disks and
-    /// long distances. A lost leader is replaced after about nine times as long.
-    #[arg(long, value_name = "MS", env = "LITEK8S_RAFT_HEARTBEAT_MS",
-        value_parser = clap::value_parser!(u64).range(50..=500))]
-    raft_heartbeat_ms: Option<u64>,
-}
-
-impl Heartbeat {
-    /// The flag's value, if it is given.
-    pub(crate) fn millis(self) -> Option<u64> {
-        self.raft_heartbeat_ms
-    }
-
-    /// The flag, or else `millis`.
-    pub(crate) fn or(self, millis: Option<u64>) -> Self {
-        Self { raft_heartbeat_ms: self.raft_heartbeat_ms.or(millis) }
-    }
-
-    pub(crate) fn timers(self) -> Timers {
-        self.raft_heartbeat_ms.map(Duration::from_millis).map(Timers::with_heartbeat).unwrap_or_default()
-    }
-}
-
 impl Options {
     /// The name of this server.
     pub fn node_name(&self) -> String {
@@ -266,15 +243,6 @@ fn timer(text: &str, shortest: u64) -> Result<Duration, String> {
     let range = Duration::from_secs(shortest)..=Duration::from_secs(3600);
     let duration = Duration::try_from(duration).ok().filter(|duration| range.contains(duration));
     duration.ok_or_else(|| format!("expected {shortest}s to 1h"))
-}
-
-/// The given name of the server, or the machine's host name.
-pub(crate) fn server_name(given: Option<&str>) -> String {
-    given.map(str::to_owned).unwrap_or_else(|| {
-        let name = std::fs::read_to_string("/proc/sys/kernel/hostname").unwrap_or_default();
-        let name = name.trim().to_ascii_lowercase();
-        if name.is_empty() { "localhost".to_owned() } else { name }
-    })
 }
 
 #[cfg(test)]

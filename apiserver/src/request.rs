@@ -10,6 +10,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 pub(crate) use body::RequestBody;
 pub use info::{RequestInfo, RequestInfoError};
+pub use litek8s_cluster::protocol::SNAPSHOT_PATH;
 pub use query::Query;
 pub(crate) use query::decode;
 
@@ -27,8 +28,6 @@ pub const MASTERS: &str = "system:masters";
 pub const NODES: &str = "system:nodes";
 /// The prefix of the paths by which a server reaches a node through the server that the node is connected to.
 pub const RELAY_PREFIX: &str = "/v1-litek8s/relay/";
-/// The path of a snapshot of the whole cluster, for backups.
-pub const SNAPSHOT_PATH: &str = "/v1-litek8s/servers/:snapshot";
 /// The prefix of a node's user name.
 pub const NODE_USER_PREFIX: &str = "system:node:";
 

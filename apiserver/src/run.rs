@@ -15,6 +15,15 @@ use std::time::Duration;
 
 use anyhow::{Context, bail};
 use futures::future::BoxFuture;
+use litek8s_cluster::joining::{Application, Joining};
+use litek8s_cluster::lease::is_essential;
+use litek8s_cluster::live::Live;
+use litek8s_cluster::outward::{NETWORK, outward_address};
+use litek8s_cluster::shared::Shared;
+use litek8s_cluster::snapshot;
+use litek8s_cluster::storage::store_failure;
+use litek8s_cluster::succession::former;
+use litek8s_cluster::tls::PeerTls;
 use litek8s_daemon::join_token::JoinToken;
 use litek8s_daemon::lock::DirectoryLock;
 use litek8s_daemon::servers::ServersFile;
@@ -23,7 +32,6 @@ use tokio::net::TcpListener;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
-pub(crate) use data_dir::store_failure;
 pub use leader::{Access, OnLeader};
 
 use crate::admission::Admission;
@@ -39,10 +47,10 @@ use crate::flow_control::FlowControl;
 use crate::health::Health;
 use crate::join::{Join, SERVER_TOKEN_USER, open_token};
 use crate::metrics::ApiMetrics;
-use crate::options::{ControllerOptions, Options};
+use crate::options::{ControllerOptions, Options, settings};
 use crate::resource_metrics::Summaries;
 use crate::server::{self, Drain, server_config_trusting};
-use crate::servers::{self, Application, Joining, Live, PeerTls, Schedule, Shared};
+use crate::servers::{self, Schedule};
 use crate::service_account::open_issuer;
 use crate::streams::{Dialer, Streams};
 use identities::Identities;
@@ -110,7 +118,7 @@ impl Server {
         litek8s_daemon::files::private_directory(&options.data_dir)
             .with_context(|| format!("cannot make {}", options.data_dir.display()))?;
         let lock = DirectoryLock::acquire(&options.data_dir).await?;
-        servers::snapshot::check_restored(&options.data_dir)?;
+        snapshot::check_restored(&options.data_dir)?;
         crate::pki::wait_for_clock(&options.data_dir).await;
         let listeners = listen(&options, inherited)?;
         let addresses = local_addresses(&listeners)?;
@@ -124,7 +132,7 @@ impl Server {
             replica.stop().await;
             return Err(error);
         }
-        replica.set_essential(servers::is_essential);
+        replica.set_essential(is_essential);
         let settled =
             startup.settle(&replica, (advertised, member.joined()), (&mut options, &mut controllers)).await;
         if settled.is_err() {
@@ -153,7 +161,7 @@ impl Server {
             Some(settings) => Audit::open(&settings, metrics.clone())?,
             None => Audit::default(),
         };
-        replica.succeed(servers::former(&replica.view(), replica.status().cluster));
+        replica.succeed(former(&replica.view(), replica.status().cluster));
         let aggregation = Aggregation::open(identities.directory(), std::time::SystemTime::now())?;
         let api = Arc::new_cyclic(|api| Api {
             replica,
@@ -170,7 +178,7 @@ impl Server {
             aggregation,
             metrics,
             servers: Live::new(options.node_name(), advertised, member.address.clone())
-                .started(member.port.is_some(), servers::settings::of(&options, &controllers)),
+                .started(member.port.is_some(), settings::of(&options, &controllers)),
             shared: Shared::new(&options.data_dir, server_token, agent_token).with_tokens(tokens.clone()),
             encryption: Some(encryption),
             streams: Streams::default(),
@@ -428,8 +436,8 @@ async fn advertised(options: &Options, addresses: &[SocketAddr]) -> SocketAddr {
             let mut others = ServersFile::of(&options.data_dir).load();
             others.extend(options.server.iter().filter_map(|server| server.parse().ok()));
             // The only server of a cluster may have no network at all.
-            let patience = if member::is_clustered(options) { servers::NETWORK } else { Duration::ZERO };
-            servers::outward_address(first.ip(), &others, patience).await
+            let patience = if member::is_clustered(options) { NETWORK } else { Duration::ZERO };
+            outward_address(first.ip(), &others, patience).await
         }
         None => first.ip(),
     };

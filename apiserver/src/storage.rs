@@ -3,25 +3,19 @@
 
 use std::time::Duration;
 
-use litek8s_machinery::status::{Reason, Status};
-use litek8s_raft::{ProposeError, Replica};
+use litek8s_machinery::status::Status;
+use litek8s_raft::Replica;
 use litek8s_store::View;
 
 use crate::response::Failure;
+
+pub(crate) use litek8s_cluster::storage::{newest, unproposed};
 
 /// How long a read waits for a revision that this server has not applied yet.
 const REVISION_WAIT: Duration = Duration::from_secs(3);
 
 /// How long reads of any revision wait after a start until this server has caught up with the cluster.
 const START_WAIT: Duration = Duration::from_secs(3);
-
-/// A view that includes every write that was finished before this call.
-pub(crate) async fn newest(replica: &Replica) -> Result<View, Failure> {
-    match replica.read_barrier().await {
-        Ok(_) => Ok(replica.view()),
-        Err(error) => Err(Status::service_unavailable(error.to_string()).retry_after(1)),
-    }
-}
 
 /// A view for a resourceVersion with "not older than" semantics: the newest for `None`, any for 0, otherwise one of at
 /// least this revision.
@@ -55,17 +49,4 @@ pub(crate) async fn exactly(replica: &Replica, revision: u64) -> Result<View, Fa
 /// 410: the resource version is no longer kept.
 pub(crate) fn too_old(requested: u64, oldest: u64) -> Failure {
     Status::expired(format!("too old resource version: {requested} ({oldest})"))
-}
-
-/// The response for a proposal without a result.
-pub(crate) fn unproposed(error: ProposeError) -> Failure {
-    let out_of_space = error.is_out_of_space();
-    match error {
-        // Without Retry-After: clients would repeat it in vain, and hide the reason meanwhile.
-        ProposeError::NotApplied(why) if out_of_space => Status::new(507, Reason::Unknown, why),
-        // Nothing was applied, so the client can safely retry.
-        ProposeError::NotApplied(why) => Status::service_unavailable(why).retry_after(1),
-        // The command may have been applied; a client that blindly retries could apply it twice.
-        ProposeError::Unknown(why) => Status::timeout(why),
-    }
 }

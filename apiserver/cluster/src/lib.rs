@@ -1,1 +1,32 @@
-//! What makes servers a cluster: peer transport, joining, the witness, backup files.
+//! What makes servers a cluster, below the Kubernetes API: the Raft port, joining, the witness, the records that members
+//! keep about each other, the encryption of their files, backups, and the commands of `litek8s server`.
+//!
+//! Nothing here serves the API. The server's routes and background tasks call into this crate.
+
+pub mod backup;
+pub mod cluster_key;
+pub mod command;
+pub mod encryption;
+pub mod features;
+pub mod joining;
+pub mod last_start;
+pub mod lease;
+mod links;
+mod listener;
+pub mod live;
+pub mod membership;
+pub mod metrics;
+pub mod options;
+pub mod outward;
+pub mod passphrase;
+pub mod protocol;
+pub mod raft_port;
+pub mod record;
+pub mod recover;
+pub mod shared;
+pub mod snapshot;
+pub mod storage;
+pub mod succession;
+pub mod tls;
+mod wire;
+pub mod witness;

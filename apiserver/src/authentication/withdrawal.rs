@@ -10,6 +10,7 @@ use std::sync::{Arc, Mutex, PoisonError, Weak};
 use std::task::Context;
 use std::time::Duration;
 
+use litek8s_cluster::tls::{SERVERS, WITNESSES};
 use litek8s_machinery::status::Status;
 use litek8s_raft::{Listener, Signal};
 use litek8s_store::View;
@@ -19,7 +20,6 @@ use crate::api::Api;
 use crate::node_keys::{self, Name, Seen};
 use crate::pki::Trust;
 use crate::response::Failure;
-use crate::servers::{SERVERS, WITNESSES};
 use crate::storage::newest;
 
 /// The pause after a node's certificate could not be recorded.

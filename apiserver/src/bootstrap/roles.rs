@@ -255,19 +255,19 @@ const ROLES: &[Role] = &[
     Role {
         name: "system:litek8s:servers",
         rules: &[At("*", "/v1-litek8s/relay/*")],
-        groups: &[crate::servers::SERVERS],
+        groups: &[litek8s_cluster::tls::SERVERS],
         ..PLAIN
     },
     Role {
         name: "system:litek8s:witnesses",
         rules: &[At("post", "/v1-litek8s/servers"), At("put", "/v1-litek8s/servers/*")],
-        groups: &[crate::servers::WITNESSES],
+        groups: &[litek8s_cluster::tls::WITNESSES],
         ..PLAIN
     },
     Role {
         name: "system:litek8s:joining-server",
         rules: &[At("*", "/v1-litek8s/servers /v1-litek8s/servers/*")],
-        users: &[crate::join::SERVER_JOINER],
+        users: &[litek8s_cluster::protocol::SERVER_JOINER],
         ..PLAIN
     },
     Role {

@@ -2,12 +2,12 @@
 
 use std::time::Duration;
 
+use litek8s_cluster::tls::{SERVERS, WITNESSES};
 use litek8s_daemon::pki::{Leaf, Usage};
 use serde_json::Value;
 
 use super::asked::Asked;
 use crate::request::{NODE_USER_PREFIX, NODES};
-use crate::servers::{SERVERS, WITNESSES};
 
 /// The signer for client certificates of users.
 pub(super) const CLIENT: &str = "kubernetes.io/kube-apiserver-client";

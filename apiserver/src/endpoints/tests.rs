@@ -73,8 +73,8 @@ impl Server {
             aggregation: crate::aggregation::Aggregation::open(dir.path(), std::time::SystemTime::now())
                 .unwrap(),
             metrics: ApiMetrics::default(),
-            servers: crate::servers::Live::new("test", ([127, 0, 0, 1], 6443).into(), String::new()),
-            shared: crate::servers::Shared::default(),
+            servers: litek8s_cluster::live::Live::new("test", ([127, 0, 0, 1], 6443).into(), String::new()),
+            shared: litek8s_cluster::shared::Shared::default(),
             encryption: None,
             streams: crate::streams::Streams::default(),
             dialer: crate::streams::Dialer::new(api.clone()),

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use http::{Method, StatusCode};
+use litek8s_cluster::protocol::SERVERS_PATH;
 use litek8s_machinery::status::{Reason, Status};
 use serde_json::{Value, json};
 
@@ -10,7 +11,7 @@ use super::Stack;
 use crate::authentication::PeerCertificate;
 use crate::request::{RequestBody, RequestContext, RequestInfo};
 use crate::response::{Response, failure, json_answer, text};
-use crate::servers::{self, SERVERS_PATH};
+use crate::servers;
 use crate::{endpoints, join, resource_metrics, reviews, streams, version};
 
 /// Whether a path is served without authentication: health, version, the CA, the list of servers, and joining, which

@@ -7,12 +7,12 @@ use anyhow::{Context, bail, ensure};
 use clap::{Args, Subcommand};
 use futures::future::BoxFuture;
 use http::Method;
+use litek8s_cluster::command::{Asking, columns};
+use litek8s_cluster::protocol::SERVERS_PATH;
 use tokio::time::Instant;
 
 use super::report::{Holder, Report, Row};
 use super::serve::{CERTIFICATES, Change};
-use crate::servers::SERVERS_PATH;
-use crate::servers::command::{Asking, columns};
 
 const POLL: Duration = Duration::from_secs(1);
 

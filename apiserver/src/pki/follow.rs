@@ -4,15 +4,15 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::Context;
+use litek8s_cluster::record::{Data, Record};
 use litek8s_machinery::status::Status;
 use tokio_util::sync::CancellationToken;
 
 use super::Trust;
 use super::state::State;
 use crate::api::Api;
+use crate::bootstrap;
 use crate::response::Failure;
-use crate::servers::record::{Data, Record};
-use crate::{bootstrap, servers};
 
 const RECORD: Record = Record("litek8s-certificates");
 /// The key of the sealed state in the record.
@@ -27,7 +27,7 @@ pub(crate) async fn follow(api: Arc<Api>, stop: CancellationToken) {
         loop {
             let (view, now) = (api.replica.view(), api.clock.now());
             api.pki.streams.close_withdrawn(&api.pki.trust(), &view);
-            api.pki.compare_clocks(now, &servers::clocks_of_others(&api, &view));
+            api.pki.compare_clocks(now, &api.servers.clocks_of_others(&api.replica, &view, now));
             let (record, mut failure) = (RECORD.read(&view), None);
             if applied.as_ref() != Some(&record) {
                 match apply(&api, &record).await {
@@ -96,7 +96,7 @@ pub(super) async fn update(
     api: &Api,
     change: impl Fn(&mut State) -> Result<(), Failure>,
 ) -> Result<State, Failure> {
-    let updated = RECORD.update(api, |record| {
+    let updated = RECORD.update(&api.replica, api.clock.now(), |record| {
         let (stored, own) = (read(api, record).map_err(Status::internal)?, api.pki.trust());
         let mut state = if stored.epoch < own.epoch() { own.state.clone() } else { stored.clone() };
         change(&mut state)?;

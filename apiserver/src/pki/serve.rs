@@ -4,6 +4,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use http::Method;
+use litek8s_cluster::features;
+use litek8s_cluster::features::CERTIFICATE_ROTATION;
 use litek8s_daemon::pki::Identity;
 use litek8s_machinery::status::{Reason, Status};
 use serde::{Deserialize, Serialize};
@@ -15,7 +17,6 @@ use super::state::State;
 use crate::api::Api;
 use crate::request::NODE_USER_PREFIX;
 use crate::response::Failure;
-use crate::servers::features::{self, CERTIFICATE_ROTATION};
 
 /// The path below that of the servers. The colon keeps it apart from the names of servers.
 pub(crate) const CERTIFICATES: &str = ":certificates";
@@ -64,7 +65,7 @@ pub(crate) async fn serve(api: &Api, method: &Method, body: &Bytes) -> Result<Va
 }
 
 async fn make(api: &Api, change: &Change) -> Result<State, Failure> {
-    features::activate(api, CERTIFICATE_ROTATION).await?;
+    features::activate(&api.replica, api.clock.now(), CERTIFICATE_ROTATION).await?;
     match change {
         Change::Rotate => change_state(api, State::renew).await,
         Change::Revoke { user } => revoke(api, user).await,

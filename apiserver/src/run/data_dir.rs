@@ -77,9 +77,3 @@ pub(super) fn advise(error: anyhow::Error, directory: &Path, clustered: bool) ->
          named above, removing it starts the server without the lost writes"
     )
 }
-
-/// Waits until the replica can never write again. The process then has to end, so that its supervisor restarts it.
-pub(crate) async fn store_failure(replica: &Replica) -> anyhow::Error {
-    let why = replica.failed().await;
-    anyhow::anyhow!("this server can no longer write, and ends: {why}. Check its disk, and start it again")
-}

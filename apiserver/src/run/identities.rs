@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 use anyhow::Context;
+use litek8s_cluster::tls::leaf;
 use litek8s_daemon::files;
 use litek8s_daemon::pki::{Identity, Leaf, Usage};
 use litek8s_daemon::tls::ServingCertificate;
@@ -17,7 +18,6 @@ use crate::kubeconfig;
 use crate::options::Options;
 use crate::pki::Pki;
 use crate::request::MASTERS;
-use crate::servers;
 
 const YEAR: Duration = Duration::from_secs(365 * 24 * 60 * 60);
 /// How often the certificates are checked for renewal, by the time of day, so that a corrected clock is noticed.
@@ -60,7 +60,7 @@ impl Identities {
             pki,
             directory,
             server: server_leaf(options, addresses, advertised),
-            peer: servers::leaf(&options.node_name()),
+            peer: leaf(&options.node_name()),
             kubeconfig: options.kubeconfig(),
             kubeconfig_server: options.kubeconfig_server.clone().unwrap_or_else(|| loopback_url.clone()),
             loopback_url,

@@ -5,6 +5,9 @@ use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, ensure};
+use litek8s_cluster::encryption::Encryption;
+use litek8s_cluster::joining::{Application, Joining, told};
+use litek8s_cluster::raft_port::RaftPort;
 use litek8s_daemon::files;
 use litek8s_daemon::join_token::TokenSource;
 use litek8s_daemon::servers::{ServerUrl, ServersFile, Told};
@@ -13,8 +16,7 @@ use litek8s_raft::{Config, OpenError, Replica};
 use super::data_dir::{advise, check_store};
 use super::startup::Startup;
 use crate::options::Options;
-use crate::servers::settings::Settings;
-use crate::servers::{Application, Encryption, Joining, RaftPort, told};
+use crate::options::settings::Settings;
 
 /// The file that marks a server of a cluster of several. It has the listen address of the Raft port.
 const NOTE: &str = "cluster";
@@ -219,8 +221,8 @@ pub(super) fn token_files(options: &Options) -> (PathBuf, PathBuf) {
     let file =
         |given: &Option<PathBuf>, name: &str| given.clone().unwrap_or_else(|| options.data_dir.join(name));
     (
-        file(&options.server_token_file, crate::servers::SERVER_TOKEN),
-        file(&options.agent_token_file, crate::servers::AGENT_TOKEN),
+        file(&options.server_token_file, litek8s_cluster::shared::SERVER_TOKEN),
+        file(&options.agent_token_file, litek8s_cluster::shared::AGENT_TOKEN),
     )
 }
 

@@ -5,15 +5,19 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use anyhow::{Context, bail, ensure};
+use litek8s_cluster::features;
+use litek8s_cluster::joining::member_at;
+use litek8s_cluster::last_start::LastStart;
+use litek8s_cluster::succession::member_id;
 use litek8s_daemon::join_token::TokenSource;
 use litek8s_daemon::servers::Told;
 use litek8s_raft::{Replica, leads_home};
 use litek8s_store::{Command, Outcome};
 
 use super::member::{is_clustered, token_files};
-use crate::options::{ControllerOptions, Options};
-use crate::servers::settings::{self, HEARTBEAT, SERVICE_CIDR, Settings, ranges};
-use crate::servers::{self, LastStart, Pending, features};
+use crate::options::settings::{HEARTBEAT, SERVICE_CIDR, Settings};
+use crate::options::{ControllerOptions, Options, settings};
+use crate::servers::{Pending, ranges};
 
 /// How long the server at this one's former address may take to say who it is.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(3);
@@ -68,7 +72,7 @@ impl Startup {
         if is_clustered(options) && advertised != last.advertised {
             let ca = std::fs::read_to_string(options.data_dir.join("pki/ca.crt")).unwrap_or_default();
             let url = format!("https://{}", last.advertised);
-            let found = tokio::time::timeout(PROBE_TIMEOUT, servers::member_at(&url, &ca)).await;
+            let found = tokio::time::timeout(PROBE_TIMEOUT, member_at(&url, &ca)).await;
             ensure!(
                 found.ok().flatten().as_ref() != Some(&last.member),
                 "{directory} is a copy of the data directory of the server that runs at {url}: to add this machine, \
@@ -183,7 +187,7 @@ impl Startup {
             cluster.extend(self.known().remove_entry(flag));
         }
         let listen = options.listen.first().copied().unwrap_or(advertised);
-        let (server, member) = (options.server.clone(), servers::member_id(replica));
+        let (server, member) = (options.server.clone(), member_id(replica));
         let last_start = LastStart { given, cluster, listen, server, advertised, member };
         // A failure is reported when it is tried again.
         let saved = self.last.as_ref() == Some(&last_start) || last_start.save(&options.data_dir).is_ok();

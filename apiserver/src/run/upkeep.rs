@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use futures::FutureExt;
 use futures::future::BoxFuture;
+use litek8s_cluster::encryption;
 use litek8s_daemon::servers::ServersFile;
 use litek8s_daemon::tls::ServingCertificate;
 use tokio_util::sync::CancellationToken;
@@ -43,7 +44,10 @@ const PARTS: &[(&str, Part)] = &[
     ("front-proxy", |u| Box::pin(aggregation::renew(u.api, u.stop))),
     ("pki", |u| Box::pin(crate::pki::follow(u.api, u.stop))),
     ("certificates", |u| Box::pin(u.identities.renew(u.serving, u.for_servers, u.stop))),
-    ("encryption", |u| Box::pin(servers::encryption::follow(u.api, u.stop))),
+    ("encryption", |u| match u.api.encryption.clone() {
+        Some(keys) => Box::pin(async move { encryption::follow(&keys, &u.api.replica, u.stop).await }),
+        None => Box::pin(u.stop.cancelled_owned()),
+    }),
     ("other-servers", |u| match u.url {
         Some(url) => Box::pin(servers::seek(u.api, url, u.stop)),
         None => Box::pin(u.stop.cancelled_owned()),

@@ -12,78 +12,31 @@ use http::header::CONTENT_TYPE;
 use http::{HeaderValue, Method, StatusCode};
 use http_body_util::{BodyExt, Limited};
 use jiff::Timestamp;
+use litek8s_cluster::backup::content;
+use litek8s_cluster::membership::{Entry, Wanted, refusal};
+use litek8s_cluster::protocol::{Admission, Candidate, MEMBERS, SERVER_JOINER, SERVERS_PATH};
+use litek8s_cluster::tls::WITNESSES;
+use litek8s_cluster::{encryption, features, lease, tls};
 use litek8s_daemon::pki::{Authority, PkiError};
 use litek8s_machinery::status::{Reason, Status};
 use litek8s_store::{Command, Outcome, Precondition, Rejection};
-use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
-use super::backup::content;
 use super::live::living;
-use super::membership::{Entry, Wanted, refusal};
-use super::settings::{self, Settings};
-use super::tls::{self, WITNESSES};
-use super::{SERVERS_PATH, encryption, features, lease};
 use crate::api::Api;
+use crate::join::is_node_name;
 use crate::join::tokens::{self, TOKENS};
-use crate::join::{SERVER_JOINER, is_node_name};
+use crate::options::settings;
 use crate::request::{RequestContext, SNAPSHOT_PATH};
 use crate::response::{BoxError, Failure, Response, failure, json_answer, streamed};
 use crate::storage::{newest, unproposed};
 
-/// The last path segment of the list of members. The colon keeps it apart from the names of servers.
-pub(crate) const MEMBERS: &str = ":members";
 /// The largest body of a request to join, in bytes.
 const MAX_BODY: usize = 16 * 1024;
 /// The size of the pieces in which a snapshot is sent, in bytes.
 const PIECE: u64 = 256 << 10;
 /// How often a change of the members is tried when others change them at the same time.
 const ATTEMPTS: usize = 16;
-/// The server that wants to join.
-#[derive(Debug, Serialize, Deserialize)]
-pub(super) struct Candidate {
-    pub(super) name: String,
-    /// The address and port at which the other servers reach it.
-    pub(super) address: String,
-    /// Its Raft node id; `None` before it was given one.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(super) id: Option<String>,
-    /// Whether it wants to be a witness, which votes but keeps no state.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub(super) witness: bool,
-    /// The certificate signing request of a witness, in PEM. A witness gets a certificate instead of the shared files.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(super) request: Option<String>,
-    /// The [`features`] of its version.
-    #[serde(default)]
-    pub(super) features: String,
-}
-
-impl Candidate {
-    /// A server that has no node id yet.
-    pub(super) fn new(name: &str, address: &str) -> Self {
-        let (name, address) = (name.to_owned(), address.to_owned());
-        Self { name, address, id: None, witness: false, request: None, features: features::known() }
-    }
-}
-
-/// What a joining server receives.
-#[derive(Serialize, Deserialize)]
-pub(super) struct Admission {
-    /// The id of the cluster, in hexadecimal.
-    pub(super) cluster: String,
-    /// Its Raft node id.
-    pub(super) id: String,
-    /// The files that all servers share, by path relative to the data directory; empty for a witness.
-    #[serde(default)]
-    pub(super) files: BTreeMap<String, String>,
-    /// The certificate of a witness, in PEM.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(super) certificate: Option<String>,
-    /// The cluster's settings, as far as they are known.
-    #[serde(default)]
-    pub(super) settings: Settings,
-}
 
 /// Whether [`serve`] handles the path.
 pub(crate) fn handles(path: &str) -> bool {
@@ -102,7 +55,10 @@ where
         return snapshot(api, ctx).await.unwrap_or_else(|status| failure(&status));
     }
     let answered = match (method, rest) {
-        (method, rest) if encryption::handles(&method, rest) => encryption::handle(api, rest).await,
+        (method, rest) if encryption::handles(&method, rest) => match &api.encryption {
+            Some(keys) => encryption::handle(keys, &api.replica, api.clock.now(), rest).await,
+            None => Err(Status::unknown_resource()),
+        },
         (method, rest) if rest.starts_with(TOKENS) => match body(request).await {
             Ok(body) => tokens::serve(api, &method, &rest[TOKENS.len()..], &body).await,
             Err(status) => Err(status),
@@ -134,7 +90,7 @@ where
 /// Sends a snapshot of the whole cluster, including the files that all servers share.
 async fn snapshot(api: &Api, ctx: &RequestContext) -> Result<Response, Failure> {
     demand_token(ctx)?;
-    let content = content(api).await;
+    let content = content(&api.replica, &api.shared).await;
     let content = content.map_err(|why| Status::service_unavailable(why).retry_after(1))?;
     let mut answer = http::Response::new(streamed(pieces(content)));
     answer.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static("application/octet-stream"));
@@ -269,7 +225,7 @@ async fn enter(api: &Api, ctx: &RequestContext, candidate: &Candidate) -> Result
         Ok(())
     })
     .await?;
-    features::record(api, &entry.id, &candidate.features).await?;
+    features::record(&api.replica, api.clock.now(), &entry.id, &candidate.features).await?;
     Ok(json!({"status": "joining", "features": candidate.features}))
 }
 

@@ -3,11 +3,11 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use litek8s_cluster::membership::{Step, Wanted, config_maps, key, next};
 use litek8s_raft::Replica;
 use litek8s_store::{Outcome, Rejection, Revision};
 use tokio_util::sync::CancellationToken;
 
-use super::membership::{Step, Wanted, config_maps, key, next};
 use crate::api::Api;
 
 /// How long to wait before a failed change is tried again.

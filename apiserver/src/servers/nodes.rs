@@ -3,10 +3,10 @@
 
 use std::sync::Arc;
 
+use litek8s_cluster::lease::RENEWAL;
 use litek8s_store::Object;
 use tokio_util::sync::CancellationToken;
 
-use super::lease::RENEWAL;
 use crate::api::Api;
 use crate::api::registry::Served;
 use crate::endpoints::internal::Internal;

@@ -2,9 +2,9 @@
 
 use std::sync::Arc;
 
+use litek8s_cluster::lease::RENEWAL;
 use tokio_util::sync::CancellationToken;
 
-use super::lease::RENEWAL;
 use crate::api::Api;
 use crate::bootstrap;
 

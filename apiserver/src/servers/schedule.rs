@@ -8,11 +8,11 @@ use std::time::Duration;
 
 use anyhow::Context;
 use jiff::{SignedDuration, Timestamp};
+use litek8s_cluster::backup::{Backup, Saving, content};
+use litek8s_cluster::passphrase::Passphrase;
 use litek8s_daemon::files;
 use tokio_util::sync::CancellationToken;
 
-use super::backup::{Backup, Saving, content};
-use super::passphrase::Passphrase;
 use crate::api::Api;
 use crate::options::Options;
 
@@ -91,7 +91,7 @@ impl Schedule {
 
     /// Writes a snapshot and verifies it. Only then are the oldest ones removed.
     async fn take(&self, api: &Api, now: Timestamp) -> anyhow::Result<PathBuf> {
-        let content = content(api).await.map_err(anyhow::Error::msg)?;
+        let content = content(&api.replica, &api.shared).await.map_err(anyhow::Error::msg)?;
         let path = self.directory.join(format!("{}{}{SUFFIX}", self.prefix, now.strftime(TIME)));
         let (schedule, written) = (self.clone(), path.clone());
         tokio::task::spawn_blocking(move || schedule.write(content, &written)).await??;

@@ -5,9 +5,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::Context;
+use litek8s_cluster::joining::told;
 use tokio_util::sync::CancellationToken;
 
-use super::joining::told;
 use crate::api::Api;
 
 /// How often to check whether a leader is in contact.

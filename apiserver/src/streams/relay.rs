@@ -12,6 +12,8 @@ use http::{HeaderMap, HeaderName, Request, Response, StatusCode};
 use http_body_util::BodyExt;
 use hyper::body::Incoming;
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
+use litek8s_cluster::lease::Server;
+use litek8s_cluster::tls::SERVERS;
 use litek8s_daemon::socket::tune_peer;
 use litek8s_daemon::streams;
 use litek8s_machinery::status::{Reason, Status};
@@ -23,7 +25,6 @@ use super::nodes::NodeStream;
 use crate::api::Api;
 use crate::request::{RELAY_PREFIX, RequestBody, RequestContext};
 use crate::response::{self, Body, Failure};
-use crate::servers::{SERVERS, Server};
 
 /// How long a server may take to say whether a node is connected to it.
 const FIND: Duration = Duration::from_secs(3);

@@ -2,6 +2,7 @@
 //! through one server is refused by all others at once.
 
 use http::HeaderMap;
+use litek8s_cluster::protocol::{MEMBERS, SERVER_JOINER};
 use litek8s_daemon::join_token::JoinToken;
 use litek8s_machinery::status::Status;
 use litek8s_store::View;
@@ -9,10 +10,9 @@ use litek8s_store::View;
 use super::stored::{self, RECORD};
 use crate::api::Api;
 use crate::authentication::bearer;
-use crate::join::{SERVER_JOINER, SERVER_TOKEN_USER};
+use crate::join::SERVER_TOKEN_USER;
 use crate::request::{AUTHENTICATED, UserInfo};
 use crate::response::Failure;
-use crate::servers::MEMBERS;
 use crate::storage::newest;
 
 /// The join token of a request, valid or not.

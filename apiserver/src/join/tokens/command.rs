@@ -7,13 +7,13 @@ use clap::{Subcommand, ValueEnum};
 use futures::future::BoxFuture;
 use http::Method;
 use jiff::{Span, SpanRelativeTo};
+use litek8s_cluster::command::{Asking, columns};
+use litek8s_cluster::protocol::SERVERS_PATH;
 use litek8s_daemon::join_token::JoinToken;
 use serde_json::json;
 
 use super::serve::{Creation, ROTATE, Rotation, TOKENS};
 use super::stored::{Created, id_of};
-use crate::servers::SERVERS_PATH;
-use crate::servers::command::{Asking, columns};
 
 /// The subcommands of `litek8s token`.
 #[derive(Debug, Clone, Subcommand)]

@@ -6,6 +6,8 @@ use std::time::Duration;
 use bytes::Bytes;
 use http::Method;
 use jiff::Timestamp;
+use litek8s_cluster::features;
+use litek8s_cluster::features::JOIN_TOKENS;
 use litek8s_daemon::join_token::JoinToken;
 use litek8s_machinery::object::metadata;
 use litek8s_machinery::status::{Reason, Status};
@@ -16,7 +18,6 @@ use super::stored::{self, Created, RECORD};
 use crate::api::Api;
 use crate::join::SERVER_TOKEN_USER;
 use crate::response::Failure;
-use crate::servers::features::{self, JOIN_TOKENS};
 use crate::storage::newest;
 
 /// The path of the tokens below that of the servers. The colon keeps it apart from the names of servers.
@@ -80,11 +81,11 @@ async fn create(api: &Api, Creation { ttl_seconds, description }: Creation) -> R
     let end: Option<Timestamp> =
         end.map_err(|_| Status::bad_request("the lifetime is too long; 0 means for ever"))?;
     let created = Created { expires: end.map(metadata::time), description, mac: String::new() };
-    features::activate(api, JOIN_TOKENS).await?;
+    features::activate(&api.replica, api.clock.now(), JOIN_TOKENS).await?;
     let key = api.shared.key().map_err(Status::internal)?;
     let own = api.shared.tokens().into_iter().find(|own| own.user() != SERVER_TOKEN_USER);
     let own = own.ok_or_else(|| Status::internal("this server has no token for nodes"))?;
-    let secret = RECORD.update(api, |record| {
+    let secret = RECORD.update(&api.replica, api.clock.now(), |record| {
         let ids: Vec<String> = stored::created(record, now).map(|(id, _)| id.to_owned()).collect();
         if ids.len() >= MAX_TOKENS {
             return Err(Status::new(
@@ -113,17 +114,21 @@ async fn create(api: &Api, Creation { ttl_seconds, description }: Creation) -> R
 async fn delete(api: &Api, id: &str) -> Result<Value, Failure> {
     let unknown =
         || Status::new(404, Reason::NotFound, format!("there is no token {id}: see `litek8s token list`"));
-    RECORD.update(api, |record| if stored::delete(record, id) { Ok(()) } else { Err(unknown()) }).await?;
+    RECORD
+        .update(&api.replica, api.clock.now(), |record| {
+            if stored::delete(record, id) { Ok(()) } else { Err(unknown()) }
+        })
+        .await?;
     tracing::info!(id, "deleted a join token");
     Ok(json!({"status": "deleted"}))
 }
 
 async fn rotate(api: &Api, Rotation { server, agent }: Rotation) -> Result<Value, Failure> {
-    features::activate(api, JOIN_TOKENS).await?;
+    features::activate(&api.replica, api.clock.now(), JOIN_TOKENS).await?;
     let key = api.shared.key().map_err(Status::internal)?;
     let mut tokens = api.shared.tokens();
     tokens.retain(|own| if own.user() == SERVER_TOKEN_USER { server } else { agent });
-    let rotated = RECORD.update(api, |record| {
+    let rotated = RECORD.update(&api.replica, api.clock.now(), |record| {
         tokens.iter().try_for_each(|own| {
             // The record may not have had this one yet.
             stored::retire(record, &key, own);

@@ -8,13 +8,12 @@
 //! | `token.ID` | a created token: its description, its end, and a MAC of id, secret and end |
 
 use jiff::Timestamp;
+use litek8s_cluster::cluster_key::ClusterKey;
+use litek8s_cluster::record::{Data, Record};
 use litek8s_daemon::join_token::JoinToken;
 use litek8s_daemon::pki::hex;
 use serde::{Deserialize, Serialize};
 use subtle::ConstantTimeEq;
-
-use crate::servers::ClusterKey;
-use crate::servers::record::{Data, Record};
 
 pub(super) const RECORD: Record = Record("litek8s-tokens");
 const RETIRED: &str = "retired";

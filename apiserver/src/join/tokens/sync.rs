@@ -1,15 +1,16 @@
 //! Keeps a server's token files and the cluster's tokens equal. The cluster's win, except over a token that it has never
 //! had: replacing or deleting a file and restarting that server rotates the token on all of them.
 
+use litek8s_cluster::cluster_key::ClusterKey;
+use litek8s_cluster::features;
+use litek8s_cluster::features::JOIN_TOKENS;
+use litek8s_cluster::record::Data;
 use litek8s_daemon::join_token::JoinToken;
 use litek8s_machinery::status::Status;
 
 use super::stored::{self, RECORD};
 use crate::api::Api;
 use crate::response::Failure;
-use crate::servers::ClusterKey;
-use crate::servers::features::{self, JOIN_TOKENS};
-use crate::servers::record::Data;
 
 /// One pass. `offer` says that the files were not compared with the cluster since the start, and is cleared when they are.
 pub(crate) async fn keep(api: &Api, offer: &mut bool) -> Result<(), Failure> {
@@ -17,10 +18,10 @@ pub(crate) async fn keep(api: &Api, offer: &mut bool) -> Result<(), Failure> {
     let offering = *offer;
     let is_new = |record: &Data, own: &JoinToken| is_new(record, &key, own, offering);
     // A server of an older version would go on with the tokens in its files.
-    if features::lagging(api, JOIN_TOKENS).is_empty() {
+    if features::lagging(&api.replica, JOIN_TOKENS).is_empty() {
         let record = RECORD.read(&api.replica.view());
         if tokens.iter().any(|own| is_new(&record, own)) {
-            let stored = RECORD.update(api, |record| {
+            let stored = RECORD.update(&api.replica, api.clock.now(), |record| {
                 let new: Vec<&JoinToken> = tokens.iter().filter(|own| is_new(record, own)).collect();
                 let rotated = new.iter().any(|own| record.contains_key(own.user()));
                 new.iter()

@@ -1,0 +1,178 @@
+//! `litek8s server list` and `litek8s server remove`: requests to any server, authenticated by a kubeconfig or by the
+//! token with which servers join.
+
+use std::path::{Path, PathBuf};
+
+use anyhow::{Context, bail};
+use clap::Args;
+use futures::future::BoxFuture;
+use http::Method;
+use kube::config::{KubeConfigOptions, Kubeconfig};
+use kube::{Client, Config};
+use litek8s_daemon::join_token::TokenSource;
+use litek8s_daemon::pki;
+use serde_json::Value;
+
+use crate::joining::{config, fetch_ca, unanswered};
+use crate::protocol::{MEMBERS, SERVERS_PATH};
+
+/// The administrator's kubeconfig of a server with the default data directory.
+const ADMIN_KUBECONFIG: &str = "/var/lib/litek8s/admin.kubeconfig";
+
+/// Whom to ask, and as whom.
+#[derive(Debug, Clone, Args)]
+#[command(group(clap::ArgGroup::new("proof").args(TokenSource::FLAGS).requires("server")))]
+pub struct Asking {
+    /// The kubeconfig to use; by default KUBECONFIG, ~/.kube/config or /var/lib/litek8s/admin.kubeconfig.
+    #[arg(long, value_name = "FILE", conflicts_with = "server")]
+    pub kubeconfig: Option<PathBuf>,
+    /// A server to ask with the token from its DIR/server-token, instead of a kubeconfig.
+    #[arg(long, value_name = "URL")]
+    pub server: Option<String>,
+    /// The token for `server`.
+    #[command(flatten)]
+    pub token: TokenSource,
+}
+
+/// Flags of `litek8s server list`.
+#[derive(Debug, Clone, Args)]
+pub struct List {
+    /// Whom to ask.
+    #[command(flatten)]
+    pub asking: Asking,
+}
+
+/// Flags of `litek8s server remove`.
+#[derive(Debug, Clone, Args)]
+pub struct Remove {
+    /// The server's name.
+    pub name: String,
+    /// Whom to ask.
+    #[command(flatten)]
+    pub asking: Asking,
+}
+
+/// Prints all servers with their role, whether they are live, and their addresses.
+pub fn list(list: List) -> BoxFuture<'static, anyhow::Result<()>> {
+    Box::pin(async move {
+        let members = list.asking.ask(Method::GET, &format!("{SERVERS_PATH}/{MEMBERS}")).await?;
+        print!("{}", table(&members));
+        Ok(())
+    })
+}
+
+/// Removes a server from the cluster. Removing one that is not a member is an error.
+pub fn remove(remove: Remove) -> BoxFuture<'static, anyhow::Result<()>> {
+    Box::pin(async move {
+        if remove.name.is_empty() || remove.name.contains(['/', ':', '?', '#', '%', ' ']) {
+            bail!("{:?} is no name of a server: see `litek8s server list`", remove.name);
+        }
+        remove.asking.ask(Method::DELETE, &format!("{SERVERS_PATH}/{}", remove.name)).await?;
+        println!("server {} is no longer wanted in the cluster", remove.name);
+        Ok(())
+    })
+}
+
+impl Asking {
+    /// Sends a request without a body, and returns the answer.
+    pub async fn ask(&self, method: Method, path: &str) -> anyhow::Result<Value> {
+        self.ask_with(method, path, None).await
+    }
+
+    /// Sends a request, and returns the answer. An error says what to do.
+    pub async fn ask_with(&self, method: Method, path: &str, body: Option<&Value>) -> anyhow::Result<Value> {
+        let mut request = http::Request::builder().method(method).uri(path);
+        let config = match &self.server {
+            Some(server) => {
+                let mut config = config(server)?;
+                let token = self.token.read()?;
+                config.root_cert = Some(vec![pki::der_of_pem(&fetch_ca(server, &token).await?)?]);
+                request = request.header(http::header::AUTHORIZATION, format!("Bearer {}", token.reveal()));
+                config
+            }
+            None => self.kubeconfig().await?,
+        };
+        let server = config.cluster_url.to_string().trim_end_matches('/').to_owned();
+        let request = request.header(http::header::CONTENT_TYPE, "application/json");
+        let request = request.body(body.map(Value::to_string).unwrap_or_default().into_bytes())?;
+        let answer = match Client::try_from(config)?.request_text(request).await {
+            Ok(answer) => answer,
+            Err(kube::Error::Api(status)) => {
+                let next = match status.code {
+                    401 | 403 if self.server.is_none() => {
+                        "; use the admin.kubeconfig of one of the cluster's servers"
+                    }
+                    405 => "; if it runs an older version, upgrade it",
+                    _ => "",
+                };
+                bail!("{server} refuses: {}{next}", status.message)
+            }
+            Err(error) => return Err(error).with_context(|| unanswered(&server)),
+        };
+        serde_json::from_str(&answer).with_context(|| format!("the answer of {server}"))
+    }
+
+    async fn kubeconfig(&self) -> anyhow::Result<Config> {
+        let options = KubeConfigOptions::default();
+        let named = std::env::var_os("KUBECONFIG").is_some_and(|paths| !paths.is_empty());
+        let usual = named || std::env::home_dir().is_some_and(|home| home.join(".kube/config").exists());
+        let admin = Some(Path::new(ADMIN_KUBECONFIG)).filter(|admin| !usual && admin.exists());
+        let config = match self.kubeconfig.as_deref().or(admin) {
+            Some(path) => {
+                let read = Kubeconfig::read_from(path).with_context(|| format!("read {}", path.display()))?;
+                Config::from_custom_kubeconfig(read, &options).await
+            }
+            None => Config::from_kubeconfig(&options).await,
+        };
+        config.map_err(|error| {
+            anyhow::anyhow!(
+                "no usable kubeconfig ({error}): give --kubeconfig FILE (on a server, as root: {ADMIN_KUBECONFIG}), or \
+                 --server URL and --token-file FILE"
+            )
+        })
+    }
+}
+
+/// One line per server, in columns.
+fn table(members: &Value) -> String {
+    let text = |row: &Value, field: &str| row[field].as_str().unwrap_or("-").to_owned();
+    let rows = members["servers"].as_array().into_iter().flatten().map(|row| {
+        let live = if row["live"] == true { "yes" } else { "no" };
+        [text(row, "name"), text(row, "role"), live.to_owned(), text(row, "raftAddress"), text(row, "url")]
+    });
+    columns(["NAME", "ROLE", "LIVE", "RAFT", "URL"], rows)
+}
+
+/// A table as kubectl prints one.
+pub fn columns<const N: usize>(head: [&str; N], rows: impl Iterator<Item = [String; N]>) -> String {
+    let rows: Vec<[String; N]> = std::iter::once(head.map(str::to_owned)).chain(rows).collect();
+    let width = |column: usize| rows.iter().map(|row| row[column].chars().count()).max().unwrap_or(0);
+    let widths: [usize; N] = std::array::from_fn(width);
+    let line = |row: &[String; N]| {
+        let cells: Vec<String> =
+            row.iter().zip(widths).map(|(cell, width)| format!("{cell:width$}")).collect();
+        format!("{}\n", cells.join("   ").trim_end())
+    };
+    rows.iter().map(line).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn servers_stand_in_columns() {
+        let members = json!({"servers": [
+            {"name": "a", "role": "leader", "live": true, "raftAddress": "192.0.2.1:6444", "url": "https://192.0.2.1:6443"},
+            {"name": "long", "role": "joining", "live": false, "raftAddress": "192.0.2.22:6444", "url": null},
+        ]});
+        let expected = "\
+NAME   ROLE      LIVE   RAFT              URL
+a      leader    yes    192.0.2.1:6444    https://192.0.2.1:6443
+long   joining   no     192.0.2.22:6444   -
+";
+        assert_eq!(table(&members), expected);
+    }
+}

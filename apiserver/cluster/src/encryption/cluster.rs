@@ -1,0 +1,185 @@
+//! Encryption as a matter of the whole cluster: the wanted key generation, the routes that raise it, and the question to
+//! every member how far it is. Reports are never stored, so a member counts as encrypted only while it says so.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures::future::join_all;
+use http::Method;
+use jiff::Timestamp;
+use litek8s_machinery::status::Status;
+use litek8s_raft::{Peer, Replica};
+use litek8s_store::View;
+use serde::{Deserialize, Serialize};
+use serde_json::Value;
+use tokio_util::sync::CancellationToken;
+
+use super::{Encryption, Report};
+
+use crate::membership::config_maps;
+use crate::record::{Data, Record};
+use crate::storage::newest;
+
+/// The route below the path of the servers.
+pub(super) const ROUTE: &str = ":encryption";
+const RECORD: Record = Record("litek8s-secrets-encryption");
+const GENERATION: &str = "generation";
+/// Precedes a [`Query`] and its [`Report`] on the Raft port. A member of an earlier version takes the first byte for an
+/// unknown version of Raft's messages, and answers with an error.
+const PREFIX: &[u8] = b"lk8s-encryption ";
+/// How long a member may take to report.
+const TIMEOUT: Duration = Duration::from_secs(3);
+/// How often the leader checks whether a witness lacks the wanted generation.
+const INTERVAL: Duration = Duration::from_secs(5);
+
+#[derive(Serialize, Deserialize)]
+struct Query {
+    /// The node id of the receiver, in case another member has its address by now.
+    member: u64,
+    /// The generation that the receiver should have at least.
+    generation: u64,
+}
+
+/// The answer of all routes.
+#[derive(Debug, Serialize, Deserialize)]
+pub(super) struct Survey {
+    /// The generation that all members should have at least.
+    pub(super) generation: u64,
+    pub(super) members: Vec<Member>,
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+pub(super) struct Member {
+    pub(super) name: String,
+    /// Absent if the member gave none; `problem` says why.
+    pub(super) report: Option<Report>,
+    pub(super) problem: Option<String>,
+}
+
+impl Member {
+    pub(super) fn has_reached(&self, generation: u64) -> bool {
+        self.report.as_ref().is_some_and(|report| report.complete && report.generation >= generation)
+    }
+}
+
+impl Survey {
+    pub(super) fn is_complete(&self) -> bool {
+        self.members.iter().all(|member| member.has_reached(self.generation))
+    }
+}
+
+fn generation(data: &Data) -> u64 {
+    data.get(GENERATION).and_then(|text| text.parse().ok()).unwrap_or(0)
+}
+
+/// Whether [`handle`] has this path, which is relative to that of the servers.
+pub fn handles(method: &Method, path: &str) -> bool {
+    match path.strip_prefix(ROUTE) {
+        Some("") => method == Method::GET,
+        Some("/enable" | "/rotate") => method == Method::POST,
+        _ => false,
+    }
+}
+
+/// Answers an authorized request.
+pub async fn handle(
+    encryption: &Encryption,
+    replica: &Replica,
+    now: Timestamp,
+    path: &str,
+) -> Result<Value, Status> {
+    let raise = async |next: &(dyn Fn(u64) -> u64 + Sync)| {
+        let change = |data: &mut Data| {
+            data.insert(GENERATION.to_owned(), next(generation(data)).to_string());
+            Ok(())
+        };
+        RECORD.update(replica, now, change).await
+    };
+    if path.ends_with("/enable") {
+        raise(&|wanted| wanted.max(1)).await?;
+    } else if path.ends_with("/rotate") {
+        // New members start at 1 whatever the record says, and the record may have been deleted.
+        let members = survey(encryption, replica, &replica.view()).await.members;
+        let highest =
+            members.into_iter().filter_map(|member| Some(member.report?.generation)).fold(1, u64::max);
+        raise(&|wanted| wanted.max(highest).saturating_add(1)).await?;
+    }
+    let view = newest(replica).await?;
+    serde_json::to_value(survey(encryption, replica, &view).await).map_err(Status::internal)
+}
+
+/// Asks all members, and tells the witness the wanted generation once all servers have it. A rotation empties the
+/// witness's log, which a server that is behind may need.
+async fn survey(encryption: &Encryption, replica: &Replica, view: &View) -> Survey {
+    let (generation, own) = (generation(&RECORD.read(view)), replica.status().node);
+    let (witnesses, servers): (Vec<_>, Vec<_>) = replica.members().into_iter().partition(|peer| peer.witness);
+    let mut members = join_all(servers.into_iter().map(|peer| ask(encryption, own, peer, 0))).await;
+    let told = if members.iter().all(|member| member.has_reached(generation)) { generation } else { 0 };
+    members.extend(join_all(witnesses.into_iter().map(|peer| ask(encryption, own, peer, told))).await);
+    members.sort_by(|a, b| a.name.cmp(&b.name));
+    Survey { generation, members }
+}
+
+async fn ask(encryption: &Encryption, own: u64, peer: Peer, generation: u64) -> Member {
+    let report = match &encryption.0.transport {
+        _ if peer.id == own => Ok(encryption.report()),
+        None => Err("this server has no Raft port"),
+        Some(transport) => {
+            let query = encode(&Query { member: peer.id, generation });
+            match transport.call(&peer, query, TIMEOUT).await {
+                Ok(answer) => decode(&answer).ok_or("it runs an earlier version: upgrade it"),
+                Err(_) => Err("it does not answer: start it, or remove it with `litek8s server remove`"),
+            }
+        }
+    };
+    let problem = report.as_ref().err().map(|problem| (*problem).to_owned());
+    Member { name: peer.name, report: report.ok(), problem }
+}
+
+/// Answers a call at the Raft port; `None` if it is for the replica.
+pub(crate) fn answer(encryption: &Encryption, replica: &Replica, request: &[u8]) -> Option<Bytes> {
+    let query = decode::<Query>(request).filter(|query| query.member == replica.status().node)?;
+    encryption.want(query.generation);
+    Some(encode(&encryption.report()))
+}
+
+fn encode(message: &impl Serialize) -> Bytes {
+    [PREFIX, &serde_json::to_vec(message).unwrap_or_default()].concat().into()
+}
+
+fn decode<T: serde::de::DeserializeOwned>(bytes: &[u8]) -> Option<T> {
+    serde_json::from_slice(bytes.strip_prefix(PREFIX)?).ok()
+}
+
+/// Keeps this server's key at the wanted generation until `stop`; on the leader also that of the witness.
+pub async fn follow(encryption: &Encryption, replica: &Replica, stop: CancellationToken) {
+    let following = async {
+        let mut changes = replica.listen(&config_maps());
+        loop {
+            encryption.want(generation(&RECORD.read(&replica.view())));
+            changes.next().await;
+        }
+    };
+    let telling = async {
+        let mut confirmed = None;
+        loop {
+            tokio::time::sleep(INTERVAL).await;
+            let view = replica.view();
+            let witnesses: Vec<Peer> = replica.members().into_iter().filter(|peer| peer.witness).collect();
+            let wanted = (generation(&RECORD.read(&view)), witnesses);
+            let is_due = wanted.0 > 0 && !wanted.1.is_empty() && confirmed.as_ref() != Some(&wanted);
+            if is_due
+                && replica.status().leadership.leader
+                && survey(encryption, replica, &view).await.is_complete()
+            {
+                confirmed = Some(wanted);
+            }
+        }
+    };
+    tokio::select! {
+        () = stop.cancelled() => {}
+        () = following => {}
+        () = telling => {}
+        _ = encryption.rotate(replica) => {}
+    }
+}

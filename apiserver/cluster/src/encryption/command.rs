@@ -1,0 +1,137 @@
+//! `litek8s secrets-encrypt status`, `enable` and `rotate`. The cluster does the work, and goes on with it if the command
+//! is interrupted.
+
+use std::time::Duration;
+
+use anyhow::{Context, bail};
+use clap::{Args, Subcommand};
+use futures::future::BoxFuture;
+use http::Method;
+use tokio::time::Instant;
+use tokio_util::sync::CancellationToken;
+
+use super::Report;
+use super::cluster::{Member, ROUTE, Survey};
+use crate::command::Asking;
+use crate::protocol::SERVERS_PATH;
+
+/// How often the members are asked for their progress.
+const POLL: Duration = Duration::from_secs(1);
+
+/// The subcommands of `litek8s secrets-encrypt`.
+#[derive(Debug, Clone, Subcommand)]
+#[non_exhaustive]
+pub enum SecretsEncrypt {
+    /// Show for each server and witness whether its Secrets are encrypted, and with which key
+    Status(Asking),
+    /// Encrypt the Secrets of a cluster that an earlier version created; new clusters do so from the start
+    Enable(Change),
+    /// Give each server and witness a new key, and remove everything that the old ones encrypted
+    Rotate(Change),
+}
+
+/// Flags of `litek8s secrets-encrypt enable` and `rotate`.
+#[derive(Debug, Clone, Args)]
+#[non_exhaustive]
+pub struct Change {
+    /// How long to wait for all members, in seconds. They go on afterwards.
+    #[arg(long, value_name = "SECONDS", default_value_t = 300)]
+    pub timeout: u32,
+    /// Whom to ask.
+    #[command(flatten)]
+    pub asking: Asking,
+}
+
+impl SecretsEncrypt {
+    /// Runs the subcommand.
+    ///
+    /// # Errors
+    /// When the server refuses, or not all members have finished by the timeout or at `shutdown`.
+    pub fn run(self, shutdown: CancellationToken) -> BoxFuture<'static, anyhow::Result<()>> {
+        Box::pin(async move {
+            let running = async {
+                match self {
+                    Self::Status(asking) => ask(&asking, Method::GET, "").await.map(|survey| print(&survey)),
+                    Self::Enable(change) => change.run("/enable").await,
+                    Self::Rotate(change) => change.run("/rotate").await,
+                }
+            };
+            let ended = shutdown.run_until_cancelled(running).await;
+            ended.context("interrupted; `litek8s secrets-encrypt status` shows how far the cluster is")?
+        })
+    }
+}
+
+impl Change {
+    async fn run(&self, action: &str) -> anyhow::Result<()> {
+        let deadline = Instant::now() + Duration::from_secs(self.timeout.into());
+        let mut survey = ask(&self.asking, Method::POST, action).await?;
+        let mut shown = Vec::new();
+        loop {
+            let lines = lines(&survey);
+            lines.iter().filter(|line| !shown.contains(*line)).for_each(|line| println!("{line}"));
+            shown = lines;
+            if survey.is_complete() {
+                println!("{}", summary(&survey));
+                return Ok(());
+            }
+            if Instant::now() >= deadline {
+                bail!("{}; they go on by themselves: see `litek8s secrets-encrypt status`", summary(&survey));
+            }
+            tokio::time::sleep(POLL).await;
+            match ask(&self.asking, Method::GET, "").await {
+                Ok(next) => survey = next,
+                Err(error) => tracing::warn!(error = format!("{error:#}"), "failed to get the progress"),
+            }
+        }
+    }
+}
+
+async fn ask(asking: &Asking, method: Method, action: &str) -> anyhow::Result<Survey> {
+    let answer = asking.ask(method, &format!("{SERVERS_PATH}/{ROUTE}{action}")).await?;
+    serde_json::from_value(answer).context("the server's answer")
+}
+
+fn print(survey: &Survey) {
+    println!("{}\n{}", lines(survey).join("\n"), summary(survey));
+}
+
+fn lines(survey: &Survey) -> Vec<String> {
+    let width = survey.members.iter().map(|member| member.name.len()).max().unwrap_or(0);
+    let line = |member: &Member| format!("{:width$}   {}", member.name, state(member, survey.generation));
+    survey.members.iter().map(line).collect()
+}
+
+fn state(member: &Member, wanted: u64) -> String {
+    let Some(Report { generation, key, complete, error, set_aside }) = &member.report else {
+        return format!("unknown: {}", member.problem.as_deref().unwrap_or_default());
+    };
+    let mut text = match (*generation, *complete) {
+        (0, _) => "not encrypted".to_owned(),
+        (_, false) => format!("rewriting log and snapshot with key {key} (generation {generation})"),
+        (_, true) => format!("encrypted with key {key} (generation {generation})"),
+    };
+    if *generation < wanted {
+        text += &format!(", waiting for generation {wanted}");
+    }
+    if let Some(error) = error {
+        text += &format!("; failed, and tries again: {error}");
+    }
+    if !set_aside.is_empty() {
+        text += &format!("; not rewritten, and old keys stay until you delete it: {}", set_aside.join(", "));
+    }
+    text
+}
+
+fn summary(survey: &Survey) -> String {
+    let pending = survey.members.iter().filter(|member| !member.has_reached(survey.generation));
+    let pending = pending.map(|member| member.name.as_str()).collect::<Vec<_>>().join(", ");
+    let is_plain = |member: &Member| member.report.as_ref().is_some_and(|report| report.generation == 0);
+    if pending.is_empty() {
+        "Secrets are encrypted on all members".to_owned()
+    } else if survey.generation == 0 && survey.members.iter().any(is_plain) {
+        "Secrets are not encrypted on all members: run `litek8s secrets-encrypt enable`".to_owned()
+    } else {
+        format!("not confirmed by {pending}")
+    }
+}

@@ -1,0 +1,155 @@
+//! Finds out which servers are alive: those whose Leases this server has recently seen change. This does not depend on
+//! the clocks of the other servers.
+
+use std::collections::BTreeMap;
+use std::net::SocketAddr;
+use std::sync::{Mutex, PoisonError};
+use std::time::Duration;
+
+use jiff::{SignedDuration, Timestamp};
+use litek8s_raft::Replica;
+use litek8s_store::View;
+use tokio::net::ToSocketAddrs;
+use tokio::time::Instant;
+
+use crate::lease::{self, DURATION, Server};
+use crate::protocol::Settings;
+
+/// The timeout of a connection that checks whether a server listens.
+const KNOCK: Duration = Duration::from_secs(2);
+
+/// What this server has observed of the Leases of the others.
+#[derive(Debug)]
+pub struct Live {
+    own: Server,
+    /// The address at which the other servers reach this one.
+    raft_address: String,
+    /// Whether its Raft port is open, so that others can join.
+    clustered: bool,
+    /// The settings that it runs with.
+    settings: Settings,
+    seen: Mutex<BTreeMap<String, Seen>>,
+}
+
+/// The `renewTime` of a Lease, and when this server first saw it; `None` if it was already too old then.
+#[derive(Debug, Clone, Copy)]
+struct Seen {
+    renewed: Timestamp,
+    at: Option<Instant>,
+}
+
+impl Live {
+    /// For the server `name`, which serves the API at `address` and the other servers at `raft_address`.
+    pub fn new(name: impl Into<String>, address: SocketAddr, raft_address: String) -> Self {
+        let own = Server { name: name.into(), address };
+        Self { own, raft_address, clustered: true, settings: Settings::new(), seen: Mutex::default() }
+    }
+
+    /// Says how this server was started.
+    pub fn started(self, clustered: bool, settings: Settings) -> Self {
+        Self { clustered, settings, ..self }
+    }
+
+    /// Whether other servers can join this one.
+    pub fn is_clustered(&self) -> bool {
+        self.clustered
+    }
+
+    /// The settings that this server runs with.
+    pub fn settings(&self) -> &Settings {
+        &self.settings
+    }
+
+    /// This server.
+    pub fn own(&self) -> &Server {
+        &self.own
+    }
+
+    /// The address at which the other servers reach this one.
+    pub fn raft_address(&self) -> &str {
+        &self.raft_address
+    }
+
+    /// The live servers by name, including this one. The wall clock `wall` is used only for Leases that were never seen
+    /// before.
+    pub fn now(&self, view: &View, wall: Timestamp) -> Vec<Server> {
+        self.at(lease::all(view), wall, Instant::now())
+    }
+
+    /// The time of the last renewal of each other live server, by its own clock. It is at most a Lease's duration old.
+    pub fn clocks_of_others(&self, replica: &Replica, view: &View, wall: Timestamp) -> Vec<Timestamp> {
+        if replica.members().len() < 2 {
+            return Vec::new();
+        }
+        let live = self.now(view, wall);
+        let others =
+            lease::all(view).filter(|(server, _)| server.name != self.own.name && live.contains(server));
+        others.map(|(_, renewed)| renewed).collect()
+    }
+
+    fn at(
+        &self,
+        leases: impl Iterator<Item = (Server, Timestamp)>,
+        wall: Timestamp,
+        now: Instant,
+    ) -> Vec<Server> {
+        let mut seen = self.seen.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut next = BTreeMap::new();
+        let mut live = BTreeMap::from([(self.own.name.clone(), self.own.clone())]);
+        for (server, renewed) in leases {
+            let at = match seen.get(&server.name) {
+                Some(before) if before.renewed == renewed => before.at,
+                Some(_) => Some(now),
+                None => is_fresh(renewed, wall).then_some(now),
+            };
+            next.insert(server.name.clone(), Seen { renewed, at });
+            if at.is_some_and(|at| now.duration_since(at) <= DURATION) {
+                live.entry(server.name.clone()).or_insert(server);
+            }
+        }
+        *seen = next;
+        live.into_values().collect()
+    }
+}
+
+fn is_fresh(renewed: Timestamp, wall: Timestamp) -> bool {
+    let age = wall.duration_since(renewed).abs();
+    SignedDuration::try_from(DURATION).is_ok_and(|duration| age <= duration)
+}
+
+/// Whether the address accepts a connection.
+pub async fn listens(address: impl ToSocketAddrs) -> bool {
+    let knock = tokio::time::timeout(KNOCK, tokio::net::TcpStream::connect(address));
+    matches!(knock.await, Ok(Ok(_)))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn server(name: &str) -> Server {
+        Server { name: name.to_owned(), address: "192.0.2.1:6443".parse().unwrap() }
+    }
+
+    fn names(live: &Live, leases: &[(&str, i64)], wall: i64, now: Instant) -> Vec<String> {
+        let at = |second| Timestamp::from_second(second).unwrap();
+        let leases = leases.iter().map(|(name, renewed)| (server(name), at(*renewed)));
+        live.at(leases, at(wall), now).into_iter().map(|server| server.name).collect()
+    }
+
+    #[test]
+    fn a_server_lives_while_its_lease_changes() {
+        let (live, start) =
+            (Live::new("own", "192.0.2.9:6443".parse().unwrap(), String::new()), Instant::now());
+        let after = |seconds| start + Duration::from_secs(seconds);
+        assert_eq!(names(&live, &[("a", 1000), ("old", 900)], 1001, start), ["a", "own"]);
+        assert_eq!(names(&live, &[("a", 1000)], 9999, after(15)), ["a", "own"]);
+        assert_eq!(names(&live, &[("a", 1000)], 1001, after(16)), ["own"]);
+        assert_eq!(
+            names(&live, &[("a", 1020)], 1, after(20)),
+            ["a", "own"],
+            "no matter whose clock is wrong"
+        );
+        assert_eq!(names(&live, &[], 1, after(21)), ["own"], "whoever left is gone at once");
+    }
+}

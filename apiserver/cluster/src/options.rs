@@ -1,0 +1,41 @@
+//! The flags that servers and witnesses have in common.
+
+use std::time::Duration;
+
+use litek8s_raft::Timers;
+
+/// The flag from which all timers of Raft follow.
+#[derive(Debug, Clone, Copy, Default, clap::Args)]
+pub struct Heartbeat {
+    /// Milliseconds between the leader's heartbeats, 100 by default; the same on all servers. More suits slow disks and
+    /// long distances. A lost leader is replaced after about nine times as long.
+    #[arg(long, value_name = "MS", env = "LITEK8S_RAFT_HEARTBEAT_MS",
+        value_parser = clap::value_parser!(u64).range(50..=500))]
+    raft_heartbeat_ms: Option<u64>,
+}
+
+impl Heartbeat {
+    /// The flag's value, if it is given.
+    pub(crate) fn millis(self) -> Option<u64> {
+        self.raft_heartbeat_ms
+    }
+
+    /// The flag, or else `millis`.
+    pub fn or(self, millis: Option<u64>) -> Self {
+        Self { raft_heartbeat_ms: self.raft_heartbeat_ms.or(millis) }
+    }
+
+    /// Raft's timers for this interval.
+    pub fn timers(self) -> Timers {
+        self.raft_heartbeat_ms.map(Duration::from_millis).map(Timers::with_heartbeat).unwrap_or_default()
+    }
+}
+
+/// The given name of the server, or the machine's host name.
+pub fn server_name(given: Option<&str>) -> String {
+    given.map(str::to_owned).unwrap_or_else(|| {
+        let name = std::fs::read_to_string("/proc/sys/kernel/hostname").unwrap_or_default();
+        let name = name.trim().to_ascii_lowercase();
+        if name.is_empty() { "localhost".to_owned() } else { name }
+    })
+}

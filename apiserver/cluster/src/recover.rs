@@ -1,0 +1,125 @@
+//! `litek8s server recover`: turns one server into a cluster of its own after the quorum was lost for good. Before
+//! that, it reports which data may be lost.
+
+use std::fmt::Write;
+use std::net::SocketAddr;
+use std::path::PathBuf;
+
+use anyhow::{Context, bail, ensure};
+use clap::Args;
+use jiff::Timestamp;
+use litek8s_daemon::lock::DirectoryLock;
+use litek8s_daemon::servers::{ServerUrl, ServersFile};
+use litek8s_raft::{Config, Peer, Remains};
+use litek8s_store::View;
+
+use crate::encryption::Encryption;
+use crate::live::listens;
+use crate::snapshot::forget;
+use crate::{lease, succession};
+
+/// Flags of `litek8s server recover`.
+#[derive(Debug, Clone, Args)]
+pub struct Recover {
+    /// The data directory of this server, which must not run.
+    #[arg(long, value_name = "DIR", default_value = "/var/lib/litek8s")]
+    pub data_dir: PathBuf,
+    /// Do it; without this flag only show what would be lost.
+    #[arg(long)]
+    pub yes: bool,
+}
+
+/// Reports what this server has and what may be lost. With `--yes`, makes it the only member of a new cluster.
+pub async fn recover(recover: Recover) -> anyhow::Result<()> {
+    let directory = &recover.data_dir;
+    let _lock = DirectoryLock::acquire_existing(directory).await?;
+    let mut config = Config::new(directory, "");
+    Encryption::open_existing(&mut config).with_context(|| format!("read {}", directory.display()))?;
+    let remains = Remains::read(config).with_context(|| format!("read {}", directory.display()))?;
+    let own = remains.own().with_context(|| {
+        format!("the server in {} was never a member: there is nothing to recover", directory.display())
+    })?;
+    let others: Vec<Peer> = remains.members().into_iter().filter(|member| member.id != own.id).collect();
+    ensure!(!others.is_empty(), "{} is the only server of its cluster: start it", own.name);
+    print!("{}", report(&remains, &own, &others));
+    let running = running(&others, &ServersFile::of(directory).load()).await;
+    if !running.is_empty() {
+        let names = running.join(", ");
+        bail!(
+            "nothing was changed: {names} can be reached. Servers that run are a cluster as soon as they are a majority; if \
+             they never will be, compare them with this one and stop those that have less"
+        );
+    }
+    if !recover.yes {
+        println!("\nNothing was changed. Say --yes to let {} go on alone.", own.name);
+        return Ok(());
+    }
+    let cluster = remains.cluster();
+    let made = remains.go_on_alone(|view| {
+        let gone = forget(view).into_iter();
+        gone.chain([succession::succeed(view, cluster, Timestamp::now())]).collect()
+    });
+    let summary = made.with_context(|| format!("recover {}", directory.display()))?;
+    println!(
+        "\n{} is a cluster of its own: {} objects at revision {}.",
+        own.name, summary.objects, summary.revision
+    );
+    println!(
+        "Start it as before, and before the others: one that starts and reaches it takes no part in the old cluster any more, and joins this one with its next start."
+    );
+    Ok(())
+}
+
+/// The report on which the operator bases the decision.
+fn report(remains: &Remains, own: &Peer, others: &[Peer]) -> String {
+    let view = remains.view();
+    let ((term, index), names) = (remains.end(), others.iter().map(|other| other.name.as_str()));
+    let names = names.collect::<Vec<_>>().join(", ");
+    let objects: usize = view.resources().map(|(_, count)| count).sum();
+    let mut text = String::new();
+    let mut line = |content: String| {
+        let written = writeln!(text, "{content}");
+        debug_assert!(written.is_ok(), "writing to a String cannot fail");
+    };
+    line(format!("server:  {}, of a cluster with {names}", own.name));
+    line(format!("has:     {objects} objects at revision {}", view.revision()));
+    line(format!("log end: term {term}, entry {index}; of several servers left, the greatest has most"));
+    match last_heard(&view, own) {
+        Some(at) => line(format!("LOST:    whatever the others answered after {at} without this server")),
+        None => line("LOST:    whatever the others answered without this server".to_owned()),
+    }
+    if remains.latest_term() > term {
+        let latest = remains.latest_term();
+        line(format!("LOST:    everything of a later leader, if there was one: term {latest} had begun"));
+    }
+    line(
+        "kept:    writes that were on their way to the others, which their clients may believe lost"
+            .to_owned(),
+    );
+    text
+}
+
+/// When another server's Lease was last renewed, according to this server's data.
+fn last_heard(view: &View, own: &Peer) -> Option<Timestamp> {
+    let others = lease::all(view).filter(|(server, _)| server.name != own.name);
+    others.map(|(_, renewed)| renewed).max()
+}
+
+/// Those servers that still accept connections, on their Raft port or on the API address they had when this server ran.
+async fn running(others: &[Peer], serving: &[ServerUrl]) -> Vec<String> {
+    // The file lists every server ever known; an address of a former member may belong to something else now.
+    let is_member = |url: &&ServerUrl| {
+        let addresses = others.iter().filter_map(|other| other.address.parse::<SocketAddr>().ok());
+        let hosts: Vec<String> = addresses.map(|address| address.ip().to_string()).collect();
+        hosts.iter().any(|host| host == url.host())
+    };
+    for url in serving.iter().filter(is_member) {
+        if listens((url.host(), url.port())).await {
+            return vec![format!("{url}")];
+        }
+    }
+    let knocks = others.iter().map(|other| async move {
+        listens(other.address.as_str()).await.then(|| format!("{} at {}", other.name, other.address))
+    });
+    futures::future::join_all(knocks).await.into_iter().flatten().collect()
+}

@@ -1,0 +1,178 @@
+//! The commands `litek8s server snapshot save`, `verify` and `restore`: they write the whole cluster to a file, check
+//! such a file, and make a new cluster of one server from it.
+
+use std::io::Write;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use anyhow::{Context, bail, ensure};
+use clap::Args;
+use futures::future::BoxFuture;
+use http::Method;
+use http_body_util::BodyExt;
+use kube::Client;
+use litek8s_daemon::join_token::TokenSource;
+use litek8s_daemon::lock::DirectoryLock;
+use litek8s_daemon::{files, pki};
+use litek8s_raft::{Peer, Summary};
+use litek8s_store::{Command, Precondition};
+
+use crate::backup::Saving;
+use crate::encryption::Encryption;
+use crate::joining::{config, fetch_ca, unanswered};
+use crate::passphrase::Passphrase;
+use crate::protocol::SNAPSHOT_PATH;
+use crate::shared::SHARED;
+use crate::{lease, membership};
+
+/// A file that marks a data directory during a restore. Starting a server there before the restore is complete would
+/// give the cluster new keys.
+const RESTORING: &str = "restoring";
+/// The read timeout of a request for a snapshot, which the server has to write before it answers.
+const WRITING: Duration = Duration::from_secs(600);
+
+/// Flags of `litek8s server snapshot save`.
+#[derive(Debug, Clone, Args)]
+pub struct Save {
+    /// The file to write, mode 0600.
+    pub file: PathBuf,
+    /// File with the passphrase to encrypt it with: at least 12 characters.
+    #[arg(long, value_name = "FILE")]
+    pub passphrase_file: PathBuf,
+    /// A server of the cluster, asked with the token from its DIR/server-token: the snapshot has the cluster's keys.
+    #[arg(long, value_name = "URL")]
+    pub server: String,
+    /// The token for `server`.
+    #[command(flatten)]
+    pub token: TokenSource,
+}
+
+/// Flags of `litek8s server snapshot verify`.
+#[derive(Debug, Clone, Args)]
+pub struct Verify {
+    /// The snapshot.
+    pub file: PathBuf,
+    /// The file of its passphrase.
+    #[arg(long, value_name = "FILE")]
+    pub passphrase_file: PathBuf,
+}
+
+/// Flags of `litek8s server snapshot restore`.
+#[derive(Debug, Clone, Args)]
+pub struct Restore {
+    /// The snapshot.
+    pub file: PathBuf,
+    /// The file of its passphrase.
+    #[arg(long, value_name = "FILE")]
+    pub passphrase_file: PathBuf,
+    /// The data directory of the new server; there must be no cluster in it yet.
+    #[arg(long, value_name = "DIR", default_value = "/var/lib/litek8s")]
+    pub data_dir: PathBuf,
+    /// The name of the server, as `litek8s apiserver` will have it; the host's name by default.
+    #[arg(long, value_name = "NAME")]
+    pub node_name: Option<String>,
+}
+
+/// Writes the whole cluster to a file, and reads the file again to verify it.
+pub fn save(save: Save) -> BoxFuture<'static, anyhow::Result<()>> {
+    Box::pin(fetch(save))
+}
+
+async fn fetch(save: Save) -> anyhow::Result<()> {
+    let passphrase = Passphrase::read(&save.passphrase_file)?;
+    let passphrase = passphrase.for_sealing()?;
+    let mut config = config(&save.server)?;
+    let token = save.token.read()?;
+    config.read_timeout = Some(WRITING);
+    config.root_cert = Some(vec![pki::der_of_pem(&fetch_ca(&save.server, &token).await?)?]);
+    let request = http::Request::builder()
+        .method(Method::GET)
+        .uri(SNAPSHOT_PATH)
+        .header(http::header::AUTHORIZATION, format!("Bearer {}", token.reveal()))
+        .body(kube::client::Body::empty())?;
+    let answer = Client::try_from(config)?.send(request).await;
+    let answer = answer.with_context(|| unanswered(&save.server))?;
+    let (code, mut content) = (answer.status(), answer.into_body());
+    if !code.is_success() {
+        let why = content.collect_bytes().await.unwrap_or_default();
+        let why = serde_json::from_slice::<kube::core::Status>(&why).map(|status| status.message);
+        bail!("{} refuses: {} (HTTP {})", save.server, why.unwrap_or_default(), code.as_u16());
+    }
+    let mut file = Saving::begin(&save.file, passphrase)?;
+    let written = || format!("write {}", save.file.display());
+    while let Some(frame) = content.frame().await {
+        let piece = frame.context("the server's answer broke off")?.into_data().unwrap_or_default();
+        file.write_all(&piece).with_context(written)?;
+    }
+    let summary = file.finish(|backup| Ok(litek8s_raft::verify(|| backup.snapshot())?));
+    report(&save.file, summary.with_context(written)?);
+    Ok(())
+}
+
+/// Verifies a snapshot by reading all of it, and prints a summary.
+pub async fn verify(verify: Verify) -> anyhow::Result<()> {
+    let backup = Passphrase::read(&verify.passphrase_file)?.open(&verify.file)?;
+    let summary = litek8s_raft::verify(|| backup.snapshot());
+    report(&verify.file, summary.with_context(|| verify.file.display().to_string())?);
+    Ok(())
+}
+
+/// Creates a data directory from a snapshot: a new cluster of one server, with the objects and keys of the old one.
+pub fn restore(restore: Restore) -> BoxFuture<'static, anyhow::Result<()>> {
+    Box::pin(unpack(restore))
+}
+
+async fn unpack(restore: Restore) -> anyhow::Result<()> {
+    let backup = Passphrase::read(&restore.passphrase_file)?.open(&restore.file)?;
+    let directory = &restore.data_dir;
+    let _lock = DirectoryLock::acquire(directory).await?;
+    for name in SHARED {
+        let path = directory.join(name);
+        if path.exists() {
+            bail!("{} is there already; restore into a new directory", path.display());
+        }
+        ensure!(backup.files.contains_key(name), "{} holds no {name}", restore.file.display());
+    }
+    files::private_directory(&directory.join("pki"))
+        .with_context(|| format!("make {}", directory.display()))?;
+    let note = directory.join(RESTORING);
+    files::write_private(&note, b"").with_context(|| format!("write {}", note.display()))?;
+    let name = crate::options::server_name(restore.node_name.as_deref());
+    let peer = Peer { id: 0, name, address: String::new(), witness: false };
+    let mut store = litek8s_raft::Config::new(directory, peer.name.clone());
+    Encryption::open(&mut store).with_context(|| format!("restore into {}", directory.display()))?;
+    let made = litek8s_raft::restore_with(store, || backup.snapshot(), peer, forget).await;
+    let summary = made.with_context(|| format!("restore into {}", directory.display()))?;
+    for name in SHARED {
+        let path = directory.join(name);
+        let text = backup.files.get(name).map(String::as_str).unwrap_or_default();
+        files::write_private(&path, text.as_bytes()).with_context(|| format!("write {}", path.display()))?;
+    }
+    std::fs::remove_file(&note).with_context(|| format!("remove {}", note.display()))?;
+    report(directory, summary);
+    println!(
+        "start it: litek8s apiserver --data-dir {} --listen 0.0.0.0:6443 --cluster-init",
+        directory.display()
+    );
+    Ok(())
+}
+
+/// Refuses a data directory whose restore was not completed.
+pub fn check_restored(directory: &Path) -> anyhow::Result<()> {
+    let (whole, at) = (!directory.join(RESTORING).exists(), directory.display());
+    ensure!(whole, "the restore into {at} did not end: remove that directory and restore again");
+    Ok(())
+}
+
+/// The commands that delete the Leases and the list of the old cluster's servers, which are not part of the new
+/// cluster.
+pub(crate) fn forget(view: &litek8s_store::View) -> Vec<Command> {
+    let leases = lease::keys(view);
+    let members = view.get(&membership::key()).map(|object| object.key.clone());
+    let gone = leases.into_iter().chain(members);
+    gone.map(|key| Command::Delete { key, precondition: Precondition::default() }).collect()
+}
+
+fn report(at: &Path, summary: Summary) {
+    println!("{}: {} objects at revision {}", at.display(), summary.objects, summary.revision);
+}

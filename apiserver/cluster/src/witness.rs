@@ -1,0 +1,212 @@
+//! `litek8s witness`: a third voter for a cluster of two servers, on any machine. It stores votes and the end of the
+//! Raft log, a few MB, but no objects and none of the cluster's keys.
+
+mod pass;
+
+use std::net::{IpAddr, SocketAddr};
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::Duration;
+
+use anyhow::{Context, bail};
+use clap::Args;
+use futures::future::BoxFuture;
+use litek8s_daemon::files;
+use litek8s_daemon::join_token::{JoinToken, TokenSource};
+use litek8s_daemon::lock::DirectoryLock;
+use litek8s_daemon::metrics::Metrics;
+use litek8s_daemon::serve::{self, Readiness};
+use litek8s_daemon::servers::{ServerUrl, ServersFile};
+use litek8s_daemon::tls::{Roots, ServingCertificate};
+use litek8s_raft::{Config, Replica, Start};
+use tokio::time::Instant;
+use tokio_util::sync::CancellationToken;
+
+use crate::encryption::Encryption;
+use crate::metrics::observe;
+use crate::options::{Heartbeat, server_name};
+use crate::outward::{NETWORK, outward_address};
+use crate::raft_port::RaftPort;
+use crate::tls::PeerTls;
+use pass::Pass;
+
+/// Intervals at which a witness checks whether the cluster answers (`LOOK`), and whether its address has to be
+/// announced, its certificate renewed or its list of servers updated (`CHECK`).
+const LOOK: Duration = Duration::from_secs(1);
+const CHECK: Duration = Duration::from_secs(10);
+/// Delay before a failed check is repeated.
+const AGAIN: Duration = Duration::from_secs(5);
+/// How long the cluster may take to make the witness a voter.
+const TAKEN_IN: Duration = Duration::from_secs(120);
+
+/// Flags of `litek8s witness`.
+#[derive(Debug, Clone, Args)]
+#[command(group(clap::ArgGroup::new("proof").args(TokenSource::FLAGS).requires("server")))]
+pub struct Options {
+    /// Where to store votes and the end of the log.
+    #[arg(long, value_name = "DIR", default_value = "/var/lib/litek8s-witness")]
+    pub data_dir: PathBuf,
+    /// Address and port for the API servers.
+    #[arg(long, value_name = "ADDRESS:PORT", default_value = "0.0.0.0:6444", value_parser = serve::address)]
+    pub listen: SocketAddr,
+    /// The address that the servers reach this machine at; by default the one it has towards them.
+    #[arg(long, value_name = "ADDRESS")]
+    pub advertise_address: Option<IpAddr>,
+    /// The name of the witness, which no server may have; the host's name by default.
+    #[arg(long, value_name = "NAME")]
+    pub node_name: Option<String>,
+    /// Any API server of the cluster to join, with the token from its DIR/server-token; needed once, the token is not kept.
+    #[arg(long, value_name = "URL")]
+    pub server: Option<ServerUrl>,
+    /// The token for `server`.
+    #[command(flatten)]
+    pub token: TokenSource,
+    /// The timers of Raft.
+    #[command(flatten)]
+    pub heartbeat: Heartbeat,
+    /// Serve /healthz, /readyz and /metrics on this address, by plain HTTP to whoever reaches it.
+    #[arg(long, value_name = "ADDRESS:PORT", value_parser = serve::address)]
+    pub metrics_listen: Option<SocketAddr>,
+}
+
+/// Runs the witness until `shutdown`.
+///
+/// # Errors
+/// If the flags or the data directory are unusable, or the cluster does not accept the witness.
+pub fn run(options: Options, shutdown: CancellationToken) -> BoxFuture<'static, anyhow::Result<()>> {
+    Box::pin(serve_votes(options, shutdown))
+}
+
+async fn serve_votes(options: Options, shutdown: CancellationToken) -> anyhow::Result<()> {
+    let directory = &options.data_dir;
+    files::private_directory(directory).with_context(|| format!("make {}", directory.display()))?;
+    let _lock = DirectoryLock::acquire(directory).await?;
+    // A witness keeps its name when its machine gets another.
+    let name = server_name(options.node_name.clone().or_else(|| Pass::name_in(directory)).as_deref());
+    let port = RaftPort::open(options.listen)
+        .with_context(|| format!("cannot listen on {} for servers", options.listen))?;
+    let own = match options.advertise_address {
+        Some(own) => own,
+        None if options.listen.ip().is_unspecified() => {
+            let mut servers = ServersFile::of(directory).load();
+            servers.extend(options.server.clone());
+            let found = outward_address(options.listen.ip(), &servers, NETWORK);
+            let Some(found) = shutdown.run_until_cancelled(found).await else { return Ok(()) };
+            found
+        }
+        None => options.listen.ip(),
+    };
+    let address = SocketAddr::new(own, port.port()?).to_string();
+    let joining = match &options.server {
+        // A member no longer needs the token.
+        Some(server) if !Pass::is_of_member(directory) => Some((server.clone(), options.token.read()?)),
+        _ => None,
+    };
+    let opening = Pass::open(directory, &name, &address, joining.as_ref(), options.heartbeat);
+    let Some(pass) = shutdown.run_until_cancelled(opening).await else { return Ok(()) };
+    let mut pass = pass?;
+
+    let mut config = Config::witness(directory, name.clone());
+    config.address.clone_from(&address);
+    config.timers = options.heartbeat.or(pass.heartbeat_ms()).timers();
+    config.start = Start::Join { cluster: pass.cluster()?, node: pass.id()? };
+    config.transport = Some(port.transport());
+    let encryption =
+        Encryption::open(&mut config).with_context(|| format!("cannot open {}", directory.display()))?;
+    let opened = port.threads().run(Replica::open(config)).await?;
+    let replica = opened.with_context(|| {
+        format!(
+            "cannot open {} (if it is damaged, empty it and join again with --server)",
+            directory.display()
+        )
+    })?;
+    let certificate = Arc::new(ServingCertificate::new(pass.identity())?);
+    let roots = Arc::new(Roots::new(&pass.authorities()?)?);
+    let tls = PeerTls::new(roots.clone(), certificate.clone())?;
+    let stop = CancellationToken::new();
+    let (threads, serving) = port.serve(tls, replica.clone(), encryption.clone(), stop.clone())?;
+    let (metrics, ready) = (Metrics::default(), Readiness::new("no leader was heard of yet"));
+    observe(&metrics, replica.clone());
+    if let Some(address) = options.metrics_listen {
+        let listener = serve::listen(address).await.context("--metrics-listen")?;
+        tokio::spawn(serve::serve(listener, metrics, ready.clone(), stop.clone()));
+    }
+    tracing::info!(name, address, "a witness: votes, and keeps no state");
+    let ended = tokio::select! {
+        () = shutdown.cancelled() => Ok(()),
+        never = encryption.rotate(&replica) => match never {},
+        error = crate::storage::store_failure(&replica) => Err(error),
+        Err(error) = vote(&mut pass, joining, &replica, (&certificate, &roots), &ready) => Err(error),
+    };
+    // First: what others ask of a replica that has ended is an error in its log.
+    stop.cancel();
+    // A panic was already logged by the panic hook.
+    let _ = serving.await;
+    replica.stop().await;
+    drop(threads);
+    ended
+}
+
+/// Joins the cluster if the witness is not a member yet, then reports whether the cluster answers and renews the
+/// certificate. Returns only on errors.
+async fn vote(
+    pass: &mut Pass,
+    joining: Option<(ServerUrl, JoinToken)>,
+    replica: &Replica,
+    (certificate, roots): (&ServingCertificate, &Roots),
+    ready: &Readiness,
+) -> anyhow::Result<std::convert::Infallible> {
+    let id = pass.id()?;
+    let votes = || replica.status().voters.contains(&id);
+    // A witness asks for admission only once, so that one that was removed stays removed.
+    if !pass.is_member()
+        && !votes()
+        && let Some((server, token)) = &joining
+    {
+        pass.enter(server, token).await?;
+        let taken_in = async {
+            while !votes() {
+                tokio::time::sleep(LOOK / 5).await;
+            }
+        };
+        let taken_in = tokio::time::timeout(TAKEN_IN, taken_in).await;
+        if taken_in.is_err() {
+            bail!("the cluster did not take this witness in: can its servers reach {}?", pass.address());
+        }
+        tracing::info!("the witness has a vote");
+    }
+    let mut checked = None;
+    loop {
+        if votes() && !pass.is_member() {
+            pass.note_member()?;
+        }
+        match (replica.status().in_touch, votes()) {
+            (_, false) => ready.unready("the cluster has no such witness: remove DIR and join again"),
+            (false, true) => ready.unready("no leader is heard of"),
+            (true, true) => ready.ready(),
+        }
+        if checked.is_none_or(|at: Instant| at.elapsed() >= CHECK) {
+            checked = Some(Instant::now());
+            if let Err(error) = check(pass, certificate, roots).await {
+                tracing::warn!(error = format!("{error:#}"), "will ask the servers again");
+                tokio::time::sleep(AGAIN).await;
+                checked = None;
+            }
+        }
+        tokio::time::sleep(LOOK).await;
+    }
+}
+
+/// The periodic requests to the servers: announce a new address, renew the certificate, update the list of servers.
+async fn check(pass: &mut Pass, certificate: &ServingCertificate, roots: &Roots) -> anyhow::Result<()> {
+    pass.announce().await?;
+    pass.announce_features().await;
+    if pass.follow_authorities().await? {
+        roots.replace(&pass.authorities()?)?;
+    }
+    if pass.renew().await? {
+        certificate.replace(pass.identity())?;
+        tracing::info!("the certificate is renewed");
+    }
+    pass.learn().await
+}

@@ -1,0 +1,268 @@
+//! A witness's credentials: its server ID, and a certificate that gives access to the Raft ports only. The join token
+//! with which they were obtained is not stored; later certificates are issued against the present one.
+
+use std::collections::BTreeSet;
+use std::path::{Path, PathBuf};
+use std::time::SystemTime;
+
+use anyhow::{Context, bail};
+use http::Method;
+use litek8s_daemon::files;
+use litek8s_daemon::join_token::JoinToken;
+use litek8s_daemon::pki::{self, Identity};
+use litek8s_daemon::servers::{ServerUrl, ServersFile, merged};
+use serde::{Deserialize, Serialize};
+
+use crate::joining::{Proof, ask, fetch_ca, told};
+use crate::options::Heartbeat;
+use crate::protocol::{Admission, Candidate, HEARTBEAT};
+
+/// The credentials are in one file, so that either all or none of them exist.
+const FILE: &str = "witness.json";
+
+/// How many server URLs are remembered.
+const KEPT: usize = 16;
+
+/// The content of the file, which has mode 0600.
+#[derive(Serialize, Deserialize)]
+struct Kept {
+    name: String,
+    /// The address that the servers know for this witness.
+    address: String,
+    cluster: String,
+    id: String,
+    ca: String,
+    certificate: String,
+    key: String,
+    /// Whether the witness has been a voter.
+    #[serde(default)]
+    member: bool,
+    /// The cluster's `--raft-heartbeat-ms` at the join.
+    #[serde(default)]
+    heartbeat_ms: Option<u64>,
+}
+
+/// A witness's credentials and the servers it knows.
+pub(super) struct Pass {
+    path: PathBuf,
+    address: String,
+    kept: Kept,
+    identity: Identity,
+    servers: ServersFile,
+    /// Whether a server has recorded the features of this version.
+    features_recorded: bool,
+}
+
+impl Pass {
+    /// Whether the directory belongs to a witness that has been a voter.
+    pub(super) fn is_of_member(directory: &Path) -> bool {
+        Self::kept_in(directory).is_some_and(|kept| kept.member)
+    }
+
+    /// The name of the witness that the directory belongs to.
+    pub(super) fn name_in(directory: &Path) -> Option<String> {
+        Self::kept_in(directory).map(|kept| kept.name)
+    }
+
+    fn kept_in(directory: &Path) -> Option<Kept> {
+        serde_json::from_str(&files::read_if_exists(&directory.join(FILE)).ok()??).ok()
+    }
+
+    pub(super) fn heartbeat_ms(&self) -> Option<u64> {
+        self.kept.heartbeat_ms
+    }
+
+    pub(super) fn is_member(&self) -> bool {
+        self.kept.member
+    }
+
+    /// Records that the witness is a voter.
+    pub(super) fn note_member(&mut self) -> anyhow::Result<()> {
+        self.kept.member = true;
+        self.keep()
+    }
+
+    /// Reads the credentials from the directory or, if there are none, obtains them with the token in `joining`.
+    pub(super) async fn open(
+        directory: &Path,
+        name: &str,
+        address: &str,
+        joining: Option<&(ServerUrl, JoinToken)>,
+        heartbeat: Heartbeat,
+    ) -> anyhow::Result<Self> {
+        let (path, servers) = (directory.join(FILE), ServersFile::of(directory));
+        let found = files::read_if_exists(&path).with_context(|| format!("read {}", path.display()))?;
+        let found: Option<Kept> = found
+            .map(|text| serde_json::from_str(&text).with_context(|| format!("read {}", path.display())))
+            .transpose()?;
+        let kept = match (found, joining) {
+            (Some(kept), _) if kept.name != name => {
+                bail!(
+                    "{} is of the witness {}, not of {name}: leave --node-name out, or empty it and join again",
+                    directory.display(),
+                    kept.name
+                )
+            }
+            (Some(kept), _) => kept,
+            (None, Some((server, token))) => {
+                let kept = buy(server, token, name, address).await?;
+                if let Some((own, cluster)) =
+                    heartbeat.millis().zip(kept.heartbeat_ms).filter(|(own, cluster)| own != cluster)
+                {
+                    bail!(
+                        "--{HEARTBEAT} is {own} here and {cluster} in the cluster: leave that out to take the cluster's value"
+                    );
+                }
+                files::write_private(&path, &serde_json::to_vec(&kept)?)
+                    .with_context(|| format!("write {}", path.display()))?;
+                servers.save(std::slice::from_ref(server), &BTreeSet::new())?;
+                kept
+            }
+            (None, None) => bail!(
+                "{} is of no witness yet: --server and --token-file say whose it is to be",
+                directory.display()
+            ),
+        };
+        let identity = Identity { certificate: kept.certificate.clone(), key: kept.key.clone() };
+        Ok(Self { path, address: address.to_owned(), kept, identity, servers, features_recorded: false })
+    }
+
+    /// The cluster's ID.
+    pub(super) fn cluster(&self) -> anyhow::Result<u128> {
+        u128::from_str_radix(&self.kept.cluster, 16).context("the number of the cluster")
+    }
+
+    /// The witness's server ID.
+    pub(super) fn id(&self) -> anyhow::Result<u64> {
+        self.kept.id.parse().context("the number of the witness")
+    }
+
+    pub(super) fn address(&self) -> &str {
+        &self.address
+    }
+
+    /// The certificate and its private key.
+    pub(super) fn identity(&self) -> &Identity {
+        &self.identity
+    }
+
+    /// The trusted CA certificates in DER, the signing one last.
+    pub(super) fn authorities(&self) -> anyhow::Result<Vec<Vec<u8>>> {
+        Ok(pki::ders_of_pem(&self.kept.ca)?)
+    }
+
+    /// Takes the trusted CAs from the first server that answers. Returns whether they have changed.
+    pub(super) async fn follow_authorities(&mut self) -> anyhow::Result<bool> {
+        for server in self.servers.load() {
+            let mut config = crate::joining::config(&server.to_string())?;
+            config.root_cert = Some(self.authorities()?);
+            let request =
+                http::Request::get(format!("{}?trusted=1", crate::protocol::CA_PATH)).body(Vec::new())?;
+            let Ok(bundle) = kube::Client::try_from(config)?.request_text(request).await else { continue };
+            if pki::ders_of_pem(&bundle)? == self.authorities()? {
+                break;
+            }
+            self.kept.ca = bundle;
+            return self.keep().map(|()| true);
+        }
+        Ok(false)
+    }
+
+    fn candidate(&self) -> Candidate {
+        Candidate::new(&self.kept.name, &self.address)
+    }
+
+    /// Asks the cluster to make this witness a voter.
+    pub(super) async fn enter(&self, server: &ServerUrl, token: &JoinToken) -> anyhow::Result<()> {
+        let candidate = Candidate { id: Some(self.kept.id.clone()), witness: true, ..self.candidate() };
+        let proof = Proof::Token(token);
+        ask(Method::PUT, &server.to_string(), &self.kept.ca, &proof, &candidate).await.map(drop)
+    }
+
+    /// Tells the servers this witness's address if it has changed.
+    pub(super) async fn announce(&mut self) -> anyhow::Result<()> {
+        if self.kept.address == self.address {
+            return Ok(());
+        }
+        let candidate = Candidate { id: Some(self.kept.id.clone()), witness: true, ..self.candidate() };
+        self.ask_any(Method::PUT, &candidate).await?;
+        self.kept.address.clone_from(&self.address);
+        self.keep()
+    }
+
+    /// Tells the servers the features of this version, until one of them is new enough to record them.
+    pub(super) async fn announce_features(&mut self) {
+        if self.kept.member && !self.features_recorded {
+            let candidate = Candidate { id: Some(self.kept.id.clone()), witness: true, ..self.candidate() };
+            let answer = self.ask_any(Method::PUT, &candidate).await;
+            self.features_recorded = answer.is_ok_and(|answer| answer.contains(&candidate.features));
+        }
+    }
+
+    fn keep(&self) -> anyhow::Result<()> {
+        files::write_private(&self.path, &serde_json::to_vec(&self.kept)?)
+            .with_context(|| format!("write {}", self.path.display()))
+    }
+
+    /// Sends a request to the first server that answers, authenticated by the certificate.
+    async fn ask_any(&self, method: Method, candidate: &Candidate) -> anyhow::Result<String> {
+        let mut last = anyhow::anyhow!("no server is known");
+        for server in self.servers.load() {
+            let proof = Proof::Certificate(&self.identity);
+            match ask(method.clone(), &server.to_string(), &self.kept.ca, &proof, candidate).await {
+                Ok(answer) => return Ok(answer),
+                Err(error) => last = error,
+            }
+        }
+        Err(last)
+    }
+
+    /// Renews the certificate once two thirds of its lifetime have passed. Returns whether it did.
+    pub(super) async fn renew(&mut self) -> anyhow::Result<bool> {
+        let own = pki::der_of_pem(&self.kept.certificate)?;
+        let is_current = self.authorities()?.last().is_some_and(|ca| pki::is_signed_by(&own, ca));
+        if is_current && !pki::renewal_due(&pki::inspect(&self.kept.certificate)?, SystemTime::now()) {
+            return Ok(false);
+        }
+        let made = pki::key_and_request(&self.kept.name)?;
+        let candidate = Candidate { witness: true, request: Some(made.request), ..self.candidate() };
+        let answer = self.ask_any(Method::POST, &candidate).await?;
+        let admission: Admission = serde_json::from_str(&answer).context("the server's answer")?;
+        self.kept.certificate = admission.certificate.context("the server sent no certificate")?;
+        self.kept.key = made.key;
+        self.identity = Identity { certificate: self.kept.certificate.clone(), key: self.kept.key.clone() };
+        self.keep()?;
+        Ok(true)
+    }
+
+    /// Updates the list of servers, so that the witness finds the cluster when the server it joined is gone.
+    pub(super) async fn learn(&self) -> anyhow::Result<()> {
+        let known = self.servers.load();
+        for server in &known {
+            let Ok(told) = told(&server.to_string(), &self.kept.ca).await else { continue };
+            // Servers that were known before are kept: they may be back when the present ones are gone.
+            let mut now = merged(told.servers.into_iter().chain(known.clone()));
+            now.truncate(KEPT);
+            if now != known {
+                self.servers.save(&now, &BTreeSet::new())?;
+            }
+            return Ok(());
+        }
+        bail!("none of {} servers answers", known.len())
+    }
+}
+
+/// Obtains a server ID and a certificate with the join token.
+async fn buy(server: &ServerUrl, token: &JoinToken, name: &str, address: &str) -> anyhow::Result<Kept> {
+    let url = server.to_string();
+    let ca = fetch_ca(&url, token).await?;
+    let made = pki::key_and_request(name)?;
+    let candidate = Candidate { witness: true, request: Some(made.request), ..Candidate::new(name, address) };
+    let answer = ask(Method::POST, &url, &ca, &Proof::Token(token), &candidate).await?;
+    let Admission { cluster, id, certificate, settings, .. } =
+        serde_json::from_str(&answer).context("the server's answer is no admission")?;
+    let certificate = certificate.context("the server sent no certificate: is it of an older version?")?;
+    let (name, address) = (name.to_owned(), address.to_owned());
+    let heartbeat_ms = settings.get(HEARTBEAT).and_then(|millis| millis.parse().ok());
+    Ok(Kept { name, address, cluster, id, ca, certificate, key: made.key, member: false, heartbeat_ms })
+}
