@@ -1,182 +1,58 @@
 //! API aggregation: API groups that other servers provide. An APIService names the Service behind a group and
 //! version; requests for it are proxied there.
 //!
-//! [`Aggregation`] caches the backends: the lookup for a request costs a lock and a comparison, and APIServices are
-//! parsed again only after one of them changed.
+//! This module has the route, the strategy and the tasks. The backends and their clients are in `backends`.
 
 mod availability;
-mod backend;
-mod client;
-mod documents;
-mod front_proxy;
-mod headers;
 mod learned;
 mod namespaces;
-mod probe;
-mod proxy;
 mod registration;
 mod strategy;
 mod swagger;
-mod trust;
 
-use std::collections::BTreeMap;
-use std::path::Path;
-use std::sync::{Arc, Mutex, OnceLock, PoisonError, RwLock};
-use std::time::SystemTime;
+use std::sync::Arc;
+use std::time::{Duration, SystemTime};
 
-use litek8s_daemon::pki::PkiError;
-use litek8s_store::{GroupResource, Revision};
-use tokio::sync::watch;
+use litek8s_machinery::status::Status;
+use tokio_util::sync::CancellationToken;
 
+pub use crate::backends::Aggregation;
 pub(crate) use availability::run as look_after;
-pub(crate) use backend::Backend;
-pub(crate) use client::causes;
-pub(crate) use front_proxy::{FrontProxy, NAME as FRONT_PROXY, renew};
-pub(crate) use headers::{
-    REMOTE_EXTRA, REMOTE_GROUP, REMOTE_UID, REMOTE_USER, forwarded_for, strip_hop_by_hop, strip_private,
-    upgrade,
-};
 pub(crate) use learned::learn;
-pub(crate) use namespaces::{Content, Contents, run as empty_namespaces};
+pub(crate) use namespaces::run as empty_namespaces;
 pub(crate) use strategy::ApiServices;
-pub(crate) use trust::trust;
 
 use crate::api::Api;
-use crate::request::RequestInfo;
-use documents::Merged;
-use learned::LearnedOf;
+use crate::request::{RequestBody, RequestContext, RequestInfo};
+use crate::response::{Response, failure};
 
-/// Group, version and plural name of the APIService resource.
-pub(crate) const API_SERVICES: (&str, &str, &str) = ("apiregistration.k8s.io", "v1", "apiservices");
+/// How often the server checks whether the front proxy's certificate must be renewed.
+const RENEWAL_CHECK: Duration = Duration::from_secs(60 * 60);
 
-/// The user as which this server sends its own requests to backends, e.g. for discovery.
-pub(crate) const AGGREGATOR: &str = "system:kube-aggregator";
-
-/// The store's key for the APIService resource.
-pub(crate) fn api_services() -> GroupResource {
-    GroupResource::new(API_SERVICES.0, API_SERVICES.2)
+/// Whether a backend answers the request.
+pub(crate) fn handles(api: &Api, info: &RequestInfo) -> bool {
+    api.aggregation.backend_of(&api.replica, &api.dialer, info).is_some()
 }
 
-/// The backends by group and version.
-pub(crate) type Backends = BTreeMap<(String, String), Arc<Backend>>;
-
-/// The state of API aggregation: the backends, what they serve, and this server's client certificate for them.
-pub struct Aggregation {
-    front_proxy: FrontProxy,
-    /// The revision of the last change of an APIService; read for every request.
-    changed: OnceLock<watch::Receiver<Revision>>,
-    known: RwLock<Known>,
-    learned: watch::Sender<Arc<LearnedOf>>,
-    contents: watch::Sender<Arc<Contents>>,
-    merged: Mutex<Option<Arc<Merged>>>,
+/// Proxies such a request.
+pub(crate) async fn serve(api: &Api, ctx: RequestContext, request: http::Request<RequestBody>) -> Response {
+    let Some(backend) = api.aggregation.backend_of(&api.replica, &api.dialer, &ctx.info) else {
+        return failure(&Status::service_unavailable("the APIService has just been removed").retry_after(1));
+    };
+    backend.proxy(&api.replica, &api.shutdown, &ctx, request).await.unwrap_or_else(|status| failure(&status))
 }
 
-#[derive(Default)]
-struct Known {
-    /// The revision up to which changes of APIServices are reflected in `backends`.
-    seen: Option<Revision>,
-    backends: Arc<Backends>,
-}
-
-impl Aggregation {
-    /// Opens the front proxy's CA and client certificate in `directory`, or creates them.
-    pub fn open(directory: &Path, now: SystemTime) -> Result<Self, PkiError> {
-        Ok(Self {
-            front_proxy: FrontProxy::open(directory, now)?,
-            changed: OnceLock::new(),
-            known: RwLock::default(),
-            learned: watch::Sender::default(),
-            contents: watch::Sender::default(),
-            merged: Mutex::default(),
-        })
-    }
-
-    /// The identity of this server towards its backends.
-    pub(crate) fn front_proxy(&self) -> &FrontProxy {
-        &self.front_proxy
-    }
-
-    /// The discovery and OpenAPI documents learned from the backends.
-    fn learned(&self) -> Arc<LearnedOf> {
-        self.learned.borrow().clone()
-    }
-
-    /// Notifies when the learned documents change.
-    fn learned_changes(&self) -> watch::Receiver<Arc<LearnedOf>> {
-        self.learned.subscribe()
-    }
-
-    fn set_learned(&self, learned: LearnedOf) {
-        self.learned.send_if_modified(|known| {
-            let changed = **known != learned;
-            if changed {
-                *known = Arc::new(learned);
-            }
-            changed
-        });
-    }
-
-    /// What backends still hold in namespaces that are being deleted; notifies after every check.
-    pub(crate) fn contents(&self) -> watch::Receiver<Arc<Contents>> {
-        self.contents.subscribe()
-    }
-
-    fn set_content(&self, namespace_uid: &str, content: Content) {
-        self.contents.send_modify(|contents| {
-            Arc::make_mut(contents).insert(namespace_uid.to_owned(), content);
-        });
-    }
-
-    /// Drops the entries of all namespaces whose uid `keep` rejects.
-    fn keep_contents(&self, keep: impl Fn(&str) -> bool) {
-        self.contents.send_if_modified(|contents| {
-            if contents.keys().any(|uid| !keep(uid)) {
-                Arc::make_mut(contents).retain(|uid, _| keep(uid));
-            }
-            false
-        });
-    }
-
-    /// The backends of all APIServices that name a Service.
-    pub(crate) fn backends(&self, api: &Api) -> Arc<Backends> {
-        let newest = *self.changed.get_or_init(|| api.replica.changes(&api_services())).borrow();
+/// Renews the front proxy's certificate while the server runs, until `stop`.
+pub(crate) async fn renew(api: Arc<Api>, stop: CancellationToken) {
+    loop {
+        tokio::select! {
+            () = stop.cancelled() => return,
+            () = tokio::time::sleep(RENEWAL_CHECK) => {}
+        }
+        if api.pki.check_clock(SystemTime::now()).is_ok()
+            && let Err(error) = api.aggregation.front_proxy().refresh(SystemTime::now())
         {
-            let known = self.known.read().unwrap_or_else(PoisonError::into_inner);
-            if known.seen.is_some_and(|seen| seen >= newest) {
-                return known.backends.clone();
-            }
+            tracing::warn!(%error, "the certificate for aggregated servers cannot be renewed");
         }
-        let mut known = self.known.write().unwrap_or_else(PoisonError::into_inner);
-        let view = api.replica.view();
-        let mut backends = Backends::new();
-        for object in view.list(&api_services(), None) {
-            let before = known.backends.values().find(|backend| backend.name == *object.key.name);
-            if let Some(backend) = Backend::of(object, before.map(|b| &**b), api) {
-                backends.insert((backend.group.clone(), backend.version.clone()), Arc::new(backend));
-            }
-        }
-        *known = Known { seen: Some(view.revision()), backends: Arc::new(backends) };
-        known.backends.clone()
-    }
-
-    /// The backend that must answer a request; `None` if this server answers it.
-    pub(crate) fn backend_of(&self, api: &Api, info: &RequestInfo) -> Option<Arc<Backend>> {
-        let (group, version) = if info.is_resource_request {
-            (info.api_group.as_str(), info.api_version.as_str())
-        } else {
-            // The backend also serves the discovery document and the OpenAPI schema of its group and version.
-            let path = info.path.trim_matches('/');
-            let parts: Vec<&str> = path.strip_prefix("openapi/v3/").unwrap_or(path).splitn(4, '/').collect();
-            match parts.as_slice() {
-                ["api", version] => ("", *version),
-                ["apis", group, version] => (*group, *version),
-                _ => return None,
-            }
-        };
-        let backends = self.backends(api);
-        if backends.is_empty() {
-            return None;
-        }
-        backends.get(&(group.to_owned(), version.to_owned())).cloned()
     }
 }

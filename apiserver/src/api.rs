@@ -4,7 +4,9 @@
 //! `Api` has the registry, each resource has a strategy, and a strategy's context has the `Api`.
 
 mod admission;
+pub(crate) mod discovery;
 pub mod registry;
+pub(crate) mod route;
 pub(crate) mod strategy;
 
 use std::sync::Arc;
@@ -17,14 +19,17 @@ use litek8s_raft::Replica;
 use tokio_util::sync::CancellationToken;
 
 use crate::admission::Admission;
-use crate::aggregation::Aggregation;
 use crate::api::registry::Registry;
+use crate::authentication::{OpenStreams, PeerCertificate};
 use crate::authorization::Authorizer;
+use crate::backends::{Aggregation, Backends};
+use crate::egress::Dialer;
+use crate::egress::agents::Streams;
 use crate::metrics::ApiMetrics;
+use crate::node_stats::Summaries;
 use crate::options::ControllerOptions;
-use crate::resource_metrics::Summaries;
+use crate::response::Failure;
 use crate::service_account::Issuer;
-use crate::streams::{Dialer, Streams};
 
 /// The wall clock; tests provide their own.
 pub trait Clock: Send + Sync + 'static {
@@ -57,7 +62,7 @@ pub struct Api {
     /// The cluster's CA certificate (PEM) when the server started.
     pub ca: Arc<str>,
     /// The CAs that are trusted now, and the revocations.
-    pub(crate) pki: Arc<crate::pki::Pki>,
+    pub(crate) pki: Arc<crate::authority::Pki>,
     /// The ranges for the cluster IPs of Services, the preferred address family first.
     pub service_cidrs: Vec<IpNet>,
     /// The ranges for the pod CIDRs of nodes, the preferred address family first.
@@ -84,6 +89,24 @@ pub struct Api {
     pub(crate) summaries: Summaries,
     /// The settings of the built-in controllers.
     pub(crate) controllers: ControllerOptions,
+    /// The discovery and OpenAPI documents of the registry and the aggregated servers together.
+    pub(crate) discovery: discovery::Discovery,
+    /// The connections to close when their certificates are withdrawn.
+    pub(crate) open_streams: OpenStreams,
+    /// The handlers that the filters pass requests on to.
+    pub(crate) routes: route::Routes,
     /// Cancelled when the server drains; watches and other streams then end.
     pub shutdown: CancellationToken,
+}
+
+impl Api {
+    /// The backends of all APIServices that name a Service.
+    pub(crate) fn backends(&self) -> Arc<Backends> {
+        self.aggregation.backends(&self.replica, &self.dialer)
+    }
+
+    /// 401 if the cluster has withdrawn the client certificate of a connection.
+    pub(crate) async fn check_certificate(&self, peer: &Arc<PeerCertificate>) -> Result<(), Failure> {
+        peer.check(&self.pki.trust(), &self.replica, self.clock.now(), &self.shutdown).await
+    }
 }

@@ -5,7 +5,7 @@ mod deadline;
 mod ending;
 mod impersonation;
 mod inflight;
-pub(crate) mod route;
+mod route;
 
 use std::panic::AssertUnwindSafe;
 use std::sync::{Arc, OnceLock};
@@ -21,6 +21,7 @@ use litek8s_store::View;
 use tokio::time::Instant;
 
 use crate::api::Api;
+use crate::api::route::Anonymous;
 use crate::audit::{Audit, Recording, UntilEnd};
 use crate::authentication::{self, Caller, InProcess, PeerCertificate};
 use crate::authorization::{Attributes, Authorizer, Decision};
@@ -90,7 +91,7 @@ impl Handler for Stack {
         if let Some(peer) =
             peer.as_ref().filter(|_| long_running || request.headers().contains_key(http::header::UPGRADE))
         {
-            self.api.pki.streams.add(peer);
+            self.api.open_streams.add(peer);
         }
         let method = request.method().clone();
         let path = info.path.clone();
@@ -186,12 +187,13 @@ impl Pass {
         let stack = self.stack.clone();
         let deadline = deadline::of(&self.info, stack.request_timeout)?;
         let account = request.extensions_mut().remove::<Arc<Account>>();
-        if route::is_public(&self.info) {
+        if self.stack.is_public(&self.info) {
             if let Some(account) = &account {
                 account.admit_public(&request.body().size_hint());
             }
             self.record(&UserInfo::anonymous(), &mut request).await;
-            return Ok(stack.public(&self.info, self.peer.as_ref(), request).await);
+            let cx = Anonymous { api: &stack.api, info: &self.info, peer: self.peer.as_ref() };
+            return Ok(stack.public(cx, request).await);
         }
         authentication::settle_websocket(request.headers_mut());
         let (user, bound_term) = self.authenticated(request.headers()).await?;
@@ -230,8 +232,7 @@ impl Pass {
         let is_read = self.info.is_read_only();
         let Self { info, audit_id, warnings, annotations, .. } = self;
         let ctx = RequestContext { info, user, bound_term, audit_id, warnings, annotations, deadline };
-        // Boxed, because the future of all verbs is large and would be moved with every future around it.
-        let routed = Box::pin(stack.route(ctx, request));
+        let routed = stack.route(ctx, request);
         let response = match deadline {
             None => routed.await,
             Some(deadline) => tokio::time::timeout_at(deadline, routed)
@@ -269,7 +270,7 @@ impl Pass {
     async fn record(&self, user: &UserInfo, request: &mut http::Request<RequestBody>) {
         let Some(recording) = &self.recording else { return };
         if let Some(copy) = recording.asked_by(user).await
-            && !route::is_public(&self.info)
+            && !self.stack.is_public(&self.info)
         {
             request.body_mut().copy_to(copy);
         }
@@ -281,7 +282,7 @@ impl Pass {
             return Ok((user, None));
         }
         if let Some(peer) = &self.peer {
-            peer.check(&stack.api).await?;
+            stack.api.check_certificate(peer).await?;
         }
         let mut caller = self.caller(headers, &stack.api.replica.view());
         // Another server may have created the ServiceAccount or pod a moment ago, so the newest state decides.

@@ -7,8 +7,8 @@ use http::{HeaderValue, StatusCode};
 use litek8s_daemon::health::{CheckResult, report};
 use litek8s_raft::ReplicaStatus;
 
-use crate::aggregation::api_services;
 use crate::api::Api;
+use crate::backends::api_services;
 use crate::request::Query;
 use crate::response::{Response, failure};
 

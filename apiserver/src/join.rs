@@ -62,7 +62,7 @@ pub(crate) async fn authorities(
         return Ok(api.pki.trust().published.clone());
     }
     if let Some(peer) = peer {
-        peer.check(api).await?;
+        api.check_certificate(peer).await?;
     }
     Ok(api.pki.trust().bundle.to_string())
 }
@@ -108,7 +108,7 @@ where
         Some(peer)
             if peer.user(now.as_second()).is_ok_and(|user| user.node_name() == Some(&request.node_name)) =>
         {
-            peer.check(api).await.is_ok()
+            api.check_certificate(peer).await.is_ok()
         }
         _ => false,
     };
@@ -119,8 +119,8 @@ where
         }) && api.pki.trust().has_signed(&der)
     });
     let source = parts.extensions.get::<Source>().map(|source| source.0.ip().to_canonical());
-    let names_other_server =
-        !is_for_servers && node_keys::is_of_other_server(api, &request.node_name, source);
+    let names_other_server = !is_for_servers
+        && node_keys::is_of_other_server(&api.replica, &api.servers, now, &request.node_name, source);
     let applicant = Applicant {
         key: key_id(&key),
         has_token,
@@ -140,7 +140,7 @@ where
         }
     })?;
     // What is wrong with the token matters only if it was needed.
-    let admitted = node_keys::admit(api, &request.node_name, &applicant).await;
+    let admitted = node_keys::admit(&api.replica, now, &request.node_name, &applicant).await;
     admitted.map_err(|refusal| token.err().filter(|_| refusal.code == 401).unwrap_or(refusal))?;
     tracing::info!(node = request.node_name, "signed a node certificate");
     Ok(json!({"certificate": certificate, "ca": &*api.pki.trust().bundle}))

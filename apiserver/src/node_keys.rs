@@ -10,15 +10,17 @@ mod decide;
 use std::net::IpAddr;
 use std::time::SystemTime;
 
+use jiff::Timestamp;
 use litek8s_cluster::features;
 use litek8s_cluster::features::NODE_KEYS;
+use litek8s_cluster::live::Live;
 use litek8s_machinery::status::Status;
+use litek8s_raft::Replica;
 use litek8s_store::{GroupResource, Object, Outcome, Rejection, View};
 
 pub(crate) use binding::{Keys, Name, Seen, key_id};
 pub(crate) use decide::Applicant;
 
-use crate::api::Api;
 use crate::response::Failure;
 use crate::storage::{newest, unproposed};
 use binding::{Binding, Machine};
@@ -27,36 +29,45 @@ use binding::{Binding, Machine};
 const ATTEMPTS: usize = 16;
 
 /// Whether names are bound. An older server would sign for any name and bind none.
-pub(crate) fn is_enforced(api: &Api) -> bool {
-    features::is_active(&api.replica.view(), NODE_KEYS)
-        || features::lagging(&api.replica, NODE_KEYS).is_empty()
+pub(crate) fn is_enforced(replica: &Replica) -> bool {
+    features::is_active(&replica.view(), NODE_KEYS) || features::lagging(replica, NODE_KEYS).is_empty()
 }
 
 /// Decides whether `applicant` gets a certificate for `name`, and binds the name if so.
 ///
 /// # Errors
 /// 401 without proof, or for a withdrawn key; 409 with the next step if the name is another machine's.
-pub(crate) async fn admit(api: &Api, name: &str, applicant: &Applicant) -> Result<(), Failure> {
-    if !is_enforced(api) {
+pub(crate) async fn admit(
+    replica: &Replica,
+    now: Timestamp,
+    name: &str,
+    applicant: &Applicant,
+) -> Result<(), Failure> {
+    if !is_enforced(replica) {
         return applicant.has_credentials().then_some(()).ok_or_else(|| Status::unauthorized("Unauthorized"));
     }
-    let (keys, now) = (Keys::of(name), api.clock.now().as_second());
+    let keys = Keys::of(name);
     let decide = |view: &View, binding: &mut Binding| {
-        decide::decide(name, applicant, (keys.name(view), Machine::of(keys.node(view)), now), binding)
+        decide::decide(
+            name,
+            applicant,
+            (keys.name(view), Machine::of(keys.node(view)), now.as_second()),
+            binding,
+        )
     };
     if !applicant.has_credentials() {
         // A stranger is refused without asking the leader.
-        let view = api.replica.view();
+        let view = replica.view();
         decide(&view, &mut Binding::read(keys.binding(&view)))?;
     }
-    update(api, &keys, decide).await
+    update(replica, now, &keys, decide).await
 }
 
 /// Lets `key` act as the node `name`, for which a CertificateSigningRequest was approved.
-pub(crate) async fn grant(api: &Api, name: &str, key: &str) -> Result<(), Failure> {
-    let (keys, now) = (Keys::of(name), api.clock.now().as_second());
-    update(api, &keys, |view, binding| {
-        binding.add_key(key, keys.name(view), now);
+pub(crate) async fn grant(replica: &Replica, now: Timestamp, name: &str, key: &str) -> Result<(), Failure> {
+    let keys = Keys::of(name);
+    update(replica, now, &keys, |view, binding| {
+        binding.add_key(key, keys.name(view), now.as_second());
         Ok(())
     })
     .await
@@ -71,12 +82,17 @@ pub(crate) fn is_of_agent(view: &View, name: &str) -> bool {
 }
 
 /// Records that a node has connected with `key` and this certificate. A name that is not bound yet is bound to it.
-pub(crate) async fn record(api: &Api, keys: &Keys, key: &str, seen: Seen) -> Result<(), Failure> {
-    let now = api.clock.now().as_second();
-    update(api, keys, |view, binding| {
+pub(crate) async fn record(
+    replica: &Replica,
+    now: Timestamp,
+    keys: &Keys,
+    key: &str,
+    seen: Seen,
+) -> Result<(), Failure> {
+    update(replica, now, keys, |view, binding| {
         let name = keys.name(view);
         if name == Name::Unbound {
-            binding.add_key(key, name, now);
+            binding.add_key(key, name, now.as_second());
         }
         if name != Name::Deleted && binding.key.as_deref() == Some(key) {
             binding.previous_key = None;
@@ -93,12 +109,16 @@ pub(crate) async fn record(api: &Api, keys: &Keys, key: &str, seen: Seen) -> Res
 
 /// Makes sure that the deletion of `object`, if it is a Node, withdraws its machine's key, even one that no server has
 /// seen yet. If the deletion then fails, this has changed nothing for the machine.
-pub(crate) async fn prepare_deletion(api: &Api, object: &Object) -> Result<(), Failure> {
+pub(crate) async fn prepare_deletion(
+    replica: &Replica,
+    now: Timestamp,
+    object: &Object,
+) -> Result<(), Failure> {
     if !object.key.resource.group.is_empty() || &*object.key.resource.resource != "nodes" {
         return Ok(());
     }
     let keys = Keys::of(&object.key.name);
-    update(api, &keys, |view, binding| {
+    update(replica, now, &keys, |view, binding| {
         let node = keys.node(view).filter(|node| node.meta.uid == object.meta.uid);
         let has_machine = match keys.name(view) {
             Name::Bound { .. } => node.is_some(),
@@ -130,17 +150,23 @@ pub(crate) fn certificates(view: &View) -> Vec<(String, Option<(u32, SystemTime)
 }
 
 /// Whether `name` is that of a server on another machine than the one at `source`.
-pub(crate) fn is_of_other_server(api: &Api, name: &str, source: Option<IpAddr>) -> bool {
-    let members = api.replica.members();
+pub(crate) fn is_of_other_server(
+    replica: &Replica,
+    servers: &Live,
+    now: Timestamp,
+    name: &str,
+    source: Option<IpAddr>,
+) -> bool {
+    let members = replica.members();
     let Some(member) = members.iter().find(|member| member.name == name && !member.witness) else {
         return false;
     };
     let Some(source) = source else { return true };
-    let live = api.servers.now(&api.replica.view(), api.clock.now());
+    let live = servers.now(&replica.view(), now);
     let served = live.iter().filter(|server| server.name == name).map(|server| server.address);
     let is_its_own =
         served.chain(member.address.parse()).any(|address| address.ip().to_canonical() == source);
-    !(is_its_own || (name == api.servers.own().name && is_local(source)))
+    !(is_its_own || (name == servers.own().name && is_local(source)))
 }
 
 /// Whether this machine has the address: only to such a one does it send from the same. No packet is sent.
@@ -153,28 +179,24 @@ fn is_local(address: IpAddr) -> bool {
 
 /// Applies `change` to the newest binding, again after a conflict. Does nothing while names are not bound.
 async fn update(
-    api: &Api,
+    replica: &Replica,
+    now: Timestamp,
     keys: &Keys,
     change: impl Fn(&View, &mut Binding) -> Result<(), Failure>,
 ) -> Result<(), Failure> {
-    if !is_enforced(api) {
+    if !is_enforced(replica) {
         return Ok(());
     }
     for _ in 0..ATTEMPTS {
-        let view = newest(&api.replica).await?;
+        let view = newest(replica).await?;
         let before = Binding::read(keys.binding(&view));
         let mut after = before.clone();
         change(&view, &mut after)?;
         if after == before {
             return Ok(());
         }
-        features::activate(&api.replica, api.clock.now(), NODE_KEYS).await?;
-        match api
-            .replica
-            .propose(after.write(keys, &view, api.clock.now()), None)
-            .await
-            .map_err(unproposed)?
-        {
+        features::activate(replica, now, NODE_KEYS).await?;
+        match replica.propose(after.write(keys, &view, now), None).await.map_err(unproposed)? {
             Outcome::Rejected(
                 Rejection::AlreadyExists | Rejection::RevisionMismatch { .. } | Rejection::NotFound,
             ) => {}

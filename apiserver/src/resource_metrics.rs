@@ -5,37 +5,24 @@
 
 mod objects;
 mod serve;
-mod summaries;
-mod summary;
 mod table;
 
 use std::sync::Arc;
 
+use futures::future::BoxFuture;
 use litek8s_machinery::selector::LabelSelector;
 use litek8s_store::Object;
 use serde::Deserialize;
-use serde_json::{Value, json};
 
 pub(crate) use objects::PodMetrics;
 pub(crate) use serve::{handles, serve};
-pub(crate) use summaries::Summaries;
 
 use crate::api::Api;
-use summaries::Fetched;
-
-pub(crate) const GROUP: &str = "metrics.k8s.io";
-pub(crate) const VERSION: &str = "v1beta1";
-/// The group's priority in discovery, as with metrics-server. It is low, so that `pods` means no metrics to a client.
-pub(crate) const PRIORITY: i64 = 100;
-
-/// The discovery document of the version.
-pub(crate) fn resource_list() -> Value {
-    let resource = |name: &str, kind: &str, namespaced: bool| json!({"name": name, "singularName": "", "namespaced": namespaced, "kind": kind, "verbs": ["get", "list"]});
-    json!({
-        "kind": "APIResourceList", "apiVersion": "v1", "groupVersion": format!("{GROUP}/{VERSION}"),
-        "resources": [resource("nodes", "NodeMetrics", false), resource("pods", "PodMetrics", true)],
-    })
-}
+use crate::api::discovery::resource_metrics::{GROUP, VERSION};
+use crate::node_stats;
+use crate::node_stats::{Fetched, Kubelets};
+use crate::response::{Body, Failure};
+use crate::streams;
 
 /// The metrics that a client gets for `pods`, which are the pods of a namespace that match `selector`.
 ///
@@ -51,15 +38,15 @@ pub(crate) async fn of_selected_pods(
     struct List {
         items: Option<Vec<PodMetrics>>,
     }
-    let backend = api.aggregation.backends(api).get(&(GROUP.to_owned(), VERSION.to_owned())).cloned();
+    let backend = api.backends().get(&(GROUP.to_owned(), VERSION.to_owned())).cloned();
     let Some(backend) = backend else {
         let (metrics, fetched) = of_pods(api, pods).await;
-        let failure = summaries::failures(&fetched).next();
+        let failure = node_stats::failures(&fetched).next();
         return failure.filter(|_| metrics.is_empty()).map_or(Ok(metrics), Err);
     };
     let selector: String = form_urlencoded::byte_serialize(selector.to_string().as_bytes()).collect();
     let path = format!("{}/namespaces/{namespace}/pods?labelSelector={selector}", backend.discovery_path());
-    let list: List = serde_json::from_slice(&backend.get(api, &path).await?)
+    let list: List = serde_json::from_slice(&backend.get(&api.replica, &path).await?)
         .map_err(|error| format!("APIService {} answered no PodMetricsList: {error}", backend.name))?;
     Ok(list.items.unwrap_or_default())
 }
@@ -73,4 +60,10 @@ async fn of_pods(api: &Api, pods: &[Arc<Object>]) -> (Vec<PodMetrics>, Fetched) 
     let metrics =
         bound.iter().filter_map(|(pod, node)| PodMetrics::new(pod, fetched.get(node)?.as_ref().ok()?));
     (metrics.collect(), fetched)
+}
+
+impl Kubelets for Api {
+    fn get<'a>(&'a self, node: &'a str, target: &'a str) -> BoxFuture<'a, Result<Body, Failure>> {
+        Box::pin(streams::get_from_node(self, node, target))
+    }
 }

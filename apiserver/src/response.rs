@@ -11,7 +11,7 @@ pub use body::{Body, BoxError, full, streamed};
 pub(crate) use body::{Item, ListBody, empty, in_turns, until};
 pub(crate) use encode::{bytes, list, protobuf, protobuf_list, status, value};
 pub(crate) use negotiate::{Accepts, Form, Media, Offer, Output, PROTOBUF_STREAM};
-pub(crate) use plain::{failure, json_answer, text};
+pub(crate) use plain::{failure, json_answer, method_not_allowed, text};
 pub(crate) use transform::include_object;
 pub(crate) use transform::{
     META_VERSION, PARTIAL_KIND, PARTIAL_START, partial_value, table, table_of_one, table_start,

@@ -35,24 +35,25 @@ use tokio_util::task::TaskTracker;
 pub use leader::{Access, OnLeader};
 
 use crate::admission::Admission;
-use crate::aggregation::Aggregation;
 use crate::api::registry::Registry;
 use crate::api::{Api, SystemClock};
 use crate::audit::Audit;
 use crate::authentication::InProcess;
 use crate::authorization::Authorizer;
+use crate::backends::Aggregation;
+use crate::egress::Dialer;
+use crate::egress::agents::Streams;
 use crate::extensions;
 use crate::filters::Stack;
 use crate::flow_control::FlowControl;
 use crate::health::Health;
 use crate::join::{Join, SERVER_TOKEN_USER, open_token};
 use crate::metrics::ApiMetrics;
+use crate::node_stats::Summaries;
 use crate::options::{ControllerOptions, Options, settings};
-use crate::resource_metrics::Summaries;
 use crate::server::{self, Drain, server_config_trusting};
 use crate::servers::{self, Schedule};
 use crate::service_account::open_issuer;
-use crate::streams::{Dialer, Streams};
 use identities::Identities;
 use member::Member;
 use startup::Startup;
@@ -119,7 +120,7 @@ impl Server {
             .with_context(|| format!("cannot make {}", options.data_dir.display()))?;
         let lock = DirectoryLock::acquire(&options.data_dir).await?;
         snapshot::check_restored(&options.data_dir)?;
-        crate::pki::wait_for_clock(&options.data_dir).await;
+        crate::authority::wait_for_clock(&options.data_dir).await;
         let listeners = listen(&options, inherited)?;
         let addresses = local_addresses(&listeners)?;
         let advertised = advertised(&options, &addresses).await;
@@ -185,6 +186,9 @@ impl Server {
             dialer: Dialer::new(api.clone()),
             summaries: Summaries::default(),
             controllers,
+            discovery: Default::default(),
+            open_streams: Default::default(),
+            routes: crate::routes::ROUTES,
             shutdown: CancellationToken::new(),
         });
         // Custom resources in a recovered store are served from the first request on.

@@ -11,7 +11,6 @@
 
 mod client;
 mod connect;
-mod dialer;
 mod log;
 mod messages;
 mod nodes;
@@ -22,7 +21,6 @@ mod relay;
 mod remote;
 mod spdy;
 mod tunnel;
-mod upgrade;
 mod websocket;
 
 use std::sync::Arc;
@@ -31,7 +29,6 @@ use http::HeaderMap;
 use litek8s_daemon::streams;
 use litek8s_machinery::gvk::GroupResource;
 use litek8s_machinery::status::Status;
-use tokio_util::task::TaskTracker;
 
 use crate::api::Api;
 use crate::audit::UntilEnd;
@@ -40,31 +37,9 @@ use crate::metrics::{Counted, RequestLabels};
 use crate::request::{RequestBody, RequestContext, RequestInfo};
 use crate::response::{self, Body, Failure, Response, failure};
 
-pub(crate) use dialer::{Dialer, Link};
+pub use crate::egress::agents::Streams;
 pub(crate) use messages::Messages;
 pub(crate) use proxy::kubelet::KUBELET_CLIENT;
-pub(crate) use upgrade::splice;
-
-/// The connections of node agents, and the tasks that serve upgraded connections.
-#[derive(Debug, Default)]
-pub struct Streams {
-    nodes: nodes::Nodes,
-    relay: relay::Relay,
-    tasks: TaskTracker,
-}
-
-impl Streams {
-    /// Enables relaying: nodes that are connected to other servers are reached through these from now on.
-    pub(crate) fn ask_others(&self, connector: tokio_rustls::TlsConnector) {
-        self.relay.open(connector);
-    }
-
-    /// Waits until all streams have ended. They are cancelled when the server drains.
-    pub(crate) async fn ended(&self) {
-        self.tasks.close();
-        self.tasks.wait().await;
-    }
-}
 
 /// Whether this module answers a request: a stream or proxy, the connection of a node's agent, or a relayed stream of
 /// another server.

@@ -8,10 +8,10 @@ use serde_json::Value;
 
 use super::Admission;
 use crate::authorization::Authorizer;
+use crate::egress::Dialer;
 use crate::metrics::AdmissionMetrics;
 use crate::request::{Annotations, UserInfo, Warnings};
 use crate::response::Failure;
-use crate::streams::Dialer;
 
 /// The request that is admitted, and the parts of the server that plugins need.
 pub(crate) struct Context<'a> {

@@ -1,12 +1,10 @@
 //! Admission webhooks. Mutating webhooks are called one after another, ordered by configuration name and then by
 //! their position in it; validating webhooks are called concurrently.
 
-mod client;
 mod definition;
 mod hook;
 mod patch;
 mod review;
-mod target;
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -22,10 +20,8 @@ use crate::admission::ServedResource;
 use crate::metrics::Called;
 use crate::response::Failure;
 
-pub(crate) use client::system_bundle;
 pub(crate) use definition::{check_config, validate_webhooks};
 use hook::{Hook, Problem};
-pub(crate) use target::Target;
 
 const GROUP: &str = "admissionregistration.k8s.io";
 

@@ -15,12 +15,12 @@ use litek8s_store::{Command, GroupResource, ObjectKey, View};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
-use super::backend::Backend;
+use super::registration;
 use super::registration::Registrar;
-use super::{Backends, api_services, probe, registration};
 use crate::api::Api;
+use crate::backends::{Backend, Backends, api_services, probe};
+use crate::egress::Unreachable;
 use crate::extensions::DEFINITIONS;
-use crate::service_endpoints::Unreachable;
 
 /// How often an available backend is probed.
 const PERIOD: Duration = Duration::from_secs(10);
@@ -69,7 +69,7 @@ pub(crate) async fn run(api: Arc<Api>, term: u64, over: CancellationToken) {
         let written = join_all(commands.into_iter().map(|command| keeper.propose(command))).await;
         keeper.failed = written.contains(&false);
         start &= keeper.failed;
-        let backends = keeper.api.aggregation.backends(&keeper.api);
+        let backends = keeper.api.backends();
         probes.extend(keeper.look(&view, &backends).await);
         let wake = keeper.wake();
         let changed =

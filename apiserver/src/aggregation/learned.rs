@@ -11,32 +11,14 @@ use serde_json::Value;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
-use super::Backends;
-use super::api_services;
-use super::backend::Backend;
 use crate::api::Api;
+use crate::backends::{Backend, Backends, Learned, LearnedOf, api_services};
 
 /// How often an available backend is fetched from again.
 const PERIOD: Duration = Duration::from_secs(60);
 /// The delay after a failed fetch.
 const RETRY: Duration = Duration::from_secs(2);
 const JSON: &str = "application/json";
-
-/// What one backend serves.
-#[derive(Debug, Clone, Default, PartialEq)]
-pub(crate) struct Learned {
-    /// Its resources in the form of aggregated discovery.
-    pub(crate) resources: Vec<Value>,
-    /// Whether the last fetch failed; the documents are then those of the last successful one.
-    pub(crate) stale: bool,
-    /// The URL of its OpenAPI v3 document.
-    pub(super) schema: Option<String>,
-    /// Its part of the OpenAPI v2 document.
-    pub(super) swagger: Option<Value>,
-}
-
-/// What backends serve, by group and version.
-pub(crate) type LearnedOf = BTreeMap<(String, String), Arc<Learned>>;
 
 /// When a backend is due again; one whose `print` changed is due at once.
 struct Asked {
@@ -50,7 +32,7 @@ pub(crate) async fn learn(api: Arc<Api>, stop: CancellationToken) {
     let mut asked: BTreeMap<String, Asked> = BTreeMap::new();
     loop {
         changes.borrow_and_update();
-        let backends = api.aggregation.backends(&api);
+        let backends = api.backends();
         round(&api, &backends, &mut asked).await;
         let due = asked.values().map(|asked| asked.due).min();
         tokio::select! {

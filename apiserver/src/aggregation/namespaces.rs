@@ -1,7 +1,7 @@
 //! The leader's controller for namespaces that are being deleted: deletes what backends store in them. A backend that
 //! is unavailable is reported and does not block the deletion of the namespace.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -14,10 +14,8 @@ use serde_json::Value;
 use tokio::sync::Semaphore;
 use tokio_util::sync::CancellationToken;
 
-use super::api_services;
-use super::backend::Backend;
-use super::learned::Learned;
 use crate::api::Api;
+use crate::backends::{Backend, Content, Learned, api_services};
 
 /// How often a namespace that is not empty yet is checked.
 const RETRY: Duration = Duration::from_millis(500);
@@ -25,27 +23,6 @@ const RETRY: Duration = Duration::from_millis(500);
 const AT_ONCE: usize = 32;
 /// The number of objects per page of a list.
 const PAGE: usize = 500;
-
-/// What backends still hold in a terminating namespace.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub(crate) struct Content {
-    /// Group versions whose backend is unavailable or not discovered, each with the reason.
-    pub(crate) unknown: Vec<String>,
-    /// Errors of the other backends.
-    pub(crate) failed: Vec<String>,
-    /// The number of remaining objects by resource.
-    pub(crate) remaining: BTreeMap<String, usize>,
-}
-
-impl Content {
-    /// Whether the namespace's deletion must wait. Unavailable backends do not block it.
-    pub(crate) fn holds(&self) -> bool {
-        !self.failed.is_empty() || !self.remaining.is_empty()
-    }
-}
-
-/// The remaining content by the namespace's uid.
-pub(crate) type Contents = BTreeMap<String, Content>;
 
 /// Empties terminating namespaces at the backends until `over`. They are handled concurrently, so that none waits for
 /// a slow one.
@@ -106,7 +83,7 @@ async fn until_empty(api: &Api, places: &Semaphore, namespace: Arc<Object>) -> S
 
 /// Deletes what all backends hold in a namespace, and returns what is left.
 async fn look(api: &Api, namespace: &str) -> Content {
-    let (backends, known) = (api.aggregation.backends(api), api.aggregation.learned());
+    let (backends, known) = (api.backends(), api.aggregation.learned());
     let looks = backends.iter().map(|(key, backend)| {
         let known = known.get(key).map(|known| &**known);
         async move {

@@ -15,16 +15,9 @@ use litek8s_store::{Command, GroupResource, Object, ObjectKey, Precondition, Rev
 use serde_json::{Value, json};
 
 use super::strategy::set_local;
-use super::{API_SERVICES, api_services};
+use crate::backends::{ALWAYS, API_SERVICES, MANAGED, ON_START, api_services, is_managed};
 use crate::extensions::DEFINITIONS;
 use crate::object_meta;
-
-/// The label of the APIServices that are maintained here. An administrator who removes it keeps the object as it is.
-const MANAGED: &str = "kube-aggregator.kubernetes.io/automanaged";
-/// The label's value for built-in groups, whose APIServices are created when a server becomes the leader.
-const ON_START: &str = "onstart";
-/// The label's value for custom resources, whose APIServices are always created again.
-const ALWAYS: &str = "true";
 
 /// The versions that CustomResourceDefinitions serve. Each definition is parsed once per revision.
 #[derive(Default)]
@@ -103,11 +96,6 @@ fn served(object: &Object) -> Vec<GroupVersion> {
     let versions = definition["spec"]["versions"].as_array().into_iter().flatten();
     let served = versions.filter(|version| version["served"] == true);
     served.filter_map(|version| Some(GroupVersion::new(group, version["name"].as_str()?))).collect()
-}
-
-/// Whether the object is maintained here.
-pub(super) fn is_managed(object: &Object) -> bool {
-    object.meta.labels.get(MANAGED).is_some_and(|label| label == ALWAYS || label == ON_START)
 }
 
 fn create(key: ObjectKey, spec: &Value, managed: &str, now: Timestamp) -> Command {

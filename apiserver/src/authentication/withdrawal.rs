@@ -10,15 +10,16 @@ use std::sync::{Arc, Mutex, PoisonError, Weak};
 use std::task::Context;
 use std::time::Duration;
 
+use jiff::Timestamp;
 use litek8s_cluster::tls::{SERVERS, WITNESSES};
 use litek8s_machinery::status::Status;
-use litek8s_raft::{Listener, Signal};
+use litek8s_raft::{Listener, Replica, Signal};
 use litek8s_store::View;
+use tokio_util::sync::CancellationToken;
 
 use super::PeerCertificate;
-use crate::api::Api;
+use crate::authority::Trust;
 use crate::node_keys::{self, Name, Seen};
-use crate::pki::Trust;
 use crate::response::Failure;
 use crate::storage::newest;
 
@@ -43,18 +44,24 @@ impl PeerCertificate {
     ///
     /// # Errors
     /// 401 with the reason and the next step.
-    pub(crate) async fn check(self: &Arc<Self>, api: &Arc<Api>) -> Result<(), Failure> {
-        if self.user(api.clock.now().as_second()).is_err() {
+    pub(crate) async fn check(
+        self: &Arc<Self>,
+        trust: &Trust,
+        replica: &Replica,
+        now: Timestamp,
+        shutdown: &CancellationToken,
+    ) -> Result<(), Failure> {
+        if self.user(now.as_second()).is_err() {
             return Ok(());
         }
-        self.check_epoch(&api.pki.trust())?;
-        let is_bound = match self.check_node(&api.replica.view()) {
+        self.check_epoch(trust)?;
+        let is_bound = match self.check_node(&replica.view()) {
             Ok(is_bound) => is_bound,
             // The node may have joined through another server a moment ago.
-            Err(_) => self.check_node(&newest(&api.replica).await?)?,
+            Err(_) => self.check_node(&newest(replica).await?)?,
         };
         if self.node.is_some() && !(is_bound && self.checks.recorded.load(Ordering::Relaxed)) {
-            self.record(api);
+            self.record(replica, now, shutdown);
         }
         Ok(())
     }
@@ -91,15 +98,17 @@ impl PeerCertificate {
     }
 
     /// Records the certificate in its node's binding. No request waits for that, so reads go on without a quorum.
-    fn record(self: &Arc<Self>, api: &Arc<Api>) {
+    fn record(self: &Arc<Self>, replica: &Replica, now: Timestamp, shutdown: &CancellationToken) {
         if self.checks.recording.swap(true, Ordering::Relaxed) {
             return;
         }
-        let (peer, api) = (self.clone(), api.clone());
-        tokio::spawn(api.shutdown.clone().run_until_cancelled_owned(async move {
+        let (peer, replica) = (self.clone(), replica.clone());
+        tokio::spawn(shutdown.clone().run_until_cancelled_owned(async move {
             let Some((keys, key)) = &peer.node else { return };
             let seen = Seen { epoch: peer.epoch, not_after: peer.not_after, from: peer.source };
-            if node_keys::is_enforced(&api) && node_keys::record(&api, keys, key, seen).await.is_ok() {
+            if node_keys::is_enforced(&replica)
+                && node_keys::record(&replica, now, keys, key, seen).await.is_ok()
+            {
                 peer.checks.recorded.store(true, Ordering::Relaxed);
             } else {
                 tokio::time::sleep(RETRY).await;

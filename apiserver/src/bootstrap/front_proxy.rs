@@ -4,8 +4,9 @@
 use serde_json::{Value, json};
 
 use super::{Merge, Wanted};
-use crate::aggregation::{FRONT_PROXY, REMOTE_EXTRA, REMOTE_GROUP, REMOTE_UID, REMOTE_USER};
 use crate::api::Api;
+use crate::backends::FRONT_PROXY;
+use crate::egress::headers::{REMOTE_EXTRA, REMOTE_GROUP, REMOTE_UID, REMOTE_USER};
 
 const NAME: &str = "extension-apiserver-authentication";
 const READER: &str = "extension-apiserver-authentication-reader";

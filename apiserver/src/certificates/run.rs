@@ -48,7 +48,8 @@ pub(crate) async fn run(api: Arc<Api>, term: u64, over: CancellationToken) {
                 }
                 Look::Write(command, node) => {
                     if let Some((node, key)) = node
-                        && let Err(status) = crate::node_keys::grant(&api, &node, &key).await
+                        && let Err(status) =
+                            crate::node_keys::grant(&api.replica, api.clock.now(), &node, &key).await
                     {
                         tracing::warn!(error = status.message, node, "failed to bind the name of a node");
                         failed = true;

@@ -112,7 +112,7 @@ pub(crate) async fn delete_object(
                 Command::Update { key: key.clone(), object: call.served.stored(value)?, precondition, claims }
             }
         };
-        crate::node_keys::prepare_deletion(call.api, current).await?;
+        crate::node_keys::prepare_deletion(&call.api.replica, call.api.clock.now(), current).await?;
         match writing.propose(command).await? {
             Outcome::Deleted(object) => {
                 writing.after(Change::Deleted(&old));

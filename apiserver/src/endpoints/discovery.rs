@@ -11,9 +11,9 @@ use litek8s_machinery::discovery;
 use litek8s_machinery::status::{Reason, Status};
 
 use crate::api::Api;
+use crate::api::discovery::resource_metrics;
 use crate::api::registry::{Document, Table};
 use crate::request::RequestContext;
-use crate::resource_metrics;
 use crate::response::{self, Accepts, Offer, Output, Response, compression, full};
 
 /// The media type of aggregated discovery; the response repeats its parameters.
@@ -38,7 +38,7 @@ pub(crate) fn serve(api: &Arc<Api>, ctx: &RequestContext, parts: &Parts) -> Resp
         // protobuf.
         return response::status(&Status::not_acceptable(&[JSON]), Output::JSON);
     }
-    let shown = api.aggregation.documents(api);
+    let shown = api.documents();
     let table = &shown.table;
     let trimmed = ctx.info.path.trim_matches('/');
     let path: Vec<&str> = trimmed.split('/').collect();

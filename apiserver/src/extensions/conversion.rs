@@ -13,10 +13,10 @@ use serde_json::{Value, json};
 use tokio::runtime::{Handle, RuntimeFlavor};
 use tokio::sync::Semaphore;
 
-use crate::admission::webhook::Target;
 use crate::api::Api;
+use crate::egress::Dialer;
+use crate::egress::webhook::Target;
 use crate::response::Failure;
-use crate::streams::Dialer;
 use memory::{Key, Memory};
 
 /// The timeout of a conversion request.

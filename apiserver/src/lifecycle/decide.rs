@@ -6,8 +6,8 @@ use litek8s_store::{Command, View};
 
 use super::subject::Subject;
 use super::{address, definition, edit, garbage, namespace, namespace_defaults, service_cidr};
-use crate::aggregation::Contents;
 use crate::api::registry::Table;
+use crate::backends::Contents;
 
 /// The facts on which a decision is based.
 pub(super) struct Facts<'a> {

@@ -12,7 +12,7 @@ use super::decide::Facts;
 use super::edit;
 use super::removal::{Propagation, remove};
 use super::subject::namespace_key;
-use crate::aggregation::Content;
+use crate::backends::Content;
 
 /// The finalizer in `spec.finalizers` that is removed when the namespace is empty.
 const FINALIZER: &str = "kubernetes";

@@ -8,9 +8,8 @@ use super::agenda::Agenda;
 use super::decide::Facts;
 use super::subject::Subject;
 use crate::api::registry::Registry;
+use crate::backends::{Content, Contents};
 use std::collections::BTreeMap;
-
-use crate::aggregation::{Content, Contents};
 
 /// A store, and an agenda that works on it as the leader would.
 pub(super) struct World {

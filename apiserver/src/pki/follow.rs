@@ -8,9 +8,8 @@ use litek8s_cluster::record::{Data, Record};
 use litek8s_machinery::status::Status;
 use tokio_util::sync::CancellationToken;
 
-use super::Trust;
-use super::state::State;
 use crate::api::Api;
+use crate::authority::{State, Trust};
 use crate::bootstrap;
 use crate::response::Failure;
 
@@ -26,7 +25,7 @@ pub(crate) async fn follow(api: Arc<Api>, stop: CancellationToken) {
         let (mut applied, mut reported) = (None, [None, None]);
         loop {
             let (view, now) = (api.replica.view(), api.clock.now());
-            api.pki.streams.close_withdrawn(&api.pki.trust(), &view);
+            api.open_streams.close_withdrawn(&api.pki.trust(), &view);
             api.pki.compare_clocks(now, &api.servers.clocks_of_others(&api.replica, &view, now));
             let (record, mut failure) = (RECORD.read(&view), None);
             if applied.as_ref() != Some(&record) {
@@ -69,7 +68,7 @@ async fn apply(api: &Api, record: &Data) -> anyhow::Result<bool> {
     if trust.state != own.state {
         tracing::info!(
             epoch = trust.epoch(),
-            ca = trust.signer.fingerprint(),
+            ca = trust.authority().fingerprint(),
             "applying a change of certificates"
         );
     }

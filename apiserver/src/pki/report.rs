@@ -11,8 +11,8 @@ use serde::{Deserialize, Serialize};
 use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
 
-use super::state::State;
 use crate::api::Api;
+use crate::authority::State;
 use crate::node_keys;
 
 /// The time limit for reading a member's certificate.

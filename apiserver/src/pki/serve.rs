@@ -13,8 +13,8 @@ use serde_json::Value;
 
 use super::follow::update;
 use super::report::{Holder, Report};
-use super::state::State;
 use crate::api::Api;
+use crate::authority::State;
 use crate::request::NODE_USER_PREFIX;
 use crate::response::Failure;
 

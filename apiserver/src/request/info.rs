@@ -46,6 +46,17 @@ pub struct RequestInfoError {
 }
 
 impl RequestInfo {
+    /// Whether the path is one of these, or below one.
+    pub(crate) fn is_under(&self, paths: &[&str]) -> bool {
+        let mut rests = paths.iter().filter_map(|path| self.path.strip_prefix(path));
+        rests.any(|rest| rest.is_empty() || rest.starts_with('/'))
+    }
+
+    /// Whether a request for a path that is not a resource only reads.
+    pub(crate) fn is_get_or_head(&self) -> bool {
+        matches!(self.verb.as_str(), "get" | "head")
+    }
+
     /// Parses method and URL.
     pub fn parse(method: &Method, uri: &Uri) -> Result<Self, RequestInfoError> {
         let path = decode(uri.path(), false);

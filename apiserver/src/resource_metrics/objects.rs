@@ -8,7 +8,7 @@ use litek8s_machinery::quantity;
 use litek8s_store::Object;
 use serde::{Deserialize, Serialize};
 
-use super::summary::{Sample, Summary};
+use crate::node_stats::summary::{Sample, Summary};
 
 /// The time over which a kubelet averages CPU usage. A Summary does not say it.
 const WINDOW: &str = "10s";

@@ -11,10 +11,10 @@ use litek8s_store::{Object, ObjectKey, View};
 use serde_json::{Value, json};
 
 use super::objects::NodeMetrics;
-use super::summaries::{Fetched, failures};
 use super::table::{Row, table};
-use super::{GROUP, VERSION};
 use crate::api::Api;
+use crate::api::discovery::resource_metrics::{GROUP, VERSION};
+use crate::node_stats::{Fetched, failures};
 use crate::request::{RequestContext, RequestInfo};
 use crate::response::{self, Failure, Form, Offer, Output, Response, include_object};
 use crate::storage::newest;

@@ -33,3 +33,9 @@ pub(crate) fn text(code: StatusCode, content_type: &'static str, body: Vec<u8>) 
     response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static(content_type));
     response
 }
+
+/// 405 for a path that is not a resource.
+pub(crate) fn method_not_allowed() -> Response {
+    let message = "the server does not allow this method on the requested resource";
+    failure(&Status::new(405, Reason::MethodNotAllowed, message))
+}

@@ -13,10 +13,10 @@ use litek8s_daemon::pki::{Identity, Leaf, Usage};
 use litek8s_daemon::tls::ServingCertificate;
 use tokio_util::sync::CancellationToken;
 
+use crate::authority::Pki;
 use crate::bootstrap::api_service_address;
 use crate::kubeconfig;
 use crate::options::Options;
-use crate::pki::Pki;
 use crate::request::MASTERS;
 
 const YEAR: Duration = Duration::from_secs(365 * 24 * 60 * 60);

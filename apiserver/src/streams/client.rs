@@ -14,8 +14,8 @@ use tokio_util::task::AbortOnDropHandle;
 
 use super::remote::Options;
 use super::spdy::{self, Output, Stream};
-use super::upgrade;
 use super::websocket::{self, Coding, Handshake};
+use crate::egress::upgrade;
 use crate::response::{Failure, Response};
 
 /// The WebSocket subprotocols of exec and attach, in order of preference.

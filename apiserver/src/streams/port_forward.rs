@@ -15,11 +15,11 @@ use serde_json::json;
 use tokio::sync::mpsc;
 
 use super::client::{spdy_with, switching_to_spdy};
-use super::nodes::NodeStream;
 use super::proxy::kubelet::Kubelet;
 use super::websocket::{self, Handshake};
 use super::{Open, connect, nodes, pod, tunnel};
 use crate::api::Api;
+use crate::egress::agents::NodeStream;
 use crate::request::{Query, RequestBody, RequestContext};
 use crate::response::{Failure, Response};
 

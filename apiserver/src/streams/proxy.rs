@@ -2,11 +2,11 @@
 //! the agent of the node that the target runs on. Works like kube-apiserver's `UpgradeAwareHandler`, but does not
 //! rewrite links in HTML.
 
-pub(super) mod dial;
+mod dial;
 mod head;
 pub(super) mod kubelet;
 mod path;
-pub(super) mod target;
+mod target;
 
 use std::sync::Arc;
 
@@ -16,9 +16,10 @@ use litek8s_machinery::gvk::GroupResource;
 use litek8s_machinery::status::Status;
 use serde_json::json;
 
-use super::{Open, connect, nodes, splice};
-use crate::aggregation::{strip_hop_by_hop, upgrade};
+use super::{Open, connect, nodes};
 use crate::api::Api;
+use crate::egress::headers::{strip_hop_by_hop, upgrade};
+use crate::egress::upgrade::splice;
 use crate::request::{RequestBody, RequestContext};
 use crate::response::{self, Failure, Response};
 use head::Outgoing;

@@ -3,7 +3,7 @@
 //! cannot block others.
 
 use std::io;
-use std::sync::{Arc, OnceLock};
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures::StreamExt;
@@ -21,8 +21,8 @@ use rustls_pki_types::ServerName;
 use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
 
-use super::nodes::NodeStream;
 use crate::api::Api;
+use crate::egress::agents::NodeStream;
 use crate::request::{RELAY_PREFIX, RequestBody, RequestContext};
 use crate::response::{self, Body, Failure};
 
@@ -34,24 +34,6 @@ const PATIENCE: Duration = Duration::from_secs(35);
 const PING: (Duration, Duration) = (Duration::from_secs(10), Duration::from_secs(10));
 /// The prefix of headers that are meant for the node's agent and not for the relaying server.
 const HEADER_PREFIX: &str = "relayed-";
-
-/// The TLS client for connections to the other servers; unset if there are none.
-#[derive(Default)]
-pub(super) struct Relay(OnceLock<TlsConnector>);
-
-impl std::fmt::Debug for Relay {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Relay").finish_non_exhaustive()
-    }
-}
-
-impl Relay {
-    /// Enables relaying.
-    pub(super) fn open(&self, connector: TlsConnector) {
-        // Called only once, so this cannot fail.
-        let _ = self.0.set(connector);
-    }
-}
 
 /// Whether a path is that of a relayed request from another server.
 pub(super) fn handles(path: &str) -> bool {

@@ -14,10 +14,10 @@ use tokio::sync::mpsc;
 use tokio_util::sync::CancellationToken;
 
 use super::client::{Client, Receiver, Sender};
-use super::nodes::NodeStream;
 use super::proxy::kubelet::Kubelet;
 use super::{Open, connect, nodes, pod, tunnel};
 use crate::api::Api;
+use crate::egress::agents::NodeStream;
 use crate::request::{Query, RequestBody, RequestContext};
 use crate::response::{Failure, Response};
 

@@ -25,7 +25,7 @@ use tokio_tungstenite::tungstenite::{Message, Utf8Bytes};
 
 use tokio_util::io::{CopyToBytes, SinkWriter, StreamReader};
 
-use super::upgrade;
+use crate::egress::upgrade;
 use crate::response::{Failure, Response};
 
 /// The longest accepted message, in bytes; kubectl sends 32 KiB at a time.

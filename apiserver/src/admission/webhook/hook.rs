@@ -14,10 +14,9 @@ use serde_json::Value;
 use super::super::attributes::Attributes;
 use super::super::expressions::{self, Condition, NAMES, Verdict, compiling};
 use super::super::matching::Matching;
-use super::client::MAX_ANSWER;
 use super::review::VERSIONS;
-use super::target::Target;
 use crate::admission::ServedResource;
+use crate::egress::webhook::{MAX_ANSWER, Target};
 use crate::response::Failure;
 
 /// The default of `timeoutSeconds`.

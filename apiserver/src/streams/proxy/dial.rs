@@ -7,6 +7,7 @@ use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 
 use form_urlencoded::Serializer;
+use futures::future::BoxFuture;
 use futures::{SinkExt, StreamExt};
 use http::Request;
 use http_body_util::BodyExt;
@@ -17,36 +18,34 @@ use litek8s_daemon::tls::ServingCertificate;
 use rustls::ClientConfig;
 use rustls::client::Resumption;
 use rustls_pki_types::ServerName;
-use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
 use tokio_util::io::{CopyToBytes, SinkWriter, StreamReader};
 use tokio_util::sync::PollSender;
 
 use super::super::{nodes, tunnel};
-use crate::aggregation::{causes, trust};
 use crate::api::Api;
+use crate::egress::{PodNetwork, ServicePort, causes, trust};
 use crate::response::Body;
+
+pub(super) use crate::egress::Stream;
 
 /// The timeout of the TCP handshake, and that of the TLS handshake.
 const HANDSHAKE: Duration = Duration::from_secs(10);
 
-/// A byte stream in both directions.
-pub(in crate::streams) trait Io: AsyncRead + AsyncWrite + Send + Unpin {}
+impl PodNetwork for Api {
+    fn node_of(&self, service: &ServicePort, to: SocketAddr) -> Option<String> {
+        super::target::node_of(self, service, to)
+    }
 
-impl<T: AsyncRead + AsyncWrite + Send + Unpin> Io for T {}
-
-/// A connection to a target.
-pub(in crate::streams) type Stream = Box<dyn Io>;
+    fn open<'a>(&'a self, node: &'a str, to: SocketAddr) -> BoxFuture<'a, Result<Stream, String>> {
+        Box::pin(open(self, node, to, false))
+    }
+}
 
 /// Connects to an address through a node's agent. With `tls` the connection is encrypted, but the certificate is not
 /// verified, as in kube-apiserver.
-pub(in crate::streams) async fn open(
-    api: &Api,
-    node: &str,
-    to: SocketAddr,
-    tls: bool,
-) -> Result<Stream, String> {
+pub(super) async fn open(api: &Api, node: &str, to: SocketAddr, tls: bool) -> Result<Stream, String> {
     let (sender, body) = tunnel::outgoing();
     let request = Request::post(format!("http://{node}/dial?{}", query(to))).body(body);
     let request = request.map_err(|error| error.to_string())?;

@@ -8,8 +8,8 @@ use http_body_util::BodyExt;
 use hyper::upgrade::OnUpgrade;
 
 use super::path;
-use crate::aggregation::{forwarded_for, strip_hop_by_hop, strip_private, upgrade};
 use crate::audit::Source;
+use crate::egress::headers::{forwarded_for, strip_hop_by_hop, strip_private, upgrade};
 use crate::request::RequestBody;
 use crate::response::Body;
 

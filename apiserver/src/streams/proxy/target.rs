@@ -10,9 +10,9 @@ use litek8s_store::View;
 use serde_json::Value;
 
 use crate::api::Api;
+use crate::egress::ServicePort;
 use crate::request::RequestContext;
 use crate::response::Failure;
-use crate::service_endpoints::ServicePort;
 use crate::storage::newest;
 
 /// The target of a proxied request.
@@ -74,7 +74,7 @@ pub(super) async fn find(api: &Arc<Api>, ctx: &RequestContext) -> Result<Target,
 
 /// The node of the pod that is the ready endpoint `to` of a Service; `None` if that is no pod. An endpoint's `nodeName`
 /// is not believed, because agents connect to whatever they are told.
-pub(in crate::streams) fn node_of(api: &Api, service: &ServicePort, to: SocketAddr) -> Option<String> {
+pub(super) fn node_of(api: &Api, service: &ServicePort, to: SocketAddr) -> Option<String> {
     let view = api.replica.view();
     let objects = Objects { api, view: &view, namespace: &service.namespace };
     let stored = objects.get("services", &service.namespace, &service.name).ok()?;

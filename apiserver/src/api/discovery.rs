@@ -1,18 +1,18 @@
 //! Discovery and OpenAPI documents of this server merged with those of its backends. Discovery also names the metrics
 //! API, which is not in the registry because nothing of it is stored.
 
+pub(crate) mod resource_metrics;
+
 use std::collections::BTreeMap;
-use std::sync::{Arc, OnceLock, PoisonError};
+use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 
 use litek8s_machinery::discovery::{aggregated_resources, compare_versions, priorities};
 use litek8s_machinery::openapi::Swagger;
 use serde_json::{Value, json};
 
-use super::learned::LearnedOf;
-use super::{Aggregation, Backends};
 use crate::api::Api;
 use crate::api::registry::{Document, Table};
-use crate::resource_metrics;
+use crate::backends::{Backend, Backends, Learned, LearnedOf};
 
 /// The versions of a group by name, each with its priority and its entry in aggregated discovery.
 type Versions = BTreeMap<String, (i64, Value)>;
@@ -24,7 +24,7 @@ pub(crate) struct Shown {
 }
 
 /// The merged documents for one state of the registry and the backends, each built when it is first requested.
-pub(super) struct Merged {
+struct Merged {
     table: Arc<Table>,
     backends: Arc<Backends>,
     learned: Arc<LearnedOf>,
@@ -35,19 +35,23 @@ pub(super) struct Merged {
     v2_protobuf: OnceLock<Document>,
 }
 
-impl Aggregation {
+/// The documents that were merged last.
+#[derive(Default)]
+pub(crate) struct Discovery(Mutex<Option<Arc<Merged>>>);
+
+impl Api {
     /// The current documents. They are rebuilt only after the registry, the backends or the learned documents
     /// changed.
-    pub(crate) fn documents(&self, api: &Api) -> Shown {
-        let table = api.registry.table();
-        let backends = self.backends(api);
-        let learned = self.learned();
+    pub(crate) fn documents(&self) -> Shown {
+        let table = self.registry.table();
+        let backends = self.backends();
+        let learned = self.aggregation.learned();
         let same = |merged: &Arc<Merged>| {
             Arc::ptr_eq(&merged.table, &table)
                 && Arc::ptr_eq(&merged.backends, &backends)
                 && Arc::ptr_eq(&merged.learned, &learned)
         };
-        let mut slot = self.merged.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut slot = self.discovery.0.lock().unwrap_or_else(PoisonError::into_inner);
         let merged = slot.take().filter(same).unwrap_or_else(|| {
             Arc::new(Merged {
                 table: table.clone(),
@@ -185,7 +189,7 @@ impl Merged {
     }
 
     /// The available backends with their documents.
-    fn current(&self) -> impl Iterator<Item = (&super::Backend, &super::learned::Learned)> {
+    fn current(&self) -> impl Iterator<Item = (&Backend, &Learned)> {
         self.backends.iter().filter(|(_, backend)| backend.unavailable.is_none()).filter_map(
             |(key, backend)| {
                 let learned = self.learned.get(key).filter(|learned| !learned.stale)?;

@@ -1,8 +1,6 @@
 //! Proxies a request to its backend: the user is passed in headers, bodies are streamed, upgraded connections are
 //! copied as raw bytes. A failed request is never retried, because the backend may have processed it.
 
-use std::sync::Arc;
-
 use bytes::Bytes;
 use http::header::{HOST, HeaderName, HeaderValue};
 use http::uri::{Authority, PathAndQuery, Scheme, Uri};
@@ -11,15 +9,15 @@ use http_body_util::BodyExt;
 use hyper::body::Body as HttpBody;
 use hyper::upgrade::OnUpgrade;
 use litek8s_machinery::status::Status;
+use litek8s_raft::Replica;
 use tokio_util::sync::CancellationToken;
 
 use super::Backend;
-use super::headers::{forwarded_for, is_redirect, set_user, strip_hop_by_hop, upgrade};
-use crate::api::Api;
 use crate::audit::{Source, UntilEnd};
+use crate::egress::headers::{forwarded_for, is_redirect, set_user, strip_hop_by_hop, upgrade};
+use crate::egress::upgrade::splice;
 use crate::request::RequestContext;
 use crate::response::{Body, BoxError, Failure, Response, until};
-use crate::streams::splice;
 
 const AUDIT_ID: HeaderName = HeaderName::from_static("audit-id");
 
@@ -30,7 +28,8 @@ impl Backend {
     /// 503 with the reason if the backend is not available or cannot be reached; 502 if it answers with a redirect.
     pub(crate) async fn proxy<B>(
         &self,
-        api: &Arc<Api>,
+        replica: &Replica,
+        shutdown: &CancellationToken,
         ctx: &RequestContext,
         mut request: Request<B>,
     ) -> Result<Response, Failure>
@@ -40,7 +39,7 @@ impl Backend {
         if let Some(why) = &self.unavailable {
             return Err(self.unreachable(why));
         }
-        let endpoint = self.service.pick(&api.replica.view()).map_err(|why| self.unreachable(&why))?;
+        let endpoint = self.service.pick(&replica.view()).map_err(|why| self.unreachable(&why))?;
         let client = self.client().map_err(|why| self.unreachable(&why))?;
         let upgrading = upgrade(request.headers()).is_some();
         let ours = upgrading.then(|| hyper::upgrade::on(&mut request));
@@ -50,7 +49,7 @@ impl Backend {
         if answer.status() == StatusCode::SWITCHING_PROTOCOLS {
             let Some(ours) = ours else { return Err(self.unreachable("it changed protocols unasked")) };
             let until = upgraded.insert(UntilEnd::default()).clone();
-            join(ours, hyper::upgrade::on(&mut answer), until, api.shutdown.clone());
+            join(ours, hyper::upgrade::on(&mut answer), until, shutdown.clone());
         }
         if is_redirect(answer.status(), answer.headers()) {
             let why = "the backend attempted to redirect this request, which is not permitted";

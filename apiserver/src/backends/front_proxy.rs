@@ -11,15 +11,10 @@ use litek8s_daemon::tls::certified_key;
 use rustls::SignatureScheme;
 use rustls::client::ResolvesClientCert;
 use rustls::sign::CertifiedKey;
-use tokio_util::sync::CancellationToken;
-
-use crate::api::Api;
 
 /// The certificate's common name, which backends are told to accept (`requestheader-allowed-names`).
 pub(crate) const NAME: &str = "front-proxy-client";
 const YEAR: Duration = Duration::from_secs(365 * 24 * 60 * 60);
-/// How often the server checks whether the certificate must be renewed.
-const RENEWAL_CHECK: Duration = Duration::from_secs(60 * 60);
 
 /// The CA and the current client certificate. New connections use the current one.
 pub(crate) struct FrontProxy {
@@ -51,7 +46,7 @@ impl FrontProxy {
     }
 
     /// Renews the certificate if it is due.
-    fn refresh(&self, now: SystemTime) -> Result<(), PkiError> {
+    pub(crate) fn refresh(&self, now: SystemTime) -> Result<(), PkiError> {
         let leaf = Leaf {
             common_name: NAME.to_owned(),
             organizations: Vec::new(),
@@ -85,20 +80,5 @@ impl ResolvesClientCert for Current {
 
     fn has_certs(&self) -> bool {
         true
-    }
-}
-
-/// Renews the certificate while the server runs, until `stop`.
-pub(crate) async fn renew(api: Arc<Api>, stop: CancellationToken) {
-    loop {
-        tokio::select! {
-            () = stop.cancelled() => return,
-            () = tokio::time::sleep(RENEWAL_CHECK) => {}
-        }
-        if api.pki.check_clock(SystemTime::now()).is_ok()
-            && let Err(error) = api.aggregation.front_proxy().refresh(SystemTime::now())
-        {
-            tracing::warn!(%error, "the certificate for aggregated servers cannot be renewed");
-        }
     }
 }

@@ -12,11 +12,11 @@ const MAX_AUTHORITIES: usize = 5;
 
 /// The state. It has private keys, which `Debug` does not show.
 #[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct State {
+pub(crate) struct State {
     /// Raised by every change, upon which each server replaces its certificates.
-    pub(super) epoch: u32,
+    pub(crate) epoch: u32,
     /// For each user, the epoch before which its certificates are revoked.
-    pub(super) revoked: BTreeMap<String, u32>,
+    pub(crate) revoked: BTreeMap<String, u32>,
     /// Oldest first. Empty until the first rotation: the CA is then only in `ca.crt` and `ca.key`.
     authorities: Vec<Generation>,
 }
@@ -41,51 +41,51 @@ impl std::fmt::Debug for State {
 
 impl State {
     /// Certificate and key of each trusted CA, oldest first.
-    pub(super) fn trusted(&self) -> impl Iterator<Item = (&str, &str)> {
+    pub(crate) fn trusted(&self) -> impl Iterator<Item = (&str, &str)> {
         self.authorities.iter().filter_map(|ca| Some((ca.certificate.as_str(), ca.key.as_deref()?)))
     }
 
     /// The CA that signs; `None` before the first rotation.
-    pub(super) fn signer(&self) -> anyhow::Result<Option<Authority>> {
+    pub(crate) fn signer(&self) -> anyhow::Result<Option<Authority>> {
         let parse =
             |(certificate, key)| Authority::from_pem(certificate, key)?.context("a CA has another's key");
         self.trusted().last().map(parse).transpose()
     }
 
     /// The epoch in which the signing CA began.
-    pub(super) fn since(&self) -> u32 {
+    pub(crate) fn since(&self) -> u32 {
         self.authorities.last().map_or(0, |ca| ca.since)
     }
 
     /// The trusted certificates; `None` before the first rotation.
-    pub(super) fn bundle(&self) -> Option<String> {
+    pub(crate) fn bundle(&self) -> Option<String> {
         (!self.authorities.is_empty()).then(|| self.trusted().map(|(certificate, _)| certificate).collect())
     }
 
-    pub(super) fn retired(&self) -> String {
+    pub(crate) fn retired(&self) -> String {
         self.authorities.iter().filter(|ca| ca.key.is_none()).map(|ca| ca.certificate.as_str()).collect()
     }
 
     /// The cross-certificates that lead from the signing CA to each one before it.
-    pub(super) fn chain(&self) -> String {
+    pub(crate) fn chain(&self) -> String {
         self.authorities.iter().skip(1).rev().map(|ca| ca.cross_certificate.as_str()).collect()
     }
 
-    pub(super) fn is_rotating(&self) -> bool {
+    pub(crate) fn is_rotating(&self) -> bool {
         self.trusted().count() > 1
     }
 
-    pub(super) fn renew(&mut self) {
+    pub(crate) fn renew(&mut self) {
         self.epoch = self.epoch.saturating_add(1);
     }
 
-    pub(super) fn revoke(&mut self, user: &str) {
+    pub(crate) fn revoke(&mut self, user: &str) {
         self.renew();
         self.revoked.insert(user.to_owned(), self.epoch);
     }
 
     /// Adds a CA that signs from now on, unless a rotation is under way. `first` is the CA in the files.
-    pub(super) fn begin_rotation(&mut self, first: &Identity, now: SystemTime) -> anyhow::Result<()> {
+    pub(crate) fn begin_rotation(&mut self, first: &Identity, now: SystemTime) -> anyhow::Result<()> {
         if self.is_rotating() {
             return Ok(());
         }
@@ -111,7 +111,7 @@ impl State {
     }
 
     /// Retires every CA but the one that signs.
-    pub(super) fn finish_rotation(&mut self) {
+    pub(crate) fn finish_rotation(&mut self) {
         if self.is_rotating() {
             self.renew();
             self.authorities.iter_mut().rev().skip(1).for_each(|ca| ca.key = None);

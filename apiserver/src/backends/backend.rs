@@ -8,11 +8,21 @@ use base64::engine::general_purpose::STANDARD;
 use litek8s_store::Object;
 use serde_json::Value;
 
-use super::API_SERVICES;
 use super::client::Client;
-use super::registration::is_managed;
-use crate::api::Api;
-use crate::service_endpoints::ServicePort;
+use super::{API_SERVICES, FrontProxy};
+use crate::egress::{Dialer, ServicePort};
+
+/// The label of the APIServices that this server maintains. An administrator who removes it keeps the object as it is.
+pub(crate) const MANAGED: &str = "kube-aggregator.kubernetes.io/automanaged";
+/// The label's value for built-in groups, whose APIServices are created when a server becomes the leader.
+pub(crate) const ON_START: &str = "onstart";
+/// The label's value for custom resources, whose APIServices are always created again.
+pub(crate) const ALWAYS: &str = "true";
+
+/// Whether this server maintains an APIService.
+pub(crate) fn is_managed(object: &Object) -> bool {
+    object.meta.labels.get(MANAGED).is_some_and(|label| label == ALWAYS || label == ON_START)
+}
 
 /// The server of a group and version.
 pub(crate) struct Backend {
@@ -25,14 +35,19 @@ pub(crate) struct Backend {
     /// Why requests are not sent to it: reason and message of the condition `Available`.
     pub(crate) unavailable: Option<String>,
     /// A hash of everything that the connection depends on (Service, CA bundle, uid).
-    pub(super) print: u64,
+    pub(crate) print: u64,
     client: Arc<Result<Client, String>>,
 }
 
 impl Backend {
     /// From an APIService; `None` if this server serves the group itself. The client of `before`, with its open
     /// connections, is reused if nothing that it depends on has changed.
-    pub(super) fn of(object: &Object, before: Option<&Self>, api: &Api) -> Option<Self> {
+    pub(super) fn of(
+        object: &Object,
+        before: Option<&Self>,
+        front_proxy: &FrontProxy,
+        dialer: &Dialer,
+    ) -> Option<Self> {
         if is_managed(object) {
             return None;
         }
@@ -52,7 +67,7 @@ impl Backend {
             Some(before) if before.print == print => before.client.clone(),
             _ => {
                 let bundle = STANDARD.decode(text("caBundle")).unwrap_or_default();
-                Arc::new(Client::new(&service, &bundle, insecure, api))
+                Arc::new(Client::new(&service, &bundle, insecure, front_proxy, dialer))
             }
         };
         Some(Self {

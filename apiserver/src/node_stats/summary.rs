@@ -7,19 +7,19 @@ use serde::Deserialize;
 
 /// One measurement of a node or a container.
 #[derive(Debug, Clone, PartialEq)]
-pub(super) struct Sample {
+pub(crate) struct Sample {
     /// When the CPU usage was measured, by the node's clock.
-    pub(super) time: Time,
-    pub(super) nano_cores: u64,
-    pub(super) working_set_bytes: u64,
+    pub(crate) time: Time,
+    pub(crate) nano_cores: u64,
+    pub(crate) working_set_bytes: u64,
 }
 
 /// What a node and its pods use.
 #[derive(Debug, PartialEq)]
-pub(super) struct Summary {
-    pub(super) node: Option<Sample>,
+pub(crate) struct Summary {
+    pub(crate) node: Option<Sample>,
     /// The running containers of each pod, by the pod's UID and their name. A pod is missing until all are measured.
-    pub(super) pods: BTreeMap<String, BTreeMap<String, Sample>>,
+    pub(crate) pods: BTreeMap<String, BTreeMap<String, Sample>>,
 }
 
 #[derive(Deserialize)]
@@ -79,7 +79,7 @@ impl Stats {
 }
 
 impl Summary {
-    pub(super) fn parse(json: &[u8]) -> Result<Self, serde_json::Error> {
+    pub(crate) fn parse(json: &[u8]) -> Result<Self, serde_json::Error> {
         let Document { node, pods } = serde_json::from_slice(json)?;
         let pods = pods.into_iter().flatten().filter_map(|pod| {
             let running = pod.containers.iter().flatten().filter(|stats| stats.working_set_bytes().is_some());

@@ -80,7 +80,7 @@ pub(crate) fn forwarded_for(headers: &mut HeaderMap, source: Option<Source>) {
 /// # Errors
 /// A part of the user's identity cannot be written as a header. The request must then not be sent, because it would
 /// be made as somebody else.
-pub(super) fn set_user(headers: &mut HeaderMap, user: &UserInfo) -> Result<(), http::Error> {
+pub(crate) fn set_user(headers: &mut HeaderMap, user: &UserInfo) -> Result<(), http::Error> {
     strip_private(headers);
     let mut add = |name: &str, value: &str| -> Result<(), http::Error> {
         headers.append(HeaderName::try_from(name)?, HeaderValue::try_from(value.as_bytes())?);
@@ -118,7 +118,7 @@ fn escaped(key: &str) -> String {
 
 /// Whether the response redirects the client, which backends may not do. The redirect from an OpenAPI v3 document to
 /// its current hash is allowed.
-pub(super) fn is_redirect(code: StatusCode, headers: &HeaderMap) -> bool {
+pub(crate) fn is_redirect(code: StatusCode, headers: &HeaderMap) -> bool {
     let Some(target) = headers.get(header::LOCATION) else { return false };
     code.is_redirection() && !target.as_bytes().starts_with(b"/openapi/v3/")
 }

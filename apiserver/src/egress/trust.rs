@@ -11,8 +11,6 @@ use rustls::crypto::CryptoProvider;
 use rustls_pki_types::CertificateDer;
 use rustls_pki_types::pem::PemObject;
 
-use crate::admission::webhook::system_bundle;
-
 /// The certificate verifier for a backend: trusts the CAs in `bundle` (PEM), or those of the machine if it is empty.
 /// `insecure` accepts any certificate.
 pub(crate) fn trust(
@@ -31,4 +29,11 @@ pub(crate) fn trust(
     }
     let verifier = WebPkiServerVerifier::builder_with_provider(roots.into(), provider.clone()).build();
     Ok(verifier.map_err(|error| format!("caBundle: {error}"))?)
+}
+
+/// The CA bundle that this machine trusts (PEM); empty if there is none at the usual paths.
+pub(crate) fn system_bundle() -> Vec<u8> {
+    const FILES: [&str; 3] =
+        ["/etc/ssl/certs/ca-certificates.crt", "/etc/pki/tls/certs/ca-bundle.crt", "/etc/ssl/cert.pem"];
+    FILES.iter().find_map(|file| std::fs::read(file).ok()).unwrap_or_default()
 }

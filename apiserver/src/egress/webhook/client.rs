@@ -13,8 +13,8 @@ use rustls_pki_types::pem::PemObject;
 use rustls_pki_types::{CertificateDer, ServerName};
 use tokio_rustls::TlsConnector;
 
-use crate::service_endpoints::ServicePort;
-use crate::streams::{Dialer, Link};
+use crate::egress::trust::system_bundle;
+use crate::egress::{Dialer, Link, ServicePort};
 
 /// The largest accepted response to an AdmissionReview, in bytes.
 pub(crate) const MAX_ANSWER: usize = 3 * 1024 * 1024;
@@ -158,11 +158,4 @@ async fn exchange(
     let code = response.status().as_u16();
     let body = Limited::new(response.into_body(), limit).collect().await;
     Ok((code, body.map_err(|error| error.to_string())?.to_bytes()))
-}
-
-/// The CA bundle that this machine trusts (PEM); empty if there is none at the usual paths.
-pub(crate) fn system_bundle() -> Vec<u8> {
-    const FILES: [&str; 3] =
-        ["/etc/ssl/certs/ca-certificates.crt", "/etc/pki/tls/certs/ca-bundle.crt", "/etc/ssl/cert.pem"];
-    FILES.iter().find_map(|file| std::fs::read(file).ok()).unwrap_or_default()
 }

@@ -54,7 +54,7 @@ impl Pki {
     }
 
     /// Compares `now` with the times that the other live servers have just shown.
-    pub(super) fn compare_clocks(&self, now: Timestamp, others: &[Timestamp]) {
+    pub(crate) fn compare_clocks(&self, now: Timestamp, others: &[Timestamp]) {
         let reason = || "its clock is more than an hour from those of most servers: set the clock".to_owned();
         *self.skew.lock().unwrap_or_else(PoisonError::into_inner) = is_outvoted(now, others).then(reason);
     }

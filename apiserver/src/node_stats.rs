@@ -1,6 +1,8 @@
 //! Fetches the summaries of nodes on demand. However many clients ask, a node gets one request at a time from a server,
 //! and none while its last answer is fresh.
 
+pub(crate) mod summary;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
@@ -10,9 +12,8 @@ use futures::future::BoxFuture;
 use http_body_util::BodyExt;
 use tokio::time::Instant;
 
-use super::summary::Summary;
-use crate::api::Api;
-use crate::streams;
+use crate::response::{Body, Failure};
+use summary::Summary;
 
 /// An upstream kubelet leaves out volumes and file systems with this query.
 const PATH: &str = "/stats/summary?only_cpu_and_memory=true";
@@ -23,10 +24,16 @@ const MAX_BYTES: usize = 8 << 20;
 /// How many nodes one request asks at a time.
 const MAX_CONCURRENT: usize = 64;
 
+/// The kubelet API of all nodes.
+pub(crate) trait Kubelets: Sync {
+    /// Gets a path and query from a node.
+    fn get<'a>(&'a self, node: &'a str, target: &'a str) -> BoxFuture<'a, Result<Body, Failure>>;
+}
+
 /// A node's summary, or why there is none.
 type Answer = Result<Arc<Summary>, String>;
 /// The answers by the name of their node.
-pub(super) type Fetched = BTreeMap<String, Answer>;
+pub(crate) type Fetched = BTreeMap<String, Answer>;
 /// The last answer of a node. It is locked while the node is asked.
 type Slot = Arc<tokio::sync::Mutex<Option<(Instant, Answer)>>>;
 
@@ -35,8 +42,13 @@ type Slot = Arc<tokio::sync::Mutex<Option<(Instant, Answer)>>>;
 pub(crate) struct Summaries(Mutex<BTreeMap<String, Slot>>);
 
 impl Summaries {
-    pub(super) fn fetch<'a>(&self, api: &'a Api, nodes: BTreeSet<String>) -> BoxFuture<'a, Fetched> {
-        let answers = futures::stream::iter(self.slots(nodes)).map(|(node, slot)| answer(api, node, slot));
+    pub(crate) fn fetch<'a>(
+        &self,
+        kubelets: &'a dyn Kubelets,
+        nodes: BTreeSet<String>,
+    ) -> BoxFuture<'a, Fetched> {
+        let answers =
+            futures::stream::iter(self.slots(nodes)).map(|(node, slot)| answer(kubelets, node, slot));
         Box::pin(answers.buffer_unordered(MAX_CONCURRENT).collect())
     }
 
@@ -54,19 +66,19 @@ fn fresh(last: &Option<(Instant, Answer)>) -> Option<&Answer> {
     last.as_ref().filter(|(at, _)| at.elapsed() < MAX_AGE).map(|(_, answer)| answer)
 }
 
-async fn answer(api: &Api, node: String, slot: Slot) -> (String, Answer) {
+async fn answer(kubelets: &dyn Kubelets, node: String, slot: Slot) -> (String, Answer) {
     let mut last = slot.lock().await;
     if let Some(answer) = fresh(&last) {
         return (node, answer.clone());
     }
-    let answer = tokio::time::timeout(TIMEOUT, ask(api, &node)).await;
+    let answer = tokio::time::timeout(TIMEOUT, ask(kubelets, &node)).await;
     let answer = answer.unwrap_or_else(|_| Err(format!("no answer within {} s", TIMEOUT.as_secs())));
     *last = Some((Instant::now(), answer.clone()));
     (node, answer)
 }
 
-async fn ask(api: &Api, node: &str) -> Answer {
-    let mut body = streams::get_from_node(api, node, PATH).await.map_err(|status| status.message)?;
+async fn ask(kubelets: &dyn Kubelets, node: &str) -> Answer {
+    let mut body = kubelets.get(node, PATH).await.map_err(|status| status.message)?;
     let mut json = Vec::new();
     while let Some(frame) = body.frame().await {
         json.extend_from_slice(&frame.map_err(|error| error.to_string())?.into_data().unwrap_or_default());
@@ -79,7 +91,7 @@ async fn ask(api: &Api, node: &str) -> Answer {
 }
 
 /// A message for each node that gave no summary.
-pub(super) fn failures(fetched: &Fetched) -> impl Iterator<Item = String> {
+pub(crate) fn failures(fetched: &Fetched) -> impl Iterator<Item = String> {
     fetched.iter().filter_map(|(node, answer)| {
         Some(format!("failed to get /stats/summary of node {node}: {}", answer.as_ref().err()?))
     })

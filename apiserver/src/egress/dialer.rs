@@ -17,9 +17,7 @@ use litek8s_daemon::streams::MAX_STREAMS;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::TcpStream;
 
-use super::proxy::{dial, target};
-use crate::api::Api;
-use crate::service_endpoints::ServicePort;
+use crate::egress::ServicePort;
 
 /// How long an agent is waited for before a direct connection is tried as well (RFC 8305 recommends this delay). An
 /// agent or another server that has silently died must not hold up calls to a pod to which there is a route.
@@ -28,18 +26,35 @@ const HEAD_START: Duration = Duration::from_millis(250);
 /// still leave the node free streams.
 const MAX_REUSABLE: usize = MAX_STREAMS as usize / 8;
 
+/// A byte stream in both directions.
+pub(crate) trait Io: AsyncRead + AsyncWrite + Send + Unpin {}
+
+impl<T: AsyncRead + AsyncWrite + Send + Unpin> Io for T {}
+
+/// A connection to a target.
+pub(crate) type Stream = Box<dyn Io>;
+
+/// Reaches pods through the agents of their nodes.
+pub(crate) trait PodNetwork: Send + Sync {
+    /// The node of the pod that is the ready endpoint `to` of a Service; `None` if that is no pod.
+    fn node_of(&self, service: &ServicePort, to: SocketAddr) -> Option<String>;
+
+    /// Has the agent of `node` connect to `to`.
+    fn open<'a>(&'a self, node: &'a str, to: SocketAddr) -> BoxFuture<'a, Result<Stream, String>>;
+}
+
 /// Opens connections for the HTTPS clients of this server.
 #[derive(Clone)]
 pub(crate) struct Dialer {
-    /// Weak, because the `Api` owns those clients.
-    api: Weak<Api>,
+    /// Weak, because it is the server, which owns those clients.
+    pods: Weak<dyn PodNetwork>,
     /// By node; each reusable connection holds one strong reference.
     reusable: Arc<Mutex<BTreeMap<String, Weak<()>>>>,
 }
 
 impl Dialer {
-    pub(crate) fn new(api: Weak<Api>) -> Self {
-        Self { api, reusable: Arc::default() }
+    pub(crate) fn new(pods: Weak<impl PodNetwork + 'static>) -> Self {
+        Self { pods, reusable: Arc::default() }
     }
 
     /// Connects to `address` (`host:port`), which is an endpoint of `service` if there is one. The caller sets the time
@@ -50,13 +65,13 @@ impl Dialer {
         address: &'a str,
     ) -> BoxFuture<'a, Result<Link, String>> {
         Box::pin(async move {
-            let Some((api, node, to)) = self.pod(service, address) else { return direct(address).await };
+            let Some((pods, node, to)) = self.pod(service, address) else { return direct(address).await };
             let late = async {
                 tokio::time::sleep(HEAD_START).await;
                 direct(address).await
             };
             let opened = tokio::select! {
-                opened = dial::open(&api, &node, to, false) => opened,
+                opened = pods.open(&node, to) => opened,
                 Ok(link) = late => return Ok(link),
             };
             match opened {
@@ -69,10 +84,14 @@ impl Dialer {
     }
 
     /// The node and address of an endpoint, if it is a pod.
-    fn pod(&self, service: Option<&ServicePort>, address: &str) -> Option<(Arc<Api>, String, SocketAddr)> {
-        let (api, to) = (self.api.upgrade()?, address.parse().ok()?);
-        let node = target::node_of(&api, service?, to)?;
-        Some((api, node, to))
+    fn pod(
+        &self,
+        service: Option<&ServicePort>,
+        address: &str,
+    ) -> Option<(Arc<dyn PodNetwork>, String, SocketAddr)> {
+        let (pods, to) = (self.pods.upgrade()?, address.parse().ok()?);
+        let node = pods.node_of(service?, to)?;
+        Some((pods, node, to))
     }
 
     /// One of a node's places for reusable connections, until it is dropped; `None` if all are taken.
@@ -106,7 +125,7 @@ fn plain(error: &io::Error) -> String {
 
 /// An open connection.
 pub(crate) struct Link {
-    stream: dial::Stream,
+    stream: Stream,
     place: Option<Arc<()>>,
 }
 

@@ -1,13 +1,17 @@
 //! Where a webhook is reached: at a URL, or at a Service, whose ready endpoints are looked up for every call.
 
+mod client;
+
 use litek8s_store::View;
 use serde_json::Value;
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 
-use super::client::Client;
-use crate::service_endpoints::ServicePort;
+use crate::egress::ServicePort;
+use client::Client;
+
+pub(crate) use client::MAX_ANSWER;
 
 /// The target of a `clientConfig`, with its HTTPS client.
 pub(crate) struct Target {

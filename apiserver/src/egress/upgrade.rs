@@ -8,19 +8,19 @@ use hyper_util::rt::TokioIo;
 use crate::response::{self, Response};
 
 /// Whether the client asks to upgrade to this protocol.
-pub(super) fn asks_for(headers: &HeaderMap, protocol: &str) -> bool {
+pub(crate) fn asks_for(headers: &HeaderMap, protocol: &str) -> bool {
     let has = |name: HeaderName, wanted: &str| words(headers, &name).any(|w| w.eq_ignore_ascii_case(wanted));
     has(CONNECTION, "upgrade") && has(UPGRADE, protocol)
 }
 
 /// The comma-separated values of all headers with this name.
-pub(super) fn words<'a>(headers: &'a HeaderMap, name: &HeaderName) -> impl Iterator<Item = &'a str> {
+pub(crate) fn words<'a>(headers: &'a HeaderMap, name: &HeaderName) -> impl Iterator<Item = &'a str> {
     let values = headers.get_all(name).into_iter().filter_map(|value| value.to_str().ok());
     values.flat_map(|value| value.split(',')).map(str::trim).filter(|word| !word.is_empty())
 }
 
 /// The 101 response, after which the connection carries `protocol`.
-pub(super) fn switching(protocol: &'static str) -> Response {
+pub(crate) fn switching(protocol: &'static str) -> Response {
     let mut response = http::Response::new(response::empty());
     *response.status_mut() = StatusCode::SWITCHING_PROTOCOLS;
     response.headers_mut().insert(CONNECTION, HeaderValue::from_static("Upgrade"));

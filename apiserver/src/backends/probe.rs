@@ -10,12 +10,13 @@ use futures::stream::FuturesUnordered;
 use http::header::{ACCEPT, HOST};
 use http::uri::PathAndQuery;
 use http::{Method, Request};
+use litek8s_raft::Replica;
 
 use super::AGGREGATOR;
 use super::backend::Backend;
 use super::client::read;
-use super::headers::set_user;
 use super::proxy::location;
+use crate::egress::headers::set_user;
 use crate::request::{MASTERS, UserInfo};
 use crate::response::empty;
 
@@ -28,21 +29,21 @@ const MOST: usize = 16 << 20;
 
 impl Backend {
     /// Fetches a JSON document for a controller of this server.
-    pub(crate) async fn get(&self, api: &crate::api::Api, path: &str) -> Result<Bytes, String> {
+    pub(crate) async fn get(&self, replica: &Replica, path: &str) -> Result<Bytes, String> {
         if let Some(why) = &self.unavailable {
             return Err(format!("APIService {} is unavailable: {why}", self.name));
         }
-        let endpoint = self.service.pick(&api.replica.view())?;
+        let endpoint = self.service.pick(&replica.view())?;
         self.fetch(&endpoint, path, "application/json").await
     }
 
     /// Fetches a document in the media type `accept`.
-    pub(super) async fn fetch(&self, endpoint: &str, path: &str, accept: &str) -> Result<Bytes, String> {
+    pub(crate) async fn fetch(&self, endpoint: &str, path: &str, accept: &str) -> Result<Bytes, String> {
         self.ask(endpoint, Method::GET, path, accept).await
     }
 
     /// Sends a request without a body and returns the response's body; any status but 2xx is an error.
-    pub(super) async fn ask(
+    pub(crate) async fn ask(
         &self,
         endpoint: &str,
         method: Method,
@@ -74,7 +75,7 @@ impl Backend {
 }
 
 /// Whether at least one endpoint serves the version's discovery document; the error is that of the last one.
-pub(super) async fn check(backend: Arc<Backend>, endpoints: Vec<String>) -> Result<(), String> {
+pub(crate) async fn check(backend: Arc<Backend>, endpoints: Vec<String>) -> Result<(), String> {
     let path = backend.discovery_path();
     let mut asked: FuturesUnordered<_> = endpoints
         .iter()

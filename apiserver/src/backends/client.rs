@@ -17,11 +17,9 @@ use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
 use rustls::ClientConfig;
 use rustls_pki_types::ServerName;
 
-use super::trust::trust;
-use crate::api::Api;
+use super::FrontProxy;
+use crate::egress::{Dialer, Link, ServicePort, causes, trust};
 use crate::response::{Body, BoxError};
-use crate::service_endpoints::ServicePort;
-use crate::streams::{Dialer, Link};
 
 /// The timeout for establishing a connection.
 const CONNECT: Duration = Duration::from_secs(5);
@@ -38,7 +36,8 @@ impl Client {
         service: &ServicePort,
         bundle: &[u8],
         insecure: bool,
-        api: &Api,
+        front_proxy: &FrontProxy,
+        dialer: &Dialer,
     ) -> Result<Self, String> {
         let host = service.host();
         let name = ServerName::try_from(host.clone()).map_err(|error| format!("{host:?}: {error}"))?;
@@ -49,13 +48,13 @@ impl Client {
             .map_err(|error| error.to_string())?
             .dangerous()
             .with_custom_certificate_verifier(verifier)
-            .with_client_cert_resolver(api.aggregation.front_proxy().certificate());
+            .with_client_cert_resolver(front_proxy.certificate());
         let connector = HttpsConnectorBuilder::new()
             .with_tls_config(tls)
             .https_only()
             .with_server_name_resolver(FixedServerNameResolver::new(name))
             .enable_http1()
-            .wrap_connector(Connector { dialer: api.dialer.clone(), service: service.clone() });
+            .wrap_connector(Connector { dialer: dialer.clone(), service: service.clone() });
         let client = legacy::Client::builder(TokioExecutor::new())
             .pool_timer(TokioTimer::new())
             .pool_idle_timeout(IDLE.0)
@@ -108,19 +107,4 @@ impl tower::Service<Uri> for Connector {
 /// Reads a response body; more than `most` bytes are an error.
 pub(super) async fn read(body: Incoming, most: usize) -> Result<bytes::Bytes, BoxError> {
     Ok(http_body_util::Limited::new(body, most).collect().await?.to_bytes())
-}
-
-/// The messages of an error and all its sources, joined by colons.
-pub(crate) fn causes(error: &(dyn Error + 'static)) -> String {
-    let mut texts: Vec<String> = Vec::new();
-    let mut next = Some(error);
-    while let Some(error) = next {
-        let text = error.to_string();
-        // Many wrappers include the message of their source.
-        if texts.last().is_none_or(|last| !last.ends_with(&text)) {
-            texts.push(text);
-        }
-        next = error.source();
-    }
-    texts.join(": ")
 }

@@ -1,0 +1,135 @@
+//! Which handler answers which request. A new group of paths is one entry here.
+
+use std::future::ready;
+use std::sync::Arc;
+
+use http::{Method, StatusCode};
+use litek8s_machinery::status::Status;
+use serde_json::{Value, json};
+
+use crate::api::Api;
+use crate::api::route::{Anonymous, PublicRoute, Request, Route, Routes};
+use crate::request::{RequestContext, RequestInfo};
+use crate::response::{Response, failure, json_answer, method_not_allowed, text};
+use crate::{aggregation, endpoints, join, resource_metrics, reviews, servers, streams, version};
+
+/// The routes of a server.
+pub(crate) const ROUTES: Routes = Routes { public: PUBLIC, authorized: AUTHORIZED };
+
+/// The version, the CA, the list of servers, and joining, which has its own proof of identity.
+const PUBLIC: &[PublicRoute] = &[
+    PublicRoute {
+        handles: |info| matches!(info.path.as_str(), "/version" | "/version/"),
+        serve: |cx, _| Box::pin(ready(document(cx.info, &version::document()))),
+    },
+    PublicRoute {
+        handles: |info| info.path == servers::SERVERS_PATH && info.is_get_or_head(),
+        serve: |cx, _| Box::pin(ready(document(cx.info, &servers::document(cx.api)))),
+    },
+    PublicRoute { handles: |info| info.path == join::CA_PATH, serve: |cx, _| Box::pin(authorities(cx)) },
+    PublicRoute {
+        handles: |info| info.path == join::NODE_PATH,
+        serve: |cx, request| Box::pin(node_certificate(cx, request)),
+    },
+];
+
+const AUTHORIZED: &[Route] = &[
+    Route {
+        handles: |_, info| reviews::handles(info),
+        serve: |api, ctx, request| Box::pin(async move { reviews::serve(api, &ctx, request).await }),
+    },
+    // Before the groups that this server has itself, because an APIService takes precedence.
+    Route {
+        handles: aggregation::handles,
+        serve: |api, ctx, request| Box::pin(aggregation::serve(api, ctx, request)),
+    },
+    Route {
+        handles: resource_metrics::handles,
+        serve: |api, ctx, mut request| {
+            let headers = std::mem::take(request.headers_mut());
+            Box::pin(async move { resource_metrics::serve(api, &ctx, &headers).await })
+        },
+    },
+    Route {
+        handles: |_, info| streams::handles(info),
+        serve: |api, ctx, request| Box::pin(streams::serve(api, ctx, request)),
+    },
+    Route {
+        handles: |_, info| {
+            info.is_resource_request || info.is_under(&["/api", "/apis", "/openapi/v2", "/openapi/v3"])
+        },
+        serve: |api, ctx, request| Box::pin(resources(api, ctx, request)),
+    },
+    Route {
+        handles: |_, info| servers::handles(&info.path),
+        serve: |api, ctx, request| Box::pin(async move { servers::serve(api, &ctx, request).await }),
+    },
+    Route {
+        handles: |_, info| gets(info, "/"),
+        serve: |_, _, _| Box::pin(ready(json_answer(StatusCode::OK, &paths()))),
+    },
+    Route {
+        handles: |_, info| gets(info, "/.well-known/openid-configuration"),
+        serve: |api, _, _| Box::pin(ready(json_answer(StatusCode::OK, &api.issuer.discovery()))),
+    },
+    Route { handles: |_, info| gets(info, "/openid/v1/jwks"), serve: |api, _, _| Box::pin(ready(jwks(api))) },
+    Route { handles: |_, info| gets(info, "/metrics"), serve: |api, _, _| Box::pin(ready(metrics(api))) },
+];
+
+fn gets(info: &RequestInfo, path: &str) -> bool {
+    info.is_get_or_head() && info.path == path
+}
+
+fn document(info: &RequestInfo, document: &Value) -> Response {
+    if info.is_get_or_head() { json_answer(StatusCode::OK, document) } else { method_not_allowed() }
+}
+
+async fn authorities(cx: Anonymous<'_>) -> Response {
+    if !cx.info.is_get_or_head() {
+        return method_not_allowed();
+    }
+    match join::authorities(cx.api, cx.peer, &cx.info.query).await {
+        Ok(pem) => text(StatusCode::OK, "application/x-pem-file", pem.into_bytes()),
+        Err(status) => failure(&status),
+    }
+}
+
+async fn node_certificate(cx: Anonymous<'_>, request: Request) -> Response {
+    if cx.info.is_get_or_head() {
+        return failure(&Status::unknown_resource());
+    }
+    if request.method() != Method::POST {
+        return method_not_allowed();
+    }
+    let signed = join::node_certificate(cx.api, cx.peer, request).await;
+    signed.map_or_else(|status| failure(&status), |answer| json_answer(StatusCode::OK, &answer))
+}
+
+/// Resources, discovery and OpenAPI. A browser gets a watch over WebSocket.
+async fn resources(api: &Arc<Api>, ctx: RequestContext, mut request: Request) -> Response {
+    let browser = streams::Messages::asked_for(&ctx, &mut request);
+    let answer = endpoints::serve(api.clone(), ctx, request).await;
+    match browser {
+        Some(browser) => browser.tell(api, answer),
+        None => answer,
+    }
+}
+
+fn jwks(api: &Api) -> Response {
+    text(StatusCode::OK, "application/jwk-set+json", api.issuer.jwks().to_string().into_bytes())
+}
+
+fn metrics(api: &Api) -> Response {
+    match api.metrics.registry.encode() {
+        Ok(body) => text(StatusCode::OK, litek8s_daemon::metrics::CONTENT_TYPE, body.into_bytes()),
+        Err(error) => failure(&Status::internal(error)),
+    }
+}
+
+/// The document at `/`.
+fn paths() -> Value {
+    json!({"paths": [
+        "/.well-known/openid-configuration", "/api", "/api/v1", "/apis", "/healthz", "/livez", "/metrics",
+        "/metrics/slis", "/openapi/v2", "/openapi/v3", "/openid/v1/jwks", "/readyz", "/version",
+    ]})
+}
