@@ -20,6 +20,7 @@ use crate::field::{FieldError, Path};
 use crate::resource::{Resource, type_of};
 use crate::schema::Schema;
 
+pub use checks::service_addresses;
 pub use cursor::{Field, check, same};
 pub use decodable::{mistyped, well_typed, well_typed_metadata};
 pub use meta::{MetaRules, object_meta, object_meta_update};

@@ -46,7 +46,7 @@ fn status_default(resource: &Resource) -> Option<&Value> {
     schema.property("status").and_then(Property::default)
 }
 
-/// Whether compact JSON has a `null`, a number with a fraction or an exponent, or an empty time.
+/// Whether compact JSON has a `null`, a number with a fraction, or an empty time.
 fn is_suspect(json: &[u8]) -> bool {
     let mut rest = json;
     while let Some(start) = rest.iter().position(|byte| matches!(byte, b'"' | b'n' | b'.')) {
@@ -63,6 +63,10 @@ fn is_suspect(json: &[u8]) -> bool {
             || [&b"Time"[..], b"Timestamp", b"At", b"timeAdded"].iter().any(|s| text[..end].ends_with(s));
         if rest.starts_with(b":\"\"") && names_time() {
             return true;
+        }
+        // Most pods have these, and they are optional.
+        if matches!(&text[..end], b"lastProbeTime" | b"creationTimestamp") {
+            rest = rest.strip_prefix(b":null").unwrap_or(rest);
         }
     }
     false
@@ -139,7 +143,7 @@ mod tests {
 
     #[test]
     fn text_that_looks_like_damage_is_none() {
-        let data = json!({"data": {"a": "[null] 0.5 \\\" null", "endTime": "x\\"}});
+        let data = json!({"data": {"a": "[null] 0.5 \\\" null", "endTime": "x\\"}, "lastProbeTime": null});
         assert!(!is_suspect(data.to_string().as_bytes()));
         assert_eq!(mended("ConfigMap", json!({"data": {"endTime": ""}})), None);
         assert_eq!(mended("LimitRange", json!({"spec": {"limits": null}})), None);

@@ -37,7 +37,9 @@ use crate::resource::NameRule;
 use crate::schema::TypeName;
 
 const TABLES: &[&str] = &[
+    include_str!("../types/validations/access.txt"),
     include_str!("../types/validations/cluster.txt"),
+    include_str!("../types/validations/network.txt"),
     // Pods, and what creates or serves them.
     include_str!("../types/validations/pod.txt"),
 ];
