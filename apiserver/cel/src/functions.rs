@@ -80,6 +80,7 @@ thread_local! {
         base.add_function("jsonpatch.escapeKey", escape_key);
         base.add_function(VARIABLE, variable);
         authorizer::register(&mut base);
+        crate::parsers::register(&mut base);
         sizes::register(&mut base);
         macros::register(&mut base);
         base.add_function("dyn", anything);

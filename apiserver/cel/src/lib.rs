@@ -16,6 +16,7 @@ mod functions;
 mod literal;
 mod macros;
 mod operands;
+mod parsers;
 mod patterns;
 mod program;
 mod rules;

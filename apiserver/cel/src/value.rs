@@ -9,6 +9,7 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use kube_cel::cel::Value as Cel;
 use kube_cel::cel::objects::{Key, Map};
+use litek8s_machinery::duration;
 use litek8s_machinery::schema::{Schema, Type};
 use serde_json::Value;
 
@@ -141,44 +142,11 @@ fn from_text(text: &str, schema: Option<&Schema>) -> Cel {
         Some("date") => {
             chrono::DateTime::parse_from_rfc3339(&format!("{text}T00:00:00Z")).ok().map(Cel::Timestamp)
         }
-        Some("duration") => go_duration(text).map(Cel::Duration),
+        Some("duration") => {
+            duration::parse_format(text).map(chrono::Duration::nanoseconds).map(Cel::Duration)
+        }
         Some("byte") => STANDARD.decode(text).ok().map(|bytes| Cel::Bytes(Arc::new(bytes))),
         _ => None,
     };
     typed.unwrap_or_else(|| Cel::String(Arc::new(text.to_owned())))
-}
-
-/// Parses a duration in Go's format: `1h30m`, `-1.5s`, `0`.
-fn go_duration(text: &str) -> Option<chrono::Duration> {
-    let (negative, mut rest) = match text.strip_prefix('-') {
-        Some(rest) => (true, rest),
-        None => (false, text.strip_prefix('+').unwrap_or(text)),
-    };
-    if rest == "0" {
-        return Some(chrono::Duration::zero());
-    }
-    let mut total = 0f64;
-    while !rest.is_empty() {
-        let digits = rest.find(|c: char| !c.is_ascii_digit() && c != '.')?;
-        let number: f64 = rest.get(..digits)?.parse().ok()?;
-        rest = rest.get(digits..)?;
-        let unit = rest.find(|c: char| c.is_ascii_digit() || c == '.').unwrap_or(rest.len());
-        let nanos = match rest.get(..unit)? {
-            "h" => 3.6e12,
-            "m" => 6e10,
-            "s" => 1e9,
-            "ms" => 1e6,
-            "us" | "µs" => 1e3,
-            "ns" => 1.0,
-            _ => return None,
-        };
-        total += number * nanos;
-        rest = rest.get(unit..)?;
-    }
-    let total = if negative { -total } else { total };
-    if text.is_empty() || total.abs() > 9.2e18 {
-        return None;
-    }
-    #[expect(clippy::cast_possible_truncation, reason = "checked to be within the range of i64")]
-    Some(chrono::Duration::nanoseconds(total as i64))
 }
