@@ -8,6 +8,7 @@ use litek8s_machinery::field::FieldError;
 use litek8s_machinery::gvk::GroupResource;
 use litek8s_machinery::object::metadata;
 use litek8s_machinery::status::Status;
+use litek8s_machinery::validate::{is_dns_label, is_dns_subdomain};
 use serde_json::{Value, json};
 
 use super::asked::Asked;
@@ -166,7 +167,9 @@ fn check_spec(spec: &Value) -> Vec<FieldError> {
         }
     }
     let name = spec["signerName"].as_str().unwrap_or_default();
-    if name == "kubernetes.io/legacy-unknown" {
+    if name.is_empty() {
+        errors.push(FieldError::required("spec.signerName", ""));
+    } else if name == "kubernetes.io/legacy-unknown" {
         let detail = "the legacy signerName is not allowed via this API version";
         errors.push(FieldError::invalid("spec.signerName", name, detail));
     } else if !is_qualified(name) {
@@ -183,13 +186,7 @@ fn check_spec(spec: &Value) -> Vec<FieldError> {
 /// Whether a signer name has the form `domain/path`; the domain must contain a dot.
 fn is_qualified(name: &str) -> bool {
     let Some((domain, path)) = name.split_once('/') else { return false };
-    let plain = |c: char| c.is_ascii_alphanumeric() || matches!(c, '-' | '.' | ':');
-    let domain_good = domain.contains('.')
-        && domain
-            .split('.')
-            .all(|label| !label.is_empty() && !label.starts_with('-') && !label.ends_with('-'))
-        && domain.chars().all(|c| c.is_ascii_lowercase() || c.is_ascii_digit() || matches!(c, '-' | '.'));
-    domain_good && !path.is_empty() && path.chars().all(plain)
+    domain.contains('.') && domain.split('.').all(is_dns_label) && path.split('.').all(is_dns_subdomain)
 }
 
 fn check_status(cx: &WriteContext<'_>, object: &Value, old: &Value) -> Vec<FieldError> {

@@ -25,12 +25,6 @@ impl Strategy for Definitions {
         set_defaults(object);
         object["status"] = json!({"conditions": [], "acceptedNames": {}, "storedVersions": []});
         note_stored_version(object);
-        let mut finalizers: Vec<String> =
-            metadata::finalizers(object).into_iter().map(str::to_owned).collect();
-        if !finalizers.iter().any(|f| f == CLEANUP_FINALIZER) {
-            finalizers.push(CLEANUP_FINALIZER.to_owned());
-        }
-        metadata::set(object, "finalizers", Some(Value::from(finalizers)));
         settle_among(cx.view, object, cx.now);
         observe(object, generation(object));
         Ok(())
@@ -50,7 +44,22 @@ impl Strategy for Definitions {
         validate::definition(object, old)
     }
 
+    /// The finalizer that is added with the mark keeps the definition until its objects are gone.
+    fn held(&self, object: &Value) -> bool {
+        !metadata::is_deleting(object)
+    }
+
     fn mark_deleting(&self, object: &mut Value) {
+        let mut conditions = object["status"]["conditions"].as_array().into_iter().flatten();
+        if conditions.any(|condition| condition["type"] == "Terminating") {
+            return;
+        }
+        let mut finalizers = metadata::finalizers(object);
+        if !finalizers.contains(&CLEANUP_FINALIZER) {
+            finalizers.push(CLEANUP_FINALIZER);
+        }
+        let finalizers = Value::from(finalizers);
+        metadata::set(object, "finalizers", Some(finalizers));
         let since = metadata::text(object, "deletionTimestamp").parse().unwrap_or_default();
         let condition = Condition {
             ty: "Terminating",

@@ -2,10 +2,16 @@
 //! metric, the CPU utilization. Fields that v1 lacks are shown in annotations, and read back from them when a client
 //! writes v1.
 
+mod annotation;
+
+use litek8s_machinery::field::FieldError;
+use litek8s_machinery::gvk::GroupVersionKind;
 use litek8s_machinery::object::metadata;
+use litek8s_machinery::resource::{Resource, find_kind};
+use litek8s_machinery::{decode, defaults, validate};
 use serde_json::{Map, Value, json};
 
-use super::Strategy;
+use super::{Strategy, WriteContext};
 use crate::response::Failure;
 
 /// The version that is stored.
@@ -24,10 +30,27 @@ const KEPT: [(&str, &str, &str); 4] = [
 pub(super) struct Autoscaler;
 
 impl Strategy for Autoscaler {
+    /// The metrics and the behaviour that a v1 object stands for have the rules of v2.
+    fn validate(&self, _: &WriteContext<'_>, object: &Value, _: Option<&Value>) -> Vec<FieldError> {
+        let Some(v2) = stored_resource().filter(|_| object["apiVersion"] != STORED) else {
+            return Vec::new();
+        };
+        let mut errors = validate::object(v2, &into_v2(object, STORED), None);
+        errors.retain(|error| {
+            error.path.starts_with("spec.metrics[") || error.path.starts_with("spec.behavior")
+        });
+        errors
+    }
+
     fn convert(&self, objects: &[&Value], to: &str) -> Option<Result<Vec<Value>, Failure>> {
         let turn = if to == STORED { into_v2 } else { into_v1 };
         Some(Ok(objects.iter().map(|object| turn(object, to)).collect()))
     }
+}
+
+fn stored_resource() -> Option<&'static Resource> {
+    find_kind(&GroupVersionKind::new("autoscaling", "v2", "HorizontalPodAutoscaler"))
+        .map(|resource| &**resource)
 }
 
 fn into_v1(object: &Value, to: &str) -> Value {
@@ -57,7 +80,8 @@ fn into_v1(object: &Value, to: &str) -> Value {
         annotations.remove(annotation);
         let value = object.get_mut(part).and_then(Value::as_object_mut).and_then(|part| part.remove(field));
         if let Some(value) = value.filter(|value| value.as_array().is_none_or(|list| !list.is_empty())) {
-            annotations.insert(annotation.to_owned(), Value::from(value.to_string()));
+            annotations
+                .insert(annotation.to_owned(), Value::from(annotation::write(field, value).to_string()));
         }
     }
     set_annotations(&mut object, annotations);
@@ -71,7 +95,7 @@ fn into_v2(object: &Value, to: &str) -> Value {
     for (annotation, part, field) in KEPT {
         let text = annotations.remove(annotation);
         let value = text.as_ref().and_then(Value::as_str).and_then(|text| serde_json::from_str(text).ok());
-        if let Some(value) = value.filter(|value| is_of_v2(field, value)) {
+        if let Some(value) = value.and_then(|value| decoded(part, field, value)) {
             metadata::object(&mut object, part)[field] = value;
         }
     }
@@ -102,24 +126,17 @@ fn utilization<'a>(metric: &'a Value, which: &str) -> &'a Value {
     if is_cpu { &metric["resource"][which]["averageUtilization"] } else { &Value::Null }
 }
 
-/// Whether an annotation has the form that this server writes. Others are dropped, as upstream drops unreadable ones.
-fn is_of_v2(field: &str, value: &Value) -> bool {
-    let wanted = match field {
-        "metrics" => "target",
-        "currentMetrics" => "current",
-        "conditions" => {
-            return value.as_array().is_some_and(|list| list.iter().all(|one| one["type"].is_string()));
-        }
-        _ => return value.is_object(),
-    };
-    let whole = |metric: &Value| {
-        let ty = metric["type"].as_str().unwrap_or_default();
-        let mut letters = ty.chars();
-        let first = letters.next().map(|letter| letter.to_ascii_lowercase());
-        let field: String = first.into_iter().chain(letters).collect();
-        metric[field.as_str()][wanted].is_object()
-    };
-    value.as_array().is_some_and(|list| list.iter().all(whole))
+/// The v2 field that an annotation stands for. An unreadable one is dropped, as upstream does.
+fn decoded(part: &str, field: &str, value: Value) -> Option<Value> {
+    let schema = stored_resource()?.schema.get().field(part)?.field(field)?;
+    let mut value = annotation::read(field, value);
+    if value.is_null() || validate::mistyped(schema, &value).is_some() {
+        return None;
+    }
+    decode::prune(schema, &mut value);
+    decode::normalize(schema, &mut value);
+    defaults::apply(schema, &mut value);
+    Some(value)
 }
 
 fn annotations(object: &Value) -> Map<String, Value> {

@@ -1,10 +1,11 @@
 //! Services: their cluster IPs and node ports, which claims make unique in the cluster, and which fields may change.
 
 mod allocate;
-mod validate;
 
-use litek8s_machinery::field::FieldError;
+use litek8s_machinery::gvk::GroupKind;
 use litek8s_machinery::object::metadata;
+use litek8s_machinery::status::Status;
+use litek8s_machinery::validate::service_addresses;
 use litek8s_store::Claim;
 use serde_json::{Value, json};
 
@@ -27,6 +28,7 @@ impl Strategy for Service {
     fn prepare_create(&self, cx: &WriteContext<'_>, object: &mut Value) -> Result<(), Failure> {
         object["status"] = json!({"loadBalancer": {}});
         settle(object);
+        check_addresses(object, None)?;
         allocate::addresses(cx, object)?;
         allocate::ports(cx, object)
     }
@@ -38,12 +40,9 @@ impl Strategy for Service {
         carry_over(object, old);
         drop_leftovers(object, old);
         settle(object);
+        check_addresses(object, Some(old))?;
         allocate::addresses(cx, object)?;
         allocate::ports(cx, object)
-    }
-
-    fn validate(&self, _: &WriteContext<'_>, object: &Value, old: Option<&Value>) -> Vec<FieldError> {
-        validate::service(object, old)
     }
 
     fn claims(&self, object: &Value) -> Vec<Claim> {
@@ -51,6 +50,15 @@ impl Strategy for Service {
         let ips = ips.into_iter().map(|ip| Claim::new(IP_SPACE, ip));
         ips.chain(allocate::port_claims(object)).collect()
     }
+}
+
+/// 422 if the cluster IPs and IP families that the Service asks for do not fit together, or may not change.
+fn check_addresses(object: &Value, old: Option<&Value>) -> Result<(), Failure> {
+    let errors = service_addresses(object, old);
+    if errors.is_empty() {
+        return Ok(());
+    }
+    Err(Status::invalid(&GroupKind::new("", "Service"), metadata::text(object, "name"), &errors))
 }
 
 /// The type of a Service, `ClusterIP` by default.
@@ -102,6 +110,7 @@ fn settle(object: &mut Value) {
     let kind = kind(object).to_owned();
     let headless = is_headless(object);
     let external = is_external(object);
+    let first = object["spec"]["clusterIP"].as_str().map(str::to_owned);
     let spec = metadata::object(object, "spec");
     if spec["sessionAffinity"] == "None" {
         spec["sessionAffinityConfig"] = Value::Null;
@@ -118,6 +127,9 @@ fn settle(object: &mut Value) {
         return remove_nulls(spec);
     }
     default("internalTrafficPolicy", Value::from("Cluster"));
+    if let Some(first) = first {
+        default("clusterIPs", json!([first]));
+    }
     if external {
         default("externalTrafficPolicy", Value::from("Cluster"));
     }
@@ -149,17 +161,14 @@ fn carry_over(object: &mut Value, old: &Value) {
     let published = is_published(object);
     let spec = metadata::object(object, "spec");
     if addressed {
-        let first = spec["clusterIP"].as_str().unwrap_or_default().to_owned();
-        if first.is_empty() && spec["clusterIPs"].as_array().is_none_or(Vec::is_empty) {
-            for field in ["clusterIP", "clusterIPs"] {
+        for field in ["clusterIP", "clusterIPs"] {
+            if spec[field].is_null() {
                 spec[field] = old["spec"][field].clone();
             }
-        } else if !first.is_empty() && spec["clusterIPs"].is_null() {
-            spec["clusterIPs"] = if old["spec"]["clusterIP"] == first.as_str() {
-                old["spec"]["clusterIPs"].clone()
-            } else {
-                json!([first])
-            };
+        }
+        // A client that knows only `clusterIP` sends the list back as it was.
+        if spec["clusterIP"] != old["spec"]["clusterIP"] && spec["clusterIPs"] == old["spec"]["clusterIPs"] {
+            spec["clusterIPs"] = json!([spec["clusterIP"]]);
         }
         for field in ["ipFamilies", "ipFamilyPolicy"] {
             if spec[field].is_null() {

@@ -266,9 +266,7 @@ fn rows_refuse_what_kube_apiserver_refuses() {
         ),
         (
             ingress(json!({"pathType": "ImplementationSpecific", "backend": {"service": {"name": "s"}}}), ""),
-            vec![
-                "spec.rules[0].http.paths[0].backend.service.port: Required value: port name or number is required",
-            ],
+            vec!["spec.rules[0].http.paths[0].backend: Required value: port name or number is required"],
         ),
         (budget(json!("50%")), vec![]),
         (budget(json!(-1)), vec!["spec.minAvailable: Invalid value: -1: must be greater than or equal to 0"]),

@@ -110,9 +110,6 @@ pub(crate) fn validate_mutating_policy(object: &Value, old: Option<&Value>) -> V
     let mut errors = Vec::new();
     let empty = |value: &Value| value.as_array().is_none_or(Vec::is_empty);
     let constraints = &spec["matchConstraints"];
-    if constraints.is_object() && empty(&constraints["resourceRules"]) {
-        errors.push(FieldError::required("spec.matchConstraints.resourceRules", ""));
-    }
     check_operations(constraints, "spec.matchConstraints", &mut errors);
     if empty(&spec["mutations"]) {
         let detail = "mutations must contain at least one item";

@@ -170,7 +170,7 @@ pub(crate) fn validate_policy(object: &Value, old: Option<&Value>) -> Vec<FieldE
     }
     let none = |field: &str| spec[field].as_array().is_none_or(Vec::is_empty);
     if none("validations") && none("auditAnnotations") {
-        let detail = "validations or auditAnnotations must be specified";
+        let detail = "validations or auditAnnotations must contain at least one item";
         return ["validations", "auditAnnotations"]
             .map(|field| FieldError::required(format!("spec.{field}"), detail))
             .to_vec();

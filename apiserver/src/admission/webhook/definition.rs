@@ -1,13 +1,12 @@
 //! Validates webhook configurations when they are written.
 
-use std::collections::BTreeSet;
-
 use litek8s_cel::dynamic::Variables;
 use litek8s_machinery::field::FieldError;
+use litek8s_machinery::resource::NameRule;
+use litek8s_machinery::validate::name_errors;
 use serde_json::Value;
 
 use super::super::expressions::{self, NAMES, compiling};
-use super::review::VERSIONS;
 
 /// The expected form of a URL, appended to error messages.
 const FORM: &str = "; desired format: https://host[/path]";
@@ -18,24 +17,13 @@ pub(crate) fn validate_webhooks(object: &Value, old: Option<&Value>) -> Vec<Fiel
         return Vec::new();
     }
     let mut errors = Vec::new();
-    let mut names = BTreeSet::new();
     for (index, hook) in object["webhooks"].as_array().into_iter().flatten().enumerate() {
-        let path = format!("webhooks[{index}]");
-        let name = hook["name"].as_str().unwrap_or_default();
-        if !names.insert(name) {
-            errors.push(FieldError::duplicate(format!("{path}.name"), name));
-        }
-        check(hook, &path, &mut errors);
+        check(hook, &format!("webhooks[{index}]"), &mut errors);
     }
     errors
 }
 
 fn check(hook: &Value, path: &str, errors: &mut Vec<FieldError>) {
-    let name = hook["name"].as_str().unwrap_or_default();
-    if name.split('.').filter(|part| !part.is_empty()).count() < 3 {
-        let detail = "should be a domain with at least three segments separated by dots";
-        errors.push(FieldError::invalid(format!("{path}.name"), name, detail));
-    }
     match hook["sideEffects"].as_str() {
         Some("None" | "NoneOnDryRun") => {}
         Some(other) => {
@@ -50,15 +38,9 @@ fn check(hook: &Value, path: &str, errors: &mut Vec<FieldError>) {
             errors.push(FieldError::required(format!("{path}.sideEffects"), detail));
         }
     }
-    let versions: Vec<&str> =
-        hook["admissionReviewVersions"].as_array().into_iter().flatten().filter_map(Value::as_str).collect();
-    if versions.is_empty() {
+    if hook["admissionReviewVersions"][0].is_null() {
         let detail = "must specify one of v1, v1beta1";
         errors.push(FieldError::required(format!("{path}.admissionReviewVersions"), detail));
-    } else if !versions.iter().any(|version| VERSIONS.contains(version)) {
-        let detail = "must include at least one of v1, v1beta1";
-        let value = Value::from(versions);
-        errors.push(FieldError::invalid(format!("{path}.admissionReviewVersions"), value, detail));
     }
     if let Some(seconds) = hook["timeoutSeconds"].as_i64().filter(|seconds| !(1..=30).contains(seconds)) {
         let detail = "the timeout value must be between 1 and 30 seconds";
@@ -93,7 +75,20 @@ pub(crate) fn check_config(config: &Value, path: &str, errors: &mut Vec<FieldErr
                     let detail = "query parameters are not permitted in the URL";
                     errors.push(FieldError::invalid(path, uri.query().unwrap_or_default(), detail));
                 }
-                Ok(_) => {}
+                Ok(uri) if uri.authority().is_some_and(|authority| authority.as_str().contains('@')) => {
+                    // The value would show a password.
+                    errors.push(FieldError::invalid(
+                        path,
+                        "",
+                        "user information is not permitted in the URL",
+                    ));
+                }
+                Ok(_) => {
+                    let fragment =
+                        url.split_once('#').map(|(_, fragment)| fragment).filter(|text| !text.is_empty());
+                    let detail = "fragments are not permitted in the URL";
+                    errors.extend(fragment.map(|fragment| FieldError::invalid(path, fragment, detail)));
+                }
             }
         }
         (None, Some(service)) => {
@@ -102,6 +97,11 @@ pub(crate) fn check_config(config: &Value, path: &str, errors: &mut Vec<FieldErr
                     errors.push(FieldError::required(format!("{path}.service.{field}"), ""));
                 }
             }
+            let given = service.get("path").and_then(Value::as_str).unwrap_or_default();
+            let details = path_errors(given).into_iter();
+            errors.extend(
+                details.map(|detail| FieldError::invalid(format!("{path}.service.path"), given, detail)),
+            );
             let port = service.get("port").and_then(Value::as_i64);
             if let Some(port) = port.filter(|port| !(1..=65535).contains(port)) {
                 let detail = "port is not valid: must be between 1 and 65535, inclusive";
@@ -110,4 +110,21 @@ pub(crate) fn check_config(config: &Value, path: &str, errors: &mut Vec<FieldErr
         }
         _ => errors.push(FieldError::required(path, "exactly one of url or service is required")),
     }
+}
+
+/// The errors in the path of a webhook's Service, whose segments are DNS names.
+fn path_errors(path: &str) -> Vec<String> {
+    if matches!(path, "" | "/") {
+        return Vec::new();
+    }
+    let Some(segments) = path.strip_prefix('/') else { return vec!["must start with a '/'".to_owned()] };
+    let segments = segments.strip_suffix('/').unwrap_or(segments).split('/').enumerate();
+    let errors = segments.flat_map(|(at, segment)| match segment {
+        "" => vec![format!("segment[{at}] may not be empty")],
+        name => name_errors(NameRule::Subdomain, name, false)
+            .iter()
+            .map(|why| format!("segment[{at}]: {why}"))
+            .collect(),
+    });
+    errors.collect()
 }

@@ -167,6 +167,7 @@ impl Served {
             rename(value, stored.renames.iter().map(|(ours, theirs)| (&**theirs, &**ours)));
         }
         value["apiVersion"] = Value::from(&*self.api_version);
+        litek8s_machinery::decode::mend(&self.resource, value);
         if self.strategy.rewrites_reads() {
             self.strategy.on_read(value);
         }

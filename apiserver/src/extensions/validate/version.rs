@@ -11,6 +11,8 @@ use super::{list, text};
 
 /// The most selectable fields of a version.
 const MAX_SELECTABLE: usize = 8;
+const COLUMN_FORMATS: [&str; 8] =
+    ["byte", "date", "date-time", "double", "float", "int32", "int64", "password"];
 const COLUMN_TYPES: [&str; 5] = ["boolean", "date", "integer", "number", "string"];
 
 /// Checks a version. The CEL rules of a schema that has not changed since `before` are not compiled again.
@@ -119,6 +121,11 @@ fn check_column(column: &Value, path: &Path<'_>, errors: &mut Vec<FieldError>) {
     } else if !COLUMN_TYPES.contains(&ty) {
         let detail = format!("must be one of {}", COLUMN_TYPES.join(","));
         errors.push(FieldError::invalid(path.child("type"), ty, detail));
+    }
+    let format = text(column, "/format");
+    if !format.is_empty() && !COLUMN_FORMATS.contains(&format) {
+        let detail = format!("must be one of {}", COLUMN_FORMATS.join(","));
+        errors.push(FieldError::invalid(path.child("format"), format, detail));
     }
     let given = text(column, "/jsonPath");
     if given.is_empty() {

@@ -86,7 +86,10 @@ fn a_node_port_belongs_to_the_name_of_its_port() {
 #[test]
 fn what_is_wrong_is_said_with_its_place() {
     let errors = |spec: Value| {
-        let found = validate::service(&json!({"metadata": {"name": "a"}, "spec": spec}), None);
+        let service = litek8s_machinery::gvk::GroupVersionKind::new("", "v1", "Service");
+        let resource = litek8s_machinery::resource::find_kind(&service).unwrap();
+        let object = json!({"metadata": {"name": "a", "namespace": "b"}, "spec": spec});
+        let found = litek8s_machinery::validate::object(resource, &object, None);
         found.iter().map(ToString::to_string).collect::<Vec<_>>().join("\n")
     };
     let cases = [
@@ -100,7 +103,10 @@ fn what_is_wrong_is_said_with_its_place() {
             json!({"ports": [{"port": 1}], "loadBalancerClass": "x"}),
             "may only be used when `type` is 'LoadBalancer'",
         ),
-        (json!({"ports": [{"port": 1, "nodePort": 30001}]}), "may not be used when `type` is 'ClusterIP'"),
+        (
+            json!({"type": "ClusterIP", "ports": [{"port": 1, "nodePort": 30001}]}),
+            "may not be used when `type` is 'ClusterIP'",
+        ),
         (
             json!({"type": "ExternalName", "externalName": "x", "clusterIP": "10.43.0.10"}),
             "spec.clusterIPs: Forbidden: may not be set for ExternalName services",
@@ -130,4 +136,26 @@ fn only_what_a_type_has_is_claimed() {
         Service.claims(&json!({"spec": spec})).len()
     };
     assert_eq!(["ExternalName", "ClusterIP", "NodePort", "LoadBalancer"].map(claimed), [0, 1, 2, 2]);
+}
+
+#[tokio::test]
+async fn a_changed_cluster_ip_is_refused_by_every_verb() {
+    let server = crate::endpoints::tests::Server::start().await;
+    let service = |address: &str| {
+        json!({"apiVersion": "v1", "kind": "Service", "metadata": {"name": "a"},
+            "spec": {"clusterIP": address, "ports": [{"port": 53}]}})
+    };
+    let (path, apply) =
+        ("/api/v1/namespaces/default/services/a?fieldManager=m", "application/apply-patch+yaml");
+    assert_eq!(server.patch(path, apply, service("10.43.0.52")).await.code, 201);
+    for other in ["10.43.0.53", "None"] {
+        for answer in [
+            server.patch(path, apply, service(other)).await,
+            server.patch(path, "application/merge-patch+json", service(other)).await,
+            server.put(path, service(other)).await,
+        ] {
+            assert!(answer.code == 422 && answer.text.contains("may not change once set"), "{}", answer.text);
+        }
+    }
+    assert_eq!(server.put(path, service("")).await.body["spec"]["clusterIP"], "10.43.0.52");
 }

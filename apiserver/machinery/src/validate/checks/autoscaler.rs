@@ -1,4 +1,4 @@
-//! HorizontalPodAutoscalers. Errors in `autoscaling/v1` have the paths of `autoscaling/v2`, as in kube-apiserver.
+//! HorizontalPodAutoscalers. The server checks the metrics of `autoscaling/v1` after converting them.
 
 use super::Checks;
 use super::resources::container_resource_name;
@@ -7,7 +7,6 @@ use crate::validate::Field;
 pub(super) const CHECKS: Checks = &[
     ("autoscaler-bounds", bounds),
     ("autoscaler-group", group),
-    ("autoscaler-cpu", cpu),
     ("metric", metric),
     ("metric-target", target),
     ("scaling-window", window),
@@ -50,11 +49,6 @@ fn group(target: Field) {
     } else if text.find('/').unwrap_or(0) == 0 && target.get("kind").str() != "ReplicationController" {
         version.invalid_as(text, "apiVersion must specify API group");
     }
-}
-
-fn cpu(spec: Field) {
-    let shown = spec.path().child("metrics[0].resource.target.averageUtilization");
-    spec.get("targetCPUUtilizationPercentage").at(shown).min(1);
 }
 
 fn metric(metric: Field) {
