@@ -30,7 +30,7 @@ FORMATS = {
     "membership": "apiserver/raft/src/membership.rs",
     "store-entry": "apiserver/store/src/codec/entry.rs",
     "store-snapshot": "apiserver/store/src/snapshot.rs",
-    "backup": "apiserver/src/servers/backup.rs",
+    "backup": "apiserver/cluster/src/backup.rs",
     "agent-state": "node-agent/src/vip/state.rs",
     "raft-messages": "apiserver/raft/src/message.rs",
 }

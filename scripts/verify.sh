@@ -24,6 +24,7 @@ check() { # name, command...
     fi
 }
 check "crate arrows and the feature set" python3 scripts/check-arrows.py
+check "no import cycle in the server" bash -c 'python3 scripts/test_check_modules.py && python3 scripts/check-modules.py'
 check "licences and bans" cargo deny --locked --log-level error check licenses bans sources
 check "words and file shape" python3 scripts/check-text.py
 check "links in the documentation" python3 scripts/check-links.py

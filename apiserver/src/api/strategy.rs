@@ -40,6 +40,7 @@ pub struct WriteContext<'a> {
     pub dry_run: bool,
 }
 
+#[expect(clippy::disallowed_fields, reason = "these methods are what built-in strategies may use of it")]
 impl WriteContext<'_> {
     /// Decides what the user may do.
     pub(crate) fn authorizer(&self) -> &Authorizer {

@@ -1,0 +1,157 @@
+"""The top-level modules of a crate import each other without a cycle. Test code is not counted.
+
+Usage: check-modules.py [--edges] [SRC...]; the default is apiserver/src. `--edges` prints every import between modules.
+"""
+
+import re
+import sys
+from collections import deque
+from collections.abc import Iterator
+from dataclasses import dataclass
+from pathlib import Path
+
+# What holds no code: comments, and literals of strings and characters.
+NOT_CODE = re.compile(
+    r"""//[^\n]* | /\*.*?\*/ | \b[bc]?r(\#*)".*?"\1 | "(?:\\.|[^"\\])*" | '(?:\\(?:u\{\w+\}|x\w\w|.)|[^'\\])'""",
+    re.DOTALL | re.VERBOSE,
+)
+TOKEN = re.compile(r"\w+|::|\S")
+TEST_ONLY = ["#", "[", "cfg", "(", "test", ")", "]"]
+ITEMS = {"const", "enum", "fn", "impl", "let", "static", "struct", "trait", "type"}
+OPENING = {"{": "}", "(": ")", "[": "]"}
+
+ModulePath = tuple[str, ...]
+
+
+@dataclass(frozen=True)
+class Import:
+    """A path in `file` that leads from one top-level module into another."""
+
+    source: str
+    path: ModulePath
+    file: Path
+    line: int
+
+    @property
+    def target(self) -> str:
+        return self.path[0]
+
+    def __str__(self) -> str:
+        return f"{self.source} -> {'::'.join(self.path)} ({self.file}:{self.line})"
+
+
+class SourceFile:
+    """The tokens of one Rust file."""
+
+    def __init__(self, file: Path) -> None:
+        code = NOT_CODE.sub(lambda match: "\n" * match[0].count("\n") + " ", file.read_text())
+        found = [(token, line) for line, text in enumerate(code.split("\n"), 1) for token in TOKEN.findall(text)]
+        self.tokens = [token for token, _ in found] + [""] * len(TEST_ONLY)
+        self.lines = [line for _, line in found]
+
+    def end_of_item(self, at: int) -> int:
+        """The index after the item, field or statement that begins at `at`."""
+        depth = 0
+        # Only a field or an arm ends at a comma; a signature can have one between `<` and `>`.
+        ends = {";", "}"} if ITEMS.intersection(self.tokens[at : at + 6]) else {";", "}", ","}
+        for index in range(at, len(self.lines)):
+            token = self.tokens[index]
+            depth += (token in OPENING) - (token in OPENING.values())
+            if depth < 0:
+                return index
+            if depth == 0 and token in ends:
+                return index + 1
+        return len(self.lines)
+
+    def use_tree(self, at: int, prefix: ModulePath) -> tuple[list[tuple[ModulePath, int]], int]:
+        """The absolute paths of the tree at `at` (`super::{a, b::c}`) with their lines, and the index after it."""
+        while True:
+            token = self.tokens[at]
+            if token == "{":
+                paths: list[tuple[ModulePath, int]] = []
+                while self.tokens[at] not in ("}", "") and self.tokens[at + 1] != "}":
+                    inner, at = self.use_tree(at + 1, prefix)
+                    paths += inner
+                    at += 2 * (self.tokens[at] == "as")
+                return paths, at + 1 + (self.tokens[at] != "}")
+            if token == "crate":
+                prefix = ()
+            elif token == "super":
+                prefix = prefix[:-1]
+            elif token != "self":
+                prefix += (token,)
+            if self.tokens[at + 1] != "::" or self.tokens[at + 2] == "<":
+                return [(prefix, self.lines[at])], at + 1
+            at += 2
+
+
+def imports(src: Path, file: Path, module: ModulePath) -> Iterator[Import]:
+    """What `file`, which is `module`, and the files of its submodules import from other top-level modules."""
+    source = SourceFile(file)
+    tokens, at = source.tokens, 0
+    inline: list[tuple[str, int]] = []
+    while at < len(source.lines):
+        inline = [(name, end) for name, end in inline if at < end]
+        here = module + tuple(name for name, _ in inline)
+        if tokens[at : at + len(TEST_ONLY)] == TEST_ONLY:
+            at = source.end_of_item(at + len(TEST_ONLY))
+        elif tokens[at] == "mod" and tokens[at + 2] == ";":
+            child = (*here, tokens[at + 1])
+            yield from imports(src, src.joinpath(*child).with_suffix(".rs"), child)
+            at += 3
+        elif tokens[at] == "mod" and tokens[at + 2] == "{":
+            inline.append((tokens[at + 1], source.end_of_item(at)))
+            at += 3
+        elif tokens[at] in ("crate", "super") and tokens[at + 1] == "::":
+            paths, at = source.use_tree(at, here)
+            yield from (
+                Import(here[0], path, file, line) for path, line in paths if here and path and path[0] != here[0]
+            )
+        else:
+            at += 1
+
+
+def shortest_cycle(start: str, edges: dict[str, dict[str, Import]]) -> list[Import]:
+    """The fewest imports that lead from `start` back to it; none if it is on no cycle."""
+    queue: deque[tuple[str, list[Import]]] = deque([(start, [])])
+    seen = set()
+    while queue:
+        module, way = queue.popleft()
+        for target, edge in edges.get(module, {}).items():
+            if target == start:
+                return [*way, edge]
+            if target not in seen:
+                seen.add(target)
+                queue.append((target, [*way, edge]))
+    return []
+
+
+def problems(src: Path, found: list[Import]) -> Iterator[str]:
+    edges: dict[str, dict[str, Import]] = {}
+    for edge in found:
+        if (src / f"{edge.target}.rs").exists():
+            edges.setdefault(edge.source, {}).setdefault(edge.target, edge)
+        else:
+            # A re-export of the crate's root would hide the module that it comes from.
+            yield f"{edge}: import it from the module that defines it"
+    cycles = {
+        frozenset(cycle): cycle for start in sorted(edges, reverse=True) if (cycle := shortest_cycle(start, edges))
+    }
+    for cycle in sorted(cycles.values(), key=len):
+        yield "import cycle: " + " -> ".join([*(edge.source for edge in cycle), cycle[0].source])
+        yield from (f"    {edge}" for edge in cycle)
+
+
+def main() -> int:
+    arguments = sys.argv[1:]
+    failed = False
+    for src in [Path(argument) for argument in arguments if argument != "--edges"] or [Path("apiserver/src")]:
+        found = list(imports(src, src / "lib.rs", ()))
+        for line in found if "--edges" in arguments else problems(src, found):
+            print(line)
+            failed = "--edges" not in arguments
+    return int(failed)
+
+
+if __name__ == "__main__":
+    sys.exit(main())
