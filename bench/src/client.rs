@@ -112,6 +112,16 @@ impl Target {
         Self { host: host.to_owned(), port, ..self.clone() }
     }
 
+    /// The server's version.
+    ///
+    /// # Errors
+    /// When the server cannot be reached or refuses.
+    pub(crate) async fn version(&self) -> anyhow::Result<String> {
+        let version: serde_json::Value =
+            serde_json::from_slice(&self.connect().await?.get("/version").await?)?;
+        Ok(version["gitVersion"].as_str().unwrap_or("unnamed").to_owned())
+    }
+
     /// Opens a connection.
     ///
     /// # Errors
@@ -201,15 +211,22 @@ impl Connection {
         content_type: &'static str,
         body: Bytes,
     ) -> anyhow::Result<http::Response<Incoming>> {
-        let mut request = Request::builder()
-            .method(method)
-            .uri(path)
-            .header(header::HOST, format!("{}:{}", self.target.host, self.target.port))
-            .header(header::ACCEPT, "application/json")
-            .header(header::USER_AGENT, "litek8s-bench");
+        let mut request =
+            Request::builder().method(method).uri(path).header(header::ACCEPT, "application/json");
         if !body.is_empty() {
             request = request.header(header::CONTENT_TYPE, content_type);
         }
+        self.send_request(request, body).await
+    }
+
+    async fn send_request(
+        &mut self,
+        request: http::request::Builder,
+        body: Bytes,
+    ) -> anyhow::Result<http::Response<Incoming>> {
+        let mut request = request
+            .header(header::HOST, format!("{}:{}", self.target.host, self.target.port))
+            .header(header::USER_AGENT, "litek8s-bench");
         if let Some(token) = &self.target.token {
             let mut value = HeaderValue::try_from(format!("Bearer {token}"))?;
             value.set_sensitive(true);
@@ -258,7 +275,18 @@ impl Connection {
     /// # Errors
     /// When the connection breaks or the server refuses.
     pub(crate) async fn length(&mut self, path: &str) -> anyhow::Result<usize> {
-        let mut response = self.send(Method::GET, path, "", Bytes::new()).await?;
+        self.length_as(path, "application/json", false).await
+    }
+
+    /// Like [`Self::length`] for another media type, and compressed if the server likes.
+    ///
+    /// # Errors
+    /// When the connection breaks or the server refuses.
+    pub(crate) async fn length_as(&mut self, path: &str, accept: &str, gzip: bool) -> anyhow::Result<usize> {
+        let coding = if gzip { "gzip" } else { "identity" };
+        let request =
+            Request::get(path).header(header::ACCEPT, accept).header(header::ACCEPT_ENCODING, coding);
+        let mut response = self.send_request(request, Bytes::new()).await?;
         anyhow::ensure!(response.status().is_success(), "GET {path}: {}", response.status());
         let mut length = 0;
         while let Some(frame) = response.frame().await {

@@ -7,6 +7,7 @@ mod processor;
 mod report;
 mod scenario;
 mod server;
+mod upstream;
 
 use std::path::PathBuf;
 
@@ -18,6 +19,8 @@ use clap::Parser;
 enum Part {
     /// The API server alone, on loopback.
     Api,
+    /// Pods and custom objects in the forms that clients ask for, beside kube-apiserver and etcd.
+    RealObjects,
     /// The controllers beside it, with a thousand VIPs on a hundred nodes that are only in the API.
     Scale,
     /// Dev clusters: VIPs answered, programmed, announced, moved and repaired (needs root).
@@ -33,6 +36,7 @@ impl Part {
     fn names(self) -> (&'static str, &'static str) {
         match self {
             Self::Api => ("api", "the API server"),
+            Self::RealObjects => ("real-objects", "the API server on real objects"),
             Self::Scale => ("scale", "the controllers in a large cluster"),
             Self::Vip => ("vip", "virtual IPs"),
             Self::Ha => ("ha", "several API servers"),
@@ -45,7 +49,7 @@ impl Part {
 #[derive(Debug, Parser)]
 struct Options {
     /// A part to measure; may be repeated. All of them unless given.
-    #[arg(long = "part", value_enum, default_values_t = [Part::Api, Part::Scale, Part::Vip, Part::Ha, Part::Mesh])]
+    #[arg(long = "part", value_enum, default_values_t = [Part::Api, Part::RealObjects, Part::Scale, Part::Vip, Part::Ha, Part::Mesh])]
     parts: Vec<Part>,
     /// The litek8s binary to measure.
     #[arg(long, default_value = "target/release/litek8s")]
@@ -59,6 +63,9 @@ struct Options {
     /// Objects in the list scenario.
     #[arg(long, default_value_t = 10_000)]
     objects: usize,
+    /// Pods, and custom objects, in the part `real-objects`.
+    #[arg(long, default_value_t = 1_000)]
+    pods: usize,
     /// Clusters whose median is taken in the mesh scenario.
     #[arg(long, default_value_t = 10)]
     clusters: usize,
@@ -66,11 +73,14 @@ struct Options {
     reference: Reference,
 }
 
-/// A kube-apiserver to measure in the same run; without one, figures recorded once are the divisor, and the report
-/// says so.
+/// The kube-apiserver to measure in the same run: one that runs already, or else one that is started here. Without
+/// either, the part `api` divides by figures that were recorded once, and says so.
 #[derive(Debug, clap::Args)]
 struct Reference {
-    /// Its kubeconfig, with embedded certificates.
+    /// The directory of the programs `kube-apiserver` and `etcd`, which are started for the measurement.
+    #[arg(long = "reference-programs", default_value = ".tools/upstream/bin")]
+    programs: PathBuf,
+    /// The kubeconfig of a running server for the part `api`, with embedded certificates.
     #[arg(long = "reference-kubeconfig", conflicts_with = "url")]
     kubeconfig: Option<PathBuf>,
     /// Its URL, instead of a kubeconfig.
@@ -88,7 +98,7 @@ struct Reference {
 }
 
 impl Reference {
-    /// The server to compare with; `None` when no reference is given.
+    /// The running server to compare with; `None` when none is given.
     fn target(&self) -> anyhow::Result<Option<client::Target>> {
         if let Some(path) = &self.kubeconfig {
             return client::Target::from_kubeconfig(path).map(Some);
@@ -115,6 +125,7 @@ async fn main() -> anyhow::Result<()> {
         let mut report = report::Report::new(heading, facts::Facts::read());
         match part {
             Part::Api => scenario::api(&mut report, &binary, &options).await?,
+            Part::RealObjects => scenario::real_objects(&mut report, &binary, &options).await?,
             Part::Scale => scenario::scale(&mut report, &binary).await?,
             Part::Vip => {
                 scenario::vip(&mut report, &binary).await?;

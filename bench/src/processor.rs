@@ -1,17 +1,18 @@
 //! CPU time of the server and of this client, which share the machine. Unlike elapsed time, it does not depend on other
 //! load.
 
-use anyhow::Context;
+use std::time::Duration;
 
-/// Clock ticks per second in `/proc` (`USER_HZ`): fixed for user space on Linux.
-const TICKS: f64 = 100.0;
+use anyhow::Context;
+use nix::time::clock_getcpuclockid;
+use nix::unistd::Pid;
 
 /// CPU seconds used within a period.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Used {
     /// By this process.
     pub(crate) client: f64,
-    /// By the server; 0 if it is not a child of this process.
+    /// By the server; 0 if its processes are not known.
     pub(crate) server: f64,
 }
 
@@ -24,13 +25,13 @@ impl Used {
 
 /// Reads the CPU times of this process and the server.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Meter {
-    server: Option<u32>,
+pub(crate) struct Meter<'a> {
+    server: &'a [u32],
 }
 
-impl Meter {
-    /// `server` is the server's process ID, if it runs on this machine.
-    pub(crate) fn new(server: Option<u32>) -> Self {
+impl<'a> Meter<'a> {
+    /// `server` has the IDs of the server's processes, if it runs on this machine.
+    pub(crate) fn new(server: &'a [u32]) -> Self {
         Self { server }
     }
 
@@ -39,8 +40,8 @@ impl Meter {
     /// # Errors
     /// If the server has ended.
     pub(crate) fn read(self) -> anyhow::Result<Used> {
-        let server = self.server.map(|process| seconds(&process.to_string())).transpose()?;
-        Ok(Used { client: seconds("self")?, server: server.unwrap_or(0.0) })
+        let server = self.server.iter().map(|process| seconds(*process)).sum::<anyhow::Result<f64>>()?;
+        Ok(Used { client: seconds(std::process::id())?, server })
     }
 
     /// The CPU time used since `begin`.
@@ -53,30 +54,15 @@ impl Meter {
     }
 }
 
-fn seconds(process: &str) -> anyhow::Result<f64> {
-    let stat = std::fs::read_to_string(format!("/proc/{process}/stat"))?;
-    ticks(&stat).map(|ticks| ticks / TICKS).context("no times in /proc")
-}
-
-/// User and system time from a line of `/proc/PID/stat`. The process name in parentheses may itself contain spaces and
-/// parentheses.
-fn ticks(stat: &str) -> Option<f64> {
-    let (_, fields) = stat.rsplit_once(')')?;
-    let mut fields = fields.split_whitespace().skip(11);
-    let user: f64 = fields.next()?.parse().ok()?;
-    let system: f64 = fields.next()?.parse().ok()?;
-    Some(user + system)
+/// User and system time of all threads of a process. `/proc` has it only in hundredths of a second.
+fn seconds(process: u32) -> anyhow::Result<f64> {
+    let time = clock_getcpuclockid(Pid::from_raw(i32::try_from(process)?)).and_then(|clock| clock.now());
+    Ok(Duration::from(time.with_context(|| format!("read the CPU time of process {process}"))?).as_secs_f64())
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn times_are_found_behind_a_deceptive_name() {
-        let stat = "7 (a) b) S 1 7 7 0 -1 4194560 100 0 0 0 250 50 0 0 20 0 4 0 100";
-        assert_eq!(ticks(stat), Some(300.0));
-    }
 
     #[test]
     fn the_clients_share_is_of_both() {

@@ -12,6 +12,7 @@ use crate::report::{Reference, Report, Target};
 use crate::scenario::definitions::definitions;
 use crate::scenario::{fanout, throughput, watch_list};
 use crate::server::{Server, resident_mib};
+use crate::upstream::Upstream;
 use crate::{Options, latency::Latencies};
 
 /// The numbers of concurrent connections at which throughput is measured.
@@ -22,6 +23,10 @@ const WATCHERS: [usize; 2] = [100, 1_000];
 const MANY: usize = 115_000;
 /// How many VipAddresses a full node has, and how many clients create them concurrently.
 const VIPS: (usize, usize) = (127, 16);
+
+/// How long after its start a server counts as idle. Ours releases the memory that only its start needed after five
+/// seconds, which must not fall between two readings.
+const SETTLE: Duration = Duration::from_secs(7);
 
 /// Figures of one server.
 struct Figures {
@@ -78,20 +83,18 @@ const RECORDED: Known = Known {
     fanout_ms: [Some((Reference::Recorded(8.0), Reference::Recorded(23.0))), None],
 };
 
-/// Measures a litek8s API server, and the reference server when one is given.
+/// Measures a litek8s API server and the reference server, one after the other.
 ///
 /// # Errors
 /// When a server does not answer.
 pub(crate) async fn api(report: &mut Report, binary: &Path, options: &Options) -> anyhow::Result<()> {
     let known = match options.reference.target()? {
-        Some(peer) => {
-            let version: serde_json::Value =
-                serde_json::from_slice(&peer.connect().await?.get("/version").await?)?;
-            report.note(format!(
-                "The reference server is {}.",
-                version["gitVersion"].as_str().unwrap_or("unnamed")
-            ));
-            reference(&peer, options).await?
+        Some(peer) => reference(report, &peer, &options.reference.processes, options).await?,
+        None if Upstream::is_in(&options.reference.programs) => {
+            let (upstream, start) = Upstream::start(&options.reference.programs).await?;
+            tokio::time::sleep(SETTLE).await;
+            let known = reference(report, &upstream.target()?, &upstream.processes(), options).await?;
+            Known { start_s: Some(Reference::Measured(start.as_secs_f64())), ..known }
         }
         None => RECORDED,
     };
@@ -124,26 +127,31 @@ pub(crate) async fn api(report: &mut Report, binary: &Path, options: &Options) -
     let peer = server.target()?;
     watch_list::run(report, &peer, "/api/v1/configmaps").await?;
     report.add("resident memory after that", resident(&server)?, "MiB", Target::None, None);
-    figures(&peer, options, Meter::new(Some(server.process()))).await?.report(report, options, &known);
+    figures(&peer, options, Meter::new(&[server.process()])).await?.report(report, options, &known);
     report.add("resident memory after all that", resident(&server)?, "MiB", Target::None, None);
     drop(server);
     definitions(report, binary).await
 }
 
 /// Measures the same figures on the reference server, except its start time: it runs already.
-async fn reference(peer: &Peer, options: &Options) -> anyhow::Result<Known> {
-    let processes = &options.reference.processes;
-    let memory = |recorded| match processes.as_slice() {
+async fn reference(
+    report: &mut Report,
+    peer: &Peer,
+    processes: &[u32],
+    options: &Options,
+) -> anyhow::Result<Known> {
+    report.note(format!("The reference server is {}.", peer.version().await?));
+    let memory = |recorded| match processes {
         [] => anyhow::Ok(recorded),
         processes => Ok(Some(Reference::Measured(resident_mib(processes)?))),
     };
     let idle_mib = memory(RECORDED.idle_mib)?;
     many(peer).await?;
     let many_mib = memory(RECORDED.many_mib)?;
-    let figures = figures(peer, options, Meter::new(None)).await?;
-    eprintln!(
-        "The reference server is measured. If it runs on this machine, stop it now: it uses the cores while idle."
-    );
+    let figures = figures(peer, options, Meter::new(processes)).await?;
+    let busiest = |rows: &Vec<Throughput>| {
+        rows.last().filter(|_| !processes.is_empty()).map(|row| Reference::Measured(row.server_micros()))
+    };
     let rates =
         |rows: &[Throughput]| [0, 1, 2].map(|row| rows.get(row).map(|row| Reference::Measured(row.rate)));
     Ok(Known {
@@ -153,8 +161,7 @@ async fn reference(peer: &Peer, options: &Options) -> anyhow::Result<Known> {
         creates: rates(&figures.creates),
         gets: rates(&figures.gets),
         applies: rates(&figures.applies),
-        // CPU time is unknown: the server may run on another machine.
-        processor_us: [None; 3],
+        processor_us: [&figures.creates, &figures.gets, &figures.applies].map(busiest),
         list_ms: Some(Reference::Measured(figures.list_ms)),
         fanout_ms: figures
             .fanout_ms
@@ -165,9 +172,9 @@ async fn reference(peer: &Peer, options: &Options) -> anyhow::Result<Known> {
 impl Figures {
     fn report(&self, report: &mut Report, options: &Options, known: &Known) {
         let rows = [
-            ("create of 1 KiB, durable", &self.creates, known.creates, 5.0),
+            ("create of 1 KiB, durable", &self.creates, known.creates, 8.0),
             ("get", &self.gets, known.gets, 8.0),
-            ("server-side apply that changes", &self.applies, known.applies, 5.0),
+            ("server-side apply that changes", &self.applies, known.applies, 8.0),
         ];
         for ((what, figures, references, times), processor) in rows.into_iter().zip(known.processor_us) {
             for (figure, reference) in figures.iter().zip(references) {
@@ -197,12 +204,11 @@ pub(super) async fn settle(server: &Server) -> anyhow::Result<()> {
         anyhow::ensure!(begin.elapsed() < Duration::from_secs(60), "no default ServiceAccount after 60 s");
         tokio::time::sleep(Duration::from_millis(50)).await;
     }
-    // The server releases the memory that only its start needed after five seconds. That must not fall between two readings.
-    tokio::time::sleep(Duration::from_secs(7)).await;
+    tokio::time::sleep(SETTLE).await;
     Ok(())
 }
 
-async fn figures(peer: &Peer, options: &Options, meter: Meter) -> anyhow::Result<Figures> {
+async fn figures(peer: &Peer, options: &Options, meter: Meter<'_>) -> anyhow::Result<Figures> {
     let namespace = format!("bench-{}", std::process::id());
     let mut connection = peer.connect().await?;
     self::namespace(&mut connection, &namespace).await?;
@@ -238,7 +244,7 @@ async fn throughput(
     connections: usize,
     span: Duration,
     make: throughput::Make,
-    meter: Meter,
+    meter: Meter<'_>,
 ) -> anyhow::Result<Throughput> {
     let begin = meter.read()?;
     let (rate, mut latencies) = throughput::run(peer, connections, span, make).await?;
@@ -247,6 +253,11 @@ async fn throughput(
 }
 
 impl Throughput {
+    /// The server's processor time for one request, in µs.
+    fn server_micros(&self) -> f64 {
+        self.used.server * 1e6 / f64::from(u32::try_from(self.count).unwrap_or(u32::MAX)).max(1.0)
+    }
+
     fn report(
         &self,
         report: &mut Report,
@@ -258,8 +269,7 @@ impl Throughput {
         let what = format!("{what}, {} connections", self.connections);
         report.add(what.clone(), self.rate, "/s", target, reference);
         report.add(format!("{what}: p99"), self.p99, "ms", Target::None, None);
-        let count = f64::from(u32::try_from(self.count).unwrap_or(u32::MAX)).max(1.0);
-        let micros = self.used.server * 1e6 / count;
+        let micros = self.server_micros();
         report.add(format!("{what}: server's processor time each"), micros, "µs", Target::None, processor);
         let share = self.used.client_share();
         report.add(format!("{what}: client's part of the processor time"), share, "%", Target::None, None);

@@ -42,7 +42,8 @@ pub(crate) async fn scale(report: &mut Report, binary: &Path) -> anyhow::Result<
     let hollow = HollowNodes::start(&server.kubeconfig(), NODES).await?;
     fill(&mut connection, hollow.names()).await?;
 
-    let meter = Meter::new(Some(server.process()));
+    let processes = [server.process()];
+    let meter = Meter::new(&processes);
     let before = samples(&mut connection).await?;
     let created = created(&peer).await?;
     let (begin, used) = (Instant::now(), meter.read()?);
