@@ -54,18 +54,17 @@ impl Writer<'_> {
     }
 
     fn time(&self) -> String {
-        self.now.strftime("%Y-%m-%dT%H:%M:%SZ").to_string()
+        crate::object::metadata::time(self.now)
     }
 
     /// Keeps only the fields that a write through this subresource can change.
-    fn visible(&self, set: FieldSet) -> FieldSet {
+    fn visible(&self, mut set: FieldSet) -> FieldSet {
         match self.subresource {
-            "" if self.has_status => set.difference_with_children(&FieldSet::of([&[
-                crate::managed::PathElement::field("status"),
-            ][..]])),
-            "status" => set.only("status"),
-            _ => set,
+            "" if self.has_status => _ = set.split_off("status"),
+            "status" => return set.split_off("status"),
+            _ => {}
         }
+        set
     }
 }
 
@@ -120,9 +119,10 @@ pub fn apply(
         let first = Writer { manager: "before-first-apply", ..*writer };
         managers = ownership::after_update(schema, &defaults::zero(schema), &bare, managers, &first);
     }
-    let mut result = applied_to(schema, &bare, applied, managers.clone(), writer, force);
+    let for_retry = (writer.manager == "kubectl").then(|| managers.clone());
+    let mut result = applied_to(schema, &bare, applied, managers, writer, force);
     if let Err(Failed::Conflicts(conflicts)) = &result
-        && writer.manager == "kubectl"
+        && let Some(managers) = for_retry
         && let Some(ours) = last_applied::owned_by_client_side_apply(schema, &bare, writer.api_version)
     {
         let left: Vec<Conflict> = conflicts.iter().filter(|c| !ours.contains(&c.path)).cloned().collect();
@@ -176,17 +176,18 @@ fn applied_to(
     let merged = merge::merge(schema, live, applied)
         .map_err(|e| Failed::Malformed(format!("failed to merge config: {e}")))?;
     let owner = writer.owner(Operation::Apply);
-    let last = managers.owners.get(&owner).cloned();
+    let last = managers.owners.remove(&owner);
     let fields = writer.visible(compare::field_set(schema, applied));
+    let to_prune = last.as_ref().filter(|last| !prune::keeps_all(applied, &fields, &last.fields));
     let owned = Owned {
         fields,
         api_version: writer.api_version.to_owned(),
         time: last.as_ref().and_then(|l| l.time.clone()).or_else(|| Some(writer.time())),
     };
     managers.owners.insert(owner.clone(), owned);
-    let new = match &last {
-        Some(last) if !last.fields.is_empty() => prune::prune(schema, merged, &managers, &last.fields),
-        _ => merged,
+    let new = match to_prune {
+        Some(last) => prune::prune(schema, merged, &managers, &last.fields),
+        None => merged,
     };
     let comparison = compare::compare(schema, live, &new).filtered(writer);
     let conflicts = ownership::conflicts(&managers, &comparison, &owner);
@@ -211,9 +212,15 @@ fn take_managed_fields(object: &mut Value) -> Option<Value> {
 }
 
 fn without_managed_fields(object: &Value) -> Value {
-    let mut bare = object.clone();
-    take_managed_fields(&mut bare);
-    bare
+    let Value::Object(fields) = object else { return object.clone() };
+    let copy = |(name, value): (&String, &Value)| (name.clone(), value.clone());
+    let bare = |(name, value): (&String, &Value)| match value.as_object().filter(|_| name == "metadata") {
+        Some(metadata) => {
+            (name.clone(), metadata.iter().filter(|(name, _)| *name != "managedFields").map(copy).collect())
+        }
+        None => copy((name, value)),
+    };
+    fields.iter().map(bare).collect()
 }
 
 fn put_managed_fields(object: &mut Value, managers: &Managers) {

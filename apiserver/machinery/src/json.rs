@@ -25,4 +25,4 @@ pub fn field_range(json: &[u8], field: &str) -> Option<Range<usize>> {
 }
 
 #[cfg(test)]
-mod tests;
+pub(crate) mod tests;

@@ -65,6 +65,12 @@ impl Comparison {
     pub(super) fn filtered(self, writer: &Writer<'_>) -> Self {
         Comparison { removed: writer.visible(self.removed), written: writer.visible(self.written) }
     }
+
+    /// Removes the fields that differ from the set of another manager.
+    pub(super) fn disown(&self, fields: &mut FieldSet) {
+        fields.subtract(&self.written);
+        fields.subtract(&self.removed);
+    }
 }
 
 /// What changes from `before` to `after`.
@@ -150,6 +156,10 @@ impl Node {
         for name in old.chain(after.into_iter().flat_map(Map::keys).filter(is_new)) {
             let (child, _) = field(schema, name, self.is_root);
             let (old, new) = (before.and_then(|of| of.get(name)), after.and_then(|of| of.get(name)));
+            // Most writes leave `spec` or `status` alone. Deeper down this test would be repeated at every level.
+            if self.is_root && old == new {
+                continue;
+            }
             self.adopt(|| PathElement::field(name), Node::of(child, old, new, false));
         }
     }

@@ -35,14 +35,20 @@ pub(super) fn after_update(
     reconcile(schema, &mut managers);
     let comparison = compare(schema, live, new).filtered(writer);
     for owned in managers.owners.values_mut() {
-        owned.fields = owned.fields.difference(&comparison.written).difference(&comparison.removed);
+        comparison.disown(&mut owned.fields);
     }
     managers.drop_empty();
-    let written = comparison.written.difference(unowned());
+    let mut written = comparison.written;
+    written.subtract(unowned());
     if !written.is_empty() {
         let owner = writer.owner(Operation::Update);
-        let before = managers.owners.get(&owner).map(|owned| written.union(&owned.fields));
-        let fields = before.unwrap_or(written);
+        let fields = match managers.owners.remove(&owner) {
+            Some(Owned { mut fields, .. }) => {
+                fields.add(&written);
+                fields
+            }
+            None => written,
+        };
         let owned = Owned { fields, api_version: writer.api_version.to_owned(), time: Some(writer.time()) };
         managers.owners.insert(owner, owned);
     }
@@ -63,7 +69,7 @@ pub(super) fn conflicts(managers: &Managers, comparison: &Comparison, writer: &O
 /// Removes the fields that this write changed or removed from the sets of all other managers.
 pub(super) fn take_over(managers: &mut Managers, comparison: &Comparison, writer: &OwnerId) {
     for (_, owned) in managers.owners.iter_mut().filter(|(id, _)| *id != writer) {
-        owned.fields = owned.fields.difference(&comparison.written).difference(&comparison.removed);
+        comparison.disown(&mut owned.fields);
     }
     managers.drop_empty();
 }
@@ -71,7 +77,7 @@ pub(super) fn take_over(managers: &mut Managers, comparison: &Comparison, writer
 /// Removes the fields that no manager may own from the writer's set.
 pub(super) fn strip_metadata(managers: &mut Managers, writer: &OwnerId) {
     if let Some(owned) = managers.owners.get_mut(writer) {
-        owned.fields = owned.fields.difference(unowned());
+        owned.fields.subtract(unowned());
     }
     managers.drop_empty();
 }
@@ -105,7 +111,12 @@ pub(super) fn reconcile(schema: &Schema, managers: &mut Managers) {
 }
 
 /// Atomic fields of the schema below which the set has members.
-fn find_atomic(schema: Option<&Schema>, set: &FieldSet, path: &mut Vec<PathElement>, found: &mut FieldSet) {
+fn find_atomic<'a>(
+    schema: Option<&Schema>,
+    set: &'a FieldSet,
+    path: &mut Vec<&'a PathElement>,
+    found: &mut FieldSet,
+) {
     for (step, below) in set.children() {
         let child = match step {
             PathElement::Field(name) => field(schema, name, path.is_empty()).0,
@@ -115,9 +126,9 @@ fn find_atomic(schema: Option<&Schema>, set: &FieldSet, path: &mut Vec<PathEleme
         let Some(child) = child else { continue };
         let atomic = (child.ty == Type::Object && child.map == MapType::Atomic)
             || (child.ty == Type::Array && child.list.is_atomic());
-        path.push(step.clone());
+        path.push(step);
         if atomic && !below.is_empty() {
-            found.insert(path);
+            found.insert(&path.iter().copied().cloned().collect::<Vec<_>>());
         } else {
             find_atomic(Some(child), below, path, found);
         }

@@ -7,6 +7,21 @@ use super::shape::{Shape, element, field, shape};
 use crate::managed::{FieldSet, Managers, PathElement};
 use crate::schema::{Schema, Type};
 
+/// Whether [`prune`] would remove nothing, because the applier still names every field of `last`; `fields` are those of
+/// `applied`. That is the usual apply. A `null` can name a list whose items are all removed, and the list with them.
+pub(super) fn keeps_all(applied: &Value, fields: &FieldSet, last: &FieldSet) -> bool {
+    last.is_empty() || last.is_subset(fields) && !has_null(applied)
+}
+
+fn has_null(value: &Value) -> bool {
+    match value {
+        Value::Null => true,
+        Value::Array(items) => items.iter().any(has_null),
+        Value::Object(fields) => fields.values().any(has_null),
+        Value::Bool(_) | Value::Number(_) | Value::String(_) => false,
+    }
+}
+
 /// `merged` without the fields that `last` named and no manager in `managers` owns.
 pub(super) fn prune(schema: &Schema, merged: Value, managers: &Managers, last: &FieldSet) -> Value {
     let named = |set: &FieldSet| with_named_fields(Some(schema), set, true);
@@ -81,4 +96,38 @@ fn with_named_fields(schema: Option<&Schema>, set: &FieldSet, is_root: bool) -> 
         result.adopt(step.clone(), with_named_fields(child, below, false));
     }
     result
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+
+    use super::super::{Writer, merge::merge};
+    use super::*;
+    use crate::json::tests::Generator;
+    use crate::managed::{Operation, Owned};
+    use crate::resource::builtin;
+
+    proptest! {
+        #![proptest_config(ProptestConfig::with_cases(16))]
+
+        #[test]
+        fn an_apply_that_keeps_all_has_nothing_to_prune(seed: [u8; 32]) {
+            let (mut generator, mut tried) = (Generator::well_typed(seed), 0);
+            let now = jiff::Timestamp::UNIX_EPOCH;
+            let writer = Writer { manager: "m", subresource: "", api_version: "v1", has_status: true, now };
+            for resource in builtin() {
+                let schema = resource.schema.get();
+                let (live, applied) = (generator.object(schema, 4), generator.object(schema, 4));
+                let Ok(merged) = merge(schema, &live, &applied) else { continue };
+                let fields = writer.visible(field_set(schema, &applied));
+                prop_assert!(keeps_all(&applied, &fields, &fields));
+                let owned = Owned { fields: fields.clone(), api_version: "v1".to_owned(), time: None };
+                let managers = Managers { owners: [(writer.owner(Operation::Apply), owned)].into() };
+                prop_assert_eq!(prune(schema, merged.clone(), &managers, &fields), merged, "{}", applied);
+                tried += 1;
+            }
+            prop_assert!(tried > 0);
+        }
+    }
 }

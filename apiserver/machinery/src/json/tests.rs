@@ -31,16 +31,24 @@ const TEXTS: [&str; 14] = [
 ];
 const TIMES: [&str; 3] = ["2024-01-02T03:04:05Z", "2024-01-01T00:00:00.123456Z", "1969-12-31T23:59:59Z"];
 
-/// Makes values of a schema. One in sixteen has the wrong type, as objects of earlier releases may.
-struct Generator(TestRng);
+/// Makes values of a schema.
+pub(crate) struct Generator {
+    random: TestRng,
+    /// Whether one value in sixteen has the wrong type, as in objects of earlier releases.
+    mistypes: bool,
+}
 
 impl Generator {
     fn new(seed: [u8; 32]) -> Self {
-        Self(TestRng::from_seed(RngAlgorithm::ChaCha, &seed))
+        Self { random: TestRng::from_seed(RngAlgorithm::ChaCha, &seed), mistypes: true }
+    }
+
+    pub(crate) fn well_typed(seed: [u8; 32]) -> Self {
+        Self { mistypes: false, ..Self::new(seed) }
     }
 
     fn below(&mut self, bound: usize) -> usize {
-        self.0.next_u32() as usize % bound
+        self.random.next_u32() as usize % bound
     }
 
     fn text(&mut self) -> &'static str {
@@ -48,7 +56,7 @@ impl Generator {
     }
 
     fn value(&mut self, schema: &Schema, depth: usize) -> Value {
-        if depth == 0 || self.below(16) == 0 {
+        if self.mistypes && (depth == 0 || self.below(16) == 0) {
             let odd = json!([null, true, -1, 1.5, u64::MAX, "x", [], [null, [1]], {}, {"type": "object"}]);
             return odd[self.below(10)].clone();
         }
@@ -58,6 +66,8 @@ impl Generator {
             Type::Integer | Type::Number => json!([0, 1, 3, -7, 1_i64 << 40][self.below(5)]),
             Type::IntOrString if self.below(2) == 0 => json!(8080),
             Type::String | Type::IntOrString => json!(self.text()),
+            Type::Array if depth == 0 => json!([]),
+            Type::Object | Type::Any if depth == 0 => json!({}),
             Type::Array => {
                 let item = schema.item().unwrap_or(Schema::anything());
                 (0..self.below(3)).map(|_| self.value(item, depth - 1)).collect()
@@ -66,7 +76,7 @@ impl Generator {
         }
     }
 
-    fn object(&mut self, schema: &Schema, depth: usize) -> Value {
+    pub(crate) fn object(&mut self, schema: &Schema, depth: usize) -> Value {
         let mut object = json!({});
         // Wide types get about eight of their fields.
         for (name, property) in &schema.properties {

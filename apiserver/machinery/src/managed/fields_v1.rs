@@ -8,7 +8,7 @@ use super::{EntryError, FieldSet, PathElement};
 impl PathElement {
     fn to_key(&self) -> String {
         match self {
-            PathElement::Field(name) => format!("f:{name}"),
+            PathElement::Field(name) => ["f:", name].concat(),
             PathElement::Key(fields) => {
                 let fields: Map<String, Value> = fields.iter().cloned().collect();
                 format!("k:{}", Value::Object(fields))
@@ -66,7 +66,11 @@ impl FieldSet {
         for (key, below) in fields.iter().filter(|(key, _)| *key != ".") {
             let Some(element) = PathElement::from_key(key)? else { continue };
             let child = FieldSet::from_json(below)?;
-            if child.is_empty() || below.get(".").is_some() {
+            if child.is_empty() {
+                set.put_member(element);
+                continue;
+            }
+            if below.get(".").is_some() {
                 set.put_member(element.clone());
             }
             set.put_child(element, child);

@@ -28,7 +28,10 @@ impl FieldSet {
             [last] => {
                 self.members.insert(last.clone());
             }
-            [first, rest @ ..] => self.children.entry(first.clone()).or_default().insert(rest),
+            [first, rest @ ..] => match self.children.get_mut(first) {
+                Some(child) => child.insert(rest),
+                None => self.children.entry(first.clone()).or_default().insert(rest),
+            },
         }
     }
 
@@ -80,7 +83,7 @@ impl FieldSet {
             return;
         }
         match self.children.get_mut(step) {
-            Some(known) => *known = known.union(&child),
+            Some(known) => known.add(&child),
             None => {
                 self.children.insert(step.clone(), child);
             }
@@ -96,12 +99,43 @@ impl FieldSet {
     #[must_use]
     pub fn union(&self, other: &FieldSet) -> FieldSet {
         let mut result = self.clone();
-        result.members.extend(other.members.iter().cloned());
-        for (element, child) in &other.children {
-            let node = result.children.entry(element.clone()).or_default();
-            *node = node.union(child);
-        }
+        result.add(other);
         result
+    }
+
+    /// [`FieldSet::union`] in place.
+    pub(crate) fn add(&mut self, other: &FieldSet) {
+        self.members.extend(other.members.iter().cloned());
+        for (element, child) in &other.children {
+            self.children.entry(element.clone()).or_default().add(child);
+        }
+    }
+
+    /// [`FieldSet::difference`] in place.
+    pub(crate) fn subtract(&mut self, other: &FieldSet) {
+        if !other.members.is_empty() {
+            self.members.retain(|member| !other.members.contains(member));
+        }
+        self.children.retain(|element, child| {
+            let Some(theirs) = other.children.get(element) else { return true };
+            child.subtract(theirs);
+            !child.is_empty()
+        });
+    }
+
+    /// Removes the field `name` and everything below it. Returns what was removed.
+    pub(crate) fn split_off(&mut self, name: &str) -> FieldSet {
+        let element = PathElement::field(name);
+        let (members, children) = (self.members.take(&element), self.children.remove_entry(&element));
+        FieldSet { members: members.into_iter().collect(), children: children.into_iter().collect() }
+    }
+
+    /// Whether every member is one of `other` too.
+    pub(crate) fn is_subset(&self, other: &FieldSet) -> bool {
+        let is_covered = |(element, child): (&PathElement, &FieldSet)| {
+            other.children.get(element).map_or_else(|| child.is_empty(), |theirs| child.is_subset(theirs))
+        };
+        self.members.is_subset(&other.members) && self.children.iter().all(is_covered)
     }
 
     /// The members of both sets.

@@ -126,5 +126,13 @@ proptest! {
         prop_assert_eq!(sorted(a.union(&b)), expect(&|_| true));
         prop_assert_eq!(sorted(a.intersection(&b)), expect(&|p| pa.contains(p) && pb.contains(p)));
         prop_assert_eq!(sorted(a.difference(&b)), expect(&|p| pa.contains(p) && !pb.contains(p)));
+        let mut left = a.clone();
+        left.subtract(&b);
+        prop_assert_eq!(&left, &a.difference(&b));
+        prop_assert_eq!(a.is_subset(&b), left.is_empty());
+        let mut rest = a.clone();
+        let part = rest.split_off("a");
+        prop_assert_eq!(rest, a.difference_with_children(&FieldSet::of([&names(&["a"])[..]])));
+        prop_assert_eq!(part, a.only("a"));
     }
 }

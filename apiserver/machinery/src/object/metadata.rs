@@ -27,11 +27,18 @@ pub fn object<'a>(parent: &'a mut Value, name: &str) -> &'a mut Value {
 
 /// Sets a field of `metadata`, or removes it for `None`.
 pub fn set(object: &mut Value, field: &str, value: Option<Value>) {
-    let Some(metadata) = self::object(object, "metadata").as_object_mut() else { return };
-    match value {
-        Some(value) => metadata.insert(field.to_owned(), value),
-        None => metadata.remove(field),
+    // Indexing would copy the name even where the field exists.
+    let metadata = match object.get_mut("metadata") {
+        Some(metadata) if metadata.is_object() => metadata,
+        _ => self::object(object, "metadata"),
     };
+    let Some(metadata) = metadata.as_object_mut() else { return };
+    match (metadata.get_mut(field), value) {
+        (Some(slot), Some(value)) => *slot = value,
+        (None, Some(value)) => _ = metadata.insert(field.to_owned(), value),
+        (Some(_), None) => _ = metadata.remove(field),
+        (None, None) => {}
+    }
 }
 
 /// The finalizers.
@@ -52,7 +59,7 @@ pub fn grace_period(object: &Value) -> Option<i64> {
 
 /// A time in the format of Kubernetes: RFC 3339 in UTC, to the second.
 pub fn time(at: Timestamp) -> String {
-    at.strftime("%Y-%m-%dT%H:%M:%SZ").to_string()
+    format!("{at:.0}")
 }
 
 /// Increases `generation`, if the object has one.

@@ -17,7 +17,9 @@ pub(crate) fn api_group(package: &'static str) -> &'static str {
 
 /// The package in the table of types for an API group.
 pub(super) fn package(api_group: &str) -> &str {
-    rows("group").find(|(_, group)| *group == api_group).map_or(api_group, |(package, _)| package)
+    static GROUPS: std::sync::OnceLock<Vec<(&str, &str)>> = std::sync::OnceLock::new();
+    let groups = GROUPS.get_or_init(|| rows("group").collect());
+    groups.iter().find(|(_, group)| *group == api_group).map_or(api_group, |(package, _)| package)
 }
 
 fn rows(word: &'static str) -> impl Iterator<Item = (&'static str, &'static str)> {
