@@ -168,6 +168,7 @@ where
     let call = Call { api, ctx, headers, served: served.clone(), output: output?, caught_up };
     let reads = matches!(info.verb.as_str(), "get" | "list" | "watch");
     let body = if reads { Bytes::new() } else { read_body(body, MAX_BODY.max(2 * api.max_object)).await? };
+    // Writes are boxed. Otherwise every request would allocate and move a future of the size of the largest.
     match (info.subresource.as_str(), info.verb.as_str()) {
         ("" | "status" | "finalize" | "ephemeralcontainers" | "resize" | "approval", "get") => {
             get::get(&call).await
@@ -175,20 +176,20 @@ where
         ("", "list") => list::list(&call).await,
         ("", "watch") => watch::watch(&call).await,
         ("", "create") if pod_subresources::is_bindings(&call.served) => {
-            pod_subresources::bind_named(&call, &body).await
+            Box::pin(pod_subresources::bind_named(&call, &body)).await
         }
-        ("", "create") => create::create(&call, &body).await,
+        ("", "create") => Box::pin(create::create(&call, &body)).await,
         ("" | "status" | "finalize" | "ephemeralcontainers" | "resize" | "approval", "update") => {
-            update::update(&call, &body).await
+            Box::pin(update::update(&call, &body)).await
         }
         ("" | "status" | "finalize" | "ephemeralcontainers" | "resize" | "approval", "patch") => {
-            patch::patch(&call, &body).await
+            Box::pin(patch::patch(&call, &body)).await
         }
-        ("", "delete") => delete::delete(&call, &body).await,
-        ("", "deletecollection") => delete_collection::delete_collection(&call, &body).await,
-        ("scale", verb) => scale::scale(&call, verb, &body).await,
-        ("binding", "create") => pod_subresources::bind(&call, &body).await,
-        ("eviction", "create") => eviction::evict(&call, &body).await,
+        ("", "delete") => Box::pin(delete::delete(&call, &body)).await,
+        ("", "deletecollection") => Box::pin(delete_collection::delete_collection(&call, &body)).await,
+        ("scale", verb) => Box::pin(scale::scale(&call, verb, &body)).await,
+        ("binding", "create") => Box::pin(pod_subresources::bind(&call, &body)).await,
+        ("eviction", "create") => Box::pin(eviction::evict(&call, &body)).await,
         _ => Err(Status::method_not_allowed(&gr, &info.verb)),
     }
 }

@@ -162,7 +162,8 @@ impl Pass {
     async fn guarded(self, request: http::Request<RequestBody>) -> Response {
         let recording = self.recording.clone();
         let read_only = self.info.is_read_only() || !self.info.is_resource_request;
-        let answering = AssertUnwindSafe(self.answer(request)).catch_unwind();
+        // Boxed, because it is large and would be moved with every future around it.
+        let answering = AssertUnwindSafe(Box::pin(self.passed(request))).catch_unwind();
         let answered = if read_only {
             answering.await
         } else {
@@ -171,16 +172,13 @@ impl Pass {
                 Err(ended) => Err(Box::new(ended.to_string()) as Box<dyn std::any::Any + Send>),
             }
         };
-        answered.unwrap_or_else(|_| {
+        let answered = answered.unwrap_or_else(|_| {
             // The panic hook has logged the message and the location.
             tracing::error!("a request handler panicked");
             recording.iter().for_each(|recording| recording.panicked());
-            failure(&Status::internal("this request caused an error in the server; see its log"))
-        })
-    }
-
-    async fn answer(self, request: http::Request<RequestBody>) -> Response {
-        self.passed(request).await.unwrap_or_else(|status| failure(&status))
+            Err(Status::internal("this request caused an error in the server; see its log"))
+        });
+        answered.unwrap_or_else(|status| failure(&status))
     }
 
     async fn passed(self, mut request: http::Request<RequestBody>) -> Result<Response, Status> {

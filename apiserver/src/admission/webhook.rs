@@ -177,7 +177,8 @@ async fn ask(
     let old = attributes.old.map(shown).transpose().map_err(Problem::Refused)?;
     let uid = uuid::Uuid::new_v4().to_string();
     let body = review::request(attributes, served, (hook.version, &uid), new.as_deref(), old.as_deref());
-    let body = hook.send(attributes, body).await?;
+    // Boxed, because the future of every write would have the size of a TLS handshake.
+    let body = Box::pin(hook.send(attributes, body)).await?;
     let answer = review::answer((hook.version, &uid), &body, mutating)
         .map_err(|why| Problem::Calling(format!("received invalid webhook response: {why}")))?;
     for (key, value) in &answer.annotations {

@@ -160,20 +160,19 @@ pub(crate) fn patched(
     validation: FieldValidation,
 ) -> Result<(), Failure> {
     let expected = Expected::of(call);
-    let made = shown.unwrap_or(value).to_string();
-    let invalid = |why: String| {
-        let error = FieldError::invalid("patch", made.clone(), why);
+    let invalid = |value: &Value, why: String| {
+        let error = FieldError::invalid("patch", shown.unwrap_or(value).to_string(), why);
         Status::invalid(&GroupKind::new("", ""), "", &[error])
     };
     // The client did not send this object, so a mistyped field is reported as an error of the patch.
     if !expected.custom
         && let Some(why) = validate::mistyped(expected.schema, value)
     {
-        return Err(invalid(why));
+        return Err(invalid(value, why));
     }
     expected.check(value)?;
     problems.extend(strict_texts(&decode::unknown_fields(expected.schema, value), &[]));
-    report(call, problems, validation, |texts| invalid(format!("strict decoding error: {texts}")))?;
+    report(call, problems, validation, |texts| invalid(value, format!("strict decoding error: {texts}")))?;
     settle_fields(expected.schema, expected.custom, value)
 }
 

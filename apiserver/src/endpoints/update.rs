@@ -65,7 +65,7 @@ pub(crate) async fn change(
             // The request was authorized as an update or patch; creating needs its own permission.
             let wanted = Attributes { verb: "create", ..Attributes::from(&call.ctx.info) };
             call.api.authorizer.demand(&call.ctx.user, &wanted, &view)?;
-            match create_object(writing, object, owned).await {
+            match Box::pin(create_object(writing, object, owned)).await {
                 Err(status) if status.reason == litek8s_machinery::status::Reason::AlreadyExists => continue,
                 other => return other,
             }
@@ -237,7 +237,10 @@ fn keep_system_fields(new: &mut Value, old: &Value) {
         "name",
     ];
     for field in FIXED {
-        metadata::set(new, field, metadata::field(old, field).cloned());
+        let kept = metadata::field(old, field);
+        if kept.is_none() || kept != metadata::field(new, field) {
+            metadata::set(new, field, kept.cloned());
+        }
     }
     metadata::set(new, "selfLink", None);
     metadata::set(new, "resourceVersion", metadata::field(old, "resourceVersion").cloned());
@@ -249,15 +252,18 @@ fn separate_subresources(writing: &Writing<'_>, new: &mut Value, old: &Value) {
     match writing.subresource() {
         "" if resource.has_status => put(new, "status", old.get("status").cloned()),
         "status" => {
-            let mut kept = old.clone();
-            put(&mut kept, "status", new.get("status").cloned());
+            let mut given = std::mem::take(new);
+            let mut take = |field: &str| given.as_object_mut().and_then(|fields| fields.remove(field));
+            let is_kept = |name: &str| name != "status" && (resource.custom || name != "metadata");
+            let kept = old.as_object().into_iter().flatten().filter(|(name, _)| is_kept(name));
+            *new = kept.map(|(name, value)| (name.clone(), value.clone())).collect();
+            put(new, "status", take("status"));
             if resource.custom {
                 // For custom resources, `status` changes no metadata but `managedFields`.
-                metadata::set(&mut kept, "managedFields", metadata::field(new, "managedFields").cloned());
+                metadata::set(new, "managedFields", metadata::field(&given, "managedFields").cloned());
             } else {
-                put(&mut kept, "metadata", new.get("metadata").cloned());
+                put(new, "metadata", take("metadata"));
             }
-            *new = kept;
         }
         "finalize" => {
             let finalizers = new.get("spec").and_then(|s| s.get("finalizers")).cloned();

@@ -74,7 +74,8 @@ impl Replica {
                 Lead::Other(_) if !possible && bound_term.is_some() => {
                     return Ok(Outcome::Rejected(Rejection::Fenced));
                 }
-                Lead::Other(leader) => self.forward(&leader, &proposal, deadline).await,
+                // Boxed, so that the future of every proposal does not have the size of a call to another server.
+                Lead::Other(leader) => Box::pin(self.forward(&leader, &proposal, deadline)).await,
             };
             match forwarded {
                 // Without `bound_term`, a fenced outcome means that the store has forgotten the outcome of this
@@ -175,9 +176,9 @@ impl Replica {
         if self.inner.log.take_grown(most) {
             // These fail only when openraft has stopped, which the next proposal reports.
             if let Some(upto) = self.inner.log.beyond(most) {
-                let _ = self.inner.raft.trigger().purge_log(upto).await;
+                let _ = Box::pin(self.inner.raft.trigger().purge_log(upto)).await;
             }
-            let _ = self.snapshot().await;
+            let _ = Box::pin(self.snapshot()).await;
         }
     }
 }

@@ -204,8 +204,12 @@ impl Served {
         if self.api_version != self.storage_version {
             self.convert(value, &self.storage_version)?;
         }
-        value["apiVersion"] = Value::from(&*self.storage_version);
-        Ok(Bytes::from(value.to_string()))
+        if value["apiVersion"] != *self.storage_version {
+            value["apiVersion"] = Value::from(&*self.storage_version);
+        }
+        let mut json = Vec::with_capacity(2048);
+        serde_json::to_writer(&mut json, &*value).map_err(Status::internal)?;
+        Ok(json.into())
     }
 }
 

@@ -19,7 +19,7 @@ const BATCH: u8 = 4;
 impl Entry {
     /// Encodes the entry.
     pub fn encode(&self) -> Vec<u8> {
-        let mut bytes = Vec::new();
+        let mut bytes = Vec::with_capacity(estimate(&self.command));
         // Writing into a vector cannot fail.
         let _ = self.write(&mut Writer::new(&mut bytes));
         bytes
@@ -50,6 +50,15 @@ impl Entry {
         };
         from.finish()?;
         Ok(entry)
+    }
+}
+
+/// The bytes that an entry with this command is likely to fit.
+fn estimate(command: &Command) -> usize {
+    match command {
+        Command::Create { object, .. } | Command::Update { object, .. } => object.len() + 256,
+        Command::Delete { .. } => 256,
+        Command::Batch(commands) => commands.iter().map(estimate).sum(),
     }
 }
 
