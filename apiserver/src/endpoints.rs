@@ -25,7 +25,6 @@ mod write;
 
 use std::sync::Arc;
 
-pub use crate::request::MAX_BODY;
 use bytes::Bytes;
 use http::HeaderMap;
 use http_body_util::{BodyExt, LengthLimitError, Limited};
@@ -42,6 +41,7 @@ use crate::response::{self, BoxError, Failure, Offer, Output, Response};
 use crate::selection::Selection;
 use crate::storage::newest;
 
+pub use crate::request::MAX_BODY;
 pub(crate) use options::WriteOptions;
 pub(crate) use write::Writing;
 

@@ -1,5 +1,5 @@
 //! The filter chain of every request before it reaches a handler, in this order: authentication, audit, impersonation,
-//! flow control, authorization and the deadline.
+//! flow control, authorization and the deadline. The handlers are found in a table of routes.
 
 mod deadline;
 mod ending;

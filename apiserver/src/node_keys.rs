@@ -11,8 +11,7 @@ use std::net::IpAddr;
 use std::time::SystemTime;
 
 use jiff::Timestamp;
-use litek8s_cluster::features;
-use litek8s_cluster::features::NODE_KEYS;
+use litek8s_cluster::features::{self, NODE_KEYS};
 use litek8s_cluster::live::Live;
 use litek8s_machinery::status::Status;
 use litek8s_raft::Replica;

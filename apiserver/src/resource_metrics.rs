@@ -19,8 +19,7 @@ pub(crate) use serve::{handles, serve};
 
 use crate::api::Api;
 use crate::api::discovery::resource_metrics::{GROUP, VERSION};
-use crate::node_stats;
-use crate::node_stats::{Fetched, Kubelets};
+use crate::node_stats::{self, Fetched, Kubelets};
 use crate::response::{Body, Failure};
 use crate::streams;
 

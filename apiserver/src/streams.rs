@@ -1,6 +1,6 @@
 //! Streams to pods (logs, exec, attach, port-forward) and the proxies to nodes, pods and Services. They run over a
 //! connection that the node's agent has opened to one of the servers, so that no server has to reach a node. Browsers
-//! get logs and watches over WebSocket here too, and [`Dialer`] reaches webhooks and aggregated servers in pods.
+//! get logs and watches over WebSocket here too.
 //!
 //! ```text
 //! client ── HTTP, WebSocket or SPDY ──► this server ── HTTP/2, the agent being its server ──► agent

@@ -1,6 +1,6 @@
 //! The wanted members of the cluster, in the replicated ConfigMap `kube-system/litek8s-servers`. Joining and removing a
 //! server change this object, and the leader then changes the Raft membership to match, one server at a time. This
-//! module only computes; `converge` acts.
+//! module only computes; the server's `converge` acts.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -15,8 +15,7 @@ use litek8s_store::{Command, GroupResource, ObjectKey, View};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
-use super::registration;
-use super::registration::Registrar;
+use super::registration::{self, Registrar};
 use crate::api::Api;
 use crate::backends::{Backend, Backends, api_services, probe};
 use crate::egress::Unreachable;

@@ -38,7 +38,7 @@ pub struct Streams {
 
 impl Streams {
     /// Enables relaying: nodes that are connected to other servers are reached through these from now on.
-    pub(crate) fn ask_others(&self, connector: tokio_rustls::TlsConnector) {
+    pub(crate) fn ask_others(&self, connector: TlsConnector) {
         self.relay.open(connector);
     }
 

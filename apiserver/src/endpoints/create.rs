@@ -14,8 +14,7 @@ use super::write::{ATTEMPTS, Writing, Written, rejected};
 use super::{Call, input, metadata};
 use crate::admission::{self, Attributes, Operation};
 use crate::api::strategy::Change;
-use crate::object_meta;
-use crate::object_meta::random_name;
+use crate::object_meta::{self, random_name};
 use crate::response::{Failure, Response};
 
 /// The most names that are tried for a `generateName`.

@@ -4,8 +4,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use http::Method;
-use litek8s_cluster::features;
-use litek8s_cluster::features::CERTIFICATE_ROTATION;
+use litek8s_cluster::features::{self, CERTIFICATE_ROTATION};
 use litek8s_daemon::pki::Identity;
 use litek8s_machinery::status::{Reason, Status};
 use serde::{Deserialize, Serialize};

@@ -5,16 +5,14 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use litek8s_cluster::features;
-use litek8s_cluster::features::CLUSTER_SETTINGS;
+use litek8s_cluster::features::{self, CLUSTER_SETTINGS};
 use litek8s_cluster::last_start::LastStart;
 use tokio::sync::Mutex;
 use tokio_util::sync::CancellationToken;
 
 use crate::api::Api;
 use crate::join::tokens;
-use crate::options::settings;
-use crate::options::settings::Settings;
+use crate::options::settings::{self, Settings};
 
 const INTERVAL: Duration = Duration::from_secs(1);
 /// The interval before the first pass, which readiness waits for.

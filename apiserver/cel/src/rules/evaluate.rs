@@ -9,8 +9,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use super::{CompiledRule, Node};
-use crate::budget;
-use crate::budget::OUT_OF_BUDGET;
+use crate::budget::{self, OUT_OF_BUDGET};
 use crate::dynamic::describe;
 use crate::functions;
 use crate::value::to_cel;

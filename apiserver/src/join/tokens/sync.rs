@@ -2,8 +2,7 @@
 //! had: replacing or deleting a file and restarting that server rotates the token on all of them.
 
 use litek8s_cluster::cluster_key::ClusterKey;
-use litek8s_cluster::features;
-use litek8s_cluster::features::JOIN_TOKENS;
+use litek8s_cluster::features::{self, JOIN_TOKENS};
 use litek8s_cluster::record::Data;
 use litek8s_daemon::join_token::JoinToken;
 use litek8s_machinery::status::Status;
