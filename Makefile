@@ -29,6 +29,10 @@ e2e: ## Build the binary and run the end-to-end tests whose name contains T (roo
 	@LITEK8S_BIN=$$(scripts/target-dir.sh)/debug/litek8s \
 		cargo nextest run --locked -p litek8s-features -p litek8s-compat --test e2e $(T)
 
+.PHONY: test-upstream
+test-upstream: ## Compare the answers of this server with those of kube-apiserver; KIND=Service for some kinds
+	@scripts/upstream.sh $(if $(KIND),--only '$(KIND)')
+
 .PHONY: test-long
 test-long: ## Every test, then more seeds, more servers and the clusters in the virtual machine
 	@scripts/test.sh

@@ -1,0 +1,104 @@
+"""Starts litek8s and kube-apiserver with etcd on loopback, each with empty data, and stops them again."""
+
+import contextlib
+import json
+import secrets
+import socket
+import subprocess
+import time
+from collections.abc import Callable, Iterator
+from pathlib import Path
+
+from client import Client
+
+SERVICE_RANGE = "10.43.0.0/16"
+TIMEOUT = 120
+
+
+def wait_for(what: str, holds: Callable[[], object]) -> None:
+    deadline = time.monotonic() + TIMEOUT
+    while not holds():
+        if time.monotonic() > deadline:
+            raise TimeoutError(f"waited {TIMEOUT} s for {what}")
+        time.sleep(0.1)
+
+
+def free_ports(count: int) -> list[int]:
+    with contextlib.ExitStack() as stack:
+        held = [stack.enter_context(socket.create_server(("127.0.0.1", 0))) for _ in range(count)]
+        return [one.getsockname()[1] for one in held]
+
+
+class Servers:
+    """The running programs. Their files are in `directory`."""
+
+    def __init__(self, directory: Path) -> None:
+        self.directory = directory
+        self.processes: dict[str, subprocess.Popen[bytes]] = {}
+
+    def start(self, program: Path, *arguments: str) -> None:
+        with (self.directory / f"{program.name}.log").open("w") as log:
+            command = [str(program.absolute()), *arguments]
+            self.processes[program.name] = subprocess.Popen(command, cwd=self.directory, stdout=log, stderr=log)
+
+    def is_ready(self, kubeconfig: Path) -> bool:
+        for name, process in self.processes.items():
+            if process.poll() is not None:
+                raise ChildProcessError(f"{name} ended:\n{(self.directory / f'{name}.log').read_text()[-2000:]}")
+        with contextlib.suppress(OSError):
+            return kubeconfig.exists() and Client(kubeconfig).call("GET", "/readyz").ok
+        return False
+
+    def litek8s(self, binary: Path, port: int, raft: int) -> Path:
+        flags = [f"--listen=127.0.0.1:{port}", f"--raft-port={raft}", f"--service-cidr={SERVICE_RANGE}"]
+        # Without these, objects would change by themselves or get defaults that upstream has no source for.
+        self.start(binary, "apiserver", "--data-dir=data", "--disable-scheduler", "--disable-local-storage", *flags)
+        return self.directory / "data/admin.kubeconfig"
+
+    def upstream(self, programs: Path, port: int, store: int, peer: int) -> Path:
+        clients, peers = f"http://127.0.0.1:{store}", f"http://127.0.0.1:{peer}"
+        self.start(
+            programs / "etcd",
+            *("--data-dir=etcd", "--unsafe-no-fsync", f"--initial-cluster=default={peers}"),
+            *(f"--listen-client-urls={clients}", f"--advertise-client-urls={clients}"),
+            *(f"--listen-peer-urls={peers}", f"--initial-advertise-peer-urls={peers}"),
+        )
+        token, key = secrets.token_hex(), str(self.directory / "accounts.key")
+        (self.directory / "tokens.csv").write_text(f"{token},admin,admin,system:masters\n")
+        subprocess.run(["openssl", "ecparam", "-genkey", "-name", "prime256v1", "-noout", "-out", key], check=True)
+        self.start(
+            programs / "kube-apiserver",
+            *(f"--etcd-servers={clients}", "--bind-address=127.0.0.1", f"--secure-port={port}", "--cert-dir=certs"),
+            *("--advertise-address=192.0.2.1", "--endpoint-reconciler-type=none", "--allow-privileged"),
+            *("--token-auth-file=tokens.csv", "--authorization-mode=Node,RBAC"),
+            *(f"--service-account-key-file={key}", f"--service-account-signing-key-file={key}"),
+            *("--service-account-issuer=https://kubernetes.default.svc", f"--service-cluster-ip-range={SERVICE_RANGE}"),
+        )
+        config = {
+            "apiVersion": "v1",
+            "kind": "Config",
+            "current-context": "a",
+            "contexts": [{"name": "a", "context": {"cluster": "a", "user": "a"}}],
+            "clusters": [
+                {"name": "a", "cluster": {"server": f"https://127.0.0.1:{port}", "insecure-skip-tls-verify": True}}
+            ],
+            "users": [{"name": "a", "user": {"token": token}}],
+        }
+        kubeconfig = self.directory / "upstream.kubeconfig"
+        kubeconfig.write_text(json.dumps(config))
+        return kubeconfig
+
+
+@contextlib.contextmanager
+def running(binary: Path, programs: Path, directory: Path) -> Iterator[tuple[Path, Path]]:
+    """The kubeconfigs of kube-apiserver and of litek8s, once both are ready."""
+    servers, ports = Servers(directory), free_ports(5)
+    try:
+        theirs, ours = servers.upstream(programs, *ports[:3]), servers.litek8s(binary, *ports[3:])
+        wait_for("kube-apiserver", lambda: servers.is_ready(theirs))
+        wait_for("litek8s", lambda: servers.is_ready(ours))
+        yield theirs, ours
+    finally:
+        for process in servers.processes.values():
+            process.kill()
+            process.wait()
