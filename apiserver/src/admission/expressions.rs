@@ -7,6 +7,7 @@ use kube_cel::cel::{Context, Value as Cel};
 use litek8s_cel::authorizer::Check;
 use litek8s_cel::dynamic::{REQUEST_RESOURCE, Variables, describe, exhausted};
 use litek8s_cel::{OUT_OF_BUDGET, Program, on_large_stack, to_cel};
+use litek8s_machinery::field::FieldError;
 use serde_json::{Value, json};
 
 use super::attributes::Attributes;
@@ -38,16 +39,17 @@ pub(super) enum Verdict {
 }
 
 /// Compiles `matchConditions`; the error is that of the first expression that does not compile.
-pub(super) fn conditions(
-    list: &Value,
-    names: &[&str],
-    variables: &Variables,
-) -> Result<Vec<Condition>, String> {
-    let list = list.as_array().into_iter().flatten();
-    list.map(|condition| {
+pub(super) fn conditions(list: &Value, path: &str, names: &[&str]) -> Result<Vec<Condition>, FieldError> {
+    let list = list.as_array().into_iter().flatten().enumerate();
+    list.map(|(index, condition)| {
         let text = condition["expression"].as_str().unwrap_or_default().to_owned();
-        let program = Program::compile_dynamic(&text, names, variables)
-            .map_err(|error| format!("compilation failed: {error}"))?;
+        let path = format!("{path}.matchConditions[{index}].expression");
+        if text.trim().is_empty() {
+            return Err(FieldError::required(path, ""));
+        }
+        let program = Program::compile_dynamic(&text, names, &Variables::new()).map_err(|error| {
+            FieldError::invalid(path, text.trim(), format!("compilation failed: {error}"))
+        })?;
         Ok(Condition { name: condition["name"].as_str().unwrap_or_default().to_owned(), text, program })
     })
     .collect()

@@ -10,6 +10,7 @@ mod limits;
 mod lists;
 mod refusals;
 mod subresources;
+mod typed_clients;
 mod watches;
 mod writes;
 

@@ -30,6 +30,18 @@ const KEPT: [(&str, &str, &str); 4] = [
 pub(super) struct Autoscaler;
 
 impl Strategy for Autoscaler {
+    /// A v1 object gets the defaults of v2.
+    fn prepare_create(&self, _: &WriteContext<'_>, object: &mut Value) -> Result<(), Failure> {
+        if object["apiVersion"] != STORED {
+            *object = into_v1(&into_v2(object, STORED), "autoscaling/v1");
+        }
+        Ok(())
+    }
+
+    fn prepare_update(&self, cx: &WriteContext<'_>, object: &mut Value, _: &Value) -> Result<(), Failure> {
+        self.prepare_create(cx, object)
+    }
+
     /// The metrics and the behaviour that a v1 object stands for have the rules of v2.
     fn validate(&self, _: &WriteContext<'_>, object: &Value, _: Option<&Value>) -> Vec<FieldError> {
         let Some(v2) = stored_resource().filter(|_| object["apiVersion"] != STORED) else {

@@ -93,8 +93,7 @@ pub(in crate::admission) struct Head {
 impl Head {
     pub(in crate::admission) fn compile(spec: &Value) -> Result<Self, FieldError> {
         let names: &[&str] = if spec["paramKind"].is_object() { &NAMES_AND_PARAMS } else { &NAMES };
-        let conditions = expressions::conditions(&spec["matchConditions"], names, &Variables::new())
-            .map_err(|error| FieldError::invalid("spec.matchConditions", Value::Null, error))?;
+        let conditions = expressions::conditions(&spec["matchConditions"], "spec", names)?;
         let mut head = Self { names, conditions, variables: Variables::new() };
         for (index, variable) in spec["variables"].as_array().into_iter().flatten().enumerate() {
             let path = format!("spec.variables[{index}].expression");

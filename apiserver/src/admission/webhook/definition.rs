@@ -1,12 +1,12 @@
 //! Validates webhook configurations when they are written.
 
-use litek8s_cel::dynamic::Variables;
 use litek8s_machinery::field::FieldError;
 use litek8s_machinery::resource::NameRule;
 use litek8s_machinery::validate::name_errors;
 use serde_json::Value;
 
-use super::super::expressions::{self, NAMES, compiling};
+use super::super::expressions::{self, NAMES};
+use super::super::policy::definition::refusal;
 
 /// The expected form of a URL, appended to error messages.
 const FORM: &str = "; desired format: https://host[/path]";
@@ -48,11 +48,8 @@ fn check(hook: &Value, path: &str, errors: &mut Vec<FieldError>) {
     }
     check_config(&hook["clientConfig"], &format!("{path}.clientConfig"), errors);
     let conditions = &hook["matchConditions"];
-    if conditions.as_array().is_some_and(|list| !list.is_empty())
-        && let Err(error) =
-            compiling(|| expressions::conditions(conditions, &NAMES, &Variables::new()).map(drop))
-    {
-        errors.push(FieldError::invalid(format!("{path}.matchConditions"), Value::Null, error));
+    if conditions.as_array().is_some_and(|list| !list.is_empty()) {
+        errors.extend(refusal(|| expressions::conditions(conditions, path, &NAMES).map(drop)));
     }
 }
 

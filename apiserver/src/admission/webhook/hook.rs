@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use litek8s_cel::dynamic::{Variables, evaluate};
+use litek8s_cel::dynamic::evaluate;
 use litek8s_machinery::status::Status;
 use litek8s_store::Object;
 use serde_json::Value;
@@ -82,7 +82,7 @@ impl Hook {
         let name = value["name"].as_str().unwrap_or_default().to_owned();
         let conditions = &value["matchConditions"];
         let conditions = if conditions.as_array().is_some_and(|list| !list.is_empty()) {
-            compiling(|| expressions::conditions(conditions, &NAMES, &Variables::new()))
+            compiling(|| expressions::conditions(conditions, "", &NAMES).map_err(|error| error.body()))
         } else {
             Ok(Vec::new())
         };

@@ -10,7 +10,7 @@ const TABLE: &str = "application/json;as=Table;v=v1;g=meta.k8s.io";
 const PARTIAL: &str = "application/json;as=PartialObjectMetadata;v=v1;g=meta.k8s.io";
 
 /// The path of a resource's collection, in `default` if it is namespaced.
-fn collection(resource: &Resource) -> String {
+pub(super) fn collection(resource: &Resource) -> String {
     let root =
         if resource.group.is_empty() { "/api".to_owned() } else { format!("/apis/{}", resource.group) };
     let namespace = if resource.namespaced { "/namespaces/default" } else { "" };

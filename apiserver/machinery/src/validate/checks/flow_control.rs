@@ -113,13 +113,11 @@ fn level(kind: Field) {
 }
 
 fn shares(level: Field) {
-    let (nominal, lendable) = (level.get("nominalConcurrencyShares"), level.get("lendablePercent"));
+    let nominal = level.get("nominalConcurrencyShares");
     if nominal.int().is_some_and(|shares| shares < 0) {
-        nominal.invalid("must be non-negative");
+        nominal.invalid("must be a non-negative integer");
     }
-    if lendable.int().is_some_and(|percent| !(0..=100).contains(&percent)) {
-        lendable.invalid("must be in the range of 0 and 100, inclusive");
-    }
+    level.get("lendablePercent").range(0, 100);
     let borrowed = level.get("borrowingLimitPercent");
     if borrowed.int().is_some_and(|percent| percent < 0) {
         borrowed.invalid("if specified, must be a non-negative integer");
