@@ -290,12 +290,26 @@ impl Pass {
             caller = self.caller(headers, &view);
         }
         match caller {
-            Caller::Known { user, bound_term } => Ok((user, bound_term)),
+            Caller::Known { user, bound_term } => {
+                self.note_stale_token(&user, headers);
+                Ok((user, bound_term))
+            }
             Caller::Anonymous => Err(Status::unauthorized("Unauthorized")),
             Caller::Refused(reason) | Caller::Unseen(reason) => {
                 tracing::debug!(reason, audit_id = self.audit_id, "credentials refused");
                 Err(Status::unauthorized("Unauthorized"))
             }
+        }
+    }
+
+    /// A pod's token lives longer than it should be used, for clients that never read it again. This shows which.
+    fn note_stale_token(&self, user: &UserInfo, headers: &HeaderMap) {
+        let api = &self.stack.api;
+        let token =
+            authentication::bearer(headers).filter(|_| user.name.starts_with("system:serviceaccount:"));
+        if let Some(note) = token.and_then(|token| api.issuer.staleness(token, api.clock.now().as_second())) {
+            self.annotations.add("authentication.k8s.io/stale-token", note);
+            api.metrics.stale_token();
         }
     }
 

@@ -66,6 +66,7 @@ pub struct ApiMetrics {
     became_unavailable: Family<ReasonLabels, Gauge>,
     audit_events: Counter,
     audit_errors: Counter,
+    stale_tokens: Counter,
     snapshot_time: Gauge,
     snapshot_failures: Counter,
 }
@@ -88,6 +89,7 @@ impl Default for ApiMetrics {
             became_unavailable: Family::default(),
             audit_events: Counter::default(),
             audit_errors: Counter::default(),
+            stale_tokens: Counter::default(),
             snapshot_time: Gauge::default(),
             snapshot_failures: Counter::default(),
         };
@@ -138,6 +140,11 @@ impl Default for ApiMetrics {
                 "apiserver_audit_error",
                 "Events that the audit log did not take",
                 metrics.audit_errors.clone(),
+            );
+            r.register(
+                "serviceaccount_stale_tokens",
+                "Requests with a pod's token that should have been replaced",
+                metrics.stale_tokens.clone(),
             );
             r.register(
                 "litek8s_snapshot_last_success_timestamp_seconds",
@@ -225,6 +232,11 @@ impl ApiMetrics {
         if !taken {
             self.audit_errors.inc();
         }
+    }
+
+    /// Counts a request with a token that is past its `warnafter`.
+    pub(crate) fn stale_token(&self) {
+        self.stale_tokens.inc();
     }
 
     /// Records the time of a scheduled snapshot.

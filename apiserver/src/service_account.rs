@@ -108,6 +108,13 @@ impl Issuer {
         })
     }
 
+    /// If a token that was just verified is past its `warnafter`: upstream's note about it for the audit log.
+    pub(crate) fn staleness(&self, token: &str, now: i64) -> Option<String> {
+        let claims = self.checked.claims(token, || Err(())).ok()?;
+        let seconds = Some(now - claims.kubernetes.warnafter?).filter(|seconds| *seconds > 0)?;
+        Some(format!("subject: {}, seconds after warning threshold: {seconds}", claims.sub))
+    }
+
     /// Signs claims as a token.
     pub fn sign(&self, claims: &Claims) -> Result<String, TokenError> {
         Ok(jsonwebtoken::encode(&self.header, claims, &self.encoding)?)

@@ -140,3 +140,15 @@ fn the_published_key_checks_a_token() {
     let decoding = DecodingKey::from_jwk(&jwk).unwrap();
     assert!(jsonwebtoken::decode::<Claims>(&token, &decoding, &validation).is_ok());
 }
+
+#[test]
+fn a_token_is_stale_after_its_warning_time() {
+    let (issuer, view) = (issuer(), store(&[("serviceaccounts", "prod", "web", "u1")]));
+    let mut claims = claims(Bound::default());
+    claims.kubernetes.warnafter = Some(NOW + 10);
+    let token = issuer.sign(&claims).unwrap();
+    issuer.verify(&token, &[], &view, NOW).unwrap();
+    assert_eq!(issuer.staleness(&token, NOW + 10), None);
+    let note = "subject: system:serviceaccount:prod:web, seconds after warning threshold: 5";
+    assert_eq!(issuer.staleness(&token, NOW + 15).as_deref(), Some(note));
+}
