@@ -170,7 +170,7 @@ impl Keeper {
             Condition { ty: "Available", status: condition::status_of(reason == "Passed"), reason, message };
         condition::set_observed(&mut after, &condition, self.api.clock.now());
         let lost = (reason != "Passed" && condition::is_true(&before, "Available")).then_some(reason);
-        self.api.metrics.api_service(name, condition.holds, lost);
+        self.api.metrics.api_service(name, condition.status == "True", lost);
         self.shown.insert(name.to_owned());
         if let Some(command) = registration::update(object, &before, after) {
             tracing::info!(name, reason, message, "an APIService's availability changed");

@@ -3,14 +3,13 @@
 
 use std::sync::Arc;
 
-use bytes::Bytes;
 use http::StatusCode;
 use litek8s_machinery::status::Status;
 use litek8s_store::Object;
 use serde_json::{Value, json};
 
-use super::{Call, metadata, options};
-use crate::response::{self, Failure, Form, Item, META_VERSION, Media, Response};
+use super::{Call, metadata};
+use crate::response::{self, Failure, Form, Item, META_VERSION, Media, Response, include_object};
 
 /// A response with a stored object.
 pub(crate) fn object(call: &Call<'_>, code: StatusCode, object: &Arc<Object>) -> Result<Response, Failure> {
@@ -24,7 +23,7 @@ pub(crate) fn object(call: &Call<'_>, code: StatusCode, object: &Arc<Object>) ->
         }
         Form::PartialList => Err(not_a_list()),
         Form::Table => {
-            let row = encoder.row(options::include_object(&call.ctx.info.query)?, call.api.clock.now())?;
+            let row = encoder.row(include_object(&call.ctx.info.query)?, call.api.clock.now())?;
             let table = response::table_of_one(Some(&call.served.resource), object.revision, &row);
             Ok(response::bytes(code, output, table))
         }
@@ -38,7 +37,7 @@ pub(crate) fn value(call: &Call<'_>, code: StatusCode, object: Value) -> Result<
         Form::Partial => Ok(response::value(code, call.output, &response::partial_value(object))),
         Form::PartialList => Err(not_a_list()),
         Form::Table => {
-            let include = options::include_object(&call.ctx.info.query)?;
+            let include = include_object(&call.ctx.info.query)?;
             let list = json!({"resourceVersion": metadata::text(&object, "resourceVersion")});
             let table =
                 response::table(&call.served.resource, &[object], include, call.api.clock.now(), list);
@@ -63,7 +62,7 @@ pub(crate) fn list(call: &Call<'_>, objects: &[Arc<Object>], list: Value) -> Res
             return Err(Status::new(406, litek8s_machinery::status::Reason::NotAcceptable, message));
         }
         Form::Table => {
-            let include = options::include_object(&call.ctx.info.query)?;
+            let include = include_object(&call.ctx.info.query)?;
             let (encoders, now) = (served.encoders(objects)?, call.api.clock.now());
             let rows = encoders.iter().map(|encoder| encoder.row(include, now)).collect::<Result<_, _>>()?;
             let head = response::table_start(Some(&served.resource), &list);

@@ -8,7 +8,7 @@ use tokio::time::Instant;
 
 use super::Call;
 use super::options::{self, ListOptions};
-use crate::response::{Failure, Form, Media, PROTOBUF_STREAM, Response, streamed};
+use crate::response::{Failure, Form, Media, PROTOBUF_STREAM, Response, include_object, streamed};
 use crate::storage;
 use crate::watch::{Shape, Watch, WatchPlan};
 
@@ -49,7 +49,7 @@ pub(crate) async fn watch(call: &Call<'_>) -> Result<Response, Failure> {
         shape: Shape {
             media: call.output.media,
             form: call.output.form,
-            include: options::include_object(&info.query)?,
+            include: include_object(&info.query)?,
         },
         existing,
         cursor,

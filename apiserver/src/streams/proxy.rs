@@ -18,6 +18,7 @@ use serde_json::json;
 
 use super::{Open, connect, nodes};
 use crate::api::Api;
+use crate::egress::agents::NodeStream;
 use crate::egress::headers::{strip_hop_by_hop, upgrade};
 use crate::egress::upgrade::splice;
 use crate::request::{RequestBody, RequestContext};
@@ -103,7 +104,7 @@ async fn of_agent(api: &Arc<Api>, node: &str, outgoing: Outgoing) -> Result<Resp
     strip_hop_by_hop(request.headers_mut(), false);
     request.headers_mut().remove(header::HOST);
     let answer = nodes::ask(api, node, request).await?;
-    Ok(answer.map(nodes::NodeStream::into_body))
+    Ok(answer.map(NodeStream::into_body))
 }
 
 /// Forwards the request over a new connection to the target.

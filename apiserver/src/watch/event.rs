@@ -6,7 +6,7 @@ use std::sync::Arc;
 use bytes::{Bytes, BytesMut};
 use litek8s_machinery::status::Status;
 use litek8s_store::{Event, EventKind, Object, Revision};
-use serde_json::{Value, json};
+use serde_json::json;
 
 use super::Shape;
 use crate::api::Api;
