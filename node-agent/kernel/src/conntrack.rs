@@ -3,6 +3,8 @@
 //! The kernel cannot filter a conntrack dump by the addresses that are needed here. So the whole table is dumped, and
 //! each matching connection is deleted by its tuple.
 
+mod review;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr};
 
@@ -12,9 +14,11 @@ use crate::wire::{
     Answer, Attributes, HEADER, NLM_F_DUMP, NLM_F_REQUEST, NetfilterSocket, Writer, messages, read_address,
 };
 use crate::{KernelError, Netns};
+pub use review::{Connection, Review, review_connections};
 
 /// `NFNL_SUBSYS_CTNETLINK`
 const SUBSYSTEM: u16 = 1;
+const NEW: u16 = 0;
 const GET: u16 = 1;
 const DELETE: u16 = 2;
 /// `AF_UNSPEC`: connections of both address families.
@@ -122,26 +126,34 @@ fn delete_where(
     socket: &mut NetfilterSocket,
     selected: impl Fn(Attributes<'_>) -> bool,
 ) -> Result<usize, KernelError> {
+    change_each(socket, |requests, family, connection| {
+        if selected(connection) {
+            write_deletion(requests, family, connection);
+        }
+    })
+}
+
+/// Sends the requests that `change` writes for the connections of a dump, and returns for how many it wrote one.
+fn change_each(
+    socket: &mut NetfilterSocket,
+    mut change: impl FnMut(&mut Writer, u8, Attributes<'_>),
+) -> Result<usize, KernelError> {
     let mut request = Writer::default();
     request.message(SUBSYSTEM << 8 | GET, NLM_F_REQUEST | NLM_F_DUMP, 1, (ANY, 0), |_| {});
-    let mut doomed: Vec<Writer> = Vec::new();
+    let (mut parts, mut part) = (Vec::new(), Writer::default());
     let mut count = 0;
     // A dump that the kernel calls inconsistent is good enough: the connections it misses are new ones, which the
     // current rules have already judged.
     socket.dump(&request, "connections", |message| {
-        let attributes = message.attributes();
-        if selected(attributes) {
-            count += 1;
-            if doomed.last().is_none_or(|part| part.bytes.len() >= AT_ONCE) {
-                doomed.push(Writer::default());
-            }
-            if let Some(part) = doomed.last_mut() {
-                write_deletion(part, message.bytes[HEADER], attributes);
-            }
+        let before = part.bytes.len();
+        change(&mut part, message.bytes[HEADER], message.attributes());
+        count += usize::from(part.bytes.len() > before);
+        if part.bytes.len() >= AT_ONCE {
+            parts.push(std::mem::take(&mut part));
         }
     })?;
     let mut refused = None;
-    for part in doomed {
+    for part in parts.into_iter().chain([part]).filter(|part| !part.bytes.is_empty()) {
         socket.send(&part.bytes)?;
         // The kernel handles the messages within `send`, and answers only those that failed.
         while let Some(answers) = socket.receive(false)? {
@@ -151,7 +163,9 @@ fn delete_where(
         }
     }
     match refused {
-        Some(answer) => Err(KernelError::Refused { what: "conntrack -D".to_owned(), source: answer.error() }),
+        Some(answer) => {
+            Err(KernelError::Refused { what: "change a conntrack entry".to_owned(), source: answer.error() })
+        }
         None => Ok(count),
     }
 }

@@ -25,6 +25,7 @@ mod conntrack;
 mod datagrams;
 mod echo;
 mod ndp;
+mod nflog;
 mod nft;
 mod packet;
 
@@ -36,7 +37,9 @@ mod probe;
 mod prober;
 mod tun;
 
-pub use conntrack::{UdpFlow, forget_udp_flows, forget_udp_flows_where};
+pub use conntrack::{
+    Connection, Review, UdpFlow, forget_udp_flows, forget_udp_flows_where, review_connections,
+};
 pub use datagrams::{Datagram, Datagrams, Mark};
 pub use dns_link::{DNS_DEVICE, DnsLink};
 pub use echo::Echo;
@@ -47,8 +50,10 @@ pub use links::{Link, Links, pod_link, pod_link_number};
 pub use litek8s_plan::pods::PortMapping;
 pub use monitor::{Monitor, Notice};
 pub use netns::Netns;
+pub use nflog::{LoggedPacket, PacketLog};
 pub use nft::{
-    BaseChain, Counters, PodTables, TableWatch, TableWriter, base_chains, map_host_ports, masquerade_pods,
+    BaseChain, Counters, LOG_CHAIN_PREFIX, PodPort, PodTables, PortGuard, TableWatch, TableWriter,
+    base_chains, map_host_ports, masquerade_pods,
 };
 pub use overlay::Overlay;
 pub use probe::{MissingFeature, probe};

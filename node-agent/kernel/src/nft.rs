@@ -5,6 +5,7 @@
 
 mod constants;
 mod datum;
+mod dialect;
 mod expression;
 mod set;
 
@@ -14,11 +15,14 @@ mod transaction;
 
 mod inspect;
 mod pods;
+mod ports;
 mod watch;
 mod writer;
 
+pub use dialect::LOG_CHAIN_PREFIX;
 pub use inspect::{BaseChain, Counters, base_chains};
 pub use pods::{PodTables, map_host_ports, masquerade_pods};
+pub use ports::{PodPort, PortGuard};
 pub use watch::TableWatch;
-pub(crate) use watch::{NFTABLES_GROUP, concerns};
+pub(crate) use watch::{NFTABLES_GROUP, concerns, register};
 pub use writer::TableWriter;

@@ -2,7 +2,8 @@
 
 use litek8s_nft::{Base, Change, Elements, Key, SetType, Value};
 
-use super::constants::{INET, SUBSYSTEM, message, verdict};
+use super::constants::{SUBSYSTEM, message, verdict};
+use super::dialect::Dialect;
 use super::expression::write_rule;
 use super::set::{element, write_type};
 use crate::wire::{NLM_F_APPEND, NLM_F_CREATE, NLM_F_EXCL, NLM_F_REQUEST, Writer};
@@ -23,6 +24,7 @@ pub(super) struct Sent<'a> {
 /// Appends changes to a batch. The sequence number of a message is one more than its index in `sent`.
 pub(super) struct Encoder<'a> {
     pub(super) table: &'a str,
+    pub(super) dialect: Dialect,
     pub(super) writer: Writer,
     pub(super) sent: Vec<Sent<'a>>,
 }
@@ -63,6 +65,16 @@ impl<'a> Encoder<'a> {
         }
     }
 
+    /// Writes the fixed rules of the chain that `change` has added or flushed, if it has any.
+    pub(super) fn fixed_rules(&mut self, change: &'a Change, chain: &str) {
+        for program in self.dialect.fixed_rules(chain).into_iter().flatten() {
+            self.message(change, message::NEW_RULE, NLM_F_CREATE | NLM_F_APPEND, |writer| {
+                writer.string(2, chain);
+                writer.nest(4, |writer| program.write(writer));
+            });
+        }
+    }
+
     /// The sequence number of the last message.
     pub(super) fn sequence(&self) -> u32 {
         u32::try_from(self.sent.len()).unwrap_or(u32::MAX)
@@ -71,8 +83,8 @@ impl<'a> Encoder<'a> {
     /// Writes one message. In every kind of message, the first attribute is the table's name.
     fn message(&mut self, change: &'a Change, kind: u16, flags: u16, body: impl FnOnce(&mut Writer)) {
         self.sent.push(Sent { change, start: self.writer.bytes.len(), elements: Vec::new() });
-        let (table, sequence) = (self.table, self.sequence());
-        self.writer.message(SUBSYSTEM << 8 | kind, NLM_F_REQUEST | flags, sequence, (INET, 0), |writer| {
+        let (table, family, sequence) = (self.table, self.dialect.family(), self.sequence());
+        self.writer.message(SUBSYSTEM << 8 | kind, NLM_F_REQUEST | flags, sequence, (family, 0), |writer| {
             writer.string(1, table);
             body(writer);
         });

@@ -5,6 +5,7 @@
 
 mod compile;
 mod decompile;
+pub(super) mod fixed;
 mod wire;
 
 use litek8s_nft::{Family, Rule, Selector, Verdict, protocol};
@@ -15,13 +16,28 @@ use crate::wire::{Attributes, Writer};
 
 /// Writes the rule's expressions into `NFTA_RULE_EXPRESSIONS`.
 pub(super) fn write_rule(writer: &mut Writer, rule: &Rule) {
-    compile::compile(rule).iter().for_each(|expression| wire::write(writer, expression));
+    Program(compile::compile(rule)).write(writer);
 }
 
 /// Reads `NFTA_RULE_EXPRESSIONS`; `None` if the model cannot express the rule.
 pub(super) fn read_rule(expressions: Attributes<'_>) -> Option<Rule> {
-    let program = expressions.map(|(_, expression)| wire::read(Attributes(expression)));
-    decompile::decompile(program.collect::<Option<Vec<_>>>()?)
+    decompile::decompile(Program::read(expressions)?.0)
+}
+
+/// The expressions of one rule.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) struct Program(Vec<Expression>);
+
+impl Program {
+    /// Reads `NFTA_RULE_EXPRESSIONS`; `None` if one of them is unknown.
+    pub(super) fn read(expressions: Attributes<'_>) -> Option<Self> {
+        expressions.map(|(_, expression)| wire::read(Attributes(expression))).collect::<Option<_>>().map(Self)
+    }
+
+    /// Writes the expressions into `NFTA_RULE_EXPRESSIONS`.
+    pub(super) fn write(&self, writer: &mut Writer) {
+        self.0.iter().for_each(|expression| wire::write(writer, expression));
+    }
 }
 
 /// The index of a register of four bytes. A wider value continues in the following ones.
@@ -78,6 +94,16 @@ enum Expression {
     Verdict(Verdict),
     Counter,
     Notrack,
+    /// Ends the rule for packets beyond this rate.
+    Limit {
+        per_second: u64,
+        burst: u32,
+    },
+    /// Sends the packet to a group of `nfnetlink_log`.
+    Log {
+        group: u16,
+        prefix: String,
+    },
 }
 
 /// Where a register's value comes from, or goes to.

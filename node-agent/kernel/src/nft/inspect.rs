@@ -23,9 +23,10 @@ pub struct Counters {
 /// The counters of each chain that has rules.
 pub(super) fn counters(
     socket: &mut NetfilterSocket,
+    family: u8,
     table: &str,
 ) -> Result<BTreeMap<String, Counters>, KernelError> {
-    let rules = list(socket, message::GET_RULE, table, |rule| {
+    let rules = list(socket, message::GET_RULE, family, table, |rule| {
         let expressions = rule.nest(4).into_iter().flatten().map(|(_, expression)| Attributes(expression));
         let counters = expressions.filter(|expression| expression.string(1) == Some("counter"));
         let sum = |attribute| -> u64 {

@@ -3,12 +3,14 @@
 //! A table takes several dumps, so the result is consistent only if nobody changed the table meanwhile. The caller
 //! checks that. Transactions on other tables may go on: waiting for a pause in them could take for ever.
 
+use std::collections::BTreeMap;
 use std::io::ErrorKind;
 
 use litek8s_nft::{Base, Chain, ChainType, Elements, Hook, Rule, SetType, Table};
 
-use super::constants::{CHAIN_BINDING, INET, SUBSYSTEM, TABLE_DORMANT, message, set_flag, verdict};
-use super::expression::read_rule;
+use super::constants::{CHAIN_BINDING, SUBSYSTEM, TABLE_DORMANT, message, set_flag, verdict};
+use super::dialect::Dialect;
+use super::expression::{Program, read_rule};
 use super::set::element::Collector;
 use super::set::read_type;
 use crate::KernelError;
@@ -18,13 +20,18 @@ use crate::wire::{Attributes, NLM_F_DUMP, NLM_F_REQUEST, NetfilterSocket, Receiv
 pub(super) const ATTEMPTS: usize = 20;
 
 /// The table with this name, or `None` if there is none.
-pub(super) fn read_table(socket: &mut NetfilterSocket, name: &str) -> Result<Option<Table>, KernelError> {
+pub(super) fn read_table(
+    socket: &mut NetfilterSocket,
+    dialect: Dialect,
+    name: &str,
+) -> Result<Option<Table>, KernelError> {
     socket.discard_answers();
-    let get = request(message::GET_TABLE, 0, INET, &[name]);
+    let family = dialect.family();
+    let get = request(message::GET_TABLE, 0, family, &[name]);
     let flags = socket.get(&get, "nftables table", |message| message.attributes().be32(2))?;
     let Some(flags) = flags else { return Ok(None) };
     let mut table = Table::new(name);
-    let chains = list(socket, message::GET_CHAIN, name, |chain| {
+    let chains = list(socket, message::GET_CHAIN, family, name, |chain| {
         let bound = chain.be32(10).is_some_and(|flags| flags & CHAIN_BINDING != 0);
         let base = chain
             .nest(4)
@@ -32,19 +39,21 @@ pub(super) fn read_table(socket: &mut NetfilterSocket, name: &str) -> Result<Opt
         Some((chain.string(3).filter(|_| !bound)?.to_owned(), Chain { base, rules: Vec::new() }))
     })?;
     table.chains.extend(chains);
-    let rules = list(socket, message::GET_RULE, name, |rule| {
-        Some((rule.string(2)?.to_owned(), rule.nest(4).and_then(read_rule).unwrap_or(Rule::FOREIGN)))
+    let rules = list(socket, message::GET_RULE, family, name, |rule| {
+        Some((rule.string(2)?.to_owned(), rule.get(4).unwrap_or_default().to_vec()))
     })?;
-    for (chain, rule) in rules {
-        if let Some(chain) = table.chains.get_mut(&chain) {
-            chain.rules.push(rule);
-        }
+    let mut by_chain = BTreeMap::<String, Vec<Vec<u8>>>::new();
+    for (chain, expressions) in rules {
+        by_chain.entry(chain).or_default().push(expressions);
     }
-    for (set, kind) in read_types(socket, name)? {
+    for (name, chain) in &mut table.chains {
+        chain.rules = read_rules(dialect, name, &by_chain.remove(name).unwrap_or_default());
+    }
+    for (set, kind) in read_types(socket, family, name)? {
         let elements = if kind.dynamic.is_some() {
             Some(Elements::new())
         } else {
-            read_elements(socket, name, &set, &kind)?
+            read_elements(socket, family, name, &set, &kind)?
         };
         let read = elements.map_or(SetType::FOREIGN.into(), |elements| litek8s_nft::Set { kind, elements });
         table.sets.insert(set, read);
@@ -52,12 +61,22 @@ pub(super) fn read_table(socket: &mut NetfilterSocket, name: &str) -> Result<Opt
     Ok(Some(table))
 }
 
+/// The rules of a chain. To the model, a chain with fixed rules is empty while it has exactly those.
+fn read_rules(dialect: Dialect, chain: &str, rules: &[Vec<u8>]) -> Vec<Rule> {
+    let rules = rules.iter().map(|expressions| Attributes(expressions));
+    let Some(fixed) = dialect.fixed_rules(chain) else {
+        return rules.map(|rule| read_rule(rule).unwrap_or(Rule::FOREIGN)).collect();
+    };
+    if rules.map(Program::read).eq(fixed.into_iter().map(Some)) { Vec::new() } else { vec![Rule::FOREIGN] }
+}
+
 /// The named sets of a table. An anonymous set is part of a rule, and goes with it.
 pub(super) fn read_types(
     socket: &mut NetfilterSocket,
+    family: u8,
     table: &str,
 ) -> Result<Vec<(String, SetType)>, KernelError> {
-    list(socket, message::GET_SET, table, |set| {
+    list(socket, message::GET_SET, family, table, |set| {
         let anonymous = set.be32(3).is_some_and(|flags| flags & set_flag::ANONYMOUS != 0);
         Some((set.string(2).filter(|_| !anonymous)?.to_owned(), read_type(set).unwrap_or(SetType::FOREIGN)))
     })
@@ -66,6 +85,7 @@ pub(super) fn read_types(
 /// The elements of a set; `None` if the model cannot express them.
 pub(super) fn read_elements(
     socket: &mut NetfilterSocket,
+    family: u8,
     table: &str,
     set: &str,
     kind: &SetType,
@@ -75,7 +95,7 @@ pub(super) fn read_elements(
     }
     let mut collector = Collector::new(kind);
     // The kernel calls this dump interrupted after any transaction, but its position counts only this set's elements.
-    dump(socket, &request(message::GET_ELEMENTS, NLM_F_DUMP, INET, &[table, set]), |message| {
+    dump(socket, &request(message::GET_ELEMENTS, NLM_F_DUMP, family, &[table, set]), |message| {
         for (_, element) in message.attributes().nest(3).into_iter().flatten() {
             collector.push(Attributes(element));
         }
@@ -87,11 +107,12 @@ pub(super) fn read_elements(
 pub(super) fn list<T>(
     socket: &mut NetfilterSocket,
     kind: u16,
+    family: u8,
     table: &str,
     read: impl Fn(Attributes<'_>) -> Option<T>,
 ) -> Result<Vec<T>, KernelError> {
     // The kernel lists the chains of all tables, whatever the request names.
-    collect(socket, &request(kind, NLM_F_DUMP, INET, &[table]), |message| {
+    collect(socket, &request(kind, NLM_F_DUMP, family, &[table]), |message| {
         Some(message.attributes()).filter(|attributes| attributes.string(1) == Some(table)).and_then(&read)
     })
 }

@@ -1,10 +1,12 @@
 //! Commits one nftables transaction: either all changes take effect, or none, and the error names the element at fault.
 
+use std::collections::BTreeSet;
 use std::io;
 
 use litek8s_nft::{Change, Key, Value};
 
 use super::constants::{BATCH_BEGIN, BATCH_END, SUBSYSTEM};
+use super::dialect::Dialect;
 use super::encode::{Encoder, Sent};
 use crate::KernelError;
 use crate::wire::{Answer, NLM_F_ACK, NLM_F_REQUEST, NetfilterSocket, Writer, messages};
@@ -15,15 +17,28 @@ use crate::wire::{Answer, NLM_F_ACK, NLM_F_REQUEST, NetfilterSocket, Writer, mes
 /// [`KernelError::Refused`] names the change or element that was rejected.
 pub(super) fn commit(
     socket: &mut NetfilterSocket,
+    dialect: Dialect,
     table: &str,
     changes: &[Change],
 ) -> Result<(), KernelError> {
-    let mut batch = Encoder { table, writer: Writer::default(), sent: Vec::new() };
+    let mut batch = Encoder { table, dialect, writer: Writer::default(), sent: Vec::new() };
     // When the kernel rejects the transaction as a whole, its answer carries this message's sequence number.
     batch.writer.message(BATCH_BEGIN, NLM_F_REQUEST, 0, (0, SUBSYSTEM), |_| {});
     for change in changes {
         check(table, change)?;
         batch.change(change);
+    }
+    // Fixed rules come last, when the sets and chains exist that they refer to.
+    let deleted: BTreeSet<&String> = changes
+        .iter()
+        .filter_map(|change| if let Change::DeleteChain(chain) = change { Some(chain) } else { None })
+        .collect();
+    for change in changes {
+        if let Change::AddChain(chain, _) | Change::FlushChain(chain) = change
+            && !deleted.contains(chain)
+        {
+            batch.fixed_rules(change, chain);
+        }
     }
     let Some(last) = batch.sent.last() else { return Ok(()) };
     // One acknowledgement is enough, but older kernels send none for the end of a batch.

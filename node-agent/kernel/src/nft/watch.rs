@@ -27,14 +27,19 @@ const MAX_DATAGRAMS: usize = 4096;
 
 /// Whether a notification is about the table with this name, or about something in it.
 pub(crate) fn concerns(message: &Received<'_>, table: &str) -> bool {
+    concerns_in(message, INET, table)
+}
+
+fn concerns_in(message: &Received<'_>, family: u8, table: &str) -> bool {
     message.kind >> 8 == SUBSYSTEM
-        && message.family() == Some(INET)
+        && message.family() == Some(family)
         && message.attributes().string(1) == Some(table)
 }
 
 /// The notifications about one table, shared by its writer and its watches.
 #[derive(Debug)]
 pub(super) struct Events {
+    family: u8,
     table: String,
     socket: Socket,
     count: Mutex<Count>,
@@ -52,7 +57,7 @@ struct Count {
 
 impl Events {
     /// Subscribes in the calling thread's namespace, to all transactions but those of the socket with `own_port`.
-    pub(super) fn subscribe(table: &str, own_port: u32) -> io::Result<Self> {
+    pub(super) fn subscribe(family: u8, table: &str, own_port: u32) -> io::Result<Self> {
         let mut socket = Socket::new(netlink_sys::protocols::NETLINK_NETFILTER)?;
         // Our own notifications are dropped before they are queued, since a large transaction would overflow the
         // queue. A datagram belongs to one transaction. BPF loads `nlmsg_pid` as if it were in network byte order.
@@ -64,7 +69,7 @@ impl Events {
         ];
         SockRef::from(&socket).attach_filter(&filter)?;
         socket.bind(&SocketAddr::new(0, NFTABLES_GROUP))?;
-        Ok(Self { table: table.to_owned(), socket, count: Mutex::default(), taken: Notify::new() })
+        Ok(Self { family, table: table.to_owned(), socket, count: Mutex::default(), taken: Notify::new() })
     }
 
     /// A number that grows whenever another program may have changed the table.
@@ -88,7 +93,8 @@ impl Events {
             datagram.clear();
             match self.socket.recv(&mut datagram, libc::MSG_DONTWAIT) {
                 Ok(_) => {
-                    changed = changed || messages(&datagram).any(|message| concerns(&message, &self.table))
+                    changed = changed
+                        || messages(&datagram).any(|message| concerns_in(&message, self.family, &self.table))
                 }
                 Err(error) if error.kind() == io::ErrorKind::WouldBlock => return true,
                 // `ENOBUFS`: notifications were lost.
@@ -164,7 +170,7 @@ impl TableWatch {
 }
 
 #[allow(unsafe_code, reason = "tokio cannot know that an `OwnedFd` keeps its descriptor open")]
-fn register(socket: OwnedFd) -> io::Result<AsyncFd<OwnedFd>> {
+pub(crate) fn register(socket: OwnedFd) -> io::Result<AsyncFd<OwnedFd>> {
     // SAFETY: the descriptor is owned, and stays open and the same until the `AsyncFd` is dropped.
     unsafe { AsyncFd::register_with_interest(socket, Interest::READABLE) }.map_err(Into::into)
 }

@@ -7,6 +7,7 @@ use std::sync::Arc;
 
 use litek8s_nft::{Change, Datum, Elements, SetType, Table, Value, diff};
 
+use super::dialect::Dialect;
 use super::inspect::{Counters, counters};
 use super::read::{ATTEMPTS, read_elements, read_table, read_types};
 use super::transaction::commit;
@@ -20,6 +21,7 @@ use crate::{KernelError, Netns};
 /// closing it waits for the kernel to free what was deleted.
 pub struct TableWriter {
     name: String,
+    dialect: Dialect,
     socket: NetfilterSocket,
     events: Arc<Events>,
     watch: TableWatch,
@@ -33,10 +35,35 @@ impl TableWriter {
     /// # Errors
     /// When netlink is not allowed.
     pub fn open(namespace: &Netns, name: &str) -> Result<Self, KernelError> {
+        Self::open_as(namespace, name, Dialect::Plain)
+    }
+
+    /// Like [`open`](Self::open), for a table with chains that log. Each chain whose name begins with
+    /// [`LOG_CHAIN_PREFIX`](crate::LOG_CHAIN_PREFIX) must be empty in the model. The writer gives it one rule, which
+    /// sends a packet a second, after a burst of five, to the [`PacketLog`](crate::PacketLog) of `group`.
+    ///
+    /// # Errors
+    /// When netlink is not allowed.
+    pub fn open_logging(namespace: &Netns, name: &str, group: u16) -> Result<Self, KernelError> {
+        Self::open_as(namespace, name, Dialect::Logging(group))
+    }
+
+    pub(super) fn open_as(namespace: &Netns, name: &str, dialect: Dialect) -> Result<Self, KernelError> {
         let socket = NetfilterSocket::open(namespace)?;
         let port = socket.port();
-        let events = Arc::new(namespace.run(|| Events::subscribe(name, port))?.map_err(KernelError::Socket)?);
-        Ok(Self { name: name.to_owned(), socket, watch: TableWatch::new(events.clone()), events, read_at: 0 })
+        let events = Arc::new(
+            namespace
+                .run(|| Events::subscribe(dialect.family(), name, port))?
+                .map_err(KernelError::Socket)?,
+        );
+        Ok(Self {
+            name: name.to_owned(),
+            dialect,
+            socket,
+            watch: TableWatch::new(events.clone()),
+            events,
+            read_at: 0,
+        })
     }
 
     /// Makes the kernel's table equal to `desired`, in one transaction with the fewest changes, and returns these.
@@ -70,7 +97,7 @@ impl TableWriter {
     /// When the kernel refuses a change. Nothing has changed then, and the table is probably not as the caller assumed:
     /// [`sync`](Self::sync) is the cure.
     pub fn apply(&mut self, changes: &[Change]) -> Result<(), KernelError> {
-        commit(&mut self.socket, &self.name, changes)
+        commit(&mut self.socket, self.dialect, &self.name, changes)
     }
 
     /// Reads the table, without the elements of dynamic sets; `None` if there is none.
@@ -80,7 +107,7 @@ impl TableWriter {
     pub fn read(&mut self) -> Result<Option<Table>, KernelError> {
         for _ in 0..ATTEMPTS {
             self.read_at = self.events.revision();
-            let table = read_table(&mut self.socket, &self.name);
+            let table = read_table(&mut self.socket, self.dialect, &self.name);
             if !self.is_outdated() {
                 return table;
             }
@@ -127,7 +154,7 @@ impl TableWriter {
     /// # Errors
     /// When the rules cannot be read.
     pub fn counters(&mut self) -> Result<BTreeMap<String, Counters>, KernelError> {
-        counters(&mut self.socket, &self.name)
+        counters(&mut self.socket, self.dialect.family(), &self.name)
     }
 
     /// Returns when another program has changed the table, so that it needs a [`sync`](Self::sync). The writer's own
@@ -161,9 +188,9 @@ impl TableWriter {
     }
 
     fn read_set(&mut self, set: &str) -> Result<Option<(SetType, Elements)>, KernelError> {
-        let types = read_types(&mut self.socket, &self.name)?;
+        let types = read_types(&mut self.socket, self.dialect.family(), &self.name)?;
         let Some((_, kind)) = types.into_iter().find(|(name, _)| name == set) else { return Ok(None) };
-        let elements = read_elements(&mut self.socket, &self.name, set, &kind)?;
+        let elements = read_elements(&mut self.socket, self.dialect.family(), &self.name, set, &kind)?;
         Ok(Some((kind, elements.ok_or(KernelError::Malformed("the elements of an nftables set"))?)))
     }
 }

@@ -108,6 +108,7 @@ impl Machine {
             Expression::Verdict(verdict) => self.statement(verdict.into()),
             Expression::Counter => self.statement(Statement::Counter),
             Expression::Notrack => self.statement(Statement::Notrack),
+            Expression::Limit { .. } | Expression::Log { .. } => None,
         }
     }
 

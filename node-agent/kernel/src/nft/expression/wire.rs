@@ -80,6 +80,13 @@ pub(super) fn write(writer: &mut Writer, expression: &Expression) {
         }),
         Expression::Counter => put(writer, "counter", []),
         Expression::Notrack => put(writer, "notrack", []),
+        Expression::Limit { per_second, burst } => {
+            let (rate, seconds) = (per_second.to_be_bytes(), 1_u64.to_be_bytes());
+            put(writer, "limit", [(1, Bytes(&rate)), (2, Bytes(&seconds)), (3, Number(*burst))]);
+        }
+        Expression::Log { group, prefix } => {
+            put(writer, "log", [(1, Bytes(&group.to_be_bytes())), (2, Name(prefix))]);
+        }
     }
 }
 
@@ -194,6 +201,14 @@ pub(super) fn read(expression: Attributes<'_>) -> Option<Expression> {
         }
         "counter" => Expression::Counter,
         "notrack" => Expression::Notrack,
+        // Attribute 4 is the unit, packets or bytes, and 5 has the flag that inverts the limit.
+        "limit" if (data.be64(2)?, number(4), number(5)) == (1, 0, 0) => {
+            Expression::Limit { per_second: data.be64(1)?, burst: number(3) }
+        }
+        "log" => Expression::Log {
+            group: u16::from_be_bytes(data.get(1)?.try_into().ok()?),
+            prefix: data.string(2)?.to_owned(),
+        },
         _ => return None,
     })
 }

@@ -1,0 +1,98 @@
+//! Shows every tracked connection to a caller, who may delete it or change bits of its mark.
+
+use std::net::{IpAddr, SocketAddr};
+
+use super::{
+    NESTED, NEW, ORIGINAL, REPLY, SUBSYSTEM, ZONE, change_each, local_addresses, read_tuple, write_deletion,
+};
+use crate::wire::{Attributes, NLM_F_REQUEST, NetfilterSocket, Writer};
+use crate::{KernelError, Netns};
+
+/// `CTA_STATUS`, `CTA_MARK`, `CTA_MARK_MASK`
+const STATUS: u16 = 3;
+const MARK: u16 = 8;
+const MARK_MASK: u16 = 21;
+/// `IPS_EXPECTED`
+const EXPECTED: u32 = 1;
+
+/// A tracked connection between its real ends: before source NAT, and after destination NAT.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Connection {
+    /// The number of its IP protocol.
+    pub protocol: u8,
+    /// Who began it.
+    pub client: IpAddr,
+    /// Who answers. The port is 0 for a protocol without ports.
+    pub server: SocketAddr,
+    /// Whether the client is an address of this node.
+    pub from_node: bool,
+    /// Whether a conntrack helper expected it as part of another connection.
+    pub related: bool,
+    /// `ct mark`
+    pub mark: u32,
+}
+
+/// What to do with a connection.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Review {
+    /// Nothing.
+    Keep,
+    /// Delete its entry.
+    Delete,
+    /// Replace bits of its mark.
+    Mark {
+        /// The bits to replace.
+        mask: u32,
+        /// Their new value; it must lie within the mask.
+        value: u32,
+    },
+}
+
+/// Does to each connection what `review` says, and returns how many were changed. Reads the whole table, and blocks.
+///
+/// # Errors
+/// When the kernel refuses.
+pub fn review_connections(
+    namespace: &Netns,
+    mut review: impl FnMut(&Connection) -> Review,
+) -> Result<usize, KernelError> {
+    let local = namespace.run(local_addresses)??;
+    change_each(&mut NetfilterSocket::open(namespace)?, |requests, family, attributes| {
+        let connection = read(attributes, |address| local.contains(&address));
+        match connection.map_or(Review::Keep, |connection| review(&connection)) {
+            Review::Keep => {}
+            Review::Delete => write_deletion(requests, family, attributes),
+            Review::Mark { mask, value } => write_mark(requests, family, attributes, mask, value),
+        }
+    })
+}
+
+fn read(connection: Attributes<'_>, is_local: impl Fn(IpAddr) -> bool) -> Option<Connection> {
+    let tuple = read_tuple(connection)?;
+    // `CTA_TUPLE_PROTO` is 2; in it `CTA_PROTO_NUM` is 1 and `CTA_PROTO_SRC_PORT` 2.
+    let reply = connection.nest(REPLY)?.nest(2)?;
+    let port = reply.get(2).and_then(|port| port.try_into().ok()).map_or(0, u16::from_be_bytes);
+    Some(Connection {
+        protocol: *reply.get(1)?.first()?,
+        client: tuple.original_source,
+        server: SocketAddr::new(tuple.reply_source, port),
+        from_node: is_local(tuple.original_source),
+        related: connection.be32(STATUS).is_some_and(|status| status & EXPECTED != 0),
+        mark: connection.be32(MARK).unwrap_or_default(),
+    })
+}
+
+/// Without `NLM_F_CREATE`, the request only updates an entry that exists.
+fn write_mark(requests: &mut Writer, family: u8, connection: Attributes<'_>, mask: u32, value: u32) {
+    requests.message(SUBSYSTEM << 8 | NEW, NLM_F_REQUEST, 2, (family, 0), |writer| {
+        for (kind, written) in [(ORIGINAL, ORIGINAL | NESTED), (ZONE, ZONE)] {
+            if let Some(value) = connection.get(kind) {
+                writer.put(written, value);
+            }
+        }
+        writer.be32(MARK, value);
+        writer.be32(MARK_MASK, mask);
+    });
+}

@@ -1,0 +1,42 @@
+//! What a table has beyond the model of `litek8s-nft`: another family, and chains with fixed rules.
+//!
+//! Such a chain is empty in the model. Its rules are written whenever the chain is added or flushed, and it reads as
+//! foreign when it has any others, so it is repaired like the rest of its table.
+
+use super::constants::{BRIDGE, INET};
+use super::expression::{Program, fixed};
+
+/// How the names of the chains that log begin; see [`TableWriter::open_logging`](crate::TableWriter::open_logging).
+pub const LOG_CHAIN_PREFIX: &str = "log-";
+
+/// The kind of a table.
+#[derive(Debug, Clone, Copy)]
+pub(super) enum Dialect {
+    /// Of family `inet`, and all in the model.
+    Plain,
+    /// Of family `inet`, with chains that log to this group.
+    Logging(u16),
+    /// Of family `bridge`, with the rules of a [`PortGuard`](crate::PortGuard).
+    Ports,
+}
+
+impl Dialect {
+    /// `NFPROTO_…`
+    pub(super) fn family(self) -> u8 {
+        match self {
+            Self::Plain | Self::Logging(_) => INET,
+            Self::Ports => BRIDGE,
+        }
+    }
+
+    /// The rules of the chain with this name, if they are fixed.
+    pub(super) fn fixed_rules(self, chain: &str) -> Option<Vec<Program>> {
+        match self {
+            Self::Plain => None,
+            Self::Logging(group) => {
+                chain.starts_with(LOG_CHAIN_PREFIX).then(|| vec![fixed::log(group, chain)])
+            }
+            Self::Ports => fixed::port_rules(chain),
+        }
+    }
+}
