@@ -52,8 +52,8 @@ pub use monitor::{Monitor, Notice};
 pub use netns::Netns;
 pub use nflog::{LoggedPacket, PacketLog};
 pub use nft::{
-    BaseChain, Counters, LOG_CHAIN_PREFIX, PodPort, PodTables, PortGuard, TableWatch, TableWriter,
-    base_chains, map_host_ports, masquerade_pods,
+    BaseChain, CachedTable, Counters, LOG_CHAIN_PREFIX, PodPort, PodTables, PortGuard, TableWatch,
+    TableWriter, base_chains, map_host_ports, masquerade_pods,
 };
 pub use overlay::Overlay;
 pub use probe::{MissingFeature, probe};

@@ -13,12 +13,14 @@ mod encode;
 mod read;
 mod transaction;
 
+mod cached;
 mod inspect;
 mod pods;
 mod ports;
 mod watch;
 mod writer;
 
+pub use cached::CachedTable;
 pub use dialect::LOG_CHAIN_PREFIX;
 pub use inspect::{BaseChain, Counters, base_chains};
 pub use pods::{PodTables, map_host_ports, masquerade_pods};

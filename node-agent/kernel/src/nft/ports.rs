@@ -6,10 +6,10 @@
 
 use std::net::IpAddr;
 
-use litek8s_nft::{Chain, Change, Datum, Family, Field, Hook, Set, Table, diff};
+use litek8s_nft::{Chain, Change, Datum, Family, Field, Hook, Set, Table};
 
 use super::dialect::Dialect;
-use super::{TableWatch, TableWriter};
+use super::{CachedTable, TableWatch, TableWriter};
 use crate::{KernelError, Netns};
 
 /// Before `br_netfilter` (0), so that a forged packet never reaches connection tracking.
@@ -49,10 +49,8 @@ pub struct PodPort {
 /// The owner of the table. Its calls block, and the table stays when it is dropped.
 #[derive(Debug)]
 pub struct PortGuard {
-    writer: TableWriter,
+    table: CachedTable,
     name: String,
-    /// What the kernel has, if that is known; the inner `None` is no table.
-    written: Option<Option<Table>>,
 }
 
 impl PortGuard {
@@ -62,7 +60,7 @@ impl PortGuard {
     /// When netlink is not allowed.
     pub fn open(namespace: &Netns, name: &str) -> Result<Self, KernelError> {
         let writer = TableWriter::open_as(namespace, name, Dialect::Ports)?;
-        Ok(Self { writer, name: name.to_owned(), written: None })
+        Ok(Self { table: CachedTable::new(writer), name: name.to_owned() })
     }
 
     /// Guards exactly these ports, and returns what had to change. Without ports the table is removed.
@@ -70,19 +68,23 @@ impl PortGuard {
     /// # Errors
     /// When the kernel refuses the transaction, as one without `CONFIG_NF_TABLES_BRIDGE` does.
     pub fn guard(&mut self, ports: &[PodPort]) -> Result<Vec<Change>, KernelError> {
-        let desired = (!ports.is_empty()).then(|| table(&self.name, ports));
-        let known = self.written.take().map(|written| diff(desired.as_ref(), written.as_ref()));
-        let changes = match known.filter(|changes| self.writer.apply(changes).is_ok()) {
-            Some(changes) => changes,
-            None => self.writer.converge(desired.as_ref())?,
-        };
-        self.written = Some(desired);
-        Ok(changes)
+        self.table.write((!ports.is_empty()).then(|| table(&self.name, ports)))
     }
 
     /// Makes the next [`guard`](Self::guard) read the table, after [`watch`](Self::watch) has reported a change.
     pub fn invalidate(&mut self) {
-        self.written = None;
+        self.table.invalidate();
+    }
+
+    /// The links that the kernel has as those of routers.
+    ///
+    /// # Errors
+    /// When the set cannot be read.
+    pub fn routers(&mut self) -> Result<Vec<String>, KernelError> {
+        let keys = self.table.writer.elements(set::ROUTERS)?.into_keys().flatten();
+        Ok(keys
+            .filter_map(|key| if let Datum::Interface(link) = key { Some(link.to_string()) } else { None })
+            .collect())
     }
 
     /// How many forged packets were dropped since the table was made.
@@ -90,12 +92,12 @@ impl PortGuard {
     /// # Errors
     /// When the rules cannot be read.
     pub fn forged_packets(&mut self) -> Result<u64, KernelError> {
-        Ok(self.writer.counters()?.get(chain::FORGED).map_or(0, |counters| counters.packets))
+        Ok(self.table.writer.counters()?.get(chain::FORGED).map_or(0, |counters| counters.packets))
     }
 
     /// A way to wait for other programs' changes to the table.
     pub fn watch(&self) -> TableWatch {
-        self.writer.watch()
+        self.table.writer.watch()
     }
 }
 
