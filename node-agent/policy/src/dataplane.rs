@@ -1,0 +1,53 @@
+//! Keeps the two tables in the kernel. Its calls block.
+
+use std::collections::BTreeMap;
+
+use litek8s_kernel::{CachedTable, Counters, KernelError, Netns, PortGuard, TableWatch, TableWriter};
+use litek8s_nft::Table;
+
+use crate::compile::TABLE;
+
+/// The group of `nfnetlink_log` that drops are logged to.
+pub(crate) const LOG_GROUP: u16 = 10_256;
+
+#[derive(Debug)]
+pub(crate) struct Dataplane {
+    table: CachedTable,
+    pub(crate) guard: PortGuard,
+}
+
+impl Dataplane {
+    pub(crate) fn open(netns: &Netns) -> Result<Self, KernelError> {
+        let writer = TableWriter::open_logging(netns, TABLE, LOG_GROUP)?;
+        Ok(Self { table: CachedTable::new(writer), guard: PortGuard::open(netns, TABLE)? })
+    }
+
+    /// Makes the kernel's table `desired`, and returns whether that changed anything.
+    pub(crate) fn write(&mut self, desired: Option<Table>) -> Result<bool, KernelError> {
+        Ok(!self.table.write(desired)?.is_empty())
+    }
+
+    /// Makes the next writes read the tables, after another program has changed one.
+    pub(crate) fn invalidate(&mut self) {
+        self.table.invalidate();
+        self.guard.invalidate();
+    }
+
+    /// The counters by chain; empty without the table.
+    pub(crate) fn counters(&mut self) -> Result<BTreeMap<String, Counters>, KernelError> {
+        self.table.writer.counters()
+    }
+
+    pub(crate) fn watches(&self) -> [TableWatch; 2] {
+        [self.table.writer.watch(), self.guard.watch()]
+    }
+
+    /// Removes both tables. Missing ones are no error.
+    pub(crate) fn remove(&mut self) -> Result<(), KernelError> {
+        self.invalidate();
+        self.write(None).and(self.guard.guard(&[])).map(drop)
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,86 @@
+//! A pod with `NET_ADMIN` in its own namespace gains nothing by it.
+
+use serde_json::json;
+
+use super::flow;
+use super::network::Network;
+use super::probe::Prober;
+use crate::attachment::ports;
+use crate::fixtures::{PODS, attachment, ip, policy, rule, view};
+
+const GATEWAY_ENTRIES: &str =
+    "for gateway in 10.42.0.1 fd42::1; do ip neigh replace $gateway lladdr 0a:58:0a:2a:00:01 dev eth0; done";
+
+/// Pod 2 admits only pod 3. Pod 4 is the one that misbehaves.
+fn isolated(br_netfilter: bool) -> Network {
+    let mut network = Network::new(br_netfilter);
+    network.load(&view(vec![policy("web", 2, json!({"ingress": [rule("Accept", &[3], &[])]}))], Vec::new()));
+    network
+}
+
+#[test]
+fn a_pod_cannot_send_as_another_unless_it_is_a_gateway() {
+    let mut network = isolated(false);
+    network.pod(4).sh(&format!(
+        "ip addr add 10.42.0.3/32 dev eth0; ip addr add fd42::3/128 dev eth0 nodad; {GATEWAY_ENTRIES}"
+    ));
+    let mut prober = Prober::default();
+    ["10.42.0.3", "fd42::3"].into_iter().for_each(|address| prober.bind(network.pod(4), ip(address)));
+    let forged = [
+        flow("10.42.0.3", "10.42.0.2", "UDP/53"),
+        flow("fd42::3", "fd42::2", "UDP/53"),
+        flow("10.42.0.3", "198.51.100.7", "TCP/80"),
+        flow("fd42::3", "fd68::1", "TCP/80"),
+    ];
+    prober.expect(&network, &forged.map(|flow| (flow, false)), "another address");
+
+    network.pod(4).sh(&format!("ip link set eth0 address 0a:58:0a:2a:00:03; {GATEWAY_ENTRIES}"));
+    prober.expect(&network, &forged.map(|flow| (flow, false)), "another hardware address too");
+    assert!(network.dataplane.guard.forged_packets().unwrap() >= 8);
+
+    network.pod(4).sh(&format!("ip link set eth0 address 0a:58:0a:2a:00:04; {GATEWAY_ENTRIES}"));
+    network.dataplane.guard.guard(&ports(&PODS.map(attachment), |pod| pod.link == "litek8s-4")).unwrap();
+    assert_eq!(network.dataplane.guard.routers().unwrap(), ["litek8s-4"]);
+    prober.expect(&network, &forged.map(|flow| (flow, true)), "a gateway");
+}
+
+#[test]
+fn a_pod_cannot_draw_the_packets_of_another() {
+    let network = isolated(false);
+    // Both pods answer the node's questions for these addresses, and the one that answers first would keep them.
+    network.pod(4).sh("ip addr add 10.42.0.3/32 dev eth0; ip addr add fd42::3/128 dev eth0 nodad");
+    network.pod(3).sh("ip addr flush dev eth0 scope global");
+    let mut prober = Prober::default();
+    ["10.42.0.3", "fd42::3"].into_iter().for_each(|address| prober.bind(network.pod(4), ip(address)));
+    let flows = [
+        (flow("10.42.0.5", "10.42.0.3", "UDP/53"), false),
+        (flow("fd42::5", "fd42::3", "UDP/53"), false),
+        (flow("10.42.0.5", "10.42.0.4", "UDP/53"), true),
+        (flow("fd42::5", "fd42::4", "UDP/53"), true),
+    ];
+    prober.expect(&network, &flows, "ARP and neighbour discovery");
+    assert_eq!(
+        network.node.sh("ip neigh show 10.42.0.3; ip neigh show fd42::3").matches("lladdr").count(),
+        0
+    );
+}
+
+#[test]
+fn a_pod_cannot_reach_a_neighbour_past_the_node() {
+    let network = isolated(false);
+    let mut prober = Prober::default();
+    let flows = [flow("10.42.0.4", "10.42.0.2", "UDP/53"), flow("fd42::4", "fd42::2", "UDP/53")];
+    let via = |mac: &str| {
+        network.pod(4).sh(&format!(
+            "for pod in 10.42.0.2 fd42::2; do ip route replace $pod dev eth0; ip neigh replace $pod lladdr {mac} dev eth0; done"
+        ));
+    };
+    for mac in ["0a:58:0a:2a:00:02", "ff:ff:ff:ff:ff:ff", "33:33:00:00:00:01", "01:80:c2:00:00:00"] {
+        via(mac);
+        prober.expect(&network, &flows.map(|flow| (flow, false)), mac);
+    }
+    // It is the guard that stops them.
+    via("0a:58:0a:2a:00:02");
+    network.node.sh("nft delete table bridge litek8s-policy");
+    prober.expect(&network, &flows.map(|flow| (flow, true)), "without the guard");
+}

@@ -1,0 +1,129 @@
+//! The component: it starts the task that keeps the tables, and the tasks beside it.
+
+mod task;
+
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, Mutex};
+
+use futures::future::{BoxFuture, OptionFuture};
+use litek8s_client::Client;
+use litek8s_daemon::metrics::Metrics;
+use litek8s_kernel::{Netns, PacketLog};
+use tokio::sync::{Notify, watch};
+use tokio::task::spawn_blocking;
+use tokio_util::sync::CancellationToken;
+
+use crate::checkpoint::Checkpoint;
+use crate::dataplane::{Dataplane, LOG_GROUP};
+use crate::gate::{Applied, Attachments};
+use crate::metrics::{PacketCounters, PolicyMetrics};
+use crate::{Gate, ack, drop_log, sweep};
+use task::{Outputs, Task};
+
+/// What the enforcer is built from.
+#[derive(Debug)]
+pub struct Config {
+    /// Whether policies are enforced. If not, the rules of an earlier run are removed.
+    pub enabled: bool,
+    /// The agent's state directory.
+    pub state_dir: PathBuf,
+    /// The agent's client.
+    pub client: Client,
+    /// Where it registers its metrics.
+    pub metrics: Metrics,
+}
+
+/// Enforces the network policies of this node.
+#[derive(Debug)]
+pub struct Enforcer {
+    config: Config,
+    attachments: watch::Receiver<Option<Attachments>>,
+    applied: watch::Sender<Applied>,
+}
+
+impl Enforcer {
+    /// An enforcer that does nothing until it is run, and the gate for the pod network.
+    pub fn new(config: Config) -> (Self, Gate) {
+        let (attachments_tx, attachments) = watch::channel(None);
+        let (applied, applied_rx) = watch::channel(Applied::default());
+        let gate = if config.enabled {
+            Gate::new(config.client.clone(), attachments_tx, applied_rx)
+        } else {
+            Gate::OPEN
+        };
+        (Self { config, attachments, applied }, gate)
+    }
+
+    /// Keeps the rules until `shutdown`, and leaves them in place.
+    ///
+    /// # Errors
+    /// When the kernel's sockets cannot be opened. What it refuses later is logged and tried again.
+    pub fn run(self, shutdown: CancellationToken) -> BoxFuture<'static, anyhow::Result<()>> {
+        Box::pin(async move {
+            if self.config.enabled {
+                return self.enforce(&shutdown).await;
+            }
+            if let Err(error) = Self::cleanup(&self.config.state_dir).await {
+                tracing::warn!(%error, "failed to remove the rules of network policies");
+            }
+            shutdown.cancelled().await;
+            Ok(())
+        })
+    }
+
+    /// Removes the tables and the saved policies. What is missing is no error.
+    ///
+    /// # Errors
+    /// When the kernel refuses, or the file cannot be removed.
+    pub async fn cleanup(state_dir: &Path) -> anyhow::Result<()> {
+        let netns = Netns::current()?;
+        spawn_blocking(move || Dataplane::open(&netns)?.remove()).await??;
+        Ok(Checkpoint::new(state_dir).remove()?)
+    }
+
+    async fn enforce(self, shutdown: &CancellationToken) -> anyhow::Result<()> {
+        let Self { config: Config { state_dir, client, metrics, .. }, attachments, applied } = self;
+        let netns = Arc::new(Netns::current()?);
+        let dataplane = Arc::new(Mutex::new(Dataplane::open(&netns)?));
+        let packets = PacketCounters { dataplane: dataplane.clone(), applied: applied.subscribe() };
+        let metrics = PolicyMetrics::new(&metrics, packets);
+        let checkpoint = Checkpoint::new(&state_dir);
+        let saved = checkpoint.load().inspect_err(|error| {
+            let error = format!("{error:#}");
+            tracing::warn!(
+                error,
+                "failed to read the saved network policies; no pod starts until they are listed"
+            );
+        });
+        let log = PacketLog::open(&netns, LOG_GROUP)
+            .inspect_err(
+                |error| tracing::warn!(%error, "failed to open the packet log; drops are only counted"),
+            )
+            .ok();
+
+        let outputs = Outputs {
+            applied,
+            views: watch::Sender::default(),
+            sweep: Arc::new(Notify::new()),
+            acks: watch::Sender::new(None),
+            states: watch::Sender::default(),
+        };
+        let sweeps =
+            sweep::run(netns, outputs.views.subscribe(), outputs.sweep.clone(), metrics.revoked.clone());
+        let acks = ack::run(client.clone(), outputs.acks.subscribe());
+        let logs = log.is_some();
+        let drops = OptionFuture::from(log.map(|log| drop_log::run(log, outputs.applied.subscribe())));
+        let stopped = shutdown.child_token();
+        let saves = checkpoint.keep(outputs.states.subscribe(), &stopped);
+        let task = Task::new(dataplane, saved.ok(), logs, metrics, outputs);
+        let work = async {
+            let _stopped = stopped.clone().drop_guard();
+            tokio::select! {
+                ended = task.run(&client, attachments) => ended,
+                _ = futures::future::join3(sweeps, acks, drops) => Ok(()),
+                () = shutdown.cancelled() => Ok(()),
+            }
+        };
+        tokio::join!(work, saves).0
+    }
+}

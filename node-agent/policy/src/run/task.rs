@@ -1,0 +1,257 @@
+//! The task that owns the tables. It writes each change at once; changes are merged only if they arrive while the kernel
+//! is busy with an earlier one.
+
+use std::collections::BTreeSet;
+use std::net::IpAddr;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use futures::future::OptionFuture;
+use litek8s_client::{Backoff, Client, Selector, Subscription};
+use litek8s_crds::VipRoute;
+use litek8s_crds::policy::{FIELD_NODE, NodePolicy, NodeRules};
+use litek8s_kernel::KernelError;
+use tokio::sync::{Notify, watch};
+use tokio::task::spawn_blocking;
+use tokio::time::{Instant, sleep_until};
+
+use crate::ack::Ack;
+use crate::attachment::{Attachment, ports};
+use crate::checkpoint::Objects;
+use crate::compile::{DropSites, compile};
+use crate::dataplane::Dataplane;
+use crate::gate::{Applied, Attachments};
+use crate::metrics::PolicyMetrics;
+use crate::view::View;
+
+/// The delays after the kernel has refused something.
+const BACKOFF: Backoff = Backoff::new(Duration::from_millis(100), Duration::from_secs(30));
+
+/// What the other tasks follow.
+pub(super) struct Outputs {
+    pub(super) applied: watch::Sender<Applied>,
+    pub(super) views: watch::Sender<Arc<View>>,
+    pub(super) sweep: Arc<Notify>,
+    pub(super) acks: watch::Sender<Option<Ack>>,
+    pub(super) states: watch::Sender<Objects>,
+}
+
+/// All that the tables follow from.
+#[derive(Clone, Default)]
+struct Inputs {
+    rules: Option<Arc<NodeRules>>,
+    is_listed: bool,
+    attachments: Attachments,
+    /// The addresses of this node's gateway pods; `None` until they are listed.
+    gateways: Option<BTreeSet<IpAddr>>,
+    /// Whether the table is one that an earlier agent left, and may be newer than the saved rules. It is not written
+    /// until the rules are listed or it has to change.
+    is_adopted: bool,
+    /// Whether another program has changed a table since the last pass.
+    is_touched: bool,
+    logs: bool,
+}
+
+/// What a pass did. Each `bool` says whether the table changed.
+struct Outcome {
+    guarded: Result<bool, KernelError>,
+    written: Result<bool, KernelError>,
+    sites: DropSites,
+}
+
+pub(super) struct Task {
+    dataplane: Arc<Mutex<Dataplane>>,
+    inputs: Inputs,
+    outputs: Outputs,
+    metrics: PolicyMetrics,
+    backoff: Backoff,
+    retry: Option<Instant>,
+    /// Why the kernel refused the rules in the last pass.
+    refused: Option<String>,
+    /// The last warning, which is not repeated.
+    warned: Option<String>,
+}
+
+impl Task {
+    pub(super) fn new(
+        dataplane: Arc<Mutex<Dataplane>>,
+        saved: Option<NodeRules>,
+        logs: bool,
+        metrics: PolicyMetrics,
+        outputs: Outputs,
+    ) -> Self {
+        let is_adopted = lock(&dataplane).counters().is_ok_and(|chains| !chains.is_empty());
+        let inputs = Inputs { rules: saved.map(Arc::new), is_adopted, logs, ..Inputs::default() };
+        Self {
+            dataplane,
+            inputs,
+            outputs,
+            metrics,
+            backoff: BACKOFF,
+            retry: None,
+            refused: None,
+            warned: None,
+        }
+    }
+
+    pub(super) async fn run(
+        mut self,
+        client: &Client,
+        mut attachments: watch::Receiver<Option<Attachments>>,
+    ) -> anyhow::Result<()> {
+        let node = client.node_name();
+        let mut parts = client.watch::<NodePolicy>(Selector::all().fields(&format!("{FIELD_NODE}={node}")));
+        let mut routes = client.watch::<VipRoute>(Selector::all());
+        let [mut table, mut guard] = lock(&self.dataplane).watches();
+        let first = attachments.wait_for(Option::is_some).await?.clone();
+        self.inputs.attachments = first.unwrap_or_default();
+        let mut is_due = true;
+        loop {
+            if is_due {
+                self.pass().await?;
+            }
+            if let Some(rules) = self.inputs.rules.as_ref().filter(|_| self.inputs.is_listed) {
+                let ack = Ack::due(&parts.objects(), rules.serial, self.refused.as_deref());
+                self.outputs.acks.send_if_modified(|known| std::mem::replace(known, ack) != *known);
+            }
+            is_due = tokio::select! {
+                _ = parts.next() => self.follow_rules(&mut parts),
+                _ = routes.next() => self.follow_gateways(&mut routes, node),
+                Ok(()) = attachments.changed() => {
+                    self.inputs.attachments = attachments.borrow_and_update().clone().unwrap_or_default();
+                    self.inputs.is_adopted = false;
+                    true
+                }
+                () = async { tokio::select! { () = table.changed() => {}, () = guard.changed() => {} } } => {
+                    (self.inputs.is_touched, self.inputs.is_adopted) = (true, false);
+                    true
+                }
+                Some(()) = OptionFuture::from(self.retry.map(sleep_until)) => true,
+            };
+        }
+    }
+
+    /// Returns whether the objects form a new state.
+    fn follow_rules(&mut self, parts: &mut Subscription<NodePolicy>) -> bool {
+        while parts.try_next().is_some() {}
+        let objects = parts.objects();
+        let state = objects.iter().map(|object| object.spec.digest).sum();
+        let serial = objects.iter().map(|object| object.spec.serial).max().unwrap_or(0);
+        let is_known =
+            self.inputs.rules.as_ref().is_some_and(|rules| (rules.state, rules.serial) == (state, serial));
+        if is_known && self.inputs.is_listed {
+            return false;
+        }
+        let Some(rules) = NodeRules::assemble(objects.iter().map(|object| &object.spec)) else {
+            return false;
+        };
+        if !std::mem::replace(&mut self.inputs.is_listed, true) {
+            // An earlier agent may have ended between a change and its sweep.
+            self.inputs.is_adopted = false;
+            self.outputs
+                .views
+                .send_replace(Arc::new(View::new(Arc::new(rules.clone()), &self.inputs.attachments)));
+            if !rules.policies.is_empty() {
+                self.outputs.sweep.notify_one();
+            }
+        }
+        self.inputs.rules = Some(Arc::new(rules));
+        self.outputs.states.send_replace(objects);
+        true
+    }
+
+    /// Returns whether the node has other gateway pods.
+    fn follow_gateways(&mut self, routes: &mut Subscription<VipRoute>, node: &str) -> bool {
+        while routes.try_next().is_some() {}
+        let routes = routes.objects();
+        let own = routes.iter().filter(|route| route.spec.node == node);
+        let gateways = own.filter_map(|route| route.spec.pod_ip.parse().ok()).collect();
+        self.inputs.gateways.replace(gateways) != self.inputs.gateways
+    }
+
+    async fn pass(&mut self) -> anyhow::Result<()> {
+        let (began, inputs) = (Instant::now(), self.inputs.clone());
+        let (dataplane, views) = (self.dataplane.clone(), self.outputs.views.clone());
+        let Outcome { guarded, written, sites } =
+            spawn_blocking(move || reconcile(&mut lock(&dataplane), &inputs, &views)).await?;
+        self.metrics.sync_duration.observe(began.elapsed().as_secs_f64());
+
+        let (is_guard_changed, is_table_changed) = (matches!(guarded, Ok(true)), matches!(written, Ok(true)));
+        if std::mem::take(&mut self.inputs.is_touched) && (is_guard_changed || is_table_changed) {
+            tracing::info!("restored the rules of network policies, which another program had changed");
+            self.metrics.repairs.inc();
+        }
+        // The saved rules may lack peers that are allowed by now, so they end no connection.
+        if is_table_changed && self.inputs.is_listed {
+            self.outputs.sweep.notify_one();
+        }
+        if written.is_ok() {
+            let Inputs { attachments, rules, is_listed, .. } = self.inputs.clone();
+            self.outputs.applied.send_replace(Applied {
+                attachments,
+                rules,
+                is_listed,
+                sites: Arc::new(sites),
+            });
+            let view = self.outputs.views.borrow().clone();
+            let pods: BTreeSet<&str> = view.subjects.values().map(|subject| subject.uid.as_str()).collect();
+            self.metrics.isolated_pods.set(pods.len().try_into().unwrap_or(i64::MAX));
+        }
+        self.refused = written.err().map(|error| error.to_string());
+        self.report(guarded.err());
+        Ok(())
+    }
+
+    /// Pods start although their ports cannot be guarded: a kernel without tables of family `bridge` ran them before.
+    fn report(&mut self, unguarded: Option<KernelError>) {
+        let refused = self.refused.as_ref().map(|error| format!("failed to write network policies: {error}"));
+        let failure = refused.or(unguarded.map(|error| format!("failed to guard the pods' ports: {error}")));
+        self.retry = failure.is_some().then(|| Instant::now() + self.backoff.next_delay());
+        if failure.is_some() {
+            self.metrics.sync_failures.inc();
+        } else {
+            self.backoff.reset();
+        }
+        let on_link = self.inputs.attachments.iter().find(|pod| !pod.is_routed).map(|pod| {
+            format!(
+                "source addresses are not checked until the pod at {} of an earlier release is replaced",
+                pod.link
+            )
+        });
+        let warning = failure.or(on_link);
+        self.metrics.in_sync.set((warning.is_none() && self.inputs.is_listed).into());
+        if let Some(warning) = warning.as_ref().filter(|_| warning != self.warned) {
+            tracing::warn!("{warning}");
+        }
+        self.warned = warning;
+    }
+}
+
+fn reconcile(dataplane: &mut Dataplane, inputs: &Inputs, views: &watch::Sender<Arc<View>>) -> Outcome {
+    if inputs.is_touched {
+        dataplane.invalidate();
+    }
+    let guarded = guard_ports(dataplane, inputs);
+    let Some(rules) = &inputs.rules else {
+        return Outcome { guarded, written: Ok(false), sites: DropSites::new() };
+    };
+    let view = Arc::new(View::new(rules.clone(), &inputs.attachments));
+    let ruleset = compile(&view, inputs.logs);
+    views.send_replace(view);
+    let written = if inputs.is_adopted { Ok(false) } else { dataplane.write(ruleset.table) };
+    Outcome { guarded, written, sites: ruleset.sites }
+}
+
+/// Until the gateways are listed, the routers stay those that the kernel has.
+fn guard_ports(dataplane: &mut Dataplane, inputs: &Inputs) -> Result<bool, KernelError> {
+    let former = if inputs.gateways.is_none() { dataplane.guard.routers()? } else { Vec::new() };
+    let is_router = |pod: &Attachment| match &inputs.gateways {
+        Some(gateways) => pod.addresses.iter().any(|address| gateways.contains(address)),
+        None => former.contains(&pod.link),
+    };
+    Ok(!dataplane.guard.guard(&ports(&inputs.attachments, is_router))?.is_empty())
+}
+
+fn lock(dataplane: &Mutex<Dataplane>) -> MutexGuard<'_, Dataplane> {
+    dataplane.lock().unwrap_or_else(PoisonError::into_inner)
+}

@@ -1,0 +1,86 @@
+//! Applies changed rules to the connections that are already open.
+//!
+//! A forbidden connection gets a bit in its conntrack mark, and the table refuses its packets in both directions. Its
+//! entry is not deleted: the server's next packet would then begin a connection the other way round, which may be allowed.
+
+use std::collections::BTreeMap;
+use std::net::IpAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use litek8s_crds::policy::Port;
+use litek8s_kernel::{Connection, KernelError, Netns, Review, review_connections};
+use prometheus_client::metrics::counter::Counter;
+use tokio::sync::{Notify, watch};
+use tokio::task::spawn_blocking;
+use tokio::time::sleep;
+
+use crate::compile::REVOKED;
+use crate::view::{Flow, View, numbered_protocol};
+
+/// How long a packet that met the old table may take until conntrack lists its connection.
+const SETTLE: Duration = Duration::from_millis(20);
+/// The pause after a sweep, which reads the whole conntrack table. Changes during it share the next one.
+const PAUSE: Duration = Duration::from_millis(250);
+const RETRY: Duration = Duration::from_secs(2);
+
+/// Sweeps whenever `due` is notified; never returns. `views` must get each view before the kernel does.
+pub(crate) async fn run(
+    netns: Arc<Netns>,
+    views: watch::Receiver<Arc<View>>,
+    due: Arc<Notify>,
+    revoked: Counter,
+) {
+    loop {
+        due.notified().await;
+        sleep(SETTLE).await;
+        let (netns, views) = (netns.clone(), views.clone());
+        let swept = spawn_blocking(move || sweep(&netns, || views.borrow().clone())).await;
+        match swept.map_err(anyhow::Error::from).and_then(|swept| Ok(swept?)) {
+            Ok(count) => {
+                revoked.inc_by(count);
+                sleep(PAUSE).await;
+            }
+            Err(error) => {
+                tracing::warn!(%error, "failed to end forbidden connections, retrying");
+                due.notify_one();
+                sleep(RETRY).await;
+            }
+        }
+    }
+}
+
+/// Marks the forbidden connections and unmarks the others. Returns how many it has marked.
+pub(crate) fn sweep(netns: &Netns, newest: impl Fn() -> Arc<View>) -> Result<u64, KernelError> {
+    let (view, mut allowed, mut marked) = (newest(), BTreeMap::new(), 0);
+    review_connections(netns, |connection| {
+        let flow = flow(connection);
+        let is_subject = view.subjects.contains_key(&flow.client) || view.subjects.contains_key(&flow.server);
+        let is_exempt = !is_subject || connection.from_node || connection.related;
+        // A connection may be younger than `view`, and allowed by rules that came meanwhile.
+        let is_forbidden = !(is_exempt
+            || *allowed.entry(flow).or_insert_with(|| view.allows(flow))
+            || newest().allows(flow));
+        if is_forbidden == (connection.mark & REVOKED != 0) {
+            return Review::Keep;
+        }
+        marked += u64::from(is_forbidden);
+        Review::Mark { mask: REVOKED, value: if is_forbidden { REVOKED } else { 0 } }
+    })?;
+    Ok(marked)
+}
+
+/// Deletes the connections that an earlier pod with these addresses has left.
+pub(crate) fn forget(netns: &Netns, addresses: &[IpAddr]) -> Result<usize, KernelError> {
+    review_connections(netns, |connection| {
+        let is_inherited =
+            addresses.contains(&connection.client) || addresses.contains(&connection.server.ip());
+        if is_inherited { Review::Delete } else { Review::Keep }
+    })
+}
+
+fn flow(connection: &Connection) -> Flow {
+    let port = numbered_protocol(connection.protocol)
+        .map(|protocol| Port { protocol, number: connection.server.port() });
+    Flow { client: connection.client, server: connection.server.ip(), port }
+}

@@ -1,0 +1,179 @@
+//! The node's rules with addresses in place of its pods' UIDs, and their verdict on a connection. Pure.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
+use std::sync::Arc;
+
+use litek8s_crds::policy::{Action, Id, NodeRules, Peers, Policy, Port, Ports, Protocol, Rule, Tier};
+use litek8s_nft::protocol;
+
+use crate::Attachment;
+
+/// The direction of a connection, seen from a pod.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Direction {
+    Egress,
+    Ingress,
+}
+
+impl Direction {
+    pub(crate) fn name(self) -> &'static str {
+        match self {
+            Self::Egress => "egress",
+            Self::Ingress => "ingress",
+        }
+    }
+
+    /// The policy's rules for this direction; `None` if it leaves the direction alone.
+    pub(crate) fn rules(self, policy: &Policy) -> Option<&[Rule]> {
+        match self {
+            Self::Egress => policy.egress.as_deref(),
+            Self::Ingress => policy.ingress.as_deref(),
+        }
+    }
+}
+
+/// The number of the IP protocol.
+pub(crate) fn protocol_number(of: Protocol) -> u8 {
+    match of {
+        Protocol::Tcp => protocol::TCP,
+        Protocol::Udp => protocol::UDP,
+        Protocol::Sctp => protocol::SCTP,
+    }
+}
+
+/// The protocol with this number, if it has ports.
+pub(crate) fn numbered_protocol(number: u8) -> Option<Protocol> {
+    Protocol::ALL.into_iter().find(|known| protocol_number(*known) == number)
+}
+
+/// A connection between its real ends.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct Flow {
+    pub(crate) client: IpAddr,
+    pub(crate) server: IpAddr,
+    /// `None` for a protocol without ports.
+    pub(crate) port: Option<Port>,
+}
+
+/// A pod of this node that policies apply to.
+#[derive(Debug, Clone)]
+pub(crate) struct Subject {
+    pub(crate) uid: String,
+    pub(crate) namespace: String,
+    pub(crate) name: String,
+    /// Its policies in the order in which they are asked, as indexes of [`NodeRules::policies`].
+    pub(crate) policies: Vec<usize>,
+}
+
+/// What the node enforces.
+#[derive(Debug, Default)]
+pub(crate) struct View {
+    pub(crate) rules: Arc<NodeRules>,
+    /// By each of their addresses.
+    pub(crate) subjects: BTreeMap<IpAddr, Subject>,
+    /// The members of each set that are pods of this node.
+    local: BTreeMap<Id, BTreeSet<(IpAddr, Option<Port>)>>,
+    /// Whether neighbour discovery between pods may pass the forward hook, as it does on a foreign bridge.
+    pub(crate) is_bridged: bool,
+}
+
+impl View {
+    pub(crate) fn new(rules: Arc<NodeRules>, attachments: &[Attachment]) -> Self {
+        let addresses = addresses(&rules, attachments);
+        let of = |uid: &str| addresses.get(uid).into_iter().flatten().copied();
+        let mut subjects = BTreeMap::<IpAddr, Subject>::new();
+        for (index, policy) in rules.policies.iter().enumerate() {
+            let members = rules.sets.get(&policy.subjects).into_iter().flat_map(|set| &set.pods);
+            for pod in members.filter_map(|(uid, _)| rules.pods.get(uid)) {
+                for address in of(&pod.uid) {
+                    let subject = subjects.entry(address).or_insert_with(|| Subject {
+                        uid: pod.uid.clone(),
+                        namespace: pod.namespace.clone(),
+                        name: pod.name.clone(),
+                        policies: Vec::new(),
+                    });
+                    subject.policies.push(index);
+                }
+            }
+        }
+        let local = rules.sets.iter().map(|(id, set)| {
+            (*id, set.pods.iter().flat_map(|(uid, port)| of(uid).map(|address| (address, *port))).collect())
+        });
+        let local = local.collect();
+        let is_bridged = attachments.is_empty() || attachments.iter().any(|pod| !pod.is_routed);
+        Self { rules, subjects, local, is_bridged }
+    }
+
+    /// All members of a set.
+    pub(crate) fn members(&self, set: Id) -> impl Iterator<Item = (IpAddr, Option<Port>)> {
+        let remote = self.rules.sets.get(&set).into_iter().flat_map(|set| &set.addresses);
+        remote.chain(self.local.get(&set).into_iter().flatten()).copied()
+    }
+
+    /// Whether this node lets a connection through that it did not begin itself. It is the verdict of the compiled table.
+    pub(crate) fn allows(&self, flow: Flow) -> bool {
+        flow.client == flow.server
+            || [Direction::Egress, Direction::Ingress].into_iter().all(|side| self.side_allows(side, flow))
+    }
+
+    fn side_allows(&self, direction: Direction, flow: Flow) -> bool {
+        let (pod, peer) = match direction {
+            Direction::Egress => (flow.client, flow.server),
+            Direction::Ingress => (flow.server, flow.client),
+        };
+        let Some(subject) = self.subjects.get(&pod) else { return true };
+        for tier in [Tier::Admin, Tier::NetworkPolicy, Tier::Baseline] {
+            let policies = subject.policies.iter().filter_map(|index| self.rules.policies.get(*index));
+            let enforced = policies.filter(|policy| policy.tier == tier && !policy.audit);
+            let mut lists = enforced.filter_map(|policy| direction.rules(policy)).peekable();
+            let isolates = tier == Tier::NetworkPolicy && lists.peek().is_some();
+            let matched = lists.flatten().find(|rule| {
+                rule.ports.as_ref().is_none_or(|ports| self.has_port(ports, flow))
+                    && rule.peers.as_ref().is_none_or(|peers| self.has_peer(peers, peer))
+            });
+            match matched.map(|rule| rule.action) {
+                Some(Action::Accept) => return true,
+                Some(Action::Deny) => return false,
+                None if isolates => return false,
+                Some(Action::Pass) | None => {}
+            }
+        }
+        true
+    }
+
+    fn has_peer(&self, peers: &Peers, peer: IpAddr) -> bool {
+        peers.sets.iter().any(|set| self.contains(*set, (peer, None)))
+            || peers.ranges.iter().any(|range| (range.first..=range.last).contains(&peer))
+    }
+
+    fn has_port(&self, ports: &Ports, flow: Flow) -> bool {
+        let Some(port) = flow.port else { return false };
+        ports.named.iter().any(|set| self.contains(*set, (flow.server, Some(port))))
+            || ports.ranges.iter().any(|range| {
+                range.protocol == port.protocol && (range.first..=range.last).contains(&port.number)
+            })
+    }
+
+    fn contains(&self, set: Id, member: (IpAddr, Option<Port>)) -> bool {
+        self.local.get(&set).is_some_and(|local| local.contains(&member))
+            || self.rules.sets.get(&set).is_some_and(|set| set.addresses.contains(&member))
+    }
+}
+
+/// The addresses of the node's pods by UID. What the agent has assigned counts before a status in the API, which may
+/// name an address that another pod has by now.
+fn addresses(rules: &NodeRules, attachments: &[Attachment]) -> BTreeMap<String, Vec<IpAddr>> {
+    let mut addresses = BTreeMap::<String, Vec<IpAddr>>::new();
+    for pod in attachments {
+        if let Some(uid) = &pod.uid {
+            addresses.entry(uid.clone()).or_default().extend(&pod.addresses);
+        }
+    }
+    let mut taken: BTreeSet<IpAddr> = addresses.values().flatten().copied().collect();
+    for pod in rules.pods.values() {
+        let reported = || pod.addresses.iter().copied().filter(|address| taken.insert(*address)).collect();
+        addresses.entry(pod.uid.clone()).or_insert_with(reported);
+    }
+    addresses
+}
