@@ -1,4 +1,5 @@
-//! The pod network as the kubelet gets it: a pod counts as connected only once the VIPs' egress gate has admitted it.
+//! The pod network as the kubelet gets it: a pod counts as connected only once the VIPs' egress gate and network
+//! policy have admitted it.
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;
@@ -10,24 +11,27 @@ use litek8s_kubelet::PodNetwork;
 
 use crate::vip::EgressGate;
 
-/// A pod network behind the egress gate.
+/// A pod network behind both gates.
 pub(crate) struct GatedNetwork<N> {
     pub(crate) network: N,
-    pub(crate) gate: EgressGate,
+    pub(crate) egress: EgressGate,
+    pub(crate) policy: litek8s_policy::Gate,
 }
 
 impl<N: PodNetwork> PodNetwork for GatedNetwork<N> {
     fn set_up<'a>(&'a self, pod: &'a Pod, netns: &'a Path) -> BoxFuture<'a, Result<Vec<IpAddr>, String>> {
         Box::pin(async move {
             let addresses = self.network.set_up(pod, netns).await?;
-            self.gate.admit(pod, &addresses).await?;
+            self.egress.admit(pod, &addresses).await?;
+            // Last, because it may publish the addresses, and a failure releases them.
+            self.policy.admit(Some(pod), &addresses).await?;
             Ok(addresses)
         })
     }
 
     fn tear_down<'a>(&'a self, uid: &'a str) -> BoxFuture<'a, Result<(), String>> {
         Box::pin(async move {
-            self.gate.release(uid).await;
+            self.egress.release(uid).await;
             self.network.tear_down(uid).await
         })
     }

@@ -8,7 +8,7 @@ use litek8s_crds::{Endpoint, names};
 use litek8s_daemon::join_token::TokenSource;
 
 use crate::component::Mode;
-use crate::{DnsOptions, PodOptions, ProxyOptions};
+use crate::{DnsOptions, PodOptions, PolicyOptions, ProxyOptions};
 
 /// How an agent finds its API server, who it is, and where it keeps what it must not lose.
 #[derive(Debug, Clone, clap::Args)]
@@ -68,7 +68,7 @@ pub struct Options {
     pub cleanup: bool,
 }
 
-/// The flags of the components that only a standalone agent has.
+/// The flags of the components that a node can do without.
 #[derive(Debug, Clone, clap::Args)]
 #[non_exhaustive]
 pub struct ComponentOptions {
@@ -81,6 +81,9 @@ pub struct ComponentOptions {
     /// How DNS is answered
     #[command(flatten)]
     pub dns: DnsOptions,
+    /// Whether network policies are enforced
+    #[command(flatten)]
+    pub policy: PolicyOptions,
 }
 
 impl ComponentOptions {
@@ -90,7 +93,9 @@ impl ComponentOptions {
         proxy.service_proxy = false;
         let mut dns = DnsOptions::default();
         dns.dns = false;
-        Self { pods, dns, proxy }
+        let mut policy = PolicyOptions::default();
+        policy.policy = Some(false);
+        Self { pods, dns, proxy, policy }
     }
 }
 

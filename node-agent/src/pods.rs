@@ -6,8 +6,8 @@
 //!                      CNI by environment and JSON                 └► cables: bridge, veth pairs, addresses
 //! ```
 //! The plugin process runs for one request. The service handles one request at a time, so a pod's network is either
-//! complete or absent. The book is a file, so a restarted agent still knows all pods. Network policies are not enforced
-//! here.
+//! complete or absent. The book is a file, so a restarted agent still knows all pods. Network policy is told of every
+//! change, and admits a pod before the plugin answers.
 //!
 //! On a node with a kubelet, the container runtime connects the pods with plugins of the CNI project; `runtime` writes
 //! their configuration.

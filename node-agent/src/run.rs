@@ -11,6 +11,7 @@ use litek8s_daemon::metrics::Metrics;
 use litek8s_daemon::serve::{self, Readiness};
 use litek8s_kernel::{Kernel, Netns};
 use litek8s_kubelet::Kubelet;
+use litek8s_policy::Enforcer;
 use litek8s_proxy::Proxy;
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
@@ -25,7 +26,7 @@ use crate::mesh::Mesh;
 use crate::pods::{Cni, KubeletNetwork};
 use crate::streams::StreamServer;
 use crate::vip::Vips;
-use crate::{ComponentOptions, Options, PodOptions, RuntimeOption, departure, kubelet, lock, proxy};
+use crate::{ComponentOptions, Options, PodOptions, RuntimeOption, departure, kubelet, lock, policy, proxy};
 
 /// The components of this node.
 fn components(context: &Context<'_>) -> anyhow::Result<Components> {
@@ -34,21 +35,25 @@ fn components(context: &Context<'_>) -> anyhow::Result<Components> {
     let mut vips = Vips::open(context, gateways_tx)?;
     let mut all = Components::new();
     let mesh = Mesh::new(context, gateways_rx);
+    let (enforcer, policy_gate) = policy::new(context);
+    all.push(Box::new(enforcer));
     match context.mode {
         Mode::Standalone => {
             let network = KubeletNetwork::default();
-            let gated = GatedNetwork { network: network.clone(), gate: vips.egress_gate(context) };
+            let egress = vips.egress_gate(context);
+            let gated = GatedNetwork { network: network.clone(), egress, policy: policy_gate.clone() };
             all.push(Box::new(Forwarding::open(context).context(NEEDS_CAPABILITIES)?));
             let (dns, cluster_dns) = NodeDns::open(context)?;
             let kubelet = kubelet::new(context, Arc::new(gated), cluster_dns);
             all.push(Box::new(dns));
-            all.push(Box::new(Cni::service(context, network)));
+            all.push(Box::new(Cni::service(context, network, policy_gate)));
             all.push(Box::new(StreamServer::new(context, kubelet.containers())));
             all.push(Box::new(kubelet));
             all.push(Box::new(proxy::new(context, mesh.is_some())));
         }
         // The container runtime connects the pods, and the kubelet serves their streams.
         Mode::BesideKubelet => {
+            policy_gate.set_attachments(Vec::new());
             if let Some(directory) = &context.options.cni_config_dir {
                 all.push(Box::new(Cni::configuration(context, directory, mesh.is_some())));
             }
@@ -78,6 +83,7 @@ async fn remove_all(options: &Options) -> anyhow::Result<()> {
     NodeDns::cleanup(options).await?;
     Proxy::cleanup().await?;
     Cni::cleanup(options).await?;
+    Enforcer::cleanup(&options.state_dir).await?;
     Forwarding::cleanup(options).await?;
     Mesh::cleanup(options).await?;
     Vips::cleanup(options).await

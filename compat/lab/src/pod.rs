@@ -127,6 +127,12 @@ impl Place {
             ("CNI_NETNS", &format!("/run/netns/{}", self.netns)),
             ("CNI_IFNAME", "eth0"),
         ]);
+        if let Member::Pod(name) = &self.member {
+            command.env(
+                "CNI_ARGS",
+                format!("K8S_POD_NAMESPACE=default;K8S_POD_NAME={name};K8S_POD_UID={container}"),
+            );
+        }
         let mut child = command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::null()).spawn()?;
         if let Some(mut stdin) = child.stdin.take() {
             stdin.write_all(configuration.to_string().as_bytes())?;

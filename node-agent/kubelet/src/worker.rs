@@ -125,7 +125,8 @@ impl Worker {
     /// Runs until the pod is gone from the API and from the node.
     pub(crate) async fn run(mut self, mut desired: watch::Receiver<Desired>) {
         let (reports, to_write) = watch::channel(None);
-        let writer = status_writer::run(self.host.client.clone(), to_write);
+        let had_address = self.desired.pod.status.as_ref().is_some_and(|status| status.pod_ip.is_some());
+        let writer = status_writer::run(self.host.client.clone(), had_address, to_write);
         self.tasks.spawn(async move {
             writer.await;
             Done::Nothing

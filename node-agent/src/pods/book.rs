@@ -30,6 +30,12 @@ pub(super) struct Pod {
     pub(super) given: Vec<Given>,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(super) ports: Vec<HostPort>,
+    /// The UID of the Pod that a container runtime has named.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) uid: Option<String>,
+    /// Whether it is known to have only the node on-link. Entries of earlier releases do not say.
+    #[serde(default)]
+    pub(super) routed: bool,
 }
 
 impl Book {
@@ -60,9 +66,15 @@ impl Book {
     ///
     /// Numbers are assigned in a circle. A released address is thus reused as late as possible, because other hosts may
     /// still send packets to its former pod.
-    pub(super) fn give(&mut self, key: Key, networks: &[IpNet], ports: Vec<HostPort>) -> Option<Pod> {
+    pub(super) fn give(
+        &mut self,
+        key: Key,
+        networks: &[IpNet],
+        ports: Vec<HostPort>,
+        uid: Option<String>,
+    ) -> Option<Pod> {
         let (number, given) = self.next(networks)?;
-        let pod = Pod { key, number, given, ports };
+        let pod = Pod { key, number, given, ports, uid, routed: true };
         self.last = number;
         self.pods.push(pod.clone());
         Some(pod)
@@ -123,7 +135,7 @@ mod tests {
     }
 
     fn give(book: &mut Book, container: &str, networks: &[IpNet]) -> Option<String> {
-        let given = book.give(key(container), networks, Vec::new())?.given;
+        let given = book.give(key(container), networks, Vec::new(), None)?.given;
         Some(given.iter().map(|given| given.address.to_string()).collect::<Vec<_>>().join(" "))
     }
 

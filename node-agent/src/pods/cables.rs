@@ -225,7 +225,7 @@ fn ignore_redirects(inside: &Netns, pod: &Pod, interface: &str) -> Result<(), Ke
 }
 
 /// A unique, locally administered hardware address that contains the last four bytes of the IP address.
-fn mac(address: IpAddr) -> [u8; 6] {
+pub(super) fn mac(address: IpAddr) -> [u8; 6] {
     let [a, b, c, d] = match address {
         IpAddr::V4(address) => address.octets(),
         IpAddr::V6(address) => address.to_bits().to_be_bytes().last_chunk().copied().unwrap_or_default(),

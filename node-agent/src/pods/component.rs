@@ -7,6 +7,7 @@ use futures::FutureExt;
 use futures::future::BoxFuture;
 use ipnet::IpNet;
 use litek8s_client::Client;
+use litek8s_policy::Gate;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
@@ -27,10 +28,11 @@ pub(crate) struct Cni {
 
 impl Cni {
     /// Connects pods itself: those of `kubelet`, and those of CNI plugins.
-    pub(crate) fn service(context: &Context<'_>, kubelet: KubeletNetwork) -> Self {
+    pub(crate) fn service(context: &Context<'_>, kubelet: KubeletNetwork, policy: Gate) -> Self {
         let (networks, networks_rx) = watch::channel(None);
         let state_dir = context.options.state_dir.clone();
-        let work = Box::new(|shutdown| service::serve(state_dir, networks_rx, kubelet, shutdown).boxed());
+        let work =
+            Box::new(|shutdown| service::serve(state_dir, networks_rx, kubelet, policy, shutdown).boxed());
         Self { client: Some(context.client.clone()), networks, work }
     }
 

@@ -13,7 +13,7 @@ use serde::Deserialize;
 use serde_json::{Value, json};
 
 use super::SOCKET;
-use super::protocol::{Answer, Attachment, Connected, Failure, Key, LONGEST, Question};
+use super::protocol::{Answer, Attachment, Connected, Failure, Key, LONGEST, PodName, Question};
 
 /// The plugin's name in network configurations. The `litek8s` binary acts as the plugin when it is called by this name.
 pub const PLUGIN: &str = "litek8s-cni";
@@ -132,7 +132,8 @@ fn question(
         };
         let key = Key { container: needed("CNI_CONTAINERID")?, interface: needed("CNI_IFNAME")? };
         check_names(&key)?;
-        Ok(Attachment { key, netns: environment("CNI_NETNS") })
+        let pod = environment("CNI_ARGS").as_deref().and_then(PodName::parse);
+        Ok(Attachment { key, netns: environment("CNI_NETNS"), pod })
     };
     let wrong = |msg: &str| Failure::new(Failure::CONFIGURATION, msg);
     match command {

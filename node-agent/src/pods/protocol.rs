@@ -39,6 +39,36 @@ pub(super) struct Key {
 pub(super) struct Attachment {
     pub(super) key: Key,
     pub(super) netns: Option<String>,
+    /// The Pod, if the runtime names one in `CNI_ARGS`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) pod: Option<PodName>,
+}
+
+/// A Pod as container runtimes name it.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct PodName {
+    pub(super) namespace: String,
+    pub(super) name: String,
+    pub(super) uid: Option<String>,
+}
+
+impl PodName {
+    /// Reads `CNI_ARGS`: `KEY=VALUE`, separated by semicolons. What cannot be the name of an object names no Pod.
+    pub(super) fn parse(arguments: &str) -> Option<Self> {
+        let is_name = |value: &&str| {
+            value.starts_with(|c: char| c.is_ascii_alphanumeric())
+                && value.chars().all(|c| c.is_ascii_alphanumeric() || matches!(c, '-' | '.'))
+        };
+        let get = |key: &str| {
+            let mut pairs = arguments.split(';').filter_map(|pair| pair.split_once('='));
+            pairs.find(|pair| pair.0 == key).map(|pair| pair.1).filter(is_name).map(str::to_owned)
+        };
+        Some(Self {
+            namespace: get("K8S_POD_NAMESPACE")?,
+            name: get("K8S_POD_NAME")?,
+            uid: get("K8S_POD_UID"),
+        })
+    }
 }
 
 /// The result of a request.

@@ -1,6 +1,7 @@
 //! The agent's side of the CNI socket: it handles one request after another, and stores the address assignments.
 
 mod kubelet;
+mod policy;
 
 use std::io;
 use std::os::unix::fs::PermissionsExt;
@@ -13,6 +14,7 @@ use ipnet::IpNet;
 use litek8s_daemon::files;
 use litek8s_kernel::{KernelError, Netns};
 use litek8s_plan::mesh;
+use litek8s_policy::Gate;
 use serde::{Deserialize, Serialize};
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
 use tokio::net::{UnixListener, UnixStream};
@@ -55,6 +57,7 @@ struct Pods {
     file: PathBuf,
     networks: watch::Receiver<Option<Vec<IpNet>>>,
     stored: Stored,
+    policy: Gate,
 }
 
 /// Handles the requests of plugins and of `kubelet` until `shutdown`. Pods stay connected after that.
@@ -62,9 +65,10 @@ pub(crate) async fn serve(
     state_dir: PathBuf,
     networks: watch::Receiver<Option<Vec<IpNet>>>,
     kubelet: KubeletNetwork,
+    policy: Gate,
     shutdown: CancellationToken,
 ) {
-    match open(&state_dir, networks).await {
+    match open(&state_dir, networks, policy.clone()).await {
         Ok((listener, pods)) => {
             let pods = Arc::new(Mutex::new(pods));
             kubelet.open(Ok(pods.clone()));
@@ -74,6 +78,7 @@ pub(crate) async fn serve(
             let error = format!("{error:#}");
             tracing::error!(error, "no pod can be connected");
             kubelet.open(Err(error));
+            policy.set_attachments(Vec::new());
         }
     }
 }
@@ -81,10 +86,12 @@ pub(crate) async fn serve(
 async fn open(
     state_dir: &Path,
     networks: watch::Receiver<Option<Vec<IpNet>>>,
+    policy: Gate,
 ) -> anyhow::Result<(UnixListener, Pods)> {
     files::private_directory(state_dir)?;
     let file = state_dir.join(FILE);
-    let mut pods = Pods { cables: Cables::open(Netns::current()?)?, stored: load(&file)?, file, networks };
+    let mut pods =
+        Pods { cables: Cables::open(Netns::current()?)?, stored: load(&file)?, file, networks, policy };
     pods.begin().await.context("pods of an earlier run")?;
     let socket = state_dir.join(SOCKET);
     // A socket of an earlier run. A state directory belongs to a single agent.
@@ -141,6 +148,7 @@ async fn converse(stream: UnixStream, pods: Arc<Mutex<Pods>>) {
         return;
     }
     let answer = match serde_json::from_str(&line) {
+        Ok(Question::Add(attachment)) => policy::add(&pods, attachment).await,
         Ok(question) => pods.lock().await.answer(question).await,
         Err(error) => {
             Err(Failure::new(Failure::UNREADABLE, "the agent cannot read the question").because(error))
@@ -168,6 +176,7 @@ impl Pods {
         }
         self.cables.remove_strays(self.stored.book.pods()).await?;
         self.tidy().await?;
+        self.tell_policy();
         Ok(())
     }
 
@@ -180,7 +189,7 @@ impl Pods {
     async fn answer(&mut self, question: Question) -> Answer {
         self.follow_networks();
         match question {
-            Question::Add(attachment) => self.add(attachment, Vec::new()).await,
+            Question::Add(attachment) => self.add(attachment, Vec::new(), None).await,
             Question::Del(attachment) => self.remove(&attachment.key).await.map(|()| None),
             Question::Check(attachment, addresses) => {
                 self.check(&attachment, &addresses).await.map(|()| None)
@@ -190,16 +199,17 @@ impl Pods {
         }
     }
 
-    async fn add(&mut self, attachment: Attachment, ports: Vec<HostPort>) -> Answer {
-        let Attachment { key, netns } = attachment;
+    async fn add(&mut self, attachment: Attachment, ports: Vec<HostPort>, uid: Option<String>) -> Answer {
+        let Attachment { key, netns, .. } = attachment;
         let netns = netns.ok_or_else(|| Failure::new(Failure::ENVIRONMENT, "CNI_NETNS is needed"))?;
         if self.stored.book.find(&key).is_some() {
             let msg = format!("{} of container {} is connected already", key.interface, key.container);
             return Err(Failure::new(Failure::ENVIRONMENT, msg));
         }
         self.status()?;
-        let pod = self.stored.book.give(key.clone(), &self.stored.networks, ports);
+        let pod = self.stored.book.give(key.clone(), &self.stored.networks, ports, uid);
         let pod = pod.ok_or_else(|| Failure::new(Failure::LATER, "every pod address is taken"))?;
+        self.tell_policy();
         let connected = async {
             self.save()?;
             let mtu = self.mtu().await?;
@@ -228,6 +238,7 @@ impl Pods {
         book.free(key);
         self.map_ports(&book, &pod.ports)?;
         self.stored.book = book;
+        self.tell_policy();
         self.save()?;
         self.tidy().await
     }
@@ -251,7 +262,7 @@ impl Pods {
     }
 
     async fn check(&self, attachment: &Attachment, addresses: &[IpNet]) -> Result<(), Failure> {
-        let Attachment { key, netns } = attachment;
+        let Attachment { key, netns, .. } = attachment;
         let unknown = || {
             let msg = format!("{} of container {} is not connected", key.interface, key.container);
             Failure::new(Failure::UNKNOWN_CONTAINER, msg)

@@ -78,6 +78,14 @@ pub(super) fn patch(uid: &str, present: Option<&PodStatus>, ours: &PodStatus) ->
     })
 }
 
+/// Makes a patch leave the addresses as they are. Network policy publishes those of a pod that waits for its peers' nodes,
+/// before its worker knows them.
+pub(super) fn keep_addresses(patch: &mut Value) {
+    if let Some(status) = patch["status"].as_object_mut() {
+        status.retain(|field, _| !field.starts_with("podIP"));
+    }
+}
+
 fn has(status: &PodStatus, kind: &str) -> bool {
     status.conditions.iter().flatten().any(|condition| condition.type_ == kind)
 }

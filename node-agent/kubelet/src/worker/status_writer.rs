@@ -29,13 +29,14 @@ pub(super) struct Report {
     pub(super) status: PodStatus,
 }
 
-/// Runs until `reports` is closed. `None` means that the pod is not known to be in the API.
-pub(super) async fn run(client: Client, mut reports: watch::Receiver<Option<Report>>) {
+/// Runs until `reports` is closed. `None` means that the pod is not known to be in the API. `had_address` says
+/// whether its status had an address before the worker began.
+pub(super) async fn run(client: Client, had_address: bool, mut reports: watch::Receiver<Option<Report>>) {
     let started = |report: &Option<Report>| {
         report.as_ref().is_some_and(|it| it.status.phase.as_deref() != Some("Pending"))
     };
     drop(timeout_at(Instant::now() + START_DEBOUNCE, reports.wait_for(started)).await);
-    let mut writer = Writer { client, written: None, deleted: false };
+    let mut writer = Writer { client, written: None, deleted: false, had_address };
     let mut backoff = Backoff::new(RETRY.0, RETRY.1);
     let mut failing = false;
     loop {
@@ -71,11 +72,14 @@ struct Writer {
     /// The last status that was written, with the pod that the server answered.
     written: Option<Report>,
     deleted: bool,
+    /// Whether an address in the status may be one that the pod has lost.
+    had_address: bool,
 }
 
 impl Writer {
     async fn write(&mut self, report: &Report) -> kube::Result<()> {
         let api = Api::<Pod>::namespaced(self.client.kube(), namespace(&report.pod));
+        self.had_address |= report.status.pod_ip.is_some();
         // The watch may still show the pod from before our write.
         let own = self.written.as_ref().filter(|written| revision(&written.pod) >= revision(&report.pod));
         let mut newest = own.map_or(&report.pod, |written| &written.pod).clone();
@@ -85,7 +89,10 @@ impl Writer {
             && !is_terminal(&newest)
             && !status_patch::is_current(newest.status.as_ref(), &report.status)
         {
-            let patch = status_patch::patch(uid(&newest), newest.status.as_ref(), &report.status);
+            let mut patch = status_patch::patch(uid(&newest), newest.status.as_ref(), &report.status);
+            if !self.had_address && report.status.phase.as_deref() == Some("Pending") {
+                status_patch::keep_addresses(&mut patch);
+            }
             let params =
                 PatchParams { field_manager: Some(FIELD_MANAGER.to_owned()), ..PatchParams::default() };
             newest = Arc::new(api.patch_status(name(&newest), &params, &Patch::Strategic(patch)).await?);

@@ -41,11 +41,29 @@ fn key() -> Key {
 }
 
 #[test]
+fn the_arguments_of_a_kubelet_name_the_pod() {
+    let pod =
+        PodName::parse("IgnoreUnknown=1;K8S_POD_NAMESPACE=shop;K8S_POD_NAME=web-0;K8S_POD_UID=7-a").unwrap();
+    assert_eq!(
+        (pod.namespace.as_str(), pod.name.as_str(), pod.uid.as_deref()),
+        ("shop", "web-0", Some("7-a"))
+    );
+    for none in [
+        "",
+        "K8S_POD_NAME=web",
+        "K8S_POD_NAMESPACE=..;K8S_POD_NAME=web",
+        "K8S_POD_NAMESPACE=a;K8S_POD_NAME=b/log",
+    ] {
+        assert_eq!(PodName::parse(none), None, "{none}");
+    }
+}
+
+#[test]
 fn an_addition_prints_interfaces_addresses_and_routes() {
     let (printed, asked) = told(&format!("COMMAND=ADD {POD}"), &configuration(json!({})));
     assert_eq!(
         asked,
-        Some(Question::Add(Attachment { key: key(), netns: Some("/run/netns/pod".to_owned()) }))
+        Some(Question::Add(Attachment { key: key(), netns: Some("/run/netns/pod".to_owned()), pod: None }))
     );
     let mac = "0a:58:0a:2a:01:02";
     let expected = json!({
@@ -72,7 +90,8 @@ fn what_prints_nothing_asks_the_agent_all_the_same() {
         "interfaces": [{"name": "litek8s-2"}, {"name": "eth0", "sandbox": "/run/netns/pod"}],
         "ips": [{"address": "10.42.1.2/24", "interface": 1}, {"address": "192.0.2.1/24", "interface": 0}],
     }});
-    let attachment = |netns: Option<&str>| Attachment { key: key(), netns: netns.map(str::to_owned) };
+    let attachment =
+        |netns: Option<&str>| Attachment { key: key(), netns: netns.map(str::to_owned), pod: None };
     let valid = json!({"cni.dev/valid-attachments": [{"containerID": "abc-1", "ifname": "eth0"}]});
     for (environment, more, expected) in [
         ("COMMAND=DEL CONTAINERID=abc-1 IFNAME=eth0", json!({}), Question::Del(attachment(None))),

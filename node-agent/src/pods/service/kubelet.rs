@@ -55,10 +55,10 @@ impl PodNetwork for KubeletNetwork {
     fn set_up<'a>(&'a self, pod: &'a Pod, netns: &'a Path) -> BoxFuture<'a, Result<Vec<IpAddr>, String>> {
         Box::pin(async move {
             let key = key(pod.metadata.uid.as_deref().unwrap_or_default());
-            let attachment = Attachment { key, netns: Some(netns.to_string_lossy().into_owned()) };
+            let attachment = Attachment { key, netns: Some(netns.to_string_lossy().into_owned()), pod: None };
             let mut pods = self.lock().await?;
             pods.follow_networks();
-            let connected = pods.add(attachment, HostPort::of(pod)).await.map_err(sentence)?;
+            let connected = pods.add(attachment, HostPort::of(pod), None).await.map_err(sentence)?;
             Ok(connected.iter().flat_map(|pod| &pod.addresses).map(|given| given.address.addr()).collect())
         })
     }

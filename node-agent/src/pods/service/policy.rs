@@ -1,0 +1,51 @@
+//! What network policy needs of the pod network: the list of pods, and a say before a plugin's pod starts.
+
+use std::net::IpAddr;
+
+use tokio::sync::Mutex;
+
+use super::{Pods, kubelet};
+use crate::pods::cables::{host_end, mac};
+use crate::pods::protocol::{Answer, Attachment, Failure};
+
+impl Pods {
+    pub(super) fn tell_policy(&self) {
+        let attachments = self.stored.book.pods().iter().filter_map(|pod| {
+            let own_uid = kubelet::uid(&pod.key).map(str::to_owned);
+            Some(litek8s_policy::Attachment {
+                // The agent's own kubelet never had pods with their neighbours on-link.
+                is_routed: pod.routed || own_uid.is_some(),
+                uid: own_uid.or_else(|| pod.uid.clone()),
+                link: host_end(pod),
+                mac: mac(pod.given.first()?.address.addr()),
+                addresses: pod.given.iter().map(|given| given.address.addr()).collect(),
+            })
+        });
+        self.policy.set_attachments(attachments.collect());
+    }
+}
+
+/// Connects a plugin's pod and waits for its admission. Other requests are handled meanwhile.
+pub(super) async fn add(pods: &Mutex<Pods>, attachment: Attachment) -> Answer {
+    let later = |why: String| {
+        Failure::new(Failure::LATER, "the pod's network policies are not in force").because(why)
+    };
+    let gate = pods.lock().await.policy.clone();
+    let pod = match &attachment.pod {
+        Some(pod) => gate.find(&pod.namespace, &pod.name, pod.uid.as_deref()).await.map_err(later)?,
+        None => None,
+    };
+    let (key, uid) = (attachment.key.clone(), pod.as_ref().and_then(|pod| pod.metadata.uid.clone()));
+    let connected = {
+        let mut pods = pods.lock().await;
+        pods.follow_networks();
+        pods.add(attachment, Vec::new(), uid).await?
+    };
+    let given = connected.iter().flat_map(|pod| &pod.addresses);
+    let addresses: Vec<IpAddr> = given.map(|given| given.address.addr()).collect();
+    if let Err(why) = gate.admit(pod.as_ref(), &addresses).await {
+        pods.lock().await.remove(&key).await?;
+        return Err(later(why));
+    }
+    Ok(connected)
+}
