@@ -37,6 +37,8 @@ mod metrics;
 mod node_rights;
 #[path = "server/protobuf.rs"]
 mod protobuf;
+#[path = "server/released_paths.rs"]
+mod released_paths;
 #[path = "server/restart.rs"]
 mod restart;
 #[path = "server/scheduling.rs"]

@@ -176,7 +176,7 @@ mod tests {
 
     #[test]
     fn pools_keep_only_a_share_of_each_nodes_streams() {
-        let dialer = Dialer::new(Weak::new());
+        let dialer = Dialer::new(Weak::<crate::api::Api>::new());
         let place = |node: &str| dialer.place(node.to_owned());
         let mut taken: Vec<_> = (0..MAX_STREAMS).filter_map(|_| place("n1")).collect();
         assert_eq!(taken.len(), MAX_REUSABLE);
