@@ -9,9 +9,9 @@ mod limits;
 mod lists;
 mod meta;
 mod name;
+mod ratchet;
 mod rows;
 mod rules;
-mod special;
 mod walk;
 
 use serde_json::Value;
@@ -25,6 +25,7 @@ pub use cursor::{Field, check, same};
 pub use decodable::{mistyped, well_typed, well_typed_metadata};
 pub use meta::{MetaRules, object_meta, object_meta_update};
 pub use name::{is_dns_label, is_dns_subdomain, label_value_errors, name_errors, qualified_name_errors};
+pub use ratchet::{drop_inherited, drop_stored};
 pub(crate) use walk::each_type;
 
 /// Validation of an object stops after about this many errors.
@@ -62,6 +63,7 @@ pub fn object(resource: &Resource, new: &Value, old: Option<&Value>) -> Vec<Fiel
         errors.extend(structural(schema, &body, &Path::root()));
     } else if let Some(ty) = type_of(&resource.gvk()) {
         errors.extend(check(new, old, |object| {
+            meta::finalizer_domains(resource, object.get("metadata.finalizers"));
             walk::types(ty, object, &mut |ty, value| {
                 rows::apply(ty, value);
                 !value.is_full()

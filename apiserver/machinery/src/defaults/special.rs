@@ -4,6 +4,8 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use serde_json::{Map, Value, json};
 
+use crate::quantity;
+
 /// A default that the table names as `@NAME`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Special {
@@ -25,6 +27,10 @@ pub(super) enum Special {
     ServiceAccount,
     /// `stringData` of a Secret is encoded into `data`.
     StringData,
+    /// A pod's negative `terminationGracePeriodSeconds` becomes 1.
+    GracePeriod,
+    /// Amounts of resources are rounded up to thousandths.
+    RoundAmounts,
 }
 
 impl Special {
@@ -39,6 +45,8 @@ impl Special {
             "pod_ips" => Some(Self::PodIps),
             "service_account" => Some(Self::ServiceAccount),
             "string_data" => Some(Self::StringData),
+            "grace_period" => Some(Self::GracePeriod),
+            "round_amounts" => Some(Self::RoundAmounts),
             _ => None,
         }
     }
@@ -59,6 +67,8 @@ impl Special {
             Self::PodIps => pod_ips(object),
             Self::ServiceAccount => service_account(object),
             Self::StringData => string_data(object),
+            Self::GracePeriod => grace_period(object),
+            Self::RoundAmounts => round_amounts(object),
         }
     }
 }
@@ -140,6 +150,28 @@ fn string_data(secret: &mut Map<String, Value>) {
     if let Value::Object(data) = data {
         for (key, value) in plain {
             data.insert(key, STANDARD.encode(value.as_str().unwrap_or_default()).into());
+        }
+    }
+}
+
+fn grace_period(pod: &mut Map<String, Value>) {
+    let seconds = pod.get_mut("spec").and_then(|spec| spec.get_mut("terminationGracePeriodSeconds"));
+    if let Some(seconds) = seconds.filter(|seconds| seconds.as_i64().is_some_and(i64::is_negative)) {
+        *seconds = 1.into();
+    }
+}
+
+fn round_amounts(owner: &mut Map<String, Value>) {
+    const MILLI: i128 = 1_000_000;
+    for list in ["limits", "requests", "capacity", "overhead"] {
+        for amount in owner.get_mut(list).and_then(Value::as_object_mut).into_iter().flat_map(Map::values_mut)
+        {
+            let fine = amount.as_str().filter(|text| text.ends_with(['n', 'u']) || text.contains("e-"));
+            if let Some(nanos) = fine.and_then(quantity::nanos).filter(|nanos| nanos % MILLI != 0)
+                && let Some(rounded) = quantity::canonical(&format!("{}m", nanos / MILLI + nanos.signum()))
+            {
+                *amount = rounded.into();
+            }
         }
     }
 }

@@ -16,6 +16,26 @@ mod quota;
 mod rbac;
 mod service;
 
+// Pods, and what creates or serves them.
+mod annotation;
+mod class;
+mod container;
+mod device;
+mod driver;
+mod environment;
+mod job;
+mod job_status;
+mod mount;
+mod os;
+mod persistent;
+mod placement;
+mod pod;
+mod resources;
+mod security;
+mod storage;
+mod volume;
+mod workload;
+
 use super::Field;
 
 pub use service::service_addresses;
@@ -43,6 +63,24 @@ const ALL: &[Checks] = &[
     rbac::CHECKS,
     service::CHECKS,
     // Pods, and what creates or serves them.
+    annotation::CHECKS,
+    class::CHECKS,
+    container::CHECKS,
+    device::CHECKS,
+    driver::CHECKS,
+    environment::CHECKS,
+    job::CHECKS,
+    job_status::CHECKS,
+    mount::CHECKS,
+    os::CHECKS,
+    persistent::CHECKS,
+    placement::CHECKS,
+    pod::CHECKS,
+    resources::CHECKS,
+    security::CHECKS,
+    storage::CHECKS,
+    volume::CHECKS,
+    workload::CHECKS,
 ];
 
 pub(super) fn find(name: &str) -> Option<Check> {

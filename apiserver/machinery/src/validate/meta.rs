@@ -4,9 +4,10 @@ use std::collections::BTreeSet;
 
 use serde_json::Value;
 
+use super::Field;
 use super::name::{label_value_errors, name_errors, qualified_name_errors};
 use crate::field::{FieldError, Path};
-use crate::resource::NameRule;
+use crate::resource::{NameRule, Resource};
 
 /// The rules for the metadata of a resource's objects.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -85,7 +86,8 @@ pub(super) fn annotations(annotations: Option<&Value>, path: &Path<'_>, errors: 
     let mut bytes = 0;
     for (key, value) in annotations.and_then(Value::as_object).into_iter().flatten() {
         // Annotation keys follow the rules for label keys, except that upper case is allowed.
-        for detail in qualified_name_errors(&key.to_lowercase()) {
+        let lower = key.contains(|c: char| c.is_uppercase()).then(|| key.to_lowercase());
+        for detail in qualified_name_errors(lower.as_deref().unwrap_or(key)) {
             errors.push(FieldError::invalid(path, key.as_str(), detail));
         }
         bytes += key.len() + value.as_str().map_or(0, str::len);
@@ -134,6 +136,33 @@ fn finalizers(finalizers: Option<&Value>, path: &Path<'_>, errors: &mut Vec<Fiel
         let finalizer = finalizer.as_str().unwrap_or("");
         for detail in qualified_name_errors(finalizer) {
             errors.push(FieldError::invalid(path.index(at), finalizer, detail));
+        }
+    }
+    if let Some(list) = finalizers
+        && PROPAGATION.iter().all(|name| list.as_array().into_iter().flatten().any(|other| other == name))
+    {
+        let detail = "finalizer orphan and foregroundDeletion cannot be both set";
+        errors.push(FieldError::invalid(path, list.clone(), detail));
+    }
+}
+
+/// The finalizers that say what becomes of an object's dependents.
+const PROPAGATION: [&str; 2] = ["orphan", "foregroundDeletion"];
+
+/// In most built-in groups a finalizer is a standard one or has a domain.
+pub(super) fn finalizer_domains(resource: &Resource, finalizers: Field) {
+    const EXEMPT: [&str; 6] = [
+        "admissionregistration.k8s.io",
+        "apiextensions.k8s.io",
+        "apiregistration.k8s.io",
+        "coordination.k8s.io",
+        "node.k8s.io",
+        "policy",
+    ];
+    for finalizer in finalizers.items().filter(|_| !EXEMPT.contains(&&*resource.group)) {
+        let name = finalizer.str();
+        if !name.contains('/') && name != "kubernetes" && !PROPAGATION.contains(&name) {
+            finalizer.invalid("name is neither a standard finalizer name nor is it fully qualified");
         }
     }
 }

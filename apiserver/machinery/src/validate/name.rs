@@ -8,6 +8,7 @@ pub(super) const SUBDOMAIN: &str = "a lowercase RFC 1123 subdomain must consist 
 pub(super) const LABEL: &str = "a lowercase RFC 1123 label must consist of lower case alphanumeric characters or '-', and must start and end with an alphanumeric character (e.g. 'my-name',  or '123-abc', regex used for validation is '[a-z0-9]([-a-z0-9]*[a-z0-9])?')";
 const DNS1035: &str = "a DNS-1035 label must consist of lower case alphanumeric characters or '-', start with an alphabetic character, and end with an alphanumeric character (e.g. 'my-name',  or 'abc-123', regex used for validation is '[a-z]([-a-z0-9]*[a-z0-9])?')";
 const QUALIFIED: &str = "name part must consist of alphanumeric characters, '-', '_' or '.', and must start and end with an alphanumeric character (e.g. 'MyName',  or 'my.name',  or '123-abc', regex used for validation is '([A-Za-z0-9][-A-Za-z0-9_.]*)?[A-Za-z0-9]')";
+const CONFIG_KEY: &str = "a valid config key must consist of alphanumeric characters, '-', '_' or '.' (e.g. 'key.name',  or 'KEY_NAME',  or 'key-name', regex used for validation is '[-._a-zA-Z0-9]+')";
 const LABEL_VALUE: &str = "a valid label must be an empty string or consist of alphanumeric characters, '-', '_' or '.', and must start and end with an alphanumeric character (e.g. 'MyValue',  or 'my_value',  or '12345', regex used for validation is '(([A-Za-z0-9][-A-Za-z0-9_.]*)?[A-Za-z0-9])?')";
 /// The message for an invalid IP address.
 pub(super) const IP: &str = "must be a valid IP address, (e.g. 10.9.8.7 or 2001:db8::ffff)";
@@ -62,7 +63,8 @@ pub fn name_errors(rule: NameRule, name: &str, prefix: bool) -> Vec<String> {
         errors.push(too_long(most));
     }
     if !fits {
-        errors.push(text.to_owned());
+        let only_dots = rule == NameRule::Label && is_dns_subdomain(name);
+        errors.push(if only_dots { "must not contain dots" } else { text }.to_owned());
     }
     errors
 }
@@ -147,6 +149,20 @@ fn label_name_shape(text: &str) -> bool {
         |byte| byte.is_ascii_alphanumeric(),
         |byte| byte.is_ascii_alphanumeric() || b"-_.".contains(&byte),
     )
+}
+
+/// The errors in a key of a ConfigMap or Secret, which becomes the name of a file.
+pub(super) fn config_key_errors(key: &str) -> Vec<String> {
+    let is_plain = key.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-._".contains(&byte));
+    let detail = match key {
+        _ if key.len() > 253 => "must be no more than 253 characters",
+        _ if key.is_empty() || !is_plain => CONFIG_KEY,
+        "." => "must not be '.'",
+        ".." => "must not be '..'",
+        _ if key.starts_with("..") => "must not start with '..'",
+        _ => return Vec::new(),
+    };
+    vec![detail.to_owned()]
 }
 
 /// The errors in the name of a port: a service name of RFC 6335.

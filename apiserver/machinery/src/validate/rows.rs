@@ -10,7 +10,7 @@
 //! | rule | holds if the field |
 //! | --- | --- |
 //! | `required [DETAIL]` | is there, and is not `""` or `[]` |
-//! | `forbidden DETAIL` | is absent |
+//! | `forbidden DETAIL`, `invalid DETAIL` | is absent |
 //! | `range LOW..HIGH`, `min LOW` | is such a number |
 //! | `max-items N`, `max-bytes N` | is no longer |
 //! | `name KIND` | is empty, or a `label`, `subdomain`, `dns1035`, `path` segment or `qualified` name |
@@ -31,8 +31,8 @@ use std::sync::OnceLock;
 
 use serde_json::Value;
 
+use super::Field;
 use super::checks::{self, Check};
-use super::{Field, special};
 use crate::resource::NameRule;
 use crate::schema::TypeName;
 
@@ -42,6 +42,9 @@ const TABLES: &[&str] = &[
     include_str!("../types/validations/network.txt"),
     // Pods, and what creates or serves them.
     include_str!("../types/validations/pod.txt"),
+    include_str!("../types/validations/storage.txt"),
+    include_str!("../types/validations/volume.txt"),
+    include_str!("../types/validations/workload.txt"),
 ];
 
 /// Applies the rows of a type to a value of that type.
@@ -138,6 +141,7 @@ impl Condition {
 enum Rule {
     Required(&'static str),
     Forbidden(&'static str),
+    Invalid(&'static str),
     Range(i64, i64),
     Min(i64),
     MaxItems(usize),
@@ -156,7 +160,6 @@ enum Rule {
     ImmutableOnceSet,
     FrozenBy(&'static str),
     Call(Check),
-    Special(special::Check),
     Each(Box<Rule>),
 }
 
@@ -167,6 +170,7 @@ impl Rule {
         Some(match rule {
             "required" => Self::Required(argument),
             "forbidden" => Self::Forbidden(argument),
+            "invalid" => Self::Invalid(argument),
             "range" => {
                 let (low, high) = argument.split_once("..")?;
                 Self::Range(low.parse().ok()?, high.parse().ok()?)
@@ -202,10 +206,7 @@ impl Rule {
             "port" => Self::Call(|field| field.port()),
             "int-or-percent" => Self::Call(|field| field.int_or_percent()),
             "non-negative-quantity" => Self::Call(|field| field.non_negative_quantity()),
-            "call" => match checks::find(argument) {
-                Some(check) => Self::Call(check),
-                None => Self::Special(special::Check::find(argument)?),
-            },
+            "call" => Self::Call(checks::find(argument)?),
             "each" => Self::Each(Box::new(Self::parse(argument)?)),
             _ => return None,
         })
@@ -225,6 +226,7 @@ impl Rule {
             Self::Required(_) | Self::ImmutableOnceSet | Self::FrozenBy(_) | Self::Any => {}
             _ if !field.is_set() => {}
             Self::Forbidden(detail) => field.forbidden(*detail),
+            Self::Invalid(detail) => field.invalid(*detail),
             Self::Range(low, high) => field.range(*low, *high),
             Self::Min(low) => field.min(*low),
             Self::MaxItems(most) => _ = field.max_items(*most),
@@ -236,10 +238,6 @@ impl Rule {
             Self::Unique(keys) => field.unique(keys),
             Self::OneOf(noun, names) => field.one_of(noun, names),
             Self::Call(check) => check(field),
-            Self::Special(check) => field.append(|path, errors| {
-                let before = field.old().filter(|old| !old.is_null());
-                check.run(Some(field.value()), before, owner.value(), path, errors);
-            }),
             Self::Each(rule) => {
                 let values = field.items().chain(field.entries().map(|(_, value)| value));
                 values.for_each(|value| rule.check(value, owner));

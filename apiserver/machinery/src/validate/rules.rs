@@ -40,6 +40,13 @@ impl Field<'_, '_> {
         fits
     }
 
+    /// The string is one of `known`. An absent one is not.
+    pub fn must_be_among(&self, known: &[&str]) {
+        if !known.contains(&self.str()) {
+            self.not_supported(known);
+        }
+    }
+
     /// The number is within both bounds.
     pub fn range(&self, low: i64, high: i64) {
         if self.int().is_some_and(|number| !(low..=high).contains(&number)) {

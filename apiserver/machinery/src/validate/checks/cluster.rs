@@ -3,6 +3,7 @@
 use super::Checks;
 use super::event::has_time;
 use crate::resource::NameRule;
+use crate::validate::name::config_key_errors;
 use crate::validate::{Field, qualified_name_errors};
 
 pub(super) const CHECKS: Checks = &[
@@ -13,22 +14,11 @@ pub(super) const CHECKS: Checks = &[
     ("api-service", api_service),
 ];
 
-const KEY: &str = "a valid config key must consist of alphanumeric characters, '-', '_' or '.' (e.g. 'key.name',  or 'KEY_NAME',  or 'key-name', regex used for validation is '[-._a-zA-Z0-9]+')";
 const REASON: &str = "a condition reason must start with alphabetic character, optionally followed by a string of alphanumeric characters or '_,:', and must end with an alphanumeric character or '_' (e.g. 'my_name',  or 'MY_NAME',  or 'MyName',  or 'ReasonA,ReasonB',  or 'ReasonA:ReasonB', regex used for validation is '[A-Za-z]([A-Za-z0-9_,:]*[A-Za-z0-9_])?')";
 
-/// A key becomes the name of a file.
 fn data_keys(data: Field) {
     for (key, entry) in data.entries() {
-        let is_plain = key.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-._".contains(&byte));
-        let detail = match key {
-            _ if key.len() > 253 => "must be no more than 253 characters",
-            _ if key.is_empty() || !is_plain => KEY,
-            "." => "must not be '.'",
-            ".." => "must not be '..'",
-            _ if key.starts_with("..") => "must not start with '..'",
-            _ => continue,
-        };
-        entry.invalid_as(key, detail);
+        config_key_errors(key).into_iter().for_each(|detail| entry.invalid_as(key, detail));
     }
 }
 
