@@ -1,5 +1,6 @@
 //! Tests of validation.
 
+mod cluster;
 mod pods;
 
 use serde_json::{Value, json};

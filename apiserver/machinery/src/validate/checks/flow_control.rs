@@ -7,6 +7,7 @@ use crate::validate::{Field, name_errors};
 
 pub(super) const CHECKS: Checks = &[
     ("flow-precedence", precedence),
+    ("flow-mandatory", mandatory),
     ("flow-rule", rule),
     ("flow-subject", subject),
     ("flow-verbs", verbs),
@@ -29,6 +30,15 @@ fn is_exempt(field: Field) -> bool {
 
 fn is_wildcard(list: Field) -> bool {
     list.list().iter().any(|item| item == "*")
+}
+
+/// The server keeps the mandatory objects at their fixed value, so every change leads away from it.
+fn mandatory(spec: Field) {
+    if let Some(name @ ("exempt" | "catch-all")) = spec.root()["metadata"]["name"].as_str()
+        && spec.changed()
+    {
+        spec.invalid(format!("spec of '{name}' must equal the fixed value"));
+    }
 }
 
 fn precedence(precedence: Field) {
