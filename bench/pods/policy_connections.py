@@ -1,0 +1,135 @@
+"""Measures a new connection to pods with few and with many allowed peers and ports. Asserts no speed."""
+
+import json
+import os
+import statistics
+from contextlib import ExitStack, suppress
+from dataclasses import dataclass
+from functools import partial
+from pathlib import Path
+
+from pod_api import IMAGE, PODS, PodApi, send
+from pod_node import Node, running
+from pod_report import main, number
+from service_probe import Backend, connects, threads_in, when
+
+Json = dict[str, object]
+
+POLICIES = "/apis/networking.k8s.io/v1/namespaces/default/networkpolicies"
+PORT, CLOSED_PORT, PEERS, PORTS, ROUNDS, BATCH = 8080, 8081, 300, 100, 100, 100
+
+METHOD = f"""## Method
+
+`make bench BENCH_ARGS="--part policy-connections"`, or `python3 bench/pods/policy_connections.py BINARY`. A client pod
+connects to server pods on its node, each with policies of its own, in turns of {BATCH} connections. A figure is the
+median of {ROUNDS * BATCH} TCP handshakes, with Python's own time for them. The client is allowed by the same kind of
+peer as all others. Before the measurement, each isolated server is seen to drop connections to another port.
+"""
+
+
+@dataclass
+class Server:
+    name: str
+    what: str
+    # The one ingress rule of each of its policies.
+    rules: list[Json]
+
+
+def rule(peers: list[Json], ports: int) -> Json:
+    """Numbers that do not touch, so that none are merged into a range."""
+    return {"from": peers, "ports": [{"port": PORT + 2 * index} for index in range(ports)]}
+
+
+def blocks(first: int, count: int) -> list[Json]:
+    numbers = range(2 * first, 2 * (first + count), 2)
+    return [{"ipBlock": {"cidr": f"198.18.{number // 256}.{number % 256}/32"}} for number in numbers]
+
+
+def servers(client: str) -> list[Server]:
+    by_address: Json = {"ipBlock": {"cidr": f"{client}/32"}}
+    by_label: Json = {"podSelector": {"matchLabels": {"app": "client"}}}
+    many = [rule(blocks(PORTS * index, PORTS), 1) for index in range(PEERS - 1)]
+    many.append(rule([by_address, *blocks(PORTS * PEERS, PORTS - 1)], 1))
+    return [
+        Server("few", "10 pairs: 5 addresses, 2 ports", [rule([by_address, *blocks(0, 4)], 2)]),
+        Server("open", "no policy", []),
+        Server("pods", f"30,000 pairs: {PEERS} pods, {PORTS} ports", [rule([by_label], PORTS)]),
+        Server(
+            "blocks",
+            f"30,000 pairs: {PEERS} addresses, {PORTS} ports",
+            [rule([by_address, *blocks(0, PEERS - 1)], PORTS)],
+        ),
+        Server("policies", f"30,000 pairs: {PEERS} policies of {PORTS} addresses, one port", many),
+    ]
+
+
+def start(node: Node, api: PodApi, name: str) -> tuple[str, Path]:
+    """Returns the pod's address and its network namespace, which is found by a word in its command line."""
+    word = f"bench{os.getpid()}-pod-{name}"
+    api.start([name], ["sh", "-c", "trap 'exit 0' TERM; sleep 100000 & wait", word], name)
+    address = node.kubectl("get", "pod", name, "--output=jsonpath={.status.podIP}")
+    for process in Path("/proc").glob("[0-9]*"):
+        with suppress(OSError):
+            if (process / "cmdline").read_bytes().endswith(f"\0{word}\0".encode()):
+                return address, process / "ns/net"
+    raise RuntimeError(f"pod {name} has no process")
+
+
+def add_remote_clients(api: PodApi) -> None:
+    """Pods with addresses on a node that has no agent."""
+    client = api.connect()
+    send(client, "POST", "/api/v1/nodes", json.dumps({"apiVersion": "v1", "kind": "Node", "metadata": {"name": "far"}}))
+    for index in range(PEERS - 1):
+        spec = {"nodeName": "far", "containers": [{"name": "c", "image": IMAGE}]}
+        metadata = {"name": f"far-{index}", "labels": {"app": "client"}}
+        pod = {"apiVersion": "v1", "kind": "Pod", "metadata": metadata, "spec": spec}
+        send(client, "POST", PODS, json.dumps(pod))
+        address = f"198.19.{index // 200}.{index % 200 + 1}"
+        status = {"phase": "Running", "podIP": address, "podIPs": [{"ip": address}]}
+        send(client, "PUT", f"{PODS}/far-{index}/status", json.dumps({**pod, "status": status}))
+
+
+def add_policies(api: PodApi, server: Server) -> None:
+    client = api.connect()
+    for index, ingress in enumerate(server.rules):
+        head = {"apiVersion": "networking.k8s.io/v1", "kind": "NetworkPolicy"}
+        spec = {"podSelector": {"matchLabels": {"app": server.name}}, "ingress": [ingress]}
+        send(
+            client, "POST", POLICIES, json.dumps({**head, "metadata": {"name": f"{server.name}-{index}"}, "spec": spec})
+        )
+
+
+def is_isolated(backend: Backend, address: str) -> bool:
+    return not connects((address, CLOSED_PORT), 0.2) and backend.is_behind((address, PORT))
+
+
+def compare(binary: Path) -> list[str]:
+    with running(binary) as node, ExitStack() as stack:
+        api = PodApi(node.kubeconfig)
+        client_address, netns = start(node, api, "client")
+        client, targets = stack.enter_context(threads_in(netns)), []
+        for server in servers(client_address):
+            address, netns = start(node, api, server.name)
+            inside = stack.enter_context(threads_in(netns))
+            backend, closed = (inside.submit(Backend, port).result() for port in (PORT, CLOSED_PORT))
+            targets.append((server, address, backend, closed, list[float]()))
+        add_remote_clients(api)
+        for server, address, backend, _, _ in targets:
+            add_policies(api, server)
+            if server.rules:
+                client.submit(when, f"the policies of {server.name}", partial(is_isolated, backend, address)).result()
+        for _ in range(ROUNDS):
+            for _, address, backend, _, times in targets:
+                times += client.submit(backend.connect_time, (address, PORT), BATCH).result()
+
+    lines = ["", "| the server allows | a new connection | against 10 pairs | target | met |", "| --- " * 5 + "|"]
+    base = statistics.median(targets[0][4])
+    for server, _, _, _, times in targets:
+        median = statistics.median(times)
+        target = f"≤ 1.10× | {'yes' if median <= 1.1 * base else 'no'}" if "30,000" in server.what else "– | "
+        lines.append(f"| {server.what} | {number(1e6 * median)} µs | {number(median / base)}× | {target} |")
+    return [*lines, "", METHOD]
+
+
+if __name__ == "__main__":
+    main("policy-connections", compare)
