@@ -134,3 +134,12 @@ fn a_rotation_that_fails_costs_no_line() {
     }
     assert_eq!(std::fs::read_to_string(&path).unwrap(), "line 0003\n");
 }
+
+#[test]
+fn a_policy_may_have_empty_keys_and_a_closing_separator() {
+    let rule = "- level: Request\n  users: null\n  resources:\n  - group:\n    resources: [pods]\n";
+    let policy =
+        Policy::parse(&format!("apiVersion: audit.k8s.io/v1\nkind: Policy\nrules:\n{rule}---\n")).unwrap();
+    let info = RequestInfo::parse(&http::Method::GET, &"/api/v1/pods".parse().unwrap()).unwrap();
+    assert_eq!(policy.judge(&UserInfo::new("jane", ["people"]), &info).level, Level::Request);
+}

@@ -141,7 +141,8 @@ impl Served {
 
     /// The object as this version serves it, parsed.
     pub fn value(&self, object: &Object) -> Result<Value, Failure> {
-        self.shown(parsed(object)?)
+        let stored = parsed(object)?;
+        if self.is_stored_form(object) { Ok(stored) } else { self.shown(stored) }
     }
 
     /// Turns a stored value into what this version serves, converting it if necessary.

@@ -39,7 +39,7 @@ fn a_service_asks_by_its_label_or_by_its_class() {
         assert!(gathered(&service_with(labels, json!({}), external.clone())).services.is_empty());
     }
     let balanced = json!({ "type": "LoadBalancer", "loadBalancerClass": "netwrangler.dev/vip" });
-    let annotations = json!({ "netwrangler.dev/addresses": "203.0.113.20, 203.0.113.21,", "netwrangler.dev/terminating": "release" });
+    let annotations = json!({ "netwrangler.dev/addresses": "203.0.113.20;\n203.0.113.21, ", "netwrangler.dev/terminating": "release" });
     let facts = gathered(&service_with(json!({}), annotations.clone(), balanced));
     assert_eq!(facts.services[0].requested, ["203.0.113.20", "203.0.113.21"]);
     assert_eq!((facts.services[0].egress, facts.services[0].terminating), (false, Terminating::Release));
