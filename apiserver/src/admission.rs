@@ -2,7 +2,8 @@
 //! authorization.
 //!
 //! A write passes two phases, as upstream: [`mutate`] runs before the strategy prepares and validates the object,
-//! [`judge`] after it. [`body`] does both for subresources whose request body is of another kind than the object.
+//! [`validate`] after it. [`body`] does both for subresources whose request body is of another kind than the object.
+//! Plugins get a [`Context`], which is all that they can use of the server.
 
 pub(crate) mod amount;
 mod attributes;
@@ -38,7 +39,7 @@ use rounds::Rounds;
 pub(crate) use attributes::{Attributes, Operation};
 pub(crate) use context::{Catalog, Context, ServedResource};
 pub(crate) use mutation::{validate_mutating_binding, validate_mutating_policy};
-pub(crate) use namespace::check_home;
+pub(crate) use namespace::check_parents;
 pub(crate) use policy::{type_check_policy, validate_policy};
 pub(crate) use priority::SYSTEM as SYSTEM_PRIORITIES;
 pub(crate) use protection::{CLAIM_PROTECTION, VOLUME_PROTECTION};
@@ -91,7 +92,7 @@ async fn change(attributes: &Attributes<'_>, object: &mut Value) -> Result<bool,
     // Before any mutation: a node answers for what it sent, not for what a webhook made of it.
     node_restriction::admit(attributes, Some(object))?;
     built_in(attributes, object)?;
-    let changed = !attributes.is_of_other_kind() && ask(attributes, object, built_in).await?;
+    let changed = !attributes.is_of_other_kind() && call_mutators(attributes, object, built_in).await?;
     counted(attributes, "NodeRestriction", ADMIT, || own_of_node(attributes.cx, attributes.old, object))?;
     Ok(changed)
 }
@@ -99,7 +100,7 @@ async fn change(attributes: &Attributes<'_>, object: &mut Value) -> Result<bool,
 /// Calls mutating policies and webhooks. When one of them changed the object, `again` runs (the built-in mutators),
 /// then the policies and webhooks with `reinvocationPolicy: IfNeeded` that have not seen the last change are called a
 /// second time.
-async fn ask(
+async fn call_mutators(
     attributes: &Attributes<'_>,
     object: &mut Value,
     again: fn(&Attributes<'_>, &mut Value) -> Result<(), Failure>,
@@ -135,11 +136,11 @@ async fn ask(
 
 /// The validating phase: may refuse a write that the schema and the strategy accepted. `object` is what will be
 /// stored, `None` for a delete.
-pub(crate) async fn judge(attributes: &Attributes<'_>, object: Option<&Value>) -> Result<(), Failure> {
+pub(crate) async fn validate(attributes: &Attributes<'_>, object: Option<&Value>) -> Result<(), Failure> {
     let started = Instant::now();
-    let judged = check(attributes, object).await;
-    attributes.step(VALIDATE, judged.is_err(), started.elapsed());
-    judged
+    let result = check(attributes, object).await;
+    attributes.step(VALIDATE, result.is_err(), started.elapsed());
+    result
 }
 
 async fn check(attributes: &Attributes<'_>, object: Option<&Value>) -> Result<(), Failure> {
@@ -163,11 +164,11 @@ async fn check(attributes: &Attributes<'_>, object: Option<&Value>) -> Result<()
     if attributes.is_of_other_kind() {
         return Ok(());
     }
-    be_judged(attributes, object).await
+    call_validators(attributes, object).await
 }
 
 /// Calls validating policies, then validating webhooks.
-async fn be_judged(attributes: &Attributes<'_>, object: Option<&Value>) -> Result<(), Failure> {
+async fn call_validators(attributes: &Attributes<'_>, object: Option<&Value>) -> Result<(), Failure> {
     let admission = attributes.cx.admission;
     counted(attributes, "ValidatingAdmissionPolicy", VALIDATE, || {
         admission.policies.check(attributes, object)
@@ -181,13 +182,13 @@ async fn be_judged(attributes: &Attributes<'_>, object: Option<&Value>) -> Resul
 pub(crate) async fn body(attributes: &Attributes<'_>, body: &mut Value) -> Result<(), Failure> {
     node_restriction::admit(attributes, Some(body))?;
     let started = Instant::now();
-    let asked = ask(attributes, body, |_, _| Ok(())).await;
+    let asked = call_mutators(attributes, body, |_, _| Ok(())).await;
     attributes.step(ADMIT, asked.is_err(), started.elapsed());
     asked?;
     let started = Instant::now();
-    let judged = be_judged(attributes, Some(body)).await;
-    attributes.step(VALIDATE, judged.is_err(), started.elapsed());
-    judged
+    let result = call_validators(attributes, Some(body)).await;
+    attributes.step(VALIDATE, result.is_err(), started.elapsed());
+    result
 }
 
 /// Runs one plugin and records its duration and outcome under the plugin's upstream name.

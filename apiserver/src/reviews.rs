@@ -137,7 +137,7 @@ async fn admit(writing: &Writing<'_>, view: &View, object: &mut Value) -> Result
         options: &options,
     };
     admission::mutate(&attributes, object).await?;
-    admission::judge(&attributes, Some(object)).await
+    admission::validate(&attributes, Some(object)).await
 }
 
 /// A user as `authentication.k8s.io/v1` UserInfo.

@@ -24,7 +24,7 @@ pub(super) fn admit_create(cx: &Context<'_>, object: &Value) -> Result<(), Failu
 
 /// Checks that what contains an object still exists: its namespace and, for a custom resource, the
 /// CustomResourceDefinition with the uid `definition`. Another definition with the same name may have another schema.
-pub(crate) fn check_home(cx: &Context<'_>, definition: Option<&str>, name: &str) -> Result<(), Failure> {
+pub(crate) fn check_parents(cx: &Context<'_>, definition: Option<&str>, name: &str) -> Result<(), Failure> {
     if let Some(uid) = definition {
         let definitions = StoreResource::new("apiextensions.k8s.io", "customresourcedefinitions");
         let of = format!("{}.{}", cx.resource.plural, cx.resource.group);

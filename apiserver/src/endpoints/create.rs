@@ -145,7 +145,7 @@ async fn prepare(writing: &Writing<'_>, view: &View, object: &mut Value, owned: 
     served.strategy.prepare_create(&cx, object)?;
     writing.validate(&cx, object, None)?;
     served.strategy.authorize(&cx, object, None)?;
-    admission::judge(&attributes, Some(object)).await?;
+    admission::validate(&attributes, Some(object)).await?;
     // kube-apiserver adds the default of a custom status when it reads the object, so admission does not see it.
     if served.resource.custom && served.resource.has_status {
         defaults::apply(served.resource.schema.get(), object);
@@ -184,7 +184,7 @@ fn taken(call: &Call<'_>, view: &View, key: &ObjectKey, generated: bool) -> Fail
 async fn undo_if_homeless(writing: &Writing<'_>, key: &ObjectKey, uid: &str) -> Result<(), Failure> {
     let call = writing.call;
     let view = call.api.replica.view();
-    let home = admission::check_home(
+    let home = admission::check_parents(
         &writing.context(&view).for_admission(),
         call.served.strategy.definition(),
         &key.name,

@@ -98,7 +98,7 @@ pub(crate) async fn delete_object(
             old: Some(&old),
             options: &options_object,
         };
-        admission::judge(&attributes, None).await?;
+        admission::validate(&attributes, None).await?;
         let mut step = next_step(writing, options, &old);
         let precondition =
             Precondition { uid: Some(current.meta.uid.as_str().into()), revision: Some(current.revision) };

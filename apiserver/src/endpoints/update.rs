@@ -125,7 +125,7 @@ async fn once(
     }
     writing.validate(&cx, &new, Some(old))?;
     served.strategy.authorize(&cx, &new, Some(old))?;
-    admission::judge(&attributes, Some(&new)).await?;
+    admission::validate(&attributes, Some(&new)).await?;
     let precondition =
         Precondition { uid: Some(current.meta.uid.as_str().into()), revision: Some(current.revision) };
     let ends = ends_with_this(writing, &new, old);
