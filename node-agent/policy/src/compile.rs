@@ -145,7 +145,7 @@ fn suffix(family: Family) -> &'static str {
 }
 
 /// The part of a name that stands for this content. It is the same in every release, so counters survive an upgrade.
-fn digest(content: impl IntoIterator<Item = impl fmt::Display>) -> Id {
+pub(crate) fn digest(content: impl IntoIterator<Item = impl fmt::Display>) -> Id {
     let mut hasher = Sha256::new();
     content.into_iter().for_each(|line| hasher.update(format!("{line}\n")));
     Id(hasher.finalize().iter().take(8).fold(0, |id, byte| id << 8 | u64::from(*byte)))

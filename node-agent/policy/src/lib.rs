@@ -12,6 +12,7 @@
 
 mod attachment;
 mod compile;
+mod orphans;
 mod view;
 
 mod dataplane;

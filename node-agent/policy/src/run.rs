@@ -1,5 +1,7 @@
 //! The component: it starts the task that keeps the tables, and the tasks beside it.
 
+mod own_pods;
+mod pass;
 mod task;
 
 use std::path::{Path, PathBuf};

@@ -2,7 +2,6 @@
 //! is busy with an earlier one.
 
 use std::collections::BTreeSet;
-use std::net::IpAddr;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
@@ -15,13 +14,14 @@ use tokio::sync::{Notify, watch};
 use tokio::task::spawn_blocking;
 use tokio::time::{Instant, sleep_until};
 
+use super::own_pods::OwnPods;
+use super::pass::{Inputs, Outcome, reconcile};
 use crate::ack::Ack;
-use crate::attachment::{Attachment, ports};
 use crate::checkpoint::Objects;
-use crate::compile::{DropSites, compile};
 use crate::dataplane::Dataplane;
 use crate::gate::{Applied, Attachments};
 use crate::metrics::PolicyMetrics;
+use crate::orphans::FormerSubjects;
 use crate::view::View;
 
 /// The delays after the kernel has refused something.
@@ -36,32 +36,10 @@ pub(super) struct Outputs {
     pub(super) states: watch::Sender<Objects>,
 }
 
-/// All that the tables follow from.
-#[derive(Clone, Default)]
-struct Inputs {
-    rules: Option<Arc<NodeRules>>,
-    is_listed: bool,
-    attachments: Attachments,
-    /// The addresses of this node's gateway pods; `None` until they are listed.
-    gateways: Option<BTreeSet<IpAddr>>,
-    /// Whether the table is one that an earlier agent left, and may be newer than the saved rules. It is not written
-    /// until the rules are listed or it has to change.
-    is_adopted: bool,
-    /// Whether another program has changed a table since the last pass.
-    is_touched: bool,
-    logs: bool,
-}
-
-/// What a pass did. Each `bool` says whether the table changed.
-struct Outcome {
-    guarded: Result<bool, KernelError>,
-    written: Result<bool, KernelError>,
-    sites: DropSites,
-}
-
 pub(super) struct Task {
     dataplane: Arc<Mutex<Dataplane>>,
     inputs: Inputs,
+    former: FormerSubjects,
     outputs: Outputs,
     metrics: PolicyMetrics,
     backoff: Backoff,
@@ -85,6 +63,7 @@ impl Task {
         Self {
             dataplane,
             inputs,
+            former: FormerSubjects::default(),
             outputs,
             metrics,
             backoff: BACKOFF,
@@ -105,18 +84,22 @@ impl Task {
         let [mut table, mut guard] = lock(&self.dataplane).watches();
         let first = attachments.wait_for(Option::is_some).await?.clone();
         self.inputs.attachments = first.unwrap_or_default();
-        let mut is_due = true;
+        let (mut own_pods, mut is_due) = (None, true);
         loop {
-            if is_due {
+            if self.follow_orphans(&mut own_pods, client) || is_due {
                 self.pass().await?;
             }
             if let Some(rules) = self.inputs.rules.as_ref().filter(|_| self.inputs.is_listed) {
-                let ack = Ack::due(&parts.objects(), rules.serial, self.refused.as_deref());
+                // Serials begin again after the node had no objects.
+                let mut objects = parts.objects();
+                objects.retain(|object| object.spec.state == rules.state);
+                let ack = Ack::due(&objects, rules.serial, self.refused.as_deref());
                 self.outputs.acks.send_if_modified(|known| std::mem::replace(known, ack) != *known);
             }
             is_due = tokio::select! {
                 _ = parts.next() => self.follow_rules(&mut parts),
                 _ = routes.next() => self.follow_gateways(&mut routes, node),
+                Some(()) = OptionFuture::from(own_pods.as_mut().map(OwnPods::changed)) => false,
                 Ok(()) = attachments.changed() => {
                     self.inputs.attachments = attachments.borrow_and_update().clone().unwrap_or_default();
                     self.inputs.is_adopted = false;
@@ -155,9 +138,24 @@ impl Task {
                 self.outputs.sweep.notify_one();
             }
         }
+        if let Some(before) = self.inputs.rules.as_ref().filter(|_| !self.inputs.attachments.is_empty()) {
+            self.former.follow(before, &rules);
+        }
         self.inputs.rules = Some(Arc::new(rules));
         self.outputs.states.send_replace(objects);
         true
+    }
+
+    /// Returns whether the node has other orphans. The Pods are watched only while it may have any.
+    fn follow_orphans(&mut self, own_pods: &mut Option<OwnPods>, client: &Client) -> bool {
+        let orphans = if self.former.retain(&self.inputs.attachments) {
+            let uids = own_pods.get_or_insert_with(|| OwnPods::watch(client)).uids();
+            self.former.orphans(|uid| uids.as_ref().is_none_or(|uids| uids.contains(uid)))
+        } else {
+            *own_pods = None;
+            Vec::new()
+        };
+        std::mem::replace(&mut self.inputs.orphans, orphans) != self.inputs.orphans
     }
 
     /// Returns whether the node has other gateway pods.
@@ -225,31 +223,6 @@ impl Task {
         }
         self.warned = warning;
     }
-}
-
-fn reconcile(dataplane: &mut Dataplane, inputs: &Inputs, views: &watch::Sender<Arc<View>>) -> Outcome {
-    if inputs.is_touched {
-        dataplane.invalidate();
-    }
-    let guarded = guard_ports(dataplane, inputs);
-    let Some(rules) = &inputs.rules else {
-        return Outcome { guarded, written: Ok(false), sites: DropSites::new() };
-    };
-    let view = Arc::new(View::new(rules.clone(), &inputs.attachments));
-    let ruleset = compile(&view, inputs.logs);
-    views.send_replace(view);
-    let written = if inputs.is_adopted { Ok(false) } else { dataplane.write(ruleset.table) };
-    Outcome { guarded, written, sites: ruleset.sites }
-}
-
-/// Until the gateways are listed, the routers stay those that the kernel has.
-fn guard_ports(dataplane: &mut Dataplane, inputs: &Inputs) -> Result<bool, KernelError> {
-    let former = if inputs.gateways.is_none() { dataplane.guard.routers()? } else { Vec::new() };
-    let is_router = |pod: &Attachment| match &inputs.gateways {
-        Some(gateways) => pod.addresses.iter().any(|address| gateways.contains(address)),
-        None => former.contains(&pod.link),
-    };
-    Ok(!dataplane.guard.guard(&ports(&inputs.attachments, is_router))?.is_empty())
 }
 
 fn lock(dataplane: &Mutex<Dataplane>) -> MutexGuard<'_, Dataplane> {
