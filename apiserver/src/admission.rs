@@ -8,6 +8,7 @@
 pub(crate) mod amount;
 mod attributes;
 mod authorizer;
+mod claim_resize;
 mod compiled;
 mod context;
 mod default_class;
@@ -159,6 +160,10 @@ async fn check(attributes: &Attributes<'_>, object: Option<&Value>) -> Result<()
     }
     if let Some(object) = object {
         counted(attributes, "LimitRanger", VALIDATE, || limits::check(attributes, object))?;
+        counted(attributes, "Priority", VALIDATE, || priority::check_default(attributes, object))?;
+        counted(attributes, "PersistentVolumeClaimResize", VALIDATE, || {
+            claim_resize::check(attributes, object)
+        })?;
         counted(attributes, "PodSecurity", VALIDATE, || pod_security::check(attributes, object))?;
     }
     if attributes.is_of_other_kind() {
@@ -224,18 +229,21 @@ pub(crate) async fn enter(cx: &Context<'_>) -> quota::Turn {
 
 /// The built-in mutating plugins. They run again when a policy or a webhook changed the object.
 fn built_in(attributes: &Attributes<'_>, object: &mut Value) -> Result<(), Failure> {
-    if attributes.old.is_some() {
-        return Ok(());
-    }
     let cx = attributes.cx;
-    counted(attributes, "NamespaceLifecycle", ADMIT, || namespace::admit_create(cx, object))?;
     let is_pod = cx.resource.group.is_empty() && *cx.resource.plural == *"pods" && cx.subresource.is_empty();
+    let tolerate = |object: &mut Value| {
+        counted(attributes, "DefaultTolerationSeconds", ADMIT, || {
+            tolerations::admit(object, attributes.old);
+            Ok(())
+        })
+    };
+    if attributes.old.is_some() {
+        return if is_pod { tolerate(object) } else { Ok(()) };
+    }
+    counted(attributes, "NamespaceLifecycle", ADMIT, || namespace::admit_create(cx, object))?;
     if is_pod {
         counted(attributes, "ServiceAccount", ADMIT, || service_account::admit_create(cx, object))?;
-        counted(attributes, "DefaultTolerationSeconds", ADMIT, || {
-            tolerations::admit_create(object);
-            Ok(())
-        })?;
+        tolerate(object)?;
     }
     counted(attributes, "Priority", ADMIT, || priority::resolve(attributes, object))?;
     counted(attributes, "RuntimeClass", ADMIT, || runtime_class::merge(attributes, object))?;

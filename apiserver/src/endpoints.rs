@@ -19,6 +19,7 @@ mod patch;
 mod pod_subresources;
 mod ratchet;
 pub(crate) mod scale;
+mod stored_errors;
 mod update;
 mod watch;
 mod write;

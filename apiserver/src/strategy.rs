@@ -3,6 +3,7 @@
 
 mod admission_registration;
 mod autoscaler;
+mod claim;
 mod component_status;
 mod config;
 mod cron_job;

@@ -14,7 +14,7 @@ use super::attributes::Attributes;
 /// class.
 const STORAGE_MARKS: [&str; 2] =
     ["storageclass.kubernetes.io/is-default-class", "storageclass.beta.kubernetes.io/is-default-class"];
-const STORAGE_NAME: &str = "volume.beta.kubernetes.io/storage-class";
+pub(super) const STORAGE_NAME: &str = "volume.beta.kubernetes.io/storage-class";
 /// The same for IngressClasses and Ingresses.
 const INGRESS_MARKS: [&str; 1] = ["ingressclass.kubernetes.io/is-default-class"];
 const INGRESS_NAME: &str = "kubernetes.io/ingress.class";

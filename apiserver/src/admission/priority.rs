@@ -12,6 +12,26 @@ use crate::response::Failure;
 pub(crate) const SYSTEM: [(&str, i64); 2] =
     [("system-cluster-critical", 2_000_000_000), ("system-node-critical", 2_000_001_000)];
 
+/// Refuses a second PriorityClass that is the default.
+pub(super) fn check_default(attributes: &Attributes<'_>, class: &Value) -> Result<(), Failure> {
+    let resource = attributes.cx.resource;
+    let is_class = *resource.group == *"scheduling.k8s.io" && *resource.plural == *"priorityclasses";
+    let is_default = |class: &Value| class["globalDefault"] == true;
+    if !is_class || !is_default(class) || attributes.old.is_some_and(is_default) {
+        return Ok(());
+    }
+    let classes = GroupResource::new("scheduling.k8s.io", "priorityclasses");
+    let mut others =
+        attributes.cx.view.list(&classes, None).filter(|other| *other.key.name != *attributes.name);
+    match others.find(|other| serde_json::from_slice(&other.json).is_ok_and(|other| is_default(&other))) {
+        Some(other) => Err(attributes.forbidden(format!(
+            "PriorityClass {} is already marked as default. Only one default can exist",
+            other.key.name
+        ))),
+        None => Ok(()),
+    }
+}
+
 /// Resolves the PriorityClass of a new pod. Updates keep the priority that was resolved then.
 pub(super) fn resolve(attributes: &Attributes<'_>, object: &mut Value) -> Result<(), Failure> {
     if !attributes.creates("", "pods") {

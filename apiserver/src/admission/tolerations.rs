@@ -7,8 +7,11 @@ use serde_json::{Value, json};
 /// How long pods tolerate these taints, in seconds.
 const SECONDS: u32 = 300;
 
-/// Adds the tolerations that the pod does not have.
-pub(super) fn admit_create(object: &mut Value) {
+/// Adds the tolerations that the pod does not have, also when its manifest is sent again.
+pub(super) fn admit(object: &mut Value, old: Option<&Value>) {
+    if old.is_some_and(|old| old["spec"]["tolerations"] == object["spec"]["tolerations"]) {
+        return;
+    }
     let spec = metadata::object(object, "spec");
     let mut tolerations = spec["tolerations"].as_array().cloned().unwrap_or_default();
     for key in ["node.kubernetes.io/not-ready", "node.kubernetes.io/unreachable"] {
@@ -34,7 +37,7 @@ mod tests {
     fn what_the_pod_says_itself_is_left_alone() {
         let added = |tolerations: Value| {
             let mut pod = json!({"spec": {"tolerations": tolerations}});
-            admit_create(&mut pod);
+            admit(&mut pod, None);
             pod["spec"]["tolerations"].as_array().map(Vec::len)
         };
         assert_eq!(added(json!([])), Some(2));

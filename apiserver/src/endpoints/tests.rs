@@ -1,6 +1,7 @@
 //! The verbs over a real store in a temporary directory, with requests like those of clients.
 
 mod apply;
+mod classes;
 mod custom;
 mod deletes;
 mod documents;

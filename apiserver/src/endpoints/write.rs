@@ -15,7 +15,7 @@ use serde_json::{Value, json};
 
 use super::generation::desired_differs;
 use super::options::WriteOptions;
-use super::{Call, answer, metadata, ratchet, scale};
+use super::{Call, answer, metadata, ratchet, scale, stored_errors};
 use crate::api::strategy::{Change, WriteContext};
 use crate::response::{Failure, Response};
 use crate::storage::unproposed;
@@ -137,13 +137,6 @@ impl<'a> Writing<'a> {
             let schema = served.resource.schema.get();
             errors.retain(|error| !ratchet::is_old(schema, error, object, old));
         }
-        // An object that was stored before a rule existed can still get its status and lose its finalizers.
-        if let Some(old) = old.filter(|_| !served.resource.custom && all_known && !errors.is_empty())
-            && !desired_differs(old, object, served.resource.has_status)
-        {
-            let stored = validate::object(&served.resource, old, None);
-            errors.retain(|error| !stored.contains(error));
-        }
         errors.extend(scale::misscaled(&served.resource, object));
         // CEL rules assume that the object has the types of its schema, so they run only if it does.
         let blocked = served.resource.custom && errors.iter().any(|error| blocks_rules(error.kind));
@@ -151,6 +144,9 @@ impl<'a> Writing<'a> {
             errors.extend(served.strategy.unchecked());
         } else {
             errors.extend(served.strategy.validate(cx, object, old));
+        }
+        if !errors.is_empty() && !served.resource.custom {
+            stored_errors::excuse(served, cx, (object, old), &mut errors);
         }
         if errors.is_empty() {
             self.warn(object, old);

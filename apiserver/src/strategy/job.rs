@@ -27,10 +27,13 @@ impl Strategy for Job {
         if object["spec"]["manualSelector"] != true {
             select_own(object);
         }
-        let labels = object["spec"]["template"]["metadata"]["labels"].clone();
-        let own = metadata::object(metadata::object(object, "metadata"), "labels");
-        if own.as_object().is_none_or(serde_json::Map::is_empty) {
-            *own = labels;
+        inherit_labels(object);
+        Ok(())
+    }
+
+    fn prepare_update(&self, cx: &WriteContext<'_>, object: &mut Value, _: &Value) -> Result<(), Failure> {
+        if cx.subresource.is_empty() {
+            inherit_labels(object);
         }
         Ok(())
     }
@@ -39,23 +42,36 @@ impl Strategy for Job {
         if let Some(old) = old {
             return changed(object, old);
         }
-        let spec = &object["spec"];
-        if spec["manualSelector"] == true {
-            return own_selector(spec).into_iter().collect();
-        }
-        let uid = metadata::text(object, "uid");
-        let labels = &spec["template"]["metadata"]["labels"];
-        let mut errors = Vec::new();
-        if labels[UID] != uid || labels[OLD_UID] != uid {
-            let at = "spec.template.metadata.labels";
-            errors.push(FieldError::invalid(at, labels.clone(), format!("must be '{uid}'")));
-        }
-        if spec["selector"] != json!({"matchLabels": {UID: uid}}) {
-            let detail = "`selector` not auto-generated";
-            errors.push(FieldError::invalid("spec.selector", spec["selector"].clone(), detail));
-        }
-        errors
+        if object["spec"]["manualSelector"] == true { Vec::new() } else { not_generated(object) }
     }
+}
+
+/// A Job without labels has those of its pods.
+fn inherit_labels(job: &mut Value) {
+    let labels = &job["spec"]["template"]["metadata"]["labels"];
+    if labels.is_object() && job["metadata"]["labels"].as_object().is_none_or(Map::is_empty) {
+        let labels = labels.clone();
+        metadata::set(job, "labels", Some(labels));
+    }
+}
+
+/// Errors about labels and a selector that the user gave, where they differ from those that the server generates.
+fn not_generated(job: &Value) -> Vec<FieldError> {
+    let (uid, name) = (metadata::text(job, "uid"), metadata::text(job, "name"));
+    let generated = [(OLD_UID, uid), (OLD_NAME, name), (UID, uid), (NAME, name)];
+    let (selector, labels) = (&job["spec"]["selector"], &job["spec"]["template"]["metadata"]["labels"]);
+    let wrong = generated.iter().filter(|(key, value)| labels[key] != *value).map(|(key, value)| {
+        let at = format!("spec.template.metadata.labels[{key}]");
+        FieldError::invalid(at, labels.clone(), format!("must be '{value}'"))
+    });
+    let mut errors: Vec<FieldError> = wrong.collect();
+    if LabelSelector::from_json(selector).is_ok_and(|selector| {
+        !selector
+            .matches_with(|key| generated.iter().find(|(known, _)| *known == key).map(|(_, value)| *value))
+    }) {
+        errors.push(FieldError::invalid("spec.selector", selector.clone(), "`selector` not auto-generated"));
+    }
+    errors
 }
 
 /// Makes the Job select pods by its uid, and puts that label on its pod template.
@@ -73,19 +89,6 @@ fn select_own(object: &mut Value) {
             labels[label] = json!(value);
         }
     }
-}
-
-/// The error in a selector that the user set, if any.
-fn own_selector(spec: &Value) -> Option<FieldError> {
-    if spec["selector"].is_null() {
-        return Some(FieldError::required("spec.selector", ""));
-    }
-    let labels = &spec["template"]["metadata"]["labels"];
-    let entries = labels.as_object().into_iter().flatten();
-    let given = entries.filter_map(|(key, value)| Some((key.clone(), value.as_str()?.to_owned()))).collect();
-    let selects = LabelSelector::from_json(&spec["selector"]).is_ok_and(|selector| selector.matches(&given));
-    let detail = "`selector` does not match template `labels`";
-    (!selects).then(|| FieldError::invalid("spec.template.metadata.labels", labels.clone(), detail))
 }
 
 /// Errors about changed fields that are immutable. The pod template may change a little while the Job has no pods.

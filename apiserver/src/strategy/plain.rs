@@ -7,6 +7,7 @@ use litek8s_machinery::resource::Resource;
 use super::Strategy;
 use super::admission_registration::{MutatingBindings, MutatingPolicies, Policies, WebhookConfigurations};
 use super::autoscaler::Autoscaler;
+use super::claim::Claim;
 use super::component_status::ComponentStatus;
 use super::config::Config;
 use super::cron_job::CronJob;
@@ -49,6 +50,7 @@ pub(crate) fn for_builtin(resource: &Resource) -> Arc<dyn Strategy> {
     match (&*resource.group, &*resource.plural) {
         ("", "componentstatuses") => Arc::new(ComponentStatus),
         ("", "namespaces") => Arc::new(Namespace),
+        ("", "persistentvolumeclaims") => Arc::new(Claim),
         ("", "persistentvolumes") => Arc::new(PersistentVolume),
         ("", "pods") => Arc::new(Pod),
         ("", "services") => Arc::new(Service),
@@ -71,7 +73,7 @@ pub(crate) fn for_builtin(resource: &Resource) -> Arc<dyn Strategy> {
             "mutatingwebhookconfigurations" | "validatingwebhookconfigurations",
         ) => Arc::new(WebhookConfigurations),
         ("", "nodes") => Arc::new(Plain { keeps_status: true, ..Plain::default() }),
-        ("", "serviceaccounts" | "persistentvolumeclaims" | "podtemplates" | "resourcequotas") => {
+        ("", "serviceaccounts" | "podtemplates" | "resourcequotas") => {
             Arc::new(Plain { returns_deleted: true, ..Plain::default() })
         }
         _ => Arc::new(Plain::default()),

@@ -1,5 +1,6 @@
 //! Pods: their initial phase, their QoS class, which changes are allowed, and the grace period of their deletion.
 
+mod apparmor;
 mod change;
 mod label_keys;
 mod policy_fence;
@@ -29,6 +30,7 @@ impl Strategy for Pod {
         policy_fence::prepare(cx.view, cx.namespace, object, None);
         amount::default_pod_requests(metadata::object(object, "spec"));
         label_keys::merge(object);
+        apparmor::fill(object);
         let class = qos_class(&object["spec"]);
         object["status"] = json!({"phase": "Pending", "qosClass": class});
         if !list(&object["spec"], "schedulingGates").is_empty() {
@@ -75,13 +77,15 @@ impl Strategy for Pod {
     fn validate(&self, cx: &WriteContext<'_>, object: &Value, old: Option<&Value>) -> Vec<FieldError> {
         let spec = &object["spec"];
         let Some(old) = old else { return unfit_for_creation(spec) };
-        let mirror = |pod: &Value| pod["metadata"]["annotations"][MIRROR].clone();
-        if mirror(object) != mirror(old) {
-            let detail = "may not add, remove or update mirror pod annotation";
-            return vec![FieldError::forbidden(format!("metadata.annotations[{MIRROR}]"), detail)];
-        }
+        let is_static = !old["metadata"]["annotations"][MIRROR].is_null();
         match cx.subresource {
-            "resize" if !mirror(old).is_null() => {
+            "ephemeralcontainers" if is_static => {
+                vec![FieldError::forbidden("spec", "static pods do not support ephemeral containers")]
+            }
+            "resize" if old["spec"]["os"]["name"] == "windows" => {
+                vec![FieldError::forbidden("spec", "windows pods cannot be resized")]
+            }
+            "resize" if is_static => {
                 vec![FieldError::forbidden("spec", "static pods cannot be resized")]
             }
             "" => change::update(spec, &old["spec"]),

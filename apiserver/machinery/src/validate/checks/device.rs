@@ -83,7 +83,7 @@ fn claim(claim: Field) {
 fn count(request: Field) {
     let count = request.get("count");
     match (request.get("allocationMode").str(), count.int().unwrap_or(0)) {
-        ("All", ..0 | 1..) => count.invalid("must not be specified when allocationMode is 'All'"),
+        ("All", ..=-1 | 1..) => count.invalid("must not be specified when allocationMode is 'All'"),
         ("ExactCount", ..=0) => count.invalid(POSITIVE),
         _ => {}
     }
