@@ -220,7 +220,7 @@ fn unclaimed(
         return format!("Service {}/{} asks for no VIPs", key.namespace, key.name);
     }
     let listed = facts.services.iter().any(|service| {
-        service.key == *key && service.requested.iter().any(|text| super::cidr::address(text) == Some(ip))
+        service.key == *key && service.requested.iter().any(|text| crate::cidr::address(text) == Some(ip))
     });
     if listed {
         "another VipAddress of its Service holds the address".to_owned()

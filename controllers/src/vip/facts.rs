@@ -133,7 +133,7 @@ impl ServiceFact {
     /// Whether a Service proxy forwards what comes to an address of this family: it passes over the external addresses
     /// of families that the Service does not have.
     pub(crate) fn serves(&self, ip: IpAddr) -> bool {
-        self.families.is_empty() || self.families.iter().any(|family| family == super::cidr::family(ip))
+        self.families.is_empty() || self.families.iter().any(|family| family == crate::cidr::family(ip))
     }
 }
 
@@ -235,6 +235,6 @@ impl AddressFact {
 
     /// The VIP, if `virtualCidr` can be parsed.
     pub fn ip(&self) -> Option<IpAddr> {
-        super::cidr::network(&self.spec.virtual_cidr).map(|net| net.addr())
+        crate::cidr::network(&self.spec.virtual_cidr).map(|net| net.addr())
     }
 }
