@@ -9,6 +9,7 @@ fn errors(mut container: Value, mut spec: Value) -> String {
     container["name"] = json!("c");
     container["image"] = container.get("image").cloned().unwrap_or(json!("i"));
     spec["containers"] = json!([container]);
+    spec["serviceAccountName"] = json!("default");
     spec["volumes"] = spec.get("volumes").cloned().unwrap_or(json!([{"name": "v", "emptyDir": {}}]));
     let pod =
         json!({"apiVersion": "v1", "kind": "Pod", "metadata": {"name": "p", "namespace": "a"}, "spec": spec});
@@ -69,12 +70,12 @@ fn a_container_asks_for_nothing_that_it_cannot_or_may_not_have() {
         (json!({"securityContext": {"privileged": true, "allowPrivilegeEscalation": false}}), "cannot set"),
         (json!({"securityContext": {"runAsUser": -1}}), "must be between 0 and 2147483647"),
         (json!({"securityContext": {"seccompProfile": profile}}), "must not contain '..'"),
-        (json!({"resources": {"limits": {"Memory": "1Gi"}}}), "must be a standard resource"),
+        (json!({"resources": {"limits": {"storage": "1Gi"}}}), "must be a standard resource"),
         (json!({"resources": {"requests": {"example.com/gpu": "1"}}}), "Limit must be set"),
         (json!({"resources": {"requests": {"a.b/c": "1"}, "limits": {"a.b/c": "2"}}}), "must be equal"),
         (json!({"resources": {"requests": {"a.b/c": "1", "cpu": "1"}, "limits": {"a.b/c": "1"}}}), ""),
         (json!({"image": "i:1 "}), "whitespace"),
-        (variable("status.podIp"), "Unsupported value"),
+        (variable("status.podIp"), "field label not supported"),
         (variable("metadata.labels"), "Unsupported value"),
         (variable("metadata.labels['a.b/c']"), ""),
     ] {
@@ -100,8 +101,9 @@ fn the_fields_of_a_pod_fit_each_other() {
         (sysctl("net/../vm/overcommit_memory"), "match regex"),
         (json!({"hostPID": true, "shareProcessNamespace": true}), "cannot both be enabled"),
         (json!({"hostAliases": [{"ip": "192.0.2.1", "hostnames": ["a\nb"]}]}), "hostnames[0]"),
-        (json!({"dnsPolicy": "None"}), "at least one DNS nameserver"),
-        (json!({"dnsConfig": {"searches": ["a\nnameserver"]}}), "white space"),
+        (json!({"dnsPolicy": "None", "dnsConfig": {}}), "at least one DNS nameserver"),
+        (json!({"dnsConfig": {"searches": ["a\nnameserver"]}}), "searches[0]"),
+        (json!({"dnsConfig": {"options": [{"name": "a\nnameserver"}]}}), "control characters"),
         (json!({"tolerations": [{"key": "a", "operator": "Exists", "value": "b"}]}), "value must be empty"),
         (
             json!({"affinity": {"nodeAffinity": {"requiredDuringSchedulingIgnoredDuringExecution": terms}}}),
