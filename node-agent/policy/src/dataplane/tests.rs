@@ -3,6 +3,7 @@
 mod connections;
 mod forging;
 mod network;
+mod oracle;
 mod probe;
 
 use litek8s_crds::policy::{Port, Protocol};
