@@ -88,7 +88,7 @@ impl Lifecycle {
             }
             self.agenda.follow(&view, &table, now);
             let contents = self.api.aggregation.contents().borrow().clone();
-            let aggregated = !self.api.aggregation.backends(&self.api).is_empty();
+            let aggregated = !self.api.backends().is_empty();
             let facts = Facts {
                 view: &view,
                 table: &table,
