@@ -9,6 +9,7 @@ use std::path::Path;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
+use litek8s_daemon::backoff::Exponential;
 use reqwest::header::{ACCEPT, AUTHORIZATION, HeaderValue, LOCATION, RANGE, RETRY_AFTER};
 use reqwest::{Certificate, Client, Identity, Method, Request, Response, StatusCode, redirect};
 use serde::Deserialize;
@@ -180,11 +181,12 @@ impl Session {
 
     /// Repeats a request while the server is throttling or briefly unavailable.
     pub(super) async fn send_with_retries(&self, request: &Request) -> Result<Response, Failure> {
+        let backoff = Exponential::new(self.retry_delay, Duration::MAX);
         for retry in 0..MAX_RETRIES {
             let response = self.send(request).await?;
             let wanted =
                 response.headers().get(RETRY_AFTER).and_then(|value| value.to_str().ok()?.parse().ok());
-            let delay = wanted.map_or(self.retry_delay * (1 << retry), Duration::from_secs);
+            let delay = wanted.map_or(backoff.delay(retry), Duration::from_secs);
             if !matches!(response.status().as_u16(), 429 | 502..=504) || delay > MAX_RETRY_AFTER {
                 return Ok(response);
             }
