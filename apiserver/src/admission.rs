@@ -5,7 +5,6 @@
 //! [`validate`] after it. [`body`] does both for subresources whose request body is of another kind than the object.
 //! Plugins get a [`Context`], which is all that they can use of the server.
 
-pub(crate) mod amount;
 mod attributes;
 mod authorizer;
 mod claim_resize;
@@ -43,7 +42,6 @@ pub(crate) use mutation::{validate_mutating_binding, validate_mutating_policy};
 pub(crate) use namespace::check_parents;
 pub(crate) use policy::{type_check_policy, validate_policy};
 pub(crate) use priority::SYSTEM as SYSTEM_PRIORITIES;
-pub(crate) use protection::{CLAIM_PROTECTION, VOLUME_PROTECTION};
 pub(crate) use webhook::validate_webhooks;
 
 /// The values of the `type` label of the admission metrics, one for each phase.
@@ -70,6 +68,7 @@ pub struct Admission {
     policies: policy::PolicySet,
     webhooks: webhook::Webhooks,
     turns: quota::Turns,
+    quota_usage: litek8s_workloads::quota::Counter,
 }
 
 impl std::fmt::Debug for Admission {

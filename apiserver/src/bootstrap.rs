@@ -12,7 +12,6 @@ use litek8s_machinery::defaults;
 use litek8s_store::{Command, Object, Outcome, Precondition, Rejection, View};
 use serde_json::{Value, json};
 
-pub(crate) use flow_control::keep::keep as reconcile_flow_control;
 pub use objects::api_service_address;
 
 use crate::api::Api;

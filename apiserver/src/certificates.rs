@@ -2,16 +2,14 @@
 //! with the cluster's CA, and when they are deleted.
 
 mod asked;
-mod decide;
-mod run;
+pub(crate) mod decide;
 mod signer;
 mod strategy;
 
-pub(crate) use run::run;
 pub(crate) use strategy::CertificateRequests;
 
-const GROUP: &str = "certificates.k8s.io";
-const RESOURCE: &str = "certificatesigningrequests";
+pub(crate) const GROUP: &str = "certificates.k8s.io";
+pub(crate) const RESOURCE: &str = "certificatesigningrequests";
 /// The condition of an approved request.
 const APPROVED: &str = "Approved";
 /// The condition of a denied request.

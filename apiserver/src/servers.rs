@@ -9,7 +9,6 @@
 mod admit;
 mod converge;
 mod live;
-mod nodes;
 mod publish;
 pub(crate) mod ranges;
 mod records;
@@ -26,7 +25,6 @@ pub use litek8s_cluster::protocol::SERVERS_PATH;
 pub use litek8s_cluster::shared::Shared;
 pub use litek8s_cluster::{command, encryption, recover, snapshot, witness};
 pub(crate) use live::{hand_over, keep, leave};
-pub(crate) use nodes::label_nodes;
 pub(crate) use publish::publish;
 pub(crate) use records::{Pending, keep_records};
 pub(crate) use schedule::{Schedule, take_snapshots};

@@ -18,7 +18,6 @@ mod service;
 pub(crate) mod service_cidr;
 
 pub use crate::api::strategy::{Change, Strategy, WriteContext};
-pub(crate) use daemon_set::TEMPLATE_GENERATION;
 pub(crate) use plain::for_builtin;
 pub(crate) use service::IP_SPACE;
 

@@ -5,9 +5,9 @@ use std::collections::BTreeMap;
 
 use litek8s_machinery::object::metadata;
 use litek8s_store::GroupResource;
+use litek8s_workloads::amount::{self, Amounts, show};
 use serde_json::{Map, Value, json};
 
-use super::amount::{self, Amounts, show};
 use super::attributes::{Attributes, Operation};
 use crate::response::Failure;
 

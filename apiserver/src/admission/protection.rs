@@ -2,14 +2,10 @@
 //! which the protection controllers remove when the object is no longer used.
 
 use litek8s_machinery::object::metadata;
+use litek8s_workloads::{CLAIM_PROTECTION, VOLUME_PROTECTION};
 use serde_json::Value;
 
 use super::attributes::Attributes;
-
-/// The finalizer of a PersistentVolumeClaim.
-pub(crate) const CLAIM_PROTECTION: &str = "kubernetes.io/pvc-protection";
-/// The finalizer of a PersistentVolume.
-pub(crate) const VOLUME_PROTECTION: &str = "kubernetes.io/pv-protection";
 
 /// Adds the finalizer to a new PersistentVolume or PersistentVolumeClaim.
 pub(super) fn fill(attributes: &Attributes<'_>, object: &mut Value) {

@@ -1,10 +1,6 @@
 //! The `ResourceQuota` plugin: a write and the updates of the quotas that it is charged to are committed together, so
 //! that concurrent writes cannot exceed a quota.
 
-mod count;
-mod scope;
-mod usage;
-
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};
 
@@ -12,15 +8,14 @@ use bytes::Bytes;
 use litek8s_machinery::gvk::GroupResource as Gr;
 use litek8s_machinery::object::metadata;
 use litek8s_machinery::status::Status;
-use litek8s_store::{Command, GroupResource, Object, Precondition, View};
+use litek8s_store::{Command, GroupResource, Object, ObjectKey, Precondition, View};
+use litek8s_workloads::amount;
+use litek8s_workloads::quota::{Counter, scope, usage};
 use serde_json::{Value, json};
 use tokio::sync::OwnedMutexGuard;
 
-use super::amount;
-use crate::admission::ServedResource;
+use crate::admission::{Admission, ServedResource};
 use crate::response::Failure;
-
-pub(crate) use count::{is_recounted, status};
 
 /// One lock per namespace with quotas. Every write there updates the quota objects, so concurrent writers would only
 /// conflict and retry; the lock lets them write one after another.
@@ -56,6 +51,7 @@ fn quotas<'a>(view: &'a View, namespace: &'a str) -> impl Iterator<Item = &'a Ar
 ///
 /// `new` is the object that is written; `old` is the stored object that it replaces, if any.
 pub(crate) fn charge(
+    admission: &Admission,
     view: &View,
     served: &dyn ServedResource,
     namespace: &str,
@@ -65,7 +61,9 @@ pub(crate) fn charge(
     let mut commands = Vec::new();
     for quota in quotas(view, namespace) {
         let value: Value = serde_json::from_slice(&quota.json).unwrap_or_default();
-        if let Some(object) = charge_one(view, served, namespace, &value, new, old)? {
+        if let Some(object) =
+            charge_one(&admission.quota_usage, view, served, (&quota.key, &value), new, old)?
+        {
             let precondition =
                 Precondition { uid: Some(quota.meta.uid.as_str().into()), revision: Some(quota.revision) };
             let claims = quota.claims.to_vec();
@@ -77,10 +75,10 @@ pub(crate) fn charge(
 
 /// The quota object with its new usage, or `None` if the write does not increase anything that the quota limits.
 fn charge_one(
+    counter: &Counter,
     view: &View,
     served: &dyn ServedResource,
-    namespace: &str,
-    quota: &Value,
+    (key, quota): (&ObjectKey, &Value),
     new: &Value,
     old: Option<&Value>,
 ) -> Result<Option<Bytes>, Failure> {
@@ -112,7 +110,7 @@ fn charge_one(
     }
     // Usage is counted from the stored objects, not taken from the quota's status, so deleted objects are never
     // charged.
-    let used = count::of_resource(view, namespace, spec, resource);
+    let used = counter.used(view, key, spec, resource);
     let text = |name: &str| hard.get(name).map(|h| h.as_str().map_or_else(|| h.to_string(), str::to_owned));
     let limit = |name: &str| hard.get(name).and_then(amount::of).unwrap_or(0);
     let now = |name: &str| used.get(name).copied().unwrap_or(0);

@@ -1,8 +1,6 @@
 //! The PriorityLevelConfigurations and FlowSchemas that kube-apiserver creates, both the mandatory and the suggested
 //! ones.
 
-pub(super) mod keep;
-
 use serde_json::{Value, json};
 
 use super::{Merge, Wanted};

@@ -22,7 +22,7 @@ const PENDING: SignedDuration = SignedDuration::from_hours(24);
 
 /// The next step for a request.
 #[derive(Debug, PartialEq)]
-pub(super) enum Step {
+pub(crate) enum Step {
     /// Store this changed request.
     Change(Value),
     /// Delete the request.
@@ -32,19 +32,19 @@ pub(super) enum Step {
 }
 
 /// The inputs of [`decide`].
-pub(super) struct Facts<'a> {
+pub(crate) struct Facts<'a> {
     /// The current state of the store.
-    pub(super) view: &'a View,
+    pub(crate) view: &'a View,
     /// Node authorization and RBAC.
-    pub(super) authorizer: &'a Authorizer,
+    pub(crate) authorizer: &'a Authorizer,
     /// The cluster's CA.
-    pub(super) authority: &'a Authority,
+    pub(crate) authority: &'a Authority,
     /// The current time.
-    pub(super) now: Timestamp,
+    pub(crate) now: Timestamp,
 }
 
 /// Decides the next step for one request.
-pub(super) fn decide(request: &Value, facts: &Facts<'_>) -> Step {
+pub(crate) fn decide(request: &Value, facts: &Facts<'_>) -> Step {
     if let Some(step) = end(request, facts.now) {
         return step;
     }
@@ -101,7 +101,7 @@ fn certificate(request: &Value) -> Option<litek8s_daemon::pki::CertificateInfo> 
 }
 
 /// The name of the node and the id of its key, if the request has a client certificate of a node.
-pub(super) fn node_and_key(request: &Value) -> Option<(String, String)> {
+pub(crate) fn node_and_key(request: &Value) -> Option<(String, String)> {
     let info =
         certificate(request).filter(|_| text(&request["spec"]["signerName"]) != signer::NODE_SERVING)?;
     let node = UserInfo::new(info.common_name, info.organizations).node_name()?.to_owned();

@@ -57,7 +57,8 @@ pub(crate) async fn create_object(
         // others stored before is in the view.
         let _turn = admission::enter(&writing.context(&view).for_admission()).await;
         let now = call.api.replica.view();
-        let charges = admission::quota::charge(&now, &*call.served, call.namespace(), &new, None)?;
+        let charges =
+            admission::quota::charge(&call.api.admission, &now, &*call.served, call.namespace(), &new, None)?;
         if writing.options.dry_run {
             writing.check_size(new.to_string().len(), 0)?;
             return match view.get(&key) {

@@ -136,7 +136,7 @@ async fn once(
     let _turn = if counted { admission::enter(&cx.for_admission()).await } else { None };
     let charges = if counted {
         let now = call.api.replica.view();
-        admission::quota::charge(&now, &**served, call.namespace(), &new, Some(old))?
+        admission::quota::charge(&call.api.admission, &now, &**served, call.namespace(), &new, Some(old))?
     } else {
         Vec::new()
     };

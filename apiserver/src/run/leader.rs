@@ -1,5 +1,5 @@
-//! The work that only the leader does, bound to its term: initial objects, lifecycles, reconcilers, scheduling,
-//! aggregation, certificates and the suite's controllers. When the term ends, all of it is cancelled, and its late writes
+//! The work that only the leader does, bound to its term: initial objects, the built-in controllers, scheduling,
+//! membership, aggregation and the suite's controllers. When the term ends, all of it is cancelled, and its late writes
 //! are refused by the store.
 
 use std::panic::AssertUnwindSafe;
@@ -15,9 +15,7 @@ use tokio_util::task::TaskTracker;
 use crate::api::Api;
 use crate::authentication::InProcess;
 use crate::health::Health;
-use crate::{
-    aggregation, authorization, autoscaler, bootstrap, certificates, lifecycle, reconcile, scheduler, servers,
-};
+use crate::{aggregation, authorization, bootstrap, leader, scheduler, servers};
 
 /// Delay before the initial objects are tried again.
 const RETRY: Duration = Duration::from_millis(200);
@@ -83,7 +81,7 @@ impl Leader {
 
     async fn term(&self, term: u64, over: CancellationToken) {
         while let Err(error) = bootstrap::ensure(&self.api, term).await {
-            tracing::warn!(%error, "will try again");
+            tracing::warn!(%error, "failed to create bootstrap objects, retrying");
             tokio::select! {
                 () = over.cancelled() => return,
                 () = tokio::time::sleep(RETRY) => {}
@@ -124,21 +122,16 @@ struct Term {
 /// A task that runs for the whole term.
 type Part = fn(Term) -> BoxFuture<'static, ()>;
 
-/// The tasks of every term, with their names in the logs. If one fails, the others continue.
+/// The tasks of every term, with their names in the logs. If one fails, the others continue. Work on single
+/// objects is no task here but a controller in [`leader`].
 const PARTS: &[(&str, Part)] = &[
     ("cluster-role-aggregation", |t| {
         Box::pin(authorization::aggregate_cluster_roles(t.api.replica.clone(), t.term, t.over))
     }),
-    ("lifecycle", |t| Box::pin(lifecycle::run(t.api, t.term, t.over))),
-    ("reconcile", |t| Box::pin(reconcile::run(t.api, t.term, t.over))),
+    ("built-in-controllers", |t| Box::pin(leader::run(t.api, t.term, t.over))),
     ("scheduler", |t| Box::pin(scheduler::run(t.api, t.scheduling, t.term, t.over))),
-    ("autoscaler", |t| Box::pin(autoscaler::run(t.api, t.term, t.over))),
-    ("load-balancer", |t| Box::pin(crate::load_balancer::run(t.api, t.term, t.over))),
     ("servers", |t| Box::pin(servers::publish(t.api, t.term, t.over))),
-    ("server-nodes", |t| Box::pin(servers::label_nodes(t.api, t.term, t.over))),
     ("members", |t| Box::pin(servers::converge(t.api, t.term, t.over))),
-    ("flow-control", |t| Box::pin(bootstrap::reconcile_flow_control(t.api, t.term, t.over))),
-    ("certificates", |t| Box::pin(certificates::run(t.api, t.term, t.over))),
     ("aggregation", |t| Box::pin(aggregation::look_after(t.api, t.term, t.over))),
     ("aggregated-namespaces", |t| Box::pin(aggregation::empty_namespaces(t.api, t.over))),
 ];

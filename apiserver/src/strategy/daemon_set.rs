@@ -2,13 +2,11 @@
 //! the spec.
 
 use litek8s_machinery::object::metadata;
+use litek8s_workloads::TEMPLATE_GENERATION;
 use serde_json::Value;
 
 use super::{Strategy, WriteContext};
 use crate::response::Failure;
-
-/// The annotation that upstream calls `DeprecatedTemplateGeneration`.
-pub(crate) const TEMPLATE_GENERATION: &str = "deprecated.daemonset.template.generation";
 
 /// The behaviour of DaemonSets.
 pub(super) struct DaemonSet;

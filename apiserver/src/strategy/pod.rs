@@ -8,10 +8,10 @@ mod resize;
 
 use litek8s_machinery::field::FieldError;
 use litek8s_machinery::object::metadata;
+use litek8s_workloads::amount;
 use serde_json::{Value, json};
 
 use super::{Strategy, WriteContext};
-use crate::admission::amount;
 use crate::authorization::MIRROR;
 use crate::response::Failure;
 

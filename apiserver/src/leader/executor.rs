@@ -1,0 +1,250 @@
+//! Runs controllers. One task reads the store's history, passes each change to the shared caches and to every
+//! controller, and takes keys from their queues in turn. The writes of each sync are a task of their own.
+
+use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::FutureExt;
+use jiff::{SignedDuration, Timestamp};
+use litek8s_store::{ObjectKey, Revision, View};
+use litek8s_workloads::Index;
+use nix::time::{ClockId, clock_gettime};
+use tokio::task::JoinSet;
+use tokio::time::Instant;
+use tokio_util::sync::CancellationToken;
+
+use super::controller::{Context, Controller, Outcome, Work, Writes};
+use super::lifecycle::Uids;
+use super::work_queue::WorkQueue;
+use crate::api::Api;
+use crate::api::registry::Table;
+
+/// How many keys of one controller are synced at a time.
+pub(super) const SLOTS: usize = 32;
+/// After this many decisions, the store is read again and other async tasks get their turn.
+const BATCH: usize = 64;
+/// How many changes are read from the history at a time.
+const CHANGES: usize = 1000;
+/// A timer that fires this late, or a step back of this size, shows that the machine was suspended or its clock was set.
+const CLOCK_JUMP: SignedDuration = SignedDuration::from_secs(5);
+/// A key is not synced again for this many times the processor time of its decision. A workload of thousands of pods,
+/// whose every change would cost a pass over all of them, so takes a tenth of a core however often they change.
+const THROTTLE: u32 = 10;
+/// Shorter pauses are not made, and longer ones are cut.
+const PAUSE: (Duration, Duration) = (Duration::from_millis(5), Duration::from_secs(1));
+
+/// Runs controllers until `over`. Every write is bound to `term`.
+pub(super) async fn run(
+    api: Arc<Api>,
+    term: u64,
+    controllers: Vec<Box<dyn Controller>>,
+    over: CancellationToken,
+) {
+    let (mut applied, mut contents) = (api.replica.applied(), api.aggregation.contents());
+    let entries = controllers.into_iter().map(|controller| Entry { controller, queue: WorkQueue::default() });
+    let shared = Shared { api, term, index: Index::default(), uids: Uids::default() };
+    let mut executor = Executor { shared, entries: entries.collect(), syncs: JoinSet::new(), last: None };
+    let (mut finished, mut backends_changed) = (Vec::new(), false);
+    loop {
+        applied.borrow_and_update();
+        finished.extend(std::iter::from_fn(|| executor.syncs.try_join_next()).flatten());
+        let wait = executor.pass(std::mem::take(&mut finished), std::mem::take(&mut backends_changed));
+        tokio::select! {
+            () = over.cancelled() => break,
+            changed = applied.changed() => if changed.is_err() { break },
+            Ok(()) = contents.changed() => backends_changed = true,
+            Some(joined) = executor.syncs.join_next() => finished.extend(joined),
+            () = sleep(wait) => {}
+        }
+    }
+    executor.syncs.shutdown().await;
+}
+
+async fn sleep(wait: Option<Duration>) {
+    match wait {
+        Some(Duration::ZERO) => tokio::task::yield_now().await,
+        Some(wait) => tokio::time::sleep(wait).await,
+        None => std::future::pending().await,
+    }
+}
+
+struct Executor {
+    shared: Shared,
+    entries: Vec<Entry>,
+    syncs: JoinSet<(Key, Outcome)>,
+    /// The previous pass.
+    last: Option<Cursor>,
+}
+
+struct Entry {
+    controller: Box<dyn Controller>,
+    queue: WorkQueue,
+}
+
+/// What all controllers read.
+struct Shared {
+    api: Arc<Api>,
+    term: u64,
+    index: Index,
+    uids: Uids,
+}
+
+/// A key that is being synced.
+struct Key {
+    /// The position in `entries`.
+    controller: usize,
+    object: ObjectKey,
+    requeue_at: Option<Timestamp>,
+}
+
+/// What one pass sees.
+struct Snapshot {
+    view: View,
+    table: Arc<Table>,
+    ca: Arc<str>,
+    now: Timestamp,
+}
+
+/// What is kept of a [`Snapshot`]. A view would keep deleted objects in memory.
+struct Cursor {
+    revision: Revision,
+    ca: Arc<str>,
+    now: Timestamp,
+}
+
+impl Shared {
+    fn context<'a>(&'a self, Snapshot { view, table, ca, now }: &'a Snapshot) -> Context<'a> {
+        let Self { api, term, index, uids } = self;
+        Context { api, term: *term, view, table, index, uids, ca, now: *now }
+    }
+}
+
+impl Executor {
+    /// Takes all changes, ends the syncs that have finished before, and starts others. Returns the time until there is
+    /// more to do without a change.
+    fn pass(&mut self, finished: Vec<(Key, Outcome)>, backends_changed: bool) -> Option<Duration> {
+        let api = &self.shared.api;
+        let (view, table) = (api.replica.view(), api.registry.table());
+        let snapshot = Snapshot { view, table, ca: api.pki.trust().bundle.clone(), now: api.clock.now() };
+        let now = snapshot.now;
+        if self.next_timer().is_some_and(|at| now.duration_since(at) > CLOCK_JUMP) {
+            self.shared.index.restart_grace_periods(now);
+        }
+        let cursor = Cursor { revision: snapshot.view.revision(), ca: snapshot.ca.clone(), now };
+        let last = self.last.replace(cursor);
+        let last = last.filter(|last| last.ca == snapshot.ca && last.now.duration_since(now) <= CLOCK_JUMP);
+        if !last.is_some_and(|last| self.follow(&snapshot, last.revision)) {
+            self.relist(&snapshot);
+        }
+        for Entry { controller, queue } in &mut self.entries {
+            queue.fire_timers(now);
+            if backends_changed {
+                controller.on_backend_change(&self.shared.context(&snapshot), queue);
+            }
+        }
+        for (key, outcome) in finished {
+            self.finish(&snapshot, key, outcome);
+        }
+        let mut decisions = 0;
+        while decisions < BATCH {
+            match (0..self.entries.len()).filter(|controller| self.start(&snapshot, *controller)).count() {
+                0 => {
+                    return self.next_timer().map(|at| at.duration_since(now).try_into().unwrap_or_default());
+                }
+                started => decisions += started,
+            }
+        }
+        Some(Duration::ZERO)
+    }
+
+    fn next_timer(&self) -> Option<Timestamp> {
+        self.entries.iter().filter_map(|entry| entry.queue.next_timer()).min()
+    }
+
+    /// Passes on the changes after `revision`. Returns false if the history no longer has them.
+    fn follow(&mut self, snapshot: &Snapshot, mut revision: Revision) -> bool {
+        loop {
+            let Ok(events) = snapshot.view.events_after(revision, CHANGES) else { return false };
+            let Some(last) = events.last() else { return true };
+            revision = last.revision;
+            for event in &events {
+                self.shared.uids.apply(event);
+                let change = self.shared.index.apply(event, snapshot.now);
+                let cx = self.shared.context(snapshot);
+                for Entry { controller, queue } in &mut self.entries {
+                    controller.on_change(&cx, &change, queue);
+                }
+            }
+        }
+    }
+
+    fn relist(&mut self, snapshot: &Snapshot) {
+        self.shared.index = Index::new(&snapshot.view, snapshot.now);
+        self.shared.uids = Uids::new(&snapshot.view);
+        for Entry { controller, queue } in &mut self.entries {
+            controller.list(&self.shared.context(snapshot), queue);
+        }
+    }
+
+    /// Syncs the next key of a controller. Returns false if it has no key or no free slot.
+    fn start(&mut self, snapshot: &Snapshot, at: usize) -> bool {
+        let Entry { controller, queue } = &mut self.entries[at];
+        let Some(object) = (queue.processing() < SLOTS).then(|| queue.pop()).flatten() else { return false };
+        let (cx, before) = (self.shared.context(snapshot), cpu_time());
+        // An object that a controller cannot deal with must not stop it for the others.
+        let work = catch_unwind(AssertUnwindSafe(|| controller.sync(&cx, &object)));
+        let Work { writes, requeue_at } = work.unwrap_or_else(|_| Work::writing(async { panicked() }));
+        let pause =
+            Some((cpu_time().saturating_sub(before) * THROTTLE).min(PAUSE.1)).filter(|it| *it >= PAUSE.0);
+        if writes.is_none() && pause.is_none() {
+            queue.done(object, requeue_at, snapshot.now);
+        } else {
+            let not_before = pause.map(|pause| Instant::now() + pause);
+            self.syncs.spawn(execute(Key { controller: at, object, requeue_at }, writes, not_before));
+        }
+        true
+    }
+
+    fn finish(&mut self, snapshot: &Snapshot, key: Key, outcome: Outcome) {
+        let Entry { controller, queue } = &mut self.entries[key.controller];
+        match outcome {
+            Outcome::Done => return queue.done(key.object, key.requeue_at, snapshot.now),
+            Outcome::Requeue => {}
+            Outcome::Failed(failure) => {
+                let (name, error) = (controller.name(), &failure.message);
+                tracing::warn!(controller = name, key = %key.object, error, "failed to sync an object, retrying");
+                let cx = self.shared.context(snapshot);
+                let report =
+                    catch_unwind(AssertUnwindSafe(|| controller.on_failure(&cx, &key.object, &failure)));
+                if let Ok(Some(writes)) = report {
+                    self.syncs
+                        .spawn(execute(key, Some(writes), None).map(|(key, _)| (key, Outcome::Requeue)));
+                    return;
+                }
+            }
+        }
+        queue.retry(key.object, key.requeue_at, snapshot.now);
+    }
+}
+
+async fn execute(key: Key, writes: Option<Writes>, not_before: Option<Instant>) -> (Key, Outcome) {
+    let outcome = match writes {
+        Some(writes) => AssertUnwindSafe(writes).catch_unwind().await.unwrap_or_else(|_| panicked()),
+        None => Outcome::Done,
+    };
+    if let Some(not_before) = not_before {
+        tokio::time::sleep_until(not_before).await;
+    }
+    (key, outcome)
+}
+
+/// The panic hook has logged the message and the location.
+fn panicked() -> Outcome {
+    Outcome::failed("the controller panicked")
+}
+
+/// The processor time that this thread has used.
+fn cpu_time() -> Duration {
+    clock_gettime(ClockId::CLOCK_THREAD_CPUTIME_ID).map(Duration::from).unwrap_or_default()
+}

@@ -1,0 +1,259 @@
+//! The status of a Service, from the reports of the nodes. Pure.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
+
+use jiff::Timestamp;
+use k8s_openapi::api::core::v1::{
+    LoadBalancerIngress, Node, PortStatus, Service, ServicePort, ServiceSpec, ServiceStatus,
+};
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::{Condition, Time};
+use litek8s_crds::names::{self, CONDITION_LOAD_BALANCER_PORTS, CONDITION_NODE_PORTS};
+use litek8s_crds::{Port, PortReport, PortReports, PortState};
+
+/// The reason of a condition, and of its Event, when a port has another owner.
+pub(super) const PORT_CONFLICT: &str = "PortConflict";
+/// `ipMode` of the nodes' addresses. With `VIP`, every proxy would catch connections to them, whoever has the port on
+/// that node.
+const PROXY: &str = "Proxy";
+/// A message names at most this many nodes per conflict, and this many conflicts.
+const MAX_NAMED: usize = 5;
+
+/// A node that reports its ports.
+#[derive(Debug, PartialEq)]
+pub(super) struct NodeFact {
+    name: String,
+    ready: bool,
+    /// Whether its label keeps it out of load balancers.
+    excluded: bool,
+    /// One of each family; the external one if there is one.
+    addresses: Vec<IpAddr>,
+    ports: BTreeMap<Port, PortReport>,
+}
+
+impl NodeFact {
+    pub(super) fn of(node: &Node) -> Option<Self> {
+        let (reports, status) = (PortReports::of(node)?, node.status.as_ref()?);
+        let address = |type_: &str, ipv4: bool| {
+            let all = status.addresses.iter().flatten().filter(|address| address.type_ == type_);
+            all.filter_map(|address| address.address.parse::<IpAddr>().ok()).find(|ip| ip.is_ipv4() == ipv4)
+        };
+        let best = |ipv4| address("ExternalIP", ipv4).or_else(|| address("InternalIP", ipv4));
+        Some(Self {
+            name: node.metadata.name.clone()?,
+            ready: status.conditions.iter().flatten().any(|c| c.type_ == "Ready" && c.status == "True"),
+            excluded: node
+                .metadata
+                .labels
+                .as_ref()
+                .is_some_and(|all| all.contains_key(names::LABEL_NODE_EXCLUDED)),
+            addresses: [true, false].into_iter().filter_map(best).collect(),
+            ports: reports.0,
+        })
+    }
+
+    fn serves(&self, port: Port, service: &str) -> bool {
+        self.ports.get(&port).is_some_and(|port| port.state == PortState::Open && port.service == service)
+    }
+
+    /// Who has the port, if it is not `service`.
+    fn other_owner(&self, port: Port, service: &str) -> Option<String> {
+        let report = self.ports.get(&port)?;
+        match report.state {
+            PortState::Open => (report.service != service).then(|| format!("Service {}", report.service)),
+            PortState::UsedByMachine => Some("a program of the machine".to_owned()),
+            PortState::UsedByPod => Some("a pod's hostPort".to_owned()),
+        }
+    }
+}
+
+/// The input of a decision, besides the Service.
+pub(super) struct Facts<'a> {
+    /// Ordered by name.
+    pub(super) nodes: &'a [&'a NodeFact],
+    /// `defaultLoadBalancer` of the VipConfig, if there is one.
+    pub(super) vips_are_default: Option<bool>,
+    /// With `externalTrafficPolicy: Local`, the nodes with a ready endpoint.
+    pub(super) endpoint_nodes: Option<BTreeSet<String>>,
+    pub(super) now: Timestamp,
+}
+
+/// A status to write.
+#[derive(Debug)]
+pub(super) struct Decision {
+    pub(super) status: ServiceStatus,
+    /// The messages of the conditions that report a new conflict.
+    pub(super) conflicts: Vec<String>,
+}
+
+/// Whether a condition holds, with its reason and message.
+type Verdict = (bool, &'static str, String);
+
+/// Whether [`decide`] may ever change this version of the Service.
+pub(super) fn is_concerned(service: &Service) -> bool {
+    let type_ = service.spec.as_ref().and_then(|spec| spec.type_.as_deref());
+    matches!(type_, Some("NodePort" | "LoadBalancer"))
+        || has_condition(service, CONDITION_LOAD_BALANCER_PORTS)
+        || has_condition(service, CONDITION_NODE_PORTS)
+}
+
+/// Whether only the nodes with an endpoint serve this LoadBalancer.
+pub(super) fn is_local(service: &Service) -> bool {
+    service.spec.as_ref().is_some_and(|spec| {
+        spec.type_.as_deref() == Some("LoadBalancer")
+            && spec.external_traffic_policy.as_deref() == Some("Local")
+    })
+}
+
+/// The status that the Service should have; `None` if it has it.
+pub(super) fn decide(service: &Service, facts: &Facts<'_>) -> Option<Decision> {
+    let (spec, metadata) = (service.spec.as_ref()?, &service.metadata);
+    let key = format!("{}/{}", metadata.namespace.as_deref()?, metadata.name.as_deref()?);
+    let ports = |of: fn(&ServicePort) -> Option<Port>| -> Vec<Port> {
+        spec.ports.iter().flatten().filter_map(of).collect()
+    };
+    let before = service.status.clone().unwrap_or_default();
+    let mut decision = Decision { status: before.clone(), conflicts: Vec::new() };
+    let (mut addresses, mut verdict) = (Vec::new(), None);
+    if is_ours(service, spec, facts) {
+        let ports = ports(Port::load_balancer);
+        addresses = serving(&key, spec, &ports, facts);
+        verdict = conflicts(&key, &ports, facts).or_else(|| Some(readiness(!addresses.is_empty(), facts)));
+    }
+    if (verdict.is_some() || has_condition(service, CONDITION_LOAD_BALANCER_PORTS))
+        && !has_foreign_ingress(service)
+        && addresses != ingress(service)
+    {
+        decision.status.load_balancer.get_or_insert_default().ingress =
+            Some(addresses).filter(|all| !all.is_empty());
+    }
+    decision.set(CONDITION_LOAD_BALANCER_PORTS, verdict, facts.now);
+    decision.set(CONDITION_NODE_PORTS, conflicts(&key, &ports(Port::node_port), facts), facts.now);
+    (decision.status != before).then_some(decision)
+}
+
+/// Whether the nodes are to serve the Service on its own ports. The VIP controller takes exactly the Services without
+/// a class that are left out here for it.
+fn is_ours(service: &Service, spec: &ServiceSpec, facts: &Facts<'_>) -> bool {
+    let labels = service.metadata.labels.as_ref();
+    spec.type_.as_deref() == Some("LoadBalancer")
+        && spec.load_balancer_class.is_none()
+        && !labels.is_some_and(|labels| labels.contains_key("service.kubernetes.io/service-proxy-name"))
+        && !facts.vips_are_default.unwrap_or_else(|| has_condition(service, names::CONDITION_VIPS_READY))
+        && !has_foreign_ingress(service)
+        && !facts.nodes.is_empty()
+}
+
+/// Whether another load balancer has written an address, as MetalLB does for Services without a class.
+fn has_foreign_ingress(service: &Service) -> bool {
+    ingress(service).iter().any(|entry| entry.ip_mode.as_deref() != Some(PROXY) || entry.ports.is_none())
+}
+
+fn ingress(service: &Service) -> &[LoadBalancerIngress] {
+    let balancer = service.status.as_ref().and_then(|status| status.load_balancer.as_ref());
+    balancer.and_then(|balancer| balancer.ingress.as_deref()).unwrap_or_default()
+}
+
+fn has_condition(service: &Service, type_: &str) -> bool {
+    let conditions = service.status.as_ref().and_then(|status| status.conditions.as_ref());
+    conditions.into_iter().flatten().any(|condition| condition.type_ == type_)
+}
+
+/// The addresses of the nodes that serve all ports; without such a node, of those that serve some. Names in DNS are
+/// made from them, and a client cannot know that one address lacks a port.
+fn serving(key: &str, spec: &ServiceSpec, ports: &[Port], facts: &Facts<'_>) -> Vec<LoadBalancerIngress> {
+    let candidates = facts.nodes.iter().filter(|node| {
+        node.ready
+            && !node.excluded
+            && facts.endpoint_nodes.as_ref().is_none_or(|nodes| nodes.contains(&node.name))
+            && ports.iter().any(|&port| node.serves(port, key))
+    });
+    let (complete, partial): (Vec<&NodeFact>, Vec<&NodeFact>) =
+        candidates.copied().partition(|node| ports.iter().all(|&port| node.serves(port, key)));
+    let has_family = |ip: &&IpAddr| {
+        spec.ip_families.iter().flatten().any(|family| family == if ip.is_ipv4() { "IPv4" } else { "IPv6" })
+    };
+    // Nodes in different homes may have the same address.
+    let mut seen = BTreeSet::new();
+    let mut entries = Vec::new();
+    for node in if complete.is_empty() { partial } else { complete } {
+        let status = |&port: &Port| PortStatus {
+            port: port.number.into(),
+            protocol: port.protocol.as_str().to_owned(),
+            error: (!node.serves(port, key)).then(|| "litek8s.dev/PortUnavailable".to_owned()),
+        };
+        let addresses = node.addresses.iter().filter(has_family).filter(|&&ip| seen.insert(ip));
+        entries.extend(addresses.map(|ip| LoadBalancerIngress {
+            ip: Some(ip.to_string()),
+            ip_mode: Some(PROXY.to_owned()),
+            ports: Some(ports.iter().map(status).collect()),
+            hostname: None,
+        }));
+    }
+    entries
+}
+
+/// Says which of the ports have other owners on ready nodes, if any has.
+fn conflicts(key: &str, ports: &[Port], facts: &Facts<'_>) -> Option<Verdict> {
+    let mut found: BTreeMap<(Port, String), Vec<String>> = BTreeMap::new();
+    for node in facts.nodes.iter().filter(|node| node.ready) {
+        for (port, owner) in ports.iter().filter_map(|&port| Some((port, node.other_owner(port, key)?))) {
+            found.entry((port, owner)).or_default().push(node.name.clone());
+        }
+    }
+    let describe = |((port, owner), nodes): ((Port, String), Vec<String>)| {
+        format!("{port} is used by {owner} on {}", abridge(&nodes, ", "))
+    };
+    let found: Vec<String> = found.into_iter().map(describe).collect();
+    (!found.is_empty()).then(|| (false, PORT_CONFLICT, abridge(&found, "; ")))
+}
+
+fn abridge(items: &[String], separator: &str) -> String {
+    match items.split_at_checked(MAX_NAMED) {
+        Some((named, rest)) if !rest.is_empty() => {
+            format!("{} and {} more", named.join(separator), rest.len())
+        }
+        _ => items.join(separator),
+    }
+}
+
+fn readiness(served: bool, facts: &Facts<'_>) -> Verdict {
+    if served {
+        (true, "PortsOpen", "the nodes serve its ports".to_owned())
+    } else if facts.endpoint_nodes.as_ref().is_some_and(BTreeSet::is_empty) {
+        (false, "NoEndpoints", "externalTrafficPolicy is Local, and no node has a ready endpoint".to_owned())
+    } else {
+        (false, "NoNodes", "no eligible node has opened its ports".to_owned())
+    }
+}
+
+impl Decision {
+    /// Sets or removes a condition. It keeps its place, and its time while its status stays.
+    fn set(&mut self, type_: &str, verdict: Option<Verdict>, now: Timestamp) {
+        let at = self.status.conditions.iter().flatten().position(|condition| condition.type_ == type_);
+        let Some((holds, reason, message)) = verdict else {
+            if let (Some(at), Some(conditions)) = (at, &mut self.status.conditions) {
+                conditions.remove(at);
+            }
+            return;
+        };
+        let conditions = self.status.conditions.get_or_insert_default();
+        let (old, status) = (at.map(|at| &conditions[at]), if holds { "True" } else { "False" });
+        if reason == PORT_CONFLICT && old.is_none_or(|old| old.message != message) {
+            self.conflicts.push(message.clone());
+        }
+        let since = old.filter(|old| old.status == status).map(|old| old.last_transition_time.clone());
+        let new = Condition {
+            type_: type_.to_owned(),
+            status: status.to_owned(),
+            reason: reason.to_owned(),
+            message,
+            last_transition_time: since.unwrap_or(Time(now)),
+            observed_generation: None,
+        };
+        match at {
+            Some(at) => conditions[at] = new,
+            None => conditions.push(new),
+        }
+    }
+}

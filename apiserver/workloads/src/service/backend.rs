@@ -1,0 +1,68 @@
+//! A pod behind a Service: its addresses, its ports, and whether it is ready.
+
+use std::net::IpAddr;
+use std::sync::Arc;
+
+use litek8s_machinery::object::metadata;
+use litek8s_store::Object;
+use serde_json::{Value, json};
+
+use super::Family;
+use crate::pod::{Pod, Summary};
+
+/// A pod that has an address and has not ended.
+#[derive(Debug)]
+pub(crate) struct Backend<'a> {
+    pub(crate) object: &'a Arc<Object>,
+    pod: Pod<'a>,
+}
+
+/// Whether a pod has endpoints.
+pub(super) fn is_backend(pod: &Summary) -> bool {
+    !pod.is_finished() && !pod.addresses.is_empty()
+}
+
+impl<'a> Backend<'a> {
+    pub(crate) fn new(pod: Pod<'a>) -> Option<Self> {
+        is_backend(&pod).then_some(Self { object: pod.object, pod })
+    }
+
+    /// Its addresses of one family.
+    pub(crate) fn addresses(&self, family: Family) -> Vec<String> {
+        let wanted = self.pod.addresses.iter().filter(|address| Family::of(**address) == family);
+        wanted.map(IpAddr::to_string).collect()
+    }
+
+    /// The node it is bound to; empty before it is scheduled.
+    pub(crate) fn node(&self) -> &str {
+        &self.pod.node_name
+    }
+
+    /// Its hostname, if its subdomain is this Service, so that it gets a DNS name below the Service's.
+    pub(crate) fn hostname(&self, service: &str) -> Option<&str> {
+        let (hostname, subdomain) = self.pod.dns_name.as_ref()?;
+        (subdomain == service).then_some(hostname.as_str())
+    }
+
+    /// Whether the condition `Ready` is `True`.
+    pub(crate) fn is_ready(&self) -> bool {
+        self.pod.is_ready()
+    }
+
+    /// When its present readiness began.
+    pub(crate) fn since(&self) -> Option<String> {
+        self.pod.readiness_since().map(metadata::time)
+    }
+
+    /// The number of the container port with this name and protocol.
+    pub(crate) fn port(&self, name: &str, protocol: &str) -> Option<i64> {
+        let port = self.pod.ports.iter().find(|port| port.name == name && port.protocol == protocol)?;
+        Some(port.number)
+    }
+
+    /// The `targetRef` of its endpoints.
+    pub(crate) fn reference(&self) -> Value {
+        let key = &self.object.key;
+        json!({"kind": "Pod", "namespace": &*key.namespace, "name": &*key.name, "uid": self.object.meta.uid})
+    }
+}

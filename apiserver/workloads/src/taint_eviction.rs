@@ -1,0 +1,131 @@
+//! Evicts pods from nodes with `NoExecute` taints, unless they tolerate them, and marks the pods of nodes that are not
+//! ready as not ready. These are the taint eviction controller and a part of the node lifecycle controller of
+//! kube-controller-manager.
+
+use std::sync::Arc;
+
+use jiff::{SignedDuration, Timestamp};
+use litek8s_machinery::object::condition::{self, Condition};
+use litek8s_machinery::object::metadata;
+use litek8s_machinery::time::seconds_after;
+use litek8s_podspec::tolerates;
+use litek8s_store::Object;
+use serde_json::{Value, json};
+
+use crate::action::{Action, Decision, Event};
+use crate::facts::Facts;
+use crate::kind::Kind;
+use crate::nodes::{Health, NoExecute};
+use crate::placement;
+use crate::read::{self, text};
+
+/// The condition of a pod that is about to be ended by a disruption.
+pub(crate) const TARGET: &str = "DisruptionTarget";
+
+/// How long a pod stays that arrives on a node that is tainted already. Its controller may put each replacement on the
+/// same node, and would otherwise do so as fast as the store writes.
+const MIN_STAY_SECONDS: i64 = 10;
+
+/// The writes that a pod needs.
+pub(crate) fn decide(facts: &Facts<'_>, object: &Arc<Object>) -> Decision {
+    let Some(node) = facts.index.pod(object).node().and_then(|name| facts.index.nodes().get(name)) else {
+        return Decision::nothing();
+    };
+    if node.no_execute.is_empty() && (node.is_ready() || node.since.is_none()) {
+        return Decision::nothing();
+    }
+    let Some(value) = read::value(object) else { return Decision::nothing() };
+    if let Some(action) = unready(node, &value, facts.now) {
+        return vec![action].into();
+    }
+    if object.meta.is_terminating() {
+        return Decision::nothing();
+    }
+    match end(&value, &node.no_execute) {
+        Some(end) if end <= facts.now => evicted(value, object, facts.now).into(),
+        Some(end) => {
+            let mut decision = Decision::nothing();
+            decision.requeue(end);
+            decision
+        }
+        None => Decision::nothing(),
+    }
+}
+
+/// Marks a pod as not ready if its node is not ready, unless the pod became ready after its node stopped being so.
+fn unready(node: &Health, pod: &Value, now: Timestamp) -> Option<Action> {
+    let since = node.since.filter(|_| !node.is_ready() && !node.ready.is_empty())?;
+    let ready = condition::find(&pod["status"], "Ready").filter(|ready| ready["status"] == "True")?;
+    if read::time(&ready["lastTransitionTime"]).is_some_and(|at| at > since) {
+        return None;
+    }
+    let mut ready = ready.clone();
+    ready["status"] = json!("False");
+    ready["lastTransitionTime"] = json!(metadata::time(now));
+    let mut changed = pod.clone();
+    condition::put(&mut changed["status"], ready);
+    Some(Action::status(Kind::Pod, changed).with_event(Event::warning("NodeNotReady", "Node is not ready")))
+}
+
+/// When the pod's toleration of its node's taints ends; `None` if it tolerates them forever. Tolerations count from the
+/// taint or from the pod's arrival, whichever is later.
+fn end(pod: &Value, taints: &[NoExecute]) -> Option<Timestamp> {
+    let tolerations = placement::constraints(&pod["spec"])?.tolerations.unwrap_or_default();
+    let arrival = arrival(pod);
+    let ends = taints.iter().filter_map(|taint| {
+        let seconds = match tolerations.iter().find(|toleration| tolerates(toleration, &taint.taint)) {
+            Some(toleration) => Some(toleration.toleration_seconds?.max(0)),
+            None => None,
+        };
+        Some(match (arrival.filter(|arrival| *arrival > taint.since), seconds) {
+            (Some(arrival), _) => seconds_after(arrival, seconds.unwrap_or(0).max(MIN_STAY_SECONDS)),
+            (None, Some(seconds)) => seconds_after(taint.since, seconds),
+            (None, None) => Timestamp::MIN,
+        })
+    });
+    ends.min()
+}
+
+/// When the pod was bound to its node, or created on it.
+fn arrival(pod: &Value) -> Option<Timestamp> {
+    let scheduled = condition::find(&pod["status"], "PodScheduled");
+    let bound = scheduled.and_then(|condition| read::time(&condition["lastTransitionTime"]));
+    bound.max(read::time(&pod["metadata"]["creationTimestamp"]))
+}
+
+fn evicted(pod: Value, object: &Arc<Object>, now: Timestamp) -> Vec<Action> {
+    let condition = Condition {
+        ty: TARGET,
+        status: "True",
+        reason: "DeletionByTaintManager",
+        message: "Taint manager: deleting due to NoExecute taint",
+    };
+    let mut changed = pod;
+    let status = metadata::object(&mut changed, "status");
+    let known = condition::find(status, TARGET).is_some_and(|known| known["status"] == "True");
+    let mut actions = Vec::new();
+    if !known {
+        condition::set_if_new_reason(status, &condition, now);
+        actions.push(Action::status(Kind::Pod, changed));
+    }
+    let place = format!("{}/{}", object.key.namespace, object.key.name);
+    let note = Event::new("TaintManagerEviction", format!("Marking for deletion Pod {place}"));
+    actions.push(Action::delete(Kind::Pod, object).with_event(note));
+    actions
+}
+
+/// Resets the condition `DisruptionTarget` of a pod that was not deleted within two minutes.
+pub(crate) fn kept(pod: &Value, now: Timestamp) -> Option<Result<Action, Timestamp>> {
+    let told = condition::find(&pod["status"], TARGET).filter(|told| told["status"] == "True")?;
+    if text(&told["reason"]) == "TerminationByKubelet" {
+        return None;
+    }
+    let end = read::time(&told["lastTransitionTime"])?.checked_add(SignedDuration::from_mins(2)).ok()?;
+    if end > now {
+        return Some(Err(end));
+    }
+    let mut changed = pod.clone();
+    let condition = Condition { ty: TARGET, status: "False", reason: "", message: "" };
+    condition::set_if_new_reason(&mut changed["status"], &condition, now);
+    Some(Ok(Action::status(Kind::Pod, changed)))
+}
