@@ -135,7 +135,7 @@ impl<'a> AffinityFilter<'a> {
             avoided: Domains::default(),
             repelling: Domains::default(),
         };
-        for host in cluster.hosts().filter(|host| pod.affinity.is_some() || host.load.has_affinity) {
+        for host in cluster.hosts_with_affinity(pod) {
             if own.required.iter().any(|term| host.node.label(&term.topology_key).is_some()) {
                 let count = host.count(|other| filter.attracts(other));
                 filter.attracting_total += count;
@@ -187,7 +187,7 @@ impl<'a> AffinityFilter<'a> {
 /// How much a pod and the others want each other, by domain.
 pub(crate) fn preferences<'a>(cluster: &'a Cluster, pod: &'a PodInfo) -> Domains<'a> {
     let mut domains = Domains::default();
-    for host in cluster.hosts().filter(|host| pod.affinity.is_some() || host.load.has_affinity) {
+    for host in cluster.hosts_with_affinity(pod) {
         for (weight, term) in &Terms::of(pod).preferred {
             domains.add(host.node, &term.topology_key, weight * host.count(|it| term.selects(it, cluster)));
         }

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::LabelSelector;
 use litek8s_podspec::{Labels, Resources};
 
+use crate::label_groups::LabelGroups;
 use crate::node::NodeInfo;
 use crate::object::Budget;
 use crate::pod::PodInfo;
@@ -28,6 +29,8 @@ pub(crate) struct Cluster {
     /// The node of each pod in `loads`.
     placements: BTreeMap<Key, String>,
     no_load: Load,
+    /// The pods in `loads` by their labels.
+    pub(crate) groups: LabelGroups,
 }
 
 /// The pods on one node.
@@ -79,6 +82,19 @@ impl Cluster {
         self.nodes.values().map(|node| self.with_load(node))
     }
 
+    /// All nodes, beginning with the one at this position by name.
+    pub(crate) fn hosts_from(&self, first: usize) -> impl Iterator<Item = Host<'_>> {
+        let nodes = self.nodes.values().skip(first).chain(self.nodes.values().take(first));
+        nodes.map(|node| self.with_load(node))
+    }
+
+    /// The nodes with pods that may attract or repel `pod`.
+    pub(crate) fn hosts_with_affinity(&self, pod: &PodInfo) -> impl Iterator<Item = Host<'_>> + use<'_> {
+        let has_terms = pod.affinity.is_some();
+        let loads = self.loads.iter().filter(move |(_, load)| has_terms || load.has_affinity);
+        loads.filter_map(|(name, load)| Some(Host { node: self.nodes.get(name.as_str())?, load }))
+    }
+
     pub(crate) fn host(&self, name: &str) -> Option<Host<'_>> {
         self.nodes.get(name).map(|node| self.with_load(node))
     }
@@ -113,14 +129,19 @@ impl Cluster {
         if !counts_alike {
             load.count_in(&pod);
         }
-        load.pods.insert(pod.key().clone(), pod);
+        self.groups.add(&pod, node);
+        if let Some(old) = load.pods.insert(pod.key().clone(), pod) {
+            self.groups.remove(&old, node);
+        }
     }
 
     /// Stops counting a pod, and returns the node on which it counted.
     pub(crate) fn remove(&mut self, key: &Key) -> Option<String> {
         let node = self.placements.remove(key)?;
         let load = self.loads.get_mut(&node)?;
-        load.pods.remove(key);
+        if let Some(pod) = load.pods.remove(key) {
+            self.groups.remove(&pod, &node);
+        }
         load.recount();
         if load.pods.is_empty() {
             self.loads.remove(&node);

@@ -11,6 +11,7 @@ mod action;
 mod object;
 
 mod cluster;
+mod label_groups;
 mod node;
 mod pod;
 mod storage;

@@ -78,18 +78,25 @@ impl<'a> Constraint<'a> {
             && self.selectors.iter().all(|selector| matches_labels(selector, &other.labels))
     }
 
-    /// The number of selected pods in each domain. Only nodes with the topology keys of all of `required` count, and
-    /// no node without a container runtime: it is a domain that can never get a pod.
+    /// The domain for which a node counts. Only nodes with the topology keys of all of `required` do, and no node
+    /// without a container runtime: it is a domain that can never get a pod.
+    fn domain<'n>(&self, node: &'n NodeInfo, spec: &PodSpec, required: &[Self]) -> Option<&'n str> {
+        let excluded = node.lacks_runtime
+            || !has_keys(node, required)
+            || (self.honors_affinity && !podspec::matches_node(spec, &node.identity))
+            || (self.honors_taints && podspec::untolerated(spec, &node.taints, &HARD_EFFECTS).count() > 0);
+        node.label(self.topology_key).filter(|_| !excluded)
+    }
+
+    /// The number of selected pods in each domain that has any.
     fn counts(&self, cluster: &'a Cluster, spec: &PodSpec, required: &[Self]) -> BTreeMap<&'a str, i64> {
         let mut counts = BTreeMap::new();
-        for host @ Host { node, .. } in cluster.hosts() {
-            let excluded = node.lacks_runtime
-                || !has_keys(node, required)
-                || (self.honors_affinity && !podspec::matches_node(spec, &node.identity))
-                || (self.honors_taints
-                    && podspec::untolerated(spec, &node.taints, &HARD_EFFECTS).count() > 0);
-            if let Some(domain) = node.label(self.topology_key).filter(|_| !excluded) {
-                *counts.entry(domain).or_default() += host.count(|other| self.selects(other));
+        if self.selectors.is_empty() {
+            return counts;
+        }
+        for (node, pods) in cluster.groups.selected(self.pod.namespace(), &self.selectors) {
+            if let Some(domain) = cluster.nodes.get(node).and_then(|node| self.domain(node, spec, required)) {
+                *counts.entry(domain).or_default() += pods;
             }
         }
         counts
@@ -120,7 +127,12 @@ impl<'a> SpreadFilter<'a> {
     pub(crate) fn new(cluster: &'a Cluster, pod: &'a PodInfo, spec: &'a PodSpec) -> Self {
         let constraints = Constraint::all(pod, spec, "DoNotSchedule");
         let distribution = |constraint: &Constraint<'a>| {
-            let counts = constraint.counts(cluster, spec, &constraints);
+            let mut counts = constraint.counts(cluster, spec, &constraints);
+            for domain in
+                cluster.nodes.values().filter_map(|node| constraint.domain(node, spec, &constraints))
+            {
+                counts.entry(domain).or_default();
+            }
             let mut lowest: Vec<_> = counts.iter().map(|(domain, count)| (*count, *domain)).collect();
             lowest.sort_unstable();
             lowest.truncate(2);

@@ -1,6 +1,7 @@
 //! Tests of the scheduler and the binder together, against an API in memory.
 
 mod binding;
+mod large;
 mod placement;
 mod preemption;
 mod properties;

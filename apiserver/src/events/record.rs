@@ -99,12 +99,14 @@ impl Recorder {
     }
 }
 
-/// Removes the least recently used entry if the map is full.
+/// Removes the least recently used quarter of a full map, so that few calls have to search it.
 fn forget<T>(entries: &mut BTreeMap<u64, T>, last: impl Fn(&T) -> Timestamp) {
-    if entries.len() >= REMEMBERED
-        && let Some(oldest) = entries.iter().min_by_key(|(_, entry)| last(entry)).map(|(key, _)| *key)
-    {
-        entries.remove(&oldest);
+    if entries.len() < REMEMBERED {
+        return;
+    }
+    let mut by_age: Vec<(Timestamp, u64)> = entries.iter().map(|(key, entry)| (last(entry), *key)).collect();
+    for (_, key) in by_age.select_nth_unstable(REMEMBERED / 4).0 {
+        entries.remove(key);
     }
 }
 
@@ -162,6 +164,7 @@ mod tests {
             let now = Timestamp::from_millisecond(i64::try_from(number).unwrap()).unwrap();
             recorder.correlate(&happening(&number.to_string(), "r", "m"), now);
         }
-        assert_eq!((recorder.similar.len(), recorder.rooms.len()), (REMEMBERED, REMEMBERED));
+        let left = REMEMBERED - REMEMBERED / 4 + 100;
+        assert_eq!((recorder.similar.len(), recorder.rooms.len()), (left, left));
     }
 }

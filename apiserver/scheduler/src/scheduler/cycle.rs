@@ -1,6 +1,7 @@
 //! One scheduling cycle: what is to become of one pod. It changes nothing.
 
 use std::collections::BTreeSet;
+use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 use std::sync::Arc;
 
 use k8s_openapi::api::core::v1::PodSpec;
@@ -11,6 +12,10 @@ use crate::pod::PodInfo;
 use crate::queue::Cause;
 use crate::volumes::Choice;
 use crate::{Action, Key, preemption, score};
+
+/// The search for a pod without preferences ends with this many nodes on which it may run. It is the least number that
+/// kube-scheduler scores.
+const ENOUGH_NODES: usize = 100;
 
 /// The result of a cycle.
 pub(super) enum Decision {
@@ -69,16 +74,42 @@ pub(super) fn decide(cluster: &Cluster, pod: &PodInfo, spec: &PodSpec, preferred
         return place(&filter, host);
     }
     let (mut feasible, mut rejections) = (Vec::new(), Vec::new());
-    for host in cluster.hosts() {
+    let enough = if has_preferences(pod, spec) { usize::MAX } else { ENOUGH_NODES };
+    let first = if cluster.nodes.len() > enough { position(pod, cluster.nodes.len()) } else { 0 };
+    for host in cluster.hosts_from(first) {
         match filter.check(host, &[]) {
             Ok(()) => feasible.push(host),
             Err(rejection) => rejections.push(rejection),
         }
+        if feasible.len() == enough {
+            break;
+        }
     }
     match score::best(&filter, &feasible) {
         Some(host) => place(&filter, host),
-        None => Decision::Unschedulable(preempt(&filter, &rejections)),
+        None => {
+            // Every node has objected; this restores their order by name.
+            rejections.rotate_right(first);
+            Decision::Unschedulable(preempt(&filter, &rejections))
+        }
     }
+}
+
+/// Whether a pod's author has said which of the possible nodes are better. Then all of them are compared.
+fn has_preferences(pod: &PodInfo, spec: &PodSpec) -> bool {
+    let affinity = spec.affinity.iter().flat_map(|affinity| &affinity.node_affinity);
+    let mut preferred =
+        affinity.flat_map(|it| &it.preferred_during_scheduling_ignored_during_execution).flatten();
+    let mut constraints = spec.topology_spread_constraints.iter().flatten();
+    pod.affinity.is_some()
+        || preferred.next().is_some()
+        || constraints.any(|it| it.when_unsatisfiable == "ScheduleAnyway")
+}
+
+/// Where the search for a pod begins: anywhere with equal likelihood, and always at the same node.
+fn position(pod: &PodInfo, nodes: usize) -> usize {
+    let hash = BuildHasherDefault::<DefaultHasher>::default().hash_one(&pod.reference.uid);
+    usize::try_from(hash >> 32).unwrap_or(0) % nodes
 }
 
 fn place(filter: &Filter<'_>, host: Host<'_>) -> Decision {
