@@ -18,7 +18,7 @@ mod options;
 mod patch;
 mod pod_subresources;
 mod ratchet;
-pub(crate) mod scale;
+mod scale;
 mod stored_errors;
 mod update;
 mod watch;

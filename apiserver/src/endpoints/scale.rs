@@ -178,16 +178,6 @@ pub(super) fn misscaled(resource: &Resource, object: &Value) -> Vec<FieldError> 
     wrong.collect()
 }
 
-/// The desired number of replicas; `None` for a kind without a `scale` subresource.
-pub(crate) fn replicas(resource: &Resource, object: &Value) -> Option<i64> {
-    let path = match &resource.scale {
-        Some(paths) => &*paths.spec_replicas,
-        None if resource.subresources.iter().any(|sub| *sub.name == *"scale") => ".spec.replicas",
-        None => return None,
-    };
-    Some(get(object, path).and_then(Value::as_i64).unwrap_or(0))
-}
-
 /// The Scale of an object.
 fn show(object: &Value, paths: &ScalePaths) -> Value {
     let kept = ["name", "namespace", "uid", "resourceVersion", "creationTimestamp"];

@@ -98,7 +98,7 @@ fn failures_are_waited_after_and_limited() {
         end(&mut world, &pod, 1);
         assert_eq!((&status(&world)["failed"], active(&world).len()), (&json!(failures), 0));
         assert_eq!(world.waits(), Some(wait));
-        world.pass(i64::try_from(wait).unwrap());
+        world.pass(wait);
         assert_eq!(active(&world).len(), 1);
     }
     let pod = active(&world)[0].clone();
@@ -319,7 +319,7 @@ fn pods_that_are_deleted_and_gone_are_waited_after_too() {
     for wait in [10, 20, 40] {
         delete(&mut world);
         assert_eq!(world.waits(), Some(wait));
-        world.pass(i64::try_from(wait).unwrap());
+        world.pass(wait);
     }
     assert_eq!(status(&world)["failed"], 3);
     let pod = active(&world)[0].clone();
