@@ -8,6 +8,7 @@ shift
 
 # The parts that are programs of their own. Each takes the binary's path. All others are litek8s-bench's.
 declare -A programs=(
+    [cluster]=bench/cluster/cluster.py
     [pods]=bench/pods/run.py
     [policy-connections]=bench/pods/policy_connections.py
     [services]=bench/pods/services.py

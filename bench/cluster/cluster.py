@@ -1,0 +1,225 @@
+"""Measures one server with a cluster of simulated nodes, and with a tenth of it. Writes cluster.md."""
+
+import argparse
+import asyncio
+import collections
+import contextlib
+import os
+import platform
+import resource
+import signal
+import sys
+import tempfile
+import time
+from collections.abc import AsyncIterator, Awaitable, Callable
+from pathlib import Path
+from typing import Any
+
+from cluster_api import UNREACHABLE, ApiError, Client, Server
+from cluster_node import RENEWAL, Node
+
+APPS = "/apis/apps/v1/namespaces/default"
+OLD, NEW = "registry.example/app:1", "registry.example/app:2"
+# Each node stands for thirty pods: one of the DaemonSet, some of the large Deployment, and a small Deployment.
+LARGE, SMALL = 3, 26
+LIMIT = 12
+TIMEOUT = 900
+# Seconds and the server's processor seconds of each phase, and its memory, by the text of the row.
+Figures = dict[str, float]
+
+
+def workload(name: str, **spec: Any) -> Any:
+    labels = {"app.kubernetes.io/name": name, "app.kubernetes.io/part-of": "shop"}
+    container = {
+        "name": "app",
+        "image": OLD,
+        "ports": [{"name": "http", "containerPort": 8080}],
+        "env": [{"name": f"SETTING_{number}", "value": "value"} for number in range(5)],
+        "resources": {"requests": {"cpu": "100m", "memory": "128Mi"}, "limits": {"memory": "256Mi"}},
+        "readinessProbe": {"httpGet": {"path": "/ready", "port": "http"}},
+    }
+    template = {"metadata": {"labels": labels}, "spec": {"containers": [container]}}
+    return {"metadata": {"name": name}, "spec": {"selector": {"matchLabels": labels}, "template": template, **spec}}
+
+
+class Cluster:
+    def __init__(self, server: Server, size: int) -> None:
+        self.server, self.size = server, size
+        self.figures: Figures = {}
+        tls = server.tls()
+        self.admin, *self.pools = (Client(server.port, tls, connections) for connections in (8, 32, 8))
+        self.running = collections.Counter[str]()
+        self.nodes = [Node(number, self.pools[0], self.pools[1], self.running) for number in range(size)]
+        self.replicas = {"large": LARGE * size} | {f"small-{number}": SMALL for number in range(size)}
+
+    @contextlib.asynccontextmanager
+    async def phase(self, name: str) -> AsyncIterator[None]:
+        began, cpu = time.monotonic(), self.server.cpu_seconds()
+        yield
+        took, used = time.monotonic() - began, self.server.cpu_seconds() - cpu
+        self.figures |= {f"{name}: time (s)": took, f"{name}: processor time (s)": used}
+        print(f"{self.size} nodes, {name}: {took:.1f} s, {used:.1f} s of processor time", file=sys.stderr)
+
+    async def settle(self, new: int) -> None:
+        """Waits until the nodes run all pods, `new` of them updated, and statuses and EndpointSlices say so."""
+        wanted = collections.Counter({OLD: sum(self.replicas.values()) + len(self.nodes) - new, NEW: new})
+
+        async def is_settled() -> bool:
+            if +self.running != +wanted:
+                return False
+            for deployment in (await self.admin.get(f"{APPS}/deployments"))["items"]:
+                counts = (deployment["status"].get(x) for x in ("replicas", "updatedReplicas", "availableReplicas"))
+                if set(counts) != {deployment["spec"]["replicas"]}:
+                    return False
+            path = "/apis/discovery.k8s.io/v1/endpointslices?labelSelector=kubernetes.io/service-name!%3Dkubernetes"
+            slices = (await self.admin.get(path))["items"]
+            ready = [endpoint["conditions"]["ready"] for it in slices for endpoint in it.get("endpoints") or []]
+            return ready == [True] * sum(self.replicas.values())
+
+        await until(self.server, f"{dict(wanted)} pods run", is_settled)
+
+    async def deploy(self) -> None:
+        async def create(name: str, replicas: int) -> None:
+            spec = {"selector": {"app.kubernetes.io/name": name}, "ports": [{"port": 80, "targetPort": "http"}]}
+            service = {"metadata": {"name": name}, "spec": spec}
+            await self.admin.send("POST", "/api/v1/namespaces/default/services", service)
+            await self.admin.send("POST", f"{APPS}/deployments", workload(name, replicas=replicas))
+
+        async with self.phase("create all pods"):
+            strategy = {"rollingUpdate": {"maxUnavailable": "20%"}}
+            await self.admin.send("POST", f"{APPS}/daemonsets", workload("agent", updateStrategy=strategy))
+            await asyncio.gather(*(create(name, replicas) for name, replicas in self.replicas.items()))
+            await self.settle(new=0)
+
+    async def roll_out(self) -> int:
+        """Returns the number of updated pods of Deployments."""
+        names = list(self.replicas)[: 1 + self.size // 10]
+        updated = sum(self.replicas[name] for name in names)
+        patch = {"spec": {"template": {"spec": {"containers": [{"name": "app", "image": NEW}]}}}}
+        async with self.phase("rollout"):
+            paths = ["daemonsets/agent", *(f"deployments/{name}" for name in names)]
+            await asyncio.gather(*(self.admin.send("PATCH", f"{APPS}/{path}", patch) for path in paths))
+            await self.settle(new=updated + len(self.nodes))
+        return updated
+
+    async def lose(self, tasks: list[asyncio.Task[None]], updated: int) -> None:
+        lost = [self.nodes.pop() for _ in range(max(1, self.size // 50))]
+        for task in tasks[len(self.nodes) :]:
+            task.cancel()
+        for node in lost:
+            path = f"/api/v1/nodes/{node.name}"
+
+            async def is_unknown(path: str = path) -> bool:
+                return bool((await self.admin.get(path))["status"]["conditions"][0]["status"] == "Unknown")
+
+            await until(self.server, f"{node.name} is not ready", is_unknown)
+        taint = {"spec": {"taints": [{"key": "node.kubernetes.io/out-of-service", "effect": "NoExecute"}]}}
+        async with self.phase("loss of nodes"):
+            await asyncio.gather(*(self.admin.send("PATCH", f"/api/v1/nodes/{node.name}", taint) for node in lost))
+            await self.settle(new=updated + len(self.nodes))
+
+    async def restart(self, updated: int) -> None:
+        watches = [node.watches for node in self.nodes]
+
+        async def are_back() -> bool:
+            return all(node.watches > before for node, before in zip(self.nodes, watches, strict=True))
+
+        self.figures["peak memory (MiB)"] = self.server.peak_mib()
+        async with self.phase("restart"):
+            self.server.crash_and_start()
+            self.admin.close()
+            await until(self.server, "all nodes watch again", are_back)
+            name = f"small-{self.size - 1}"
+            self.replicas[name] += 1
+            await self.admin.send("PATCH", f"{APPS}/deployments/{name}", {"spec": {"replicas": self.replicas[name]}})
+            await self.settle(new=updated + len(self.nodes))
+        self.figures["peak memory after the restart (MiB)"] = self.server.peak_mib()
+
+
+async def until(server: Server, what: str, holds: Callable[[], Awaitable[bool]]) -> None:
+    deadline = time.monotonic() + TIMEOUT
+    while not await holds():
+        server.check()
+        if time.monotonic() > deadline:
+            raise TimeoutError(f"not within {TIMEOUT} s: {what}")
+        await asyncio.sleep(0.02)
+
+
+async def is_ready(server: Server) -> bool:
+    with (
+        contextlib.suppress(ApiError, *UNREACHABLE),
+        contextlib.closing(Client(server.port, server.tls(), 1)) as client,
+    ):
+        await client.send("GET", "/readyz")
+        return True
+    return False
+
+
+async def measure(binary: Path, size: int) -> Figures:
+    flags = [f"--node-monitor-grace-period={4 * RENEWAL:.0f}s"]
+    with tempfile.TemporaryDirectory() as directory, contextlib.ExitStack() as cleanup:
+        server = Server(binary, Path(directory), flags)
+        cleanup.callback(server.stop)
+        await until(server, "the server is ready", lambda: is_ready(server))
+        cluster = Cluster(server, size)
+        for client in (cluster.admin, *cluster.pools):
+            cleanup.callback(client.close)
+        await asyncio.gather(*(node.register() for node in cluster.nodes))
+        async with asyncio.TaskGroup() as group:
+            tasks = [group.create_task(node.run()) for node in cluster.nodes]
+
+            async def are_watching() -> bool:
+                return all(node.watches for node in cluster.nodes)
+
+            await until(server, "all nodes watch", are_watching)
+            await cluster.deploy()
+            updated = await cluster.roll_out()
+            await cluster.lose(tasks, updated)
+            await cluster.restart(updated)
+            for task in tasks:
+                task.cancel()
+        return cluster.figures
+
+
+def report(sizes: tuple[int, int], small: Figures, large: Figures) -> str:
+    pods = 1 + LARGE + SMALL
+    columns = " | ".join(f"{size} nodes, {size * pods:,} pods" for size in sizes)
+    lines = [
+        "# Measured figures: cluster",
+        "",
+        f"{len(os.sched_getaffinity(0))} cores, Linux {platform.release().split('-')[0]}. "
+        "The simulated nodes run on the same machine; processor time and memory are the server's alone.",
+        "",
+        f"| what | {columns} | ratio | target | met |",
+        "| --- | --- | --- | --- | --- | --- |",
+    ]
+    for what in sorted(small, key=lambda what: "memory" in what):
+        ratio = large[what] / small[what]
+        met = "yes" if ratio <= LIMIT else "no"
+        lines.append(f"| {what} | {small[what]:.2f} | {large[what]:.2f} | {ratio:.1f}× | ≤ {LIMIT}× | {met} |")
+    return "\n".join([*lines, ""])
+
+
+def main() -> None:
+    parser = argparse.ArgumentParser(description=__doc__)
+    parser.add_argument("binary", type=Path, help="the litek8s binary to measure")
+    parser.add_argument("--nodes", type=int, default=500, help="the size of the larger cluster, at least 20")
+    parser.add_argument("--results", type=Path, default=Path(__file__).parent.parent / "results", help="a directory")
+    options = parser.parse_args()
+    if not options.binary.is_file():
+        sys.exit(f"{options.binary} is no file: build it with `cargo build --release`")
+    if options.nodes < 20:
+        sys.exit("--nodes must be at least 20: the smaller cluster loses a node")
+    # One connection for each node.
+    resource.setrlimit(resource.RLIMIT_NOFILE, (resource.getrlimit(resource.RLIMIT_NOFILE)[1],) * 2)
+    # The server is stopped then too.
+    signal.signal(signal.SIGTERM, signal.default_int_handler)
+    sizes = (options.nodes // 10, options.nodes)
+    text = report(sizes, *(asyncio.run(measure(options.binary.resolve(), size)) for size in sizes))
+    options.results.mkdir(parents=True, exist_ok=True)
+    (options.results / "cluster.md").write_text(text)
+    print(text)
+
+
+if __name__ == "__main__":
+    main()
