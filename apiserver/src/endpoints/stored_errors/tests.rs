@@ -42,7 +42,7 @@ async fn server_with_invalid_set() -> Server {
     });
     let key = ObjectKey::new(GroupResource::new("apps", "statefulsets"), "default", "db");
     let command = Command::Create { key, object: Bytes::from(set.to_string()), claims: Vec::new() };
-    server.api.replica.propose(command).await.unwrap();
+    server.api.replica.propose(command, None).await.unwrap();
     server
 }
 
