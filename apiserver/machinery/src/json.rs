@@ -7,7 +7,7 @@ mod scanner;
 use std::ops::Range;
 
 pub use projection::Projection;
-pub(crate) use scanner::Scanner;
+pub(crate) use scanner::{Scanner, end_of_string};
 
 /// The position of the value of a top-level field; `None` if the text is not an object with that field.
 pub fn field_range(json: &[u8], field: &str) -> Option<Range<usize>> {

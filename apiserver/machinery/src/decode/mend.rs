@@ -51,13 +51,7 @@ fn is_suspect(json: &[u8]) -> bool {
     let mut rest = json;
     while let Some(start) = rest.iter().position(|byte| matches!(byte, b'"' | b'n' | b'.')) {
         let [b'"', text @ ..] = &rest[start..] else { return true };
-        let mut escaped = false;
-        let closes = |byte: &u8| {
-            let closes = *byte == b'"' && !escaped;
-            escaped = *byte == b'\\' && !escaped;
-            closes
-        };
-        let Some(end) = text.iter().position(closes) else { return false };
+        let Some(end) = crate::json::end_of_string(text, 0).map(|after| after - 1) else { return false };
         rest = &text[end + 1..];
         let names_time =
             || [&b"Time"[..], b"Timestamp", b"At", b"timeAdded"].iter().any(|s| text[..end].ends_with(s));

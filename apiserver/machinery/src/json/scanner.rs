@@ -124,7 +124,7 @@ fn end_of_container(bytes: &[u8], mut at: usize) -> Option<usize> {
 }
 
 /// The offset after the quote that ends the string in which `at` lies.
-fn end_of_string(bytes: &[u8], mut at: usize) -> Option<usize> {
+pub(crate) fn end_of_string(bytes: &[u8], mut at: usize) -> Option<usize> {
     loop {
         at = quote_or_backslash(bytes, at)?;
         if bytes.get(at) == Some(&b'"') {
