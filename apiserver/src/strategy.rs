@@ -8,12 +8,14 @@ mod component_status;
 mod config;
 mod cron_job;
 mod daemon_set;
+mod deployment;
 mod job;
 mod namespace;
 mod persistent_volume;
 mod plain;
 mod pod;
 mod rbac;
+mod resource_slice;
 mod service;
 pub(crate) mod service_cidr;
 

@@ -12,11 +12,13 @@ use super::component_status::ComponentStatus;
 use super::config::Config;
 use super::cron_job::CronJob;
 use super::daemon_set::DaemonSet;
+use super::deployment::Deployment;
 use super::job::Job;
 use super::namespace::Namespace;
 use super::persistent_volume::PersistentVolume;
 use super::pod::Pod;
 use super::rbac::Rbac;
+use super::resource_slice::ResourceSlice;
 use super::service::Service;
 use super::service_cidr::ServiceCidr;
 use crate::aggregation::ApiServices;
@@ -56,6 +58,8 @@ pub(crate) fn for_builtin(resource: &Resource) -> Arc<dyn Strategy> {
         ("", "services") => Arc::new(Service),
         ("", "replicationcontrollers") => Arc::new(Plain { orphans: true, ..Plain::default() }),
         ("apps", "daemonsets") => Arc::new(DaemonSet),
+        ("apps", "deployments") => Arc::new(Deployment),
+        ("resource.k8s.io", "resourceslices") => Arc::new(ResourceSlice),
         ("batch", "jobs") => Arc::new(Job),
         ("batch", "cronjobs") => Arc::new(CronJob),
         ("", "configmaps" | "secrets") => Arc::new(Config { secret: *resource.plural == *"secrets" }),
