@@ -29,6 +29,9 @@ pub(crate) const TABLE: &str = "litek8s-policy";
 pub(crate) const REVOKED: u32 = 1 << 28;
 /// After DNAT, as all of `forward` and `input` is, and before the check for foreign firewalls at -10.
 const PRIORITY: i32 = -20;
+/// After conntrack and before DNAT. `br_netfilter` sends a reset without translating it back, so a later one would come
+/// from the backend's address, and the client would ignore it.
+const REVOKED_PRIORITY: i32 = -190;
 /// The ICMPv6 types of neighbour solicitations and advertisements.
 const NEIGHBOUR_DISCOVERY: [u8; 2] = [135, 136];
 const REVOKED_CHAIN: &str = "revoked";
@@ -89,8 +92,7 @@ impl Builder<'_> {
             ],
             [Verdict::Goto(REVOKED_CHAIN.to_owned()).into()],
         );
-        let known =
-            [revoked.clone(), accept(vec![Test::CtState(CtState::ESTABLISHED | CtState::RELATED).into()])];
+        let known = [accept(vec![Test::CtState(CtState::ESTABLISHED | CtState::RELATED).into()])];
         let neighbours =
             NEIGHBOUR_DISCOVERY.map(|kind| accept(vec![Test::IcmpType(Family::V6, kind).into()]));
         let enter = |lane: &Lane| {
@@ -110,13 +112,14 @@ impl Builder<'_> {
         let egress = lanes.iter().filter(|lane| lane.direction == Direction::Egress).map(enter);
         let reset = Rule::new([Match::protocol(protocol::TCP)], [Statement::Reject(Reject::TcpReset)]);
         let chains = [
+            ("prerouting", Chain::filter(Hook::Prerouting, REVOKED_PRIORITY, [revoked.clone()])),
             ("forward", Chain::filter(Hook::Forward, PRIORITY, forward)),
             (
                 "input",
                 Chain::filter(Hook::Input, PRIORITY, known.into_iter().chain(neighbours).chain(egress)),
             ),
             // What the node begins always passes. Its answers end with the connection that a pod began.
-            ("output", Chain::filter(Hook::Output, PRIORITY, [revoked])),
+            ("output", Chain::filter(Hook::Output, REVOKED_PRIORITY, [revoked])),
             (REVOKED_CHAIN, Chain::regular([reset, Rule::always(Verdict::Drop)])),
         ];
         self.table.chains.extend(chains.map(|(name, chain)| (name.to_owned(), chain)));
