@@ -31,6 +31,7 @@ FORMATS = {
     "store-entry": "apiserver/store/src/codec/entry.rs",
     "store-snapshot": "apiserver/store/src/snapshot.rs",
     "backup": "apiserver/cluster/src/backup.rs",
+    "encryption": "apiserver/cluster/src/encryption/keys.rs",
     "agent-state": "node-agent/src/vip/state.rs",
     "raft-messages": "apiserver/raft/src/message.rs",
 }
@@ -119,7 +120,8 @@ def remove_secrets(directory: Path) -> list[bytes]:
     """Puts a placeholder into every file that holds a key or a token. Returns pieces of what they held."""
     pieces = []
     for path in directory.rglob("*"):
-        if path.name.endswith((".key", "-token", ".kubeconfig")) and not path.read_text().startswith("placeholder"):
+        holds_secret = path.name.endswith((".key", "-token", ".kubeconfig")) and not path.is_symlink()
+        if holds_secret and not path.read_text().startswith("placeholder"):
             pieces.append(max(path.read_bytes().split(), key=len)[-32:])
             path.write_text(f"placeholder for {path.name}\n")
     return pieces
@@ -163,12 +165,13 @@ def store_cluster(binary: Path, out: Path) -> list[bytes]:
     # The backup has made a snapshot, so these changes are only in the log.
     kubectl("delete configmap deleted-later")
     kubectl("create configmap in-the-log --from-literal a=b")
+    kubectl("create secret generic in-the-log --from-literal a=b")
     kubectl("label kettle one changed=later")
     write_expected(out / "server.json")
     run(binary, "dev", "kill", "server")
     run(binary, "dev", "kill", "node-1")
     for source, name in ((server, "server"), (CLUSTER / "nodes/node-1", "agent")):
-        shutil.copytree(source, out / name, ignore=shutil.ignore_patterns("*.sock", "*.log"))
+        shutil.copytree(source, out / name, symlinks=True, ignore=shutil.ignore_patterns("*.sock", "*.log"))
     run(binary, "dev", "down")
     return secrets + remove_secrets(out)
 

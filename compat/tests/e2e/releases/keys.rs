@@ -20,6 +20,14 @@ const CERTIFICATES: [(&str, &str); 7] = [
     ("server/pki/front-proxy-client", "server/pki/front-proxy-ca"),
 ];
 
+/// The id of the agent's new key, as a node's binding has it.
+pub(super) fn node_key_id(fixture: &Path) -> Result<String> {
+    let script = "openssl pkey -in agent/node.key -pubout -outform DER | sha256sum | head -c 60";
+    let output = Command::new("sh").args(["-c", script]).current_dir(fixture).output()?;
+    ensure!(output.status.success() && output.stderr.is_empty(), "{script}: {output:?}");
+    Ok(String::from_utf8(output.stdout)?)
+}
+
 /// Replaces the placeholders of an unpacked fixture.
 pub(super) fn make(fixture: &Path) -> Result<()> {
     let openssl = |line: &str| {

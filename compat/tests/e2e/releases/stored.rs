@@ -171,6 +171,9 @@ async fn a_releases_data_directory_and_agent_state_open_whole() -> Result<()> {
         let _server = fixture.server("server")?;
         fixture.serves("server.json")?;
         ensure!(fixture.shared_files("server")? == shared, "a key or a token was replaced");
+        // A release that binds names has bound this one to the key that the test replaced.
+        let (label, key) = ("litek8s.dev/node-key", keys::node_key_id(fixture.directory.path())?);
+        fixture.kubectl(&format!("label configmaps -n kube-system -l {label} --overwrite {label}={key}"))?;
         // It was given no token, so this is its stored certificate.
         eventually("the agent's connection", || {
             fixture.kubectl("get --raw /api/v1/nodes/node-1/proxy/healthz")
