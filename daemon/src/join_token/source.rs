@@ -8,6 +8,7 @@ use anyhow::Context;
 
 use super::JoinToken;
 
+/// The environment variable that may hold a join token.
 pub const VARIABLE: &str = "LITEK8S_TOKEN";
 const FILE_VARIABLE: &str = "LITEK8S_TOKEN_FILE";
 

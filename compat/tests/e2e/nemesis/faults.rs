@@ -185,7 +185,7 @@ fn kill(cluster: &Cluster, victim: &Member) -> Result<()> {
 
 /// Sets the soft limit of a running server. Files that are open stay so.
 fn limit_open_files(cluster: &Cluster, victim: &Member, limit: u64) -> Result<()> {
-    let pid = cluster.lab.process(Role::Apiserver, victim)?.pid;
+    let pid = cluster.lab.process(Role::Apiserver, victim)?.running.pid;
     let output =
         Command::new("prlimit").args([format!("--pid={pid}"), format!("--nofile={limit}:")]).output()?;
     ensure!(output.status.success(), "{output:?}");
