@@ -24,9 +24,9 @@ const BURST: usize = 500;
 pub(super) fn next(facts: &Facts<'_>, set: &Set<'_>) -> Vec<Action> {
     let mut actions = Vec::new();
     for ordinal in set.start()..set.start() + set.replicas() {
-        let then = match set.members.iter().find(|member| member.ordinal == ordinal) {
-            Some(member) => keep(facts, set, member, &mut actions),
-            None => create(facts, set, ordinal, &mut actions),
+        let then = match set.members.binary_search_by_key(&ordinal, |member| member.ordinal) {
+            Ok(at) => keep(facts, set, &set.members[at], &mut actions),
+            Err(_) => create(facts, set, ordinal, &mut actions),
         };
         if (set.is_ordered() && then == Then::Stop) || actions.len() >= BURST {
             return actions;
