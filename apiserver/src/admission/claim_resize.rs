@@ -1,9 +1,9 @@
 //! The `PersistentVolumeClaimResize` plugin: a claim grows only if its StorageClass allows it.
 
 use litek8s_store::{GroupResource, ObjectKey};
+use litek8s_workloads::amount;
 use serde_json::Value;
 
-use super::amount;
 use super::attributes::Attributes;
 use super::default_class::STORAGE_NAME;
 use crate::response::Failure;
