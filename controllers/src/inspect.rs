@@ -6,6 +6,7 @@
 mod doctor;
 mod drain;
 mod explain;
+mod policy;
 mod snapshot;
 mod tree;
 
@@ -23,6 +24,7 @@ use serde::Serialize;
 
 use crate::connect;
 use crate::requests::Requests;
+pub use policy::{ExplainPolicy, explain_policy};
 use snapshot::Snapshot;
 
 /// How an answer is printed.

@@ -74,6 +74,9 @@ pub(crate) enum Command {
     /// Inspect virtual IPs: where they are and why, and what is wrong
     #[command(subcommand)]
     Vip(Vip),
+    /// Inspect network policies: whether a connection is allowed, and why
+    #[command(subcommand)]
+    Policy(Policy),
     /// Show the pods of each node, and the nodes that do not reach each other directly
     Tree(litek8s_controllers::inspect::Tree),
     /// Print the version
@@ -113,6 +116,12 @@ pub(crate) enum Vip {
     Doctor(litek8s_controllers::inspect::Doctor),
     /// Show what the agent of this machine would change in its kernel now
     Diff(litek8s_node_agent::DiffOptions),
+}
+
+#[derive(Debug, Subcommand)]
+pub(crate) enum Policy {
+    /// Show whether a connection is allowed, by which policy and rule, and over which path
+    Explain(litek8s_controllers::inspect::ExplainPolicy),
 }
 
 #[cfg(test)]

@@ -11,7 +11,7 @@ use std::process::ExitCode;
 
 use clap::Parser;
 
-use cli::{Cli, Command, Server, Snapshot, Vip};
+use cli::{Cli, Command, Policy, Server, Snapshot, Vip};
 use litek8s_apiserver::servers::{self, command, snapshot};
 
 /// The fewest threads that serve requests, since one of them may be busy with a long list.
@@ -101,6 +101,9 @@ fn start(cli: Cli) -> anyhow::Result<()> {
             Command::Vip(Vip::Drain(options)) => litek8s_controllers::inspect::drain(options).await,
             Command::Vip(Vip::Doctor(options)) => litek8s_controllers::inspect::doctor(options).await,
             Command::Vip(Vip::Diff(options)) => litek8s_node_agent::diff(options).await,
+            Command::Policy(Policy::Explain(options)) => {
+                litek8s_controllers::inspect::explain_policy(options).await
+            }
             Command::Tree(options) => litek8s_controllers::inspect::tree(options).await,
             Command::Version => {
                 println!("litek8s {} (Kubernetes {})", env!("CARGO_PKG_VERSION"), kubernetes());

@@ -14,4 +14,4 @@ pub mod random;
 pub use check::Problem;
 pub use cluster::Cluster;
 pub use compiler::{Compiler, PolicyStatus, Write};
-pub use objects::pod_addresses;
+pub use objects::{dns_addresses, named_ports, node_addresses, pod_addresses};

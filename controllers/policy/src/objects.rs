@@ -78,7 +78,7 @@ pub(crate) fn claim(pod: &Pod) -> Claim {
 }
 
 /// The named ports of a pod's containers and sidecars.
-pub(crate) fn named_ports(pod: &Pod) -> Vec<(String, Port)> {
+pub fn named_ports(pod: &Pod) -> Vec<(String, Port)> {
     let Some(spec) = &pod.spec else { return Vec::new() };
     let sidecars =
         spec.init_containers.iter().flatten().filter(|init| init.restart_policy.as_deref() == Some("Always"));
@@ -91,14 +91,15 @@ pub(crate) fn named_ports(pod: &Pod) -> Vec<(String, Port)> {
         .collect()
 }
 
-pub(crate) fn node_addresses(node: &Node) -> Vec<IpAddr> {
+/// The addresses in a node's status, sorted.
+pub fn node_addresses(node: &Node) -> Vec<IpAddr> {
     let all = node.status.iter().flat_map(|status| status.addresses.iter().flatten());
     addresses(all.map(|entry| &entry.address))
 }
 
 /// The addresses at which the nodes answer DNS themselves. A Service with a selector has real pods, which policies
 /// select like any other.
-pub(crate) fn dns_addresses(service: Option<&Service>) -> Vec<IpAddr> {
+pub fn dns_addresses(service: Option<&Service>) -> Vec<IpAddr> {
     let spec = service.and_then(|service| service.spec.as_ref());
     let spec = spec.filter(|spec| spec.selector.as_ref().is_none_or(BTreeMap::is_empty));
     addresses(spec.into_iter().flat_map(|spec| spec.cluster_ips.iter().flatten().chain(&spec.cluster_ip)))

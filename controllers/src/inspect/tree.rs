@@ -36,11 +36,11 @@ struct Branch {
 
 /// The mesh route to another node.
 #[derive(Debug, Serialize)]
-struct Way {
+pub(super) struct Way {
     to: String,
     /// `via <relay>` or `unreachable`
     route: String,
-    why: String,
+    pub(super) why: String,
 }
 
 /// One pod.
@@ -104,7 +104,7 @@ fn leaf(pod: &Pod) -> Leaf {
 }
 
 /// The route from one node to another, unless it is direct.
-fn way(nodes: &[Arc<Node>], from: &NodeFact, to: &NodeFact) -> Option<Way> {
+pub(super) fn way(nodes: &[Arc<Node>], from: &NodeFact, to: &NodeFact) -> Option<Way> {
     let route = from.routes.to(&to.name).filter(|route| **route != Route::Direct && from.name != to.name)?;
     let broken = |one: &NodeFact, other: &NodeFact| one.reports.state(&other.name) == PathState::Unreachable;
     let told = match (broken(from, to), broken(to, from)) {

@@ -1,0 +1,227 @@
+//! The answer of `litek8s policy explain`: the model's verdicts in words, and the path. Pure.
+
+use std::fmt;
+use std::net::IpAddr;
+use std::sync::Arc;
+
+use k8s_openapi::api::core::v1::Node;
+use kube::ResourceExt;
+use litek8s_crds::Route;
+use litek8s_crds::policy::{PolicyRef, Tier};
+use litek8s_policy_compiler::model::{Model, Reason, RuleRef, Side};
+use litek8s_policy_compiler::{dns_addresses, node_addresses};
+use serde::Serialize;
+
+use super::Objects;
+use super::resolve::{Flow, name};
+use crate::inspect::tree;
+use crate::mesh::gather;
+
+#[derive(Debug, Serialize)]
+pub(super) struct Answer {
+    /// Whether all connections get through.
+    allowed: bool,
+    connections: Vec<Explained>,
+    /// What keeps the nodes from doing as the policies say.
+    notes: Vec<String>,
+}
+
+#[derive(Debug, Serialize)]
+struct Explained {
+    allowed: bool,
+    from: End,
+    to: End,
+    /// `80/TCP` or `ICMP`
+    port: String,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    service: Option<String>,
+    egress: Decision,
+    ingress: Decision,
+    path: String,
+}
+
+#[derive(Debug, Serialize)]
+struct End {
+    address: IpAddr,
+    /// `pod NAMESPACE/NAME`, `node NAME`, `the cluster's DNS` or `outside`
+    name: String,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    node: Option<String>,
+}
+
+#[derive(Debug, PartialEq, Serialize)]
+#[serde(rename_all = "camelCase")]
+struct Decision {
+    allowed: bool,
+    /// The policies that decide.
+    policies: Vec<String>,
+    /// The position of the rule that decides, from 0.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    rule: Option<usize>,
+    why: String,
+    /// Why it would be dropped if no policy were in audit mode.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    would_drop: Option<String>,
+}
+
+pub(super) fn answer(objects: &Objects, flows: &[Flow]) -> Answer {
+    let model = Model::new(&objects.cluster);
+    let nodes: Vec<Arc<Node>> = objects.cluster.nodes.iter().cloned().map(Arc::new).collect();
+    let mut connections: Vec<Explained> = Vec::new();
+    for Flow { connection, service } in flows {
+        let verdict = model.judge(connection);
+        let [from, to] =
+            [connection.source, connection.destination].map(|address| end(objects, &model, address));
+        let is_dns = dns_addresses(objects.cluster.dns_service.as_ref()).contains(&to.address);
+        let explained = Explained {
+            allowed: verdict.allowed(),
+            port: connection.port.map_or_else(|| "ICMP".to_owned(), |port| port.to_string()),
+            service: service.clone(),
+            egress: decision(&verdict.egress, "egress"),
+            ingress: decision(&verdict.ingress, "ingress"),
+            path: if is_dns {
+                "same node, which answers DNS itself".to_owned()
+            } else {
+                path(&nodes, &from, &to)
+            },
+            from,
+            to,
+        };
+        // The second family of a pod or node is shown only where it makes a difference.
+        let repeats = |shown: &Explained| {
+            shown.to.address.is_ipv4() != explained.to.address.is_ipv4()
+                && (&shown.to.name, &shown.egress, &shown.ingress)
+                    == (&explained.to.name, &explained.egress, &explained.ingress)
+        };
+        if !connections.iter().any(repeats) {
+            connections.push(explained);
+        }
+    }
+    let notes = notes(objects, &connections);
+    Answer { allowed: connections.iter().all(|explained| explained.allowed), connections, notes }
+}
+
+fn end(objects: &Objects, model: &Model<'_>, address: IpAddr) -> End {
+    let node = objects.cluster.nodes.iter().find(|node| node_addresses(node).contains(&address));
+    let (name, node) = match (model.pod_at(address), node) {
+        (Some(pod), _) => {
+            (format!("pod {}", name(pod)), pod.spec.as_ref().and_then(|spec| spec.node_name.clone()))
+        }
+        (None, Some(node)) => (format!("node {}", node.name_any()), Some(node.name_any())),
+        (None, None) if dns_addresses(objects.cluster.dns_service.as_ref()).contains(&address) => {
+            ("the cluster's DNS".to_owned(), None)
+        }
+        (None, None) => ("outside".to_owned(), None),
+    };
+    End { address, name, node }
+}
+
+fn decision(side: &Side, direction: &str) -> Decision {
+    let (policies, rule) = match &side.reason {
+        Reason::Accepted(rule) | Reason::Denied(rule) | Reason::FailedClosed(rule, _) => {
+            (vec![rule.policy.to_string()], Some(rule.index))
+        }
+        Reason::Isolated(policies) => (policies.iter().map(|(policy, _)| policy.to_string()).collect(), None),
+        Reason::NotAPod | Reason::Itself | Reason::OwnNode | Reason::NotIsolated => (Vec::new(), None),
+    };
+    let passed = side.passed.iter().map(|rule| format!("passed on by {}, then ", rule_name(rule, direction)));
+    let why = passed.chain([words(&side.reason, direction)]).collect();
+    let would_drop = side.would_deny.as_ref().map(|reason| words(reason, direction));
+    Decision { allowed: side.allowed, policies, rule, why, would_drop }
+}
+
+fn words(reason: &Reason, direction: &str) -> String {
+    match reason {
+        Reason::NotAPod => "policies apply only to pods with a network of their own".to_owned(),
+        Reason::Itself => "a pod always reaches itself".to_owned(),
+        Reason::OwnNode => "a node always reaches its own pods".to_owned(),
+        Reason::NotIsolated => format!("no policy isolates the pod for {direction}"),
+        Reason::Accepted(rule) => format!("accepted by {}", rule_name(rule, direction)),
+        Reason::Denied(rule) => format!("dropped by {}", rule_name(rule, direction)),
+        Reason::FailedClosed(rule, problem) => {
+            format!(
+                "dropped by {}, which is not understood ({})",
+                rule_name(rule, direction),
+                problem.message
+            )
+        }
+        Reason::Isolated(policies) => {
+            let names = policies.iter().map(|(policy, problem)| match problem {
+                Some(problem) => format!("{policy} ({})", problem.message),
+                None => policy.to_string(),
+            });
+            format!("isolated by NetworkPolicy {}, and no rule matches", names.collect::<Vec<_>>().join(", "))
+        }
+    }
+}
+
+fn rule_name(rule: &RuleRef, direction: &str) -> String {
+    let RuleRef { policy, tier, index, name } = rule;
+    let name = name.as_ref().map(|name| format!(" {name:?}")).unwrap_or_default();
+    match tier {
+        Tier::NetworkPolicy => format!("NetworkPolicy {policy}, rule {direction}[{index}]"),
+        Tier::Admin | Tier::Baseline => {
+            format!("ClusterNetworkPolicy {policy} ({tier:?}), rule {direction}[{index}]{name}")
+        }
+    }
+}
+
+fn path(nodes: &[Arc<Node>], from: &End, to: &End) -> String {
+    let (source, destination) = match (&from.node, &to.node) {
+        (Some(source), Some(destination)) if source == destination => return format!("same node ({source})"),
+        (Some(source), Some(destination)) => (source, destination),
+        (Some(source), None) => return format!("from {source} out of the cluster"),
+        (None, Some(destination)) => return format!("from outside to {destination}"),
+        (None, None) => return "outside the cluster".to_owned(),
+    };
+    let facts = gather::facts(nodes);
+    let fact = |name: &String| facts.iter().find(|fact| fact.name == *name);
+    // The mesh carries what is addressed to pods.
+    let ends = fact(source).zip(fact(destination)).filter(|_| to.name.starts_with("pod "));
+    let why = ends.and_then(|(from, to)| tree::way(nodes, from, to)).map(|way| way.why).unwrap_or_default();
+    match ends.and_then(|(from, _)| from.routes.to(destination)) {
+        Some(Route::Direct) => format!("direct, from {source} to {destination} through the mesh"),
+        Some(Route::Via(relay)) => format!("relay, from {source} via {relay} to {destination}: {why}"),
+        Some(Route::Unreachable) => format!("none, {destination} is unreachable from {source}: {why}"),
+        None => format!("direct, from {source} to {destination} over the nodes' network"),
+    }
+}
+
+fn notes(objects: &Objects, connections: &[Explained]) -> Vec<String> {
+    let Some(statuses) = &objects.statuses else {
+        return vec!["litek8s does not enforce policies in this cluster; this is what they mean".to_owned()];
+    };
+    let decides = |policy: &String| {
+        let mut decisions = connections.iter().flat_map(|explained| [&explained.egress, &explained.ingress]);
+        decisions.any(|decision| decision.policies.contains(policy))
+    };
+    let note = |status: &litek8s_crds::policy::NetworkPolicyStatus| {
+        let policy = PolicyRef { namespace: status.namespace(), name: status.name_any() }.to_string();
+        let (loaded, all) = status.status.as_ref()?.nodes.split_once('/')?;
+        (loaded != all && decides(&policy))
+            .then(|| format!("NetworkPolicy {policy} is in force on only {loaded} of {all} nodes"))
+    };
+    statuses.iter().filter_map(note).collect()
+}
+
+impl fmt::Display for Answer {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        for Explained { allowed, from, to, port, service, egress, ingress, path } in &self.connections {
+            let verdict = if *allowed { "allowed" } else { "denied" };
+            let service = service.as_ref().map(|name| format!(", by Service {name}")).unwrap_or_default();
+            writeln!(
+                f,
+                "{verdict}: {} ({}) to {} ({}), {port}{service}",
+                from.name, from.address, to.name, to.address
+            )?;
+            for (direction, decision) in [("egress: ", egress), ("ingress:", ingress)] {
+                writeln!(f, "  {direction} {}", decision.why)?;
+                if let Some(why) = &decision.would_drop {
+                    writeln!(f, "  audit:   would be {why}")?;
+                }
+            }
+            writeln!(f, "  path:    {path}")?;
+        }
+        self.notes.iter().try_for_each(|note| writeln!(f, "note: {note}"))
+    }
+}
