@@ -45,8 +45,12 @@ pub const NODE_KEYS: Feature = Feature::new("node-keys");
 /// Certificates are revoked, and the CA is rotated.
 pub const CERTIFICATE_ROTATION: Feature = Feature { name: "certificate-rotation", witnesses: true };
 
+/// Pods are fenced for network policy, and nodes may read their NodePolicies. It is never activated: nothing stored
+/// depends on it, so it is used while no member lags.
+pub const NETWORK_POLICY: Feature = Feature::new("network-policy");
+
 /// The features of this version. None is ever removed.
-const KNOWN: &[Feature] = &[CLUSTER_SETTINGS, JOIN_TOKENS, NODE_KEYS, CERTIFICATE_ROTATION];
+const KNOWN: &[Feature] = &[CLUSTER_SETTINGS, JOIN_TOKENS, NODE_KEYS, CERTIFICATE_ROTATION, NETWORK_POLICY];
 
 /// The features of this version, as the record and a request to join list them.
 pub(crate) fn known() -> String {

@@ -57,6 +57,12 @@ impl WriteContext<'_> {
         &self.api.service_cidrs
     }
 
+    /// Whether network policy is switched on, and every server would compile it as the leader.
+    pub(crate) fn enforces_network_policy(&self) -> bool {
+        use litek8s_cluster::features::{NETWORK_POLICY, lagging};
+        !self.api.controllers.disable_network_policy && lagging(&self.api.replica, NETWORK_POLICY).is_empty()
+    }
+
     /// The largest object that can be stored, in bytes of JSON.
     pub(crate) fn max_object(&self) -> usize {
         self.api.max_object

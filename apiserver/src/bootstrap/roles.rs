@@ -288,13 +288,6 @@ const ROLES: &[Role] = &[
             On(READ, "policy.networking.k8s.io", "clusternetworkpolicies"),
             On("patch", "policy.networking.k8s.io", "clusternetworkpolicies/status"),
             On(ALL, "litek8s.dev", "networkpolicystatuses nodepolicies"),
-            Named("delete", "apiextensions.k8s.io", "customresourcedefinitions", "nodepolicies.litek8s.dev"),
-            Named(
-                "delete",
-                "apiextensions.k8s.io",
-                "customresourcedefinitions",
-                "networkpolicystatuses.litek8s.dev",
-            ),
             On("create get list patch update watch", "apiextensions.k8s.io", "customresourcedefinitions"),
             On("create get list patch update watch", "coordination.k8s.io", "leases"),
         ],

@@ -27,7 +27,7 @@ impl Strategy for Pod {
     }
 
     fn prepare_create(&self, cx: &WriteContext<'_>, object: &mut Value) -> Result<(), Failure> {
-        policy_fence::prepare(cx.view, cx.namespace, object, None);
+        policy_fence::prepare(cx, object, None);
         amount::default_pod_requests(metadata::object(object, "spec"));
         label_keys::merge(object);
         apparmor::fill(object);
@@ -70,7 +70,7 @@ impl Strategy for Pod {
             }
             _ => {}
         }
-        policy_fence::prepare(cx.view, cx.namespace, object, Some(old));
+        policy_fence::prepare(cx, object, Some(old));
         Ok(())
     }
 

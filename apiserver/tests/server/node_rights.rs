@@ -295,7 +295,7 @@ async fn a_node_reads_and_acknowledges_only_its_own_part_of_the_policies() {
     let state = "0123456789abcdef";
     let part = |name: &str, node: &str| {
         json!({"apiVersion": "litek8s.dev/v1", "kind": "NodePolicy", "metadata": {"name": name},
-            "spec": {"node": node, "part": "pods", "digest": state, "state": state}})
+            "spec": {"node": node, "part": "pods", "digest": state, "state": state, "serial": 1}})
     };
     create(&admin, NODE_POLICIES, &part("own", "n1")).await;
     create(&admin, NODE_POLICIES, &part("other", "n11")).await;
@@ -314,12 +314,12 @@ async fn a_node_reads_and_acknowledges_only_its_own_part_of_the_policies() {
     }
     assert_eq!(n1.get("/apis/networking.k8s.io/v1/networkpolicies").await.code, StatusCode::FORBIDDEN);
 
-    let write = json!({"spec": {"node": "n11"}, "status": {"applied": state}});
+    let write = json!({"spec": {"node": "n11"}, "status": {"applied": 1}});
     for (target, code) in [("own/status", 200), ("other/status", 403), ("gone/status", 404), ("own", 403)] {
         assert_eq!(patch(&n1, &format!("{NODE_POLICIES}/{target}"), write.clone()).await, code, "{target}");
     }
     let stored = admin.get(&format!("{NODE_POLICIES}/own")).await.json();
-    assert_eq!((&stored["spec"]["node"], &stored["status"]["applied"]), (&json!("n1"), &json!(state)));
+    assert_eq!((&stored["spec"]["node"], &stored["status"]["applied"]), (&json!("n1"), &json!(1)));
     assert_eq!(n1.post(NODE_POLICIES, &part("new", "n1")).await.code, StatusCode::FORBIDDEN);
 
     // NodeRestriction also binds a node that RBAC allows everything.
