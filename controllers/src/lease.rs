@@ -3,9 +3,10 @@
 //! As in client-go, times written by other machines are never compared with the local clock: a Lease has expired when
 //! it did not change for its duration, measured by the local monotonic clock.
 //!
-//! The controllers inside an API server hold the Lease of `kube-system` while no other candidate wants it. They watch it
-//! instead of renewing it, and a candidate that takes it from them gives them [`HANDOVER`] to stop.
+//! A holder's identity names the controllers that it runs. Those inside an API server run the others (`built_in`), and
+//! a candidate that takes the Lease gives them [`HANDOVER`] to stop.
 
+mod built_in;
 mod record;
 
 use std::future::Future;
@@ -13,13 +14,14 @@ use std::time::Duration;
 
 use k8s_openapi::api::coordination::v1::Lease;
 use kube::api::PostParams;
-use kube::runtime::wait::await_condition;
 use kube::{Api, Client};
 use litek8s_daemon::serve::Readiness;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
-use record::{BUILT_IN, Seen, Step};
+use crate::kind::Kinds;
+pub(crate) use built_in::{Share, follow};
+use record::{Seen, Step};
 
 /// The name of the Lease.
 const NAME: &str = "netwrangler-controllers";
@@ -31,8 +33,35 @@ const DEADLINE: Duration = Duration::from_secs(10);
 const PERIOD: Duration = Duration::from_secs(2);
 /// Timeout of one attempt: a dead connection may not report an error.
 const PATIENCE: Duration = Duration::from_secs(5);
-/// How long a candidate waits after it took the Lease from the built-in controllers. It counts as part of the attempt.
+/// How long a candidate waits after it took a Lease that the built-in controllers watch. It counts as part of the attempt.
 const HANDOVER: Duration = Duration::from_secs(2);
+
+/// The namespace of the Lease: `given`, unless the cluster has built-in controllers and this client may see that. With
+/// a Lease elsewhere, both would work at once.
+pub(crate) async fn namespace<'a>(client: &Client, given: &'a str, readiness: &Readiness) -> &'a str {
+    if given == built_in::NAMESPACE {
+        return given;
+    }
+    let api = Api::<Lease>::namespaced(client.clone(), built_in::NAMESPACE);
+    loop {
+        let error = match tokio::time::timeout(PATIENCE, api.get_opt(NAME)).await {
+            Ok(Ok(Some(lease))) if record::is_shared(&lease) => {
+                tracing::info!(
+                    given,
+                    "the API servers run controllers too; using their Lease in kube-system"
+                );
+                return built_in::NAMESPACE;
+            }
+            Ok(Ok(_)) => return given,
+            Ok(Err(kube::Error::Api(status))) if status.is_forbidden() => return given,
+            Ok(Err(error)) => error.to_string(),
+            Err(_) => format!("the API did not answer in {} s", PATIENCE.as_secs()),
+        };
+        tracing::warn!(error, "failed to read the Lease, retrying");
+        readiness.unready(&format!("the Lease: {error}"));
+        tokio::time::sleep(PERIOD).await;
+    }
+}
 
 /// One replica's part in the election.
 pub(crate) struct Election {
@@ -43,17 +72,11 @@ pub(crate) struct Election {
 }
 
 impl Election {
-    pub(crate) fn new(client: Client, namespace: &str, readiness: Readiness) -> Self {
+    pub(crate) fn new(client: Client, namespace: &str, kinds: &Kinds, readiness: Readiness) -> Self {
         let host = std::fs::read_to_string("/proc/sys/kernel/hostname").unwrap_or_default();
         let start = jiff::Timestamp::now().as_nanosecond();
-        let identity = format!("{}_{}_{start:x}", host.trim(), std::process::id());
+        let identity = record::identity(&format!("{}_{}_{start:x}", host.trim(), std::process::id()), kinds);
         Self { api: Api::namespaced(client, namespace), identity, readiness }
-    }
-
-    /// The part of the controllers inside an API server, for one term of its leadership.
-    pub(crate) fn built_in(client: Client) -> Self {
-        let api = Api::namespaced(client, "kube-system");
-        Self { api, identity: BUILT_IN.to_owned(), readiness: Readiness::new("the Lease was not read yet") }
     }
 
     /// Runs `work` whenever this process holds the Lease. When the Lease is lost, the token passed to `work` is
@@ -64,8 +87,9 @@ impl Election {
         W: Future<Output = anyhow::Result<()>>,
     {
         let mut seen = Seen::default();
-        while let Some(attempt) = self.attempt_unless(&mut seen, &shutdown).await {
-            match attempt {
+        // An attempt is completed even after `shutdown`, so that what it took is released.
+        while !shutdown.is_cancelled() {
+            match self.attempt(&mut seen).await {
                 Ok(true) => {
                     tracing::info!(identity = self.identity, "holds the Lease");
                     self.term(&mut seen, &shutdown, &work).await?;
@@ -81,19 +105,6 @@ impl Election {
         Ok(())
     }
 
-    /// `None` after `shutdown`. A process of its own completes the attempt, so that it releases what it took.
-    async fn attempt_unless(
-        &self,
-        seen: &mut Seen,
-        shutdown: &CancellationToken,
-    ) -> Option<anyhow::Result<bool>> {
-        if self.identity == BUILT_IN || shutdown.is_cancelled() {
-            shutdown.run_until_cancelled(self.attempt(seen)).await
-        } else {
-            Some(self.attempt(seen).await)
-        }
-    }
-
     async fn term<F, W>(&self, seen: &mut Seen, shutdown: &CancellationToken, work: &F) -> anyhow::Result<()>
     where
         F: Fn(CancellationToken) -> W,
@@ -102,14 +113,6 @@ impl Election {
         let over = shutdown.child_token();
         let working = work(over.clone());
         tokio::pin!(working);
-        if self.identity == BUILT_IN {
-            tokio::select! {
-                result = &mut working => return result,
-                () = self.taken_over() => over.cancel(),
-            }
-            tracing::info!("other controllers took the Lease; standing by");
-            return working.await;
-        }
         tokio::select! {
             result = &mut working => {
                 self.release().await;
@@ -120,17 +123,6 @@ impl Election {
         let result = working.await;
         self.release().await;
         result
-    }
-
-    /// Returns when the built-in controllers no longer hold the Lease.
-    async fn taken_over(&self) {
-        fn lost(lease: Option<&Lease>) -> bool {
-            lease.and_then(record::holder).is_none_or(|holder| holder != BUILT_IN)
-        }
-        while let Err(error) = await_condition(self.api.clone(), NAME, lost).await {
-            tracing::warn!(%error, "failed to watch the Lease");
-            tokio::time::sleep(HANDOVER / 4).await;
-        }
     }
 
     /// Renews the Lease until it is lost, could not be renewed within [`DEADLINE`], or `over` is cancelled.
@@ -176,14 +168,12 @@ impl Election {
             let lease = record::first(NAME, &self.identity, DURATION, jiff::Timestamp::now());
             return taken(self.api.create(&PostParams::default(), &lease).await);
         };
-        let from_built_in = record::holder(&lease).is_some_and(|holder| holder == BUILT_IN);
         match seen.step(&lease, &self.identity, Instant::now().into_std(), DURATION) {
             Step::Wait => Ok(false),
-            Step::Write if from_built_in && self.identity == BUILT_IN => Ok(true),
             Step::Write => {
                 let next = record::next(&lease, &self.identity, DURATION, jiff::Timestamp::now());
                 let holds = taken(self.api.replace(NAME, &PostParams::default(), &next).await)?;
-                if holds && from_built_in {
+                if holds && record::needs_handover(&lease, &self.identity) {
                     tokio::time::sleep(HANDOVER).await;
                 }
                 Ok(holds)
@@ -228,7 +218,7 @@ mod tests {
         let url = format!("http://{}", silent.local_addr().unwrap()).parse().unwrap();
         let client = Client::try_from(kube::Config::new(url)).unwrap();
         let readiness = Readiness::new("not yet");
-        let election = Election::new(client, "kube-system", readiness);
+        let election = Election::new(client, "kube-system", &Kinds::new(), readiness);
         let (mut seen, started) = (Seen::default(), Instant::now());
         let (attempt, ()) = tokio::join!(election.attempt(&mut seen), election.release());
         assert_eq!(attempt.unwrap_err().to_string(), "the API did not answer in 5 s");

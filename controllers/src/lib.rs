@@ -1,17 +1,20 @@
-//! The controllers of the operator suite: virtual IPs (`vip`), pods as gateways (`gateway`) and the WireGuard mesh
-//! (`mesh`).
+//! The controllers of the operator suite: virtual IPs (`vip`), pods as gateways (`gateway`), the WireGuard mesh (`mesh`)
+//! and network policy (`policy`).
 //!
-//! Each controller is a folder of the same shape: watches fill `caches`, `gather` turns objects into facts, the pure
-//! function `decide` turns facts into a decision, and `execute` writes it to the API. `run` starts those that are
-//! enabled and makes sure, by a Lease or the API server's leader term, that only one process writes.
+//! All run on `runtime`: shared watches fill caches, and one loop calls the controller. In the first three, `gather`
+//! turns objects into facts, the pure function `decide` turns facts into a decision, and `execute` writes it to the API.
+//! `policy` feeds an incremental compiler instead. `run` starts those that are enabled and makes sure, by a Lease or the
+//! API server's leader term, that only one process runs each.
 
 mod cidr;
 mod connect;
 mod definitions;
 mod install;
+mod kind;
 mod lease;
 mod metrics;
 mod options;
+mod policy;
 mod requests;
 mod run;
 mod runtime;
@@ -23,5 +26,5 @@ pub mod vip;
 
 pub use connect::InProcess;
 pub use metrics::ControllerMetrics;
-pub use options::{Options, Settings};
-pub use run::{run, run_in_process, run_with_client};
+pub use options::{Options, PolicyOptions, Settings};
+pub use run::{run, run_in_process, run_in_process_with, run_with, run_with_client};

@@ -6,6 +6,7 @@ use prometheus_client::metrics::gauge::Gauge;
 
 use crate::gateway::GatewayMetrics;
 use crate::mesh::MeshMetrics;
+use crate::policy::PolicyMetrics;
 use crate::requests::Requests;
 use crate::vip::VipMetrics;
 
@@ -18,6 +19,7 @@ pub struct ControllerMetrics {
     pub(crate) vips: VipMetrics,
     pub(crate) gateways: GatewayMetrics,
     pub(crate) mesh: MeshMetrics,
+    pub(crate) policy: PolicyMetrics,
 }
 
 impl ControllerMetrics {
@@ -37,6 +39,7 @@ impl ControllerMetrics {
             vips: VipMetrics::new(metrics),
             gateways: GatewayMetrics::new(metrics),
             mesh: MeshMetrics::new(metrics),
+            policy: PolicyMetrics::new(metrics),
         }
     }
 }

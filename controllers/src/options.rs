@@ -49,6 +49,22 @@ pub struct Options {
     pub no_definitions: bool,
 }
 
+/// The flag of the policy controller.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, clap::Args)]
+#[non_exhaustive]
+pub struct PolicyOptions {
+    /// Compile NetworkPolicies and ClusterNetworkPolicies for the agents, which need --policy true as well.
+    #[arg(long, value_name = "BOOL", default_value_t = false, action = clap::ArgAction::Set)]
+    pub policy: bool,
+}
+
+impl PolicyOptions {
+    /// The options with the policy controller on or off.
+    pub fn new(policy: bool) -> Self {
+        Self { policy }
+    }
+}
+
 impl Options {
     /// The settings that these flags select.
     pub fn settings(&self) -> Settings {

@@ -1,34 +1,49 @@
 //! Starts the enabled controllers and stops them in order: as a process of their own (`litek8s controllers`), inside
 //! the API server, or with a client of the caller's.
 
-use anyhow::ensure;
-use futures::FutureExt;
-use futures::future::{BoxFuture, join_all};
+use anyhow::{Context, ensure};
+use futures::future::{BoxFuture, try_join_all};
 use kube::Client;
 use litek8s_daemon::metrics::Metrics;
 use litek8s_daemon::serve::{self, Readiness};
+use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
+use tokio_util::task::AbortOnDropHandle;
 
 use crate::connect::{self, InProcess};
 use crate::gateway::GatewayController;
 use crate::install;
-use crate::lease::Election;
+use crate::kind::{Kind, Kinds};
+use crate::lease::{self, Election, Share};
 use crate::mesh::MeshController;
 use crate::metrics::ControllerMetrics;
-use crate::options::{Options, Settings};
+use crate::options::{Options, PolicyOptions, Settings};
+use crate::policy::{self, PolicyController};
 use crate::runtime::{self, Watches};
 use crate::vip::VipController;
 
-/// `litek8s controllers`: runs the controllers whenever this process holds the Lease, until `shutdown`.
-pub fn run(options: Options, shutdown: CancellationToken) -> BoxFuture<'static, anyhow::Result<()>> {
-    Box::pin(run_elected(options, shutdown))
+type Running = BoxFuture<'static, anyhow::Result<()>>;
+
+/// [`run_with`], without the policy controller.
+pub fn run(options: Options, shutdown: CancellationToken) -> Running {
+    run_with(options, PolicyOptions::default(), shutdown)
 }
 
-async fn run_elected(options: Options, shutdown: CancellationToken) -> anyhow::Result<()> {
+/// `litek8s controllers`: runs the controllers whenever this process holds the Lease, until `shutdown`.
+pub fn run_with(options: Options, policy: PolicyOptions, shutdown: CancellationToken) -> Running {
+    Box::pin(run_elected(options, policy, shutdown))
+}
+
+async fn run_elected(
+    options: Options,
+    policy: PolicyOptions,
+    shutdown: CancellationToken,
+) -> anyhow::Result<()> {
     let settings = options.settings();
+    let kinds = enabled(&settings, policy.policy);
     ensure!(
-        settings.vips || settings.gateways || settings.mesh,
-        "--vips, --gateways and --mesh are all false: nothing is left to do"
+        !kinds.is_empty(),
+        "--vips, --gateways, --mesh and --policy are all false: nothing is left to do"
     );
     let (registry, readiness) = (Metrics::default(), Readiness::new("the Lease was not read yet"));
     let metrics = ControllerMetrics::new(&registry);
@@ -37,104 +52,195 @@ async fn run_elected(options: Options, shutdown: CancellationToken) -> anyhow::R
         let listener = serve::listen(address).await?;
         tokio::spawn(serve::serve(listener, registry, readiness.clone(), shutdown.clone()));
     }
-    let election = Election::new(client.clone(), &options.namespace, readiness);
-    election
-        .lead(shutdown, |term| {
-            let (client, settings, metrics) = (client.clone(), settings.clone(), metrics.clone());
-            async move { run_with_client(client, settings, metrics, term).await }
-        })
-        .await
+    let namespace = lease::namespace(&client, &options.namespace, &readiness);
+    let Some(namespace) = shutdown.run_until_cancelled(namespace).await else { return Ok(()) };
+    let election = Election::new(client.clone(), namespace, &kinds, readiness);
+    let suite = Suite { watches: Watches::new(client), settings, enforces: policy.policy, metrics };
+    election.lead(shutdown, |term| suite.clone().lead(kinds.clone(), term)).await
 }
 
-/// Runs the controllers inside the API server's process, which calls this during its term as leader. The VIP and gateway
-/// controllers stand by while other controllers hold the Lease in `kube-system`; the mesh controller always works.
+/// [`run_in_process_with`], without anything that concerns network policy.
 pub fn run_in_process(
     access: InProcess,
     settings: Settings,
     metrics: ControllerMetrics,
     shutdown: CancellationToken,
-) -> BoxFuture<'static, anyhow::Result<()>> {
+) -> Running {
+    built_in(access, settings, None, metrics, shutdown)
+}
+
+/// Runs the controllers inside the API server's process, which calls this during its term as leader. Each stands by
+/// while the holder of the Lease in `kube-system` runs it. If `policy` is off, the rules that nodes have are
+/// removed.
+pub fn run_in_process_with(
+    access: InProcess,
+    settings: Settings,
+    policy: PolicyOptions,
+    metrics: ControllerMetrics,
+    shutdown: CancellationToken,
+) -> Running {
+    built_in(access, settings, Some(policy), metrics, shutdown)
+}
+
+fn built_in(
+    access: InProcess,
+    settings: Settings,
+    policy: Option<PolicyOptions>,
+    metrics: ControllerMetrics,
+    shutdown: CancellationToken,
+) -> Running {
     Box::pin(async move {
-        let client = connect::in_process(&access, &metrics.requests)?;
-        match shutdown.run_until_cancelled(install::definitions(&client, &settings)).await {
-            Some(installed) => installed?,
-            None => return Ok(()),
-        }
-        let mesh = Settings { vips: false, gateways: false, ..settings.clone() };
-        let elected = Settings { mesh: false, ..settings };
-        let election = Election::built_in(client.clone());
-        let lead = election.lead(shutdown.clone(), |term| -> BoxFuture<'static, anyhow::Result<()>> {
-            let (client, settings, metrics) = (client.clone(), elected.clone(), metrics.clone());
-            Box::pin(
-                async move { leading(&metrics, Box::pin(work(client, &settings, &metrics, term))).await },
-            )
-        });
-        tokio::try_join!(lead, Box::pin(work(client.clone(), &mesh, &metrics, shutdown))).map(drop)
+        let watches = Watches::new(connect::in_process(&access, &metrics.requests)?);
+        let enforces = policy.is_some_and(|options| options.policy);
+        let suite = Suite { watches, settings, enforces, metrics };
+        let (sender, share) = watch::channel(Share::default());
+        let kinds = enabled(&suite.settings, policy.is_some());
+        let work = async {
+            if !suite.install(&shutdown).await? {
+                return Ok(());
+            }
+            let mut all = Vec::new();
+            for &kind in &kinds {
+                let suite = suite.clone();
+                all.push(while_shared(kind, share.clone(), &shutdown, move |stop| {
+                    suite.clone().run(kind, stop)
+                }));
+            }
+            try_join_all(all).await.map(drop)
+        };
+        let report = async {
+            let mut share = share.clone();
+            while share.changed().await.is_ok() {
+                suite.metrics.leading.set(i64::from(share.borrow().holds_lease));
+            }
+        };
+        let result = tokio::select! {
+            result = work => result,
+            (never, ()) = futures::future::join(lease::follow(&suite.watches, &sender), report) => match never {},
+        };
+        suite.metrics.leading.set(0);
+        result
     })
 }
 
-/// Runs the controllers with the given client until `shutdown`. The caller must make sure that no other process runs
-/// them.
+/// Runs a built-in controller whenever no other process does, until `shutdown`.
+async fn while_shared(
+    kind: Kind,
+    mut share: watch::Receiver<Share>,
+    shutdown: &CancellationToken,
+    start: impl Fn(CancellationToken) -> Running,
+) -> anyhow::Result<()> {
+    loop {
+        wait_for(&mut share, kind, true, shutdown).await;
+        if shutdown.is_cancelled() {
+            return Ok(());
+        }
+        let stop = shutdown.child_token();
+        let lost = async {
+            wait_for(&mut share, kind, false, shutdown).await;
+            stop.cancel();
+            anyhow::Ok(())
+        };
+        tokio::try_join!(start(stop.clone()), lost)?;
+    }
+}
+
+/// Returns once the controller is ours or is not, as `is_ours` says, or after `shutdown`.
+async fn wait_for(
+    share: &mut watch::Receiver<Share>,
+    kind: Kind,
+    is_ours: bool,
+    shutdown: &CancellationToken,
+) {
+    while !shutdown.is_cancelled() && share.borrow_and_update().kinds.contains(&kind) != is_ours {
+        if let Some(Err(_)) = shutdown.run_until_cancelled(share.changed()).await {
+            shutdown.cancelled().await;
+        }
+    }
+}
+
+/// Runs the controllers of `settings` with the given client until `shutdown`. The caller must make sure that no other
+/// process runs them.
 pub fn run_with_client(
     client: Client,
     settings: Settings,
     metrics: ControllerMetrics,
     shutdown: CancellationToken,
-) -> BoxFuture<'static, anyhow::Result<()>> {
-    Box::pin(async move {
-        leading(&metrics, async {
-            match shutdown.run_until_cancelled(install::definitions(&client, &settings)).await {
-                Some(installed) => installed?,
-                None => return Ok(()),
-            }
-            Box::pin(work(client, &settings, &metrics, shutdown)).await
+) -> Running {
+    let kinds = enabled(&settings, false);
+    Suite { watches: Watches::new(client), settings, enforces: false, metrics }.lead(kinds, shutdown)
+}
+
+fn enabled(settings: &Settings, policy: bool) -> Kinds {
+    let is_enabled = |kind: &Kind| match kind {
+        Kind::Vips => settings.vips,
+        Kind::Gateways => settings.gateways,
+        Kind::Mesh => settings.mesh,
+        Kind::Policy => policy,
+    };
+    Kind::ALL.into_iter().filter(is_enabled).collect()
+}
+
+/// What the controllers of one process share.
+#[derive(Clone)]
+struct Suite {
+    watches: Watches,
+    settings: Settings,
+    /// Whether the policy controller, if it runs, compiles policies.
+    enforces: bool,
+    metrics: ControllerMetrics,
+}
+
+impl Suite {
+    /// Runs these controllers until `shutdown`, or until one fails.
+    fn lead(self, kinds: Kinds, shutdown: CancellationToken) -> Running {
+        Box::pin(async move {
+            self.metrics.leading.set(1);
+            let work = async {
+                if self.install(&shutdown).await? {
+                    let all: Vec<Running> =
+                        kinds.iter().map(|&kind| self.clone().run(kind, shutdown.clone())).collect();
+                    try_join_all(all).await?;
+                }
+                Ok(())
+            };
+            let result = work.await;
+            self.metrics.leading.set(0);
+            result
         })
-        .await
-    })
-}
-
-/// Reports in the metrics that this process leads while `work` runs.
-async fn leading<T>(metrics: &ControllerMetrics, work: impl Future<Output = T>) -> T {
-    metrics.leading.set(1);
-    let result = work.await;
-    metrics.leading.set(0);
-    result
-}
-
-async fn work(
-    client: Client,
-    settings: &Settings,
-    metrics: &ControllerMetrics,
-    shutdown: CancellationToken,
-) -> anyhow::Result<()> {
-    let (watches, mut all) = (Watches::new(client), Vec::new());
-    if settings.vips {
-        let controller = VipController::new(&watches, settings, metrics.vips.clone());
-        all.push(runtime::run(controller, shutdown.clone()).boxed());
-    }
-    if settings.gateways {
-        let controller = GatewayController::new(&watches, settings, metrics.gateways.clone());
-        all.push(runtime::run(controller, shutdown.clone()).boxed());
-    }
-    if settings.mesh {
-        let controller = MeshController::new(&watches, settings, metrics.mesh.clone());
-        all.push(runtime::run(controller, shutdown.clone()).boxed());
-    }
-    join_all(all).await;
-    Ok(())
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    fn spawnable<T: Send + 'static>(
-        _: impl FnOnce(InProcess, Settings, ControllerMetrics, CancellationToken) -> T,
-    ) {
     }
 
-    #[test]
-    fn the_controllers_can_be_spawned() {
-        spawnable(run_in_process);
+    /// Installs the definitions of VIPs and gateways. Returns false after `shutdown`.
+    async fn install(&self, shutdown: &CancellationToken) -> anyhow::Result<bool> {
+        let client = self.watches.client();
+        let installed = shutdown.run_until_cancelled(install::definitions(&client, &self.settings)).await;
+        Ok(installed.transpose()?.is_some())
+    }
+
+    /// Runs one controller until `stop`.
+    fn run(self, kind: Kind, stop: CancellationToken) -> Running {
+        let Self { watches, settings, enforces, metrics } = self;
+        Box::pin(async move {
+            match kind {
+                Kind::Vips => runtime::run(VipController::new(&watches, &settings, metrics.vips), stop).await,
+                Kind::Gateways => {
+                    runtime::run(GatewayController::new(&watches, &settings, metrics.gateways), stop).await;
+                }
+                Kind::Mesh => {
+                    runtime::run(MeshController::new(&watches, &settings, metrics.mesh), stop).await
+                }
+                Kind::Policy => {
+                    let client = watches.client();
+                    let mode = stop.run_until_cancelled(policy::install(&client, &settings, enforces)).await;
+                    let Some(mode) = mode.transpose().context("the policy controller")?.flatten() else {
+                        return Ok(());
+                    };
+                    // A task of its own: pods wait for it, and a decision of another controller may take long.
+                    let controller = PolicyController::new(&watches, &settings, mode, metrics.policy);
+                    AbortOnDropHandle::new(tokio::spawn(runtime::run(controller, stop))).await?;
+                }
+            }
+            Ok(())
+        })
     }
 }

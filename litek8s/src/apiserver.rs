@@ -9,7 +9,7 @@ use clap::{Args, FromArgMatches};
 use litek8s_apiserver::options::{ControllerOptions, GivenFlags, Options};
 use litek8s_apiserver::run::{Access, OnLeader, Server};
 use litek8s_controllers::mesh::PodNetworks;
-use litek8s_controllers::{ControllerMetrics, InProcess, Settings};
+use litek8s_controllers::{ControllerMetrics, InProcess, PolicyOptions, Settings};
 use litek8s_daemon::join_token::TokenSource;
 use litek8s_node_agent as agent;
 use tokio_util::sync::CancellationToken;
@@ -94,7 +94,8 @@ pub(crate) async fn run(arguments: Arguments, shutdown: CancellationToken) -> an
     let settings = Settings { pod_networks: PodNetworks::of(&options.cluster_cidr), ..Settings::default() };
     // The metrics of the controllers are part of the server's registry.
     let registry = server.api().metrics.registry.clone();
-    let beside = suite.then(|| controllers(settings, ControllerMetrics::new(&registry)));
+    let policy = PolicyOptions::new(!server.options().1.disable_network_policy);
+    let beside = suite.then(|| controllers(settings, policy, ControllerMetrics::new(&registry)));
     let components = node.components.clone();
     let Some(node) = node.agent(&server, options)? else { return server.run(beside, shutdown).await };
 
@@ -113,9 +114,9 @@ pub(crate) async fn run(arguments: Arguments, shutdown: CancellationToken) -> an
 }
 
 /// The controllers, with a client whose writes are bound to the leader's Raft term.
-fn controllers(settings: Settings, metrics: ControllerMetrics) -> OnLeader {
+fn controllers(settings: Settings, policy: PolicyOptions, metrics: ControllerMetrics) -> OnLeader {
     Arc::new(move |access: Access, over| {
         let access = InProcess { url: access.url, ca_pem: access.ca_pem, token: access.token };
-        litek8s_controllers::run_in_process(access, settings.clone(), metrics.clone(), over)
+        litek8s_controllers::run_in_process_with(access, settings.clone(), policy, metrics.clone(), over)
     })
 }

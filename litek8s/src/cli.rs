@@ -56,7 +56,12 @@ pub(crate) enum Command {
     /// Run a load balancer: one address for clients in front of several API servers
     Lb(litek8s_lb::Options),
     /// Run only the controllers, for a cluster with another API server; of several replicas one is active
-    Controllers(litek8s_controllers::Options),
+    Controllers {
+        #[command(flatten)]
+        options: litek8s_controllers::Options,
+        #[command(flatten)]
+        policy: litek8s_controllers::PolicyOptions,
+    },
     /// Manage API servers: list and remove them, take and restore backups, recover from a lost majority
     #[command(subcommand)]
     Server(Server),

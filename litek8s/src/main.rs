@@ -57,7 +57,7 @@ fn threads(command: &Command) -> usize {
 /// Whether the command runs until it is stopped. The others leave the limit of open files to their children as it is.
 fn is_daemon(command: &Command) -> bool {
     use Command::{Agent, Apiserver, Controllers, Lb, Tunnel, Witness};
-    matches!(command, Apiserver(_) | Agent { .. } | Tunnel(_) | Witness(_) | Lb(_) | Controllers(_))
+    matches!(command, Apiserver(_) | Agent { .. } | Tunnel(_) | Witness(_) | Lb(_) | Controllers { .. })
 }
 
 fn start(cli: Cli) -> anyhow::Result<()> {
@@ -86,7 +86,9 @@ fn start(cli: Cli) -> anyhow::Result<()> {
             Command::Tunnel(options) => litek8s_node_agent::tunnel::run(options, shutdown).await,
             Command::Witness(options) => servers::witness::run(options, shutdown).await,
             Command::Lb(options) => litek8s_lb::run(options, shutdown).await,
-            Command::Controllers(options) => litek8s_controllers::run(options, shutdown).await,
+            Command::Controllers { options, policy } => {
+                litek8s_controllers::run_with(options, policy, shutdown).await
+            }
             Command::Server(Server::List(list)) => command::list(list).await,
             Command::Server(Server::Remove(remove)) => command::remove(remove).await,
             Command::Server(Server::Recover(recover)) => servers::recover::recover(recover).await,

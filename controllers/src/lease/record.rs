@@ -5,13 +5,19 @@ use std::time::{Duration, Instant};
 use jiff::Timestamp;
 use k8s_openapi::api::coordination::v1::{Lease, LeaseSpec};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::MicroTime;
+use kube::ResourceExt;
 use kube::api::ObjectMeta;
+
+use crate::kind::{Kind, Kinds};
 
 /// The identity of the controllers inside the API servers. All servers share it, and do not renew the Lease: Raft
 /// decides which of them works. Any other candidate may take the Lease from them.
 pub(super) const BUILT_IN: &str = "litek8s-apiserver";
-/// The label of a Lease that [`BUILT_IN`] has held. It stays under other holders, and the Helm chart looks for it.
+/// The label of a Lease that [`BUILT_IN`] watches. It stays under other holders, and the Helm chart looks for it.
 const BUILT_IN_LABEL: &str = "litek8s.dev/built-in-controllers";
+/// In an identity, this precedes the names of the controllers. An annotation would outlive its writer when a process of
+/// an earlier release takes the Lease.
+const RUNS: &str = ";runs=";
 
 /// What to do about the Lease.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -50,6 +56,35 @@ pub(super) fn holder(lease: &Lease) -> Option<&String> {
     lease.spec.as_ref()?.holder_identity.as_ref().filter(|holder| !holder.is_empty())
 }
 
+/// The identity of a process that runs these controllers.
+pub(super) fn identity(process: &str, kinds: &Kinds) -> String {
+    format!("{process}{RUNS}{}", kinds.iter().map(|kind| kind.name()).collect::<Vec<_>>().join(","))
+}
+
+/// The controllers that a holder runs. Earlier releases do not say, and replace those of VIPs and gateways.
+pub(super) fn claims(holder: &str) -> Kinds {
+    let Some((_, names)) = holder.rsplit_once(RUNS) else { return [Kind::Vips, Kind::Gateways].into() };
+    Kind::ALL.into_iter().filter(|kind| names.split(',').any(|name| name == kind.name())).collect()
+}
+
+/// Whether built-in controllers watch the Lease.
+pub(super) fn is_shared(lease: &Lease) -> bool {
+    lease.labels().contains_key(BUILT_IN_LABEL)
+}
+
+/// The Lease, marked as one that built-in controllers watch.
+pub(super) fn shared(lease: &Lease) -> Lease {
+    let mut shared = lease.clone();
+    shared.labels_mut().insert(BUILT_IN_LABEL.to_owned(), "true".to_owned());
+    shared
+}
+
+/// Whether a built-in controller may be running that `identity` replaces by taking the Lease.
+pub(super) fn needs_handover(lease: &Lease, identity: &str) -> bool {
+    let stopped = holder(lease).filter(|holder| *holder != BUILT_IN).map(|holder| claims(holder));
+    is_shared(lease) && stopped.is_none_or(|stopped| !stopped.is_superset(&claims(identity)))
+}
+
 /// The first Lease, when none exists.
 pub(super) fn first(name: &str, identity: &str, duration: Duration, now: Timestamp) -> Lease {
     let metadata = ObjectMeta { name: Some(name.to_owned()), ..ObjectMeta::default() };
@@ -58,11 +93,8 @@ pub(super) fn first(name: &str, identity: &str, duration: Duration, now: Timesta
 
 /// The Lease renewed or taken over; an empty `identity` releases it.
 pub(super) fn next(lease: &Lease, identity: &str, duration: Duration, now: Timestamp) -> Lease {
-    let mut next = lease.clone();
+    let mut next = if identity == BUILT_IN { shared(lease) } else { lease.clone() };
     let same = holder(lease).map(String::as_str) == Some(identity);
-    if identity == BUILT_IN {
-        next.metadata.labels.get_or_insert_default().insert(BUILT_IN_LABEL.to_owned(), "true".to_owned());
-    }
     let spec = next.spec.get_or_insert_default();
     if !same && !identity.is_empty() {
         spec.acquire_time = Some(MicroTime(now));
@@ -123,6 +155,18 @@ mod tests {
         let (mut seen, start) = (Seen::default(), Instant::now());
         assert_eq!(seen.step(&taken, BUILT_IN, start, DURATION), Step::Wait);
         assert_eq!(seen.step(&taken, BUILT_IN, start + DURATION, DURATION), Step::Write);
+    }
+
+    #[test]
+    fn a_candidate_waits_for_the_built_in_controllers_that_it_replaces() {
+        let (vips, both) =
+            (identity("a", &[Kind::Vips].into()), identity("b", &[Kind::Vips, Kind::Policy].into()));
+        let built_in = first("l", BUILT_IN, DURATION, at(0));
+        let held_by = |holder: &str| next(&built_in, holder, DURATION, at(1));
+        assert!(needs_handover(&built_in, &vips) && needs_handover(&held_by(""), &vips));
+        assert!(needs_handover(&held_by(&vips), &both));
+        assert!(!needs_handover(&held_by(&both), &vips) && !needs_handover(&held_by(&both), &both));
+        assert!(!needs_handover(&first("l", &vips, DURATION, at(0)), &both));
     }
 
     #[test]

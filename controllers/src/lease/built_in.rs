@@ -1,0 +1,113 @@
+//! The part of the controllers inside an API server. They hold the Lease of `kube-system` while no other candidate
+//! wants it, and watch it instead of renewing it. While another process holds it, only those controllers stand by that
+//! the holder runs.
+
+use std::convert::Infallible;
+use std::time::Instant;
+
+use k8s_openapi::api::coordination::v1::Lease;
+use kube::Api;
+use kube::api::PostParams;
+use litek8s_client::Selector;
+use tokio::sync::watch;
+
+use super::record::{self, BUILT_IN, Seen, Step};
+use super::{DURATION, NAME, PATIENCE, PERIOD, taken};
+use crate::kind::{Kind, Kinds};
+use crate::runtime::{Change, Trigger, Watches, brief};
+
+/// The namespace of their Lease.
+pub(super) const NAMESPACE: &str = "kube-system";
+
+/// What the built-in controllers may do.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub(crate) struct Share {
+    /// Whether they hold the Lease.
+    pub(crate) holds_lease: bool,
+    /// The controllers that no other process runs.
+    pub(crate) kinds: Kinds,
+}
+
+impl Share {
+    fn beside(holder: &str) -> Self {
+        let holds_lease = holder == BUILT_IN;
+        let others = if holds_lease { Kinds::new() } else { record::claims(holder) };
+        Self { holds_lease, kinds: Kind::ALL.into_iter().filter(|kind| !others.contains(kind)).collect() }
+    }
+}
+
+/// Keeps `share` up to date for one term of the server's leadership.
+pub(crate) async fn follow(watches: &Watches, share: &watch::Sender<Share>) -> Infallible {
+    let api = Api::<Lease>::namespaced(watches.client(), NAMESPACE);
+    let trigger = Trigger::default();
+    let changed = trigger.clone();
+    // The agents' Leases are in this namespace too, so the watch is shared with the controllers.
+    let leases = watches.subscribe::<Lease>(Selector::namespace(NAMESPACE), move |change| {
+        if let Change::Applied { new: lease, .. } | Change::Deleted(lease) = change
+            && lease.metadata.name.as_deref() == Some(NAME)
+        {
+            changed.fire();
+        }
+    });
+    leases.synced().await;
+    let mut seen = Seen::default();
+    loop {
+        let lease = leases.get(NAMESPACE, NAME);
+        // While nobody holds the Lease, what was running goes on and nothing else starts.
+        if let Some(holder) = lease.as_deref().and_then(record::holder) {
+            let new = Share::beside(holder);
+            if *share.borrow() != new {
+                let runs: Vec<&str> = new.kinds.iter().map(|kind| kind.name()).collect();
+                tracing::info!(holder, ?runs, "the controllers' Lease has a new holder");
+                share.send_replace(new);
+            }
+        }
+        if let Some(next) = next(lease.as_deref(), &mut seen) {
+            write(&api, &next).await;
+        }
+        let _ = tokio::time::timeout(PERIOD, trigger.wait(None)).await;
+    }
+}
+
+/// What to write, if anything: the Lease taken, or marked so that its holders know of the built-in controllers.
+fn next(lease: Option<&Lease>, seen: &mut Seen) -> Option<Lease> {
+    let now = jiff::Timestamp::now();
+    let Some(lease) = lease else { return Some(record::first(NAME, BUILT_IN, DURATION, now)) };
+    if record::holder(lease).is_some_and(|holder| holder == BUILT_IN) {
+        return None;
+    }
+    match seen.step(lease, BUILT_IN, Instant::now(), DURATION) {
+        Step::Write => Some(record::next(lease, BUILT_IN, DURATION, now)),
+        Step::Wait => (!record::is_shared(lease)).then(|| record::shared(lease)),
+    }
+}
+
+async fn write(api: &Api<Lease>, lease: &Lease) {
+    let parameters = PostParams::default();
+    let request = async {
+        match lease.metadata.resource_version {
+            Some(_) => api.replace(NAME, &parameters, lease).await,
+            None => api.create(&parameters, lease).await,
+        }
+    };
+    match tokio::time::timeout(PATIENCE, request).await.map(taken) {
+        Ok(Ok(_)) => {}
+        Ok(Err(error)) => tracing::warn!(error = brief(&error), "failed to write the Lease, retrying"),
+        Err(_) => tracing::warn!("failed to write the Lease in time, retrying"),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_the_controllers_that_the_holder_runs_stand_by() {
+        let kinds = |holder: &str| Share::beside(holder).kinds.into_iter().collect::<Vec<_>>();
+        assert_eq!(kinds(BUILT_IN), Kind::ALL);
+        let gateways = record::identity("pod_1", &[Kind::Gateways].into());
+        assert_eq!(kinds(&gateways), [Kind::Vips, Kind::Mesh, Kind::Policy]);
+        assert_eq!(kinds(&record::identity("pod_1", &Kind::ALL.into())), []);
+        assert_eq!(kinds("an-earlier-release_1_17f3"), [Kind::Mesh, Kind::Policy]);
+    }
+}

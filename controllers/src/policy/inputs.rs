@@ -1,0 +1,218 @@
+//! What the policy controller watches, and how each change reaches the compiler.
+
+use std::collections::BTreeMap;
+
+use k8s_openapi::api::core::v1::{
+    Container, ContainerPort, Namespace, Node, Pod, PodIP, PodSpec, PodStatus, Service,
+};
+use k8s_openapi::api::networking::v1::NetworkPolicy;
+use kube::api::ObjectMeta;
+use kube::{Resource, ResourceExt};
+use litek8s_client::Selector;
+use litek8s_crds::policy::{
+    ANNOTATION_FENCE, ClusterNetworkPolicy, Fence, NodePolicy, NodePolicySpec, PolicyRef,
+};
+use litek8s_policy_compiler::Compiler;
+
+use super::decode::Decoded;
+use super::inbox::{Inbox, Input};
+use super::install::Mode;
+use crate::runtime::{PodSummary, Trigger, Watches};
+
+/// The Service whose address is the cluster's DNS.
+const DNS_SERVICE: (&str, &str) = ("kube-system", "kube-dns");
+
+/// The policies, and what was compiled from them.
+pub(super) struct Policies {
+    namespaced: Inbox<Decoded<NetworkPolicy>>,
+    pub(super) cluster: Option<Inbox<Decoded<ClusterNetworkPolicy>>>,
+    compiled: Inbox<Decoded<NodePolicy>>,
+    pub(super) mode: Mode,
+    /// The UID and generation of every policy, as the compiler knows it. The caches may be further.
+    pub(super) known: BTreeMap<PolicyRef, (String, i64)>,
+    /// The highest revisions that the compiler was given.
+    pub(super) fed: Fence,
+    /// Whether a policy or a compiled object was ever seen.
+    pub(super) are_used: bool,
+}
+
+impl Policies {
+    pub(super) fn subscribe(watches: &Watches, mode: Mode, trigger: &Trigger) -> Self {
+        Self {
+            namespaced: Inbox::subscribe(watches, Selector::all(), trigger),
+            cluster: mode.cluster_policies.then(|| Inbox::subscribe(watches, Selector::all(), trigger)),
+            compiled: Inbox::subscribe(watches, Selector::all(), trigger),
+            mode,
+            known: BTreeMap::new(),
+            fed: Fence::default(),
+            are_used: false,
+        }
+    }
+
+    /// How many lists of policies were completed; `None` until each kind has one.
+    pub(super) fn lists(&self) -> Option<usize> {
+        let lists = [self.namespaced.lists(), self.cluster.as_ref().map_or(1, Inbox::lists)];
+        (!lists.contains(&0) && self.compiled.is_synced()).then(|| lists.iter().sum())
+    }
+
+    /// Passes the changes on, and returns the policies that changed.
+    pub(super) fn feed(&mut self, compiler: &mut Compiler) -> Vec<PolicyRef> {
+        let mut changed = Vec::new();
+        for input in self.namespaced.take() {
+            self.fed.namespaced = self.fed.namespaced.max(self.note(&input, &mut changed));
+            match input {
+                _ if !self.mode.enforces => {}
+                Input::Deleted(old) => {
+                    compiler.remove_policy(&NetworkPolicy { metadata: old.meta().clone(), spec: None });
+                }
+                Input::Applied(new) => match &*new {
+                    Decoded::Readable(policy) => compiler.set_policy(policy),
+                    Decoded::Unreadable(policy) => {
+                        compiler.set_unreadable_policy(&policy.metadata, &policy.error)
+                    }
+                },
+            }
+        }
+        for input in self.cluster.as_ref().map(Inbox::take).unwrap_or_default() {
+            self.fed.cluster = self.fed.cluster.max(self.note(&input, &mut changed));
+            match input {
+                _ if !self.mode.enforces => {}
+                Input::Deleted(old) => compiler.remove_cluster_policy(&ClusterNetworkPolicy {
+                    metadata: old.meta().clone(),
+                    spec: Default::default(),
+                    status: None,
+                }),
+                Input::Applied(new) => match &*new {
+                    Decoded::Readable(policy) => compiler.set_cluster_policy(policy),
+                    Decoded::Unreadable(policy) => {
+                        compiler.set_unreadable_policy(&policy.metadata, &policy.error)
+                    }
+                },
+            }
+        }
+        for input in self.compiled.take() {
+            self.are_used = true;
+            let (Input::Applied(object) | Input::Deleted(object)) = &input;
+            let stand_in;
+            let object = match &**object {
+                Decoded::Readable(object) => object,
+                // As an empty object of its node, so that it is replaced or deleted.
+                Decoded::Unreadable(object) => {
+                    let node = object.spec["node"].as_str().unwrap_or_default().to_owned();
+                    let spec = NodePolicySpec { node, ..NodePolicySpec::default() };
+                    stand_in = NodePolicy { metadata: object.metadata.clone(), spec, status: None };
+                    &stand_in
+                }
+            };
+            match &input {
+                Input::Applied(_) => compiler.set_stored(object),
+                Input::Deleted(_) => compiler.remove_stored(object),
+            }
+        }
+        changed
+    }
+
+    /// Records the change of a policy and returns its revision.
+    fn note<K: Resource>(&mut self, input: &Input<K>, changed: &mut Vec<PolicyRef>) -> u64 {
+        let (Input::Applied(policy) | Input::Deleted(policy)) = input;
+        let metadata = policy.meta();
+        let name = PolicyRef { namespace: metadata.namespace.clone(), name: policy.name_any() };
+        let identity = (metadata.uid.clone().unwrap_or_default(), metadata.generation.unwrap_or_default());
+        match input {
+            Input::Applied(_) => self.known.insert(name.clone(), identity),
+            Input::Deleted(_) => self.known.remove(&name),
+        };
+        changed.push(name);
+        self.are_used = true;
+        revision(metadata)
+    }
+}
+
+/// The `resourceVersion` as a number; 0 on a server where it is none, which sets no fences either.
+pub(super) fn revision(metadata: &ObjectMeta) -> u64 {
+    metadata.resource_version.as_deref().and_then(|version| version.parse().ok()).unwrap_or(0)
+}
+
+/// What policies select.
+pub(super) struct Selectable {
+    pods: Inbox<PodSummary>,
+    namespaces: Inbox<Namespace>,
+    nodes: Inbox<Node>,
+    dns: Inbox<Service>,
+}
+
+impl Selectable {
+    pub(super) fn subscribe(watches: &Watches, trigger: &Trigger) -> Self {
+        Self {
+            pods: Inbox::subscribe(watches, Selector::all(), trigger),
+            namespaces: Inbox::subscribe(watches, Selector::all(), trigger),
+            nodes: Inbox::subscribe(watches, Selector::all(), trigger),
+            dns: Inbox::subscribe(
+                watches,
+                Selector::named(DNS_SERVICE.1).in_namespace(DNS_SERVICE.0),
+                trigger,
+            ),
+        }
+    }
+
+    /// Whether the compiler has the first list of each kind after the next `feed`.
+    pub(super) fn are_synced(&self) -> bool {
+        self.pods.is_synced() && self.namespaces.is_synced() && self.nodes.is_synced() && self.dns.is_synced()
+    }
+
+    /// Passes the changes on.
+    pub(super) fn feed(&self, compiler: &mut Compiler) {
+        for input in self.namespaces.take() {
+            match input {
+                Input::Applied(namespace) => compiler.set_namespace(&namespace),
+                Input::Deleted(namespace) => compiler.remove_namespace(&namespace),
+            }
+        }
+        for input in self.nodes.take() {
+            match input {
+                Input::Applied(node) => compiler.set_node(&node),
+                Input::Deleted(node) => compiler.remove_node(&node),
+            }
+        }
+        for input in self.dns.take() {
+            match input {
+                Input::Applied(service) => compiler.set_dns_service(Some(&service)),
+                Input::Deleted(_) => compiler.set_dns_service(None),
+            }
+        }
+        for input in self.pods.take() {
+            match input {
+                Input::Applied(summary) => compiler.set_pod(&pod(&summary)),
+                Input::Deleted(summary) => compiler.remove_pod(&pod(&summary)),
+            }
+        }
+    }
+}
+
+/// A Pod with the fields that the compiler reads.
+fn pod(summary: &PodSummary) -> Pod {
+    let ports = summary.named_ports.iter().filter_map(|port| {
+        Some(ContainerPort {
+            name: port.name.clone(),
+            protocol: port.protocol.clone(),
+            container_port: i32::try_from(port.container_port?).ok()?,
+            ..ContainerPort::default()
+        })
+    });
+    let fence = summary.fence.clone().map(|fence| [(ANNOTATION_FENCE.to_owned(), fence)].into());
+    Pod {
+        metadata: ObjectMeta { annotations: fence, ..summary.metadata.clone() },
+        spec: Some(PodSpec {
+            node_name: summary.node.clone(),
+            host_network: Some(summary.host_network),
+            containers: vec![Container { ports: Some(ports.collect()), ..Container::default() }],
+            ..PodSpec::default()
+        }),
+        status: Some(PodStatus {
+            phase: Some(if summary.finished { "Succeeded" } else { "Running" }.to_owned()),
+            pod_ip: summary.addresses.first().cloned(),
+            pod_ips: Some(summary.addresses.iter().map(|ip| PodIP { ip: ip.clone() }).collect()),
+            ..PodStatus::default()
+        }),
+    }
+}
