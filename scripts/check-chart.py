@@ -1,6 +1,6 @@
 """The Helm chart lints, renders what charts/golden says, and refuses what it should; its metrics are documented.
 
-With --write the golden renderings and the table of values in the chart's README are made anew.
+With --write the policy definitions, the golden renderings and the table of values in the chart's README are made anew.
 """
 
 import json
@@ -28,6 +28,7 @@ REFUSED = [
     ("metrics.podMonitor.enabled=true,agent.listen=loopback", "needs agent.listen: node"),
     ("metrics.prometheusRule.enabled=true,metrics.prometheusRule.disabled={VipNonsense}", "no alert VipNonsense"),
     ("apiServer.host=192.0.2.250:6443", "/apiServer/host"),
+    ("policy.enabled=yes", "/policy/enabled"),
     ("agent.port=0", "/agent/port"),
     ("image.digest=sha256:1", "/image/digest"),
     ("controllers.replica=2", "'replica' not allowed"),
@@ -67,7 +68,26 @@ def readme_values(write):
         yield "the values in charts/litek8s/README.md are not those of values.yaml: scripts/check-chart.py --write"
 
 
+def policy_definitions(write):
+    """The templates of the policy definitions are the manifests in crds/policy."""
+    for manifest in sorted((ROOT / "crds/policy").glob("*.yaml")):
+        text = manifest.read_text()
+        # Only the definition of users' objects outlives the release. Without the others, no pod waits for its rules.
+        if not manifest.stem.endswith(".litek8s.dev"):
+            keep = "    {{- if .Values.crds.keep }}\n    helm.sh/resource-policy: keep\n    {{- end }}\n"
+            text = text.replace("\n  annotations:\n", f"\n  annotations:\n{keep}", 1)
+        condition = f'include "litek8s.installsPolicyCrd" (dict "root" . "name" "{manifest.stem}")'
+        text = f"{{{{- if {condition} }}}}\n{text}{{{{- end }}}}\n"
+        copy = CHART / "templates/policy-crds" / manifest.name
+        if write:
+            copy.parent.mkdir(exist_ok=True)
+            copy.write_text(text)
+        elif not copy.exists() or copy.read_text() != text:
+            yield f"{copy.relative_to(ROOT)} is not crds/policy/{manifest.name}: scripts/check-chart.py --write"
+
+
 def problems(write):
+    yield from policy_definitions(write)
     lint = helm("lint", "--strict", "--quiet", CHART, "--set", "image.repository=example.org/litek8s")
     if lint.returncode:
         yield "helm lint:\n" + lint.stdout + lint.stderr

@@ -1376,6 +1376,16 @@ spec:
           labels:
             severity: warning
         -
+          alert: PolicyNotEnforced
+          annotations:
+            description: kubectl get networkpolicystatuses -A -o wide names them and says why.
+            summary: 'Network policies are not in force as written: {{ $labels.reason }}'
+          expr: sum by (reason) (litek8s_policy_policies{reason!~"InForce|NoPods|Audit"}) >
+            0
+          for: 10m
+          labels:
+            severity: warning
+        -
           alert: MeshPairsUnreachable
           annotations:
             description: 'litek8s tree names the nodes and says why. A relay that both reach

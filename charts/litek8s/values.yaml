@@ -25,7 +25,7 @@ apiServer:
 # controllers that are built into litek8s API servers.
 leaseNamespace: ""
 
-# What the suite does. Switching a part off leaves what it did in place.
+# What the suite does. Switching a part off leaves what it did in place, except for policy.
 vip:
   enabled: true
   # The controllers take the taint netwrangler.dev/agent-not-ready off a node once its agent is ready. They may patch Nodes
@@ -44,6 +44,11 @@ mesh:
   clusterCIDR: []
   # Where the container runtime of a node looks for the configuration of its network.
   cniConfigDir: /etc/cni/net.d
+policy:
+  # Enforce NetworkPolicies and ClusterNetworkPolicies (docs/policy.md). Not beside another program that enforces them.
+  enabled: false
+  # Install the definition of ClusterNetworkPolicy, unless Helm finds one. With false the cluster must have it.
+  clusterNetworkPolicyCrd: true
 
 crds:
   # Install the custom resource definitions, and upgrade them with the chart.
@@ -78,7 +83,7 @@ controllers:
   podDisruptionBudget:
     enabled: true
 
-# A NetworkPolicy: who may connect to the controllers' pods, and where they may connect to. The agents are on the host's
+# A NetworkPolicy (policy.enabled is what enforces them): who may connect to the controllers' pods, and where they may connect to. The agents are on the host's
 # network, where none says anything.
 networkPolicy:
   enabled: false

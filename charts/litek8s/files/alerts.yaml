@@ -122,6 +122,13 @@ rules:
     annotations:
       summary: "Not every node applies VipGateway {{ $labels.gateway }}"
       description: "kubectl describe vipgateway {{ $labels.gateway }} names them and says why."
+  - alert: PolicyNotEnforced
+    expr: sum by (reason) (litek8s_policy_policies{reason!~"InForce|NoPods|Audit"}) > 0
+    for: 10m
+    labels: {severity: warning}
+    annotations:
+      summary: "Network policies are not in force as written: {{ $labels.reason }}"
+      description: "kubectl get networkpolicystatuses -A -o wide names them and says why."
   - alert: MeshPairsUnreachable
     expr: sum(litek8s_mesh_pairs{way="unreachable"}) > 0
     for: 5m

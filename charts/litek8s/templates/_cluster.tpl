@@ -24,6 +24,26 @@ true
 {{- end -}}
 {{- end }}
 
+{{/* Not empty with policy.enabled. Older releases' values lack `policy`. */}}
+{{- define "litek8s.enforcesPolicy" -}}
+{{- if (.Values.policy).enabled -}}
+true
+{{- end -}}
+{{- end }}
+
+{{/* Not empty if the chart installs the policy definition `name`: nobody else has, and no built-in controller will. */}}
+{{- define "litek8s.installsPolicyCrd" -}}
+{{- $root := .root -}}
+{{- if and (include "litek8s.enforcesPolicy" $root) $root.Values.crds.enabled -}}
+{{- $crd := lookup "apiextensions.k8s.io/v1" "CustomResourceDefinition" "" .name -}}
+{{- $owned := eq (dig "metadata" "annotations" "meta.helm.sh/release-name" "" $crd) $root.Release.Name -}}
+{{- $wanted := or (hasSuffix ".litek8s.dev" .name) (dig "clusterNetworkPolicyCrd" true $root.Values.policy) -}}
+{{- if and $wanted (or $owned (not (or $crd (include "litek8s.hasBuiltInControllers" $root)))) -}}
+true
+{{- end -}}
+{{- end -}}
+{{- end }}
+
 {{- define "litek8s.leaseNamespace" -}}
 {{- if include "litek8s.hasBuiltInControllers" . -}}
 kube-system

@@ -67,6 +67,9 @@ spec:
             - --agent-namespace={{ include "litek8s.leaseNamespaceArgument" . }}
             - --node-name=$(NODE_NAME)
             - --node-ip=$(NODE_IP)
+            {{- if include "litek8s.enforcesPolicy" . }}
+            - --policy=true
+            {{- end }}
             {{- if .Values.mesh.enabled }}
             - --mesh=true
             - --wireguard-port={{ .Values.mesh.port }}

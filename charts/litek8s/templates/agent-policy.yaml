@@ -24,6 +24,12 @@ spec:
         apiVersions: ["*"]
         resources: [events]
         operations: [CREATE]
+      {{- if include "litek8s.enforcesPolicy" . }}
+      - apiGroups: [litek8s.dev]
+        apiVersions: ["*"]
+        resources: [nodepolicies/status]
+        operations: [UPDATE]
+      {{- end }}
       {{- if .Values.mesh.enabled }}
       - apiGroups: [""]
         apiVersions: ["*"]
@@ -59,6 +65,10 @@ spec:
         request.resource.resource != "events"
         || (has(object.reportingInstance) && object.reportingInstance == variables.node)
       messageExpression: '"the agent of node " + variables.node + " may only tell Events of its own"'
+    {{- if include "litek8s.enforcesPolicy" . }}
+    - expression: request.resource.resource != "nodepolicies" || oldObject.spec.node == variables.node
+      messageExpression: '"the agent of node " + variables.node + " may only acknowledge its own NodePolicies"'
+    {{- end }}
     {{- if .Values.mesh.enabled }}
     - expression: request.resource.resource != "nodes" || object.metadata.name == variables.node
       messageExpression: '"the agent of node " + variables.node + " may only write its own Node"'

@@ -30,6 +30,14 @@ rules:
   - apiGroups: [""]
     resources: [events]
     verbs: [create]
+  {{- if include "litek8s.enforcesPolicy" . }}
+  - apiGroups: [litek8s.dev]
+    resources: [nodepolicies]
+    verbs: [list, watch]
+  - apiGroups: [litek8s.dev]
+    resources: [nodepolicies/status]
+    verbs: [patch]
+  {{- end }}
   {{- if .Values.mesh.enabled }}
   # How others reach the node, in annotations and conditions.
   - apiGroups: [""]

@@ -97,6 +97,9 @@ spec:
             - --allocate-node-cidrs=false
             {{- end }}
             {{- end }}
+            {{- if include "litek8s.enforcesPolicy" . }}
+            - --policy=true
+            {{- end }}
             - --no-definitions
             - --listen={{ .Values.controllers.listenAddress }}:{{ .Values.controllers.port }}
           env:

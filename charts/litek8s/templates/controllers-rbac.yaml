@@ -30,6 +30,11 @@ rules:
       - vipguards.netwrangler.dev
       - vipnetworks.netwrangler.dev
       - viproutes.netwrangler.dev
+      {{- if include "litek8s.enforcesPolicy" . }}
+      - clusternetworkpolicies.policy.networking.k8s.io
+      - networkpolicystatuses.litek8s.dev
+      - nodepolicies.litek8s.dev
+      {{- end }}
     verbs: [get, list, watch]
   - apiGroups: [""]
     resources: [events]
@@ -92,6 +97,41 @@ rules:
   - apiGroups: [netwrangler.dev]
     resources: [vipgateways/finalizers]
     verbs: [update]
+  {{- end }}
+  {{- if include "litek8s.enforcesPolicy" . }}
+  # They read policies and what those select. They cannot change a policy.
+  - apiGroups: [networking.k8s.io]
+    resources: [networkpolicies]
+    verbs: [list, watch]
+  - apiGroups: [policy.networking.k8s.io]
+    resources: [clusternetworkpolicies]
+    verbs: [list, watch]
+  - apiGroups: [""]
+    resources: [namespaces, nodes]
+    verbs: [list, watch]
+  - apiGroups: [""]
+    resources: [services]
+    resourceNames: [kube-dns]
+    verbs: [list, watch]
+  - apiGroups: [litek8s.dev]
+    resources: [nodepolicies, networkpolicystatuses]
+    verbs: [list, watch, create, patch, delete]
+  - apiGroups: [policy.networking.k8s.io]
+    resources: [clusternetworkpolicies/status]
+    verbs: [patch]
+---
+# Whoever may view a namespace sees where its policies are in force.
+apiVersion: rbac.authorization.k8s.io/v1
+kind: ClusterRole
+metadata:
+  name: {{ include "litek8s.clusterName" . }}-view
+  labels:
+    {{- $labels | nindent 4 }}
+    rbac.authorization.k8s.io/aggregate-to-view: "true"
+rules:
+  - apiGroups: [litek8s.dev]
+    resources: [networkpolicystatuses]
+    verbs: [get, list, watch]
   {{- end }}
 ---
 apiVersion: rbac.authorization.k8s.io/v1

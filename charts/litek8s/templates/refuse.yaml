@@ -1,6 +1,6 @@
 {{/* What the schema cannot say, or not in words that help. */}}
-{{- if not (or .Values.vip.enabled .Values.gateways.enabled .Values.mesh.enabled) }}
-{{- fail "vip.enabled, gateways.enabled and mesh.enabled are all false: there is nothing to install" }}
+{{- if not (or .Values.vip.enabled .Values.gateways.enabled .Values.mesh.enabled (include "litek8s.enforcesPolicy" .)) }}
+{{- fail "vip.enabled, gateways.enabled, mesh.enabled and policy.enabled are all false: there is nothing to install" }}
 {{- end }}
 {{- if and .Values.mesh.enabled .Values.networkPolicy.enabled }}
 {{- fail "networkPolicy.enabled: with mesh.enabled the controllers are on the host's network, where none applies" }}

@@ -273,9 +273,19 @@ async fn the_second_of_two_controllers_takes_over() -> Result<()> {
     cluster.passed()
 }
 
-/// Metrics of API servers, of the load balancer and of the mesh: the chart's default installation exposes none of them.
-const ELSEWHERE: [&str; 9] =
-    ["apiserver_", "raft_", "store_", "snapshot_", "lb_", "mesh_", "overlay_", "proxy_", "listener_dropped_"];
+/// Metrics of API servers, of the load balancer, the mesh and policy: the chart's default installation exposes none of them.
+const ELSEWHERE: [&str; 10] = [
+    "apiserver_",
+    "raft_",
+    "store_",
+    "snapshot_",
+    "lb_",
+    "mesh_",
+    "overlay_",
+    "policy_",
+    "proxy_",
+    "listener_dropped_",
+];
 
 /// Checks that the exposed metrics are those that docs/metrics.md documents. Gauges of objects that this cluster does
 /// not have are not exposed.

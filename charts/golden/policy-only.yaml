@@ -1,0 +1,592 @@
+# Source: litek8s/templates/controllers-deployment.yaml
+apiVersion: policy/v1
+kind: PodDisruptionBudget
+metadata:
+  name: suite-litek8s-controllers
+  namespace: vips
+  labels:
+    app.kubernetes.io/name: litek8s
+    app.kubernetes.io/instance: suite
+    app.kubernetes.io/component: controllers
+    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/managed-by: Helm
+    helm.sh/chart: litek8s-0.1.0
+spec:
+  maxUnavailable: 1
+  selector:
+    matchLabels:
+      app.kubernetes.io/name: litek8s
+      app.kubernetes.io/instance: suite
+      app.kubernetes.io/component: controllers
+---
+# Source: litek8s/templates/agent-rbac.yaml
+apiVersion: v1
+kind: ServiceAccount
+metadata:
+  name: suite-litek8s-agent
+  namespace: vips
+  labels:
+    app.kubernetes.io/name: litek8s
+    app.kubernetes.io/instance: suite
+    app.kubernetes.io/component: agent
+    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/managed-by: Helm
+    helm.sh/chart: litek8s-0.1.0
+---
+# Source: litek8s/templates/controllers-rbac.yaml
+apiVersion: v1
+kind: ServiceAccount
+metadata:
+  name: suite-litek8s-controllers
+  namespace: vips
+  labels:
+    app.kubernetes.io/name: litek8s
+    app.kubernetes.io/instance: suite
+    app.kubernetes.io/component: controllers
+    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/managed-by: Helm
+    helm.sh/chart: litek8s-0.1.0
+---
+# CustomResourceDefinition vipaddresses.netwrangler.dev, kept at uninstall
+---
+# CustomResourceDefinition vipconfigs.netwrangler.dev, kept at uninstall
+---
+# CustomResourceDefinition vipgateways.netwrangler.dev, kept at uninstall
+---
+# CustomResourceDefinition vipguards.netwrangler.dev, kept at uninstall
+---
+# CustomResourceDefinition vipnetworks.netwrangler.dev, kept at uninstall
+---
+# CustomResourceDefinition viproutes.netwrangler.dev, kept at uninstall
+---
+# CustomResourceDefinition clusternetworkpolicies.policy.networking.k8s.io, kept at uninstall
+---
+# CustomResourceDefinition networkpolicystatuses.litek8s.dev, deleted at uninstall
+---
+# CustomResourceDefinition nodepolicies.litek8s.dev, deleted at uninstall
+---
+# Source: litek8s/templates/agent-rbac.yaml
+apiVersion: rbac.authorization.k8s.io/v1
+kind: ClusterRole
+metadata:
+  name: vips-suite-litek8s-agent
+  labels:
+    app.kubernetes.io/name: litek8s
+    app.kubernetes.io/instance: suite
+    app.kubernetes.io/component: agent
+    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/managed-by: Helm
+    helm.sh/chart: litek8s-0.1.0
+rules:
+  - apiGroups: [netwrangler.dev]
+    resources: [vipaddresses, vipconfigs, vipgateways, vipguards, vipnetworks, viproutes]
+    verbs: [list, watch]
+  - apiGroups: [netwrangler.dev]
+    resources: [vipaddresses/status]
+    verbs: [patch]
+  - apiGroups: [""]
+    resources: [nodes]
+    verbs: [get, list, watch]
+  - apiGroups: [""]
+    resources: [events]
+    verbs: [create]
+  - apiGroups: [litek8s.dev]
+    resources: [nodepolicies]
+    verbs: [list, watch]
+  - apiGroups: [litek8s.dev]
+    resources: [nodepolicies/status]
+    verbs: [patch]
+---
+# Source: litek8s/templates/controllers-rbac.yaml
+apiVersion: rbac.authorization.k8s.io/v1
+kind: ClusterRole
+metadata:
+  name: vips-suite-litek8s-controllers
+  labels:
+    app.kubernetes.io/name: litek8s
+    app.kubernetes.io/instance: suite
+    app.kubernetes.io/component: controllers
+    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/managed-by: Helm
+    helm.sh/chart: litek8s-0.1.0
+rules:
+  # They wait until their kinds are served.
+  - apiGroups: [apiextensions.k8s.io]
+    resources: [customresourcedefinitions]
+    resourceNames:
+      - vipaddresses.netwrangler.dev
+      - vipconfigs.netwrangler.dev
+      - vipgateways.netwrangler.dev
+      - vipguards.netwrangler.dev
+      - vipnetworks.netwrangler.dev
+      - viproutes.netwrangler.dev
+      - clusternetworkpolicies.policy.networking.k8s.io
+      - networkpolicystatuses.litek8s.dev
+      - nodepolicies.litek8s.dev
+    verbs: [get, list, watch]
+  - apiGroups: [""]
+    resources: [events]
+    verbs: [create, patch]
+  - apiGroups: [netwrangler.dev]
+    resources: [vipgateways]
+    verbs: [list, watch]
+  # Gateways lead through pods, and a pod that may leave by a VIP alone may have addresses that its Service does not name.
+  - apiGroups: [""]
+    resources: [pods]
+    verbs: [list, watch]
+  # They read policies and what those select. They cannot change a policy.
+  - apiGroups: [networking.k8s.io]
+    resources: [networkpolicies]
+    verbs: [list, watch]
+  - apiGroups: [policy.networking.k8s.io]
+    resources: [clusternetworkpolicies]
+    verbs: [list, watch]
+  - apiGroups: [""]
+    resources: [namespaces, nodes]
+    verbs: [list, watch]
+  - apiGroups: [""]
+    resources: [services]
+    resourceNames: [kube-dns]
+    verbs: [list, watch]
+  - apiGroups: [litek8s.dev]
+    resources: [nodepolicies, networkpolicystatuses]
+    verbs: [list, watch, create, patch, delete]
+  - apiGroups: [policy.networking.k8s.io]
+    resources: [clusternetworkpolicies/status]
+    verbs: [patch]
+---
+# Source: litek8s/templates/controllers-rbac.yaml
+# Whoever may view a namespace sees where its policies are in force.
+apiVersion: rbac.authorization.k8s.io/v1
+kind: ClusterRole
+metadata:
+  name: vips-suite-litek8s-view
+  labels:
+    app.kubernetes.io/name: litek8s
+    app.kubernetes.io/instance: suite
+    app.kubernetes.io/component: controllers
+    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/managed-by: Helm
+    helm.sh/chart: litek8s-0.1.0
+    rbac.authorization.k8s.io/aggregate-to-view: "true"
+rules:
+  - apiGroups: [litek8s.dev]
+    resources: [networkpolicystatuses]
+    verbs: [get, list, watch]
+---
+# Source: litek8s/templates/agent-rbac.yaml
+apiVersion: rbac.authorization.k8s.io/v1
+kind: ClusterRoleBinding
+metadata:
+  name: vips-suite-litek8s-agent
+  labels:
+    app.kubernetes.io/name: litek8s
+    app.kubernetes.io/instance: suite
+    app.kubernetes.io/component: agent
+    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/managed-by: Helm
+    helm.sh/chart: litek8s-0.1.0
+roleRef:
+  apiGroup: rbac.authorization.k8s.io
+  kind: ClusterRole
+  name: vips-suite-litek8s-agent
+subjects:
+  - kind: ServiceAccount
+    name: suite-litek8s-agent
+    namespace: vips
+---
+# Source: litek8s/templates/controllers-rbac.yaml
+apiVersion: rbac.authorization.k8s.io/v1
+kind: ClusterRoleBinding
+metadata:
+  name: vips-suite-litek8s-controllers
+  labels:
+    app.kubernetes.io/name: litek8s
+    app.kubernetes.io/instance: suite
+    app.kubernetes.io/component: controllers
+    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/managed-by: Helm
+    helm.sh/chart: litek8s-0.1.0
+roleRef:
+  apiGroup: rbac.authorization.k8s.io
+  kind: ClusterRole
+  name: vips-suite-litek8s-controllers
+subjects:
+  - kind: ServiceAccount
+    name: suite-litek8s-controllers
+    namespace: vips
+---
+# Source: litek8s/templates/agent-rbac.yaml
+apiVersion: rbac.authorization.k8s.io/v1
+kind: Role
+metadata:
+  name: suite-litek8s-agent
+  namespace: vips
+  labels:
+    app.kubernetes.io/name: litek8s
+    app.kubernetes.io/instance: suite
+    app.kubernetes.io/component: agent
+    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/managed-by: Helm
+    helm.sh/chart: litek8s-0.1.0
+rules:
+  - apiGroups: [coordination.k8s.io]
+    resources: [leases]
+    verbs: [create, patch]
+---
+# Source: litek8s/templates/controllers-rbac.yaml
+apiVersion: rbac.authorization.k8s.io/v1
+kind: Role
+metadata:
+  name: suite-litek8s-controllers
+  namespace: vips
+  labels:
+    app.kubernetes.io/name: litek8s
+    app.kubernetes.io/instance: suite
+    app.kubernetes.io/component: controllers
+    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/managed-by: Helm
+    helm.sh/chart: litek8s-0.1.0
+rules:
+  # The agents' Leases say who lives; its own says which of the replicas works.
+  - apiGroups: [coordination.k8s.io]
+    resources: [leases]
+    verbs: [get, list, watch, create]
+  - apiGroups: [coordination.k8s.io]
+    resources: [leases]
+    resourceNames: [netwrangler-controllers]
+    verbs: [update]
+---
+# Source: litek8s/templates/agent-rbac.yaml
+apiVersion: rbac.authorization.k8s.io/v1
+kind: RoleBinding
+metadata:
+  name: suite-litek8s-agent
+  namespace: vips
+  labels:
+    app.kubernetes.io/name: litek8s
+    app.kubernetes.io/instance: suite
+    app.kubernetes.io/component: agent
+    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/managed-by: Helm
+    helm.sh/chart: litek8s-0.1.0
+roleRef:
+  apiGroup: rbac.authorization.k8s.io
+  kind: Role
+  name: suite-litek8s-agent
+subjects:
+  - kind: ServiceAccount
+    name: suite-litek8s-agent
+    namespace: vips
+---
+# Source: litek8s/templates/controllers-rbac.yaml
+apiVersion: rbac.authorization.k8s.io/v1
+kind: RoleBinding
+metadata:
+  name: suite-litek8s-controllers
+  namespace: vips
+  labels:
+    app.kubernetes.io/name: litek8s
+    app.kubernetes.io/instance: suite
+    app.kubernetes.io/component: controllers
+    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/managed-by: Helm
+    helm.sh/chart: litek8s-0.1.0
+roleRef:
+  apiGroup: rbac.authorization.k8s.io
+  kind: Role
+  name: suite-litek8s-controllers
+subjects:
+  - kind: ServiceAccount
+    name: suite-litek8s-controllers
+    namespace: vips
+---
+# Source: litek8s/templates/agent-daemonset.yaml
+apiVersion: apps/v1
+kind: DaemonSet
+metadata:
+  name: suite-litek8s-agent
+  namespace: vips
+  labels:
+    app.kubernetes.io/name: litek8s
+    app.kubernetes.io/instance: suite
+    app.kubernetes.io/component: agent
+    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/managed-by: Helm
+    helm.sh/chart: litek8s-0.1.0
+spec:
+  selector:
+    matchLabels:
+      app.kubernetes.io/name: litek8s
+      app.kubernetes.io/instance: suite
+      app.kubernetes.io/component: agent
+  updateStrategy:
+    rollingUpdate:
+      maxUnavailable: 1
+    type: RollingUpdate
+  template:
+    metadata:
+      labels:
+        app.kubernetes.io/name: litek8s
+        app.kubernetes.io/instance: suite
+        app.kubernetes.io/component: agent
+        app.kubernetes.io/version: "0.1.0"
+        app.kubernetes.io/managed-by: Helm
+        helm.sh/chart: litek8s-0.1.0
+    spec:
+      serviceAccountName: suite-litek8s-agent
+      priorityClassName: "system-node-critical"
+      # It is the node's network that it sets up. Traffic goes on without it, so it may end at once.
+      hostNetwork: true
+      terminationGracePeriodSeconds: 10
+      securityContext:
+        seccompProfile:
+          type: RuntimeDefault
+      nodeSelector:
+        kubernetes.io/os: linux
+      # Not on litek8s nodes, which have an agent of their own.
+      affinity:
+        nodeAffinity:
+          requiredDuringSchedulingIgnoredDuringExecution:
+            nodeSelectorTerms:
+              - matchExpressions:
+                  - key: litek8s.dev/agent
+                    operator: DoesNotExist
+      tolerations:
+        - operator: Exists
+      containers:
+        - name: agent
+          image: "example.org/litek8s:0.1.0"
+          imagePullPolicy: IfNotPresent
+          args:
+            - agent
+            - --log=info
+            - --log-format=text
+            - --in-cluster
+            - --agent-namespace=$(POD_NAMESPACE)
+            - --node-name=$(NODE_NAME)
+            - --node-ip=$(NODE_IP)
+            - --policy=true
+            - --state-dir=/run/litek8s-agent
+            - --listen=$(NODE_IP):9479
+          env:
+            - name: POD_NAMESPACE
+              valueFrom:
+                fieldRef:
+                  fieldPath: metadata.namespace
+            - name: NODE_NAME
+              valueFrom:
+                fieldRef:
+                  fieldPath: spec.nodeName
+            - name: NODE_IP
+              valueFrom:
+                fieldRef:
+                  fieldPath: status.hostIP
+          ports:
+            - name: metrics
+              containerPort: 9479
+              hostPort: 9479
+          livenessProbe:
+            httpGet:
+              path: /healthz
+              port: metrics
+          readinessProbe:
+            httpGet:
+              path: /readyz
+              port: metrics
+          resources:
+            limits:
+              memory: 256Mi
+            requests:
+              cpu: 20m
+              memory: 32Mi
+          # User 0 with two capabilities and no way to more. Another user would have neither: Kubernetes adds
+          # capabilities to the bounding set only, and allowPrivilegeEscalation: false takes those of files away.
+          securityContext:
+            runAsUser: 0
+            runAsGroup: 0
+            allowPrivilegeEscalation: false
+            readOnlyRootFilesystem: true
+            capabilities:
+              drop: [ALL]
+              add: [NET_ADMIN, NET_RAW]
+          volumeMounts:
+            - name: state
+              mountPath: /run/litek8s-agent
+      volumes:
+        - name: state
+          hostPath:
+            path: /run/litek8s-agent
+            type: DirectoryOrCreate
+---
+# Source: litek8s/templates/controllers-deployment.yaml
+apiVersion: apps/v1
+kind: Deployment
+metadata:
+  name: suite-litek8s-controllers
+  namespace: vips
+  labels:
+    app.kubernetes.io/name: litek8s
+    app.kubernetes.io/instance: suite
+    app.kubernetes.io/component: controllers
+    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/managed-by: Helm
+    helm.sh/chart: litek8s-0.1.0
+spec:
+  replicas: 2
+  # A new one waits for the Lease of an old one, so both may run.
+  strategy:
+    type: RollingUpdate
+  selector:
+    matchLabels:
+      app.kubernetes.io/name: litek8s
+      app.kubernetes.io/instance: suite
+      app.kubernetes.io/component: controllers
+  template:
+    metadata:
+      labels:
+        app.kubernetes.io/name: litek8s
+        app.kubernetes.io/instance: suite
+        app.kubernetes.io/component: controllers
+        app.kubernetes.io/version: "0.1.0"
+        app.kubernetes.io/managed-by: Helm
+        helm.sh/chart: litek8s-0.1.0
+    spec:
+      serviceAccountName: suite-litek8s-controllers
+      priorityClassName: "system-cluster-critical"
+      securityContext:
+        runAsNonRoot: true
+        runAsUser: 65532
+        runAsGroup: 65532
+        seccompProfile:
+          type: RuntimeDefault
+      nodeSelector:
+        kubernetes.io/os: linux
+      tolerations:
+        - effect: NoSchedule
+          key: node-role.kubernetes.io/control-plane
+          operator: Exists
+      topologySpreadConstraints:
+        - maxSkew: 1
+          topologyKey: kubernetes.io/hostname
+          whenUnsatisfiable: ScheduleAnyway
+          labelSelector:
+            matchLabels:
+              app.kubernetes.io/name: litek8s
+              app.kubernetes.io/instance: suite
+              app.kubernetes.io/component: controllers
+      containers:
+        - name: controllers
+          image: "example.org/litek8s:0.1.0"
+          imagePullPolicy: IfNotPresent
+          args:
+            - controllers
+            - --log=info
+            - --log-format=text
+            - --namespace=$(POD_NAMESPACE)
+            - --agent-namespace=$(POD_NAMESPACE)
+            - --manager-name=netwrangler
+            - --vips=false
+            - --startup-taint=false
+            - --gateways=false
+            - --policy=true
+            - --no-definitions
+            - --listen=[::]:9478
+          env:
+            - name: POD_NAMESPACE
+              valueFrom:
+                fieldRef:
+                  fieldPath: metadata.namespace
+          ports:
+            - name: metrics
+              containerPort: 9478
+          livenessProbe:
+            httpGet:
+              path: /healthz
+              port: metrics
+          readinessProbe:
+            httpGet:
+              path: /readyz
+              port: metrics
+          resources:
+            limits:
+              memory: 512Mi
+            requests:
+              cpu: 20m
+              memory: 32Mi
+          securityContext:
+            allowPrivilegeEscalation: false
+            readOnlyRootFilesystem: true
+            capabilities:
+              drop: [ALL]
+---
+# Source: litek8s/templates/agent-policy.yaml
+# All agents have one ServiceAccount; the token of each names its node. Whoever takes a node over gets no further than it.
+apiVersion: admissionregistration.k8s.io/v1
+kind: ValidatingAdmissionPolicy
+metadata:
+  name: vips-suite-litek8s-agent
+  labels:
+    app.kubernetes.io/name: litek8s
+    app.kubernetes.io/instance: suite
+    app.kubernetes.io/component: agent
+    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/managed-by: Helm
+    helm.sh/chart: litek8s-0.1.0
+spec:
+  failurePolicy: Fail
+  matchConstraints:
+    resourceRules:
+      - apiGroups: [netwrangler.dev]
+        apiVersions: ["*"]
+        resources: [vipaddresses/status]
+        operations: [UPDATE]
+      - apiGroups: [coordination.k8s.io]
+        apiVersions: ["*"]
+        resources: [leases]
+        operations: [CREATE, UPDATE]
+      - apiGroups: [""]
+        apiVersions: ["*"]
+        resources: [events]
+        operations: [CREATE]
+      - apiGroups: [litek8s.dev]
+        apiVersions: ["*"]
+        resources: [nodepolicies/status]
+        operations: [UPDATE]
+  matchConditions:
+    - name: an-agent
+      expression: request.userInfo.username == "system:serviceaccount:vips:suite-litek8s-agent"
+  variables:
+    - name: node
+      expression: >-
+        has(request.userInfo.extra) && "authentication.kubernetes.io/node-name" in request.userInfo.extra
+        ? request.userInfo.extra["authentication.kubernetes.io/node-name"][0] : ""
+  validations:
+    - expression: variables.node != ""
+      message: the token of an agent must be bound to a pod on a node
+    - expression: request.resource.resource != "leases" || object.metadata.name == "netwrangler-agent." + variables.node
+      messageExpression: '"the agent of node " + variables.node + " may only write its own Lease"'
+    - expression: request.resource.resource != "vipaddresses" || oldObject.spec.node == variables.node
+      messageExpression: '"the agent of node " + variables.node + " may only report VIPs that are placed on it"'
+    - expression: >-
+        request.resource.resource != "events"
+        || (has(object.reportingInstance) && object.reportingInstance == variables.node)
+      messageExpression: '"the agent of node " + variables.node + " may only tell Events of its own"'
+    - expression: request.resource.resource != "nodepolicies" || oldObject.spec.node == variables.node
+      messageExpression: '"the agent of node " + variables.node + " may only acknowledge its own NodePolicies"'
+---
+# Source: litek8s/templates/agent-policy.yaml
+apiVersion: admissionregistration.k8s.io/v1
+kind: ValidatingAdmissionPolicyBinding
+metadata:
+  name: vips-suite-litek8s-agent
+  labels:
+    app.kubernetes.io/name: litek8s
+    app.kubernetes.io/instance: suite
+    app.kubernetes.io/component: agent
+    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/managed-by: Helm
+    helm.sh/chart: litek8s-0.1.0
+spec:
+  policyName: vips-suite-litek8s-agent
+  validationActions: [Deny]
