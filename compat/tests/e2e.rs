@@ -84,6 +84,8 @@ mod pod_backends;
 mod pod_images;
 #[path = "e2e/pods.rs"]
 mod pods;
+#[path = "e2e/policy.rs"]
+mod policy;
 #[path = "e2e/questions.rs"]
 mod questions;
 #[path = "e2e/releases.rs"]

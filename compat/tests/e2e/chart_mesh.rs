@@ -22,7 +22,7 @@ const CONFIGURATION: &str = "etc/cni/net.d/05-litek8s.conflist";
 
 /// Connects a pod as the node's container runtime does: runs the plugins of the configuration list in order, each with
 /// the result of the one before. Returns the pod's address.
-fn connect(cluster: &Cluster, node: &Member, files: &Path) -> Result<String> {
+pub(super) fn connect(cluster: &Cluster, node: &Member, files: &Path) -> Result<String> {
     let path = files.join(node.to_string()).join(CONFIGURATION);
     let text = eventually("the configuration", || Ok(std::fs::read_to_string(&path)?))?;
     let list: Value = serde_json::from_str(&text)?;
@@ -59,7 +59,7 @@ fn connect(cluster: &Cluster, node: &Member, files: &Path) -> Result<String> {
 }
 
 /// The lab member that stands for the one pod of a node.
-fn pod(node: &Member) -> Member {
+pub(super) fn pod(node: &Member) -> Member {
     Member::Pod(node.to_string())
 }
 

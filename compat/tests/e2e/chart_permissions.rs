@@ -10,11 +10,11 @@ use serde_json::{Value, json};
 use super::chart::{NAMESPACE, installed, installed_with};
 
 const CHART: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../charts/litek8s");
-const AGENT: &str = "suite-litek8s-agent";
-const CONTROLLERS: &str = "suite-litek8s-controllers";
+pub(super) const AGENT: &str = "suite-litek8s-agent";
+pub(super) const CONTROLLERS: &str = "suite-litek8s-controllers";
 
 /// `verb group/resource[/subresource] [name]` of every rule that a ServiceAccount has in the chart's namespace.
-fn rules(cluster: &Cluster, account: &str) -> Result<BTreeSet<String>> {
+pub(super) fn rules(cluster: &Cluster, account: &str) -> Result<BTreeSet<String>> {
     let review = json!({"apiVersion": "authorization.k8s.io/v1", "kind": "SelfSubjectRulesReview",
         "spec": {"namespace": NAMESPACE}});
     let user = format!("--as=system:serviceaccount:{NAMESPACE}:{account}");
@@ -44,7 +44,7 @@ fn rules(cluster: &Cluster, account: &str) -> Result<BTreeSet<String>> {
     Ok(found)
 }
 
-fn expected(lines: &[&str]) -> BTreeSet<String> {
+pub(super) fn expected(lines: &[&str]) -> BTreeSet<String> {
     let expand = |line: &&str| {
         let (verbs, what) = line.split_once(" ").unwrap_or_default();
         verbs.split(',').map(|verb| format!("{verb} {what}")).collect::<Vec<_>>()
@@ -136,7 +136,7 @@ fn pod_security(cluster: &Cluster) -> Result<()> {
 }
 
 /// A client with the token of a ServiceAccount and nothing else.
-fn with_token(cluster: &Cluster, directory: &std::path::Path, token: &str) -> Result<Kubectl> {
+pub(super) fn with_token(cluster: &Cluster, directory: &std::path::Path, token: &str) -> Result<Kubectl> {
     let mut config: Value =
         serde_json::from_str(&cluster.kubectl.ok(&["config", "view", "--raw", "-o", "json"])?)?;
     config["users"][0]["user"] = json!({"token": token});

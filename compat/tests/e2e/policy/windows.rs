@@ -1,0 +1,202 @@
+//! Nothing opens and nothing breaks while pods start, and while agents, servers and nodes restart.
+
+use anyhow::{Context, Result, ensure};
+use litek8s_compat::{Cluster, eventually, within};
+use litek8s_lab::{Member, Role, Runtime};
+use serde_json::{Value, json};
+
+use super::network::{Network, TIMEOUT, pod, policy, tcp};
+use super::{await_status, metric};
+
+const NODE: Member = Member::Node(1);
+/// Servers accept clients on every port.
+const SERVERS: &str = "{podSelector: {matchLabels: {role: server}}, \
+    ingress: [{from: [{podSelector: {matchLabels: {role: client}}}]}]}";
+/// How many pods start at once.
+const STARTS: usize = 3;
+
+#[tokio::test]
+async fn there_is_no_window() -> Result<()> {
+    let cluster = Cluster::with_pods("policywindow", 2, Runtime::Auto, &["busybox"]).await?;
+    let network = Network::new(&cluster)?;
+    network.run_pods(&[pod("open", 1, "none"), pod("far", 2, "client"), pod("alien", 2, "none")])?;
+    a_pod_is_isolated_before_its_first_process(&network).context("start")?;
+    the_first_connection_of_a_new_peer_works(&network).context("first connection")?;
+    restarts_change_nothing(&network).await.context("restarts")?;
+    a_reused_address_inherits_nothing(&network).await.context("address reuse")?;
+    a_reboot_without_the_server_opens_nothing(&network).await.context("reboot")?;
+    switching_policy_off_opens_all(&network).await.context("--disable-network-policy")?;
+    cluster.passed()
+}
+
+/// A pod whose first process sends one request, and prints whether it was answered. It gives up when a second SYN is due.
+fn first_request(name: &str, node: u8, role: &str, address: &str) -> Value {
+    let mut pod = pod(name, node, role);
+    let script =
+        format!("if nc -w 1 {address} 80 </dev/null; then echo connected; else echo failed; fi 2>/dev/null");
+    pod["spec"]["initContainers"] =
+        json!([{"name": "first", "image": "localhost/busybox:debian", "command": ["sh", "-c", script]}]);
+    pod
+}
+
+fn require_first(network: &Network<'_>, name: &str, wanted: &str) -> Result<()> {
+    let printed = network.cluster.pod(name).logs(&["-c", "first"])?;
+    ensure!(printed.trim() == wanted, "the first connection of {name}: {printed}");
+    Ok(())
+}
+
+/// The first addresses of node-1's pod network, without that of `open`.
+fn other_addresses(network: &Network<'_>) -> Result<Vec<String>> {
+    let open = network.address("open")?;
+    let (prefix, _) = open.rsplit_once('.').context("no IPv4 address")?;
+    Ok((2..24).map(|host| format!("{prefix}.{host}")).filter(|address| *address != open).collect())
+}
+
+/// The cluster's first policy comes in one request stream with the pods that it selects.
+fn a_pod_is_isolated_before_its_first_process(network: &Network<'_>) -> Result<()> {
+    network.expect(&[tcp("alien", "open", 9000)], &[])?;
+    let (target, addresses) = (network.address("alien")?, other_addresses(network)?);
+    let names: Vec<String> = (0..STARTS).map(|index| format!("closed-{index}")).collect();
+    let mut manifest =
+        policy("closed", "{podSelector: {matchLabels: {role: closed}}, policyTypes: [Ingress, Egress]}");
+    for (index, name) in names.iter().enumerate() {
+        let mut pod = first_request(name, 1, "closed", &target);
+        // One goes through the scheduler.
+        if index == 0 {
+            pod["spec"]["nodeSelector"] = json!({"kubernetes.io/hostname": pod["spec"]["nodeName"].take()});
+        }
+        manifest.push_str(&format!("---\n{pod}\n"));
+    }
+    network.start_scan("alien", &addresses)?;
+    network.cluster.kubectl.run(&["create", "-f", "-"], &manifest)?.success(&["create"])?;
+    for name in &names {
+        network.find_pod(name)?;
+        ensure!(addresses.contains(&network.address(name)?), "{name} was not scanned");
+        require_first(network, name, "failed")?;
+    }
+    let accepted = network.end_scan()?;
+    ensure!(accepted.is_empty(), "{accepted:?} accepted a connection");
+    network.cluster.kubectl.ok(&["delete", "pods", "-l", "role=closed"]).map(drop)
+}
+
+/// cloudnativelabs/kube-router#1652
+fn the_first_connection_of_a_new_peer_works(network: &Network<'_>) -> Result<()> {
+    network.enforce(&[policy("servers", SERVERS)])?;
+    network.run_pods(&[pod("web", 1, "server")])?;
+    let web = network.address("web")?;
+    let names: Vec<String> = (0..STARTS).map(|index| format!("new-{index}")).collect();
+    network.run_pods(&names.iter().map(|name| first_request(name, 2, "client", &web)).collect::<Vec<_>>())?;
+    // On a busy machine the wait for the other node may end first. The pod then has an Event that says so.
+    let failed: Vec<&String> =
+        names.iter().filter(|name| require_first(network, name, "connected").is_err()).collect();
+    ensure!(failed.len() < names.len(), "no first connection worked");
+    failed.into_iter().try_for_each(|name| network.cluster.pod(name).await_event("PolicyPeersTimeout", ""))
+}
+
+async fn restarts_change_nothing(network: &Network<'_>) -> Result<()> {
+    let cluster = network.cluster;
+    let verdicts = || network.require(&[tcp("far", "web", 9000)], &[tcp("alien", "web", 9000)]);
+    let held = network.hold(&tcp("far", "web", 8080))?;
+    network.start_scan("alien", &[network.address("web")?, network.address("open")?])?;
+
+    cluster.lab.kill(Role::Agent, &NODE)?;
+    verdicts().context("without the agent")?;
+    network.run_pods(&[pod("late", 2, "client")])?;
+    cluster.pod("late").await_event("PolicyPeersTimeout", "")?;
+    cluster.lab.revive().await?;
+    cluster.await_agent(&NODE)?;
+    network.require(&[tcp("late", "web", 9000)], &[tcp("alien", "web", 9000)]).context("with a new agent")?;
+    await_status(cluster, "servers", "InForce 1/1")?;
+
+    // The specs, because nodes write the status.
+    let compiled = || cluster.kubectl.ok(&["get", "nodepolicies", "-o", "jsonpath={.items[*].spec}"]);
+    let before = eventually("the last pod to be admitted", || {
+        Some(compiled()?).filter(|specs| !specs.contains(r#""admitted":false"#)).context("it is not")
+    })?;
+    cluster.lab.kill(Role::Apiserver, &Member::Server)?;
+    verdicts().context("without the server")?;
+    cluster.lab.revive_server().await?;
+    let metrics = eventually("the controller to report", || {
+        let metrics = cluster.kubectl.ok(&["get", "--raw", "/metrics"])?;
+        ensure!(metric(&metrics, "litek8s_policy_policies", &[]) > 0.0, "it does not");
+        Ok(metrics)
+    })?;
+    let (writes, after) = (metric(&metrics, "litek8s_policy_writes_total", &[]), compiled()?);
+    ensure!(writes == 0.0 && after == before, "{writes} writes made\n{before}\ninto\n{after}");
+
+    network.require_open(&held)?;
+    let accepted = network.end_scan()?;
+    ensure!(accepted == [network.address("open")?], "{accepted:?} accepted a connection");
+    Ok(())
+}
+
+/// Addresses are given in a circle, so the test turns the allocator back.
+async fn a_reused_address_inherits_nothing(network: &Network<'_>) -> Result<()> {
+    let cluster = network.cluster;
+    let web = network.address("web")?;
+    network.run_pods(&[pod("former", 1, "client")])?;
+    let address = network.address("former")?;
+    let host: u32 = address.rsplit('.').next().unwrap_or_default().parse()?;
+    cluster.lab.kill(Role::Agent, &NODE)?;
+    let file = cluster.lab.state_dir(&NODE).join("pods.json");
+    let book = std::fs::read_to_string(&file)?;
+    let last = format!(r#""last":{host}"#);
+    ensure!(book.contains(&last), "{book}");
+    std::fs::write(&file, book.replace(&last, &format!(r#""last":{}"#, host - 1)))?;
+    cluster.lab.revive().await?;
+    cluster.await_agent(&NODE)?;
+    network.expect(&[tcp("former", "web", 9000)], &[])?;
+
+    cluster.kubectl.ok(&["delete", "pod", "former"])?;
+    eventually("the address to be free", || {
+        ensure!(!std::fs::read_to_string(&file)?.contains(&format!("\"{address}/")), "it is in use");
+        Ok(())
+    })?;
+    network.run_pods(&[first_request("heir", 1, "none", &web)])?;
+    ensure!(network.address("heir")? == address, "it has another address than {address}");
+    require_first(network, "heir", "failed")?;
+    network.require(&[tcp("alien", "heir", 9000)], &[tcp("heir", "web", 9000)])?;
+    cluster.kubectl.ok(&["delete", "pod", "heir"]).map(drop)
+}
+
+async fn a_reboot_without_the_server_opens_nothing(network: &Network<'_>) -> Result<()> {
+    let cluster = network.cluster;
+    let mut addresses = other_addresses(network)?;
+    addresses.push(network.address("open")?);
+    cluster.lab.kill(Role::Apiserver, &Member::Server)?;
+    cluster.lab.reboot(&NODE).await?;
+    network.start_scan("alien", &addresses)?;
+    // The client finds both pods again, whatever addresses they have now.
+    let found = within(TIMEOUT, "the pods to come back with their rules", || {
+        network.start_scan("far", &addresses)?;
+        std::thread::sleep(std::time::Duration::from_millis(300));
+        Some(network.end_scan()?).filter(|found| found.len() == 2).context("the client does not reach both")
+    })?;
+    cluster.lab.revive_server().await?;
+    for name in ["web", "open"] {
+        cluster.pod(name).await_value("{.status.containerStatuses[0]['restartCount','ready']}", "1 true")?;
+        network.find_pod(name)?;
+    }
+    network.require(&[tcp("far", "web", 9000), tcp("alien", "open", 9000)], &[tcp("alien", "web", 9000)])?;
+    let (accepted, web) = (network.end_scan()?, network.address("web")?);
+    ensure!(
+        found.contains(&web) && accepted == [network.address("open")?],
+        "{accepted:?} of {found:?} accepted"
+    );
+    Ok(())
+}
+
+/// A server takes the cluster's settings when it starts. Pods that were fenced before must still start.
+async fn switching_policy_off_opens_all(network: &Network<'_>) -> Result<()> {
+    let cluster = network.cluster;
+    let setting = r#"{"data": {"disable-network-policy": "true"}}"#;
+    cluster.kubectl.ok(&["-n", "kube-system", "patch", "configmap", "litek8s-settings", "-p", setting])?;
+    cluster.lab.kill(Role::Apiserver, &Member::Server)?;
+    cluster.lab.revive_server().await?;
+    await_status(cluster, "servers", "Disabled 0/0")?;
+    network.expect(&[tcp("alien", "web", 9000)], &[])?;
+    network.run_pods(&[pod("unfenced", 1, "server")])?;
+    ensure!(!cluster.pod("unfenced").get("{.metadata.annotations}")?.contains("policy-fence"));
+    cluster.lab.reboot(&NODE).await?;
+    cluster.pod("web").await_value("{.status.containerStatuses[0]['restartCount','ready']}", "2 true")
+}
