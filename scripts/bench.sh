@@ -10,6 +10,7 @@ shift
 declare -A programs=(
     [cluster]=bench/cluster/cluster.py
     [pods]=bench/pods/run.py
+    [policy]=bench/pods/policy.py
     [policy-connections]=bench/pods/policy_connections.py
     [services]=bench/pods/services.py
 )

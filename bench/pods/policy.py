@@ -1,0 +1,151 @@
+"""How long a NetworkPolicy takes from its write until packets obey it, and what isolation adds to a pod's start.
+
+Usage: policy.py BINARY [--results DIRECTORY]. POLICY_SAMPLES=N makes a shorter run.
+"""
+
+import ctypes
+import json
+import os
+import select
+import socket
+import statistics
+import tempfile
+import time
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import suppress
+from pathlib import Path
+from typing import Any
+
+from pod_api import PodApi, send
+from pod_node import BUSYBOX, Node, output
+from pod_report import main, number
+
+POLICIES = "/apis/networking.k8s.io/v1/namespaces/default/networkpolicies"
+SAMPLES = int(os.environ.get("POLICY_SAMPLES", "300"))
+# Policies that select the same pod beside the one that changes, and the pods that they allow.
+OTHER_POLICIES, OTHER_PODS = 50, 10
+CLONE_NEWNET = 0x40000000
+TIMEOUT = 30
+
+
+def policy(name: str, app: str, peer: str, port: int) -> str:
+    """Pods of `app` accept those of `peer` on one UDP port."""
+    rule = {"from": [{"podSelector": {"matchLabels": {"app": peer}}}], "ports": [{"protocol": "UDP", "port": port}]}
+    spec = {"podSelector": {"matchLabels": {"app": app}}, "ingress": [rule]}
+    metadata = {"name": name}
+    return json.dumps(
+        {"apiVersion": "networking.k8s.io/v1", "kind": "NetworkPolicy", "metadata": metadata, "spec": spec}
+    )
+
+
+def udp_socket(pod: Any) -> socket.socket:
+    """A socket in the network namespace of a pod's containers."""
+
+    def create(namespace: Path) -> socket.socket:
+        with namespace.open() as file:
+            if ctypes.CDLL(None, use_errno=True).setns(file.fileno(), CLONE_NEWNET):
+                raise OSError(ctypes.get_errno(), "setns")
+        return socket.socket(socket.AF_INET, socket.SOCK_DGRAM)
+
+    for process in Path("/proc").glob("[0-9]*"):
+        with suppress(OSError):
+            is_container = (process / "cmdline").read_bytes().startswith(b"sh\0")
+            if is_container and pod["metadata"]["uid"] in (process / "cgroup").read_text():
+                with ThreadPoolExecutor(1) as thread:
+                    return thread.submit(create, process / "ns/net").result()
+    raise RuntimeError(f"pod {pod['metadata']['name']} has no process")
+
+
+def await_enforced(node: Node, name: str) -> None:
+    node.kubectl("wait", "--for=create", "--for=condition=Enforced", f"netpolstatus/{name}", f"--timeout={TIMEOUT}s")
+
+
+def start_times(api: PodApi, prefix: str, count: int) -> list[float]:
+    times = []
+    for index in range(count):
+        times.append(api.start([f"{prefix}-{index}"], app="new") * 1000)
+        api.delete([f"{prefix}-{index}"])
+    return times
+
+
+def starts(node: Node, api: PodApi) -> list[str]:
+    """The three cases take turns, so that a slow phase of the machine meets all of them."""
+    cases = {"no policy": None, "isolated": ("new", "client"), "allowed by a pod of the other node": ("server", "new")}
+    times: dict[str, list[float]] = {case: [] for case in cases}
+    for turn in range(3):
+        for index, (case, apps) in enumerate(cases.items()):
+            if apps:
+                send(api.connect(), "POST", POLICIES, policy(f"start-{turn}-{index}", *apps, 9))
+                await_enforced(node, f"start-{turn}-{index}")
+            times[case] += start_times(api, f"new-{turn}-{index}", max(SAMPLES // 30, 1))
+            send(api.connect(), "DELETE", POLICIES, None)
+    plain = statistics.median(times.pop("no policy"))
+    lines = [f"| a pod's start without policies, median | {number(plain)} ms | – | |"]
+    for case, samples in times.items():
+        added = statistics.median(samples) - plain
+        lines.append(f"| added when it is {case} | {added:.1f} ms | ≤ 30 ms | {'yes' if added <= 30 else 'no'} |")
+    return lines
+
+
+def changes(node: Node, api: PodApi) -> list[str]:
+    """Each change allows another port, to which a pod of the other node sends a datagram every millisecond."""
+    server, client = (json.loads(node.kubectl("get", "pod", name, "--output=json")) for name in ("server", "client"))
+    api.start([f"other-{index}" for index in range(OTHER_PODS)], app="other")
+    connection = api.connect()
+    for index in range(OTHER_POLICIES):
+        send(connection, "POST", POLICIES, policy(f"other-{index}", "server", "other", 1000 + index))
+    send(connection, "POST", POLICIES, policy("changing", "server", "client", 9))
+    await_enforced(node, "changing")
+    times = []
+    with udp_socket(client) as sender:
+        for port in range(10000, 10000 + SAMPLES):
+            with udp_socket(server) as receiver:
+                receiver.bind(("", port))
+                target = (server["status"]["podIP"], port)
+                sender.sendto(b"early", target)
+                if select.select([receiver], [], [], 0.05)[0]:
+                    raise RuntimeError(f"port {port} was open before a policy allowed it")
+                began = time.monotonic()
+                send(connection, "PUT", f"{POLICIES}/changing", policy("changing", "server", "client", port))
+                while sender.sendto(b"probe", target) and not select.select([receiver], [], [], 0.001)[0]:
+                    if time.monotonic() > began + TIMEOUT:
+                        raise TimeoutError(f"port {port} is not open after {TIMEOUT} s")
+                times.append((time.monotonic() - began) * 1000)
+    p99 = statistics.quantiles(times, n=100, method="inclusive")[98]
+    return [
+        f"| policy written to in force, median | {number(statistics.median(times))} ms | – | |",
+        f"| policy written to in force, p99 | {number(p99)} ms | ≤ 100 ms | {'yes' if p99 <= 100 else 'no'} |",
+    ]
+
+
+def measure(binary: Path) -> list[str]:
+    with tempfile.TemporaryDirectory(prefix="litek8s-bench-", dir="/var/tmp") as directory:
+        node = Node(binary, Path(directory))
+        try:
+            output(*node.dev("up", "--nodes=2", "--kubeconfig", node.kubeconfig))
+            output(*node.dev("load", BUSYBOX))
+            api = PodApi(node.kubeconfig)
+            # The server runs on node-1, and all other pods on node-2.
+            node.kubectl("cordon", "node-2")
+            api.start(["server"], app="server")
+            node.kubectl("cordon", "node-1")
+            node.kubectl("uncordon", "node-2")
+            api.start(["client"], app="client")
+            rows = starts(node, api) + changes(node, api)
+        finally:
+            node.down()
+    return [
+        "",
+        "A server and two nodes on this machine. A change is timed from its request until a datagram from "
+        f"the other node arrives, {SAMPLES} times, beside {OTHER_POLICIES} other policies for the same pod. A start is "
+        "timed from the request until a watch shows the pod Running.",
+        "",
+        "| what | litek8s | target | met |",
+        "| --- | --- | --- | --- |",
+        *rows,
+        "",
+    ]
+
+
+if __name__ == "__main__":
+    main("policy", measure)
