@@ -1,0 +1,172 @@
+//! Laws that hold for random clusters. A failure names its seed.
+
+use std::net::IpAddr;
+
+use litek8s_crds::policy::{NodeRules, PolicyRef, Port, Protocol};
+use litek8s_policy_compiler::model::{Connection, Model, Reason};
+use litek8s_policy_compiler::random::{self, Random, Shape};
+use litek8s_policy_compiler::{Cluster, node_addresses, pod_addresses};
+
+use crate::wire::Nodes;
+use crate::world::World;
+
+const SHAPE: Shape = Shape { nodes: 3, pods: 9, policies: 5, cluster_policies: 2 };
+const NODES: [&str; 3] = ["node-0", "node-1", "node-2"];
+
+fn dropping(reason: &Reason) -> Option<&PolicyRef> {
+    match reason {
+        Reason::Denied(rule) | Reason::FailedClosed(rule, _) => Some(&rule.policy),
+        Reason::Isolated(policies) => Some(&policies[0].0),
+        Reason::NotAPod | Reason::Itself | Reason::OwnNode | Reason::NotIsolated | Reason::Accepted(_) => {
+            None
+        }
+    }
+}
+
+/// Compares the model and the nodes on random connections. Returns how many were denied.
+fn compare(cluster: &Cluster, nodes: &Nodes, connections: usize, seed: u64) -> usize {
+    let model = Model::new(cluster);
+    let addresses: Vec<IpAddr> = (cluster.pods.iter().flat_map(pod_addresses))
+        .chain(cluster.nodes.iter().flat_map(node_addresses))
+        .chain(random::OUTSIDE)
+        .chain([random::DNS])
+        .collect();
+    let (mut random, mut denied) = (Random(seed), 0);
+    for _ in 0..connections {
+        let source = addresses[random.below(addresses.len())];
+        let family: Vec<&IpAddr> =
+            addresses.iter().filter(|other| other.is_ipv4() == source.is_ipv4()).collect();
+        let number = random::PORTS[random.below(4)] + [0, 0, 0, 1, 27, 28][random.below(6)];
+        let port = (random.below(10) > 0).then(|| Port { protocol: Protocol::ALL[random.below(3)], number });
+        let connection = Connection { source, destination: *family[random.below(family.len())], port };
+        let verdict = model.judge_by_policies(&connection);
+        for (side, egress) in [(&verdict.egress, true), (&verdict.ingress, false)] {
+            let enforced = nodes.dropped_by(&connection, egress, false);
+            let audited = nodes.dropped_by(&connection, egress, true).filter(|_| enforced.is_none());
+            let expected = (dropping(&side.reason), side.would_deny.as_ref().and_then(dropping));
+            assert_eq!((enforced, audited), expected, "seed {seed}, egress {egress}: {connection:?}");
+        }
+        denied += usize::from(!verdict.allowed());
+    }
+    denied
+}
+
+#[test]
+fn the_nodes_judge_as_the_model_does() {
+    let (seeds, connections) = (100, 300);
+    let denied = (0..seeds).map(|seed| {
+        let cluster = random::cluster(seed, &SHAPE);
+        compare(&cluster, &Nodes::of(&cluster.compile()), connections, seed)
+    });
+    let percent = denied.sum::<usize>() / connections;
+    assert!((15..85).contains(&percent), "{percent} % were denied, which shows little");
+}
+
+/// Changes one object of `cluster`, with `other` as the source of new values, and tells the compiler.
+fn change(world: &mut World, cluster: &mut Cluster, other: &Cluster, random: &mut Random) {
+    let compiler = &mut world.compiler;
+    // Replaces, creates or deletes one object of a list.
+    macro_rules! change {
+        ($list:ident, $set:ident, $remove:ident, $vary:expr) => {{
+            let mut object = other.$list[random.below(other.$list.len())].clone();
+            cluster.$list.retain(|known| known.metadata.name != object.metadata.name);
+            if random.below(4) == 0 {
+                compiler.$remove(&object);
+            } else {
+                $vary(&mut object);
+                compiler.$set(&object);
+                cluster.$list.push(object);
+            }
+        }};
+    }
+    match random.below(12) {
+        0 => change!(namespaces, set_namespace, remove_namespace, |_: &mut _| ()),
+        1 => change!(nodes, set_node, remove_node, |_: &mut _| ()),
+        2..=4 => change!(policies, set_policy, remove_policy, |_: &mut _| ()),
+        5 => change!(cluster_policies, set_cluster_policy, remove_cluster_policy, |_: &mut _| ()),
+        6 => {
+            cluster.dns_service = other.dns_service.clone().filter(|_| cluster.dns_service.is_none());
+            compiler.set_dns_service(cluster.dns_service.as_ref());
+        }
+        _ => change!(pods, set_pod, remove_pod, |pod| vary_pod(pod, other, random)),
+    }
+}
+
+fn vary_pod(pod: &mut k8s_openapi::api::core::v1::Pod, other: &Cluster, random: &mut Random) {
+    match random.below(9) {
+        0 => pod.status = None,
+        1 => pod.status.as_mut().unwrap().phase = Some("Succeeded".to_owned()),
+        2 => pod.spec.as_mut().unwrap().host_network = Some(true),
+        3 => pod.spec.as_mut().unwrap().node_name = Some(NODES[random.below(3)].to_owned()),
+        4 | 5 => pod.status = other.pods[random.below(other.pods.len())].status.clone(),
+        _ => {}
+    }
+}
+
+/// A node's rules without what depends on the order of events.
+fn timeless(rules: Option<NodeRules>) -> NodeRules {
+    let mut rules = NodeRules { state: Default::default(), serial: 0, ..rules.expect("a complete state") };
+    rules.pods.values_mut().for_each(|pod| pod.admitted = true);
+    rules
+}
+
+#[test]
+fn changes_lead_to_what_a_compilation_from_scratch_gives() {
+    for seed in 0..25 {
+        let mut random = Random(seed);
+        let mut cluster = random::cluster(seed, &SHAPE);
+        let mut world = World::of(&cluster);
+        for step in 0..20 {
+            let other = random::cluster(1000 * (seed + 1) + step, &SHAPE);
+            for _ in 0..=random.below(3) {
+                change(&mut world, &mut cluster, &other, &mut random);
+            }
+            world.settle();
+            let fresh = World::of(&cluster);
+            for node in NODES {
+                assert_eq!(
+                    timeless(world.rules(node)),
+                    timeless(fresh.rules(node)),
+                    "seed {seed}, step {step}"
+                );
+            }
+            for policy in &cluster.policies {
+                let meta = policy.metadata.clone();
+                let source = PolicyRef { namespace: meta.namespace, name: meta.name.unwrap() };
+                let status = world.compiler.status(&source).unwrap();
+                assert_eq!(status.in_force, status.nodes, "seed {seed}, step {step}");
+                assert_eq!(Some(status), fresh.compiler.status(&source), "seed {seed}, step {step}");
+            }
+            compare(&cluster, &Nodes::of(&world.compiled()), 20, seed);
+        }
+        world.restart(&cluster);
+        assert_eq!(world.settle(), [""; 0], "seed {seed}: a restart wrote");
+
+        cluster.policies.iter().for_each(|policy| world.compiler.remove_policy(policy));
+        cluster.cluster_policies.iter().for_each(|policy| world.compiler.remove_cluster_policy(policy));
+        world.settle();
+        assert!(world.stored.is_empty(), "seed {seed}: {:?}", world.stored);
+    }
+}
+
+#[test]
+fn a_node_sees_the_old_state_or_the_new_one_wherever_the_writes_stop() {
+    for seed in 0..40 {
+        let mut random = Random(seed);
+        let clusters = [random::cluster(seed, &SHAPE), random::cluster(seed + 1000, &SHAPE)];
+        let states = clusters.each_ref().map(|cluster| timeless(World::of(cluster).rules("node-0")));
+        let mut world = World::of(&clusters[0]);
+        world.restart(&clusters[1]);
+        let mut writes = world.compiler.plan("node-0");
+        for _ in 0..random.below(writes.len() + 1) {
+            world.write("node-0", writes.swap_remove(random.below(writes.len())));
+            let seen = world.rules("node-0");
+            assert!(seen.is_none() || states.contains(&timeless(seen)), "seed {seed}");
+        }
+        // The next compiler finishes the change, or takes it back.
+        let next = random.below(2);
+        world.restart(&clusters[next]);
+        world.settle();
+        assert_eq!(timeless(world.rules("node-0")), states[next], "seed {seed}");
+    }
+}
