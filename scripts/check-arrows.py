@@ -41,7 +41,7 @@ ARROWS = {
     "checker": set(),
     "features": set(),
     "compat": {"lab", "checker", "crds"},
-    "bench": {"lab", "crds", "controllers"},
+    "bench": {"lab", "crds", "controllers", "policy-compiler"},
 }
 # What would bring a clock, a file, a socket or an executor into code that only decides.
 PURE = {"store", "machinery", "nft", "plan", "checker", "podspec", "quantity", "scheduler", "pod-worker"}

@@ -29,6 +29,8 @@ enum Part {
     Ha,
     /// Dev clusters of nodes behind NATs: pods that talk, and paths that change (needs root); a thousand nodes on paper.
     Mesh,
+    /// The compiler of network policies, with 10,000 pods and 1,000 policies on paper.
+    PolicyCompiler,
 }
 
 impl Part {
@@ -41,6 +43,7 @@ impl Part {
             Self::Vip => ("vip", "virtual IPs"),
             Self::Ha => ("ha", "several API servers"),
             Self::Mesh => ("mesh", "the mesh"),
+            Self::PolicyCompiler => ("policy-compiler", "the compiler of network policies"),
         }
     }
 }
@@ -49,7 +52,7 @@ impl Part {
 #[derive(Debug, Parser)]
 struct Options {
     /// A part to measure; may be repeated. All of them unless given.
-    #[arg(long = "part", value_enum, default_values_t = [Part::Api, Part::RealObjects, Part::Scale, Part::Vip, Part::Ha, Part::Mesh])]
+    #[arg(long = "part", value_enum, default_values_t = [Part::Api, Part::RealObjects, Part::Scale, Part::Vip, Part::Ha, Part::Mesh, Part::PolicyCompiler])]
     parts: Vec<Part>,
     /// The litek8s binary to measure.
     #[arg(long, default_value = "target/release/litek8s")]
@@ -132,6 +135,7 @@ async fn main() -> anyhow::Result<()> {
                 scenario::moves(&mut report, &binary).await?;
             }
             Part::Ha => scenario::ha(&mut report, &binary).await?,
+            Part::PolicyCompiler => scenario::policy_compiler(&mut report)?,
             Part::Mesh => {
                 scenario::mesh_scale(&mut report)?;
                 scenario::mesh_throughput(&mut report, &binary, options.seconds).await?;
