@@ -117,7 +117,7 @@ async fn the_tables_are_taken_over_repaired_and_removed_and_others_stay() {
         (dataplane.write(table.clone()).unwrap(), !dataplane.guard.guard(&pods).unwrap().is_empty())
     };
     write(&mut network.dataplane);
-    let others = network.node.sh("nft list table inet masquerade-like");
+    let others = network.node.sh("nft list table inet other");
     let mut successor = Dataplane::open(&network.node.0).unwrap();
     assert_eq!(write(&mut successor), (false, false));
 

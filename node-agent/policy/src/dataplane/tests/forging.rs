@@ -47,9 +47,10 @@ fn a_pod_cannot_send_as_another_unless_it_is_a_gateway() {
 #[test]
 fn a_pod_cannot_draw_the_packets_of_another() {
     let network = isolated(false);
-    // Both pods answer the node's questions for these addresses, and the one that answers first would keep them.
+    // Pod 3 stops answering for its addresses, so that pod 4 has no race to win.
     network.pod(4).sh("ip addr add 10.42.0.3/32 dev eth0; ip addr add fd42::3/128 dev eth0 nodad");
     network.pod(3).sh("ip addr flush dev eth0 scope global");
+    network.node.sh("ip neigh flush dev litek8s0");
     let mut prober = Prober::default();
     ["10.42.0.3", "fd42::3"].into_iter().for_each(|address| prober.bind(network.pod(4), ip(address)));
     let flows = [

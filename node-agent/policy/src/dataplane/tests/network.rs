@@ -11,11 +11,12 @@ use std::time::Duration;
 
 use litek8s_kernel::Netns;
 
+use super::probe::Prober;
 use crate::attachment::ports;
 use crate::compile::{DropSites, compile};
 use crate::dataplane::Dataplane;
 use crate::fixtures::{PODS, attachment, ip};
-use crate::view::View;
+use crate::view::{Flow, View};
 
 /// The time limit for a packet that must come.
 pub(super) const TIMEOUT: Duration = Duration::from_secs(20);
@@ -78,9 +79,7 @@ impl Network {
              ip link add uplink up type veth peer name eth0 netns {}
              ip addr add 192.168.0.1 peer 192.168.0.254 dev uplink; ip addr add fd68::1/128 dev uplink
              ip route add default via 192.168.0.254; ip -6 route add default via fe80::fe dev uplink
-             ip addr add fe80::1/64 dev uplink
-             nft 'add table inet masquerade-like; add chain inet masquerade-like tracked;
-                  add rule inet masquerade-like tracked ct state new'",
+             ip addr add fe80::1/64 dev uplink",
             outside.0.name()
         ));
         for family in ["iptables", "ip6tables"] {
@@ -109,7 +108,18 @@ impl Network {
         });
         let mut dataplane = Dataplane::open(&node.0).unwrap();
         dataplane.guard.guard(&ports(&PODS.map(attachment), |_| false)).unwrap();
-        Self { node, outside, pods, dataplane }
+        let network = Self { node, outside, pods, dataplane };
+        // Links take a moment to carry packets, and silence before that would prove nothing.
+        let addresses = PODS.into_iter().flat_map(|pod| attachment(pod).addresses);
+        let flows = addresses.map(|client| Flow {
+            client,
+            server: ip(NODE[usize::from(client.is_ipv6())]),
+            port: None,
+        });
+        Prober::default().expect(&network, &flows.map(|flow| (flow, true)).collect::<Vec<_>>(), "no policy");
+        // Connections are tracked before any policy, as they are for the masquerading of a real node.
+        network.node.sh("nft 'add table inet other; add chain inet other tracked; add rule inet other tracked ct state new'");
+        network
     }
 
     pub(super) fn pod(&self, number: u8) -> &Host {
