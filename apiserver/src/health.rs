@@ -5,12 +5,12 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use http::header::X_CONTENT_TYPE_OPTIONS;
 use http::{HeaderValue, StatusCode};
 use litek8s_daemon::health::{CheckResult, report};
-use litek8s_raft::ReplicaStatus;
 
 use crate::api::Api;
 use crate::backends::api_services;
 use crate::request::Query;
 use crate::response::{Response, failure};
+use crate::storage::no_quorum;
 
 /// The name of the check for a leader and a quorum.
 const LEADER: &str = "leader";
@@ -129,23 +129,6 @@ fn text(code: StatusCode, body: String) -> Response {
     let mut response = crate::response::text(code, "text/plain; charset=utf-8", body.into_bytes());
     response.headers_mut().insert(X_CONTENT_TYPE_OPTIONS, HeaderValue::from_static("nosniff"));
     response
-}
-
-/// The reason why this server cannot serve the current state.
-pub(crate) fn no_quorum(status: &ReplicaStatus) -> String {
-    match status.quorum {
-        _ if status.superseded => {
-            "the cluster was recovered without this server, which joins it with its next start".to_owned()
-        }
-        _ if status.sent_away => {
-            "the cluster has sent this server away: it may join again with an empty data directory".to_owned()
-        }
-        // Such a server hears of no quorum, although the others may have one.
-        _ if status.full => "the disk is full".to_owned(),
-        _ if status.in_touch => "this server is still catching up with the others".to_owned(),
-        Some(quorum) => format!("no quorum: {} of {}", quorum.answering, quorum.voters),
-        None => format!("no leader is heard of by this one of {} servers", status.voters.len()),
-    }
 }
 
 /// Splits a path into endpoint and check: `/readyz/leader` is the check `leader` of `readyz`.

@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use litek8s_machinery::status::Status;
-use litek8s_raft::Replica;
+use litek8s_raft::{Replica, ReplicaStatus};
 use litek8s_store::View;
 
 use crate::response::Failure;
@@ -49,4 +49,21 @@ pub(crate) async fn exactly(replica: &Replica, revision: u64) -> Result<View, Fa
 /// 410: the resource version is no longer kept.
 pub(crate) fn too_old(requested: u64, oldest: u64) -> Failure {
     Status::expired(format!("too old resource version: {requested} ({oldest})"))
+}
+
+/// The reason why this server cannot serve the current state.
+pub(crate) fn no_quorum(status: &ReplicaStatus) -> String {
+    match status.quorum {
+        _ if status.superseded => {
+            "the cluster was recovered without this server, which joins it with its next start".to_owned()
+        }
+        _ if status.sent_away => {
+            "the cluster has sent this server away: it may join again with an empty data directory".to_owned()
+        }
+        // Such a server hears of no quorum, although the others may have one.
+        _ if status.full => "the disk is full".to_owned(),
+        _ if status.in_touch => "this server is still catching up with the others".to_owned(),
+        Some(quorum) => format!("no quorum: {} of {}", quorum.answering, quorum.voters),
+        None => format!("no leader is heard of by this one of {} servers", status.voters.len()),
+    }
 }

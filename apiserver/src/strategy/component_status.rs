@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 
 use super::Strategy;
 use crate::api::Api;
-use crate::health::no_quorum;
+use crate::storage::no_quorum;
 
 /// The Lease that kube-scheduler holds while it runs.
 const SCHEDULER: &str = "kube-scheduler";
