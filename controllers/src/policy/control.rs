@@ -65,13 +65,15 @@ impl PolicyController {
         if self.selectable.is_none() && (is_relisted || self.policies.are_used) {
             self.selectable = Some(Selectable::subscribe(&self.watches, &self.trigger));
         }
-        self.selectable.as_ref()?.feed(&mut self.compiler);
+        let selectable = self.selectable.as_mut()?;
+        selectable.feed(&mut self.compiler);
         self.writer.collect(&mut self.compiler, now);
         if !self.is_synced && !has_lists {
             return None;
         }
         // A running pod that is still held would vanish from its node's objects.
-        self.is_synced |= self.fences.check(&mut self.compiler, &self.policies, now);
+        self.is_synced |=
+            self.fences.check(&mut self.compiler, &self.policies, selectable.fed_namespaces, now);
         if !self.is_synced {
             return self.fences.due();
         }

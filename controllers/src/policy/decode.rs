@@ -4,6 +4,7 @@ use std::borrow::Cow;
 
 use kube::Resource;
 use kube::api::ObjectMeta;
+use litek8s_crds::policy::{ClusterNetworkPolicy, ClusterNetworkPolicySpec, ClusterPeer, ClusterRule};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Deserializer};
 use serde_json::Value;
@@ -48,6 +49,27 @@ fn metadata(metadata: &Value) -> ObjectMeta {
         generation: metadata["generation"].as_i64(),
         ..ObjectMeta::default()
     })
+}
+
+/// In place of an unreadable ClusterNetworkPolicy, one that denies everything in the directions for which it has rules:
+/// a peer without a field is unknown, and matches all in a `Deny`. `None` if not even its subject can be read.
+pub(super) fn denying(policy: &Unreadable) -> Option<ClusterNetworkPolicy> {
+    let spec = &policy.spec;
+    let (deny, all) =
+        (
+            ClusterRule { action: "Deny".to_owned(), ..ClusterRule::default() },
+            || vec![ClusterPeer::default()],
+        );
+    let rules = |field: &str, rule| if spec[field].is_null() { Vec::new() } else { vec![rule] };
+    let spec = ClusterNetworkPolicySpec {
+        tier: if spec["tier"] == "Baseline" { "Baseline" } else { "Admin" }.to_owned(),
+        priority: spec["priority"].as_i64().unwrap_or(0),
+        subject: ClusterPeer::deserialize(&spec["subject"]).ok()?,
+        ingress: rules("ingress", ClusterRule { from: all(), ..deny.clone() }),
+        egress: rules("egress", ClusterRule { to: all(), ..deny }),
+    };
+    Some(ClusterNetworkPolicy { metadata: policy.metadata.clone(), spec, status: None })
+        .filter(|policy| !policy.spec.ingress.is_empty() || !policy.spec.egress.is_empty())
 }
 
 impl<K: Resource<DynamicType = ()>> Resource for Decoded<K> {

@@ -1,10 +1,11 @@
 //! Releases pods whose fence the watches will never reach, because the policy it names was deleted unseen.
 //!
-//! Time alone does not show that: the watch of policies may only be late, and the pod would start open. So the policies
-//! are listed from the server, and the pods are released once the compiler has everything in that list.
+//! Time alone does not show that: the watch of policies may only be late, and the pod would start open. So policies and
+//! namespaces are listed from the server, and the pods are released once the compiler has everything in those lists.
 
 use std::time::{Duration, Instant};
 
+use k8s_openapi::api::core::v1::Namespace;
 use k8s_openapi::api::networking::v1::NetworkPolicy;
 use kube::api::ListParams;
 use kube::{Api, Client, Resource};
@@ -19,8 +20,8 @@ use crate::runtime::{Trigger, brief};
 /// How long a pod is held before the server is asked, and between two questions. A late watch has usually caught up.
 const DELAY: Duration = Duration::from_millis(250);
 
-/// The pods that were held before a list, and the newest policies in it.
-type Listed = (Vec<String>, kube::Result<Fence>);
+/// The pods that were held before a list, and the highest revisions of the policies and namespaces in it.
+type Listed = (Vec<String>, kube::Result<(Fence, u64)>);
 
 pub(super) struct Fences {
     client: Client,
@@ -35,13 +36,23 @@ impl Fences {
     }
 
     /// Releases the pods that may be released. Returns whether a list was found to hold nothing new, or no pod is held.
-    pub(super) fn check(&mut self, compiler: &mut Compiler, policies: &Policies, now: Instant) -> bool {
+    pub(super) fn check(
+        &mut self,
+        compiler: &mut Compiler,
+        policies: &Policies,
+        fed_namespaces: u64,
+        now: Instant,
+    ) -> bool {
         let mut is_confirmed = false;
         for (held, newest) in self.requests.take() {
             self.due = Some(now + DELAY);
             let fed = policies.fed;
             match newest {
-                Ok(newest) if newest.namespaced <= fed.namespaced && newest.cluster <= fed.cluster => {
+                Ok((newest, namespaces))
+                    if newest.namespaced <= fed.namespaced
+                        && newest.cluster <= fed.cluster
+                        && namespaces <= fed_namespaces =>
+                {
                     held.iter().for_each(|uid| compiler.release(uid));
                     is_confirmed = true;
                 }
@@ -67,10 +78,11 @@ impl Fences {
     }
 }
 
-async fn newest(client: Client, cluster_policies: bool) -> kube::Result<Fence> {
+async fn newest(client: Client, cluster_policies: bool) -> kube::Result<(Fence, u64)> {
+    let namespaces = newest_of::<Namespace>(client.clone()).await?;
     let namespaced = newest_of::<NetworkPolicy>(client.clone()).await?;
     let cluster = if cluster_policies { newest_of::<ClusterNetworkPolicy>(client).await? } else { 0 };
-    Ok(Fence { namespaced, cluster })
+    Ok((Fence { namespaced, cluster }, namespaces))
 }
 
 async fn newest_of<K>(client: Client) -> kube::Result<u64>
@@ -78,7 +90,7 @@ where
     K: Resource<DynamicType = ()> + Clone + DeserializeOwned + std::fmt::Debug,
 {
     match Api::<K>::all(client).list_metadata(&ListParams::default()).await {
-        Ok(list) => Ok(list.items.iter().map(|policy| revision(&policy.metadata)).max().unwrap_or(0)),
+        Ok(list) => Ok(list.items.iter().map(|object| revision(&object.metadata)).max().unwrap_or(0)),
         // The definition was deleted, and its objects with it.
         Err(kube::Error::Api(status)) if status.code == 404 => Ok(0),
         Err(error) => Err(error),

@@ -14,7 +14,7 @@ use litek8s_crds::policy::{
 };
 use litek8s_policy_compiler::Compiler;
 
-use super::decode::Decoded;
+use super::decode::{Decoded, denying};
 use super::inbox::{Inbox, Input};
 use super::install::Mode;
 use crate::runtime::{PodSummary, Trigger, Watches};
@@ -84,9 +84,10 @@ impl Policies {
                 }),
                 Input::Applied(new) => match &*new {
                     Decoded::Readable(policy) => compiler.set_cluster_policy(policy),
-                    Decoded::Unreadable(policy) => {
-                        compiler.set_unreadable_policy(&policy.metadata, &policy.error)
-                    }
+                    Decoded::Unreadable(policy) => match denying(policy) {
+                        Some(stand_in) => compiler.set_cluster_policy(&stand_in),
+                        None => compiler.set_unreadable_policy(&policy.metadata, &policy.error),
+                    },
                 },
             }
         }
@@ -110,6 +111,15 @@ impl Policies {
             }
         }
         changed
+    }
+
+    /// Why a ClusterNetworkPolicy cannot be decoded.
+    pub(super) fn decode_error(&self, policy: &PolicyRef) -> Option<String> {
+        let cluster = self.cluster.as_ref().filter(|_| policy.namespace.is_none())?;
+        match &*cluster.cache.get("", &policy.name)? {
+            Decoded::Readable(_) => None,
+            Decoded::Unreadable(policy) => Some(policy.error.clone()),
+        }
     }
 
     /// Records the change of a policy and returns its revision.
@@ -139,6 +149,8 @@ pub(super) struct Selectable {
     namespaces: Inbox<Namespace>,
     nodes: Inbox<Node>,
     dns: Inbox<Service>,
+    /// The highest revision of a Namespace that the compiler was given.
+    pub(super) fed_namespaces: u64,
 }
 
 impl Selectable {
@@ -152,6 +164,7 @@ impl Selectable {
                 Selector::named(DNS_SERVICE.1).in_namespace(DNS_SERVICE.0),
                 trigger,
             ),
+            fed_namespaces: 0,
         }
     }
 
@@ -161,10 +174,13 @@ impl Selectable {
     }
 
     /// Passes the changes on.
-    pub(super) fn feed(&self, compiler: &mut Compiler) {
+    pub(super) fn feed(&mut self, compiler: &mut Compiler) {
         for input in self.namespaces.take() {
             match input {
-                Input::Applied(namespace) => compiler.set_namespace(&namespace),
+                Input::Applied(namespace) => {
+                    self.fed_namespaces = self.fed_namespaces.max(revision(&namespace.metadata));
+                    compiler.set_namespace(&namespace);
+                }
                 Input::Deleted(namespace) => compiler.remove_namespace(&namespace),
             }
         }
@@ -209,10 +225,34 @@ fn pod(summary: &PodSummary) -> Pod {
             ..PodSpec::default()
         }),
         status: Some(PodStatus {
-            phase: Some(if summary.finished { "Succeeded" } else { "Running" }.to_owned()),
+            phase: summary.phase.clone(),
+            start_time: summary.start_time.clone(),
             pod_ip: summary.addresses.first().cloned(),
             pod_ips: Some(summary.addresses.iter().map(|ip| PodIP { ip: ip.clone() }).collect()),
             ..PodStatus::default()
         }),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    /// The compiler must come to the same result as with the whole pod.
+    #[test]
+    fn a_summary_has_all_that_the_compiler_reads() {
+        let stored = json!({
+            "metadata": {"name": "web", "namespace": "shop", "uid": "u", "labels": {"app": "web"},
+                "creationTimestamp": "2026-01-01T00:00:00Z", "deletionTimestamp": "2026-01-03T00:00:00Z",
+                "annotations": {ANNOTATION_FENCE: "7,0"}},
+            "spec": {"nodeName": "node-1", "hostNetwork": false,
+                "containers": [{"name": "", "ports": [{"name": "dns", "protocol": "UDP", "containerPort": 53}]}]},
+            "status": {"phase": "Pending", "startTime": "2026-01-02T00:00:00Z", "podIP": "10.42.0.5",
+                "podIPs": [{"ip": "10.42.0.5"}, {"ip": "fd42::5"}]},
+        });
+        let summary: PodSummary = serde_json::from_value(stored.clone()).unwrap();
+        assert_eq!(pod(&summary), serde_json::from_value::<Pod>(stored).unwrap());
     }
 }

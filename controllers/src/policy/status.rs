@@ -21,7 +21,7 @@ use litek8s_crds::policy::{
     PolicyRef,
 };
 use litek8s_daemon::backoff::Backoff;
-use litek8s_policy_compiler::Compiler;
+use litek8s_policy_compiler::{Compiler, Problem};
 use serde_json::json;
 
 use super::decode::Decoded;
@@ -124,7 +124,13 @@ impl Statuses {
             self.reports.remove(policy);
             return self.delete(policy);
         };
-        let report = PolicyReport::of(compiler.status(policy).as_ref());
+        let mut status = compiler.status(policy);
+        // The compiler may have had a stand-in, whose problem is not the user's.
+        if let (Some(status), Some(error)) = (&mut status, policies.decode_error(policy)) {
+            let message = format!("spec: {error}; the policy allows nothing");
+            status.problems = vec![Problem { reason: "Invalid", message }];
+        }
+        let report = PolicyReport::of(status.as_ref());
         let (object, now) = (reference(policy, uid), Timestamp::now());
         let before = self.reports.insert(policy.clone(), (uid.clone(), report.clone()));
         let warned =

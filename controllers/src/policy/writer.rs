@@ -72,8 +72,11 @@ impl Writer {
 
     /// Starts a batch for every node that needs one and may have one. Returns when a retry is due.
     pub(super) fn write(&mut self, compiler: &mut Compiler, now: Instant) -> Option<Duration> {
-        self.dirty.append(&mut compiler.take_dirty());
-        for node in std::mem::take(&mut self.dirty) {
+        let mut nodes = std::mem::take(&mut self.dirty);
+        // A plan can make other nodes dirty.
+        loop {
+            nodes.extend(compiler.take_dirty());
+            let Some(node) = nodes.pop_first() else { break };
             if self.backoff.holds(&node, now) {
                 self.dirty.insert(node);
             } else if !self.in_flight.contains(&node) {

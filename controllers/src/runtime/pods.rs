@@ -20,8 +20,8 @@ pub(crate) struct PodSummary {
     /// `None` until it is scheduled.
     pub(crate) node: Option<String>,
     pub(crate) host_network: bool,
-    /// Whether its phase is `Succeeded` or `Failed`. Its addresses may then belong to another pod.
-    pub(crate) finished: bool,
+    pub(crate) phase: Option<String>,
+    pub(crate) start_time: Option<Time>,
     pub(crate) addresses: Vec<String>,
     /// Those of its containers and sidecars.
     pub(crate) named_ports: Vec<NamedPort>,
@@ -89,6 +89,8 @@ struct Container {
 #[derive(Default, Deserialize)]
 struct Status {
     phase: Option<String>,
+    #[serde(rename = "startTime")]
+    start_time: Option<Time>,
     #[serde(rename = "podIP")]
     pod_ip: Option<String>,
     #[serde(rename = "podIPs")]
@@ -126,7 +128,8 @@ impl<'de> Deserialize<'de> for PodSummary {
             fence: metadata.annotations.and_then(|annotations| annotations.fence),
             node: spec.node_name.filter(|node| !node.is_empty()),
             host_network: spec.host_network.unwrap_or_default(),
-            finished: matches!(status.phase.as_deref(), Some("Succeeded" | "Failed")),
+            phase: status.phase,
+            start_time: status.start_time,
             addresses,
             named_ports: ports.filter(|port| port.name.is_some()).collect(),
         })
@@ -181,6 +184,6 @@ mod tests {
         assert_eq!((pod.labels()["app"].as_str(), pod.labels()["empty"].as_str()), ("web", ""));
         let names: Vec<_> = pod.named_ports.iter().filter_map(|port| port.name.as_deref()).collect();
         assert_eq!(names, ["http", "sidecar"]);
-        assert_eq!((pod.addresses, pod.finished), (vec!["10.42.0.5".to_owned()], false));
+        assert_eq!((pod.addresses, pod.phase.unwrap()), (vec!["10.42.0.5".to_owned()], "Running".to_owned()));
     }
 }
