@@ -123,7 +123,9 @@ fn finished_indexes(status: Field, spec: &Value) {
         let next = succeeded.get(succeeded.partition_point(|range| range.end() < failed.start()))?;
         (next.start() <= failed.end()).then(|| *next.start().max(failed.start()))
     });
-    if let Some(index) = overlap {
+    // The built-in controller lists an index in both if a pod that it counted as failed succeeds while it is deleted.
+    let is_foreign = spec["managedBy"].as_str().is_some_and(|name| name != "kubernetes.io/job-controller");
+    if let Some(index) = overlap.filter(|_| is_foreign) {
         failed.invalid(format!("failedIndexes and completedIndexes overlap at index: {index}"));
     }
 }
