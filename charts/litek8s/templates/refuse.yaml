@@ -11,3 +11,6 @@
 {{- if and .Values.mesh.enabled (include "litek8s.hasBuiltInControllers" .) }}
 {{- fail "mesh.enabled: the API servers of this cluster run the mesh controller. Leave it off, or start them with --controllers=false and delete the Lease kube-system/netwrangler-controllers" }}
 {{- end }}
+{{- if and (include "litek8s.enforcesPolicy" .) (semverCompare "<1.31.0-0" .Capabilities.KubeVersion.Version) }}
+{{- fail "policy.enabled needs Kubernetes 1.31 or newer: agents select their part of the rules by a field of a custom resource" }}
+{{- end }}
