@@ -1,6 +1,6 @@
 //! What the rules of a policy mean. Most scenarios are kinds of bug that other engines have had.
 
-use anyhow::Result;
+use anyhow::{Result, ensure};
 use serde_json::json;
 
 use super::CLIENTS_ONLY;
@@ -36,6 +36,16 @@ pub(super) fn peers_are_selected_in_both_families(network: &Network<'_>) -> Resu
     let others = ["stranger", "alien", "guest", "api"].map(|from| tcp(from, "web", 8080));
     let ports = [tcp("near", "web", 9000), udp("far", "web", 8080), ping("near", "web"), ping("far", "web")];
     network.require(&both(&allowed), &both(&[&others[..], &ports[..]].concat()))?;
+
+    for (from, verdict) in [("far", "allowed"), ("alien", "denied")] {
+        let mut explain = std::process::Command::new(network.cluster.program());
+        explain
+            .args(["policy", "explain", from, "web", "8080", "--kubeconfig"])
+            .arg(network.cluster.lab.kubeconfig());
+        let output = explain.output()?;
+        let text = String::from_utf8_lossy(&output.stdout);
+        ensure!(text.starts_with(verdict) && text.contains("NetworkPolicy default/clients"), "{output:?}");
+    }
 
     let guests = "[{from: [{namespaceSelector: {matchLabels: {kubernetes.io/metadata.name: other}}, \
         podSelector: {matchLabels: {role: client}}}]}]";
