@@ -7,6 +7,8 @@
 
 #[path = "policy/chart.rs"]
 mod chart;
+#[path = "policy/explain.rs"]
+mod explain;
 #[path = "policy/hand_over.rs"]
 mod hand_over;
 #[path = "policy/network.rs"]
@@ -67,6 +69,7 @@ async fn policies_hold_on_every_path() -> Result<()> {
             ("DNS", paths::the_usual_rule_allows_dns),
             ("probes", paths::probes_pass_and_other_nodes_do_not),
             ("gateways", paths::egress_through_a_gateway_is_judged_by_its_destination),
+            ("explain", explain::the_answer_is_what_packets_do),
             ("relays", paths::a_relay_changes_no_verdict),
         ],
     )

@@ -157,5 +157,6 @@ pub(super) fn a_relay_changes_no_verdict(network: &Network<'_>) -> Result<()> {
         &[tcp("far", "web", 8080), tcp("near", "api", 8080).v6()],
         &[tcp("alien", "web", 8080), tcp("stranger", "api", 8080).v6(), tcp("far", "guest", 8080)],
     )?;
+    super::explain::says(cluster, "near api 8080", &["allowed", "relay, from node-1 via node-3 to node-2"])?;
     network.require_open(&held)
 }
