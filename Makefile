@@ -69,6 +69,11 @@ upgrade: ## Upgrade three servers and their agents from the release FROM=eb5fb55
 	@scripts/tools.sh test
 	@scripts/upgrade.sh $(or $(FROM),eb5fb55)
 
+.PHONY: policy-vectors
+policy-vectors: ## Run the network policy cases in the file LITEK8S_POLICY_VECTORS, by the model and with packets
+	@scripts/tools.sh test
+	@scripts/policy-vectors.sh
+
 .PHONY: sim-mesh
 sim-mesh: ## Simulate the mesh with SIM_SEEDS seeds (5000), or the one of SIM_SEED
 	@SIM_SEEDS=$${SIM_SEEDS:-5000} cargo test --release -q --locked -p litek8s-plan --test simulation -- every_seed

@@ -1,0 +1,302 @@
+"""Runs the cases that Cyclonus generates with real packets between the pods of a dev cluster: vectors.py BINARY FILE.
+
+Each connection is tried to the pod's address and to its Service. One from a pod to itself is left out, because no
+policy can stop it. Needs root, and kubectl and the busybox image from `make tools`.
+"""
+
+import argparse
+import copy
+import gzip
+import http.client
+import ipaddress
+import json
+import os
+import resource
+import socket
+import subprocess
+import sys
+import tempfile
+import time
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager, suppress
+from pathlib import Path
+from typing import Any, TypeVar
+
+from packets import PORTS, Flow, Host, probe
+
+T = TypeVar("T")
+Json = dict[str, Any]
+TOOLS = Path(__file__).absolute().parent.parent.parent / ".tools"
+POD_NETWORK = ipaddress.IPv4Network("10.42.0.0/16")
+NODES = ("node-1", "node-2")
+# Pods that no case selects, one on each node.
+BARRIER = ("barrier/a", "barrier/b")
+# The label by which a Service finds its pod. No case mentions it.
+SERVICE = "litek8s.dev/vector"
+# Seconds for what must happen.
+TIMEOUT = 60
+# How often a step is probed before it counts as wrong.
+ATTEMPTS = 5
+
+
+def eventually(what: str, condition: Callable[[], T | None]) -> T:
+    deadline = time.monotonic() + TIMEOUT
+    while not (result := condition()):
+        if time.monotonic() > deadline:
+            raise TimeoutError(f"waited {TIMEOUT} s for {what}")
+        time.sleep(0.02)
+    return result
+
+
+class Api(http.client.HTTPConnection):
+    """The API behind the socket of `kubectl proxy`."""
+
+    def __init__(self, path: Path) -> None:
+        super().__init__("localhost")
+        self.path = path
+
+    def connect(self) -> None:
+        self.sock = socket.socket(socket.AF_UNIX)
+        self.sock.settimeout(TIMEOUT)
+        self.sock.connect(str(self.path))
+
+    def call(self, verb: str, path: str, body: object = None, tolerated: int = 0) -> Json:
+        kind = "application/json-patch+json" if verb == "PATCH" else "application/json"
+        self.request(verb, path, None if body is None else json.dumps(body), {"Content-Type": kind})
+        response = self.getresponse()
+        answer: Json = json.loads(response.read())
+        if response.status >= 400 and response.status != tolerated:
+            raise RuntimeError(f"{verb} {path}: {answer.get('message')}")
+        return answer if response.status < 400 else {}
+
+
+def path_of(kind: str, name: str, group: str = "api/v1") -> str:
+    """The path of `NAMESPACE/NAME`, or without a name that of the collection."""
+    namespace, _, name = name.partition("/")
+    return f"/{group}/namespaces/{namespace}/{kind}/{name}".rstrip("/")
+
+
+def policy_path(name: str) -> str:
+    return path_of("networkpolicies", name, "apis/networking.k8s.io/v1")
+
+
+def name_of(meta: Json) -> str:
+    return f"{meta['namespace']}/{meta['name']}"
+
+
+def network_namespace(uid: str) -> str | None:
+    for process in Path("/proc").glob("[0-9]*"):
+        with suppress(OSError):
+            if (process / "cmdline").read_bytes().startswith(b"sleep\0") and uid in (process / "cgroup").read_text():
+                return str(process / "ns/net")
+    return None
+
+
+class Cluster:
+    """Makes the cluster what a step says, and probes it."""
+
+    def __init__(self, api: Api) -> None:
+        self.api = api
+        self.namespaces: dict[str, Json] = {}
+        self.pods: dict[str, Json] = {}
+        self.policies: dict[str, Json] = {}
+        self.hosts: dict[str, Host] = {}
+        # Of each pod: its own, and that of its Service.
+        self.addresses: dict[str, tuple[str, str]] = {}
+        self.generations: dict[str, tuple[str, int]] = {}
+
+    def become(self, namespaces: dict[str, Json], pods: dict[str, Json], policies: dict[str, Json]) -> None:
+        for name in self.policies.keys() - policies.keys():
+            self.api.call("DELETE", policy_path(name))
+            del self.generations[name]
+        for name in self.pods.keys() - pods.keys():
+            self.hosts.pop(name).close()
+            self.api.call("DELETE", path_of("pods", name))
+            self.api.call("DELETE", path_of("services", name))
+        for name in self.namespaces.keys() - namespaces.keys():
+            self.api.call("DELETE", f"/api/v1/namespaces/{name}")
+        for name, labels in namespaces.items():
+            if name not in self.namespaces:
+                self.api.call("POST", "/api/v1/namespaces", {"metadata": {"name": name, "labels": labels}})
+            elif labels != self.namespaces[name]:
+                self._replace(f"/api/v1/namespaces/{name}", "/metadata/labels", labels)
+        for index, (name, labels) in enumerate(pods.items()):
+            if name not in self.pods:
+                self._create_pod(name, labels, NODES[index % len(NODES)])
+            elif labels != self.pods[name]:
+                self._replace(path_of("pods", name), "/metadata/labels", {**labels, SERVICE: name.split("/")[1]})
+        for name, policy in policies.items():
+            if name not in self.policies:
+                meta = self.api.call("POST", policy_path(name.split("/")[0]), policy)["metadata"]
+            else:
+                meta = self._replace(policy_path(name), "/spec", policy["spec"])["metadata"]
+            self.generations[name] = (meta["uid"], meta["generation"])
+        self.namespaces, self.pods, self.policies = dict(namespaces), dict(pods), policies
+        eventually("the policies to be in force", self._is_settled)
+
+    def _replace(self, path: str, field: str, value: Json) -> Json:
+        return self.api.call("PATCH", path, [{"op": "replace", "path": field, "value": value}])
+
+    def _create_pod(self, name: str, labels: Json, node: str) -> None:
+        namespace, short = name.split("/")
+        served = [(f"serve-{port}-{kind.lower()}", kind, port) for kind in ("TCP", "UDP", "SCTP") for port in PORTS]
+        container = {
+            "name": "main",
+            "image": "localhost/busybox:debian",
+            "command": ["sleep", "86400"],
+            "ports": [{"name": text, "protocol": kind, "containerPort": port} for text, kind, port in served],
+        }
+        pod = {
+            "metadata": {"name": short, "labels": {**labels, SERVICE: short}},
+            "spec": {"nodeName": node, "terminationGracePeriodSeconds": 0, "containers": [container]},
+        }
+        ports = [{"name": text, "protocol": kind, "port": port} for text, kind, port in served]
+        service = {"metadata": {"name": short}, "spec": {"selector": {SERVICE: short}, "ports": ports}}
+        frontend = self.api.call("POST", path_of("services", namespace), service)["spec"]["clusterIP"]
+        # It is forbidden until the namespace has its ServiceAccount.
+        created = eventually(name, lambda: self.api.call("POST", path_of("pods", namespace), pod, tolerated=403))
+        self.hosts[name] = Host(eventually(f"{name} to run", lambda: network_namespace(created["metadata"]["uid"])))
+        own = eventually(name, lambda: self.api.call("GET", path_of("pods", name))["status"].get("podIP"))
+        self.addresses[name] = (own, frontend)
+
+    def _is_settled(self) -> bool:
+        """Whether each policy is in force as it is now, no other is left, and all nodes have loaded their objects."""
+        in_force = set()
+        for status in self.api.call("GET", "/apis/litek8s.dev/v1/networkpolicystatuses")["items"]:
+            loaded, _, nodes = status.get("status", {}).get("nodes", "?").partition("/")
+            if loaded == nodes:
+                in_force.add((status["metadata"]["ownerReferences"][0]["uid"], status["spec"]["policyGeneration"]))
+        if not in_force.issuperset(self.generations.values()):
+            return False
+        parts = self.api.call("GET", "/apis/litek8s.dev/v1/nodepolicies")["items"]
+        for node in NODES:
+            own = [part for part in parts if part["spec"]["node"] == node]
+            last = max((part["spec"]["serial"] for part in own), default=None)
+            if own and all(part.get("status", {}).get("applied") != last for part in own):
+                return False
+        compiled = {name_of(policy["source"]) for part in parts for policy in part["spec"].get("policies", [])}
+        return compiled <= self.policies.keys()
+
+    def compare(self, expected: list[Json]) -> tuple[int, list[str]]:
+        """Returns how many flows were tried, and those that did not do as expected."""
+        verdicts = {
+            Flow(cell["From"], cell["To"], cell["Proto"], address, cell["Port"]): cell["Ok"] == "."
+            for cell in expected
+            if cell["From"] != cell["To"]
+            for address in self.addresses[cell["To"]]
+        }
+        barrier = [Flow(a, b, "TCP", self.addresses[b][0], PORTS[0]) for a, b in (BARRIER, BARRIER[::-1])]
+        allowed = [flow for flow, passes in verdicts.items() if passes]
+        arrived = probe(self.hosts, list(verdicts), allowed, barrier)
+        wanted = {**verdicts, **dict.fromkeys(barrier, True)}
+        wrong = [flow for flow, passes in wanted.items() if passes != (flow in arrived)]
+        return len(verdicts), [f"{'passed' if flow in arrived else 'dropped'}: {flow}" for flow in wrong]
+
+
+def translate(policy: Json, pods: list[ipaddress.IPv4Address]) -> Json:
+    """Moves the networks that hold all pods of the file, so that they hold all of ours and keep their nesting."""
+
+    def move(text: str) -> str:
+        network = ipaddress.IPv4Network(text)
+        inside = sum(address in network for address in pods)
+        if network.prefixlen == 0 or (inside == 0 and not network.overlaps(POD_NETWORK)):
+            return text
+        if inside < len(pods):
+            raise ValueError(f"{text} holds only some of the pods, which cannot be translated")
+        # Nine addresses fit into no network smaller than a /28.
+        return str(POD_NETWORK.supernet(min(28 - network.prefixlen, POD_NETWORK.prefixlen - 1)))
+
+    policy = copy.deepcopy(policy)
+    for rule in policy["spec"].get("ingress", []) + policy["spec"].get("egress", []):
+        for peer in rule.get("from", []) + rule.get("to", []):
+            if block := peer.get("ipBlock"):
+                block.update({"cidr": move(block["cidr"]), "except": list(map(move, block.get("except", [])))})
+    return policy
+
+
+def act(action: Json, namespaces: dict[str, Json], pods: dict[str, Json]) -> None:
+    """Applies an action on namespaces and pods. A step lists its policies itself."""
+    for verb, what in action.items():
+        if what is None or verb.endswith("Policy"):
+            continue
+        namespace = what["Namespace"]
+        if verb in ("CreateNamespace", "SetNamespaceLabels"):
+            namespaces[namespace] = what["Labels"]
+        elif verb in ("CreatePod", "SetPodLabels"):
+            pods[f"{namespace}/{what['Pod']}"] = what["Labels"]
+        elif verb == "DeletePod":
+            del pods[f"{namespace}/{what['Pod']}"]
+        elif verb == "DeleteNamespace":
+            del namespaces[namespace]
+            for name in [name for name in pods if name.startswith(f"{namespace}/")]:
+                del pods[name]
+        else:
+            raise ValueError(f"unknown action {verb}")
+
+
+def run(cluster: Cluster, vectors: Json, only: list[int]) -> bool:
+    addresses = [ipaddress.IPv4Address(pod["ip"]) for pod in vectors["pods"].values()]
+    cases = [case for case in vectors["cases"] if not only or case["n"] in only]
+    start = {**{name: {} for name in BARRIER}, **{name: pod["labels"] for name, pod in vectors["pods"].items()}}
+    cluster.become({"barrier": {}, **vectors["namespaces"]}, start, {})
+    everything = [{**cell, "Ok": "."} for cell in vectors["cases"][0]["steps"][0]["expected"]]
+    eventually("all pods to reach each other without policies", lambda: not cluster.compare(everything)[1])
+
+    failed, flows, repeated = set(), 0, 0
+    for case in cases:
+        namespaces, pods = {"barrier": {}, **vectors["namespaces"]}, dict(start)
+        for number, step in enumerate(case["steps"], 1):
+            for action in step["actions"] or []:
+                act(action, namespaces, pods)
+            policies = {name_of(one["metadata"]): translate(one, addresses) for one in step["policies"] or []}
+            cluster.become(namespaces, pods, policies)
+            for attempt in range(1, ATTEMPTS + 1):
+                tried, wrong = cluster.compare(step["expected"])
+                if not wrong:
+                    break
+                where = f"case {case['n']} ({case['description']}), step {number}, attempt {attempt}"
+                print(f"{where}: {len(wrong)} wrong", *wrong[:4], sep="\n  ", flush=True)
+            else:
+                failed.add(case["n"])
+            flows, repeated = flows + tried, repeated + (attempt > 1)
+    print(f"{len(cases) - len(failed)} of {len(cases)} cases agree, in {flows} flows; {repeated} steps were repeated")
+    return bool(cases) and not failed
+
+
+@contextmanager
+def dev_cluster(binary: Path, name: str) -> Iterator[Api]:
+    def dev(verb: str, *arguments: str | Path) -> None:
+        subprocess.run([binary, "dev", verb, "--name", name, *arguments], check=True, stdout=subprocess.DEVNULL)
+
+    with tempfile.TemporaryDirectory(prefix="litek8s-vectors-") as directory:
+        kubeconfig, path = Path(directory, "admin.conf"), Path(directory, "api")
+        try:
+            dev("up", f"--nodes={len(NODES)}", "--kubeconfig", kubeconfig)
+            dev("load", TOOLS / "images/busybox.tar")
+            line = [str(TOOLS / "bin/kubectl"), f"--kubeconfig={kubeconfig}", "proxy", f"--unix-socket={path}"]
+            with subprocess.Popen(line, stdout=subprocess.DEVNULL) as proxy:
+                try:
+                    eventually("kubectl proxy", path.exists)
+                    yield Api(path)
+                finally:
+                    proxy.kill()
+        finally:
+            dev("down")
+
+
+def main() -> None:
+    parser = argparse.ArgumentParser(description=__doc__)
+    parser.add_argument("binary", type=Path)
+    parser.add_argument("file", type=Path)
+    parser.add_argument("--case", type=int, action="append", default=[], help="only this case; may be repeated")
+    parser.add_argument("--name", default=f"vectors{os.getpid()}", help="of the dev cluster")
+    options = parser.parse_args()
+    vectors = json.loads(gzip.decompress(options.file.read_bytes()))
+    resource.setrlimit(resource.RLIMIT_NOFILE, (resource.getrlimit(resource.RLIMIT_NOFILE)[1],) * 2)
+    with dev_cluster(options.binary.absolute(), options.name) as api:
+        agrees = run(Cluster(api), vectors, options.case)
+    sys.exit(0 if agrees else 1)
+
+
+if __name__ == "__main__":
+    main()
