@@ -170,7 +170,9 @@ impl Compiler {
         self.refresh(node);
         let (clock, awaited) = (self.clock, self.is_awaited(node));
         let writes = self.with_view(node, |view| view.ledger.plan(node, clock, awaited));
-        if self.views.get(node).is_some_and(|view| view.pods.is_empty() && view.ledger.is_empty()) {
+        // A live node keeps its serial: a late event of a deleted object must not acknowledge a new change.
+        let is_unused = |view: &View| view.pods.is_empty() && view.ledger.is_empty();
+        if !self.ready.contains(node) && self.views.get(node).is_some_and(is_unused) {
             self.views.remove(node);
         }
         writes
