@@ -117,7 +117,7 @@ async fn watch(
 fn route_notice(message: &Received<'_>) -> Option<Notice> {
     let bytes = message.bytes;
     match message.kind {
-        16 | 17 if is_pod_link(bytes) => None,
+        16 | 17 if is_pod_link(bytes) || is_feature_change(bytes) => None,
         16 | 17 => Some(Notice::Link),
         20 | 21 => Some(Notice::Address),
         // Byte 5 of `struct rtmsg` is `rtm_protocol`.
@@ -138,9 +138,24 @@ fn is_pod_link(bytes: &[u8]) -> bool {
         .is_some()
 }
 
+/// Whether a link message only says that offloads were recomputed, as a bridge's are for each new port:
+/// `IFLA_EVENT` (44) is `IFLA_EVENT_FEATURES` (2).
+fn is_feature_change(bytes: &[u8]) -> bool {
+    bytes.get(32..).and_then(|attributes| Attributes(attributes).get(44)) == Some(&2_u32.to_ne_bytes())
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn of_the_events_of_a_link_only_a_change_of_features_is_ignored() {
+        let event = |event: u32| {
+            [&[0; 32][..], &8_u16.to_ne_bytes(), &44_u16.to_ne_bytes(), &event.to_ne_bytes()].concat()
+        };
+        assert!(is_feature_change(&event(2)));
+        assert!(!is_feature_change(&event(3)) && !is_feature_change(&[0; 32]));
+    }
 
     #[tokio::test]
     async fn a_monitor_that_hears_only_half_has_ended() {

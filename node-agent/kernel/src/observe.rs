@@ -10,7 +10,7 @@ use rtnetlink::packet_route::address::AddressMessage;
 use rtnetlink::packet_route::rule::RuleMessage;
 use rtnetlink::packet_route::{AddressFamily, RouteNetlinkMessage};
 
-use crate::links::{Link, list_links};
+use crate::links::{Link, list_links, pod_link_number};
 use crate::routing::{FoundAddress, FoundRule, Names, read_address, read_route, read_rule, route_request};
 use crate::rtnl::Rtnl;
 use crate::wireguard::Wireguard;
@@ -82,8 +82,10 @@ fn read_interfaces(namespace: &Netns, links: &[Link]) -> Result<BTreeMap<String,
         let all_ignore = number("all", "arp_ignore");
         let all_marked = number("all", "src_valid_mark");
         let all_promote = number("all", "promote_secondaries");
+        // Nothing is planned on a pod's port of the bridge, and each would cost four reads.
         links
             .iter()
+            .filter(|link| pod_link_number(&link.name).is_none())
             .map(|link| {
                 let interface = Interface {
                     up: link.up,
