@@ -213,8 +213,9 @@ fn a_pod_is_admitted_when_the_nodes_of_its_peers_have_its_address() {
     world.restart(&cluster);
     assert_eq!(world.settle(), [""; 0]);
 
-    world.compiler.set_pod(&pod("job", "web", 1, "Pending", None));
-    assert!(is_admitted(&mut world));
+    world.compiler.set_pod(&pod("server", "web", 1, "Pending", None));
+    world.settle();
+    assert!(world.rules("node-1").unwrap().pods["server"].admitted, "it is no other node's peer");
 }
 
 #[test]
