@@ -26,7 +26,7 @@ pub(super) const SLOTS: usize = 32;
 const BATCH: usize = 64;
 /// How many changes are read from the history at a time.
 const CHANGES: usize = 1000;
-/// A timer that fires this late, or a step back of this size, shows that the machine was suspended or its clock was set.
+/// When the clock is set back by more than this, all timers are computed again.
 const CLOCK_JUMP: SignedDuration = SignedDuration::from_secs(5);
 /// A key is not synced again for this many times the processor time of its decision. A workload of thousands of pods,
 /// whose every change would cost a pass over all of them, so takes a tenth of a core however often they change.
@@ -128,9 +128,8 @@ impl Executor {
         let (view, table) = (api.replica.view(), api.registry.table());
         let snapshot = Snapshot { view, table, ca: api.pki.trust().bundle.clone(), now: api.clock.now() };
         let now = snapshot.now;
-        if self.next_timer().is_some_and(|at| now.duration_since(at) > CLOCK_JUMP) {
-            self.shared.index.restart_grace_periods(now);
-        }
+        let earliest = self.next_timer();
+        self.shared.index.check_timer(earliest, now);
         let cursor = Cursor { revision: snapshot.view.revision(), ca: snapshot.ca.clone(), now };
         let last = self.last.replace(cursor);
         let last = last.filter(|last| last.ca == snapshot.ca && last.now.duration_since(now) <= CLOCK_JUMP);

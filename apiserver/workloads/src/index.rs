@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use jiff::Timestamp;
+use jiff::{SignedDuration, Timestamp};
 use litek8s_machinery::selector::{LabelSelector, Operator, Requirement};
 use litek8s_store::{Event, EventKind, Object, ObjectKey, Revision, View};
 use serde::Deserialize;
@@ -18,6 +18,9 @@ use crate::pod::{Pod, Summary};
 use crate::pod_garbage::{self, Ended};
 use crate::related::{self, Related, Relation};
 use crate::{job, quota};
+
+/// A timer that fires this late shows that the machine was suspended, or that its clock was set.
+const LATE: SignedDuration = SignedDuration::from_secs(5);
 
 /// The index over all objects that controllers care about.
 #[derive(Debug, Default)]
@@ -146,10 +149,12 @@ impl Index {
         self.related.to(Relation::PodOnNode, "", node).next().is_some()
     }
 
-    /// Restarts the grace periods of all nodes. This process did not run for a while, and may have missed their
-    /// heartbeats.
-    pub fn restart_grace_periods(&mut self, now: Timestamp) {
-        self.nodes.restart_grace_periods(now);
+    /// Takes the caller's earliest timer, before any is fired. If it is long overdue, this process did not run for a
+    /// while and may have missed heartbeats, so the grace periods of all nodes begin again.
+    pub fn check_timer(&mut self, earliest: Option<Timestamp>, now: Timestamp) {
+        if earliest.is_some_and(|at| now.duration_since(at) > LATE) {
+            self.nodes.restart_grace_periods(now);
+        }
     }
 
     /// The EndpointSlices of a Service, whoever manages them.

@@ -257,6 +257,7 @@ impl World {
 
     /// Brings the index and the due keys up to date.
     pub(crate) fn index(&mut self) -> (View, &Index) {
+        self.index.check_timer(self.timers.values().min().copied(), self.now);
         let view = self.store.view();
         let controllers = || CONTROLLERS.iter().enumerate();
         match self.cursor.replace(view.revision()).map(|cursor| view.events_after(cursor, usize::MAX)) {
@@ -325,7 +326,9 @@ impl World {
     /// The next due key whose controller runs in this world.
     fn take(&mut self) -> Option<Key> {
         self.index();
-        self.due.extend(self.timers.iter().filter(|(_, at)| **at <= self.now).map(|(key, _)| key.clone()));
+        let now = self.now;
+        self.due.extend(self.timers.iter().filter(|(_, at)| **at <= now).map(|(key, _)| key.clone()));
+        self.timers.retain(|_, at| *at > now);
         loop {
             let key = self.due.pop_first()?;
             self.timers.remove(&key);
