@@ -106,7 +106,8 @@ async fn measure(peer: &Peer, processes: &[u32], count: usize) -> anyhow::Result
         let mut watch = peer.watch(&format!("{PODS}?{query}")).await?;
         watches.push(tokio::spawn(async move { tokio::io::copy(&mut watch, &mut tokio::io::sink()).await }));
     }
-    tokio::time::sleep(AFTERMATH).await;
+    // The initial events of the watches are no part of a patch.
+    tokio::time::sleep(10 * AFTERMATH).await;
     let label = |n| (pod(n, ""), json!({"metadata": {"labels": {"step": "2"}}}));
     let what = format!("patch a pod while {NODES} nodes watch their own");
     run.writes(&what, count, Method::PATCH, MERGE_PATCH, label).await?;

@@ -1,4 +1,4 @@
-//! Objects as applications and kubelets write them. With its `managedFields`, a stored pod has about 7 KiB.
+//! Objects as applications and kubelets write them. With its `managedFields`, a stored pod has more than 7 kB.
 
 use serde_json::{Value, json};
 
