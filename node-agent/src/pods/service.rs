@@ -148,8 +148,7 @@ async fn converse(stream: UnixStream, pods: Arc<Mutex<Pods>>) {
         return;
     }
     let answer = match serde_json::from_str(&line) {
-        Ok(Question::Add(attachment)) => policy::add(&pods, attachment).await,
-        Ok(question) => pods.lock().await.answer(question).await,
+        Ok(question) => answer(&pods, question).await,
         Err(error) => {
             Err(Failure::new(Failure::UNREADABLE, "the agent cannot read the question").because(error))
         }
@@ -164,6 +163,18 @@ async fn converse(stream: UnixStream, pods: Arc<Mutex<Pods>>) {
     };
     // A plugin that is gone will be called again.
     let _ = tokio::time::timeout(PATIENCE, sending).await;
+}
+
+async fn answer(pods: &Mutex<Pods>, question: Question) -> Answer {
+    pods.lock().await.follow_networks();
+    let done = match question {
+        Question::Add(attachment) => return policy::add(pods, attachment).await,
+        Question::Del(attachment) => pods.lock().await.remove(&attachment.key).await,
+        Question::Check(attachment, addresses) => pods.lock().await.check(&attachment, &addresses).await,
+        Question::Gc(valid) => pods.lock().await.collect(&valid).await,
+        Question::Status => pods.lock().await.status(),
+    };
+    done.map(|()| None)
 }
 
 impl Pods {
@@ -183,19 +194,6 @@ impl Pods {
     fn follow_networks(&mut self) {
         if let Some(known) = self.networks.borrow_and_update().clone() {
             self.stored.networks = known;
-        }
-    }
-
-    async fn answer(&mut self, question: Question) -> Answer {
-        self.follow_networks();
-        match question {
-            Question::Add(attachment) => self.add(attachment, Vec::new(), None).await,
-            Question::Del(attachment) => self.remove(&attachment.key).await.map(|()| None),
-            Question::Check(attachment, addresses) => {
-                self.check(&attachment, &addresses).await.map(|()| None)
-            }
-            Question::Gc(valid) => self.collect(&valid).await.map(|()| None),
-            Question::Status => self.status().map(|()| None),
         }
     }
 
