@@ -85,14 +85,14 @@ mod tests {
         let limited = json!({"nominalConcurrencyShares": 1, "limitResponse": response});
         for (name, spec) in [
             ("all", json!({"type": "Limited", "limited": limited})),
-            ("free", json!({"type": "Exempt", "exempt": {}})),
+            ("exempt", json!({"type": "Exempt", "exempt": {}})),
         ] {
             let level = json!({"metadata": {"name": name}, "spec": spec});
             let made = server.post(&format!("{FLOW}/prioritylevelconfigurations"), level).await;
             assert_eq!(made.code, 201, "{}", made.text);
         }
         for (name, level, group, precedence) in
-            [("vip", "free", "vip", 1), ("rest", "all", "system:authenticated", 2)]
+            [("vip", "exempt", "vip", 2), ("rest", "all", "system:authenticated", 3)]
         {
             let schema = json!({"metadata": {"name": name}, "spec": {
                 "priorityLevelConfiguration": {"name": level}, "matchingPrecedence": precedence,

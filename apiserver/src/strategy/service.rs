@@ -116,7 +116,7 @@ fn settle(object: &mut Value) {
         spec["sessionAffinityConfig"] = Value::Null;
     }
     let mut default = |field: &str, value: Value| {
-        if spec[field].is_null() || spec[field] == "" {
+        if spec[field].is_null() {
             spec[field] = value;
         }
     };

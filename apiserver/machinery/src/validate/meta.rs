@@ -132,10 +132,10 @@ fn owners(owners: Option<&Value>, path: &Path<'_>, errors: &mut Vec<FieldError>)
 }
 
 fn finalizers(finalizers: Option<&Value>, path: &Path<'_>, errors: &mut Vec<FieldError>) {
-    for (at, finalizer) in finalizers.and_then(Value::as_array).into_iter().flatten().enumerate() {
+    for finalizer in finalizers.and_then(Value::as_array).into_iter().flatten() {
         let finalizer = finalizer.as_str().unwrap_or("");
         for detail in qualified_name_errors(finalizer) {
-            errors.push(FieldError::invalid(path.index(at), finalizer, detail));
+            errors.push(FieldError::invalid(path, finalizer, detail));
         }
     }
     if let Some(list) = finalizers

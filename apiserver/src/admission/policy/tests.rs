@@ -235,7 +235,7 @@ async fn a_policy_about_everything_judges_tokens_and_leaves_reviews_alone() {
     let accounts = "/api/v1/namespaces/default/serviceaccounts";
     assert_eq!(server.post(accounts, json!({"metadata": {"name": "web"}})).await.code, 201);
     let everything = json!({"resourceRules": [{
-        "apiGroups": ["*"], "apiVersions": ["*"], "resources": ["*", "*/*"], "operations": ["*"],
+        "apiGroups": ["*"], "apiVersions": ["*"], "resources": ["*/*"], "operations": ["*"],
     }]});
     let spec =
         json!({"matchConstraints": everything, "validations": [{"expression": "false", "message": "no"}]});

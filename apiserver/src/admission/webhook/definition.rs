@@ -24,7 +24,7 @@ pub(crate) fn validate_webhooks(object: &Value, old: Option<&Value>) -> Vec<Fiel
 }
 
 fn check(hook: &Value, path: &str, errors: &mut Vec<FieldError>) {
-    match hook["sideEffects"].as_str() {
+    match hook["sideEffects"].as_str().filter(|text| !text.is_empty()) {
         Some("None" | "NoneOnDryRun") => {}
         Some(other) => {
             errors.push(FieldError::not_supported(

@@ -24,6 +24,9 @@ pub(super) fn check_conversion(definition: &Value, old: Option<&Value>, errors: 
                 return;
             }
             check_config(config, CONFIG, errors);
+            if conversion["webhook"]["conversionReviewVersions"][0].is_null() {
+                errors.push(FieldError::required("spec.conversion.conversionReviewVersions", ""));
+            }
             let was_bad = old.is_some_and(|old| bundle(&old["spec"]["conversion"]).is_err());
             if let Err(why) = bundle(conversion).or_else(|why| if was_bad { Ok(()) } else { Err(why) }) {
                 let detail = format!("unable to load root certificates: {why}");

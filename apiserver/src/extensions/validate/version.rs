@@ -129,7 +129,7 @@ fn check_column(column: &Value, path: &Path<'_>, errors: &mut Vec<FieldError>) {
     }
     let given = text(column, "/jsonPath");
     if given.is_empty() {
-        errors.push(FieldError::required(path.child("jsonPath"), ""));
+        errors.push(FieldError::required(path.child("JSONPath"), ""));
     } else if let Err(error) = JsonPath::parse(given) {
         errors.push(FieldError::invalid(path.child("jsonPath"), given, error.to_string()));
     }
