@@ -116,9 +116,7 @@ impl<'a> Network<'a> {
 
     /// Creates these pods, and makes them endpoints once they serve.
     pub(super) fn run_pods(&self, pods: &[Value]) -> Result<()> {
-        self.cluster
-            .kubectl
-            .apply(&json!({"apiVersion": "v1", "kind": "List", "items": pods}).to_string())?;
+        self.cluster.kubectl.apply(&pods.iter().map(Value::to_string).collect::<Vec<_>>().join("\n"))?;
         pods.iter().try_for_each(|pod| self.find_pod(pod["metadata"]["name"].as_str().unwrap_or_default()))
     }
 
