@@ -3,7 +3,7 @@
 //! A table takes several dumps, so the result is consistent only if nobody changed the table meanwhile. The caller
 //! checks that. Transactions on other tables may go on: waiting for a pause in them could take for ever.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, HashSet};
 use std::io::ErrorKind;
 
 use litek8s_nft::{Base, Chain, ChainType, Elements, Hook, Rule, SetType, Table};
@@ -93,14 +93,23 @@ pub(super) fn read_elements(
     if kind.key.is_empty() {
         return Ok(None);
     }
-    let mut collector = Collector::new(kind);
-    // The kernel calls this dump interrupted after any transaction, but its position counts only this set's elements.
-    dump(socket, &request(message::GET_ELEMENTS, NLM_F_DUMP, family, &[table, set]), |message| {
-        for (_, element) in message.attributes().nest(3).into_iter().flatten() {
-            collector.push(Attributes(element));
+    let request = request(message::GET_ELEMENTS, NLM_F_DUMP, family, &[table, set]);
+    for _ in 0..ATTEMPTS {
+        let (mut collector, mut seen, mut repeats) = (Collector::new(kind), HashSet::new(), false);
+        // The kernel calls this dump interrupted after any transaction, but its position counts only this set's elements.
+        dump(socket, &request, |message| {
+            for (_, element) in message.attributes().nest(3).into_iter().flatten() {
+                repeats |= kind.dynamic.is_none() && !seen.insert(element.to_vec());
+                collector.push(Attributes(element));
+            }
+        })?;
+        // The kernel resizes a hash table some time after the transaction. That reorders the elements, so a dump which
+        // it overlaps lists some twice and misses others.
+        if !repeats {
+            return Ok(collector.finish());
         }
-    })?;
-    Ok(collector.finish())
+    }
+    Err(KernelError::Interrupted("nftables"))
 }
 
 /// What `read` makes of each chain, rule or set of a table.
