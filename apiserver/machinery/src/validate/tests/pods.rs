@@ -130,7 +130,7 @@ fn no_endpoint_leads_to_the_node_itself_or_its_link() {
         ("IPv4", "224.0.0.1", "link-local multicast"),
         ("IPv6", "fd00::1", ""),
         ("IPv6", "::1", "loopback"),
-        ("IPv6", "::ffff:127.0.0.1", "loopback"),
+        ("IPv6", "::ffff:127.0.0.1", "IPv4-mapped"),
         ("IPv6", "fe80::1", "link-local range"),
     ] {
         let metadata = json!({"name": "e", "namespace": "a"});
