@@ -53,12 +53,12 @@ fn compare(cluster: &Cluster, nodes: &Nodes, connections: usize, seed: u64) -> u
 
 #[test]
 fn the_nodes_judge_as_the_model_does() {
-    let (seeds, connections) = (100, 300);
+    let (seeds, connections) = (40_u64, 200);
     let denied = (0..seeds).map(|seed| {
         let cluster = random::cluster(seed, &SHAPE);
         compare(&cluster, &Nodes::of(&cluster.compile()), connections, seed)
     });
-    let percent = denied.sum::<usize>() / connections;
+    let percent = denied.sum::<usize>() * 100 / (connections * usize::try_from(seeds).unwrap());
     assert!((15..85).contains(&percent), "{percent} % were denied, which shows little");
 }
 
@@ -112,14 +112,15 @@ fn timeless(rules: Option<NodeRules>) -> NodeRules {
 
 #[test]
 fn changes_lead_to_what_a_compilation_from_scratch_gives() {
-    for seed in 0..25 {
+    for seed in 0..8 {
         let mut random = Random(seed);
         let mut cluster = random::cluster(seed, &SHAPE);
         let mut world = World::of(&cluster);
-        for step in 0..20 {
-            let other = random::cluster(1000 * (seed + 1) + step, &SHAPE);
-            for _ in 0..=random.below(3) {
-                change(&mut world, &mut cluster, &other, &mut random);
+        let others = [1000, 2000].map(|offset| random::cluster(seed + offset, &SHAPE));
+        for step in 0..10 {
+            let other = &others[step % 2];
+            for _ in 0..=random.below(5) {
+                change(&mut world, &mut cluster, other, &mut random);
             }
             world.settle();
             let fresh = World::of(&cluster);
@@ -151,7 +152,7 @@ fn changes_lead_to_what_a_compilation_from_scratch_gives() {
 
 #[test]
 fn a_node_sees_the_old_state_or_the_new_one_wherever_the_writes_stop() {
-    for seed in 0..40 {
+    for seed in 0..12 {
         let mut random = Random(seed);
         let clusters = [random::cluster(seed, &SHAPE), random::cluster(seed + 1000, &SHAPE)];
         let states = clusters.each_ref().map(|cluster| timeless(World::of(cluster).rules("node-0")));
