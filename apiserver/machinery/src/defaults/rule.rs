@@ -120,17 +120,26 @@ fn fill(object: &mut Map<String, Value>, path: &str, value: &Value) {
     }
 }
 
-/// Whether an image reference means the tag `latest`: it has that tag, or neither a tag nor a digest.
+/// Whether an image reference means the tag `latest`: it has that tag, or neither a tag nor a digest. A text
+/// that is no reference, as one with a capital letter in its path, means no tag.
 fn is_latest(image: &str) -> bool {
     let (name, digest) = match image.split_once('@') {
         Some((name, _)) => (name, true),
         None => (image, false),
     };
-    let last = name.rsplit('/').next().unwrap_or(name);
-    match last.split_once(':') {
-        Some((_, tag)) => tag == "latest",
-        None => !digest,
-    }
+    let (name, tag) = match name.rsplit_once(':').filter(|(_, tag)| !tag.contains('/')) {
+        Some((name, tag)) => (name, Some(tag)),
+        None => (name, None),
+    };
+    // The first of several components may be a registry, whose name has other rules.
+    let path = name.split_once('/').map_or(name, |(_, path)| path);
+    let alphanumeric = |c: char| c.is_ascii_lowercase() || c.is_ascii_digit();
+    let is_component = |part: &str| {
+        part.starts_with(alphanumeric)
+            && part.ends_with(alphanumeric)
+            && part.chars().all(|c| alphanumeric(c) || matches!(c, '.' | '_' | '-'))
+    };
+    path.split('/').all(is_component) && tag.map_or(!digest, |tag| tag == "latest")
 }
 
 #[cfg(test)]
@@ -143,6 +152,8 @@ mod tests {
             ("nginx", true),
             ("nginx:latest", true),
             ("registry:5000/nginx", true),
+            ("Nginx", false),
+            ("<your image>", false),
             ("nginx:1.27", false),
             ("registry:5000/a/nginx:1", false),
             ("nginx@sha256:abc", false),

@@ -140,7 +140,8 @@ fn claim_spec(spec: Field) {
 
 /// A claim keeps what selects its volume. Once it is bound, it can ask for more space and other attributes.
 fn claim_update(claim: Field) {
-    let Some(old) = claim.old() else { return };
+    // The claim templates of a StatefulSet have the same type, and a rule of their own.
+    let Some(old) = claim.old().filter(|_| claim.path().is_top()) else { return };
     let (spec, annotations) = (claim.get("spec"), claim.get("metadata.annotations"));
     let (class, annotated) = (spec.get("storageClassName"), annotations.key(CLASS_ANNOTATION));
     let (old_class, old_annotated) =
