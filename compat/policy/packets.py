@@ -14,8 +14,8 @@ from typing import NamedTuple
 CLONE_NEWNET, SCTP = 0x40000000, 132
 KINDS = {"TCP": (socket.SOCK_STREAM, 0), "UDP": (socket.SOCK_DGRAM, 0), "SCTP": (socket.SOCK_RAW, SCTP)}
 PORTS = (80, 81)
-# Seconds until a packet that is expected counts as lost.
-TIMEOUT = 2.0
+# Seconds without any arrival until an expected flow counts as lost. A busy tunnel is slow, but keeps delivering.
+TIMEOUT = 10.0
 LIBC = ctypes.CDLL(None, use_errno=True)
 HOME = os.open("/proc/self/ns/net", os.O_RDONLY)
 
@@ -125,10 +125,13 @@ class Round:
             readable = select.select(list(self._servers), [], [], 0 if complete else 0.05)[0]
             if complete and not readable:
                 return
+            count = len(self.arrived)
             for server in readable:
                 with suppress(BlockingIOError):
                     while True:
                         self._receive(server)
+            if len(self.arrived) > count:
+                deadline = time.monotonic() + TIMEOUT
 
     def _receive(self, server: socket.socket) -> None:
         if server.type == socket.SOCK_STREAM:

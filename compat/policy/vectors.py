@@ -240,7 +240,11 @@ def run(cluster: Cluster, vectors: Json, only: list[int]) -> bool:
     start = {**{name: {} for name in BARRIER}, **{name: pod["labels"] for name, pod in vectors["pods"].items()}}
     cluster.become({"barrier": {}, **vectors["namespaces"]}, start, {})
     everything = [{**cell, "Ok": "."} for cell in vectors["cases"][0]["steps"][0]["expected"]]
-    eventually("all pods to reach each other without policies", lambda: not cluster.compare(everything)[1])
+    deadline = time.monotonic() + TIMEOUT
+    while wrong := cluster.compare(everything)[1]:
+        print(f"without policies: {len(wrong)} wrong", *wrong[:4], sep="\n  ", flush=True)
+        if time.monotonic() > deadline:
+            return False
 
     failed, flows, repeated = set(), 0, 0
     for case in cases:
