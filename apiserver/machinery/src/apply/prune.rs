@@ -8,16 +8,17 @@ use crate::managed::{FieldSet, Managers, PathElement};
 use crate::schema::{Schema, Type};
 
 /// Whether [`prune`] would remove nothing, because the applier still names every field of `last`; `fields` are those of
-/// `applied`. That is the usual apply. A `null` can name a list whose items are all removed, and the list with them.
+/// `applied`. That is the usual apply. A `null` or `{}` can name a field whose contents are all removed, and the field
+/// with them.
 pub(super) fn keeps_all(applied: &Value, fields: &FieldSet, last: &FieldSet) -> bool {
-    last.is_empty() || last.is_subset(fields) && !has_null(applied)
+    last.is_empty() || last.is_subset(fields) && !has_empty(applied)
 }
 
-fn has_null(value: &Value) -> bool {
+fn has_empty(value: &Value) -> bool {
     match value {
         Value::Null => true,
-        Value::Array(items) => items.iter().any(has_null),
-        Value::Object(fields) => fields.values().any(has_null),
+        Value::Array(items) => items.iter().any(has_empty),
+        Value::Object(fields) => fields.is_empty() || fields.values().any(has_empty),
         Value::Bool(_) | Value::Number(_) | Value::String(_) => false,
     }
 }
@@ -108,6 +109,19 @@ mod tests {
     use crate::managed::{Operation, Owned};
     use crate::resource::builtin;
 
+    /// Removes every `{}` below the value.
+    fn drop_empty(value: &mut Value) {
+        let keep = |value: &mut Value| {
+            drop_empty(value);
+            !value.as_object().is_some_and(Map::is_empty)
+        };
+        match value {
+            Value::Array(items) => items.retain_mut(keep),
+            Value::Object(fields) => fields.retain(|_, value| keep(value)),
+            Value::Null | Value::Bool(_) | Value::Number(_) | Value::String(_) => {}
+        }
+    }
+
     proptest! {
         #![proptest_config(ProptestConfig::with_cases(16))]
 
@@ -118,7 +132,8 @@ mod tests {
             let writer = Writer { manager: "m", subresource: "", api_version: "v1", has_status: true, now };
             for resource in builtin() {
                 let schema = resource.schema.get();
-                let (live, applied) = (generator.object(schema, 4), generator.object(schema, 4));
+                let (live, mut applied) = (generator.object(schema, 4), generator.object(schema, 4));
+                drop_empty(&mut applied);
                 let Ok(merged) = merge(schema, &live, &applied) else { continue };
                 let fields = writer.visible(field_set(schema, &applied));
                 prop_assert!(keeps_all(&applied, &fields, &fields));
