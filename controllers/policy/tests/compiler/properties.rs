@@ -112,15 +112,14 @@ fn timeless(rules: Option<NodeRules>) -> NodeRules {
 
 #[test]
 fn changes_lead_to_what_a_compilation_from_scratch_gives() {
-    for seed in 0..8 {
+    for seed in 0..4 {
         let mut random = Random(seed);
         let mut cluster = random::cluster(seed, &SHAPE);
         let mut world = World::of(&cluster);
-        let others = [1000, 2000].map(|offset| random::cluster(seed + offset, &SHAPE));
-        for step in 0..10 {
-            let other = &others[step % 2];
-            for _ in 0..=random.below(5) {
-                change(&mut world, &mut cluster, other, &mut random);
+        for step in 0..20 {
+            let other = random::cluster(1000 * (seed + 1) + step, &SHAPE);
+            for _ in 0..=random.below(3) {
+                change(&mut world, &mut cluster, &other, &mut random);
             }
             world.settle();
             let fresh = World::of(&cluster);
