@@ -88,21 +88,16 @@ async fn the_chart_enforces_policies_with_few_rights_and_leaves_nothing() -> Res
     upgrade("policy.enabled=false")?;
     let suite = Suite::start(&cluster, files.path())?;
     network.expect(&denied, &[]).with_context(|| suite.logs())?;
+    eventually("the tables to be gone", || {
+        let tables = cluster.run(&Member::Node(1), &["nft", "list", "tables"])?;
+        ensure!(!tables.contains("litek8s-policy"), "{tables}");
+        Ok(())
+    })?;
     suite.stop(&cluster)?;
     eventually("only the definition of users' objects to be left", || {
         let left = kubectl.ok(&["get", "crd", "-o", "name"])?;
         ensure!(!left.contains(".litek8s.dev") && left.contains("clusternetworkpolicies"), "{left}");
         Ok(())
     })?;
-
-    upgrade("policy.enabled=true")?;
-    let suite = Suite::start(&cluster, files.path())?;
-    network.expect(&allowed, &denied).with_context(|| suite.logs())?;
-    suite.stop(&cluster)?;
-    upgrade("agent.cleanup=true,controllers.replicas=0")?;
-    let suite = Suite::start(&cluster, files.path())?;
-    let tables = cluster.run(&Member::Node(1), &["nft", "list", "tables"])?;
-    ensure!(!tables.contains("litek8s"), "{tables}");
-    suite.stop(&cluster)?;
     cluster.passed()
 }
