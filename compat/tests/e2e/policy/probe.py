@@ -162,7 +162,7 @@ class Scan(threading.Thread):
             for attempt, address in attempts.items():
                 attempt.setblocking(False)
                 attempt.connect_ex((address, 80))
-            self.done.wait(0.02)
+            self.done.wait(0.05)
             for attempt, address in attempts.items():
                 with attempt, contextlib.suppress(OSError):
                     attempt.getpeername()
@@ -180,9 +180,10 @@ def start_scan(client: str, addresses: list[str]) -> None:
 
 def end_scan() -> list[str]:
     scan = scans.pop()
-    assert scan.is_alive() and scan.rounds > 0, "the scan did not run"
+    was_running = scan.is_alive()
     scan.done.set()
     scan.join()
+    assert was_running and scan.rounds > 0, "the scan did not run"
     return sorted(scan.accepted)
 
 
