@@ -142,6 +142,7 @@ pub(super) fn egress_through_a_gateway_is_judged_by_its_destination(network: &Ne
 /// The relay has isolated pods of its own, and must not judge what it only passes on.
 pub(super) fn a_relay_changes_no_verdict(network: &Network<'_>) -> Result<()> {
     let cluster = network.cluster;
+    cluster.kubectl.ok(&["label", "node", "node-3", "litek8s.dev/relay=true"])?;
     let closed = policy("closed, namespace: other", "{podSelector: {}, policyTypes: [Ingress, Egress]}");
     network.enforce(&[policy("clients", CLIENTS_ONLY), closed])?;
     let held = network.hold(&tcp("far", "web", 8080))?;
