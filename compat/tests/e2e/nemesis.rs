@@ -48,6 +48,8 @@ const SESSIONS: usize = 2;
 /// cluster again. Both are ten times the target.
 const OUTAGE: Duration = Duration::from_secs(20);
 const HEALING: Duration = Duration::from_secs(60);
+/// How long a server can open no file.
+const WITHOUT_FILES: Duration = Duration::from_secs(3);
 /// The size of a server's disk in MiB, and the number of objects of 1 MiB that fill more than a segment of the log.
 const DISK: u32 = 160;
 const MUCH: usize = 17;
@@ -167,8 +169,16 @@ impl Arena {
             }
             let begun = Instant::now();
             let blow = fault.happen(&self.cluster, &victim)?;
-            if matches!(fault, Fault::Full | Fault::OutOfFiles) {
+            if *fault == Fault::Full {
                 self.write_much().await?;
+            }
+            if *fault == Fault::OutOfFiles {
+                // A leader that cannot read its log waits for that to pass, and a follower that lags waits with it.
+                tokio::time::sleep(WITHOUT_FILES).await;
+                blow.end(&self.cluster)?;
+                let all = self.servers.iter().chain([&self.balanced]).collect();
+                self.write_on(&format!("{name} can open files again"), all, HEALING).await?;
+                continue;
             }
             let others = self.servers.iter().filter(|endpoint| endpoint.name != name).collect();
             let outage = self.write_on(&format!("{name} is {fault:?}"), others, OUTAGE).await?;

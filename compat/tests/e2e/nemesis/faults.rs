@@ -45,7 +45,7 @@ pub(crate) enum Fault {
     RolledBack,
     /// It is killed, and comes back without the newest segment of its log.
     SegmentLost,
-    /// It can open no file and accept no connection (`EMFILE`), while its log needs a new segment.
+    /// It can open no file and accept no connection (`EMFILE`), not even with the descriptors of its reserve.
     OutOfFiles,
 }
 

@@ -54,10 +54,11 @@ pub(super) async fn check(arena: &Arena, writes: u64, seed: u64) -> Result<()> {
     };
     let tormented = tormented.await;
     progress.end.store(true, Ordering::Relaxed);
+    // A fault that was not undone fails the writers too, so its error comes first.
+    tormented?;
     for writer in writers {
         writer.await??;
     }
-    tormented?;
     println!("{} acknowledged writes in {:.0?}, none lost", acknowledged(), objects.clock.elapsed());
     agreement::check(arena).await
 }
