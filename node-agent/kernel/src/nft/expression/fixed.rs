@@ -73,8 +73,10 @@ pub(in crate::nft) fn port_rules(name: &str) -> Option<Vec<Program>> {
                 icmp(SOLICITATION).goto(chain::LINK_LOCAL),
             ];
             rules.extend(OTHER_LINK_TYPES.map(|kind| icmp(kind).goto(chain::LINK_LOCAL)));
-            rules
-                .extend([IPV4, IPV6].map(|kind| rule().is(ETHER_TYPE, &kind).port_in(set::ROUTERS).accept()));
+            // Linux asks for its next hop in the name of the packet that waits, which may be from any of its links.
+            rules.extend(
+                [IPV4, ARP, IPV6].map(|kind| rule().is(ETHER_TYPE, &kind).port_in(set::ROUTERS).accept()),
+            );
             rules.push(forged());
             rules
         }
