@@ -14,6 +14,8 @@ use tokio::io::Interest;
 const BUFFER: usize = 4 << 20;
 /// How many queued datagrams are taken at once.
 const BATCH: usize = 256;
+/// Fewer datagrams are no bulk transfer, and are sent one by one.
+const MIN_SEGMENTS: usize = 4;
 /// The kernel's `UDP_MAX_SEGMENTS` before Linux 6.9.
 const MAX_SEGMENTS: usize = 64;
 /// The largest UDP payload in an IPv4 packet.
@@ -57,7 +59,7 @@ impl UdpSend for GsoSocket {
             let (run, following) = rest.split_at(run_len(rest));
             // The kernel refuses to segment for a path with a smaller MTU, and old kernels for a device without checksum
             // offload. Single datagrams get through there. A peer without a route does not hold up the others.
-            if run.len() == 1 || self.send_segments(run).await.is_err() {
+            if run.len() < MIN_SEGMENTS || self.send_segments(run).await.is_err() {
                 for (packet, destination) in run {
                     result = result.and(self.0.socket().send_to(packet, *destination).await.map(drop));
                 }
@@ -92,15 +94,15 @@ impl GsoSocket {
     }
 }
 
-/// How many datagrams at the start can be sent as one: they have one destination and one size, but the last may be
-/// shorter.
+/// How many datagrams at the start can be sent as one: they have one destination and one size.
+///
+/// The kernel would take a shorter one at the end. But virtual links carry a run unsegmented, and drop all of it if its
+/// first datagram is too large, so the mesh's smaller MTU probe would be lost with the larger one.
 fn run_len(datagrams: &[Datagram]) -> usize {
     let Some((first, destination)) = datagrams.first() else { return 0 };
     let limit = (MAX_PAYLOAD / first.len().max(1)).clamp(1, MAX_SEGMENTS);
-    let continues = |pair: &&[Datagram]| {
-        pair[0].0.len() == first.len() && pair[1].0.len() <= first.len() && pair[1].1 == *destination
-    };
-    1 + datagrams.windows(2).take(limit - 1).take_while(continues).count()
+    let is_like_first = |(packet, to): &&Datagram| packet.len() == first.len() && to == destination;
+    datagrams.iter().take(limit).take_while(is_like_first).count()
 }
 
 #[cfg(test)]
@@ -115,10 +117,10 @@ mod tests {
     }
 
     #[test]
-    fn a_run_ends_at_another_peer_a_longer_datagram_and_after_a_shorter_one() {
+    fn a_run_ends_at_another_peer_or_size() {
         assert_eq!(run(&[(1400, 1), (1400, 1), (1400, 2)]), 2);
         assert_eq!(run(&[(96, 1), (1400, 1)]), 1);
-        assert_eq!(run(&[(1400, 1), (96, 1), (96, 1)]), 2);
+        assert_eq!(run(&[(1400, 1), (96, 1), (96, 1)]), 1);
     }
 
     #[test]
