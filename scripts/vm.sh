@@ -13,7 +13,8 @@ patience=900 # seconds from power on to the end
 modules=(wireguard veth bridge br_netfilter tun nf_tables nf_conntrack nf_conntrack_netlink
     nft_ct nft_chain_nat nft_nat nft_masq nft_reject_inet nft_fib_inet nft_objref overlay)
 programs=(sh mount modprobe ip ping nft sysctl wg busybox crun runc)
-target=vm memory=1024 threads=2
+# The initial file system may take half of the memory, and holds test programs with debug information.
+target=vm memory=2048 threads=2
 if [ "${1:-}" = --clusters ]; then
     shift
     [ $# != 0 ] || set -- homes:: machines:: underlays:: mesh::nodes mesh_gateways::
