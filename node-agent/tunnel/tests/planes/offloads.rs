@@ -56,8 +56,8 @@ fn transfer(from: &Node, to: &Node, address: IpAddr) {
 
 /// The bytes and packets of a node's device in the direction `RX` or `TX`.
 fn counters(node: &Node, direction: &str) -> (u64, u64) {
-    let lines =
-        node.place.sh(&format!("ip -statistics link show {DEVICE} | grep -A1 {direction}: | tail -1"));
-    let mut numbers = lines.split_whitespace().map(|number| number.parse().unwrap());
+    let text = node.place.sh(&format!("ip -statistics link show {DEVICE}"));
+    let row = text.lines().skip_while(|line| !line.trim_start().starts_with(direction)).nth(1).unwrap();
+    let mut numbers = row.split_whitespace().map(|number| number.parse().unwrap());
     (numbers.next().unwrap(), numbers.next().unwrap())
 }
