@@ -6,7 +6,13 @@ import sys
 
 # Crate → the crates of ours it may use. `daemon` (logs, health, shutdown, PKI) is a leaf that every daemon shares.
 ARROWS = {
-    "litek8s": {"apiserver", "runtime", "controllers", "node-agent", "lab", "lb", "daemon"},
+    "litek8s": {"apiserver", "runtime", "controllers", "node-agent", "lab", "lb", "daemon"}
+    | {"doctor", "install", "monitoring", "web"},
+    "doctor": {"controllers", "crds", "daemon"},
+    "install": {"daemon"},
+    "monitoring": {"promql", "daemon"},
+    "promql": set(),
+    "web": {"doctor", "policy-compiler", "crds", "daemon"},
     "apiserver": {"workloads", "cel", "cluster", "raft", "store", "machinery", "scheduler", "podspec", "daemon", "crds"},
     "cel": {"machinery", "quantity"},
     "cluster": {"raft", "store", "machinery", "daemon"},
@@ -45,7 +51,7 @@ ARROWS = {
 }
 # What would bring a clock, a file, a socket or an executor into code that only decides.
 PURE = {"store", "machinery", "nft", "plan", "checker", "podspec", "quantity", "scheduler", "pod-worker"}
-PURE |= {"workloads", "policy-compiler"}
+PURE |= {"workloads", "policy-compiler", "promql"}
 IMPURE = {"tokio", "hyper", "hyper-util", "kube", "reqwest", "rtnetlink", "nix", "libc", "rand", "getrandom", "openraft"}
 # Crates only one of ours may name.
 OWNERS = {

@@ -1,0 +1,1 @@
+//! Checks a machine, and installs, upgrades and removes the systemd units.

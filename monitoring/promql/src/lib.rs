@@ -1,0 +1,1 @@
+//! Time series in a ring of fixed size, and PromQL over them.

@@ -1,0 +1,1 @@
+//! Collects the cluster's metrics, and answers the query API of Prometheus.
