@@ -11,6 +11,7 @@ pub mod logging;
 pub mod message;
 pub mod metrics;
 pub mod open_files;
+pub mod output;
 pub mod pki;
 pub mod serve;
 pub mod servers;
