@@ -56,6 +56,9 @@ pub const AGENT_LEASE_NAMESPACE: &str = "kube-system";
 pub const AGENT_LEASE_PREFIX: &str = "netwrangler-agent.";
 /// Annotation of an agent's Lease: the nodes whose VIPs do not answer it, separated by commas.
 pub const ANNOTATION_UNREACHABLE: &str = "netwrangler.dev/unreachable";
+/// Annotation of an agent's Lease: those unreachable nodes that have just stopped answering for any address while the
+/// router answered, separated by commas.
+pub const ANNOTATION_ABSENT: &str = "netwrangler.dev/absent";
 /// Annotation of an agent's Lease: a JSON object with the state of each VipGateway on the agent's node
 /// ([`GatewayOnNode`](crate::GatewayOnNode)), by name.
 pub const ANNOTATION_GATEWAYS: &str = "netwrangler.dev/gateways";

@@ -28,6 +28,7 @@ mod state;
 mod fitness;
 mod metrics;
 mod neighbours;
+mod presence;
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;

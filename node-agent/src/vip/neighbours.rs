@@ -15,6 +15,7 @@ use tokio::time::Instant;
 
 use crate::change::Change;
 use crate::vip::index::Seen;
+use crate::vip::presence::{Key, Target};
 use crate::vip::vips;
 
 /// How many ready nodes monitor a node.
@@ -281,6 +282,27 @@ impl Neighbours {
         self.unreachable.keys().cloned().collect()
     }
 
+    /// What the last tick asked for, of the nodes that this one monitors on every network on which they have VIPs.
+    pub(crate) fn targets(&self) -> BTreeMap<Key, Target> {
+        let asked: BTreeSet<(&str, &str)> =
+            self.asked.keys().map(|(node, network)| (node.as_str(), network.as_str())).collect();
+        let places = self.places.values().map(|place| (place.node.as_str(), place.network.as_str()));
+        let elsewhere: BTreeSet<&str> =
+            places.filter(|place| !asked.contains(place)).map(|(node, _)| node).collect();
+        let target = |place: &Place| {
+            let spec = self.networks.get(&place.network)?;
+            let addresses = self.nodes.get(&place.node)?.addresses.iter().copied();
+            Some(Target {
+                interface: spec.interface_on(&self.own).to_owned(),
+                router: spec.gateway_ip.parse().ok()?,
+                vip: place.address,
+                addresses: addresses.filter(|own| own.is_ipv4() || place.address.is_ipv6()).collect(),
+            })
+        };
+        let whole = self.asked.iter().filter(|((node, _), _)| !elsewhere.contains(node.as_str()));
+        whole.filter_map(|(key, (place, _))| Some((key.clone(), target(place)?))).collect()
+    }
+
     /// Whether this node is among the monitors of `node` on a network.
     fn watches(&self, network: &str, node: &str) -> bool {
         let Some(spec) = self.networks.get(network) else { return false };
@@ -472,6 +494,19 @@ mod tests {
             asked,
             BTreeMap::from([("ens3".to_owned(), vec!["203.0.113.12".parse().unwrap(), ROUTER])])
         );
+    }
+
+    #[test]
+    fn a_node_with_a_vip_out_of_sight_is_no_target() {
+        let mut neighbours = neighbours();
+        neighbours.tick(Instant::now());
+        let targets: Vec<(IpAddr, IpAddr)> =
+            neighbours.targets().values().map(|target| (target.vip, target.router)).collect();
+        assert_eq!(targets, [(Y, ROUTER)]);
+        let mut elsewhere = vip("z", "b", "198.51.100.10");
+        elsewhere.spec.network = "another".to_owned();
+        neighbours.hear(Change::Apply(elsewhere));
+        assert!(neighbours.targets().is_empty());
     }
 
     #[test]

@@ -1,5 +1,6 @@
-//! What the VIPs do in each session with the API: they forward watches, renew the agent's Lease, monitor other nodes,
-//! and write status patches. The task that configures the kernel continues without a session.
+//! What the VIPs do in each session with the API: they forward watches, renew the agent's Lease, and write status
+//! patches. The task that configures the kernel continues without a session, and so does the monitoring of other nodes:
+//! a node may die together with the API server in use.
 
 mod vigil;
 mod watches;
@@ -15,7 +16,7 @@ use tokio::sync::{Mutex, mpsc, watch};
 use super::fitness::Says;
 use super::metrics::AgentMetrics;
 use super::owner::Event;
-use watches::Watches;
+use watches::{News, Watches};
 
 /// The capacity of the channel to the task that watches the neighbours.
 const NEWS: usize = 64;
@@ -54,14 +55,26 @@ impl Api {
                 let Ok(()) = connected.changed().await else { return };
             }
         };
-        tokio::join!(self.client.each_session(|session| self.session(session, &watches)), export);
+        let (news, news_rx) = mpsc::channel(NEWS);
+        let (sight_tx, sight) = watch::channel(vigil::Sight::default());
+        let (node, prober) = (self.client.node_name().to_owned(), self.prober.clone());
+        let monitor =
+            vigil::watch_over(node, news_rx, prober, sight_tx, self.events.clone(), self.metrics.clone());
+        let sessions =
+            self.client.each_session(|session| self.session(session, &watches, &news, sight.clone()));
+        tokio::join!(sessions, monitor, export);
     }
 
     /// One session. Its parts share a task, so none of them outlives it and sends what is older than the next list.
     /// When it returns, the next session lists all objects again.
-    async fn session(&self, session: Session, watches: &Watches) {
-        let Self { events, metrics, .. } = self;
-        let _unknown = ClearUnreachable(metrics);
+    async fn session(
+        &self,
+        session: Session,
+        watches: &Watches,
+        news: &mpsc::Sender<News>,
+        sight: watch::Receiver<vigil::Sight>,
+    ) {
+        let events = &self.events;
         // The owner has to know the servers before any gateway that may cover their addresses.
         let mut servers = session.server_addresses();
         let addresses = servers.borrow_and_update().clone();
@@ -72,34 +85,20 @@ impl Api {
                 let _ = events.send(Event::ApiServers(addresses)).await;
             }
         };
-        let node = self.client.node_name().to_owned();
-        let (news_tx, news_rx) = mpsc::channel(NEWS);
-        let (sight_tx, sight_rx) = watch::channel(vigil::Sight::default());
         let lease = vigil::LeaseKeeper {
             client: session.kube(),
-            node: node.clone(),
+            node: self.client.node_name().to_owned(),
             namespace: self.lease_namespace.clone(),
-            sight: sight_rx,
+            sight,
             says: self.lease.clone(),
         };
-        let prober = self.prober.clone();
         let writer = writer::Writer { client: session.kube(), events: events.clone() };
         let mut patches = self.patches.lock().await;
         tokio::select! {
             () = learn_servers => {}
-            () = watches.forward(events, &news_tx) => {}
+            () = watches.forward(events, news) => {}
             () = lease.keep(events.clone()) => tracing::info!("the API answers again; relisting all objects"),
-            () = vigil::watch_over(node, news_rx, prober, sight_tx, events.clone(), metrics.clone()) => {}
             () = writer.run(&mut patches) => {}
         }
-    }
-}
-
-/// Between sessions no neighbour is monitored.
-struct ClearUnreachable<'a>(&'a AgentMetrics);
-
-impl Drop for ClearUnreachable<'_> {
-    fn drop(&mut self) {
-        self.0.unreachable.set(0);
     }
 }

@@ -24,6 +24,7 @@ use crate::vip::fitness::Says;
 use crate::vip::metrics::AgentMetrics;
 use crate::vip::neighbours::Neighbours;
 use crate::vip::owner::Event;
+use crate::vip::presence::Presence;
 use crate::vip::vips;
 
 /// The interval of the Lease's renewal, and its duration in seconds.
@@ -42,6 +43,8 @@ const ASK: Duration = Duration::from_millis(500);
 pub(super) struct Sight {
     /// The nodes that do not answer.
     unreachable: BTreeSet<String>,
+    /// Those of them that have just been found absent.
+    absent: BTreeSet<String>,
     /// Whether no host answers at all.
     alone: bool,
 }
@@ -67,6 +70,8 @@ impl LeaseKeeper {
             let mut says = self.says.borrow_and_update().clone();
             let unreachable: Vec<&str> = sees.unreachable.iter().map(String::as_str).collect();
             says.insert(names::ANNOTATION_UNREACHABLE, unreachable.join(","));
+            let absent: Vec<&str> = sees.absent.iter().map(String::as_str).collect();
+            says.insert(names::ANNOTATION_ABSENT, absent.join(","));
             let renewed = tokio::time::timeout(PATIENCE, self.renew(&says)).await;
             let mut there = true;
             let error = match renewed {
@@ -101,8 +106,10 @@ impl LeaseKeeper {
                     return;
                 }
             }
+            // A controller that has just started believes an absence only when it sees it renewed.
+            let is_urgent = failing || !there || !absent.is_empty();
             tokio::select! {
-                () = tokio::time::sleep(if failing || !there { RETRY } else { RENEW }) => {}
+                () = tokio::time::sleep(if is_urgent { RETRY } else { RENEW }) => {}
                 changed = self.sight.changed(), if !failing => if changed.is_err() { return },
                 changed = self.says.changed(), if !failing => if changed.is_err() { return },
             }
@@ -160,6 +167,7 @@ pub(super) async fn watch_over(
     metrics: AgentMetrics,
 ) {
     let mut neighbours = Neighbours::new(&own);
+    let mut presence = Presence::default();
     let mut ask = tokio::time::interval(ASK);
     ask.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
@@ -168,6 +176,7 @@ pub(super) async fn watch_over(
                 tracing::debug!(interface, %error, "cannot ask for the router before the next tick");
             }
         }
+        let due = presence.due();
         tokio::select! {
             heard = news.recv() => match heard {
                 Some(News::Address(change)) => {
@@ -184,12 +193,22 @@ pub(super) async fn watch_over(
                 None => return,
             },
             claim = prober.heard() => match claim {
-                Ok(claim) => neighbours.answered(claim.address),
+                Ok(claim) => {
+                    neighbours.answered(claim.address);
+                    presence.heard(claim.address, claim.mac, Instant::now());
+                }
                 Err(error) => {
                     tracing::warn!(%error, "cannot hear neighbours");
                     tokio::time::sleep(RETRY).await;
                 }
             },
+            () = tokio::time::sleep_until(due.unwrap_or_else(Instant::now)), if due.is_some() => {
+                for (interface, addresses) in presence.round(Instant::now()) {
+                    // After a failure the router does not answer, so the round does not count.
+                    let _ = prober.ask(&interface, &addresses, Asker::Ourselves).await;
+                }
+                publish(&neighbours, &mut presence, &sight, &metrics);
+            }
             _ = ask.tick() => {
                 metrics.missed_probes.inc_by(neighbours.missed());
                 for (interface, addresses) in neighbours.tick(Instant::now()) {
@@ -197,22 +216,32 @@ pub(super) async fn watch_over(
                         neighbours.unasked(&interface);
                     }
                 }
-                let alone = neighbours.alone();
-                // A node that reaches nobody cannot judge others.
-                let unreachable = if alone { BTreeSet::new() } else { neighbours.unreachable() };
-                metrics.unreachable.set(i64::try_from(unreachable.len()).unwrap_or(i64::MAX));
-                let now = Sight { unreachable, alone };
-                sight.send_if_modified(|before| {
-                    let differs = *before != now;
-                    if differs {
-                        tracing::warn!(nodes = ?now.unreachable, alone = now.alone, "neighbours that do not answer");
-                        *before = now;
-                    }
-                    differs
-                });
+                presence.monitor(neighbours.targets());
+                publish(&neighbours, &mut presence, &sight, &metrics);
             }
         }
     }
+}
+
+/// Updates the result of the monitoring, if it has changed.
+fn publish(
+    neighbours: &Neighbours,
+    presence: &mut Presence,
+    sight: &watch::Sender<Sight>,
+    metrics: &AgentMetrics,
+) {
+    let alone = neighbours.alone();
+    // A node that reaches nobody cannot judge others.
+    let absent = if alone { BTreeSet::new() } else { presence.absent(Instant::now()) };
+    let unreachable = if alone { BTreeSet::new() } else { &neighbours.unreachable() | &absent };
+    metrics.unreachable.set(i64::try_from(unreachable.len()).unwrap_or(i64::MAX));
+    let now = Sight { unreachable, absent, alone };
+    sight.send_if_modified(|before| {
+        if (&before.unreachable, before.alone) != (&now.unreachable, now.alone) {
+            tracing::warn!(nodes = ?now.unreachable, alone = now.alone, "neighbours that do not answer");
+        }
+        std::mem::replace(before, now) != *before
+    });
 }
 
 /// The event for a VipAddress that another node is releasing, or is about to. This node may be its next holder.
