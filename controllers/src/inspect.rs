@@ -5,6 +5,7 @@
 
 mod doctor;
 mod drain;
+mod embed;
 mod explain;
 mod policy;
 mod snapshot;
@@ -24,6 +25,7 @@ use serde::Serialize;
 
 use crate::connect;
 use crate::requests::Requests;
+pub use embed::{client, policy_reason, vip_explanation};
 pub use policy::{ExplainPolicy, explain_policy};
 use snapshot::Snapshot;
 

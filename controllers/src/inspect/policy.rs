@@ -2,7 +2,7 @@
 //!
 //! The answer comes from the objects in the API and the compiler's model, so it needs no agent and sends no packet.
 
-mod answer;
+pub(super) mod answer;
 mod resolve;
 #[cfg(test)]
 mod tests;

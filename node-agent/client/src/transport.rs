@@ -85,7 +85,11 @@ pub async fn infer_config() -> anyhow::Result<Config> {
     Ok(Config::infer().await?)
 }
 
-async fn from_kubeconfig(file: Kubeconfig) -> anyhow::Result<Config> {
+/// The current context of a parsed kubeconfig, with the proxy that kubectl would use.
+///
+/// # Errors
+/// When it has no usable context.
+pub async fn from_kubeconfig(file: Kubeconfig) -> anyhow::Result<Config> {
     let declared = proxy::declared(&file);
     let mut config = Config::from_custom_kubeconfig(file, &KubeConfigOptions::default()).await?;
     // kube compares NO_PROXY with the proxy's name and not with the server's.

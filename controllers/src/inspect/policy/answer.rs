@@ -116,6 +116,16 @@ fn end(objects: &Objects, model: &Model<'_>, address: IpAddr) -> End {
     End { address, name, node }
 }
 
+/// The decision of one end in one sentence, with what audit mode holds back.
+pub(in crate::inspect) fn reason(side: &Side, direction: &str) -> String {
+    match decision(side, direction) {
+        Decision { why, would_drop: Some(audit), .. } => {
+            format!("{why}; without audit mode it would be {audit}")
+        }
+        Decision { why, would_drop: None, .. } => why,
+    }
+}
+
 fn decision(side: &Side, direction: &str) -> Decision {
     let (policies, rule) = match &side.reason {
         Reason::Accepted(rule) | Reason::Denied(rule) | Reason::FailedClosed(rule, _) => {
