@@ -8,6 +8,7 @@
 
 mod built_in;
 mod record;
+mod vacancy;
 
 use std::future::Future;
 use std::time::Duration;
@@ -22,6 +23,7 @@ use tokio_util::sync::CancellationToken;
 use crate::kind::Kinds;
 pub(crate) use built_in::{Share, follow};
 use record::{Seen, Step};
+pub(crate) use vacancy::await_vacant;
 
 /// The name of the Lease.
 const NAME: &str = "netwrangler-controllers";

@@ -7,6 +7,7 @@
 //! API server's leader term, that only one process runs each.
 
 mod cidr;
+mod cleanup;
 mod connect;
 mod definitions;
 mod install;
@@ -24,6 +25,7 @@ pub mod inspect;
 pub mod mesh;
 pub mod vip;
 
+pub use cleanup::cleanup;
 pub use connect::InProcess;
 pub use metrics::ControllerMetrics;
 pub use options::{Options, PolicyOptions, Settings};

@@ -34,6 +34,7 @@ mod caches;
 mod control;
 mod events;
 mod execute;
+mod finalizer;
 mod gather;
 mod metrics;
 mod status;

@@ -61,6 +61,9 @@ pub(crate) enum Command {
         options: litek8s_controllers::Options,
         #[command(flatten)]
         policy: litek8s_controllers::PolicyOptions,
+        /// Withdraw the statuses and finalizers of uninstalled controllers and agents, then exit
+        #[arg(long)]
+        cleanup: bool,
     },
     /// Manage API servers: list and remove them, take and restore backups, recover from a lost majority
     #[command(subcommand)]

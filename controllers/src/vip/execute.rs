@@ -23,7 +23,7 @@ use super::facts::{AddressFact, Freed};
 use super::gather::{Objects, address};
 use super::metrics::VipMetrics;
 use super::report::ServiceReport;
-use super::status;
+use super::{finalizer, status};
 use crate::runtime::{Recorder, brief};
 
 /// How many requests are in flight at once: a third of the mutating requests that kube-apiserver handles at a time by
@@ -327,6 +327,12 @@ impl Executor {
                     status,
                 ));
             }
+        }
+        for address in objects.addresses.iter().filter(|one| finalizer::is_missing(one, &this.manager)) {
+            let namespace = address.namespace().unwrap_or_default();
+            let what = format!("the finalizer of VipAddress {namespace}/{}", address.name_any());
+            let restored = finalizer::restore(this.client.clone(), &this.manager, address);
+            writes.push((what, restored.map(|result| result.map(|()| None)).boxed()));
         }
         let wanted: BTreeSet<String> = writes.iter().map(|(what, _)| what.clone()).collect();
         let started = Instant::now();
