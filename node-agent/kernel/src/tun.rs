@@ -45,7 +45,10 @@ impl Tun {
     }
 
     fn attach(namespace: &Netns, name: &str, flags: c_int, offloads: c_uint) -> Result<Self, KernelError> {
-        let refused = |source| KernelError::Refused { what: format!("tuntap add {name} mode tun"), source };
+        let refused = |source| KernelError::Refused {
+            what: format!("tuntap add {name} mode tun, with {CONTROL}"),
+            source,
+        };
         let file = namespace.run(|| attached(name, flags, offloads))?.map_err(refused)?;
         Ok(Self { device: registered(file.into())? })
     }

@@ -110,12 +110,19 @@ impl Client {
             match greet(&self.settings.socket).await {
                 Ok((connection, greeting)) if greeting.key == self.key => break connection,
                 Ok(_) => {}
-                Err(error) if Instant::now() > deadline => return Err(error.into()),
+                Err(error) if Instant::now() > deadline => return Err(self.not_started(&error).into()),
                 Err(_) => {}
             }
             sleep(LOOK).await;
         };
         self.make_whole(state, connection).await
+    }
+
+    /// The error of its socket says only that nobody is there. The last line of its log says why.
+    fn not_started(&self, error: &io::Error) -> io::Error {
+        let log = std::fs::read_to_string(self.settings.socket.with_extension("log")).unwrap_or_default();
+        let cause = log.lines().next_back().map_or_else(|| error.to_string(), str::to_owned);
+        io::Error::new(error.kind(), format!("it does not answer: {cause}"))
     }
 
     /// Restores the last observed state in a new process. After an interruption this starts from the beginning.
