@@ -328,7 +328,7 @@ spec:
           imagePullPolicy: IfNotPresent
           args:
             - agent
-            - --log=info
+            - --log=kube_client::client::tls=error,kube_client::client::builder=off,info
             - --log-format=text
             - --cleanup
             - --state-dir=/run/litek8s-agent
@@ -354,10 +354,13 @@ spec:
             httpGet:
               path: /healthz
               port: metrics
+            timeoutSeconds: 5
           readinessProbe:
             httpGet:
               path: /readyz
               port: metrics
+            periodSeconds: 2
+            timeoutSeconds: 5
           resources:
             limits:
               memory: 256Mi
@@ -398,9 +401,12 @@ metadata:
     helm.sh/chart: litek8s-0.1.0
 spec:
   replicas: 0
-  # A new one waits for the Lease of an old one, so both may run.
+  # A new one waits for the Lease of an old one, so both may run. On the host's network it also waits for the port.
   strategy:
     type: RollingUpdate
+    rollingUpdate:
+      maxSurge: 1
+      maxUnavailable: 0
   selector:
     matchLabels:
       app.kubernetes.io/name: litek8s
@@ -430,10 +436,20 @@ spec:
         - effect: NoSchedule
           key: node-role.kubernetes.io/control-plane
           operator: Exists
+        - effect: NoExecute
+          key: node.kubernetes.io/unreachable
+          operator: Exists
+          tolerationSeconds: 10
+        - effect: NoExecute
+          key: node.kubernetes.io/not-ready
+          operator: Exists
+          tolerationSeconds: 10
       topologySpreadConstraints:
+        # Never together while the cluster has another node: a replica waits for a node that is drained or lost.
         - maxSkew: 1
           topologyKey: kubernetes.io/hostname
-          whenUnsatisfiable: ScheduleAnyway
+          whenUnsatisfiable: DoNotSchedule
+          matchLabelKeys: [pod-template-hash]
           labelSelector:
             matchLabels:
               app.kubernetes.io/name: litek8s
@@ -445,7 +461,7 @@ spec:
           imagePullPolicy: IfNotPresent
           args:
             - controllers
-            - --log=info
+            - --log=kube_client::client::tls=error,kube_client::client::builder=off,info
             - --log-format=text
             - --namespace=$(POD_NAMESPACE)
             - --agent-namespace=$(POD_NAMESPACE)
@@ -467,10 +483,13 @@ spec:
             httpGet:
               path: /healthz
               port: metrics
+            timeoutSeconds: 5
           readinessProbe:
             httpGet:
               path: /readyz
               port: metrics
+            periodSeconds: 2
+            timeoutSeconds: 5
           resources:
             limits:
               memory: 512Mi
@@ -547,3 +566,76 @@ metadata:
 spec:
   policyName: vips-suite-litek8s-agent
   validationActions: [Deny]
+---
+# Source: litek8s/templates/cleanup-job.yaml
+# The nodes are clean: before the release goes, this withdraws what the API still says of them.
+apiVersion: batch/v1
+kind: Job
+metadata:
+  name: suite-litek8s-cleanup
+  namespace: vips
+  labels:
+    app.kubernetes.io/name: litek8s
+    app.kubernetes.io/instance: suite
+    app.kubernetes.io/component: cleanup
+    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/managed-by: Helm
+    helm.sh/chart: litek8s-0.1.0
+  annotations:
+    helm.sh/hook: pre-delete
+    helm.sh/hook-delete-policy: before-hook-creation,hook-succeeded
+spec:
+  backoffLimit: 2
+  template:
+    metadata:
+      labels:
+        app.kubernetes.io/name: litek8s
+        app.kubernetes.io/instance: suite
+        app.kubernetes.io/component: cleanup
+        app.kubernetes.io/version: "0.1.0"
+        app.kubernetes.io/managed-by: Helm
+        helm.sh/chart: litek8s-0.1.0
+    spec:
+      restartPolicy: Never
+      serviceAccountName: suite-litek8s-controllers
+      priorityClassName: "system-cluster-critical"
+      tolerations:
+        - effect: NoSchedule
+          key: node-role.kubernetes.io/control-plane
+          operator: Exists
+        - key: netwrangler.dev/agent-not-ready
+          operator: Exists
+      nodeSelector:
+        kubernetes.io/os: linux
+      securityContext:
+        runAsNonRoot: true
+        runAsUser: 65532
+        runAsGroup: 65532
+        seccompProfile:
+          type: RuntimeDefault
+      containers:
+        - name: cleanup
+          image: "example.org/litek8s:0.1.0"
+          imagePullPolicy: IfNotPresent
+          args:
+            - controllers
+            - --cleanup
+            - --log=kube_client::client::tls=error,kube_client::client::builder=off,info
+            - --log-format=text
+            - --namespace=vips
+            - --manager-name=netwrangler
+            - --vips=true
+            - --gateways=true
+            - --mesh=false
+            - --policy=false
+          resources:
+            limits:
+              memory: 512Mi
+            requests:
+              cpu: 20m
+              memory: 32Mi
+          securityContext:
+            allowPrivilegeEscalation: false
+            readOnlyRootFilesystem: true
+            capabilities:
+              drop: [ALL]

@@ -340,7 +340,7 @@ spec:
           imagePullPolicy: IfNotPresent
           args:
             - agent
-            - --log=info
+            - --log=kube_client::client::tls=error,kube_client::client::builder=off,info
             - --log-format=text
             - --in-cluster
             - --agent-namespace=$(POD_NAMESPACE)
@@ -369,10 +369,13 @@ spec:
             httpGet:
               path: /healthz
               port: metrics
+            timeoutSeconds: 5
           readinessProbe:
             httpGet:
               path: /readyz
               port: metrics
+            periodSeconds: 2
+            timeoutSeconds: 5
           resources:
             limits:
               memory: 256Mi
@@ -413,9 +416,12 @@ metadata:
     helm.sh/chart: litek8s-0.1.0
 spec:
   replicas: 2
-  # A new one waits for the Lease of an old one, so both may run.
+  # A new one waits for the Lease of an old one, so both may run. On the host's network it also waits for the port.
   strategy:
     type: RollingUpdate
+    rollingUpdate:
+      maxSurge: 1
+      maxUnavailable: 1
   selector:
     matchLabels:
       app.kubernetes.io/name: litek8s
@@ -445,10 +451,20 @@ spec:
         - effect: NoSchedule
           key: node-role.kubernetes.io/control-plane
           operator: Exists
+        - effect: NoExecute
+          key: node.kubernetes.io/unreachable
+          operator: Exists
+          tolerationSeconds: 10
+        - effect: NoExecute
+          key: node.kubernetes.io/not-ready
+          operator: Exists
+          tolerationSeconds: 10
       topologySpreadConstraints:
+        # Never together while the cluster has another node: a replica waits for a node that is drained or lost.
         - maxSkew: 1
           topologyKey: kubernetes.io/hostname
-          whenUnsatisfiable: ScheduleAnyway
+          whenUnsatisfiable: DoNotSchedule
+          matchLabelKeys: [pod-template-hash]
           labelSelector:
             matchLabels:
               app.kubernetes.io/name: litek8s
@@ -460,7 +476,7 @@ spec:
           imagePullPolicy: IfNotPresent
           args:
             - controllers
-            - --log=info
+            - --log=kube_client::client::tls=error,kube_client::client::builder=off,info
             - --log-format=text
             - --namespace=$(POD_NAMESPACE)
             - --agent-namespace=$(POD_NAMESPACE)
@@ -482,10 +498,13 @@ spec:
             httpGet:
               path: /healthz
               port: metrics
+            timeoutSeconds: 5
           readinessProbe:
             httpGet:
               path: /readyz
               port: metrics
+            periodSeconds: 2
+            timeoutSeconds: 5
           resources:
             limits:
               memory: 512Mi

@@ -967,7 +967,7 @@ spec:
           imagePullPolicy: IfNotPresent
           args:
             - agent
-            - --log=info
+            - --log=kube_client::client::tls=error,kube_client::client::builder=off,info
             - --log-format=json
             - --in-cluster
             - --agent-namespace=kube-system
@@ -1000,10 +1000,13 @@ spec:
             httpGet:
               path: /healthz
               port: metrics
+            timeoutSeconds: 5
           readinessProbe:
             httpGet:
               path: /readyz
               port: metrics
+            periodSeconds: 2
+            timeoutSeconds: 5
           resources:
             limits:
               memory: 256Mi
@@ -1044,9 +1047,12 @@ metadata:
     helm.sh/chart: litek8s-0.1.0
 spec:
   replicas: 2
-  # A new one waits for the Lease of an old one, so both may run.
+  # A new one waits for the Lease of an old one, so both may run. On the host's network it also waits for the port.
   strategy:
     type: RollingUpdate
+    rollingUpdate:
+      maxSurge: 1
+      maxUnavailable: 1
   selector:
     matchLabels:
       app.kubernetes.io/name: litek8s
@@ -1081,10 +1087,20 @@ spec:
           operator: Exists
         - key: netwrangler.dev/agent-not-ready
           operator: Exists
+        - effect: NoExecute
+          key: node.kubernetes.io/unreachable
+          operator: Exists
+          tolerationSeconds: 10
+        - effect: NoExecute
+          key: node.kubernetes.io/not-ready
+          operator: Exists
+          tolerationSeconds: 10
       topologySpreadConstraints:
+        # Never together while the cluster has another node: a replica waits for a node that is drained or lost.
         - maxSkew: 1
           topologyKey: kubernetes.io/hostname
-          whenUnsatisfiable: ScheduleAnyway
+          whenUnsatisfiable: DoNotSchedule
+          matchLabelKeys: [pod-template-hash]
           labelSelector:
             matchLabels:
               app.kubernetes.io/name: litek8s
@@ -1096,7 +1112,7 @@ spec:
           imagePullPolicy: IfNotPresent
           args:
             - controllers
-            - --log=info
+            - --log=kube_client::client::tls=error,kube_client::client::builder=off,info
             - --log-format=json
             - --namespace=kube-system
             - --agent-namespace=kube-system
@@ -1122,10 +1138,13 @@ spec:
             httpGet:
               path: /healthz
               port: metrics
+            timeoutSeconds: 5
           readinessProbe:
             httpGet:
               path: /readyz
               port: metrics
+            periodSeconds: 2
+            timeoutSeconds: 5
           resources:
             limits:
               memory: 512Mi

@@ -282,7 +282,7 @@ spec:
           imagePullPolicy: IfNotPresent
           args:
             - agent
-            - --log=info
+            - --log=kube_client::client::tls=error,kube_client::client::builder=off,info
             - --log-format=text
             - --in-cluster
             - --agent-namespace=$(POD_NAMESPACE)
@@ -312,11 +312,14 @@ spec:
               host: 127.0.0.1
               path: /healthz
               port: metrics
+            timeoutSeconds: 5
           readinessProbe:
             httpGet:
               host: 127.0.0.1
               path: /readyz
               port: metrics
+            periodSeconds: 2
+            timeoutSeconds: 5
           resources:
             limits:
               memory: 256Mi
@@ -357,9 +360,12 @@ metadata:
     helm.sh/chart: litek8s-0.1.0
 spec:
   replicas: 1
-  # A new one waits for the Lease of an old one, so both may run.
+  # A new one waits for the Lease of an old one, so both may run. On the host's network it also waits for the port.
   strategy:
     type: RollingUpdate
+    rollingUpdate:
+      maxSurge: 1
+      maxUnavailable: 0
   selector:
     matchLabels:
       app.kubernetes.io/name: litek8s
@@ -389,10 +395,20 @@ spec:
         - effect: NoSchedule
           key: node-role.kubernetes.io/control-plane
           operator: Exists
+        - effect: NoExecute
+          key: node.kubernetes.io/unreachable
+          operator: Exists
+          tolerationSeconds: 10
+        - effect: NoExecute
+          key: node.kubernetes.io/not-ready
+          operator: Exists
+          tolerationSeconds: 10
       topologySpreadConstraints:
+        # Never together while the cluster has another node: a replica waits for a node that is drained or lost.
         - maxSkew: 1
           topologyKey: kubernetes.io/hostname
-          whenUnsatisfiable: ScheduleAnyway
+          whenUnsatisfiable: DoNotSchedule
+          matchLabelKeys: [pod-template-hash]
           labelSelector:
             matchLabels:
               app.kubernetes.io/name: litek8s
@@ -404,7 +420,7 @@ spec:
           imagePullPolicy: IfNotPresent
           args:
             - controllers
-            - --log=info
+            - --log=kube_client::client::tls=error,kube_client::client::builder=off,info
             - --log-format=text
             - --namespace=$(POD_NAMESPACE)
             - --agent-namespace=$(POD_NAMESPACE)
@@ -426,10 +442,13 @@ spec:
             httpGet:
               path: /healthz
               port: metrics
+            timeoutSeconds: 5
           readinessProbe:
             httpGet:
               path: /readyz
               port: metrics
+            periodSeconds: 2
+            timeoutSeconds: 5
           resources:
             limits:
               memory: 512Mi

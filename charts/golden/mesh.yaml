@@ -339,7 +339,7 @@ spec:
           imagePullPolicy: IfNotPresent
           args:
             - agent
-            - --log=info
+            - --log=kube_client::client::tls=error,kube_client::client::builder=off,info
             - --log-format=text
             - --in-cluster
             - --agent-namespace=$(POD_NAMESPACE)
@@ -371,10 +371,13 @@ spec:
             httpGet:
               path: /healthz
               port: metrics
+            timeoutSeconds: 5
           readinessProbe:
             httpGet:
               path: /readyz
               port: metrics
+            periodSeconds: 2
+            timeoutSeconds: 5
           resources:
             limits:
               memory: 256Mi
@@ -396,6 +399,9 @@ spec:
               mountPath: /run/litek8s-agent
             - name: cni
               mountPath: /run/litek8s-cni
+            - name: tun
+              mountPath: /dev/net
+              readOnly: true
       volumes:
         - name: state
           hostPath:
@@ -404,6 +410,11 @@ spec:
         - name: cni
           hostPath:
             path: /etc/cni/net.d
+            type: DirectoryOrCreate
+        # /dev/net/tun, for a kernel without WireGuard. The directory, so that a node without the device starts the pod too.
+        - name: tun
+          hostPath:
+            path: /dev/net
             type: DirectoryOrCreate
 ---
 # Source: litek8s/templates/controllers-deployment.yaml
@@ -421,9 +432,12 @@ metadata:
     helm.sh/chart: litek8s-0.1.0
 spec:
   replicas: 2
-  # A new one waits for the Lease of an old one, so both may run.
+  # A new one waits for the Lease of an old one, so both may run. On the host's network it also waits for the port.
   strategy:
     type: RollingUpdate
+    rollingUpdate:
+      maxSurge: 1
+      maxUnavailable: 1
   selector:
     matchLabels:
       app.kubernetes.io/name: litek8s
@@ -461,10 +475,16 @@ spec:
         - effect: NoSchedule
           key: node.kubernetes.io/network-unavailable
           operator: Exists
+        - effect: NoExecute
+          key: node.kubernetes.io/unreachable
+          operator: Exists
+          tolerationSeconds: 10
       topologySpreadConstraints:
+        # Never together while the cluster has another node: a replica waits for a node that is drained or lost.
         - maxSkew: 1
           topologyKey: kubernetes.io/hostname
-          whenUnsatisfiable: ScheduleAnyway
+          whenUnsatisfiable: DoNotSchedule
+          matchLabelKeys: [pod-template-hash]
           labelSelector:
             matchLabels:
               app.kubernetes.io/name: litek8s
@@ -476,7 +496,7 @@ spec:
           imagePullPolicy: IfNotPresent
           args:
             - controllers
-            - --log=info
+            - --log=kube_client::client::tls=error,kube_client::client::builder=off,info
             - --log-format=text
             - --namespace=$(POD_NAMESPACE)
             - --agent-namespace=$(POD_NAMESPACE)
@@ -500,10 +520,13 @@ spec:
             httpGet:
               path: /healthz
               port: metrics
+            timeoutSeconds: 5
           readinessProbe:
             httpGet:
               path: /readyz
               port: metrics
+            periodSeconds: 2
+            timeoutSeconds: 5
           resources:
             limits:
               memory: 512Mi

@@ -75,7 +75,7 @@ controllers:
   # A new cluster may have no other nodes than those of its control plane.
   tolerations: [{key: node-role.kubernetes.io/control-plane, operator: Exists, effect: NoSchedule}]
   affinity: {}
-  # Replicas on different nodes, unless something else is given.
+  # Unless something else is given, replicas are on different nodes. One stays Pending while only one of several nodes takes pods.
   topologySpreadConstraints: []
   priorityClassName: system-cluster-critical
   podAnnotations: {}
@@ -101,7 +101,7 @@ agent:
   # state does.
   stateDir: /run/litek8s-agent
   # Instead of doing its work, every agent removes all it has put into its node's kernel, and is ready when that is done:
-  # the step before the release is uninstalled.
+  # the step before the release is uninstalled. No controller runs, and `helm uninstall` withdraws statuses and finalizers.
   cleanup: false
   # A ValidatingAdmissionPolicy: an agent writes only what belongs to its own node, though all have one ServiceAccount.
   restrictToNode: true

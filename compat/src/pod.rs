@@ -142,6 +142,8 @@ impl Pod {
 fn create(cluster: &Cluster, workload: &Value, namespace: &str, machine: &Member) -> Result<Value> {
     let mut spec = workload["spec"]["template"]["spec"].clone();
     spec["nodeName"] = json!(machine.to_string());
+    // No kubelet renews the Node's Lease, and the token of an evicted pod would end.
+    spec["tolerations"] = json!([{"operator": "Exists"}]);
     let prefix = format!("{}-", text(&workload["metadata"]["name"])?);
     let pod = json!({"apiVersion": "v1", "kind": "Pod",
         "metadata": {"generateName": prefix, "namespace": namespace}, "spec": spec});
@@ -213,6 +215,10 @@ fn mounts(pod: &Value, node_files: &Path) -> Result<String> {
             ensure!(volume["projected"].is_object(), "a volume that cannot be had here: {volume}");
             continue;
         };
+        // A container of a lab has the machine's devices anyway.
+        if path.starts_with("/dev/") {
+            continue;
+        }
         let source = node_files.join(path.trim_start_matches('/'));
         fs::create_dir_all(&source)?;
         list.push_str(&format!("{}={};", source.display(), text(&mount["mountPath"])?));

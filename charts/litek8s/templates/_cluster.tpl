@@ -67,3 +67,27 @@ kube-system
   value: {{ .Values.apiServer.port | default 6443 | int | quote }}
 {{- end -}}
 {{- end }}
+
+{{/* Not empty if a second controller could run nowhere: with the mesh each needs a port of its node. */}}
+{{- define "litek8s.hasOneControllerPort" -}}
+{{- if .Values.mesh.enabled -}}
+{{- if eq (lookup "v1" "Node" "" "" | dig "items" list | len) 1 -}}
+true
+{{- end -}}
+{{- end -}}
+{{- end }}
+
+{{- define "litek8s.controllerReplicas" -}}
+{{- if .Values.agent.cleanup -}}
+0
+{{- else if include "litek8s.hasOneControllerPort" . -}}
+{{ min 1 .Values.controllers.replicas }}
+{{- else -}}
+{{ .Values.controllers.replicas }}
+{{- end -}}
+{{- end }}
+
+{{/* The client library logs each failed request, which the program reports itself. A later directive wins. */}}
+{{- define "litek8s.logFilter" -}}
+kube_client::client::tls=error,kube_client::client::builder=off,{{ .Values.log.filter }}
+{{- end }}

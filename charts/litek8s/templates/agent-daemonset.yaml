@@ -58,7 +58,7 @@ spec:
           imagePullPolicy: {{ .Values.image.pullPolicy }}
           args:
             - agent
-            - --log={{ .Values.log.filter }}
+            - --log={{ include "litek8s.logFilter" . }}
             - --log-format={{ .Values.log.format }}
             {{- if .Values.agent.cleanup }}
             - --cleanup
@@ -107,6 +107,7 @@ spec:
               {{- end }}
               path: /healthz
               port: metrics
+            timeoutSeconds: 5
           readinessProbe:
             httpGet:
               {{- if eq .Values.agent.listen "loopback" }}
@@ -114,6 +115,8 @@ spec:
               {{- end }}
               path: /readyz
               port: metrics
+            periodSeconds: 2
+            timeoutSeconds: 5
           resources:
             {{- toYaml .Values.agent.resources | nindent 12 }}
           # User 0 with two capabilities and no way to more. Another user would have neither: Kubernetes adds
@@ -132,6 +135,9 @@ spec:
             {{- if .Values.mesh.enabled }}
             - name: cni
               mountPath: /run/litek8s-cni
+            - name: tun
+              mountPath: /dev/net
+              readOnly: true
             {{- end }}
       volumes:
         - name: state
@@ -142,5 +148,10 @@ spec:
         - name: cni
           hostPath:
             path: {{ .Values.mesh.cniConfigDir }}
+            type: DirectoryOrCreate
+        # /dev/net/tun, for a kernel without WireGuard. The directory, so that a node without the device starts the pod too.
+        - name: tun
+          hostPath:
+            path: /dev/net
             type: DirectoryOrCreate
         {{- end }}

@@ -1,4 +1,5 @@
 {{- $labels := dict "root" . "component" "controllers" }}
+{{- $replicas := include "litek8s.controllerReplicas" . | int }}
 apiVersion: apps/v1
 kind: Deployment
 metadata:
@@ -7,10 +8,13 @@ metadata:
   labels:
     {{- include "litek8s.labels" $labels | nindent 4 }}
 spec:
-  replicas: {{ .Values.controllers.replicas }}
-  # A new one waits for the Lease of an old one, so both may run.
+  replicas: {{ $replicas }}
+  # A new one waits for the Lease of an old one, so both may run. On the host's network it also waits for the port.
   strategy:
     type: RollingUpdate
+    rollingUpdate:
+      maxSurge: 1
+      maxUnavailable: {{ or .Values.mesh.enabled (gt $replicas 1) | ternary 1 0 }}
   selector:
     matchLabels:
       {{- include "litek8s.selectorLabels" $labels | nindent 6 }}
@@ -46,7 +50,7 @@ spec:
       nodeSelector:
         {{- toYaml . | nindent 8 }}
       {{- end }}
-      {{- $tolerations := .Values.controllers.tolerations }}
+      {{- $tolerations := .Values.controllers.tolerations | default list }}
       {{- if .Values.vip.startupTaint }}
       {{- $tolerations = append $tolerations (dict "key" "netwrangler.dev/agent-not-ready" "operator" "Exists") }}
       {{- end }}
@@ -55,6 +59,11 @@ spec:
       {{- $key := printf "node.kubernetes.io/%s" . }}
       {{- $tolerations = append $tolerations (dict "key" $key "operator" "Exists" "effect" "NoSchedule") }}
       {{- end }}
+      {{- end }}
+      {{- /* A replica on a lost node is replaced after these seconds instead of 300. A node without its mesh is not ready. */}}
+      {{- range ternary (list "unreachable") (list "unreachable" "not-ready") .Values.mesh.enabled }}
+      {{- $key := printf "node.kubernetes.io/%s" . }}
+      {{- $tolerations = append $tolerations (dict "key" $key "operator" "Exists" "effect" "NoExecute" "tolerationSeconds" 10) }}
       {{- end }}
       {{- with $tolerations }}
       tolerations:
@@ -68,9 +77,11 @@ spec:
         {{- if .Values.controllers.topologySpreadConstraints }}
         {{- toYaml .Values.controllers.topologySpreadConstraints | nindent 8 }}
         {{- else }}
+        # Never together while the cluster has another node: a replica waits for a node that is drained or lost.
         - maxSkew: 1
           topologyKey: kubernetes.io/hostname
-          whenUnsatisfiable: ScheduleAnyway
+          whenUnsatisfiable: DoNotSchedule
+          matchLabelKeys: [pod-template-hash]
           labelSelector:
             matchLabels:
               {{- include "litek8s.selectorLabels" $labels | nindent 14 }}
@@ -81,7 +92,7 @@ spec:
           imagePullPolicy: {{ .Values.image.pullPolicy }}
           args:
             - controllers
-            - --log={{ .Values.log.filter }}
+            - --log={{ include "litek8s.logFilter" . }}
             - --log-format={{ .Values.log.format }}
             - --namespace={{ include "litek8s.leaseNamespaceArgument" . }}
             - --agent-namespace={{ include "litek8s.leaseNamespaceArgument" . }}
@@ -117,10 +128,13 @@ spec:
             httpGet:
               path: /healthz
               port: metrics
+            timeoutSeconds: 5
           readinessProbe:
             httpGet:
               path: /readyz
               port: metrics
+            periodSeconds: 2
+            timeoutSeconds: 5
           resources:
             {{- toYaml .Values.controllers.resources | nindent 12 }}
           securityContext:

@@ -199,7 +199,8 @@ async fn the_chart_serves_the_sample_through_upgrade_and_rollback_and_leaves_cle
         nothing_left(&cluster, &node).context("after the cleanup")?;
     }
     suite.stop(&cluster)?;
-    helm.ok(&["uninstall", "suite", "-n", NAMESPACE, "--wait"])?;
+    // No kubelet runs the hook here; compat/upstream has one that does.
+    helm.ok(&["uninstall", "suite", "-n", NAMESPACE, "--wait", "--no-hooks"])?;
     let kinds = "clusterrole,clusterrolebinding,validatingadmissionpolicy,validatingadmissionpolicybinding,\
                  role,rolebinding,deployment,daemonset,serviceaccount,poddisruptionbudget";
     let left = kubectl.ok(&["-n", NAMESPACE, "get", kinds, "-o", "name"])?;

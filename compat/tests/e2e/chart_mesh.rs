@@ -1,8 +1,7 @@
 //! The chart with `mesh.enabled` as the pod network of a cluster that has none: the agents write the CNI configuration,
 //! the test runs its plugins as a container runtime does, and pods on different nodes reach each other.
 //!
-//! The kernel of the test machine may lack WireGuard. Then the userspace process carries the packets; a container needs
-//! `/dev/net/tun` for that, which the chart does not mount.
+//! The kernel of the test machine may lack WireGuard. Then the userspace process carries the packets.
 
 use std::io::Write;
 use std::path::Path;

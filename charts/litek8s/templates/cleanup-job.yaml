@@ -1,0 +1,82 @@
+{{- if and .Values.agent.cleanup (not (include "litek8s.hasBuiltInControllers" .)) }}
+{{- $labels := include "litek8s.labels" (dict "root" . "component" "cleanup") }}
+# The nodes are clean: before the release goes, this withdraws what the API still says of them.
+apiVersion: batch/v1
+kind: Job
+metadata:
+  name: {{ include "litek8s.fullname" . }}-cleanup
+  namespace: {{ .Release.Namespace }}
+  labels:
+    {{- $labels | nindent 4 }}
+  annotations:
+    helm.sh/hook: pre-delete
+    helm.sh/hook-delete-policy: before-hook-creation,hook-succeeded
+spec:
+  backoffLimit: 2
+  template:
+    metadata:
+      labels:
+        {{- $labels | nindent 8 }}
+        {{- with .Values.controllers.podLabels }}
+        {{- toYaml . | nindent 8 }}
+        {{- end }}
+      {{- with .Values.controllers.podAnnotations }}
+      annotations:
+        {{- toYaml . | nindent 8 }}
+      {{- end }}
+    spec:
+      restartPolicy: Never
+      serviceAccountName: {{ include "litek8s.fullname" . }}-controllers
+      {{- with .Values.imagePullSecrets }}
+      imagePullSecrets:
+        {{- toYaml . | nindent 8 }}
+      {{- end }}
+      priorityClassName: {{ .Values.controllers.priorityClassName | quote }}
+      {{- $tolerations := .Values.controllers.tolerations | default list }}
+      {{- $tolerations = append $tolerations (dict "key" "netwrangler.dev/agent-not-ready" "operator" "Exists") }}
+      {{- if .Values.mesh.enabled }}
+      {{- range list "not-ready" "network-unavailable" }}
+      {{- $tolerations = append $tolerations (dict "key" (printf "node.kubernetes.io/%s" .) "operator" "Exists") }}
+      {{- end }}
+      # The pod network is gone.
+      hostNetwork: true
+      {{- end }}
+      tolerations:
+        {{- toYaml $tolerations | nindent 8 }}
+      {{- with .Values.controllers.nodeSelector }}
+      nodeSelector:
+        {{- toYaml . | nindent 8 }}
+      {{- end }}
+      securityContext:
+        runAsNonRoot: true
+        runAsUser: 65532
+        runAsGroup: 65532
+        seccompProfile:
+          type: RuntimeDefault
+      containers:
+        - name: cleanup
+          image: {{ include "litek8s.image" . | quote }}
+          imagePullPolicy: {{ .Values.image.pullPolicy }}
+          args:
+            - controllers
+            - --cleanup
+            - --log={{ include "litek8s.logFilter" . }}
+            - --log-format={{ .Values.log.format }}
+            - --namespace={{ include "litek8s.leaseNamespace" . }}
+            - --manager-name={{ .Values.managerName }}
+            - --vips={{ .Values.vip.enabled }}
+            - --gateways={{ .Values.gateways.enabled }}
+            - --mesh={{ .Values.mesh.enabled }}
+            - --policy={{ include "litek8s.enforcesPolicy" . | default "false" }}
+          {{- with include "litek8s.apiServerEnv" . }}
+          env:
+            {{- . | nindent 12 }}
+          {{- end }}
+          resources:
+            {{- toYaml .Values.controllers.resources | nindent 12 }}
+          securityContext:
+            allowPrivilegeEscalation: false
+            readOnlyRootFilesystem: true
+            capabilities:
+              drop: [ALL]
+{{- end }}
