@@ -19,6 +19,7 @@ pub mod policy;
 mod gateway_on_node;
 mod host_ports;
 mod mesh;
+mod probe;
 mod selector;
 #[allow(unreachable_pub, reason = "the schema derive repeats the type inside a function")]
 mod vip_address;
@@ -41,6 +42,7 @@ pub use mesh::{
     Candidate, CandidateKind, Candidates, DEFAULT_PEER, Endpoint, MAX_TEXT, NatClass, PathState, PeerReport,
     PeerReports, Punch, PunchStep, Punches, Route, Routes, Unreadable, relays,
 };
+pub use probe::{PROBES_PATH, Probe, ProbeFailure, ProbeKind};
 pub use selector::{Operator, Requirement, Selector};
 pub use vip_address::{VipAddress, VipAddressSpec, VipAddressStatus, VipEndpoint, VipService, WantedMove};
 pub use vip_config::{

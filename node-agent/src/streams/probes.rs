@@ -1,0 +1,213 @@
+//! Answers `GET /probes`: this node tries the API's cluster IP, its DNS and the TCP ports of its VIPs, for `litek8s
+//! doctor`. The targets come from the API's objects, never from the request, and TCP probes send no data.
+
+mod dns;
+
+use std::net::{IpAddr, SocketAddr};
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::future::{BoxFuture, join_all};
+use http::StatusCode;
+use ipnet::IpNet;
+use k8s_openapi::api::core::v1::Service;
+use litek8s_client::{Client, Selector, list};
+use litek8s_crds::{PROBES_PATH, Probe, ProbeFailure, ProbeKind, VipAddress, names};
+use tokio::net::TcpStream;
+use tokio::sync::Mutex;
+use tokio::time::timeout;
+
+use super::{
+    ByteStream, CommandIo, Connection, ContainerName, Containers, Document, LogOptions, Refusal, Running,
+};
+use crate::component::Context;
+
+/// The time for one probe. It is longer than the 4 s after which the node's DNS gives up on its forwarders.
+const TIMEOUT: Duration = Duration::from_secs(5);
+/// The time for reading the targets from the API.
+const API_TIMEOUT: Duration = Duration::from_secs(10);
+/// The most probes of one request.
+const MAX_PROBES: usize = 256;
+
+/// The node's containers, with the probes as one more path.
+pub(super) struct WithProbes {
+    containers: Arc<dyn Containers>,
+    client: Client,
+    /// The cluster's domain, if this node answers DNS.
+    domain: Option<String>,
+    service_proxy: bool,
+    /// Held while probes are under way, so that many requests do not multiply them.
+    running: Mutex<()>,
+}
+
+impl WithProbes {
+    pub(super) fn new(context: &Context<'_>, containers: Arc<dyn Containers>) -> Self {
+        let dns = &context.components.dns;
+        Self {
+            containers,
+            client: context.client.clone(),
+            domain: dns.dns.then(|| dns.cluster_domain.clone()),
+            service_proxy: context.components.proxy.service_proxy,
+            running: Mutex::new(()),
+        }
+    }
+
+    async fn probes(&self) -> Result<Document, Refusal> {
+        let _running = self.running.lock().await;
+        let unavailable = |error: String| {
+            Refusal::new(StatusCode::SERVICE_UNAVAILABLE, format!("failed to list what to probe: {error}"))
+        };
+        let targets =
+            timeout(API_TIMEOUT, self.targets()).await.map_err(|error| unavailable(error.to_string()))?;
+        let targets = targets.map_err(|error| unavailable(error.to_string()))?;
+        let probes = join_all(targets.into_iter().take(MAX_PROBES).map(|probe| self.send(probe))).await;
+        let body = serde_json::to_vec(&probes).unwrap_or_default();
+        Ok(Document { content_type: "application/json", body: body.into() })
+    }
+
+    async fn targets(&self) -> kube::Result<Vec<Probe>> {
+        let kube = self.client.kube();
+        let services: Vec<Service> = list(&kube, Selector::all()).await?;
+        let addresses: Vec<VipAddress> = match list(&kube, Selector::all()).await {
+            Err(kube::Error::Api(status)) if status.is_not_found() => Vec::new(),
+            listed => listed?,
+        };
+        let mut all = targets(&services, &addresses, self.client.node_name());
+        if !self.service_proxy {
+            all.retain(|probe| probe.kind != ProbeKind::Api);
+        }
+        if self.domain.is_none() {
+            all.retain(|probe| !matches!(probe.kind, ProbeKind::ClusterDns | ProbeKind::ForwardedDns));
+        }
+        Ok(all)
+    }
+
+    async fn send(&self, mut probe: Probe) -> Probe {
+        let (kind, target) = (probe.kind, probe.target);
+        let exchange = async {
+            if kind == ProbeKind::ClusterDns {
+                let domain = self.domain.as_deref().unwrap_or_default();
+                dns::query(target, &format!("kubernetes.default.svc.{domain}"), dns::TYPE_A).await
+            } else if kind == ProbeKind::ForwardedDns {
+                dns::query(target, ".", dns::TYPE_NS).await
+            } else {
+                TcpStream::connect(target).await.map(drop).map_err(ProbeFailure::from)
+            }
+        };
+        probe.failure = timeout(TIMEOUT, exchange).await.unwrap_or(Err(ProbeFailure::Timeout)).err();
+        probe
+    }
+}
+
+/// All that `node` can probe.
+fn targets(services: &[Service], addresses: &[VipAddress], node: &str) -> Vec<Probe> {
+    let spec = |namespace: &str, name: &str| {
+        let mut all = services.iter().filter(|service| service.metadata.name.as_deref() == Some(name));
+        all.find(|service| service.metadata.namespace.as_deref() == Some(namespace))?.spec.as_ref()
+    };
+    let mut probes = Vec::new();
+    for (kind, namespace, name, port) in [
+        (ProbeKind::Api, "default", "kubernetes", 443),
+        (ProbeKind::ClusterDns, "kube-system", "kube-dns", 53),
+        (ProbeKind::ForwardedDns, "kube-system", "kube-dns", 53),
+    ] {
+        let ip = spec(namespace, name).and_then(|spec| spec.cluster_ip.as_deref()?.parse::<IpAddr>().ok());
+        probes
+            .extend(ip.map(|ip| Probe::new(kind, format!("{namespace}/{name}"), SocketAddr::new(ip, port))));
+    }
+    for address in addresses.iter().filter(|address| address.spec.node == node && is_ready(address)) {
+        let (namespace, name) = (&address.spec.service.namespace, &address.spec.service.name);
+        let Ok(vip) = address.spec.virtual_cidr.parse::<IpNet>() else { continue };
+        let ports = spec(namespace, name).and_then(|spec| spec.ports.as_ref()).into_iter().flatten();
+        let tcp = ports.filter(|port| port.protocol.as_deref().is_none_or(|protocol| protocol == "TCP"));
+        for port in tcp.filter_map(|port| u16::try_from(port.port).ok()) {
+            probes.push(Probe::new(
+                ProbeKind::Vip,
+                format!("{namespace}/{name}"),
+                SocketAddr::new(vip.addr(), port),
+            ));
+        }
+    }
+    probes
+}
+
+fn is_ready(address: &VipAddress) -> bool {
+    let mut conditions = address.status.iter().flat_map(|status| &status.conditions);
+    address.metadata.deletion_timestamp.is_none()
+        && conditions.any(|condition| condition.type_ == names::CONDITION_READY && condition.status == "True")
+}
+
+impl Containers for WithProbes {
+    fn get<'a>(&'a self, path: &'a str) -> BoxFuture<'a, Result<Document, Refusal>> {
+        if path == PROBES_PATH { Box::pin(self.probes()) } else { self.containers.get(path) }
+    }
+
+    fn logs<'a>(
+        &'a self,
+        of: &'a ContainerName,
+        options: &'a LogOptions,
+    ) -> BoxFuture<'a, Result<ByteStream, Refusal>> {
+        self.containers.logs(of, options)
+    }
+
+    fn exec<'a>(
+        &'a self,
+        of: &'a ContainerName,
+        command: Vec<String>,
+        io: CommandIo,
+    ) -> BoxFuture<'a, Result<Running, Refusal>> {
+        self.containers.exec(of, command, io)
+    }
+
+    fn attach<'a>(&'a self, to: &'a ContainerName, io: CommandIo) -> BoxFuture<'a, Result<Running, Refusal>> {
+        self.containers.attach(to, io)
+    }
+
+    fn connect<'a>(
+        &'a self,
+        namespace: &'a str,
+        pod: &'a str,
+        port: u16,
+    ) -> BoxFuture<'a, Result<Box<dyn Connection>, Refusal>> {
+        self.containers.connect(namespace, pod, port)
+    }
+
+    fn dial<'a>(&'a self, to: SocketAddr) -> BoxFuture<'a, Result<Box<dyn Connection>, Refusal>> {
+        self.containers.dial(to)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::{from_value, json};
+
+    use super::*;
+
+    #[test]
+    fn a_node_probes_the_tcp_ports_of_its_own_ready_vips() {
+        let address = |ip: &str, node: &str, ready: &str| {
+            from_value(json!({"metadata": {"name": ip},
+                "spec": {"service": {"namespace": "shop", "name": "web"}, "index": 1, "network": "lan", "node": node,
+                    "interface": "eth1", "virtualCIDR": format!("{ip}/24"), "gatewayIP": "203.0.113.254",
+                    "firewallMark": 1, "routeTable": 1, "routingPriority": 1},
+                "status": {"conditions": [{"type": "Ready", "status": ready, "reason": "R", "message": "",
+                    "lastTransitionTime": "2026-01-01T00:00:00Z"}]}}))
+            .unwrap()
+        };
+        let addresses = [
+            address("203.0.113.1", "a", "True"),
+            address("203.0.113.2", "b", "True"),
+            address("203.0.113.3", "a", "False"),
+        ];
+        let services = [
+            json!({"metadata": {"namespace": "default", "name": "kubernetes"}, "spec": {"clusterIP": "10.43.0.1"}}),
+            json!({"metadata": {"namespace": "other", "name": "web"}, "spec": {"ports": [{"port": 22}]}}),
+            json!({"metadata": {"namespace": "shop", "name": "web"},
+                "spec": {"ports": [{"port": 80}, {"port": 53, "protocol": "UDP"}]}}),
+        ];
+        let found = targets(&services.map(|service| from_value(service).unwrap()), &addresses, "a");
+        let found: Vec<String> =
+            found.iter().map(|probe| format!("{} {}", probe.service, probe.target)).collect();
+        assert_eq!(found, ["default/kubernetes 10.43.0.1:443", "shop/web 203.0.113.1:80"]);
+    }
+}
