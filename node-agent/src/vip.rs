@@ -25,10 +25,12 @@ mod owner;
 mod standing;
 mod state;
 
+mod attachment;
 mod fitness;
 mod metrics;
 mod neighbours;
 mod presence;
+mod routers;
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -105,6 +107,8 @@ impl Vips {
             let prober = Prober::open(&Netns::current()?)?;
             inputs.push(company::look(prober, last.clone(), events_tx.clone(), synced.clone()).boxed());
         }
+        let (routers_tx, routers_rx) = watch::channel(routers::Routers::new());
+        inputs.push(routers::run(kernel.prober()?, routers_rx, events_tx.clone()).boxed());
         let api = Api {
             client: client.clone(),
             lease_namespace: options.agent_namespace.clone(),
@@ -127,6 +131,7 @@ impl Vips {
             over_mesh,
             questions: questions_tx,
             ours: ours_tx,
+            routers: routers_tx,
             client: client.clone(),
             holds: watch::Sender::new(false),
             stopping: context.stopping.clone(),

@@ -11,6 +11,7 @@ use rtnetlink::packet_route::RouteNetlinkMessage;
 
 use crate::announce::Announcer;
 use crate::links::{list_links, promote_secondaries};
+use crate::master::{Master, master_of};
 use crate::monitor::Monitor;
 use crate::routing::{address_message, route_message, rule_message};
 use crate::rtnl::Rtnl;
@@ -78,6 +79,14 @@ impl Kernel {
             })
             .await?;
         Ok(observed)
+    }
+
+    /// The link that the link with this index is a port of, if any.
+    ///
+    /// # Errors
+    /// When there is no such link.
+    pub async fn master(&self, index: u32) -> Result<Option<Master>, KernelError> {
+        master_of(&self.rtnl, index).await
     }
 
     /// Reads the WireGuard interfaces and their peers. The kernel sends no notification when these change, so they have

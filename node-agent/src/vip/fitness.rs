@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use ipnet::Ipv4Net;
 use litek8s_crds::{Finding, VipNetworkSpec, names};
+use litek8s_kernel::Master;
 use litek8s_plan::{ForeignRule, IPVS_INTERFACE, Interface};
 
 /// The annotations on the agent's Lease, by name.
@@ -14,6 +15,8 @@ pub(crate) type Says = BTreeMap<&'static str, String>;
 const MOST: usize = 64;
 /// The value of `arp_ignore` that disables all ARP replies.
 const ANSWER_NOBODY: u8 = 8;
+/// The one kind of master whose ports keep receiving packets themselves.
+const VRF: &str = "vrf";
 
 /// The relevant state of the node.
 #[derive(Debug, Clone, Copy)]
@@ -24,6 +27,10 @@ pub(crate) struct Node<'a> {
     pub(crate) routed: &'a BTreeSet<&'a str>,
     /// All its interfaces.
     pub(crate) interfaces: &'a BTreeMap<String, Interface>,
+    /// The masters of the networks' interfaces, by interface.
+    pub(crate) masters: &'a BTreeMap<String, Master>,
+    /// What does not fit between the networks and their interfaces.
+    pub(crate) attachments: &'a [Finding],
     /// Rules of other programs that match on bits of our mark.
     pub(crate) rules: &'a [ForeignRule],
     /// Whether another program keeps reverting the agent's changes.
@@ -57,11 +64,8 @@ fn unserved(node: &Node<'_>, network: &str, name: &str) -> Option<Finding> {
     let Some(interface) = node.interfaces.get(name) else {
         return Some(finding("InterfaceMissing", format!("there is no interface {name}")));
     };
-    if !interface.up {
-        return Some(finding("InterfaceDown", format!("interface {name} is down")));
-    }
-    if !interface.carrier {
-        return Some(finding("NoCarrier", format!("interface {name} has no carrier")));
+    if let Some(why) = unusable(name, interface, node.masters.get(name)) {
+        return Some(why);
     }
     // A strict filter passes the clients to which the node's own routes lead over this interface. With an address there
     // it may have such routes, in any table, and is only warned about.
@@ -79,8 +83,33 @@ fn unserved(node: &Node<'_>, network: &str, name: &str) -> Option<Finding> {
     })
 }
 
+/// The reason why no packet of any family reaches an address on the interface `name`, if there is one.
+pub(crate) fn unusable(name: &str, interface: &Interface, master: Option<&Master>) -> Option<Finding> {
+    if let Some(Master { name: master, kind }) = master.filter(|master| master.kind != VRF) {
+        // Open vSwitch has one master for the ports of all its bridges.
+        let instead = if kind == "openvswitch" { "its bridge" } else { master.as_str() };
+        let message = format!(
+            "interface {name} is a port of the {kind} {master}, which takes all its packets: name {instead} instead"
+        );
+        return Some(finding("InterfaceIsPort", message));
+    }
+    if !interface.up {
+        return Some(finding("InterfaceDown", format!("interface {name} is down")));
+    }
+    (!interface.carrier).then(|| finding("NoCarrier", format!("interface {name} has no carrier")))
+}
+
 fn findings(node: &Node<'_>) -> Vec<Finding> {
-    let mut found = Vec::new();
+    let mut found = node.attachments.to_vec();
+    for (name, master) in node.masters.iter().filter(|(_, master)| master.kind == VRF) {
+        found.push(finding(
+            "InterfaceInVrf",
+            format!(
+                "interface {name} is in the VRF {}: its VIPs reach only what is routed in that VRF",
+                master.name
+            ),
+        ));
+    }
     let used: BTreeSet<&str> = node.networks.values().copied().collect();
     for (name, interface) in node.interfaces.iter().filter(|(name, _)| used.contains(name.as_str())) {
         if interface.rp_filter == 1 {
@@ -134,7 +163,7 @@ fn findings(node: &Node<'_>) -> Vec<Finding> {
     found
 }
 
-fn finding(reason: &str, message: String) -> Finding {
+pub(super) fn finding(reason: &str, message: String) -> Finding {
     Finding { reason: reason.to_owned(), message }
 }
 
@@ -156,7 +185,15 @@ mod tests {
     ) -> (String, String) {
         let networks = BTreeMap::from([("public", "eth1")]);
         let routed = BTreeSet::from(["public"]);
-        let said = says(&Node { networks: &networks, routed: &routed, interfaces, rules, undone });
+        let said = says(&Node {
+            networks: &networks,
+            routed: &routed,
+            interfaces,
+            masters: &BTreeMap::new(),
+            attachments: &[],
+            rules,
+            undone,
+        });
         (said[names::ANNOTATION_NETWORKS].clone(), said[names::ANNOTATION_FINDINGS].clone())
     }
 
@@ -174,6 +211,18 @@ mod tests {
         }
         interfaces.insert("eth1".to_owned(), up());
         assert_eq!(said(&interfaces, &[], false), ("{}".to_owned(), "[]".to_owned()));
+    }
+
+    #[test]
+    fn a_port_is_unusable_unless_its_master_is_a_vrf() {
+        let why =
+            |kind: &str| unusable("eth1", &up(), Some(&Master { name: "m0".into(), kind: kind.into() }));
+        for kind in ["bridge", "bond", "team"] {
+            let message = why(kind).unwrap().message;
+            assert!(message.contains(kind) && message.ends_with("name m0 instead"), "{message}");
+        }
+        assert!(why("openvswitch").unwrap().message.ends_with("name its bridge instead"));
+        assert_eq!(why("vrf"), None);
     }
 
     #[test]
@@ -214,6 +263,8 @@ mod tests {
                 networks: &BTreeMap::from([("public", "eth1")]),
                 routed: &routed,
                 interfaces: &BTreeMap::from([("eth1".to_owned(), interface)]),
+                masters: &BTreeMap::new(),
+                attachments: &[],
                 rules: &[],
                 undone: false,
             });

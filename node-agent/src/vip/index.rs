@@ -236,6 +236,11 @@ impl Index {
         here.map(|(name, spec)| (name.as_str(), spec.interface_on(&self.node))).collect()
     }
 
+    /// The specification of a VipNetwork.
+    pub(crate) fn spec(&self, network: &str) -> Option<&VipNetworkSpec> {
+        self.networks.as_ref()?.get(network)
+    }
+
     /// The VipNetworks with IPv4 clients beyond their router.
     pub(crate) fn routed(&self) -> BTreeSet<&str> {
         let routed = self.networks.iter().flatten().filter(|(_, spec)| fitness::is_routed(spec));

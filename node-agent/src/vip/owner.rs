@@ -7,6 +7,7 @@ mod contested;
 mod forgetting;
 mod pass;
 mod report;
+mod survey;
 
 pub(crate) use pass::find_pods;
 
@@ -34,6 +35,7 @@ use crate::vip::gateways::{Question, Ways};
 use crate::vip::index::{Index, Seen};
 use crate::vip::ledger::Ledger;
 use crate::vip::metrics::AgentMetrics;
+use crate::vip::routers::Routers;
 use crate::vip::session::StatusPatch;
 use crate::vip::state::State;
 use crate::vip::vips;
@@ -95,6 +97,8 @@ pub(crate) enum Event {
     Claimed(Place, Mac),
     /// Whether a router answers this node, while the API objects are not known yet.
     Company(bool),
+    /// The routers of VipNetworks that do not answer.
+    SilentRouters(Routers),
     /// The status patch of this VIP failed.
     Unpatched(String),
 }
@@ -117,6 +121,8 @@ pub(crate) struct Owner {
     pub(crate) questions: mpsc::Sender<Questions>,
     /// The addresses for which claims of other hosts are reported.
     pub(crate) ours: watch::Sender<Ours>,
+    /// The routers to probe.
+    pub(crate) routers: watch::Sender<Routers>,
     /// Records events, and makes the watches list all objects again.
     pub(crate) client: Client,
     /// Whether this node has VIPs, including those that it is releasing.
@@ -197,6 +203,8 @@ pub(crate) struct Memory {
     undone: u32,
     /// The pods that start after the next successful pass.
     admissions: Vec<oneshot::Sender<()>>,
+    /// What was observed on the interfaces of the VipNetworks.
+    survey: survey::Survey,
     /// The number of consecutive failed passes.
     failed: u32,
 }
@@ -382,6 +390,7 @@ impl Owner {
                 return SETTLE_MOVES;
             }
             Event::Company(there) => self.memory.company = there,
+            Event::SilentRouters(silent) => self.memory.survey.silent = silent,
             Event::Unpatched(vip) => {
                 self.memory.sent.remove(&vip);
                 let now = Instant::now();

@@ -14,6 +14,8 @@ const CONFLICT: &str = "AddressConflict";
 pub(crate) struct Standing {
     /// Why the VIP is not programmed, or not completely.
     pub(crate) unprogrammed: Option<(String, String)>,
+    /// Why no neighbour reaches the VIP, even if it is programmed.
+    pub(crate) unreachable: Option<(String, String)>,
     /// Why the VIP works only with restrictions.
     pub(crate) degraded: Option<(String, String)>,
     /// Whether its address was announced to the neighbours.
@@ -79,7 +81,8 @@ impl Standing {
             (false, Some(why)) => bad(why),
             (false, None) => (false, "Announcing".to_owned(), String::new()),
         };
-        let ready = if programmed.0 { announced.clone() } else { programmed.clone() };
+        let reachable = self.unreachable.as_ref().map_or_else(|| announced.clone(), bad);
+        let ready = if programmed.0 { reachable } else { programmed.clone() };
         let ready = if ready.0 { good("Ready") } else { ready };
         let conflict = match self.conflict() {
             Some((reason, message)) => (true, reason.clone(), message.clone()),
@@ -135,6 +138,15 @@ mod tests {
         let quiet = Standing::default().conditions(Some(1), &[], &at(1));
         assert_eq!(status(&quiet, "Ready"), ("False", "Announcing"));
         assert_eq!(status(&quiet, "Programmed"), ("True", "Programmed"));
+    }
+
+    #[test]
+    fn a_vip_that_nobody_reaches_is_programmed_but_not_ready() {
+        let unreachable = Some(("InterfaceIsPort".to_owned(), String::new()));
+        let standing = Standing { announced: true, unreachable, ..Standing::default() };
+        let conditions = standing.conditions(None, &[], &at(1));
+        assert_eq!(status(&conditions, "Ready"), ("False", "InterfaceIsPort"));
+        assert_eq!(status(&conditions, "Programmed"), ("True", "Programmed"));
     }
 
     #[test]

@@ -120,6 +120,7 @@ impl Owner {
         self.watch_conflicts(&observed, facts.mask);
         self.watch_overlaps(&facts, &plan);
         if self.index.synced() {
+            self.survey(&observed).await;
             self.report(&plan, &unusable);
             let holds = self.index.addresses().next().is_some() || self.index.leaving().next().is_some();
             self.holds.send_if_modified(|before| std::mem::replace(before, holds) != holds);
@@ -250,6 +251,8 @@ impl Owner {
             networks: &self.index.interfaces(),
             routed: &self.index.routed(),
             interfaces: &observed.interfaces,
+            masters: &self.memory.survey.masters,
+            attachments: &self.memory.survey.findings,
             rules: &self.memory.conflicts,
             undone: self.memory.undone >= UNDONE,
         };

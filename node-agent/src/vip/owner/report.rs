@@ -31,7 +31,9 @@ impl Owner {
         let mut outgoing = Vec::new();
         for (vip, address) in self.index.addresses() {
             let announced = self.memory.announced.contains_key(vip);
-            let standing = Standing::of(vip, plan, unusable.get(vip), announced);
+            let mut standing = Standing::of(vip, plan, unusable.get(vip), announced);
+            let unreachable = self.memory.survey.unusable.get(&address.spec.interface);
+            standing.unreachable = unreachable.map(|why| (why.reason.clone(), why.message.clone()));
             // The result of the conflict probe follows within milliseconds; an intermediate status is not worth a
             // patch.
             if standing.unprogrammed.as_ref().is_some_and(|(reason, _)| reason == "Probing") {
