@@ -18,7 +18,7 @@ async fn wireguard_carries_what_a_peer_has_among_its_allowed_ips_and_nothing_els
     let (node, east, west) = (&mesh.node, &mesh.east, &mesh.west);
     assert!(node.reaches(&east.pod()) && node.reaches(&west.pod()));
     node.place.sh("ip route add 172.30.0.0/16 dev wg0");
-    assert!(!node.reaches("172.30.0.1"), "no peer has it");
+    assert!(!node.reaches_at_once("172.30.0.1"), "no peer has it");
     node.place.sh(&format!("wg set wg0 peer {} allowed-ips {},172.30.0.0/16", east.key, east.pods()));
     assert!(node.reaches("172.30.0.1"));
     // An allowed IP belongs to a single peer: adding it to another one removes it from the first.

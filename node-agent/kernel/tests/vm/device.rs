@@ -41,7 +41,7 @@ async fn a_network_moves_between_peers_one_change_at_a_time() {
     let observed = device.observe().await.unwrap();
     assert!(observed.peers[&key(east)].allowed_ips.is_empty());
     assert!(observed.peers[&key(west)].allowed_ips.contains(&moved));
-    assert!(!node.reaches(&east.pod()), "west has it and is no relay");
+    assert!(!node.reaches_at_once(&east.pod()), "west has it and is no relay");
     assert!(node.reaches(&west.pod()), "the other pair noticed nothing");
 
     device.apply(&MeshOp::RemovePeer(key(east))).await.unwrap();

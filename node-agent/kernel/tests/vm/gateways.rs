@@ -99,7 +99,7 @@ async fn the_destination_is_reached_through_the_pods_peer_follows_it_and_goes_wi
     owner_sets(&mesh, &mesh.east, "10.42.2.0/24,192.0.2.0/24,fd42:2::/64");
     let (before, _) = allowed(&mesh);
     let mut agent = Agent::start(&mesh.node, Claims::default());
-    assert!(!mesh.node.reaches(THERE));
+    assert!(!mesh.node.reaches_at_once(THERE));
 
     assert_eq!(agent.settle(&[&mesh.east]).await.pods, 1);
     assert_eq!(allowed(&mesh), (before.clone(), [true, false]));
@@ -114,7 +114,7 @@ async fn the_destination_is_reached_through_the_pods_peer_follows_it_and_goes_wi
     // When the owner replaces the list, our entry is lost.
     relay(&mesh);
     assert_eq!(allowed(&mesh).1, [false, false]);
-    assert!(!mesh.node.reaches(THERE), "refused, and not sent elsewhere");
+    assert!(!mesh.node.reaches_at_once(THERE), "refused, and not sent elsewhere");
     agent.settle(&[&mesh.east]).await;
     assert!(mesh.node.reaches(THERE));
 
@@ -139,7 +139,8 @@ async fn an_agent_that_dies_between_two_steps_leaves_nothing_unknown() {
             // The next agent completes the change, and another one then removes everything.
             let mut next = Agent::start(node, agent.claims);
             assert_eq!(next.settle(to).await.pods, to.len());
-            assert_eq!(node.reaches(THERE), !to.is_empty(), "after {crash} of {steps} steps");
+            let answered = if to.is_empty() { node.reaches_at_once(THERE) } else { node.reaches(THERE) };
+            assert_eq!(answered, !to.is_empty(), "after {crash} of {steps} steps");
             let mut last = Agent::start(node, next.claims);
             last.settle(&[]).await;
             assert_eq!(allowed(&mesh), (theirs.clone(), [false, false]), "after {crash} of {steps} steps");
@@ -159,7 +160,7 @@ async fn an_entry_of_its_owner_is_used_where_it_leads_and_never_moved_or_removed
     let standing = agent.settle(&[&mesh.east]).await;
     assert_eq!((standing.pods, &standing.refused), (0, &None));
     assert!(standing.unusable[0].contains("wg0 leads 172.30.0.0/16 to another peer"), "{standing:?}");
-    assert!(!mesh.node.reaches(THERE), "closed");
+    assert!(!mesh.node.reaches_at_once(THERE), "closed");
     assert_eq!(allowed(&mesh), before);
 
     // Of the two pods, only the one behind the peer that has the destination is used.

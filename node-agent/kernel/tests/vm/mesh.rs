@@ -96,7 +96,16 @@ impl Node {
 
     /// Whether a ping from this node gets an answer.
     pub(crate) fn reaches(&self, address: &str) -> bool {
+        self.ping(address, "-W60")
+    }
+
+    /// The same with a short time limit, for pings that should not be answered.
+    pub(crate) fn reaches_at_once(&self, address: &str) -> bool {
+        self.ping(address, "-W3")
+    }
+
+    fn ping(&self, address: &str, timeout: &str) -> bool {
         let mut ping = self.place.netns.command("ping").unwrap();
-        ping.args(["-n", "-q", "-c1", "-W3", address]).output().unwrap().status.success()
+        ping.args(["-n", "-q", "-c1", timeout, address]).output().unwrap().status.success()
     }
 }

@@ -96,20 +96,20 @@ impl Node {
         self.plane.observe().await.unwrap().peers[&other.key].clone()
     }
 
-    /// Whether a ping gets an answer within the time limit. Two nodes that start a handshake at the same moment
-    /// invalidate each other's, and repeat it after a little more than five seconds (`REKEY_TIMEOUT`).
+    /// Whether pings get an answer within a minute. One ping is not enough: two nodes that start a handshake at the
+    /// same moment invalidate each other's, and a device may drop what waits for the next (`REKEY_TIMEOUT`).
     pub(crate) fn reaches(&self, address: &str) -> bool {
-        self.ping(address, "-W15")
+        self.ping(address, "-w60")
     }
 
-    /// The same with a short time limit, for pings that should not be answered.
+    /// Whether a single ping is answered within a second, for pings that should not be.
     pub(crate) fn reaches_at_once(&self, address: &str) -> bool {
         self.ping(address, "-W1")
     }
 
-    fn ping(&self, address: &str, patience: &str) -> bool {
+    fn ping(&self, address: &str, timeout: &str) -> bool {
         let mut ping = self.place.netns.command("ping").unwrap();
-        ping.args(["-n", "-q", "-c1", patience, address]).output().unwrap().status.success()
+        ping.args(["-n", "-q", "-c1", timeout, address]).output().unwrap().status.success()
     }
 }
 

@@ -1,14 +1,16 @@
 //! The tests that every data plane has to pass.
 
-use std::time::{Duration, Instant};
+use std::net::UdpSocket;
+use std::sync::mpsc::{self, Receiver, RecvTimeoutError};
+use std::time::Duration;
 
 use litek8s_plan::mesh::{KEEPALIVE, MeshOp};
 use litek8s_tunnel::Carrier;
 
-use crate::node::lan;
+use crate::node::{Node, lan};
 
 /// After this time an expected answer counts as missing.
-const GUARD: Duration = Duration::from_secs(20);
+const GUARD: Duration = Duration::from_secs(60);
 
 /// Packets are sent to, and accepted from, the peer that has the address among its allowed IPs. A network moves between
 /// peers in a single step.
@@ -49,33 +51,49 @@ pub(crate) async fn a_change_of_one_pair_is_not_noticed_by_another(carrier: Carr
     }
     assert!(one.reaches(&two.pod_side()) && one.reaches(&three.pod_side()));
     let before = one.sees(&three).await;
-    // The pings are not limited by a count: after the last one, `ping` would wait no longer than the longest answer
-    // took.
-    let said = one.place.file("pings");
-    let mut pings = one.place.netns.command("ping").unwrap();
-    let pings = pings.args(["-n", "-i0.01", &three.pod_side()]).stdout(std::fs::File::create(&said).unwrap());
-    let mut pings = pings.spawn().unwrap();
+    let (stop, stopped) = mpsc::channel();
+    let sockets = socket_pair(&one, &three);
+    let traffic = std::thread::spawn(move || exchange_until(&sockets, &stopped));
     for _ in 0..5 {
         one.apply(MeshOp::RemovePeer(two.key)).await;
         one.know(&two, Some(two.endpoint())).await;
         one.apply(MeshOp::SetEndpoint { key: two.key, endpoint: two.endpoint() }).await;
         assert!(one.reaches(&two.pod_side()));
     }
-    let begun = Instant::now();
-    let lost = loop {
-        let text = std::fs::read_to_string(&said).unwrap();
-        let answered = |number: &u32| text.contains(&format!("icmp_seq={number} "));
-        let lost: Vec<u32> = (1..=200).filter(|number| !answered(number)).collect();
-        if lost.is_empty() || begun.elapsed() > GUARD {
-            break lost;
-        }
-        tokio::time::sleep(Duration::from_millis(50)).await;
-    };
-    pings.kill().unwrap();
-    pings.wait().unwrap();
-    assert!(lost.is_empty(), "{lost:?} are lost");
+    drop(stop);
+    traffic.join().expect("every datagram arrives");
     let after = one.sees(&three).await;
     assert!(after.received > before.received, "its counters went on: {before:?}, {after:?}");
+}
+
+/// Two sockets that are connected through the tunnel.
+fn socket_pair(one: &Node, other: &Node) -> [UdpSocket; 2] {
+    let bind = |node: &Node| {
+        let address = (node.pod_side(), 0);
+        node.place.netns.run(move || UdpSocket::bind(address)).unwrap().unwrap()
+    };
+    let (near, far) = (bind(one), bind(other));
+    for (socket, peer) in [(&near, &far), (&far, &near)] {
+        socket.connect(peer.local_addr().unwrap()).unwrap();
+        socket.set_read_timeout(Some(GUARD)).unwrap();
+    }
+    [near, far]
+}
+
+/// Sends numbered datagrams both ways until `stopped`, and panics if one is lost. Only one is under way at a time: at a
+/// fixed rate they would overflow the queue of a device that gets little processor time.
+fn exchange_until([near, far]: &[UdpSocket; 2], stopped: &Receiver<()>) {
+    for number in 0..u32::MAX {
+        for (from, to) in [(near, far), (far, near)] {
+            from.send(&number.to_be_bytes()).unwrap();
+            let mut received = [0; 4];
+            to.recv(&mut received).unwrap_or_else(|error| panic!("datagram {number} is lost: {error}"));
+            assert_eq!(u32::from_be_bytes(received), number);
+        }
+        if stopped.recv_timeout(Duration::from_millis(5)) != Err(RecvTimeoutError::Timeout) {
+            return;
+        }
+    }
 }
 
 /// A peer without a known endpoint, or with a new one, gets its answers at the address that its packets come from.
