@@ -46,7 +46,7 @@ pub struct Options {
     #[arg(long, value_name = "NAME")]
     pub tls_san: Vec<String>,
     /// Where to write the administrator's kubeconfig, mode 0600; DIR/admin.kubeconfig by default.
-    #[arg(long, value_name = "FILE")]
+    #[arg(long = "write-kubeconfig", visible_alias = "kubeconfig", value_name = "FILE")]
     pub kubeconfig: Option<PathBuf>,
     /// Let other servers join, and keep what is in the data directory; needed once.
     #[arg(long, conflicts_with_all = ["server", "token", "token_file"])]
@@ -119,13 +119,13 @@ pub struct Options {
     #[arg(long, value_name = "N", default_value_t = 10)]
     pub audit_log_maxbackup: usize,
     /// Timeout of a request in seconds; watches have their own.
-    #[arg(long, value_name = "SECONDS", default_value_t = 60)]
+    #[arg(long, value_name = "SECONDS", default_value_t = 60, value_parser = litek8s_daemon::duration::seconds::<u64>)]
     pub request_timeout: u64,
     /// Seconds to go on serving after SIGTERM while /readyz already fails, so that load balancers notice.
-    #[arg(long, value_name = "SECONDS", default_value_t = 0)]
+    #[arg(long, value_name = "SECONDS", default_value_t = 0, value_parser = litek8s_daemon::duration::seconds::<u64>)]
     pub shutdown_delay: u64,
     /// Seconds that running requests get to finish when the server stops.
-    #[arg(long, value_name = "SECONDS", default_value_t = 10)]
+    #[arg(long, value_name = "SECONDS", default_value_t = 10, value_parser = litek8s_daemon::duration::seconds::<u64>)]
     pub shutdown_grace: u64,
 }
 

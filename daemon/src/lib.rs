@@ -3,6 +3,7 @@
 pub mod accept;
 pub mod backoff;
 pub mod connections;
+pub mod duration;
 pub mod files;
 pub mod health;
 pub mod join_token;

@@ -14,5 +14,5 @@ mod run;
 mod trust;
 mod watch;
 
-pub use options::Options;
+pub use options::{Options, https_check_flag};
 pub use run::run;

@@ -31,11 +31,20 @@ pub struct Options {
     #[arg(long)]
     pub tcp_check: bool,
     /// Where to keep the list of learned servers, for a start while those given are unreachable
-    #[arg(long, value_name = "DIR")]
+    #[arg(long = "data-dir", visible_alias = "state-dir", value_name = "DIR")]
     pub state_dir: Option<PathBuf>,
     /// Serve /healthz, /readyz and /metrics on this address, by plain HTTP to whoever reaches it
     #[arg(long, value_name = "ADDRESS:PORT", value_parser = serve::address)]
     pub metrics_listen: Option<SocketAddr>,
+}
+
+/// The flag `--https-check`, which names the default and so has no field in [`Options`].
+pub fn https_check_flag() -> clap::Arg {
+    clap::Arg::new("https_check")
+        .long("https-check")
+        .action(clap::ArgAction::SetTrue)
+        .conflicts_with("tcp_check")
+        .help("Check /readyz over TLS, of kube-apiservers too; this is the default")
 }
 
 /// Parses the SHA-256 of a CA certificate.

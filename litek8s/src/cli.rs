@@ -54,6 +54,7 @@ pub(crate) enum Command {
     /// Run a witness: the third vote for two API servers, which keeps only the end of their log
     Witness(litek8s_apiserver::servers::witness::Options),
     /// Run a load balancer: one address for clients in front of several API servers
+    #[command(arg = litek8s_lb::https_check_flag())]
     Lb(litek8s_lb::Options),
     /// Run only the controllers, for a cluster with another API server; of several replicas one is active
     Controllers {

@@ -16,7 +16,7 @@ use crate::{DnsOptions, PodOptions, PolicyOptions, ProxyOptions};
 pub struct Options {
     /// Any API server of the cluster, https://HOST:PORT; the others are learned from it. The first time, give the token
     /// from its DIR/agent-token
-    #[arg(long, value_name = "URL")]
+    #[arg(long = "server", visible_alias = "join", value_name = "URL")]
     pub join: Option<String>,
     /// The token for `join`
     #[command(flatten)]
@@ -58,12 +58,19 @@ pub struct Options {
     #[arg(long, value_name = "DIR")]
     pub cni_config_dir: Option<PathBuf>,
     /// Where the certificate and the last known state are kept
-    #[arg(long, alias = "node-dir", value_name = "DIR", default_value = "/var/lib/litek8s/agent")]
+    #[arg(
+        long = "data-dir",
+        visible_alias = "state-dir",
+        alias = "node-dir",
+        value_name = "DIR",
+        default_value = "/var/lib/litek8s/agent"
+    )]
     pub state_dir: PathBuf,
     /// Serve /healthz, /readyz and /metrics on this address, by plain HTTP to whoever reaches it
-    #[arg(long, value_name = "ADDRESS:PORT", value_parser = litek8s_daemon::serve::address)]
+    #[arg(long = "metrics-listen", visible_alias = "listen", value_name = "ADDRESS:PORT", value_parser = litek8s_daemon::serve::address)]
     pub listen: Option<SocketAddr>,
-    /// Remove everything the agent has put into the kernel, and exit; with --listen stay, and be ready when it is removed
+    /// Remove everything the agent has put into the kernel, and exit. With --metrics-listen, keep running and report
+    /// ready once cleanup is complete
     #[arg(long)]
     pub cleanup: bool,
 }
@@ -107,7 +114,7 @@ pub struct DiffOptions {
     pub node: String,
     /// The API server; unless given, the one that the agent of this machine uses, else that of KUBECONFIG,
     /// ~/.kube/config or the pod's ServiceAccount
-    #[arg(long, value_name = "URL")]
+    #[arg(long = "server", visible_alias = "join", value_name = "URL")]
     pub join: Option<String>,
     /// The token for `join`
     #[command(flatten)]
@@ -116,7 +123,12 @@ pub struct DiffOptions {
     #[arg(long, value_name = "FILE")]
     pub kubeconfig: Option<PathBuf>,
     /// Where the agent keeps its certificate and the list of servers
-    #[arg(long, value_name = "DIR", default_value = "/var/lib/litek8s/agent")]
+    #[arg(
+        long = "data-dir",
+        visible_alias = "state-dir",
+        value_name = "DIR",
+        default_value = "/var/lib/litek8s/agent"
+    )]
     pub state_dir: PathBuf,
 }
 
@@ -155,7 +167,7 @@ impl Options {
             }
             (_, Some(file)) => Ok(Source::Kubeconfig(file.clone())),
             _ if self.in_cluster => Ok(Source::InCluster),
-            _ => anyhow::bail!("give --join, --kubeconfig, or --in-cluster"),
+            _ => anyhow::bail!("give --server, --kubeconfig, or --in-cluster"),
         }
     }
 

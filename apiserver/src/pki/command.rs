@@ -58,7 +58,7 @@ pub enum CertificateCommand {
 #[derive(Debug, Clone, Args)]
 pub struct Waiting {
     /// How long to wait until the change is applied everywhere; it goes on without this command
-    #[arg(long, value_name = "SECONDS", default_value_t = 120)]
+    #[arg(long, value_name = "SECONDS", default_value_t = 120, value_parser = litek8s_daemon::duration::seconds::<u32>)]
     timeout: u32,
     #[command(flatten)]
     asking: Asking,

@@ -35,7 +35,7 @@ pub enum SecretsEncrypt {
 #[non_exhaustive]
 pub struct Change {
     /// How long to wait for all members, in seconds. They go on afterwards.
-    #[arg(long, value_name = "SECONDS", default_value_t = 300)]
+    #[arg(long, value_name = "SECONDS", default_value_t = 300, value_parser = litek8s_daemon::duration::seconds::<u32>)]
     pub timeout: u32,
     /// Whom to ask.
     #[command(flatten)]

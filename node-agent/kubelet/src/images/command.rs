@@ -26,7 +26,13 @@ const ID_DIGITS: usize = 12;
 #[derive(Debug, clap::Args)]
 pub struct ImageCommand {
     /// The agent's state directory
-    #[arg(long, global = true, value_name = "DIR", default_value = "/var/lib/litek8s/agent")]
+    #[arg(
+        long = "data-dir",
+        visible_alias = "state-dir",
+        global = true,
+        value_name = "DIR",
+        default_value = "/var/lib/litek8s/agent"
+    )]
     state_dir: PathBuf,
     #[command(subcommand)]
     action: Action,
