@@ -10,6 +10,7 @@ use http::Method;
 use kube::config::{KubeConfigOptions, Kubeconfig};
 use kube::{Client, Config};
 use litek8s_daemon::join_token::TokenSource;
+use litek8s_daemon::output::{Format, print_json};
 use litek8s_daemon::pki;
 use serde_json::Value;
 
@@ -54,9 +55,17 @@ pub struct Remove {
 
 /// Prints all servers with their role, whether they are live, and their addresses.
 pub fn list(list: List) -> BoxFuture<'static, anyhow::Result<()>> {
+    list_as(list, Format::Text)
+}
+
+/// Like [`list`], in the given format.
+pub fn list_as(list: List, format: Format) -> BoxFuture<'static, anyhow::Result<()>> {
     Box::pin(async move {
         let members = list.asking.ask(Method::GET, &format!("{SERVERS_PATH}/{MEMBERS}")).await?;
-        print!("{}", table(&members));
+        match format {
+            Format::Text => print!("{}", table(&members)),
+            Format::Json => print_json(&serde_json::json!({"servers": members["servers"]}))?,
+        }
         Ok(())
     })
 }

@@ -9,6 +9,8 @@ use futures::future::BoxFuture;
 use http::Method;
 use litek8s_cluster::command::{Asking, columns};
 use litek8s_cluster::protocol::SERVERS_PATH;
+use litek8s_daemon::output::{Format, print_json};
+use serde_json::{Value, json};
 use tokio::time::Instant;
 
 use super::report::{Holder, Report, Row};
@@ -67,9 +69,14 @@ pub struct Waiting {
 impl CertificateCommand {
     /// Carries the command out, and prints its progress.
     pub fn run(self) -> BoxFuture<'static, anyhow::Result<()>> {
+        self.run_as(Format::Text)
+    }
+
+    /// Like [`run`](Self::run); `check` prints in the given format.
+    pub fn run_as(self, format: Format) -> BoxFuture<'static, anyhow::Result<()>> {
         Box::pin(async move {
             match self {
-                Self::Check { asking } => return check(&ask(&asking, None).await?),
+                Self::Check { asking } => return check(&ask(&asking, None).await?, format),
                 Self::Rotate { waiting } => {
                     waiting.apply(&Change::Rotate, &[Holder::Server]).await?;
                     println!("all servers have new certificates");
@@ -134,7 +141,30 @@ async fn ask(asking: &Asking, change: Option<&Change>) -> anyhow::Result<Report>
     serde_json::from_value(answer).context("the server's answer is no list of certificates")
 }
 
-fn check(report: &Report) -> anyhow::Result<()> {
+fn check(report: &Report, format: Format) -> anyhow::Result<()> {
+    match format {
+        Format::Text => print_table(report),
+        Format::Json => print_json(&as_json(report))?,
+    }
+    ensure!(
+        !report.rows.iter().any(|row| row.expires_soon),
+        "a certificate expires within 30 days: look at its holder's log, or for a CA use `litek8s certificate rotate-ca`"
+    );
+    Ok(())
+}
+
+fn as_json(report: &Report) -> Value {
+    let item = |row: &Row| {
+        json!({
+            "kind": row.holder, "name": row.name, "expires": row.expires, "expiresSoon": row.expires_soon,
+            "current": row.current,
+        })
+    };
+    let certificates: Vec<Value> = report.rows.iter().map(item).collect();
+    json!({"certificates": certificates, "revokedUsers": report.revoked, "rotatingCa": report.rotating})
+}
+
+fn print_table(report: &Report) {
     let line = |row: &Row| {
         let status = match row {
             Row { expires: None, .. } => "not seen",
@@ -151,9 +181,4 @@ fn check(report: &Report) -> anyhow::Result<()> {
     if report.rotating {
         println!("the CA is being rotated: finish with `litek8s certificate rotate-ca --finish`");
     }
-    ensure!(
-        !report.rows.iter().any(|row| row.expires_soon),
-        "a certificate expires within 30 days: look at its holder's log, or for a CA use `litek8s certificate rotate-ca`"
-    );
-    Ok(())
 }

@@ -7,6 +7,7 @@ use anyhow::{Context, bail};
 use clap::{Args, Subcommand};
 use futures::future::BoxFuture;
 use http::Method;
+use litek8s_daemon::output::{Format, print_json};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
@@ -48,10 +49,22 @@ impl SecretsEncrypt {
     /// # Errors
     /// When the server refuses, or not all members have finished by the timeout or at `shutdown`.
     pub fn run(self, shutdown: CancellationToken) -> BoxFuture<'static, anyhow::Result<()>> {
+        self.run_as(Format::Text, shutdown)
+    }
+
+    /// Like [`run`](Self::run); `status` prints in the given format.
+    ///
+    /// # Errors
+    /// As for [`run`](Self::run).
+    pub fn run_as(
+        self,
+        format: Format,
+        shutdown: CancellationToken,
+    ) -> BoxFuture<'static, anyhow::Result<()>> {
         Box::pin(async move {
             let running = async {
                 match self {
-                    Self::Status(asking) => ask(&asking, Method::GET, "").await.map(|survey| print(&survey)),
+                    Self::Status(asking) => print(&ask(&asking, Method::GET, "").await?, format),
                     Self::Enable(change) => change.run("/enable").await,
                     Self::Rotate(change) => change.run("/rotate").await,
                 }
@@ -92,8 +105,12 @@ async fn ask(asking: &Asking, method: Method, action: &str) -> anyhow::Result<Su
     serde_json::from_value(answer).context("the server's answer")
 }
 
-fn print(survey: &Survey) {
-    println!("{}\n{}", lines(survey).join("\n"), summary(survey));
+fn print(survey: &Survey, format: Format) -> anyhow::Result<()> {
+    match format {
+        Format::Text => println!("{}\n{}", lines(survey).join("\n"), summary(survey)),
+        Format::Json => print_json(survey)?,
+    }
+    Ok(())
 }
 
 fn lines(survey: &Survey) -> Vec<String> {

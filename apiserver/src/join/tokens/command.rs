@@ -10,6 +10,7 @@ use jiff::{Span, SpanRelativeTo};
 use litek8s_cluster::command::{Asking, columns};
 use litek8s_cluster::protocol::SERVERS_PATH;
 use litek8s_daemon::join_token::JoinToken;
+use litek8s_daemon::output::{Format, print_json};
 use serde_json::json;
 
 use super::serve::{Creation, ROTATE, Rotation, TOKENS};
@@ -68,6 +69,11 @@ pub enum Permanent {
 impl TokenCommand {
     /// Carries the command out, and prints its result.
     pub fn run(self) -> BoxFuture<'static, anyhow::Result<()>> {
+        self.run_as(Format::Text)
+    }
+
+    /// Like [`run`](Self::run); `list` prints in the given format.
+    pub fn run_as(self, format: Format) -> BoxFuture<'static, anyhow::Result<()>> {
         Box::pin(async move {
             let path = format!("{SERVERS_PATH}/{TOKENS}");
             match self {
@@ -79,6 +85,10 @@ impl TokenCommand {
                 Self::List { asking } => {
                     let all: BTreeMap<String, Created> =
                         serde_json::from_value(asking.ask(Method::GET, &path).await?)?;
+                    if format == Format::Json {
+                        let item = |(id, token): (&String, &Created)| json!({"id": id, "expires": token.expires, "description": token.description});
+                        return Ok(print_json(&json!({"tokens": all.iter().map(item).collect::<Vec<_>>()}))?);
+                    }
                     let rows = all.into_iter().map(|(id, Created { expires, description, .. })| {
                         [id, expires.unwrap_or_else(|| "never".to_owned()), description]
                     });
