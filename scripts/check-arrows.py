@@ -7,7 +7,9 @@ import sys
 # Crate → the crates of ours it may use. `daemon` (logs, health, shutdown, PKI) is a leaf that every daemon shares.
 ARROWS = {
     "litek8s": {"apiserver", "runtime", "controllers", "node-agent", "lab", "lb", "daemon"}
-    | {"doctor", "install", "monitoring", "web"},
+    | {"doctor", "install", "kubeconfig", "manifests", "monitoring", "web"},
+    "kubeconfig": {"daemon"},
+    "manifests": {"machinery", "daemon"},
     "doctor": {"controllers", "crds", "daemon"},
     "install": {"daemon"},
     "monitoring": {"promql", "daemon"},
@@ -43,7 +45,7 @@ ARROWS = {
     "crds": set(),
     "lb": {"daemon"},
     "daemon": set(),
-    "lab": {"kernel", "crds", "daemon"},
+    "lab": {"kubeconfig", "kernel", "crds", "daemon"},
     "checker": set(),
     "features": set(),
     "compat": {"lab", "checker", "crds"},

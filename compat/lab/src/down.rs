@@ -53,6 +53,7 @@ pub(crate) fn sweep(name: &ClusterName, directory: &Directory) -> Result<usize> 
         failures.push(format!("{error:#}"));
         None
     });
+    note(&mut failures, crate::context::remove(name, directory));
     for machine in Machine::all(name) {
         note(&mut failures, machine.power_off());
     }

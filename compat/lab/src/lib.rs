@@ -13,6 +13,7 @@ mod runtime;
 mod topology;
 
 mod clock;
+mod context;
 mod cut;
 mod delay;
 mod disk;

@@ -10,7 +10,7 @@ use crate::layout::{Choice, MOST_NODES, MOST_SERVERS, Part};
 use crate::{ClusterName, Member, Runtime};
 
 /// The name a cluster has when none is given.
-const DEFAULT_NAME: &str = "default";
+pub(crate) const DEFAULT_NAME: &str = "default";
 
 /// The port of WireGuard.
 pub(crate) const WIREGUARD: u16 = 51820;
@@ -46,6 +46,9 @@ pub(crate) enum Command {
         /// Also write the kubeconfig to this file; `down` removes it
         #[arg(long, value_name = "FILE")]
         kubeconfig: Option<PathBuf>,
+        /// Add the context litek8s-dev (with --name, litek8s-NAME) to KUBECONFIG or ~/.kube/config; `down` removes it
+        #[arg(long)]
+        merge_kubeconfig: bool,
     },
     /// Give the images of an archive to all nodes
     Load {

@@ -27,7 +27,7 @@ pub fn run(options: Options, stop: CancellationToken) -> LocalBoxFuture<'static,
 async fn obey(options: Options, stop: CancellationToken) -> Result<()> {
     let program = || std::env::current_exe().context("find this program");
     match options.command {
-        Command::Up { topology, nodes, servers, witness, runtime, cluster, kubeconfig } => {
+        Command::Up { topology, nodes, servers, witness, runtime, cluster, kubeconfig, merge_kubeconfig } => {
             let wanted = Wanted {
                 suite: true,
                 runtime,
@@ -42,7 +42,11 @@ async fn obey(options: Options, stop: CancellationToken) -> Result<()> {
             publish::start(&wanted.program, &directory)?;
             let kubeconfig = state.kubeconfig_copy.unwrap_or_else(|| directory.kubeconfig());
             wanted.progress.say(format!("cluster {} is up", cluster.name));
-            println!("export KUBECONFIG={}", kubeconfig.display());
+            if merge_kubeconfig {
+                println!("kubectl config use-context {}", crate::context::merge(&cluster.name, &directory)?);
+            } else {
+                println!("export KUBECONFIG={}", kubeconfig.display());
+            }
             Ok(())
         }
         Command::Kill { cluster, member } => {

@@ -84,6 +84,13 @@ async fn a_cluster_by_command_line_from_up_to_down() -> Result<()> {
     let nodes = Kubectl::new(&kubeconfig)?.ok(&["get", "nodes", "-o", "name"])?;
     ensure!(nodes == "node/node-1\nnode/node-2\n", "{nodes}");
 
+    let own = directory.path().join("own");
+    let merge = ["dev", "up", "--name", "devline", "--nodes", "2", "--merge-kubeconfig"];
+    success(Command::new(litek8s()?).args(merge).env("KUBECONFIG", &own).output()?)?;
+    ensure!(
+        Kubectl::new(&own)?.ok(&["--context", "litek8s-devline", "get", "nodes", "-o", "name"])? == nodes
+    );
+
     let json =
         || -> Result<Value> { Ok(serde_json::from_str(&success(started.dev(&["status", "-o", "json"])?)?)?) };
     // `status` waits two seconds for the API, so it is repeated.
@@ -133,6 +140,7 @@ async fn a_cluster_by_command_line_from_up_to_down() -> Result<()> {
         !gone.status.success() && String::from_utf8_lossy(&gone.stderr).contains("no dev cluster"),
         "{gone:?}"
     );
+    ensure!(!std::fs::read_to_string(own)?.contains("devline"), "the merged context is still there");
     Ok(())
 }
 

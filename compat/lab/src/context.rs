@@ -1,0 +1,35 @@
+//! The cluster's context in the user's own kubeconfig, on request.
+
+use std::ffi::OsString;
+use std::os::unix::ffi::{OsStrExt, OsStringExt};
+use std::path::PathBuf;
+
+use anyhow::Result;
+
+use crate::ClusterName;
+use crate::options::DEFAULT_NAME;
+use crate::state::Directory;
+
+/// Adds the context, and returns its name.
+pub(crate) fn merge(cluster: &ClusterName, directory: &Directory) -> Result<String> {
+    let (path, name) = (std::path::absolute(litek8s_kubeconfig::default_path()?)?, name(cluster));
+    std::fs::write(record(directory), path.as_os_str().as_bytes())?;
+    litek8s_kubeconfig::merge(&directory.kubeconfig(), &path, &name)?;
+    Ok(name)
+}
+
+/// Removes the context, if [`merge`] has added one.
+pub(crate) fn remove(cluster: &ClusterName, directory: &Directory) -> Result<()> {
+    let Ok(path) = std::fs::read(record(directory)) else { return Ok(()) };
+    litek8s_kubeconfig::remove(&PathBuf::from(OsString::from_vec(path)), &name(cluster)).map(drop)
+}
+
+fn name(cluster: &ClusterName) -> String {
+    let name = cluster.to_string();
+    format!("litek8s-{}", if name == DEFAULT_NAME { "dev" } else { &name })
+}
+
+/// The file that says which kubeconfig has the context: `down` may run with another environment.
+fn record(directory: &Directory) -> PathBuf {
+    directory.path().join("merged-into")
+}

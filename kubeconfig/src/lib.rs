@@ -1,0 +1,108 @@
+//! Adds a cluster to the user's kubeconfig as a context, and removes it again. What it adds is marked, and nothing else
+//! is ever replaced or removed.
+
+mod entries;
+mod file;
+
+use std::path::{Path, PathBuf};
+
+use anyhow::Context;
+
+use entries::Entries;
+pub use file::default_path;
+
+/// Where servers write the administrator's kubeconfig: after `litek8s install`, and by default.
+const SOURCES: [&str; 2] = ["/etc/litek8s/kubeconfig.yaml", "/var/lib/litek8s/admin.kubeconfig"];
+
+/// The subcommands of `litek8s kubeconfig`.
+#[derive(Debug, clap::Subcommand)]
+#[non_exhaustive]
+pub enum Command {
+    /// Add the cluster of a server's kubeconfig as a context, or bring that context up to date
+    Merge {
+        /// The server's kubeconfig, or - for standard input; that of this machine's server unless given
+        #[arg(value_name = "FILE")]
+        source: Option<PathBuf>,
+        /// Reach the cluster at this URL instead of the one in the file
+        #[arg(long, value_name = "URL", value_parser = https_url)]
+        server: Option<String>,
+        /// Make it the current context, also if there is one
+        #[arg(long = "use")]
+        activate: bool,
+        /// Where to add it.
+        #[command(flatten)]
+        target: Target,
+    },
+    /// Remove a context that was merged, with its cluster and user
+    Remove(Target),
+}
+
+/// A context in a kubeconfig.
+#[derive(Debug, clap::Args)]
+pub struct Target {
+    /// The name of the context, and of its cluster and user
+    #[arg(long, value_name = "NAME", default_value = "litek8s", value_parser = clap::builder::NonEmptyStringValueParser::new())]
+    context: String,
+    /// The file to change; the first of KUBECONFIG, else ~/.kube/config (under sudo, that of the calling user)
+    #[arg(long, value_name = "FILE")]
+    kubeconfig: Option<PathBuf>,
+}
+
+impl Command {
+    /// Carries the command out, and prints what it did.
+    ///
+    /// # Errors
+    /// As [`merge`] and [`remove`].
+    pub fn run(self) -> anyhow::Result<()> {
+        match self {
+            Self::Merge { source, server, activate, target: Target { context, kubeconfig } } => {
+                let path = kubeconfig.map_or_else(default_path, Ok)?;
+                let mut entries = read_source(source)?;
+                server.into_iter().for_each(|url| entries.set_server(url));
+                let is_current = file::edit(&path, |config| entries.add_to(config, &context, activate))?;
+                println!("{} has the context {context}, at {}", path.display(), entries.server());
+                if !is_current {
+                    println!("switch to it with `kubectl config use-context {context}`");
+                }
+            }
+            Self::Remove(Target { context, kubeconfig }) => {
+                let path = kubeconfig.map_or_else(default_path, Ok)?;
+                let found = remove(&path, &context)?;
+                anyhow::ensure!(found, "{} has no context {context} that litek8s merged", path.display());
+                println!("removed the context {context} from {}", path.display());
+            }
+        }
+        Ok(())
+    }
+}
+
+/// Adds the current context of the kubeconfig `source` to the one at `path`, under the name `context`. It becomes the
+/// current one only if there is none.
+///
+/// # Errors
+/// When a file cannot be used, or the name is taken by an entry that was not merged.
+pub fn merge(source: &Path, path: &Path, context: &str) -> anyhow::Result<()> {
+    let entries = read_source(Some(source.to_owned()))?;
+    file::edit(path, |config| entries.add_to(config, context, false)).map(drop)
+}
+
+/// Removes what [`merge`] added. Returns whether there was something.
+///
+/// # Errors
+/// When the file cannot be used.
+pub fn remove(path: &Path, context: &str) -> anyhow::Result<bool> {
+    Ok(path.exists() && file::edit(path, |config| Ok(entries::remove_from(config, context)))?)
+}
+
+fn read_source(given: Option<PathBuf>) -> anyhow::Result<Entries> {
+    let path = given.or_else(|| SOURCES.into_iter().map(PathBuf::from).find(|path| path.exists()));
+    let path =
+        path.context("no server's kubeconfig is readable on this machine: use sudo, or name a copy of one")?;
+    let path = if path == Path::new("-") { PathBuf::from("/dev/stdin") } else { path };
+    let read = || Entries::current(&file::parse(&litek8s_daemon::text::read(&path)?)?);
+    read().with_context(|| format!("failed to read {}", path.display()))
+}
+
+fn https_url(text: &str) -> Result<String, &'static str> {
+    text.starts_with("https://").then(|| text.to_owned()).ok_or("expected https://HOST:PORT")
+}
