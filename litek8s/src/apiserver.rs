@@ -11,8 +11,10 @@ use litek8s_apiserver::run::{Access, OnLeader, Server};
 use litek8s_controllers::mesh::PodNetworks;
 use litek8s_controllers::{ControllerMetrics, InProcess, PolicyOptions, Settings};
 use litek8s_daemon::join_token::TokenSource;
+use litek8s_manifests::Manifests;
 use litek8s_node_agent as agent;
 use tokio_util::sync::CancellationToken;
+use tokio_util::task::AbortOnDropHandle;
 
 use crate::in_cluster_port::InClusterPort;
 
@@ -28,6 +30,9 @@ pub(crate) struct Arguments {
     /// Run the controllers in this process, while it is the leader
     #[arg(long, value_name = "BOOL", default_value_t = true, action = clap::ArgAction::Set)]
     pub(crate) controllers: bool,
+    /// Apply the manifests in this folder, and again whenever they change; DIR/manifests by default
+    #[arg(long, value_name = "DIR", help_heading = None)]
+    manifests_dir: Option<PathBuf>,
     #[command(flatten)]
     in_cluster_port: InClusterPort,
     #[command(flatten)]
@@ -96,6 +101,12 @@ pub(crate) async fn run(arguments: Arguments, shutdown: CancellationToken) -> an
     let registry = server.api().metrics.registry.clone();
     let policy = PolicyOptions::new(!server.options().1.disable_network_policy);
     let beside = suite.then(|| controllers(settings, policy, ControllerMetrics::new(&registry)));
+    let manifests = Manifests {
+        directory: arguments.manifests_dir.unwrap_or_else(|| options.data_dir.join("manifests")),
+        kubeconfig: options.kubeconfig(),
+        url: server.invitation().0.to_owned(),
+    };
+    let _manifests = AbortOnDropHandle::new(tokio::spawn(manifests.run()));
     let components = node.components.clone();
     let Some(node) = node.agent(&server, options)? else { return server.run(beside, shutdown).await };
 

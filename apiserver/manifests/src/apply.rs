@@ -1,0 +1,98 @@
+//! Sends the objects of a manifest to the server, by server-side apply.
+
+use std::collections::HashMap;
+use std::collections::hash_map::Entry;
+use std::io::Read;
+use std::path::Path;
+use std::time::Duration;
+
+use anyhow::{Context, bail, ensure};
+use kube::api::{ApiResource, DynamicObject, Patch, PatchParams};
+use kube::config::{KubeConfigOptions, Kubeconfig};
+use kube::core::GroupVersionKind;
+use kube::discovery::{Scope, pinned_kind};
+use kube::{Api, Client, Config};
+
+use crate::Manifests;
+use crate::objects::{self, Object};
+
+const FIELD_MANAGER: &str = "litek8s-manifests";
+const MAX_FILE_BYTES: u64 = 16 << 20;
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(60);
+
+/// One pass over the folder. It connects when it first has something to send.
+pub(crate) struct Applier<'a> {
+    manifests: &'a Manifests,
+    client: Option<Client>,
+    resources: HashMap<GroupVersionKind, (ApiResource, Scope)>,
+}
+
+impl<'a> Applier<'a> {
+    pub(crate) fn new(manifests: &'a Manifests) -> Self {
+        Self { manifests, client: None, resources: HashMap::new() }
+    }
+
+    /// Returns the number of objects. A file that cannot be read applies none; a refused object stops no other.
+    pub(crate) async fn apply(&mut self, path: &Path) -> anyhow::Result<usize> {
+        let path = path.to_owned();
+        let objects = tokio::task::spawn_blocking(move || read(&path)).await??;
+        let client = self.client().await?;
+        let mut failures = Vec::new();
+        for object in &objects {
+            let result = self.patch(&client, object).await;
+            failures.extend(result.with_context(|| format!("{} {}", object.kind.kind, object.name)).err());
+        }
+        let count = failures.len();
+        match failures.into_iter().next() {
+            Some(first) => Err(first.context(format!("{count} of {} objects failed", objects.len()))),
+            None => Ok(objects.len()),
+        }
+    }
+
+    async fn client(&mut self) -> anyhow::Result<Client> {
+        if let Some(client) = &self.client {
+            return Ok(client.clone());
+        }
+        let file = Kubeconfig::read_from(&self.manifests.kubeconfig)?;
+        let mut config = Config::from_custom_kubeconfig(file, &KubeConfigOptions::default()).await?;
+        config.cluster_url = self.manifests.url.parse()?;
+        (config.proxy_url, config.read_timeout) = (None, Some(REQUEST_TIMEOUT));
+        Ok(self.client.insert(Client::try_from(config)?).clone())
+    }
+
+    async fn patch(&mut self, client: &Client, object: &Object) -> anyhow::Result<()> {
+        let (resource, scope) = match self.resources.entry(object.kind.clone()) {
+            Entry::Occupied(known) => known.into_mut(),
+            Entry::Vacant(unknown) => unknown.insert(discover(client, &object.kind).await?),
+        };
+        let namespace = object.content["metadata"]["namespace"].as_str().filter(|name| !name.is_empty());
+        let api: Api<DynamicObject> = match scope {
+            Scope::Cluster => Api::all_with(client.clone(), resource),
+            Scope::Namespaced => {
+                Api::namespaced_with(client.clone(), namespace.unwrap_or("default"), resource)
+            }
+        };
+        let params = PatchParams::apply(FIELD_MANAGER).force().validation_strict();
+        api.patch(&object.name, &params, &Patch::Apply(&object.content)).await?;
+        Ok(())
+    }
+}
+
+fn read(path: &Path) -> anyhow::Result<Vec<Object>> {
+    let mut bytes = Vec::new();
+    std::fs::File::open(path)?.take(MAX_FILE_BYTES + 1).read_to_end(&mut bytes)?;
+    ensure!(bytes.len() as u64 <= MAX_FILE_BYTES, "it has more than {} MiB: split it", MAX_FILE_BYTES >> 20);
+    objects::parse(&litek8s_daemon::text::decode(&bytes)?)
+}
+
+async fn discover(client: &Client, kind: &GroupVersionKind) -> anyhow::Result<(ApiResource, Scope)> {
+    match pinned_kind(client, kind).await {
+        Ok((resource, capabilities)) => Ok((resource, capabilities.scope)),
+        Err(_) if kind.group == "helm.cattle.io" => {
+            bail!("k3s' Helm controller is not part of litek8s: use `helm install`")
+        }
+        Err(error) => {
+            Err(error).with_context(|| format!("the server does not serve it in {}", kind.api_version()))
+        }
+    }
+}

@@ -1,0 +1,70 @@
+//! Lists the manifests of a folder, without reading them.
+
+use std::io;
+use std::os::unix::fs::MetadataExt;
+use std::path::{Path, PathBuf};
+
+/// How deep subfolders count. It also ends a loop of links.
+const MAX_DEPTH: usize = 4;
+
+/// Differs when a file was written or replaced.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct Stamp {
+    inode: u64,
+    size: u64,
+    changed: (i64, i64),
+}
+
+impl Stamp {
+    pub(crate) fn of(path: &Path) -> io::Result<Self> {
+        let file = path.metadata()?;
+        Ok(Self { inode: file.ino(), size: file.size(), changed: (file.ctime(), file.ctime_nsec()) })
+    }
+}
+
+/// The manifests in `directory` and below. Hidden ones and those with a `NAME.skip` beside them are left out.
+pub(crate) fn scan(directory: &Path) -> io::Result<Vec<(PathBuf, Stamp)>> {
+    let (mut found, mut pending) = (Vec::new(), vec![(directory.to_owned(), 0)]);
+    while let Some((directory, depth)) = pending.pop() {
+        let entries = match directory.read_dir() {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => continue,
+            entries => entries?,
+        };
+        for entry in entries {
+            let (name, path) = entry.map(|entry| (entry.file_name(), entry.path()))?;
+            if name.as_encoded_bytes().starts_with(b".") || path.with_added_extension("skip").exists() {
+                continue;
+            }
+            let extension = path.extension().unwrap_or_default();
+            if path.is_dir() && depth < MAX_DEPTH {
+                pending.push((path, depth + 1));
+            } else if path.is_file()
+                && ["yaml", "yml", "json"].iter().any(|it| extension.eq_ignore_ascii_case(it))
+            {
+                found.extend(Stamp::of(&path).map(|stamp| (path, stamp)));
+            }
+        }
+    }
+    Ok(found)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_manifests_that_are_not_hidden_or_skipped_are_listed() {
+        let folder = tempfile::tempdir().unwrap();
+        assert_eq!(scan(&folder.path().join("missing")).unwrap(), []);
+        for name in
+            ["a.yaml", "apps/b.YML", "c.json", "d.yaml", "d.yaml.skip", "a.yaml~", ".a.yaml", ".git/e.yaml"]
+        {
+            let path = folder.path().join(name);
+            std::fs::create_dir_all(path.parent().unwrap()).unwrap();
+            std::fs::write(path, "").unwrap();
+        }
+        let mut found: Vec<_> = scan(folder.path()).unwrap().into_iter().map(|(path, _)| path).collect();
+        found.sort();
+        assert_eq!(found, ["a.yaml", "apps/b.YML", "c.json"].map(|name| folder.path().join(name)));
+    }
+}

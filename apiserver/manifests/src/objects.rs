@@ -1,0 +1,100 @@
+//! Reads the objects of a manifest, with the decoder of the API server.
+
+use anyhow::{Context, bail};
+use kube::core::{GroupVersionKind, TypeMeta};
+use litek8s_machinery::decode::{Limits, from_yaml};
+use serde_json::Value;
+
+/// An object of a manifest.
+#[derive(Debug)]
+pub(crate) struct Object {
+    pub(crate) kind: GroupVersionKind,
+    pub(crate) name: String,
+    pub(crate) content: Value,
+}
+
+/// The objects of all documents and lists. Namespaces and definitions come first, since others need them.
+pub(crate) fn parse(text: &str) -> anyhow::Result<Vec<Object>> {
+    let mut objects = Vec::new();
+    for (line, document) in documents(text) {
+        let read = || {
+            let mut value = from_yaml(document.as_bytes(), &Limits::default())?.value;
+            let is_list = value["kind"].as_str().is_some_and(|kind| kind.ends_with("List"));
+            match value.get_mut("items").and_then(Value::as_array_mut).filter(|_| is_list) {
+                Some(items) => items.drain(..).map(object).collect(),
+                None => object(value).map(|object| vec![object]),
+            }
+        };
+        objects.extend(read().with_context(|| format!("the document at line {line}"))?);
+    }
+    objects.sort_by_key(|object| {
+        !["Namespace", "CustomResourceDefinition"].contains(&object.kind.kind.as_str())
+    });
+    Ok(objects)
+}
+
+/// The documents that have content, each with the number of its first line.
+fn documents(text: &str) -> Vec<(usize, String)> {
+    let mut documents = vec![(1, String::new())];
+    for (line, number) in text.lines().zip(1..) {
+        let is_blank = |rest: &str| rest.is_empty() || rest.starts_with([' ', '\t']);
+        match line.strip_prefix("---").filter(|rest| is_blank(rest)) {
+            Some(rest) => documents.push((number, format!("{rest}\n"))),
+            None => documents.last_mut().into_iter().for_each(|(_, text)| text.extend([line, "\n"])),
+        }
+    }
+    let has_content = |line: &str| !line.trim().is_empty() && !line.trim_start().starts_with('#');
+    documents.retain(|(_, text)| text.lines().any(has_content));
+    documents
+}
+
+fn object(content: Value) -> anyhow::Result<Object> {
+    let text = |pointer: &str| {
+        let text = content.pointer(pointer).and_then(Value::as_str).filter(|text| !text.is_empty());
+        text.map(str::to_owned).with_context(|| format!("it has no {}", pointer[1..].replace('/', ".")))
+    };
+    let types = TypeMeta { api_version: text("/apiVersion")?, kind: text("/kind")? };
+    let name = text("/metadata/name")?;
+    let namespace = content["metadata"]["namespace"].as_str().unwrap_or_default();
+    // They become parts of a URL.
+    if let Some(bad) =
+        [name.as_str(), namespace].into_iter().find(|it| it.contains(['/', '%', '?', '#', ' ']))
+    {
+        bail!("{bad:?} is no valid name");
+    }
+    Ok(Object { kind: GroupVersionKind::try_from(types)?, name, content })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn documents_and_lists_are_read_as_kubectl_reads_them() {
+        let text = "# head\n---\napiVersion: v1\nkind: Pod\nmetadata: {name: a}\nmode: 0644\ntext: |\n  ---\n  x\n\
+                    --- # next\n# nothing\n---\n\
+                    {\"kind\": \"List\", \"items\": [{\"apiVersion\": \"v1\", \"kind\": \"Namespace\", \"metadata\": {\"name\": \"b\"}}]}\n---\n";
+        for text in [text.to_owned(), text.replace('\n', "\r\n")] {
+            let objects = parse(&text).unwrap();
+            assert_eq!(objects.iter().map(|object| &object.name).collect::<Vec<_>>(), ["b", "a"]);
+            assert_eq!(
+                (&objects[1].content["mode"], &objects[1].content["text"]),
+                (&420.into(), &"---\nx\n".into())
+            );
+        }
+    }
+
+    #[test]
+    fn a_mistake_is_reported_with_its_document() {
+        let good = "apiVersion: v1\nkind: Namespace\nmetadata: {name: a}\n---\n";
+        for (bad, words) in [
+            ("apiVersion: v1\nkind: Pod", "it has no metadata.name"),
+            ("replicas: 3", "it has no apiVersion"),
+            ("apiVersion: v1\nkind: Pod\nmetadata: {name: a/status}", "\"a/status\" is no valid name"),
+            ("kind: [Pod", ""),
+        ] {
+            let error = format!("{:#}", parse(&format!("{good}{bad}")).unwrap_err());
+            assert!(error.starts_with(&format!("the document at line 4: {words}")), "{error}");
+        }
+    }
+}
