@@ -8,6 +8,9 @@ cargo clippy --quiet --fix --allow-dirty --allow-staged --workspace --all-target
 say "manifests"
 cargo build --quiet --workspace --example manifests
 "$(scripts/target-dir.sh)/debug/examples/manifests"
+say "command reference"
+cargo build --quiet --workspace --bins
+"$(scripts/target-dir.sh)/debug/litek8s" reference >docs/cli.md
 say "chart"
 PATH="$PWD/.tools/bin:$PATH" python3 scripts/check-chart.py --write
 say "format"

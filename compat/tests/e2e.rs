@@ -18,6 +18,8 @@ mod chart_pods;
 mod clients;
 #[path = "e2e/component_flags.rs"]
 mod component_flags;
+#[path = "e2e/configuration.rs"]
+mod configuration;
 #[path = "e2e/connections.rs"]
 mod connections;
 #[path = "e2e/containers.rs"]

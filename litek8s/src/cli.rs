@@ -2,8 +2,10 @@
 
 use clap::{Parser, Subcommand};
 use litek8s_daemon::logging::LogFormat;
+use litek8s_daemon::output::Output;
 
-use crate::apiserver;
+use crate::parse::with_output;
+use crate::{apiserver, config};
 
 /// A small, highly available Kubernetes API server, and virtual IPs, gateways and a WireGuard mesh for Kubernetes.
 #[derive(Debug, Parser)]
@@ -31,13 +33,18 @@ pub(crate) struct Cli {
     pub(crate) log_format: LogFormat,
     #[command(subcommand)]
     pub(crate) command: Command,
+    /// The flag `-o` of the subcommands that got it from [`with_output`].
+    #[arg(skip)]
+    pub(crate) output: Output,
 }
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {
     /// Run an API server, with the controllers in it
+    #[command(arg = config::flag())]
     Apiserver(Box<apiserver::Arguments>),
     /// Run the node agent: virtual IPs, gateways and the WireGuard mesh of this machine
+    #[command(arg = config::flag())]
     Agent {
         #[command(flatten)]
         options: litek8s_node_agent::Options,
@@ -52,11 +59,13 @@ pub(crate) enum Command {
     #[command(hide = true)]
     Tunnel(litek8s_node_agent::tunnel::Options),
     /// Run a witness: the third vote for two API servers, which keeps only the end of their log
+    #[command(arg = config::flag())]
     Witness(litek8s_apiserver::servers::witness::Options),
     /// Run a load balancer: one address for clients in front of several API servers
-    #[command(arg = litek8s_lb::https_check_flag())]
+    #[command(args = [litek8s_lb::https_check_flag(), config::flag()])]
     Lb(litek8s_lb::Options),
     /// Run only the controllers, for a cluster with another API server; of several replicas one is active
+    #[command(arg = config::flag())]
     Controllers {
         #[command(flatten)]
         options: litek8s_controllers::Options,
@@ -67,16 +76,16 @@ pub(crate) enum Command {
         cleanup: bool,
     },
     /// Manage API servers: list and remove them, take and restore backups, recover from a lost majority
-    #[command(subcommand)]
+    #[command(subcommand, mut_subcommand("list", with_output))]
     Server(Server),
     /// Show, enable and rotate the encryption of Secrets on the disks of the servers
-    #[command(subcommand)]
+    #[command(subcommand, mut_subcommand("status", with_output))]
     SecretsEncrypt(litek8s_apiserver::servers::encryption::command::SecretsEncrypt),
     /// Manage the tokens with which machines join: create ones that expire, and rotate the permanent ones
-    #[command(subcommand)]
+    #[command(subcommand, mut_subcommand("list", with_output))]
     Token(litek8s_apiserver::join::TokenCommand),
     /// Check, rotate and revoke certificates, and replace the CA
-    #[command(subcommand)]
+    #[command(subcommand, mut_subcommand("check", with_output))]
     Certificate(litek8s_apiserver::pki::CertificateCommand),
     /// Start and break a throw-away cluster of several nodes on this machine
     Dev(litek8s_lab::Options),
@@ -88,8 +97,19 @@ pub(crate) enum Command {
     Policy(Policy),
     /// Show the pods of each node, and the nodes that do not reach each other directly
     Tree(litek8s_controllers::inspect::Tree),
+    /// Add a cluster to ~/.kube/config as a context, or remove it again
+    #[command(subcommand)]
+    Kubeconfig(litek8s_kubeconfig::Command),
+    /// Print the completion script of a shell, as for `source <(litek8s completion bash)`
+    Completion {
+        /// The shell
+        shell: clap_complete::Shell,
+    },
+    /// Print docs/cli.md
+    #[command(hide = true)]
+    Reference,
     /// Print the version
-    Version,
+    Version(Output),
 }
 
 #[derive(Debug, Subcommand)]

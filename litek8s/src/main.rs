@@ -2,17 +2,19 @@
 
 mod apiserver;
 mod cli;
+mod config;
 mod in_cluster_port;
 mod memory;
+mod parse;
+mod reference;
 
 use std::ffi::OsStr;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
-use clap::Parser;
-
 use cli::{Cli, Command, Policy, Server, Snapshot, Vip};
 use litek8s_apiserver::servers::{self, command, snapshot};
+use litek8s_daemon::output::{Format, print_json};
 
 /// The fewest threads that serve requests, since one of them may be busy with a long list.
 const LEAST_THREADS: usize = 2;
@@ -29,8 +31,8 @@ fn main() -> ExitCode {
     // Container runtimes run a CNI plugin by its file name and without arguments.
     let called = std::env::args_os().next().map(PathBuf::from);
     let plugin = called.as_deref().and_then(Path::file_name) == Some(OsStr::new(litek8s_node_agent::PLUGIN));
-    let cli = if plugin { Cli::parse_from(["litek8s", "cni"]) } else { Cli::parse() };
-    match start(cli) {
+    let arguments = if plugin { vec!["litek8s".into(), "cni".into()] } else { std::env::args_os().collect() };
+    match parse::cli(arguments).and_then(start) {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => fail(&error),
     }
@@ -92,15 +94,15 @@ fn start(cli: Cli) -> anyhow::Result<()> {
             Command::Controllers { options, policy, cleanup: false } => {
                 litek8s_controllers::run_with(options, policy, shutdown).await
             }
-            Command::Server(Server::List(list)) => command::list(list).await,
+            Command::Server(Server::List(list)) => command::list_as(list, cli.output.format).await,
             Command::Server(Server::Remove(remove)) => command::remove(remove).await,
             Command::Server(Server::Recover(recover)) => servers::recover::recover(recover).await,
             Command::Server(Server::Snapshot(Snapshot::Save(save))) => snapshot::save(save).await,
             Command::Server(Server::Snapshot(Snapshot::Verify(verify))) => snapshot::verify(verify).await,
             Command::Server(Server::Snapshot(Snapshot::Restore(restore))) => snapshot::restore(restore).await,
-            Command::SecretsEncrypt(command) => command.run(shutdown).await,
-            Command::Certificate(command) => command.run().await,
-            Command::Token(command) => command.run().await,
+            Command::SecretsEncrypt(command) => command.run_as(cli.output.format, shutdown).await,
+            Command::Certificate(command) => command.run_as(cli.output.format).await,
+            Command::Token(command) => command.run_as(cli.output.format).await,
             Command::Dev(options) => litek8s_lab::run(options, shutdown).await,
             Command::Vip(Vip::Explain(options)) => litek8s_controllers::inspect::explain(options).await,
             Command::Vip(Vip::Drain(options)) => litek8s_controllers::inspect::drain(options).await,
@@ -110,14 +112,19 @@ fn start(cli: Cli) -> anyhow::Result<()> {
                 litek8s_controllers::inspect::explain_policy(options).await
             }
             Command::Tree(options) => litek8s_controllers::inspect::tree(options).await,
-            Command::Version => {
-                println!("litek8s {} (Kubernetes {})", env!("CARGO_PKG_VERSION"), kubernetes());
-                Ok(())
-            }
+            Command::Kubeconfig(command) => command.run(),
+            Command::Completion { shell } => reference::print_completion(shell),
+            Command::Reference => reference::print_markdown(),
+            Command::Version(output) => print_version(output.format),
         }
     })
 }
 
-fn kubernetes() -> String {
-    litek8s_apiserver::version::git_version()
+fn print_version(format: Format) -> anyhow::Result<()> {
+    let (version, kubernetes) = (env!("CARGO_PKG_VERSION"), litek8s_apiserver::version::git_version());
+    match format {
+        Format::Text => println!("litek8s {version} (Kubernetes {kubernetes})"),
+        Format::Json => print_json(&serde_json::json!({"version": version, "kubernetes": kubernetes}))?,
+    }
+    Ok(())
 }

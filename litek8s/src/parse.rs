@@ -1,0 +1,35 @@
+//! Turns the arguments of the process, and the configuration file that they name, into a [`Cli`].
+
+use std::ffi::OsString;
+
+use clap::{ArgMatches, Args, Command, CommandFactory, FromArgMatches};
+use litek8s_daemon::output::Output;
+
+use crate::cli::Cli;
+use crate::config;
+
+/// Parses `arguments`. Like clap, it ends the process after a usage error or `--help`.
+pub(crate) fn cli(mut arguments: Vec<OsString>) -> anyhow::Result<Cli> {
+    let file = config::read(Cli::command(), &arguments)?;
+    arguments.extend(file.iter().flat_map(|file| file.arguments.clone()));
+    let matches = Cli::command().try_get_matches_from(arguments).unwrap_or_else(|error| {
+        if let Some(file) = file.filter(|_| error.use_stderr()) {
+            eprintln!("litek8s: with the flags of {}:", file.path.display());
+        }
+        error.exit()
+    });
+    let cli = Cli::from_arg_matches(&matches).unwrap_or_else(|error| error.exit());
+    Ok(Cli { output: output(&matches), ..cli })
+}
+
+/// Gives `-o` to a subcommand whose type has no field for it. Its value is in [`Cli::output`].
+pub(crate) fn with_output(command: Command) -> Command {
+    command.args(Output::augment_args(Command::new("output")).get_arguments().cloned())
+}
+
+fn output(matches: &ArgMatches) -> Output {
+    match matches.subcommand() {
+        Some((_, inner)) => output(inner),
+        None => Output { format: matches.try_get_one("format").ok().flatten().copied().unwrap_or_default() },
+    }
+}
