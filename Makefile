@@ -36,6 +36,7 @@ test-upstream: ## Compare the answers of this server with those of kube-apiserve
 .PHONY: test-long
 test-long: ## Every test, then more seeds, more servers and the clusters in the virtual machine
 	@scripts/test.sh
+	@scripts/test.sh --profile long
 	@cargo test --quiet --locked --workspace --doc
 	@$(MAKE) --no-print-directory sim sim-mesh nemesis upgrade soak test-vm STEPS=$(or $(STEPS),600) WRITES=$(or $(WRITES),1000000)
 

@@ -33,8 +33,9 @@ wait "$vm" || failed+=("virtual machine")
 cat "$log"
 
 # rustdoc takes seconds for each library, even one without an example.
-if scripts/doc-examples.sh; then
-    phase "doc examples" cargo test --quiet --locked --workspace --doc || failed+=("doc examples")
+if packages=$(scripts/doc-examples.sh); then
+    # shellcheck disable=SC2086 # one word a flag
+    phase "doc examples" cargo test --quiet --locked --doc -p litek8s-features $packages || failed+=("doc examples")
 fi
 [ ${#failed[@]} = 0 ] || die "failed: ${failed[*]}"
 say "every test passed"
