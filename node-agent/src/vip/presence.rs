@@ -20,8 +20,8 @@ const QUIET: Duration = Duration::from_millis(300);
 const ROUND: Duration = Duration::from_millis(50);
 /// After how many missed rounds it is absent. A shorter interruption, 0.55 s, moves nothing.
 const MISSES: u32 = 11;
-/// After how many rounds the questions end without a result, because the router is silent too.
-const MOST_ROUNDS: u32 = 20;
+/// After how many rounds in a row without an answer of the router the questions end without a result.
+const MOST_VOID: u32 = 8;
 /// How long a node is reported as absent. Its Lease has expired by then.
 const REPORTED: Duration = Duration::from_secs(10);
 
@@ -49,12 +49,13 @@ struct Silence {
     due: Option<Instant>,
     rounds: u32,
     missed: u32,
-    has_router_answered: bool,
+    /// The rounds since the router last answered.
+    void: u32,
 }
 
 impl Silence {
     fn after_answer(mac: Mac, now: Instant) -> Self {
-        Self { mac, due: Some(now + QUIET), rounds: 0, missed: 0, has_router_answered: false }
+        Self { mac, due: Some(now + QUIET), rounds: 0, missed: 0, void: 0 }
     }
 }
 
@@ -85,7 +86,7 @@ impl Presence {
             if address == target.vip || silence.is_some_and(|silence| silence.mac == mac) {
                 *silence = Some(Silence::after_answer(mac, now));
             } else if let Some(silence) = silence.as_mut().filter(|_| address == target.router) {
-                silence.has_router_answered = true;
+                silence.void = 0;
             }
         }
     }
@@ -104,9 +105,8 @@ impl Presence {
             let is_due = |silence: &&mut Silence| silence.due.is_some_and(|due| due <= now);
             let Some(silence) = silence.as_mut().filter(is_due) else { continue };
             // The first question is for the VIP alone: it is nearly always answered.
-            let was_answered = std::mem::take(&mut silence.has_router_answered);
-            silence.missed += u32::from(was_answered && silence.rounds > 1);
-            if silence.missed == MISSES || silence.rounds == MOST_ROUNDS {
+            silence.missed += u32::from(silence.rounds > 1 && silence.void == 0);
+            if silence.missed == MISSES || silence.void == MOST_VOID {
                 silence.due = None;
                 ended.insert(node.clone());
                 continue;
@@ -118,6 +118,7 @@ impl Presence {
                 routers.insert((target.interface.clone(), target.router));
             }
             silence.rounds += 1;
+            silence.void += 1;
             silence.due = Some(now + ROUND);
         }
         for (interface, router) in routers {

@@ -240,6 +240,9 @@ fn publish(
         if (&before.unreachable, before.alone) != (&now.unreachable, now.alone) {
             tracing::warn!(nodes = ?now.unreachable, alone = now.alone, "neighbours that do not answer");
         }
+        if !now.absent.is_subset(&before.absent) {
+            tracing::warn!(nodes = ?now.absent, "neighbours answer for no address, while the router does");
+        }
         std::mem::replace(before, now) != *before
     });
 }
