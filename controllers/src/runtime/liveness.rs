@@ -5,6 +5,13 @@
 //! the agent. Whether the node is dead is decided by its neighbours, which probe one of its VIPs by ARP. The age of a
 //! Lease is measured from the moment when the controller saw its renewal, so clocks need not agree. While no agent
 //! renews its Lease, no node is judged, except that one whose Lease had expired before still gets no new VIPs.
+//!
+//! The stronger the evidence of the neighbours, the less the Lease has to add:
+//!
+//! | reported as | by one neighbour | by two |
+//! | --- | --- | --- |
+//! | unreachable: a VIP is silent | Lease expired | Lease overdue |
+//! | absent: the whole machine is silent, the router is not | Lease overdue | Lease not renewed since |
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -17,8 +24,7 @@ use litek8s_crds::{Finding, names};
 const OVERDUE: SignedDuration = SignedDuration::from_millis(2500);
 /// A Lease has expired after this time.
 const EXPIRY: SignedDuration = SignedDuration::from_secs(6);
-/// How many neighbours have to report a node as unreachable before it counts as dead with an overdue Lease. With an
-/// expired one, a single neighbour is enough.
+/// How many neighbours make a report count more than that of a single one, which may be wrong about its own link.
 const WITNESSES: usize = 2;
 
 /// What is known about an agent from its Lease.
@@ -30,6 +36,8 @@ pub(crate) struct LeaseFact {
     pub(crate) heard: Timestamp,
     /// The nodes whose VIPs do not answer this agent's probes.
     pub(crate) unreachable: BTreeSet<String>,
+    /// Those of them that answer nothing at all, each with the time at which the controller first saw that report.
+    pub(crate) absent: BTreeMap<String, Timestamp>,
     /// The VipNetworks that its node cannot serve, and why.
     pub(crate) unserved: BTreeMap<String, String>,
     /// Whether the agent has completed a pass, so that its node is configured as the API demands.
@@ -41,13 +49,14 @@ impl LeaseFact {
     pub(crate) fn read(lease: &Lease, heard: Timestamp) -> Option<Self> {
         let name = lease.name_any();
         let node = name.strip_prefix(names::AGENT_LEASE_PREFIX)?.to_owned();
-        let listed = lease.annotations().get(names::ANNOTATION_UNREACHABLE);
-        let unreachable = listed
-            .iter()
-            .flat_map(|text| text.split(','))
-            .filter(|node| !node.is_empty())
-            .map(str::to_owned)
-            .collect();
+        let listed = |annotation: &str| -> BTreeSet<String> {
+            let nodes = lease.annotations().get(annotation).into_iter().flat_map(|text| text.split(','));
+            nodes.filter(|node| !node.is_empty()).map(str::to_owned).collect()
+        };
+        let unreachable = listed(names::ANNOTATION_UNREACHABLE);
+        // An agent of an earlier release leaves this annotation as its predecessor wrote it.
+        let absent = listed(names::ANNOTATION_ABSENT);
+        let absent = absent.intersection(&unreachable).map(|node| (node.clone(), heard)).collect();
         let networks: BTreeMap<String, Finding> = lease
             .annotations()
             .get(names::ANNOTATION_NETWORKS)
@@ -55,13 +64,13 @@ impl LeaseFact {
             .unwrap_or_default();
         let unserved = networks.into_iter().map(|(network, finding)| (network, finding.message)).collect();
         let passed = lease.annotations().contains_key(names::ANNOTATION_AGENT_READY);
-        Some(Self { node, heard, unreachable, unserved, passed })
+        Some(Self { node, heard, unreachable, absent, unserved, passed })
     }
 
     /// Whether the agent's reports differ; a mere renewal makes no difference.
     fn differs(&self, other: &Self) -> bool {
-        (&self.unreachable, &self.unserved, self.passed)
-            != (&other.unreachable, &other.unserved, other.passed)
+        (&self.unreachable, &self.absent, &self.unserved, self.passed)
+            != (&other.unreachable, &other.absent, &other.unserved, other.passed)
     }
 }
 
@@ -82,18 +91,20 @@ pub(crate) fn judge(leases: &[LeaseFact], now: Timestamp) -> (BTreeMap<String, L
     let mut lives = BTreeMap::new();
     let mut wake: Option<Timestamp> = None;
     for lease in leases {
-        let witnesses = fresh
-            .iter()
-            .filter(|other| other.node != lease.node && other.unreachable.contains(&lease.node))
-            .count();
+        let reports =
+            |other: &&&LeaseFact| other.unreachable.contains(&lease.node) && other.node != lease.node;
+        let witnesses: Vec<&LeaseFact> = fresh.iter().filter(reports).copied().collect();
+        let absences = || witnesses.iter().filter_map(|other| other.absent.get(&lease.node));
+        let is_absent = absences().filter(|since| lease.heard <= **since).count() >= WITNESSES;
+        let is_suspect = witnesses.len() >= WITNESSES || absences().next().is_some();
         let others = fresh.iter().any(|other| other.node != lease.node);
         let (overdue, over) = (age(lease) >= OVERDUE, age(lease) >= EXPIRY);
-        if others && ((overdue && witnesses >= WITNESSES) || (over && witnesses > 0)) {
+        if is_absent || (overdue && is_suspect) || (over && !witnesses.is_empty()) {
             lives.insert(lease.node.clone(), Life::Dead);
         } else if over && (others || newest.duration_since(lease.heard) >= EXPIRY) {
             lives.insert(lease.node.clone(), Life::Mute);
         }
-        let spans = [Some(EXPIRY), (witnesses >= WITNESSES).then_some(OVERDUE)];
+        let spans = [Some(EXPIRY), is_suspect.then_some(OVERDUE)];
         for span in spans.into_iter().flatten() {
             let due = lease.heard.saturating_add(span).unwrap_or(Timestamp::MAX);
             if due > now {
@@ -114,7 +125,7 @@ pub(crate) struct Heard {
 impl Heard {
     /// Records a Lease. Returns whether it belongs to a new agent, was renewed after it expired, or its reports changed.
     pub(crate) fn hear(&mut self, lease: &Lease, now: Timestamp) -> bool {
-        let Some(fact) = LeaseFact::read(lease, now) else { return false };
+        let Some(mut fact) = LeaseFact::read(lease, now) else { return false };
         let renewed = lease.spec.as_ref().and_then(|spec| spec.renew_time.as_ref()).map(|time| time.0);
         // After an outage of the API, the first agent that renews its Lease is not the only one alive. After the clock
         // was set back, no Lease would expire until it shows the old time again.
@@ -125,12 +136,19 @@ impl Heard {
         match self.leases.get_mut(&fact.node) {
             Some((before, known)) => {
                 let heard = if *before == renewed { known.heard } else { now };
+                fact.absent.retain(|node, since| {
+                    let first = known.absent.get(node);
+                    *since = first.copied().unwrap_or(now);
+                    first.is_some() || *before != renewed
+                });
                 let changed = fact.differs(known) || heard.duration_since(known.heard) >= EXPIRY;
                 *before = renewed;
                 *known = LeaseFact { heard, ..fact };
                 changed
             }
             None => {
+                // The report may be of any age. It counts once the Lease is renewed with it.
+                fact.absent.clear();
                 self.leases.insert(fact.node.clone(), (renewed, fact));
                 true
             }
@@ -149,6 +167,7 @@ impl Heard {
     pub(crate) fn restart(&mut self, now: Timestamp) {
         let last = self.last.replace(now).unwrap_or(now);
         for (_, fact) in self.leases.values_mut() {
+            fact.absent.clear();
             let age = last.duration_since(fact.heard);
             fact.heard = if age < OVERDUE { now } else { now.checked_sub(age).unwrap_or(fact.heard) };
         }
@@ -173,6 +192,7 @@ mod tests {
             node: node.into(),
             heard: at(heard),
             unreachable,
+            absent: BTreeMap::new(),
             unserved: BTreeMap::new(),
             passed: true,
         }
@@ -215,6 +235,55 @@ mod tests {
             "spec": {"renewTime": format!("{:.6}", Time::from_second(renewed).unwrap())},
         }))
         .unwrap()
+    }
+
+    /// A Lease that reports `a` as absent.
+    fn reporting(node: &str, renewed: i64) -> Lease {
+        let mut lease = object(node, renewed, "a");
+        lease.annotations_mut().insert(names::ANNOTATION_ABSENT.to_owned(), "a".to_owned());
+        lease
+    }
+
+    fn three_agents() -> Heard {
+        let mut heard = Heard::default();
+        for node in ["a", "b", "c"] {
+            heard.hear(&object(node, 1, ""), at(100));
+        }
+        heard
+    }
+
+    #[test]
+    fn a_node_that_two_find_absent_is_dead_until_it_renews() {
+        let mut heard = three_agents();
+        assert!(heard.hear(&reporting("b", 2), at(101)));
+        assert_eq!(lives(&heard.facts(), 101), []);
+        assert!(heard.hear(&reporting("c", 2), at(101)));
+        assert_eq!(lives(&heard.facts(), 101), [("a".into(), Life::Dead)]);
+        heard.hear(&object("a", 3, ""), at(102));
+        assert!(!heard.hear(&reporting("b", 4), at(103)) && !heard.hear(&reporting("c", 4), at(103)));
+        assert_eq!(lives(&heard.facts(), 103), [], "a repeated report is no new one");
+    }
+
+    #[test]
+    fn a_node_that_one_finds_absent_is_dead_when_its_lease_is_overdue() {
+        let mut heard = three_agents();
+        heard.hear(&reporting("b", 2), at(102));
+        let overdue = at(102) + SignedDuration::from_millis(500);
+        assert_eq!(judge(&heard.facts(), at(102)), (BTreeMap::new(), Some(overdue)));
+        assert_eq!(lives(&heard.facts(), 103), [("a".into(), Life::Dead)]);
+    }
+
+    #[test]
+    fn a_new_controller_believes_an_absence_when_it_is_renewed() {
+        let mut heard = Heard::default();
+        for lease in
+            [object("a", 1, ""), reporting("b", 1), reporting("c", 1), reporting("b", 1), reporting("c", 1)]
+        {
+            heard.hear(&lease, at(100));
+        }
+        assert_eq!(lives(&heard.facts(), 100), [], "the reports may be from before a power cut");
+        assert!(heard.hear(&reporting("b", 2), at(101)) && heard.hear(&reporting("c", 2), at(101)));
+        assert_eq!(lives(&heard.facts(), 101), [("a".into(), Life::Dead)]);
     }
 
     #[test]

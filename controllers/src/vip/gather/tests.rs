@@ -151,6 +151,7 @@ fn a_node_with_an_agent_is_not_dead_because_its_kubelet_is_silent_or_says_that_i
         node: node.into(),
         heard: at(heard),
         unreachable: unreachable.iter().map(|&node| node.to_owned()).collect(),
+        absent: BTreeMap::new(),
         unserved: BTreeMap::new(),
         passed: true,
     };
@@ -195,6 +196,7 @@ fn where_agents_run_a_node_without_one_takes_nothing_new() {
         node: "a".into(),
         heard: at(0),
         unreachable: BTreeSet::new(),
+        absent: BTreeMap::new(),
         unserved: BTreeMap::new(),
         passed: true,
     });
@@ -215,6 +217,7 @@ fn a_node_is_freed_of_its_taint_when_its_agent_is_ready() {
         node: "a".into(),
         heard: at(0),
         unreachable: BTreeSet::new(),
+        absent: BTreeMap::new(),
         unserved: BTreeMap::new(),
         passed,
     };
