@@ -13,6 +13,8 @@ use crate::options::Settings;
 
 /// How long to wait for a definition to be established.
 const PATIENCE: Duration = Duration::from_secs(60);
+/// The pause before a definition is applied again.
+const RETRY: Duration = Duration::from_millis(500);
 
 /// Installs the definitions of VIPs and gateways.
 pub(crate) async fn definitions(client: &Client, settings: &Settings) -> anyhow::Result<()> {
@@ -33,7 +35,7 @@ pub(crate) async fn definition(
     let api: Api<CustomResourceDefinition> = Api::all(client.clone());
     let name = wanted.name_any();
     if settings.definitions {
-        match api.patch(&name, &PatchParams::apply(&settings.manager).force(), &Patch::Apply(wanted)).await {
+        match apply(&api, &settings.manager, wanted).await {
             Ok(_) => {}
             Err(kube::Error::Api(status)) if status.is_forbidden() => {
                 tracing::warn!(definition = name, "not allowed to apply the definition, using what is there");
@@ -50,4 +52,22 @@ pub(crate) async fn definition(
         tracing::warn!(definition = name, lack, "the definition is of another release: apply {source}");
     }
     Ok(())
+}
+
+/// Applies a definition, and repeats that until the API answers.
+async fn apply(
+    api: &Api<CustomResourceDefinition>,
+    manager: &str,
+    wanted: &CustomResourceDefinition,
+) -> kube::Result<CustomResourceDefinition> {
+    let (name, parameters) = (wanted.name_any(), PatchParams::apply(manager).force());
+    loop {
+        match api.patch(&name, &parameters, &Patch::Apply(wanted)).await {
+            Err(kube::Error::Service(error)) => {
+                tracing::warn!(definition = name, %error, "failed to apply a definition, retrying");
+            }
+            answer => return answer,
+        }
+        tokio::time::sleep(RETRY).await;
+    }
 }

@@ -3,11 +3,15 @@
 //! As in client-go, times written by other machines are never compared with the local clock: a Lease has expired when
 //! it did not change for its duration, measured by the local monotonic clock.
 //!
-//! A holder's identity names the controllers that it runs. Those inside an API server run the others (`built_in`), and
-//! a candidate that takes the Lease gives them [`HANDOVER`] to stop.
+//! A holder writes only within [`TENURE`] of its last renewal. So when the agents show that its node is lost, a
+//! candidate may take the Lease after [`TAKEOVER`], and a holder that lives after all has stopped writing by then.
+//!
+//! A holder's identity names its node and the controllers that it runs. Those inside an API server run the others
+//! (`built_in`), and a candidate that takes the Lease gives them [`HANDOVER`] to stop.
 
 mod built_in;
 mod record;
+mod standby;
 mod vacancy;
 
 use std::future::Future;
@@ -21,8 +25,10 @@ use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 use crate::kind::Kinds;
+use crate::writes::Tenure;
 pub(crate) use built_in::{Share, follow};
 use record::{Seen, Step};
+pub(crate) use standby::Standby;
 pub(crate) use vacancy::await_vacant;
 
 /// The name of the Lease.
@@ -31,7 +37,13 @@ const NAME: &str = "netwrangler-controllers";
 const DURATION: Duration = Duration::from_secs(15);
 /// The holder stops its work when it could not renew for this long: well before another replica may take over.
 const DEADLINE: Duration = Duration::from_secs(10);
-/// Interval between two attempts to take or renew the Lease.
+/// How long the holder may write after it sent a renewal that succeeded. Later writes wait for the next one.
+const TENURE: Duration = Duration::from_millis(2500);
+/// How long the Lease of a holder on a lost node has to be unchanged. Beyond [`TENURE`], it allows for a write in flight.
+const TAKEOVER: Duration = Duration::from_secs(3);
+/// Interval between two renewals.
+const RENEWAL: Duration = Duration::from_secs(1);
+/// The longest interval between two attempts to take the Lease.
 const PERIOD: Duration = Duration::from_secs(2);
 /// Timeout of one attempt: a dead connection may not report an error.
 const PATIENCE: Duration = Duration::from_secs(5);
@@ -65,49 +77,86 @@ pub(crate) async fn namespace<'a>(client: &Client, given: &'a str, readiness: &R
     }
 }
 
+/// The identity of this process, which runs these controllers on `node`.
+pub(crate) fn identity(node: Option<&str>, kinds: &Kinds) -> String {
+    let host = std::fs::read_to_string("/proc/sys/kernel/hostname").unwrap_or_default();
+    let start = jiff::Timestamp::now().as_nanosecond();
+    let process = format!("{}_{}_{start:x}", host.trim(), std::process::id());
+    record::identity(&record::located(&process, node), kinds)
+}
+
+/// What one attempt leaves to the next.
+#[derive(Debug)]
+struct Progress {
+    seen: Seen,
+    /// The Lease as this process has just written it. A renewal needs no read then.
+    written: Option<Lease>,
+    /// When the last successful write was sent.
+    renewed: Instant,
+}
+
+impl Progress {
+    fn new() -> Self {
+        Self { seen: Seen::new(TAKEOVER), written: None, renewed: Instant::now() }
+    }
+}
+
 /// One replica's part in the election.
 pub(crate) struct Election {
     api: Api<Lease>,
     identity: String,
+    tenure: Tenure,
     /// Ready while the Lease can be read and written, whoever holds it.
     readiness: Readiness,
 }
 
 impl Election {
-    pub(crate) fn new(client: Client, namespace: &str, kinds: &Kinds, readiness: Readiness) -> Self {
-        let host = std::fs::read_to_string("/proc/sys/kernel/hostname").unwrap_or_default();
-        let start = jiff::Timestamp::now().as_nanosecond();
-        let identity = record::identity(&format!("{}_{}_{start:x}", host.trim(), std::process::id()), kinds);
-        Self { api: Api::namespaced(client, namespace), identity, readiness }
+    /// The writes of `client` must not depend on `tenure`, which the election extends.
+    pub(crate) fn new(
+        client: Client,
+        namespace: &str,
+        identity: String,
+        tenure: Tenure,
+        readiness: Readiness,
+    ) -> Self {
+        Self { api: Api::namespaced(client, namespace), identity, tenure, readiness }
     }
 
     /// Runs `work` whenever this process holds the Lease. When the Lease is lost, the token passed to `work` is
     /// cancelled, and `work` is awaited before the next attempt.
-    pub(crate) async fn lead<F, W>(&self, shutdown: CancellationToken, work: F) -> anyhow::Result<()>
+    pub(crate) async fn lead<F, W>(
+        &self,
+        standby: &Standby,
+        shutdown: CancellationToken,
+        work: F,
+    ) -> anyhow::Result<()>
     where
         F: Fn(CancellationToken) -> W,
         W: Future<Output = anyhow::Result<()>>,
     {
-        let mut seen = Seen::default();
+        let mut progress = Progress::new();
         // An attempt is completed even after `shutdown`, so that what it took is released.
         while !shutdown.is_cancelled() {
-            match self.attempt(&mut seen).await {
+            match self.attempt(&mut progress, Some(standby)).await {
                 Ok(true) => {
                     tracing::info!(identity = self.identity, "holds the Lease");
-                    self.term(&mut seen, &shutdown, &work).await?;
+                    self.term(&mut progress, &shutdown, &work).await?;
+                    progress = Progress::new();
                 }
                 Ok(false) => {}
                 Err(error) => tracing::warn!(%error, "the Lease could not be read or written"),
             }
-            tokio::select! {
-                () = shutdown.cancelled() => {}
-                () = tokio::time::sleep(PERIOD) => {}
-            }
+            shutdown.run_until_cancelled(standby.changed(&progress.seen)).await;
         }
         Ok(())
     }
 
-    async fn term<F, W>(&self, seen: &mut Seen, shutdown: &CancellationToken, work: &F) -> anyhow::Result<()>
+    async fn term<F, W>(
+        &self,
+        progress: &mut Progress,
+        shutdown: &CancellationToken,
+        work: &F,
+    ) -> anyhow::Result<()>
     where
         F: Fn(CancellationToken) -> W,
         W: Future<Output = anyhow::Result<()>>,
@@ -120,7 +169,7 @@ impl Election {
                 self.release().await;
                 return result;
             }
-            () = self.renew(seen, &over) => over.cancel(),
+            () = self.renew(progress, &over) => over.cancel(),
         }
         let result = working.await;
         self.release().await;
@@ -128,16 +177,13 @@ impl Election {
     }
 
     /// Renews the Lease until it is lost, could not be renewed within [`DEADLINE`], or `over` is cancelled.
-    async fn renew(&self, seen: &mut Seen, over: &CancellationToken) {
-        let mut renewed = Instant::now();
-        loop {
-            tokio::select! {
-                () = over.cancelled() => return,
-                () = tokio::time::sleep(PERIOD) => {}
-            }
-            let started = Instant::now();
-            match tokio::time::timeout(DEADLINE.saturating_sub(renewed.elapsed()), self.attempt(seen)).await {
-                Ok(Ok(true)) => renewed = started,
+    async fn renew(&self, progress: &mut Progress, over: &CancellationToken) {
+        let mut started = progress.renewed;
+        while over.run_until_cancelled(tokio::time::sleep_until(started + RENEWAL)).await.is_some() {
+            started = Instant::now();
+            let deadline = progress.renewed + DEADLINE;
+            match tokio::time::timeout_at(deadline, self.attempt(progress, None)).await {
+                Ok(Ok(true)) => {}
                 Ok(Ok(false)) => {
                     tracing::warn!("another controller took the Lease");
                     return;
@@ -145,7 +191,7 @@ impl Election {
                 Ok(Err(error)) => tracing::warn!(%error, "the Lease could not be renewed"),
                 Err(_) => tracing::warn!("the Lease could not be renewed in time"),
             }
-            if renewed.elapsed() >= DEADLINE {
+            if progress.renewed.elapsed() >= DEADLINE {
                 tracing::error!("stops working, the Lease was not renewed for {} s", DEADLINE.as_secs());
                 return;
             }
@@ -153,8 +199,8 @@ impl Election {
     }
 
     /// Tries to take or renew the Lease. Returns whether this process holds it now.
-    async fn attempt(&self, seen: &mut Seen) -> anyhow::Result<bool> {
-        let result = match tokio::time::timeout(PATIENCE, self.attempt_once(seen)).await {
+    async fn attempt(&self, progress: &mut Progress, standby: Option<&Standby>) -> anyhow::Result<bool> {
+        let result = match tokio::time::timeout(PATIENCE, self.attempt_once(progress, standby)).await {
             Ok(result) => result.map_err(anyhow::Error::from),
             Err(_) => Err(anyhow::anyhow!("the API did not answer in {} s", PATIENCE.as_secs())),
         };
@@ -165,26 +211,52 @@ impl Election {
         result
     }
 
-    async fn attempt_once(&self, seen: &mut Seen) -> Result<bool, kube::Error> {
-        let Some(lease) = self.api.get_opt(NAME).await? else {
-            let lease = record::first(NAME, &self.identity, DURATION, jiff::Timestamp::now());
-            return taken(self.api.create(&PostParams::default(), &lease).await);
-        };
-        match seen.step(&lease, &self.identity, Instant::now().into_std(), DURATION) {
-            Step::Wait => Ok(false),
-            Step::Write => {
-                let next = record::next(&lease, &self.identity, DURATION, jiff::Timestamp::now());
-                let holds = taken(self.api.replace(NAME, &PostParams::default(), &next).await)?;
-                if holds && record::needs_handover(&lease, &self.identity) {
-                    tokio::time::sleep(HANDOVER).await;
-                }
-                Ok(holds)
-            }
+    async fn attempt_once(
+        &self,
+        progress: &mut Progress,
+        standby: Option<&Standby>,
+    ) -> Result<bool, kube::Error> {
+        if let Some(written) = progress.written.take()
+            && self.write(progress, Some(&written)).await?
+        {
+            return Ok(true);
         }
+        let Some(lease) = self.api.get_opt(NAME).await? else { return self.write(progress, None).await };
+        let is_lost = |node: &str| standby.is_some_and(|standby| standby.is_lost(node));
+        if progress.seen.step(&lease, &self.identity, Instant::now().into_std(), DURATION, is_lost)
+            == Step::Wait
+        {
+            return Ok(false);
+        }
+        let holds = self.write(progress, Some(&lease)).await?;
+        if holds && record::needs_handover(&lease, &self.identity) {
+            tokio::time::sleep(HANDOVER).await;
+        }
+        Ok(holds)
+    }
+
+    /// Writes the Lease as ours, unless it has changed since `before`.
+    async fn write(&self, progress: &mut Progress, before: Option<&Lease>) -> Result<bool, kube::Error> {
+        let (sent, now, parameters) = (Instant::now(), jiff::Timestamp::now(), PostParams::default());
+        let result = match before {
+            Some(before) => {
+                self.api
+                    .replace(NAME, &parameters, &record::next(before, &self.identity, DURATION, now))
+                    .await
+            }
+            None => self.api.create(&parameters, &record::first(NAME, &self.identity, DURATION, now)).await,
+        };
+        progress.written = taken(result)?;
+        if progress.written.is_some() {
+            progress.renewed = sent;
+            self.tenure.set_end(sent + TENURE);
+        }
+        Ok(progress.written.is_some())
     }
 
     /// Releases the Lease, so that another replica need not wait for it to expire.
     async fn release(&self) {
+        self.tenure.set_end(Instant::now());
         if tokio::time::timeout(PATIENCE, self.release_once()).await.is_err() {
             tracing::warn!("the Lease was not released: the API did not answer in {} s", PATIENCE.as_secs());
         }
@@ -201,11 +273,13 @@ impl Election {
     }
 }
 
-/// Interprets a write of the Lease: a conflict means that another replica wrote first.
-fn taken(result: Result<Lease, kube::Error>) -> Result<bool, kube::Error> {
+/// Interprets a write of the Lease: `None` if another process changed or deleted it first.
+fn taken(result: Result<Lease, kube::Error>) -> Result<Option<Lease>, kube::Error> {
     match result {
-        Ok(_) => Ok(true),
-        Err(kube::Error::Api(status)) if status.is_conflict() || status.is_already_exists() => Ok(false),
+        Ok(lease) => Ok(Some(lease)),
+        Err(kube::Error::Api(status)) if status.is_conflict() || status.is_already_exists() => Ok(None),
+        // A 404 for another object means that the namespace is missing.
+        Err(kube::Error::Api(status)) if status.is_not_found() && status.message.contains(NAME) => Ok(None),
         Err(error) => Err(error),
     }
 }
@@ -220,9 +294,9 @@ mod tests {
         let url = format!("http://{}", silent.local_addr().unwrap()).parse().unwrap();
         let client = Client::try_from(kube::Config::new(url)).unwrap();
         let readiness = Readiness::new("not yet");
-        let election = Election::new(client, "kube-system", &Kinds::new(), readiness);
-        let (mut seen, started) = (Seen::default(), Instant::now());
-        let (attempt, ()) = tokio::join!(election.attempt(&mut seen), election.release());
+        let election = Election::new(client, "kube-system", "me".to_owned(), Tenure::new(), readiness);
+        let (mut progress, started) = (Progress::new(), Instant::now());
+        let (attempt, ()) = tokio::join!(election.attempt(&mut progress, None), election.release());
         assert_eq!(attempt.unwrap_err().to_string(), "the API did not answer in 5 s");
         assert!(started.elapsed() < 3 * PATIENCE);
     }

@@ -19,6 +19,7 @@ mod policy;
 mod requests;
 mod run;
 mod runtime;
+mod writes;
 
 pub mod gateway;
 pub mod inspect;
@@ -28,5 +29,5 @@ pub mod vip;
 pub use cleanup::cleanup;
 pub use connect::InProcess;
 pub use metrics::ControllerMetrics;
-pub use options::{Options, PolicyOptions, Settings};
-pub use run::{run, run_in_process, run_in_process_with, run_with, run_with_client};
+pub use options::{ElectionOptions, Options, PolicyOptions, Settings};
+pub use run::{run, run_in_process, run_in_process_with, run_replica, run_with, run_with_client};

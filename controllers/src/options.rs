@@ -65,6 +65,25 @@ impl PolicyOptions {
     }
 }
 
+/// The flag of the election among replicas.
+#[derive(Debug, Clone, Default, PartialEq, Eq, clap::Args)]
+#[non_exhaustive]
+pub struct ElectionOptions {
+    /// The Node that this replica runs on; when it dies, another replica takes over after 3 seconds instead of 15.
+    #[arg(long, value_name = "NAME", env = "NODE_NAME", value_parser = node_name)]
+    pub node_name: Option<String>,
+}
+
+fn node_name(text: &str) -> Result<String, &'static str> {
+    let is_allowed = |byte: u8| byte.is_ascii_lowercase() || byte.is_ascii_digit() || b"-.".contains(&byte);
+    if text.is_empty() || text.len() > 253 || !text.bytes().all(is_allowed) {
+        return Err(
+            "a Node's name has 1 to 253 lowercase letters, digits, '-' and '.'; see `kubectl get nodes`",
+        );
+    }
+    Ok(text.to_owned())
+}
+
 impl Options {
     /// The settings that these flags select.
     pub fn settings(&self) -> Settings {

@@ -14,13 +14,14 @@ use crate::connect::{self, InProcess};
 use crate::gateway::GatewayController;
 use crate::install;
 use crate::kind::{Kind, Kinds};
-use crate::lease::{self, Election, Share};
+use crate::lease::{self, Election, Share, Standby};
 use crate::mesh::MeshController;
 use crate::metrics::ControllerMetrics;
-use crate::options::{Options, PolicyOptions, Settings};
+use crate::options::{ElectionOptions, Options, PolicyOptions, Settings};
 use crate::policy::{self, PolicyController};
 use crate::runtime::{self, Watches};
 use crate::vip::VipController;
+use crate::writes::{self, Tenure};
 
 type Running = BoxFuture<'static, anyhow::Result<()>>;
 
@@ -29,14 +30,25 @@ pub fn run(options: Options, shutdown: CancellationToken) -> Running {
     run_with(options, PolicyOptions::default(), shutdown)
 }
 
-/// `litek8s controllers`: runs the controllers whenever this process holds the Lease, until `shutdown`.
+/// [`run_replica`], on a node that is not known.
 pub fn run_with(options: Options, policy: PolicyOptions, shutdown: CancellationToken) -> Running {
-    Box::pin(run_elected(options, policy, shutdown))
+    run_replica(options, policy, ElectionOptions::default(), shutdown)
+}
+
+/// `litek8s controllers`: runs the controllers whenever this process holds the Lease, until `shutdown`.
+pub fn run_replica(
+    options: Options,
+    policy: PolicyOptions,
+    election: ElectionOptions,
+    shutdown: CancellationToken,
+) -> Running {
+    Box::pin(run_elected(options, policy, election.node_name, shutdown))
 }
 
 async fn run_elected(
     options: Options,
     policy: PolicyOptions,
+    node: Option<String>,
     shutdown: CancellationToken,
 ) -> anyhow::Result<()> {
     let settings = options.settings();
@@ -54,9 +66,13 @@ async fn run_elected(
     }
     let namespace = lease::namespace(&client, &options.namespace, &readiness);
     let Some(namespace) = shutdown.run_until_cancelled(namespace).await else { return Ok(()) };
-    let election = Election::new(client.clone(), namespace, &kinds, readiness);
-    let suite = Suite { watches: Watches::new(client), settings, enforces: policy.policy, metrics };
-    election.lead(shutdown, |term| suite.clone().lead(kinds.clone(), term)).await
+    let tenure = Tenure::new();
+    let watches = Watches::new(writes::limited(client.clone(), Some(tenure.clone())));
+    let standby = Standby::subscribe(&watches, namespace, &settings.agent_namespace);
+    let election =
+        Election::new(client, namespace, lease::identity(node.as_deref(), &kinds), tenure, readiness);
+    let suite = Suite { watches, settings, enforces: policy.policy, metrics };
+    election.lead(&standby, shutdown, |term| suite.clone().lead(kinds.clone(), term)).await
 }
 
 /// [`run_in_process_with`], without anything that concerns network policy.
@@ -90,7 +106,7 @@ fn built_in(
     shutdown: CancellationToken,
 ) -> Running {
     Box::pin(async move {
-        let watches = Watches::new(connect::in_process(&access, &metrics.requests)?);
+        let watches = Watches::new(writes::limited(connect::in_process(&access, &metrics.requests)?, None));
         let enforces = policy.is_some_and(|options| options.policy);
         let suite = Suite { watches, settings, enforces, metrics };
         let (sender, share) = watch::channel(Share::default());
@@ -114,9 +130,10 @@ fn built_in(
                 suite.metrics.leading.set(i64::from(share.borrow().holds_lease));
             }
         };
+        let follow = lease::follow(&suite.watches, &suite.settings.agent_namespace, &sender);
         let result = tokio::select! {
             result = work => result,
-            (never, ()) = futures::future::join(lease::follow(&suite.watches, &sender), report) => match never {},
+            (never, ()) = futures::future::join(follow, report) => match never {},
         };
         suite.metrics.leading.set(0);
         result
@@ -168,7 +185,8 @@ pub fn run_with_client(
     shutdown: CancellationToken,
 ) -> Running {
     let kinds = enabled(&settings, false);
-    Suite { watches: Watches::new(client), settings, enforces: false, metrics }.lead(kinds, shutdown)
+    let watches = Watches::new(writes::limited(client, None));
+    Suite { watches, settings, enforces: false, metrics }.lead(kinds, shutdown)
 }
 
 fn enabled(settings: &Settings, policy: bool) -> Kinds {

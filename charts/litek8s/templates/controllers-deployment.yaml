@@ -118,6 +118,11 @@ spec:
               valueFrom:
                 fieldRef:
                   fieldPath: metadata.namespace
+            # When this node dies, another replica takes over without waiting for the Lease to expire.
+            - name: NODE_NAME
+              valueFrom:
+                fieldRef:
+                  fieldPath: spec.nodeName
             {{- with include "litek8s.apiServerEnv" . }}
             {{- . | nindent 12 }}
             {{- end }}

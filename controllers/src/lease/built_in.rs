@@ -3,21 +3,23 @@
 //! the holder runs.
 
 use std::convert::Infallible;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use k8s_openapi::api::coordination::v1::Lease;
 use kube::Api;
 use kube::api::PostParams;
-use litek8s_client::Selector;
 use tokio::sync::watch;
 
 use super::record::{self, BUILT_IN, Seen, Step};
-use super::{DURATION, NAME, PATIENCE, PERIOD, taken};
+use super::{DURATION, NAME, PATIENCE, Standby, TAKEOVER, taken};
 use crate::kind::{Kind, Kinds};
-use crate::runtime::{Change, Trigger, Watches, brief};
+use crate::runtime::{Watches, brief};
 
 /// The namespace of their Lease.
 pub(super) const NAMESPACE: &str = "kube-system";
+/// How much longer than other candidates they wait for a holder on a lost node. Taking the Lease from them would cost
+/// such a candidate the time of a handover.
+const DEFERENCE: Duration = Duration::from_millis(500);
 
 /// What the built-in controllers may do.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -36,23 +38,13 @@ impl Share {
     }
 }
 
-/// Keeps `share` up to date for one term of the server's leadership.
-pub(crate) async fn follow(watches: &Watches, share: &watch::Sender<Share>) -> Infallible {
+/// Keeps `share` up to date for one term of the server's leadership. `agents` is the namespace of the agents' Leases.
+pub(crate) async fn follow(watches: &Watches, agents: &str, share: &watch::Sender<Share>) -> Infallible {
     let api = Api::<Lease>::namespaced(watches.client(), NAMESPACE);
-    let trigger = Trigger::default();
-    let changed = trigger.clone();
-    // The agents' Leases are in this namespace too, so the watch is shared with the controllers.
-    let leases = watches.subscribe::<Lease>(Selector::namespace(NAMESPACE), move |change| {
-        if let Change::Applied { new: lease, .. } | Change::Deleted(lease) = change
-            && lease.metadata.name.as_deref() == Some(NAME)
-        {
-            changed.fire();
-        }
-    });
-    leases.synced().await;
-    let mut seen = Seen::default();
+    let standby = Standby::subscribe(watches, NAMESPACE, agents);
+    let mut seen = Seen::new(TAKEOVER + DEFERENCE);
     loop {
-        let lease = leases.get(NAMESPACE, NAME);
+        let lease = standby.lease().await;
         // While nobody holds the Lease, what was running goes on and nothing else starts.
         if let Some(holder) = lease.as_deref().and_then(record::holder) {
             let new = Share::beside(holder);
@@ -62,21 +54,21 @@ pub(crate) async fn follow(watches: &Watches, share: &watch::Sender<Share>) -> I
                 share.send_replace(new);
             }
         }
-        if let Some(next) = next(lease.as_deref(), &mut seen) {
+        if let Some(next) = next(lease.as_deref(), &mut seen, &standby) {
             write(&api, &next).await;
         }
-        let _ = tokio::time::timeout(PERIOD, trigger.wait(None)).await;
+        standby.changed(&seen).await;
     }
 }
 
 /// What to write, if anything: the Lease taken, or marked so that its holders know of the built-in controllers.
-fn next(lease: Option<&Lease>, seen: &mut Seen) -> Option<Lease> {
+fn next(lease: Option<&Lease>, seen: &mut Seen, standby: &Standby) -> Option<Lease> {
     let now = jiff::Timestamp::now();
     let Some(lease) = lease else { return Some(record::first(NAME, BUILT_IN, DURATION, now)) };
     if record::holder(lease).is_some_and(|holder| holder == BUILT_IN) {
         return None;
     }
-    match seen.step(lease, BUILT_IN, Instant::now(), DURATION) {
+    match seen.step(lease, BUILT_IN, Instant::now(), DURATION, |node| standby.is_lost(node)) {
         Step::Write => Some(record::next(lease, BUILT_IN, DURATION, now)),
         Step::Wait => (!record::is_shared(lease)).then(|| record::shared(lease)),
     }

@@ -18,24 +18,45 @@ const BUILT_IN_LABEL: &str = "litek8s.dev/built-in-controllers";
 /// In an identity, this precedes the names of the controllers. An annotation would outlive its writer when a process of
 /// an earlier release takes the Lease.
 const RUNS: &str = ";runs=";
+/// In an identity, this precedes the name of the node. A holder that names its node also limits its writes to a tenure.
+const NODE: &str = ";node=";
 
 /// What to do about the Lease.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Step {
     /// Another process holds it.
     Wait,
-    /// Write it: it is ours or [`BUILT_IN`]'s, was released, or has expired.
+    /// Write it: it is ours or [`BUILT_IN`]'s, was released, has expired, or its holder's node is lost.
     Write,
 }
 
 /// The Lease's content when it was last seen to change, and that time by the local clock.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub(super) struct Seen {
+    /// How long a Lease has to be unchanged if its holder's node is lost.
+    takeover: Duration,
     last: Option<(LeaseSpec, Instant)>,
 }
 
 impl Seen {
-    pub(super) fn step(&mut self, lease: &Lease, identity: &str, now: Instant, least: Duration) -> Step {
+    pub(super) fn new(takeover: Duration) -> Self {
+        Self { takeover, last: None }
+    }
+
+    /// The time until the Lease may be taken from a holder whose node is lost; `None` before it was seen.
+    pub(super) fn until_takeover(&self, now: Instant) -> Option<Duration> {
+        self.last.as_ref().map(|(_, since)| self.takeover.saturating_sub(now.duration_since(*since)))
+    }
+
+    /// `least` is the duration of a Lease that states none.
+    pub(super) fn step(
+        &mut self,
+        lease: &Lease,
+        identity: &str,
+        now: Instant,
+        least: Duration,
+        is_lost: impl FnOnce(&str) -> bool,
+    ) -> Step {
         let spec = lease.spec.clone().unwrap_or_default();
         let since = match &self.last {
             Some((last, since)) if *last == spec => *since,
@@ -44,16 +65,28 @@ impl Seen {
         let seconds = spec.lease_duration_seconds.and_then(|seconds| u64::try_from(seconds).ok());
         let duration = seconds.map_or(least, Duration::from_secs);
         self.last = Some((spec, since));
-        match holder(lease).filter(|holder| *holder != BUILT_IN) {
-            Some(other) if other != identity && now.duration_since(since) < duration => Step::Wait,
-            _ => Step::Write,
-        }
+        let Some(other) = holder(lease).filter(|holder| *holder != BUILT_IN && *holder != identity) else {
+            return Step::Write;
+        };
+        let age = now.duration_since(since);
+        let is_over = age >= duration || (age >= self.takeover && node(other).is_some_and(is_lost));
+        if is_over { Step::Write } else { Step::Wait }
     }
 }
 
 /// The identity of the holder; `None` for a released Lease.
 pub(super) fn holder(lease: &Lease) -> Option<&String> {
     lease.spec.as_ref()?.holder_identity.as_ref().filter(|holder| !holder.is_empty())
+}
+
+/// The name of a process together with that of its node.
+pub(super) fn located(process: &str, node: Option<&str>) -> String {
+    node.map_or_else(|| process.to_owned(), |node| format!("{process}{NODE}{node}"))
+}
+
+/// The node of a holder, if it names one.
+fn node(holder: &str) -> Option<&str> {
+    holder.rsplit_once(NODE)?.1.split(';').next()
 }
 
 /// The identity of a process that runs these controllers.
@@ -111,6 +144,7 @@ mod tests {
     use super::*;
 
     const DURATION: Duration = Duration::from_secs(15);
+    const TAKEOVER: Duration = Duration::from_secs(3);
 
     fn at(seconds: i64) -> Timestamp {
         Timestamp::from_second(1_700_000_000 + seconds).unwrap()
@@ -118,9 +152,9 @@ mod tests {
 
     #[test]
     fn a_lease_of_another_is_taken_when_it_has_not_changed_for_its_duration() {
-        let (mut seen, start) = (Seen::default(), Instant::now());
+        let (mut seen, start) = (Seen::new(TAKEOVER), Instant::now());
         let step = |seen: &mut Seen, lease: &Lease, seconds| {
-            seen.step(lease, "me", start + Duration::from_secs(seconds), DURATION)
+            seen.step(lease, "me", start + Duration::from_secs(seconds), DURATION, |_| false)
         };
         let lease = first("l", "other", DURATION, at(0));
         assert_eq!(step(&mut seen, &lease, 0), Step::Wait);
@@ -132,29 +166,51 @@ mod tests {
     }
 
     #[test]
+    fn a_lease_is_taken_early_only_from_a_silent_holder_on_a_lost_node() {
+        let step = |node: Option<&str>, lost: &str, millis: u64| {
+            let holder = identity(&located("pod_1", node), &[Kind::Vips].into());
+            assert_eq!(claims(&holder), Kinds::from([Kind::Vips]));
+            let (lease, start) = (first("l", &holder, DURATION, at(0)), Instant::now());
+            let mut seen = Seen::new(TAKEOVER);
+            assert_eq!(seen.step(&lease, "me", start, DURATION, |_| true), Step::Wait);
+            seen.step(&lease, "me", start + Duration::from_millis(millis), DURATION, |node| node == lost)
+        };
+        assert_eq!(step(Some("a"), "a", 3_000), Step::Write);
+        assert_eq!(step(Some("a"), "a", 2_999), Step::Wait, "it may still be writing");
+        assert_eq!(step(Some("a"), "b", 14_000), Step::Wait, "it may only be slow");
+        assert_eq!(step(None, "a", 14_000), Step::Wait, "an earlier release writes for 10 s");
+    }
+
+    #[test]
     fn an_old_time_in_a_lease_means_nothing_until_it_was_watched() {
         let ancient = first("l", "other", DURATION, at(-1_000_000));
-        assert_eq!(Seen::default().step(&ancient, "me", Instant::now(), DURATION), Step::Wait);
+        assert_eq!(Seen::new(TAKEOVER).step(&ancient, "me", Instant::now(), DURATION, |_| false), Step::Wait);
     }
 
     #[test]
     fn a_released_lease_and_our_own_are_taken_at_once() {
         let mine = first("l", "me", DURATION, at(0));
-        assert_eq!(Seen::default().step(&mine, "me", Instant::now(), DURATION), Step::Write);
+        assert_eq!(Seen::new(TAKEOVER).step(&mine, "me", Instant::now(), DURATION, |_| false), Step::Write);
         let released = next(&mine, "", DURATION, at(1));
         assert_eq!(holder(&released), None);
-        assert_eq!(Seen::default().step(&released, "other", Instant::now(), DURATION), Step::Write);
+        assert_eq!(
+            Seen::new(TAKEOVER).step(&released, "other", Instant::now(), DURATION, |_| false),
+            Step::Write
+        );
     }
 
     #[test]
     fn the_built_in_controllers_yield_to_others_and_wait_for_them() {
         let built_in = first("l", BUILT_IN, DURATION, at(0));
-        assert_eq!(Seen::default().step(&built_in, "pod", Instant::now(), DURATION), Step::Write);
+        assert_eq!(
+            Seen::new(TAKEOVER).step(&built_in, "pod", Instant::now(), DURATION, |_| false),
+            Step::Write
+        );
         let taken = next(&built_in, "pod", DURATION, at(1));
         assert!(taken.metadata.labels.as_ref().unwrap().contains_key(BUILT_IN_LABEL));
-        let (mut seen, start) = (Seen::default(), Instant::now());
-        assert_eq!(seen.step(&taken, BUILT_IN, start, DURATION), Step::Wait);
-        assert_eq!(seen.step(&taken, BUILT_IN, start + DURATION, DURATION), Step::Write);
+        let (mut seen, start) = (Seen::new(TAKEOVER), Instant::now());
+        assert_eq!(seen.step(&taken, BUILT_IN, start, DURATION, |_| false), Step::Wait);
+        assert_eq!(seen.step(&taken, BUILT_IN, start + DURATION, DURATION, |_| false), Step::Write);
     }
 
     #[test]

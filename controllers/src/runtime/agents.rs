@@ -1,5 +1,7 @@
-//! Watches the agents' Leases, and remembers when each was seen to be renewed.
+//! Watches the agents' Leases, and remembers when each was seen to be renewed. All subscribers of a process share that
+//! record, so a controller that starts knows what an earlier subscriber has seen.
 
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 
 use jiff::Timestamp;
@@ -12,7 +14,33 @@ use super::{Cache, Change, Watches, lock};
 /// The Leases in the agents' namespace.
 pub(crate) struct AgentLeases {
     pub(crate) cache: Cache<Lease>,
+    record: Arc<Record>,
+}
+
+struct Record {
     heard: Arc<Mutex<Heard>>,
+    /// What [`Heard::hear`] returned for the change that is being reported. Handlers run in the order of their
+    /// subscription, so the record's runs first.
+    is_news: Arc<AtomicBool>,
+    _cache: Cache<Lease>,
+}
+
+impl Record {
+    fn subscribe(watches: &Watches, selector: Selector) -> Self {
+        let (heard, is_news) = (Arc::new(Mutex::new(Heard::default())), Arc::new(AtomicBool::new(false)));
+        let (shared, result) = (heard.clone(), is_news.clone());
+        let cache = watches.subscribe::<Lease>(selector, move |change| {
+            let (mut heard, now) = (lock(&shared), Timestamp::now());
+            let mut is_news = false;
+            match change {
+                Change::Applied { new, .. } => is_news = heard.hear(new, now),
+                Change::Deleted(lease) => heard.forget(lease),
+                Change::Relisting | Change::Listed => heard.restart(now),
+            }
+            result.store(is_news, Ordering::Relaxed);
+        });
+        Self { heard, is_news, _cache: cache }
+    }
 }
 
 impl AgentLeases {
@@ -22,23 +50,16 @@ impl AgentLeases {
         namespace: &str,
         handler: impl Fn(&Change<'_, Lease>, bool) + Send + Sync + 'static,
     ) -> Self {
-        let heard = Arc::new(Mutex::new(Heard::default()));
-        let shared = heard.clone();
-        let cache = watches.subscribe::<Lease>(Selector::namespace(namespace), move |change| {
-            let (mut heard, now) = (lock(&shared), Timestamp::now());
-            let mut is_news = false;
-            match change {
-                Change::Applied { new, .. } => is_news = heard.hear(new, now),
-                Change::Deleted(lease) => heard.forget(lease),
-                Change::Relisting | Change::Listed => heard.restart(now),
-            }
-            handler(change, is_news);
-        });
-        Self { cache, heard }
+        let selector = Selector::namespace(namespace);
+        let record = watches.shared(selector.clone(), || Record::subscribe(watches, selector.clone()));
+        let is_news = record.is_news.clone();
+        let cache = watches
+            .subscribe::<Lease>(selector, move |change| handler(change, is_news.load(Ordering::Relaxed)));
+        Self { cache, record }
     }
 
     /// The current record of every agent.
     pub(crate) fn facts(&self) -> Vec<LeaseFact> {
-        lock(&self.heard).facts()
+        lock(&self.record.heard).facts()
     }
 }

@@ -68,6 +68,23 @@ impl Watches {
         Cache { watch, synced, _handler: handler }
     }
 
+    /// A value derived from a watch, which its users share. `make` is called if there is none, and may subscribe.
+    pub(crate) fn shared<T: Any + Send + Sync>(
+        &self,
+        selector: Selector,
+        make: impl FnOnce() -> T,
+    ) -> Arc<T> {
+        let key = (TypeId::of::<T>(), selector);
+        let known = lock(&self.running).get(&key).and_then(Weak::upgrade);
+        if let Some(Ok(known)) = known.map(Arc::downcast) {
+            return known;
+        }
+        let made = Arc::new(make());
+        let erased: Arc<dyn Any + Send + Sync> = made.clone();
+        lock(&self.running).insert(key, Arc::downgrade(&erased));
+        made
+    }
+
     fn watch<K: Object>(&self, selector: Selector) -> Arc<Watch<K>> {
         let key = (TypeId::of::<K>(), selector.clone());
         let mut running = lock(&self.running);
