@@ -23,8 +23,10 @@ enum Part {
     RealObjects,
     /// The controllers beside it, with a thousand VIPs on a hundred nodes that are only in the API.
     Scale,
-    /// Dev clusters: VIPs answered, programmed, announced, moved and repaired (needs root).
+    /// Dev clusters: VIPs answered, programmed, announced, moved and repaired (needs root). Includes `failover`.
     Vip,
+    /// Dev clusters whose nodes die, also with the leading controllers or API server (needs root).
+    Failover,
     /// Three API servers whose leaders die and are stopped (needs root).
     Ha,
     /// Dev clusters of nodes behind NATs: pods that talk, and paths that change (needs root); a thousand nodes on paper.
@@ -41,6 +43,7 @@ impl Part {
             Self::RealObjects => ("real-objects", "the API server on real objects"),
             Self::Scale => ("scale", "the controllers in a large cluster"),
             Self::Vip => ("vip", "virtual IPs"),
+            Self::Failover => ("failover", "the VIP of a node that dies"),
             Self::Ha => ("ha", "several API servers"),
             Self::Mesh => ("mesh", "the mesh"),
             Self::PolicyCompiler => ("policy-compiler", "the compiler of network policies"),
@@ -72,6 +75,9 @@ struct Options {
     /// Clusters whose median is taken in the mesh scenario.
     #[arg(long, default_value_t = 10)]
     clusters: usize,
+    /// Deaths of a node in each case of the part `failover`.
+    #[arg(long, default_value_t = 20, value_parser = clap::value_parser!(u32).range(1..))]
+    rounds: u32,
     #[command(flatten)]
     reference: Reference,
 }
@@ -123,7 +129,11 @@ async fn main() -> anyhow::Result<()> {
         .binary
         .canonicalize()
         .with_context(|| format!("{}: build it with `cargo build --release`", options.binary.display()))?;
-    for part in &options.parts {
+    let mut parts = options.parts.clone();
+    if parts.contains(&Part::Vip) && !parts.contains(&Part::Failover) {
+        parts.push(Part::Failover);
+    }
+    for part in parts {
         let (file, heading) = part.names();
         let mut report = report::Report::new(heading, facts::Facts::read());
         match part {
@@ -134,6 +144,7 @@ async fn main() -> anyhow::Result<()> {
                 scenario::vip(&mut report, &binary).await?;
                 scenario::moves(&mut report, &binary).await?;
             }
+            Part::Failover => scenario::failover(&mut report, &binary, options.rounds).await?,
             Part::Ha => scenario::ha(&mut report, &binary).await?,
             Part::PolicyCompiler => scenario::policy_compiler(&mut report)?,
             Part::Mesh => {

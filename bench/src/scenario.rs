@@ -2,6 +2,7 @@
 
 mod api;
 mod definitions;
+mod failover;
 mod fanout;
 mod ha;
 mod mesh;
@@ -19,6 +20,7 @@ mod watch_list;
 mod wireguard_go;
 
 pub(crate) use api::api;
+pub(crate) use failover::failover;
 pub(crate) use ha::ha;
 pub(crate) use mesh::mesh;
 pub(crate) use mesh_scale::mesh_scale;

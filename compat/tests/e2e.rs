@@ -46,6 +46,8 @@ mod durability;
 mod egress;
 #[path = "e2e/egress_required.rs"]
 mod egress_required;
+#[path = "e2e/failover.rs"]
+mod failover;
 #[path = "e2e/forwarding.rs"]
 mod forwarding;
 #[path = "e2e/gateways.rs"]

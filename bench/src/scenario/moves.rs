@@ -1,13 +1,12 @@
-//! Moves of a VIP in a dev cluster, planned and after the death of its node, and reloads of the nftables ruleset under
-//! load.
+//! Planned moves of a VIP in a dev cluster, and reloads of the nftables ruleset under load.
 
 use std::path::Path;
 use std::process::Command;
 use std::time::Duration;
 
 use anyhow::{Context, ensure};
-use litek8s_lab::{Answerers, Cable, Lab, Member, Observer, Role, Segment, Traffic};
-use serde_json::json;
+use litek8s_lab::{Answerers, Lab, Member, Observer, Traffic};
+use serde_json::{Value, json};
 
 use crate::client::{Connection, Target as Peer};
 use crate::latency::Latencies;
@@ -16,19 +15,16 @@ use crate::scenario::objects::{self, PORT, SUITE};
 use crate::scenario::vip::{responder, start, until_answered};
 
 const NODES: u8 = 4;
-const VIP: &str = "203.0.113.10";
+pub(super) const VIP: &str = "203.0.113.10";
 /// The VIP of another Service. Adding and removing it changes the ruleset of the first VIP's node.
 const OTHER: &str = "203.0.113.11";
-/// The number of planned moves, and of nodes that die.
+/// The number of planned moves.
 const MOVES: usize = 20;
-const DEATHS: usize = 20;
 /// The number of ruleset changes under load, and of clients that send requests without a pause.
 const RELOADS: usize = 200;
 const CLIENTS: usize = 4;
-/// How long it takes until all neighbours have learned the new location of a VIP.
-const SETTLED: Duration = Duration::from_secs(3);
 /// How long after a move to look for answers from the old node.
-const AFTER: Duration = Duration::from_millis(500);
+pub(super) const AFTER: Duration = Duration::from_millis(500);
 
 /// Starts a cluster, measures it, and removes it.
 ///
@@ -48,24 +44,26 @@ async fn measure(report: &mut Report, lab: &Lab, binary: &Path) -> anyhow::Resul
     settled(&mut connection, None).await?;
     let _answerers = Answerers::start(lab, VIP)?;
     planned(report, lab, &mut connection).await?;
-    deaths(report, lab, &mut connection).await?;
     reloads(report, lab, &mut connection, binary).await
+}
+
+/// The node on which the VIP is ready, by these VipAddresses.
+pub(super) fn holder(addresses: &[Value]) -> Option<String> {
+    let held = addresses.iter().find(|address| {
+        address["spec"]["virtualCIDR"] == format!("{VIP}/24") && objects::is_true(address, "Ready")
+    });
+    held?["spec"]["node"].as_str().map(str::to_owned)
 }
 
 /// The node that holds the VIP, once that is another one than `before`.
 async fn settled(connection: &mut Connection, before: Option<&str>) -> anyhow::Result<String> {
-    let mut holder = String::new();
+    let mut node = None;
     objects::until("a node to hold the VIP", async || {
-        let addresses = objects::addresses(connection).await?;
-        let held = addresses.iter().find(|address| {
-            address["spec"]["virtualCIDR"] == format!("{VIP}/24") && objects::is_true(address, "Ready")
-        });
-        let node = held.and_then(|held| held["spec"]["node"].as_str()).unwrap_or_default();
-        node.clone_into(&mut holder);
-        Ok(!node.is_empty() && Some(node) != before)
+        node = holder(&objects::addresses(connection).await?);
+        Ok(node.is_some() && node.as_deref() != before)
     })
     .await?;
-    Ok(holder)
+    node.context("no node holds the VIP")
 }
 
 /// Moves the VIP by draining its node, and ends the drain afterwards.
@@ -89,42 +87,6 @@ async fn planned(report: &mut Report, lab: &Lab, connection: &mut Connection) ->
     let name = format!("{MOVES} planned moves");
     report.add(format!("{name}: gap p50"), gaps.percentile(50), "ms", Target::AtMost(150.0), None);
     report.add(format!("{name}: longest gap"), gaps.percentile(100), "ms", Target::None, None);
-    report.add(format!("{name}: overlap"), count(overlap), "ms", Target::AtMost(0.0), None);
-    Ok(())
-}
-
-/// Cuts a node off from both networks and kills its agent; some time later, the node is started again.
-async fn deaths(report: &mut Report, lab: &Lab, connection: &mut Connection) -> anyhow::Result<()> {
-    let (mut gaps, mut overlap) = (Latencies::default(), 0);
-    for _ in 0..DEATHS {
-        tokio::time::sleep(SETTLED).await;
-        let holder = settled(connection, None).await?;
-        let number = holder.strip_prefix("node-").context("a node's name")?.parse()?;
-        let node = Member::Node(number);
-        let cables = [Segment::Public, Segment::Lan].map(|segment| Cable { member: node.clone(), segment });
-        let observer = Observer::start(lab, VIP)?;
-        tokio::time::sleep(AFTER).await;
-        for cable in &cables {
-            lab.cut(cable).await?;
-        }
-        lab.kill(Role::Agent, &node)?;
-        settled(connection, Some(&holder)).await?;
-        tokio::time::sleep(AFTER).await;
-        let seen = observer.stop();
-        ensure!(seen.holders().len() == 2, "a dead node's VIP was answered by {:?}", seen.holders());
-        gaps.record(seen.gap());
-        overlap += seen.overlap();
-        // Removes what a machine loses when it is switched off.
-        shell(lab, &node, "ip addr flush dev eth1; nft flush ruleset")?;
-        for cable in &cables {
-            lab.heal(cable).await?;
-        }
-        lab.revive().await?;
-    }
-    let name = format!("{DEATHS} nodes that died");
-    for (what, part, target) in [("p50", 50, Target::AtMost(3_000.0)), ("p99", 99, Target::AtMost(3_000.0))] {
-        report.add(format!("{name}: VIP unanswered, {what}"), gaps.percentile(part), "ms", target, None);
-    }
     report.add(format!("{name}: overlap"), count(overlap), "ms", Target::AtMost(0.0), None);
     Ok(())
 }
@@ -198,13 +160,13 @@ async fn ruleset(lab: &Lab, node: &Member, sign: &str, there: bool) -> anyhow::R
     .await
 }
 
-fn shell(lab: &Lab, node: &Member, script: &str) -> anyhow::Result<()> {
+pub(super) fn shell(lab: &Lab, node: &Member, script: &str) -> anyhow::Result<()> {
     let mut command: Command = lab.command(node, "sh")?;
     let output = command.args(["-c", script]).output()?;
     ensure!(output.status.success(), "{script} on {node}: {}", String::from_utf8_lossy(&output.stderr));
     Ok(())
 }
 
-fn count(number: usize) -> f64 {
+pub(super) fn count(number: usize) -> f64 {
     u32::try_from(number).map_or(f64::INFINITY, f64::from)
 }

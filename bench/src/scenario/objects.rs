@@ -62,16 +62,28 @@ pub(super) async fn publish(
     addresses: &[String],
     endpoints: &[(String, String)],
 ) -> anyhow::Result<()> {
-    let endpoint = |(node, address): &(String, String)| json!({"addresses": [address], "nodeName": node, "conditions": {"ready": true}});
-    let endpoints: Vec<Value> = endpoints.iter().map(endpoint).collect();
     let slice = json!({"apiVersion": "discovery.k8s.io/v1", "kind": "EndpointSlice",
         "metadata": {"name": name, "labels": {"kubernetes.io/service-name": name}},
-        "addressType": "IPv4", "ports": [{"port": PORT}], "endpoints": endpoints});
+        "addressType": "IPv4", "ports": [{"port": PORT}], "endpoints": ready(endpoints)});
     create(connection, SLICES, &slice).await?;
     let service = json!({"apiVersion": "v1", "kind": "Service",
         "metadata": {"name": name, "labels": {"netwrangler.dev/ingress": "enabled"}},
         "spec": {"externalIPs": addresses, "ports": [{"port": PORT}]}});
     create(connection, SERVICES, &service).await
+}
+
+/// Replaces the endpoints of a Service.
+pub(super) async fn set_endpoints(
+    connection: &mut Connection,
+    name: &str,
+    endpoints: &[(String, String)],
+) -> anyhow::Result<()> {
+    merge(connection, &format!("{SLICES}/{name}"), &json!({"endpoints": ready(endpoints)})).await
+}
+
+fn ready(endpoints: &[(String, String)]) -> Vec<Value> {
+    let endpoint = |(node, address): &(String, String)| json!({"addresses": [address], "nodeName": node, "conditions": {"ready": true}});
+    endpoints.iter().map(endpoint).collect()
 }
 
 /// One endpoint on each of the first `count` nodes of a dev cluster.
