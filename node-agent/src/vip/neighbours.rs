@@ -3,7 +3,8 @@
 //! On each VipNetwork, a node is monitored by three others, which ask the network for one of its VIPs. All nodes agree
 //! on the monitors without communication: they are the first three in the order of a hash of both names. For each of
 //! them that is not ready, the next one in that order monitors too. An address can only be missed after it has answered
-//! once, and only while some other host on that network answers. Otherwise it is this node that is disconnected.
+//! once or when its Node is not ready, and only while some other host on that network answers. Otherwise it is this node
+//! that is disconnected.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -174,8 +175,9 @@ impl Neighbours {
     /// Evaluates the questions so far, and returns the addresses to ask for next, by interface.
     pub(crate) fn tick(&mut self, now: Instant) -> BTreeMap<String, Vec<IpAddr>> {
         let mut silent: BTreeMap<String, bool> = BTreeMap::new();
-        for ((node, network), (_, record)) in &self.asked {
-            let missed = record.answered && record.missed >= MISSES && !self.deaf(network);
+        for ((node, network), (place, record)) in &self.asked {
+            let is_expected = record.answered || self.may_have_died_unseen(place);
+            let missed = is_expected && record.missed >= MISSES && !self.deaf(network);
             let all = silent.entry(node.clone()).or_insert(true);
             *all &= missed;
         }
@@ -194,6 +196,14 @@ impl Neighbours {
             }
         }
         questions
+    }
+
+    /// Whether a VIP that never answered counts as missed all the same: its node may have died before this agent started.
+    fn may_have_died_unseen(&self, place: &Place) -> bool {
+        let router = self.routers.get(&place.network);
+        place.programmed
+            && self.nodes.get(&place.node).is_some_and(|node| !node.ready)
+            && router.is_some_and(|(_, record)| record.answered && record.missed <= HEARS)
     }
 
     /// Chooses one VIP to ask for on each node and network: preferably a programmed one, and among those the previous
@@ -494,6 +504,30 @@ mod tests {
             asked,
             BTreeMap::from([("ens3".to_owned(), vec!["203.0.113.12".parse().unwrap(), ROUTER])])
         );
+    }
+
+    #[test]
+    fn a_node_that_died_before_this_agent_started_is_unreachable_once_it_is_not_ready() {
+        let mut neighbours = neighbours();
+        neighbours.places.values_mut().for_each(|place| place.programmed = true);
+        let is_unreachable = |neighbours: &mut Neighbours, has_router: bool| {
+            for _ in 0..9 {
+                neighbours.tick(Instant::now());
+                if has_router {
+                    neighbours.answered(ROUTER);
+                }
+            }
+            neighbours.unreachable().contains("b")
+        };
+        let set_ready = |neighbours: &mut Neighbours, ready| {
+            neighbours.node(Change::Apply(Seen { ready, ..node("b", "1") }))
+        };
+        set_ready(&mut neighbours, false);
+        assert!(!is_unreachable(&mut neighbours, false), "this node may not be on the network");
+        set_ready(&mut neighbours, true);
+        assert!(!is_unreachable(&mut neighbours, true), "the switch may keep nodes apart");
+        set_ready(&mut neighbours, false);
+        assert!(is_unreachable(&mut neighbours, true));
     }
 
     #[test]
