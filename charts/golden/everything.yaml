@@ -1127,6 +1127,11 @@ spec:
               valueFrom:
                 fieldRef:
                   fieldPath: metadata.namespace
+            # When this node dies, another replica takes over without waiting for the Lease to expire.
+            - name: NODE_NAME
+              valueFrom:
+                fieldRef:
+                  fieldPath: spec.nodeName
             - name: KUBERNETES_SERVICE_HOST
               value: "192.0.2.250"
             - name: KUBERNETES_SERVICE_PORT

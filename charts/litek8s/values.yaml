@@ -63,7 +63,7 @@ log:
   format: text
 
 controllers:
-  # One of them works, by a Lease; another takes over within 15 seconds when it dies, at once when it ends.
+  # One of them works, by a Lease; another takes over at once when it ends, 3 s after its node died, else within 15 s.
   replicas: 2
   # Metrics and health, plain HTTP. [::] is everywhere, by IPv4 too.
   listenAddress: "[::]"

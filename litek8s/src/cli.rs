@@ -71,6 +71,8 @@ pub(crate) enum Command {
         options: litek8s_controllers::Options,
         #[command(flatten)]
         policy: litek8s_controllers::PolicyOptions,
+        #[command(flatten)]
+        election: litek8s_controllers::ElectionOptions,
         /// Withdraw the statuses and finalizers of uninstalled controllers and agents, then exit
         #[arg(long)]
         cleanup: bool,

@@ -88,11 +88,11 @@ fn start(cli: Cli) -> anyhow::Result<()> {
             Command::Tunnel(options) => litek8s_node_agent::tunnel::run(options, shutdown).await,
             Command::Witness(options) => servers::witness::run(options, shutdown).await,
             Command::Lb(options) => litek8s_lb::run(options, shutdown).await,
-            Command::Controllers { options, policy, cleanup: true } => {
+            Command::Controllers { options, policy, cleanup: true, .. } => {
                 litek8s_controllers::cleanup(options, policy, shutdown).await
             }
-            Command::Controllers { options, policy, cleanup: false } => {
-                litek8s_controllers::run_with(options, policy, shutdown).await
+            Command::Controllers { options, policy, election, cleanup: false } => {
+                litek8s_controllers::run_replica(options, policy, election, shutdown).await
             }
             Command::Server(Server::List(list)) => command::list_as(list, cli.output.format).await,
             Command::Server(Server::Remove(remove)) => command::remove(remove).await,
