@@ -30,14 +30,15 @@ e2e: ## Build the binary and run the end-to-end tests whose name contains T (roo
 		cargo nextest run --locked -p litek8s-features -p litek8s-compat --test e2e $(T)
 
 .PHONY: test-upstream
-test-upstream: ## Compare the answers of this server with those of kube-apiserver; KIND=Service for some kinds
-	@scripts/upstream.sh $(if $(KIND),--only '$(KIND)')
+test-upstream: ## Compare with kube-apiserver (only KIND=Service), and run the chart under real kubelets (only SCENARIO=one_node)
+	@scripts/upstream.sh $(if $(KIND),api --only '$(KIND)',$(if $(SCENARIO),chart --only '$(SCENARIO)'))
 
 .PHONY: test-long
 test-long: ## Every test, then more seeds, more servers and the clusters in the virtual machine
 	@scripts/test.sh
 	@scripts/test.sh --profile long
 	@cargo test --quiet --locked --workspace --doc
+	@scripts/upstream.sh chart --long
 	@$(MAKE) --no-print-directory sim sim-mesh nemesis upgrade soak test-vm STEPS=$(or $(STEPS),600) WRITES=$(or $(WRITES),1000000)
 
 .PHONY: build

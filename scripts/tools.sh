@@ -1,8 +1,8 @@
 #!/usr/bin/env bash
 # Brings into place what building and testing need: pinned programs in .tools/bin, and Debian packages that are missing.
 # `tools.sh test` also brings the other clients that the tests use and what `tools.sh vm` brings: the virtual machine.
-# `tools.sh bench` also brings wireguard-go, containerd, a kubelet, kube-proxy, CoreDNS and what `tools.sh upstream` brings.
-# `tools.sh upstream` also brings kube-apiserver and etcd, into .tools/upstream/bin.
+# `tools.sh bench` also brings wireguard-go, and upstream's programs as `tools.sh upstream` does.
+# `tools.sh upstream` also brings upstream's control plane (.tools/upstream), node (.tools/kubelet) and containerd.
 # `tools.sh build` brings only what cargo needs, so that it can start at once.
 # `tools.sh up` also brings a container runtime, unless there is one, and the image of nginx.
 # Idempotent: the second run only looks. Every program from a registry is a wheel with its hash in scripts/tools.lock.
@@ -74,6 +74,19 @@ debian_packages() {
 		cpio cpio
 		depmod kmod
 		wg wireguard-tools
+	END
+    # A cluster of upstream's programs, and the image for it.
+    [ "$1" != upstream ] || while read -r program package; do
+        have "$program" || missing+=("$package")
+    done <<-'END'
+		buildah buildah
+		/usr/lib/cni/bridge containernetworking-plugins
+		iptables iptables
+		openssl openssl
+		runc runc
+		setpriv util-linux
+		strip binutils
+		sysctl procps
 	END
     [ "$1" != up ] || have crun || have runc || missing+=(crun)
     # What the mesh is compared with.
@@ -203,7 +216,7 @@ reference_node() {
     fi
     [ -x .tools/kubelet/bin/kubelet ] && [ -x .tools/kubelet/bin/coredns ] && return 0
     if ! have micromamba; then
-        say "no micromamba: to measure pods, put kubelet and kube-proxy $kubelet_version and coredns into .tools/kubelet/bin"
+        say "no micromamba: for upstream's node, put kubelet and kube-proxy $kubelet_version and coredns into .tools/kubelet/bin"
         return 0
     fi
     say "downloading kubelet $kubelet_version and CoreDNS"
@@ -215,7 +228,7 @@ reference_node() {
 reference_server() {
     [ -x .tools/upstream/bin/kube-apiserver ] && [ -x .tools/upstream/bin/etcd ] && return 0
     if ! have micromamba; then
-        say "no micromamba: to compare with upstream, put kube-apiserver and etcd into .tools/upstream/bin"
+        say "no micromamba: to compare with upstream, put etcd and the control plane's three programs into .tools/upstream/bin"
         return 0
     fi
     say "downloading kube-apiserver $apiserver_version and etcd $etcd_version"
@@ -264,11 +277,10 @@ test | vm)
     debian_kernel
     port_mapper
     ;;
-bench)
+bench | upstream)
     python3 scripts/images.py busybox
     reference_node
     reference_server
     ;;
-upstream) reference_server ;;
 esac
 say "tools: kubectl $kubectl_version, helm $helm_version, cargo-nextest $nextest_version, cargo-deny $deny_version"

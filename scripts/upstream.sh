@@ -1,18 +1,24 @@
 #!/usr/bin/env bash
-# Runs the tests that need upstream's programs. Arguments go to compat/upstream/differential.py.
+# Runs the tests that need upstream's programs. Without arguments: the comparison of the API servers, then the chart.
+#   upstream.sh api [ARGUMENT...]     only compat/upstream/differential.py
+#   upstream.sh chart [ARGUMENT...]   only compat/upstream/chart.py, which needs root
 set -euo pipefail
 cd "$(dirname "$0")/.."
 . scripts/say.sh
-export PATH="$PWD/.tools/bin:$PATH" PYTHONDONTWRITEBYTECODE=1
+export PATH="$PWD/.tools/bin:$PATH:/usr/sbin:/sbin" PYTHONDONTWRITEBYTECODE=1
+part=${1:-all}
+[[ $part =~ ^(all|api|chart)$ ]] || die "usage: upstream.sh [api|chart [ARGUMENT...]]"
+[ $# = 0 ] || shift
+[ "$part" = api ] || [ "$(id -u)" = 0 ] || die "the cluster for the chart is made of namespaces: run this as root"
 
 scripts/tools.sh upstream
-for program in kube-apiserver etcd; do
-    [ -x ".tools/upstream/bin/$program" ] ||
-        die "no $program: install micromamba, which gets it from conda-forge, or put it into .tools/upstream/bin"
+for program in upstream/bin/{etcd,kube-apiserver,kube-controller-manager,kube-scheduler} kubelet/bin/{kubelet,kube-proxy}; do
+    [ -x ".tools/$program" ] ||
+        die "no ${program##*/}: install micromamba, which gets it from conda-forge, or put it into .tools/${program%/*}"
 done
-command -v openssl >/dev/null || die "no openssl: install it"
 if [ -z "${LITEK8S_BIN:-}" ]; then
     cargo build --quiet --locked -p litek8s-features -p litek8s
     LITEK8S_BIN=$(scripts/target-dir.sh)/debug/litek8s
 fi
-python3 compat/upstream/differential.py "$LITEK8S_BIN" .tools/upstream/bin "$@"
+[ "$part" = chart ] || python3 compat/upstream/differential.py "$LITEK8S_BIN" .tools/upstream/bin "$@"
+[ "$part" = api ] || python3 compat/upstream/chart.py "$LITEK8S_BIN" "$@"

@@ -1,12 +1,8 @@
 """A dev cluster of one node, which runs litek8s' agent or upstream's kubelet, and what that node uses."""
 
-import hashlib
-import io
 import json
 import os
-import platform
 import subprocess
-import tarfile
 import tempfile
 import time
 from collections.abc import Iterator
@@ -17,6 +13,7 @@ from pod_api import TIMEOUT, read_kubeconfig
 
 HERE = Path(__file__).absolute().parent
 TOOLS = HERE.parent.parent / ".tools"
+UPSTREAM = HERE.parent.parent / "compat/upstream"
 BUSYBOX = TOOLS / "images/busybox.tar"
 KUBELET = TOOLS / "kubelet/bin/kubelet"
 CONTAINERD = TOOLS / "containerd/usr/bin/containerd"
@@ -77,9 +74,12 @@ class Node:
         config["clusters"][0]["cluster"]["server"] = SERVER
         (self.directory / "kubelet.conf").touch(mode=0o600)
         (self.directory / "kubelet.conf").write_text(json.dumps(config))
-        (self.directory / "pause.tar").write_bytes(pause_image())
+        (self.directory / "cni").mkdir()
+        network = (UPSTREAM / "bridge.conflist").read_text().replace("POD_CIDR", "10.244.0.0/24")
+        (self.directory / "cni/10-pods.conflist").write_text(network)
         unshare = ["unshare", "--mount", "--pid", "--fork", "--mount-proc"]
-        self.spawn(*unshare, PAUSE, "--", HERE / "kubelet.sh", TOOLS, self.directory)
+        flags = ["--hostname-override=upstream", "--node-ip=192.0.2.1"]
+        self.spawn(*unshare, PAUSE, "--", UPSTREAM / "kubelet.sh", TOOLS, self.directory, *flags)
         self._await_runtime("upstream")
 
     def _await_runtime(self, name: str) -> None:
@@ -125,30 +125,6 @@ def proportional_kib(pid: str) -> int:
         return int(Path(f"/proc/{pid}/smaps_rollup").read_text().split("\nPss:")[1].split()[0])
     except (FileNotFoundError, ProcessLookupError):
         return 0
-
-
-def tar(files: dict[str, bytes]) -> bytes:
-    packed = io.BytesIO()
-    with tarfile.open(fileobj=packed, mode="w") as archive:
-        for name, content in files.items():
-            info = tarfile.TarInfo(name)
-            info.size, info.mode = len(content), 0o755
-            archive.addfile(info, io.BytesIO(content))
-    return packed.getvalue()
-
-
-def pause_image() -> bytes:
-    """containerd's sandbox image, as `docker save` writes one."""
-    layer = tar({"pause": PAUSE.read_bytes()})
-    config = {
-        "architecture": {"x86_64": "amd64", "aarch64": "arm64"}[platform.machine()],
-        "os": "linux",
-        "config": {"Entrypoint": ["/pause", "-P"]},
-        "rootfs": {"type": "layers", "diff_ids": [f"sha256:{hashlib.sha256(layer).hexdigest()}"]},
-    }
-    manifest = [{"Config": "config.json", "RepoTags": ["localhost/pause:1"], "Layers": ["layer.tar"]}]
-    texts = {"manifest.json": json.dumps(manifest).encode(), "config.json": json.dumps(config).encode()}
-    return tar({**texts, "layer.tar": layer})
 
 
 @contextmanager

@@ -1,16 +1,26 @@
 #!/usr/bin/env bash
-# kubelet.sh TOOLS DIRECTORY: containerd and upstream's kubelet, on a node of a dev cluster. pod_node.py starts it in mount
-# and pid namespaces of its own; DIRECTORY has kubelet.conf and pause.tar, and takes everything that the two write.
+# kubelet.sh TOOLS DIRECTORY FLAG...: containerd and upstream's kubelet with these flags, for the tests and bench/pods.
+# It runs in network, mount and pid namespaces of a node whose first process is catatonit. DIRECTORY has kubelet.conf, and
+# takes everything that the two write. It may have cni/ with the pod network's configuration, and images/*.tar.
 set -euo pipefail
+here=$(cd "$(dirname "$0")" && pwd)
 tools=$1
 cd "$2"
-[ "$PPID" = 1 ] || { echo "kubelet.sh needs namespaces of its own: run bench/pods/run.py" >&2; exit 2; }
+shift 2
 export PATH=$tools/containerd/usr/bin:$PATH:/usr/sbin:/sbin
+[ /proc/1/exe -ef "$tools/containerd/usr/bin/catatonit" ] || { echo "kubelet.sh needs namespaces of its own" >&2; exit 2; }
 unset HTTP_PROXY HTTPS_PROXY http_proxy https_proxy
 
-mkdir lib cni sysctl
+mkdir -p lib log etc/cni/net.d etc-work cni images sysctl
+python3 "$here/pause_image.py" "$tools/containerd/usr/bin/catatonit" >images/pause.tar
+# Every default path works, and none is the machine's.
 mount -t tmpfs tmpfs /run
 mount --bind lib /var/lib
+mount --bind log /var/log
+mount -t overlay -o lowerdir=/etc,upperdir=etc,workdir=etc-work overlay /etc
+mount --bind cni /etc/cni/net.d
+rm -f /etc/resolv.conf
+: >/etc/resolv.conf
 mount -o remount,bind,ro /sys
 mount --bind /proc/sys/net /proc/sys/net
 mount --rbind /proc/sys /proc/sys
@@ -24,12 +34,6 @@ for setting in vm/overcommit_memory=1 vm/panic_on_oom=0 kernel/panic=10 kernel/p
 done
 mount --make-rshared /
 
-cat >cni/10-pods.conflist <<END
-{"cniVersion": "1.0.0", "name": "pods", "plugins": [
-  {"type": "bridge", "bridge": "cni0", "isDefaultGateway": true, "hairpinMode": true,
-   "ipam": {"type": "host-local", "ranges": [[{"subnet": "10.244.0.0/24"}]]}},
-  {"type": "portmap", "capabilities": {"portMappings": true}}]}
-END
 cat >containerd.toml <<END
 version = 2
 disabled_plugins = ["io.containerd.internal.v1.opt", "io.containerd.snapshotter.v1.aufs",
@@ -41,7 +45,6 @@ disabled_plugins = ["io.containerd.internal.v1.opt", "io.containerd.snapshotter.
   disable_apparmor = true
   [plugins."io.containerd.grpc.v1.cri".cni]
     bin_dir = "/usr/lib/cni"
-    conf_dir = "$PWD/cni"
 END
 cat >kubelet.yaml <<END
 apiVersion: kubelet.config.k8s.io/v1beta1
@@ -63,7 +66,7 @@ END
 
 containerd --config containerd.toml &
 # ctr waits for the socket.
-for archive in pause.tar "$tools/images/busybox.tar"; do
+for archive in images/*.tar "$tools/images/busybox.tar"; do
     ctr --connect-timeout 60s --namespace k8s.io images import "$archive"
 done
-exec "$tools/kubelet/bin/kubelet" --config kubelet.yaml --kubeconfig kubelet.conf --hostname-override upstream --node-ip 192.0.2.1
+exec "$tools/kubelet/bin/kubelet" --config kubelet.yaml --kubeconfig kubelet.conf "$@"

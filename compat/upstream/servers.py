@@ -38,8 +38,14 @@ class Servers:
 
     def start(self, program: Path, *arguments: str) -> None:
         with (self.directory / f"{program.name}.log").open("w") as log:
-            command = [str(program.absolute()), *arguments]
+            # It also ends if the test is killed.
+            command = ["setpriv", "--pdeathsig=KILL", str(program.absolute()), *arguments]
             self.processes[program.name] = subprocess.Popen(command, cwd=self.directory, stdout=log, stderr=log)
+
+    def stop(self) -> None:
+        for process in self.processes.values():
+            process.kill()
+            process.wait()
 
     def is_ready(self, kubeconfig: Path) -> bool:
         for name, process in self.processes.items():
@@ -99,6 +105,4 @@ def running(binary: Path, programs: Path, directory: Path) -> Iterator[tuple[Pat
         wait_for("litek8s", lambda: servers.is_ready(ours))
         yield theirs, ours
     finally:
-        for process in servers.processes.values():
-            process.kill()
-            process.wait()
+        servers.stop()

@@ -1,0 +1,129 @@
+"""Installs the real image with Helm in clusters of upstream's programs, and checks what a user of the chart expects.
+
+Needs root. The clusters are made of namespaces that have no way out; nothing of them outlasts this program.
+"""
+
+import argparse
+import contextlib
+import signal
+import sys
+import tempfile
+import time
+from collections.abc import Callable
+from pathlib import Path
+from typing import Concatenate, ParamSpec, TypeVar
+
+import checks
+from release import Release, build_image
+from upstream_cluster import Cluster, Settings, eventually, expect
+
+P = ParamSpec("P")
+T = TypeVar("T")
+
+
+def step(check: Callable[Concatenate[Release, P], T], release: Release, *more: P.args, **named: P.kwargs) -> T:
+    started = time.monotonic()
+    result = check(release, *more, **named)
+    print(f"  ok  {check.__name__} ({time.monotonic() - started:.0f} s)", flush=True)
+    return result
+
+
+def beside_a_pod_network(release: Release) -> None:
+    """Two nodes that have a pod network."""
+    release.cluster.add_nodes(2)
+    step(Release.install, release)
+    for check in (checks.controllers_apart, checks.pod_network, checks.ingress, checks.egress, checks.gateway):
+        step(check, release)
+    step(checks.upgrade, release, "policy.enabled=true")
+    step(checks.policy, release)
+    step(checks.node_return, release, step(checks.node_death, release))
+    step(checks.uninstall, release)
+
+
+def as_the_pod_network(release: Release) -> None:
+    """As after `kubeadm init`: the mesh is installed and upgraded on one node, and then a second one joins."""
+    release.cluster.add_nodes(1)
+    notes = step(Release.install, release, "mesh.enabled=true")
+    expect("gets one controller" in notes, notes)
+    step(Release.upgrade, release)
+    release.cluster.add_nodes(1)
+    # The first upgrade adds the second controller, and the next one finds no free port for a third.
+    for check in (Release.upgrade, Release.upgrade, checks.controllers_apart, checks.pod_network, checks.ingress):
+        step(check, release)
+    step(checks.uninstall, release)
+
+
+def one_node(release: Release) -> None:
+    """Upgrade, uninstallation and a new installation on one node."""
+    release.cluster.add_nodes(1)
+    step(Release.install, release)
+    for check in (checks.pod_network, checks.ingress, checks.upgrade, checks.uninstall, checks.reinstall):
+        step(check, release)
+
+
+def three_nodes_in_a_mesh(release: Release) -> None:
+    """All parts together, with kube-proxy's iptables mode."""
+    release.cluster.add_nodes(3)
+    step(Release.install, release, "mesh.enabled=true", "policy.enabled=true")
+    for check in (checks.pod_network, checks.ingress, checks.egress, checks.gateway, checks.policy):
+        step(check, release)
+    step(checks.node_return, release, step(checks.node_death, release))
+    step(checks.uninstall, release)
+
+
+def a_lost_node(release: Release) -> None:
+    """The controller of a lost node is replaced, and its replacement does not join the other one."""
+    release.cluster.add_nodes(2)
+    step(Release.install, release)
+    for check in (checks.pod_network, checks.ingress):
+        step(check, release)
+    victim = step(checks.node_death, release)
+    eventually("a replacement that waits", lambda: expect("" in release.controllers().values(), release.controllers()))
+    step(checks.node_return, release, victim)
+    release.await_rollout()
+    step(checks.controllers_apart, release)
+
+
+Scenario = Callable[[Release], None]
+SCENARIOS: dict[Scenario, Settings] = {
+    beside_a_pod_network: Settings(),
+    as_the_pod_network: Settings(pod_network=False),
+}
+LONG_SCENARIOS: dict[Scenario, Settings] = {
+    one_node: Settings(),
+    three_nodes_in_a_mesh: Settings(pod_network=False, proxy_mode="iptables"),
+    a_lost_node: Settings(node_grace_period="50s"),
+}
+
+
+def play(scenario: Scenario, settings: Settings, image: Path) -> None:
+    print(f"{scenario.__name__}: {scenario.__doc__}", flush=True)
+    started = time.monotonic()
+    with tempfile.TemporaryDirectory(dir=image.parent) as directory, contextlib.ExitStack() as cleanup:
+        cluster = Cluster(settings, image, Path(directory), cleanup)
+        try:
+            scenario(Release(cluster))
+        except Exception:
+            cluster.describe()
+            raise
+    print(f"  passed in {time.monotonic() - started:.0f} s", flush=True)
+
+
+def main() -> None:
+    everything = {scenario.__name__: (scenario, how) for scenario, how in (SCENARIOS | LONG_SCENARIOS).items()}
+    parser = argparse.ArgumentParser(description=__doc__)
+    parser.add_argument("binary", type=Path, help="litek8s")
+    parser.add_argument("--long", action="store_true", help="also the scenarios that the gate has no time for")
+    parser.add_argument("--only", choices=everything, help="one scenario")
+    arguments = parser.parse_args()
+    signal.signal(signal.SIGTERM, lambda *_: sys.exit("terminated"))
+    usual = [scenario.__name__ for scenario in SCENARIOS]
+    # /tmp may be a tmpfs, which is no place for images.
+    with tempfile.TemporaryDirectory(prefix="litek8s-upstream-", dir="/var/tmp") as directory:
+        image = build_image(arguments.binary.resolve(), Path(directory))
+        for name in [arguments.only] if arguments.only else everything if arguments.long else usual:
+            play(*everything[name], image)
+
+
+if __name__ == "__main__":
+    main()

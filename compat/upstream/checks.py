@@ -1,0 +1,233 @@
+"""What a user of the chart expects. Each check leaves its objects, so that the later ones meet a cluster in use."""
+
+from functools import partial
+
+from release import VIPS, Pod, Release
+from traffic import MIRROR_PORT, await_answer, connect, expect_closed, mirror, uninterrupted
+from upstream_cluster import CLIENT, address_of, condition, eventually, expect
+
+KUBELET_PORT, PROXY_PORT = 10250, 10256
+OFFICE = "172.30.0.1"
+
+
+def web_pods(release: Release) -> list[Pod]:
+    return [release.await_pod(f"web-{node}") for node in release.cluster.nodes]
+
+
+def pod_network(release: Release) -> None:
+    """A web server on each node. Pods reach each other with their own addresses, and nodes reach all pods."""
+    cluster = release.cluster
+    eventually("the nodes to be ready", cluster.expect_nodes_ready)
+    for node in cluster.nodes:
+        release.create_pod(f"web-{node}", node, {"app": "web"})
+    pods = web_pods(release)
+    for server in pods:
+        for client in pods:
+            await_answer(client.network, server.address, client.address, path="/cgi-bin/client")
+            await_answer(cluster.nodes[client.node].network, server.address, server.name)
+    with mirror(cluster.client.network):
+        for pod in pods:
+            await_answer(pod.network, CLIENT, address_of(pod.node), port=MIRROR_PORT)
+
+
+def ingress(release: Release) -> None:
+    """Addresses from the pool, an annotation and `externalIPs` answer, and open no port of the node."""
+    cluster, pods = release.cluster, web_pods(release)
+    far, names = cluster.client.network, [pod.name for pod in pods]
+    release.configure_vips()
+    release.expose("pool", "web")
+    listed = {"netwrangler.dev/addresses": ",".join(f"203.0.113.{10 + at}" for at in range(len(pods)))}
+    release.expose("local", "web", {"externalTrafficPolicy": "Local"}, annotations=listed)
+    external = {"type": "ClusterIP", "externalIPs": ["203.0.113.20"]}
+    release.expose("external", "web", external, labels={"netwrangler.dev/ingress": "enabled"})
+    for address in release.await_vips("pool") + release.await_vips("external"):
+        for network in (far, cluster.nodes["node-1"].network, pods[-1].network):
+            await_answer(network, address, *names)
+    local = release.await_vips("local")
+    holders = [release.vips()[address]["spec"]["node"] for address in local]
+    expect(sorted(holders) == list(cluster.nodes), f"the addresses of one Service are on {holders}")
+    for address, node in zip(local, holders, strict=True):
+        await_answer(far, address, f"web-{node}")
+        await_answer(far, address, CLIENT, path="/cgi-bin/client")
+    for port in (KUBELET_PORT, PROXY_PORT):
+        eventually("the node's own port", partial(connect, far, address_of(holders[0]), port, 2)).close()
+        expect_closed(far, local[0], port)
+
+
+def egress(release: Release) -> None:
+    """With `egress: required`, the outside never sees a new pod with another address than the VIP."""
+    cluster = release.cluster
+    release.expose("out", "out", labels={"netwrangler.dev/egress": "required"})
+    ask = f"timeout 1 wget -qO- http://{CLIENT}:{MIRROR_PORT}/$HOSTNAME >/dev/null 2>&1"
+    with mirror(cluster.client.network) as seen:
+
+        def expect_seen(path: str) -> None:
+            expect(path in [path for _, path in seen.copy()], seen)
+
+        # The first has no VIP on its node when it starts, the second has.
+        for name in ("out-1", "out-2"):
+            release.create_pod(name, "node-1", {"app": "out"}, before=f"until {ask}; do sleep 0.05; done &")
+            (vip,) = release.await_vips("out")
+            eventually(f"{name} to be seen", partial(expect_seen, f"/{name}"))
+        expect(seen == {(vip, "/out-1"), (vip, "/out-2")}, f"the VIP is {vip}, and the outside saw {seen}")
+        for pod in web_pods(release):
+            await_answer(pod.network, CLIENT, address_of(pod.node), port=MIRROR_PORT)
+
+
+def gateway(release: Release) -> None:
+    """Pods and nodes reach a destination through the gateway's pod, and in no other way."""
+    cluster = release.cluster
+    clients = [pod.network for pod in web_pods(release)] + [node.network for node in cluster.nodes.values()]
+    spec = {"destinationCIDR": "172.30.0.0/16", "routeTable": 200, "routingPriority": 100}
+    # Without the gateway, the default route leads to another machine with the address.
+    cluster.client.shell(f"ip address add {OFFICE}/32 dev lo")
+    cluster.route(OFFICE, CLIENT)
+    with mirror(cluster.client.network):
+        for network in clients:
+            await_answer(network, OFFICE, *map(address_of, cluster.nodes), port=MIRROR_PORT)
+        cluster.apply(
+            "netwrangler.dev/v1/VipGateway", "office", {**spec, "podSelector": {"matchLabels": {"app": "vpn"}}}
+        )
+        everywhere = f"{len(cluster.nodes)}/{len(cluster.nodes)}"
+        eventually(
+            "all nodes to apply the gateway",
+            lambda: expect(
+                (status := cluster.get(f"{VIPS}/vipgateways/office")["status"])["nodes"] == everywhere, status
+            ),
+        )
+        for network in clients:
+            expect_closed(network, OFFICE, MIRROR_PORT)
+    release.create_pod(
+        "vpn",
+        "node-1",
+        {"app": "vpn", "netwrangler.dev/gateway": "enabled"},
+        before=f"ip address add {OFFICE}/32 dev lo",
+        securityContext={"capabilities": {"add": ["NET_ADMIN"]}},
+    )
+    for network in clients:
+        await_answer(network, OFFICE, "vpn")
+
+
+def policy(release: Release) -> None:
+    """Only the selected pods reach the database, directly and through its Service, on its node and from others."""
+    cluster, allowed = release.cluster, web_pods(release)
+    release.create_pod("database", "node-1", {"app": "database"})
+    for node in cluster.nodes:
+        release.create_pod(f"other-{node}", node, {"app": "other"})
+    release.expose("database", "database", {"type": "ClusterIP"})
+    others = [release.await_pod(f"other-{node}") for node in cluster.nodes]
+    service = cluster.get("/api/v1/namespaces/default/services/database")["spec"]["clusterIP"]
+    addresses = [release.await_pod("database").address, service]
+
+    def await_open(pods: list[Pod]) -> None:
+        for pod in pods:
+            for address in addresses:
+                await_answer(pod.network, address, "database")
+
+    def in_force() -> None:
+        status = cluster.get("/apis/litek8s.dev/v1/namespaces/default/networkpolicystatuses/database")
+        expect(condition(status, "Enforced").get("reason") == "InForce", status)
+
+    await_open(others)
+    rule = {"from": [{"podSelector": {"matchLabels": {"app": "web"}}}], "ports": [{"port": 80}]}
+    spec = {"podSelector": {"matchLabels": {"app": "database"}}, "ingress": [rule]}
+    cluster.apply("networking.k8s.io/v1/NetworkPolicy", "database", spec)
+    eventually("the policy to be in force", in_force)
+    await_open(allowed)
+    for pod in others:
+        for address in addresses:
+            expect_closed(pod.network, address)
+    # The kubelet's probes come from the node.
+    await_answer(cluster.nodes["node-1"].network, addresses[0], "database")
+    cluster.delete("/apis/networking.k8s.io/v1/namespaces/default/networkpolicies/database")
+    await_open(others)
+
+
+def controllers_apart(release: Release) -> None:
+    nodes = list(release.controllers().values())
+    expect(len(set(nodes) - {""}) == min(2, len(release.cluster.nodes)), f"the controllers are on {nodes}")
+
+
+def upgrade(release: Release, *values: str) -> None:
+    """All pods are replaced. No VIP moves, no request fails, and the controllers stay on different nodes."""
+    # Nodes are never equally full, and the scheduler prefers the emptier one.
+    release.create_pod("ballast", "node-1", {}, resources={"requests": {"cpu": "600m"}})
+    controllers = release.controllers()
+    before = {address: vip["metadata"]["uid"] for address, vip in release.vips().items()}
+    with uninterrupted(release.cluster.client.network, release.await_vips("local")):
+        release.upgrade(*values)
+        # A new leader has decided about everything once it has placed something new.
+        release.expose(f"after-{release.upgrades}", "web")
+        (new,) = release.await_vips(f"after-{release.upgrades}")
+    after = {address: vip["metadata"]["uid"] for address, vip in release.vips().items() if address != new}
+    expect(after == before, f"VipAddresses were replaced: {before} before, {after} after")
+    expect(controllers.keys().isdisjoint(release.controllers()), "a controller was not replaced")
+    controllers_apart(release)
+
+
+def node_death(release: Release) -> str:
+    """The node of the leading controller loses its links. Its VIPs answer elsewhere. Returns its name."""
+    cluster, victim = release.cluster, release.leader_node()
+    local = release.await_vips("local")
+    expect(victim in [release.vips()[address]["spec"]["node"] for address in local], f"{victim} has no VIP")
+    cluster.set_links(victim, "down")
+    for address in local:
+        await_answer(cluster.client.network, address, *(f"web-{node}" for node in cluster.nodes if node != victim))
+    return victim
+
+
+def node_return(release: Release, node: str) -> None:
+    """It gives up the VIPs that have moved."""
+    cluster = release.cluster
+    cluster.set_links(node, "up")
+
+    def agrees() -> None:
+        shown = cluster.nodes[node].shell("ip -oneline address show dev eth1")
+        for address, vip in release.vips().items():
+            expect((f" {address}/" in shown) == (vip["spec"]["node"] == node), f"{address}: {shown}")
+
+    eventually(f"{node} to have exactly its own VIPs", agrees)
+
+
+def uninstall(release: Release) -> None:
+    """Nothing of ours is left in a kernel, nothing says that it is ready, and a namespace with a VIP can go."""
+    cluster = release.cluster
+    cluster.apply("v1/Namespace", "shop", {})
+    release.create_pod("shop", "node-1", {"app": "shop"}, namespace="shop")
+    release.expose("shop", "shop", namespace="shop")
+    await_answer(cluster.client.network, *release.await_vips("shop", "shop"), "shop")
+
+    release.upgrade("agent.cleanup=true")
+    release.helm("uninstall", "suite")
+    for node in cluster.nodes.values():
+        left = node.shell("ip address; ip rule; ip route show table all; nft list tables; ls /etc/cni/net.d")
+        for word in ("203.0.113.", "fwmark", "172.30.", "netwrangler", "litek8s"):
+            expect(word not in left, f"{node.name} still has {word}:\n{left}")
+    for kind in ("vipaddresses", "vipconfigs", "vipnetworks", "vipgateways"):
+        for one in cluster.items(f"{VIPS}/{kind}"):
+            expect(condition(one, "Ready").get("reason") == "Uninstalled", one)
+    for service in cluster.items("/api/v1/services"):
+        expect(condition(service, "netwrangler.dev/VipsReady").get("status") != "True", service)
+        expect(not service["status"]["loadBalancer"], service)
+    for one in cluster.items("/api/v1/nodes"):
+        claims = f"{one['status']['conditions']} {one['metadata'].get('annotations')}"
+        expect("litek8s.dev/" not in claims and "InMesh" not in claims, claims)
+    cluster.delete("/api/v1/namespaces/shop/pods/shop")
+    cluster.delete("/api/v1/namespaces/shop")
+
+
+def reinstall(release: Release) -> None:
+    """After an uninstallation, every Service gets the addresses that it had."""
+    cluster = release.cluster
+    before = {address: vip["spec"]["service"] for address, vip in release.vips().items()}
+    # The lowest address of the pool is free now, and must not attract a Service that has another.
+    cluster.delete("/api/v1/namespaces/default/services/pool")
+    release.install()
+    for address, service in before.items():
+        if service["name"] != "pool":
+            expect(address in release.await_vips(service["name"]), f"{service} lost {address}")
+    for address in release.await_vips("local"):
+        await_answer(cluster.client.network, address, *(f"web-{node}" for node in cluster.nodes))
+    eventually(
+        "the finalizers", lambda: expect(all(vip["metadata"]["finalizers"] for vip in release.vips().values()), "none")
+    )

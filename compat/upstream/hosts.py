@@ -1,0 +1,152 @@
+"""Machines made of namespaces. Each ends with its first process, and takes its mounts, links and processes along."""
+
+import contextlib
+import ctypes
+import os
+import subprocess
+from collections.abc import Iterator
+from dataclasses import dataclass
+from pathlib import Path
+
+from servers import wait_for
+
+TOOLS = (Path(__file__).absolute().parent.parent.parent / ".tools").resolve()
+INIT = TOOLS / "containerd/usr/bin/catatonit"
+NAMESPACES = ["--net", "--mount", "--uts", "--ipc", "--pid", "--cgroup"]
+CGROUPS = Path("/sys/fs/cgroup")
+CLONE_NEWNET = 0x40000000
+Word = str | Path
+
+
+def run(*command: Word, stdin: str = "") -> str:
+    done = subprocess.run(command, input=stdin, capture_output=True, text=True, check=False)
+    if done.returncode != 0:
+        raise ChildProcessError(f"{' '.join(map(str, command))} failed:\n{done.stdout}{done.stderr}")
+    return done.stdout
+
+
+def checked(result: int) -> None:
+    if result != 0:
+        raise OSError(ctypes.get_errno(), os.strerror(ctypes.get_errno()))
+
+
+def leave_network() -> None:
+    """Gives the calling thread, and all that it starts later, a new network without a way out."""
+    checked(ctypes.CDLL(None, use_errno=True).unshare(CLONE_NEWNET))
+    run("ip", "link", "set", "lo", "up")
+
+
+@contextlib.contextmanager
+def inside(network: Path) -> Iterator[None]:
+    """Sockets that the calling thread makes meanwhile belong to this network namespace."""
+    setns = ctypes.CDLL(None, use_errno=True).setns
+    with open("/proc/thread-self/ns/net", "rb") as before, network.open("rb") as target:
+        checked(setns(target.fileno(), CLONE_NEWNET))
+        try:
+            yield
+        finally:
+            checked(setns(before.fileno(), CLONE_NEWNET))
+
+
+@dataclass(frozen=True)
+class Cgroup:
+    """A host's root in one hierarchy. The kubelet makes `kubepods` in it; the host's daemons are in `system`."""
+
+    path: Path
+    # The mount options of a v1 hierarchy; empty for v2.
+    controllers: str
+
+    @staticmethod
+    def plan(name: str) -> list["Cgroup"]:
+        """On v1 they are below the caller's, so that its limits hold. On v2 a cgroup with processes can have none."""
+        if (CGROUPS / "cgroup.controllers").exists():
+            return [Cgroup(CGROUPS / name, "")]
+        lines = (line.split(":", 2) for line in Path("/proc/self/cgroup").read_text().splitlines())
+        return [
+            Cgroup(CGROUPS / controllers.removeprefix("name=") / own.lstrip("/") / name, controllers)
+            for _, controllers, own in lines
+            if controllers
+        ]
+
+    def create(self) -> None:
+        for path in (self.path, self.path / "system"):
+            path.mkdir()
+            if "cpuset" in self.controllers.split(","):
+                # A new cpuset is empty, and takes no process.
+                for file in ("cpuset.cpus", "cpuset.mems"):
+                    (path / file).write_text((path.parent / file).read_text())
+
+    def mount_command(self) -> str:
+        if not self.controllers:
+            return f"mount -t cgroup2 cgroup2 {CGROUPS}"
+        target = CGROUPS / self.controllers.removeprefix("name=")
+        return f"mkdir {target} && mount -t cgroup -o {self.controllers} cgroup {target}"
+
+    def remove(self) -> bool:
+        with contextlib.suppress(OSError):
+            for directory, _, _ in os.walk(self.path, topdown=False):
+                os.rmdir(directory)
+        return not self.path.exists()
+
+
+def joining(cgroups: list[Path]) -> list[Word]:
+    """The beginning of a command whose rest runs in these cgroups."""
+    script = 'while [ "$1" != -- ]; do echo $$ >"$1/cgroup.procs"; shift; done; shift; exec "$@"'
+    return ["sh", "-ec", script, "sh", *cgroups, "--"]
+
+
+class Host:
+    """A machine with a directory for its files and logs. `cleanup` removes it."""
+
+    def __init__(self, name: str, directory: Path, cleanup: contextlib.ExitStack) -> None:
+        self.name, self.directory = name, directory / name
+        self.directory.mkdir()
+        self.daemons: list[subprocess.Popen[bytes]] = []
+        self.cgroups = Cgroup.plan(f"litek8s-upstream-{os.getpid()}-{name}")
+        cleanup.callback(wait_for, f"the cgroups of {name} to go", lambda: all([x.remove() for x in self.cgroups]))
+        for cgroup in self.cgroups:
+            cgroup.create()
+        # The cgroups that a process is in become the roots of its new namespace. It also ends if the test is killed.
+        unshare = ["setpriv", "--pdeathsig=KILL", "unshare", *NAMESPACES, "--kill-child", "--mount-proc"]
+        parent = subprocess.Popen([*joining([x.path for x in self.cgroups]), *unshare, INIT, "-P"])
+        self.daemons.append(parent)
+        cleanup.callback(self._end)
+        children = Path(f"/proc/{parent.pid}/task/{parent.pid}/children")
+        wait_for(f"the first process of {name}", children.read_text)
+        self.pid = int(children.read_text())
+        wait_for(f"{name} to boot", lambda: Path(f"/proc/{self.pid}/exe").samefile(INIT))
+        self.network = Path(f"/proc/{self.pid}/ns/net")
+        for cgroup in self.cgroups:
+            for pid in (parent.pid, self.pid):
+                (cgroup.path / "system/cgroup.procs").write_text(str(pid))
+        mounts = "\n".join(cgroup.mount_command() for cgroup in self.cgroups)
+        self.shell(f"""hostname {name}; ip link set lo up
+            umount --recursive --lazy /sys; mount -t sysfs sysfs /sys; mount -t tmpfs tmpfs {CGROUPS}
+            {mounts}""")
+
+    def command(self, *words: Word) -> list[Word]:
+        system = [cgroup.path / "system" for cgroup in self.cgroups]
+        return [*joining(system), "nsenter", f"--target={self.pid}", *NAMESPACES, *words]
+
+    def shell(self, script: str) -> str:
+        return run(*self.command("sh", "-ec", script))
+
+    def start(self, name: str, *words: Word) -> None:
+        with (self.directory / f"{name}.log").open("w") as log:
+            self.daemons.append(
+                subprocess.Popen(self.command(*words), stdin=subprocess.DEVNULL, stdout=log, stderr=log)
+            )
+
+    def pod_network(self, pod: str) -> Path:
+        """The network namespace of a running pod of this host."""
+        for process in Path(f"/proc/{self.pid}/root/proc").glob("[0-9]*"):
+            with contextlib.suppress(OSError):
+                is_first = (process / "status").read_text().split("NSpid:")[1].split("\n")[0].endswith("\t1")
+                if is_first and f"HOSTNAME={pod}".encode() in (process / "environ").read_bytes().split(b"\0"):
+                    return process / "ns/net"
+        raise ProcessLookupError(f"{self.name} runs no pod {pod}")
+
+    def _end(self) -> None:
+        self.daemons[0].kill()
+        for daemon in self.daemons:
+            daemon.wait()

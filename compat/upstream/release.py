@@ -1,0 +1,155 @@
+"""The chart in a cluster, handled with the commands of docs/install.md, and the workloads that the checks use."""
+
+import os
+from dataclasses import dataclass
+from pathlib import Path
+
+from client import Json
+from hosts import run
+from upstream_cluster import HERE, PODS, SERVICES, TIMEOUT, Cluster, condition, eventually, expect
+
+ROOT = HERE.parent.parent
+IMAGE = "localhost/litek8s:test"
+VIPS = "/apis/netwrangler.dev/v1"
+APPS = "/apis/apps/v1/namespaces/vips"
+# Answers / with the pod's name, and /cgi-bin/client with the client's address.
+SERVER = r"""mkdir -p /tmp/www/cgi-bin; cd /tmp/www; hostname >index.html
+printf '#!/bin/sh\nprintf "Content-Type: text/plain\\r\\n\\r\\n$REMOTE_ADDR"' >cgi-bin/client; chmod +x cgi-bin/client
+trap exit TERM; httpd -f -p 0.0.0.0:80 & wait"""
+
+
+def build_image(binary: Path, directory: Path) -> Path:
+    """The archive of what scripts/image.sh builds. Debug information would be most of it."""
+    stripped, archive = directory / "litek8s", directory / "image.tar"
+    run("strip", "-o", stripped, binary)
+    builder = ["buildah", f"--root={directory}/root", f"--runroot={directory}/run", "--storage-driver=vfs"]
+    run("env", f"LITEK8S_BIN={stripped}", f"IMAGE_BUILDER={' '.join(builder)}", ROOT / "scripts/image.sh", IMAGE)
+    run(*builder, "push", IMAGE, f"docker-archive:{archive}:{IMAGE}")
+    return archive
+
+
+@dataclass(frozen=True)
+class Pod:
+    name: str
+    node: str
+    address: str
+    network: Path
+
+
+class Release:
+    """The release `suite` in the namespace `vips`."""
+
+    def __init__(self, cluster: Cluster) -> None:
+        self.cluster, self.upgrades = cluster, 0
+
+    def _environment(self) -> list[str]:
+        return ["env", "-i", f"PATH={os.environ['PATH']}", f"HOME={self.cluster.directory}"]
+
+    def helm(self, *arguments: str | Path) -> str:
+        options = ["--namespace=vips", f"--kubeconfig={self.cluster.kubeconfig}", f"--timeout={TIMEOUT}s"]
+        return run(*self._environment(), "helm", *arguments, *options)
+
+    def litek8s(self, *arguments: str) -> str:
+        """Runs the binary as an administrator does."""
+        binary = self.cluster.image.with_name("litek8s")
+        return run(*self._environment(), f"KUBECONFIG={self.cluster.kubeconfig}", binary, *arguments)
+
+    def install(self, *values: str) -> str:
+        self.cluster.apply("v1/Namespace", "vips", {}, labels={"pod-security.kubernetes.io/enforce": "privileged"})
+        repository, _, tag = IMAGE.partition(":")
+        settings = ",".join([f"image.repository={repository}", f"image.tag={tag}", *values])
+        notes = self.helm("install", "suite", ROOT / "charts/litek8s", f"--set={settings}")
+        self.await_rollout()
+        return notes
+
+    def upgrade(self, *values: str) -> None:
+        """Replaces every pod."""
+        self.upgrades += 1
+        labels = [f"{part}.podLabels.upgrade=u{self.upgrades}" for part in ("agent", "controllers")]
+        self.helm(
+            "upgrade", "suite", ROOT / "charts/litek8s", "--reuse-values", f"--set={','.join([*labels, *values])}"
+        )
+        self.await_rollout()
+
+    def await_rollout(self) -> None:
+        def finished() -> None:
+            agents = self.cluster.get(f"{APPS}/daemonsets/suite-litek8s-agent")
+            controllers = self.cluster.get(f"{APPS}/deployments/suite-litek8s-controllers")
+            for workload, wanted, counts in [
+                (agents, len(self.cluster.nodes), ["updatedNumberScheduled", "numberAvailable"]),
+                (controllers, controllers["spec"]["replicas"], ["replicas", "updatedReplicas", "availableReplicas"]),
+            ]:
+                status = workload["status"]
+                expect(status["observedGeneration"] == workload["metadata"]["generation"], status)
+                expect(all(status.get(count, 0) == wanted for count in counts), status)
+
+        eventually("the rollout", finished)
+        self.expect_no_trouble()
+
+    def expect_no_trouble(self) -> None:
+        """The chart grants all that the programs use, and none of them has crashed."""
+        for name, log in self.cluster.container_logs("vips_*").items():
+            for line in log.splitlines():
+                expect(not any(word in line for word in ("forbidden", "not permitted", "panicked")), f"{name}: {line}")
+
+    def controllers(self) -> dict[str, str]:
+        """The node of each replica; empty for one that has none."""
+        pods = self.cluster.items("/api/v1/namespaces/vips/pods?labelSelector=app.kubernetes.io/component=controllers")
+        staying = (pod for pod in pods if "deletionTimestamp" not in pod["metadata"])
+        return {pod["metadata"]["name"]: pod["spec"].get("nodeName", "") for pod in staying}
+
+    def leader_node(self) -> str:
+        lease = "/apis/coordination.k8s.io/v1/namespaces/vips/leases/netwrangler-controllers"
+        return eventually(
+            "a leader", lambda: self.controllers()[self.cluster.get(lease)["spec"]["holderIdentity"].split("_")[0]]
+        )
+
+    def configure_vips(self) -> None:
+        config = {"clusterCIDRs": [PODS, SERVICES], "defaultLoadBalancer": True}
+        self.cluster.apply("netwrangler.dev/v1/VipConfig", "default", config)
+        network = {"interface": "eth1", "networkCIDR": "203.0.113.0/24", "gatewayIP": "203.0.113.254"}
+        network_lists = {"pool": ["203.0.113.100-203.0.113.149"], "sourceCIDRs": ["0.0.0.0/0"]}
+        self.cluster.apply("netwrangler.dev/v1/VipNetwork", "public", {**network, **network_lists})
+
+    def vips(self) -> dict[str, Json]:
+        """The VipAddresses by their addresses."""
+        return {one["spec"]["virtualCIDR"].split("/")[0]: one for one in self.cluster.items(f"{VIPS}/vipaddresses")}
+
+    def create_pod(
+        self, name: str, node: str, labels: dict[str, str], before: str = "", namespace: str = "default", **more: Json
+    ) -> None:
+        """A web server. It runs the shell command `before` first; `more` are fields of its container."""
+        container = {
+            "name": "c",
+            "image": "localhost/busybox:debian",
+            "command": ["sh", "-c", f"{before}\n{SERVER}"],
+            "readinessProbe": {"tcpSocket": {"port": 80}, "periodSeconds": 1, "failureThreshold": 60},
+            **more,
+        }
+        spec = {"nodeName": node, "terminationGracePeriodSeconds": 1, "containers": [container]}
+        self.cluster.apply("v1/Pod", name, spec, namespace=namespace, labels=labels)
+
+    def await_pod(self, name: str, namespace: str = "default") -> Pod:
+        def running() -> Pod:
+            pod = self.cluster.get(f"/api/v1/namespaces/{namespace}/pods/{name}")
+            expect(condition(pod, "Ready").get("status") == "True", pod["status"])
+            node = pod["spec"]["nodeName"]
+            return Pod(name, node, pod["status"]["podIP"], self.cluster.nodes[node].pod_network(name))
+
+        return eventually(f"pod {name} to be ready", running)
+
+    def expose(self, name: str, app: str, spec: Json = None, namespace: str = "default", **metadata: Json) -> None:
+        """A Service, of type LoadBalancer unless `spec` says otherwise."""
+        whole = {"type": "LoadBalancer", "selector": {"app": app}, "ports": [{"port": 80}], **(spec or {})}
+        self.cluster.apply("v1/Service", name, whole, namespace=namespace, **metadata)
+
+    def await_vips(self, name: str, namespace: str = "default") -> list[str]:
+        """The addresses of a Service, once it says that all are in place."""
+
+        def ready() -> list[str]:
+            service = self.cluster.get(f"/api/v1/namespaces/{namespace}/services/{name}")
+            expect(condition(service, "netwrangler.dev/VipsReady").get("status") == "True", service["status"])
+            listed = service["spec"].get("externalIPs")
+            return listed or [ingress["ip"] for ingress in service["status"]["loadBalancer"]["ingress"]]
+
+        return eventually(f"the VIPs of Service {name}", ready)

@@ -1,0 +1,90 @@
+"""HTTP between network namespaces: single requests, a stream of them, and a server that records its clients."""
+
+import contextlib
+import socket
+import socketserver
+import threading
+from collections.abc import Iterator
+from pathlib import Path
+
+from hosts import inside
+from upstream_cluster import eventually, expect
+
+MIRROR_PORT = 8080
+
+
+def connect(network: Path, address: str, port: int, timeout: float) -> socket.socket:
+    with inside(network):
+        return socket.create_connection((address, port), timeout)
+
+
+def fetch(network: Path, address: str, port: int = 80, path: str = "/", timeout: float = 2) -> str:
+    """The body of the answer. The default timeout suits only a request that is repeated."""
+    with connect(network, address, port, timeout) as connection:
+        connection.sendall(f"GET {path} HTTP/1.0\r\n\r\n".encode())
+        with connection.makefile("rb") as answer:
+            return answer.read().partition(b"\r\n\r\n")[2].decode().strip()
+
+
+def await_answer(network: Path, address: str, *expected: str, port: int = 80, path: str = "/") -> None:
+    def attempt() -> None:
+        answer = fetch(network, address, port, path)
+        expect(answer in expected, answer)
+
+    eventually(f"{address}:{port}{path} to answer with one of {expected}", attempt)
+
+
+def expect_closed(network: Path, address: str, port: int = 80) -> None:
+    with contextlib.suppress(OSError), connect(network, address, port, timeout=1):
+        raise AssertionError(f"{address}:{port} takes connections")
+
+
+@contextlib.contextmanager
+def uninterrupted(network: Path, addresses: list[str]) -> Iterator[None]:
+    """Asks the addresses all the time, and fails at the end if a request did. A slow answer is an answer."""
+    done, answered, failures = threading.Event(), set(), []
+
+    def ask() -> None:
+        while not done.wait(0.05):
+            for address in addresses:
+                try:
+                    expect(fetch(network, address, timeout=60), "an empty answer")
+                    answered.add(address)
+                except (AssertionError, OSError) as error:
+                    failures.append(f"{address}: {error!r}")
+
+    thread = threading.Thread(target=ask, daemon=True)
+    thread.start()
+    try:
+        yield
+    finally:
+        done.set()
+    thread.join()
+    expect(not failures and answered == set(addresses), f"{len(failures)} requests failed: {failures[:10]}")
+
+
+@contextlib.contextmanager
+def mirror(network: Path) -> Iterator[set[tuple[str, str]]]:
+    """Answers each request with its source address. Yields the sources and paths that it has seen so far."""
+    seen: set[tuple[str, str]] = set()
+
+    class Handler(socketserver.StreamRequestHandler):
+        def handle(self) -> None:
+            with contextlib.suppress(OSError):
+                request = self.rfile.readline().decode().split()
+                seen.update((self.client_address[0], path) for path in request[1:2])
+                while self.rfile.readline().strip():
+                    pass
+                self.wfile.write(f"HTTP/1.0 200 OK\r\n\r\n{self.client_address[0]}".encode())
+
+    class Server(socketserver.ThreadingTCPServer):
+        allow_reuse_address = daemon_threads = True
+
+    with inside(network):
+        server = Server(("", MIRROR_PORT), Handler)
+    with server:
+        threading.Thread(target=server.serve_forever, args=(0.05,), daemon=True).start()
+        try:
+            yield seen
+        finally:
+            server.shutdown()

@@ -1,0 +1,244 @@
+"""A cluster of upstream's programs: the control plane, and nodes with kubelet, containerd and kube-proxy.
+
+    client 198.51.100.2 -- router -+- lan    192.0.2.254    API server .250, node-N eth0 .1N
+                                   +- public 203.0.113.254  node-N eth1, without an address
+
+The router is a new network namespace of the test's own process, and the control plane runs there.
+"""
+
+import contextlib
+import json
+import secrets
+import sys
+import time
+from collections.abc import Callable
+from dataclasses import dataclass
+from pathlib import Path
+from typing import TypeVar
+
+from client import Client, Json
+from hosts import TOOLS, Host, leave_network, run
+from servers import Servers, wait_for
+
+HERE = Path(__file__).absolute().parent
+SERVER, CLIENT = "192.0.2.250", "198.51.100.2"
+PODS, SERVICES = "10.244.0.0/16", "10.96.0.0/16"
+MAX_NODES = 3
+# A hang guard, for a machine that is busy with other things too.
+TIMEOUT = 240
+T = TypeVar("T")
+
+
+def expect(holds: object, otherwise: object) -> None:
+    if not holds:
+        raise AssertionError(otherwise)
+
+
+def eventually(what: str, attempt: Callable[[], T]) -> T:
+    """Repeats `attempt` until it raises nothing."""
+    deadline = time.monotonic() + TIMEOUT
+    while True:
+        try:
+            return attempt()
+        except (AssertionError, LookupError, OSError) as error:
+            if time.monotonic() > deadline:
+                raise AssertionError(f"waited {TIMEOUT} s for {what}: {error!r}") from error
+        time.sleep(0.2)
+
+
+def condition(of: Json, kind: str) -> Json:
+    """An object's condition of this type; empty if it has none."""
+    return next((one for one in of.get("status", {}).get("conditions", []) if one["type"] == kind), {})
+
+
+@dataclass(frozen=True)
+class Settings:
+    # Whether nodes get what flannel's host-gw gives them: a bridge, routes to each other, and masquerading.
+    pod_network: bool = True
+    proxy_mode: str = "nftables"
+    # After how long Kubernetes takes a silent node for lost. By default never, so that nothing can rely on it.
+    node_grace_period: str = "1h"
+
+
+class Cluster:
+    """Has no node at first. `cleanup` ends all of it."""
+
+    def __init__(self, settings: Settings, image: Path, directory: Path, cleanup: contextlib.ExitStack) -> None:
+        self.settings, self.image, self.directory, self.cleanup = settings, image, directory, cleanup
+        self.nodes: dict[str, Host] = {}
+        leave_network()
+        run("sysctl", "-qew", "net.ipv4.ip_forward=1", "net.bridge.bridge-nf-call-iptables=0")
+        bridges = {"lan": "192.0.2.254", "public": "203.0.113.254", "far": "198.51.100.254"}
+        for number, (bridge, address) in enumerate(bridges.items(), 1):
+            # A bridge would otherwise change its hardware address with its ports.
+            run("ip", "link", "add", bridge, "address", f"02:00:00:00:00:{number:02x}", "up", "type", "bridge")
+            run("ip", "address", "add", f"{address}/24", "dev", bridge)
+        run("ip", "address", "add", f"{SERVER}/24", "dev", "lan")
+        self.client = Host("client", directory, cleanup)
+        self._plug(self.client, "eth0", "far", CLIENT)
+        self._start_control_plane()
+        self.api = Client(self.kubeconfig)
+
+    def _plug(self, host: Host, interface: str, bridge: str, address: str = "") -> None:
+        peer = ["peer", "name", interface, "netns", str(host.pid)]
+        run("ip", "link", "add", f"{host.name}-{interface}", "master", bridge, "up", "type", "veth", *peer)
+        host.shell(f"ip link set {interface} up")
+        if address:
+            router = f"{address.rpartition('.')[0]}.254"
+            host.shell(f"ip address add {address}/24 dev {interface}; ip route add default via {router}")
+
+    def _write_kubeconfig(self, user: str, path: Path) -> Path:
+        server = {"server": f"https://{SERVER}:6443", "certificate-authority": str(self.authority)}
+        config = {
+            "apiVersion": "v1",
+            "kind": "Config",
+            "current-context": "a",
+            "contexts": [{"name": "a", "context": {"cluster": "a", "user": "a"}}],
+            "clusters": [{"name": "a", "cluster": server}],
+            "users": [{"name": "a", "user": {"token": self.tokens[user]}}],
+        }
+        path.touch(mode=0o600)
+        path.write_text(json.dumps(config))
+        return path
+
+    def _start_control_plane(self) -> None:
+        servers, programs, files = Servers(self.directory), TOOLS / "upstream/bin", self.directory
+        self.cleanup.callback(servers.stop)
+        groups = {f"system:{name}": "" for name in ("kube-controller-manager", "kube-scheduler", "kube-proxy")}
+        groups |= {f"system:node:node-{number + 1}": "system:nodes" for number in range(MAX_NODES)}
+        groups["admin"] = "system:masters"
+        self.tokens = {user: secrets.token_hex() for user in groups}
+        lines = [f"{self.tokens[user]},{user},{user},{group}".rstrip(",") for user, group in groups.items()]
+        (files / "tokens.csv").write_text("\n".join(lines))
+        run("openssl", "ecparam", "-genkey", "-name", "prime256v1", "-noout", "-out", files / "accounts.key")
+        servers.start(programs / "etcd", "--data-dir=etcd", "--unsafe-no-fsync")
+        servers.start(
+            programs / "kube-apiserver",
+            *("--etcd-servers=http://127.0.0.1:2379", f"--advertise-address={SERVER}", "--cert-dir=certs"),
+            *("--token-auth-file=tokens.csv", "--authorization-mode=Node,RBAC", "--allow-privileged"),
+            *("--enable-admission-plugins=NodeRestriction,OwnerReferencesPermissionEnforcement",),
+            *("--service-account-key-file=accounts.key", "--service-account-signing-key-file=accounts.key"),
+            *("--service-account-issuer=https://kubernetes.default.svc", f"--service-cluster-ip-range={SERVICES}"),
+        )
+        # The server's own certificate comes with the CA that it made for it.
+        self.authority = files / "certs/apiserver.crt"
+        self.kubeconfig = self._write_kubeconfig("admin", files / "admin.conf")
+        wait_for("its certificate", (files / "certs/apiserver.key").exists)
+        wait_for("kube-apiserver", lambda: servers.is_ready(self.kubeconfig))
+        own_flags = {
+            "kube-scheduler": [],
+            "kube-controller-manager": [
+                *("--use-service-account-credentials", f"--root-ca-file={self.authority}"),
+                *("--allocate-node-cidrs", f"--cluster-cidr={PODS}", "--flex-volume-plugin-dir=flex"),
+                f"--node-monitor-grace-period={self.settings.node_grace_period}",
+            ],
+        }
+        for name, flags in own_flags.items():
+            kubeconfig = self._write_kubeconfig(f"system:{name}", files / f"{name}.conf")
+            servers.start(
+                programs / name, f"--kubeconfig={kubeconfig}", "--leader-elect=false", "--secure-port=0", *flags
+            )
+
+    def add_nodes(self, count: int) -> None:
+        """Returns when they are registered, and ready unless they wait for a pod network."""
+        new = [self._boot(len(self.nodes) + 1) for _ in range(count)]
+        for node in new:
+            self._await_registration(node)
+        if self.settings.pod_network:
+            eventually("the nodes to be ready", self.expect_nodes_ready)
+        eventually("the first ServiceAccount", lambda: self.get("/api/v1/namespaces/default/serviceaccounts/default"))
+
+    def _boot(self, number: int) -> Host:
+        node = self.nodes[f"node-{number}"] = Host(f"node-{number}", self.directory, self.cleanup)
+        self._plug(node, "eth0", "lan", address_of(node.name))
+        self._plug(node, "eth1", "public")
+        # As kubeadm demands.
+        node.shell("sysctl -qw net.ipv4.ip_forward=1 net.bridge.bridge-nf-call-iptables=1")
+        self._write_kubeconfig(f"system:node:{node.name}", node.directory / "kubelet.conf")
+        (node.directory / "images").mkdir()
+        (node.directory / "images/litek8s.tar").symlink_to(self.image)
+        node.start("kubelet", HERE / "kubelet.sh", TOOLS, node.directory, f"--node-ip={address_of(node.name)}")
+        return node
+
+    def _await_registration(self, node: Host) -> None:
+        pods = eventually(f"{node.name} to register", lambda: self.get(f"/api/v1/nodes/{node.name}")["spec"]["podCIDR"])
+        # Only now: kubelet.sh has made the settings of the machine read-only. The size of the conntrack table is one.
+        node.start(
+            "kube-proxy",
+            TOOLS / "kubelet/bin/kube-proxy",
+            f"--kubeconfig={self._write_kubeconfig('system:kube-proxy', node.directory / 'kube-proxy.conf')}",
+            *(f"--proxy-mode={self.settings.proxy_mode}", f"--cluster-cidr={PODS}"),
+            *("--conntrack-max-per-core=0", "--oom-score-adj=0"),
+        )
+        if self.settings.pod_network:
+            for other in self.nodes.values():
+                if other is not node:
+                    other.shell(f"ip route add {pods} via {address_of(node.name)}")
+            node.shell(f"iptables -t nat -A POSTROUTING -s {PODS} ! -d {PODS} -j MASQUERADE")
+            network = (HERE / "bridge.conflist").read_text().replace("POD_CIDR", pods)
+            (node.directory / "cni/10-pods.conflist").write_text(network)
+
+    def expect_nodes_ready(self) -> None:
+        for node in self.items("/api/v1/nodes"):
+            expect(condition(node, "Ready").get("status") == "True", condition(node, "Ready"))
+            expect(not node["spec"].get("taints"), node["spec"])
+
+    def set_links(self, node: str, state: str) -> None:
+        """Takes the switch ports of a node `down` or `up`."""
+        for interface in ("eth0", "eth1"):
+            run("ip", "link", "set", f"{node}-{interface}", state)
+
+    def route(self, address: str, via: str) -> None:
+        """Gives the router a route."""
+        run("ip", "route", "add", address, "via", via)
+
+    def get(self, path: str) -> Json:
+        answer = self.api.call("GET", path)
+        expect(answer.ok, f"GET {path}: {answer}")
+        return answer.body
+
+    def items(self, path: str) -> list[Json]:
+        return list(self.get(path)["items"])
+
+    def apply(self, kind: str, name: str, spec: Json, *, namespace: str = "default", **metadata: Json) -> None:
+        """Creates or changes an object. `kind` is as in `apps/v1/Deployment`."""
+        version, _, kind = kind.rpartition("/")
+        manifest = {"apiVersion": version, "kind": kind, "metadata": {"name": name, **metadata}, "spec": spec}
+
+        def send() -> None:
+            path = f"{self.api.collection(manifest, namespace)}/{name}?fieldManager=test&fieldValidation=Strict"
+            answer = self.api.call("PATCH", path, manifest, "application/apply-patch+yaml")
+            expect(answer.ok, answer)
+
+        # A new kind is not served at once, and a new namespace takes no pod at once.
+        eventually(f"{kind} {name} to be accepted", send)
+
+    def delete(self, path: str) -> None:
+        """Returns when the object is gone."""
+        answer = self.api.call("DELETE", path)
+        expect(answer.ok, f"DELETE {path}: {answer}")
+        eventually(f"{path} to go", lambda: expect((left := self.api.call("GET", path)).code == 404, left.body))
+
+    def container_logs(self, pattern: str = "*") -> dict[str, str]:
+        """By `NAMESPACE_POD_UID`. A kubelet removes the log of a pod that is gone."""
+        logs = {}
+        for file in sorted(self.directory.glob(f"node-*/log/pods/{pattern}/*/*.log")):
+            with contextlib.suppress(FileNotFoundError):
+                logs[f"{file.parent.parent.name}/{file.name}"] = file.read_text(errors="replace")
+        return logs
+
+    def describe(self) -> None:
+        """Prints what helps to understand a failure."""
+        kubectl = ["kubectl", f"--kubeconfig={self.kubeconfig}", f"--cache-dir={self.directory}/cache", "get", "-A"]
+        texts = {}
+        for kind in ("nodes", "pods", "services", "vipaddresses", "events"):
+            with contextlib.suppress(ChildProcessError):
+                texts[kind] = run(*kubectl, kind, "--output=wide", "--request-timeout=30s")
+        for file in sorted(self.directory.glob("node-*/*.log")):
+            texts[str(file.relative_to(self.directory))] = file.read_text(errors="replace")
+        for name, text in (texts | self.container_logs("vips_*")).items():
+            print(f"--- {name}", *(line[:300] for line in text.splitlines()[-30:]), sep="\n", file=sys.stderr)
+
+
+def address_of(node: str) -> str:
+    return f"192.0.2.1{node.removeprefix('node-')}"
