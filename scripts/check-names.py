@@ -1,0 +1,52 @@
+"""Every label, annotation and reason that the programs use is in a page of docs/, in backticks.
+
+Names are the strings with one of our two domains, in every crate. Reasons are the CamelCase strings of the code that
+writes the suite's conditions and Events; those of pods and workloads are Kubernetes' own.
+"""
+
+import re
+import subprocess
+import sys
+from collections.abc import Iterator
+from pathlib import Path
+
+ROOT = Path(__file__).absolute().parent.parent
+NAME = re.compile(r'"((?:netwrangler|litek8s)\.dev/(?!v\d)[\w.-]+)"')
+REASON = re.compile(r'"([A-Z][a-z]+[A-Za-z0-9]*)"')
+WRITES_REASONS = re.compile(
+    r"controllers/(src|policy/src/check)|doctor/|crds/src/(names|mesh)|node-agent/(src|plan|policy|proxy|dns|client/src/node)"
+)
+TESTS = re.compile(r"^(bench|compat)/|(^|/)(tests?|fixtures?)[/.]|_tests\.rs$")
+TEST_MODULE = re.compile(r"^#\[cfg\(test\)\]\n(?:#.*\n)*(?:pub\S* )?mod \w+ \{", re.MULTILINE)
+# Lines whose strings name Rust types, or that only compare with something that others have written.
+NO_REASONS = re.compile(r"^\s*(//|#\[)|debug_struct|debug_tuple|[=!]= (Some\()?\"|matches!\(")
+# Kinds and values of Kubernetes' API.
+OTHER_WORDS = """ClusterNetworkPolicy Egress Hostname Ingress Lease Linux NetworkPolicy Node Normal Pod Service
+VipAddress VipConfig VipGateway VipNetwork Warning""".split()
+
+
+def used() -> Iterator[tuple[str, str]]:
+    """Each name or reason, and where it stands."""
+    listed = subprocess.check_output(["git", "ls-files", "*.rs"], cwd=ROOT, text=True).split()
+    for path in listed:
+        if TESTS.search(path) or not (ROOT / path).exists():
+            continue
+        source = TEST_MODULE.split((ROOT / path).read_text())[0]
+        for number, line in enumerate(source.splitlines(), 1):
+            words = NAME.findall(line)
+            if WRITES_REASONS.match(path) and not NO_REASONS.search(line):
+                words += [word for word in REASON.findall(line) if word not in OTHER_WORDS]
+            yield from ((word, f"{path}:{number}") for word in words)
+
+
+def main() -> None:
+    pages = "\n".join(page.read_text() for page in (ROOT / "docs").glob("*.md"))
+    missing = {word: place for word, place in used() if not re.search(rf"`{re.escape(word)}[`:=]", pages)}
+    for word, place in missing.items():
+        print(f"{place}: no page of docs/ has `{word}`")
+    if missing:
+        sys.exit("add them to docs/names.md or docs/reasons.md; what is no reason goes into OTHER_WORDS of this check")
+
+
+if __name__ == "__main__":
+    main()
