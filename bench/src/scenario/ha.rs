@@ -40,7 +40,7 @@ fn conditions() -> String {
     let heartbeat = std::env::var("LITEK8S_RAFT_HEARTBEAT_MS").unwrap_or_else(|_| "100".to_owned());
     format!(
         "Three API servers, a load balancer and all clients on this one machine. Timers: a heartbeat every {heartbeat} ms, \
-         an election after three to four and a half times as long without one."
+         an election after seven and a half to nine times as long without one."
     )
 }
 
