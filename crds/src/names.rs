@@ -127,6 +127,8 @@ pub const ANNOTATION_WIREGUARD_STANDBY: &str = "litek8s.dev/wireguard-standby";
 /// Condition of a Node, by its agent: whether it is behind a NAT or a firewall. Its reason is a
 /// [`NatClass`](crate::NatClass).
 pub const CONDITION_BEHIND_NAT: &str = "litek8s.dev/BehindNAT";
+/// Condition of a Node, by its agent: the mesh's path to some peer has an MTU that is too small for IPv6.
+pub const CONDITION_LOW_PATH_MTU: &str = "litek8s.dev/LowPathMTU";
 /// Condition of a Node, by the controller: an older Node has the same WireGuard key or pod network, and keeps it.
 pub const CONDITION_MESH_CONFLICT: &str = "litek8s.dev/MeshConflict";
 /// Condition of a Node, by its agent: the host's firewall drops most of what the node forwards.

@@ -52,3 +52,5 @@ pub const KEEPALIVE: u16 = 25;
 pub const OVERHEAD: u32 = 80;
 /// The smallest MTU in bytes that a link with IPv6 may have (RFC 8200, section 5).
 pub const LEAST_MTU: u32 = 1280;
+/// The largest packet that fits into the tunnel where the path outside has [`LEAST_MTU`]. Only IPv4 adapts to it.
+pub const LEAST_IPV4_MTU: u32 = LEAST_MTU - OVERHEAD;

@@ -9,7 +9,7 @@ use litek8s_crds::Route;
 use super::desired::{Device, Mesh, MeshPeer, MeshRoute};
 use super::facts::{MeshFacts, MeshNode, Own};
 use super::filter::OverlayFilter;
-use super::{LEAST_MTU, OVERHEAD, pod_side, probe_address};
+use super::{LEAST_IPV4_MTU, LEAST_MTU, OVERHEAD, pod_side, probe_address};
 use crate::Family;
 
 /// A node that cannot be a peer, and why.
@@ -147,7 +147,8 @@ fn routes(facts: &MeshFacts, nodes: &BTreeMap<&str, &MeshNode>, mtu: u32) -> BTr
     for (name, node) in nodes {
         let limit = facts.path_mtus.get(*name).copied().filter(|limit| *limit < mtu);
         for cidr in &node.pod_cidrs {
-            let route = MeshRoute { source: source(cidr), mtu: limit.map(|limit| limit.max(LEAST_MTU)) };
+            let least = if cidr.addr().is_ipv4() { LEAST_IPV4_MTU } else { LEAST_MTU };
+            let route = MeshRoute { source: source(cidr), mtu: limit.map(|limit| limit.max(least)) };
             routes.insert(cidr.trunc(), route);
         }
     }

@@ -4,6 +4,8 @@
 
 use std::collections::BTreeMap;
 
+use super::LEAST_IPV4_MTU;
+
 /// The size of a full packet, whatever the device's MTU is.
 pub(super) const FULL: u32 = u32::MAX;
 /// The sizes to try, in bytes. After the full size come those that leave room for WireGuard's 80 bytes on common links
@@ -54,14 +56,23 @@ impl Fit {
     }
 
     /// Starts a search that ends after `patience` milliseconds. Returns the sizes to send with the sequence numbers of
-    /// their probes, which continue `sequence`.
-    pub(super) fn begin(&mut self, now: u64, patience: u64, sequence: &mut u64) -> [(u64, u32); SIZES.len()] {
-        let sent = SIZES.map(|size| {
+    /// their probes, which continue `sequence`. A size that is too small for IPv6 is only tried on a path that is the
+    /// `last_resort`, or that uses it already.
+    pub(super) fn begin(
+        &mut self,
+        now: u64,
+        patience: u64,
+        last_resort: bool,
+        sequence: &mut u64,
+    ) -> BTreeMap<u64, u32> {
+        let least = (last_resort || self.size == LEAST_IPV4_MTU).then_some(LEAST_IPV4_MTU);
+        let mut sent = BTreeMap::new();
+        for size in SIZES.into_iter().chain(least) {
             *sequence += 1;
-            (*sequence, size)
-        });
+            sent.insert(*sequence, size);
+        }
         self.raise = now + RAISE;
-        self.search = Some(Search { until: now + patience, missing: sent.into(), found: None });
+        self.search = Some(Search { until: now + patience, missing: sent.clone(), found: None });
         sent
     }
 

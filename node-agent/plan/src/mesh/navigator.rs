@@ -17,7 +17,7 @@ use super::diff::ObservedDevice;
 use super::facts::{MeshFacts, MeshNode, Own};
 use super::path::{Path, PathEffect, PathEvent, ProbeWay, idle_interval};
 use super::punch::{PunchEffect, PunchFacts, Puncher};
-use super::{pod_side, probe_address};
+use super::{LEAST_MTU, pod_side, probe_address};
 use crate::{Family, PeerKey};
 
 /// How often attempts at hole punching are polled while one is active, in milliseconds.
@@ -528,6 +528,11 @@ impl Navigator {
         let mut open = self.paths().filter(|path| matches!(path.nat, NatClass::Open | NatClass::Unknown));
         !self.pairs.values().any(|pair| public(&pair.path.report()))
             && open.any(|path| path.state == PathState::Unreachable && others_reach(path.peer))
+    }
+
+    /// The peers to whose pods only packets smaller than [`LEAST_MTU`] get through.
+    pub fn low_mtu_peers(&self) -> impl Iterator<Item = &str> {
+        self.pairs.iter().filter(|(_, pair)| pair.path.mtu() < LEAST_MTU).map(|(name, _)| name.as_str())
     }
 
     /// The paths to all peers.

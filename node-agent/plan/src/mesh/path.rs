@@ -130,6 +130,8 @@ pub struct Path {
     aims: Vec<SocketAddr>,
     /// The index of the next candidate endpoint, and when to try it.
     aim: (usize, u64),
+    /// The endpoint in use, if the peer has stopped offering it.
+    withdrawn: Option<SocketAddr>,
     counters: Counters,
     /// The current route to the peer's pods, and when it began.
     route: (Route, u64),
@@ -179,6 +181,7 @@ impl Path {
             hushed: false,
             aims: Vec::new(),
             aim: (0, now),
+            withdrawn: None,
             counters: Counters::default(),
             route: (Route::Direct, now),
             told: (Route::Direct, None),
@@ -231,6 +234,8 @@ impl Path {
             PathEvent::Counters { endpoint, received, sent } => self.counted(now, endpoint, received, sent),
             PathEvent::Aims(aims) => {
                 if aims != self.aims {
+                    let offered = self.counters.endpoint.filter(|at| self.aims.contains(at));
+                    self.withdrawn = offered.or(self.withdrawn).filter(|at| !aims.contains(at));
                     self.aims = aims;
                     self.aim = (0, now);
                 }
@@ -271,10 +276,13 @@ impl Path {
             if self.direct.lost(now) {
                 self.missed(now);
             }
+            // A relay that carries IPv6 is better than a direct path that does not.
+            let last_resort = self.told.0 == Route::Unreachable || !self.blamed.is_empty();
             effects.extend(self.next_aim(now).map(PathEffect::Aim));
             effects.extend(search(
                 ProbeWay::Direct,
                 now,
+                last_resort,
                 &mut self.direct,
                 &mut self.fits.0,
                 &mut self.sequence,
@@ -343,7 +351,7 @@ impl Path {
             let soon = now < self.since + FORGIVEN && self.proof >= PROOF.0;
             self.proof = if soon { (self.proof * 2).min(PROOF.1) } else { PROOF.0 };
         }
-        if self.state == PathState::Direct {
+        if self.state == PathState::Direct && self.withdrawn.is_none_or(|at| Some(at) != self.endpoint()) {
             // A path usually recovers with the same endpoint. Trying others would end the WireGuard session.
             self.aim.1 = now + FALLEN;
         }
@@ -407,7 +415,8 @@ impl Path {
         if silent && now >= self.route.1 + RELAY_GRACE && self.blamed.len() < MOST_BLAMED {
             self.blamed.insert(relay.clone(), now + BLAMED);
         }
-        let mut effects = search(ProbeWay::Pods, now, &mut self.pods, &mut self.fits.1, &mut self.sequence);
+        let mut effects =
+            search(ProbeWay::Pods, now, true, &mut self.pods, &mut self.fits.1, &mut self.sequence);
         let interval = if self.pods.losses > 0 && self.pods.losses < RELAY_LOSSES { 0 } else { INTERVAL };
         if self.pods.due(now, interval) {
             self.sequence += 1;
@@ -421,14 +430,21 @@ impl Path {
 
 /// Searches for the largest packet that gets through, after full-size probes were lost. An answer during the search
 /// shows that the path works, if only for smaller packets.
-fn search(way: ProbeWay, now: u64, pulse: &mut Pulse, fit: &mut Fit, sequence: &mut u64) -> Vec<PathEffect> {
+fn search(
+    way: ProbeWay,
+    now: u64,
+    last_resort: bool,
+    pulse: &mut Pulse,
+    fit: &mut Fit,
+    sequence: &mut u64,
+) -> Vec<PathEffect> {
     if fit.end(now) {
         pulse.works();
     }
     if !fit.due(now, pulse.losses, pulse.lacks_full()) {
         return Vec::new();
     }
-    let sizes = fit.begin(now, pulse.patience(), sequence);
+    let sizes = fit.begin(now, pulse.patience(), last_resort, sequence);
     sizes.into_iter().map(|(sequence, size)| PathEffect::Probe { way, sequence, size }).collect()
 }
 

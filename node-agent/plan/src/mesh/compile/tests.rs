@@ -143,4 +143,6 @@ fn a_path_of_its_own_mtu_limits_the_routes_of_its_pods() {
     let (mesh, _) = compile(&facts);
     let mtu = |cidr: &str| mesh.routes[&cidr.parse().unwrap()].mtu;
     assert_eq!((mtu("10.42.2.0/24"), mtu("10.42.3.0/24")), (Some(1380), None));
+    facts.path_mtus = [("node-2".to_owned(), 1200)].into();
+    assert_eq!(compile(&facts).0.routes[&"10.42.2.0/24".parse().unwrap()].mtu, Some(1200));
 }

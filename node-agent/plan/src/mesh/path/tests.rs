@@ -156,6 +156,39 @@ fn a_link_with_a_smaller_mtu_gets_smaller_packets() {
 }
 
 #[test]
+fn a_path_too_small_for_ipv6_is_used_only_without_a_relay() {
+    let mut link = Link::new(PathState::Unknown, INTERVAL, WORKS);
+    link.most = 1200;
+    link.run(30_000);
+    assert_eq!(link.path.state(), PathState::Unreachable);
+    link.path.on(link.now, PathEvent::Route(Route::Unreachable));
+    link.run(45_000);
+    assert_eq!((link.path.mtu(), link.path.state()), (1200, PathState::Direct));
+    let changes = link.changes.len();
+    link.path.on(link.now, PathEvent::Route(Route::Direct));
+    link.run(700_000);
+    assert_eq!((link.path.mtu(), link.changes.len()), (1200, changes), "{:?}", link.changes);
+    link.most = u32::MAX;
+    link.run(1_400_000);
+    assert_eq!(link.path.mtu(), u32::MAX);
+}
+
+#[test]
+fn an_endpoint_that_the_peer_has_withdrawn_is_not_waited_for() {
+    let [old, new] = ["192.168.1.2:51820", "192.168.1.9:51820"].map(|at| at.parse().unwrap());
+    for (offered, is_tried) in [(vec![new], true), (vec![new, old], false)] {
+        let mut link = Link::new(PathState::Unknown, INTERVAL, WORKS);
+        link.path.on(0, PathEvent::Aims(vec![old]));
+        link.path.on(0, PathEvent::Counters { endpoint: Some(old), received: 0, sent: 0 });
+        link.run(10_000);
+        link.world = CUT;
+        link.path.on(link.now, PathEvent::Aims(offered));
+        link.run(10_000 + FALLEN);
+        assert_eq!(link.aims.iter().any(|(_, at)| *at == new), is_tried, "{:?}", link.aims);
+    }
+}
+
+#[test]
 fn a_lossy_path_settles() {
     let mut link = Link::new(PathState::Unknown, INTERVAL, |random, _, _| (random % 10 >= 4).then_some(20));
     link.run(3_600_000);
