@@ -36,7 +36,7 @@ pub(crate) struct Context<'a> {
     pub(crate) components: &'a ComponentOptions,
     pub(crate) mode: Mode,
     /// The addresses at which other nodes reach this one, at most one of each family.
-    pub(crate) addresses: Vec<IpAddr>,
+    pub(crate) addresses: watch::Receiver<Vec<IpAddr>>,
     pub(crate) client: Client,
     pub(crate) metrics: Metrics,
     /// The readiness of the whole agent. Components contribute through [`Component::readiness`].

@@ -17,6 +17,7 @@ mod proxy;
 pub mod streams;
 mod vip;
 
+mod addresses;
 mod boot;
 mod change;
 mod departure;

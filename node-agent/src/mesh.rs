@@ -50,7 +50,7 @@ const RETRY: Duration = Duration::from_secs(30);
 pub(crate) struct Means {
     pub(crate) node: String,
     /// The node's own addresses that other nodes can reach, at most one of each family.
-    pub(crate) addresses: Vec<IpAddr>,
+    pub(crate) addresses: watch::Receiver<Vec<IpAddr>>,
     /// Public addresses of this node that the administrator configured.
     pub(crate) external: Vec<IpAddr>,
     /// The addresses at which the API server is reached.

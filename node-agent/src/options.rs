@@ -1,6 +1,6 @@
 //! Command line flags of the agent.
 
-use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};
+use std::net::{IpAddr, SocketAddr};
 use std::path::PathBuf;
 
 use litek8s_client::{Credentials, Source};
@@ -33,8 +33,8 @@ pub struct Options {
     /// The name of this node; the host's name unless given
     #[arg(long, value_name = "NAME")]
     pub node_name: Option<String>,
-    /// The address other nodes reach this one by, or one of each family (ADDRESS,ADDRESS); the source of the default
-    /// routes unless given
+    /// The address other nodes reach this one by, or one of each family (ADDRESS,ADDRESS); unless given, the source
+    /// of the default routes, which is followed when DHCP changes it
     #[arg(long, value_name = "ADDRESS", value_delimiter = ',')]
     pub node_ip: Vec<IpAddr>,
     /// The public address of this node when no interface has it, as in many clouds, or one of each family
@@ -184,32 +184,15 @@ impl Options {
         Ok(name)
     }
 
-    /// The node's addresses: as given, or the sources the kernel would use to go out by either family.
+    /// The addresses of `--node-ip`.
     ///
     /// # Errors
-    /// When none is given and there is no default route, or two of one family are given.
-    pub(crate) fn node_ips(&self) -> anyhow::Result<Vec<IpAddr>> {
+    /// When two of one family are given.
+    pub(crate) fn node_ips(&self) -> anyhow::Result<&[IpAddr]> {
         if let [first, rest @ ..] = self.node_ip.as_slice() {
             let apart = rest.len() <= 1 && rest.iter().all(|other| other.is_ipv4() != first.is_ipv4());
             anyhow::ensure!(apart, "--node-ip takes at most one address of each family");
-            return Ok(self.node_ip.clone());
         }
-        // Addresses from the documentation ranges: any destination that a default route covers would do.
-        let four = source_towards(Ipv4Addr::UNSPECIFIED.into(), Ipv4Addr::new(192, 0, 2, 1).into());
-        let six = source_towards(
-            Ipv6Addr::UNSPECIFIED.into(),
-            Ipv6Addr::new(0x2001, 0xdb8, 0, 0, 0, 0, 0, 1).into(),
-        );
-        let found: Vec<IpAddr> = four.into_iter().chain(six).collect();
-        anyhow::ensure!(!found.is_empty(), "the node has no default route: give --node-ip");
-        Ok(found)
+        Ok(&self.node_ip)
     }
-}
-
-/// The source address of packets to `to`. Connecting a UDP socket sends nothing; the kernel only looks up the route.
-fn source_towards(any: IpAddr, to: IpAddr) -> Option<IpAddr> {
-    let socket = UdpSocket::bind((any, 0)).ok()?;
-    socket.connect((to, 9)).ok()?;
-    let address = socket.local_addr().ok()?.ip();
-    (!address.is_loopback() && !address.is_unspecified()).then_some(address)
 }

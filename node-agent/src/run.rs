@@ -18,6 +18,7 @@ use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::AbortOnDropHandle;
 
+use crate::addresses::NodeAddresses;
 use crate::component::{self, Component, Components, Context, Mode, NEEDS_CAPABILITIES};
 use crate::dns::NodeDns;
 use crate::forwarding::Forwarding;
@@ -143,11 +144,12 @@ async fn start(
     let _lock = DirectoryLock::acquire(&options.state_dir).await?;
     let (client, driver) = Client::new(name);
     let (stopping_tx, stopping) = watch::channel(false);
+    let addresses = NodeAddresses::open(options, client.clone()).await?;
     let context = Context {
         options,
         components: component_options,
         mode: options.mode(),
-        addresses: options.node_ips()?,
+        addresses: addresses.subscribe(),
         client,
         metrics: Metrics::default(),
         readiness: Readiness::new("the agent is starting"),
@@ -156,12 +158,13 @@ async fn start(
     let shutdown = CancellationToken::new();
     let _shutdown = shutdown.clone().drop_guard();
     serve(options.listen, context.metrics.clone(), &context.readiness, &shutdown).await?;
-    let components = components(&context)?;
+    let mut components = components(&context)?;
+    components.push(Box::new(addresses));
 
     let (registration, drains) = match context.mode {
         Mode::Standalone => (
             Some(Registration {
-                internal: context.addresses.clone(),
+                internal: context.addresses.borrow().clone(),
                 external: options.node_external_ip.clone(),
             }),
             components.iter().filter_map(|component| component.drain()).collect(),

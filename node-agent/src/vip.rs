@@ -89,7 +89,7 @@ impl Vips {
         let monitor = kernel.monitor()?;
         let mut state = State::new(&options.state_dir);
         let known = state.load();
-        let mut index = Index::new(client.node_name(), &context.addresses);
+        let mut index = Index::new(client.node_name(), &context.addresses.borrow());
         if let Some(known) = &known {
             index.remember(&known.facts);
         }
@@ -103,12 +103,9 @@ impl Vips {
         let (ours_tx, ours_rx) = watch::channel(detect::Ours::new());
         let mut inputs =
             vec![detect::run(kernel.prober()?, questions_rx, ours_rx, events_tx.clone()).boxed()];
-        if let Some(last) = &last {
-            let prober = Prober::open(&Netns::current()?)?;
-            inputs.push(company::look(prober, last.clone(), events_tx.clone(), synced.clone()).boxed());
-        }
-        let (routers_tx, routers_rx) = watch::channel(routers::Routers::new());
-        inputs.push(routers::run(kernel.prober()?, routers_rx, events_tx.clone()).boxed());
+        let (company_tx, company_rx) = watch::channel(None);
+        inputs.push(company::run(company_rx, events_tx.clone()).boxed());
+        inputs.push(forward_addresses(context.addresses.clone(), events_tx.clone()).boxed());
         let api = Api {
             client: client.clone(),
             lease_namespace: options.agent_namespace.clone(),
@@ -131,6 +128,7 @@ impl Vips {
             over_mesh,
             questions: questions_tx,
             ours: ours_tx,
+            company: company_tx,
             routers: routers_tx,
             client: client.clone(),
             holds: watch::Sender::new(false),
@@ -147,6 +145,14 @@ impl Vips {
             EgressGate::new(context.client.clone(), &context.options.state_dir, self.events_tx.clone());
         self.inputs.push(follow.boxed());
         gate
+    }
+}
+
+/// Tells the owner of each change of the node's own addresses.
+async fn forward_addresses(mut addresses: watch::Receiver<Vec<IpAddr>>, events: mpsc::Sender<Event>) {
+    while addresses.changed().await.is_ok() {
+        let own = addresses.borrow_and_update().clone();
+        let _ = events.send(Event::OwnAddresses(own)).await;
     }
 }
 

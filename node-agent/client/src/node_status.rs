@@ -6,6 +6,7 @@ mod part;
 mod register;
 
 use std::collections::BTreeMap;
+use std::net::IpAddr;
 use std::time::Duration;
 
 use k8s_openapi::api::core::v1::NodeStatus;
@@ -41,6 +42,8 @@ pub struct NodeStatusWriter {
 struct Reported {
     parts: BTreeMap<&'static str, NodeStatusPart>,
     stopping: bool,
+    /// The internal addresses, once they differ from those of the registration.
+    internal: Option<Vec<IpAddr>>,
 }
 
 /// What is read of the Node. A spec that cannot be decoded does not end the heartbeat.
@@ -65,6 +68,11 @@ impl NodeStatusWriter {
             reported.parts.insert(component, part);
             differs
         });
+    }
+
+    /// Replaces the `InternalIP`s of a Node that this agent has registered.
+    pub fn set_internal_addresses(&self, addresses: Vec<IpAddr>) {
+        self.reported.send_modify(|reported| reported.internal = Some(addresses));
     }
 
     /// Reports that the machine is shutting down: the Node is no longer `Ready`.
@@ -159,7 +167,9 @@ impl NodeWriter<'_> {
     }
 
     async fn write_status(&mut self, reported: &Reported, observed: NodeStatus) -> anyhow::Result<()> {
-        let own = self.registration.map(|registration| registration.status(self.name));
+        let own = self
+            .registration
+            .map(|registration| registration.status(self.name, reported.internal.as_deref()));
         let (desired, now) = (Desired::new(reported, own, &observed), Timestamp::now());
         let is_written = self.written.as_ref().is_some_and(|last| last.0 == desired && last.1 == observed);
         // Conditions are written once even if the Node has them: their heartbeat shows that this agent has confirmed them.

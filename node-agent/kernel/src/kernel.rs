@@ -17,7 +17,9 @@ use crate::routing::{address_message, route_message, rule_message};
 use crate::rtnl::Rtnl;
 use crate::wire::NetfilterSocket;
 use crate::wireguard::Wireguard;
-use crate::{KernelError, Netns, Prober, TableWriter, conntrack, neighbour, observe, resolve, untagged};
+use crate::{
+    KernelError, Netns, Prober, TableWriter, conntrack, host_addresses, neighbour, observe, resolve, untagged,
+};
 
 /// The kernel as seen from one network namespace.
 pub struct Kernel {
@@ -131,6 +133,15 @@ impl Kernel {
     /// When they cannot be read completely, or the kernel refuses a removal.
     pub async fn take_over(&self, desired: &Desired) -> Result<usize, KernelError> {
         untagged::take_over(&self.rtnl, desired).await
+    }
+
+    /// The ops that put VIPs behind the node's own address of their subnet, where the kernel would otherwise use a VIP
+    /// as the node's source address. Empty if there is no such VIP.
+    ///
+    /// # Errors
+    /// When the addresses cannot be read completely.
+    pub async fn demotions(&self) -> Result<Vec<Op>, KernelError> {
+        Ok(host_addresses::demotions(&host_addresses::list(&self.rtnl).await?))
     }
 
     /// Subscribes to kernel notifications about changes.

@@ -12,6 +12,7 @@ mod wire;
 
 mod dns_link;
 mod forwarding;
+mod host_addresses;
 mod links;
 mod master;
 mod neighbour;
@@ -46,6 +47,7 @@ pub use dns_link::{DNS_DEVICE, DnsLink};
 pub use echo::Echo;
 pub use error::KernelError;
 pub use forwarding::enable_forwarding;
+pub use host_addresses::{HostAddress, HostAddresses};
 pub use kernel::{Applied, Kernel};
 pub use links::{Link, Links, pod_link, pod_link_number};
 pub use litek8s_plan::pods::PortMapping;

@@ -1,5 +1,6 @@
 //! What all pods of a node share.
 
+use std::net::IpAddr;
 use std::path::PathBuf;
 use std::sync::Arc;
 
@@ -8,6 +9,7 @@ use kube::Resource;
 use litek8s_client::{Client, EventType};
 use litek8s_pod_worker::Record;
 use litek8s_runtime::Runtime;
+use tokio::sync::watch;
 
 use crate::config::PodContext;
 use crate::images::Images;
@@ -28,7 +30,9 @@ pub(crate) struct Host {
     pub(crate) dns: ClusterDns,
     pub(crate) table: PodTable,
     pub(crate) state_dir: PathBuf,
-    /// The node's part of every pod's context.
+    /// The node's internal addresses.
+    pub(crate) ips: watch::Receiver<Vec<IpAddr>>,
+    /// The node's part of every pod's context, without its addresses.
     pub(crate) context: PodContext,
 }
 

@@ -40,7 +40,7 @@ pub struct Config {
     /// The agent's state directory.
     pub state_dir: PathBuf,
     /// The node's internal addresses.
-    pub host_ips: Vec<IpAddr>,
+    pub host_ips: watch::Receiver<Vec<IpAddr>>,
     /// The agent's client.
     pub client: Client,
     /// Where pods find DNS.
@@ -160,7 +160,6 @@ impl Kubelet {
             .context("failed to measure the machine")?;
         let context = PodContext {
             node_name: client.node_name().to_owned(),
-            host_ips: self.config.host_ips.clone(),
             allocatable: self.allocatable(&capacity),
             capacity,
             cluster_domain: self.config.dns.domain.clone(),
@@ -179,6 +178,7 @@ impl Kubelet {
             (Objects::new(client.clone()), self.config.network.clone(), PodTable::default());
         Ok(Host {
             dns: self.config.dns.clone(),
+            ips: self.config.host_ips.clone(),
             client,
             runtime,
             images,

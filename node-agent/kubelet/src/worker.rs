@@ -133,6 +133,7 @@ impl Worker {
         });
         let mut images = self.host.images.changed();
         let mut volumes = self.volumes.recovered();
+        let mut host_ips = self.host.ips.clone();
         loop {
             self.observe().await;
             let wake_in = self.sync(&reports).await;
@@ -151,6 +152,7 @@ impl Worker {
                 },
                 Some(event) = self.events.1.recv() => self.state.handle(&self.desired.pod, event, Timestamp::now()),
                 () = changed(&mut self.sandbox_status) => {}
+                Ok(()) = host_ips.changed() => {}
                 Ok(()) = images.changed() => self.retry_pulls(),
                 Ok(()) = volumes.changed() => self.handle(Event::Retry),
                 () = tokio::time::sleep(wake_in.unwrap_or_default()), if wake_in.is_some() => {}
@@ -165,9 +167,10 @@ impl Worker {
     async fn sync(&mut self, reports: &watch::Sender<Option<Report>>) -> Option<Duration> {
         let (pod, now) = (self.desired.pod.clone(), Timestamp::now());
         let plan = self.state.sync(&pod, now);
+        let host_ips = self.host.ips.borrow().clone();
         let context = StatusContext {
             runtime: self.host.runtime_name(),
-            host_ips: &self.host.context.host_ips,
+            host_ips: &host_ips,
             resize_pending: self.desired.resize_pending.as_ref(),
             previous: self.status.as_ref(),
         };
@@ -243,9 +246,9 @@ impl Worker {
 
     fn context(&self) -> PodContext {
         let host_network = self.desired.pod.spec.as_ref().is_some_and(|spec| spec.host_network == Some(true));
-        let node = &self.host.context;
-        let pod_ips = if host_network { node.host_ips.clone() } else { self.state.ips().to_vec() };
-        PodContext { pod_ips, ..node.clone() }
+        let host_ips = self.host.ips.borrow().clone();
+        let pod_ips = if host_network { host_ips.clone() } else { self.state.ips().to_vec() };
+        PodContext { pod_ips, host_ips, ..self.host.context.clone() }
     }
 
     fn name(&self) -> String {

@@ -7,6 +7,7 @@
 
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::num::NonZeroU16;
+use std::sync::Arc;
 use std::time::Duration;
 
 use aws_lc_rs::hmac;
@@ -14,10 +15,11 @@ use crab_nat::pcp::{BaseMapRequest, Nonce};
 use crab_nat::{InternetProtocol, PortMapping, PortMappingOptions, TimeoutConfig, natpmp, pcp};
 use igd_next::aio::tokio::search_gateway;
 use igd_next::{AddPortError, PortMappingProtocol, SearchOptions};
+use litek8s_daemon::backoff::Exponential;
 use litek8s_kernel::{Netns, Overlay};
 use litek8s_plan::mesh::is_private;
 use litek8s_tunnel::KeyPair;
-use tokio::sync::watch;
+use tokio::sync::{Notify, watch};
 use tokio::task::JoinHandle;
 use tokio::time::Instant;
 
@@ -27,6 +29,10 @@ const LEASE: u32 = 2 * 60 * 60;
 /// restarted, which removes all mappings, or replaced.
 const AGAIN: Duration = Duration::from_secs(10 * 60);
 const SOONEST: Duration = Duration::from_secs(30);
+/// The pauses after the router granted nothing. It may take longer to boot than the node.
+const RETRY: Exponential = Exponential::new(Duration::from_secs(5), AGAIN);
+/// The external ports to ask for when WireGuard's own is taken: the first of the dynamic range, and their number.
+const DYNAMIC_PORTS: (u16, u16) = (49_152, 16_384);
 /// The first delay before a request is repeated, which doubles each time, and the number of repetitions.
 const PATIENCE: Duration = Duration::from_millis(250);
 const REPETITIONS: usize = 3;
@@ -42,24 +48,27 @@ type Granted = (u16, u32);
 pub(super) struct Mapping {
     /// The external port of the router that leads to WireGuard's port, while there is one.
     pub(super) port: watch::Receiver<Option<u16>>,
+    renew: Arc<Notify>,
     task: JoinHandle<()>,
 }
 
 impl Mapping {
-    /// Starts the task for a node with these addresses. A node with a public address needs no mapping.
-    pub(super) fn start(addresses: &[IpAddr], port: u16, key: &KeyPair) -> Self {
+    /// Starts the task for a node with these addresses.
+    pub(super) fn start(addresses: watch::Receiver<Vec<IpAddr>>, port: u16, key: &KeyPair) -> Self {
         let (tell, told) = watch::channel(None);
-        let nonce = nonce(key);
-        let own = addresses.iter().find_map(|address| match address {
-            IpAddr::V4(own) if is_private(*address) => Some(*own),
-            IpAddr::V4(_) | IpAddr::V6(_) => None,
-        });
+        let (nonce, renew) = (nonce(key), Arc::new(Notify::new()));
+        let requests = renew.clone();
         let task = tokio::spawn(async move {
-            if let Some((own, port)) = own.zip(NonZeroU16::new(port)) {
-                keep(own, port, nonce, tell).await;
+            if let Some(port) = NonZeroU16::new(port) {
+                keep(addresses, port, nonce, &requests, tell).await;
             }
         });
-        Self { port: told, task }
+        Self { port: told, renew, task }
+    }
+
+    /// Asks the router again now, because it may have lost the mapping.
+    pub(super) fn renew(&self) {
+        self.renew.notify_one();
     }
 }
 
@@ -69,11 +78,22 @@ impl Drop for Mapping {
     }
 }
 
-async fn keep(own: Ipv4Addr, port: NonZeroU16, nonce: Nonce, tell: watch::Sender<Option<u16>>) {
-    let mut held: Option<(u16, Instant)> = None;
+async fn keep(
+    mut addresses: watch::Receiver<Vec<IpAddr>>,
+    port: NonZeroU16,
+    nonce: Nonce,
+    renew: &Notify,
+    tell: watch::Sender<Option<u16>>,
+) {
+    let (mut held, mut failures) = (None::<(u16, Instant)>, 0_u32);
     loop {
-        let granted = match router().await {
-            Some(router) => ask(router, own, port, nonce).await,
+        // A node with a public address needs no mapping.
+        let own = addresses.borrow_and_update().iter().find_map(|address| match address {
+            IpAddr::V4(own) if is_private(*address) => Some(*own),
+            IpAddr::V4(_) | IpAddr::V6(_) => None,
+        });
+        let granted = match own.zip(router().await) {
+            Some((own, router)) => ask(router, own, port, held.map(|(port, _)| port), nonce).await,
             None => None,
         };
         let lease = granted.map(|(_, seconds)| Duration::from_secs(seconds.into()));
@@ -86,7 +106,12 @@ async fn keep(own: Ipv4Addr, port: NonZeroU16, nonce: Nonce, tell: watch::Sender
         if tell.send_if_modified(|before| std::mem::replace(before, port) != port) {
             tracing::info!(port, "what the router lets in for WireGuard");
         }
-        tokio::time::sleep(lease.map_or(AGAIN, |lease| (lease / 2).clamp(SOONEST, AGAIN))).await;
+        let pause = lease.map_or(RETRY.delay(failures), |lease| (lease / 2).clamp(SOONEST, AGAIN));
+        failures = tokio::select! {
+            () = tokio::time::sleep(pause) => if lease.is_some() { 0 } else { failures.saturating_add(1) },
+            () = renew.notified() => 0,
+            Ok(()) = addresses.changed() => 0,
+        };
     }
 }
 
@@ -106,11 +131,17 @@ async fn router() -> Option<Ipv4Addr> {
     overlay.router().await.ok().flatten()
 }
 
-async fn ask(router: Ipv4Addr, own: Ipv4Addr, port: NonZeroU16, nonce: Nonce) -> Option<Granted> {
+async fn ask(
+    router: Ipv4Addr,
+    own: Ipv4Addr,
+    port: NonZeroU16,
+    held: Option<u16>,
+    nonce: Nonce,
+) -> Option<Granted> {
     let timing =
         TimeoutConfig { initial_timeout: PATIENCE, max_retries: REPETITIONS, max_retry_timeout: None };
     let options = PortMappingOptions {
-        external_port: Some(port),
+        external_port: held.and_then(NonZeroU16::new).or(Some(port)),
         lifetime_seconds: Some(LEASE),
         timeout_config: Some(timing),
     };
@@ -125,7 +156,8 @@ async fn ask(router: Ipv4Addr, own: Ipv4Addr, port: NonZeroU16, nonce: Nonce) ->
         Ok(mapping) => return Some(granted(mapping)),
         Err(error) => tracing::debug!(%error, %router, "no mapping by NAT-PMP"),
     }
-    match by_upnp(router, SocketAddr::from((own, port.get()))).await {
+    match by_upnp(router, SocketAddr::from((own, port.get())), &external_ports(held, port.get(), nonce)).await
+    {
         Ok(granted) => Some(granted),
         Err(error) => {
             tracing::debug!(error = format!("{error:#}"), %router, "no mapping by UPnP");
@@ -134,26 +166,34 @@ async fn ask(router: Ipv4Addr, own: Ipv4Addr, port: NonZeroU16, nonce: Nonce) ->
     }
 }
 
+/// The external ports to ask a UPnP gateway for, in order. They are the same in each round and for the next agent, so
+/// that a mapping is renewed and no further one is added.
+fn external_ports(held: Option<u16>, own: u16, nonce: Nonce) -> Vec<u16> {
+    let (first, count) = DYNAMIC_PORTS;
+    let derived = nonce.map(|word| first + u16::try_from(word % u32::from(count)).unwrap_or_default());
+    let others = std::iter::once(own).chain(derived).filter(|port| Some(*port) != held);
+    held.into_iter().chain(others).collect()
+}
+
 /// Accepts only an answer of the router itself, because any host on the network can claim to be a UPnP gateway.
-async fn by_upnp(router: Ipv4Addr, own: SocketAddr) -> anyhow::Result<Granted> {
+async fn by_upnp(router: Ipv4Addr, own: SocketAddr, ports: &[u16]) -> anyhow::Result<Granted> {
     let mut options = SearchOptions::default();
     options.bind_addr = SocketAddr::new(own.ip(), 0);
     options.timeout = Some(SEARCH);
     let found = search_gateway(options).await?;
     anyhow::ensure!(found.addr.ip() == IpAddr::from(router), "{} is not this node's router", found.addr);
-    let port = own.port();
-    match found.add_port(PortMappingProtocol::UDP, port, own, LEASE, NAME).await {
-        Ok(()) => Ok((port, LEASE)),
-        // Some routers support only mappings without an expiry.
-        Err(AddPortError::OnlyPermanentLeasesSupported) => {
-            found.add_port(PortMappingProtocol::UDP, port, own, 0, NAME).await?;
-            Ok((port, LEASE))
+    for &port in ports {
+        let add = |lease| found.add_port(PortMappingProtocol::UDP, port, own, lease, NAME);
+        let added = match add(LEASE).await {
+            // Some routers support only mappings without an expiry.
+            Err(AddPortError::OnlyPermanentLeasesSupported) => add(0).await,
+            added => added,
+        };
+        if !matches!(added, Err(AddPortError::PortInUse)) {
+            return Ok(added.map(|()| (port, LEASE))?);
         }
-        Err(AddPortError::PortInUse) => {
-            Ok((found.add_any_port(PortMappingProtocol::UDP, own, LEASE, NAME).await?, LEASE))
-        }
-        Err(error) => Err(error.into()),
     }
+    anyhow::bail!("the ports {ports:?} are mapped to other hosts")
 }
 
 #[cfg(test)]
@@ -190,6 +230,13 @@ mod tests {
         }
     }
 
+    #[test]
+    fn the_port_that_was_granted_is_asked_for_first() {
+        let nonce = [1, 16_384 + 2, u32::MAX];
+        assert_eq!(external_ports(None, 51820, nonce), [51820, 49153, 49154, 65535]);
+        assert_eq!(external_ports(Some(49154), 51820, nonce), [49154, 51820, 49153, 65535]);
+    }
+
     #[tokio::test]
     async fn a_router_that_speaks_any_protocol_grants_the_next_agent_what_it_granted_the_last() {
         let directory = tempfile::tempdir().unwrap();
@@ -199,7 +246,7 @@ mod tests {
             for _ in ["an agent", "the next one"] {
                 let key = KeyPair::at(&directory.path().join("key")).unwrap();
                 let port = NonZeroU16::new(51820).unwrap();
-                let granted = ask(router, Ipv4Addr::LOCALHOST, port, nonce(&key)).await;
+                let granted = ask(router, Ipv4Addr::LOCALHOST, port, None, nonce(&key)).await;
                 assert_eq!(granted, Some((51820, LEASE_OF_ROUTER)), "version {version}");
             }
             running.abort();

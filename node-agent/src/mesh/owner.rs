@@ -37,6 +37,8 @@ const USUAL_MTU: u32 = 1500;
 
 pub(super) struct Owner<'a> {
     means: &'a Means,
+    /// The node's own addresses that other nodes can reach.
+    addresses: Vec<IpAddr>,
     ground: Ground,
     scout: Scout,
     says: &'a watch::Sender<Says>,
@@ -69,6 +71,8 @@ pub(super) struct Owner<'a> {
     external: BTreeSet<IpAddr>,
     /// The endpoints at which other nodes see this one, except its own addresses, as last reported.
     seen_at: BTreeSet<SocketAddr>,
+    /// The addresses from which, by their Nodes, the peers receive its packets.
+    reported: BTreeSet<IpAddr>,
 }
 
 impl<'a> Owner<'a> {
@@ -80,9 +84,10 @@ impl<'a> Owner<'a> {
         says: &'a watch::Sender<Says>,
         metrics: &'a MeshMetrics,
     ) -> Self {
-        let mapping = means.maps.then(|| Mapping::start(&means.addresses, means.port, &ground.key));
+        let mapping = means.maps.then(|| Mapping::start(means.addresses.clone(), means.port, &ground.key));
         Self {
             means,
+            addresses: means.addresses.borrow().clone(),
             ground,
             scout,
             says,
@@ -106,6 +111,7 @@ impl<'a> Owner<'a> {
             nat: NatClass::Unknown,
             external: means.external.iter().copied().collect(),
             seen_at: BTreeSet::new(),
+            reported: BTreeSet::new(),
         }
     }
 
@@ -127,6 +133,7 @@ impl<'a> Owner<'a> {
             Some(mapping) => mapping.port.clone(),
             None => watch::channel(None).1,
         };
+        let mut addresses = self.means.addresses.clone();
         let mut filter = self.ground.overlay.watch_filter();
         loop {
             let wake = self.wake();
@@ -151,6 +158,10 @@ impl<'a> Owner<'a> {
                     if let Some((navigator, gateways)) = self.navigator.as_mut().zip(gateways) {
                         navigator.set_gateways(gateways);
                     }
+                }
+                Ok(()) = addresses.changed() => {
+                    let addresses = addresses.borrow_and_update().clone();
+                    self.renumber(addresses);
                 }
                 Ok(()) = resolved.changed() => self.full = Instant::now(),
                 () = filter.changed() => {
@@ -183,10 +194,23 @@ impl<'a> Owner<'a> {
         [paths, retry, self.scout.wake()].into_iter().flatten().fold(self.full, Instant::min)
     }
 
+    /// Offers the node's new addresses, and finds out how it is seen with them.
+    fn renumber(&mut self, addresses: Vec<IpAddr>) {
+        if addresses == self.addresses {
+            return;
+        }
+        self.addresses = addresses;
+        self.full = Instant::now();
+        self.scout.restart();
+        if self.introduced {
+            self.introduce();
+        }
+    }
+
     /// Publishes the key and the candidate endpoints of this node in its Node.
     fn introduce(&self) {
         let announced = self.external.iter().map(|address| (CandidateKind::Announced, *address));
-        let own = self.means.addresses.iter().map(|address| {
+        let own = self.addresses.iter().map(|address| {
             (if is_private(*address) { CandidateKind::Lan } else { CandidateKind::External }, *address)
         });
         let at_port = |(kind, address)| (kind, SocketAddr::new(address, self.means.port));
@@ -286,9 +310,17 @@ impl<'a> Owner<'a> {
         self.scout.know(&self.ground.key, &members);
         self.resolver.want(&members);
         navigator.set_members(now, members, own.routes, &own.standbys);
+        let reported = self.nodes.seen_at(&self.means.node);
+        // A peer's WireGuard is the first to notice that the router has a new public address.
+        let before = std::mem::replace(&mut self.reported, reported.iter().map(SocketAddr::ip).collect());
+        let is_known =
+            |ip: &IpAddr| self.addresses.contains(ip) || self.seen_at.iter().any(|at| at.ip() == *ip);
+        if !self.seen_at.is_empty() && !self.reported.difference(&before).all(is_known) {
+            self.scout.restart();
+        }
         // Until this agent has asked other nodes, use the endpoints in their reports.
         if self.nat == NatClass::Unknown {
-            self.found_at(self.nodes.seen_at(&self.means.node));
+            self.found_at(reported);
         }
     }
 
@@ -297,20 +329,21 @@ impl<'a> Owner<'a> {
         let Some(member) = own.and_then(|own| own.member.as_ref()) else { return };
         self.nat = member.nat;
         let seen = member.node.candidates.addresses(CandidateKind::External);
-        self.seen_at = seen.filter(|at| !self.means.addresses.contains(&at.ip())).collect();
+        self.seen_at = seen.filter(|at| !self.addresses.contains(&at.ip())).collect();
     }
 
     /// Records the endpoints at which other nodes see this one. If there are none, the earlier ones stay.
     fn found_at(&mut self, at: BTreeSet<SocketAddr>) {
         let Some(navigator) = &self.navigator else { return };
         let around = navigator.surroundings();
-        let elsewhere = |at: &SocketAddr| around.usable(*at) && !self.means.addresses.contains(&at.ip());
+        let elsewhere = |at: &SocketAddr| around.usable(*at) && !self.addresses.contains(&at.ip());
         // A hard NAT maps each destination to another port, so the port that one node sees is useless for others.
         let hard = self.nat == NatClass::Hard;
         let usual = |at: SocketAddr| if hard { SocketAddr::new(at.ip(), self.means.port) } else { at };
         let at: BTreeSet<SocketAddr> = at.into_iter().filter(elsewhere).map(usual).collect();
         if !at.is_empty() && at != self.seen_at {
             self.seen_at = at;
+            self.mapping.iter().for_each(Mapping::renew);
             self.introduce();
             // The candidate endpoints of peers depend on it, and are updated in a full pass.
             self.full = Instant::now();
@@ -330,15 +363,14 @@ impl<'a> Owner<'a> {
         let Some(navigator) = &mut self.navigator else { return };
         match self.ground.overlay.around().await {
             Ok(around) => {
-                let ways =
-                    around.iter().filter(|(address, _)| self.means.addresses.contains(&address.addr()));
+                let ways = around.iter().filter(|(address, _)| self.addresses.contains(&address.addr()));
                 let link_mtu = ways.map(|(_, mtu)| *mtu).min().unwrap_or(navigator.own().link_mtu);
                 navigator.set_own(Own { link_mtu, ..navigator.own().clone() });
                 let external = self.seen_at.iter().map(SocketAddr::ip).chain(self.external.iter().copied());
                 let surroundings = Surroundings {
                     inner: self.nodes.pod_cidrs().collect(),
                     own: around.iter().map(|(address, _)| address.addr()).collect(),
-                    node_ips: self.means.addresses.iter().copied().collect(),
+                    node_ips: self.addresses.iter().copied().collect(),
                     links: around.iter().map(|(address, _)| IpNet::trunc(address)).collect(),
                     external: external.collect(),
                     resolved: self.resolver.found.borrow().clone(),
@@ -405,6 +437,8 @@ impl<'a> Owner<'a> {
             if nat != self.nat {
                 tracing::info!(nat = nat.reason(), "what is between this node and others");
                 self.nat = nat;
+                // A router that has restarted has lost the mapping, and filters again.
+                self.mapping.iter().for_each(Mapping::renew);
                 self.introduce();
                 self.full = Instant::now();
             }
@@ -539,7 +573,7 @@ impl<'a> Owner<'a> {
         self.says.send_if_modified(|says| {
             let changed = texts.iter().any(|(name, text)| says.annotations.get(name) != Some(text));
             says.annotations.extend(texts);
-            changed
+            says.low_mtu(&navigator.low_mtu_peers().collect::<Vec<_>>()) || changed
         });
     }
 }

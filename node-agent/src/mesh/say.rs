@@ -8,6 +8,7 @@ use kube::Api;
 use kube::api::{Patch, PatchParams};
 use litek8s_client::{Client, Condition, ConditionStatus, FIELD_MANAGER, NodeStatusPart, Session};
 use litek8s_crds::{NatClass, names};
+use litek8s_plan::mesh::LEAST_IPV4_MTU;
 use litek8s_tunnel::Carrier;
 use serde_json::json;
 use tokio::sync::watch;
@@ -17,6 +18,8 @@ const RETRY: Duration = Duration::from_millis(250);
 const PATIENCE: Duration = Duration::from_secs(5);
 /// The standard Node condition that says whether the pod network works.
 const NETWORK_UNAVAILABLE: &str = "NetworkUnavailable";
+/// How many peers a condition names.
+const MOST_NAMED: usize = 5;
 
 /// The desired annotations and conditions of this node's Node object.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -72,6 +75,25 @@ impl Says {
             nat.reason(),
             format!("{}{port}{mapping}", nat.message()),
         );
+    }
+
+    /// Reports the peers whose path is too small for IPv6. Returns whether the report has changed.
+    pub(crate) fn low_mtu(&mut self, peers: &[&str]) -> bool {
+        let type_ = names::CONDITION_LOW_PATH_MTU;
+        let before = self.conditions.remove(type_);
+        if peers.is_empty() {
+            let message = "no path is known to be too small for IPv6".to_owned();
+            self.set(type_, ConditionStatus::False, "NoLowPathMTU", message);
+        } else {
+            let named = peers[..peers.len().min(MOST_NAMED)].join(", ");
+            let more = if peers.len() > MOST_NAMED { " and others" } else { "" };
+            let message = format!(
+                "the path to {named}{more} carries packets of at most {LEAST_IPV4_MTU} bytes: IPv4 adapts, larger \
+                 IPv6 packets are lost; raise the MTU of the link between the nodes to 1360"
+            );
+            self.set(type_, ConditionStatus::True, "BelowIPv6Minimum", message);
+        }
+        before.as_ref() != self.conditions.get(type_)
     }
 
     fn set(&mut self, type_: &'static str, status: ConditionStatus, reason: &str, message: String) {

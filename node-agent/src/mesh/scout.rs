@@ -6,6 +6,7 @@ use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
 use litek8s_crds::NatClass;
+use litek8s_daemon::backoff::Exponential;
 use litek8s_kernel::{Datagram, Datagrams, KernelError, Netns};
 use litek8s_plan::PeerKey;
 use litek8s_plan::mesh::Member;
@@ -14,11 +15,15 @@ use tokio::time::Instant;
 
 use super::sight::{MARK, Message, Seal, Sender, claimed_sender, sender};
 
-/// Timeout for an answer.
+/// How long a round waits for answers. Later ones correct its result.
 const PATIENCE: Duration = Duration::from_secs(2);
+/// How long an answer counts.
+const LATEST: Duration = Duration::from_secs(10);
 /// The interval at which the node asks how others see it. The questions also keep the NAT mapping of WireGuard's port
 /// alive.
 const ROUND: Duration = Duration::from_secs(25);
+/// The pauses between rounds. They are short after the result has changed, because a single round may have lost packets.
+const PAUSES: Exponential = Exponential::new(PATIENCE, ROUND);
 /// How many other nodes are asked in a round.
 const ASKED: usize = 2;
 /// The lowest TTL of an opener: it passes the node's own router and expires at the next one.
@@ -55,6 +60,8 @@ pub(super) struct Scout {
     /// The index of the first node to ask in a round. It advances if there was no answer, because an agent may be down.
     first: usize,
     round: Round,
+    /// The number of rounds since the result changed.
+    steady: u32,
 }
 
 struct Question {
@@ -76,6 +83,24 @@ struct Round {
     seen: BTreeMap<SocketAddr, SocketAddr>,
     /// Whether an answer arrived from a port that was not asked, which means that nothing filters incoming packets.
     open: bool,
+    /// Whether the questions were sent by IPv6.
+    ipv6: bool,
+    /// Whether there are answers that no result has considered yet.
+    fresh: bool,
+}
+
+impl Round {
+    /// The kind of NAT by the answers so far; `last` is the previous result.
+    fn class(&self, own: &BTreeSet<IpAddr>, port: u16, last: NatClass) -> NatClass {
+        match (class(&self.seen.values().copied().collect(), own, port, self.open), last) {
+            (NatClass::Unknown, last) => last,
+            // IPv6 shows nothing of the NAT that IPv4 has shown.
+            (_, NatClass::Easy | NatClass::Hard) if self.ipv6 => last,
+            // With a single answer a hard NAT cannot be told from an easy one.
+            (NatClass::Easy, NatClass::Hard) if self.seen.len() == 1 => NatClass::Hard,
+            (found, _) => found,
+        }
+    }
 }
 
 impl Scout {
@@ -91,6 +116,7 @@ impl Scout {
             hops: 0,
             first: 0,
             round: Round::default(),
+            steady: 0,
         })
     }
 
@@ -137,6 +163,7 @@ impl Scout {
             Message::Seen(number, at) => {
                 let question = self.questions.remove(&number)?;
                 self.hops = self.hops.max(datagram.hops.unwrap_or_default());
+                self.round.fresh |= question.attempt.is_none();
                 match question.attempt {
                     Some((peer, port)) => Some(Found::Mapped(peer, port, at)),
                     None if question.elsewhere => {
@@ -172,7 +199,7 @@ impl Scout {
         let question = if elsewhere { Message::AskFromElsewhere } else { Message::Ask };
         let bytes = seal.write(self.own, question(self.number));
         self.send(port, to, None, &bytes);
-        let until = Instant::now() + PATIENCE;
+        let until = Instant::now() + LATEST;
         self.questions.insert(self.number, Question { asked: to, until, attempt, elsewhere });
     }
 
@@ -207,13 +234,19 @@ impl Scout {
         }
     }
 
+    /// Discards the current round and begins another one, because this node's address or its router's has changed.
+    pub(super) fn restart(&mut self) {
+        (self.round, self.steady) = (Round { next: Some(Instant::now()), ..Round::default() }, 0);
+        self.questions.retain(|_, question| question.attempt.is_some());
+    }
+
     /// When to call [`look`](Self::look) next.
     pub(super) fn wake(&self) -> Option<Instant> {
         self.round.ends.or(self.round.next)
     }
 
-    /// Begins or ends a round of questions. At the end of a round, returns the kind of NAT that this node is behind,
-    /// and the endpoints at which others see it.
+    /// Begins or ends a round of questions. At the end of a round and after each late answer, returns the kind of NAT
+    /// that this node is behind, and the endpoints at which others see it.
     ///
     /// `others` are reachable nodes outside this node's own networks, `own` the addresses of this node, and `last` the
     /// previous result.
@@ -225,29 +258,28 @@ impl Scout {
     ) -> Option<(NatClass, BTreeSet<SocketAddr>)> {
         let now = Instant::now();
         self.questions.retain(|_, question| question.until > now);
-        if self.round.ends.is_some_and(|ends| ends <= now) {
-            let round =
-                std::mem::replace(&mut self.round, Round { next: Some(now + ROUND), ..Round::default() });
-            if round.seen.is_empty() {
+        let ended = self.round.ends.take_if(|ends| *ends <= now).is_some();
+        if self.round.ends.is_none() && (std::mem::take(&mut self.round.fresh) || ended) {
+            if ended && self.round.seen.is_empty() {
                 self.first = self.first.wrapping_add(ASKED);
             }
-            let several = round.seen.len() > 1;
-            let seen: BTreeSet<SocketAddr> = round.seen.into_values().collect();
-            // With a single answer a hard NAT cannot be told from an easy one, and without any the previous result
-            // stays.
-            let nat = match (class(&seen, own, self.port, round.open), last) {
-                (NatClass::Unknown, last) => last,
-                (NatClass::Easy, NatClass::Hard) if !several => NatClass::Hard,
-                (found, _) => found,
-            };
-            return Some((nat, seen));
+            let nat = self.round.class(own, self.port, last);
+            if ended || nat != last {
+                self.steady = if nat == last { self.steady.saturating_add(1) } else { 0 };
+                self.round.next = Some(now + PAUSES.delay(self.steady));
+            }
+            return Some((nat, self.round.seen.values().copied().collect()));
         }
-        let due = self.round.ends.is_none() && self.round.next.is_none_or(|next| next <= now);
+        let ipv6 = others.first().is_some_and(|(_, at)| at.is_ipv6());
+        // NATs translate IPv4, so the first chance to ask by it is taken.
+        let better = self.round.ipv6 && !ipv6 && !others.is_empty();
+        let due = self.round.ends.is_none() && (better || self.round.next.is_none_or(|next| next <= now));
         if due && others.is_empty() {
             // No node can be asked yet. Try again soon.
             self.round.next = self.round.next.map(|_| now + PATIENCE);
         } else if due {
-            self.round = Round { ends: Some(now + PATIENCE), ..Round::default() };
+            self.round = Round { ends: Some(now + PATIENCE), ipv6, ..Round::default() };
+            self.questions.retain(|_, question| question.attempt.is_some());
             for (key, at) in asked(others, self.first) {
                 self.ask(*key, self.port, *at, false, None);
                 let other = SocketAddr::new(at.ip(), at.port() ^ OTHER);
@@ -292,6 +324,15 @@ mod tests {
         assert_eq!(found(&["198.51.100.1:51820"], false), NatClass::Easy);
         assert_eq!(found(&["198.51.100.1:51820"], true), NatClass::Open, "a port forward");
         assert_eq!(found(&["198.51.100.1:4000", "198.51.100.1:4001"], false), NatClass::Hard);
+    }
+
+    #[test]
+    fn a_round_by_ipv6_does_not_hide_a_nat() {
+        let own = ["2001:db8::2".parse().unwrap()].into();
+        let seen = [("[2001:db8::9]:51820".parse().unwrap(), "[2001:db8::2]:51820".parse().unwrap())].into();
+        let round = Round { seen, ipv6: true, ..Round::default() };
+        assert_eq!(round.class(&own, 51820, NatClass::Unknown), NatClass::Firewalled);
+        assert_eq!(round.class(&own, 51820, NatClass::Hard), NatClass::Hard);
     }
 
     #[test]

@@ -72,6 +72,10 @@ impl Index {
         Self { node: node.to_owned(), own: own.to_vec(), ..Self::default() }
     }
 
+    pub(crate) fn set_own(&mut self, own: Vec<IpAddr>) {
+        self.own = own;
+    }
+
     /// Takes over the parts of the last known state that remain in force without an API object.
     pub(crate) fn remember(&mut self, last: &Facts) {
         self.before = (last.mask, last.cluster_networks.clone());

@@ -280,11 +280,24 @@ impl Neighbours {
         }
     }
 
-    /// Whether no neighbour or router answers any more, after at least one of them did.
+    /// Whether no other node is on any network of this node's VIPs, so that none can take them over.
+    fn is_only_candidate(&self) -> bool {
+        let shared = |network: &String| {
+            let selector = self.networks.get(network).and_then(|spec| spec.node_selector.as_ref());
+            let mut others = self.nodes.values().filter(|node| node.name != self.own);
+            others.any(|node| selector.is_none_or(|selector| selector.matches(&node.labels)))
+        };
+        self.nodes.contains_key(&self.own) && !self.held.is_empty() && !self.held.values().any(shared)
+    }
+
+    /// Whether no neighbour or router answers any more, after at least one of them did. A node whose VIPs cannot move is
+    /// never alone: giving them up would only fail its clients while the router restarts.
     pub(crate) fn alone(&self) -> bool {
         let routers = || self.routers.values().map(|(_, record)| record);
         let records = || self.asked.values().map(|(_, record)| record).chain(routers());
-        records().any(|record| record.answered) && records().all(|record| record.missed > MISSES)
+        records().any(|record| record.answered)
+            && records().all(|record| record.missed > MISSES)
+            && !self.is_only_candidate()
     }
 
     /// The nodes that count as unreachable.
@@ -446,6 +459,20 @@ mod tests {
             assert!(!neighbours.alone());
             neighbours.tick(Instant::now());
         }
+        assert!(neighbours.alone());
+    }
+
+    #[test]
+    fn the_only_node_of_a_network_is_never_alone() {
+        let mut neighbours = neighbours();
+        let rack = json!({"matchLabels": {"rack": "2"}});
+        neighbours.network(Change::Apply(network("public", &json!([]), &rack)));
+        neighbours.node(Change::Apply(node("a", "2")));
+        neighbours.tick(Instant::now());
+        neighbours.answered(ROUTER);
+        (0..9).for_each(|_| drop(neighbours.tick(Instant::now())));
+        assert!(!neighbours.alone());
+        neighbours.node(Change::Apply(node("c", "2")));
         assert!(neighbours.alone());
     }
 

@@ -5,6 +5,7 @@
 
 mod contested;
 mod forgetting;
+mod isolation;
 mod pass;
 mod report;
 mod survey;
@@ -27,6 +28,7 @@ use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 use crate::change::Change;
+use crate::vip::company;
 use crate::vip::contest::{Contests, Place};
 use crate::vip::detect::{Ours, Questions};
 use crate::vip::egress;
@@ -82,7 +84,7 @@ pub(crate) enum Event {
     ApiServers(BTreeSet<IpAddr>),
     /// The API has not answered since that time.
     Silent(Instant),
-    /// Neither the API nor any host on the VIP networks answers: other nodes have taken over our addresses by now.
+    /// Neither the API nor any monitored host answers: other nodes may have taken over our addresses.
     CutOff,
     /// Another node is releasing an address, or is about to. `mac` is its hardware address, and `comes` names the
     /// VipNetwork if the address moves to this node.
@@ -95,8 +97,12 @@ pub(crate) enum Event {
     Asked(BTreeSet<IpAddr>, Instant),
     /// Another host claims an address of this node.
     Claimed(Place, Mac),
-    /// Whether a router answers this node, while the API objects are not known yet.
+    /// Whether a router or another node answers, while nothing else shows that this node is connected.
     Company(bool),
+    /// Another host answers for a VIP that this node has withdrawn.
+    Taken(IpAddr),
+    /// The node's own addresses have changed.
+    OwnAddresses(Vec<IpAddr>),
     /// The routers of VipNetworks that do not answer.
     SilentRouters(Routers),
     /// The status patch of this VIP failed.
@@ -123,6 +129,8 @@ pub(crate) struct Owner {
     pub(crate) ours: watch::Sender<Ours>,
     /// The routers to probe.
     pub(crate) routers: watch::Sender<Routers>,
+    /// Requests questions to routers and other nodes.
+    pub(crate) company: watch::Sender<Option<company::Questions>>,
     /// Records events, and makes the watches list all objects again.
     pub(crate) client: Client,
     /// Whether this node has VIPs, including those that it is releasing.
@@ -179,7 +187,9 @@ pub(crate) struct Memory {
     links: BTreeMap<String, (bool, u32)>,
     /// Overlaps between VIPs' source networks and gateways' destinations, as last logged.
     overlaps: BTreeSet<Overlap>,
-    /// Whether this node was isolated, and the VipAddresses have not been listed since.
+    /// Whether this node may be isolated, and the VipAddresses have not been listed since.
+    suspect: bool,
+    /// Whether the VIPs are withdrawn, because no router or node answers either.
     cut_off: bool,
     /// The time of the last pass, by the monotonic and by the system clock.
     looked: Option<(Instant, SystemTime)>,
@@ -189,7 +199,7 @@ pub(crate) struct Memory {
     lingering: BTreeMap<String, (VipAddress, Instant)>,
     /// When each VIP's address was last present on this node.
     lately: BTreeMap<IpAddr, Instant>,
-    /// Whether a router answered while the API objects are not known yet.
+    /// Whether a router or a node answered while the API objects are not known yet.
     company: bool,
     /// Whether rules and routes without a protocol number, left by an older agent, were searched for.
     taken_over: bool,
@@ -332,7 +342,7 @@ impl Owner {
                     Change::Reset(_) | Change::Delete(_) => false,
                 };
                 if matches!(&*change, Change::Reset(_)) {
-                    (self.memory.cut_off, self.memory.asleep) = (false, false);
+                    (self.memory.suspect, self.memory.cut_off, self.memory.asleep) = (false, false, false);
                     self.memory.yielded.clear();
                     if self.memory.silent.take().is_some() {
                         // Other nodes may have held the VIPs during the silence, so they are announced again.
@@ -367,13 +377,7 @@ impl Owner {
             }
             Event::ApiServers(found) => self.index.api_servers(found),
             Event::Silent(since) => self.memory.silent = Some(since),
-            Event::CutOff => {
-                tracing::warn!("this node is cut off: its VIPs are taken down until the API lists them anew");
-                if !std::mem::replace(&mut self.memory.cut_off, true) {
-                    let held = self.index.addresses().filter(|(vip, _)| !self.memory.yielded.contains(*vip));
-                    self.metrics.withdrawals.inc_by(u64::try_from(held.count()).unwrap_or_default());
-                }
-            }
+            Event::CutOff => self.memory.suspect = true,
             Event::Leaves { address, mac, comes } => {
                 let soon = comes.is_some();
                 self.memory.contests.leaves(address, mac, comes, Instant::now());
@@ -389,7 +393,9 @@ impl Owner {
                 self.memory.contests.claimed(place, mac, Instant::now());
                 return SETTLE_MOVES;
             }
-            Event::Company(there) => self.memory.company = there,
+            Event::Company(there) => self.hear_company(there),
+            Event::Taken(address) => self.hear_taken(address),
+            Event::OwnAddresses(own) => self.index.set_own(own),
             Event::SilentRouters(silent) => self.memory.survey.silent = silent,
             Event::Unpatched(vip) => {
                 self.memory.sent.remove(&vip);

@@ -205,7 +205,7 @@ mod tests {
     fn beside_a_kubelet_only_the_conditions_of_components_are_written() {
         let conditions = vec![Condition::new("NetworkUnavailable", false, "InMesh", "")];
         let part = NodeStatusPart { conditions, ..NodeStatusPart::default() };
-        let reported = Reported { parts: [("mesh", part)].into(), stopping: true };
+        let reported = Reported { parts: [("mesh", part)].into(), stopping: true, internal: None };
         let desired = Desired::new(&reported, None, &NodeStatus::default());
         let status = desired.patch(&NodeStatus::default(), at(0))["status"].take();
         assert_eq!(status.as_object().unwrap().len(), 1);

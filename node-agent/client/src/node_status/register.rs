@@ -30,9 +30,11 @@ pub struct Registration {
 }
 
 impl Registration {
-    pub(super) fn status(&self, name: &str) -> Machine {
+    /// `internal` replaces the addresses that the agent started with.
+    pub(super) fn status(&self, name: &str, internal: Option<&[IpAddr]>) -> Machine {
         let address = |type_: &str, address: String| NodeAddress { type_: type_.to_owned(), address };
-        let internal = self.internal.iter().map(|own| address("InternalIP", own.to_string()));
+        let internal =
+            internal.unwrap_or(&self.internal).iter().map(|own| address("InternalIP", own.to_string()));
         let external = self.external.iter().map(|own| address("ExternalIP", own.to_string()));
         let addresses = internal.chain(external).chain([address("Hostname", name.to_owned())]).collect();
         Machine { addresses, info: system_info() }

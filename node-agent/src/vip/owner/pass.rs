@@ -35,8 +35,12 @@ impl Owner {
         // If the desired state is the same as before, any difference at the first look was caused by another program.
         let mut before = self.memory.desired.take();
         let mut interruptions = 0;
+        if !facts.vips.is_empty() {
+            self.demote_vips().await;
+        }
         let (plan, observed, announced, forgotten) = loop {
             let mut observed = self.kernel.observe().await.context("read the kernel")?;
+            self.ask_for_company(&observed);
             self.ledger.sort_out(&mut observed);
             facts.see(&observed);
             facts.in_company = self.in_company();
@@ -142,6 +146,20 @@ impl Owner {
         self.metrics.last_success.set(time.as_secs_f64());
         self.memory.desired = Some(plan.desired);
         Ok(())
+    }
+
+    /// Puts VIPs behind the node's own address after that was replaced. The pass restores what is lost on the way.
+    async fn demote_vips(&self) {
+        let ops = match self.kernel.demotions().await {
+            Ok(ops) => ops,
+            Err(error) => return tracing::warn!(%error, "failed to read the order of addresses"),
+        };
+        for address in ops.iter().filter_map(added) {
+            tracing::info!(%address, "adding a VIP again, behind the node's own address");
+        }
+        if let Some((op, error)) = self.kernel.apply(&ops).await.failed {
+            tracing::warn!(%op, %error, "failed to put a VIP behind the node's own address");
+        }
     }
 
     /// Queues the deletion of conntrack entries, and starts it if none is running.
