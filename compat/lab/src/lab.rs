@@ -1,7 +1,7 @@
 //! A cluster for a test: it can be started, inspected, damaged and repaired, and is removed when dropped.
 
 use std::collections::BTreeMap;
-use std::net::Ipv4Addr;
+use std::net::{IpAddr, Ipv4Addr};
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
@@ -17,7 +17,7 @@ use crate::progress::Progress;
 use crate::state::{Directory, State};
 use crate::up::{self, Wanted};
 use crate::{Cable, Disk, Layout, Member, Part, Process, Role, Runtime, ServerClock, Topology};
-use crate::{cut, down, faults, load, network, router, start};
+use crate::{cut, down, faults, load, network, outage, router, start};
 
 /// The settings of a test cluster.
 #[derive(Debug, Clone)]
@@ -218,6 +218,46 @@ impl Lab {
     pub fn forward(&self, home: &Member, forwards: bool) -> Result<()> {
         let to = self.topology().behind(home, None)?;
         router::forward(self.topology(), home, WIREGUARD, forwards.then_some(to))
+    }
+
+    /// Switches a home's router off. The nodes behind it still reach each other.
+    ///
+    /// # Errors
+    /// When there is no such home.
+    pub async fn router_off(&self, home: &Member) -> Result<()> {
+        outage::power(self.topology(), home, false).await
+    }
+
+    /// Switches a home's router on again, with an empty NAT table.
+    ///
+    /// # Errors
+    /// When there is no such home.
+    pub async fn router_on(&self, home: &Member) -> Result<()> {
+        outage::power(self.topology(), home, true).await
+    }
+
+    /// Cuts the line between a home and its provider, like `dev disconnect`.
+    ///
+    /// # Errors
+    /// When there is no such home.
+    pub async fn cut_line(&self, home: &Member) -> Result<()> {
+        outage::line(self.topology(), home, false).await
+    }
+
+    /// Undoes [`Lab::cut_line`].
+    ///
+    /// # Errors
+    /// When there is no such home.
+    pub async fn restore_line(&self, home: &Member) -> Result<()> {
+        outage::line(self.topology(), home, true).await
+    }
+
+    /// Gives a node another IPv4 address or a home another public one, like `dev renumber`, and returns it.
+    ///
+    /// # Errors
+    /// When the member is neither a node nor a home with a NAT.
+    pub async fn renumber(&self, member: &Member) -> Result<IpAddr> {
+        outage::renumber(self.topology(), member).await
     }
 
     /// Unplugs a cable or plugs it in again: the member's device loses or regains its carrier.

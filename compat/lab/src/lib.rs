@@ -25,6 +25,7 @@ mod load;
 mod logs;
 mod machine;
 mod network;
+mod outage;
 mod pod;
 mod probe;
 mod process;

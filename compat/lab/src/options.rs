@@ -116,6 +116,41 @@ pub(crate) enum Command {
         #[arg(long, conflicts_with = "to")]
         off: bool,
     },
+    /// Switch a home's router off, and on again with an empty NAT table
+    RestartRouter {
+        #[command(flatten)]
+        cluster: Cluster,
+        /// home-1, home-2, …
+        #[arg(value_name = "HOME")]
+        home: Member,
+        /// How long it stays off, at most 3600
+        #[arg(long, value_name = "SECONDS", default_value_t = 10, value_parser = clap::value_parser!(u64).range(..=3600))]
+        off_for: u64,
+    },
+    /// Cut the line between a home and its provider
+    Disconnect {
+        #[command(flatten)]
+        cluster: Cluster,
+        /// home-1, home-2, …
+        #[arg(value_name = "HOME")]
+        home: Member,
+    },
+    /// Undo `disconnect`
+    Reconnect {
+        #[command(flatten)]
+        cluster: Cluster,
+        /// home-1, home-2, …
+        #[arg(value_name = "HOME")]
+        home: Member,
+    },
+    /// Give a node another IPv4 address as DHCP does, or a home another public one; prints it
+    Renumber {
+        #[command(flatten)]
+        cluster: Cluster,
+        /// node-1, node-2, …, home-1, home-2, …
+        #[arg(value_name = "MEMBER")]
+        member: Member,
+    },
     /// Run commands as pods
     #[command(subcommand)]
     Pod(PodCommand),
@@ -287,6 +322,8 @@ mod tests {
             "cut server",
             "cut server node-1 --only ham",
             "forward",
+            "renumber",
+            "restart-router home-1 --off-for 3601",
             "pod run node-1 web",
             "pod run node-1 web --label app -- true",
             "forward home-1 --off --to node-1",

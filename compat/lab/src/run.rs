@@ -12,8 +12,8 @@ use crate::progress::Progress;
 use crate::state::Directory;
 use crate::up::{self, Wanted};
 use crate::{
-    Request, Topology, cut, down, faults, inside, load, pod, probe, proxy, publish, request, respond, router,
-    status,
+    Request, Topology, cut, down, faults, inside, load, outage, pod, probe, proxy, publish, request, respond,
+    router, status,
 };
 
 /// Executes the command line.
@@ -78,6 +78,27 @@ async fn obey(options: Options, stop: CancellationToken) -> Result<()> {
             let topology = faults::load(&cluster.name)?.1.topology();
             let to = if off { None } else { Some(topology.behind(&home, to.as_ref())?) };
             router::forward(&topology, &home, port, to)
+        }
+        Command::RestartRouter { cluster, home, off_for } => {
+            probe::root()?;
+            let topology = faults::load(&cluster.name)?.1.topology();
+            outage::power(&topology, &home, false).await?;
+            // An interrupted command does not leave the router off.
+            stop.run_until_cancelled(tokio::time::sleep(Duration::from_secs(off_for))).await;
+            outage::power(&topology, &home, true).await
+        }
+        Command::Disconnect { cluster, home } => {
+            probe::root()?;
+            outage::line(&faults::load(&cluster.name)?.1.topology(), &home, false).await
+        }
+        Command::Reconnect { cluster, home } => {
+            probe::root()?;
+            outage::line(&faults::load(&cluster.name)?.1.topology(), &home, true).await
+        }
+        Command::Renumber { cluster, member } => {
+            probe::root()?;
+            println!("{}", outage::renumber(&faults::load(&cluster.name)?.1.topology(), &member).await?);
+            Ok(())
         }
         Command::Pod(PodCommand::Run(options)) => {
             probe::root()?;

@@ -1,7 +1,7 @@
 //! Starts the processes of a cluster that are not running, and waits until they are ready.
 
 use std::fs;
-use std::net::{IpAddr, SocketAddr, TcpListener};
+use std::net::{SocketAddr, TcpListener};
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -237,10 +237,6 @@ pub(crate) fn start_agent(
     if state.process(Role::Agent, &name).is_some_and(Process::alive) {
         return Ok(());
     }
-    let mut addresses = wanted.topology.reached_at(node);
-    addresses.retain(|address| network::has_ipv6() || address.is_ipv4());
-    let addresses: Vec<String> = addresses.iter().map(IpAddr::to_string).collect();
-    let addresses = addresses.join(",");
     let agent = [
         "agent",
         "--join",
@@ -249,8 +245,6 @@ pub(crate) fn start_agent(
         &directory.server_data(&Member::Server).join("agent-token").display().to_string(),
         "--node-name",
         &name,
-        "--node-ip",
-        &addresses,
         "--state-dir",
         &directory.node_data(&name).display().to_string(),
     ];

@@ -426,6 +426,19 @@ mod tests {
     }
 
     #[test]
+    fn a_second_lease_is_nobody_elses_address() {
+        let homes = vec![Home::default(); MOST_HOMES.into()];
+        let topology = of(Layout { homes, servers: MOST_SERVERS, witness: true, ..Layout::lan(MOST_NODES) });
+        let members = topology.members();
+        let mut taken: std::collections::BTreeSet<IpAddr> =
+            members.iter().flat_map(|member| topology.reached_at(member)).collect();
+        let seconds: Vec<IpNet> =
+            members.iter().filter_map(|member| Some(topology.leases(member)?[1])).collect();
+        assert_eq!(seconds.len(), usize::from(MOST_HOMES + MOST_NODES));
+        assert!(seconds.iter().all(|second| taken.insert(second.addr())), "{seconds:?}");
+    }
+
+    #[test]
     fn addresses_of_ipv6_end_like_those_of_ipv4() {
         assert_eq!(lan_v6(254).to_string(), "2001:db8:192::254");
         let addresses = topology(12).reached_at(&Member::Node(12));

@@ -3,11 +3,38 @@
 use std::net::{IpAddr, Ipv4Addr};
 
 use anyhow::{Context, Result, bail, ensure};
+use ipnet::IpNet;
 
 use super::Topology;
 use crate::{Member, Segment};
 
+/// What `dev renumber` adds to the last byte of a home's address and of a node's. The results collide with no other.
+const SECOND_LEASE: (u8, u8) = (40, 175);
+
 impl Topology {
+    /// The IPv4 address that a node or a home starts with, and the one that `dev renumber` gives it.
+    pub(crate) fn leases(&self, member: &Member) -> Option<[IpNet; 2]> {
+        let offset = match member {
+            Member::Home(_) => SECOND_LEASE.0,
+            Member::Node(_) => SECOND_LEASE.1,
+            Member::Lan
+            | Member::Server
+            | Member::Peer(_)
+            | Member::Witness
+            | Member::Outside
+            | Member::Pod(_) => return None,
+        };
+        let IpNet::V4(first) = self.addresses(member).first()?.address else { return None };
+        let second = Ipv4Addr::from(u32::from(first.addr()) + u32::from(offset));
+        Some([first.into(), IpNet::new(second.into(), first.prefix_len()).ok()?])
+    }
+
+    /// The addresses that a member has or may get.
+    fn ever_reached_at(&self, member: &Member) -> Vec<IpAddr> {
+        let second = self.leases(member).map(|[_, second]| second.addr());
+        self.reached_at(member).into_iter().chain(second).collect()
+    }
+
     /// The address of a node behind a home's router; without `node`, of the first one.
     pub(crate) fn behind(&self, home: &Member, node: Option<&Member>) -> Result<Ipv4Addr> {
         let Member::Home(number) = home else { bail!("{home} is no home") };
@@ -26,13 +53,13 @@ impl Topology {
 
     /// The source addresses that packets of a member, or of the nodes behind it, have outside.
     pub(crate) fn seen_as(&self, member: &Member) -> Vec<IpAddr> {
-        let mut addresses = self.reached_at(member);
+        let mut addresses = self.ever_reached_at(member);
         if let Member::Home(number) = member
             && let Some(home) = self.home(*number)
         {
             addresses.retain(|address| home.translates(*address));
             let inside = |node: &Member| self.segment(node) == Some(Segment::Home(*number));
-            let inside = self.nodes().filter(inside).flat_map(|node| self.reached_at(&node));
+            let inside = self.nodes().filter(inside).flat_map(|node| self.ever_reached_at(&node));
             addresses.extend(inside.filter(|address| !home.translates(*address)));
         }
         addresses
