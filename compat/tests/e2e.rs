@@ -82,6 +82,8 @@ mod mistakes;
 mod nemesis;
 #[path = "e2e/node_death.rs"]
 mod node_death;
+#[path = "e2e/outages.rs"]
+mod outages;
 #[path = "e2e/pod_backends.rs"]
 mod pod_backends;
 #[path = "e2e/pod_images.rs"]

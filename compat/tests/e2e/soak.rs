@@ -18,6 +18,7 @@ use serde_json::Value;
 
 use super::manifests::{dual_config, egress_service, endpoints, list, network, pooled};
 use churn::Churn;
+pub(super) use churn::Random;
 
 const NODES: u8 = 3;
 /// The number of changes, as if there were one every half minute for an hour, and the number of changes between two

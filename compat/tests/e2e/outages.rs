@@ -1,0 +1,158 @@
+//! What happens to every home: its router restarts, its line fails, and its provider and its DHCP server give out new
+//! addresses. The VIP keeps answering, and Nodes and mesh follow.
+
+#[path = "outages/long.rs"]
+mod long;
+
+use anyhow::{Context, Result, ensure};
+use litek8s_compat::{Counters, vips_on, within};
+use litek8s_lab::{Cable, Home, Layout, Member, Part, Role, Segment};
+use serde_json::json;
+
+use super::homes::{GUARD, Mesh, pod};
+use super::manifests::{config, endpoints, list, service};
+
+const VIP: &str = "10.99.0.50";
+const HOME: Member = Member::Home(1);
+const NODES: [Member; 2] = [Member::Node(1), Member::Node(2)];
+const LOW_PATH_MTU: &str = "litek8s.dev/LowPathMTU";
+
+/// A server with a public address, and two nodes in the first home with a VIP on their only interface.
+async fn home_with_vip(name: &str, further: &[Home], pods: &[Member]) -> Result<Mesh> {
+    let homes = [&[Home { nodes: 2, ..Home::default() }][..], further].concat();
+    let mesh = Mesh::up(name, Layout { homes, ..Layout::homes() }, pods).await?;
+    let nodes = json!({"key": "kubernetes.io/hostname", "operator": "In", "values": ["node-1", "node-2"]});
+    let network = json!({
+        "apiVersion": "netwrangler.dev/v1", "kind": "VipNetwork", "metadata": {"name": "home"},
+        "spec": {"interface": "eth0", "networkCIDR": "10.99.0.0/24", "gatewayIP": "10.99.0.1",
+            "nodeSelector": {"matchExpressions": [nodes]}},
+    });
+    let (one, two) = (mesh.address(&NODES[0])?.to_string(), mesh.address(&NODES[1])?.to_string());
+    let slice = endpoints("web", &[("node-1", &one), ("node-2", &two)]);
+    mesh.cluster.kubectl.apply(&list(&[config(), network, service("web", &[VIP]), slice]))?;
+    Ok(mesh)
+}
+
+/// Waits until the VIP is on the node that the API names and on no other. Returns that node, and the other one.
+fn holder(mesh: &Mesh) -> Result<(Member, Member)> {
+    within(GUARD, "one holder of the VIP", || {
+        let [one, two] = NODES;
+        let (holder, other) = if mesh.cluster.holder(VIP)? == "node-1" { (one, two) } else { (two, one) };
+        let held = [vips_on(&mesh.cluster, &holder)?, vips_on(&mesh.cluster, &other)?];
+        ensure!(held[0] == [VIP] && held[1].is_empty(), "{holder} and {other} have {held:?}");
+        Ok((holder, other))
+    })
+}
+
+fn answers(mesh: &Mesh, client: &Member) -> Result<()> {
+    within(GUARD, "an answer of the VIP", || mesh.cluster.run(client, &["ping", "-nc1", "-W1", VIP]))
+        .map(drop)
+}
+
+/// Waits until a node's Node has its new address, and its packets leave with it.
+fn follows(mesh: &Mesh, node: &Member, new: &str) -> Result<()> {
+    within(GUARD, "the new address to be the node's", || {
+        let path = r#"jsonpath={.status.addresses[?(@.type=="InternalIP")].address}"#;
+        let internal = mesh.cluster.kubectl.ok(&["get", "node", &node.to_string(), "-o", path])?;
+        ensure!(internal.trim() == new, "{internal}");
+        let far = mesh.cluster.run(node, &["ip", "route", "get", "192.0.2.250"])?;
+        let near = mesh.cluster.run(node, &["ip", "route", "get", "10.99.0.200"])?;
+        ensure!(far.contains(&format!("src {new} ")) && !near.contains("via"), "{far}{near}");
+        Ok(())
+    })
+}
+
+/// Waits until one node reaches another at this address.
+fn reaches_at(mesh: &Mesh, from: &Member, to: &Member, address: &str) -> Result<()> {
+    within(GUARD, "the path over the LAN", || {
+        let peers = mesh.says(from, "peers")?;
+        ensure!(peers[to.to_string()]["endpoint"] == format!("{address}:51820"), "{peers}");
+        Ok(())
+    })
+}
+
+/// Waits until a node offers this public address.
+fn offers(mesh: &Mesh, node: &Member, address: &str) -> Result<()> {
+    within(GUARD, "the public address", || {
+        let offered = mesh.says(node, "endpoint")?.to_string();
+        ensure!(offered.contains(&format!("{address}:")), "{offered}");
+        Ok(())
+    })
+}
+
+#[tokio::test]
+async fn a_vip_outlasts_the_router_and_returns_without_the_api() -> Result<()> {
+    let mesh = home_with_vip("homerouter", &[], &NODES).await?;
+    let (lab, (holder, other)) = (&mesh.cluster.lab, holder(&mesh)?);
+    let log = || std::fs::read_to_string(lab.log(Role::Agent, &holder)).context("the agent's log");
+    // An agent misses only hosts that have answered.
+    let asks = "arp operation reply arp saddr ip 10.99.0.1 arp daddr ip 0.0.0.0";
+    let counters = Counters::of_arp(&mesh.cluster, &holder, &[("router", asks)])?;
+    within(GUARD, "the router to answer the holder", || {
+        ensure!(counters.read(&mesh.cluster, "router")? > 1, "not yet");
+        Ok(())
+    })?;
+
+    lab.cut_line(&HOME).await?;
+    lab.router_off(&HOME).await?;
+    within(GUARD, "the holder to miss API and router", || {
+        ensure!(log()?.contains("a node answers: the VIPs stay"), "not yet");
+        Ok(())
+    })?;
+    answers(&mesh, &other)?;
+    ensure!(!log()?.contains("taken down"));
+
+    // Now nobody answers, as when the router is also the switch.
+    let cable = Cable { member: holder.clone(), segment: Segment::Home(1) };
+    lab.cut(&cable).await?;
+    within(GUARD, "the holder to withdraw the VIP", || {
+        ensure!(vips_on(&mesh.cluster, &holder)?.is_empty(), "it is still there");
+        Ok(())
+    })?;
+    lab.heal(&cable).await?;
+    lab.router_on(&HOME).await?;
+    answers(&mesh, &HOME)?;
+    mesh.cluster.passed()
+}
+
+#[tokio::test]
+async fn nodes_and_mesh_follow_new_addresses() -> Result<()> {
+    let mesh = home_with_vip("homelease", &[], &NODES).await?;
+    let (first, second) = holder(&mesh)?;
+    mesh.goes(&first, &second, "direct")?;
+
+    let public = mesh.cluster.lab.renumber(&HOME).await?.to_string();
+    mesh.cluster.kubectl.ok(&["annotate", "node", &first.to_string(), "netwrangler.dev/drain=true"])?;
+    within(GUARD, "the VIP to move", || {
+        ensure!(holder(&mesh)?.0 == second, "it has not");
+        Ok(())
+    })?;
+    offers(&mesh, &first, &public)?;
+
+    // Both at once, so that neither can tell the other through the tunnel.
+    let one = mesh.cluster.lab.renumber(&first).await?.to_string();
+    let other = mesh.cluster.lab.renumber(&second).await?.to_string();
+    follows(&mesh, &first, &one)?;
+    follows(&mesh, &second, &other)?;
+    reaches_at(&mesh, &first, &second, &other)?;
+    reaches_at(&mesh, &second, &first, &one)?;
+    answers(&mesh, &HOME)?;
+    mesh.all_ask()?;
+    mesh.cluster.passed()
+}
+
+#[tokio::test]
+async fn a_path_that_drops_large_packets_carries_ipv4_and_is_reported() -> Result<()> {
+    let [one, two] = &NODES;
+    let mesh = Mesh::up("homemtu", Layout::lan(2), &NODES).await?;
+    mesh.goes(one, two, "direct")?;
+    mesh.is(one, LOW_PATH_MTU, "False", "NoLowPathMTU")?;
+    mesh.cluster.lab.lose(one, two, Some(Part::Large))?;
+    mesh.is(one, LOW_PATH_MTU, "True", "node-2")?;
+    mesh.goes(one, two, "direct")?;
+    let address = mesh.address(two)?.to_string();
+    within(GUARD, "an answer to a large packet", || {
+        mesh.cluster.run(&pod(one), &["ping", "-nc1", "-W1", "-s", "3000", &address])
+    })?;
+    mesh.cluster.passed()
+}
