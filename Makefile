@@ -55,7 +55,7 @@ test-vm: ## Test with the kernel's WireGuard in a virtual machine: the devices, 
 .PHONY: soak
 soak: ## Let everything happen to virtual IPs for a long time: STEPS=3600 (a day and more of it), SEED=7 repeats a run
 	@LITEK8S_SOAK_STEPS=$(or $(STEPS),3600) LITEK8S_SOAK_SEED=$(or $(SEED),random) \
-		scripts/test.sh --profile soak --no-capture -E 'test(churn_leaves_every_node) | test(outages_leave_one_holder)'
+		scripts/test.sh --profile soak --no-capture --ignore-default-filter -E 'test(churn_leaves_every_node) | test(outages_leave_one_holder)'
 
 .PHONY: sim
 sim: ## Simulate clusters with faults: SEEDS=1000 new ones, or SEED=7 with all its facts
