@@ -30,6 +30,11 @@ pub(crate) type Names = BTreeMap<u32, String>;
 /// Our routing protocol number in the terms of the rtnetlink crate.
 pub(crate) const OURS: RouteProtocol = RouteProtocol::Other(PROTOCOL);
 
+/// The metric of our IPv6 addresses (`IFA_RT_PRIORITY`, Linux 4.18). With these flags it marks them on kernels before
+/// 5.18, which ignore `IFA_PROTO`. It has no effect, because it is meant for the prefix route.
+const ADDRESS_METRIC: u32 = PROTOCOL as u32;
+const IPV6_FLAGS: AddressFlags = AddressFlags::Nodad.union(AddressFlags::Noprefixroute);
+
 fn family_of(family: AddressFamily) -> Option<Family> {
     match family {
         AddressFamily::Inet => Some(Family::V4),
@@ -47,7 +52,7 @@ fn number_of(family: Family) -> AddressFamily {
 
 /// An address found on an interface.
 pub(crate) enum FoundAddress {
-    /// It carries our label (IPv4) or protocol (IPv6).
+    /// It carries our label (IPv4), or our protocol or metric (IPv6).
     Ours(AddressKey, Address),
     /// An address of another program, with its interface.
     Foreign(String, IpNet),
@@ -60,6 +65,7 @@ pub(crate) fn read_address(message: &AddressMessage, names: &Names) -> Option<Fo
     let (mut no_prefix_route, mut ours) = (false, false);
     // Without a lifetime attribute an address is valid for ever.
     let mut seconds = u32::MAX;
+    let (mut has_metric, mut has_flags) = (false, false);
     for attribute in &message.attributes {
         match attribute {
             AddressAttribute::Local(address) => local = Some(*address),
@@ -68,14 +74,18 @@ pub(crate) fn read_address(message: &AddressMessage, names: &Names) -> Option<Fo
             AddressAttribute::Protocol(AddressProtocol::Other(PROTOCOL)) => ours = true,
             AddressAttribute::Label(text) => label = Some(text.clone()),
             AddressAttribute::CacheInfo(lifetime) => seconds = lifetime.ifa_valid,
-            AddressAttribute::Flags(flags) => no_prefix_route = flags.contains(AddressFlags::Noprefixroute),
+            AddressAttribute::RoutePriority(ADDRESS_METRIC) => has_metric = true,
+            AddressAttribute::Flags(flags) => {
+                no_prefix_route = flags.contains(AddressFlags::Noprefixroute);
+                has_flags = flags.contains(IPV6_FLAGS);
+            }
             _ => {}
         }
     }
     let address = IpNet::new(local?, message.header.prefix_len).ok()?;
     let ours = match &label {
         Some(label) => label.starts_with(LABEL_PREFIX),
-        None => ours && address.addr().is_ipv6(),
+        None => (ours || (has_metric && has_flags)) && address.addr().is_ipv6(),
     };
     Some(if ours {
         FoundAddress::Ours(AddressKey { interface, address }, Address { label, no_prefix_route, seconds })
@@ -106,6 +116,7 @@ pub(crate) fn address_message(index: u32, key: &AddressKey, address: Option<&Add
     if key.family() == Family::V6 {
         flags |= AddressFlags::Nodad;
         message.attributes.push(AddressAttribute::Protocol(AddressProtocol::Other(PROTOCOL)));
+        message.attributes.push(AddressAttribute::RoutePriority(ADDRESS_METRIC));
     }
     message.attributes.push(AddressAttribute::Flags(flags));
     message
@@ -322,4 +333,28 @@ pub(crate) fn rule_message(rule: &Rule) -> RuleMessage {
     message.attributes.push(RuleAttribute::FwMask(rule.mask));
     message.attributes.push(RuleAttribute::Protocol(OURS));
     message
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_ipv6_address_is_ours_without_the_attribute_that_old_kernels_ignore() {
+        let key = AddressKey { interface: "eth1".into(), address: "2001:db8::10/64".parse().unwrap() };
+        let address = Address { label: None, no_prefix_route: true, seconds: 60 };
+        let is_ours = |lacks: fn(&AddressAttribute) -> bool| {
+            let mut message = address_message(2, &key, Some(&address));
+            message.attributes.retain(|attribute| !lacks(attribute));
+            matches!(read_address(&message, &[(2, "eth1".to_owned())].into()), Some(FoundAddress::Ours(..)))
+        };
+        use AddressAttribute::{Flags, Protocol, RoutePriority};
+        assert!(is_ours(|attribute| matches!(attribute, Protocol(_))), "on Linux 5.10");
+        assert!(is_ours(|attribute| matches!(attribute, RoutePriority(_))), "of an earlier release");
+        assert!(!is_ours(|attribute| matches!(attribute, Protocol(_) | RoutePriority(_))));
+        assert!(
+            !is_ours(|attribute| matches!(attribute, Protocol(_) | Flags(_))),
+            "the metric is not enough"
+        );
+    }
 }
