@@ -3,6 +3,7 @@
 //! [`decide`] is pure: it takes the facts and the memory of earlier decisions, and returns changes with their reasons.
 //! The modules around it gather the facts and carry out the changes.
 
+mod details;
 mod facts;
 
 mod config;
@@ -25,9 +26,11 @@ mod memory;
 mod quota;
 mod rebalance;
 
+mod annotations;
 mod changes;
 mod decide;
 mod decision;
+mod outside;
 mod report;
 
 mod caches;
@@ -37,6 +40,7 @@ mod execute;
 mod finalizer;
 mod gather;
 mod metrics;
+mod service_cidrs;
 mod status;
 
 #[cfg(test)]
@@ -44,7 +48,9 @@ pub(crate) mod fixture;
 
 pub(crate) use control::VipController;
 pub use decide::decide;
+pub(crate) use decide::decide_with;
 pub use decision::{Action, Decision, Note, NoteKind, Subject};
+pub(crate) use details::Details;
 pub use facts::{
     AddressFact, ConfigFact, EndpointFact, Facts, Freed, NetworkFact, NodeFact, ServiceFact, Terminating,
     Unnamed,

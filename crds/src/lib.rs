@@ -21,6 +21,7 @@ mod host_ports;
 mod mesh;
 mod probe;
 mod selector;
+mod service_ports;
 #[allow(unreachable_pub, reason = "the schema derive repeats the type inside a function")]
 mod vip_address;
 #[allow(unreachable_pub, reason = "the schema derive repeats the type inside a function")]
@@ -44,6 +45,7 @@ pub use mesh::{
 };
 pub use probe::{PROBES_PATH, Probe, ProbeFailure, ProbeKind};
 pub use selector::{Operator, Requirement, Selector};
+pub use service_ports::ServicePorts;
 pub use vip_address::{VipAddress, VipAddressSpec, VipAddressStatus, VipEndpoint, VipService, WantedMove};
 pub use vip_config::{
     RebalanceSpec, VipConfig, VipConfigSpec, VipConfigStatus, default_stabilization_seconds,

@@ -44,8 +44,29 @@ pub const ANNOTATION_FULL_PREFIX: &str = "netwrangler.dev/full-";
 /// Annotation of a Node: `true` moves its VIPs to other nodes.
 pub const ANNOTATION_DRAIN: &str = "netwrangler.dev/drain";
 /// Annotation of a Service: what happens to a VIP whose node has only terminating endpoints. With `release` it moves at
-/// once; with `keep`, the default, it stays until another node has a ready endpoint.
+/// once to a node with a ready endpoint; with `keep` it stays until they are gone, at most for the stabilisation window.
+/// The default is `release` with `externalTrafficPolicy: Local`, and `keep` otherwise.
 pub const ANNOTATION_TERMINATING: &str = "netwrangler.dev/terminating";
+/// Annotation of a Service, copied to its VipAddresses: whether ports that are not the Service's are [`OPEN`] or
+/// [`CLOSED`] at its VIPs. Without it they are open only where the node has an address of its own in the VIP's network.
+pub const ANNOTATION_OTHER_PORTS: &str = "netwrangler.dev/other-ports";
+/// A value of [`ANNOTATION_OTHER_PORTS`].
+pub const OPEN: &str = "open";
+/// A value of [`ANNOTATION_OTHER_PORTS`].
+pub const CLOSED: &str = "closed";
+/// Annotation of a VipAddress, by the controller: its Service's [`ServicePorts`](crate::ServicePorts).
+pub const ANNOTATION_PORTS: &str = "netwrangler.dev/ports";
+/// Annotation of a VipAddress, by the controller: why the VIP came to its node, for people.
+pub const ANNOTATION_PLACEMENT: &str = "netwrangler.dev/placement";
+/// Annotation of a VipAddress, by the controller: the networks of ServiceCIDRs that `clusterCIDRs` does not cover,
+/// separated by commas.
+pub const ANNOTATION_SERVICE_CIDRS: &str = "netwrangler.dev/service-cidrs";
+/// Annotation of a VipGuard: the networks from which the node's pods get addresses, separated by commas. Their
+/// addresses cannot leave the cluster without a VIP, unless [`ANNOTATION_UNGUARDED_PODS`] lists them.
+pub const ANNOTATION_POD_NETWORKS: &str = "netwrangler.dev/pod-networks";
+/// Annotation of a VipGuard: the addresses of the node's pods that no Service with required egress selects, separated
+/// by commas.
+pub const ANNOTATION_UNGUARDED_PODS: &str = "netwrangler.dev/unguarded-pods";
 
 /// `Service.spec.loadBalancerClass` of the Services whose VIPs appear in their status.
 pub const LOAD_BALANCER_CLASS: &str = "netwrangler.dev/vip";

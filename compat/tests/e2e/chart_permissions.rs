@@ -88,6 +88,7 @@ async fn agents_and_controllers_may_do_what_they_need_and_nothing_else() -> Resu
         "list,watch /namespaces",
         "list,watch /pods",
         "list,watch discovery.k8s.io/endpointslices",
+        "list networking.k8s.io/servicecidrs",
         "patch /services/status",
         "create,patch /events",
         "get,list,watch,create coordination.k8s.io/leases",

@@ -2,6 +2,8 @@
 //! go to the node that is furthest below its share; then addresses move for balance, once a move has been wanted for
 //! long enough.
 
+mod assign;
+
 use std::collections::{BTreeMap, BTreeSet};
 
 use jiff::{SignedDuration, Timestamp};
@@ -9,13 +11,13 @@ use jiff::{SignedDuration, Timestamp};
 use super::board::{Place, Seat, Table, Totals, Why};
 use super::claims::Claim;
 use super::config::Rules;
+use super::details::Details;
 use super::facts::{Facts, NodeFact, Terminating};
 use super::marks::Slot;
 use super::memory::{Memory, SeatKey, Wish};
 use super::networks::Network;
 use super::quota::Shares;
 use super::rebalance::{Movable, Move, moves};
-use super::refusal::Refusal;
 
 /// The window of the limit on moves per minute.
 const MINUTE: SignedDuration = SignedDuration::from_secs(60);
@@ -25,6 +27,7 @@ pub(crate) struct Allocator<'a> {
     pub(crate) now: Timestamp,
     pub(crate) rules: Option<&'a Rules>,
     pub(crate) nodes: BTreeMap<&'a str, &'a NodeFact>,
+    pub(crate) details: &'a Details,
     pub(crate) memory: &'a Memory,
     /// What the next decision has to remember.
     pub(crate) next: Memory,
@@ -39,6 +42,7 @@ struct Before {
     index: u32,
     slot: Slot,
     moved: Option<(String, String)>,
+    reason: Option<String>,
 }
 
 impl<'a> Allocator<'a> {
@@ -49,6 +53,8 @@ impl<'a> Allocator<'a> {
         self.wake = wake;
         for table in tables.iter_mut() {
             table.shares = self.shares(table);
+            let ready = table.endpoints.nodes.iter().filter(|(_, presence)| presence.ready > 0);
+            table.unfit = ready.filter_map(|(node, _)| self.unfit_for_all(node)).collect();
             self.keep(table);
         }
         for table in tables.iter_mut() {
@@ -61,12 +67,18 @@ impl<'a> Allocator<'a> {
         }
     }
 
+    /// Why a node may not hold any VIP.
+    fn unfit_for_all(&self, node: &str) -> Option<String> {
+        let Some(fact) = self.nodes.get(node) else { return Some(format!("Node {node} does not exist")) };
+        fact.unfit.as_ref().map(|unfit| format!("Node {node} {unfit}"))
+    }
+
     /// Why a node may not hold a VIP of this network; `None` when it may.
     fn unfit(&self, network: &Network<'_>, node: &str) -> Option<String> {
-        let Some(fact) = self.nodes.get(node) else { return Some(format!("Node {node} does not exist")) };
-        if let Some(unfit) = &fact.unfit {
-            return Some(format!("Node {node} {unfit}"));
+        if let Some(unfit) = self.unfit_for_all(node) {
+            return Some(unfit);
         }
+        let fact = self.nodes.get(node)?;
         let name = &network.fact.name;
         if !network.reaches(fact) {
             return Some(format!("Node {node} is not on VipNetwork {name}"));
@@ -116,6 +128,7 @@ impl<'a> Allocator<'a> {
                     priority: spec.routing_priority,
                 },
                 moved: None,
+                reason: self.details.reasons.get(&object.uid).cloned(),
             });
         }
         let intent = self.memory.intents.get(key)?;
@@ -124,6 +137,7 @@ impl<'a> Allocator<'a> {
             index: intent.index,
             slot: intent.slot,
             moved: intent.moved.clone(),
+            reason: intent.reason.clone(),
         })
     }
 
@@ -163,8 +177,8 @@ impl<'a> Allocator<'a> {
             }
             self.totals.add(&before.node);
             table.placed.add(&before.node);
-            seat.outcome =
-                Ok(Place { node: before.node, index: Some(before.index), slot: Some(before.slot), why });
+            let Before { node, index, slot, reason, .. } = before;
+            seat.outcome = Ok(Place { node, index: Some(index), slot: Some(slot), why, reason });
         }
     }
 
@@ -227,73 +241,14 @@ impl<'a> Allocator<'a> {
         Err("there is no ready endpoint".to_owned())
     }
 
-    fn assign(&mut self, table: &mut Table<'a>) {
-        let Some(rules) = self.rules else { return };
-        for position in 0..table.seats.len() {
-            let seat = &table.seats[position];
-            let Some(claim) = seat.claim.filter(|_| seat.outcome.is_err()) else { continue };
-            let Some(network) = claim.network else { continue };
-            match self.best(table, network, rules, &table.key(&claim)) {
-                Ok(node) => {
-                    self.totals.add(&node);
-                    table.placed.add(&node);
-                    let seat = &mut table.seats[position];
-                    let why = match seat.left.take() {
-                        Some((from, cause)) if from != node => Why::Moved { from, cause },
-                        _ => Why::Assigned,
-                    };
-                    place_again(seat, node, why);
-                }
-                Err(refusal) => table.seats[position].outcome = Err(refusal),
-            }
-        }
-    }
-
-    /// The node that is furthest below its share and has capacity left.
-    fn best(
-        &self,
-        table: &Table<'a>,
-        network: &Network<'_>,
-        rules: &Rules,
-        key: &SeatKey,
-    ) -> Result<String, Refusal> {
-        let mut on_network: Vec<&String> =
-            table.shares.nodes().filter(|node| self.takes(network, node)).collect();
-        if on_network.iter().any(|node| !self.next.avoided.has(key, node)) {
-            on_network.retain(|node| !self.next.avoided.has(key, node));
-        }
-        if on_network.is_empty() {
-            let ready = table.endpoints.nodes.iter().any(|(node, presence)| {
-                presence.ready > 0 && self.nodes.get(node.as_str()).is_some_and(|node| node.unfit.is_none())
-            });
-            return Err(if ready {
-                let reasons = table.endpoints.nodes.keys().filter_map(|node| {
-                    let fact = self.nodes.get(node.as_str())?;
-                    let why = fact.unserved.get(&network.fact.name).or(fact.mute.as_ref())?;
-                    Some(format!("{node}: {why}"))
-                });
-                Refusal::NoNodeForNetwork { network: network.fact.name.clone(), reasons: reasons.collect() }
-            } else {
-                Refusal::NoReadyEndpoint(table.endpoints.nowhere)
-            });
-        }
-        let below: Vec<&String> =
-            on_network.into_iter().filter(|node| table.placed.of(node) < rules.limit).collect();
-        if below.is_empty() {
-            return Err(Refusal::NodeLimit(rules.limit));
-        }
-        let capacity = rules.slots.capacity();
-        below
-            .into_iter()
-            .filter(|node| self.totals.of(node) < capacity)
-            .min_by_key(|node| table.shares.need(node, table.placed.of(node)))
-            .cloned()
-            .ok_or(Refusal::NodeFull)
-    }
-
     fn rebalance(&mut self, table: &mut Table<'a>) {
         let Some(rules) = self.rules.filter(|_| table.endpoints.settled) else { return };
-        for wanted in self.wanted(table, rules) {
+        let kept = table.seats.iter().enumerate().filter_map(|(seat, found)| {
+            let place = found.outcome.as_ref().ok().filter(|place| place.why == Why::Kept)?;
+            Some(Movable { seat, index: place.index?, node: &place.node })
+        });
+        let wanted = self.wanted(table, rules, &kept.collect::<Vec<_>>());
+        for wanted in wanted {
             let seat = &table.seats[wanted.seat];
             let Some(claim) = seat.claim else { continue };
             let wish = Wish { seat: table.key(&claim), from: wanted.from.clone(), to: wanted.to.clone() };
@@ -319,19 +274,21 @@ impl<'a> Allocator<'a> {
                 totals.add(&wanted.to);
             }
             let cause = format!("balance: {} has {}", wanted.to, table.shares.describe(&wanted.to));
-            place_again(&mut table.seats[wanted.seat], wanted.to, Why::Moved { from: wanted.from, cause });
+            let reason = format!("moved from {} for {cause}", wanted.from);
+            place_again(
+                &mut table.seats[wanted.seat],
+                wanted.to,
+                Why::Moved { from: wanted.from, cause },
+                reason,
+            );
         }
     }
 
-    fn wanted(&self, table: &Table<'a>, rules: &Rules) -> Vec<Move> {
+    /// The moves of these addresses that would bring the nodes closer to their shares.
+    fn wanted(&self, table: &Table<'a>, rules: &Rules, movable: &[Movable<'_>]) -> Vec<Move> {
         let mut counts: BTreeMap<String, u64> = BTreeMap::new();
-        let mut movable = Vec::new();
-        for (position, seat) in table.seats.iter().enumerate() {
-            let Ok(place) = &seat.outcome else { continue };
-            *counts.entry(place.node.clone()).or_default() += 1;
-            if let (Why::Kept, Some(index)) = (&place.why, place.index) {
-                movable.push(Movable { seat: position, index, node: &place.node });
-            }
+        for node in table.seats.iter().filter_map(Seat::node) {
+            *counts.entry(node.to_owned()).or_default() += 1;
         }
         let fit: BTreeSet<(&str, &str)> = table
             .seats
@@ -342,7 +299,7 @@ impl<'a> Allocator<'a> {
             .map(|(network, node)| (network.fact.name.as_str(), node))
             .collect();
         let capacity = rules.slots.capacity();
-        moves(&table.shares, &counts, &movable, |seat, node, count, given| {
+        moves(&table.shares, &counts, movable, |seat, node, count, given| {
             let fits = table.seats[seat].claim.is_some_and(|claim| {
                 claim.network.is_some_and(|network| fit.contains(&(network.fact.name.as_str(), node)))
                     && !self.next.avoided.has(&table.key(&claim), node)
@@ -356,9 +313,9 @@ impl<'a> Allocator<'a> {
     }
 }
 
-fn place_again(seat: &mut Seat<'_>, node: String, why: Why) {
+fn place_again(seat: &mut Seat<'_>, node: String, why: Why, reason: String) {
     let (index, slot) = seat.before.unzip();
-    seat.outcome = Ok(Place { node, index, slot, why });
+    seat.outcome = Ok(Place { node, index, slot, why, reason: Some(reason) });
 }
 
 /// `time` plus `span`, saturating at the latest timestamp.

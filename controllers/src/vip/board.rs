@@ -12,6 +12,7 @@ use super::marks::Slot;
 use super::memory::SeatKey;
 use super::quota::Shares;
 use super::refusal::Refusal;
+use crate::runtime::few;
 
 /// How many addresses of one Service are considered. Each costs time for which all other Services wait.
 const MOST: usize = 1024;
@@ -43,6 +44,8 @@ pub(crate) struct Place {
     pub(crate) index: Option<u32>,
     pub(crate) slot: Option<Slot>,
     pub(crate) why: Why,
+    /// Why it came to this node, in this decision or an earlier one; `None` if that was not recorded.
+    pub(crate) reason: Option<String>,
 }
 
 /// One address of one Service.
@@ -73,6 +76,8 @@ pub(crate) struct Table<'a> {
     pub(crate) seats: Vec<Seat<'a>>,
     /// How many of the Service's addresses each node holds.
     pub(crate) placed: Totals,
+    /// Why the nodes that its ready endpoints name may hold no VIP at all.
+    pub(crate) unfit: Vec<String>,
 }
 
 impl<'a> Table<'a> {
@@ -92,7 +97,18 @@ impl<'a> Table<'a> {
             claim: listed.claim.ok(),
         });
         let (shares, placed) = (Shares::default(), Totals::default());
-        Self { fact, seats: seats.collect(), endpoints, shares, placed }
+        Self { fact, seats: seats.collect(), endpoints, shares, placed, unfit: Vec::new() }
+    }
+
+    /// A refusal for people, with the nodes that it is about.
+    pub(crate) fn describe(&self, refusal: &Refusal) -> String {
+        if matches!(refusal, Refusal::NoReadyEndpoint(_) | Refusal::NoNodeForNetwork { .. })
+            && !self.unfit.is_empty()
+        {
+            format!("{refusal} ({})", few(&self.unfit))
+        } else {
+            refusal.to_string()
+        }
     }
 
     /// The key of an address.

@@ -8,6 +8,7 @@ use litek8s_client::Selector;
 use litek8s_crds::{VipAddress, VipConfig, VipGateway, VipGuard, VipNetwork};
 
 use super::gather::{self, Objects};
+use super::guard;
 use crate::runtime::{AgentLeases, Cache, Change, PodSummary, Trigger, Watches};
 
 pub(crate) struct Caches {
@@ -92,13 +93,13 @@ impl Caches {
     }
 
     /// The pods, or `None` until they are listed. There may be many, so they are watched only from the first call on,
-    /// and only updates of pods with several addresses wake the controller.
+    /// and only changes of their addresses and labels wake the controller.
     fn pods(&self) -> Option<Vec<Arc<PodSummary>>> {
         let pods = self.pods.get_or_init(|| {
             let trigger = self.trigger.clone();
             self.watches.subscribe::<PodSummary>(Selector::all(), move |change| match change {
                 Change::Relisting => {}
-                Change::Applied { new, .. } if gather::addresses_of(new).is_none() => {}
+                Change::Applied { old, new } if !guard::concerns_guards(*old, new) => {}
                 Change::Applied { .. } | Change::Deleted(_) | Change::Listed => trigger.fire(),
             })
         });

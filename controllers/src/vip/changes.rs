@@ -12,9 +12,11 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::OwnerReference;
 use kube::api::ObjectMeta;
 use litek8s_crds::{VipAddress, VipAddressSpec, VipService, names as labels};
 
+use super::annotations;
 use super::board::{Place, Seat, Table, Why};
 use super::claims::Claim;
 use super::decision::{Action, Note, NoteKind, Subject};
+use super::details::Details;
 use super::facts::{AddressFact, Facts, ServiceFact};
 use super::marks::Slot;
 use super::memory::{Intent, Memory};
@@ -33,6 +35,7 @@ pub(crate) struct Changes<'a> {
 /// Derives the changes. Places whose VipAddress cannot be created yet are remembered in `next`.
 pub(crate) fn compare<'a>(
     facts: &'a Facts,
+    details: &Details,
     tables: &[Table<'a>],
     gone: &BTreeSet<&str>,
     next: &mut Memory,
@@ -110,9 +113,10 @@ pub(crate) fn compare<'a>(
             slot,
             replaces: claim.object.map(|object| object.uid.clone()),
             moved,
+            reason: place.reason.clone(),
         };
         if let Some(network) = claim.network {
-            let address = object(facts, table.fact, network, &claim, &intent);
+            let address = object(facts, details, table.fact, network, &claim, &intent);
             if !occupied.stops(&address) {
                 let note = note(table, seat, place, &intent);
                 creates.push(Action::Create { address: Box::new(address), note });
@@ -273,6 +277,7 @@ fn spec(
 /// The complete VipAddress with its labels and both owner references.
 fn object(
     facts: &Facts,
+    details: &Details,
     service: &ServiceFact,
     network: &Network<'_>,
     claim: &Claim<'_>,
@@ -285,7 +290,10 @@ fn object(
         ..ObjectMeta::default()
     };
     let mut set = BTreeMap::from([(labels::LABEL_MANAGED_BY.to_owned(), facts.manager.clone())]);
-    let mut full = BTreeMap::new();
+    let mut notes = annotations::wanted(details, &service.uid);
+    notes.insert(labels::ANNOTATION_PLACEMENT, intent.reason.clone());
+    let mut full: BTreeMap<String, String> =
+        notes.into_iter().filter_map(|(key, value)| Some((key.to_owned(), value?))).collect();
     for (label, value) in [
         (labels::LABEL_NAMESPACE, &service.key.namespace),
         (labels::LABEL_NETWORK, &network.fact.name),

@@ -5,16 +5,18 @@ use std::time::{Duration, Instant};
 use jiff::Timestamp;
 
 use super::caches::Caches;
-use super::decide::decide;
 use super::execute::Executor;
 use super::gather;
 use super::memory::Memory;
 use super::metrics::{Moving, VipMetrics};
+use super::service_cidrs::ServiceCidrs;
+use super::{Details, decide_with};
 use crate::options::Settings;
 use crate::runtime::{Controller, Debounce, Outcome, Recorder, Trigger, Watches};
 
 pub(crate) struct VipController {
     caches: Caches,
+    service_cidrs: ServiceCidrs,
     executor: Executor,
     startup_taint: bool,
     /// The memory of the previous decision, and the time of that decision.
@@ -25,8 +27,10 @@ pub(crate) struct VipController {
 impl VipController {
     pub(crate) fn new(watches: &Watches, settings: &Settings, metrics: VipMetrics) -> Self {
         let recorder = Recorder::start(watches.client());
+        let caches = Caches::subscribe(watches, &settings.agent_namespace);
         Self {
-            caches: Caches::subscribe(watches, &settings.agent_namespace),
+            service_cidrs: ServiceCidrs::start(watches.client(), caches.trigger.clone()),
+            caches,
             executor: Executor::new(watches.client(), recorder, settings.manager.clone(), metrics),
             startup_taint: settings.startup_taint,
             memory: None,
@@ -56,19 +60,20 @@ impl Controller for VipController {
         let memory = self.memory.take().filter(|(_, then)| now >= *then).map(|(memory, _)| memory);
         let objects = self.caches.objects();
         let started = Instant::now();
+        let details = Details::of(&objects).with_service_networks(&objects, self.service_cidrs.networks());
         let (decision, nodes) = {
             let mut facts = gather::facts(&objects, &self.executor.manager, now);
             if !self.startup_taint {
                 facts.nodes.iter_mut().for_each(|node| node.freed = None);
             }
-            (decide(&facts, &memory.unwrap_or_else(|| Memory::recall(&facts))), facts.nodes)
+            (decide_with(&facts, &details, &memory.unwrap_or_else(|| Memory::recall(&facts))), facts.nodes)
         };
         self.executor.metrics.decided(&nodes, &decision, started.elapsed());
         self.executor.metrics.time_handovers(&mut self.moving, &decision, started);
         tracing::debug!("{decision}");
         self.memory = Some((decision.memory.clone(), now));
         // Each write has a backoff of its own.
-        let retry = self.executor.execute(&decision, &objects, &self.caches, now).await;
+        let retry = self.executor.execute(&decision, details, &objects, &self.caches, now).await;
         Outcome::Done([decision.wake.map(until), retry].into_iter().flatten().min())
     }
 

@@ -3,14 +3,16 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use jiff::SignedDuration;
 use litek8s_crds::{VipService, WantedMove};
 
-use super::allocate::Allocator;
+use super::allocate::{Allocator, later};
 use super::board::{Table, Totals, Why};
 use super::changes::{self, Changes};
 use super::claims::Claims;
 use super::config;
 use super::decision::{Action, Decision, Note, NoteKind, Subject};
+use super::details::Details;
 use super::egress::{self, Exit};
 use super::endpoints;
 use super::facts::{AddressFact, Facts, ServiceFact};
@@ -19,13 +21,22 @@ use super::marks::{Ledger, Slot, Slots};
 use super::memory::Memory;
 use super::names;
 use super::networks;
+use super::outside;
 use super::pool::{self, Taken};
 use super::refusal::Refusal;
 use super::release;
 use super::report;
 
+/// How long a new Service may lack an EndpointSlice before an Event says that it has no endpoint.
+const SLICE_TIMEOUT: SignedDuration = SignedDuration::from_secs(10);
+
 /// Decides on which node every VIP belongs, and returns the changes that lead there.
 pub fn decide(facts: &Facts, memory: &Memory) -> Decision {
+    decide_with(facts, &Details::default(), memory)
+}
+
+/// [`decide`], with everything that is known.
+pub(crate) fn decide_with(facts: &Facts, details: &Details, memory: &Memory) -> Decision {
     let facts = &*pool::give(facts, memory);
     let judged = config::judge(facts);
     let networks = networks::judge(facts, memory);
@@ -41,6 +52,7 @@ pub fn decide(facts: &Facts, memory: &Memory) -> Decision {
         now: facts.now,
         rules: judged.rules.as_ref(),
         nodes: facts.nodes.iter().map(|node| (node.name.as_str(), node)).collect(),
+        details,
         memory,
         next: Memory::default(),
         totals: Totals::default(),
@@ -53,16 +65,20 @@ pub fn decide(facts: &Facts, memory: &Memory) -> Decision {
     number(facts, &mut tables);
     slots(facts, judged.rules.as_ref().map(|rules| &rules.slots), &mut tables);
 
-    let services = tables.iter().map(|table| report::service(table, &allocator)).collect();
+    let mut services: Vec<_> = tables.iter().map(|table| report::service(table, &allocator)).collect();
+    let mut config = facts.config.as_ref().map(|fact| report::config(fact, &judged));
+    if let Some(config) = &mut config {
+        outside::report(facts, details, tables.iter().map(|table| table.fact), &mut services, config);
+    }
     let taken = Taken::new(facts, &networks);
     let networks =
         facts.networks.iter().map(|fact| report::network(fact, &networks, facts, &taken)).collect();
     let Allocator { mut next, wake, .. } = allocator;
     next.given = pool::given(facts);
     let releases = release::decide(facts, memory, &mut next);
-    let changes = changes::compare(facts, &tables, &releases.gone, &mut next);
+    let changes = changes::compare(facts, details, &tables, &releases.gone, &mut next);
     let Changes { actions: changed, stay } = changes;
-    let mut actions = guard::changes(facts);
+    let mut actions = guard::changes(facts, &details.guards);
     actions.extend(releases.actions);
     actions.extend(changed);
     actions.extend(freed(facts));
@@ -70,14 +86,14 @@ pub fn decide(facts: &Facts, memory: &Memory) -> Decision {
     let mut decision = Decision {
         actions,
         notes: releases.notes,
-        config: facts.config.as_ref().map(|fact| report::config(fact, &judged)),
+        config,
         networks,
         services,
         wake: wake.into_iter().chain(releases.wake).chain(facts.silence).min(),
         memory: next,
     };
     decision.networks.sort_by(|a, b| a.name.cmp(&b.name));
-    notes(facts, &tables, memory, &mut decision);
+    notes(facts, details, &tables, memory, &mut decision);
     decision
 }
 
@@ -196,13 +212,19 @@ fn mappings(
 
 /// Adds an Event for each problem whose reason is new. A problem that several nodes report is one Event, when the first
 /// node reports it; the condition names all of them.
-fn notes(facts: &Facts, tables: &[Table<'_>], memory: &Memory, decision: &mut Decision) {
+fn notes(facts: &Facts, details: &Details, tables: &[Table<'_>], memory: &Memory, decision: &mut Decision) {
     let mut found: Vec<(String, String, Note)> = Vec::new();
     for table in tables {
+        let due = later(table.fact.created, SLICE_TIMEOUT);
+        let lacks_slice = details.services.get(&table.fact.uid).is_some_and(|service| !service.has_slice);
         for seat in &table.seats {
             let Err(refusal) = &seat.outcome else { continue };
+            if matches!(refusal, Refusal::NoReadyEndpoint(_)) && lacks_slice && facts.now < due {
+                decision.wake = decision.wake.into_iter().chain([due]).min();
+                continue;
+            }
             let subject = Subject::Service(table.fact.key.clone(), table.fact.uid.clone());
-            let message = format!("{}: {refusal}", seat.text);
+            let message = format!("{}: {}", seat.text, table.describe(refusal));
             found.push((seat.text.clone(), message.clone(), Note { subject, kind: refusal.note(), message }));
         }
     }

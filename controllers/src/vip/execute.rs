@@ -16,11 +16,14 @@ use litek8s_daemon::backoff::Backoff;
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 
+use super::annotations;
 use super::caches::Caches;
 use super::changes::Occupied;
 use super::decision::{self, Action, Decision, Note};
+use super::details::Details;
 use super::facts::{AddressFact, Freed};
 use super::gather::{Objects, address};
+use super::guard;
 use super::metrics::VipMetrics;
 use super::report::ServiceReport;
 use super::{finalizer, status};
@@ -66,6 +69,8 @@ pub(crate) struct Executor {
     /// The `resourceVersion` that each status write has outdated. While the cache still has it, the status there is
     /// not worth comparing with; the watch will report the new one.
     outdated: BTreeMap<String, String>,
+    /// The details of the decision that is being carried out.
+    details: Details,
 }
 
 impl Executor {
@@ -78,6 +83,7 @@ impl Executor {
             refused: Backoff::default(),
             untold: Backoff::default(),
             outdated: BTreeMap::new(),
+            details: Details::default(),
         }
     }
 
@@ -86,10 +92,12 @@ impl Executor {
     pub(crate) async fn execute(
         &mut self,
         decision: &Decision,
+        details: Details,
         objects: &Objects,
         caches: &Caches,
         now: Timestamp,
     ) -> Option<Duration> {
+        self.details = details;
         let wanted: BTreeSet<String> = decision.actions.iter().map(ToString::to_string).collect();
         self.refused.keep(|write| wanted.contains(write));
         let [guards, deletions, rest] = stages(&decision.actions);
@@ -243,7 +251,9 @@ impl Executor {
     /// Creates, updates or deletes the VipGuard of a node.
     async fn guard(&self, node: &str, pods: &[VipEndpoint]) -> Result<(), kube::Error> {
         let api: Api<VipGuard> = Api::all(self.client.clone());
-        if pods.is_empty() {
+        let annotations: guard::Annotations =
+            self.details.guards.wanted.get(node).cloned().unwrap_or_default();
+        if pods.is_empty() && annotations.is_empty() {
             return match api.delete(node, &DeleteParams::default()).await {
                 Err(kube::Error::Api(status)) if status.is_not_found() => Ok(()),
                 other => other.map(drop),
@@ -251,7 +261,7 @@ impl Executor {
         }
         let object = json!({
             "apiVersion": VipGuard::api_version(&()), "kind": VipGuard::kind(&()),
-            "metadata": {"name": node, "labels": {(names::LABEL_MANAGED_BY): self.manager}},
+            "metadata": {"name": node, "labels": {(names::LABEL_MANAGED_BY): self.manager}, "annotations": annotations},
             "spec": {"count": pods.len(), "pods": pods},
         });
         let parameters = PatchParams::apply(&self.manager).force();
@@ -334,6 +344,7 @@ impl Executor {
             let restored = finalizer::restore(this.client.clone(), &this.manager, address);
             writes.push((what, restored.map(|result| result.map(|()| None)).boxed()));
         }
+        writes.extend(objects.addresses.iter().filter_map(|address| this.annotate(address)));
         let wanted: BTreeSet<String> = writes.iter().map(|(what, _)| what.clone()).collect();
         let started = Instant::now();
         let due = writes.into_iter().filter(|(what, _)| !this.untold.holds(what, started));
@@ -379,6 +390,34 @@ impl Executor {
             written.map(|version| if version.is_some() && version != cached { cached } else { None })
         };
         (what, write.boxed())
+    }
+
+    /// The pending write of a VipAddress's annotations, if they are outdated; see [`Self::status`].
+    fn annotate<'a>(&'a self, address: &VipAddress) -> Option<(String, BoxFuture<'a, Told>)> {
+        let changed = annotations::outdated(&self.details, address, &self.manager);
+        if changed.is_empty() {
+            return None;
+        }
+        let (namespace, name, cached) =
+            (address.namespace()?, address.name_any(), address.resource_version());
+        let what = format!("the metadata of VipAddress {namespace}/{name}");
+        let behind = cached.is_some() && self.outdated.get(&what) == cached.as_ref();
+        let body = json!({ "metadata": { "uid": address.uid(), "annotations": changed } });
+        let api: Api<VipAddress> = Api::namespaced(self.client.clone(), &namespace);
+        let parameters = PatchParams { field_manager: Some(self.manager.clone()), ..PatchParams::default() };
+        let write = async move {
+            if behind {
+                return Ok(cached);
+            }
+            match api.patch(&name, &parameters, &Patch::Merge(&body)).await {
+                Ok(written) => {
+                    Ok(cached.filter(|cached| written.metadata.resource_version.as_ref() != Some(cached)))
+                }
+                Err(kube::Error::Api(status)) if status.is_not_found() || status.is_conflict() => Ok(None),
+                Err(error) => Err(error),
+            }
+        };
+        Some((what, write.boxed()))
     }
 
     /// Server-side apply of a status. Returns the object's `resourceVersion` after it, unless the object is gone.

@@ -22,7 +22,7 @@ use crate::runtime::PodSummary;
 use crate::runtime::liveness::{self, LeaseFact, Life};
 
 /// The label of an EndpointSlice that names its Service.
-const SERVICE_NAME: &str = "kubernetes.io/service-name";
+pub(super) const SERVICE_NAME: &str = "kubernetes.io/service-name";
 /// Taints of a node on which nothing runs any more: an administrator declared it out of service, or the cloud provider
 /// shut it down.
 const STOPPED: [&str; 2] = ["node.kubernetes.io/out-of-service", "node.cloudprovider.kubernetes.io/shutdown"];
@@ -126,7 +126,7 @@ pub(crate) fn facts(objects: &Objects, manager: &str, now: Timestamp) -> Facts {
 }
 
 /// A pod's UID and all its addresses, if it has more than one.
-pub(crate) fn addresses_of(pod: &PodSummary) -> Option<(String, Vec<IpAddr>)> {
+fn addresses_of(pod: &PodSummary) -> Option<(String, Vec<IpAddr>)> {
     let all: Vec<IpAddr> = pod.addresses.iter().filter_map(|text| cidr::address(text)).collect();
     (all.len() > 1).then_some((pod.uid()?, all))
 }
@@ -241,8 +241,13 @@ fn service(service: &Service, balances: bool, endpoints: Vec<EndpointFact>) -> S
         requested.extend(parts.filter(|part| !part.is_empty()).map(str::to_owned));
     }
     let unnamed = (balances && requested.is_empty()).then(|| unnamed(service));
-    let release =
-        service.annotations().get(names::ANNOTATION_TERMINATING).is_some_and(|value| value == "release");
+    let policy = service.spec.as_ref().and_then(|spec| spec.external_traffic_policy.as_deref());
+    let release = match service.annotations().get(names::ANNOTATION_TERMINATING).map(String::as_str) {
+        Some("release") => true,
+        Some("keep") => false,
+        // Such a node refuses connections once its pods have stopped, which is before the API says so.
+        Some(_) | None => policy == Some("Local"),
+    };
     ServiceFact {
         key: VipService { namespace: service.namespace().unwrap_or_default(), name: service.name_any() },
         uid: service.uid().unwrap_or_default(),

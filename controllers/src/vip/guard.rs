@@ -5,15 +5,18 @@
 //! leaving with another address. All addresses of a pod are guarded, also those of a family that its Service does not
 //! have.
 
+mod kubelet;
+
 use std::collections::BTreeMap;
 
 use litek8s_crds::VipEndpoint;
 
 use super::decision::Action;
 use super::facts::Facts;
+pub(crate) use kubelet::{Annotations, KubeletGuards, concerns_guards};
 
 /// The VipGuards to write, which are those that differ from the present ones.
-pub(crate) fn changes(facts: &Facts) -> Vec<Action> {
+pub(crate) fn changes(facts: &Facts, kubelet: &KubeletGuards) -> Vec<Action> {
     let told: BTreeMap<&str, &[VipEndpoint]> =
         facts.guards.iter().map(|guard| (guard.node.as_str(), guard.pods.as_slice())).collect();
     // By node and address, so that a pod behind two Services is listed once.
@@ -43,10 +46,17 @@ pub(crate) fn changes(facts: &Facts) -> Vec<Action> {
             }
         }
     }
+    for (node, selected) in &kubelet.selected {
+        let own = wanted.entry(node).or_default();
+        for pod in selected {
+            own.entry(pod.address.clone()).or_insert_with(|| pod.clone());
+        }
+    }
     let mut actions = Vec::new();
     for (node, pods) in &wanted {
         let pods: Vec<VipEndpoint> = pods.values().cloned().collect();
-        if told.get(node) != Some(&pods.as_slice()) {
+        if told.get(node) != Some(&pods.as_slice()) || kubelet.present.get(*node) != kubelet.wanted.get(*node)
+        {
             actions.push(Action::Guard { node: (*node).to_owned(), pods });
         }
     }
@@ -66,7 +76,7 @@ mod tests {
     }
 
     fn told(facts: &Facts) -> Vec<String> {
-        changes(facts).iter().map(ToString::to_string).collect()
+        changes(facts, &KubeletGuards::default()).iter().map(ToString::to_string).collect()
     }
 
     #[test]
@@ -81,7 +91,7 @@ mod tests {
             service("open", &[], &[("a", 1), ("c", 1)]),
         ];
         assert_eq!(told(&known), ["guard on a: 10.42.1.1 10.42.1.2 fd00::5", "guard on b: 10.42.1.5"]);
-        let all: Vec<GuardFact> = changes(&known)
+        let all: Vec<GuardFact> = changes(&known, &KubeletGuards::default())
             .into_iter()
             .filter_map(|action| match action {
                 Action::Guard { node, pods } => Some(GuardFact { node, pods }),
@@ -111,7 +121,9 @@ mod tests {
         let both = ["10.42.1.1", "fd42::1"].map(|ip| ip.parse().unwrap()).to_vec();
         known.pods = Some([("uid-1".to_owned(), both)].into());
         assert_eq!(told(&known), ["guard on a: 10.42.1.1 10.42.1.2 fd42::1"]);
-        let Some(Action::Guard { node, pods }) = changes(&known).pop() else { panic!("no guard") };
+        let Some(Action::Guard { node, pods }) = changes(&known, &KubeletGuards::default()).pop() else {
+            panic!("no guard")
+        };
         known.guards = vec![GuardFact { node, pods }];
         known.pods = None;
         assert!(told(&known).is_empty(), "a controller that has not listed the pods yet takes nothing back");

@@ -37,6 +37,8 @@ pub(crate) struct Intent {
     pub(crate) replaces: Option<String>,
     /// For the Event: the node from which the VIP moves, and why.
     pub(crate) moved: Option<(String, String)>,
+    /// Why the VIP came to this node, if that is known.
+    pub(crate) reason: Option<String>,
 }
 
 /// The controller's memory between two decisions.

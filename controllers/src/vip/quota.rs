@@ -41,9 +41,9 @@ impl Shares {
             - i128::from(self.addresses) * i128::from(self.endpoints(node))
     }
 
-    /// A sort key that puts the neediest node first: furthest below its share, then more endpoints, then by name.
-    pub(crate) fn need<'a>(&self, node: &'a str, count: u64) -> (i128, Reverse<u64>, &'a str) {
-        (self.surplus(node, count), Reverse(self.endpoints(node)), node)
+    /// A sort key that puts the neediest node first: furthest below its share, then more endpoints.
+    pub(crate) fn need(&self, node: &str, count: u64) -> (i128, Reverse<u64>) {
+        (self.surplus(node, count), Reverse(self.endpoints(node)))
     }
 
     /// A node's share, for people: `share 2.67 of 4 (2 of 3 endpoints)`.

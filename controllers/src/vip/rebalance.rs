@@ -66,7 +66,7 @@ fn next(
     donors.sort_by_key(|&(node, surplus)| (std::cmp::Reverse(surplus), node));
     let mut receivers: Vec<&String> = shares.nodes().filter(|node| shares.endpoints(node) > 0).collect();
     let count = |node: &String| counts.get(node).copied().unwrap_or(0);
-    receivers.sort_by_key(|node| shares.need(node, count(node)));
+    receivers.sort_by_key(|&node| (shares.need(node, count(node)), node));
     for (donor, surplus) in donors {
         for &receiver in &receivers {
             if surplus - shares.surplus(receiver, count(receiver)) <= shares.whole() {

@@ -7,6 +7,7 @@ use ipnet::IpNet;
 use jiff::SignedDuration;
 
 use super::allocate::{Allocator, later};
+use super::annotations;
 use super::board::{Seat, Table, Why};
 use super::config::ConfigJudgement;
 use super::facts::{AddressFact, ConfigFact, Facts, NetworkFact};
@@ -208,7 +209,7 @@ pub(crate) fn service(table: &Table<'_>, allocator: &Allocator<'_>) -> ServiceRe
         .seats
         .iter()
         .filter_map(|seat| Some((seat, seat.outcome.as_ref().err()?)))
-        .map(|(seat, refusal)| format!("{}: {}, {refusal}", seat.text, refusal.reason()))
+        .map(|(seat, refusal)| format!("{}: {}, {}", seat.text, refusal.reason(), table.describe(refusal)))
         .collect();
     let mut verdict = if total == 0 {
         let message = "the Service lists no address in externalIPs";
@@ -227,6 +228,9 @@ pub(crate) fn service(table: &Table<'_>, allocator: &Allocator<'_>) -> ServiceRe
     if table.endpoints.nowhere > 0 && refused.len() < total {
         verdict.message +=
             &format!("; endpoints ignored for lack of a nodeName: {}", table.endpoints.nowhere);
+    }
+    if let Some(mistake) = allocator.details.services.get(&table.fact.uid).and_then(annotations::mistake) {
+        verdict.message += &format!("; {mistake}");
     }
     let addresses = table.seats.iter().map(|seat| AddressReport {
         text: seat.text.clone(),
@@ -256,18 +260,18 @@ fn object<'a>(seat: &Seat<'a>) -> Option<&'a AddressFact> {
 fn explain(seat: &Seat<'_>, table: &Table<'_>, allocator: &Allocator<'_>) -> String {
     let place = match &seat.outcome {
         Ok(place) => place,
-        Err(refusal) => return format!("not placed, {}: {refusal}", refusal.reason()),
+        Err(refusal) => return format!("not placed, {}: {}", refusal.reason(), table.describe(refusal)),
     };
     let share = table.shares.describe(&place.node);
     let why = match &place.why {
-        Why::Kept => "it was there".to_owned(),
+        Why::Kept | Why::Assigned | Why::Moved { .. } => {
+            place.reason.clone().unwrap_or_else(|| "no reason was recorded".to_owned())
+        }
         Why::Frozen => "nothing changes while its network or the VipConfig cannot be used".to_owned(),
         Why::Leaving(None) => "its endpoints are terminating, and no other node has a ready one".to_owned(),
         Why::Leaving(Some(until)) => format!("its endpoints are terminating, it goes at {until}"),
         Why::Stuck(cause) => format!("{cause}, and no other node can take it"),
         Why::Bare(until) => format!("no endpoint is ready, it is given up at {until}"),
-        Why::Assigned => "furthest below its share".to_owned(),
-        Why::Moved { from, cause } => format!("moved from {from}, {cause}"),
     };
     let held = seat.claim.and_then(|claim| held(&table.key(&claim), table, allocator));
     format!("{}: {why}; {share}{}", place.node, held.unwrap_or_default())

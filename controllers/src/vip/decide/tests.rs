@@ -1,8 +1,10 @@
 //! The documented placement rules case by case, and the behaviour of moves, releases and invalid configurations.
 
+mod details;
 mod large;
 mod laws;
 mod reasons;
+mod spread;
 
 use litek8s_crds::names::FINALIZER_RELEASE;
 

@@ -28,6 +28,21 @@ fn gathered(objects: &Objects) -> Facts {
 }
 
 #[test]
+fn a_vip_leaves_draining_pods_at_once_where_only_local_ones_answer() {
+    for (policy, annotation, expected) in [
+        ("Local", None, Terminating::Release),
+        ("Local", Some("keep"), Terminating::Keep),
+        ("Cluster", None, Terminating::Keep),
+    ] {
+        let annotations: BTreeMap<_, _> =
+            annotation.map(|value| (names::ANNOTATION_TERMINATING, value)).into_iter().collect();
+        let labels = json!({ "netwrangler.dev/ingress": "enabled" });
+        let objects = service_with(labels, json!(annotations), json!({ "externalTrafficPolicy": policy }));
+        assert_eq!(gathered(&objects).services[0].terminating, expected, "{policy}, {annotation:?}");
+    }
+}
+
+#[test]
 fn a_service_asks_by_its_label_or_by_its_class() {
     let external = json!({ "externalIPs": ["203.0.113.10", "203.0.113.11"] });
     let enabled = json!({ "netwrangler.dev/ingress": "enabled", "netwrangler.dev/egress": "enabled" });

@@ -27,7 +27,7 @@ fn a_move_that_is_held_back_is_written_down_and_explained_to_others() {
     assert_eq!((&other.actions, other.wake), (&later.actions, later.wake));
     assert_eq!(
         other.services[0].addresses[3].explanation,
-        "b: it was there; share 1.33 of 4 (1 of 3 endpoints); a move to a, share 2.67 of 4 (2 of 3 endpoints), \
+        "b: no reason was recorded; share 1.33 of 4 (1 of 3 endpoints); a move to a, share 2.67 of 4 (2 of 3 endpoints), \
          is held back 41 s: it has to be wanted for 60 s"
     );
     // No controller ran when the move became due. Whether it was wanted all the time is unknown, so the wait starts

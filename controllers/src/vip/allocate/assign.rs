@@ -1,0 +1,132 @@
+//! Finds a node for each address that has none. The result leaves no move for balance of these addresses to be wanted,
+//! so their first place is their final one.
+
+use super::{Allocator, place_again};
+use crate::vip::board::{Table, Why};
+use crate::vip::config::Rules;
+use crate::vip::memory::SeatKey;
+use crate::vip::networks::Network;
+use crate::vip::rebalance::Movable;
+use crate::vip::refusal::Refusal;
+
+const BELOW_SHARE: &str = "the node was furthest below its share";
+
+/// A node, and why it is the best one.
+struct Choice {
+    node: String,
+    why: &'static str,
+}
+
+impl<'a> Allocator<'a> {
+    pub(super) fn assign(&mut self, table: &mut Table<'a>) {
+        let Some(rules) = self.rules else { return };
+        let mut open: Vec<(usize, &Network<'_>, SeatKey)> = (table.seats.iter().enumerate())
+            .filter(|(_, seat)| seat.outcome.is_err())
+            .filter_map(|(position, seat)| Some((position, seat.claim?.network?, table.key(&seat.claim?))))
+            .collect();
+        // Addresses with few possible nodes choose first, before others have used up these nodes' shares and limits.
+        open.sort_by_cached_key(|(_, network, _)| {
+            table.shares.nodes().filter(|node| self.takes(network, node)).count()
+        });
+        let mut placed = Vec::new();
+        for (position, network, key) in open {
+            match self.best(table, network, rules, &key) {
+                Ok(choice) => {
+                    self.place(table, position, choice);
+                    placed.push(position);
+                }
+                Err(refusal) => table.seats[position].outcome = Err(refusal),
+            }
+        }
+        while self.improve(table, rules, &placed) {}
+    }
+
+    /// Puts an address on a node, and takes it off the one that it was given in this decision.
+    fn place(&mut self, table: &mut Table<'a>, position: usize, choice: Choice) {
+        let seat = &mut table.seats[position];
+        for totals in [&mut self.totals, &mut table.placed] {
+            seat.node().into_iter().for_each(|node| totals.remove(node));
+            totals.add(&choice.node);
+        }
+        let (why, reason) = match seat.left.clone() {
+            Some((from, cause)) if from != choice.node => {
+                let reason = format!("moved from {from}: {cause}; {}", choice.why);
+                (Why::Moved { from, cause }, reason)
+            }
+            _ => (Why::Assigned, choice.why.to_owned()),
+        };
+        place_again(seat, choice.node, why, reason);
+    }
+
+    /// Makes the moves for balance that are wanted of the addresses just placed, which cost nothing yet. There are such
+    /// moves only when addresses differ in their possible nodes. Returns whether there were any; each lowers the sum of
+    /// the squared deviations, so they end.
+    fn improve(&mut self, table: &mut Table<'a>, rules: &Rules, placed: &[usize]) -> bool {
+        if placed.len() < 2 {
+            return false;
+        }
+        let movable = placed
+            .iter()
+            .filter_map(|&seat| Some(Movable { seat, index: 0, node: table.seats[seat].node()? }));
+        let moves = self.wanted(table, rules, &movable.collect::<Vec<_>>());
+        for wanted in &moves {
+            self.place(table, wanted.seat, Choice { node: wanted.to.clone(), why: BELOW_SHARE });
+        }
+        !moves.is_empty()
+    }
+
+    /// Of the nodes with capacity left, the one that is furthest below its share; among equals the one with more
+    /// endpoints, then the one with fewer VIPs of all Services, then the first by name.
+    fn best(
+        &self,
+        table: &Table<'a>,
+        network: &Network<'_>,
+        rules: &Rules,
+        key: &SeatKey,
+    ) -> Result<Choice, Refusal> {
+        let mut nodes: Vec<&String> = table.shares.nodes().filter(|node| self.takes(network, node)).collect();
+        if nodes.iter().any(|node| !self.next.avoided.has(key, node)) {
+            nodes.retain(|node| !self.next.avoided.has(key, node));
+        }
+        if nodes.is_empty() {
+            return Err(self.no_node(table, network));
+        }
+        nodes.retain(|node| table.placed.of(node) < rules.limit);
+        if nodes.is_empty() {
+            return Err(Refusal::NodeLimit(rules.limit));
+        }
+        let capacity = rules.slots.capacity();
+        let mut ranked: Vec<_> = (nodes.into_iter())
+            .map(|node| (table.shares.need(node, table.placed.of(node)), self.totals.of(node), node))
+            .filter(|(_, total, _)| *total < capacity)
+            .collect();
+        ranked.sort_unstable();
+        let (need, total, node) = *ranked.first().ok_or(Refusal::NodeFull)?;
+        let why = match ranked.get(1) {
+            None => "the only node with a ready endpoint that could take it",
+            Some((other, ..)) if other.0 != need.0 => BELOW_SHARE,
+            Some((other, ..)) if *other != need => {
+                "of the nodes furthest below their share, it had the most endpoints"
+            }
+            Some((_, other, _)) if *other != total => {
+                "of the nodes with equal shares, it had the fewest VIPs"
+            }
+            Some(_) => "the first by name of the nodes with equal shares and as many VIPs",
+        };
+        Ok(Choice { node: node.clone(), why })
+    }
+
+    /// Why no node can take an address of this network.
+    fn no_node(&self, table: &Table<'a>, network: &Network<'_>) -> Refusal {
+        let mut nodes = table.endpoints.nodes.iter();
+        if !nodes.any(|(node, presence)| presence.ready > 0 && self.unfit_for_all(node).is_none()) {
+            return Refusal::NoReadyEndpoint(table.endpoints.nowhere);
+        }
+        let reasons = table.endpoints.nodes.keys().filter_map(|node| {
+            let fact = self.nodes.get(node.as_str())?;
+            let why = fact.unserved.get(&network.fact.name).or(fact.mute.as_ref())?;
+            Some(format!("{node}: {why}"))
+        });
+        Refusal::NoNodeForNetwork { network: network.fact.name.clone(), reasons: reasons.collect() }
+    }
+}

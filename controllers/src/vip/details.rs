@@ -1,0 +1,90 @@
+//! The inputs of a decision that [`Facts`](super::Facts) has no field for, because that type is public and keeps its
+//! shape. Pure.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use ipnet::IpNet;
+use k8s_openapi::api::core::v1::{Node, Service};
+use kube::ResourceExt;
+use litek8s_crds::{ServicePorts, names};
+
+use super::gather::{Objects, SERVICE_NAME};
+use super::guard::KubeletGuards;
+use crate::cidr;
+
+/// What is known besides the facts. The default knows nothing, and nothing is concluded from it.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct Details {
+    /// The recorded reasons of placements, by UID of the VipAddress.
+    pub(crate) reasons: BTreeMap<String, String>,
+    /// The Services that ask for VIPs, by UID.
+    pub(crate) services: BTreeMap<String, ServiceDetails>,
+    /// The `podCIDRs` of all Nodes.
+    pub(crate) pod_networks: Option<Vec<IpNet>>,
+    /// The networks of ServiceCIDRs that `clusterCIDRs` does not cover; `None` until they are listed.
+    pub(crate) service_networks: Option<Vec<IpNet>>,
+    pub(crate) guards: KubeletGuards,
+}
+
+/// What is known of a Service besides its [`ServiceFact`](super::ServiceFact).
+#[derive(Debug, Clone, Default)]
+pub(crate) struct ServiceDetails {
+    pub(crate) ports: ServicePorts,
+    /// The value of the annotation that opens or closes all other ports.
+    pub(crate) other_ports: Option<String>,
+    pub(crate) has_slice: bool,
+}
+
+impl Details {
+    pub(crate) fn of(objects: &Objects) -> Self {
+        let sliced: BTreeSet<(Option<&String>, Option<&String>)> = (objects.slices.iter())
+            .map(|slice| (slice.metadata.namespace.as_ref(), slice.labels().get(SERVICE_NAME)))
+            .collect();
+        let services = objects.services.iter().filter(|service| objects.asks(service)).map(|service| {
+            let key = (service.metadata.namespace.as_ref(), service.metadata.name.as_ref());
+            let details = ServiceDetails {
+                ports: ports(service),
+                other_ports: service.annotations().get(names::ANNOTATION_OTHER_PORTS).cloned(),
+                has_slice: sliced.contains(&key),
+            };
+            (service.uid().unwrap_or_default(), details)
+        });
+        let reasons = objects.addresses.iter().filter_map(|address| {
+            Some((address.uid()?, address.annotations().get(names::ANNOTATION_PLACEMENT)?.clone()))
+        });
+        Self {
+            reasons: reasons.collect(),
+            services: services.collect(),
+            pod_networks: Some(objects.nodes.iter().flat_map(|node| pod_networks(node)).collect()),
+            service_networks: None,
+            guards: KubeletGuards::of(objects),
+        }
+    }
+
+    /// Adds the networks of the cluster's ServiceCIDRs, if they are listed.
+    pub(crate) fn with_service_networks(mut self, objects: &Objects, listed: Option<Vec<IpNet>>) -> Self {
+        let configured = cluster_cidrs(objects);
+        let is_missing = |network: &IpNet| !configured.iter().any(|known| known.contains(network));
+        self.service_networks = listed.map(|all| all.into_iter().filter(is_missing).collect());
+        self
+    }
+}
+
+fn ports(service: &Service) -> ServicePorts {
+    let all = service.spec.iter().filter_map(|spec| spec.ports.as_ref()).flatten();
+    ServicePorts::new(all.map(|port| (port.protocol.as_deref().unwrap_or("TCP"), port.port)))
+}
+
+/// A Node's `podCIDRs`.
+pub(super) fn pod_networks(node: &Node) -> Vec<IpNet> {
+    let Some(spec) = &node.spec else { return Vec::new() };
+    let listed = spec.pod_cidrs.as_deref().unwrap_or(spec.pod_cidr.as_slice());
+    listed.iter().filter_map(|text| cidr::network(text)).collect()
+}
+
+/// The `clusterCIDRs` that the agents use.
+pub(super) fn cluster_cidrs(objects: &Objects) -> Vec<IpNet> {
+    let Some(config) = objects.config() else { return Vec::new() };
+    let accepted = config.status.as_ref().and_then(|status| status.accepted.as_ref());
+    accepted.unwrap_or(&config.spec).cluster_cidrs.iter().filter_map(|text| cidr::network(text)).collect()
+}
