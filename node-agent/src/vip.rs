@@ -16,6 +16,7 @@ mod detect;
 mod session;
 
 mod egress;
+mod filters;
 mod gateways;
 mod index;
 mod vips;
@@ -50,6 +51,7 @@ use crate::Options;
 use crate::component::{Component, Context, Drain, NEEDS_CAPABILITIES, Startup};
 pub use diff::diff;
 pub(crate) use egress::EgressGate;
+use filters::FilterState;
 use index::Index;
 use ledger::Ledger;
 use metrics::AgentMetrics;
@@ -93,7 +95,10 @@ impl Vips {
         if let Some(known) = &known {
             index.remember(&known.facts);
         }
-        let last = known.filter(|known| !known.rebooted).map(|known| known.facts);
+        let (last, guards) =
+            known.filter(|known| !known.rebooted).map(|known| (known.facts, known.guards)).unzip();
+        let guards = guards.unwrap_or_default();
+        index.restore_starting(guards.starting);
 
         let (metrics, synced) = (AgentMetrics::new(&context.metrics), CancellationToken::new());
         let (events_tx, events) = mpsc::channel(EVENTS);
@@ -134,6 +139,7 @@ impl Vips {
             holds: watch::Sender::new(false),
             stopping: context.stopping.clone(),
             last,
+            filters: FilterState::open(guards.filters)?,
             memory: Memory::default(),
         };
         Ok(Self { owner, monitor, events, events_tx, inputs })
@@ -192,6 +198,7 @@ impl Component for Vips {
     async fn cleanup(options: &Options) -> anyhow::Result<()> {
         let kernel = Kernel::open(Netns::current()?).context(NEEDS_CAPABILITIES)?;
         cleanup::remove(kernel, &options.state_dir).await?;
+        filters::remove()?;
         Ok(egress::forget(&options.state_dir)?)
     }
 }

@@ -19,8 +19,8 @@ pub use gateway::{GatewayStanding, Refusal};
 pub use problem::{Problem, mac_text};
 
 use crate::{
-    Address, AddressKey, Desired, FALLBACK_METRIC, Facts, Family, LABEL_PREFIX, LIFETIME, MarkNetworks,
-    Route, RouteKey, Rule, Vip, VipNetworks, normalise,
+    Address, AddressKey, Desired, FALLBACK_METRIC, Facts, Family, Filters, LABEL_PREFIX, LIFETIME,
+    MarkNetworks, Route, RouteKey, Rule, Vip, VipNetworks, normalise,
 };
 
 /// The priority of the kernel's rule for the main table. Rules with a higher number are never reached.
@@ -57,6 +57,12 @@ pub(crate) struct Accepted<'a> {
 
 /// Compiles the plan for these facts.
 pub fn compile(facts: &Facts) -> Plan {
+    compile_with(facts, &Filters::default())
+}
+
+/// Compiles the plan for these facts, in which unknown pods are kept inside as `filters` say. Their ports are no part of
+/// it; see [`Filters::ports_table`].
+pub fn compile_with(facts: &Facts, filters: &Filters) -> Plan {
     let mut plan = Plan::default();
     let mut order: Vec<&Vip> = facts.vips.iter().collect();
     order.sort_by(|a, b| (a.mark, &a.name).cmp(&(b.mark, &b.name)));
@@ -79,7 +85,7 @@ pub fn compile(facts: &Facts) -> Plan {
     }
     let destinations = gateway::place(&mut plan, facts, &accepted);
     plan.desired.renew = facts.in_company;
-    plan.desired.nft = Some(table::table(facts, &accepted, &destinations));
+    plan.desired.nft = Some(table::table(facts, filters, &accepted, &destinations));
     plan
 }
 

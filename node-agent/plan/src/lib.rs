@@ -6,6 +6,7 @@
 
 mod facts;
 mod family;
+mod filters;
 mod gateway;
 mod networks;
 mod tunnel;
@@ -25,11 +26,12 @@ mod op;
 mod overlap;
 
 pub use claims::{Claims, left};
-pub use compile::{GatewayStanding, Plan, Problem, Refusal, compile, mac_text};
+pub use compile::{GatewayStanding, Plan, Problem, Refusal, compile, compile_with, mac_text};
 pub use desired::{Address, AddressKey, Desired, Hop, Route, RouteKey, Rule};
 pub use diff::{diff, parting, recheck};
 pub use facts::{Contest, Facts, IPVS_INTERFACE, Interface, Mac, Vip};
 pub use family::Family;
+pub use filters::{Filters, PORTS_TABLE, VipPorts};
 pub use gateway::{Gateway, GatewayPod, NextHop, free_mark};
 pub use networks::{MarkNetworks, VipNetworks, merged, normalise, subtract};
 pub use observed::{ForeignRule, Observed};
@@ -41,7 +43,7 @@ pub use tunnel::{AllowedIp, Peer, PeerKey, Tunnel};
 pub const PROTOCOL: u8 = 110;
 
 /// The prefix of the labels of all IPv4 addresses that the agent owns. IPv6 addresses have no labels and carry
-/// [`PROTOCOL`] instead.
+/// [`PROTOCOL`] instead, as their protocol and as their metric.
 pub const LABEL_PREFIX: &str = "vip:";
 
 /// The lifetime of a VIP's address in seconds. The kernel removes the address unless an agent renews it in time.

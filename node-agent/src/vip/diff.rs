@@ -7,8 +7,8 @@ use futures::future::BoxFuture;
 use k8s_openapi::api::core::v1::Node;
 use kube::Client;
 use litek8s_client::{Object, Selector};
-use litek8s_kernel::{Kernel, Netns};
-use litek8s_plan::{Observed, compile};
+use litek8s_kernel::{Kernel, Netns, TableWriter};
+use litek8s_plan::{Observed, PORTS_TABLE, compile_with};
 
 use crate::change::Change;
 use crate::options::DiffOptions;
@@ -37,7 +37,8 @@ async fn compare(options: DiffOptions) -> anyhow::Result<()> {
     let conflicts = index.conflicts();
     facts.vips.retain(|vip| !conflicts.contains_key(&vip.name));
     find_pods(&kernel, &mut facts, &observed).await?;
-    let plan = compile(&facts);
+    let filters = index.filters();
+    let plan = compile_with(&facts, &filters);
     for (vip, (reason, message)) in &unusable {
         println!("# {vip}: {reason}: {message}");
     }
@@ -53,7 +54,12 @@ async fn compare(options: DiffOptions) -> anyhow::Result<()> {
     for op in &ops {
         println!("{op}");
     }
-    match ops.len() {
+    let present = TableWriter::open(&Netns::current()?, PORTS_TABLE)?.read().context("read the kernel")?;
+    let ports = litek8s_nft::diff(filters.ports_table(&plan.desired, &observed).as_ref(), present.as_ref());
+    for change in &ports {
+        println!("{}", change.display(PORTS_TABLE));
+    }
+    match ops.len() + usize::from(!ports.is_empty()) {
         0 => {
             println!("# {} VIPs; the kernel holds what it should", plan.desired.addresses.len());
             Ok(())

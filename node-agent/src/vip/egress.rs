@@ -77,7 +77,7 @@ impl EgressGate {
 
     /// Ends the node's own guard of a pod whose addresses are about to be released.
     pub(crate) async fn release(&self, uid: &str) {
-        if self.known.borrow().requirements.as_ref().is_some_and(|all| !all.is_empty()) {
+        if self.known.borrow().requirements.as_ref().is_none_or(|all| !all.is_empty()) {
             // Without the owner, nothing is left to end.
             let _ = self.owner.send(Event::Egress(Update::Stopped(uid.to_owned()), None)).await;
         }

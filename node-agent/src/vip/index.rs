@@ -9,12 +9,12 @@ use kube::ResourceExt;
 use litek8s_crds::{
     VipAddress, VipConfig, VipConfigSpec, VipGateway, VipGuard, VipNetwork, VipNetworkSpec, VipRoute, names,
 };
-use litek8s_plan::{Facts, Gateway};
+use litek8s_plan::{Facts, Filters, Gateway, merged};
 
 use crate::change::Change;
 use crate::vip::egress::{StartingPods, Update};
 use crate::vip::vips::{self, Unusable};
-use crate::vip::{fitness, gateways};
+use crate::vip::{filters, fitness, gateways};
 
 /// The parts of a Node object that other nodes need.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -22,6 +22,8 @@ pub(crate) struct Seen {
     pub(crate) name: String,
     /// Its `InternalIP`s.
     pub(crate) addresses: BTreeSet<IpAddr>,
+    /// Its `podCIDRs`.
+    pub(crate) pod_networks: Vec<IpNet>,
     pub(crate) labels: BTreeMap<String, String>,
     /// Whether its `Ready` condition is True.
     pub(crate) ready: bool,
@@ -33,8 +35,11 @@ impl Seen {
         let internal = listed.filter(|address| address.type_ == "InternalIP");
         let conditions = node.status.iter().filter_map(|status| status.conditions.as_ref()).flatten();
         let mut ready = conditions.filter(|found| found.type_ == "Ready" && found.status == "True");
+        let pod_cidrs =
+            node.spec.iter().flat_map(|spec| spec.pod_cidrs.as_deref().unwrap_or(spec.pod_cidr.as_slice()));
         Self {
             name: node.name_any(),
+            pod_networks: pod_cidrs.filter_map(|cidr| cidr.parse().ok()).collect(),
             addresses: internal.filter_map(|address| address.address.parse().ok()).collect(),
             labels: node.labels().clone(),
             ready: ready.next().is_some(),
@@ -55,7 +60,7 @@ pub(crate) struct Index {
     config: Option<Option<VipConfigSpec>>,
     /// The mark mask and the cluster networks known to an earlier agent; used while there is no VipConfig.
     before: (u32, Vec<IpNet>),
-    nodes: Option<BTreeMap<String, BTreeSet<IpAddr>>>,
+    nodes: Option<BTreeMap<String, Seen>>,
     gateways: Option<BTreeMap<String, VipGateway>>,
     routes: Option<BTreeMap<String, VipRoute>>,
     guards: Option<BTreeMap<String, VipGuard>>,
@@ -183,10 +188,10 @@ impl Index {
         }
         match change {
             Change::Reset(all) => {
-                self.nodes = Some(all.into_iter().map(|node| (node.name, node.addresses)).collect());
+                self.nodes = Some(all.into_iter().map(|node| (node.name.clone(), node)).collect());
             }
             Change::Apply(node) => {
-                self.nodes.get_or_insert_default().insert(node.name, node.addresses);
+                self.nodes.get_or_insert_default().insert(node.name.clone(), node);
             }
             Change::Delete(node) => {
                 self.nodes.get_or_insert_default().remove(&node.name);
@@ -210,6 +215,29 @@ impl Index {
     pub(crate) fn starting(&mut self, update: Update) {
         self.starting.update(update);
         self.hand_over();
+    }
+
+    /// Takes over the pods that an earlier agent guarded ahead of the VipGuard.
+    pub(crate) fn restore_starting(&mut self, starting: StartingPods) {
+        self.starting = starting;
+    }
+
+    pub(crate) fn starting_pods(&self) -> &StartingPods {
+        &self.starting
+    }
+
+    pub(crate) fn filters(&self) -> Filters {
+        let guard = self.guards.as_ref().and_then(|guards| guards.get(&self.node));
+        filters::read(self.addresses().map(|(_, address)| address), guard)
+    }
+
+    /// The networks of pods and of Services that the API knows of and that `configured` does not cover.
+    fn other_cluster_networks(&self, configured: &[IpNet]) -> Vec<IpNet> {
+        let pods = self.nodes.iter().flatten().flat_map(|(_, node)| node.pod_networks.iter().copied());
+        let services = self.addresses().flat_map(|(_, address)| {
+            filters::listed::<IpNet>(address.annotations(), names::ANNOTATION_SERVICE_CIDRS)
+        });
+        merged(pods.chain(services).filter(|network| !configured.iter().any(|known| known.contains(network))))
     }
 
     fn hand_over(&mut self) {
@@ -280,7 +308,8 @@ impl Index {
             facts.cluster_networks =
                 config.cluster_cidrs.iter().filter_map(|cidr| cidr.parse().ok()).collect();
         }
-        let others = self.nodes.iter().flatten().flat_map(|(_, all)| all).copied();
+        facts.cluster_networks.extend(self.other_cluster_networks(&facts.cluster_networks));
+        let others = self.nodes.iter().flatten().flat_map(|(_, node)| &node.addresses).copied();
         let nodes: BTreeSet<IpAddr> = others.chain(self.own.iter().copied()).collect();
         facts.node_addresses = nodes.into_iter().collect();
         facts.gateways = self.gateways().0;

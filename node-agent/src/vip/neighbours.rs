@@ -387,7 +387,13 @@ mod tests {
 
     fn node(name: &str, rack: &str) -> Seen {
         let labels = [("rack".to_owned(), rack.to_owned())].into();
-        Seen { name: name.to_owned(), addresses: BTreeSet::new(), labels, ready: true }
+        Seen {
+            name: name.to_owned(),
+            addresses: BTreeSet::new(),
+            pod_networks: Vec::new(),
+            labels,
+            ready: true,
+        }
     }
 
     fn neighbours() -> Neighbours {

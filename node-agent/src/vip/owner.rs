@@ -32,6 +32,7 @@ use crate::vip::company;
 use crate::vip::contest::{Contests, Place};
 use crate::vip::detect::{Ours, Questions};
 use crate::vip::egress;
+use crate::vip::filters::FilterState;
 use crate::vip::fitness::Says;
 use crate::vip::gateways::{Question, Ways};
 use crate::vip::index::{Index, Seen};
@@ -139,6 +140,7 @@ pub(crate) struct Owner {
     pub(crate) stopping: watch::Receiver<bool>,
     /// The last known state, in force until the API objects are known.
     pub(crate) last: Option<Facts>,
+    pub(crate) filters: FilterState,
     pub(crate) memory: Memory,
 }
 
@@ -289,6 +291,7 @@ impl Owner {
                     self.memory.asked = None;
                     due = sooner(due, Duration::ZERO);
                 }
+                () = self.filters.changed() => due = sooner(due, self.settle_kernel(Notice::Nft)),
                 () = self.memory.forgetting.done() => self.forget(&[]),
             }
         }

@@ -8,11 +8,12 @@ use std::time::Duration;
 
 use anyhow::Context;
 use litek8s_daemon::files;
-use litek8s_plan::Facts;
+use litek8s_plan::{Facts, Filters};
 use serde::{Deserialize, Serialize};
-use tokio::sync::watch;
+use tokio::sync::{oneshot, watch};
 use tokio::task::JoinHandle;
 
+use super::egress::StartingPods;
 use crate::boot;
 
 const FILE: &str = "last-known.json";
@@ -21,19 +22,33 @@ const VERSION: u32 = 1;
 /// The pause after a failed write.
 const RETRY: Duration = Duration::from_secs(5);
 
-#[derive(Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 struct Stored {
     version: u32,
     /// The ID of the boot in which the file was written; empty in files of older agents.
     #[serde(default)]
     boot: String,
     facts: Facts,
+    #[serde(default)]
+    guards: Guards,
 }
+
+/// What the node keeps closed, as far as the facts do not say it.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct Guards {
+    pub(crate) filters: Filters,
+    pub(crate) starting: StartingPods,
+}
+
+/// A version of the file with its number.
+type Numbered = (u64, Stored);
 
 /// What an earlier run knew.
 #[derive(Debug, Clone, PartialEq)]
 pub(crate) struct Known {
     pub(crate) facts: Facts,
+    pub(crate) guards: Guards,
     /// Whether the machine has been rebooted since. Then the kernel holds none of this state, and other nodes may have
     /// the VIPs.
     pub(crate) rebooted: bool,
@@ -44,9 +59,12 @@ pub(crate) struct Known {
 pub(crate) struct State {
     path: PathBuf,
     boot: String,
-    given: Option<Facts>,
+    given: Option<Stored>,
+    /// How many versions were passed to the writer, and the number of the last one that it wrote.
+    saves: u64,
+    written: watch::Sender<u64>,
     /// The writing task. If several versions are waiting, only the newest is written.
-    writer: Option<(watch::Sender<Facts>, JoinHandle<()>)>,
+    writer: Option<(watch::Sender<Numbered>, JoinHandle<()>)>,
 }
 
 impl State {
@@ -55,7 +73,14 @@ impl State {
     }
 
     fn of_boot(directory: &Path, boot: String) -> Self {
-        Self { path: directory.join(FILE), boot, given: None, writer: None }
+        Self {
+            path: directory.join(FILE),
+            boot,
+            given: None,
+            saves: 0,
+            written: watch::Sender::new(0),
+            writer: None,
+        }
     }
 
     /// Reads what an earlier run knew. Without a usable file, the agent changes nothing until the API answers.
@@ -65,9 +90,9 @@ impl State {
             Ok(stored) if stored.version == VERSION => {
                 let rebooted = !boot::is_same(&stored.boot, &self.boot);
                 if !rebooted {
-                    self.given = Some(stored.facts.clone());
+                    self.given = Some(stored.clone());
                 }
-                Some(Known { facts: stored.facts, rebooted })
+                Some(Known { facts: stored.facts, guards: stored.guards, rebooted })
             }
             Ok(_) | Err(_) => {
                 tracing::warn!(path = %self.path.display(), "the last known state cannot be used");
@@ -77,7 +102,7 @@ impl State {
     }
 
     /// Has the facts written if they changed. Needs a tokio runtime.
-    pub(crate) fn save(&mut self, facts: &Facts) {
+    pub(crate) fn save(&mut self, facts: &Facts, guards: Guards) {
         let mut facts = facts.clone();
         facts.interfaces.clear();
         facts.excluded.clear();
@@ -88,15 +113,34 @@ impl State {
         facts.lately.clear();
         facts.tunnels.clear();
         facts.allowed_ips.clear();
-        if self.given.as_ref() == Some(&facts) {
+        let stored = Stored { version: VERSION, boot: self.boot.clone(), facts, guards };
+        if self.given.as_ref() == Some(&stored) {
             return;
         }
         let (newest, _) = self.writer.get_or_insert_with(|| {
-            let (newest, heard) = watch::channel(Facts::default());
-            (newest, tokio::spawn(write_newest(self.path.clone(), self.boot.clone(), heard)))
+            let (newest, heard) = watch::channel(Numbered::default());
+            (newest, tokio::spawn(write_newest(self.path.clone(), heard, self.written.clone())))
         });
-        newest.send_replace(facts.clone());
-        self.given = Some(facts);
+        self.saves += 1;
+        newest.send_replace((self.saves, stored.clone()));
+        self.given = Some(stored);
+    }
+
+    /// Tells all of `waiting` once the file has what was saved last, or something newer. Needs a tokio runtime.
+    pub(crate) fn when_saved(&self, waiting: Vec<oneshot::Sender<()>>) {
+        for mut waiter in waiting {
+            let (wanted, mut written) = (self.saves, self.written.subscribe());
+            tokio::spawn(async move {
+                let is_written = tokio::select! {
+                    reached = written.wait_for(|written| *written >= wanted) => reached.is_ok(),
+                    () = waiter.closed() => false,
+                };
+                if is_written {
+                    // Whoever has given up asks again.
+                    let _ = waiter.send(());
+                }
+            });
+        }
     }
 
     /// Waits until the latest facts are written, or writing them failed.
@@ -120,7 +164,11 @@ impl State {
 
 /// Writes the newest facts until the sender is dropped. Failed writes are repeated, because a restart with outdated
 /// facts would remove VIPs that were added since.
-async fn write_newest(path: PathBuf, boot: String, mut newest: watch::Receiver<Facts>) {
+async fn write_newest(
+    path: PathBuf,
+    mut newest: watch::Receiver<Numbered>,
+    last_written: watch::Sender<u64>,
+) {
     let mut failed = false;
     loop {
         let more = match failed {
@@ -130,10 +178,12 @@ async fn write_newest(path: PathBuf, boot: String, mut newest: watch::Receiver<F
         if !more && !failed {
             return;
         }
-        let facts = newest.borrow_and_update().clone();
-        let (path, stored) = (path.clone(), Stored { version: VERSION, boot: boot.clone(), facts });
+        let (path, (number, stored)) = (path.clone(), newest.borrow_and_update().clone());
         let written = tokio::task::spawn_blocking(move || write(&path, &stored)).await;
         failed = !matches!(written, Ok(Ok(())));
+        if !failed {
+            last_written.send_replace(number);
+        }
         if let Ok(Err(error)) = written {
             tracing::warn!(error = format!("{error:#}"), "cannot keep the last known state");
         }
@@ -155,7 +205,7 @@ mod tests {
     use super::*;
 
     async fn save(mut state: State, facts: &Facts) {
-        state.save(facts);
+        state.save(facts, Guards::default());
         state.close().await;
     }
 
@@ -164,7 +214,7 @@ mod tests {
         let directory = tempfile::tempdir().unwrap();
         let facts = Facts { mask: 0x7f, node_addresses: vec![[192, 0, 2, 1].into()], ..Facts::default() };
         save(State::new(directory.path()), &facts).await;
-        let known = |rebooted| Some(Known { facts: facts.clone(), rebooted });
+        let known = |rebooted| Some(Known { facts: facts.clone(), guards: Guards::default(), rebooted });
         assert_eq!(State::new(directory.path()).load(), known(false));
         let mut other = State::of_boot(directory.path(), "another".into());
         assert_eq!(other.load(), known(true));
@@ -186,13 +236,17 @@ mod tests {
         assert!(std::process::Command::new("mkfifo").arg(&busy).status().unwrap().success());
         let facts = |mask| Facts { mask, ..Facts::default() };
         let mut state = State::new(directory.path());
-        state.save(&facts(1));
+        state.save(&facts(1), Guards::default());
+        let (admission, mut admitted) = oneshot::channel();
+        state.when_saved(vec![admission]);
         tokio::task::yield_now().await;
-        state.save(&facts(2));
+        state.save(&facts(2), Guards::default());
+        assert!(admitted.try_recv().is_err(), "nothing is written yet");
         let reading = tokio::task::spawn_blocking(move || std::fs::File::open(busy).map(drop));
         reading.await.unwrap().unwrap();
         state.close().await;
-        let known = Known { facts: facts(2), rebooted: false };
+        admitted.await.unwrap();
+        let known = Known { facts: facts(2), guards: Guards::default(), rebooted: false };
         assert_eq!(State::new(directory.path()).load(), Some(known));
     }
 }

@@ -1,12 +1,14 @@
 //! Guards the pods that may only leave the cluster with a VIP as their source: the node refuses to forward an unmarked
-//! connection of such a pod.
+//! connection of such a pod. Beside a kubelet it also drops those of pods that it does not know yet.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 
 use super::table::LAST_CHAIN;
-use crate::nft::{Base, Chain, Field, Kind, Rule, Selector, Set, Table, VIP_MARKS, Value, Verdict, names};
-use crate::{Facts, Family};
+use crate::nft::{
+    Base, Chain, Field, Kind, Part, Rule, Selector, Set, Table, VIP_MARKS, Value, Verdict, names,
+};
+use crate::{Facts, Family, Filters, merged};
 
 /// The forward hook comes after marking and before any source NAT.
 const FORWARD: Base = Base { kind: "filter", hook: 2, priority: 0 };
@@ -18,8 +20,8 @@ pub(super) fn pods(facts: &Facts) -> impl Iterator<Item = IpAddr> {
 
 /// Adds the guard if there is a pod to guard. Without a VipConfig (mask 0) it is unknown which networks are inside the
 /// cluster, and nothing is guarded.
-pub(super) fn add(table: &mut Table, facts: &Facts, families: &[Family]) {
-    if pods(facts).next().is_none() || facts.mask == 0 {
+pub(super) fn add(table: &mut Table, facts: &Facts, filters: &Filters, families: &[Family]) {
+    if (pods(facts).next().is_none() && filters.pod_networks.is_empty()) || facts.mask == 0 {
         return;
     }
     let within = |selector, set: &str, verdict| Rule::InSet(selector, set.to_owned(), verdict);
@@ -52,6 +54,9 @@ pub(super) fn add(table: &mut Table, facts: &Facts, families: &[Family]) {
         forward.push(within(Selector::OriginalSource(family), name, Verdict::Goto("guard".to_owned())));
         last.push(within(Selector::OriginalSource(family), name, Verdict::Goto("guard-exits".to_owned())));
     }
+    for &family in families {
+        forward.extend(unknown_pods(table, facts, filters, family));
+    }
     table.chains.insert("filter-forward".to_owned(), Chain { base: Some(FORWARD), rules: forward });
     let guard = Chain { base: None, rules: vec![Rule::Reset, Rule::Prohibit] };
     table.chains.insert("guard".to_owned(), guard);
@@ -60,4 +65,31 @@ pub(super) fn add(table: &mut Table, facts: &Facts, families: &[Family]) {
     table.chains.entry(LAST_CHAIN.to_owned()).or_default().rules.extend(last);
     exempt.push(Rule::Always(Verdict::Drop));
     table.chains.insert("guard-exits".to_owned(), Chain { base: None, rules: exempt });
+}
+
+/// Adds the sets of the rules that drop what unknown addresses of the pod networks begin, and returns the rules. Most
+/// such pods turn out not to need a guard; after a drop their next attempt passes, whereas a refusal would be final.
+fn unknown_pods(table: &mut Table, facts: &Facts, filters: &Filters, family: Family) -> Vec<Rule> {
+    let networks =
+        merged(filters.pod_networks.iter().copied().filter(|net| Family::of(net.addr()) == family));
+    if networks.is_empty() {
+        return Vec::new();
+    }
+    let known =
+        filters.unguarded_pods.iter().chain(&facts.node_addresses).filter(|ip| Family::of(**ip) == family);
+    let (unguarded, all) = (names(family).unguarded_pods.to_owned(), names(family).pod_networks.to_owned());
+    let set = |interval, parts: Vec<Part>| Set {
+        key: vec![Field::Address(family)],
+        kind: Kind::Set,
+        interval,
+        elements: parts.into_iter().map(|part| (vec![part], Value::Nothing)).collect(),
+    };
+    table.sets.insert(unguarded.clone(), set(false, known.copied().map(Part::from).collect()));
+    table.sets.insert(all.clone(), set(true, networks.into_iter().map(Part::from).collect()));
+    vec![
+        Rule::InSet(Selector::OriginalSource(family), unguarded.clone(), Verdict::Return),
+        Rule::Untracked(family, unguarded, Verdict::Return),
+        Rule::Untracked(family, all.clone(), Verdict::Drop),
+        Rule::InSet(Selector::OriginalSource(family), all, Verdict::Drop),
+    ]
 }

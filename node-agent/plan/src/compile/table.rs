@@ -18,7 +18,7 @@ use crate::nft::{
     Base, Chain, Field, Kind, Names, Part, Rule, Selector, Set, Table, VIP_MARKS, Value, Verdict, mark_chain,
     names,
 };
-use crate::{Facts, Family, MarkNetworks, merged};
+use crate::{Facts, Family, Filters, MarkNetworks, merged};
 
 const PREROUTING: Base = Base { kind: "filter", hook: 0, priority: 0 };
 /// A chain of type `route`: the kernel routes a locally generated packet again after its mark changed.
@@ -31,7 +31,12 @@ const POSTROUTING: Base = Base { kind: "nat", hook: 4, priority: 90 };
 const LAST: Base = Base { kind: "filter", hook: 4, priority: 200 };
 pub(super) const LAST_CHAIN: &str = "filter-postrouting";
 
-pub(super) fn table(facts: &Facts, accepted: &[Accepted<'_>], destinations: &[IpNet]) -> Table {
+pub(super) fn table(
+    facts: &Facts,
+    filters: &Filters,
+    accepted: &[Accepted<'_>],
+    destinations: &[IpNet],
+) -> Table {
     let vips = accepted.iter().map(|accepted| accepted.vip.address());
     let gateways = destinations.iter().map(IpNet::addr);
     let there: BTreeSet<IpAddr> = vips.clone().collect();
@@ -39,6 +44,7 @@ pub(super) fn table(facts: &Facts, accepted: &[Accepted<'_>], destinations: &[Ip
     let six = vips
         .chain(gateways)
         .chain(super::guard::pods(facts))
+        .chain(filters.pod_networks.iter().map(IpNet::addr))
         .chain(former())
         .any(|address| address.is_ipv6());
     let families: &[Family] = if six { &[Family::V4, Family::V6] } else { &[Family::V4] };
@@ -69,7 +75,7 @@ pub(super) fn table(facts: &Facts, accepted: &[Accepted<'_>], destinations: &[Ip
         let rules = led.into_iter().map(redirect).collect();
         table.chains.insert("filter-output".to_owned(), Chain { base: Some(LOCAL), rules });
     }
-    super::guard::add(&mut table, facts, families);
+    super::guard::add(&mut table, facts, filters, families);
     super::returned::add(&mut table, facts, families, destinations);
     for Accepted { vip, networks } in accepted {
         let names = names(vip.family());

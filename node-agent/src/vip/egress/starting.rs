@@ -18,7 +18,7 @@ pub(crate) struct Requirement {
 }
 
 /// A pod that has addresses and no container yet.
-#[derive(Debug)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct StartingPod {
     uid: String,
     namespace: String,
@@ -37,7 +37,7 @@ pub(crate) enum Update {
 }
 
 /// The requirements, and the pods that they select and the VipGuard lacks, by UID.
-#[derive(Debug, Default)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct StartingPods {
     requirements: Vec<Requirement>,
     pods: BTreeMap<String, StartingPod>,

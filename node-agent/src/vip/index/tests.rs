@@ -153,3 +153,32 @@ fn the_addresses_of_all_nodes_are_known() {
     let left = ["192.0.2.1", "fd00::1"].map(|text| text.parse::<IpAddr>().unwrap());
     assert_eq!(index.facts().0.node_addresses, left);
 }
+
+#[test]
+fn networks_of_pods_and_services_count_as_cluster_networks_by_themselves() {
+    let mut index = synced();
+    let node = |name: &str, cidr: &str| -> Seen {
+        let node = serde_json::json!({"metadata": {"name": name}, "spec": {"podCIDRs": [cidr]}});
+        Seen::of(&serde_json::from_value(node).unwrap())
+    };
+    let nodes = [("n1", "10.244.0.0/24"), ("n2", "10.244.1.0/24"), ("n3", "10.42.3.0/24")];
+    index.node(Change::Reset(nodes.map(|(name, cidr)| node(name, cidr)).into()));
+    let mut vip = address("web-1", "n1");
+    vip.annotations_mut().insert(names::ANNOTATION_SERVICE_CIDRS.into(), "10.96.0.0/12".into());
+    index.address(Change::Apply(vip));
+    let networks: Vec<String> = index.facts().0.cluster_networks.iter().map(ToString::to_string).collect();
+    assert_eq!(networks, ["10.42.0.0/16", "fd00::/8", "10.96.0.0/12", "10.244.0.0/23"]);
+}
+
+#[test]
+fn a_starting_pod_stays_guarded_over_a_restart_of_the_agent() {
+    let saved = serde_json::json!({
+        "requirements": [{"namespace": "shop", "selector": {"app": "web"}, "if_default_balancer": false}],
+        "pods": {"u": {"uid": "u", "namespace": "shop", "labels": {"app": "web"}, "addresses": ["10.42.0.5"]}},
+    });
+    let mut index = synced();
+    index.restore_starting(serde_json::from_value(saved.clone()).unwrap());
+    index.guard(Change::Reset(Vec::new()));
+    assert_eq!(index.facts().0.guarded, ["10.42.0.5".parse::<IpAddr>().unwrap()].into());
+    assert_eq!(serde_json::json!(index.starting_pods()), saved);
+}

@@ -9,13 +9,14 @@ use anyhow::Context;
 use litek8s_crds::names;
 use litek8s_kernel::{Kernel, KernelError};
 use litek8s_plan::{
-    Facts, GatewayPod, Observed, Op, Overlap, Plan, Vip, compile, diff, left, overlaps, recheck,
+    Facts, GatewayPod, Observed, Op, Overlap, Plan, Vip, compile_with, diff, left, overlaps, recheck,
 };
 use tokio::time::Instant;
 
 use super::{Owner, SILENT, Told};
 use crate::vip::fitness;
 use crate::vip::gateways::{self, Question, Ways};
+use crate::vip::state::Guards;
 use crate::vip::vips::Unusable;
 
 /// How long a VIP or gateway is left out after the kernel refused it.
@@ -57,7 +58,11 @@ impl Owner {
             facts.excluded = errors(&self.memory.excluded);
             facts.closed = errors(&self.memory.closed);
             let remembered = self.find_pods(&mut facts, &observed).await?;
-            let plan = compile(&facts);
+            if self.index.synced() {
+                self.filters.update(self.index.filters(), &facts.vips, &observed);
+            }
+            let plan = compile_with(&facts, &self.filters.in_force);
+            self.filters.close_ports(&plan.desired, &observed).await?;
             if self.take_over(&plan).await {
                 continue;
             }
@@ -129,13 +134,12 @@ impl Owner {
             let holds = self.index.addresses().next().is_some() || self.index.leaving().next().is_some();
             self.holds.send_if_modified(|before| std::mem::replace(before, holds) != holds);
             // On an isolated node the VIPs are left out of the saved state, so that a restart does not restore them.
-            self.state.save(&facts);
+            let (filters, starting) = (self.filters.in_force.clone(), self.index.starting_pods().clone());
+            self.state.save(&facts, Guards { filters, starting });
             self.say(&facts, &plan, &observed);
             self.synced.cancel();
-            for admission in self.memory.admissions.drain(..) {
-                // A pod that has given up asks again.
-                let _ = admission.send(());
-            }
+            // Otherwise an agent that is restarted now would take the guards of these pods away.
+            self.state.when_saved(std::mem::take(&mut self.memory.admissions));
         }
         self.forget(&forgotten);
         if !std::mem::replace(&mut self.memory.rechecked, true) {

@@ -1,0 +1,155 @@
+//! What a node keeps closed: at a VIP, the ports that are not its Service's; towards the outside, the pods that are too
+//! new to be known.
+//!
+//! The ports are filtered in a table of their own, before destination NAT. After it, a NodePort or a host port that is
+//! reached at a VIP could not be told from the Service's port.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
+
+use ipnet::IpNet;
+use litek8s_nft::{
+    Chain, CtState, Datum, Field, Hook, Match, Rule, Selector, Set, Statement, Table, Test, Verdict, protocol,
+};
+use serde::{Deserialize, Serialize};
+
+use crate::{Desired, Family, IPVS_INTERFACE, Observed};
+
+/// The name of the table that filters ports, in family `inet`.
+pub const PORTS_TABLE: &str = "netwrangler-ports";
+/// After connection tracking (-200), before destination NAT (-100) and the filter of kube-proxy (-110).
+const PRIORITY: i32 = -120;
+/// The chain for packets to a closed VIP.
+const CLOSED: &str = "closed";
+
+/// The inputs of a plan besides its [`Facts`](crate::Facts).
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+#[non_exhaustive]
+pub struct Filters {
+    /// By VIP, with the prefix length of its network. A VIP without an entry is not filtered.
+    pub ports: BTreeMap<IpNet, VipPorts>,
+    /// The networks of this node's pods. Their addresses leave the cluster only with a VIP, except for `unguarded_pods`.
+    pub pod_networks: Vec<IpNet>,
+    /// The pods that are known not to need a VIP.
+    pub unguarded_pods: BTreeSet<IpAddr>,
+}
+
+/// The ports of one VIP.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct VipPorts {
+    /// Those of its Service, each as IP protocol number and port.
+    pub service: BTreeSet<(u8, u16)>,
+    /// Whether all others are open. With `None` they are open if the node has an address of its own in the VIP's
+    /// network, where they can be reached anyway.
+    pub others_open: Option<bool>,
+}
+
+impl Filters {
+    /// The table [`PORTS_TABLE`] for the VIPs that are on the node or about to be; `None` if none of them is closed.
+    pub fn ports_table(&self, desired: &Desired, observed: &Observed) -> Option<Table> {
+        let present: BTreeSet<IpNet> =
+            desired.addresses.keys().chain(observed.addresses.keys()).map(|key| key.address).collect();
+        let interfaces = observed.interfaces.iter().filter(|(name, _)| *name != IPVS_INTERFACE);
+        let own: Vec<IpAddr> =
+            interfaces.flat_map(|(_, interface)| &interface.foreign).map(IpNet::addr).collect();
+        let closed = self.ports.iter().filter(|(vip, ports)| {
+            present.contains(*vip)
+                && !ports.others_open.unwrap_or_else(|| own.iter().any(|ip| vip.contains(ip)))
+        });
+        let closed: Vec<(IpAddr, &VipPorts)> = closed.map(|(vip, ports)| (vip.addr(), ports)).collect();
+        (!closed.is_empty()).then(|| table(&closed))
+    }
+}
+
+fn table(closed: &[(IpAddr, &VipPorts)]) -> Table {
+    let accept = |condition: Match| Rule::new([condition], [Verdict::Accept.into()]);
+    let mut table = Table::new(PORTS_TABLE);
+    let mut prerouting = vec![
+        // Replies to egress and to the node's own connections have a VIP as their destination too.
+        accept(Test::CtState(CtState::ESTABLISHED | CtState::RELATED).into()),
+        accept(Match::input("lo")),
+    ];
+    // ICMPv6 includes neighbour discovery, which is not tracked.
+    let mut rules = vec![accept(Match::protocol(protocol::ICMP)), accept(Match::protocol(protocol::ICMPV6))];
+    for (family, suffix) in [(Family::V4, "ipv4"), (Family::V6, "ipv6")] {
+        let mut vips = Set::new([Field::Address(family)]);
+        let mut ports = Set::new([Field::Address(family), Field::Protocol, Field::Port]);
+        for &(vip, open) in closed.iter().filter(|(vip, _)| Family::of(*vip) == family) {
+            vips.insert([Datum::from(vip)]);
+            for &(protocol, port) in &open.service {
+                ports.insert([Datum::from(vip), Datum::Protocol(protocol), Datum::port(port)]);
+            }
+        }
+        let (vips_name, ports_name) = (format!("closed-vips-{suffix}"), format!("service-ports-{suffix}"));
+        let destination = Selector::Destination(family);
+        let goto = Verdict::Goto(CLOSED.to_owned());
+        prerouting.push(Rule::new([Match::member([destination], &vips_name)], [goto.into()]));
+        rules.push(accept(Match::member(
+            [destination, Selector::Protocol, Selector::DestinationPort],
+            &ports_name,
+        )));
+        table.sets.extend([(vips_name, vips), (ports_name, ports)]);
+    }
+    // A rejection would be sent from the node's own address, perhaps into another network.
+    rules.push(Rule::new([], [Statement::Counter, Verdict::Drop.into()]));
+    table.chains.insert("prerouting".to_owned(), Chain::filter(Hook::Prerouting, PRIORITY, prerouting));
+    table.chains.insert(CLOSED.to_owned(), Chain::regular(rules));
+    table
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::compile::golden_facts;
+    use crate::{Interface, compile, compile_with};
+
+    /// The text of the table for one VIP, on a node with this address on this interface.
+    fn text(others_open: Option<bool>, interface: &str, own: impl Fn(IpNet) -> IpNet) -> Option<String> {
+        let desired = compile(&golden_facts()).desired;
+        let vip = desired.addresses.keys().next().unwrap().address;
+        let ports = VipPorts { service: [(protocol::TCP, 80)].into(), others_open };
+        let absent =
+            ("192.0.2.77/24".parse().unwrap(), VipPorts { others_open: Some(false), ..ports.clone() });
+        let filters = Filters { ports: [(vip, ports), absent].into(), ..Filters::default() };
+        let stored = Interface { foreign: [own(vip)].into(), ..Interface::default() };
+        let observed =
+            Observed { interfaces: [(interface.to_owned(), stored)].into(), ..Observed::default() };
+        filters.ports_table(&desired, &observed).map(|table| table.to_string())
+    }
+
+    #[test]
+    fn a_vip_is_closed_where_the_node_has_no_address_unless_its_service_says_otherwise() {
+        let elsewhere = |_| "172.31.0.1/24".parse().unwrap();
+        let beside = |vip: IpNet| IpNet::from(vip.hosts().next().unwrap());
+        let closed = text(None, "eth0", elsewhere).unwrap();
+        assert!(closed.contains(" . tcp . 80") && !closed.contains("192.0.2.77"), "{closed}");
+        assert_eq!(text(None, "eth1", beside), None);
+        assert_eq!(text(Some(true), "eth0", elsewhere), None);
+        assert_eq!(text(Some(false), "eth1", beside).as_ref(), Some(&closed));
+        assert_eq!(text(None, IPVS_INTERFACE, |vip| vip.addr().into()), Some(closed));
+    }
+
+    #[test]
+    fn unknown_pods_are_dropped_after_guarded_ones_are_refused() {
+        let mut facts = golden_facts();
+        facts.guarded = ["10.42.1.2".parse().unwrap()].into();
+        let filters = Filters {
+            pod_networks: vec!["10.42.1.0/24".parse().unwrap(), "fd42::/64".parse().unwrap()],
+            unguarded_pods: ["10.42.1.3".parse().unwrap()].into(),
+            ..Filters::default()
+        };
+        let table = compile_with(&facts, &filters).desired.nft.unwrap();
+        let rules: Vec<String> =
+            table.chains["filter-forward"].rules.iter().map(ToString::to_string).collect();
+        let position = |rule: &str| rules.iter().position(|found| found.ends_with(rule)).unwrap();
+        let order = [
+            "@vip-marks return",
+            "@guarded-pods goto guard",
+            "ct original ip saddr @unguarded-pods return",
+            "ct original ip saddr @pod-networks drop",
+            "ct original ip6 saddr @pod-networks-ipv6 drop",
+        ];
+        assert!(order.map(position).is_sorted(), "{rules:#?}");
+    }
+}
