@@ -61,14 +61,14 @@ def egress(release: Release) -> None:
     ask = f"timeout 1 wget -qO- http://{CLIENT}:{MIRROR_PORT}/$HOSTNAME >/dev/null 2>&1"
     with mirror(cluster.client.network) as seen:
 
-        def expect_seen(path: str) -> None:
-            expect(path in [path for _, path in seen.copy()], seen)
+        def expect_seen(source: str, path: str) -> None:
+            expect((source, path) in seen, seen.copy())
 
         # The first has no VIP on its node when it starts, the second has.
         for name in ("out-1", "out-2"):
-            release.create_pod(name, "node-1", {"app": "out"}, before=f"until {ask}; do sleep 0.05; done &")
+            release.create_pod(name, "node-1", {"app": "out"}, before=f"while :; do {ask}; sleep 0.2; done &")
             (vip,) = release.await_vips("out")
-            eventually(f"{name} to be seen", partial(expect_seen, f"/{name}"))
+            eventually(f"{name} to be seen", partial(expect_seen, vip, f"/{name}"))
         expect(seen == {(vip, "/out-1"), (vip, "/out-2")}, f"the VIP is {vip}, and the outside saw {seen}")
         for pod in web_pods(release):
             await_answer(pod.network, CLIENT, address_of(pod.node), port=MIRROR_PORT)
