@@ -36,6 +36,7 @@ def beside_a_pod_network(release: Release) -> None:
         step(check, release)
     step(checks.upgrade, release, "policy.enabled=true")
     step(checks.policy, release)
+    step(checks.doctor, release)
     step(checks.node_return, release, step(checks.node_death, release))
     step(checks.uninstall, release)
 
@@ -59,6 +60,7 @@ def one_node(release: Release) -> None:
     step(Release.install, release)
     for check in (checks.pod_network, checks.ingress, checks.upgrade, checks.uninstall, checks.reinstall):
         step(check, release)
+    step(checks.cleanup_by_hand, release)
 
 
 def three_nodes_in_a_mesh(release: Release) -> None:

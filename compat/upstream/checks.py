@@ -7,6 +7,7 @@ from traffic import MIRROR_PORT, await_answer, connect, expect_closed, mirror, u
 from upstream_cluster import CLIENT, address_of, condition, eventually, expect
 
 KUBELET_PORT, PROXY_PORT = 10250, 10256
+CLUSTER_POLICIES = "/apis/policy.networking.k8s.io/v1alpha2/clusternetworkpolicies"
 OFFICE = "172.30.0.1"
 
 
@@ -44,8 +45,13 @@ def ingress(release: Release) -> None:
         for network in (far, cluster.nodes["node-1"].network, pods[-1].network):
             await_answer(network, address, *names)
     local = release.await_vips("local")
-    holders = [release.vips()[address]["spec"]["node"] for address in local]
-    expect(sorted(holders) == list(cluster.nodes), f"the addresses of one Service are on {holders}")
+
+    def spread() -> list[str]:
+        holders = [release.vips()[address]["spec"]["node"] for address in local]
+        expect(sorted(holders) == list(cluster.nodes), holders)
+        return holders
+
+    holders = eventually("one address of the Service on each node", spread)
     for address, node in zip(local, holders, strict=True):
         await_answer(far, address, f"web-{node}")
         await_answer(far, address, CLIENT, path="/cgi-bin/client")
@@ -54,11 +60,16 @@ def ingress(release: Release) -> None:
         expect_closed(far, local[0], port)
 
 
+def doctor(release: Release) -> None:
+    """It finds nothing wrong in a cluster that works."""
+    eventually("`vip doctor` to be content", lambda: release.litek8s("vip", "doctor"))
+
+
 def egress(release: Release) -> None:
     """With `egress: required`, the outside never sees a new pod with another address than the VIP."""
     cluster = release.cluster
     release.expose("out", "out", labels={"netwrangler.dev/egress": "required"})
-    ask = f"timeout 1 wget -qO- http://{CLIENT}:{MIRROR_PORT}/$HOSTNAME >/dev/null 2>&1"
+    ask = f"timeout 1 wget -qO- http://{CLIENT}:{MIRROR_PORT}/$HOSTNAME 2>/dev/null | grep -q 203.0.113"
     with mirror(cluster.client.network) as seen:
 
         def expect_seen(source: str, path: str) -> None:
@@ -66,7 +77,7 @@ def egress(release: Release) -> None:
 
         # The first has no VIP on its node when it starts, the second has.
         for name in ("out-1", "out-2"):
-            release.create_pod(name, "node-1", {"app": "out"}, before=f"while :; do {ask}; sleep 0.2; done &")
+            release.create_pod(name, "node-1", {"app": "out"}, before=f"until {ask}; do sleep 0.05; done &")
             (vip,) = release.await_vips("out")
             eventually(f"{name} to be seen", partial(expect_seen, vip, f"/{name}"))
         expect(seen == {(vip, "/out-1"), (vip, "/out-2")}, f"the VIP is {vip}, and the outside saw {seen}")
@@ -124,23 +135,34 @@ def policy(release: Release) -> None:
             for address in addresses:
                 await_answer(pod.network, address, "database")
 
-    def in_force() -> None:
-        status = cluster.get("/apis/litek8s.dev/v1/namespaces/default/networkpolicystatuses/database")
+    def in_force(path: str) -> None:
+        status = cluster.get(path)
         expect(condition(status, "Enforced").get("reason") == "InForce", status)
+
+    def expect_enforced(path: str) -> None:
+        eventually(f"{path} to be in force", partial(in_force, path))
+        await_open(allowed)
+        for pod in others:
+            for address in addresses:
+                expect_closed(pod.network, address)
 
     await_open(others)
     rule = {"from": [{"podSelector": {"matchLabels": {"app": "web"}}}], "ports": [{"port": 80}]}
     spec = {"podSelector": {"matchLabels": {"app": "database"}}, "ingress": [rule]}
     cluster.apply("networking.k8s.io/v1/NetworkPolicy", "database", spec)
-    eventually("the policy to be in force", in_force)
-    await_open(allowed)
-    for pod in others:
-        for address in addresses:
-            expect_closed(pod.network, address)
+    expect_enforced("/apis/litek8s.dev/v1/namespaces/default/networkpolicystatuses/database")
     # The kubelet's probes come from the node.
     await_answer(cluster.nodes["node-1"].network, addresses[0], "database")
     cluster.delete("/apis/networking.k8s.io/v1/namespaces/default/networkpolicies/database")
     await_open(others)
+
+    subject, peer = (
+        {"pods": {"namespaceSelector": {}, "podSelector": {"matchLabels": {"app": app}}}}
+        for app in ("database", "other")
+    )
+    admin = {"tier": "Admin", "priority": 1, "subject": subject, "ingress": [{"action": "Deny", "from": [peer]}]}
+    cluster.apply("policy.networking.k8s.io/v1alpha2/ClusterNetworkPolicy", "database", admin)
+    expect_enforced(f"{CLUSTER_POLICIES}/database")
 
 
 def controllers_apart(release: Release) -> None:
@@ -206,6 +228,9 @@ def uninstall(release: Release) -> None:
     for kind in ("vipaddresses", "vipconfigs", "vipnetworks", "vipgateways"):
         for one in cluster.items(f"{VIPS}/{kind}"):
             expect(condition(one, "Ready").get("reason") == "Uninstalled", one)
+    # The kind exists only where policy was enabled.
+    for one in cluster.call("GET", CLUSTER_POLICIES).body.get("items", []):
+        expect(condition(one, "Enforced").get("reason") == "Uninstalled", one)
     for service in cluster.items("/api/v1/services"):
         expect(condition(service, "netwrangler.dev/VipsReady").get("status") != "True", service)
         expect(not service["status"]["loadBalancer"], service)
@@ -231,3 +256,18 @@ def reinstall(release: Release) -> None:
     eventually(
         "the finalizers", lambda: expect(all(vip["metadata"]["finalizers"] for vip in release.vips().values()), "none")
     )
+
+
+def cleanup_by_hand(release: Release) -> None:
+    """The command refuses while controllers work, and makes up for a plain `helm uninstall` afterwards."""
+    command = ["controllers", "--cleanup", "--namespace=vips"]
+    try:
+        said = release.litek8s(*command)
+    except ChildProcessError as error:
+        said = str(error)
+    expect("stop the controllers first" in said, said)
+    release.helm("uninstall", "suite")
+    eventually("the pods to go", lambda: expect(not release.cluster.items("/api/v1/namespaces/vips/pods"), "some stay"))
+    release.litek8s(*command)
+    vips = release.vips()
+    expect(vips and not any(vip["metadata"].get("finalizers") for vip in vips.values()), vips)

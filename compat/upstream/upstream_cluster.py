@@ -16,7 +16,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import TypeVar
 
-from client import Client, Json
+from client import Answer, Client, Json
 from hosts import TOOLS, Host, leave_network, run
 from servers import Servers, wait_for
 
@@ -192,8 +192,13 @@ class Cluster:
         """Gives the router a route."""
         run("ip", "route", "add", address, "via", via)
 
+    def call(self, method: str, path: str, body: Json = None, media: str = "application/json") -> Answer:
+        answer = self.api.call(method, path, body, media)
+        # The server closes a connection that was idle for long.
+        return answer if answer.code else self.api.call(method, path, body, media)
+
     def get(self, path: str) -> Json:
-        answer = self.api.call("GET", path)
+        answer = self.call("GET", path)
         expect(answer.ok, f"GET {path}: {answer}")
         return answer.body
 
@@ -207,7 +212,7 @@ class Cluster:
 
         def send() -> None:
             path = f"{self.api.collection(manifest, namespace)}/{name}?fieldManager=test&fieldValidation=Strict"
-            answer = self.api.call("PATCH", path, manifest, "application/apply-patch+yaml")
+            answer = self.call("PATCH", path, manifest, "application/apply-patch+yaml")
             expect(answer.ok, answer)
 
         # A new kind is not served at once, and a new namespace takes no pod at once.
@@ -215,9 +220,9 @@ class Cluster:
 
     def delete(self, path: str) -> None:
         """Returns when the object is gone."""
-        answer = self.api.call("DELETE", path)
+        answer = self.call("DELETE", path)
         expect(answer.ok, f"DELETE {path}: {answer}")
-        eventually(f"{path} to go", lambda: expect((left := self.api.call("GET", path)).code == 404, left.body))
+        eventually(f"{path} to go", lambda: expect((left := self.call("GET", path)).code == 404, left.body))
 
     def container_logs(self, pattern: str = "*") -> dict[str, str]:
         """By `NAMESPACE_POD_UID`. A kubelet removes the log of a pod that is gone."""
