@@ -108,6 +108,8 @@ impl Vips {
         let (ours_tx, ours_rx) = watch::channel(detect::Ours::new());
         let mut inputs =
             vec![detect::run(kernel.prober()?, questions_rx, ours_rx, events_tx.clone()).boxed()];
+        let (routers_tx, routers_rx) = watch::channel(routers::Routers::new());
+        inputs.push(routers::run(kernel.prober()?, routers_rx, events_tx.clone()).boxed());
         let (company_tx, company_rx) = watch::channel(None);
         inputs.push(company::run(company_rx, events_tx.clone()).boxed());
         inputs.push(forward_addresses(context.addresses.clone(), events_tx.clone()).boxed());
