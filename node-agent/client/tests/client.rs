@@ -6,8 +6,9 @@ mod server;
 
 use std::time::Duration;
 
+use futures::StreamExt;
 use k8s_openapi::api::core::v1::{ObjectReference, Service};
-use litek8s_client::{Change, Client, EventType, Selector, Subscription, list, transport};
+use litek8s_client::{Change, Client, EventType, Selector, Subscription, list, transport, watcher};
 use serde_json::{Value, json};
 use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
 use tokio::net::{TcpListener, TcpStream};
@@ -165,4 +166,18 @@ async fn a_repeated_event_raises_the_count_of_the_first() {
     assert_eq!((&event["count"], &event["reportingInstance"]), (&json!(1), &json!("n1")));
     assert!(patch.starts_with(&format!("PATCH /api/v1/namespaces/shop/events/{name}")), "{patch}");
     assert_eq!(count["count"], 2);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_list_that_keeps_failing_is_repeated_at_most_once_a_second() {
+    let (sender, mut requests) = tokio::sync::mpsc::unbounded_channel();
+    let refusing = tower::service_fn(move |_: http::Request<kube::client::Body>| {
+        sender.send(()).unwrap();
+        async { Err::<http::Response<kube::client::Body>, tower::BoxError>("connection refused".into()) }
+    });
+    let events = watcher::<Service, _>(kube::Client::new(refusing, "default"), Selector::all(), |_| None);
+    tokio::time::timeout(Duration::from_secs(100), events.count()).await.unwrap_err();
+    let count = std::iter::from_fn(|| requests.try_recv().ok()).count();
+    // The pause grows to between one and two seconds.
+    assert!((50..=105).contains(&count), "{count}");
 }
