@@ -1,1 +1,82 @@
-//! A read-only live page of a cluster, served on loopback.
+//! `litek8s ui`: a read-only live page of a cluster, served on loopback.
+//!
+//! `watch` keeps `objects` up to date with the user's own credentials. The pure functions of `view` turn them into the
+//! JSON that `api` serves, and the page in `page/` polls it. `guard` decides which requests are answered. Nothing but
+//! GET requests is sent to the cluster, and the browser cannot choose their paths.
+
+mod api;
+mod assets;
+mod browser;
+mod connect;
+mod guard;
+mod memo;
+mod objects;
+mod reply;
+mod server;
+mod upstream;
+mod view;
+mod watch;
+
+use std::io::Write;
+use std::net::Ipv4Addr;
+use std::path::PathBuf;
+use std::sync::Arc;
+
+use anyhow::Context;
+use clap::Args;
+use futures::future::BoxFuture;
+use tokio::net::TcpListener;
+use tokio_util::sync::CancellationToken;
+
+use api::Api;
+use guard::Secret;
+
+/// Flags of `litek8s ui`.
+#[derive(Debug, Clone, Args)]
+#[non_exhaustive]
+pub struct Options {
+    /// The kubeconfig to use; KUBECONFIG or ~/.kube/config by default
+    #[arg(long, value_name = "FILE")]
+    pub kubeconfig: Option<PathBuf>,
+    /// The context of the kubeconfig; its current one by default
+    #[arg(long, value_name = "NAME")]
+    pub context: Option<String>,
+    /// The namespace to show if the user may not list all namespaces; that of the context by default
+    #[arg(long, short, value_name = "NAME")]
+    pub namespace: Option<String>,
+    /// The port on 127.0.0.1; a free one by default
+    #[arg(long, value_name = "PORT", default_value_t = 0, hide_default_value = true)]
+    pub port: u16,
+    /// Only print the page's address, and start no browser
+    #[arg(long)]
+    pub no_open: bool,
+}
+
+/// Prints the page's address, and serves it until `shutdown` is cancelled.
+///
+/// # Errors
+/// When the kubeconfig is unusable, the cluster does not answer, or the port is in use.
+pub fn run(options: Options, shutdown: CancellationToken) -> BoxFuture<'static, anyhow::Result<()>> {
+    Box::pin(async move {
+        let Some(connected) = shutdown.run_until_cancelled(connect::connect(&options)).await else {
+            return Ok(());
+        };
+        let (client, target) = connected?;
+        let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, options.port)).await.with_context(|| {
+            format!("failed to listen on 127.0.0.1:{}; leave --port out to get a free one", options.port)
+        })?;
+        let secret = Secret::generate()?;
+        let url = format!("http://{}/#secret={}", listener.local_addr()?, secret.reveal());
+        eprintln!(
+            "Showing context {:?}, read-only. Keep this address to yourself. Ctrl-C ends.",
+            target.context
+        );
+        writeln!(std::io::stdout(), "{url}").context("failed to print the address")?;
+        let _launch_file = if options.no_open { None } else { browser::open(&url) };
+
+        let objects = objects::Shared::default();
+        let _watches = watch::start(&client, &target.namespace, &objects);
+        server::serve(listener, secret, Arc::new(Api::new(client, target, objects)), shutdown).await;
+        Ok(())
+    })
+}

@@ -1,0 +1,205 @@
+//! `litek8s ui` in Chromium, while things happen to a cluster.
+
+#[path = "ui/chromium.rs"]
+mod chromium;
+
+use std::fs::File;
+use std::io::{Read, Write};
+use std::net::TcpStream;
+use std::path::Path;
+use std::process::Command;
+use std::time::Duration;
+
+use anyhow::{Context, Result, ensure};
+use litek8s_compat::{Background, Cluster, Kubectl, within};
+use litek8s_lab::{Cable, Member, Role, Runtime, Segment};
+use serde_json::{Value, json};
+
+use crate::manifests::{config, endpoints, list, network, service};
+use chromium::Chromium;
+
+const HANG_GUARD: Duration = Duration::from_secs(120);
+const VIP: &str = "203.0.113.10";
+/// It is the name of the context, and in an annotation, an Event and a log.
+const MARKUP: &str = "</pre><b id=injected>bold</b>&amp;";
+
+/// A running `litek8s ui`.
+struct Page {
+    process: Background,
+    url: String,
+}
+
+impl Page {
+    fn start(cluster: &Cluster, kubeconfig: &Path, context: &str) -> Result<Self> {
+        let output = tempfile::NamedTempFile::new()?;
+        let mut command = Command::new(cluster.program());
+        command.args(["ui", "--no-open", "--context", context]).env("KUBECONFIG", kubeconfig);
+        command.stdout(File::create(output.path())?);
+        let process = Background::start(command)?;
+        let url = within(HANG_GUARD, "the page's address", || {
+            Ok(std::fs::read_to_string(output.path())?.strip_suffix('\n').context("no line yet")?.to_owned())
+        })?;
+        Ok(Self { process, url })
+    }
+
+    /// The host with its port, and the secret.
+    fn parts(&self) -> Result<(&str, &str)> {
+        let parts = self.url.strip_prefix("http://").and_then(|rest| rest.split_once("/#secret="));
+        parts.with_context(|| format!("unexpected address {}", self.url))
+    }
+}
+
+fn objects() -> [Value; 5] {
+    let shouts = json!({"name": "main", "image": "localhost/busybox:debian", "ports": [{"containerPort": 80}],
+        "command": ["sh", "-c", "echo \"$0\"; exec sleep 3600", MARKUP]});
+    let metadata = json!({"name": "shout", "labels": {"app": "shout"}, "annotations": {"note": MARKUP}});
+    [
+        json!({"apiVersion": "v1", "kind": "Pod", "metadata": metadata, "spec": {"containers": [shouts]}}),
+        json!({"apiVersion": "v1", "kind": "Event", "metadata": {"name": "shout.1"}, "reason": "Said", "message": MARKUP,
+            "involvedObject": {"kind": "Pod", "namespace": "default", "name": "shout"}}),
+        json!({"apiVersion": "v1", "kind": "ServiceAccount", "metadata": {"name": "viewer"}}),
+        json!({"apiVersion": "rbac.authorization.k8s.io/v1", "kind": "Role", "metadata": {"name": "viewer"},
+            "rules": [{"apiGroups": [""], "resources": ["pods"], "verbs": ["list"]}]}),
+        json!({"apiVersion": "rbac.authorization.k8s.io/v1", "kind": "RoleBinding", "metadata": {"name": "viewer"},
+            "roleRef": {"apiGroup": "rbac.authorization.k8s.io", "kind": "Role", "name": "viewer"},
+            "subjects": [{"kind": "ServiceAccount", "name": "viewer", "namespace": "default"}]}),
+    ]
+}
+
+/// Writes a kubeconfig with two contexts: the administrator's, called [`MARKUP`], and `viewer`.
+fn write_kubeconfig(admin: &Kubectl, path: &Path) -> Result<()> {
+    let mut config: Value = serde_json::from_str(&admin.ok(&["config", "view", "--flatten", "-o", "json"])?)?;
+    let token = admin.ok(&["create", "token", "viewer"])?;
+    let (cluster, user) = (config["clusters"][0]["name"].clone(), config["users"][0].clone());
+    config["contexts"] = json!([
+        {"name": MARKUP, "context": {"cluster": cluster, "user": user["name"]}},
+        {"name": "viewer", "context": {"cluster": cluster, "user": "viewer"}},
+    ]);
+    config["users"] = json!([user, {"name": "viewer", "user": {"token": token.trim()}}]);
+    Ok(std::fs::write(path, config.to_string())?)
+}
+
+#[tokio::test]
+async fn the_page_follows_the_cluster_in_chromium() -> Result<()> {
+    let cluster = Cluster::with_pods("page", 3, Runtime::Crun, &["busybox"]).await?;
+    cluster.kubectl.ok(&["label", "node", "node-3", "litek8s.dev/relay=true"])?;
+    let slice = endpoints("web", &["node-1", "node-2", "node-3"]);
+    cluster.kubectl.apply(&list(&[config(), network(), service("web", &[VIP]), slice]))?;
+    cluster.kubectl.apply(&list(&objects()))?;
+    let directory = tempfile::tempdir()?;
+    let kubeconfig = directory.path().join("kubeconfig");
+    write_kubeconfig(&cluster.kubectl, &kubeconfig)?;
+    let (admin, viewer) = (Page::start(&cluster, &kubeconfig, MARKUP)?, Page::start(&cluster, &kubeconfig, "viewer")?);
+    let mut browser = Chromium::start()?;
+
+    only_the_page_with_its_secret_is_answered(&admin, &viewer)?;
+    what_a_user_may_not_read_is_said(&mut browser, &viewer)?;
+    browser.open(&admin.url)?;
+    markup_stays_text(&mut browser)?;
+    a_cut_shows_the_relay(&mut browser, &cluster)?;
+    a_policy_shows_in_the_matrix(&mut browser, &cluster)?;
+    servers_findings_and_metrics_are_shown(&mut browser)?;
+    a_dead_nodes_vip_moves(&mut browser, &cluster).await?;
+
+    admin.process.terminate()?;
+    browser.sees(".live", "Disconnected")?;
+    ensure!(browser.errors.is_empty(), "{:?}", browser.errors);
+    cluster.passed()
+}
+
+fn only_the_page_with_its_secret_is_answered(page: &Page, other: &Page) -> Result<()> {
+    let ((host, secret), (other_host, other_secret)) = (page.parts()?, other.parts()?);
+    ensure!(host.starts_with("127.0.0.1:"), "{host}");
+    let good = format!("Host: {host}\r\nAuthorization: Bearer {secret}");
+    for (request, headers, status) in [
+        ("GET /api/cluster", good.clone(), 200),
+        ("GET /api/cluster", format!("Host: {host}"), 401),
+        ("GET /api/cluster", good.replace(secret, other_secret), 401),
+        ("GET /api/cluster", good.replace(host, "example.com"), 403),
+        ("GET /api/cluster", format!("{good}\r\nOrigin: http://{other_host}"), 403),
+        ("DELETE /api/cluster", good.clone(), 405),
+        ("GET /api/v1/secrets", good.clone(), 404),
+    ] {
+        let mut stream = TcpStream::connect(host)?;
+        stream.set_read_timeout(Some(HANG_GUARD))?;
+        stream.write_all(format!("{request} HTTP/1.1\r\n{headers}\r\nConnection: close\r\n\r\n").as_bytes())?;
+        let mut response = String::new();
+        stream.read_to_string(&mut response)?;
+        ensure!(response.starts_with(&format!("HTTP/1.1 {status} ")), "{request}, expected {status}: {response}");
+        ensure!(response.contains("content-security-policy: default-src 'none'"), "{response}");
+    }
+    Ok(())
+}
+
+fn what_a_user_may_not_read_is_said(browser: &mut Chromium, viewer: &Page) -> Result<()> {
+    browser.open(&format!("http://{}/", viewer.parts()?.0))?;
+    browser.sees("main", "does not have the secret")?;
+    browser.open(&viewer.url)?;
+    browser.sees(".banner", "You may not list Node, VipAddress, Event")?;
+    browser.sees(".banner", "You may list Pod only in namespace default")?;
+    ensure!(browser.evaluate("location.hash + document.cookie")? == "");
+    browser.click("nav a", "Workloads")?;
+    browser.click("a.name", "default/shout")?;
+    browser.sees("aside .banner", "You may not read this")
+}
+
+fn markup_stays_text(browser: &mut Chromium) -> Result<()> {
+    browser.sees("h1", MARKUP)?;
+    browser.click("nav a", "Workloads")?;
+    browser.click("a.name", "default/shout")?;
+    for selector in ["pre.log", ".events p", ".pairs dd"] {
+        browser.sees(selector, MARKUP)?;
+    }
+    ensure!(browser.evaluate("document.querySelectorAll('#injected').length")? == 0);
+    Ok(())
+}
+
+fn a_cut_shows_the_relay(browser: &mut Chromium, cluster: &Cluster) -> Result<()> {
+    let (one, other, pair) = (Member::Node(1), Member::Node(2), "[data-pair='node-1 node-2']");
+    browser.click("nav a", "Overview")?;
+    browser.sees(&format!(".link.direct{pair}"), "")?;
+    cluster.lab.lose(&one, &other, None)?;
+    browser.sees(&format!(".link.relayed{pair}[data-via='node-3']"), "")?;
+    browser.sees(".figure", "via node-3")?;
+    cluster.lab.pass(&one, &other)?;
+    browser.sees(&format!(".link.direct{pair}"), "")
+}
+
+fn a_policy_shows_in_the_matrix(browser: &mut Chromium, cluster: &Cluster) -> Result<()> {
+    let cell = |verdict: &str| format!("a.cell[title='outside to default/shout: {verdict}']");
+    browser.click("nav a", "Policies")?;
+    browser.click(&cell("allowed"), "")?;
+    let policy = json!({"apiVersion": "networking.k8s.io/v1", "kind": "NetworkPolicy", "metadata": {"name": "closed"},
+        "spec": {"podSelector": {"matchLabels": {"app": "shout"}}}});
+    cluster.kubectl.apply(&policy.to_string())?;
+    browser.sees(&cell("denied"), "")?;
+    browser.sees("aside", "isolated by NetworkPolicy default/closed")
+}
+
+fn servers_findings_and_metrics_are_shown(browser: &mut Chromium) -> Result<()> {
+    browser.click("nav a", "Nodes")?;
+    browser.sees(".server.leader", "")?;
+    browser.click("nav a", "Doctor")?;
+    browser.sees(".areas .tile", "mesh")?;
+    browser.click("nav a", "Query")?;
+    browser.submit("input[name=query]", "sum(")?;
+    browser.sees(".banner.bad", "")?;
+    browser.submit("input[name=query]", r#"max by (job) (up{job="apiserver"})"#)?;
+    browser.sees(".series li", "job=apiserver")?;
+    browser.sees(".trace path[d^=M]", "")
+}
+
+async fn a_dead_nodes_vip_moves(browser: &mut Chromium, cluster: &Cluster) -> Result<()> {
+    let holder = within(HANG_GUARD, "the VIP to be in place", || cluster.holder(VIP))?;
+    let ready = format!(".vip[data-vip='{VIP}']:not(.pending)");
+    browser.click("nav a", "Overview")?;
+    browser.sees(&format!("{ready}[data-on='{holder}']"), VIP)?;
+    let node = Member::Node(holder.strip_prefix("node-").context("a node's name")?.parse()?);
+    for segment in [Segment::Public, Segment::Lan] {
+        cluster.lab.cut(&Cable { member: node.clone(), segment }).await?;
+    }
+    cluster.lab.kill(Role::Agent, &node)?;
+    browser.sees(&format!("{ready}:not([data-on='{holder}'])"), VIP)?;
+    browser.sees("aside", &format!("moved from {holder}"))?;
+    browser.sees(&format!(".link.broken[data-pair~='{holder}']"), "")
+}

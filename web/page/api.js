@@ -1,0 +1,90 @@
+// Keeps the answers of `litek8s ui` fresh. A view asks with `use` while it is drawn; what no view asks for is dropped,
+// and a hidden tab asks for nothing.
+
+import { redraw } from "./redraw.js";
+
+/**
+ * @typedef {object} Subscription
+ * @property {Answer<any>} answer
+ * @property {string} text The last body, to skip drawing if nothing has changed.
+ * @property {boolean} used Whether it was asked for since the last `dropUnused`.
+ * @property {AbortController} abort
+ */
+
+/** @type {Map<string, Subscription>} */
+const subscriptions = new Map();
+
+/**
+ * Moves the secret from the address into this tab's storage, which other ports of the host cannot read. The address is
+ * then safe to show.
+ */
+export function takeSecret() {
+  const secret = location.hash.match(/^#secret=([0-9a-f]+)$/)?.[1];
+  if (!secret) return;
+  sessionStorage.setItem("secret", secret);
+  history.replaceState(null, "", "/");
+}
+
+/**
+ * The latest answer of a route.
+ * @template {keyof Routes} Route
+ * @param {Route} route
+ * @param {number} seconds The pause between requests.
+ * @param {Record<string, string>} parameters
+ * @param {() => Record<string, string>} varying Further parameters, computed for each request.
+ * @returns {Answer<Routes[Route]>}
+ */
+export function use(route, seconds, parameters = {}, varying = () => ({})) {
+  const key = `${route} ${new URLSearchParams(parameters)}`;
+  let subscription = subscriptions.get(key);
+  if (!subscription) {
+    subscription = { answer: {}, text: "", used: true, abort: new AbortController() };
+    subscriptions.set(key, subscription);
+    poll(subscription, () => `/api/${route}?${new URLSearchParams({ ...parameters, ...varying() })}`, seconds);
+  }
+  subscription.used = true;
+  return subscription.answer;
+}
+
+/** Ends the subscriptions that the last drawing did not use. */
+export function dropUnused() {
+  for (const [key, subscription] of subscriptions) {
+    if (!subscription.used) {
+      subscription.abort.abort();
+      subscriptions.delete(key);
+    }
+    subscription.used = false;
+  }
+}
+
+/** @param {Subscription} subscription @param {() => string} url @param {number} seconds */
+async function poll(subscription, url, seconds) {
+  while (!subscription.abort.signal.aborted) {
+    const { ok, text } = await request(url(), subscription.abort.signal);
+    if (text !== subscription.text) {
+      const body = JSON.parse(text);
+      const mayPass = ["unavailable", "disconnected"].includes(body.cause);
+      subscription.answer = ok
+        ? { data: body }
+        : { failure: body, data: mayPass ? subscription.answer.data : undefined };
+      subscription.text = text;
+      redraw();
+    }
+    await new Promise((resume) => setTimeout(resume, (ok ? seconds : Math.min(seconds, 10)) * 1000));
+    // A hidden tab gets no frames.
+    await new Promise(requestAnimationFrame);
+  }
+}
+
+/** @param {string} url @param {AbortSignal} signal @returns {Promise<{ ok: boolean, text: string }>} `text` is JSON. */
+async function request(url, signal) {
+  try {
+    const headers = { authorization: `Bearer ${sessionStorage.getItem("secret")}` };
+    const response = await fetch(url, { headers, signal, credentials: "omit" });
+    const text = await response.text();
+    JSON.parse(text);
+    return { ok: response.ok, text };
+  } catch {
+    return { ok: false, text: JSON.stringify({ cause: "disconnected", message: "litek8s ui does not answer" }) };
+  }
+}

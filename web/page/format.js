@@ -1,0 +1,53 @@
+// Numbers, times and names as text.
+
+/** @param {number} count @param {string} noun @param {string} plural */
+export function counted(count, noun, plural = `${noun}s`) {
+  return `${count.toLocaleString("en")} ${count === 1 ? noun : plural}`;
+}
+
+/** Three significant digits, with an SI prefix from a thousand on. @param {number} value @param {string} unit */
+export function quantity(value, unit = "") {
+  if (!Number.isFinite(value)) return String(value);
+  const power = Math.max(0, Math.min(5, Math.floor(Math.log10(Math.abs(Number(value.toPrecision(3)))) / 3)));
+  const suffix = ["", "k", "M", "G", "T", "P"][power] + unit;
+  return `${Number((value / 1000 ** power).toPrecision(3))}${unit ? " " : ""}${suffix}`;
+}
+
+/** @param {number} milliseconds */
+export function roundTrip(milliseconds) {
+  return `${milliseconds < 10 ? Number(milliseconds.toPrecision(2)) : Math.round(milliseconds)} ms`;
+}
+
+/** The time since a moment, in its largest unit. @param {number | null} seconds Unix time. */
+export function age(seconds) {
+  if (!seconds) return "";
+  const elapsed = Math.max(0, Date.now() / 1000 - seconds);
+  if (elapsed < 120) return `${Math.floor(elapsed)} s`;
+  if (elapsed < 7200) return `${Math.floor(elapsed / 60)} min`;
+  return elapsed < 172800 ? `${Math.floor(elapsed / 3600)} h` : `${Math.floor(elapsed / 86400)} d`;
+}
+
+/** Cuts the middle out, since names tend to differ at their ends. @param {string} text @param {number} length */
+export function shortened(text, length) {
+  const head = Math.ceil((length - 1) / 2);
+  return text.length <= length ? text : `${text.slice(0, head)}…${text.slice(head + 1 - length)}`;
+}
+
+/** @type {Record<string, string>} */
+const NAT = {
+  Open: "no NAT",
+  Firewalled: "firewall",
+  EndpointIndependent: "easy NAT",
+  EndpointDependent: "hard NAT",
+  UDPBlocked: "UDP blocked",
+};
+
+/** Empty while it is not known. @param {ClusterNode} node */
+export function nat(node) {
+  return NAT[node.nat] ?? "";
+}
+
+/** @param {ClusterNode} node */
+export function roles(node) {
+  return [node.server && "server", node.relay && "relay", node.cordoned && "cordoned"].filter((role) => role !== false);
+}

@@ -1,0 +1,100 @@
+// The frame of the page: the bar, the choice of the view, and the loop that draws.
+
+import { dropUnused, takeSecret, use } from "./api.js";
+import { h, render } from "./dom.js";
+import { banner, empty } from "./parts.js";
+import { onRedraw, redraw } from "./redraw.js";
+import { currentView, to } from "./route.js";
+import { doctorView } from "./views/doctor.js";
+import { meshView } from "./views/mesh.js";
+import { nodesView } from "./views/nodes.js";
+import { policyView } from "./views/policy.js";
+import { queryView } from "./views/query.js";
+import { vipsView } from "./views/vips.js";
+import { workloadsView } from "./views/workloads.js";
+
+/** @type {{ name: string, title: string, draw: (cluster: Cluster) => Child }[]} */
+const VIEWS = [
+  { name: "mesh", title: "Overview", draw: meshView },
+  { name: "nodes", title: "Nodes", draw: nodesView },
+  { name: "vips", title: "VIPs", draw: vipsView },
+  { name: "workloads", title: "Workloads", draw: workloadsView },
+  { name: "policy", title: "Policies", draw: policyView },
+  { name: "doctor", title: "Doctor", draw: doctorView },
+  { name: "query", title: "Query", draw: queryView },
+];
+
+function switchTheme() {
+  const root = document.documentElement;
+  const dark = root.dataset.theme ? root.dataset.theme === "dark" : matchMedia("(prefers-color-scheme: dark)").matches;
+  root.dataset.theme = dark ? "light" : "dark";
+  sessionStorage.setItem("theme", root.dataset.theme);
+}
+
+/** @param {Answer<Cluster>} answer @returns {[Tone, string]} */
+function liveness({ data, failure }) {
+  if (failure) return ["bad", "Disconnected"];
+  if (!data || data.notices.some(({ state }) => state === "loading")) return ["idle", "Connecting"];
+  return data.notices.some(({ state }) => state === "stale") ? ["bad", "Stale"] : ["good", "Live"];
+}
+
+/** @param {Answer<Cluster>} answer @param {string} current */
+function bar(answer, current) {
+  const target = answer.data?.target;
+  const [tone, state] = liveness(answer);
+  const tabs = VIEWS.map(({ name, title }) =>
+    h("a", { href: to(name), "aria-current": name === current && "page" }, title),
+  );
+  const halfDisc = h(
+    "svg",
+    { viewBox: "0 0 16 16" },
+    h("circle", { cx: 8, cy: 8, r: 6.25 }),
+    h("path", { d: "M8 2a6 6 0 0 1 0 12z" }),
+  );
+  return h(
+    "header.bar",
+    {},
+    h("img", { src: "/icon.svg", alt: "", width: 26, height: 26 }),
+    h(
+      "h1",
+      { title: target && `${target.server} ${target.version}` },
+      "litek8s",
+      target && h("span.context", {}, target.context),
+    ),
+    h("nav", { "aria-label": "Views" }, tabs),
+    h("span.live", { class: tone, role: "status" }, state),
+    h("button.theme", { "aria-label": "Switch between light and dark", onclick: switchTheme }, halfDisc),
+  );
+}
+
+function page() {
+  const answer = use("cluster", 1);
+  const view = VIEWS.find(({ name }) => name === currentView()) ?? VIEWS[0];
+  document.title = [view.title, answer.data?.target.context, "litek8s"].filter(Boolean).join(" · ");
+  const content =
+    answer.failure?.cause === "unauthenticated"
+      ? h(
+          "div.locked",
+          {},
+          h("h2", {}, "This tab does not have the secret"),
+          empty("Open the whole address that litek8s ui printed. Each run has a new one."),
+        )
+      : [
+          answer.failure && banner("bad", `${answer.failure.message}; this is the last known state.`),
+          answer.data ? view.draw(answer.data) : !answer.failure && empty("Loading…"),
+        ];
+  return [bar(answer, view.name), h("main", { key: view.name, "data-view": view.name }, content)];
+}
+
+const root = /** @type {HTMLElement} */ (document.getElementById("page"));
+document.documentElement.dataset.theme = sessionStorage.getItem("theme") ?? "";
+onRedraw(() => {
+  takeSecret();
+  render(root, page());
+  dropUnused();
+});
+addEventListener("hashchange", redraw);
+// Ages change without new data.
+setInterval(redraw, 1000);
+takeSecret();
+redraw();

@@ -1,0 +1,124 @@
+// The panel beside the picture: what needs attention, or everything about the selected node.
+
+import { use } from "../api.js";
+import { h } from "../dom.js";
+import { age, counted, nat, quantity, roles, roundTrip } from "../format.js";
+import { banner, block, card, closeLink, details, empty, facts, missing, nodeLink, pill } from "../parts.js";
+import { to } from "../route.js";
+import { TONES, describe, endsAt } from "./pairs.js";
+
+/** @import { PairMetrics } from "../metrics.js" */
+
+const MAX_ITEMS = 5;
+
+/** @param {Child[]} items @param {string} noun */
+function firstItems(items, noun) {
+  const rest = items.length - MAX_ITEMS;
+  return h(
+    "ul.items",
+    {},
+    items.slice(0, MAX_ITEMS),
+    rest > 0 && h("li.muted", {}, `and ${counted(rest, `more ${noun}`)}`),
+  );
+}
+
+/** @param {Vip} vip */
+function vipItem({ address, namespace, service, node, reason, since, problem }) {
+  return h(
+    "li",
+    { key: address },
+    h(
+      "div.line",
+      {},
+      h("code.address", {}, address),
+      h("span.grow", {}, "on ", nodeLink(node)),
+      h("time", {}, age(since)),
+    ),
+    h("p", {}, `${namespace}/${service}`, reason && `: ${reason}`),
+    problem && h("p.problem", {}, problem),
+  );
+}
+
+/** @param {Cluster} cluster @param {Link[]} pairs */
+export function summaryPanel({ nodes, links, vips, notices }, pairs) {
+  const down = nodes.filter((node) => !node.ready);
+  // A node that is down explains all of its pairs.
+  const others = links.filter((pair) => !down.some(({ name }) => endsAt(pair, name)));
+  const order = ["broken", "relayed", "unknown"];
+  const nodeItem = (/** @type {ClusterNode} */ { name, ready, problems }) =>
+    h(
+      "li",
+      { key: name },
+      h("div.line", {}, h("span.grow", {}, nodeLink(name)), ready ? pill("warn", "problem") : pill("bad", "not ready")),
+      h("p", {}, problems[0]),
+    );
+  const pairItem = (/** @type {Link} */ pair) =>
+    h(
+      "li",
+      { key: `${pair.a} ${pair.b}` },
+      h(
+        "div.line",
+        {},
+        h("span.grow", {}, nodeLink(pair.a), " ↔ ", nodeLink(pair.b)),
+        pill(TONES[pair.state], describe(pair)),
+      ),
+      h("p", {}, pair.why),
+    );
+  const items = [
+    ...nodes.filter((node) => !node.ready || node.problems.length).map(nodeItem),
+    ...others.toSorted((a, b) => order.indexOf(a.state) - order.indexOf(b.state)).map(pairItem),
+  ];
+  const calm = pairs.length ? "All nodes are ready, and every pair is direct." : "All nodes are ready.";
+  const newest = vips.toSorted((a, b) => (b.since ?? 0) - (a.since ?? 0));
+  return [
+    card(
+      "Needs attention",
+      null,
+      items.length ? firstItems(items, "item") : empty(missing(notices, "Node") ?? (nodes.length ? calm : "No nodes.")),
+    ),
+    card(
+      "Latest VIP placements",
+      h("a.more", { href: to("vips") }, "All VIPs"),
+      newest.length
+        ? firstItems(newest.map(vipItem), "VIP")
+        : empty(missing(notices, "VipAddress") ?? "No VIP has a node."),
+    ),
+  ];
+}
+
+/** @param {ClusterNode} node @param {Cluster} cluster @param {Link[]} pairs @param {PairMetrics} metrics */
+export function nodePanel(node, cluster, pairs, metrics) {
+  const { name } = node;
+  const own = pairs.filter((pair) => endsAt(pair, name));
+  const vips = cluster.vips.filter((vip) => vip.node === name);
+  const row = (/** @type {Link} */ pair) => {
+    const peer = pair.a === name ? pair.b : pair.a;
+    const [time, traffic] = pair.state === "direct" ? [metrics.roundTrip(name, peer), metrics.traffic(name, peer)] : [];
+    return h(
+      "tr",
+      { key: peer, title: pair.why },
+      h("td", {}, nodeLink(peer)),
+      h("td", {}, pill(TONES[pair.state], describe(pair, name))),
+      h("td.number", {}, time !== undefined && roundTrip(time)),
+      h("td.number", {}, traffic !== undefined && quantity(traffic, "B/s")),
+    );
+  };
+  const exceptionsFirst = own.toSorted((a, b) => Number(a.state === "direct") - Number(b.state === "direct"));
+  return card(
+    name,
+    [node.ready ? pill("good", "ready") : pill("bad", "not ready"), closeLink({ node: "" })],
+    node.problems.map((problem) => banner(node.ready ? "warn" : "bad", problem)),
+    facts([
+      ["Roles", roles(node).join(", ")],
+      ["Addresses", node.addresses.join("\n")],
+      ["Pod networks", node.podNetworks.join("\n")],
+      ["NAT", node.inMesh && `${nat(node) || "unknown"}: ${node.natMessage}`],
+      ["Pods", node.pods !== null && h("a", { href: to("workloads", { node: name }) }, counted(node.pods, "pod"))],
+      ["Version", node.version],
+    ]),
+    vips.length > 0 && block("VIPs", firstItems(vips.map(vipItem), "VIP")),
+    own.length > 0 &&
+      block("Peers", h("div.peers.scroll", {}, h("table", {}, h("tbody", {}, exceptionsFirst.map(row))))),
+    details(use("details", 2, { kind: "Node", name })),
+  );
+}

@@ -1,0 +1,77 @@
+// The API servers with their leader, and the nodes as a table.
+
+import { use } from "../api.js";
+import { h } from "../dom.js";
+import { nat, quantity, roles } from "../format.js";
+import { instant } from "../metrics.js";
+import { card, empty, facts, field, missing, nodeLink, notices, pill, table, when } from "../parts.js";
+import { parameter } from "../route.js";
+
+/** @param {Cluster} cluster */
+export function nodesView(cluster) {
+  const { server, version } = cluster.target;
+  const foreign = "These are not litek8s servers, so they do not tell their members and leader.";
+  return [
+    notices(cluster.notices.filter(({ kind }) => kind === "Node" || kind === "Pod")),
+    card(
+      "Servers",
+      h("span.muted", {}, [server, version].filter(Boolean).join(" · ")),
+      when(use("servers", 3), ({ servers }) => h("ul.grid", {}, servers.map(serverItem)), foreign),
+    ),
+    card("Nodes", field("Filter", "filter", "oninput"), nodeTable(cluster)),
+  ];
+}
+
+/** @param {Server} server */
+function serverItem({ name, role, live, url, raftAddress }) {
+  return h(
+    "li.server",
+    { key: name, class: role === "leader" && "leader" },
+    h(
+      "div.line",
+      {},
+      h("strong.grow", {}, name),
+      pill(role === "leader" ? "accent" : "idle", role),
+      live ? pill("good", "live") : pill("bad", "not live"),
+    ),
+    facts([
+      ["API", url],
+      ["Raft", raftAddress],
+    ]),
+  );
+}
+
+/** @param {Cluster} cluster */
+function nodeTable({ nodes, vips, notices }) {
+  const shown = nodes.filter(({ name }) => name.includes(parameter("filter")));
+  if (!shown.length) return empty(missing(notices, "Node") ?? "No nodes.");
+  const cores = instant("rate(node_cpu_usage_seconds_total[1m])", "node").values;
+  const memory = instant("node_memory_working_set_bytes", "node").values;
+  const row = (/** @type {ClusterNode} */ node) =>
+    h(
+      "tr",
+      { key: node.name },
+      h("td", {}, nodeLink(node.name)),
+      h(
+        "td",
+        { title: node.problems.join("\n") },
+        !node.ready ? pill("bad", "not ready") : node.problems.length ? pill("warn", "problem") : pill("good", "ready"),
+      ),
+      h("td", {}, roles(node).join(", ")),
+      h("td", {}, h("code", {}, node.addresses[0])),
+      h(
+        "td",
+        { title: node.natMessage },
+        node.inMesh ? nat(node) || h("span.muted", {}, "unknown") : h("span.muted", {}, "not in the mesh"),
+      ),
+      h("td", {}, node.pods),
+      h("td", {}, !missing(notices, "VipAddress") && vips.filter((vip) => vip.node === node.name).length),
+      h("td", {}, cores.get(node.name)?.toFixed(2)),
+      h("td", {}, memory.has(node.name) && quantity(memory.get(node.name) ?? 0, "B")),
+      h("td.muted", {}, node.version),
+    );
+  return table(
+    ["Name", "Status", "Roles", "Address", "NAT", "Pods", "VIPs", "Cores in use", "Memory in use", "Version"],
+    shown.map(row),
+  );
+}

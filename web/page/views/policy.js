@@ -1,0 +1,179 @@
+// Who may talk to whom: a matrix of workloads, and the rules that decide the selected pair.
+
+import { use } from "../api.js";
+import { h } from "../dom.js";
+import { counted } from "../format.js";
+import {
+  arrowKeys,
+  banner,
+  card,
+  choice,
+  closeLink,
+  empty,
+  facts,
+  field,
+  missing,
+  notices,
+  pill,
+  when,
+} from "../parts.js";
+import { changed, parameter } from "../route.js";
+
+/** @typedef {{ tone: Tone, sign: string, text: string }} Summary */
+
+/** @type {Record<string, Summary>} */
+const SUMMARIES = {
+  allowed: { tone: "good", sign: "✓", text: "allowed" },
+  partly: { tone: "warn", sign: "◐", text: "some ports" },
+  audited: { tone: "accent", sign: "!", text: "allowed by audit mode" },
+  denied: { tone: "bad", sign: "×", text: "denied" },
+};
+
+/** @param {PortVerdict[]} verdicts */
+function summary(verdicts) {
+  const allowed = verdicts.filter(({ egress, ingress }) => egress.allowed && ingress.allowed);
+  if (allowed.length < verdicts.length) return allowed.length ? SUMMARIES.partly : SUMMARIES.denied;
+  return allowed.some(({ egress, ingress }) => egress.audited || ingress.audited)
+    ? SUMMARIES.audited
+    : SUMMARIES.allowed;
+}
+
+/** @param {Endpoint} endpoint */
+function id({ namespace, name }) {
+  return namespace ? `${namespace}/${name}` : name;
+}
+
+/** @param {Endpoint} endpoint */
+function heading({ namespace, name }) {
+  return h("span", {}, namespace && h("span.muted", {}, `${namespace}/`), name);
+}
+
+export function policyView() {
+  const [namespace, port, outside] = ["namespace", "port", "outside"].map(parameter);
+  const answer = use("policy", 3, { namespace, port: port.trim(), outside: outside.trim() });
+  const namespaces = [...new Set([namespace, ...(answer.data?.namespaces ?? [])])].filter(Boolean);
+  const filters = [
+    choice("Namespace", "namespace", [["", "All namespaces"], ...namespaces.map((name) => [name])]),
+    field("Port, as 53/udp", "port", "onchange"),
+    field("Outside address", "outside", "onchange"),
+  ];
+  return [
+    notices(answer.data?.notices ?? []),
+    h(
+      "div.split",
+      {},
+      card("Who may talk to whom", filters, when(answer, matrix)),
+      h("aside.selection", {}, answer.data && panel(answer.data)),
+    ),
+  ];
+}
+
+/** @param {Matrix} data */
+function matrix({ endpoints, verdicts, omitted, notices }) {
+  if (!endpoints.length) {
+    const unknown = notices.some(({ kind, state }) => kind === "NetworkPolicy" && state === "unreadable");
+    return empty(
+      missing(notices, "NetworkPolicy") ??
+        missing(notices, "Pod") ??
+        (unknown ? "Not all policies are known." : "No running pod has a network of its own."),
+    );
+  }
+  const isChosen = (/** @type {Endpoint} */ from, /** @type {Endpoint} */ to) =>
+    id(from) === parameter("from") && id(to) === parameter("to");
+  const cell = (/** @type {number} */ row, /** @type {number} */ column) => {
+    const [from, to, ports] = [endpoints[row], endpoints[column], verdicts[row][column]];
+    const { tone, sign, text } = ports.length ? summary(ports) : { tone: "none", sign: "", text: "does not apply" };
+    const label = `${id(from)} to ${id(to)}: ${text}`;
+    const props = {
+      class: tone,
+      title: label,
+      "aria-label": label,
+      "aria-current": isChosen(from, to) && "true",
+      tabindex: row + column ? -1 : 0,
+    };
+    return h("td", {}, h("a.cell", { ...props, href: changed({ from: id(from), to: id(to) }) }, sign));
+  };
+  // DNS opens no connections.
+  const rows = endpoints.map(
+    (from, row) =>
+      from.role !== "dns" &&
+      h(
+        "tr",
+        {},
+        h("th", { scope: "row" }, heading(from)),
+        endpoints.map((_, column) => cell(row, column)),
+      ),
+  );
+  const head = h(
+    "tr",
+    {},
+    h("td.corner", {}, "from ↓  to →"),
+    endpoints.map((to) => h("th", { scope: "col" }, heading(to))),
+  );
+  return [
+    omitted > 0 &&
+      banner(
+        "warn",
+        `${counted(omitted, "more workload")} would not fit. Choose a namespace, or use litek8s policy explain.`,
+      ),
+    h(
+      "div.scroll",
+      {},
+      h(
+        "table.matrix",
+        { class: endpoints.length > 16 && "dense", onkeydown: arrowKeys(endpoints.length) },
+        h("thead", {}, head),
+        h("tbody", {}, rows),
+      ),
+    ),
+    h(
+      "ul.keys",
+      {},
+      Object.values(SUMMARIES).map(({ tone, sign, text }) => h("li", {}, h("span.cell", { class: tone }, sign), text)),
+    ),
+  ];
+}
+
+/** @param {Matrix} data */
+function panel({ endpoints, verdicts, reasons, policies }) {
+  const [row, column] = ["from", "to"].map((end) => endpoints.findIndex((endpoint) => id(endpoint) === parameter(end)));
+  if (row < 0 || column < 0) {
+    const about = `This is what ${counted(policies, "policy", "policies")} mean for one pod of each workload, on the ports that the destination declares. No packet is sent.`;
+    return (
+      endpoints.length > 0 &&
+      card("Rules", null, empty("Choose a cell to see the rule that decides at each end."), empty(about))
+    );
+  }
+  const end = (/** @type {Endpoint} */ endpoint) => [
+    id(endpoint),
+    h("p.muted", {}, endpoint.pod ? `pod ${endpoint.pod}` : endpoint.addresses[0]),
+  ];
+  const side = (/** @type {string} */ name, /** @type {SideVerdict} */ { allowed, reason }) =>
+    h("p", { class: !allowed && "problem" }, h("strong", {}, `${name}: `), reasons[reason]);
+  const item = (/** @type {PortVerdict} */ verdict) => {
+    const { tone, text } = summary([verdict]);
+    return h(
+      "li",
+      {},
+      h("div.line", {}, h("code.grow", {}, verdict.port), pill(tone, text)),
+      side("Egress", verdict.egress),
+      side("Ingress", verdict.ingress),
+    );
+  };
+  const ports = verdicts[row][column];
+  return card(
+    "Rules",
+    closeLink({ from: "", to: "" }),
+    facts([
+      ["From", end(endpoints[row])],
+      ["To", end(endpoints[column])],
+    ]),
+    h(
+      "section.block",
+      {},
+      ports.length
+        ? h("ul.items", {}, ports.map(item))
+        : empty("Neither end is a pod, or they share no address family."),
+    ),
+  );
+}

@@ -1,0 +1,71 @@
+// Every VIP with its node and the reason for it, those that have no node, and the Events of their moves.
+
+import { use } from "../api.js";
+import { h } from "../dom.js";
+import { age } from "../format.js";
+import { banner, card, empty, events, field, missing, nodeLink, notices, pill, table } from "../parts.js";
+import { parameter } from "../route.js";
+
+/** @param {Cluster} cluster */
+export function vipsView(cluster) {
+  const { data, failure } = use("placements", 3);
+  const services = failure ? [] : (data?.services ?? []);
+  const explained = new Map(
+    services.flatMap(({ addresses }) => addresses.map((one) => [`${one.address} ${one.node}`, one.explanation])),
+  );
+  const matches = (/** @type {Vip} */ vip) =>
+    `${vip.address} ${vip.namespace}/${vip.service} ${vip.node}`.includes(parameter("filter"));
+  const row = (/** @type {Vip} */ vip) =>
+    h(
+      "tr",
+      { key: vip.address },
+      h("td", {}, h("code.address", {}, vip.address)),
+      h("td", {}, h("span.muted", {}, `${vip.namespace}/`), vip.service),
+      h("td", {}, nodeLink(vip.node)),
+      h("td", {}, vip.ready ? pill("good", "ready") : pill("warn", "not ready")),
+      h("td.muted", {}, age(vip.since)),
+      h(
+        "td.wrap",
+        {},
+        vip.reason ?? explained.get(`${vip.address} ${vip.node}`),
+        vip.problem && h("p.problem", {}, vip.problem),
+      ),
+    );
+  const rows = cluster.vips.filter(matches).map(row);
+  const waiting = services.filter((service) => !service.ready);
+  return [
+    notices(cluster.notices.filter(({ kind }) => kind === "VipAddress" || kind === "Event")),
+    failure && banner("warn", `Failed to find the VIPs that have no node: ${failure.message}`),
+    h(
+      "div.split",
+      {},
+      h(
+        "div.stack",
+        {},
+        waiting.length > 0 && card("Services that wait", null, h("ul.items", {}, waiting.map(waitingItem))),
+        card(
+          "Virtual IPs",
+          field("Filter", "filter", "oninput"),
+          rows.length
+            ? table(["Address", "Service", "Node", "Status", "For", "Why there"], rows)
+            : empty(missing(cluster.notices, "VipAddress") ?? "No VIPs."),
+        ),
+      ),
+      h(
+        "aside",
+        {},
+        card("Moves", null, events(cluster.vipEvents, missing(cluster.notices, "Event") ?? "No recent moves.")),
+      ),
+    ),
+  ];
+}
+
+/** @param {ServicePlacement} service */
+function waitingItem({ namespace, name, reason, message }) {
+  return h(
+    "li",
+    {},
+    h("div.line", {}, h("strong.grow", {}, `${namespace}/${name}`), pill("warn", reason)),
+    h("p", {}, message),
+  );
+}

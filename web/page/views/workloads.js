@@ -1,0 +1,140 @@
+// Workloads with their pods; for the selected one its pods' logs, Events, labels and annotations.
+
+import { use } from "../api.js";
+import { h } from "../dom.js";
+import { age, counted } from "../format.js";
+import {
+  block,
+  card,
+  choice,
+  closeLink,
+  details,
+  empty,
+  facts,
+  field,
+  missing,
+  nodeLink,
+  notices,
+  pill,
+  table,
+  when,
+} from "../parts.js";
+import { changed, parameter } from "../route.js";
+import { logs } from "./logs.js";
+
+const MAX_ROWS = 300;
+const MAX_DOTS = 24;
+/** @type {Record<Pod["health"], Tone>} */
+const TONES = { ready: "good", waiting: "warn", failing: "bad", finished: "idle" };
+/** Closes everything below a workload. */
+const NO_POD = { pod: "", container: "", previous: "" };
+
+/** @param {Workload} workload */
+function id({ kind, namespace, name }) {
+  return `${kind}/${namespace}/${name}`;
+}
+
+/** @param {Cluster} cluster */
+export function workloadsView(cluster) {
+  return when(use("workloads", 2), ({ workloads, notices: all }) => {
+    const [text, namespace, node] = ["filter", "namespace", "node"].map(parameter);
+    const matches = (/** @type {Workload} */ workload) =>
+      (!namespace || workload.namespace === namespace) &&
+      (!node || workload.pods.some((pod) => pod.node === node)) &&
+      [workload, ...workload.pods].some(({ name }) => name.includes(text));
+    const shown = workloads.filter(matches);
+    const selected = workloads.find((workload) => id(workload) === parameter("workload"));
+    const namespaces = [...new Set([namespace, ...workloads.map((workload) => workload.namespace)])].filter(Boolean);
+    const filters = [
+      choice("Namespace", "namespace", [["", "All namespaces"], ...namespaces.map((name) => [name])]),
+      choice("Node", "node", [["", "All nodes"], ...cluster.nodes.map(({ name }) => [name])]),
+      field("Filter", "filter", "oninput"),
+    ];
+    const rows = shown.slice(0, MAX_ROWS).map((workload) => row(workload, workload === selected));
+    const list = card(
+      "Workloads",
+      filters,
+      rows.length
+        ? table(["Name", "Kind", "Ready", "Pods", "Restarts"], rows)
+        : empty(missing(all, "Pod") ?? "No workloads."),
+      shown.length > MAX_ROWS && empty(`${shown.length - MAX_ROWS} more; use a filter.`),
+    );
+    return [
+      notices(all),
+      selected
+        ? h("div.split.even", {}, list, h("aside.selection", {}, panel(selected)))
+        : h("div.split.single", {}, list),
+    ];
+  });
+}
+
+/** @param {Workload} workload @param {boolean} selected */
+function row(workload, selected) {
+  const { kind, namespace, name, pods } = workload;
+  const dot = (/** @type {Pod} */ pod) =>
+    h("span.dot", { class: TONES[pod.health], title: `${pod.name}: ${pod.status}` });
+  const failing = pods.find((pod) => pod.health === "failing");
+  const ready = pods.filter((pod) => pod.health === "ready").length;
+  const wanted = workload.desired ?? pods.filter((pod) => pod.health !== "finished").length;
+  const link = {
+    href: changed({ workload: selected ? "" : id(workload), ...NO_POD }),
+    "aria-current": selected && "true",
+  };
+  return h(
+    "tr",
+    { key: id(workload), class: selected && "selected" },
+    h("td", {}, h("a.name", link, h("span.muted", {}, `${namespace}/`), name)),
+    h("td.muted", {}, kind),
+    h("td", {}, pill(failing ? "bad" : ready < wanted ? "warn" : wanted ? "good" : "idle", `${ready}/${wanted}`)),
+    h(
+      "td",
+      {},
+      h(
+        "span.dots",
+        {},
+        pods.slice(0, MAX_DOTS).map(dot),
+        pods.length > MAX_DOTS && `+${pods.length - MAX_DOTS}`,
+        failing && h("span.problem", {}, failing.status),
+      ),
+    ),
+    h(
+      "td",
+      {},
+      pods.reduce((sum, pod) => sum + pod.restarts, 0),
+    ),
+  );
+}
+
+/** @param {Workload} workload */
+function panel({ kind, namespace, name, schedule, pods }) {
+  const pod =
+    pods.find((pod) => pod.name === parameter("pod")) ?? pods.find((pod) => pod.health === "failing") ?? pods.at(0);
+  const podRow = (/** @type {Pod} */ one) =>
+    h(
+      "tr",
+      { key: one.name, class: one === pod && "selected" },
+      h(
+        "td",
+        {},
+        h("a.name", { href: changed({ ...NO_POD, pod: one.name }), "aria-current": one === pod && "true" }, one.name),
+      ),
+      h("td", {}, pill(TONES[one.health], one.status)),
+      h("td", {}, one.node && nodeLink(one.node)),
+      h("td", {}, h("code", {}, one.address)),
+      h("td.muted", { title: counted(one.restarts, "restart") }, age(one.created)),
+    );
+  return card(
+    name,
+    [h("span.muted", {}, `${kind} in ${namespace}`), closeLink({ workload: "", ...NO_POD })],
+    facts([
+      ["Schedule", schedule],
+      ["Images", [...new Set(pod?.containers.map(({ image }) => image))].join("\n")],
+    ]),
+    block(
+      "Pods",
+      pods.length ? h("div.peers.scroll", {}, h("table", {}, h("tbody", {}, pods.map(podRow)))) : empty("None."),
+    ),
+    pod && logs(namespace, pod),
+    details(use("details", 2, { kind, namespace, name })),
+  );
+}

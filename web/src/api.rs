@@ -1,0 +1,142 @@
+//! The routes below `/api/`. They are private to the page, and change with it.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use bytes::Bytes;
+use kube::Client;
+use litek8s_daemon::servers::SERVERS_PATH;
+use litek8s_doctor::Mode;
+
+use crate::connect::Target;
+use crate::memo::Memo;
+use crate::objects::Shared;
+use crate::reply::{Cause, Failure, json};
+use crate::upstream;
+use crate::view::{self, policy};
+
+/// How long answers are kept that list several kinds.
+const MAX_AGE: Duration = Duration::from_secs(10);
+const LOG_LINES: &str = "500";
+const LOG_BYTES: &str = "1048576";
+const PROMETHEUS: &str = "/prometheus/api/v1";
+
+pub(crate) struct Api {
+    client: Client,
+    target: Target,
+    objects: Shared,
+    findings: Memo,
+    placements: Memo,
+}
+
+impl Api {
+    pub(crate) fn new(client: Client, target: Target, objects: Shared) -> Self {
+        Self { client, target, objects, findings: Memo::new(MAX_AGE), placements: Memo::new(MAX_AGE) }
+    }
+
+    /// The JSON for a route.
+    pub(crate) async fn answer(&self, route: &str, query: &str) -> Result<Bytes, Failure> {
+        let query = Query::parse(query);
+        match route {
+            "cluster" => json(&view::cluster(&self.objects.lock(), &self.target)),
+            "workloads" => json(&view::workloads::workloads(&self.objects.lock())),
+            "details" => {
+                let (kind, namespace, name) = (query.get("kind"), query.get("namespace"), query.get("name"));
+                json(&view::details::details(&self.objects.lock(), kind, namespace, name))
+            }
+            "policy" => self.policy(&query).await,
+            "placements" => self.placements().await,
+            "findings" => self.findings().await,
+            "logs" => json(&String::from_utf8_lossy(&self.get(&log_path(&query)?).await?)),
+            "servers" => self.get(&format!("{SERVERS_PATH}/:members")).await,
+            "query" => self.get(&format!("{PROMETHEUS}/query?{}", query.encode(&["query"]))).await,
+            "query_range" => {
+                let parameters = query.encode(&["query", "start", "end", "step"]);
+                self.get(&format!("{PROMETHEUS}/query_range?{parameters}")).await
+            }
+            "metric_names" => self.get(&format!("{PROMETHEUS}/label/__name__/values")).await,
+            _ => Err(Failure::new(Cause::NotFound, "no such route")),
+        }
+    }
+
+    async fn get(&self, path: &str) -> Result<Bytes, Failure> {
+        upstream::get(&self.client, path).await
+    }
+
+    async fn policy(&self, query: &Query) -> Result<Bytes, Failure> {
+        let question =
+            policy::Question::parse(query.get("namespace"), query.get("port"), query.get("outside"))?;
+        let input = policy::Input::gather(&self.objects.lock(), &question);
+        tokio::task::spawn_blocking(move || json(&input.judge())).await.map_err(Failure::unavailable)?
+    }
+
+    /// The output of `litek8s vip explain -o json`, computed again when a VipAddress has changed.
+    async fn placements(&self) -> Result<Bytes, Failure> {
+        let (version, client) = (self.objects.lock().vips.version, self.client.clone());
+        let explain = async move {
+            json(&litek8s_controllers::inspect::vip_explanation(client).await.map_err(Failure::unavailable)?)
+        };
+        self.placements.get(version, Box::pin(explain)).await
+    }
+
+    async fn findings(&self) -> Result<Bytes, Failure> {
+        let client = self.client.clone();
+        let diagnose = async move { json(&litek8s_doctor::diagnose(client, Mode::ReadOnly).await) };
+        self.findings.get(0, Box::pin(diagnose)).await
+    }
+}
+
+/// The parameters of a request. A missing one is empty.
+struct Query(BTreeMap<String, String>);
+
+impl Query {
+    fn parse(text: &str) -> Self {
+        Self(form_urlencoded::parse(text.as_bytes()).into_owned().collect())
+    }
+
+    fn get(&self, name: &str) -> &str {
+        self.0.get(name).map_or("", String::as_str)
+    }
+
+    /// These parameters and no others, for the cluster.
+    fn encode(&self, names: &[&str]) -> String {
+        let pairs = names.iter().map(|name| (*name, self.get(name)));
+        form_urlencoded::Serializer::new(String::new()).extend_pairs(pairs).finish()
+    }
+}
+
+fn log_path(query: &Query) -> Result<String, Failure> {
+    let names = ["namespace", "pod", "container"].map(|parameter| query.get(parameter));
+    if let Some(bad) = names.iter().find(|name| !upstream::is_name(name)) {
+        return Err(Failure::new(
+            Cause::Invalid,
+            format!("{bad:?} is not the name of a namespace, pod or container"),
+        ));
+    }
+    let [namespace, pod, container] = names;
+    let previous = query.get("previous") == "true";
+    Ok(format!(
+        "/api/v1/namespaces/{namespace}/pods/{pod}/log?container={container}&previous={previous}\
+         &tailLines={LOG_LINES}&limitBytes={LOG_BYTES}"
+    ))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_browser_chooses_no_path_and_no_parameter_of_the_cluster() {
+        let path = |query: &str| log_path(&Query::parse(query));
+        assert_eq!(
+            path("namespace=a&pod=b&container=c&previous=true%26follow=true&follow=true").unwrap(),
+            "/api/v1/namespaces/a/pods/b/log?container=c&previous=false&tailLines=500&limitBytes=1048576"
+        );
+        for query in
+            ["namespace=a&pod=..%2Fsecrets%2Fb%3F&container=c", "namespace=..&pod=b&container=c", "pod=b"]
+        {
+            assert_eq!(path(query).unwrap_err().cause, Cause::Invalid, "{query}");
+        }
+        assert_eq!(Query::parse("query=a%26b%3D1%23&watch=1").encode(&["query"]), "query=a%26b%3D1%23");
+    }
+}

@@ -1,0 +1,52 @@
+//! Opens the page in the user's browser. The secret is never an argument of a process, which every user of the machine
+//! could read: the browser gets the path of a private file that redirects to the page.
+
+use std::io::{IsTerminal, Write};
+use std::process::Stdio;
+
+use tempfile::NamedTempFile;
+
+/// Starts `xdg-open` if there is a terminal and a display. The returned file is deleted when it is dropped.
+pub(crate) fn open(url: &str) -> Option<NamedTempFile> {
+    let has_display = ["DISPLAY", "WAYLAND_DISPLAY"].into_iter().any(|name| std::env::var_os(name).is_some());
+    if !has_display || !std::io::stdout().is_terminal() {
+        return None;
+    }
+    let opened = launch_file(url).and_then(|file| {
+        let mut command = tokio::process::Command::new("xdg-open");
+        command.arg(file.path()).stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null());
+        // In a process group of its own, the browser survives Ctrl-C.
+        command.process_group(0).spawn().map(|_| file)
+    });
+    opened
+        .inspect_err(|error| tracing::warn!(%error, "failed to run xdg-open; open the address yourself"))
+        .ok()
+}
+
+/// `url` has only digits, letters and the punctuation of an address, so it needs no escaping.
+fn launch_file(url: &str) -> std::io::Result<NamedTempFile> {
+    let mut file = tempfile::Builder::new().prefix("litek8s-ui-").suffix(".html").tempfile()?;
+    writeln!(
+        file,
+        r#"<!doctype html><title>litek8s</title><meta http-equiv="refresh" content="0;url={url}">"#
+    )?;
+    Ok(file)
+}
+
+#[cfg(test)]
+mod tests {
+    use std::os::unix::fs::PermissionsExt;
+
+    use super::*;
+
+    #[test]
+    fn the_launch_file_is_private_and_its_name_has_no_secret() {
+        let file = launch_file("http://127.0.0.1:1/#secret=0123456789abcdef").unwrap();
+        let path = file.path().to_owned();
+        assert_eq!(path.metadata().unwrap().permissions().mode() & 0o777, 0o600);
+        assert!(std::fs::read_to_string(&path).unwrap().contains("#secret=0123456789abcdef"));
+        assert!(!path.to_string_lossy().contains("0123456789abcdef"));
+        drop(file);
+        assert!(!path.exists());
+    }
+}

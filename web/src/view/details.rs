@@ -1,0 +1,94 @@
+//! Labels, annotations and Events of one node, pod or workload.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use k8s_openapi::api::core::v1::Event;
+use serde::Serialize;
+
+use super::events::{EventView, newest};
+use super::workloads::owner;
+use super::{Notice, notices};
+use crate::objects::Objects;
+
+/// It repeats the whole object, with the values of its environment variables.
+const LAST_APPLIED: &str = "kubectl.kubernetes.io/last-applied-configuration";
+
+#[derive(Debug, Serialize)]
+pub(crate) struct Details {
+    labels: BTreeMap<String, String>,
+    annotations: BTreeMap<String, String>,
+    /// For a workload, also those of its pods and ReplicaSets.
+    events: Vec<EventView>,
+    notices: Vec<Notice>,
+}
+
+/// An object that does not exist has only its Events.
+pub(crate) fn details(objects: &Objects, kind: &str, namespace: &str, name: &str) -> Details {
+    let metadata = match kind {
+        "Node" => objects.nodes.get("", name).map(|node| &node.metadata),
+        "Pod" => objects.pods.get(namespace, name).map(|pod| &pod.metadata),
+        _ => {
+            let listing = objects.controllers().into_iter().find(|(known, _)| *known == kind);
+            listing.and_then(|(_, listing)| listing.get(namespace, name)).map(|found| &found.metadata)
+        }
+    };
+    let mut annotations = metadata.and_then(|metadata| metadata.annotations.clone()).unwrap_or_default();
+    annotations.remove(LAST_APPLIED);
+
+    let mut related: BTreeSet<(&str, &str)> = BTreeSet::from([(kind, name)]);
+    for pod in objects.pods.iter().filter(|pod| pod.metadata.namespace.as_deref() == Some(namespace)) {
+        let owner = owner(objects, pod);
+        if owner.kind == kind && owner.name == name {
+            related.insert(("Pod", pod.metadata.name.as_deref().unwrap_or_default()));
+            let owners = pod.metadata.owner_references.iter().flatten();
+            related.extend(owners.map(|owner| (owner.kind.as_str(), owner.name.as_str())));
+        }
+    }
+    let is_related = |event: &Event| {
+        let about = &event.involved_object;
+        let key = (about.kind.as_deref().unwrap_or_default(), about.name.as_deref().unwrap_or_default());
+        about.namespace.as_deref().unwrap_or_default() == namespace && related.contains(&key)
+    };
+    Details {
+        labels: metadata.and_then(|metadata| metadata.labels.clone()).unwrap_or_default(),
+        annotations,
+        events: newest(objects, is_related),
+        notices: notices([("Event", objects.events.access())]),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+    use crate::objects::listing;
+
+    #[test]
+    fn a_workload_has_the_events_of_its_pods_and_not_its_last_applied_configuration() {
+        let event = |namespace: &str, kind: &str, name: &str| {
+            json!({"metadata": {"namespace": namespace, "name": name},
+                "involvedObject": {"namespace": namespace, "kind": kind, "name": name}})
+        };
+        let owner = json!({"apiVersion": "apps/v1", "kind": "StatefulSet", "name": "db", "uid": "u", "controller": true});
+        let objects = Objects {
+            stateful_sets: listing(json!([{"metadata": {"namespace": "shop", "name": "db",
+                "annotations": {LAST_APPLIED: "password", "note": "<b>"}}}])),
+            pods: listing(
+                json!([{"metadata": {"namespace": "shop", "name": "db-0", "ownerReferences": [owner]}}]),
+            ),
+            events: listing(json!([
+                event("shop", "StatefulSet", "db"),
+                event("shop", "Pod", "db-0"),
+                event("shop", "Pod", "web"),
+                event("other", "Pod", "db-0"),
+            ])),
+            ..Objects::default()
+        };
+        let found = json!(details(&objects, "StatefulSet", "shop", "db"));
+        assert_eq!(found["annotations"], json!({"note": "<b>"}));
+        let about: Vec<_> =
+            found["events"].as_array().unwrap().iter().map(|event| event["object"].clone()).collect();
+        assert_eq!(about, ["StatefulSet db", "Pod db-0"]);
+    }
+}

@@ -1,0 +1,127 @@
+//! Nodes, with their roles, their NAT and what is wrong with them.
+
+use std::collections::BTreeMap;
+
+use k8s_openapi::api::core::v1::{Node, NodeCondition};
+use kube::ResourceExt;
+use litek8s_crds::{NatClass, names, relays};
+use litek8s_policy_compiler::node_addresses;
+use serde::Serialize;
+
+use super::workloads::is_finished;
+use crate::objects::{Access, Objects};
+
+/// Conditions that are bad when they are true.
+const PROBLEMS: [&str; 6] = [
+    "MemoryPressure",
+    "DiskPressure",
+    "PIDPressure",
+    "NetworkUnavailable",
+    names::CONDITION_MESH_CONFLICT,
+    names::CONDITION_FIREWALL_DROPS,
+];
+
+#[derive(Debug, Serialize)]
+#[serde(rename_all = "camelCase")]
+pub(super) struct NodeView {
+    name: String,
+    ready: bool,
+    cordoned: bool,
+    server: bool,
+    in_mesh: bool,
+    relay: bool,
+    /// The reason of its condition `BehindNAT`.
+    nat: &'static str,
+    nat_message: &'static str,
+    addresses: Vec<String>,
+    pod_networks: Vec<String>,
+    version: String,
+    /// The pods that have not finished; `None` unless all pods are known.
+    pods: Option<usize>,
+    problems: Vec<String>,
+}
+
+pub(super) fn nodes(objects: &Objects) -> Vec<NodeView> {
+    let mut pods: BTreeMap<&str, usize> = BTreeMap::new();
+    let running = objects.pods.iter().filter(|pod| !is_finished(pod));
+    for node in running.filter_map(|pod| pod.spec.as_ref()?.node_name.as_deref()) {
+        *pods.entry(node).or_default() += 1;
+    }
+    let counted = objects.pods.access() == Access::Complete;
+    let count = |node: &Node| pods.get(node.name_any().as_str()).copied().unwrap_or(0);
+    objects.nodes.iter().map(|node| view(node, counted.then(|| count(node)))).collect()
+}
+
+fn view(node: &Node, pods: Option<usize>) -> NodeView {
+    let nat = conditions(node).find(|condition| condition.type_ == names::CONDITION_BEHIND_NAT);
+    let nat = NatClass::of_reason(nat.and_then(|condition| condition.reason.as_deref()).unwrap_or_default());
+    let is_problem = |condition: &&NodeCondition| match condition.type_.as_str() {
+        "Ready" => condition.status != "True",
+        other => condition.status == "True" && PROBLEMS.contains(&other),
+    };
+    let describe = |condition: &NodeCondition| {
+        format!(
+            "{}={}: {}",
+            condition.type_,
+            condition.status,
+            condition.message.as_deref().unwrap_or_default()
+        )
+    };
+    let (spec, info) =
+        (node.spec.as_ref(), node.status.as_ref().and_then(|status| status.node_info.as_ref()));
+    NodeView {
+        name: node.name_any(),
+        ready: is_ready(node),
+        cordoned: spec.and_then(|spec| spec.unschedulable) == Some(true),
+        server: node.labels().contains_key(names::LABEL_CONTROL_PLANE),
+        in_mesh: is_in_mesh(node),
+        relay: is_in_mesh(node) && relays(node.labels()),
+        nat: nat.reason(),
+        nat_message: nat.message(),
+        addresses: node_addresses(node).iter().map(ToString::to_string).collect(),
+        pod_networks: spec.and_then(|spec| spec.pod_cidrs.clone()).unwrap_or_default(),
+        version: info.map(|info| info.kubelet_version.clone()).unwrap_or_default(),
+        pods,
+        problems: conditions(node).filter(is_problem).map(describe).collect(),
+    }
+}
+
+fn conditions(node: &Node) -> impl Iterator<Item = &NodeCondition> {
+    node.status.iter().flat_map(|status| status.conditions.iter().flatten())
+}
+
+pub(super) fn is_ready(node: &Node) -> bool {
+    conditions(node).any(|condition| condition.type_ == "Ready" && condition.status == "True")
+}
+
+pub(super) fn is_in_mesh(node: &Node) -> bool {
+    node.annotations().get(names::ANNOTATION_WIREGUARD_PUBLIC_KEY).is_some_and(|key| !key.is_empty())
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+    use crate::objects::listing;
+
+    #[test]
+    fn a_node_shows_its_nat_and_problems_and_counts_pods_only_if_all_are_known() {
+        let conditions = json!([
+            {"type": "Ready", "status": "Unknown", "message": "silent"},
+            {"type": "DiskPressure", "status": "False"},
+            {"type": names::CONDITION_BEHIND_NAT, "status": "True", "reason": "EndpointDependent"},
+        ]);
+        let all = listing(json!([{"metadata": {"name": "a"}, "status": {"conditions": conditions}}]));
+        let mut objects = Objects { nodes: all, ..Objects::default() };
+        let node = nodes(&objects).remove(0);
+        assert_eq!(
+            (node.ready, node.in_mesh, node.nat, node.pods),
+            (false, false, "EndpointDependent", None)
+        );
+        assert_eq!(node.problems, ["Ready=Unknown: silent"]);
+        let pod = |phase: &str| json!({"metadata": {"name": phase}, "spec": {"nodeName": "a", "containers": []}, "status": {"phase": phase}});
+        objects.pods = listing(json!([pod("Running"), pod("Succeeded")]));
+        assert_eq!(nodes(&objects)[0].pods, Some(1));
+    }
+}

@@ -1,0 +1,88 @@
+//! Virtual IPs on their nodes, from the VipAddresses.
+
+use std::collections::BTreeMap;
+use std::net::IpAddr;
+
+use kube::ResourceExt;
+use litek8s_crds::{VipAddress, names};
+use serde::Serialize;
+
+use crate::objects::Objects;
+
+#[derive(Debug, Serialize)]
+#[serde(rename_all = "camelCase")]
+pub(super) struct Vip {
+    address: String,
+    namespace: String,
+    service: String,
+    network: String,
+    node: String,
+    /// Why it came to this node; `None` from a controller that does not record it.
+    reason: Option<String>,
+    /// When it came, in Unix seconds.
+    since: Option<i64>,
+    ready: bool,
+    /// Why it is not ready.
+    problem: Option<String>,
+}
+
+/// One entry per address, in their numerical order. During a move, that of the new node.
+pub(super) fn vips(objects: &Objects) -> Vec<Vip> {
+    let mut all: Vec<&VipAddress> = objects.vips.iter().collect();
+    all.sort_by_key(|object| object.metadata.deletion_timestamp.is_none());
+    let by_address: BTreeMap<(Option<IpAddr>, String), Vip> =
+        all.into_iter().map(vip).map(|vip| ((vip.address.parse().ok(), vip.address.clone()), vip)).collect();
+    by_address.into_values().collect()
+}
+
+fn vip(object: &VipAddress) -> Vip {
+    let spec = &object.spec;
+    let mut conditions = object.status.iter().flat_map(|status| &status.conditions);
+    let problem = match conditions.find(|condition| condition.type_ == names::CONDITION_READY) {
+        _ if object.metadata.deletion_timestamp.is_some() => Some("it is leaving the node".to_owned()),
+        Some(ready) if ready.status == "True" => None,
+        Some(ready) => Some(format!("{}: {}", ready.reason, ready.message)),
+        None => Some("the node has not reported it yet".to_owned()),
+    };
+    Vip {
+        address: spec.virtual_cidr.split('/').next().unwrap_or_default().to_owned(),
+        namespace: spec.service.namespace.clone(),
+        service: spec.service.name.clone(),
+        network: spec.network.clone(),
+        node: spec.node.clone(),
+        reason: object.annotations().get(names::ANNOTATION_PLACEMENT).cloned(),
+        since: object.metadata.creation_timestamp.as_ref().map(|time| time.0.as_second()),
+        ready: problem.is_none(),
+        problem,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::{Value, json};
+
+    use super::*;
+    use crate::objects::listing;
+
+    fn object(name: &str, address: &str, node: &str) -> Value {
+        let ready = json!({"type": "Ready", "status": "True", "reason": "Ready", "message": "",
+            "lastTransitionTime": "2026-01-01T00:00:00Z"});
+        json!({"apiVersion": "netwrangler.dev/v1", "kind": "VipAddress", "metadata": {"name": name},
+            "spec": {"service": {"namespace": "shop", "name": "web"}, "index": 1, "network": "lan", "node": node,
+                "interface": "eth1", "virtualCIDR": format!("{address}/24"), "gatewayIP": "203.0.113.1",
+                "firewallMark": 1, "routeTable": 1, "routingPriority": 1},
+            "status": {"conditions": [ready]}})
+    }
+
+    #[test]
+    fn a_moving_address_is_shown_once_on_its_new_node_and_not_ready() {
+        let (mut new, mut old) = (object("a", "203.0.113.10", "new"), object("b", "203.0.113.10", "old"));
+        old["metadata"]["deletionTimestamp"] = json!("2026-01-01T00:00:00Z");
+        new["status"] = json!({});
+        let all = listing(json!([new, old, object("c", "203.0.113.9", "old")]));
+        let found = vips(&Objects { vips: all, ..Objects::default() });
+        let found: Vec<_> =
+            found.iter().map(|vip| (vip.address.as_str(), vip.node.as_str(), vip.ready)).collect();
+        assert_eq!(found, [("203.0.113.9", "old", true), ("203.0.113.10", "new", false)]);
+    }
+}

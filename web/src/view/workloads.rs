@@ -1,0 +1,246 @@
+//! Pods, grouped by the workload that controls them.
+
+use std::collections::BTreeMap;
+
+use k8s_openapi::api::core::v1::{ContainerStatus, Pod};
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::OwnerReference;
+use kube::ResourceExt;
+use kube::api::ObjectMeta;
+use serde::Serialize;
+
+use super::{Notice, notices};
+use crate::objects::Objects;
+
+#[derive(Debug, Serialize)]
+pub(crate) struct WorkloadsView {
+    workloads: Vec<Workload>,
+    notices: Vec<Notice>,
+}
+
+/// A workload's identity. A pod without a controller is a workload of the kind `Pod`.
+#[derive(Debug, Clone, Default, PartialEq, Eq, PartialOrd, Ord, Serialize)]
+pub(super) struct Owner {
+    pub(super) namespace: String,
+    pub(super) name: String,
+    pub(super) kind: String,
+}
+
+#[derive(Debug, Default, Serialize)]
+struct Workload {
+    #[serde(flatten)]
+    owner: Owner,
+    /// How many pods it wants; `None` if it does not say, or may not be read.
+    desired: Option<usize>,
+    schedule: Option<String>,
+    pods: Vec<PodView>,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "camelCase")]
+enum Health {
+    Ready,
+    Waiting,
+    Failing,
+    Finished,
+}
+
+#[derive(Debug, Serialize)]
+struct PodView {
+    name: String,
+    node: Option<String>,
+    address: Option<String>,
+    health: Health,
+    /// In the words of `kubectl get pods`.
+    status: String,
+    restarts: i32,
+    /// In Unix seconds.
+    created: Option<i64>,
+    /// Init containers last.
+    containers: Vec<ContainerView>,
+}
+
+#[derive(Debug, Serialize)]
+struct ContainerView {
+    name: String,
+    image: String,
+}
+
+pub(crate) fn workloads(objects: &Objects) -> WorkloadsView {
+    let mut all: BTreeMap<Owner, Workload> = BTreeMap::new();
+    for (kind, listing) in objects.controllers() {
+        for found in listing.iter().filter(|found| cron_job_of(&found.metadata).is_none()) {
+            let owner = named(&found.metadata, kind, found.metadata.name.as_deref().unwrap_or_default());
+            let desired = found.spec.replicas.or(found.status.desired_number_scheduled);
+            let schedule = found.spec.schedule.clone();
+            all.insert(owner.clone(), Workload { owner, desired, schedule, pods: Vec::new() });
+        }
+    }
+    for pod in objects.pods.iter() {
+        let entry = all.entry(owner(objects, pod));
+        entry
+            .or_insert_with_key(|owner| Workload { owner: owner.clone(), ..Workload::default() })
+            .pods
+            .push(view(pod));
+    }
+    let kinds = objects.controllers().map(|(kind, listing)| (kind, listing.access()));
+    let notices = notices([("Pod", objects.pods.access())].into_iter().chain(kinds));
+    WorkloadsView { workloads: all.into_values().collect(), notices }
+}
+
+/// The topmost controller of a pod. ReplicaSets are not watched: a Deployment names its own after itself and the hash.
+pub(super) fn owner(objects: &Objects, pod: &Pod) -> Owner {
+    let metadata = &pod.metadata;
+    let Some(direct) = controller(metadata) else { return named(metadata, "Pod", &pod.name_any()) };
+    let above = match direct.kind.as_str() {
+        "ReplicaSet" => {
+            let hash = pod.labels().get("pod-template-hash");
+            let name = hash.and_then(|hash| direct.name.strip_suffix(hash.as_str())?.strip_suffix('-'));
+            name.map(|name| ("Deployment", name))
+        }
+        "Job" => {
+            let job = objects.jobs.get(metadata.namespace.as_deref().unwrap_or_default(), &direct.name);
+            job.and_then(|job| cron_job_of(&job.metadata)).map(|name| ("CronJob", name))
+        }
+        _ => None,
+    };
+    let (kind, name) = above.unwrap_or((direct.kind.as_str(), direct.name.as_str()));
+    named(metadata, kind, name)
+}
+
+fn named(beside: &ObjectMeta, kind: &str, name: &str) -> Owner {
+    Owner {
+        namespace: beside.namespace.clone().unwrap_or_default(),
+        name: name.to_owned(),
+        kind: kind.to_owned(),
+    }
+}
+
+fn controller(metadata: &ObjectMeta) -> Option<&OwnerReference> {
+    metadata.owner_references.iter().flatten().find(|owner| owner.controller == Some(true))
+}
+
+fn cron_job_of(metadata: &ObjectMeta) -> Option<&str> {
+    controller(metadata).filter(|owner| owner.kind == "CronJob").map(|owner| owner.name.as_str())
+}
+
+fn phase(pod: &Pod) -> &str {
+    pod.status.as_ref().and_then(|status| status.phase.as_deref()).unwrap_or("Pending")
+}
+
+pub(super) fn is_finished(pod: &Pod) -> bool {
+    matches!(phase(pod), "Succeeded" | "Failed")
+}
+
+fn container_statuses(pod: &Pod) -> impl Iterator<Item = &ContainerStatus> {
+    pod.status
+        .iter()
+        .flat_map(|status| status.init_container_statuses.iter().chain(&status.container_statuses).flatten())
+}
+
+/// Why a container does not run, unless it has succeeded or is about to start.
+fn container_problem(status: &ContainerStatus) -> Option<&str> {
+    let state = status.state.as_ref()?;
+    let failed = state.terminated.as_ref().filter(|ended| ended.exit_code != 0);
+    let waiting = state.waiting.as_ref().and_then(|waiting| waiting.reason.as_deref());
+    let waiting = waiting.filter(|reason| !matches!(*reason, "ContainerCreating" | "PodInitializing"));
+    failed.map(|ended| ended.reason.as_deref().unwrap_or("Error")).or(waiting)
+}
+
+fn health(pod: &Pod) -> (Health, &str) {
+    let mut conditions = pod.status.iter().flat_map(|status| status.conditions.iter().flatten());
+    let ready = conditions.any(|condition| condition.type_ == "Ready" && condition.status == "True");
+    let reason = pod.status.as_ref().and_then(|status| status.reason.as_deref());
+    match (phase(pod), container_statuses(pod).find_map(container_problem)) {
+        _ if pod.metadata.deletion_timestamp.is_some() => (Health::Waiting, "Terminating"),
+        ("Succeeded", _) => (Health::Finished, "Completed"),
+        ("Failed", problem) => (Health::Failing, reason.or(problem).unwrap_or("Failed")),
+        (_, Some(problem)) => (Health::Failing, problem),
+        ("Running", None) if ready => (Health::Ready, "Running"),
+        ("Running", None) => (Health::Waiting, "NotReady"),
+        (phase, None) => (Health::Waiting, phase),
+    }
+}
+
+fn view(pod: &Pod) -> PodView {
+    let (health, status) = health(pod);
+    let containers =
+        pod.spec.iter().flat_map(|spec| spec.containers.iter().chain(spec.init_containers.iter().flatten()));
+    PodView {
+        name: pod.name_any(),
+        node: pod.spec.as_ref().and_then(|spec| spec.node_name.clone()),
+        address: pod.status.as_ref().and_then(|status| status.pod_ip.clone()),
+        health,
+        status: status.to_owned(),
+        restarts: container_statuses(pod).map(|status| status.restart_count).fold(0, i32::saturating_add),
+        created: pod.metadata.creation_timestamp.as_ref().map(|time| time.0.as_second()),
+        containers: containers
+            .map(|one| ContainerView { name: one.name.clone(), image: one.image.clone().unwrap_or_default() })
+            .collect(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::{Value, json};
+
+    use super::*;
+    use crate::objects::listing;
+
+    fn owned(name: &str, kind: &str, owner: &str) -> Value {
+        let owner = json!({"apiVersion": "v1", "kind": kind, "name": owner, "uid": "u", "controller": true});
+        json!({"metadata": {"name": name, "labels": {"pod-template-hash": "abc"}, "ownerReferences": [owner]}})
+    }
+
+    #[test]
+    fn pods_stand_under_their_topmost_controller() {
+        let objects = Objects {
+            deployments: listing(json!([
+                {"metadata": {"name": "web"}, "spec": {"replicas": 2}},
+                {"metadata": {"name": "idle"}, "spec": {"replicas": 0}},
+            ])),
+            jobs: listing(json!([owned("backup-1", "CronJob", "backup")])),
+            pods: listing(json!([
+                owned("web-abc-1", "ReplicaSet", "web-abc"),
+                owned("backup-1-x", "Job", "backup-1"),
+                owned("plain-1", "ReplicaSet", "plain"),
+                {"metadata": {"name": "alone"}},
+            ])),
+            ..Objects::default()
+        };
+        let all = workloads(&objects).workloads;
+        let found: Vec<_> = all
+            .iter()
+            .map(|one| (one.owner.kind.as_str(), one.owner.name.as_str(), one.desired, one.pods.len()))
+            .collect();
+        let expected = [
+            ("Pod", "alone", None, 1),
+            ("CronJob", "backup", None, 1),
+            ("Deployment", "idle", Some(0), 0),
+            ("ReplicaSet", "plain", None, 1),
+            ("Deployment", "web", Some(2), 1),
+        ];
+        assert_eq!(found, expected);
+    }
+
+    #[test]
+    fn a_pods_status_names_what_keeps_it_from_running() {
+        let with = |phase: &str, ready: &str, state: Value| {
+            let container = json!({"name": "c", "image": "", "imageID": "", "ready": false, "restartCount": 0, "state": state});
+            let status = json!({"phase": phase, "conditions": [{"type": "Ready", "status": ready}], "containerStatuses": [container]});
+            let pod = view(&serde_json::from_value(json!({"metadata": {}, "status": status})).unwrap());
+            (pod.health, pod.status)
+        };
+        let waiting = |reason: &str| json!({"waiting": {"reason": reason}});
+        let killed = json!({"terminated": {"exitCode": 137, "reason": "OOMKilled"}});
+        for (found, health, status) in [
+            (with("Running", "True", json!({"running": {}})), Health::Ready, "Running"),
+            (with("Running", "False", json!({"running": {}})), Health::Waiting, "NotReady"),
+            (with("Pending", "False", waiting("ContainerCreating")), Health::Waiting, "Pending"),
+            (with("Running", "False", waiting("CrashLoopBackOff")), Health::Failing, "CrashLoopBackOff"),
+            (with("Failed", "False", killed), Health::Failing, "OOMKilled"),
+            (with("Succeeded", "False", json!({})), Health::Finished, "Completed"),
+        ] {
+            assert_eq!(found, (health, status.to_owned()));
+        }
+    }
+}

@@ -1,0 +1,154 @@
+//! One watch per kind. It works with whatever rights the user has: all namespaces or one, with or without `watch`.
+
+use std::time::Duration;
+
+use futures::StreamExt;
+use k8s_openapi::api::apps::v1::{DaemonSet, Deployment, StatefulSet};
+use k8s_openapi::api::batch::v1::{CronJob, Job};
+use k8s_openapi::api::core::v1::{Event, Namespace, Node, Pod, Service};
+use k8s_openapi::api::networking::v1::NetworkPolicy;
+use kube::api::{ApiResource, DynamicObject};
+use kube::runtime::watcher;
+use kube::{Api, Client, Resource};
+use litek8s_crds::VipAddress;
+use litek8s_crds::policy::ClusterNetworkPolicy;
+use litek8s_daemon::backoff::Retry;
+use tokio::task::JoinSet;
+
+use crate::objects::{Access, Objects, Shared, Store, Update, key};
+use crate::reply::Failure;
+
+/// How often a kind is tried again that is forbidden or absent, or listed if it may not be watched.
+const POLL: Duration = Duration::from_secs(10);
+/// The server ends a watch after this many seconds, before the client's read timeout would.
+const WATCH_SECONDS: u32 = 60;
+
+type Field = fn(&mut Objects) -> &mut dyn Store;
+
+struct Kind {
+    resource: ApiResource,
+    namespaced: bool,
+    field: Field,
+}
+
+fn namespaced<K: Resource<DynamicType = ()>>(field: Field) -> Kind {
+    Kind { resource: ApiResource::erase::<K>(&()), namespaced: true, field }
+}
+
+fn global<K: Resource<DynamicType = ()>>(field: Field) -> Kind {
+    Kind { namespaced: false, ..namespaced::<K>(field) }
+}
+
+/// Fills `objects` until the result is dropped. `namespace` is the one to fall back to.
+pub(crate) fn start(client: &Client, namespace: &str, objects: &Shared) -> JoinSet<()> {
+    let kinds = [
+        global::<Node>(|all| &mut all.nodes),
+        global::<Namespace>(|all| &mut all.namespaces),
+        global::<ClusterNetworkPolicy>(|all| &mut all.cluster_policies),
+        namespaced::<Pod>(|all| &mut all.pods),
+        namespaced::<Service>(|all| &mut all.services),
+        namespaced::<Event>(|all| &mut all.events),
+        namespaced::<VipAddress>(|all| &mut all.vips),
+        namespaced::<NetworkPolicy>(|all| &mut all.policies),
+        namespaced::<Deployment>(|all| &mut all.deployments),
+        namespaced::<StatefulSet>(|all| &mut all.stateful_sets),
+        namespaced::<DaemonSet>(|all| &mut all.daemon_sets),
+        namespaced::<Job>(|all| &mut all.jobs),
+        namespaced::<CronJob>(|all| &mut all.cron_jobs),
+    ];
+    let mut tasks = JoinSet::new();
+    for kind in kinds {
+        let watch =
+            Watch { client: client.clone(), namespace: namespace.to_owned(), kind, objects: objects.clone() };
+        tasks.spawn(watch.run());
+    }
+    tasks
+}
+
+/// Why one list with its watch has ended.
+#[derive(Debug)]
+enum Ending {
+    /// The `resourceVersion` is too old.
+    Expired,
+    ListForbidden(String),
+    WatchForbidden,
+    Absent,
+    Failed(String),
+}
+
+struct Watch {
+    client: Client,
+    namespace: String,
+    kind: Kind,
+    objects: Shared,
+}
+
+impl Watch {
+    async fn run(self) {
+        let mut retry = Retry::new(Duration::from_millis(500), POLL);
+        loop {
+            let everywhere = Api::all_with(self.client.clone(), &self.kind.resource);
+            let mut ending = self.follow(everywhere, Access::Complete, &mut retry).await;
+            if self.kind.namespaced && matches!(ending, Ending::ListForbidden(_)) {
+                let own = Api::namespaced_with(self.client.clone(), &self.namespace, &self.kind.resource);
+                ending = self.follow(own, Access::Namespace(self.namespace.clone()), &mut retry).await;
+            }
+            let (update, pause) = match ending {
+                Ending::Expired => (None, retry.next_delay()),
+                Ending::WatchForbidden => (None, POLL),
+                Ending::ListForbidden(why) => {
+                    (Some(Update::Listed(Access::Forbidden(why), Vec::new())), POLL)
+                }
+                Ending::Absent => (Some(Update::Listed(Access::Absent, Vec::new())), POLL),
+                Ending::Failed(why) => (Some(Update::Failed(why)), retry.next_delay()),
+            };
+            if let Some(update) = update {
+                self.send(update);
+            }
+            tokio::time::sleep(pause).await;
+        }
+    }
+
+    /// Every error ends it, because only a new list shows that the cluster answers again.
+    async fn follow(&self, api: Api<DynamicObject>, access: Access, retry: &mut Retry) -> Ending {
+        let mut events = watcher::watcher(api, watcher::Config::default().timeout(WATCH_SECONDS)).boxed();
+        let mut list = Vec::new();
+        while let Some(event) = events.next().await {
+            match event {
+                Ok(watcher::Event::Init) => list.clear(),
+                Ok(watcher::Event::InitApply(object)) => list.push(object),
+                Ok(watcher::Event::InitDone) => {
+                    retry.reset();
+                    self.send(Update::Listed(access.clone(), std::mem::take(&mut list)));
+                }
+                Ok(watcher::Event::Apply(object)) => self.send(Update::Applied(Box::new(object))),
+                Ok(watcher::Event::Delete(object)) => self.send(Update::Deleted(key(&object))),
+                Err(error) => return ending(error),
+            }
+        }
+        Ending::Expired
+    }
+
+    fn send(&self, update: Update) {
+        (self.kind.field)(&mut self.objects.lock()).update(update);
+    }
+}
+
+fn ending(error: watcher::Error) -> Ending {
+    let (listing, error) = match error {
+        watcher::Error::InitialListFailed(error) => (true, error),
+        watcher::Error::WatchStartFailed(error) | watcher::Error::WatchFailed(error) => (false, error),
+        watcher::Error::WatchError(status) => (false, kube::Error::Api(status)),
+        watcher::Error::NoResourceVersion => {
+            return Ending::Failed("the list has no resourceVersion".to_owned());
+        }
+    };
+    let kube::Error::Api(status) = error else { return Ending::Failed(Failure::unavailable(error).message) };
+    match status.code {
+        403 if listing => Ending::ListForbidden(status.message),
+        403 => Ending::WatchForbidden,
+        404 => Ending::Absent,
+        410 => Ending::Expired,
+        _ => Ending::Failed(status.message),
+    }
+}

@@ -1,0 +1,198 @@
+// The JSON of the routes below /api/ (src/api.rs), for the JSDoc types of page/. Times are Unix seconds.
+
+interface Routes {
+  cluster: Cluster;
+  workloads: { workloads: Workload[]; notices: Notice[] };
+  details: Details;
+  policy: Matrix;
+  placements: { services: ServicePlacement[] };
+  findings: { areas: { area: string; summary: string }[]; findings: Finding[] };
+  logs: string;
+  servers: { servers: Server[] };
+  query: { data: { result: { metric: Labels; value: [number, string] }[] } };
+  query_range: { data: { result: RangeSeries[] }; warnings?: string[] };
+  metric_names: { data: string[] };
+}
+
+interface Failure {
+  /** `disconnected` is the page's own: `litek8s ui` did not answer. */
+  cause: "unauthenticated" | "forbidden" | "notFound" | "notGet" | "invalid" | "unavailable" | "disconnected";
+  message: string;
+}
+
+/** Neither is set before the first answer. After a failure that may pass, `data` is the last good answer. */
+interface Answer<T> {
+  data?: T;
+  failure?: Failure;
+}
+
+type Labels = Record<string, string>;
+
+interface Notice {
+  kind: string;
+  state: "loading" | "namespace" | "forbidden" | "absent" | "stale" | "unreadable";
+  detail?: string | number;
+}
+
+interface Cluster {
+  target: { context: string; server: string; version: string; namespace: string };
+  nodes: ClusterNode[];
+  /** The pairs of nodes in the mesh that are not known to be direct. */
+  links: Link[];
+  vips: Vip[];
+  vipEvents: ClusterEvent[];
+  notices: Notice[];
+}
+
+interface ClusterNode {
+  name: string;
+  ready: boolean;
+  cordoned: boolean;
+  server: boolean;
+  inMesh: boolean;
+  relay: boolean;
+  nat: string;
+  natMessage: string;
+  addresses: string[];
+  podNetworks: string[];
+  version: string;
+  pods: number | null;
+  problems: string[];
+}
+
+interface Link {
+  a: string;
+  b: string;
+  state: "direct" | "relayed" | "broken" | "unknown";
+  via: string[];
+  why: string;
+}
+
+interface Vip {
+  address: string;
+  namespace: string;
+  service: string;
+  network: string;
+  node: string;
+  reason: string | null;
+  since: number | null;
+  ready: boolean;
+  problem: string | null;
+}
+
+interface ServicePlacement {
+  namespace: string;
+  name: string;
+  ready: boolean;
+  reason: string;
+  message: string;
+  addresses: { address: string; node: string | null; explanation: string }[];
+}
+
+interface ClusterEvent {
+  time: number;
+  warning: boolean;
+  reason: string;
+  message: string;
+  count: number;
+  object: string;
+}
+
+interface Workload {
+  kind: string;
+  namespace: string;
+  name: string;
+  desired: number | null;
+  schedule: string | null;
+  pods: Pod[];
+}
+
+interface Pod {
+  name: string;
+  node: string | null;
+  address: string | null;
+  health: "ready" | "waiting" | "failing" | "finished";
+  status: string;
+  restarts: number;
+  created: number | null;
+  containers: { name: string; image: string }[];
+}
+
+interface Details {
+  labels: Labels;
+  annotations: Labels;
+  events: ClusterEvent[];
+  notices: Notice[];
+}
+
+interface Matrix {
+  endpoints: Endpoint[];
+  omitted: number;
+  /** By source and destination. */
+  verdicts: PortVerdict[][][];
+  reasons: string[];
+  namespaces: string[];
+  policies: number;
+  notices: Notice[];
+}
+
+interface Endpoint {
+  role: "workload" | "dns" | "outside";
+  namespace: string;
+  name: string;
+  pod: string | null;
+  addresses: string[];
+}
+
+interface PortVerdict {
+  port: string;
+  egress: SideVerdict;
+  ingress: SideVerdict;
+}
+
+interface SideVerdict {
+  allowed: boolean;
+  audited: boolean;
+  /** A position in `Matrix.reasons`. */
+  reason: number;
+}
+
+interface Finding {
+  severity: "error" | "warning" | "unchecked";
+  area: string;
+  object: string;
+  reason: string;
+  message: string;
+  cure: string;
+}
+
+interface Server {
+  name: string;
+  role: "leader" | "voter" | "witness" | "learner" | "joining" | "leaving";
+  live: boolean;
+  raftAddress: string;
+  url: string | null;
+}
+
+interface RangeSeries {
+  metric: Labels;
+  values: [number, string][];
+}
+
+// The page's own types.
+
+/** The colours of states, as CSS classes. */
+type Tone = "good" | "warn" | "bad" | "idle" | "accent";
+
+interface VNode {
+  tag: string;
+  props: Record<string, any>;
+  children: (VNode | string)[];
+}
+
+type Child = VNode | string | number | false | null | undefined | Child[];
+
+interface Point {
+  x: number;
+  y: number;
+}
