@@ -14,7 +14,7 @@ ARROWS = {
     "install": {"daemon"},
     "monitoring": {"promql", "daemon"},
     "promql": set(),
-    "web": {"doctor", "policy-compiler", "crds", "daemon"},
+    "web": {"doctor", "controllers", "client", "policy-compiler", "crds", "daemon"},
     "apiserver": {"workloads", "cel", "cluster", "raft", "store", "machinery", "scheduler", "podspec", "daemon", "crds"},
     "cel": {"machinery", "quantity"},
     "cluster": {"raft", "store", "machinery", "daemon"},

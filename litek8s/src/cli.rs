@@ -99,6 +99,8 @@ pub(crate) enum Command {
     Policy(Policy),
     /// Show the pods of each node, and the nodes that do not reach each other directly
     Tree(litek8s_controllers::inspect::Tree),
+    /// Open a live, read-only page of the cluster in the browser
+    Ui(litek8s_web::Options),
     /// Add a cluster to ~/.kube/config as a context, or remove it again
     #[command(subcommand)]
     Kubeconfig(litek8s_kubeconfig::Command),

@@ -112,6 +112,7 @@ fn start(cli: Cli) -> anyhow::Result<()> {
                 litek8s_controllers::inspect::explain_policy(options).await
             }
             Command::Tree(options) => litek8s_controllers::inspect::tree(options).await,
+            Command::Ui(options) => litek8s_web::run(options, shutdown).await,
             Command::Kubeconfig(command) => command.run(),
             Command::Completion { shell } => reference::print_completion(shell),
             Command::Reference => reference::print_markdown(),
