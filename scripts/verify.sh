@@ -32,6 +32,7 @@ check "Helm chart" python3 scripts/check-chart.py
 check "format" cargo fmt --all --check
 check "shell scripts parse" bash -c 'for f in scripts/*.sh .ci/run; do bash -n "$f" || exit 1; done'
 check "Python: ruff and mypy" scripts/lint-python.sh
+check "types of the page" node .tools/web/node_modules/typescript/bin/tsc -p web
 check "a fixture for every format version" python3 scripts/release_fixture.py check
 if [ "${1:-}" != --no-compile ]; then
     check "generated manifests" cargo test --quiet --locked --workspace --test manifests

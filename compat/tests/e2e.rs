@@ -108,6 +108,8 @@ mod services;
 mod soak;
 #[path = "e2e/strangers.rs"]
 mod strangers;
+#[path = "e2e/ui.rs"]
+mod ui;
 #[path = "e2e/underlays.rs"]
 mod underlays;
 #[path = "e2e/upgrade.rs"]

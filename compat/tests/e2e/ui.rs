@@ -68,7 +68,8 @@ fn objects() -> [Value; 5] {
 
 /// Writes a kubeconfig with two contexts: the administrator's, called [`MARKUP`], and `viewer`.
 fn write_kubeconfig(admin: &Kubectl, path: &Path) -> Result<()> {
-    let mut config: Value = serde_json::from_str(&admin.ok(&["config", "view", "--flatten", "-o", "json"])?)?;
+    let mut config: Value =
+        serde_json::from_str(&admin.ok(&["config", "view", "--flatten", "-o", "json"])?)?;
     let token = admin.ok(&["create", "token", "viewer"])?;
     let (cluster, user) = (config["clusters"][0]["name"].clone(), config["users"][0].clone());
     config["contexts"] = json!([
@@ -83,13 +84,15 @@ fn write_kubeconfig(admin: &Kubectl, path: &Path) -> Result<()> {
 async fn the_page_follows_the_cluster_in_chromium() -> Result<()> {
     let cluster = Cluster::with_pods("page", 3, Runtime::Crun, &["busybox"]).await?;
     cluster.kubectl.ok(&["label", "node", "node-3", "litek8s.dev/relay=true"])?;
-    let slice = endpoints("web", &["node-1", "node-2", "node-3"]);
+    let slice =
+        endpoints("web", &[("node-1", "192.0.2.1"), ("node-2", "192.0.2.2"), ("node-3", "192.0.2.3")]);
     cluster.kubectl.apply(&list(&[config(), network(), service("web", &[VIP]), slice]))?;
     cluster.kubectl.apply(&list(&objects()))?;
     let directory = tempfile::tempdir()?;
     let kubeconfig = directory.path().join("kubeconfig");
     write_kubeconfig(&cluster.kubectl, &kubeconfig)?;
-    let (admin, viewer) = (Page::start(&cluster, &kubeconfig, MARKUP)?, Page::start(&cluster, &kubeconfig, "viewer")?);
+    let (admin, viewer) =
+        (Page::start(&cluster, &kubeconfig, MARKUP)?, Page::start(&cluster, &kubeconfig, "viewer")?);
     let mut browser = Chromium::start()?;
 
     only_the_page_with_its_secret_is_answered(&admin, &viewer)?;
@@ -122,10 +125,14 @@ fn only_the_page_with_its_secret_is_answered(page: &Page, other: &Page) -> Resul
     ] {
         let mut stream = TcpStream::connect(host)?;
         stream.set_read_timeout(Some(HANG_GUARD))?;
-        stream.write_all(format!("{request} HTTP/1.1\r\n{headers}\r\nConnection: close\r\n\r\n").as_bytes())?;
+        stream
+            .write_all(format!("{request} HTTP/1.1\r\n{headers}\r\nConnection: close\r\n\r\n").as_bytes())?;
         let mut response = String::new();
         stream.read_to_string(&mut response)?;
-        ensure!(response.starts_with(&format!("HTTP/1.1 {status} ")), "{request}, expected {status}: {response}");
+        ensure!(
+            response.starts_with(&format!("HTTP/1.1 {status} ")),
+            "{request}, expected {status}: {response}"
+        );
         ensure!(response.contains("content-security-policy: default-src 'none'"), "{response}");
     }
     Ok(())

@@ -60,11 +60,15 @@ impl Chromium {
         let (sender, messages) = channel::<Value>();
         std::thread::spawn(move || {
             let texts = BufReader::new(output).split(0).map_while(Result::ok);
-            texts.filter_map(|text| serde_json::from_slice(&text).ok()).all(|message| sender.send(message).is_ok())
+            texts
+                .filter_map(|text| serde_json::from_slice(&text).ok())
+                .all(|message| sender.send(message).is_ok())
         });
-        let mut browser = Self { process, input, messages, session: None, calls: 0, errors: Vec::new(), home };
+        let mut browser =
+            Self { process, input, messages, session: None, calls: 0, errors: Vec::new(), home };
         let tab = browser.call("Target.createTarget", &json!({"url": "about:blank"}))?;
-        let attached = browser.call("Target.attachToTarget", &json!({"targetId": tab["targetId"], "flatten": true}))?;
+        let attached =
+            browser.call("Target.attachToTarget", &json!({"targetId": tab["targetId"], "flatten": true}))?;
         browser.session = Some(attached["sessionId"].clone());
         browser.call("Runtime.enable", &json!({}))?;
         browser.call("Log.enable", &json!({}))?;
@@ -84,7 +88,9 @@ impl Chromium {
                 ensure!(message["error"].is_null(), "{method}: {}", message["error"]);
                 return Ok(message["result"].take());
             }
-            if message["method"] == "Runtime.exceptionThrown" || message["params"]["entry"]["source"] == "security" {
+            if message["method"] == "Runtime.exceptionThrown"
+                || message["params"]["entry"]["source"] == "security"
+            {
                 self.errors.push(message);
             }
         }
@@ -101,7 +107,8 @@ impl Chromium {
 
     /// The value of a JavaScript expression in the page.
     pub(super) fn evaluate(&mut self, expression: &str) -> Result<Value> {
-        let mut result = self.call("Runtime.evaluate", &json!({"expression": expression, "returnByValue": true}))?;
+        let mut result =
+            self.call("Runtime.evaluate", &json!({"expression": expression, "returnByValue": true}))?;
         ensure!(result["exceptionDetails"].is_null(), "{expression}: {}", result["exceptionDetails"]);
         Ok(result["result"]["value"].take())
     }
