@@ -247,7 +247,7 @@ npm_packages() {
     say "downloading $what"
     mkdir "$scratch/$name"
     cp "$from/package.json" "$from/package-lock.json" "$scratch/$name"
-    npm ci --prefix "$scratch/$name" --include=dev --silent --ignore-scripts --no-audit --no-fund ||
+    (cd "$scratch/$name" && npm ci --include=dev --silent --ignore-scripts --no-audit --no-fund) ||
         die "could not download $what"
     rm -rf ".tools/$name"
     mv "$scratch/$name" ".tools/$name"
