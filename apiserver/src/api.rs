@@ -5,11 +5,12 @@
 
 mod admission;
 pub(crate) mod discovery;
+pub(crate) mod monitoring;
 pub mod registry;
 pub(crate) mod route;
 pub(crate) mod strategy;
 
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use ipnet::IpNet;
 use litek8s_cluster::encryption::Encryption;
@@ -87,6 +88,8 @@ pub struct Api {
     pub(crate) dialer: Dialer,
     /// What nodes recently said about their use of CPU and memory.
     pub(crate) summaries: Summaries,
+    /// The collector of metrics, if the program has one.
+    pub(crate) monitoring: OnceLock<Arc<dyn monitoring::Handler>>,
     /// The settings of the built-in controllers.
     pub(crate) controllers: ControllerOptions,
     /// The discovery and OpenAPI documents of the registry and the aggregated servers together.

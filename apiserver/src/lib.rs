@@ -26,6 +26,7 @@ pub mod join;
 pub mod kubeconfig;
 mod leader;
 pub mod metrics;
+pub mod monitoring;
 mod node_index;
 mod node_keys;
 mod node_stats;

@@ -11,7 +11,7 @@ use crate::api::Api;
 use crate::api::route::{Anonymous, PublicRoute, Request, Route, Routes};
 use crate::request::{RequestContext, RequestInfo};
 use crate::response::{Response, failure, json_answer, method_not_allowed, text};
-use crate::{aggregation, endpoints, join, resource_metrics, reviews, servers, streams, version};
+use crate::{aggregation, endpoints, join, monitoring, resource_metrics, reviews, servers, streams, version};
 
 /// The routes of a server.
 pub(crate) const ROUTES: Routes = Routes { public: PUBLIC, authorized: AUTHORIZED };
@@ -49,6 +49,11 @@ const AUTHORIZED: &[Route] = &[
             let headers = std::mem::take(request.headers_mut());
             Box::pin(async move { resource_metrics::serve(api, &ctx, &headers).await })
         },
+    },
+    // Before the streams, among whose paths it has one.
+    Route {
+        handles: |_, info| monitoring::handles(info),
+        serve: |api, ctx, request| Box::pin(monitoring::serve(api, ctx, request)),
     },
     Route {
         handles: |_, info| streams::handles(info),

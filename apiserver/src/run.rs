@@ -185,6 +185,7 @@ impl Server {
             streams: Streams::default(),
             dialer: Dialer::new(api.clone()),
             summaries: Summaries::default(),
+            monitoring: Default::default(),
             controllers,
             discovery: Default::default(),
             open_streams: Default::default(),

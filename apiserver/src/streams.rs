@@ -40,6 +40,7 @@ use crate::response::{self, Body, Failure, Response, failure};
 pub use crate::egress::agents::Streams;
 pub(crate) use messages::Messages;
 pub(crate) use proxy::kubelet::KUBELET_CLIENT;
+pub(crate) use relay::get_from_server;
 
 /// Whether this module answers a request: a stream or proxy, the connection of a node's agent, or a relayed stream of
 /// another server.
@@ -112,6 +113,11 @@ pub(crate) async fn get_from_node(api: &Api, node: &str, target: &str) -> Result
     let request = http::Request::get(format!("http://{node}{target}"));
     let request = request.body(response::empty()).map_err(Status::internal)?;
     Ok(nodes::send(api, node, request).await?.into_body())
+}
+
+/// Whether a node runs an upstream kubelet.
+pub(crate) fn has_kubelet(api: &Api, node: &str) -> bool {
+    proxy::kubelet::Kubelet::of(api, node).is_some()
 }
 
 /// Kept for as long as an upgraded connection is open: counts it in the metrics, and completes its audit record when

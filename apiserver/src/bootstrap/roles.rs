@@ -258,6 +258,7 @@ const ROLES: &[Role] = &[
         groups: &[litek8s_cluster::tls::SERVERS],
         ..PLAIN
     },
+    Role { name: "system:litek8s:query", rules: &[At("get post", "/prometheus/*")], ..PLAIN },
     Role {
         name: "system:litek8s:witnesses",
         rules: &[At("post", "/v1-litek8s/servers"), At("put", "/v1-litek8s/servers/*")],

@@ -81,6 +81,7 @@ impl Server {
             streams: crate::egress::agents::Streams::default(),
             dialer: crate::egress::Dialer::new(api.clone()),
             summaries: crate::node_stats::Summaries::default(),
+            monitoring: Default::default(),
             controllers: crate::options::ControllerOptions::default(),
             discovery: Default::default(),
             open_streams: Default::default(),

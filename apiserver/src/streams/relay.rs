@@ -103,6 +103,25 @@ pub(super) async fn ask(
     Ok(answer.map(NodeStream::relayed))
 }
 
+/// Gets a path from another server, as a server. The caller sets the time limit.
+///
+/// # Errors
+/// 503 if the server is not live, cannot be reached, or answers with another status than 200.
+pub(crate) async fn get_from_server(api: &Api, name: &str, path: &str) -> Result<Incoming, Failure> {
+    let live = api.servers.now(&api.replica.view(), api.clock.now());
+    let server = live.into_iter().find(|server| server.name == name);
+    let Some((connector, server)) = api.streams.relay.0.get().zip(server) else {
+        return Err(Status::service_unavailable("its Lease has expired"));
+    };
+    let request = Request::get(format!("https://{}{path}", server.address));
+    let request = request.body(response::empty()).map_err(Status::internal)?;
+    match send(connector, &server, request).await {
+        Ok(answer) if answer.status() == StatusCode::OK => Ok(answer.into_body()),
+        Ok(answer) => Err(Status::service_unavailable(format!("it answered {}", answer.status()))),
+        Err(error) => Err(Status::service_unavailable(error.to_string())),
+    }
+}
+
 async fn find<'a>(api: &'a Api, node: &str) -> Result<(&'a TlsConnector, Server), Failure> {
     let own = &api.servers.own().name;
     let live = api.servers.now(&api.replica.view(), api.clock.now());
