@@ -1,0 +1,88 @@
+//! Limits on the text of a query. They are checked before the parser sees it, because the parser recurses over its tree
+//! and compiles regular expressions of any size.
+
+use regex::{Regex, RegexBuilder};
+
+use crate::{Error, Result};
+
+const MAX_LENGTH: usize = 4096;
+/// The most operators and opening brackets. The depth of the tree is at most that.
+const MAX_OPERATORS: usize = 128;
+const MAX_REGEXES: usize = 16;
+/// The largest compiled regular expression, in bytes.
+const MAX_REGEX_BYTES: usize = 512 << 10;
+
+pub(super) fn check(text: &str) -> Result<()> {
+    let within = |count: usize, limit: usize, what: &str| match count <= limit {
+        true => Ok(()),
+        false => Err(Error::Invalid(format!("the query has more than {limit} {what}"))),
+    };
+    within(text.len(), MAX_LENGTH, "bytes")?;
+    let (mut operators, mut regexes, mut previous, mut in_braces) = (0, 0, "", false);
+    for token in tokens(text) {
+        match token {
+            "{" | "}" => in_braces = token == "{",
+            "(" | "[" | "+" | "-" | "*" | "/" | "%" | "^" | "<" | ">" => operators += 1,
+            "=" if !in_braces && !["=", "<", ">"].contains(&previous) => operators += 1,
+            _ if is_one_of(token, &["and", "or", "unless", "atan2"]) => operators += 1,
+            "~" | "label_replace" => regexes += 1,
+            _ => {}
+        }
+        within(operators, MAX_OPERATORS, "operators and brackets")?;
+        within(regexes, MAX_REGEXES, "regular expressions")?;
+        if previous == "~"
+            && let Ok(pattern) = promql_parser::util::unquote_string(token)
+        {
+            anchored_regex(&pattern)?;
+        }
+        previous = token;
+    }
+    Ok(())
+}
+
+/// Whether a word ends in one of these keywords. It may begin with a number, as in `1or`.
+fn is_one_of(token: &str, keywords: &[&str]) -> bool {
+    let (word, after_number) = (token.to_ascii_lowercase(), token.starts_with(|c: char| c.is_ascii_digit()));
+    keywords.iter().any(|keyword| word == *keyword || (after_number && word.ends_with(keyword)))
+}
+
+/// Strings, words and single characters, without spaces and comments.
+fn tokens(mut text: &str) -> impl Iterator<Item = &str> {
+    let in_word = |c: char| c.is_ascii_alphanumeric() || c == '_';
+    std::iter::from_fn(move || {
+        loop {
+            let length = match text.chars().next()? {
+                '#' => text.find(['\n', '\r']),
+                quote @ ('"' | '\'' | '`') => string_length(text, quote),
+                first if in_word(first) => text.find(|c| !in_word(c)),
+                other => Some(other.len_utf8()),
+            };
+            let token;
+            (token, text) = text.split_at(length.unwrap_or(text.len()));
+            if !token.starts_with(|c: char| c == '#' || c.is_whitespace()) {
+                return Some(token);
+            }
+        }
+    })
+}
+
+fn string_length(text: &str, quote: char) -> Option<usize> {
+    let mut characters = text.char_indices().skip(1);
+    loop {
+        match characters.next()? {
+            (_, '\\') if quote != '`' => _ = characters.next(),
+            (at, found) if found == quote => return Some(at + 1),
+            _ => {}
+        }
+    }
+}
+
+/// A regular expression that must match a whole value.
+pub(super) fn anchored_regex(pattern: &str) -> Result<Regex> {
+    RegexBuilder::new(&format!("^(?:{pattern})$")).size_limit(MAX_REGEX_BYTES).build().map_err(|error| {
+        // A syntax error shows the pattern in its first lines.
+        let error = error.to_string();
+        let why = error.lines().next_back().unwrap_or_default().trim_start_matches("error: ");
+        Error::Invalid(format!("invalid regular expression {pattern:?}: {why}"))
+    })
+}
