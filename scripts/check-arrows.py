@@ -12,7 +12,7 @@ ARROWS = {
     "manifests": {"machinery", "daemon"},
     "doctor": {"controllers", "crds", "daemon"},
     "install": {"daemon"},
-    "monitoring": {"promql", "daemon"},
+    "monitoring": {"promql", "client", "daemon"},
     "promql": set(),
     "web": {"doctor", "controllers", "client", "policy-compiler", "crds", "daemon"},
     "apiserver": {"workloads", "cel", "cluster", "raft", "store", "machinery", "scheduler", "podspec", "daemon", "crds"},

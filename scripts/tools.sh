@@ -208,6 +208,15 @@ registry() {
     install "$scratch/registry/usr/bin/docker-registry" .tools/bin/docker-registry
 }
 
+# What the evaluator of PromQL is compared with: unpacked, not installed, for its service would start.
+reference_prometheus() {
+    [ -x .tools/bin/prometheus ] && return 0
+    say "downloading prometheus"
+    (cd "$scratch" && apt-get download -qq -o APT::Sandbox::User=root prometheus)
+    dpkg-deb -x "$scratch"/prometheus_*.deb "$scratch/prometheus"
+    install "$scratch/prometheus/usr/bin/prometheus" .tools/bin/prometheus
+}
+
 # The node that pods are compared with. containerd is unpacked, not installed, for its service would start.
 reference_node() {
     if [ ! -e .tools/containerd ]; then
@@ -275,6 +284,7 @@ if [ "${1:-}" = test ]; then
     python_packages "the Python client" compat/clients/requirements.txt python
     npm_packages "the JavaScript client" compat/clients/node node
     registry
+    reference_prometheus
 fi
 case "${1:-}" in
 up) python3 scripts/images.py nginx ;;

@@ -34,6 +34,8 @@ pub(crate) struct Arguments {
     #[arg(long, value_name = "DIR", help_heading = None)]
     manifests_dir: Option<PathBuf>,
     #[command(flatten)]
+    monitoring: litek8s_monitoring::Options,
+    #[command(flatten)]
     in_cluster_port: InClusterPort,
     #[command(flatten)]
     node: Node,
@@ -107,6 +109,7 @@ pub(crate) async fn run(arguments: Arguments, shutdown: CancellationToken) -> an
         url: server.invitation().0.to_owned(),
     };
     let _manifests = AbortOnDropHandle::new(tokio::spawn(manifests.run()));
+    crate::monitoring::start(&arguments.monitoring, server.api());
     let components = node.components.clone();
     let Some(node) = node.agent(&server, options)? else { return server.run(beside, shutdown).await };
 

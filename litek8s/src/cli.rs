@@ -97,6 +97,8 @@ pub(crate) enum Command {
     /// Inspect network policies: whether a connection is allowed, and why
     #[command(subcommand)]
     Policy(Policy),
+    /// Query the metrics of servers, nodes and pods with PromQL, as a table or a plot
+    Query(litek8s_monitoring::QueryCommand),
     /// Show the pods of each node, and the nodes that do not reach each other directly
     Tree(litek8s_controllers::inspect::Tree),
     /// Open a live, read-only page of the cluster in the browser

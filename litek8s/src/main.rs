@@ -5,6 +5,7 @@ mod cli;
 mod config;
 mod in_cluster_port;
 mod memory;
+mod monitoring;
 mod parse;
 mod reference;
 
@@ -111,6 +112,7 @@ fn start(cli: Cli) -> anyhow::Result<()> {
             Command::Policy(Policy::Explain(options)) => {
                 litek8s_controllers::inspect::explain_policy(options).await
             }
+            Command::Query(command) => command.run().await,
             Command::Tree(options) => litek8s_controllers::inspect::tree(options).await,
             Command::Ui(options) => litek8s_web::run(options, shutdown).await,
             Command::Kubeconfig(command) => command.run(),

@@ -1,0 +1,214 @@
+//! Scrapes all targets, a round every 15 s.
+//!
+//! Every server keeps all series, so any of them answers a query. But an agent is scraped only once a round, by the
+//! server that it is connected to; the other servers get that server's scrapes in one request. Rounds begin at multiples
+//! of the interval, so servers whose clocks agree store the same samples.
+
+mod scrape;
+#[cfg(test)]
+mod tests;
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures::StreamExt;
+use futures::future::BoxFuture;
+use litek8s_daemon::streams::OWN;
+use litek8s_promql::Store;
+use tokio::sync::Mutex;
+use tokio::task::spawn_blocking;
+use tokio::time::{Instant, sleep, timeout};
+
+use crate::cluster::{Cluster, FetchError, Reach};
+use scrape::{AGENT, APISERVER, KUBELET, Scrape};
+
+/// The time between two rounds, in milliseconds.
+pub(crate) const INTERVAL: i64 = 15_000;
+/// How long local scrapes are given to other servers, before a request causes new ones: half the interval.
+const MAX_AGE: Duration = Duration::from_millis(7500);
+/// The time for all nodes of a server together, and for another server.
+const NODE_TIMEOUT: Duration = Duration::from_secs(6);
+const SERVER_TIMEOUT: Duration = Duration::from_secs(10);
+const MAX_CONCURRENT: usize = 64;
+/// The longest answer of one node, and of all that a server scrapes in a round, in bytes.
+const MAX_SCRAPE: usize = 2 << 20;
+const MAX_SCRAPES: usize = 32 << 20;
+
+pub(crate) struct Collector {
+    cluster: Arc<dyn Cluster>,
+    store: Arc<Store>,
+    /// The latest scrapes of this server and its agents, and when they began. It is locked while they are made.
+    local: Mutex<Option<(Instant, Arc<[Scrape]>)>>,
+    /// The samples that the last round dropped.
+    dropped: AtomicUsize,
+}
+
+impl Collector {
+    pub(crate) fn new(cluster: Arc<dyn Cluster>, store: Arc<Store>) -> Self {
+        Self { cluster, store, local: Mutex::default(), dropped: AtomicUsize::new(0) }
+    }
+
+    /// Never returns.
+    pub(crate) async fn run(&self) {
+        loop {
+            let now = crate::now();
+            // A timer that fires just before its time must not cause a second round.
+            let due = ((now + 1000) / INTERVAL + 1) * INTERVAL;
+            sleep(Duration::from_millis((due - now).unsigned_abs())).await;
+            // The clock may have been set, or the process stopped, meanwhile.
+            let now = crate::now();
+            self.round(if (now - due).abs() < 1000 { due } else { now }).await;
+            self.release_local().await;
+        }
+    }
+
+    /// What every answer to a query should say.
+    pub(crate) fn warnings(&self) -> Vec<String> {
+        match self.dropped.load(Ordering::Relaxed) {
+            0 => Vec::new(),
+            dropped => vec![format!(
+                "the last round dropped {dropped} samples, so results may be incomplete: see scrape_samples_dropped, \
+                 and the server's --monitoring-memory"
+            )],
+        }
+    }
+
+    /// The local scrapes, for another server.
+    pub(crate) async fn packed_scrapes(&self) -> Result<Bytes, String> {
+        let scrapes = self.local_scrapes().await;
+        let packed =
+            spawn_blocking(move || scrape::pack(&scrapes)).await.map_err(|error| error.to_string())?;
+        packed.map(Bytes::from).map_err(|error| error.to_string())
+    }
+
+    async fn round(&self, time: i64) {
+        let (nodes, servers) = (self.nodes().await, self.cluster.other_servers());
+        let kubelets = nodes.iter().filter(|(_, reach)| *reach == Reach::Kubelet);
+        let kubelets = kubelets.map(|(node, _)| (KUBELET, node.clone())).collect();
+        let (local, mut others, relayed) = tokio::join!(
+            self.local_scrapes(),
+            self.scrape_nodes(kubelets),
+            futures::future::join_all(servers.iter().map(|server| self.scrapes_of(server))),
+        );
+        others.extend(relayed.into_iter().flatten());
+        // These count only for targets of which no server has a scrape.
+        let agents = nodes.iter().filter(|(_, reach)| *reach != Reach::Kubelet);
+        others.extend(agents.map(|(node, _)| Scrape::new(AGENT, node, None)));
+        others.extend(servers.iter().map(|server| Scrape::new(APISERVER, server, None)));
+
+        let store = self.store.clone();
+        let stored = spawn_blocking(move || {
+            // The store takes the first scrape of a target. An agent that changes its server may be in two lists.
+            let mut all: Vec<&Scrape> = local.iter().chain(&others).collect();
+            all.sort_by_key(|scrape| scrape.text.is_none());
+            let append = |scrape: &Scrape| store.append(&scrape.target(), time, scrape.text.as_deref());
+            let dropped: usize = all.into_iter().map(append).sum();
+            store.finish_round(time);
+            dropped
+        });
+        // The panic hook has logged a panic.
+        let dropped = stored.await.unwrap_or_default();
+        if self.dropped.swap(dropped, Ordering::Relaxed) == 0 && dropped > 0 {
+            tracing::warn!(
+                dropped,
+                "failed to store some metrics, queries lack them; see scrape_samples_dropped and --monitoring-memory"
+            );
+        }
+    }
+
+    async fn nodes(&self) -> Vec<(String, Reach)> {
+        let cluster = self.cluster.clone();
+        spawn_blocking(move || cluster.nodes()).await.unwrap_or_default()
+    }
+
+    /// The scrapes of this server and of the agents that are connected to it. Whoever asks first in a round makes them.
+    async fn local_scrapes(&self) -> Arc<[Scrape]> {
+        let asked = Instant::now();
+        let mut local = self.local.lock().await;
+        if let Some((_, scrapes)) = local.as_ref().filter(|(begun, _)| asked < *begun + MAX_AGE) {
+            return scrapes.clone();
+        }
+        let cluster = self.cluster.clone();
+        let own = spawn_blocking(move || cluster.own_metrics());
+        let agents = self.nodes().await.into_iter().filter(|(_, reach)| *reach == Reach::Agent);
+        let targets = agents.flat_map(|(node, _)| [(AGENT, node.clone()), (KUBELET, node)]).collect();
+        let mut scrapes = self.scrape_nodes(targets).await;
+        scrapes.insert(0, Scrape::new(APISERVER, &self.cluster.server_name(), own.await.unwrap_or_default()));
+        local.insert((asked, scrapes.into())).1.clone()
+    }
+
+    /// Frees the text of the local scrapes, once no other server can want it.
+    async fn release_local(&self) {
+        let begun = self.local.lock().await.as_ref().map(|(begun, _)| *begun);
+        let Some(begun) = begun else { return };
+        tokio::time::sleep_until(begun + MAX_AGE).await;
+        self.local.lock().await.take_if(|(latest, _)| *latest == begun);
+    }
+
+    /// Scrapes jobs of nodes.
+    async fn scrape_nodes(&self, targets: Vec<(&'static str, String)>) -> Vec<Scrape> {
+        let deadline = Instant::now() + NODE_TIMEOUT;
+        let pending: Vec<_> =
+            targets.into_iter().map(|(job, node)| self.scrape_node(job, node, deadline)).collect();
+        let mut answers = futures::stream::iter(pending).buffer_unordered(MAX_CONCURRENT);
+        let (mut scrapes, mut bytes) = (Vec::new(), 0);
+        while let Some(answer) = answers.next().await {
+            let Some(mut scrape) = answer else { continue };
+            bytes += scrape.text.as_ref().map_or(0, String::len);
+            if bytes > MAX_SCRAPES {
+                tracing::debug!(node = scrape.instance, "failed to keep a scrape: the round is too large");
+                scrape.text = None;
+            }
+            scrapes.push(scrape);
+        }
+        scrapes
+    }
+
+    /// `None` if the node does not have the job, as one that runs no containers.
+    fn scrape_node(
+        &self,
+        job: &'static str,
+        node: String,
+        deadline: Instant,
+    ) -> BoxFuture<'_, Option<Scrape>> {
+        Box::pin(async move {
+            let path = if job == AGENT { format!("{OWN}/metrics") } else { "/metrics/resource".to_owned() };
+            let answer =
+                tokio::time::timeout_at(deadline, self.cluster.get_from_node(&node, &path, MAX_SCRAPE));
+            let text = match answer.await.unwrap_or_else(|_| Err(timed_out())) {
+                Ok(bytes) => Some(String::from_utf8_lossy(&bytes).into_owned()),
+                Err(FetchError { code: 404 | 501, .. }) if job == KUBELET => return None,
+                Err(FetchError { message, .. }) => {
+                    tracing::debug!(job, node, error = message, "failed to scrape a node");
+                    None
+                }
+            };
+            Some(Scrape::new(job, &node, text))
+        })
+    }
+
+    /// The local scrapes of another server; none if it does not answer.
+    fn scrapes_of<'a>(&'a self, server: &'a str) -> BoxFuture<'a, Vec<Scrape>> {
+        Box::pin(async move {
+            let answer =
+                timeout(SERVER_TIMEOUT, self.cluster.scrapes_of_server(server, scrape::MAX_JSON)).await;
+            let scrapes = match answer.unwrap_or_else(|_| Err(timed_out())) {
+                Ok(packed) => match spawn_blocking(move || scrape::unpack(&packed)).await {
+                    Ok(unpacked) => unpacked.map_err(|error| error.to_string()),
+                    Err(error) => Err(error.to_string()),
+                },
+                Err(error) => Err(error.message),
+            };
+            scrapes.unwrap_or_else(|error| {
+                tracing::debug!(server, error, "failed to get the scrapes of a server");
+                Vec::new()
+            })
+        })
+    }
+}
+
+fn timed_out() -> FetchError {
+    FetchError { code: 504, message: "no answer in time".to_owned() }
+}

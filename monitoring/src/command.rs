@@ -1,0 +1,117 @@
+//! `litek8s query`: asks a server's query API with the user's own rights, and prints a table, a plot or the JSON.
+
+mod client;
+mod plot;
+mod result;
+mod table;
+
+use std::io::{IsTerminal, Write};
+use std::path::PathBuf;
+
+use anyhow::Context;
+use futures::future::BoxFuture;
+use litek8s_daemon::output::{Format, Output, print_json};
+use litek8s_promql::parse_duration;
+
+use crate::collector::INTERVAL;
+use client::Client;
+use plot::Terminal;
+use result::QueryResult;
+
+/// The most steps of a range without `--step`.
+const DEFAULT_STEPS: i64 = 240;
+
+/// Flags of `litek8s query`.
+#[derive(Debug, Clone, clap::Args)]
+pub struct QueryCommand {
+    /// The query, such as 'rate(node_cpu_usage_seconds_total[1m])'
+    #[arg(value_name = "PROMQL")]
+    query: String,
+    /// Plot this much time, such as 30m, instead of showing one moment
+    #[arg(long, value_name = "DURATION", value_parser = duration)]
+    range: Option<i64>,
+    /// The time between two points of the range; by default 15s, and more for ranges over an hour
+    #[arg(long, value_name = "DURATION", value_parser = duration, requires = "range")]
+    step: Option<i64>,
+    /// The moment, or the end of the range, as Unix time or RFC 3339; now by default
+    #[arg(long, value_name = "TIME")]
+    time: Option<String>,
+    /// The kubeconfig to use; by default KUBECONFIG, ~/.kube/config or /var/lib/litek8s/admin.kubeconfig
+    #[arg(long, value_name = "FILE")]
+    kubeconfig: Option<PathBuf>,
+    #[command(flatten)]
+    output: Output,
+}
+
+fn duration(text: &str) -> Result<i64, &'static str> {
+    parse_duration(text).ok_or("expected a duration such as 90s, 30m or 1h30m")
+}
+
+impl QueryCommand {
+    /// Runs the command.
+    ///
+    /// # Errors
+    /// When no server answers, or the server refuses the user or the query.
+    pub fn run(self) -> BoxFuture<'static, anyhow::Result<()>> {
+        Box::pin(async move {
+            let answer = self.ask(&Client::new(self.kubeconfig.as_deref()).await?).await?;
+            if self.output.format == Format::Json {
+                return Ok(print_json(&answer)?);
+            }
+            for warning in answer["warnings"].as_array().into_iter().flatten() {
+                eprintln!("warning: {}", printable(warning.as_str().unwrap_or_default()));
+            }
+            let text = match QueryResult::of(&answer)? {
+                QueryResult::Scalar(value) | QueryResult::String(value) => {
+                    format!("{}\n", printable(&value.1))
+                }
+                QueryResult::Vector(all) if !all.is_empty() => table::vector(&all),
+                QueryResult::Matrix(all) if !all.is_empty() => plot::render(&all, terminal()),
+                QueryResult::Vector(_) | QueryResult::Matrix(_) => {
+                    eprintln!(
+                        "No series match. `litek8s query 'count by (__name__) ({{job!=\"\"}})'` lists all metrics."
+                    );
+                    String::new()
+                }
+            };
+            match std::io::stdout().write_all(text.as_bytes()) {
+                Err(error) if error.kind() == std::io::ErrorKind::BrokenPipe => Ok(()),
+                written => written.context("failed to write the result"),
+            }
+        })
+    }
+
+    async fn ask(&self, client: &Client) -> anyhow::Result<serde_json::Value> {
+        let time = self.time.as_deref().unwrap_or_default();
+        let Some(range) = self.range else {
+            return client.get("query", &[("query", self.query.as_str()), ("time", time)]).await;
+        };
+        // The samples have the server's times, and this machine's clock may differ.
+        let QueryResult::Scalar(end) =
+            QueryResult::of(&client.get("query", &[("query", "0"), ("time", time)]).await?)?
+        else {
+            anyhow::bail!("the server did not tell its time")
+        };
+        let step = self.step.unwrap_or_else(|| ((range - 1) / (DEFAULT_STEPS * INTERVAL) + 1) * INTERVAL);
+        // Whole steps before the end, so that the last point is the newest.
+        let start = end.0 - (range - range % step) as f64 / 1000.0;
+        let [start, end, step] = [start, end.0, step as f64 / 1000.0].map(|seconds| format!("{seconds:.3}"));
+        let parameters = [("query", &self.query), ("start", &start), ("end", &end), ("step", &step)];
+        client.get("query_range", &parameters.map(|(name, value)| (name, value.as_str()))).await
+    }
+}
+
+fn terminal() -> Terminal {
+    let stdout = std::io::stdout();
+    let columns = rustix::termios::tcgetwinsize(&stdout).map_or(0, |size| usize::from(size.ws_col));
+    Terminal {
+        columns: if columns == 0 { 100 } else { columns.clamp(40, 200) },
+        colour: stdout.is_terminal() && std::env::var_os("NO_COLOR").is_none_or(|value| value.is_empty()),
+    }
+}
+
+/// Text from the cluster, with the characters escaped that a terminal would act on.
+fn printable(text: &str) -> String {
+    let escaped = |c: char| if "\"'\\".contains(c) { c.to_string() } else { c.escape_debug().to_string() };
+    text.chars().map(escaped).collect()
+}

@@ -1,0 +1,100 @@
+//! Requests to the query API, and what to tell the user when they fail.
+
+use std::path::Path;
+use std::time::Duration;
+
+use anyhow::{Context, anyhow, bail};
+use http::{Request, StatusCode};
+use kube::client::Body;
+use litek8s_client::transport;
+use serde_json::Value;
+
+use super::printable;
+use crate::API_PATH;
+
+/// The administrator's kubeconfig of a server with the default data directory.
+const ADMIN_KUBECONFIG: &str = "/var/lib/litek8s/admin.kubeconfig";
+/// Longer than a server works on a query.
+const TIMEOUT: Duration = Duration::from_secs(60);
+
+pub(super) struct Client {
+    client: kube::Client,
+    server: String,
+}
+
+impl Client {
+    pub(super) async fn new(kubeconfig: Option<&Path>) -> anyhow::Result<Self> {
+        let named = std::env::var_os("KUBECONFIG").is_some_and(|paths| !paths.is_empty());
+        let usual = named || std::env::home_dir().is_some_and(|home| home.join(".kube/config").exists());
+        let admin = Some(Path::new(ADMIN_KUBECONFIG)).filter(|admin| !usual && admin.exists());
+        let mut config = match kubeconfig.or(admin) {
+            Some(file) => transport::read_kubeconfig(file).await?,
+            None => transport::infer_config().await.map_err(|error| {
+                anyhow!("no usable kubeconfig: give --kubeconfig FILE or set KUBECONFIG ({error})")
+            })?,
+        };
+        // A query that took too long would take too long again.
+        config.default_retry = false;
+        config.read_timeout = Some(TIMEOUT);
+        let server = config.cluster_url.to_string();
+        Ok(Self { client: transport::client(config)?, server })
+    }
+
+    /// A successful answer.
+    pub(super) async fn get(&self, endpoint: &str, parameters: &[(&str, &str)]) -> anyhow::Result<Value> {
+        let parameters = form_urlencoded::Serializer::new(String::new()).extend_pairs(parameters).finish();
+        let request = Request::get(format!("{API_PATH}{endpoint}?{parameters}")).body(Body::empty());
+        let request = request.context("failed to build the request")?;
+        let exchange = async {
+            let (head, body) = self.client.send(request).await?.into_parts();
+            Ok::<_, kube::Error>((head.status, body.collect_bytes().await?))
+        };
+        let answer = tokio::time::timeout(TIMEOUT, exchange).await;
+        let answer =
+            answer.map_err(|_| anyhow!("{} did not answer within {} s", self.server, TIMEOUT.as_secs()))?;
+        let (code, body) = answer.with_context(|| format!("failed to reach {}", self.server))?;
+        interpret(code, serde_json::from_slice(&body).unwrap_or_default(), &self.server)
+    }
+}
+
+/// The query API's errors have `error`, and those of the server in front of it are a Status with `message`.
+fn interpret(code: StatusCode, answer: Value, server: &str) -> anyhow::Result<Value> {
+    if answer["status"] == "success" {
+        return Ok(answer);
+    }
+    let message = printable(answer["error"].as_str().or(answer["message"].as_str()).unwrap_or_default());
+    match code.as_u16() {
+        _ if answer["status"] == "error" => bail!("{message}"),
+        403 => {
+            bail!("{message}; an administrator can bind the ClusterRole system:litek8s:query to this user")
+        }
+        404 if message.contains("--monitoring") => bail!("{message}"),
+        404 => bail!("{server} has no query API: it is not a litek8s server, or one of an earlier release"),
+        _ => bail!("{server} answered {code}: {message}"),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn a_failure_says_what_to_do() {
+        for (code, answer, expected) in [
+            (400, json!({"status": "error", "error": "bad \u{1b}[2J"}), "bad \\u{1b}[2J"),
+            (403, json!({"status": "Failure", "message": "forbidden"}), "system:litek8s:query"),
+            (
+                404,
+                json!({"status": "Failure", "message": "it runs with --monitoring false"}),
+                "--monitoring false",
+            ),
+            (404, Value::Null, "not a litek8s server"),
+            (200, Value::Null, "https://a answered 200 OK"),
+        ] {
+            let error = interpret(StatusCode::from_u16(code).unwrap(), answer, "https://a").unwrap_err();
+            assert!(error.to_string().contains(expected), "{error}");
+        }
+    }
+}
