@@ -92,6 +92,8 @@ mod pod_images;
 mod pods;
 #[path = "e2e/policy.rs"]
 mod policy;
+#[path = "e2e/query.rs"]
+mod query;
 #[path = "e2e/questions.rs"]
 mod questions;
 #[path = "e2e/releases.rs"]
