@@ -80,6 +80,12 @@ impl Health {
         std::iter::once(head.to_owned()).chain(lines).collect()
     }
 
+    /// The first check of `/readyz` that fails, with its reason.
+    pub(crate) fn readiness(&self, api: &Api) -> Result<(), String> {
+        let mut results = self.results("readyz", api).into_iter();
+        results.try_for_each(|(name, result)| result.map_err(|why| format!("{name}: {why}")))
+    }
+
     fn results(&self, endpoint: &str, api: &Api) -> Vec<CheckResult> {
         let status = api.replica.status();
         let check = |name: &str, good: bool, bad: &str| {

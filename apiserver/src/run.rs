@@ -237,6 +237,15 @@ impl Server {
         (&self.options, &self.stack.api.controllers)
     }
 
+    /// A function that says whether `/readyz` succeeds, and otherwise why not. It does not keep the server alive.
+    pub fn readiness(&self) -> impl Fn() -> Result<(), String> + Send + use<> {
+        let stack = Arc::downgrade(&self.stack);
+        move || {
+            let stack = stack.upgrade().ok_or_else(|| "the server has stopped".to_owned())?;
+            stack.health.readiness(&stack.api)
+        }
+    }
+
     /// The parts of the server.
     pub fn api(&self) -> &Arc<Api> {
         &self.stack.api

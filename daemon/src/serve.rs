@@ -48,7 +48,8 @@ impl Readiness {
         *self.0.lock().unwrap_or_else(PoisonError::into_inner) = Err(why.to_owned());
     }
 
-    fn result(&self) -> Result<(), String> {
+    /// The reason if the daemon is not ready.
+    pub fn result(&self) -> Result<(), String> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }
 }

@@ -32,5 +32,5 @@ pub use litek8s_proxy::ProxyOptions;
 pub use litek8s_tunnel as tunnel;
 pub use options::{ComponentOptions, DiffOptions, Options};
 pub use pods::{PLUGIN, plugin};
-pub use run::{cleanup, run, run_with, run_with_pods};
+pub use run::{cleanup, run, run_with, run_with_pods, run_with_readiness};
 pub use vip::diff;

@@ -122,6 +122,20 @@ pub fn run_with(
     components: ComponentOptions,
     shutdown: CancellationToken,
 ) -> BoxFuture<'static, anyhow::Result<()>> {
+    run_with_readiness(options, components, Readiness::new(""), shutdown)
+}
+
+/// Like [`run_with`], and keeps in `readiness` what `/readyz` says.
+///
+/// # Errors
+/// As [`run`].
+pub fn run_with_readiness(
+    options: Options,
+    components: ComponentOptions,
+    readiness: Readiness,
+    shutdown: CancellationToken,
+) -> BoxFuture<'static, anyhow::Result<()>> {
+    readiness.unready("the agent is starting");
     Box::pin(async move {
         if options.cleanup {
             cleanup_and_stay(&options, shutdown).await
@@ -129,7 +143,8 @@ pub fn run_with(
             let name = options.node_name()?;
             let source = options.source(&name)?;
             source.check()?;
-            lock::exclusively(Box::pin(start(&options, &components, &name, source, shutdown))).await
+            lock::exclusively(Box::pin(start(&options, &components, &name, source, readiness, shutdown)))
+                .await
         }
     })
 }
@@ -139,6 +154,7 @@ async fn start(
     component_options: &ComponentOptions,
     name: &str,
     source: Source,
+    readiness: Readiness,
     signal: CancellationToken,
 ) -> anyhow::Result<()> {
     let _lock = DirectoryLock::acquire(&options.state_dir).await?;
@@ -152,7 +168,7 @@ async fn start(
         addresses: addresses.subscribe(),
         client,
         metrics: Metrics::default(),
-        readiness: Readiness::new("the agent is starting"),
+        readiness,
         stopping,
     };
     let shutdown = CancellationToken::new();
