@@ -11,6 +11,7 @@ use litek8s_apiserver::run::{Access, OnLeader, Server};
 use litek8s_controllers::mesh::PodNetworks;
 use litek8s_controllers::{ControllerMetrics, InProcess, PolicyOptions, Settings};
 use litek8s_daemon::join_token::TokenSource;
+use litek8s_daemon::serve::Readiness;
 use litek8s_manifests::Manifests;
 use litek8s_node_agent as agent;
 use tokio_util::sync::CancellationToken;
@@ -111,13 +112,20 @@ pub(crate) async fn run(arguments: Arguments, shutdown: CancellationToken) -> an
     let _manifests = AbortOnDropHandle::new(tokio::spawn(manifests.run()));
     crate::monitoring::start(&arguments.monitoring, server.api());
     let components = node.components.clone();
+    let (server_is_ready, node_readiness) = (server.readiness(), Readiness::new("the agent is starting"));
+    let awaited = node.dir.is_some().then(|| node_readiness.clone());
+    let is_ready =
+        move || server_is_ready().and_then(|()| awaited.as_ref().map_or(Ok(()), Readiness::result));
+    let _notify = AbortOnDropHandle::new(tokio::spawn(litek8s_install::report_readiness(is_ready)));
     let Some(node) = node.agent(&server, options)? else { return server.run(beside, shutdown).await };
 
     // Each ends the other. The agent stops first, because it may have VIPs to hand over through the API.
     let agent_ended = CancellationToken::new();
     let keeping = async {
         let _then = agent_ended.clone().drop_guard();
-        agent::run_with(node, components, shutdown.clone()).await.context("the agent of --node-dir")
+        agent::run_with_readiness(node, components, node_readiness, shutdown.clone())
+            .await
+            .context("the agent of --node-dir")
     };
     let serving = async {
         let _then = shutdown.clone().drop_guard();

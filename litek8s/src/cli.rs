@@ -9,7 +9,7 @@ use crate::{apiserver, config};
 
 /// A small, highly available Kubernetes API server, and virtual IPs, gateways and a WireGuard mesh for Kubernetes.
 #[derive(Debug, Parser)]
-#[command(name = "litek8s", version, propagate_version = false)]
+#[command(name = "litek8s", bin_name = "litek8s", version, propagate_version = false)]
 pub(crate) struct Cli {
     /// What to log: a level, and other levels for parts, as in `info,litek8s_raft=debug`
     #[arg(
@@ -51,6 +51,10 @@ pub(crate) enum Command {
         #[command(flatten)]
         components: litek8s_node_agent::ComponentOptions,
     },
+    /// Set this machine up as a server or a node under systemd; without a subcommand, upgrade what is installed
+    Install(litek8s_install::Install),
+    /// Remove the services, pods and network configuration of this machine; data and volumes stay unless asked for
+    Uninstall(litek8s_install::Uninstall),
     /// Import, list and remove the container images of this machine
     Image(litek8s_node_agent::ImageCommand),
     /// The CNI plugin, for container runtimes; the same as this program under the name litek8s-cni

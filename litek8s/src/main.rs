@@ -16,6 +16,7 @@ use std::process::ExitCode;
 use cli::{Cli, Command, Policy, Server, Snapshot, Vip};
 use litek8s_apiserver::servers::{self, command, snapshot};
 use litek8s_daemon::output::{Format, print_json};
+use litek8s_daemon::serve::Readiness;
 
 /// The fewest threads that serve requests, since one of them may be busy with a long list.
 const LEAST_THREADS: usize = 2;
@@ -82,8 +83,13 @@ fn start(cli: Cli) -> anyhow::Result<()> {
         match cli.command {
             Command::Apiserver(arguments) => apiserver::run(*arguments, shutdown).await,
             Command::Agent { options, components } => {
-                litek8s_node_agent::run_with(options, components, shutdown).await
+                let readiness = Readiness::new("the agent is starting");
+                let reported = readiness.clone();
+                drop(tokio::spawn(litek8s_install::report_readiness(move || reported.result())));
+                litek8s_node_agent::run_with_readiness(options, components, readiness, shutdown).await
             }
+            Command::Install(install) => install.run(&parse::program(), &shutdown),
+            Command::Uninstall(uninstall) => uninstall.run(&parse::program()),
             Command::Image(command) => command.run(shutdown).await,
             Command::Cni => litek8s_node_agent::plugin(),
             Command::Tunnel(options) => litek8s_node_agent::tunnel::run(options, shutdown).await,

@@ -22,6 +22,20 @@ pub(crate) fn cli(mut arguments: Vec<OsString>) -> anyhow::Result<Cli> {
     Ok(Cli { output: output(&matches), ..cli })
 }
 
+/// The command line as the installer needs it: a daemon's flags are read as by [`cli`], but an error ends nothing.
+pub(crate) fn program() -> litek8s_install::Program {
+    litek8s_install::Program::new(Cli::command(), |mut arguments| {
+        let file = config::read(Cli::command(), &arguments)?;
+        arguments.extend(file.into_iter().flat_map(|file| file.arguments));
+        Cli::command().try_get_matches_from(arguments).map_err(|error| {
+            // The usage that follows is that of the daemon, which the user did not call.
+            let text = error.to_string();
+            let message = text.split("\n\nUsage:").next().unwrap_or_default();
+            anyhow::anyhow!("{}", message.trim_start_matches("error: ").trim_end())
+        })
+    })
+}
+
 /// Gives `-o` to a subcommand whose type has no field for it. Its value is in [`Cli::output`].
 pub(crate) fn with_output(command: Command) -> Command {
     command.args(Output::augment_args(Command::new("output")).get_arguments().cloned())

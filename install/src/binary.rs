@@ -1,0 +1,85 @@
+//! Puts the running program where the units find it.
+
+use std::fs::{self, File};
+use std::io::{self, BufRead, BufReader};
+use std::path::Path;
+
+use anyhow::Context;
+use litek8s_daemon::files::Draft;
+
+use crate::machine::Machine;
+
+/// Where `litek8s install` copies itself.
+pub(crate) const LOCAL: &str = "/usr/local/bin/litek8s";
+/// Where the Debian package has it. That file is the package's, and is never written or removed here.
+pub(crate) const PACKAGED: &str = "/usr/bin/litek8s";
+/// The running program, also when its file has been removed.
+pub(crate) const RUNNING: &str = "/proc/self/exe";
+
+/// The path that the units are to run.
+pub(crate) fn destination(machine: &Machine) -> &'static str {
+    let is_packaged = fs::read_link(machine.path(RUNNING)).is_ok_and(|path| path == Path::new(PACKAGED));
+    if is_packaged { PACKAGED } else { LOCAL }
+}
+
+/// Copies the program to its destination, unless it is there. Processes that run the earlier one go on.
+pub(crate) fn install(machine: &Machine) -> anyhow::Result<()> {
+    if destination(machine) == PACKAGED {
+        if machine.exists(LOCAL) {
+            println!("warning: {LOCAL} comes before the package's {PACKAGED} in PATH: remove it");
+        }
+        return Ok(());
+    }
+    let (from, to) = (machine.path(RUNNING), machine.path(LOCAL));
+    if is_same(&from, &to).unwrap_or(false) {
+        return Ok(());
+    }
+    let copy = || {
+        to.parent().map_or(Ok(()), fs::create_dir_all)?;
+        let mut draft = Draft::create(&to, 0o755)?;
+        io::copy(&mut BufReader::with_capacity(1 << 20, File::open(&from)?), &mut draft)?;
+        draft.publish()
+    };
+    copy().with_context(|| format!("failed to write {LOCAL}"))?;
+    println!("installed {LOCAL}");
+    Ok(())
+}
+
+fn is_same(one: &Path, other: &Path) -> io::Result<bool> {
+    if one.metadata()?.len() != other.metadata()?.len() {
+        return Ok(false);
+    }
+    let (mut one, mut other) = (BufReader::new(File::open(one)?), BufReader::new(File::open(other)?));
+    loop {
+        let (left, right) = (one.fill_buf()?, other.fill_buf()?);
+        let length = left.len().min(right.len());
+        if length == 0 || left[..length] != right[..length] {
+            return Ok(length == 0);
+        }
+        one.consume(length);
+        other.consume(length);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::os::unix::fs::MetadataExt;
+
+    use super::*;
+    use crate::testing::Fixture;
+
+    /// The supervisors' parent and the tunnel are replaced when the file is another one.
+    #[test]
+    fn the_file_is_replaced_only_by_another_program() {
+        let fixture = Fixture::new();
+        let identity = |program: &str| {
+            fixture.write(RUNNING, program);
+            install(&fixture.machine).unwrap();
+            assert_eq!(fixture.machine.read(LOCAL).unwrap(), program);
+            fixture.machine.path(LOCAL).metadata().unwrap().ino()
+        };
+        let first = identity("one");
+        assert_eq!(identity("one"), first);
+        assert_ne!(identity("two"), first);
+    }
+}

@@ -1,0 +1,125 @@
+//! `litek8s install`: plans, checks, writes and restarts. Running it again after an interruption completes it.
+
+use std::io::IsTerminal;
+
+use anyhow::{Context, ensure};
+use litek8s_daemon::{files, join_token};
+use tokio_util::sync::CancellationToken;
+
+use crate::directories::Directories;
+use crate::flags::Flags;
+use crate::machine::Machine;
+use crate::options::{Install, Options, What};
+use crate::plan::{PUBLIC_FILE, Plan, Request};
+use crate::program::Program;
+use crate::service::{CONFIG_DIR, KUBECONFIG_LINK, Role};
+use crate::systemd::{self, State};
+use crate::{binary, next_steps, preflight, unit};
+
+impl Install {
+    /// Installs or upgrades a service; without a subcommand, the binary and every service that the machine has. Blocks
+    /// until they are ready, or until `interrupt`.
+    ///
+    /// # Errors
+    /// When a flag is not valid or a check fails, and then nothing was changed; when a service does not become ready.
+    pub fn run(self, program: &Program, interrupt: &CancellationToken) -> anyhow::Result<()> {
+        let machine = Machine::this();
+        let (role, arguments) = match self.what {
+            Some(What::Server(arguments)) => (Role::Server, arguments),
+            Some(What::Agent(arguments)) => (Role::Agent, arguments),
+            None => return upgrade(&machine, program, interrupt),
+        };
+        let (options, flags) = arguments.split(program.daemon(role)?)?;
+        let is_set = |name: &str| std::env::var_os(name).is_some_and(|value| !value.is_empty());
+        let token_in_environment = is_set(join_token::VARIABLE) || is_set("LITEK8S_TOKEN_FILE");
+        preflight::require_root_and_systemd(&machine)?;
+        let plan =
+            Plan::new(&machine, program, &Request { role, options: &options, flags, token_in_environment })?;
+        preflight::run(&machine, &plan, &options.skip_check)?;
+        if options.dry_run {
+            show(&plan);
+            return Ok(());
+        }
+        apply(&machine, &plan, &options, interrupt)?;
+        let terminal = std::io::stdout().is_terminal();
+        print!("{}", next_steps::text(&machine, &plan.service, next_steps::default_source(), terminal));
+        Ok(())
+    }
+}
+
+fn upgrade(machine: &Machine, program: &Program, interrupt: &CancellationToken) -> anyhow::Result<()> {
+    let (options, mut plans) = (Options::default(), Vec::new());
+    for role in Role::ALL.into_iter().filter(|role| machine.exists(unit::path(&role.unit()))) {
+        preflight::require_root_and_systemd(machine)?;
+        let request =
+            Request { role, options: &options, flags: Flags::default(), token_in_environment: false };
+        let plan = Plan::new(machine, program, &request)?;
+        preflight::run(machine, &plan, &[]).with_context(|| format!("`litek8s install {}`", role.name()))?;
+        plans.push(plan);
+    }
+    if plans.is_empty() {
+        binary::install(machine)?;
+        println!(
+            "No service is installed. `litek8s install server` or `litek8s install agent` installs one."
+        );
+    }
+    plans.iter().try_for_each(|plan| apply(machine, plan, &options, interrupt))
+}
+
+fn show(plan: &Plan) {
+    for file in &plan.files {
+        println!("\n# {}, mode {:04o}", file.path, file.mode);
+        if file.mode == PUBLIC_FILE {
+            print!("{}", file.text);
+        }
+    }
+}
+
+fn apply(
+    machine: &Machine,
+    plan: &Plan,
+    options: &Options,
+    interrupt: &CancellationToken,
+) -> anyhow::Result<()> {
+    ensure!(!interrupt.is_cancelled(), "interrupted");
+    binary::install(machine)?;
+    write(machine, plan)?;
+    let unit = plan.service.role.unit();
+    machine.run("systemctl", &["daemon-reload"])?;
+    machine.run("systemctl", &["enable", "--quiet", &unit])?;
+    systemd::restart(machine, &unit, options.timeout(), interrupt)
+}
+
+pub(crate) fn write(machine: &Machine, plan: &Plan) -> anyhow::Result<()> {
+    let service = &plan.service;
+    files::private_directory(&machine.path(CONFIG_DIR))
+        .with_context(|| format!("failed to create {CONFIG_DIR}"))?;
+    let mut directories = Directories::load(machine)?;
+    directories.claim(machine, service);
+    directories.save(machine)?;
+    // An agent without the pods' unit has started the supervisors' parent itself, and there can be only one.
+    if let Some(state_dir) = &service.state_dir
+        && machine.is_locked(state_dir.join("runtime/parent.lock"))
+        && State::of(machine, unit::PODS)?.is_stopped()
+    {
+        machine.write(unit::POSTPONEMENT, &unit::postponement(), PUBLIC_FILE)?;
+        println!("the pods stay where they are, and move into {} at the next boot", unit::PODS);
+    }
+    for file in &plan.files {
+        if machine.read(&file.path).as_ref() != Some(&file.text) {
+            println!("wrote {}", file.path);
+        }
+        machine.write(&file.path, &file.text, file.mode)?;
+    }
+    let link = machine.path(KUBECONFIG_LINK);
+    if let Some(kubeconfig) = &service.kubeconfig {
+        if link.is_symlink() {
+            machine.remove(KUBECONFIG_LINK)?;
+        }
+        if !link.exists() && machine.path(kubeconfig) != link {
+            std::os::unix::fs::symlink(kubeconfig, link)
+                .with_context(|| format!("failed to link {KUBECONFIG_LINK}"))?;
+        }
+    }
+    Ok(())
+}

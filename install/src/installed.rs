@@ -1,0 +1,87 @@
+//! Reads the unit that a machine has already, whether `litek8s install` or a person wrote it.
+
+use std::fmt::Write;
+
+use anyhow::{Context, ensure};
+
+use crate::flags::Flags;
+use crate::machine::Machine;
+use crate::program::Program;
+use crate::service::{Role, Service};
+use crate::unit;
+use crate::unit::syntax::{self, Directive};
+
+/// Settings whose assignments add up. Of the others the last one counts.
+const LISTS: [&str; 6] = ["Wants", "Requires", "After", "Before", "Conflicts", "EnvironmentFile"];
+
+pub(crate) struct Installed {
+    /// The program that the unit runs.
+    pub(crate) binary: String,
+    pub(crate) flags: Flags,
+    /// The drop-in that replaces the unit's `ExecStart`.
+    pub(crate) overridden_by: Option<String>,
+}
+
+impl Installed {
+    pub(crate) fn find(machine: &Machine, program: &Program, role: Role) -> anyhow::Result<Option<Self>> {
+        let path = unit::path(&role.unit());
+        let Some(text) = machine.read_if_exists(&path)? else { return Ok(None) };
+        ensure!(!text.is_empty(), "{path} is empty or masked: run `systemctl unmask {}`", role.unit());
+        let (mut line, mut overridden_by) = (exec_start(&text), None);
+        for file in machine.entries(unit::drop_ins(&role.unit())) {
+            if file.extension().is_some_and(|extension| extension == "conf")
+                && let Some(replacement) = machine.read_if_exists(&file)?.as_deref().and_then(exec_start)
+            {
+                (line, overridden_by) = (Some(replacement), Some(file.display().to_string()));
+            }
+        }
+        let read = || -> anyhow::Result<(String, Flags)> {
+            let mut words = syntax::split(&line.unwrap_or_default())?;
+            let subcommand = words.iter().skip(1).position(|word| word == role.subcommand());
+            words
+                .remove(1 + subcommand.with_context(|| format!("it is no `litek8s {}`", role.subcommand()))?);
+            Ok((words[0].clone(), Flags::parse(&words[1..], program.daemon(role)?)?))
+        };
+        let (binary, flags) = read().with_context(|| {
+            let file = overridden_by.as_ref().unwrap_or(&path);
+            format!("failed to read ExecStart in {file}; write its flags and values out, and run this again")
+        })?;
+        Ok(Some(Self { binary, flags, overridden_by }))
+    }
+
+    pub(crate) fn service(&self, program: &Program, role: Role) -> anyhow::Result<Service> {
+        let parsed = program.parse(role, &self.flags);
+        Service::of(role, &parsed.with_context(|| format!("the flags of {} are not valid", role.unit()))?)
+    }
+}
+
+fn exec_start(text: &str) -> Option<String> {
+    syntax::directives(text)
+        .into_iter()
+        .rfind(|directive| directive.key == "ExecStart")
+        .map(|found| found.value)
+}
+
+/// A drop-in with the settings of a unit written by hand that `ours` does not make; `None` if there are none.
+pub(crate) fn own_settings(theirs: &str, ours: &str) -> Option<String> {
+    let ours = syntax::directives(ours);
+    let is_covered = |theirs: &Directive| {
+        ours.iter().filter(|ours| ours.key == theirs.key).any(|ours| {
+            let is_listed = |entry: &str| ours.value.split_whitespace().any(|known| known == entry);
+            !LISTS.contains(&theirs.key.as_str()) || theirs.value.split_whitespace().all(is_listed)
+        })
+    };
+    let (mut text, mut current) = (String::new(), String::new());
+    for directive in syntax::directives(theirs) {
+        // A drop-in's [Install] has no effect.
+        if directive.section == "Install" || is_covered(&directive) {
+            continue;
+        }
+        if directive.section != current {
+            let _ = writeln!(text, "[{}]", directive.section);
+            current = directive.section;
+        }
+        let _ = writeln!(text, "{}={}", directive.key, directive.value);
+    }
+    (!text.is_empty()).then(|| format!("# From the unit that `litek8s install` replaced.\n{text}"))
+}

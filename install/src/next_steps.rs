@@ -1,0 +1,85 @@
+//! The commands that a new server prints: for kubectl, and for the machines that are to join it.
+
+use std::fmt::Write;
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};
+use std::path::Path;
+
+use crate::machine::Machine;
+use crate::service::{KUBECONFIG_LINK, Service};
+
+/// The source address of the default route. Connecting a UDP socket sends nothing.
+pub(crate) fn default_source() -> Option<IpAddr> {
+    let towards = |any: IpAddr, to: IpAddr| {
+        let socket = UdpSocket::bind((any, 0)).ok()?;
+        socket.connect((to, 9)).ok()?;
+        Some(socket.local_addr().ok()?.ip()).filter(|address| !address.is_loopback())
+    };
+    // Addresses for documentation, which only a default route covers.
+    towards(Ipv4Addr::UNSPECIFIED.into(), Ipv4Addr::new(192, 0, 2, 1).into()).or_else(|| {
+        towards(Ipv6Addr::UNSPECIFIED.into(), Ipv6Addr::new(0x2001, 0xdb8, 0, 0, 0, 0, 0, 1).into())
+    })
+}
+
+/// Tokens are shown only on a `terminal`: other output may be a log, such as that of cloud-init.
+pub(crate) fn text(machine: &Machine, service: &Service, source: Option<IpAddr>, terminal: bool) -> String {
+    let Some([agent_token, server_token]) = &service.token_files else { return String::new() };
+    let mut text =
+        format!("\nUse the cluster:\n  export KUBECONFIG={KUBECONFIG_LINK}\n  kubectl get nodes\n");
+    let Some(listen) = service.listen.iter().find(|listen| !listen.ip().is_loopback()) else {
+        return text + "To let other machines join:\n  litek8s install server --listen 0.0.0.0:6443\n";
+    };
+    let address = service.address.or(Some(listen.ip()).filter(|ip| !ip.is_unspecified())).or(source);
+    let url = match address {
+        Some(address) => format!("https://{}", SocketAddr::new(address, listen.port())),
+        None => format!("https://ADDRESS:{}", listen.port()),
+    };
+    let mut add = |what: &str, command: &str, file: &Path| {
+        let _ = match machine.read(file).filter(|_| terminal) {
+            Some(token) => writeln!(text, "Add {what}:\n  sh install.sh {command} --token {}", token.trim()),
+            None => {
+                writeln!(
+                    text,
+                    "Add {what}, with the TOKEN in {}:\n  sh install.sh {command} --token TOKEN",
+                    file.display()
+                )
+            }
+        };
+    };
+    add("a node", &format!("agent --join {url}"), agent_token);
+    if service.raft.is_none() {
+        return text + "To let other servers join:\n  litek8s install server --cluster-init\n";
+    }
+    // All servers use one port.
+    let port =
+        if listen.port() == 6443 { String::new() } else { format!(" --listen 0.0.0.0:{}", listen.port()) };
+    add("a server", &format!("server --server {url}{port}"), server_token);
+    text
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::service::Role;
+    use crate::testing::{Fixture, service};
+
+    #[test]
+    fn the_commands_have_the_public_address_and_tokens_only_on_a_terminal() {
+        let fixture = Fixture::new();
+        fixture.write("/var/lib/litek8s/agent-token", "for-nodes\n");
+        fixture.write("/var/lib/litek8s/server-token", "for-servers\n");
+        let printed = |flags, terminal| {
+            text(&fixture.machine, &service(Role::Server, flags), "10.0.0.1".parse().ok(), terminal)
+        };
+        let single = printed("--listen 0.0.0.0:6443", true);
+        assert!(
+            single.contains("sh install.sh agent --join https://10.0.0.1:6443 --token for-nodes\n"),
+            "{single}"
+        );
+        assert!(!single.contains("for-servers"), "{single}");
+        let flags = "--listen [::]:6443 --cluster-init --node-external-ip 2001:db8::1";
+        assert!(
+            printed(flags, true).contains("server --server https://[2001:db8::1]:6443 --token for-servers\n")
+        );
+        assert!(!printed(flags, false).contains("for-"));
+    }
+}

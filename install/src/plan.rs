@@ -1,0 +1,200 @@
+//! Decides what an installation is to be, from the installed unit and the given flags. It changes nothing.
+
+use std::path::PathBuf;
+
+use anyhow::{bail, ensure};
+use litek8s_daemon::files::PRIVATE_FILE;
+use litek8s_daemon::join_token::JoinToken;
+
+use crate::flags::{self, Flags};
+use crate::installed::{self, Installed};
+use crate::machine::Machine;
+use crate::options::Options;
+use crate::program::Program;
+use crate::service::{Role, STATE_DIR, Service};
+use crate::{binary, unit};
+
+const TOKEN_FLAGS: [&str; 2] = ["token", "token-file"];
+/// The mode of units, which `systemctl cat` shows to everybody.
+pub(crate) const PUBLIC_FILE: u32 = 0o644;
+/// A new configuration file.
+pub(crate) const EMPTY_CONFIG: &str = "\
+# Flags of the service by their names, for example:
+#   node-name: kitchen
+# A flag in the unit (`systemctl cat`) takes precedence. `litek8s install` checks this file and restarts the service.
+";
+
+pub(crate) struct Request<'a> {
+    pub(crate) role: Role,
+    pub(crate) options: &'a Options,
+    pub(crate) flags: Flags,
+    /// Whether a variable of the installer's environment has the token, or names its file.
+    pub(crate) token_in_environment: bool,
+}
+
+pub(crate) struct Plan {
+    pub(crate) service: Service,
+    /// What is installed now.
+    pub(crate) earlier: Option<Service>,
+    /// In the order of writing: what a unit needs comes before it.
+    pub(crate) files: Vec<File>,
+}
+
+pub(crate) struct File {
+    pub(crate) path: String,
+    pub(crate) text: String,
+    pub(crate) mode: u32,
+}
+
+impl File {
+    fn private(path: String, text: String) -> Self {
+        Self { path, text, mode: PRIVATE_FILE }
+    }
+}
+
+impl Plan {
+    pub(crate) fn new(machine: &Machine, program: &Program, request: &Request<'_>) -> anyhow::Result<Self> {
+        let role = request.role;
+        let installed = Installed::find(machine, program, role)?;
+        if let Some(file) = installed.as_ref().and_then(|installed| installed.overridden_by.as_ref()) {
+            bail!("{file} replaces the unit's ExecStart: move that line into {}", unit::path(&role.unit()));
+        }
+        // Flags that are not valid any more can be corrected by this very command.
+        let earlier = installed.as_ref().and_then(|installed| installed.service(program, role).ok());
+        let other = Installed::find(machine, program, role.other())?;
+        let other = other.map(|other| other.service(program, role.other())).transpose()?;
+        let other_is_node = other.is_some_and(|other| other.state_dir.is_some());
+
+        let mut flags = merge(program, installed.as_ref(), request)?;
+        let (config, mut files) = (role.file(".yaml"), Vec::new());
+        if flags.value("config").is_none_or(|file| file == config) {
+            // A missing file is written below, so it cannot be parsed yet.
+            flags.take(&["config"]);
+            if machine.exists(&config) {
+                flags.set("config", &config);
+            }
+        }
+        if installed.is_none() && role == Role::Server {
+            add_server_defaults(program, &mut flags, !request.options.no_node && !other_is_node)?;
+        }
+        let parsed = program.parse(role, &flags).map_err(|error| match &installed {
+            Some(_) => {
+                error.context("the flags are not valid with the installed ones, which --unset FLAG removes")
+            }
+            None => error,
+        })?;
+        let service = Service::of(role, &parsed)?;
+        for flag in ["cleanup", "in-cluster"] {
+            ensure!(!parsed.is_given(flag), "--{flag} is not for a service");
+        }
+        check_node(&service, request.options, other_is_node)?;
+        if let Some(earlier) = &earlier {
+            check_directories(earlier, &service)?;
+        }
+
+        let is_new = request.token_in_environment || request.flags.has("token-file") || flags.has("token");
+        if service.join.is_some() && is_new {
+            let token = parsed.token()?.read()?;
+            check_token(role, &token)?;
+            flags.take(&TOKEN_FLAGS);
+            flags.set("token-file", &role.file("-token"));
+            files.push(File::private(role.file("-token"), token.reveal() + "\n"));
+        } else if service.join.is_some() && !service.is_member(machine) && installed.is_none() {
+            check_token(role, &parsed.token()?.read()?)?;
+        }
+        if !flags.has("config") {
+            flags.set("config", &config);
+            files.push(File::private(config, EMPTY_CONFIG.to_owned()));
+        }
+
+        let binary = binary::destination(machine);
+        if let Some(state_dir) = service.state_dir.as_ref().filter(|_| service.runtime.is_some()) {
+            files.extend(replace_unit(machine, unit::PODS, unit::pods(binary, state_dir))?);
+        }
+        files.extend(replace_unit(machine, &role.unit(), unit::daemon(&service, binary, &flags))?);
+        Ok(Self { service, earlier, files })
+    }
+}
+
+/// The installed flags, changed as the request says.
+fn merge(program: &Program, installed: Option<&Installed>, request: &Request<'_>) -> anyhow::Result<Flags> {
+    let daemon = program.daemon(request.role)?;
+    let mut flags = installed.map(|installed| installed.flags.clone()).unwrap_or_default();
+    for name in &request.options.unset {
+        let name = flags::primary(daemon, name.trim_start_matches('-'));
+        ensure!(flags.has(name), "--unset {name}: {} has no such flag", request.role.unit());
+        flags.take(&[name]);
+    }
+    let mut given = request.flags.clone();
+    given.make_paths_absolute(daemon)?;
+    if request.token_in_environment || TOKEN_FLAGS.iter().any(|name| given.has(name)) {
+        flags.take(&TOKEN_FLAGS);
+    }
+    flags.merge(given);
+    Ok(flags)
+}
+
+/// A new server serves other machines, and is a node.
+fn add_server_defaults(program: &Program, flags: &mut Flags, is_node: bool) -> anyhow::Result<()> {
+    let node_dir = flags::primary(program.daemon(Role::Server)?, "node-dir");
+    // The node's flags are not valid without a directory, so an error here may mean just that.
+    let has =
+        |flags: &Flags, name| program.parse(Role::Server, flags).is_ok_and(|parsed| parsed.is_given(name));
+    if is_node && !flags.has(node_dir) && !has(flags, node_dir) {
+        flags.set(node_dir, STATE_DIR);
+    }
+    if !flags.has("listen") && !has(flags, "listen") {
+        flags.set("listen", "0.0.0.0:6443");
+    }
+    Ok(())
+}
+
+fn check_node(service: &Service, options: &Options, other_is_node: bool) -> anyhow::Result<()> {
+    if service.state_dir.is_some() {
+        ensure!(!options.no_node, "--no-node is for a new server without --node-dir");
+        let other = service.role.other().unit();
+        ensure!(!other_is_node, "this machine is a node already, by {other}, and can have only one agent");
+    }
+    Ok(())
+}
+
+/// A service with another directory would start empty, and leave its cluster or its pods behind.
+fn check_directories(earlier: &Service, service: &Service) -> anyhow::Result<()> {
+    let pairs: [(&str, &Option<PathBuf>, &Option<PathBuf>); 2] =
+        [("server", &earlier.data_dir, &service.data_dir), ("node", &earlier.state_dir, &service.state_dir)];
+    for (whose, earlier, wanted) in pairs {
+        if let Some(earlier) = earlier.as_ref().filter(|earlier| wanted.as_ref() != Some(earlier)) {
+            bail!(
+                "the {whose}'s directory is {}, and an upgrade cannot change that: run `litek8s uninstall`, which keeps \
+                 it, move it, and install again",
+                earlier.display()
+            );
+        }
+    }
+    Ok(())
+}
+
+fn check_token(role: Role, token: &JoinToken) -> anyhow::Result<()> {
+    ensure!(
+        role == Role::Agent || token.user() == "server",
+        "this token only lets nodes join: use the file server-token of a running server"
+    );
+    Ok(())
+}
+
+/// The files that put `text` in the place of a unit. Of one written by hand, a copy and its own settings are kept.
+fn replace_unit(machine: &Machine, name: &str, text: String) -> anyhow::Result<Vec<File>> {
+    let (path, mut files) = (unit::path(name), Vec::new());
+    let earlier = machine.read_if_exists(&path)?;
+    if let Some(earlier) = earlier.filter(|earlier| !earlier.starts_with(unit::HEADER)) {
+        // Both are private, because the unit may have had a token.
+        let settings = installed::own_settings(&earlier, &text);
+        files.extend(settings.map(|text| File::private(format!("{}/kept.conf", unit::drop_ins(name)), text)));
+        files.push(File::private(format!("{}/replaced-unit.txt", unit::drop_ins(name)), earlier));
+    }
+    files.push(File { path, text, mode: PUBLIC_FILE });
+    Ok(files)
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,178 @@
+//! Checks what a node needs of the machine: the kernel's version and modules, cgroups, a runtime and a file system.
+
+use std::path::Path;
+
+use super::{Check, Finding};
+use crate::machine::{Machine, SYSTEM_PATH};
+use crate::service::Service;
+
+const OLDEST: (u32, u32) = (5, 10);
+const NETWORK_MODULES: [&str; 3] = ["nf_tables", "nf_conntrack", "nf_nat"];
+const POD_MODULES: [&str; 3] = ["veth", "bridge", "overlay"];
+const CONTROLLERS: [&str; 3] = ["cpu", "memory", "pids"];
+/// Where a Raspberry Pi has its kernel's command line, since Debian 12 and before.
+const PI_COMMAND_LINES: [&str; 2] = ["/boot/firmware/cmdline.txt", "/boot/cmdline.txt"];
+
+pub(super) fn check(machine: &Machine, service: &Service) -> Vec<Finding> {
+    let Some(state_dir) = &service.state_dir else { return Vec::new() };
+    let release = machine.read("/proc/sys/kernel/osrelease").unwrap_or_default();
+    let mut findings = vec![version(release.trim()), modules(machine, release.trim(), service)];
+    if let Some(wanted) = &service.runtime {
+        findings.extend([cgroups(machine), runtime(machine, wanted), storage(machine, state_dir)]);
+    }
+    findings.into_iter().flatten().collect()
+}
+
+fn version(release: &str) -> Option<Finding> {
+    let mut numbers = release.split(|character: char| !character.is_ascii_digit()).map(str::parse::<u32>);
+    let found = (numbers.next()?.ok()?, numbers.next()?.ok()?);
+    let cure = format!("install Linux {}.{} or newer, and reboot", OLDEST.0, OLDEST.1);
+    (found < OLDEST).then(|| Check::Kernel.fails(format!("Linux {release} is too old"), cure))
+}
+
+/// The kernel loads modules when they are first used, so it is enough that they are installed.
+fn modules(machine: &Machine, release: &str, service: &Service) -> Option<Finding> {
+    let list = |name: &str| machine.read(format!("/lib/modules/{release}/{name}"));
+    let (loadable, built_in) = (list("modules.dep"), list("modules.builtin").unwrap_or_default());
+    let has = |module: &str| {
+        let file = format!("/{module}.ko");
+        machine.exists(format!("/sys/module/{module}"))
+            || built_in.contains(&file)
+            || loadable.as_ref().is_some_and(|loadable| loadable.contains(&file))
+    };
+    let for_pods = POD_MODULES.into_iter().filter(|_| service.runtime.is_some());
+    let mut missing: Vec<&str> =
+        NETWORK_MODULES.into_iter().chain(for_pods).filter(|module| !has(module)).collect();
+    if service.wireguard_port.is_some() && !has("wireguard") && !machine.exists("/dev/net/tun") {
+        missing.push("wireguard or tun");
+    }
+    let names = missing.join(", ");
+    (!missing.is_empty()).then(|| match loadable {
+        Some(_) => Check::Kernel.fails(
+            format!("the kernel has no module {names}"),
+            format!("install its other modules; on Ubuntu: apt-get install linux-modules-extra-{release}"),
+        ),
+        None => Check::Kernel.warns(
+            format!("/lib/modules/{release} is missing, and these modules are not loaded: {names}"),
+            "reboot if the kernel was upgraded; in a container, load them on its host",
+        ),
+    })
+}
+
+fn cgroups(machine: &Machine) -> Option<Finding> {
+    let unified = machine.read("/sys/fs/cgroup/cgroup.controllers");
+    let has = |controller: &str| match &unified {
+        Some(enabled) => enabled.split_whitespace().any(|name| name == controller),
+        None => machine.exists(format!("/sys/fs/cgroup/{controller}/cgroup.procs")),
+    };
+    let missing: Vec<&str> = CONTROLLERS.into_iter().filter(|controller| !has(controller)).collect();
+    let on_pi = PI_COMMAND_LINES.into_iter().find(|file| machine.exists(file));
+    let cure = match on_pi.filter(|_| missing.contains(&"memory")) {
+        Some(file) => {
+            format!("append `cgroup_enable=memory cgroup_memory=1` to the line in {file}, and reboot")
+        }
+        None => {
+            "remove cgroup_disable= from the kernel's command line, and reboot; in a container, delegate the \
+                 controllers to it"
+                .to_owned()
+        }
+    };
+    let problem = format!("pods need the cgroup controller {}", missing.join(", "));
+    (!missing.is_empty()).then(|| Check::Cgroups.fails(problem, cure))
+}
+
+/// Looks in the service's `PATH`, not in the installer's.
+fn runtime(machine: &Machine, wanted: &str) -> Option<Finding> {
+    let has =
+        |name: &str| SYSTEM_PATH.split(':').any(|directory| machine.exists(format!("{directory}/{name}")));
+    let names = if wanted == "auto" { vec!["crun", "runc"] } else { vec![wanted] };
+    if !names.iter().any(|name| has(name)) {
+        return Some(Check::Runtime.fails(
+            format!("pods need {}", names.join(" or ")),
+            format!("run `apt-get install {0}` or `dnf install {0}`; --runtime none runs no pods", names[0]),
+        ));
+    }
+    let is_hybrid = machine.exists("/sys/fs/cgroup/unified");
+    (is_hybrid && (wanted == "crun" || !has("runc"))).then(|| {
+        Check::Runtime
+            .warns("crun refuses most machines with hybrid cgroups", "install runc, and use --runtime auto")
+    })
+}
+
+fn storage(machine: &Machine, state_dir: &Path) -> Option<Finding> {
+    let mounts = machine.mounts().into_iter().filter(|mount| state_dir.starts_with(&mount.point));
+    let kind = mounts.max_by_key(|mount| mount.point.components().count())?.file_system;
+    matches!(kind.as_str(), "overlay" | "nfs" | "nfs4" | "cifs" | "vfat" | "exfat").then(|| {
+        Check::Storage.fails(
+            format!("{} is on {kind}, which cannot hold the layers of containers", state_dir.display()),
+            "give --node-dir a directory on ext4, XFS or Btrfs",
+        )
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::service::Role;
+    use crate::testing::{Fixture, service};
+
+    const MODULES: &str = "/lib/modules/6.1.0-9/modules.dep";
+
+    /// What is found on a machine that has everything, but for `changes`.
+    fn found(flags: &str, changes: &[(&str, Option<&str>)]) -> String {
+        let fixture = Fixture::new();
+        fixture.write("/proc/sys/kernel/osrelease", "6.1.0-9\n");
+        fixture.write(
+            MODULES,
+            "n/nf_tables.ko.xz: n/nf_conntrack.ko.xz\nn/nf_nat.ko:\nn/veth.ko:\nn/wireguard.ko:\n",
+        );
+        fixture.write("/lib/modules/6.1.0-9/modules.builtin", "fs/overlay.ko\n");
+        fixture.write("/sys/module/bridge/version", "");
+        fixture.write("/sys/fs/cgroup/cgroup.controllers", "cpuset cpu io memory pids\n");
+        fixture.write("/proc/self/mounts", "/dev/a / ext4 rw 0 0\nb /mnt/my\\040disk nfs4 rw 0 0\n");
+        fixture.write("/usr/bin/crun", "");
+        for (path, text) in changes {
+            match text {
+                Some(text) => fixture.write(path, text),
+                None => fixture.machine.remove(path).unwrap(),
+            }
+        }
+        let findings = check(&fixture.machine, &service(Role::Server, flags));
+        findings.iter().map(Finding::to_string).collect::<Vec<_>>().join("\n")
+    }
+
+    #[test]
+    fn each_lack_is_named_with_its_cure() {
+        assert_eq!(found("--node-dir /a", &[]), "");
+        let controllers = ("/sys/fs/cgroup/cgroup.controllers", Some("cpuset cpu pids"));
+        for (changes, expected) in [
+            (
+                vec![("/proc/sys/kernel/osrelease", Some("5.4.0-1"))],
+                "failed: kernel: Linux 5.4.0-1 is too old",
+            ),
+            (
+                vec![(MODULES, Some("n/nf_tables.ko:"))],
+                "no module nf_conntrack, nf_nat, veth, wireguard or tun",
+            ),
+            (vec![(MODULES, None)], "warning: kernel: /lib/modules/6.1.0-9 is missing"),
+            (vec![controllers], "controller memory\n    remove cgroup_disable="),
+            (
+                vec![controllers, ("/boot/firmware/cmdline.txt", Some(""))],
+                "=1` to the line in /boot/firmware/cmdline.txt",
+            ),
+            (vec![("/usr/bin/crun", None)], "pods need crun or runc\n    run `apt-get install crun`"),
+            (vec![("/sys/fs/cgroup/unified", Some(""))], "warning: runtime: crun refuses"),
+        ] {
+            let found = found("--node-dir /a", &changes);
+            assert!(found.contains(expected), "{found}");
+        }
+        assert!(found("--node-dir /a --runtime runc", &[]).starts_with("failed: runtime: pods need runc\n"));
+        assert!(found("--node-dir /mnt/my\u{a0}disk/a", &[]).contains("is on nfs4"));
+    }
+
+    #[test]
+    fn what_runs_no_pods_needs_no_runtime() {
+        let without = [("/usr/bin/crun", None), ("/sys/fs/cgroup/cgroup.controllers", None)];
+        assert_eq!(found("", &without) + &found("--node-dir /a --runtime none", &without), "");
+    }
+}

@@ -1,0 +1,143 @@
+//! What the installer needs to know of a server or an agent: its names, directories and ports.
+
+use std::net::{IpAddr, Ipv4Addr, SocketAddr};
+use std::path::{Path, PathBuf};
+
+use anyhow::Context;
+use litek8s_daemon::serve;
+use litek8s_daemon::servers::ServerUrl;
+
+use crate::machine::Machine;
+use crate::program::Parsed;
+
+/// Tokens and the user's configuration.
+pub(crate) const CONFIG_DIR: &str = "/etc/litek8s";
+/// The server's default `--data-dir`.
+pub(crate) const DATA_DIR: &str = "/var/lib/litek8s";
+/// The agent's default `--state-dir`.
+pub(crate) const STATE_DIR: &str = "/var/lib/litek8s/agent";
+/// A link to the administrator's kubeconfig.
+pub(crate) const KUBECONFIG_LINK: &str = "/etc/litek8s/kubeconfig.yaml";
+const WIREGUARD_PORT: u16 = 51820;
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Role {
+    Server,
+    Agent,
+}
+
+impl Role {
+    /// In the order of an upgrade.
+    pub(crate) const ALL: [Self; 2] = [Self::Server, Self::Agent];
+
+    pub(crate) fn name(self) -> &'static str {
+        match self {
+            Self::Server => "server",
+            Self::Agent => "agent",
+        }
+    }
+
+    pub(crate) fn subcommand(self) -> &'static str {
+        match self {
+            Self::Server => "apiserver",
+            Self::Agent => "agent",
+        }
+    }
+
+    pub(crate) fn other(self) -> Self {
+        match self {
+            Self::Server => Self::Agent,
+            Self::Agent => Self::Server,
+        }
+    }
+
+    pub(crate) fn unit(self) -> String {
+        format!("litek8s-{}.service", self.name())
+    }
+
+    /// Its file in [`CONFIG_DIR`] with this ending.
+    pub(crate) fn file(self, ending: &str) -> String {
+        format!("{CONFIG_DIR}/{}{ending}", self.name())
+    }
+}
+
+#[derive(Debug, Clone)]
+pub(crate) struct Service {
+    pub(crate) role: Role,
+    /// Only a server has one, and a kubeconfig.
+    pub(crate) data_dir: Option<PathBuf>,
+    pub(crate) kubeconfig: Option<PathBuf>,
+    /// Only a node has one.
+    pub(crate) state_dir: Option<PathBuf>,
+    /// The value of `--runtime`, if this machine is to run pods.
+    pub(crate) runtime: Option<String>,
+    /// The server whose cluster it joins.
+    pub(crate) join: Option<ServerUrl>,
+    pub(crate) listen: Vec<SocketAddr>,
+    /// Where it listens for other servers, if its flags ask for any.
+    pub(crate) raft: Option<SocketAddr>,
+    pub(crate) wireguard_port: Option<u16>,
+    /// The address for other machines, if a flag names one.
+    pub(crate) address: Option<IpAddr>,
+    pub(crate) has_node_ip: bool,
+    /// A server's files with the tokens for agents and for servers.
+    pub(crate) token_files: Option<[PathBuf; 2]>,
+}
+
+impl Service {
+    pub(crate) fn of(role: Role, parsed: &Parsed<'_>) -> anyhow::Result<Self> {
+        // A service's working directory is the root.
+        let path = |name: &str| parsed.value(name).map(|value| Path::new("/").join(value));
+        let port = |name: &str| parsed.value(name).and_then(|value| value.parse::<u16>().ok());
+        let sockets = |name: &str| -> Vec<SocketAddr> {
+            parsed.values(name).iter().filter_map(|value| serve::address(value).ok()).collect()
+        };
+        let (data_dir, join_flag) = match role {
+            Role::Server => (path("data-dir"), "server"),
+            Role::Agent => (None, "join"),
+        };
+        let in_data_dir = |name: &str, default: &str| {
+            data_dir.as_ref().map(|dir| path(name).unwrap_or_else(|| dir.join(default)))
+        };
+        let join = parsed.value(join_flag).map(|url| url.parse::<ServerUrl>());
+        let join = join.transpose().with_context(|| format!("--{join_flag}"))?;
+        let (state_dir, listen) = (path("node-dir"), sockets("listen"));
+        let clustered = role == Role::Server && (join.is_some() || parsed.is_given("cluster-init"));
+        let beside_api = listen
+            .first()
+            .map(|api| SocketAddr::new(api.ip(), port("raft-port").unwrap_or(api.port().saturating_add(1))));
+        let addresses = ["advertise-address", "node-external-ip", "node-ip"];
+        Ok(Self {
+            role,
+            kubeconfig: in_data_dir("kubeconfig", "admin.kubeconfig"),
+            token_files: in_data_dir("agent-token-file", "agent-token")
+                .zip(in_data_dir("server-token-file", "server-token"))
+                .map(<[PathBuf; 2]>::from),
+            runtime: parsed.value("runtime").filter(|runtime| state_dir.is_some() && runtime != "none"),
+            raft: sockets("raft-listen").first().copied().or(beside_api).filter(|_| clustered),
+            wireguard_port: (state_dir.is_some() && parsed.value("mesh").is_none_or(|mesh| mesh != "false"))
+                .then(|| port("wireguard-port").unwrap_or(WIREGUARD_PORT)),
+            address: addresses.iter().find_map(|name| parsed.value(name)?.parse().ok()),
+            has_node_ip: parsed.is_given("node-ip"),
+            data_dir,
+            state_dir,
+            join,
+            listen,
+        })
+    }
+
+    /// Whether it has joined a cluster, and so needs no token.
+    pub(crate) fn is_member(&self, machine: &Machine) -> bool {
+        let proof = match self.role {
+            Role::Server => self.data_dir.as_ref().map(|dir| dir.join("pki/ca.crt")),
+            Role::Agent => self.state_dir.as_ref().map(|dir| dir.join("node.crt")),
+        };
+        proof.is_some_and(|file| machine.exists(file))
+    }
+
+    /// The ports that it opens, with their protocols.
+    pub(crate) fn ports(&self) -> Vec<(&'static str, SocketAddr)> {
+        let tcp = self.listen.iter().chain(&self.raft).map(|address| ("tcp", *address));
+        tcp.chain(self.wireguard_port.map(|port| ("udp", (Ipv4Addr::UNSPECIFIED, port).into()))).collect()
+    }
+}

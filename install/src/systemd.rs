@@ -1,0 +1,141 @@
+//! Restarts a unit and waits until its daemon reports that it is ready.
+
+use std::collections::BTreeSet;
+use std::time::{Duration, Instant};
+
+use anyhow::{bail, ensure};
+use tokio_util::sync::CancellationToken;
+
+use crate::machine::Machine;
+
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
+/// How often a wait says that it goes on.
+const PROGRESS_INTERVAL: Duration = Duration::from_secs(5);
+/// The most lines of a log that are read at a time.
+const LOG_LINES: &str = "--lines=20";
+
+/// The properties of a unit (`org.freedesktop.systemd1(5)`).
+pub(crate) struct State {
+    active: String,
+    sub: String,
+    /// What the daemon last sent as `STATUS=`.
+    status: String,
+    /// Changes with every start.
+    invocation: String,
+}
+
+impl State {
+    pub(crate) fn of(machine: &Machine, unit: &str) -> anyhow::Result<Self> {
+        let text = machine
+            .run("systemctl", &["show", "--property=ActiveState,SubState,StatusText,InvocationID", unit])?;
+        let get =
+            |key: &str| text.lines().find_map(|line| line.strip_prefix(key)).unwrap_or_default().to_owned();
+        Ok(Self {
+            active: get("ActiveState="),
+            sub: get("SubState="),
+            status: get("StatusText="),
+            invocation: get("InvocationID="),
+        })
+    }
+
+    pub(crate) fn is_stopped(&self) -> bool {
+        matches!(self.active.as_str(), "inactive" | "failed")
+    }
+}
+
+/// Restarts a unit, and waits for at most `timeout` until it is ready; not at all if that is zero.
+pub(crate) fn restart(
+    machine: &Machine,
+    unit: &str,
+    timeout: Duration,
+    interrupt: &CancellationToken,
+) -> anyhow::Result<()> {
+    let earlier = State::of(machine, unit)?.invocation;
+    machine.run("systemctl", &["restart", "--no-block", unit])?;
+    println!("starting {unit}");
+    if timeout.is_zero() {
+        return Ok(());
+    }
+    let (began, mut next_progress) = (Instant::now(), PROGRESS_INTERVAL);
+    let (mut started, mut shown) = (None, BTreeSet::new());
+    loop {
+        let state = State::of(machine, unit)?;
+        let seconds = began.elapsed().as_secs();
+        if state.invocation != earlier && !state.invocation.is_empty() {
+            let invocation = started.get_or_insert_with(|| state.invocation.clone());
+            // systemd 254 added `auto-restart-queued`.
+            if *invocation != state.invocation || state.is_stopped() || state.sub.starts_with("auto-restart")
+            {
+                bail!(
+                    "{unit} ended before it was ready. systemd starts it again; correct its flags with `litek8s \
+                     install`, or run `litek8s uninstall`. Its last lines:\n{}",
+                    log(machine, invocation)
+                );
+            }
+            if state.active == "active" {
+                show_warnings(&log(machine, invocation), &mut shown);
+                println!("{unit} is ready after {:.1} s", began.elapsed().as_secs_f32());
+                return Ok(());
+            }
+        }
+        if began.elapsed() >= next_progress {
+            next_progress = began.elapsed() + PROGRESS_INTERVAL;
+            if let Some(invocation) = &started {
+                show_warnings(&log(machine, invocation), &mut shown);
+            }
+            println!(
+                "  {seconds} s: {}",
+                if state.status.is_empty() { &state.active } else { &state.status }
+            );
+        }
+        ensure!(
+            began.elapsed() < timeout && !interrupt.is_cancelled(),
+            "{unit} is not ready after {seconds} s. It stays installed and goes on trying: see `journalctl -u {unit}`"
+        );
+        std::thread::sleep(POLL_INTERVAL);
+    }
+}
+
+fn log(machine: &Machine, invocation: &str) -> String {
+    let filter = format!("_SYSTEMD_INVOCATION_ID={invocation}");
+    let lines = machine.run("journalctl", &["--quiet", "--no-pager", "--output=cat", LOG_LINES, &filter]);
+    lines.unwrap_or_else(|error| format!("{error:#}"))
+}
+
+/// Prints each warning and error once, without its time.
+fn show_warnings(log: &str, shown: &mut BTreeSet<String>) {
+    for line in log.lines() {
+        if let Some((_, message)) = line.split_once(" WARN ").or_else(|| line.split_once(" ERROR "))
+            && shown.insert(message.to_owned())
+        {
+            println!("  {message}");
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::testing::Fixture;
+
+    fn wait(states: &[(&str, &str, &str)]) -> anyhow::Result<()> {
+        let fixture = Fixture::new();
+        let text = |(id, active, sub): &(&str, &str, &str)| {
+            format!("InvocationID={id}\nActiveState={active}\nSubState={sub}")
+        };
+        fixture.answers("systemctl show", states.iter().map(text).collect());
+        fixture.answer("systemctl restart", "");
+        fixture.answer("journalctl", "litek8s: the reason");
+        restart(&fixture.machine, "a.service", Duration::from_secs(60), &CancellationToken::new())
+    }
+
+    #[test]
+    fn only_the_new_process_counts() {
+        let old = ("1", "active", "running");
+        wait(&[old, old, ("2", "activating", "start"), ("2", "active", "running")]).unwrap();
+        for end in [("2", "activating", "auto-restart"), ("3", "activating", "start")] {
+            let error = wait(&[old, old, ("2", "activating", "start"), end]).unwrap_err().to_string();
+            assert!(error.ends_with("Its last lines:\nlitek8s: the reason"), "{error}");
+        }
+    }
+}

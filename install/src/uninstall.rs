@@ -1,0 +1,137 @@
+//! `litek8s uninstall`: stops the services, has the agent remove what it has made, and removes units and binary. The
+//! units stay until the node is clean, so that the command can be repeated after a failure.
+
+mod data;
+
+use std::time::{Duration, Instant};
+
+use anyhow::{Context, ensure};
+
+use crate::directories::Directories;
+use crate::installed::Installed;
+use crate::machine::Machine;
+use crate::options::Uninstall;
+use crate::plan::EMPTY_CONFIG;
+use crate::program::Program;
+use crate::service::{CONFIG_DIR, KUBECONFIG_LINK, Role};
+use crate::systemd::State;
+use crate::{binary, preflight, unit};
+
+/// The time for the pods' unit to end, once it has no pods.
+const STOP_TIMEOUT: Duration = Duration::from_secs(60);
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
+/// The directories of the pods' logs.
+const LOG_DIRS: [&str; 2] = ["/var/log/pods", "/var/log/containers"];
+
+impl Uninstall {
+    /// Removes the services of this machine with their pods and their network configuration. Blocks.
+    ///
+    /// # Errors
+    /// When something could not be removed.
+    pub fn run(self, program: &Program) -> anyhow::Result<()> {
+        let machine = Machine::this();
+        preflight::require_root_and_systemd(&machine)?;
+        self.remove(&machine, program)
+    }
+
+    fn remove(self, machine: &Machine, program: &Program) -> anyhow::Result<()> {
+        let (mut directories, mut found) = (Directories::load(machine)?, Vec::new());
+        for role in Role::ALL {
+            if let Some(installed) = Installed::find(machine, program, role)? {
+                let service = installed.service(program, role)?;
+                directories.add(&service);
+                found.push((installed, service));
+            }
+        }
+        // The agent stops first, because it may have something to tell its server.
+        for (_, service) in found.iter().rev() {
+            println!("stopping {}", service.role.unit());
+            machine.run("systemctl", &["disable", "--quiet", "--now", &service.role.unit()])?;
+        }
+        for state_dir in found.iter().filter_map(|(_, service)| service.state_dir.as_ref()) {
+            println!("removing the pods, and the node's links, addresses, routes and nftables tables");
+            let state_dir = format!("--state-dir={}", state_dir.display());
+            machine
+                .run(binary::RUNNING, &["agent", "--cleanup", &state_dir])
+                .context("the services are stopped; run `litek8s uninstall` again when this is mended")?;
+            LOG_DIRS.iter().for_each(|directory| machine.remove_if_empty(directory));
+        }
+        await_pods_unit(machine)?;
+
+        if !self.delete_data {
+            directories.save(machine)?;
+        }
+        let kept = data::delete(machine, &directories, self)?;
+        remove_units(machine)?;
+        self.remove_config(machine)?;
+        if binary::destination(machine) == binary::LOCAL
+            || found.iter().any(|(unit, _)| unit.binary == binary::LOCAL)
+        {
+            machine.remove(binary::LOCAL)?;
+        }
+
+        println!("{}", if found.is_empty() { "no service was installed" } else { "litek8s is removed" });
+        kept.iter().for_each(|line| println!("kept {line}"));
+        for (mut installed, service) in found {
+            installed.flags.take(&["token", "token-file", "config"]);
+            if !self.delete_data {
+                println!("the {}'s flags were: {}", service.role.name(), installed.flags.words().join(" "));
+            }
+            if service.role == Role::Server && service.raft.is_some() {
+                println!(
+                    "if the cluster goes on without this server, run `litek8s server remove NAME` on another"
+                );
+            } else if service.role == Role::Agent {
+                println!("if the cluster goes on without this node, run `kubectl delete node NAME`");
+            }
+        }
+        Ok(())
+    }
+
+    /// What the user has written stays, unless the data goes too.
+    fn remove_config(self, machine: &Machine) -> anyhow::Result<()> {
+        if self.delete_data {
+            return machine.remove(CONFIG_DIR);
+        }
+        for role in Role::ALL {
+            machine.remove(role.file("-token"))?;
+            if machine.read(role.file(".yaml")).as_deref() == Some(EMPTY_CONFIG) {
+                machine.remove(role.file(".yaml"))?;
+            }
+        }
+        if machine.path(KUBECONFIG_LINK).is_symlink() {
+            machine.remove(KUBECONFIG_LINK)?;
+        }
+        machine.remove_if_empty(CONFIG_DIR);
+        Ok(())
+    }
+}
+
+/// The unit refuses a manual stop. It ends when the agent's cleanup has told it to.
+fn await_pods_unit(machine: &Machine) -> anyhow::Result<()> {
+    let deadline = Instant::now() + STOP_TIMEOUT;
+    while !State::of(machine, unit::PODS)?.is_stopped() {
+        ensure!(
+            Instant::now() < deadline,
+            "{0} still runs: end it with `systemctl kill {0}`, and run this again",
+            unit::PODS
+        );
+        std::thread::sleep(POLL_INTERVAL);
+    }
+    Ok(())
+}
+
+fn remove_units(machine: &Machine) -> anyhow::Result<()> {
+    for name in [Role::Server.unit(), Role::Agent.unit(), unit::PODS.to_owned()] {
+        // It fails for a unit that is not loaded, which has nothing to reset.
+        let _ = machine.run("systemctl", &["reset-failed", &name]);
+        for path in [unit::path(&name), unit::drop_ins(&name), unit::path(&name) + ".wants"] {
+            machine.remove(path)?;
+        }
+    }
+    machine.remove(format!("/run/systemd/system/{}.d", unit::PODS))?;
+    machine.run("systemctl", &["daemon-reload"]).map(drop)
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,97 @@
+//! Deletes cluster data and volumes, each only when asked to. It never enters a mount or follows a link to delete data.
+
+use std::path::{Path, PathBuf};
+
+use anyhow::ensure;
+
+use crate::directories::Directories;
+use crate::machine::Machine;
+use crate::options::Uninstall;
+
+/// The directory of `local-path` volumes in a state directory, and how their names begin.
+const STORAGE: &str = "storage";
+const VOLUME_PREFIX: &str = "pvc-";
+
+/// Returns what stays, and why.
+pub(super) fn delete(
+    machine: &Machine,
+    directories: &Directories,
+    asked: Uninstall,
+) -> anyhow::Result<Vec<String>> {
+    // An agent that was started by hand may have had another directory beside the default.
+    let beside = directories.owned.iter().flat_map(|owned| machine.entries(owned));
+    let mut storages: Vec<PathBuf> =
+        directories.state.iter().cloned().chain(beside).map(|directory| directory.join(STORAGE)).collect();
+    storages.sort_unstable();
+    storages.dedup();
+    let used = || directories.data.union(&directories.state).filter(|directory| machine.exists(directory));
+    if asked.delete_data || asked.delete_volumes {
+        for directory in used() {
+            ensure!(
+                !machine.is_locked(directory.join("litek8s.lock")),
+                "a litek8s that systemd did not start uses {}: stop it, and run this again",
+                directory.display()
+            );
+        }
+    }
+    let mounts: Vec<PathBuf> = machine.mounts().into_iter().map(|mount| mount.point).collect();
+    let mut kept = Vec::new();
+    for storage in &storages {
+        if asked.delete_volumes {
+            let is_volume = |path: &PathBuf| {
+                path.file_name().is_some_and(|name| name.to_string_lossy().starts_with(VOLUME_PREFIX))
+            };
+            for volume in machine.entries(storage).into_iter().filter(is_volume) {
+                remove_except(machine, &volume, &mounts)?;
+            }
+            machine.remove_if_empty(storage);
+        }
+        if !machine.entries(storage).is_empty() {
+            let why = if asked.delete_volumes {
+                "not everything in it is a volume"
+            } else {
+                "the volumes (--delete-volumes)"
+            };
+            kept.push(format!("{}: {why}", storage.display()));
+        }
+    }
+    if !asked.delete_data {
+        kept.extend(
+            used().map(|directory| format!("{}: data and keys (--delete-data)", directory.display())),
+        );
+        return Ok(kept);
+    }
+    storages.retain(|storage| !machine.entries(storage).is_empty());
+    let spared = [storages, mounts].concat();
+    for owned in &directories.owned {
+        if machine.path(owned).is_symlink() {
+            kept.push(format!("{}: it is a link; delete what it leads to yourself", owned.display()));
+            continue;
+        }
+        // It may be a mount point itself.
+        for entry in machine.entries(owned) {
+            remove_except(machine, &entry, &spared)?;
+        }
+        machine.remove_if_empty(owned);
+        let mounted = spared
+            .iter()
+            .filter(|path| path.starts_with(owned) && *path != owned && !path.ends_with(STORAGE));
+        kept.extend(mounted.map(|mount| format!("{}: it is a mount", mount.display())));
+    }
+    let foreign = used().filter(|directory| !directories.is_owned(directory));
+    kept.extend(foreign.map(|directory| {
+        format!("{}: it may hold other files too; delete it yourself", directory.display())
+    }));
+    Ok(kept)
+}
+
+/// Removes a tree, but for the `spared` paths and the directories that lead to them.
+fn remove_except(machine: &Machine, path: &Path, spared: &[PathBuf]) -> anyhow::Result<()> {
+    if !spared.iter().any(|spared| spared.starts_with(path)) {
+        return machine.remove(path);
+    }
+    if spared.iter().any(|spared| spared == path) || machine.path(path).is_symlink() {
+        return Ok(());
+    }
+    machine.entries(path).iter().try_for_each(|entry| remove_except(machine, entry, spared))
+}

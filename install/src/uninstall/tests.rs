@@ -1,0 +1,58 @@
+//! What stays after each kind of removal.
+
+use std::path::Path;
+
+use super::*;
+use crate::testing::{Fixture, program};
+
+const OBJECTS: &str = "/var/lib/litek8s/raft/log";
+const VOLUME: &str = "/var/lib/litek8s/agent/storage/pvc-1_default_a/file";
+const CLEANUP: &str = "/proc/self/exe agent --cleanup";
+
+fn server(flags: &str, before: &[&str], after: &[&str]) -> Fixture {
+    let fixture = Fixture::new();
+    fixture.answer("systemctl", "ActiveState=inactive");
+    before.iter().for_each(|file| fixture.write(file, ""));
+    fixture.install(Role::Server, flags).unwrap();
+    after.iter().chain(&[binary::LOCAL]).for_each(|file| fixture.write(file, ""));
+    fixture
+}
+
+fn left(fixture: &Fixture, delete_data: bool, delete_volumes: bool) -> Vec<String> {
+    fixture.answer(CLEANUP, "");
+    Uninstall { delete_data, delete_volumes }.remove(&fixture.machine, &program()).unwrap();
+    fixture.files(Path::new("/"))
+}
+
+#[test]
+fn data_and_volumes_go_only_when_asked() {
+    let installed = || server("", &[], &[OBJECTS, VOLUME]);
+    assert_eq!(left(&installed(), false, false), [VOLUME, OBJECTS]);
+    assert_eq!(left(&installed(), true, false), [VOLUME]);
+    assert_eq!(left(&installed(), false, true), [OBJECTS]);
+    let fixture = installed();
+    assert!(left(&fixture, true, true).is_empty());
+    assert!(!fixture.machine.exists("/var/lib/litek8s"));
+}
+
+#[test]
+fn a_directory_with_other_files_and_a_mount_are_spared() {
+    let (mine, mounted) = ("/srv/all/photo", "/srv/node/disk/file");
+    let volume = "/srv/node/storage/pvc-1/file";
+    let fixture =
+        server("--data-dir /srv/all --node-dir /srv/node", &[mine], &[mounted, volume, "/srv/node/node.key"]);
+    fixture.write("/proc/self/mounts", "a / ext4 rw 0 0\nb /srv/node/disk ext4 rw 0 0\n");
+    // The second run finds the directories without a unit.
+    assert!(left(&fixture, false, false).contains(&"/srv/node/node.key".to_owned()));
+    assert_eq!(left(&fixture, true, false), ["/proc/self/mounts", mine, mounted, volume]);
+}
+
+#[test]
+fn nothing_is_deleted_while_the_node_is_not_clean() {
+    let fixture = server("", &[], &[OBJECTS, VOLUME]);
+    let before = fixture.files(Path::new("/"));
+    Uninstall { delete_data: true, delete_volumes: true }.remove(&fixture.machine, &program()).unwrap_err();
+    assert_eq!(fixture.files(Path::new("/")), before);
+    let cleanup = format!("{CLEANUP} --state-dir=/var/lib/litek8s/agent");
+    assert_eq!(fixture.calls(), ["systemctl disable --quiet --now litek8s-server.service", cleanup.as_str()]);
+}

@@ -1,0 +1,104 @@
+//! The texts of the units.
+
+pub(crate) mod syntax;
+
+use std::path::Path;
+
+use crate::flags::Flags;
+use crate::service::{Role, Service};
+use syntax::quote;
+
+pub(crate) const DIRECTORY: &str = "/etc/systemd/system";
+pub(crate) const PODS: &str = "litek8s-pods.service";
+/// A drop-in that keeps the pods' unit from starting until `/run` is emptied by the next boot.
+pub(crate) const POSTPONEMENT: &str = "/run/systemd/system/litek8s-pods.service.d/until-next-boot.conf";
+/// The first line of every unit that is written here.
+pub(crate) const HEADER: &str =
+    "# Written by `litek8s install`, which also changes the flags. For other settings use `systemctl edit`.";
+
+pub(crate) fn path(unit: &str) -> String {
+    format!("{DIRECTORY}/{unit}")
+}
+
+/// The directory of a unit's drop-ins.
+pub(crate) fn drop_ins(unit: &str) -> String {
+    format!("{DIRECTORY}/{unit}.d")
+}
+
+/// The unit of a server or an agent. Nothing in it makes a mount namespace: pods would not see their volumes.
+pub(crate) fn daemon(service: &Service, binary: &str, flags: &Flags) -> String {
+    let description = match service.role {
+        Role::Server => "API server",
+        Role::Agent => "node agent",
+    };
+    let pods = if service.runtime.is_some() { format!(" {PODS}") } else { String::new() };
+    let arguments = flags.words().iter().fold(String::new(), |all, word| all + " \\\n    " + &quote(word));
+    let (subcommand, environment) = (service.role.subcommand(), service.role.file(".env"));
+    format!(
+        "{HEADER}
+[Unit]
+Description=litek8s {description}
+Wants=network-online.target{pods}
+After=basic.target network-online.target{pods}
+# The default dependencies, except that the boot does not wait for a cluster that is away.
+DefaultDependencies=no
+Requires=sysinit.target
+Conflicts=shutdown.target
+Before=shutdown.target
+StartLimitIntervalSec=0
+
+[Service]
+Type=notify
+ExecStart={binary} {subcommand}{arguments}
+EnvironmentFile=-{environment}
+Restart=always
+RestartSec=3
+# It is ready when it has reached its cluster, however long that takes.
+TimeoutStartSec=infinity
+# At shutdown the pods get their grace periods.
+TimeoutStopSec=120
+# Containers and the userspace tunnel go on while it is restarted.
+KillMode=process
+OOMPolicy=continue
+OOMScoreAdjust=-900
+LimitNOFILE=1048576
+TasksMax=infinity
+
+[Install]
+WantedBy=multi-user.target
+"
+    )
+}
+
+/// The unit whose delegated cgroup holds all pods.
+pub(crate) fn pods(binary: &str, state_dir: &Path) -> String {
+    let state_dir = quote(&state_dir.to_string_lossy());
+    format!(
+        "{HEADER}
+[Unit]
+Description=litek8s pods
+After=network-online.target
+# Stopping this unit stops every pod, and an upgrade never needs it.
+RefuseManualStop=yes
+
+[Service]
+Type=notify
+ExecStart={binary} pod-supervisor --state-dir {state_dir}
+Delegate=yes
+KillMode=process
+OOMPolicy=continue
+LimitNOFILE=1048576
+TasksMax=infinity
+"
+    )
+}
+
+/// The text of [`POSTPONEMENT`].
+pub(crate) fn postponement() -> String {
+    format!(
+        "# The pods of this boot run outside of this unit, and moving them would restart them.
+[Unit]
+ConditionPathExists=!{POSTPONEMENT}
+"
+    )
+}
