@@ -5,7 +5,7 @@ interface Routes {
   workloads: { workloads: Workload[]; notices: Notice[] };
   details: Details;
   policy: Matrix;
-  placements: { services: ServicePlacement[] };
+  placements: { services: { addresses: { address: string; node: string | null; explanation: string }[] }[] };
   findings: { areas: { area: string; summary: string }[]; findings: Finding[] };
   logs: string;
   servers: { servers: Server[] };
@@ -30,7 +30,7 @@ type Labels = Record<string, string>;
 
 interface Notice {
   kind: string;
-  state: "loading" | "namespace" | "forbidden" | "absent" | "stale" | "unreadable";
+  state: "loading" | "namespace" | "forbidden" | "absent" | "failed" | "stale" | "unreadable";
   detail?: string | number;
 }
 
@@ -40,6 +40,7 @@ interface Cluster {
   /** The pairs of nodes in the mesh that are not known to be direct. */
   links: Link[];
   vips: Vip[];
+  waiting: WaitingService[];
   vipEvents: ClusterEvent[];
   notices: Notice[];
 }
@@ -80,13 +81,11 @@ interface Vip {
   problem: string | null;
 }
 
-interface ServicePlacement {
+interface WaitingService {
   namespace: string;
   name: string;
-  ready: boolean;
   reason: string;
   message: string;
-  addresses: { address: string; node: string | null; explanation: string }[];
 }
 
 interface ClusterEvent {

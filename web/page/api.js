@@ -11,6 +11,9 @@ import { redraw } from "./redraw.js";
  * @property {AbortController} abort
  */
 
+/** Longer than `litek8s ui` waits for the cluster. It ends a request over a dead SSH tunnel. */
+const TIMEOUT_MS = 45_000;
+
 /** @type {Map<string, Subscription>} */
 const subscriptions = new Map();
 
@@ -60,7 +63,10 @@ export function dropUnused() {
 /** @param {Subscription} subscription @param {() => string} url @param {number} seconds */
 async function poll(subscription, url, seconds) {
   while (!subscription.abort.signal.aborted) {
-    const { ok, text } = await request(url(), subscription.abort.signal);
+    const { ok, text } = await request(
+      url(),
+      AbortSignal.any([subscription.abort.signal, AbortSignal.timeout(TIMEOUT_MS)]),
+    );
     if (text !== subscription.text) {
       const body = JSON.parse(text);
       const mayPass = ["unavailable", "disconnected"].includes(body.cause);

@@ -35,7 +35,9 @@ function switchTheme() {
 function liveness({ data, failure }) {
   if (failure) return ["bad", "Disconnected"];
   if (!data || data.notices.some(({ state }) => state === "loading")) return ["idle", "Connecting"];
-  return data.notices.some(({ state }) => state === "stale") ? ["bad", "Stale"] : ["good", "Live"];
+  return data.notices.some(({ state }) => state === "stale" || state === "failed")
+    ? ["bad", "Stale"]
+    : ["good", "Live"];
 }
 
 /** @param {Answer<Cluster>} answer @param {string} current */

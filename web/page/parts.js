@@ -101,6 +101,7 @@ const NOTICES = {
   namespace: (kinds, name) => banner("warn", `You may list ${kinds} only in namespace ${name}.`),
   forbidden: (kinds) => banner("warn", `You may not list ${kinds}, so what depends on that is missing here.`),
   absent: (kinds) => banner("idle", `This cluster does not have the kind ${kinds}.`),
+  failed: (kinds, error) => banner("bad", `Failed to list ${kinds}: ${error}`),
   stale: (kinds, error) => banner("bad", `Failed to watch ${kinds}; this is the last known state. ${error}`),
   unreadable: (kinds, count) =>
     banner("warn", `Failed to read ${count} of the objects of ${kinds}; they are left out.`),
@@ -122,7 +123,10 @@ export function notices(all) {
 /** Why nothing can be said about a kind; undefined if something can. @param {Notice[]} all @param {string} kind */
 export function missing(all, kind) {
   const state = all.find((notice) => notice.kind === kind)?.state;
-  return state && { loading: "Loading…", forbidden: "Forbidden", absent: "Not installed" }[String(state)];
+  return (
+    state &&
+    { loading: "Loading…", forbidden: "Forbidden", absent: "Not installed", failed: "Unavailable" }[String(state)]
+  );
 }
 
 /** @param {ClusterEvent[]} all @param {string} none */
@@ -141,6 +145,12 @@ export function events(all, none) {
       h("p", {}, message),
     );
   return all.length ? h("ol.events", {}, all.map(item)) : empty(none);
+}
+
+/** @param {WaitingService} service */
+export function waitingItem({ namespace, name, reason, message }) {
+  const link = h("a.name.grow", { href: to("vips") }, `${namespace}/${name}`);
+  return h("li", {}, h("div.line", {}, link, pill("warn", reason)), h("p", {}, message));
 }
 
 /** The Events, labels and annotations of an object. @param {Answer<Details>} answer */

@@ -70,7 +70,7 @@ impl Api {
         tokio::task::spawn_blocking(move || json(&input.judge())).await.map_err(Failure::unavailable)?
     }
 
-    /// The output of `litek8s vip explain -o json`, computed again when a VipAddress has changed.
+    /// The output of `litek8s vip explain -o json`, for VipAddresses in which an older controller recorded no reason.
     async fn placements(&self) -> Result<Bytes, Failure> {
         let (version, client) = (self.objects.lock().vips.version, self.client.clone());
         let explain = async move {

@@ -27,6 +27,8 @@ pub(crate) enum Access {
     Forbidden(String),
     /// The cluster does not serve the kind.
     Absent,
+    /// The list has failed with this error, and no objects are known.
+    Failed(String),
     /// The watch has failed with this error. The objects are those from before.
     Stale(String),
     /// Complete but for this many objects that do not fit their type.
@@ -111,7 +113,11 @@ impl<K: DeserializeOwned> Store for Listing<K> {
             }
             Update::Applied(object) => self.insert(*object),
             Update::Deleted(key) => self.remove(&key),
-            Update::Failed(error) => self.access = Access::Stale(error),
+            Update::Failed(error) => {
+                let listed =
+                    matches!(self.access, Access::Complete | Access::Namespace(_) | Access::Stale(_));
+                self.access = if listed { Access::Stale(error) } else { Access::Failed(error) };
+            }
         }
     }
 }

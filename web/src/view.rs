@@ -35,6 +35,7 @@ pub(crate) struct ClusterView {
     /// The pairs of nodes in the mesh that are not known to be direct.
     links: Vec<links::Link>,
     vips: Vec<vips::Vip>,
+    waiting: Vec<vips::Waiting>,
     vip_events: Vec<events::EventView>,
     notices: Vec<Notice>,
 }
@@ -45,6 +46,7 @@ pub(crate) fn cluster(objects: &Objects, target: &Target) -> ClusterView {
         nodes: nodes::nodes(objects),
         links: links::links(objects),
         vips: vips::vips(objects),
+        waiting: vips::waiting(objects),
         vip_events: events::newest(objects, |event| {
             event.reason.as_deref().is_some_and(|reason| reason.starts_with("Vip"))
         }),
@@ -52,6 +54,7 @@ pub(crate) fn cluster(objects: &Objects, target: &Target) -> ClusterView {
             ("Node", objects.nodes.access()),
             ("Pod", objects.pods.access()),
             ("VipAddress", objects.vips.access()),
+            ("Service", objects.services.access()),
             ("Event", objects.events.access()),
         ]),
     }
@@ -74,6 +77,7 @@ mod tests {
             json!([
                 {"kind": "Node", "state": "forbidden", "detail": "nodes is forbidden"},
                 {"kind": "VipAddress", "state": "absent"},
+                {"kind": "Service", "state": "loading"},
                 {"kind": "Event", "state": "loading"},
             ])
         );

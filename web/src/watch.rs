@@ -1,6 +1,6 @@
 //! One watch per kind. It works with whatever rights the user has: all namespaces or one, with or without `watch`.
 
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use futures::StreamExt;
 use k8s_openapi::api::apps::v1::{DaemonSet, Deployment, StatefulSet};
@@ -87,11 +87,16 @@ impl Watch {
     async fn run(self) {
         let mut retry = Retry::new(Duration::from_millis(500), POLL);
         loop {
+            let started = Instant::now();
             let everywhere = Api::all_with(self.client.clone(), &self.kind.resource);
-            let mut ending = self.follow(everywhere, Access::Complete, &mut retry).await;
+            let mut ending = self.follow(everywhere, Access::Complete).await;
             if self.kind.namespaced && matches!(ending, Ending::ListForbidden(_)) {
                 let own = Api::namespaced_with(self.client.clone(), &self.namespace, &self.kind.resource);
-                ending = self.follow(own, Access::Namespace(self.namespace.clone()), &mut retry).await;
+                ending = self.follow(own, Access::Namespace(self.namespace.clone())).await;
+            }
+            // A list alone is no success: a watch that always fails at once must not cause list after list.
+            if started.elapsed() > POLL {
+                retry.reset();
             }
             let (update, pause) = match ending {
                 Ending::Expired => (None, retry.next_delay()),
@@ -110,7 +115,7 @@ impl Watch {
     }
 
     /// Every error ends it, because only a new list shows that the cluster answers again.
-    async fn follow(&self, api: Api<DynamicObject>, access: Access, retry: &mut Retry) -> Ending {
+    async fn follow(&self, api: Api<DynamicObject>, access: Access) -> Ending {
         let mut events = watcher::watcher(api, watcher::Config::default().timeout(WATCH_SECONDS)).boxed();
         let mut list = Vec::new();
         while let Some(event) = events.next().await {
@@ -118,7 +123,6 @@ impl Watch {
                 Ok(watcher::Event::Init) => list.clear(),
                 Ok(watcher::Event::InitApply(object)) => list.push(object),
                 Ok(watcher::Event::InitDone) => {
-                    retry.reset();
                     self.send(Update::Listed(access.clone(), std::mem::take(&mut list)));
                 }
                 Ok(watcher::Event::Apply(object)) => self.send(Update::Applied(Box::new(object))),

@@ -142,7 +142,7 @@ fn what_a_user_may_not_read_is_said(browser: &mut Chromium, viewer: &Page) -> Re
     browser.open(&format!("http://{}/", viewer.parts()?.0))?;
     browser.sees("main", "does not have the secret")?;
     browser.open(&viewer.url)?;
-    browser.sees(".banner", "You may not list Node, VipAddress, Event")?;
+    browser.sees(".banner", "You may not list Node, VipAddress, Service, Event")?;
     browser.sees(".banner", "You may list Pod only in namespace default")?;
     ensure!(browser.evaluate("location.hash + document.cookie")? == "");
     browser.click("nav a", "Workloads")?;

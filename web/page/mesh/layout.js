@@ -22,9 +22,9 @@ const NARROW = 640;
 export function layout(names, width, height) {
   const count = names.length;
   const narrow = width < NARROW;
-  const detailed = count <= (narrow ? 4 : 10);
+  const detailed = count <= (narrow ? 4 : height < 620 ? 7 : 10);
   const centre = { x: width / 2, y: height / 2 };
-  const round = Math.min(width, height) / 2 - (narrow ? 62 : 92);
+  const round = Math.min(width, height) / 2 - (narrow ? 80 : 96);
   let radii = { x: round, y: round };
   if (detailed) {
     // The margins hold a label with its VIPs. Three or four nodes in a wide picture have the lower labels beside them.
@@ -53,7 +53,7 @@ export function layout(names, width, height) {
   return {
     detailed,
     labelled: detailed || spacing >= 11,
-    radius: detailed ? 23 : Math.max(2, Math.min(9, spacing * 0.3)),
+    radius: detailed ? 23 : Math.max(2, Math.min(narrow ? 6 : 9, spacing * 0.3)),
     centre,
     places: new Map(sorted.map((name, index) => [name, place(angles[index])])),
   };

@@ -3,7 +3,19 @@
 import { use } from "../api.js";
 import { h } from "../dom.js";
 import { age, counted, nat, quantity, roles, roundTrip } from "../format.js";
-import { banner, block, card, closeLink, details, empty, facts, missing, nodeLink, pill } from "../parts.js";
+import {
+  banner,
+  block,
+  card,
+  closeLink,
+  details,
+  empty,
+  facts,
+  missing,
+  nodeLink,
+  pill,
+  waitingItem,
+} from "../parts.js";
 import { to } from "../route.js";
 import { TONES, describe, endsAt } from "./pairs.js";
 
@@ -40,7 +52,7 @@ function vipItem({ address, namespace, service, node, reason, since, problem }) 
 }
 
 /** @param {Cluster} cluster @param {Link[]} pairs */
-export function summaryPanel({ nodes, links, vips, notices }, pairs) {
+export function summaryPanel({ nodes, links, vips, waiting, notices }, pairs) {
   const down = nodes.filter((node) => !node.ready);
   // A node that is down explains all of its pairs.
   const others = links.filter((pair) => !down.some(({ name }) => endsAt(pair, name)));
@@ -66,6 +78,7 @@ export function summaryPanel({ nodes, links, vips, notices }, pairs) {
     );
   const items = [
     ...nodes.filter((node) => !node.ready || node.problems.length).map(nodeItem),
+    ...waiting.map(waitingItem),
     ...others.toSorted((a, b) => order.indexOf(a.state) - order.indexOf(b.state)).map(pairItem),
   ];
   const calm = pairs.length ? "All nodes are ready, and every pair is direct." : "All nodes are ready.";

@@ -136,16 +136,13 @@ function meshTile({ notices }, pairs) {
 }
 
 /** @param {Cluster} cluster */
-function vipsTile({ vips, notices }) {
-  if (!vips.length) return tile("vips", "VIPs", "idle", "–", missing(notices, "VipAddress") ?? "none placed");
+function vipsTile({ vips, waiting, notices }) {
+  const waits = waiting.length > 0 && counted(waiting.length, "Service waits", "Services wait");
+  if (!vips.length)
+    return tile("vips", "VIPs", waits ? "warn" : "idle", "–", missing(notices, "VipAddress") ?? (waits || "none"));
   const ready = vips.filter((vip) => vip.ready).length;
-  return tile(
-    "vips",
-    "VIPs",
-    ready === vips.length ? "good" : "warn",
-    share(ready, vips.length),
-    `ready on ${counted(new Set(vips.map((vip) => vip.node)).size, "node")}`,
-  );
+  const note = waits ? `ready, ${waits}` : `ready on ${counted(new Set(vips.map((vip) => vip.node)).size, "node")}`;
+  return tile("vips", "VIPs", ready === vips.length && !waits ? "good" : "warn", share(ready, vips.length), note);
 }
 
 /** @param {Failure | undefined} failure */

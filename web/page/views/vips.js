@@ -3,13 +3,14 @@
 import { use } from "../api.js";
 import { h } from "../dom.js";
 import { age } from "../format.js";
-import { banner, card, empty, events, field, missing, nodeLink, notices, pill, table } from "../parts.js";
+import { banner, card, empty, events, field, missing, nodeLink, notices, pill, table, waitingItem } from "../parts.js";
 import { parameter } from "../route.js";
 
 /** @param {Cluster} cluster */
 export function vipsView(cluster) {
-  const { data, failure } = use("placements", 3);
-  const services = failure ? [] : (data?.services ?? []);
+  // Older controllers record no reason.
+  const { data, failure } = cluster.vips.some((vip) => !vip.reason) ? use("placements", 10) : {};
+  const services = data?.services ?? [];
   const explained = new Map(
     services.flatMap(({ addresses }) => addresses.map((one) => [`${one.address} ${one.node}`, one.explanation])),
   );
@@ -32,10 +33,10 @@ export function vipsView(cluster) {
       ),
     );
   const rows = cluster.vips.filter(matches).map(row);
-  const waiting = services.filter((service) => !service.ready);
+  const waiting = cluster.waiting;
   return [
-    notices(cluster.notices.filter(({ kind }) => kind === "VipAddress" || kind === "Event")),
-    failure && banner("warn", `Failed to find the VIPs that have no node: ${failure.message}`),
+    notices(cluster.notices.filter(({ kind }) => kind !== "Node" && kind !== "Pod")),
+    failure && banner("warn", `Failed to explain some placements: ${failure.message}`),
     h(
       "div.split",
       {},
@@ -58,14 +59,4 @@ export function vipsView(cluster) {
       ),
     ),
   ];
-}
-
-/** @param {ServicePlacement} service */
-function waitingItem({ namespace, name, reason, message }) {
-  return h(
-    "li",
-    {},
-    h("div.line", {}, h("strong.grow", {}, `${namespace}/${name}`), pill("warn", reason)),
-    h("p", {}, message),
-  );
 }

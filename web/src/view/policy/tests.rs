@@ -3,7 +3,7 @@
 use serde_json::{Value, json};
 
 use super::*;
-use crate::objects::{Store, Update, listing};
+use crate::objects::{Listing, Store, Update, listing};
 
 fn pod(name: &str, host: usize) -> Value {
     let ports = json!([{"containerPort": 80}, {"containerPort": 9090}]);
@@ -57,11 +57,17 @@ fn a_chosen_port_replaces_the_declared_ones() {
 
 #[test]
 fn without_the_policies_nothing_is_called_allowed() {
-    let mut objects = objects();
-    objects.policies.update(Update::Listed(Access::Forbidden("no".into()), Vec::new()));
-    let matrix = matrix(&objects, "", "");
-    assert!(matrix.verdicts.is_empty());
-    assert_eq!(matrix.notices[0], Notice { kind: "NetworkPolicy", access: Access::Forbidden("no".into()) });
+    let forbidden = Update::Listed(Access::Forbidden("no".into()), Vec::new());
+    let failed = Update::Failed("no".into());
+    for (update, access) in
+        [(forbidden, Access::Forbidden("no".into())), (failed, Access::Failed("no".into()))]
+    {
+        let mut objects = Objects { policies: Listing::default(), ..objects() };
+        objects.policies.update(update);
+        let matrix = matrix(&objects, "", "");
+        assert!(matrix.verdicts.is_empty());
+        assert_eq!(matrix.notices[0], Notice { kind: "NetworkPolicy", access });
+    }
 }
 
 #[test]
