@@ -151,6 +151,21 @@ impl Cluster {
         Ok(running)
     }
 
+    /// Starts the answerers for a VIP of the Service `web`, and opens their port, which is not the Service's.
+    ///
+    /// # Errors
+    /// When there is no such Service, or the answerers cannot be started.
+    pub fn answerers(&self, vip: &str) -> Result<crate::Answerers> {
+        self.kubectl.ok(&[
+            "annotate",
+            "service",
+            "web",
+            "netwrangler.dev/other-ports=open",
+            "--overwrite",
+        ])?;
+        crate::Answerers::start(&self.lab, vip)
+    }
+
     /// Sends one HTTP request from a member and returns the response. The time limit is long enough for a busy machine.
     ///
     /// # Errors

@@ -84,6 +84,8 @@ mod nemesis;
 mod node_death;
 #[path = "e2e/outages.rs"]
 mod outages;
+#[path = "e2e/placement.rs"]
+mod placement;
 #[path = "e2e/pod_backends.rs"]
 mod pod_backends;
 #[path = "e2e/pod_images.rs"]

@@ -83,6 +83,7 @@ async fn measure(lab: &Lab, besides: Besides, rounds: u32) -> anyhow::Result<Vec
     let everywhere = objects::on_nodes(lab.topology().layout().nodes);
     objects::configure(&mut connection).await?;
     objects::publish(&mut connection, "web", &[VIP.to_owned()], &everywhere).await?;
+    objects::open_other_ports(&mut connection, "web").await?;
     let _answerers = Answerers::start(lab, VIP)?;
     let (mut replicas, mut results) = (BTreeMap::new(), Vec::new());
     for round in 0..rounds {

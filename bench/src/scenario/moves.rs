@@ -42,6 +42,7 @@ async fn measure(report: &mut Report, lab: &Lab, binary: &Path) -> anyhow::Resul
     objects::configure(&mut connection).await?;
     objects::publish(&mut connection, "web", &[VIP.to_owned()], &objects::on_nodes(NODES)).await?;
     settled(&mut connection, None).await?;
+    objects::open_other_ports(&mut connection, "web").await?;
     let _answerers = Answerers::start(lab, VIP)?;
     planned(report, lab, &mut connection).await?;
     reloads(report, lab, &mut connection, binary).await

@@ -72,6 +72,12 @@ pub(super) async fn publish(
     create(connection, SERVICES, &service).await
 }
 
+/// Opens the port of the lab's answerers at the VIPs of a Service, whose port it is not.
+pub(super) async fn open_other_ports(connection: &mut Connection, name: &str) -> anyhow::Result<()> {
+    let open = json!({"metadata": {"annotations": {"netwrangler.dev/other-ports": "open"}}});
+    merge(connection, &format!("{SERVICES}/{name}"), &open).await
+}
+
 /// Replaces the endpoints of a Service.
 pub(super) async fn set_endpoints(
     connection: &mut Connection,

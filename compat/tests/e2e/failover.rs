@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use anyhow::{Result, ensure};
-use litek8s_compat::{Answerers, Cluster, Observer, eventually, within};
+use litek8s_compat::{Cluster, Observer, eventually, within};
 use litek8s_lab::{Cable, Layout, Member, Replica, Role, Segment};
 use nix::sys::signal::Signal;
 
@@ -76,7 +76,7 @@ async fn cut_off(cluster: &Cluster, node: &Member) -> Result<()> {
 #[tokio::test]
 async fn the_lease_of_a_dead_nodes_controllers_is_taken_before_it_expires() -> Result<()> {
     let cluster = cluster("failleader", Layout::lan(2)).await?;
-    let _answerers = Answerers::start(&cluster.lab, VIP)?;
+    let _answerers = cluster.answerers(VIP)?;
     add_endpoints(&cluster, 2)?;
     let leader = Replica::start(&cluster.lab, &FIRST)?;
     await_leader(&cluster, "node-1")?;

@@ -6,7 +6,7 @@ use std::os::unix::fs::PermissionsExt;
 use std::time::Duration;
 
 use anyhow::{Result, bail, ensure};
-use litek8s_compat::{Answerers, Cluster, Counters, Observer, Seen, eventually, nothing_in_force, vips_on};
+use litek8s_compat::{Cluster, Counters, Observer, Seen, eventually, nothing_in_force, vips_on};
 use litek8s_lab::{Member, Role};
 use nix::sys::signal::Signal;
 
@@ -63,7 +63,7 @@ fn ask(stream: &mut TcpStream) -> std::io::Result<usize> {
 #[tokio::test]
 async fn a_drained_node_hands_its_vip_over_without_overlap_and_with_a_short_gap() -> Result<()> {
     let (cluster, _responders) = serving("viphand", 2, &[VIP]).await?;
-    let _answerers = Answerers::start(&cluster.lab, VIP)?;
+    let _answerers = cluster.answerers(VIP)?;
     let drain: (&[&str], &[&str]) =
         (&["annotate", "netwrangler.dev/drain=true"], &["annotate", "netwrangler.dev/drain-"]);
     let exclude: (&[&str], &[&str]) = (

@@ -2,7 +2,7 @@
 //! of a node.
 
 use anyhow::{Context, Result, bail, ensure};
-use litek8s_compat::{Answerers, Background, Cluster, Counters, Observer, eventually};
+use litek8s_compat::{Background, Cluster, Counters, Observer, eventually};
 use litek8s_lab::{Cable, Member, Role, Segment};
 
 use super::hand_over::watch_move;
@@ -84,7 +84,7 @@ async fn an_address_of_a_family_the_service_does_not_have_is_refused_and_the_oth
 #[tokio::test]
 async fn an_ipv6_vip_moves_without_overlap_and_leaves_nothing_behind() -> Result<()> {
     let (cluster, _responders) = serving("sixmove", 2, &[SIX]).await?;
-    let _answerers = Answerers::start(&cluster.lab, SIX)?;
+    let _answerers = cluster.answerers(SIX)?;
     let holder = cluster.holder(SIX)?;
     let seen = watch_move(
         &cluster,
@@ -143,7 +143,7 @@ async fn a_pod_leaves_with_the_vip_of_each_family() -> Result<()> {
 #[tokio::test]
 async fn a_dead_nodes_ipv6_vip_is_answered_elsewhere() -> Result<()> {
     let (cluster, _responders) = serving("sixdead", 3, &[SIX]).await?;
-    let _answerers = Answerers::start(&cluster.lab, SIX)?;
+    let _answerers = cluster.answerers(SIX)?;
     let observer = Observer::start(&cluster.lab, SIX)?;
     let holder = cluster.holder(SIX)?;
     let number: u8 = holder.strip_prefix("node-").context("a node's name")?.parse()?;

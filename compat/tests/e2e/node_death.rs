@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use anyhow::{Context, Result, bail, ensure};
-use litek8s_compat::{Answerers, Cluster, Counters, Observer, eventually, within};
+use litek8s_compat::{Cluster, Counters, Observer, eventually, within};
 use litek8s_lab::{Cable, Member, Role, Segment};
 use nix::sys::signal::Signal;
 
@@ -91,7 +91,7 @@ async fn kill(cluster: &Cluster, node: &Member) -> Result<()> {
 #[tokio::test]
 async fn a_dead_nodes_vip_is_answered_elsewhere_within_seconds() -> Result<()> {
     let cluster = cluster("vipdead", NODES.len()).await?;
-    let _answerers = Answerers::start(&cluster.lab, VIP)?;
+    let _answerers = cluster.answerers(VIP)?;
     let mut gaps = Vec::new();
     for _ in 0..3 {
         let holder = cluster.holder(VIP)?;
@@ -117,7 +117,7 @@ async fn a_dead_nodes_vip_is_answered_elsewhere_within_seconds() -> Result<()> {
 #[tokio::test]
 async fn a_node_that_is_cut_off_takes_its_vips_down_and_comes_back_without_overlap() -> Result<()> {
     let cluster = cluster("vipcut", 3).await?;
-    let _answerers = Answerers::start(&cluster.lab, VIP)?;
+    let _answerers = cluster.answerers(VIP)?;
     answered_neighbours(&cluster, VIP)?;
     let holder = cluster.holder(VIP)?;
     let node = member(&holder)?;
@@ -169,7 +169,7 @@ async fn the_kernel_ends_the_vip_of_a_cut_off_node_whose_agent_is_dead() -> Resu
 #[tokio::test]
 async fn an_agent_that_did_not_run_for_a_while_does_not_take_back_what_moved() -> Result<()> {
     let cluster = cluster("vipsleep", 3).await?;
-    let _answerers = Answerers::start(&cluster.lab, VIP)?;
+    let _answerers = cluster.answerers(VIP)?;
     let holder = cluster.holder(VIP)?;
     let node = member(&holder)?;
     answered_neighbours(&cluster, VIP)?;
@@ -198,7 +198,7 @@ async fn an_agent_that_did_not_run_for_a_while_does_not_take_back_what_moved() -
 #[tokio::test]
 async fn neither_an_agent_that_dies_nor_an_api_that_is_away_moves_a_vip() -> Result<()> {
     let cluster = cluster("viplives", 3).await?;
-    let _answerers = Answerers::start(&cluster.lab, VIP)?;
+    let _answerers = cluster.answerers(VIP)?;
     answered_neighbours(&cluster, VIP)?;
     let holder = cluster.holder(VIP)?;
     let uid = || -> Result<String> {

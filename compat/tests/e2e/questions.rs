@@ -119,7 +119,7 @@ async fn a_person_is_told_why_and_what_differs() -> Result<()> {
     let cluster = cluster("vipwhy").await?;
     let holder = cluster.holder(VIP)?;
     let (text, well) = vip(&cluster, &["explain", "default/web"])?;
-    ensure!(well && text.contains(&format!("{VIP}  {holder}: it was there; ")), "{text}");
+    ensure!(well && text.contains(&format!("{VIP}  {holder}: the first by name of ")), "{text}");
     let (text, _) = vip(&cluster, &["explain", "-o", "json"])?;
     let json: Value = serde_json::from_str(&text)?;
     ensure!(json["services"][0]["addresses"][0]["node"] == holder.as_str(), "{text}");

@@ -93,7 +93,7 @@ fn table(closed: &[(IpAddr, &VipPorts)]) -> Table {
     }
     // A rejection would be sent from the node's own address, perhaps into another network.
     rules.push(Rule::new([], [Statement::Counter, Verdict::Drop.into()]));
-    table.chains.insert("prerouting".to_owned(), Chain::filter(Hook::Prerouting, PRIORITY, prerouting));
+    table.chains.insert("filter-vips".to_owned(), Chain::filter(Hook::Prerouting, PRIORITY, prerouting));
     table.chains.insert(CLOSED.to_owned(), Chain::regular(rules));
     table
 }

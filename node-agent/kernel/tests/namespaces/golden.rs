@@ -64,7 +64,7 @@ async fn both_families_read_back_as_they_were_written() {
         assert!(routes.contains(line), "{routes}");
     }
     let addresses = node.scratch.sh("ip -6 addr show dev eth1");
-    let line = "inet6 2001:db8:113::10/64 scope global nodad deprecated dynamic noprefixroute";
+    let line = "inet6 2001:db8:113::10/64 metric 110 scope global nodad deprecated dynamic noprefixroute";
     assert!(addresses.contains(line), "{addresses}");
     // From two families back to IPv4 alone, and then to IPv6 alone.
     node.settle(&golden()).await;
