@@ -7,6 +7,8 @@ mod doctor;
 mod drain;
 mod embed;
 mod explain;
+mod finding;
+mod paths;
 mod policy;
 mod snapshot;
 mod tree;
@@ -18,14 +20,17 @@ use std::sync::Arc;
 use anyhow::{Context, bail, ensure};
 use clap::{Args, ValueEnum};
 use futures::future::BoxFuture;
-use k8s_openapi::api::core::v1::{Node, Pod};
-use litek8s_client::{Selector, list};
+use k8s_openapi::api::core::v1::Node;
+use kube::Client;
+use litek8s_client::{Object, Selector, list};
 use litek8s_crds::names;
 use serde::Serialize;
 
 use crate::connect;
 use crate::requests::Requests;
+pub use doctor::{MeshDiagnosis, VipDiagnosis, diagnose_mesh, diagnose_vips};
 pub use embed::{client, policy_reason, vip_explanation};
+pub use finding::{Area, Finding, Severity, printable};
 pub use policy::{ExplainPolicy, explain_policy};
 use snapshot::Snapshot;
 
@@ -56,7 +61,7 @@ pub struct Asking {
 /// Flags of `litek8s vip explain`.
 #[derive(Debug, Clone, Args)]
 pub struct Explain {
-    /// The Service, as NAME or NAMESPACE/NAME; all Services with virtual IPs unless given
+    /// The Service, as NAME, NAMESPACE/NAME or one of its addresses; all Services with virtual IPs unless given
     pub service: Option<String>,
     /// Its namespace
     #[arg(long, short, value_name = "NAME", default_value = "default")]
@@ -90,7 +95,7 @@ pub struct Doctor {
 /// `litek8s vip explain`: where each address of a Service is and why.
 ///
 /// # Errors
-/// When the API does not answer or the Service asks for no VIP.
+/// When the API does not answer, or the Service does not exist or asks for no VIP.
 pub fn explain(options: Explain) -> BoxFuture<'static, anyhow::Result<()>> {
     Box::pin(print_explanation(options))
 }
@@ -99,14 +104,7 @@ async fn print_explanation(options: Explain) -> anyhow::Result<()> {
     let snapshot = read(&options.asking).await?;
     let answer = explain::explain(&snapshot);
     let Some(asked) = &options.service else { return print(options.asking.output, &answer) };
-    let (namespace, name) = asked.split_once('/').unwrap_or((&options.namespace, asked));
-    let wanted = |service: &&explain::Service| service.namespace == namespace && service.name == name;
-    let Some(service) = answer.services.iter().find(wanted) else {
-        bail!(
-            "Service {namespace}/{name} asks for no VIP: it needs the label netwrangler.dev/ingress=enabled and \
-             externalIPs, or type LoadBalancer and the loadBalancerClass netwrangler.dev/vip"
-        )
-    };
+    let service = answer.find(&snapshot, &options.namespace, asked)?;
     print(options.asking.output, service)
 }
 
@@ -143,7 +141,7 @@ async fn print_findings(options: Doctor) -> anyhow::Result<()> {
     let snapshot = read(&options.asking).await?;
     let answer = doctor::doctor(&snapshot);
     print(options.asking.output, &answer)?;
-    match answer.findings.iter().filter(|finding| finding.wrong).count() {
+    match answer.errors() {
         0 => Ok(()),
         1 => bail!("one thing is wrong"),
         count => bail!("{count} things are wrong"),
@@ -161,7 +159,7 @@ pub struct Tree {
     pub output: Format,
 }
 
-/// `litek8s tree`: lists the pods of each node, and the pairs of nodes whose mesh route is not direct.
+/// `litek8s tree`: the nodes with their mesh routes that are not direct, and the workloads with their pods.
 ///
 /// # Errors
 /// When the API does not answer.
@@ -171,9 +169,34 @@ pub fn tree(options: Tree) -> BoxFuture<'static, anyhow::Result<()>> {
 
 async fn print_tree(options: Tree) -> anyhow::Result<()> {
     let client = connect::from_kubeconfig(options.kubeconfig.as_deref(), &Requests::default()).await?;
-    let nodes: Vec<Arc<Node>> = list(&client, Selector::all()).await?.into_iter().map(Arc::new).collect();
-    let pods: Vec<Pod> = list(&client, Selector::all()).await?;
-    print(options.output, &tree::tree(&nodes, &pods))
+    let nodes: Vec<Arc<Node>> = list(&client, Selector::all())
+        .await
+        .context("failed to list nodes")?
+        .into_iter()
+        .map(Arc::new)
+        .collect();
+    let mut forbidden = Vec::new();
+    let workloads = tree::Workloads {
+        deployments: permitted(&client, &mut forbidden).await?,
+        stateful_sets: permitted(&client, &mut forbidden).await?,
+        daemon_sets: permitted(&client, &mut forbidden).await?,
+        cron_jobs: permitted(&client, &mut forbidden).await?,
+        replica_sets: permitted(&client, &mut forbidden).await?,
+        jobs: permitted(&client, &mut forbidden).await?,
+        pods: list(&client, Selector::all()).await.context("failed to list pods")?,
+    };
+    print(options.output, &tree::tree(&nodes, &workloads, forbidden))
+}
+
+/// All objects of a kind. If the user may not list it there are none, and the kind is added to `forbidden`.
+async fn permitted<K: Object>(client: &Client, forbidden: &mut Vec<String>) -> anyhow::Result<Vec<K>> {
+    match list(client, Selector::all()).await {
+        Err(kube::Error::Api(status)) if status.is_forbidden() => {
+            forbidden.push(K::plural(&()).into_owned());
+            Ok(Vec::new())
+        }
+        listed => listed.with_context(|| format!("failed to list {}", K::plural(&()))),
+    }
 }
 
 async fn read(asking: &Asking) -> anyhow::Result<Snapshot> {
@@ -186,5 +209,9 @@ fn print<T: Serialize + std::fmt::Display>(format: Format, answer: &T) -> anyhow
         Format::Text => answer.to_string(),
         Format::Json => format!("{}\n", serde_json::to_string_pretty(answer)?),
     };
-    std::io::stdout().write_all(text.as_bytes()).context("print the answer")
+    match std::io::stdout().write_all(text.as_bytes()) {
+        // The reader has left, as `head` does.
+        Err(error) if error.kind() == std::io::ErrorKind::BrokenPipe => Ok(()),
+        written => written.context("print the answer"),
+    }
 }

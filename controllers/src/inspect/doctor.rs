@@ -1,69 +1,129 @@
 //! `litek8s vip doctor`: finds problems in the objects, the controller's decision on them and the agents' reports.
-//! Pure.
+//! Pure, except for [`diagnose_vips`].
+
+mod cures;
+mod mesh;
+mod specs;
 
 use std::collections::BTreeSet;
 use std::fmt;
 use std::net::IpAddr;
 
+use futures::future::BoxFuture;
 use k8s_openapi::api::core::v1::{Service, ServiceSpec};
-use kube::ResourceExt;
+use kube::{Client, ResourceExt};
 use litek8s_crds::names;
 use serde::Serialize;
 
+use super::finding::{Area, Finding, Severity};
 use super::snapshot::Snapshot;
 use crate::cidr;
 use crate::definitions;
-use crate::vip::{Memory, decide};
+use crate::vip::{AddressState, Memory, Verdict, decide};
+use cures::cure;
+pub use mesh::{MeshDiagnosis, diagnose_mesh};
 
 /// How to mend a missing or outdated definition.
 const APPLY: &str = "apply crds/manifests, or upgrade the chart with crds.enabled=true";
 
-/// What `doctor` prints.
+/// The state of VIPs, gateways and the agents.
+#[derive(Debug, Default)]
+#[non_exhaustive]
+pub struct VipDiagnosis {
+    /// Whether any object of the suite exists, or a Service asks for a VIP.
+    pub in_use: bool,
+    /// The VIPs that Services ask for.
+    pub requested: usize,
+    /// Those of them that their nodes report as ready.
+    pub ready: usize,
+    /// The findings of the area VIPs, and those of the area nodes about agents.
+    pub findings: Vec<Finding>,
+}
+
+/// Lists the objects and judges them. `agent_namespace` is that of the agents' Leases; all are searched without it.
+///
+/// # Errors
+/// When the API does not answer, or refuses to list a kind.
+pub fn diagnose_vips(
+    client: Client,
+    agent_namespace: Option<String>,
+) -> BoxFuture<'static, anyhow::Result<VipDiagnosis>> {
+    Box::pin(async move { Ok(VipDiagnosis::of(&Snapshot::read(&client, agent_namespace.as_deref()).await?)) })
+}
+
+/// What `vip doctor` prints.
 #[derive(Debug, Serialize)]
 pub(super) struct Diagnosis {
     nodes: usize,
     services: usize,
     addresses: usize,
-    pub(super) findings: Vec<Found>,
+    findings: Vec<Found>,
 }
 
-/// One finding.
-#[derive(Debug, PartialEq, Eq, Serialize)]
-pub(super) struct Found {
+#[derive(Debug, Serialize)]
+struct Found {
     /// Whether something does not work; otherwise it is a hint.
-    pub(super) wrong: bool,
-    /// The object it is about.
-    object: String,
-    reason: String,
-    message: String,
+    wrong: bool,
+    #[serde(flatten)]
+    finding: Finding,
 }
 
+/// The mesh is judged too, because it carries a VIP's traffic to pods on other nodes.
 pub(super) fn doctor(snapshot: &Snapshot) -> Diagnosis {
-    let mut diagnosis = Diagnosis {
+    let findings = VipDiagnosis::of(snapshot)
+        .findings
+        .into_iter()
+        .chain(diagnose_mesh(&snapshot.objects.nodes).findings);
+    Diagnosis {
         nodes: snapshot.facts.nodes.len(),
         services: snapshot.facts.services.len(),
         addresses: snapshot.facts.addresses.len(),
-        findings: Vec::new(),
-    };
-    diagnosis.definitions(snapshot);
-    diagnosis.objects(snapshot);
-    diagnosis.agents(snapshot);
-    diagnosis.firewalls(snapshot);
-    diagnosis.statuses(snapshot);
-    diagnosis.gateways(snapshot);
-    diagnosis.mistaken(snapshot);
-    diagnosis.overlooked(snapshot);
-    diagnosis
+        findings: findings
+            .map(|finding| Found { wrong: finding.severity == Severity::Error, finding })
+            .collect(),
+    }
 }
 
 impl Diagnosis {
+    pub(super) fn errors(&self) -> usize {
+        self.findings.iter().filter(|found| found.wrong).count()
+    }
+}
+
+impl VipDiagnosis {
+    fn of(snapshot: &Snapshot) -> Self {
+        let objects = &snapshot.objects;
+        let counts = [
+            objects.configs.len(),
+            objects.networks.len(),
+            objects.gateways.len(),
+            snapshot.facts.services.len(),
+        ];
+        let mut diagnosis = Self { in_use: counts != [0; 4], ..Self::default() };
+        diagnosis.definitions(snapshot);
+        diagnosis.objects(snapshot);
+        diagnosis.findings.extend(specs::findings(snapshot));
+        diagnosis.agents(snapshot);
+        diagnosis.statuses(snapshot);
+        diagnosis.gateways(snapshot);
+        diagnosis.mistaken(snapshot);
+        diagnosis.overlooked(snapshot);
+        diagnosis
+    }
+
+    /// Adds a finding with the usual cure for its reason.
     fn find(&mut self, wrong: bool, object: impl Into<String>, reason: &str, message: &str) {
-        self.findings.push(Found {
-            wrong,
-            object: object.into(),
-            reason: reason.to_owned(),
-            message: message.to_owned(),
-        });
+        let severity = if wrong { Severity::Error } else { Severity::Warning };
+        self.findings
+            .push(Finding::new(severity, Area::Vips, object, reason, message).with_cure(cure(reason)));
+    }
+
+    /// Adds an error that sums up several causes, with the cures of those.
+    fn find_sum<'a>(&mut self, object: &str, verdict: &'a Verdict, causes: impl Iterator<Item = &'a str>) {
+        let cures: BTreeSet<&str> =
+            causes.chain([verdict.reason.as_str()]).map(cure).filter(|cure| !cure.is_empty()).collect();
+        let finding = Finding::new(Severity::Error, Area::Vips, object, &verdict.reason, &verdict.message);
+        self.findings.push(finding.with_cure(Vec::from_iter(cures).join("; ")));
     }
 
     /// Compares the CustomResourceDefinitions with those of this release.
@@ -105,15 +165,25 @@ impl Diagnosis {
                 continue;
             }
             if network.degraded.good {
-                self.find(true, object.as_str(), &network.degraded.reason, &network.degraded.message);
+                let unserved = snapshot.agents.iter().filter_map(|agent| agent.unserved.get(&network.name));
+                self.find_sum(&object, &network.degraded, unserved.map(|why| why.reason.as_str()));
             }
             for warning in &network.warnings {
                 self.find(false, object.as_str(), "SourceIgnored", warning);
             }
         }
-        for service in decision.services.iter().filter(|service| !service.verdict.good) {
-            let object = format!("Service {}/{}", service.key.namespace, service.key.name);
-            self.find(true, object, &service.verdict.reason, &service.verdict.message);
+        for service in &decision.services {
+            let states = service.addresses.iter().map(|address| address.state);
+            self.requested += service.addresses.len();
+            self.ready += states.clone().filter(|state| *state == AddressState::Ready).count();
+            if !service.verdict.good {
+                let object = format!("Service {}/{}", service.key.namespace, service.key.name);
+                let refusals = states.filter_map(|state| match state {
+                    AddressState::Unplaced(reason) => Some(reason),
+                    AddressState::Ready | AddressState::Pending => None,
+                });
+                self.find_sum(&object, &service.verdict, refusals.map(|reason| -> &str { reason }));
+            }
         }
     }
 
@@ -124,13 +194,17 @@ impl Diagnosis {
             heard.insert(agent.node.as_str());
             let object = format!("Node {}", agent.node);
             if let Some(since) = agent.silent {
-                let message = format!(
-                    "its agent was last heard at {since:.0}: see whether it runs and reaches the API"
-                );
-                self.find(true, object.as_str(), "AgentSilent", &message);
+                let message = format!("its agent was last heard at {since:.0}");
+                let cure =
+                    "see whether it runs and reaches the API, and whether its clock and this machine's agree";
+                let finding = Finding::new(Severity::Error, Area::Nodes, object, "AgentSilent", message);
+                self.findings.push(finding.with_cure(cure));
+                // What it found last may no longer hold.
+                continue;
             }
             for finding in &agent.findings {
-                self.find(false, object.as_str(), &finding.reason, &finding.message);
+                let wrong = cures::severity(&finding.reason) == Severity::Error;
+                self.find(wrong, object.as_str(), &finding.reason, &finding.message);
             }
         }
         for node in snapshot.facts.nodes.iter().filter(|node| node.freed.is_some()) {
@@ -145,15 +219,6 @@ impl Diagnosis {
             let holds = snapshot.facts.addresses.iter().any(|address| address.spec.node == node.name);
             let message = "no agent has run there: its VIPs are not programmed";
             self.find(holds, format!("Node {}", node.name), "NoAgent", message);
-        }
-    }
-
-    /// Reports nodes whose firewall drops what they forward.
-    fn firewalls(&mut self, snapshot: &Snapshot) {
-        for node in &snapshot.objects.nodes {
-            if let Some(message) = super::tree::firewall_drops(node) {
-                self.find(true, format!("Node {}", node.name_any()), "FirewallDrops", message);
-            }
         }
     }
 
@@ -195,6 +260,11 @@ impl Diagnosis {
     /// Reports VipGateways whose conditions say that they are not ready or degraded.
     fn gateways(&mut self, snapshot: &Snapshot) {
         for gateway in &snapshot.objects.gateways {
+            let seen = gateway.status.as_ref().and_then(|status| status.observed_generation);
+            if seen != gateway.metadata.generation {
+                let message = "no controller has judged its present specification: see whether one runs with gateways on";
+                self.find(true, format!("VipGateway {}", gateway.name_any()), "NoController", message);
+            }
             let conditions = gateway.status.as_ref().map(|status| status.conditions.as_slice());
             for condition in conditions.unwrap_or_default() {
                 let wrong = condition.type_ == names::CONDITION_READY && condition.status != "True";
@@ -216,7 +286,7 @@ impl Diagnosis {
             let status = node.status.iter().filter_map(|status| status.addresses.as_ref()).flatten();
             for found in status.filter(|found| is_one_of(&found.address, &vips)) {
                 let message = format!(
-                    "its kubelet takes the VIP {} for its {}: give the kubelet --node-ip",
+                    "its kubelet takes the VIP {} for its {}: give the kubelet or agent --node-ip",
                     found.address, found.type_
                 );
                 self.find(true, object.as_str(), "VipTakenForNode", &message);
@@ -307,149 +377,14 @@ impl fmt::Display for Diagnosis {
             self.nodes, self.services, self.addresses
         )?;
         if self.findings.is_empty() {
-            return writeln!(formatter, "everything is as it should be");
+            return writeln!(
+                formatter,
+                "the objects and the agents report no problem; `litek8s doctor` also connects to the VIPs"
+            );
         }
-        for found in &self.findings {
-            let kind = if found.wrong { "WRONG" } else { "look " };
-            writeln!(formatter, "{kind}  {}: {}: {}", found.object, found.reason, found.message)?;
-        }
-        Ok(())
+        self.findings.iter().try_for_each(|found| found.finding.fmt(formatter))
     }
 }
 
 #[cfg(test)]
-mod tests {
-    use std::sync::Arc;
-
-    use jiff::Timestamp;
-    use k8s_openapi::api::coordination::v1::Lease;
-    use serde_json::json;
-
-    use super::*;
-    use crate::vip::Objects;
-
-    fn found(objects: Objects, leases: &[Arc<Lease>]) -> Vec<(bool, String, String)> {
-        let now: Timestamp = "2026-01-01T00:00:20Z".parse().unwrap();
-        let diagnosis = doctor(&Snapshot::new(objects, leases, now));
-        diagnosis.findings.into_iter().map(|found| (found.wrong, found.object, found.reason)).collect()
-    }
-
-    fn lease(node: &str, renewed: &str, findings: &str) -> Arc<Lease> {
-        let lease = json!({
-            "metadata": {"name": format!("{}{node}", names::AGENT_LEASE_PREFIX),
-                "annotations": {names::ANNOTATION_FINDINGS: findings}},
-            "spec": {"renewTime": renewed},
-        });
-        Arc::new(serde_json::from_value(lease).unwrap())
-    }
-
-    #[test]
-    fn what_is_missing_and_what_agents_report_is_told() {
-        let node =
-            |name: &str| Arc::new(serde_json::from_value(json!({"metadata": {"name": name}})).unwrap());
-        let nodes = vec![node("a"), node("b"), node("c")];
-        let leases = [
-            lease("a", "2026-01-01T00:00:19.000000Z", r#"[{"reason":"RpFilterStrict","message":"m"}]"#),
-            lease("b", "2026-01-01T00:00:01.000000Z", "[]"),
-        ];
-        let told = found(Objects { nodes, ..Objects::default() }, &leases);
-        let expected = [
-            (true, "VipConfig default", "NoConfig"),
-            (false, "Node a", "RpFilterStrict"),
-            (true, "Node b", "AgentSilent"),
-            (false, "Node c", "NoAgent"),
-        ];
-        assert_eq!(
-            told,
-            expected.map(|(wrong, object, reason)| (wrong, object.to_owned(), reason.to_owned()))
-        );
-    }
-
-    #[test]
-    fn a_service_that_seems_to_ask_and_a_gateway_that_is_closed_are_told() {
-        let service = |name: &str, labels: serde_json::Value| {
-            let service = json!({"metadata": {"name": name, "namespace": "shop", "labels": labels},
-                "spec": {"externalIPs": ["198.51.100.1", "203.0.113.10"]}});
-            Arc::new(serde_json::from_value(service).unwrap())
-        };
-        let network = json!({"metadata": {"name": "public"}, "spec": {"interface": "eth1",
-            "gatewayIP": "203.0.113.254", "networkCIDR": "203.0.113.0/24"}});
-        let gateway = json!({"metadata": {"name": "office"},
-            "spec": {"destinationCIDR": "172.30.0.0/16", "routeTable": 200, "routingPriority": 100,
-                "podSelector": {"matchLabels": {"app": "vpn"}}},
-            "status": {"conditions": [{"type": "Ready", "status": "False", "reason": "NoPod", "message": "m",
-                "lastTransitionTime": "2026-01-01T00:00:00Z"}]}});
-        let objects = Objects {
-            services: vec![
-                service("bare", json!({})),
-                service("typo", json!({names::LABEL_INGRESS: "true"})),
-                service("web", json!({names::LABEL_INGRESS: "enabled", names::LABEL_EGRESS: "require"})),
-            ],
-            networks: vec![Arc::new(serde_json::from_value(network).unwrap())],
-            gateways: vec![Arc::new(serde_json::from_value(gateway).unwrap())],
-            ..Objects::default()
-        };
-        let told = found(objects, &[]);
-        for (wrong, object, reason) in [
-            (true, "VipGateway office", "NoPod"),
-            (false, "Service shop/bare", "NotAsked"),
-            (false, "Service shop/typo", "UnknownLabelValue"),
-            (false, "Service shop/typo", "NotAsked"),
-            (false, "Service shop/web", "UnknownLabelValue"),
-        ] {
-            assert!(told.contains(&(wrong, object.to_owned(), reason.to_owned())), "{reason}: {told:?}");
-        }
-    }
-
-    #[test]
-    fn a_vip_that_was_taken_for_a_node_and_a_load_balancer_of_nobody_are_told() {
-        let node = json!({"metadata": {"name": "a", "annotations": {
-                "projectcalico.org/IPv4Address": "203.0.113.10/24", "example.com/note": "203.0.113.1"}},
-            "status": {"addresses": [{"type": "InternalIP", "address": "203.0.113.10"},
-                {"type": "Hostname", "address": "a"}]}});
-        let address = json!({"metadata": {"name": "web-1", "namespace": "shop",
-                "labels": {names::LABEL_MANAGED_BY: names::DEFAULT_MANAGER}},
-            "spec": {"service": {"namespace": "shop", "name": "web"}, "index": 1, "network": "public", "node": "b",
-                "interface": "eth1", "virtualCIDR": "203.0.113.10/24", "gatewayIP": "203.0.113.254",
-                "firewallMark": 1, "routeTable": 1, "routingPriority": 1}});
-        let service =
-            json!({"metadata": {"name": "lb", "namespace": "shop"}, "spec": {"type": "LoadBalancer"}});
-        let told = found(
-            Objects {
-                nodes: vec![Arc::new(serde_json::from_value(node).unwrap())],
-                addresses: vec![Arc::new(serde_json::from_value(address).unwrap())],
-                services: vec![Arc::new(serde_json::from_value(service).unwrap())],
-                ..Objects::default()
-            },
-            &[],
-        );
-        let taken = (true, "Node a".to_owned(), "VipTakenForNode".to_owned());
-        assert_eq!(told.iter().filter(|found| **found == taken).count(), 2, "{told:?}");
-        assert!(told.contains(&(false, "Service shop/lb".to_owned(), "NotAsked".to_owned())), "{told:?}");
-    }
-
-    #[test]
-    fn a_definition_that_is_missing_or_of_another_release_is_told() {
-        let mut snapshot = Snapshot::new(Objects::default(), &[], "2026-01-01T00:00:20Z".parse().unwrap());
-        let all = litek8s_crds::definitions();
-        snapshot.definitions = all.iter().map(|one| (one.name_any(), Some(one.clone()))).collect();
-        let told = |snapshot: &Snapshot| -> Vec<String> {
-            let found = doctor(snapshot).findings.into_iter().filter(|found| found.reason != "NoConfig");
-            found.map(|found| format!("{} {}", found.reason, found.object)).collect()
-        };
-        assert_eq!(told(&snapshot), Vec::<String>::new());
-        snapshot.definitions.insert("vipguards.netwrangler.dev".into(), None);
-        let outdated =
-            snapshot.definitions.get_mut("vipaddresses.netwrangler.dev").unwrap().as_mut().unwrap();
-        outdated.spec.versions[0].additional_printer_columns = None;
-        assert_eq!(
-            told(&snapshot),
-            [
-                "DefinitionOutdated CustomResourceDefinition vipaddresses.netwrangler.dev",
-                "DefinitionMissing CustomResourceDefinition vipguards.netwrangler.dev",
-            ]
-        );
-        snapshot.definitions.clear();
-        assert_eq!(told(&snapshot), Vec::<String>::new(), "who may not look is told nothing");
-    }
-}
+mod tests;

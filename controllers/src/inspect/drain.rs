@@ -57,8 +57,15 @@ impl fmt::Display for Moves {
             count => writeln!(formatter, "{count} VIPs would leave Node {}:", self.node)?,
         }
         for step in &self.moves {
-            let to = step.to.as_deref().unwrap_or("no other node");
-            writeln!(formatter, "  {} of {} to {to}: {}", step.address, step.service, step.explanation)?;
+            let Move { service, address, to, explanation } = step;
+            match to {
+                // The explanation begins with both nodes and the drain, and ends with why that node is chosen.
+                Some(to) => match explanation.split_once("; ") {
+                    Some((_, why)) => writeln!(formatter, "  {address} of {service} to {to}: {why}")?,
+                    None => writeln!(formatter, "  {address} of {service} to {to}")?,
+                },
+                None => writeln!(formatter, "  {address} of {service} to no other node: {explanation}")?,
+            }
         }
         Ok(())
     }
@@ -93,6 +100,7 @@ mod tests {
             "{moves}"
         );
         assert!(moves.to_string().starts_with("2 VIPs would leave Node a:"));
+        assert!(!moves.to_string().contains("to b: b:") && !moves.to_string().contains("moved"), "{moves}");
         assert!(drain(&facts, "c").unwrap().to_string().contains("nothing would move"));
         assert_eq!(drain(&facts, "z"), None);
     }

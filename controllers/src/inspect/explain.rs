@@ -1,10 +1,14 @@
 //! `litek8s vip explain`: on which node each address is and why, and whether the node serves it. Pure.
 
 use std::fmt;
+use std::net::IpAddr;
 
+use anyhow::{Context, bail};
+use kube::ResourceExt;
 use litek8s_crds::{VipService, names};
 use serde::Serialize;
 
+use super::finding::printable;
 use super::snapshot::Snapshot;
 use crate::vip::{AddressReport, Memory, decide};
 
@@ -51,6 +55,39 @@ pub(super) fn explain(snapshot: &Snapshot) -> Explanation {
     Explanation { services: services.collect() }
 }
 
+impl Explanation {
+    /// The Service that a user means by `NAME`, `NAMESPACE/NAME` or an address. The error says what does not exist.
+    pub(super) fn find(&self, snapshot: &Snapshot, namespace: &str, asked: &str) -> anyhow::Result<&Service> {
+        if let Ok(ip) = asked.parse::<IpAddr>() {
+            let is_it = |address: &Address| address.address.parse() == Ok(ip);
+            let holds =
+                |service: &&Service| service.addresses.iter().any(|one| is_it(one) && one.node.is_some());
+            let lists = || self.services.iter().find(|service| service.addresses.iter().any(is_it));
+            let found = self.services.iter().find(holds).or_else(lists);
+            return found
+                .with_context(|| format!("no Service has {ip} as a VIP; `litek8s vip explain` lists all"));
+        }
+        let (namespace, name) = asked.split_once('/').unwrap_or((namespace, asked));
+        if let Some(service) = self.services.iter().find(|one| one.namespace == namespace && one.name == name)
+        {
+            return Ok(service);
+        }
+        let namesakes = snapshot.objects.services.iter().filter(|service| service.name_any() == name);
+        let homes: Vec<String> = namesakes.filter_map(|service| service.namespace()).collect();
+        if homes.iter().any(|home| home == namespace) {
+            bail!(
+                "Service {namespace}/{name} asks for no VIP: it needs the label netwrangler.dev/ingress=enabled and \
+                 externalIPs, or type LoadBalancer and the loadBalancerClass netwrangler.dev/vip"
+            );
+        }
+        let hint = homes.first().map(|home| format!("; did you mean {home}/{name}?")).unwrap_or_default();
+        if !snapshot.facts.namespaces.contains_key(namespace) {
+            bail!("there is no Namespace {namespace}{hint}");
+        }
+        bail!("there is no Service {namespace}/{name}{hint}")
+    }
+}
+
 fn address(snapshot: &Snapshot, service: &VipService, report: &AddressReport) -> Address {
     let ip = report.text.parse().ok();
     let fact = snapshot
@@ -67,6 +104,13 @@ fn address(snapshot: &Snapshot, service: &VipService, report: &AddressReport) ->
         let bad = [names::CONDITION_DEGRADED, names::CONDITION_ADDRESS_CONFLICT];
         (condition.status == "True") == bad.contains(&condition.type_.as_str())
     });
+    let holder = snapshot.agents.iter().filter(|agent| report.node.as_ref() == Some(&agent.node));
+    let on_node = holder.flat_map(|agent| {
+        agent
+            .findings
+            .iter()
+            .map(move |found| format!("Node {}, {}: {}", agent.node, found.reason, found.message))
+    });
     Address {
         address: report.text.clone(),
         node: report.node.clone(),
@@ -79,6 +123,7 @@ fn address(snapshot: &Snapshot, service: &VipService, report: &AddressReport) ->
                     condition.type_, condition.status, condition.reason, condition.message
                 )
             })
+            .chain(on_node)
             .collect(),
     }
 }
@@ -102,12 +147,55 @@ impl fmt::Display for Service {
         };
         writeln!(formatter, "Service {}/{}: {}, {message}", self.namespace, self.name, self.reason)?;
         for address in &self.addresses {
-            writeln!(formatter, "  {}  {}", address.address, address.explanation)?;
+            writeln!(formatter, "  {}  {}", printable(&address.address), printable(&address.explanation))?;
             if let Some(name) = &address.vip_address {
                 writeln!(formatter, "    VipAddress {name}")?;
             }
-            address.problems.iter().try_for_each(|problem| writeln!(formatter, "    {problem}"))?;
+            address
+                .problems
+                .iter()
+                .try_for_each(|problem| writeln!(formatter, "    {}", printable(problem)))?;
         }
         Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use serde_json::{from_value, json};
+
+    use super::*;
+    use crate::vip::Objects;
+
+    #[test]
+    fn a_name_that_does_not_exist_is_not_given_advice() {
+        let service = |name: &str, ingress: &str| {
+            let service = json!({"metadata": {"namespace": "shop", "name": name, "labels": {names::LABEL_INGRESS: ingress}},
+                "spec": {"externalIPs": ["203.0.113.10"]}});
+            Arc::new(from_value(service).unwrap())
+        };
+        let namespace = |name: &str| Arc::new(from_value(json!({"metadata": {"name": name}})).unwrap());
+        let objects = Objects {
+            services: vec![service("web", "enabled"), service("plain", "no")],
+            namespaces: vec![namespace("default"), namespace("shop")],
+            ..Objects::default()
+        };
+        let snapshot = Snapshot::new(objects, &[], jiff::Timestamp::UNIX_EPOCH);
+        let explanation = explain(&snapshot);
+        for (asked, answer) in [
+            ("shop/web", "web"),
+            ("203.0.113.10", "web"),
+            ("203.0.113.11", "no Service has 203.0.113.11 as a VIP"),
+            ("nosuch", "there is no Service default/nosuch"),
+            ("web", "there is no Service default/web; did you mean shop/web?"),
+            ("shoq/web", "there is no Namespace shoq; did you mean shop/web?"),
+            ("shop/plain", "Service shop/plain asks for no VIP"),
+        ] {
+            let found = explanation.find(&snapshot, "default", asked);
+            let text = found.map_or_else(|error| error.to_string(), |service| service.name.clone());
+            assert!(text.starts_with(answer), "{asked}: {text}");
+        }
     }
 }

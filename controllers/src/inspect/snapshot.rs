@@ -25,6 +25,8 @@ pub(super) struct Agent {
     /// When it last renewed its Lease, if that is longer ago than [`SILENT`].
     pub(super) silent: Option<Timestamp>,
     pub(super) findings: Vec<Finding>,
+    /// The VipNetworks that its node cannot serve, by name.
+    pub(super) unserved: BTreeMap<String, Finding>,
 }
 
 /// The listed objects, and the facts that the controller derives from them.
@@ -112,7 +114,9 @@ fn agent(lease: &Lease, now: Timestamp) -> Option<Agent> {
     let findings = lease.annotations().get(names::ANNOTATION_FINDINGS);
     let findings = findings.and_then(|text| serde_json::from_str(text).ok()).unwrap_or_default();
     let silent = renewed(lease).filter(|&renewed| now.duration_since(renewed) > SILENT);
-    Some(Agent { node, silent, findings })
+    let unserved = lease.annotations().get(names::ANNOTATION_NETWORKS);
+    let unserved = unserved.and_then(|text| serde_json::from_str(text).ok()).unwrap_or_default();
+    Some(Agent { node, silent, findings, unserved })
 }
 
 async fn all<K: Object>(client: &Client) -> anyhow::Result<Vec<Arc<K>>> {

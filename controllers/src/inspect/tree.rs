@@ -1,19 +1,31 @@
-//! `litek8s tree`: the pods of each node, and the mesh routes that are relayed or broken. Pure.
+//! `litek8s tree`: the nodes with their mesh routes that are relayed or broken, and the workloads with their pods.
+//! Pure.
 
+mod workloads;
+
+use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::Arc;
 
 use k8s_openapi::api::core::v1::{Node, Pod};
 use kube::ResourceExt;
-use litek8s_crds::{NatClass, PathState, Route, names};
+use litek8s_crds::NatClass;
 use serde::Serialize;
 
-use crate::mesh::{NodeFact, gather};
+use super::finding::printable;
+use super::paths::{Member, Mesh};
+pub(super) use workloads::Workloads;
+use workloads::{Workload, by_namespace};
 
-/// All nodes, by name.
+/// What `tree` prints.
 #[derive(Debug, Serialize)]
 pub(super) struct Tree {
     nodes: Vec<Branch>,
+    /// The workloads of each namespace.
+    namespaces: BTreeMap<String, Vec<Workload>>,
+    /// The kinds of workload that the user may not list.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    forbidden: Vec<String>,
 }
 
 /// One node.
@@ -29,6 +41,9 @@ struct Branch {
     /// Why the node does not forward, if its firewall keeps it from that.
     #[serde(skip_serializing_if = "Option::is_none")]
     firewall: Option<String>,
+    /// Why the node is not in the mesh, although it should be.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    excluded: Option<String>,
     /// The routes to other nodes that are not direct.
     ways: Vec<Way>,
     pods: Vec<Leaf>,
@@ -36,14 +51,16 @@ struct Branch {
 
 /// The mesh route to another node.
 #[derive(Debug, Serialize)]
-pub(super) struct Way {
+struct Way {
     to: String,
     /// `via <relay>` or `unreachable`
     route: String,
-    pub(super) why: String,
+    /// Whether packets do not arrive, which a route through a relay does not show.
+    broken: bool,
+    why: String,
 }
 
-/// One pod.
+/// One pod of a node.
 #[derive(Debug, Serialize)]
 struct Leaf {
     /// `namespace/name`
@@ -52,46 +69,32 @@ struct Leaf {
     ip: Option<String>,
 }
 
-pub(super) fn tree(nodes: &[Arc<Node>], pods: &[Pod]) -> Tree {
-    let facts = gather::facts(nodes);
-    let branch = |fact: &NodeFact| {
-        let node = nodes.iter().find(|node| node.name_any() == fact.name);
-        Branch {
-            name: fact.name.clone(),
-            ready: node
-                .is_some_and(|node| condition(node, "Ready").is_some_and(|(status, _)| status == "True")),
-            relay: fact.relay,
-            pod_networks: fact.pod_cidrs.iter().map(ToString::to_string).collect(),
-            nat: class(nodes, &fact.name).reason(),
-            firewall: node.and_then(|node| firewall_drops(node)).map(str::to_owned),
-            ways: facts.iter().filter_map(|other| way(nodes, fact, other)).collect(),
-            pods: pods.iter().filter(|pod| is_on(pod, &fact.name)).map(leaf).collect(),
-        }
+pub(super) fn tree(nodes: &[Arc<Node>], workloads: &Workloads, forbidden: Vec<String>) -> Tree {
+    let mesh = Mesh::new(nodes);
+    let nodes = mesh.members().map(|member| branch(&mesh, member, &workloads.pods)).collect();
+    Tree { nodes, namespaces: by_namespace(workloads), forbidden }
+}
+
+fn branch<'a>(mesh: &Mesh<'a>, member: &Member<'a>, pods: &[Pod]) -> Branch {
+    let way = |other: &Member<'a>| {
+        let path = mesh.path(member, other)?;
+        let route = path.relay.map_or_else(|| "unreachable".to_owned(), |relay| format!("via {relay}"));
+        Some(Way { to: other.name().to_owned(), route, broken: path.broken, why: path.why() })
     };
-    Tree { nodes: facts.iter().map(branch).collect() }
-}
-
-fn condition<'a>(node: &'a Node, kind: &str) -> Option<(&'a str, &'a str)> {
-    let all = node.status.as_ref()?.conditions.as_ref()?;
-    let found = all.iter().find(|condition| condition.type_ == kind)?;
-    Some((&found.status, found.reason.as_deref().unwrap_or_default()))
-}
-
-/// The cause and the cure, if the node's agent sees its firewall drop forwarded packets.
-pub(super) fn firewall_drops(node: &Node) -> Option<&str> {
-    let all = node.status.as_ref()?.conditions.as_ref()?;
-    let found = all.iter().find(|condition| condition.type_ == names::CONDITION_FIREWALL_DROPS)?;
-    found.message.as_deref().filter(|_| found.status == "True")
-}
-
-fn class(nodes: &[Arc<Node>], name: &str) -> NatClass {
-    let node = nodes.iter().find(|node| node.name_any() == name);
-    let found = node.and_then(|node| condition(node, names::CONDITION_BEHIND_NAT));
-    found.map(|(_, reason)| NatClass::of_reason(reason)).unwrap_or_default()
-}
-
-fn is_on(pod: &Pod, node: &str) -> bool {
-    pod.spec.as_ref().and_then(|spec| spec.node_name.as_deref()) == Some(node)
+    let is_here =
+        |pod: &&Pod| pod.spec.as_ref().and_then(|spec| spec.node_name.as_deref()) == Some(member.name());
+    let excluded = member.excluded().map(|(reason, message)| format!("not in the mesh, {reason}: {message}"));
+    Branch {
+        name: member.name().to_owned(),
+        ready: member.is_ready(),
+        relay: member.fact.relay,
+        pod_networks: member.fact.pod_cidrs.iter().map(ToString::to_string).collect(),
+        nat: member.nat().reason(),
+        firewall: member.firewall_drops().map(str::to_owned),
+        ways: if excluded.is_some() { Vec::new() } else { mesh.members().filter_map(way).collect() },
+        excluded,
+        pods: pods.iter().filter(is_here).map(leaf).collect(),
+    }
 }
 
 fn leaf(pod: &Pod) -> Leaf {
@@ -103,88 +106,137 @@ fn leaf(pod: &Pod) -> Leaf {
     }
 }
 
-/// The route from one node to another, unless it is direct.
-pub(super) fn way(nodes: &[Arc<Node>], from: &NodeFact, to: &NodeFact) -> Option<Way> {
-    let route = from.routes.to(&to.name).filter(|route| **route != Route::Direct && from.name != to.name)?;
-    let broken = |one: &NodeFact, other: &NodeFact| one.reports.state(&other.name) == PathState::Unreachable;
-    let told = match (broken(from, to), broken(to, from)) {
-        (true, true) => "probes get through in neither direction".to_owned(),
-        (true, false) => format!("{} does not reach {}", from.name, to.name),
-        (false, true) => format!("{} does not reach {}", to.name, from.name),
-        (false, false) => "the direct path is not proven yet".to_owned(),
-    };
-    let hard = [from, to].map(|end| class(nodes, &end.name)) == [NatClass::Hard; 2];
-    let advice =
-        if hard { "; both routers map every destination anew: forward the UDP port on one" } else { "" };
-    Some(Way { to: to.name.clone(), route: route.to_string(), why: format!("{told}{advice}") })
+/// A line of the drawing, with those below it.
+struct Line(String, Vec<Line>);
+
+impl Line {
+    fn leaf(text: String) -> Self {
+        Self(text, Vec::new())
+    }
+
+    fn of_node(node: &Branch) -> Self {
+        let count = node.pods.len();
+        let mut parts = vec![
+            format!("Node {} {}", node.name, if node.ready { "Ready" } else { "not ready" }),
+            format!("{count} {}", if count == 1 { "pod" } else { "pods" }),
+        ];
+        parts
+            .extend((!node.pod_networks.is_empty()).then(|| format!("pods {}", node.pod_networks.join(" "))));
+        parts.extend(node.relay.then(|| "relay".to_owned()));
+        // The NAT is unknown until the node has asked others for its mapped address.
+        parts.extend((node.nat != NatClass::Unknown.reason()).then(|| format!("NAT {}", node.nat)));
+        for (place, way) in node.ways.iter().enumerate() {
+            let failing = if way.broken && way.route.starts_with("via ") { " (failing)" } else { "" };
+            parts.push(format!(
+                "{}{} {}{failing}",
+                if place == 0 { "overlay: " } else { "" },
+                way.to,
+                way.route
+            ));
+        }
+        let ways = node.ways.iter().map(|way| format!("to {} {}: {}", way.to, way.route, way.why));
+        let below = node.excluded.iter().chain(&node.firewall).cloned().chain(ways);
+        Self(parts.join(", "), below.map(Self::leaf).collect())
+    }
+
+    fn of_workload(workload: &Workload) -> Self {
+        let Workload { kind, name, status, owns } = workload;
+        Self(format!("{kind} {name} {status}"), owns.iter().map(Self::of_workload).collect())
+    }
+}
+
+fn draw(f: &mut fmt::Formatter<'_>, lines: &[Line], indent: &str) -> fmt::Result {
+    for (place, Line(text, below)) in lines.iter().enumerate() {
+        let (branch, trunk) = if place + 1 == lines.len() { ("└─", "  ") } else { ("├─", "│ ") };
+        writeln!(f, "{indent}{branch} {}", printable(text))?;
+        draw(f, below, &format!("{indent}{trunk}"))?;
+    }
+    Ok(())
 }
 
 impl fmt::Display for Tree {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        for node in &self.nodes {
-            let ready = if node.ready { "Ready" } else { "not ready" };
-            let relay = if node.relay { ", relay" } else { "" };
-            let networks = node.pod_networks.join(" ");
-            // The NAT is unknown until the node has asked others for its mapped address.
-            let known = node.nat != NatClass::Unknown.reason();
-            let nat = if known { format!(", NAT {}", node.nat) } else { String::new() };
-            let count = node.pods.len();
-            let noun = if count == 1 { "pod" } else { "pods" };
-            write!(f, "Node {} {ready}, {count} {noun}, pods {networks}{relay}{nat}", node.name)?;
-            for (place, way) in node.ways.iter().enumerate() {
-                write!(f, ", {}{} {}", if place == 0 { "overlay: " } else { "" }, way.to, way.route)?;
-            }
-            writeln!(f)?;
-            let ways = node.ways.iter().map(|way| format!("to {} {}: {}", way.to, way.route, way.why));
-            let pods = node.pods.iter().map(|pod| {
-                format!("{}  {} {}", pod.name, pod.phase, pod.ip.as_deref().unwrap_or("without an address"))
-            });
-            let lines: Vec<String> = node.firewall.iter().cloned().chain(ways).chain(pods).collect();
-            for (place, line) in lines.iter().enumerate() {
-                writeln!(f, "{} {line}", if place + 1 == lines.len() { "└─" } else { "├─" })?;
-            }
+        let mut namespaces: Vec<Line> = Vec::new();
+        for (name, workloads) in &self.namespaces {
+            namespaces
+                .push(Line(format!("Namespace {name}"), workloads.iter().map(Line::of_workload).collect()));
         }
-        Ok(())
+        if !self.forbidden.is_empty() {
+            namespaces.push(Line::leaf(format!("you may not list {}", self.forbidden.join(", "))));
+        }
+        let workloads = if namespaces.is_empty() { "workloads: none" } else { "workloads" };
+        let nodes = Line("nodes".to_owned(), self.nodes.iter().map(Line::of_node).collect());
+        draw(f, &[nodes, Line(workloads.to_owned(), namespaces)], "")
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use serde_json::json;
+    use litek8s_crds::names;
+    use serde::de::DeserializeOwned;
+    use serde_json::{Value, json};
 
     use super::*;
+    use crate::inspect::paths::tests::{condition, homes, node};
+
+    /// An object whose UID is its name.
+    fn object<K: DeserializeOwned>(name: &str, owner: Option<&str>, spec: &Value, status: &Value) -> K {
+        let owner = owner.map(|uid| {
+            [json!({"apiVersion": "v1", "kind": "K", "name": uid, "uid": uid, "controller": true})]
+        });
+        let metadata = json!({"namespace": "shop", "name": name, "uid": name, "ownerReferences": owner});
+        serde_json::from_value(json!({"metadata": metadata, "spec": spec, "status": status})).unwrap()
+    }
 
     #[test]
-    fn a_pair_that_is_relayed_says_why() {
-        let node = |name: &str, other: &str, relay: bool| {
-            let reports = json!({other: {"state": "unreachable"}, "cloud": {"state": "direct"}}).to_string();
-            let routes = json!({other: "via cloud", "cloud": "direct"}).to_string();
-            let annotations = if relay {
-                json!({})
-            } else {
-                json!({names::ANNOTATION_WIREGUARD_PEERS: reports, names::ANNOTATION_WIREGUARD_ROUTES: routes})
-            };
-            let nat = if relay { "Unknown" } else { "EndpointDependent" };
-            let value = json!({
-                "metadata": {"name": name, "labels": {names::LABEL_RELAY: relay.to_string()}, "annotations": annotations},
-                "spec": {"podCIDRs": ["10.42.1.0/24"]},
-                "status": {"conditions": [{"type": "Ready", "status": "True"},
-                    {"type": names::CONDITION_BEHIND_NAT, "status": "True", "reason": nat}]},
-            });
-            Arc::new(serde_json::from_value(value).unwrap())
+    fn nodes_have_their_routes_and_workloads_their_pods() {
+        let replicas = |count: u8| json!({"replicas": count, "selector": {}, "template": {}});
+        let (ready, on_a) =
+            (json!({"replicas": 1, "readyReplicas": 1}), json!({"nodeName": "a", "containers": []}));
+        let waiting = json!({"containerStatuses": [{"name": "c", "image": "i", "imageID": "", "ready": false,
+            "restartCount": 0, "state": {"waiting": {"reason": "ImagePullBackOff"}}}]});
+        let workloads = Workloads {
+            deployments: vec![object("web", None, &replicas(1), &ready)],
+            replica_sets: vec![
+                object("web-0", Some("web"), &replicas(0), &json!({"replicas": 0})),
+                object("web-1", Some("web"), &replicas(1), &ready),
+            ],
+            pods: vec![
+                object("lone", Some("gone"), &on_a, &waiting),
+                object("web-1-x", Some("web-1"), &on_a, &json!({"phase": "Running", "podIP": "10.42.1.2"})),
+            ],
+            ..Workloads::default()
         };
-        let pod = json!({"metadata": {"name": "web", "namespace": "default"}, "spec": {"nodeName": "a", "containers": []},
-            "status": {"phase": "Running", "podIP": "10.42.1.2"}});
-        let nodes = [node("a", "b", false), node("b", "a", false), node("cloud", "", true)];
-        let text = tree(&nodes, &[serde_json::from_value(pod).unwrap()]).to_string();
         let expected = "\
-Node a Ready, 1 pod, pods 10.42.1.0/24, NAT EndpointDependent, overlay: b via cloud
-├─ to b via cloud: probes get through in neither direction; both routers map every destination anew: forward the UDP port on one
-└─ default/web  Running 10.42.1.2
-Node b Ready, 0 pods, pods 10.42.1.0/24, NAT EndpointDependent, overlay: a via cloud
-└─ to a via cloud: probes get through in neither direction; both routers map every destination anew: forward the UDP port on one
-Node cloud Ready, 0 pods, pods 10.42.1.0/24, relay
+├─ nodes
+│ ├─ Node a Ready, 2 pods, pods 10.42.1.0/24, NAT EndpointDependent, overlay: b via cloud
+│ │ └─ to b via cloud: probes get through in neither direction; both routers map every destination anew: forward the UDP port on one
+│ ├─ Node b Ready, 0 pods, pods 10.42.1.0/24, NAT EndpointDependent, overlay: a via cloud
+│ │ └─ to a via cloud: probes get through in neither direction; both routers map every destination anew: forward the UDP port on one
+│ └─ Node cloud Ready, 0 pods, pods 10.42.1.0/24, relay
+└─ workloads
+  └─ Namespace shop
+    ├─ Deployment web 1/1 ready
+    │ └─ ReplicaSet web-1 1/1 ready
+    │   └─ Pod web-1-x Running, on a, 10.42.1.2
+    └─ Pod lone ImagePullBackOff, on a
 ";
-        assert_eq!(text, expected);
+        assert_eq!(tree(&homes("via cloud", &[]), &workloads, Vec::new()).to_string(), expected);
+    }
+
+    #[test]
+    fn a_failed_relay_a_conflict_and_missing_rights_are_shown() {
+        let mut nodes = homes("via cloud", &["cloud"]);
+        let conflict = condition(names::CONDITION_MESH_CONFLICT, "SameWireGuardKey");
+        nodes.push(node("clone", &json!({}), &json!({}), &[conflict]));
+        let text = tree(&nodes, &Workloads::default(), vec!["jobs".to_owned()]).to_string();
+        for part in [
+            "overlay: b via cloud (failing), clone unreachable",
+            "to b via cloud: the relay cloud does not forward",
+            "└─ not in the mesh, MeshConflict: m",
+            "you may not list jobs",
+        ] {
+            assert!(text.contains(part), "{part}: {text}");
+        }
     }
 }

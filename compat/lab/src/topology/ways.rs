@@ -68,6 +68,7 @@ impl Topology {
     /// The two ends on the innermost segment that packets between two members cross: the members themselves, or the
     /// routers that they are behind.
     pub(crate) fn meeting(&self, one: &Member, other: &Member) -> Result<(Member, Member)> {
+        ensure!(one != other, "both ends are {one}: name two different machines");
         let (ones, others) = (self.way_out(one), self.way_out(other));
         ensure!(!ones.is_empty() && !others.is_empty(), "{one} and {other} do not send each other packets");
         let meet = ones.iter().find_map(|(near, segment)| {
@@ -75,7 +76,7 @@ impl Topology {
             Some((near.clone(), far.0.clone()))
         });
         let (near, far) = meet.with_context(|| format!("{one} and {other} have no network in common"))?;
-        ensure!(near != far, "{one} and {other} are on one machine's way out");
+        ensure!(near != far, "one of {one} and {other} is behind the other: name the machine at the far end");
         Ok((near, far))
     }
 

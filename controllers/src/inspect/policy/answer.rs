@@ -6,7 +6,6 @@ use std::sync::Arc;
 
 use k8s_openapi::api::core::v1::Node;
 use kube::ResourceExt;
-use litek8s_crds::Route;
 use litek8s_crds::policy::{PolicyRef, Tier};
 use litek8s_policy_compiler::model::{Model, Reason, RuleRef, Side};
 use litek8s_policy_compiler::{dns_addresses, node_addresses};
@@ -14,8 +13,7 @@ use serde::Serialize;
 
 use super::Objects;
 use super::resolve::{Flow, name};
-use crate::inspect::tree;
-use crate::mesh::gather;
+use crate::inspect::paths::Mesh;
 
 #[derive(Debug, Serialize)]
 pub(super) struct Answer {
@@ -184,16 +182,17 @@ fn path(nodes: &[Arc<Node>], from: &End, to: &End) -> String {
         (None, Some(destination)) => return format!("from outside to {destination}"),
         (None, None) => return "outside the cluster".to_owned(),
     };
-    let facts = gather::facts(nodes);
-    let fact = |name: &String| facts.iter().find(|fact| fact.name == *name);
+    let mesh = Mesh::new(nodes);
     // The mesh carries what is addressed to pods.
-    let ends = fact(source).zip(fact(destination)).filter(|_| to.name.starts_with("pod "));
-    let why = ends.and_then(|(from, to)| tree::way(nodes, from, to)).map(|way| way.why).unwrap_or_default();
-    match ends.and_then(|(from, _)| from.routes.to(destination)) {
-        Some(Route::Direct) => format!("direct, from {source} to {destination} through the mesh"),
-        Some(Route::Via(relay)) => format!("relay, from {source} via {relay} to {destination}: {why}"),
-        Some(Route::Unreachable) => format!("none, {destination} is unreachable from {source}: {why}"),
-        None => format!("direct, from {source} to {destination} over the nodes' network"),
+    let ends = mesh.get(source).zip(mesh.get(destination)).filter(|_| to.name.starts_with("pod "));
+    let Some(path) = ends.and_then(|(from, to)| mesh.path(from, to)) else {
+        let meshed = ends.is_some_and(|(from, _)| from.fact.routes.to(destination).is_some());
+        let over = if meshed { "through the mesh" } else { "over the nodes' network" };
+        return format!("direct, from {source} to {destination} {over}");
+    };
+    match path.relay.filter(|_| !path.broken) {
+        Some(relay) => format!("relay, from {source} via {relay} to {destination}: {}", path.why()),
+        None => format!("none, {destination} is unreachable from {source}: {}", path.why()),
     }
 }
 
