@@ -10,7 +10,7 @@ ARROWS = {
     | {"doctor", "install", "kubeconfig", "manifests", "monitoring", "web"},
     "kubeconfig": {"daemon"},
     "manifests": {"machinery", "daemon"},
-    "doctor": {"controllers", "crds", "daemon"},
+    "doctor": {"client", "controllers", "crds", "daemon"},
     "install": {"daemon"},
     "monitoring": {"promql", "client", "daemon"},
     "promql": set(),

@@ -1,1 +1,137 @@
-//! Observes and probes a cluster, and names the cause and the cure of what is wrong.
+//! Observes and probes a cluster, and names the cause and the cure of what is wrong. It never writes.
+//!
+//! ```text
+//! api (lists, health, the nodes' probes) ─► one pure check per area ─► Report
+//! ```
+//!
+//! What cannot be read is a finding of its own, so a report never claims more than was seen. The mesh and the VIPs are
+//! judged by the controllers' own code, in [`litek8s_controllers::inspect`].
+
+mod api;
+mod command;
+mod dns;
+mod network;
+mod nodes;
+mod probes;
+mod report;
+mod runtime;
+mod servers;
+mod services;
+
+use std::sync::Arc;
+
+use futures::future::BoxFuture;
+use jiff::Timestamp;
+use k8s_openapi::api::coordination::v1::Lease;
+use k8s_openapi::api::core::v1::{Node, Pod, Service};
+use k8s_openapi::api::discovery::v1::EndpointSlice;
+use kube::Client;
+
+use api::Listed;
+pub use command::{Options, run};
+pub use litek8s_controllers::inspect::{Area, Finding, Severity};
+pub use report::{AreaSummary, Report};
+
+/// How far a diagnosis goes.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+#[non_exhaustive]
+pub enum Mode {
+    /// Reads objects and the servers' health, and causes no probe.
+    ReadOnly,
+    /// Also has the servers check their certificates, and each node probe Services, DNS and its VIPs.
+    Probe,
+    /// Also connects from this machine to the TCP ports of all VIPs.
+    Connect,
+}
+
+/// Diagnoses the cluster. It takes a bounded time, and an API that does not answer is a finding.
+pub fn diagnose(client: Client, mode: Mode) -> BoxFuture<'static, Report> {
+    Box::pin(examine(client, mode, None))
+}
+
+/// The objects that several checks share.
+struct Cluster {
+    nodes: Listed<Arc<Node>>,
+    pods: Listed<Pod>,
+    services: Listed<Service>,
+    slices: Listed<EndpointSlice>,
+    leases: Listed<Lease>,
+    /// A time after the lists were made.
+    now: Timestamp,
+}
+
+impl Cluster {
+    async fn read(client: &Client) -> Self {
+        let (nodes, pods, services, slices, leases) = tokio::join!(
+            api::list::<Node>(client),
+            api::list(client),
+            api::list(client),
+            api::list(client),
+            api::list(client)
+        );
+        let nodes = nodes.map(|nodes| nodes.into_iter().map(Arc::new).collect());
+        Self { nodes, pods, services, slices, leases, now: Timestamp::now() }
+    }
+}
+
+async fn examine(client: Client, mode: Mode, agent_namespace: Option<String>) -> Report {
+    let mut report = Report::default();
+    let version = match servers::version(&client).await {
+        Ok(version) => version,
+        Err(finding) => {
+            report.add(*finding);
+            return report.finish();
+        }
+    };
+    let (servers, cluster, vips) = tokio::join!(
+        servers::observe(&client, version, mode),
+        Cluster::read(&client),
+        network::observe_vips(client.clone(), agent_namespace)
+    );
+    servers::check(&servers, &mut report);
+    nodes::check(&cluster, &mut report);
+    runtime::check(&cluster, &mut report);
+    network::check_mesh(&cluster, &mut report);
+    services::check(&cluster, &mut report);
+    dns::check(&cluster, &mut report);
+    network::check_vips(vips, &cluster, servers.is_litek8s(), &mut report);
+    probes::run(&client, &cluster, mode, &mut report).await;
+    report.finish()
+}
+
+#[cfg(test)]
+mod fixture {
+    use serde::de::DeserializeOwned;
+    use serde_json::{Value, json};
+
+    use super::*;
+
+    pub(crate) fn all<K: DeserializeOwned>(objects: Value) -> Listed<K> {
+        Ok(serde_json::from_value(objects).unwrap())
+    }
+
+    /// A cluster with only these nodes, each with these conditions as type, status and reason.
+    pub(crate) fn cluster(nodes: &[(&str, &[[&str; 3]])]) -> Cluster {
+        let node = |(name, conditions): &(&str, &[[&str; 3]])| {
+            let condition = |[kind, status, reason]: &[&str; 3]| json!({"type": kind, "status": status, "reason": reason});
+            let conditions: Vec<Value> = conditions.iter().map(condition).collect();
+            let node = json!({"metadata": {"name": name}, "status": {"conditions": conditions}});
+            Arc::new(serde_json::from_value::<Node>(node).unwrap())
+        };
+        Cluster {
+            nodes: Ok(nodes.iter().map(node).collect()),
+            pods: Ok(Vec::new()),
+            services: Ok(Vec::new()),
+            slices: Ok(Vec::new()),
+            leases: Ok(Vec::new()),
+            now: "2026-01-01T01:00:00Z".parse().unwrap(),
+        }
+    }
+
+    /// Severity, object and reason of what a check finds.
+    pub(crate) fn found(check: impl FnOnce(&mut Report)) -> Vec<String> {
+        let mut report = Report::default();
+        check(&mut report);
+        report.findings.iter().map(|one| format!("{} {}: {}", one.severity, one.object, one.reason)).collect()
+    }
+}

@@ -1,0 +1,93 @@
+//! Requests to the API, each with a time limit. All of them are `GET`s.
+
+use std::fmt;
+use std::time::Duration;
+
+use kube::client::Body;
+use kube::{Client, ResourceExt};
+use litek8s_client::{Object, Selector};
+use litek8s_daemon::message::readable;
+use serde::de::DeserializeOwned;
+
+use crate::{Area, Finding, Severity};
+
+/// The time for one request, or for all pages of one list.
+const TIMEOUT: Duration = Duration::from_secs(30);
+
+/// All objects of a kind, or why they could not be listed.
+pub(crate) type Listed<K> = Result<Vec<K>, Failure>;
+
+/// A request without the wanted answer.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct Failure {
+    /// The HTTP status, if there was a response.
+    pub(crate) code: Option<u16>,
+    pub(crate) message: String,
+}
+
+impl Failure {
+    pub(crate) fn is_forbidden(&self) -> bool {
+        matches!(self.code, Some(401 | 403))
+    }
+
+    /// The finding that `what` was not checked because of this.
+    pub(crate) fn unchecked(&self, area: Area, what: &str) -> Finding {
+        let (reason, cure) = match self.is_forbidden() {
+            true => ("Forbidden", "use a kubeconfig with that right"),
+            false => ("RequestFailed", "see the findings about the servers, and run this again"),
+        };
+        Finding::new(Severity::Unchecked, area, what, reason, &self.message).with_cure(cure)
+    }
+}
+
+impl fmt::Display for Failure {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        formatter.write_str(&self.message)
+    }
+}
+
+impl From<anyhow::Error> for Failure {
+    fn from(error: anyhow::Error) -> Self {
+        if let Some(kube::Error::Api(status)) = error.downcast_ref() {
+            return Self { code: Some(status.code), message: status.message.clone() };
+        }
+        Self { code: None, message: readable(&format!("{error:#}")).into_owned() }
+    }
+}
+
+/// The result of `request`, if it comes in time.
+pub(crate) async fn limited<T>(request: impl Future<Output = anyhow::Result<T>>) -> Result<T, Failure> {
+    let late = |_| Failure { code: None, message: format!("no answer within {} s", TIMEOUT.as_secs()) };
+    Ok(tokio::time::timeout(TIMEOUT, request).await.map_err(late)??)
+}
+
+pub(crate) async fn list<K: Object>(client: &Client) -> Listed<K> {
+    limited(async { Ok(litek8s_client::list(client, Selector::all()).await?) }).await
+}
+
+/// The body of a successful response. That of another one is the failure's message.
+pub(crate) async fn text(client: &Client, path: &str) -> Result<String, Failure> {
+    let (status, body) = limited(async {
+        let response = client.send(http::Request::get(path).body(Body::empty())?).await?;
+        Ok((response.status(), response.into_body().collect_bytes().await?))
+    })
+    .await?;
+    let body = String::from_utf8_lossy(&body).into_owned();
+    if status.is_success() {
+        return Ok(body);
+    }
+    let document: serde_json::Value = serde_json::from_str(&body).unwrap_or_default();
+    let message = document["message"].as_str().unwrap_or(body.trim()).to_owned();
+    Err(Failure { code: Some(status.as_u16()), message })
+}
+
+pub(crate) async fn json<T: DeserializeOwned>(client: &Client, path: &str) -> Result<T, Failure> {
+    let unreadable =
+        |error| Failure { code: None, message: format!("the answer to {path} is unreadable: {error}") };
+    serde_json::from_str(&text(client, path).await?).map_err(unreadable)
+}
+
+/// `namespace/name`
+pub(crate) fn key(object: &impl ResourceExt) -> String {
+    format!("{}/{}", object.namespace().unwrap_or_default(), object.name_any())
+}

@@ -1,0 +1,102 @@
+//! The mesh, its relays and the VIPs, which the controllers' own code judges; and whether a controller runs.
+
+use jiff::SignedDuration;
+use kube::{Client, ResourceExt};
+use litek8s_controllers::inspect::{MeshDiagnosis, VipDiagnosis, diagnose_mesh, diagnose_vips};
+
+use crate::api::{self, Failure};
+use crate::{Area, Cluster, Finding, Report, Severity};
+
+/// The Lease of the suite's leading controller.
+const CONTROLLERS_LEASE: &str = "netwrangler-controllers";
+/// Many times the interval of its renewals, because two machines' clocks are compared.
+const MAX_LEASE_AGE: SignedDuration = SignedDuration::from_secs(60);
+
+pub(crate) async fn observe_vips(
+    client: Client,
+    agent_namespace: Option<String>,
+) -> Result<VipDiagnosis, Failure> {
+    api::limited(diagnose_vips(client, agent_namespace)).await
+}
+
+pub(crate) fn check_mesh(cluster: &Cluster, report: &mut Report) {
+    let Some(nodes) = report.need(&cluster.nodes, Area::Mesh, "the mesh and its relays") else { return };
+    let MeshDiagnosis { members, relays, direct, relayed, broken, findings, .. } = diagnose_mesh(nodes);
+    if members == 0 {
+        report.summarize(Area::Mesh, "no node is in it");
+    } else {
+        let pairs = format!("{direct} direct, {relayed} relayed, {broken} broken");
+        report.summarize(Area::Mesh, format!("{members} of {} nodes; pairs: {pairs}", nodes.len()));
+    }
+    report.summarize(Area::Relays, format!("{relays} of {members} nodes may relay"));
+    report.findings.extend(findings);
+}
+
+/// `built_in` says that the controllers run in the API servers.
+pub(crate) fn check_vips(
+    vips: Result<VipDiagnosis, Failure>,
+    cluster: &Cluster,
+    built_in: bool,
+    report: &mut Report,
+) {
+    let VipDiagnosis { in_use, requested, ready, mut findings, .. } = match vips {
+        Ok(vips) => vips,
+        Err(failure) => return report.add(failure.unchecked(Area::Vips, "VIPs, gateways and agents")),
+    };
+    if in_use {
+        report.summarize(Area::Vips, format!("{ready} of {requested} ready"));
+    } else {
+        report.summarize(Area::Vips, "not in use");
+        // What is missing is not missed, but a Service may have been meant to ask.
+        findings.retain(|finding| {
+            finding.area != Area::Vips || ["NotAsked", "UnknownLabelValue"].contains(&&*finding.reason)
+        });
+    }
+    report.findings.extend(findings);
+    if in_use && !built_in {
+        check_controller(cluster, report);
+    }
+}
+
+/// Statuses stay as they are when the last controller ends, so they cannot show that.
+fn check_controller(cluster: &Cluster, report: &mut Report) {
+    let Some(leases) = report.need(&cluster.leases, Area::Vips, "the controllers") else { return };
+    let own = leases.iter().filter(|lease| lease.name_any() == CONTROLLERS_LEASE);
+    let renewed = own.filter_map(|lease| Some(lease.spec.as_ref()?.renew_time.as_ref()?.0)).max();
+    if let Some(renewed) = renewed.filter(|renewed| cluster.now.duration_since(*renewed) > MAX_LEASE_AGE) {
+        let message = format!("it was last renewed at {renewed:.0}: no VIP is placed or moved");
+        let object = format!("Lease {CONTROLLERS_LEASE}");
+        let finding = Finding::new(Severity::Error, Area::Vips, object, "NoController", message);
+        report.add(finding.with_cure("see the pods and the log of the controllers' Deployment"));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+    use crate::fixture::{all, cluster, found};
+
+    #[test]
+    fn what_vips_need_is_missed_only_where_they_are_used() {
+        let mut cluster = cluster(&[]);
+        let lease = json!({"metadata": {"name": CONTROLLERS_LEASE}, "spec": {"renewTime": "2026-01-01T00:00:00.000000Z"}});
+        cluster.leases = all(json!([lease]));
+        let check = |in_use, built_in| {
+            let mut vips = VipDiagnosis::default();
+            vips.in_use = in_use;
+            vips.findings.push(Finding::new(
+                Severity::Error,
+                Area::Vips,
+                "VipConfig default",
+                "NoConfig",
+                "",
+            ));
+            found(|report| check_vips(Ok(vips), &cluster, built_in, report))
+        };
+        assert_eq!(check(false, false), [""; 0]);
+        assert_eq!(check(true, true), ["WRONG VipConfig default: NoConfig"]);
+        assert_eq!(check(true, false)[1], "WRONG Lease netwrangler-controllers: NoController");
+    }
+}

@@ -1,0 +1,134 @@
+//! The nodes: readiness, pressure and clocks. Pure.
+
+use jiff::SignedDuration;
+use k8s_openapi::api::core::v1::{Node, NodeCondition};
+use kube::ResourceExt;
+
+use crate::{Area, Cluster, Finding, Report, Severity};
+
+/// The conditions of a node that is short of something, each with its cure.
+const PRESSURES: [(&str, &str); 3] = [
+    ("MemoryPressure", "pods are evicted: give them memory limits, or move some (`kubectl top pods -A`)"),
+    ("DiskPressure", "pods are evicted: free space on the disk that holds its images and logs"),
+    ("PIDPressure", "pods are evicted: find the pod that makes the processes"),
+];
+/// How far a node's clock may be ahead of this machine's.
+const MAX_SKEW: SignedDuration = SignedDuration::from_secs(30);
+
+pub(crate) fn condition<'a>(node: &'a Node, kind: &str) -> Option<&'a NodeCondition> {
+    node.status.as_ref()?.conditions.as_ref()?.iter().find(|condition| condition.type_ == kind)
+}
+
+pub(crate) fn is_ready(node: &Node) -> bool {
+    condition(node, "Ready").is_some_and(|ready| ready.status == "True")
+}
+
+/// A finding with the reason and the message of a node's condition.
+pub(crate) fn of_condition(
+    severity: Severity,
+    area: Area,
+    node: &Node,
+    condition: &NodeCondition,
+) -> Finding {
+    let reason = condition.reason.as_deref().unwrap_or(&condition.type_);
+    let message = condition.message.as_deref().unwrap_or_default();
+    Finding::new(severity, area, format!("Node {}", node.name_any()), reason, message)
+}
+
+pub(crate) fn check(cluster: &Cluster, report: &mut Report) {
+    let Some(nodes) = report.need(&cluster.nodes, Area::Nodes, "nodes") else { return };
+    let ready = nodes.iter().filter(|node| is_ready(node)).count();
+    report.summarize(Area::Nodes, format!("{ready} of {} ready", nodes.len()));
+    let cordoned =
+        nodes.iter().filter(|node| node.spec.as_ref().is_some_and(|spec| spec.unschedulable == Some(true)));
+    if let count @ 1.. = cordoned.count() {
+        report.summarize(Area::Nodes, format!("{count} cordoned"));
+    }
+    if nodes.is_empty() {
+        let finding =
+            Finding::new(Severity::Warning, Area::Nodes, "the cluster", "NoNodes", "no node has joined");
+        report.add(finding.with_cure("start an agent; if one runs, its log says why it cannot join"));
+    }
+    for node in nodes {
+        if !is_ready(node) {
+            report.add(not_ready(node));
+            continue;
+        }
+        for (kind, cure) in PRESSURES {
+            if let Some(pressure) = condition(node, kind).filter(|found| found.status == "True") {
+                report.add(of_condition(Severity::Error, Area::Nodes, node, pressure).with_cure(cure));
+            }
+        }
+    }
+    check_clocks(cluster, report);
+}
+
+fn not_ready(node: &Node) -> Finding {
+    let ready = condition(node, "Ready");
+    let message =
+        ready.and_then(|ready| ready.message.as_deref()).unwrap_or("it has never reported its state");
+    let since = ready.and_then(|ready| ready.last_transition_time.as_ref());
+    let since = since.map(|time| format!(" (since {:.0})", time.0)).unwrap_or_default();
+    let cure = match ready.is_some_and(|ready| ready.status == "False") {
+        true => "see the log of its agent or kubelet",
+        false => {
+            "see whether the machine and its agent or kubelet run and reach the API; delete a Node that is gone"
+        }
+    };
+    let object = format!("Node {}", node.name_any());
+    Finding::new(Severity::Error, Area::Nodes, object, "NotReady", format!("{message}{since}"))
+        .with_cure(cure)
+}
+
+/// A Lease that was renewed in the future shows a clock that is ahead. One that is behind looks like a silent node.
+fn check_clocks(cluster: &Cluster, report: &mut Report) {
+    let Some(leases) = report.need(&cluster.leases, Area::Nodes, "the nodes' clocks") else { return };
+    for lease in leases.iter().filter(|lease| lease.metadata.namespace.as_deref() == Some("kube-node-lease"))
+    {
+        let renewed = lease.spec.as_ref().and_then(|spec| spec.renew_time.as_ref());
+        if let Some(ahead) =
+            renewed.map(|time| time.0.duration_since(cluster.now)).filter(|ahead| *ahead > MAX_SKEW)
+        {
+            let message = format!("its clock is at least {} s ahead of this machine's", ahead.as_secs());
+            let object = format!("Node {}", lease.name_any());
+            let finding = Finding::new(Severity::Warning, Area::Nodes, object, "ClockSkew", message);
+            report.add(
+                finding.with_cure(
+                    "synchronize both by NTP (`timedatectl`): certificates and tokens depend on it",
+                ),
+            );
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+    use crate::fixture::{all, cluster, found};
+
+    #[test]
+    fn nodes_that_are_not_ready_short_of_something_or_ahead_are_found() {
+        let (ready, full) =
+            (["Ready", "True", "AgentReady"], ["DiskPressure", "True", "KubeletHasDiskPressure"]);
+        let mut cluster = cluster(&[
+            ("a", &[ready]),
+            ("b", &[ready, full]),
+            ("c", &[["Ready", "Unknown", "R"], full]),
+            ("d", &[]),
+        ]);
+        let lease = |name, time| json!({"metadata": {"namespace": "kube-node-lease", "name": name}, "spec": {"renewTime": time}});
+        cluster.leases = all(json!([
+            lease("a", "2026-01-01T01:05:00.000000Z"),
+            lease("b", "2026-01-01T01:00:01.000000Z")
+        ]));
+        let expected = [
+            "WRONG Node b: KubeletHasDiskPressure",
+            "WRONG Node c: NotReady",
+            "WRONG Node d: NotReady",
+            "look Node a: ClockSkew",
+        ];
+        assert_eq!(found(|report| check(&cluster, report)), expected);
+    }
+}

@@ -1,0 +1,93 @@
+//! Connects from this machine to the TCP ports of the VIPs, and sends no data. Only this takes a client's whole way:
+//! routers, switches, the node's firewall, and back.
+
+use std::net::SocketAddr;
+use std::time::Duration;
+
+use futures::StreamExt;
+use ipnet::IpNet;
+use k8s_openapi::api::core::v1::Service;
+use kube::Client;
+use litek8s_crds::{ProbeFailure, VipAddress};
+use tokio::net::TcpStream;
+
+use crate::api::{self, key};
+use crate::{Area, Cluster, Finding, Report, Severity};
+
+const TIMEOUT: Duration = Duration::from_secs(5);
+const CONCURRENCY: usize = 128;
+/// The most ports that are tried, which bounds the time when none answers.
+const MAX_TARGETS: usize = 1024;
+
+/// One port of a VIP.
+struct Target {
+    address: SocketAddr,
+    /// `namespace/name`
+    service: String,
+    node: String,
+    network: String,
+}
+
+pub(super) async fn run(client: &Client, cluster: &Cluster, report: &mut Report) {
+    let what = "connections to VIPs";
+    let addresses = match api::list::<VipAddress>(client).await {
+        Err(failure) if failure.code == Some(404) => return,
+        listed => listed,
+    };
+    let Some(addresses) = report.need(&addresses, Area::Vips, what) else { return };
+    let Some(services) = report.need(&cluster.services, Area::Vips, what) else { return };
+    let mut all: Vec<Target> = addresses.iter().flat_map(|address| targets(address, services)).collect();
+    if all.len() > MAX_TARGETS {
+        let message = format!("only {MAX_TARGETS} of {} ports were tried", all.len());
+        report.add(Finding::new(Severity::Unchecked, Area::Vips, what, "TooManyPorts", message));
+        all.truncate(MAX_TARGETS);
+    }
+    let count = all.len();
+    let attempts: Vec<_> = all.into_iter().map(attempt).collect();
+    let results: Vec<Option<Finding>> = futures::stream::iter(attempts).buffered(CONCURRENCY).collect().await;
+    let answered = results.iter().filter(|result| result.is_none()).count();
+    report.summarize(Area::Vips, format!("{answered} of {count} TCP ports answer this machine"));
+    report.findings.extend(results.into_iter().flatten());
+}
+
+fn targets(address: &VipAddress, services: &[Service]) -> Vec<Target> {
+    let spec = &address.spec;
+    let name = format!("{}/{}", spec.service.namespace, spec.service.name);
+    let vip =
+        spec.virtual_cidr.parse::<IpNet>().ok().filter(|_| address.metadata.deletion_timestamp.is_none());
+    let service =
+        services.iter().find(|service| key(*service) == name).and_then(|service| service.spec.as_ref());
+    let ports = service.into_iter().flat_map(|service| service.ports.iter().flatten());
+    let tcp = ports.filter(|port| port.protocol.as_deref().is_none_or(|protocol| protocol == "TCP"));
+    let target = |port: i32| {
+        let address = SocketAddr::new(vip?.addr(), u16::try_from(port).ok()?);
+        Some(Target {
+            address,
+            service: name.clone(),
+            node: spec.node.clone(),
+            network: spec.network.clone(),
+        })
+    };
+    tcp.filter_map(|port| target(port.port)).collect()
+}
+
+async fn attempt(Target { address, service, node, network }: Target) -> Option<Finding> {
+    let failure = match tokio::time::timeout(TIMEOUT, TcpStream::connect(address)).await {
+        Ok(connected) => ProbeFailure::from(connected.err()?),
+        Err(_) => ProbeFailure::Timeout,
+    };
+    let cure = match failure == ProbeFailure::Refused {
+        true => format!(
+            "see whether the endpoints listen on the targetPort, and whether the firewall of {node} rejects it"
+        ),
+        false => format!(
+            "this machine needs a route to it and an address in networkCIDR or sourceCIDRs of VipNetwork {network}; \
+             then see the firewall of {node} (INPUT and FORWARD), and whether its switch or cloud filters addresses"
+        ),
+    };
+    let message = format!("{address} on Node {node}, tried from this machine: {failure}");
+    Some(
+        Finding::new(Severity::Error, Area::Vips, format!("Service {service}"), "VipUnreachable", message)
+            .with_cure(cure),
+    )
+}

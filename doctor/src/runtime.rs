@@ -1,0 +1,154 @@
+//! The nodes' container runtimes, and the pods that do not run. A single pod is only a warning: the cluster may be well
+//! and the pod wrong. Pure.
+
+use jiff::{SignedDuration, Timestamp};
+use k8s_openapi::api::core::v1::Pod;
+use kube::ResourceExt;
+
+use crate::api::key;
+use crate::nodes::{condition, is_ready, of_condition};
+use crate::{Area, Cluster, Finding, Report, Severity};
+
+/// How long a pod may take to start, to become ready or to end before that is reported.
+const GRACE: SignedDuration = SignedDuration::from_mins(2);
+/// The reasons of a waiting container that are part of an ordinary start.
+const STARTING: [&str; 2] = ["ContainerCreating", "PodInitializing"];
+
+pub(crate) fn check(cluster: &Cluster, report: &mut Report) {
+    let nodes = report.need(&cluster.nodes, Area::Runtime, "the nodes' runtimes");
+    if let Some(nodes) = nodes {
+        let mut running = 0;
+        for node in nodes.iter().filter(|node| is_ready(node)) {
+            // A kubelet is ready only if its runtime is.
+            match condition(node, "ContainerRuntimeReady").filter(|found| found.status != "True") {
+                None => running += 1,
+                Some(found) if found.reason.as_deref() == Some("RuntimeDisabled") => {}
+                Some(found) => {
+                    let cure = "install crun or runc, which the agent finds within 30 s, or start it with --runtime none";
+                    report.add(of_condition(Severity::Error, Area::Runtime, node, found).with_cure(cure));
+                }
+            }
+        }
+        report.summarize(Area::Runtime, format!("ready on {running} of {} nodes", nodes.len()));
+    }
+    let Some(pods) = report.need(&cluster.pods, Area::Runtime, "pods") else { return };
+    let active: Vec<&Pod> = pods.iter().filter(|pod| !has_ended(pod)).collect();
+    let ready = active.iter().filter(|pod| is_pod_ready(pod)).count();
+    report.summarize(Area::Runtime, format!("{ready} of {} pods ready", active.len()));
+    active.into_iter().filter_map(|pod| problem(pod, cluster.now)).for_each(|finding| report.add(finding));
+}
+
+pub(crate) fn has_ended(pod: &Pod) -> bool {
+    matches!(pod.status.as_ref().and_then(|status| status.phase.as_deref()), Some("Succeeded" | "Failed"))
+}
+
+pub(crate) fn is_pod_ready(pod: &Pod) -> bool {
+    let mut conditions = pod.status.iter().flat_map(|status| status.conditions.iter().flatten());
+    conditions.any(|condition| condition.type_ == "Ready" && condition.status == "True")
+}
+
+fn problem(pod: &Pod, now: Timestamp) -> Option<Finding> {
+    let target = format!("-n {} {}", pod.namespace().unwrap_or_default(), pod.name_any());
+    let events = format!("`kubectl describe pod {target}` has its events");
+    let found = |reason: &str, message: String, cure: &str| {
+        let finding =
+            Finding::new(Severity::Warning, Area::Runtime, format!("Pod {}", key(pod)), reason, message);
+        Some(finding.with_cure(cure))
+    };
+    let overdue = |time: Timestamp| now.duration_since(time) > GRACE;
+    if let Some(deadline) = &pod.metadata.deletion_timestamp {
+        let message = format!("it should have ended at {:.0}", deadline.0);
+        let cure = "see whether its node is ready, and who owns its finalizers";
+        return found("StuckTerminating", message, cure).filter(|_| overdue(deadline.0));
+    }
+    let status = pod.status.as_ref()?;
+    let failing = |kind: &str| {
+        status
+            .conditions
+            .iter()
+            .flatten()
+            .find(|condition| condition.type_ == kind && condition.status == "False")
+    };
+    if let Some(unscheduled) =
+        failing("PodScheduled").filter(|found| found.reason.as_deref() == Some("Unschedulable"))
+    {
+        let cure = "add or free a node that fits, or change the pod's requests, selectors or tolerations";
+        return found("Unschedulable", unscheduled.message.clone().unwrap_or_default(), cure);
+    }
+    for container in status.init_container_statuses.iter().chain(&status.container_statuses).flatten() {
+        let Some(waiting) = container.state.as_ref().and_then(|state| state.waiting.as_ref()) else {
+            continue;
+        };
+        let Some(reason) = waiting.reason.as_deref().filter(|reason| !STARTING.contains(reason)) else {
+            continue;
+        };
+        let last = container.last_state.as_ref().and_then(|state| state.terminated.as_ref());
+        let (message, cure) = match (reason, last) {
+            ("CrashLoopBackOff", Some(last)) => (
+                format!(
+                    "it last ended with {} ({})",
+                    last.exit_code,
+                    last.reason.as_deref().unwrap_or("no reason")
+                ),
+                format!("`kubectl logs {target} -c {} --previous`", container.name),
+            ),
+            ("ErrImagePull" | "ImagePullBackOff" | "ErrImageNeverPull" | "InvalidImageName", _) => (
+                waiting.message.clone().unwrap_or_default(),
+                "check the image's name, its pull secret, and that the node reaches the registry".to_owned(),
+            ),
+            _ => (waiting.message.clone().unwrap_or_default(), events),
+        };
+        return found(reason, format!("container {}: {message}", container.name), &cure);
+    }
+    let since = failing("Ready").and_then(|ready| ready.last_transition_time.as_ref());
+    let since = since.or(pod.metadata.creation_timestamp.as_ref()).filter(|since| overdue(since.0))?;
+    found("PodNotReady", format!("it has not been ready since {:.0}", since.0), &events)
+        .filter(|_| !is_pod_ready(pod))
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::{Value, json};
+
+    use super::*;
+    use crate::fixture::{all, cluster, found};
+
+    #[test]
+    fn a_missing_runtime_is_an_error_and_one_that_is_switched_off_is_none() {
+        let node = |reason| [["Ready", "True", "R"], ["ContainerRuntimeReady", "False", reason]];
+        let cluster = cluster(&[("a", &node("RuntimeUnavailable")), ("b", &node("RuntimeDisabled"))]);
+        assert_eq!(found(|report| check(&cluster, report)), ["WRONG Node a: RuntimeUnavailable"]);
+    }
+
+    #[test]
+    fn a_pod_is_reported_with_its_reason_unless_it_is_just_starting() {
+        let pod = |name: &str, created: &str, status: Value| {
+            let created = format!("2026-01-01T00:{created}:00Z");
+            json!({"metadata": {"namespace": "n", "name": name, "creationTimestamp": created}, "status": status})
+        };
+        let waiting = |reason: &str| {
+            json!({"containerStatuses": [{"name": "c", "image": "i", "imageID": "", "ready": false, "restartCount": 0,
+                "state": {"waiting": {"reason": reason}}}]})
+        };
+        let condition = |kind, status| json!({"conditions": [{"type": kind, "status": status, "reason": "Unschedulable"}]});
+        let mut ending = pod("ending", "00", json!({}));
+        ending["metadata"]["deletionTimestamp"] = "2026-01-01T00:30:00Z".into();
+        let mut cluster = cluster(&[]);
+        cluster.pods = all(json!([
+            pod("well", "00", condition("Ready", "True")),
+            pod("done", "00", json!({"phase": "Succeeded"})),
+            pod("new", "59", waiting("ContainerCreating")),
+            pod("slow", "00", waiting("ContainerCreating")),
+            pod("image", "59", waiting("ImagePullBackOff")),
+            pod("large", "59", condition("PodScheduled", "False")),
+            ending,
+        ]));
+        let expected = [
+            "look Pod n/slow: PodNotReady",
+            "look Pod n/image: ImagePullBackOff",
+            "look Pod n/large: Unschedulable",
+            "look Pod n/ending: StuckTerminating",
+        ];
+        assert_eq!(found(|report| check(&cluster, report)), expected);
+    }
+}

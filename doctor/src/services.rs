@@ -1,0 +1,150 @@
+//! Services: ports that nodes cannot give them, and why one has no endpoint. Pure.
+
+use std::collections::BTreeSet;
+
+use k8s_openapi::api::core::v1::{Pod, Service};
+use k8s_openapi::api::discovery::v1::{Endpoint, EndpointSlice};
+use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
+use kube::ResourceExt;
+use litek8s_crds::names;
+
+use crate::api::key;
+use crate::runtime::{has_ended, is_pod_ready};
+use crate::{Area, Cluster, Finding, Report, Severity};
+
+/// The Services with a ready endpoint, as `namespace/name`.
+pub(crate) fn served(slices: &[EndpointSlice]) -> BTreeSet<String> {
+    let is_ready =
+        |endpoint: &Endpoint| endpoint.conditions.as_ref().and_then(|all| all.ready) != Some(false);
+    let ready = slices.iter().filter(|slice| slice.endpoints.iter().flatten().any(is_ready));
+    let service = |slice: &EndpointSlice| {
+        Some(format!("{}/{}", slice.namespace()?, slice.labels().get("kubernetes.io/service-name")?))
+    };
+    ready.filter_map(service).collect()
+}
+
+pub(crate) fn check(cluster: &Cluster, report: &mut Report) {
+    let Some(services) = report.need(&cluster.services, Area::Services, "Services") else { return };
+    report.summarize(Area::Services, format!("{} in all", services.len()));
+    services.iter().flat_map(port_conflicts).for_each(|finding| report.add(finding));
+    let Some(slices) = report.need(&cluster.slices, Area::Services, "the Services' endpoints") else {
+        return;
+    };
+    let Some(pods) = report.need(&cluster.pods, Area::Services, "the Services' pods") else { return };
+    let served = served(slices);
+    for service in services {
+        if let Some(finding) = backends(service, pods, served.contains(&key(service))) {
+            report.add(finding);
+        }
+    }
+}
+
+fn finding(severity: Severity, service: &Service, reason: &str, message: impl Into<String>) -> Finding {
+    Finding::new(severity, Area::Services, format!("Service {}", key(service)), reason, message)
+}
+
+fn port_conflicts(service: &Service) -> impl Iterator<Item = Finding> {
+    let kinds = [names::CONDITION_LOAD_BALANCER_PORTS, names::CONDITION_NODE_PORTS];
+    let conditions = service.status.iter().flat_map(|status| status.conditions.iter().flatten());
+    conditions.filter(move |found| kinds.contains(&found.type_.as_str()) && found.status == "False").map(
+        move |found| {
+            let cure = match found.reason.as_str() {
+                "PortConflict" => "free the port there or give the Service another; the other nodes serve it",
+                "NoNodes" => "see whether a node is ready and runs without --disable-loadbalancer-ports",
+                _ => "",
+            };
+            finding(Severity::Error, service, &found.reason, &found.message).with_cure(cure)
+        },
+    )
+}
+
+/// What keeps the pods that a Service selects from serving it. The endpoints of one without a selector are its owner's.
+fn backends(service: &Service, pods: &[Pod], served: bool) -> Option<Finding> {
+    let spec = service.spec.as_ref().filter(|spec| spec.type_.as_deref() != Some("ExternalName"))?;
+    let selector = spec.selector.as_ref().filter(|selector| !selector.is_empty())?;
+    let selects = |pod: &&Pod| {
+        pod.metadata.namespace == service.metadata.namespace
+            && !has_ended(pod)
+            && selector.iter().all(|(label, value)| pod.labels().get(label) == Some(value))
+    };
+    let selected: Vec<&Pod> = pods.iter().filter(selects).collect();
+    let warning = |reason, message: String, cure: &str| {
+        Some(finding(Severity::Warning, service, reason, message).with_cure(cure))
+    };
+    if selected.is_empty() {
+        let labels: Vec<String> = selector.iter().map(|(label, value)| format!("{label}={value}")).collect();
+        let message = format!("no pod in its namespace has the labels {}", labels.join(","));
+        return warning("NoPodSelected", message, "correct the selector, or start the pods")
+            .filter(|_| !served);
+    }
+    let specs = selected.iter().filter_map(|pod| pod.spec.as_ref());
+    let containers =
+        specs.flat_map(|spec| spec.containers.iter().chain(spec.init_containers.iter().flatten()));
+    let named: BTreeSet<&String> = containers
+        .flat_map(|container| container.ports.iter().flatten())
+        .filter_map(|port| port.name.as_ref())
+        .collect();
+    for port in spec.ports.iter().flatten() {
+        if let Some(IntOrString::String(name)) = &port.target_port
+            && !named.contains(name)
+        {
+            let message =
+                format!("port {} leads to the port named {name}, which none of its pods has", port.port);
+            return warning("UnknownTargetPort", message, "correct targetPort, or name the container's port");
+        }
+    }
+    match selected.iter().find(|pod| is_pod_ready(pod)) {
+        _ if served => None,
+        None => warning("NoReadyPod", "none of its pods is ready".to_owned(), "see the findings about them"),
+        Some(pod) => warning(
+            "NoEndpoints",
+            format!("it has no endpoint, although pod {} is ready", pod.name_any()),
+            "if that lasts, see whether the pod has an address of the Service's ipFamilies",
+        ),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::{Value, json};
+
+    use super::*;
+    use crate::fixture::{all, cluster, found};
+
+    #[test]
+    fn a_service_without_a_backend_is_told_why() {
+        let service = |name: &str, app: &str, target: Value| {
+            json!({"metadata": {"namespace": "n", "name": name},
+                "spec": {"selector": {"app": app}, "ports": [{"port": 80, "targetPort": target}]}})
+        };
+        let pod = |app: &str, ready: &str| {
+            json!({"metadata": {"namespace": "n", "name": app, "labels": {"app": app}},
+                "spec": {"containers": [{"name": "c", "ports": [{"name": "http", "containerPort": 80}]}]},
+                "status": {"conditions": [{"type": "Ready", "status": ready}]}})
+        };
+        let conflict = json!({"metadata": {"namespace": "n", "name": "ssh"}, "status": {"conditions": [
+            {"type": names::CONDITION_LOAD_BALANCER_PORTS, "status": "False", "reason": "PortConflict", "message": "m",
+                "lastTransitionTime": "2026-01-01T00:00:00Z"}]}});
+        let mut cluster = cluster(&[]);
+        cluster.pods = all(json!([pod("up", "True"), pod("down", "False")]));
+        cluster.slices =
+            all(json!([{"metadata": {"namespace": "n", "labels": {"kubernetes.io/service-name": "well"}},
+            "addressType": "IPv4", "endpoints": [{"addresses": ["10.42.0.2"]}]}]));
+        cluster.services = all(json!([
+            service("well", "up", json!("http")),
+            service("typo", "pu", json!(80)),
+            service("port", "up", json!("web")),
+            service("down", "down", json!(80)),
+            service("family", "up", json!(80)),
+            conflict,
+        ]));
+        let expected = [
+            "WRONG Service n/ssh: PortConflict",
+            "look Service n/typo: NoPodSelected",
+            "look Service n/port: UnknownTargetPort",
+            "look Service n/down: NoReadyPod",
+            "look Service n/family: NoEndpoints",
+        ];
+        assert_eq!(found(|report| check(&cluster, report)), expected);
+    }
+}
