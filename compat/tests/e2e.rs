@@ -38,6 +38,8 @@ mod dev_servers;
 mod disks;
 #[path = "e2e/dns.rs"]
 mod dns;
+#[path = "e2e/doctor.rs"]
+mod doctor;
 #[path = "e2e/drain.rs"]
 mod drain;
 #[path = "e2e/durability.rs"]

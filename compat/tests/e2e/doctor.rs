@@ -1,0 +1,183 @@
+//! Mistakes that people make on a machine and in a VipNetwork: `litek8s doctor` names each, and nothing once its cure is
+//! applied. The doctor runs in the namespace `outside`, so its own connections stay in the lab.
+
+use std::path::PathBuf;
+use std::time::Duration;
+
+use anyhow::{Context, Result, ensure};
+use litek8s_compat::{Cluster, within};
+use litek8s_lab::{Home, Layout, Member, Nat};
+use serde_json::{Value, json};
+
+use super::manifests::{config, endpoints, list, network, service};
+
+const GUARD: Duration = Duration::from_secs(90);
+const NODE: Member = Member::Node(1);
+const VIP: &str = "203.0.113.10";
+/// The API server as the lab's machines reach it.
+const SERVER: &str = "https://192.0.2.250:6443";
+
+/// Someone at the machine `outside` with a kubeconfig.
+struct Operator<'a> {
+    cluster: &'a Cluster,
+    kubeconfig: PathBuf,
+}
+
+impl<'a> Operator<'a> {
+    /// The administrator, or with `user` someone who has no role.
+    fn new(cluster: &'a Cluster, server: &str, user: Option<&str>) -> Result<Self> {
+        let mut config: Value =
+            serde_json::from_str(&cluster.kubectl.ok(&["config", "view", "--raw", "-o", "json"])?)?;
+        config["clusters"][0]["cluster"]["server"] = server.into();
+        if let Some(user) = user {
+            config["users"][0]["user"]["as"] = user.into();
+        }
+        let kubeconfig =
+            cluster.lab.kubeconfig().with_file_name(format!("{}.kubeconfig", user.unwrap_or("outside")));
+        litek8s_daemon::files::write_private(&kubeconfig, config.to_string().as_bytes())?;
+        Ok(Self { cluster, kubeconfig })
+    }
+
+    /// What `litek8s` prints, and whether it succeeds.
+    fn types(&self, line: &str) -> Result<(String, bool)> {
+        let mut command =
+            self.cluster.lab.command(&Member::Outside, &self.cluster.program().display().to_string())?;
+        let output = command.args(line.split(' ')).env("KUBECONFIG", &self.kubeconfig).output()?;
+        Ok((String::from_utf8(output.stdout)?, output.status.success()))
+    }
+
+    /// Repeats a command until it ends as expected and prints all of `parts`.
+    fn reads(&self, line: &str, succeeds: bool, parts: &[&str]) -> Result<String> {
+        within(GUARD, line, || {
+            let (text, success) = self.types(line)?;
+            ensure!(
+                success == succeeds && parts.iter().all(|part| text.contains(part)),
+                "{parts:?}:\n{text}"
+            );
+            Ok(text)
+        })
+    }
+}
+
+fn forwarders(text: &str) -> String {
+    let metadata = json!({"name": "litek8s-dns", "namespace": "kube-system"});
+    json!({"apiVersion": "v1", "kind": "ConfigMap", "metadata": metadata, "data": {"forwarders": text}})
+        .to_string()
+}
+
+fn network_with(field: &str, value: &str) -> String {
+    let mut network = network();
+    network["spec"][field] = value.into();
+    network.to_string()
+}
+
+#[tokio::test]
+async fn each_mistake_is_named_until_it_is_cured() -> Result<()> {
+    let cluster = Cluster::up("doctor", 1).await?;
+    let (kubectl, admin) = (&cluster.kubectl, Operator::new(&cluster, SERVER, None)?);
+
+    // No probe is sent before the node forwards its DNS queries to a machine of the lab, where nobody answers them.
+    kubectl.apply(&forwarders(". nonsense"))?;
+    admin.reads("doctor --no-probes", true, &["look   Node node-1: InvalidConfiguration", "not in use"])?;
+    kubectl.apply(&forwarders(". 192.0.2.254"))?;
+    admin.reads("doctor --no-probes", true, &["dns       ok     1 of 1 nodes listen; not probed"])?;
+    let probed = [
+        "1 of 1 live, leader",
+        "services  ok     2 in all; 1 of 1 probes",
+        "1 of 2 probes",
+        "ForwardedDNSFails",
+    ];
+    admin.reads("doctor", true, &probed)?;
+
+    kubectl.apply(&list(&[
+        config(),
+        network(),
+        service("web", &[VIP]),
+        endpoints("web", &[("node-1", "192.0.2.1")]),
+    ]))?;
+    admin.reads(
+        "doctor",
+        false,
+        &["WRONG  Service default/web: VipRefuses: 203.0.113.10:80", "targetPort"],
+    )?;
+    let _web = cluster.responder(&NODE, 80)?;
+    let answers = ["vips      ok     1 of 1 ready", "1 of 1 TCP ports answer this machine"];
+    admin.reads("doctor --connect", true, &answers)?;
+
+    // Only a client sees the node's firewall.
+    let rule = ["INPUT", "-i", "eth1", "-p", "tcp", "-j", "DROP"];
+    cluster.run(&NODE, &[&["iptables", "-A"], &rule[..]].concat())?;
+    admin.reads("doctor --connect", false, &["VipUnreachable", "the firewall of node-1"])?;
+    cluster.run(&NODE, &[&["iptables", "-D"], &rule[..]].concat())?;
+
+    cluster.run(
+        &NODE,
+        &["sh", "-ec", "ip link add br0 type bridge; ip link set eth1 master br0; ip link set br0 up"],
+    )?;
+    admin.reads(
+        "vip doctor",
+        false,
+        &["on node-1: InterfaceIsPort", "port of the bridge br0", "name br0 instead"],
+    )?;
+    ensure!(cluster.holder(VIP).is_err(), "a VIP that cannot answer is ready");
+    kubectl.apply(&network_with("interface", "br0"))?;
+    admin.reads("doctor --connect", true, &answers)?;
+
+    kubectl.ok(&[
+        "patch",
+        "vipnetwork",
+        "public",
+        "--type=merge",
+        "-p",
+        r#"{"spec":{"gatewayIP":"203.0.113.253"}}"#,
+    ])?;
+    let silent = "GatewayUnreachable: the gateway 203.0.113.253 of VipNetwork public does not answer on br0";
+    admin.reads("vip doctor", false, &[silent, "cure: set gatewayIP"])?;
+    admin.reads("vip explain 203.0.113.10", true, &[silent])?;
+    let report: Value =
+        serde_json::from_str(&admin.reads("doctor --no-probes -o json", false, &[silent])?)?;
+    let mut findings = report["findings"].as_array().into_iter().flatten();
+    let found = findings.find(|finding| finding["reason"] == "GatewayUnreachable").context("no finding")?;
+    ensure!(
+        found["severity"] == "error" && found["area"] == "vips" && found["object"] == "Node node-1",
+        "{found}"
+    );
+
+    kubectl.ok(&["create", "deployment", "shop", "--image=registry.invalid/shop"])?;
+    admin.reads(
+        "tree",
+        true,
+        &["├─ nodes\n│ └─ Node node-1 Ready", "└─ Deployment shop 0/1 ready", "└─ Pod shop-"],
+    )?;
+
+    let text = Operator::new(&cluster, SERVER, Some("nobody"))?.reads(
+        "doctor",
+        true,
+        &["?      nodes: Forbidden"],
+    )?;
+    ensure!(!text.contains(" ok "), "what was not seen is called well:\n{text}");
+    let lost = Operator::new(&cluster, "https://192.0.2.250:1", Some("lost"))?;
+    lost.reads("doctor", false, &["WRONG  the API: ApiUnreachable", "vips      ?      not checked"])?;
+    cluster.passed()
+}
+
+#[tokio::test]
+async fn a_relay_that_does_not_forward_is_the_cause() -> Result<()> {
+    let home = Home { nodes: 1, nat: Nat::FullyRandom, ..Home::default() };
+    let cluster =
+        Cluster::with("doctorrelay", Layout { homes: vec![home.clone(), home], ..Layout::homes() }).await?;
+    let admin = Operator::new(&cluster, SERVER, None)?;
+    let relayed = ["pairs: 2 direct, 1 relayed, 0 broken", "relays    ok"];
+    admin.reads("doctor --no-probes", true, &relayed)?;
+
+    // As Docker and ufw do.
+    cluster.run(&Member::Server, &["iptables", "-P", "FORWARD", "DROP"])?;
+    admin.reads(
+        "doctor --no-probes",
+        false,
+        &["WRONG  Node server: RelayFailed", "between node-1 and node-2", "1 broken"],
+    )?;
+    admin.reads("tree", true, &["to node-2 via server: the relay server does not forward"])?;
+    admin.reads("vip doctor", false, &["RelayFailed"])?;
+    cluster.passed()
+}
