@@ -28,6 +28,7 @@ use serde::Serialize;
 
 use crate::connect;
 use crate::requests::Requests;
+use crate::vip::Details;
 pub use doctor::{MeshDiagnosis, VipDiagnosis, diagnose_mesh, diagnose_vips};
 pub use embed::{client, policy_reason, vip_explanation};
 pub use finding::{Area, Finding, Severity, printable};
@@ -124,7 +125,7 @@ async fn print_drain(options: Drain) -> anyhow::Result<()> {
         names::ANNOTATION_DRAIN
     );
     let snapshot = read(&options.asking).await?;
-    let answer = drain::drain(&snapshot.facts, &options.node)
+    let answer = drain::drain(&snapshot.facts, &Details::of(&snapshot.objects), &options.node)
         .with_context(|| format!("there is no Node {}", options.node))?;
     print(options.asking.output, &answer)
 }

@@ -103,7 +103,9 @@ pub(crate) enum Command {
     Policy(Policy),
     /// Query the metrics of servers, nodes and pods with PromQL, as a table or a plot
     Query(litek8s_monitoring::QueryCommand),
-    /// Show the pods of each node, and the nodes that do not reach each other directly
+    /// Check servers, nodes, pods, the mesh, Services, DNS and VIPs, and name the cause and cure of what is wrong
+    Doctor(litek8s_doctor::Options),
+    /// Show the nodes, why some do not reach each other directly, and the workloads with their pods
     Tree(litek8s_controllers::inspect::Tree),
     /// Open a live, read-only page of the cluster in the browser
     Ui(litek8s_web::Options),

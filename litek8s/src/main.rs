@@ -119,6 +119,7 @@ fn start(cli: Cli) -> anyhow::Result<()> {
                 litek8s_controllers::inspect::explain_policy(options).await
             }
             Command::Query(command) => command.run().await,
+            Command::Doctor(options) => litek8s_doctor::run(options).await,
             Command::Tree(options) => litek8s_controllers::inspect::tree(options).await,
             Command::Ui(options) => litek8s_web::run(options, shutdown).await,
             Command::Kubeconfig(command) => command.run(),

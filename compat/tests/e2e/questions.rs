@@ -59,7 +59,7 @@ async fn a_vip_leaves_a_node_whose_cable_is_out() -> Result<()> {
     let cluster = cluster("vipcarrier").await?;
     eventually("nothing to be wrong", || {
         let (text, well) = vip(&cluster, &["doctor"])?;
-        ensure!(well && text.contains("everything is as it should be"), "{text}");
+        ensure!(well && text.contains("the agents report no problem"), "{text}");
         Ok(())
     })?;
     let holder = cluster.holder(VIP)?;
@@ -124,7 +124,8 @@ async fn a_person_is_told_why_and_what_differs() -> Result<()> {
     let json: Value = serde_json::from_str(&text)?;
     ensure!(json["services"][0]["addresses"][0]["node"] == holder.as_str(), "{text}");
     for (line, says) in [
-        (&["explain", "nobody"][..], "Service default/nobody asks for no VIP"),
+        (&["explain", "nobody"][..], "there is no Service default/nobody"),
+        (&["explain", "kubernetes"], "Service default/kubernetes asks for no VIP"),
         (&["drain", "nowhere", "--dry-run"], "there is no Node nowhere"),
         (&["drain", "node-1"], "--dry-run"),
     ] {

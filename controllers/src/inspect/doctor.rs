@@ -19,7 +19,7 @@ use super::finding::{Area, Finding, Severity};
 use super::snapshot::Snapshot;
 use crate::cidr;
 use crate::definitions;
-use crate::vip::{AddressState, Memory, Verdict, decide};
+use crate::vip::{AddressState, Verdict};
 use cures::cure;
 pub use mesh::{MeshDiagnosis, diagnose_mesh};
 
@@ -146,7 +146,7 @@ impl VipDiagnosis {
 
     /// Runs the VIP controller's `decide` on the objects and reports what it objects to.
     fn objects(&mut self, snapshot: &Snapshot) {
-        let decision = decide(&snapshot.facts, &Memory::recall(&snapshot.facts));
+        let decision = snapshot.decide();
         let config = "VipConfig default";
         match &decision.config {
             None => self.find(true, config, "NoConfig", "there is none, so no VIP is placed: create it"),

@@ -5,7 +5,7 @@ use std::fmt;
 use litek8s_crds::VipService;
 use serde::Serialize;
 
-use crate::vip::{Facts, Memory, decide};
+use crate::vip::{Details, Facts, Memory, decide_with};
 
 /// What `drain` prints.
 #[derive(Debug, PartialEq, Eq, Serialize)]
@@ -25,11 +25,11 @@ struct Move {
 }
 
 /// The VIPs that would leave `node`; `None` when no such node exists.
-pub(super) fn drain(facts: &Facts, node: &str) -> Option<Moves> {
+pub(super) fn drain(facts: &Facts, details: &Details, node: &str) -> Option<Moves> {
     let mut drained = facts.clone();
     let fact = drained.nodes.iter_mut().find(|fact| fact.name == node)?;
     fact.unfit.get_or_insert_with(|| "is drained".to_owned());
-    let after = decide(&drained, &Memory::default());
+    let after = decide_with(&drained, details, &Memory::default());
     let here = |service: &VipService, text: &str| {
         let ip = text.parse().ok();
         let mut own = facts.addresses.iter().filter(|address| address.managed && address.spec.node == node);
@@ -91,7 +91,7 @@ mod tests {
         facts.addresses[2].spec.firewall_mark = 2;
         facts.addresses[2].spec.route_table += 1;
         facts.addresses[2].spec.routing_priority += 1;
-        let moves = drain(&facts, "a").unwrap();
+        let moves = drain(&facts, &Details::default(), "a").unwrap();
         let told: Vec<_> =
             moves.moves.iter().map(|step| (step.address.as_str(), step.to.as_deref())).collect();
         assert_eq!(told.len(), 2, "{moves}");
@@ -101,7 +101,7 @@ mod tests {
         );
         assert!(moves.to_string().starts_with("2 VIPs would leave Node a:"));
         assert!(!moves.to_string().contains("to b: b:") && !moves.to_string().contains("moved"), "{moves}");
-        assert!(drain(&facts, "c").unwrap().to_string().contains("nothing would move"));
-        assert_eq!(drain(&facts, "z"), None);
+        assert!(drain(&facts, &Details::default(), "c").unwrap().to_string().contains("nothing would move"));
+        assert_eq!(drain(&facts, &Details::default(), "z"), None);
     }
 }

@@ -10,7 +10,7 @@ use serde::Serialize;
 
 use super::finding::printable;
 use super::snapshot::Snapshot;
-use crate::vip::{AddressReport, Memory, decide};
+use crate::vip::AddressReport;
 
 /// All Services that ask for VIPs.
 #[derive(Debug, Serialize)]
@@ -43,7 +43,7 @@ struct Address {
 }
 
 pub(super) fn explain(snapshot: &Snapshot) -> Explanation {
-    let decision = decide(&snapshot.facts, &Memory::recall(&snapshot.facts));
+    let decision = snapshot.decide();
     let services = decision.services.into_iter().map(|report| Service {
         addresses: report.addresses.iter().map(|one| address(snapshot, &report.key, one)).collect(),
         namespace: report.key.namespace,

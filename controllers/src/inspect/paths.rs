@@ -66,6 +66,11 @@ impl<'a> Member<'a> {
         self.holds(names::CONDITION_FIREWALL_DROPS).map(|(_, message)| message)
     }
 
+    /// Cause and cure, if a path of the node is too narrow for IPv6.
+    pub(super) fn low_path_mtu(&self) -> Option<&'a str> {
+        self.holds(names::CONDITION_LOW_PATH_MTU).map(|(_, message)| message)
+    }
+
     /// Reason and message, if the node is kept out of the mesh or has no pod network.
     pub(super) fn excluded(&self) -> Option<(&'a str, &'a str)> {
         let conflict =

@@ -12,7 +12,7 @@ use litek8s_client::{Object, Selector};
 use litek8s_crds::{Finding, names};
 
 use crate::runtime::liveness::LeaseFact;
-use crate::vip::{Facts, Objects, facts};
+use crate::vip::{Decision, Details, Facts, Memory, Objects, decide_with, facts};
 
 /// An agent counts as silent when its Lease was not renewed for this long. Agents renew every 2 s; the rest allows for
 /// differing clocks, because here the Lease's time is compared with the local clock.
@@ -70,6 +70,11 @@ impl Snapshot {
         let facts = facts(&objects, &manager(&objects), now);
         let agents = leases.iter().filter_map(|lease| agent(lease, now)).collect();
         Self { facts, objects, agents, definitions: BTreeMap::new() }
+    }
+
+    /// What a controller that started now would decide.
+    pub(super) fn decide(&self) -> Decision {
+        decide_with(&self.facts, &Details::of(&self.objects), &Memory::recall(&self.facts))
     }
 }
 

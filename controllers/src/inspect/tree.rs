@@ -44,6 +44,9 @@ struct Branch {
     /// Why the node is not in the mesh, although it should be.
     #[serde(skip_serializing_if = "Option::is_none")]
     excluded: Option<String>,
+    /// Which of its paths are too narrow for IPv6.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    low_path_mtu: Option<String>,
     /// The routes to other nodes that are not direct.
     ways: Vec<Way>,
     pods: Vec<Leaf>,
@@ -93,6 +96,7 @@ fn branch<'a>(mesh: &Mesh<'a>, member: &Member<'a>, pods: &[Pod]) -> Branch {
         firewall: member.firewall_drops().map(str::to_owned),
         ways: if excluded.is_some() { Vec::new() } else { mesh.members().filter_map(way).collect() },
         excluded,
+        low_path_mtu: member.low_path_mtu().map(str::to_owned),
         pods: pods.iter().filter(is_here).map(leaf).collect(),
     }
 }
@@ -135,7 +139,7 @@ impl Line {
             ));
         }
         let ways = node.ways.iter().map(|way| format!("to {} {}: {}", way.to, way.route, way.why));
-        let below = node.excluded.iter().chain(&node.firewall).cloned().chain(ways);
+        let below = node.excluded.iter().chain(&node.firewall).chain(&node.low_path_mtu).cloned().chain(ways);
         Self(parts.join(", "), below.map(Self::leaf).collect())
     }
 

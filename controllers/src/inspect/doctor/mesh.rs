@@ -67,7 +67,9 @@ fn conditions(member: &Member<'_>) -> Vec<Finding> {
     let excluded = member.excluded().map(|(reason, message)| error(Area::Mesh, reason, message));
     let area = if member.fact.relay { Area::Relays } else { Area::Mesh };
     let firewall = member.firewall_drops().map(|message| error(area, "FirewallDrops", message));
-    excluded.into_iter().chain(firewall).collect()
+    let mtu = member.low_path_mtu().map(|message| error(Area::Mesh, "LowPathMTU", message));
+    let mtu = mtu.map(|finding| Finding { severity: Severity::Warning, ..finding });
+    excluded.into_iter().chain(firewall).chain(mtu).collect()
 }
 
 /// The pairs with a problem, grouped so that one cause is one finding.
@@ -167,11 +169,12 @@ mod tests {
     fn conditions_and_paths_without_proof_are_reported() {
         let new = |name, more: &[_]| node(name, &json!({}), &json!({"*": "direct"}), more);
         let nodes = [
-            new("a", &[]),
+            new("a", &[condition(names::CONDITION_LOW_PATH_MTU, "R")]),
             new("clone", &[condition(names::CONDITION_MESH_CONFLICT, "SameWireGuardKey")]),
             new("cloud", &[condition(names::CONDITION_FIREWALL_DROPS, "ForwardingDropped")]),
         ];
         let expected = [
+            "look mesh Node a LowPathMTU",
             "WRONG mesh Node clone MeshConflict",
             "WRONG relays Node cloud FirewallDrops",
             "? mesh the mesh NotProven",

@@ -11,6 +11,11 @@ use crate::mesh::gather;
 
 /// The bits of the packet mark that kube-proxy uses by default.
 const KUBE_PROXY_MARKS: i64 = 0xc000;
+/// The annotations of a Service that take one of two values.
+const SERVICE_ANNOTATIONS: [(&str, [&str; 2]); 2] = [
+    (names::ANNOTATION_TERMINATING, ["keep", "release"]),
+    (names::ANNOTATION_OTHER_PORTS, [names::OPEN, names::CLOSED]),
+];
 
 pub(super) fn findings(snapshot: &Snapshot) -> Vec<Finding> {
     let mut found = Vec::new();
@@ -32,13 +37,16 @@ pub(super) fn findings(snapshot: &Snapshot) -> Vec<Finding> {
         }
     }
     for service in &snapshot.objects.services {
-        let value = service.annotations().get(names::ANNOTATION_TERMINATING);
-        if let Some(value) = value.filter(|value| !["keep", "release"].contains(&value.as_str())) {
-            let object =
-                format!("Service {}/{}", service.namespace().unwrap_or_default(), service.name_any());
-            let message =
-                format!("the annotation {} is {value:?}, which is ignored", names::ANNOTATION_TERMINATING);
-            found.push(warning(object, "UnknownValue", message).with_cure("set it to keep or release"));
+        for (key, values) in SERVICE_ANNOTATIONS {
+            if let Some(value) =
+                service.annotations().get(key).filter(|value| !values.contains(&value.as_str()))
+            {
+                let object =
+                    format!("Service {}/{}", service.namespace().unwrap_or_default(), service.name_any());
+                let message = format!("the annotation {key} is {value:?}, which means nothing");
+                let cure = format!("set it to {}", values.join(" or "));
+                found.push(warning(object, "UnknownValue", message).with_cure(cure));
+            }
         }
     }
     found
