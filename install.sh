@@ -1,0 +1,83 @@
+#!/bin/sh
+# Installs or upgrades litek8s from the files that `make dist` writes. Run it as root:
+#
+#   sh install.sh server [FLAGS]       sh install.sh agent --server URL --token TOKEN       sh install.sh
+#
+# It checks the archive's SHA-256, and passes its arguments to `litek8s install` of the binary in it.
+#
+#   LITEK8S_SOURCE   the archive, or the directory with it and SHA256SUMS, as a path or a URL; by default this
+#                    script's directory
+#   LITEK8S_SHA256   the archive's SHA-256, instead of the one in SHA256SUMS; needed with http://
+set -eu
+
+die() {
+    printf 'install.sh: %s\n' "$*" >&2
+    exit 1
+}
+
+fetch() { # NAME: copies a file of the source into the scratch directory
+    case $source in
+    https://*) protocols='=https' ;;
+    http://*) protocols='=http,https' ;;
+    *)
+        cp -- "$source/$1" "$scratch/$1" || die "failed to read $source/$1: set LITEK8S_SOURCE to the files of \`make dist\`"
+        return
+        ;;
+    esac
+    command -v curl >/dev/null || die "curl is needed to download: install it, or copy the files to this machine"
+    curl --fail --silent --show-error --location --retry 3 --proto "$protocols" --proto-redir "$protocols" \
+        --output "$scratch/$1" "$source/$1" || die "failed to download $1 from LITEK8S_SOURCE"
+}
+
+# Everything is in this function, so a download of this script that breaks off runs nothing.
+main() {
+    case $(uname -sm) in
+    'Linux x86_64') architecture=amd64 ;;
+    'Linux aarch64') architecture=arm64 ;;
+    *) die "litek8s runs on Linux on x86-64 and arm64, and this is $(uname -sm)" ;;
+    esac
+    source=${LITEK8S_SOURCE:-}
+    if [ -z "$source" ]; then
+        case $0 in
+        *install.sh) source=$(dirname -- "$0") ;;
+        *) die "set LITEK8S_SOURCE to the directory or URL with the files of \`make dist\`" ;;
+        esac
+    fi
+    expected=$(printf %s "${LITEK8S_SHA256:-}" | tr A-F a-f)
+    case $source:$expected in
+    http://*:) die "over http:// the checksum could be forged too: set LITEK8S_SHA256, or use https://" ;;
+    esac
+    archive=
+    case $source in
+    */*.tar.gz) archive=${source##*/} source=${source%/*} ;;
+    *.tar.gz) archive=$source source=. ;;
+    *) source=${source%/} ;;
+    esac
+
+    # /tmp is often small, or mounted noexec.
+    scratch=$(mktemp -d "${TMPDIR:-/var/tmp}/litek8s-install.XXXXXX")
+    trap 'rm -rf "$scratch"' EXIT
+    trap 'exit 130' HUP INT TERM
+    if [ -z "$archive" ] || [ -z "$expected" ]; then fetch SHA256SUMS; fi
+    if [ -z "$archive" ]; then
+        archive=$(awk -v pattern="^litek8s-[-+.0-9A-Za-z]*-linux-${architecture}[.]tar[.]gz$" \
+            '$2 ~ pattern { name = $2; count++ } END { if (count == 1) print name }' "$scratch/SHA256SUMS")
+        [ -n "$archive" ] || die "SHA256SUMS names no archive for $architecture, or several: set LITEK8S_SOURCE to the archive"
+    fi
+    [ -n "$expected" ] || expected=$(name=$archive awk '$2 == ENVIRON["name"] { print $1 }' "$scratch/SHA256SUMS")
+    [ -n "$expected" ] || die "SHA256SUMS does not name $archive: set LITEK8S_SHA256"
+    fetch "$archive"
+    actual=$(sha256sum <"$scratch/$archive" | cut -d' ' -f1)
+    [ "$actual" = "$expected" ] || die "$archive has the SHA-256 $actual, not $expected: copy it again. Nothing was changed"
+    echo "verified $archive"
+
+    tar -xzf "$scratch/$archive" -C "$scratch" --no-same-owner litek8s
+    "$scratch/litek8s" --version ||
+        die "the binary does not run here: it needs $architecture, a C library as new as its builder's, and a TMPDIR without noexec"
+    # The program takes this shell's place, and removes a token from what `ps` shows. It reads itself from the descriptor.
+    exec 9<"$scratch/litek8s"
+    rm -rf "$scratch"
+    exec /proc/self/fd/9 install "$@"
+}
+
+main "$@"

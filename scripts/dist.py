@@ -1,0 +1,242 @@
+"""Packages litek8s binaries, one for each architecture: dist.py DIRECTORY BINARY...
+
+For each it writes a tarball, a Debian package and the container image as an OCI archive; once the Helm chart,
+install.sh and SHA256SUMS. It never runs a binary. Times are those of SOURCE_DATE_EPOCH or of the last commit.
+"""
+
+import argparse
+import gzip
+import hashlib
+import io
+import json
+import os
+import re
+import shutil
+import subprocess
+import sys
+import tarfile
+import tempfile
+import time
+import tomllib
+from collections.abc import Callable
+from dataclasses import dataclass
+from pathlib import Path
+
+ROOT = Path(__file__).absolute().parent.parent
+VERSION: str = tomllib.loads((ROOT / "Cargo.toml").read_text())["workspace"]["package"]["version"]
+# By ELF's e_machine: the name in Debian and OCI, and the GNU triplet.
+ARCHITECTURES = {62: ("amd64", "x86_64-linux-gnu"), 183: ("arm64", "aarch64-linux-gnu")}
+OCI = "application/vnd.oci.image"
+SUMS = "SHA256SUMS"
+
+CONTROL = """Package: litek8s
+Version: {version}
+Architecture: {architecture}
+Maintainer: litek8s
+Installed-Size: {kib}
+Depends: libc6 (>= {glibc}), libgcc-s1
+Recommends: crun | runc, ca-certificates
+Section: admin
+Priority: optional
+Description: Small, highly available Kubernetes cluster in one binary
+ The package starts nothing. "litek8s install server" or "litek8s install agent"
+ sets the machine up.
+"""
+# Both scripts act only on services that run the package's binary.
+IS_IN_USE = (
+    "[ -d /run/systemd/system ] && grep -qs '^ExecStart=/usr/bin/litek8s ' /etc/systemd/system/litek8s-*.service"
+)
+POSTINST = f"""#!/bin/sh
+set -e
+if [ "$1" = configure ] && {IS_IN_USE}; then
+    /usr/bin/litek8s install || echo "litek8s: failed to upgrade the services: run 'litek8s install'" >&2
+fi
+"""
+PRERM = f"""#!/bin/sh
+set -e
+if [ "$1" = remove ] && {IS_IN_USE}; then
+    /usr/bin/litek8s uninstall
+fi
+"""
+
+# A file's content and mode by its path.
+Files = dict[str, tuple[bytes, int]]
+
+
+def run(*command: str | Path) -> str:
+    try:
+        done = subprocess.run(command, capture_output=True, text=True, check=False, env={**os.environ, "LC_ALL": "C"})
+    except FileNotFoundError:
+        sys.exit(f"{command[0]} is missing: run `make tools`, or install it")
+    if done.returncode != 0:
+        sys.exit(f"failed to run {command[0]}: {done.stderr.strip()}")
+    return done.stdout
+
+
+def release_time() -> int:
+    if given := os.environ.get("SOURCE_DATE_EPOCH"):
+        return int(given)
+    return int(run("git", "-C", ROOT, "log", "-1", "--format=%ct")) if (ROOT / ".git").exists() else int(time.time())
+
+
+@dataclass(frozen=True)
+class Binary:
+    path: Path
+    architecture: str
+    triplet: str
+
+    @staticmethod
+    def at(path: Path) -> "Binary":
+        with open(path, "rb") as file:
+            head = file.read(20)
+        known = ARCHITECTURES.get(int.from_bytes(head[18:], "little"))
+        if not head.startswith(b"\x7fELF") or known is None:
+            sys.exit(f"{path} is no Linux program for x86-64 or arm64")
+        return Binary(path, *known)
+
+    def libraries(self) -> Files:
+        """The loader and the libraries: this machine's, or those of Debian's cross compiler."""
+        directories = [Path("/usr/lib", self.triplet), Path("/usr", self.triplet, "lib")]
+        loaders = re.findall(r"interpreter: (\S+)]", run("readelf", "--program-headers", self.path))
+        files: Files = {}
+        wanted = [loader.lstrip("/") for loader in loaders] + self._needed(self.path)
+        while wanted:
+            target = wanted.pop()
+            if target not in files:
+                name = Path(target).name
+                found = next((place / name for place in directories if (place / name).exists()), None)
+                if found is None:
+                    sys.exit(f"the image needs {name} for {self.architecture}: apt-get install gcc-{self.triplet}")
+                files[target] = (found.read_bytes(), 0o755)
+                wanted += self._needed(found)
+        return files
+
+    def _needed(self, path: Path) -> list[str]:
+        names = re.findall(r"\(NEEDED\).*\[(.+)]", run("readelf", "--dynamic", path))
+        return [f"lib/{self.triplet}/{name}" for name in names]
+
+    def glibc(self) -> str:
+        """The oldest version of the C library that has all of its symbols."""
+        versions = re.findall(r"Name: GLIBC_(\d+)\.(\d+)", run("readelf", "--version-info", self.path))
+        return "{}.{}".format(*max(((int(major), int(minor)) for major, minor in versions), default=(2, 17)))
+
+
+def tar(files: Files) -> bytes:
+    packed, mtime = io.BytesIO(), release_time()
+    directories = {str(parent) for name in files for parent in Path(name).parents[:-1]}
+    with tarfile.open(fileobj=packed, mode="w") as archive:
+        for name in sorted(directories | files.keys()):
+            content, mode = files.get(name, (b"", 0o755))
+            info = tarfile.TarInfo(name)
+            info.type = tarfile.DIRTYPE if name in directories else tarfile.REGTYPE
+            info.size, info.mode, info.mtime = len(content), mode, mtime
+            archive.addfile(info, io.BytesIO(content))
+    return packed.getvalue()
+
+
+def compress(content: bytes) -> bytes:
+    return gzip.compress(content, compresslevel=6, mtime=0)
+
+
+def licence() -> tuple[bytes, int]:
+    return (ROOT / "LICENSE").read_bytes(), 0o644
+
+
+def tarball(binary: Binary, directory: Path) -> None:
+    files = {"litek8s": (binary.path.read_bytes(), 0o755), "LICENSE": licence()}
+    (directory / f"litek8s-{VERSION}-linux-{binary.architecture}.tar.gz").write_bytes(compress(tar(files)))
+
+
+def debian_package(binary: Binary, directory: Path) -> None:
+    # In Debian a pre-release sorts before its release only with a tilde.
+    version, program = VERSION.replace("-", "~"), binary.path.read_bytes()
+    control = CONTROL.format(
+        version=version, architecture=binary.architecture, kib=len(program) // 1024, glibc=binary.glibc()
+    )
+    files = {
+        "usr/bin/litek8s": (program, 0o755),
+        "usr/share/doc/litek8s/copyright": licence(),
+        "DEBIAN/control": (control.encode(), 0o644),
+        "DEBIAN/postinst": (POSTINST.encode(), 0o755),
+        "DEBIAN/prerm": (PRERM.encode(), 0o755),
+    }
+    with tempfile.TemporaryDirectory() as scratch:
+        tree = Path(scratch, "tree")
+        for name, (content, mode) in files.items():
+            (tree / name).parent.mkdir(parents=True, exist_ok=True)
+            (tree / name).write_bytes(content)
+            (tree / name).chmod(mode)
+        package = directory / f"litek8s_{version}_{binary.architecture}.deb"
+        run("dpkg-deb", "--root-owner-group", "-Zgzip", "-z6", "--build", tree, package)
+
+
+def image(binary: Binary, directory: Path) -> None:
+    """The same image as the Containerfile's. No builder is needed, and any architecture can be packed."""
+    files: Files = {"oci-layout": (b'{"imageLayoutVersion":"1.0.0"}', 0o644)}
+
+    def blob(kind: str, content: bytes) -> dict[str, object]:
+        digest = hashlib.sha256(content).hexdigest()
+        files[f"blobs/sha256/{digest}"] = (content, 0o644)
+        return {"mediaType": f"{OCI}.{kind}", "digest": f"sha256:{digest}", "size": len(content)}
+
+    layer = tar({"litek8s": (binary.path.read_bytes(), 0o755), **binary.libraries()})
+    platform = {"architecture": binary.architecture, "os": "linux"}
+    rootfs = {"type": "layers", "diff_ids": [f"sha256:{hashlib.sha256(layer).hexdigest()}"]}
+    config = {**platform, "config": {"Entrypoint": ["/litek8s"]}, "rootfs": rootfs}
+    manifest = {
+        "schemaVersion": 2,
+        "mediaType": f"{OCI}.manifest.v1+json",
+        "config": blob("config.v1+json", json.dumps(config).encode()),
+        "layers": [blob("layer.v1.tar+gzip", compress(layer))],
+    }
+    name = f"localhost/litek8s:{VERSION}"
+    names = {"org.opencontainers.image.ref.name": name, "io.containerd.image.name": name}
+    entry = {**blob("manifest.v1+json", json.dumps(manifest).encode()), "platform": platform, "annotations": names}
+    files["index.json"] = (json.dumps({"schemaVersion": 2, "manifests": [entry]}).encode(), 0o644)
+    (directory / f"litek8s-{VERSION}-image-{binary.architecture}.tar").write_bytes(tar(files))
+
+
+FORMATS: dict[str, Callable[[Binary, Path], None]] = {"tarball": tarball, "deb": debian_package, "image": image}
+
+
+def remove_earlier(directory: Path) -> None:
+    """Removes the files of the last run, which its SHA256SUMS names."""
+    if (directory / SUMS).exists():
+        for line in (directory / SUMS).read_text().splitlines():
+            (directory / Path(line.split(maxsplit=1)[1]).name).unlink(missing_ok=True)
+
+
+def main() -> None:
+    parser = argparse.ArgumentParser(description="Packages litek8s binaries.")
+    parser.add_argument("directory", type=Path)
+    parser.add_argument("binaries", type=Path, nargs="+", metavar="binary")
+    parser.add_argument("--only", action="append", choices=[*FORMATS, "chart"], help="may be repeated")
+    options = parser.parse_args()
+    try:
+        binaries = [Binary.at(path) for path in options.binaries]
+    except OSError as error:
+        sys.exit(f"failed to read {error.filename}: {error.strerror}")
+    if len({binary.architecture for binary in binaries}) != len(binaries):
+        sys.exit("two binaries have the same architecture")
+    os.umask(0o022)
+    os.environ["SOURCE_DATE_EPOCH"] = str(release_time())
+    options.directory.mkdir(parents=True, exist_ok=True)
+    with tempfile.TemporaryDirectory(dir=options.directory) as name:
+        draft = Path(name)
+        for kind in options.only or [*FORMATS, "chart"]:
+            if kind == "chart":
+                run("helm", "package", ROOT / "charts/litek8s", "--destination", draft)
+            else:
+                for binary in binaries:
+                    FORMATS[kind](binary, draft)
+        shutil.copy(ROOT / "install.sh", draft)
+        files = sorted(draft.iterdir())
+        sums = "".join(f"{hashlib.sha256(file.read_bytes()).hexdigest()}  {file.name}\n" for file in files)
+        (draft / SUMS).write_text(sums)
+        remove_earlier(options.directory)
+        for file in [*files, draft / SUMS]:
+            print(file.replace(options.directory / file.name))
+
+
+if __name__ == "__main__":
+    main()
