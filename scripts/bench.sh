@@ -9,6 +9,7 @@ shift
 # The parts that are programs of their own. Each takes the binary's path. All others are litek8s-bench's.
 declare -A programs=(
     [cluster]=bench/cluster/cluster.py
+    [first-pod]=bench/pods/first_pod.py
     [pods]=bench/pods/run.py
     [policy]=bench/pods/policy.py
     [policy-connections]=bench/pods/policy_connections.py

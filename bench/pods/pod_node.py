@@ -64,12 +64,15 @@ class Node:
         for child in self._children:
             child.wait(TIMEOUT)
 
-    def replace_agent_by_kubelet(self) -> None:
+    def remove_agent(self) -> None:
         output(*self.dev("kill", "node-1"))
         # A new boot would start the agent again, so its helpers are ended by its own cleanup.
         state = f"/var/lib/litek8s-dev/bench{os.getpid()}/node-1/agent"
         output(*self.dev("exec", "node-1", "--", self.binary, "agent", "--cleanup", "--state-dir", state))
         self.kubectl("delete", "node", "node-1")
+
+    def replace_agent_by_kubelet(self) -> None:
+        self.remove_agent()
         config = read_kubeconfig(self.kubeconfig)
         config["clusters"][0]["cluster"]["server"] = SERVER
         (self.directory / "kubelet.conf").touch(mode=0o600)

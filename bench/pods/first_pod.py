@@ -1,0 +1,65 @@
+"""Measures the time from the first start of a server that is also a node to a running pod. Asserts no speed."""
+
+import statistics
+import time
+from collections.abc import Callable
+from functools import partial
+from pathlib import Path
+from typing import TypeVar
+
+from pod_api import PodApi
+from pod_node import BUSYBOX, output, running
+from pod_report import main, number
+from service_probe import threads_in
+
+T = TypeVar("T")
+ROUNDS, TARGET, TIMEOUT = 5, 2.0, 60
+
+METHOD = f"""## Method
+
+`make bench BENCH_ARGS="--part first-pod"`, or `python3 bench/pods/first_pod.py BINARY`. Each of {ROUNDS} rounds starts
+`litek8s apiserver --node-dir` in new namespaces, with an empty data directory and a node's directory that has only the
+image. The time includes making the keys, joining, and the runtime's test container. A client creates one pod as soon as
+the server accepts it, and the clock stops when its watch shows the phase `Running`.
+"""
+
+
+def retry(attempt: Callable[[], T]) -> T:
+    deadline = time.monotonic() + TIMEOUT
+    while True:
+        try:
+            return attempt()
+        except (ConnectionError, FileNotFoundError, RuntimeError):
+            if time.monotonic() > deadline:
+                raise
+            time.sleep(0.01)
+
+
+def first_pod(kubeconfig: Path) -> float:
+    """When the pod runs."""
+    retry(kubeconfig.stat)
+    api = retry(partial(PodApi, kubeconfig))
+    retry(partial(api.start, ["first"]))
+    return api.when("first", "Running")
+
+
+def measure(binary: Path) -> float:
+    with running(binary) as node, threads_in(node.netns) as inside:
+        node.remove_agent()
+        data, state = node.directory / "server", node.directory / "node"
+        output(binary, "image", "import", "--state-dir", state, BUSYBOX)
+        began = time.monotonic()
+        node.spawn(binary, "apiserver", "--listen", "0.0.0.0:6443", "--data-dir", data, "--node-dir", state)
+        return inside.submit(first_pod, data / "admin.kubeconfig").result() - began
+
+
+def compare(binary: Path) -> list[str]:
+    times = [measure(binary) for _ in range(ROUNDS)]
+    median = statistics.median(times)
+    figures = f"{number(median)} s | {number(max(times))} s | ≤ {TARGET:g} s | {'yes' if median <= TARGET else 'no'}"
+    head = ["", "| what | median | slowest | target | met |", "| --- " * 5 + "|"]
+    return [*head, f"| from a server's first start to a running pod | {figures} |", "", METHOD]
+
+
+if __name__ == "__main__":
+    main("first-pod", compare)
