@@ -45,7 +45,7 @@ pub(crate) fn text(machine: &Machine, service: &Service, source: Option<IpAddr>,
             }
         };
     };
-    add("a node", &format!("agent --join {url}"), agent_token);
+    add("a node", &format!("agent --server {url}"), agent_token);
     if service.raft.is_none() {
         return text + "To let other servers join:\n  litek8s install server --cluster-init\n";
     }
@@ -72,7 +72,7 @@ mod tests {
         };
         let single = printed("--listen 0.0.0.0:6443", true);
         assert!(
-            single.contains("sh install.sh agent --join https://10.0.0.1:6443 --token for-nodes\n"),
+            single.contains("sh install.sh agent --server https://10.0.0.1:6443 --token for-nodes\n"),
             "{single}"
         );
         assert!(!single.contains("for-servers"), "{single}");
