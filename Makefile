@@ -39,7 +39,7 @@ test-long: ## Every test, then more seeds, more servers and the clusters in the 
 	@scripts/test.sh --profile long
 	@cargo test --quiet --locked --workspace --doc
 	@scripts/upstream.sh chart --long
-	@$(MAKE) --no-print-directory sim sim-mesh nemesis upgrade soak test-vm STEPS=$(or $(STEPS),600) WRITES=$(or $(WRITES),1000000)
+	@$(MAKE) --no-print-directory sim sim-mesh nemesis upgrade soak test-vm test-install STEPS=$(or $(STEPS),600) WRITES=$(or $(WRITES),1000000)
 
 .PHONY: build
 build: ## Compile the binary and every test
@@ -51,6 +51,16 @@ test-vm: ## Test with the kernel's WireGuard in a virtual machine: the devices, 
 	@scripts/tools.sh vm
 	@scripts/vm.sh
 	@scripts/vm.sh --clusters
+
+.PHONY: test-install
+test-install: ## Install, upgrade, reboot and uninstall two virtual machines with systemd, as docs/cluster.md says
+	@scripts/tools.sh install
+	@[ -n "$${LITEK8S_BIN:-}" ] || cargo build --release --locked -p litek8s
+	@python3 compat/install/run.py "$${LITEK8S_BIN:-$$(scripts/target-dir.sh)/release/litek8s}"
+
+.PHONY: dist
+dist: tools ## Build the binary, and write its tarball, Debian package, image and chart into dist/
+	@scripts/dist.sh
 
 .PHONY: soak
 soak: ## Let everything happen to virtual IPs for a long time: STEPS=3600 (a day and more of it), SEED=7 repeats a run

@@ -1,0 +1,24 @@
+"""The commands of a page of the manual, for a test that runs them."""
+
+import re
+from pathlib import Path
+
+
+class Manual:
+    """Hands out each block of shell commands once, in the order of its section."""
+
+    def __init__(self, page: Path) -> None:
+        self._blocks: dict[tuple[str, str], list[str]] = {}
+        for section in page.read_text().split("\n## ")[1:]:
+            heading = section.split("\n", 1)[0]
+            for language, block in re.findall(r"^```(\w+)\n(.*?)^```", section, re.DOTALL | re.MULTILINE):
+                self._blocks.setdefault((heading, language), []).append(block)
+
+    def next(self, heading: str, language: str = "sh", **placeholders: str) -> str:
+        block = self._blocks[heading, language].pop(0)
+        for name, value in placeholders.items():
+            block = re.sub(rf"\b{name}\b", value, block)
+        return block
+
+    def unused(self) -> list[str]:
+        return [block for (_, language), blocks in self._blocks.items() if language == "sh" for block in blocks]

@@ -1,0 +1,92 @@
+"""Packages a binary and runs the scenario with it on two virtual machines: run.py BINARY
+
+LITEK8S_RELEASE_BIN names an older binary for the units that are written by hand. If a step fails, the machines'
+journals are in .tools/install.
+"""
+
+import os
+import signal
+import subprocess
+import sys
+import tempfile
+import time
+from contextlib import suppress
+from pathlib import Path
+
+from manual import Manual
+from scenario import Scenario
+from virtual_machine import HERE, TOOLS, Host, Machine
+
+ROOT = HERE.parent.parent
+SERVER, AGENT = Host("cloud", "192.168.1.1"), Host("home-a", "192.168.1.11")
+
+
+def package(binary: Path, directory: Path) -> dict[str, Path]:
+    """The files for a machine, by their paths there."""
+    program, earlier = directory / "litek8s", directory / "earlier"
+    subprocess.run(["strip", "-o", earlier, os.environ.get("LITEK8S_RELEASE_BIN", binary)], check=True)
+    subprocess.run(["strip", "-o", program, binary], check=True)
+    dist = [sys.executable, str(ROOT / "scripts/dist.py"), "--only", "tarball"]
+    subprocess.run([*dist, "--only", "deb", directory / "dist", program], check=True)
+    # Another build of the same version.
+    with open(program, "ab") as file:
+        file.write(b"\0")
+    subprocess.run([*dist, directory / "next", program], check=True)
+    return {
+        **{f"/root/{name}": directory / name for name in ("dist", "next", "earlier")},
+        "/root/nginx.tar": TOOLS / "images/nginx.tar",
+        "/root/state.sh": HERE / "state.sh",
+        "/usr/local/bin/kubectl": TOOLS / "bin/kubectl",
+    }
+
+
+def boot(server: Machine, agent: Machine, directory: Path) -> None:
+    root = directory / "root"
+    root.mkdir()
+    subprocess.run(["tar", "-xf", TOOLS / "vm-root.tar", "-C", root], check=True)
+    server.power_on(root, AGENT)
+    agent.power_on(root, SERVER)
+    for machine in (server, agent):
+        machine.await_boot()
+        machine.run("systemctl is-system-running --wait")
+
+
+def save_journal(machine: Machine) -> None:
+    (TOOLS / "install").mkdir(exist_ok=True)
+    with suppress(OSError, RuntimeError):
+        (TOOLS / f"install/{machine.name}.log").write_text(machine.run("journalctl --no-pager --lines=1000"))
+
+
+def main() -> None:
+    if len(sys.argv) != 2 or os.geteuid() != 0:
+        sys.exit("usage, as root: run.py BINARY")
+    os.environ["PATH"] += ":/usr/sbin:/sbin"
+    # The machines are stopped then too.
+    signal.signal(signal.SIGTERM, signal.default_int_handler)
+    began = time.monotonic()
+    with tempfile.TemporaryDirectory(prefix="litek8s-install-", dir="/var/tmp") as name:
+        directory = Path(name)
+        files = package(Path(sys.argv[1]), directory)
+        machines = server, agent = Machine(directory, SERVER), Machine(directory, AGENT)
+        try:
+            boot(server, agent, directory)
+            for machine in machines:
+                machine.copy(files)
+            for step in Scenario(server, agent, Manual(ROOT / "docs/cluster.md")).steps():
+                print(f"[{time.monotonic() - began:4.0f}s] {step.__name__.replace('_', ' ')}", flush=True)
+                try:
+                    step()
+                except RuntimeError:
+                    for machine in machines:
+                        save_journal(machine)
+                    raise
+        except (RuntimeError, TimeoutError) as error:
+            sys.exit(f"failed: {error}")
+        finally:
+            for machine in machines:
+                machine.power_off()
+    print(f"[{time.monotonic() - began:4.0f}s] every step passed")
+
+
+if __name__ == "__main__":
+    main()

@@ -1,0 +1,246 @@
+"""The life of an installation on two machines: by the commands of docs/cluster.md, then from units written by hand."""
+
+import shlex
+import time
+from collections.abc import Callable
+
+from manual import Manual
+from virtual_machine import TIMEOUT, Machine
+
+KUBECONFIG = "/var/lib/litek8s/admin.kubeconfig"
+IMAGE = "localhost/nginx:debian"
+# Every character that systemd or a shell would act on.
+ODD_PATH = "/root/a \"b\" 'c' $HOME %h ;\\\nExecStartPre=é.log"
+VOLUME = f"""
+apiVersion: v1
+kind: PersistentVolumeClaim
+metadata: {{name: notes}}
+spec: {{accessModes: [ReadWriteOnce], resources: {{requests: {{storage: 1Mi}}}}}}
+---
+apiVersion: v1
+kind: Pod
+metadata: {{name: notes}}
+spec:
+  nodeSelector: {{kubernetes.io/hostname: home-a}}
+  volumes: [{{name: notes, persistentVolumeClaim: {{claimName: notes}}}}]
+  containers:
+  - name: notes
+    image: {IMAGE}
+    command: [sh, -c, "trap 'touch /notes/stopped; exit' TERM; echo kept >/notes/note; sleep 100000 & wait"]
+    lifecycle: {{preStop: {{exec: {{command: [touch, /notes/hook]}}}}}}
+    volumeMounts: [{{name: notes, mountPath: /notes}}]
+"""
+NOTES = "/var/lib/litek8s/agent/storage/pvc-*"
+# As docs/cluster.md had them before there was an installer.
+UNIT_BY_HAND = """[Unit]
+Description=litek8s
+Wants=network-online.target
+After=network-online.target
+
+[Service]
+ExecStart=/usr/local/bin/litek8s {command}
+Restart=always
+{settings}
+
+[Install]
+WantedBy=multi-user.target
+"""
+
+
+def expect(condition: object, what: str) -> None:
+    if not condition:
+        raise RuntimeError(f"expected {what}")
+
+
+def state(machine: Machine) -> set[str]:
+    return set(machine.run("bash /root/state.sh").splitlines())
+
+
+def containers(machine: Machine) -> str:
+    """The process ids and start times of nginx."""
+    return machine.eventually("pgrep nginx | xargs -r -I{} cut -d' ' -f1,22 /proc/{}/stat | grep .")
+
+
+def write(machine: Machine, path: str, text: str) -> None:
+    machine.run(f"printf %s {shlex.quote(text)} >{path}")
+
+
+class Scenario:
+    """Both machines have the files of two builds in /root/dist and /root/next, and an older binary in /root/earlier."""
+
+    def __init__(self, server: Machine, agent: Machine, manual: Manual) -> None:
+        self.server, self.agent, self.manual = server, agent, manual
+        self.both = (server, agent)
+        self.before: dict[str, set[str]] = {}
+
+    def steps(self) -> list[Callable[[], None]]:
+        return [
+            self.a_failed_check_changes_nothing,
+            self.install_the_server,
+            self.install_the_agent,
+            self.run_pods_behind_a_vip,
+            self.upgrade,
+            self.change_flags,
+            self.reboot,
+            self.uninstall,
+            self.take_over_units_written_by_hand,
+            self.remove_the_package,
+        ]
+
+    def show(self, machine: Machine, script: str, directory: str = "dist") -> str:
+        output = machine.run(f"export KUBECONFIG={KUBECONFIG}; cd {directory}\n{script}")
+        print(f"{machine.name}# {script.strip()}\n{output}", flush=True)
+        return output
+
+    def kubectl(self, arguments: str) -> str:
+        return self.server.eventually(f"kubectl --kubeconfig {KUBECONFIG} {arguments}")
+
+    def await_page(self, command: str) -> None:
+        """Runs a command of curl on a third machine of the network, which is a namespace on the server's interface."""
+        join = "nsenter -t 1 -n ip link add client link eth0 netns $$ type macvlan mode bridge"
+        client = f"{join}; ip address add 192.168.1.99/24 dev client; ip link set client up; timeout 30 {command}"
+        self.server.eventually(f"unshare --net bash -ec {shlex.quote(client)} | grep -i nginx")
+
+    def await_state(self, machine: Machine, but_for: str = "\0") -> None:
+        """Waits until a machine is as it was before the installation, but for the lines that begin with `but_for`."""
+        deadline = time.monotonic() + TIMEOUT / 10
+        while changed := {line for line in state(machine) ^ self.before[machine.name] if not line.startswith(but_for)}:
+            expect(time.monotonic() < deadline, f"{machine.name} as before, but:\n" + "\n".join(sorted(changed)))
+
+    def a_failed_check_changes_nothing(self) -> None:
+        self.before["cloud"] = state(self.server)
+        status, output = self.server.attempt("sh dist/install.sh server")
+        print(output)
+        expect(status != 0 and "apt-get install crun" in output, "the missing runtime with its cure")
+        self.await_state(self.server)
+        # One node has the kernel's WireGuard, the other the userspace tunnel.
+        write(self.agent, "/etc/modprobe.d/no-wireguard.conf", "install wireguard /bin/false\n")
+        requirements = self.manual.next("What you need")
+        for machine in self.both:
+            machine.run(requirements)
+            self.before[machine.name] = state(machine)
+
+    def install_the_server(self) -> None:
+        output = self.show(self.server, self.manual.next("1. The first server"))
+        expect(f"sh install.sh agent --server https://{self.server.address}:6443" in output, "the agents' command")
+        expect("K10" not in output, "no token in output that is no terminal")
+        self.server.run(f"kubectl --kubeconfig {KUBECONFIG} get --raw /readyz")
+        expect("cloud" in self.show(self.server, self.manual.next("1. The first server")), "the server's node")
+
+    def install_the_agent(self) -> None:
+        token, url = self.server.run("cat /var/lib/litek8s/agent-token"), f"https://{self.server.address}:6443"
+        status, output = self.agent.attempt(f"sh dist/install.sh agent --server {url} --token {token}x --timeout 60")
+        print(output)
+        expect(status != 0 and "cannot join yet" in output, "why a wrong token does not join")
+        self.agent.run(
+            "cd dist; " + self.manual.next("2. The agent on every machine", SERVER=self.server.address, TOKEN=token)
+        )
+        holders = self.agent.run(f"grep -rlsF -- {token} /etc /run/systemd /var/log /var/lib/litek8s || true")
+        expect(holders == "/etc/litek8s/agent-token", f"the token in one file, not in {holders}")
+        expect(self.agent.run(f"stat -c %a {holders}") == "600", "a private file")
+        self.kubectl("wait --for=condition=Ready node/cloud node/home-a")
+        expect("home-a" in self.show(self.server, self.manual.next("2. The agent on every machine")), "both nodes")
+
+    def run_pods_behind_a_vip(self) -> None:
+        for machine in self.both:
+            machine.run("litek8s image import /root/nginx.tar")
+        # There is no registry.
+        self.show(self.server, self.manual.next("3. A first pod").replace("nginx:stable", IMAGE))
+        self.await_page(self.manual.next("3. A first pod", MACHINE=self.agent.address))
+        write(self.server, "dist/vip.yaml", self.manual.next("4. An address that moves", "yaml"))
+        self.show(self.server, self.manual.next("4. An address that moves"))
+        self.await_page(self.manual.next("4. An address that moves"))
+        write(self.server, "volume.yaml", VOLUME)
+        self.kubectl("apply -f volume.yaml")
+        self.agent.eventually(f"grep kept {NOTES}/note")
+        for machine in self.both:
+            machine.run("grep /system.slice/litek8s-pods.service/pods/ /proc/$(pgrep -o nginx)/cgroup")
+
+    def upgrade(self) -> None:
+        write(self.server, "dist/passphrase", "a passphrase for this test\n")
+        self.show(self.server, self.manual.next("Backup"))
+        command, running = self.manual.next("Upgrade"), [containers(machine) for machine in self.both]
+        self.agent.run("pgrep -f 'litek8s.* tunne[l] '")
+        for machine in self.both:
+            self.show(machine, command, "next")
+            # Only the supervisors of running pods keep the replaced binary.
+            machine.eventually(
+                "test -z \"$(find /proc/[0-9]*/exe -maxdepth 0 -lname '*litek8s (deleted)' -printf '%h/comm\\n' "
+                "2>/dev/null | xargs -r grep -Lv '^litek8s')\""
+            )
+        self.agent.eventually("pgrep -f 'litek8s.* tunne[l] '")
+        self.expect_service(running)
+
+    def expect_service(self, running: list[str]) -> None:
+        self.await_page("curl http://192.168.1.50")
+        address = self.kubectl("get pods -l app=web --field-selector spec.nodeName=home-a -o jsonpath={..podIP}")
+        self.server.eventually(f"curl -m 30 http://{address}")
+        expect([containers(machine) for machine in self.both] == running, "the same processes in the containers")
+
+    def change_flags(self) -> None:
+        running = [containers(machine) for machine in self.both]
+        self.show(self.server, self.manual.next("Upgrade"))
+        self.show(self.server, f"litek8s install server --cluster-init --audit-log-path {shlex.quote(ODD_PATH)}")
+        arguments = self.server.run("cat /proc/$(systemctl show --value -p MainPID litek8s-server)/cmdline").split("\0")
+        expect({f"--audit-log-path={ODD_PATH}", "--tls-san=k8s.example.org"} <= set(arguments), f"both in {arguments}")
+        self.server.run("systemd-analyze verify /etc/systemd/system/litek8s-*.service 2>&1 | (! grep litek8s)")
+        self.expect_service(running)
+
+    def reboot(self) -> None:
+        for machine in self.both:
+            machine.reboot()
+        for machine in self.both:
+            machine.await_boot()
+        self.agent.run(f"test -e {NOTES}/hook -a -e {NOTES}/stopped")
+        for machine in self.both:
+            machine.eventually("systemctl is-system-running")
+        self.expect_service([containers(machine) for machine in self.both])
+
+    def uninstall(self) -> None:
+        keeping, deleting = self.manual.next("Remove it"), self.manual.next("Remove it")
+        self.show(self.agent, keeping)
+        self.await_state(self.agent, but_for="file: /var/lib/litek8s")
+        self.agent.run(f"grep kept {NOTES}/note; test -s /var/lib/litek8s/agent/node.key")
+        self.agent.run("sh dist/install.sh")
+        for machine in (self.agent, self.server):
+            self.show(machine, deleting)
+            self.await_state(machine)
+        expect(not self.manual.unused(), f"every command of the manual to have run: {self.manual.unused()}")
+
+    def start_by_hand(self, machine: Machine, role: str, command: str, settings: str) -> None:
+        unit = UNIT_BY_HAND.format(command=command, settings=settings)
+        write(machine, f"/etc/systemd/system/litek8s-{role}.service", unit)
+        machine.run(
+            f"install earlier /usr/local/bin/litek8s; systemctl daemon-reload; systemctl enable --now litek8s-{role}"
+        )
+
+    def take_over_units_written_by_hand(self) -> None:
+        """The server's machine has both units, and is upgraded by the tarball; the other one by the package."""
+        self.start_by_hand(self.server, "server", "apiserver --listen 0.0.0.0:6443", "Environment=MINE=kept")
+        token = self.server.eventually("cat /var/lib/litek8s/agent-token")
+        join = f"agent --join https://{self.server.address}:6443 --token-file /etc/litek8s/agent-token"
+        for machine in self.both:
+            machine.run(f"mkdir /etc/litek8s; install -m 600 <(echo {token}) /etc/litek8s/agent-token")
+            self.start_by_hand(machine, "agent", join, "RestartSec=3\nKillMode=process")
+            machine.run("litek8s image import /root/nginx.tar")
+        self.kubectl("wait --for=condition=Ready node/cloud node/home-a")
+        self.kubectl(f"create deployment web --image={IMAGE} --replicas=2")
+        self.kubectl("apply -f dist/vip.yaml")
+        self.kubectl("rollout status deployment/web --timeout=60s")
+        running = [containers(machine) for machine in self.both]
+        self.agent.run("rm /etc/litek8s/agent-token")
+        self.show(self.server, "sh install.sh")
+        self.show(self.agent, "dpkg -i litek8s_*.deb; /usr/bin/litek8s install agent; rm /usr/local/bin/litek8s")
+        self.server.run("grep -z MINE=kept /proc/$(systemctl show --value -p MainPID litek8s-server)/environ")
+        for machine in self.both:
+            machine.run("systemctl is-system-running")
+        self.expect_service(running)
+        self.agent.reboot()
+        self.agent.await_boot()
+        self.agent.eventually("grep /system.slice/litek8s-pods.service/pods/ /proc/$(pgrep -o nginx)/cgroup")
+
+    def remove_the_package(self) -> None:
+        self.show(self.agent, "dpkg --purge litek8s")
+        self.await_state(self.agent, but_for="file: /var/lib/litek8s")
+        self.show(self.server, "litek8s uninstall --delete-data --delete-volumes")
+        self.await_state(self.server)
