@@ -29,7 +29,6 @@ const API_PATH: &str = "/prometheus/api/v1/";
 /// The flags of a server.
 #[derive(Debug, Clone, clap::Args)]
 #[group(id = "monitoring_options")]
-#[command(next_help_heading = "Monitoring")]
 #[non_exhaustive]
 pub struct Options {
     /// Collect the metrics of all servers, nodes and pods, for `litek8s query`

@@ -183,8 +183,8 @@ fn pod(number: i64) -> [Metric; 5] {
 fn two_hours_of_ten_nodes_fit_into_20_mib() {
     let before = ALLOCATED.load(Ordering::Relaxed);
     let store = Store::new(BUDGET);
-    let target = |job, number: i64| -> Labels {
-        [("job", job), ("instance", &number.to_string())].into_iter().collect()
+    let target = |job: &str, number: i64| -> Labels {
+        [("job", job), ("instance", number.to_string().as_str())].into_iter().collect()
     };
     let mut targets: Vec<(Labels, Vec<Metric>)> = Vec::new();
     targets.extend(
