@@ -82,7 +82,9 @@ class Scenario:
             self.upgrade,
             self.change_flags,
             self.reboot,
-            self.uninstall,
+            self.uninstall_the_agent,
+            self.join_as_a_server,
+            self.delete_everything,
             self.take_over_units_written_by_hand,
             self.remove_the_package,
         ]
@@ -196,14 +198,24 @@ class Scenario:
             machine.eventually("systemctl is-system-running")
         self.expect_service([containers(machine) for machine in self.both])
 
-    def uninstall(self) -> None:
-        keeping, deleting = self.manual.next("Remove it"), self.manual.next("Remove it")
-        self.show(self.agent, keeping)
+    def uninstall_the_agent(self) -> None:
+        self.show(self.agent, self.manual.next("Remove it"))
         self.await_state(self.agent, but_for="file: /var/lib/litek8s")
         self.agent.run(f"grep kept {NOTES}/note; test -s /var/lib/litek8s/agent/node.key")
-        self.agent.run("sh dist/install.sh")
+
+    def join_as_a_server(self) -> None:
+        """Its node goes on with the data that was kept."""
+        token = self.server.run("cat /var/lib/litek8s/server-token")
+        join = f"LITEK8S_SOURCE=$PWD sh -s -- server --server https://{self.server.address}:6443 --token {token}"
+        print(self.agent.run(f"cd dist; cat install.sh | {join}"))
+        expect("home-a" in self.show(self.server, "litek8s server list"), "the second server")
+        containers(self.agent)
+        self.await_page("curl http://192.168.1.50")
+
+    def delete_everything(self) -> None:
+        command = self.manual.next("Remove it")
         for machine in (self.agent, self.server):
-            self.show(machine, deleting)
+            self.show(machine, command)
             self.await_state(machine)
         expect(not self.manual.unused(), f"every command of the manual to have run: {self.manual.unused()}")
 
