@@ -15,7 +15,7 @@ use tokio::time::MissedTickBehavior;
 use tokio_util::sync::CancellationToken;
 
 use crate::Options;
-use crate::component::{Component, Context};
+use crate::component::{Component, Context, Mode};
 use firewall::{Counts, DropDetector};
 
 const NAME: &str = "forwarding";
@@ -25,7 +25,7 @@ const POLL_INTERVAL: Duration = Duration::from_secs(4);
 /// The component.
 pub(crate) struct Forwarding {
     client: Client,
-    /// Whether the node forwards even without pods, as it does for Services.
+    /// Whether the node forwards even without pods, as it does for Services. Beside a kubelet it is only observed.
     enable: bool,
     netns: Netns,
     counters: TableWriter,
@@ -39,7 +39,7 @@ impl Forwarding {
         let netns = Netns::current()?;
         Ok(Self {
             client: context.client.clone(),
-            enable: context.components.proxy.service_proxy,
+            enable: context.mode == Mode::Standalone && context.components.proxy.service_proxy,
             counters: TableWriter::open(&netns, firewall::TABLE)?,
             counting: true,
             netns,

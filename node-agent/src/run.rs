@@ -55,6 +55,9 @@ fn components(context: &Context<'_>) -> anyhow::Result<Components> {
         // The container runtime connects the pods, and the kubelet serves their streams.
         Mode::BesideKubelet => {
             policy_gate.set_attachments(Vec::new());
+            if mesh.is_some() {
+                all.push(Box::new(Forwarding::open(context).context(NEEDS_CAPABILITIES)?));
+            }
             if let Some(directory) = &context.options.cni_config_dir {
                 all.push(Box::new(Cni::configuration(context, directory, mesh.is_some())));
             }

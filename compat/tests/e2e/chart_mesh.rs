@@ -6,9 +6,10 @@
 use std::io::Write;
 use std::path::Path;
 use std::process::{Command, Stdio};
+use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
-use litek8s_compat::{Cluster, eventually};
+use litek8s_compat::{Cluster, eventually, within};
 use litek8s_lab::Member;
 use serde_json::{Value, json};
 
@@ -91,6 +92,15 @@ async fn the_chart_is_the_pod_network_of_a_cluster_without_one() -> Result<()> {
         ensure!(routes == Some(r#"{"node-2":"direct"}"#), "{routes:?}");
         Ok(())
     })?;
+    // Docker on a node: the mesh's probes still pass, and the pods' packets do not.
+    cluster.run(&nodes[0], &["iptables", "-P", "FORWARD", "DROP"])?;
+    let pings = cluster.start(&pod(&nodes[0]), &["ping", "-q", "-i0.2", "-w300", &addresses[1]])?;
+    within(Duration::from_secs(60), "the firewall to be named", || {
+        let (text, _) = super::questions::vip(&cluster, &["doctor"])?;
+        ensure!(text.contains("WRONG  Node node-1: FirewallDrops"), "{text}");
+        Ok(())
+    })?;
+    drop(pings);
     suite.stop(&cluster)?;
 
     let clean = ["--reuse-values", "--set", "agent.cleanup=true,controllers.replicas=0"];
