@@ -7,7 +7,7 @@ use litek8s_daemon::output::Output;
 use crate::parse::with_output;
 use crate::{apiserver, config};
 
-/// A small, highly available Kubernetes API server, and virtual IPs, gateways and a WireGuard mesh for Kubernetes.
+/// A small, highly available Kubernetes cluster, and virtual IPs, gateways, a mesh and network policy for any cluster.
 #[derive(Debug, Parser)]
 #[command(name = "litek8s", bin_name = "litek8s", version, propagate_version = false)]
 pub(crate) struct Cli {
@@ -43,7 +43,7 @@ pub(crate) enum Command {
     /// Run an API server, with the controllers in it
     #[command(arg = config::flag())]
     Apiserver(Box<apiserver::Arguments>),
-    /// Run the node agent: virtual IPs, gateways and the WireGuard mesh of this machine
+    /// Run the node agent: the pods, Services, DNS, network policy, virtual IPs and mesh of this machine
     #[command(arg = config::flag())]
     Agent {
         #[command(flatten)]
