@@ -38,6 +38,7 @@ test-long: ## Every test, then more seeds, more servers and the clusters in the 
 	@scripts/test.sh
 	@scripts/test.sh --profile long
 	@cargo test --quiet --locked --workspace --doc
+	@python3 compat/test_readme.py
 	@scripts/upstream.sh chart --long
 	@$(MAKE) --no-print-directory sim sim-mesh nemesis upgrade soak test-vm test-install STEPS=$(or $(STEPS),600) WRITES=$(or $(WRITES),1000000)
 

@@ -1,0 +1,45 @@
+"""Runs the commands of README.md as they stand there, as root.
+
+Those that install are run in virtual machines by `make test-install`, from docs/cluster.md. Here they only have to be the same.
+"""
+
+import os
+import re
+import subprocess
+import sys
+from pathlib import Path
+
+ROOT = Path(__file__).resolve().parent.parent
+
+
+def commands(page):
+    blocks = re.findall(r"^```sh\n(.*?)^```", (ROOT / page).read_text(), re.DOTALL | re.MULTILINE)
+    return [[re.sub(r"\s+#.*", "", line) for line in block.splitlines()] for block in blocks]
+
+
+def run(line, prefix=""):
+    print(f"$ {line}", flush=True)
+    done = subprocess.run(["bash", "-ec", prefix + line], cwd=ROOT, stdout=subprocess.PIPE, text=True, timeout=3600, check=False)
+    print(done.stdout, flush=True)
+    assert done.returncode == 0, f"`{line}` ended with {done.returncode}"
+    return done.stdout
+
+
+def main():
+    install, make, tour = commands("README.md")
+    guide = [line for block in commands("docs/cluster.md") for line in block]
+    assert all(line in guide for line in install), f"docs/cluster.md lacks one of {install}"
+    assert make == ["make up", "make test"], make
+    if os.path.exists("/run/litek8s/dev/default"):
+        sys.exit("a dev cluster named default exists, and the README's commands would remove it: run `litek8s dev down` first")
+
+    export = re.search(r"^ *(export KUBECONFIG=.*)$", run("make up"), re.MULTILINE).group(1) + "; "
+    try:
+        for line in tour:
+            run(line, export)
+        assert not os.path.exists("/run/litek8s/dev/default"), "the README leaves its cluster behind"
+    finally:
+        run("litek8s dev down", export)
+
+
+main()
