@@ -36,6 +36,12 @@ impl<'a> Line<'a> {
 
 /// The length of the name, and of the labels if there are any.
 fn key_length(line: &str) -> Option<usize> {
+    // Only an exemplar, which follows a `#`, has braces after the labels. These two searches take a word at a time.
+    if !line.contains('#')
+        && let Some(last) = line.rfind('}')
+    {
+        return Some(last + 1);
+    }
     let bytes = line.as_bytes();
     let name = bytes.iter().position(|byte| matches!(byte, b'{' | b' ' | b'\t'))?;
     if bytes[name] != b'{' {
@@ -114,7 +120,7 @@ mod tests {
             ("", Line::Comment),
             ("up", Line::Invalid),
             ("up one", Line::Invalid),
-            ("up{a=\"1} 1", Line::Invalid),
+            ("up{a=\"#} 1", Line::Invalid),
         ] {
             assert_eq!(Line::parse(line), expected, "{line}");
         }
@@ -124,9 +130,17 @@ mod tests {
     fn labels_are_unescaped_and_checked() {
         let parsed = labels(r#"x{b="1\n\"\\", a = "ü",empty="",}"#).unwrap();
         assert_eq!(parsed.iter().collect::<Vec<_>>(), [(NAME, "x"), ("a", "ü"), ("b", "1\n\"\\")]);
-        for key in
-            ["", "1x", "<html>", "x{a=1}", r#"x{a="1",a="2"}"#, r#"x{__name__="y"}"#, r#"x{a="1"b="2"}"#]
-        {
+        for key in [
+            "",
+            "1x",
+            "<html>",
+            "x{a=1}",
+            r#"x{a="1}"#,
+            "x 1 }",
+            r#"x{a="1",a="2"}"#,
+            r#"x{__name__="y"}"#,
+            r#"x{a="1"b="2"}"#,
+        ] {
             assert_eq!(labels(key), None, "{key}");
         }
     }

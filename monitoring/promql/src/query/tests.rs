@@ -82,7 +82,7 @@ fn memory_and_steps_have_limits() {
     let range = |text: &str, step| Query::parse(text).unwrap().range(&store, &(0..=99_000), step, &|| false);
     assert!(range("sum(x)", 10).is_ok());
     assert_eq!(range("x + x + x", 10), Err(Error::TooLarge));
-    assert_eq!(range(r#"count_values("v", x + time())"#, 100), Err(Error::TooLarge));
+    assert_eq!(range(r#"count_values("v", x * 100 + time())"#, 100), Err(Error::TooLarge));
     for (text, step, expected) in [
         ("x", 1, "more than 11000 steps"),
         ("x", 0, "at least 1ms"),
