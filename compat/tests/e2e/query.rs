@@ -1,6 +1,7 @@
 //! `litek8s query` against three servers, an agent and a pod.
 
-use std::path::Path;
+use std::net::SocketAddr;
+use std::path::PathBuf;
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
@@ -16,7 +17,7 @@ const USAGE: &str = r#"pod_memory_working_set_bytes{namespace="default", pod="sl
 struct Client<'a> {
     cluster: &'a Cluster,
     server: Member,
-    kubeconfig: &'a Path,
+    kubeconfig: PathBuf,
 }
 
 impl Client<'_> {
@@ -55,15 +56,19 @@ async fn every_server_answers_for_all_servers_nodes_and_pods() -> Result<()> {
     kubectl.ok(&["create", "serviceaccount", "grafana"])?;
 
     let directory = tempfile::tempdir()?;
-    let (admin_file, grafana_file) = (directory.path().join("admin"), directory.path().join("grafana"));
-    let mut config: Value =
-        serde_json::from_str(&kubectl.ok(&["config", "view", "--flatten", "-o", "json"])?)?;
-    config["clusters"][0]["cluster"]["server"] = json!("https://127.0.0.1:6443");
-    std::fs::write(&admin_file, config.to_string())?;
-    config["users"][0]["user"] = json!({"token": kubectl.ok(&["create", "token", "grafana"])?.trim()});
-    std::fs::write(&grafana_file, config.to_string())?;
+    let config: Value = serde_json::from_str(&kubectl.ok(&["config", "view", "--flatten", "-o", "json"])?)?;
+    let client = |name: &str, user: &Value, server: Member| -> Result<Client<'_>> {
+        let address = *cluster.lab.topology().reached_at(&server).first().context("no address")?;
+        let (mut config, kubeconfig) = (config.clone(), directory.path().join(name));
+        config["clusters"][0]["cluster"]["server"] =
+            json!(format!("https://{}", SocketAddr::new(address, 6443)));
+        config["users"][0]["user"] = user.clone();
+        std::fs::write(&kubeconfig, config.to_string())?;
+        Ok(Client { cluster: &cluster, server, kubeconfig })
+    };
 
-    let grafana = Client { cluster: &cluster, server: Member::Server, kubeconfig: &grafana_file };
+    let token = json!({"token": kubectl.ok(&["create", "token", "grafana"])?.trim()});
+    let grafana = client("grafana", &token, Member::Server)?;
     within(GUARD, "the refusal of a user without the role", || {
         let refusal = grafana.refusal("up")?;
         ensure!(refusal.contains("cannot get path") && refusal.contains("system:litek8s:query"), "{refusal}");
@@ -82,7 +87,7 @@ async fn every_server_answers_for_all_servers_nodes_and_pods() -> Result<()> {
 
     // The agent is connected to one of them.
     for server in [Member::Server, Member::Peer(2), Member::Peer(3)] {
-        let admin = Client { cluster: &cluster, server, kubeconfig: &admin_file };
+        let admin = client("admin", &config["users"][0]["user"], server)?;
         within(GUARD, "all targets and the pod", || {
             let up = admin.table("sum by (job) (max_over_time(up[5m]))")?;
             ensure!(up == ["JOB VALUE", "agent 1", "apiserver 3", "kubelet 1"], "{up:?}");
