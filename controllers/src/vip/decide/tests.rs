@@ -687,7 +687,7 @@ fn a_decision_explains_itself() {
         "vipnetwork public: InForce: addresses of this network are placed",
         "service default/web: Pending: 4/4 placed, not all in place on their nodes yet",
         "  203.0.113.10: a: no reason was recorded; share 2.67 of 4 (2 of 3 endpoints)",
-        "  203.0.113.12: a: furthest below its share; share 2.67 of 4 (2 of 3 endpoints)",
+        "  203.0.113.12: a: the node was furthest below its share; share 2.67 of 4 (2 of 3 endpoints)",
         "create default/web-3 on a: 203.0.113.12/24 mark 0x3 table 20003 priority 20003: 203.0.113.12 assigned to a: share 2.67 of 4 (2 of 3 endpoints)",
     ] {
         assert!(text.lines().any(|found| found == line), "{line}\n---\n{text}");
