@@ -292,9 +292,10 @@ spec:
       app.kubernetes.io/instance: suite
       app.kubernetes.io/component: agent
   updateStrategy:
-    rollingUpdate:
-      maxUnavailable: 1
+    # All at once, so that a node that is away keeps no other from being cleaned.
     type: RollingUpdate
+    rollingUpdate:
+      maxUnavailable: 100%
   template:
     metadata:
       labels:

@@ -11,7 +11,14 @@ spec:
     matchLabels:
       {{- include "litek8s.selectorLabels" $labels | nindent 6 }}
   updateStrategy:
+    {{- if .Values.agent.cleanup }}
+    # All at once, so that a node that is away keeps no other from being cleaned.
+    type: RollingUpdate
+    rollingUpdate:
+      maxUnavailable: 100%
+    {{- else }}
     {{- toYaml .Values.agent.updateStrategy | nindent 4 }}
+    {{- end }}
   template:
     metadata:
       labels:
