@@ -51,6 +51,7 @@ def as_the_pod_network(release: Release) -> None:
     # The first upgrade adds the second controller, and the next one finds no free port for a third.
     for check in (Release.upgrade, Release.upgrade, checks.controllers_apart, checks.pod_network, checks.ingress):
         step(check, release)
+    step(checks.doctor, release)
     step(checks.uninstall, release)
 
 

@@ -62,7 +62,7 @@ def ingress(release: Release) -> None:
 
 def doctor(release: Release) -> None:
     """It finds nothing wrong in a cluster that works."""
-    eventually("`vip doctor` to be content", lambda: release.litek8s("vip", "doctor"))
+    eventually("the doctor to be content", lambda: release.litek8s("doctor"))
 
 
 def egress(release: Release) -> None:
@@ -237,7 +237,8 @@ def uninstall(release: Release) -> None:
     for one in cluster.items("/api/v1/nodes"):
         claims = f"{one['status']['conditions']} {one['metadata'].get('annotations')}"
         expect("litek8s.dev/" not in claims and "InMesh" not in claims, claims)
-    cluster.delete("/api/v1/namespaces/shop/pods/shop")
+    # Without a pod network, containerd ends no pod that had one.
+    cluster.delete(f"/api/v1/namespaces/shop/pods/shop?gracePeriodSeconds={int(cluster.settings.pod_network)}")
     cluster.delete("/api/v1/namespaces/shop")
 
 

@@ -222,7 +222,7 @@ class Cluster:
         """Returns when the object is gone."""
         answer = self.call("DELETE", path)
         expect(answer.ok, f"DELETE {path}: {answer}")
-        eventually(f"{path} to go", lambda: expect((left := self.call("GET", path)).code == 404, left.body))
+        eventually(f"{path} to go", lambda: expect((left := self.call("GET", path)).code == 404, left.body["status"]))
 
     def container_logs(self, pattern: str = "*") -> dict[str, str]:
         """By `NAMESPACE_POD_UID`. A kubelet removes the log of a pod that is gone."""
