@@ -331,6 +331,9 @@ impl Navigator {
             if let Some(facts) = self.punch_facts(&name)
                 && let Some(pair) = self.pairs.get_mut(&name)
             {
+                if pair.path.has_answered() {
+                    pair.puncher.answered();
+                }
                 let effects = pair.puncher.poll(now, &facts);
                 self.punch(now, &name, effects, &mut tasks);
             }

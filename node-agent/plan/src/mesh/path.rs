@@ -130,6 +130,8 @@ pub struct Path {
     aims: Vec<SocketAddr>,
     /// The index of the next candidate endpoint, and when to try it.
     aim: (usize, u64),
+    /// Until when the endpoint of a punched hole stays, whatever other candidates appear.
+    opened: u64,
     /// The endpoint in use, if the peer has stopped offering it.
     withdrawn: Option<SocketAddr>,
     counters: Counters,
@@ -181,6 +183,7 @@ impl Path {
             hushed: false,
             aims: Vec::new(),
             aim: (0, now),
+            opened: 0,
             withdrawn: None,
             counters: Counters::default(),
             route: (Route::Direct, now),
@@ -202,6 +205,11 @@ impl Path {
     /// The smoothed round trip time of the direct path, in milliseconds.
     pub fn rtt(&self) -> Option<u64> {
         self.direct.rtt()
+    }
+
+    /// Whether a probe of the direct path was answered since the last attempt at hole punching.
+    pub(super) fn has_answered(&self) -> bool {
+        !self.hushed && self.direct.rtt().is_some()
     }
 
     /// The current route to the peer's pods.
@@ -237,7 +245,7 @@ impl Path {
                     let offered = self.counters.endpoint.filter(|at| self.aims.contains(at));
                     self.withdrawn = offered.or(self.withdrawn).filter(|at| !aims.contains(at));
                     self.aims = aims;
-                    self.aim = (0, now);
+                    self.aim = (0, now.max(self.opened));
                 }
             }
             PathEvent::Route(route) => {
@@ -252,7 +260,8 @@ impl Path {
                 if self.hushed && !hushed {
                     // Nothing was sent meanwhile, so nothing was lost.
                     self.direct = Pulse::default();
-                    self.aim.1 = now + OPENED;
+                    self.opened = now + OPENED;
+                    self.aim.1 = self.opened;
                 }
                 self.hushed = hushed;
             }

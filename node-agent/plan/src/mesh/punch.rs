@@ -19,6 +19,8 @@ use litek8s_crds::{NatClass, Punch, PunchStep};
 /// than the 30 s for which Linux keeps the mapping of an unanswered packet.
 const OPENING: u64 = 10_000;
 const TRYING: u64 = 6000;
+/// How long the path may take to be proven once a probe was answered through the hole.
+const PROVING: u64 = 20_000;
 /// How long an end has to be silent before it opens its NAT.
 const QUIET: u64 = 300;
 /// The pauses before attempts. The first ones are short but not zero, because a path may come up without hole punching;
@@ -96,6 +98,8 @@ pub struct Puncher {
     at: Option<SocketAddr>,
     /// Whether a [`Rewrite`](PunchEffect::Rewrite) is in effect.
     rewritten: bool,
+    /// Whether a probe was answered in the current attempt.
+    answered: bool,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -116,7 +120,7 @@ impl Puncher {
     /// [`Rewrite`](PunchEffect::Rewrite) of an earlier agent is in effect.
     pub fn new(now: u64, epoch: u64, rewritten: bool) -> Self {
         let step = Step::Idle(now + PAUSES[0]);
-        Self { step, epoch, followed: None, attempt: 0, port: PORTS.0, at: None, rewritten }
+        Self { step, epoch, followed: None, attempt: 0, port: PORTS.0, at: None, rewritten, answered: false }
     }
 
     /// What to announce in the own Node; `None` if no attempt is in progress.
@@ -148,6 +152,11 @@ impl Puncher {
         vec![PunchEffect::Rewrite(Some(port)), PunchEffect::Hush(false), PunchEffect::Aim(at)]
     }
 
+    /// Records that a probe was answered. The hole is open then, and a busy machine gets more time to prove the path.
+    pub(super) fn answered(&mut self) {
+        self.answered = matches!(self.step, Step::Trying(_));
+    }
+
     /// Makes the next attempt soon, because the network of one end has changed and hole punching may work now.
     pub fn moved(&mut self, now: u64) {
         self.attempt = 0;
@@ -172,7 +181,9 @@ impl Puncher {
             Step::Idle(until) => self.idle(now, until, facts),
             Step::Ready(since) => self.ready(now, since, facts),
             Step::Opened(since) => self.opened(now, since, facts),
-            Step::Trying(since) if now >= since + TRYING => self.give_up(now),
+            Step::Trying(since) if now >= since + if self.answered { PROVING } else { TRYING } => {
+                self.give_up(now)
+            }
             Step::Trying(_) => Vec::new(),
         }
     }
@@ -189,7 +200,7 @@ impl Puncher {
             }
             Some(_) | None => return Vec::new(),
         };
-        (self.epoch, self.at, self.step) = (epoch, None, Step::Ready(now));
+        (self.epoch, self.at, self.step, self.answered) = (epoch, None, Step::Ready(now), false);
         self.port = PORTS.0 + u16::try_from(epoch % PORTS.1).unwrap_or_default() * OPENED_PORTS;
         let mut effects = vec![PunchEffect::Hush(true)];
         if std::mem::take(&mut self.rewritten) {
@@ -255,4 +266,26 @@ impl Puncher {
 fn worthwhile(own: NatClass, other: NatClass) -> bool {
     let of = |class| matches!(class, NatClass::Firewalled | NatClass::Easy | NatClass::Hard);
     of(own) && of(other) && (own, other) != (NatClass::Hard, NatClass::Hard)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_attempt_whose_probes_are_answered_gets_more_time() {
+        let facts = PunchFacts {
+            leads: true,
+            own: NatClass::Easy,
+            other: NatClass::Easy,
+            direct: false,
+            theirs: None,
+        };
+        let mut silent = Puncher { step: Step::Trying(0), ..Puncher::new(0, 1, true) };
+        let mut answered = silent.clone();
+        answered.answered();
+        assert!(silent.poll(TRYING, &facts).contains(&PunchEffect::Rewrite(None)));
+        assert_eq!(answered.poll(TRYING, &facts), []);
+        assert!(answered.poll(PROVING, &facts).contains(&PunchEffect::Rewrite(None)));
+    }
 }

@@ -189,6 +189,19 @@ fn an_endpoint_that_the_peer_has_withdrawn_is_not_waited_for() {
 }
 
 #[test]
+fn a_new_candidate_does_not_replace_the_endpoint_of_a_punched_hole() {
+    let mut link = Link::new(PathState::Unreachable, INTERVAL, CUT);
+    link.path.on(0, PathEvent::Hush(true));
+    link.run(1000);
+    link.path.on(1000, PathEvent::Hush(false));
+    link.run(1500);
+    let candidate = "198.51.100.1:26400".parse().unwrap();
+    link.path.on(1500, PathEvent::Aims(vec![candidate]));
+    link.run(1000 + OPENED + 100);
+    assert_eq!(link.aims, [(1000 + OPENED, candidate)]);
+}
+
+#[test]
 fn a_lossy_path_settles() {
     let mut link = Link::new(PathState::Unknown, INTERVAL, |random, _, _| (random % 10 >= 4).then_some(20));
     link.run(3_600_000);
