@@ -24,11 +24,12 @@ pub(crate) fn check_mesh(cluster: &Cluster, report: &mut Report) {
     let MeshDiagnosis { members, relays, direct, relayed, broken, findings, .. } = diagnose_mesh(nodes);
     if members == 0 {
         report.summarize(Area::Mesh, "no node is in it");
+        report.summarize(Area::Relays, "not in use");
     } else {
         let pairs = format!("{direct} direct, {relayed} relayed, {broken} broken");
         report.summarize(Area::Mesh, format!("{members} of {} nodes; pairs: {pairs}", nodes.len()));
+        report.summarize(Area::Relays, format!("{relays} of {members} nodes may relay"));
     }
-    report.summarize(Area::Relays, format!("{relays} of {members} nodes may relay"));
     report.findings.extend(findings);
 }
 

@@ -135,7 +135,7 @@ async fn each_mistake_is_named_until_it_is_cured() -> Result<()> {
     admin.reads("vip doctor", false, &[silent, "cure: set gatewayIP"])?;
     admin.reads("vip explain 203.0.113.10", true, &[silent])?;
     let report: Value =
-        serde_json::from_str(&admin.reads("doctor --no-probes -o json", false, &[silent])?)?;
+        serde_json::from_str(&admin.reads("doctor --no-probes -o json", false, &["203.0.113.253"])?)?;
     let mut findings = report["findings"].as_array().into_iter().flatten();
     let found = findings.find(|finding| finding["reason"] == "GatewayUnreachable").context("no finding")?;
     ensure!(
