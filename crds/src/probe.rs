@@ -20,6 +20,8 @@ pub enum ProbeKind {
     ForwardedDns,
     /// A TCP connection to a port of a VIP that the node holds.
     Vip,
+    /// A ping from a VIP that the node holds to its gateway. The target's port is 0.
+    Gateway,
     /// A probe of a later release.
     #[serde(other)]
     Other,

@@ -14,11 +14,12 @@ use crate::{Area, Cluster, Finding, Mode, Report, Severity};
 /// How many nodes are asked at a time.
 const CONCURRENCY: usize = 32;
 /// The kinds of probe, each with its area.
-const KINDS: [(ProbeKind, Area); 4] = [
+const KINDS: [(ProbeKind, Area); 5] = [
     (ProbeKind::Api, Area::Services),
     (ProbeKind::ClusterDns, Area::Dns),
     (ProbeKind::ForwardedDns, Area::Dns),
     (ProbeKind::Vip, Area::Vips),
+    (ProbeKind::Gateway, Area::Vips),
 ];
 
 /// What a node has answered, by its name.
@@ -115,6 +116,10 @@ fn finding(node: &str, probe: &Probe) -> Option<Finding> {
             "check the node's /etc/resolv.conf, or the forwarders in the ConfigMap kube-system/litek8s-dns";
         let message = format!("pods do not resolve names outside the cluster: {failure}");
         (Severity::Warning, on_node, "ForwardedDNSFails", message, cure)
+    } else if kind == ProbeKind::Gateway {
+        let cure = "unless the router ignores pings, the VIP is on the wrong link: correct the VipNetwork's interface";
+        let message = format!("the gateway {} of Service {}: {failure}", target.ip(), probe.service);
+        (Severity::Warning, on_node, "GatewayDoesNotReply", message, cure)
     } else {
         let message = format!("{target}, tried from its own Node {node}: {failure}");
         let service = format!("Service {}", probe.service);
@@ -163,6 +168,7 @@ mod tests {
             "WRONG Node b: ClusterIPFails",
             "WRONG Node b: ClusterDNSFails",
             "look Service shop/web: VipSilent",
+            "look Node b: GatewayDoesNotReply",
             "look Node c: ForwardedDNSFails",
             "WRONG Service shop/web: VipRefuses",
             "? Node f: NoProbes",

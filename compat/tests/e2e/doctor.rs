@@ -110,6 +110,12 @@ async fn each_mistake_is_named_until_it_is_cured() -> Result<()> {
     admin.reads("doctor --connect", false, &["VipUnreachable", "the firewall of node-1"])?;
     cluster.run(&NODE, &[&["iptables", "-D"], &rule[..]].concat())?;
 
+    // The router is on that link too and answers ARP there, but looks for the VIP on its other one.
+    kubectl.apply(&network_with("interface", "eth0"))?;
+    admin.reads("doctor", true, &["GatewayDoesNotReply", "no reply to a ping from 203.0.113.10 on eth0"])?;
+    kubectl.apply(&network().to_string())?;
+    admin.reads("doctor", true, &["vips      ok     1 of 1 ready; 2 of 2 probes"])?;
+
     cluster.run(
         &NODE,
         &["sh", "-ec", "ip link add br0 type bridge; ip link set eth1 master br0; ip link set br0 up"],

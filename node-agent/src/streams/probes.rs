@@ -1,8 +1,10 @@
-//! Answers `GET /probes`: this node tries the API's cluster IP, its DNS and the TCP ports of its VIPs, for `litek8s
-//! doctor`. The targets come from the API's objects, never from the request, and TCP probes send no data.
+//! Answers `GET /probes` for `litek8s doctor`: this node tries the API's cluster IP, its DNS, and the TCP ports and
+//! gateways of its VIPs. The targets come from the API's objects, never from the request, and TCP probes send no data.
 
 mod dns;
+mod gateway;
 
+use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
@@ -59,13 +61,18 @@ impl WithProbes {
         };
         let targets =
             timeout(API_TIMEOUT, self.targets()).await.map_err(|error| unavailable(error.to_string()))?;
-        let targets = targets.map_err(|error| unavailable(error.to_string()))?;
-        let probes = join_all(targets.into_iter().take(MAX_PROBES).map(|probe| self.send(probe))).await;
+        let (targets, sources) = targets.map_err(|error| unavailable(error.to_string()))?;
+        let (mut probes, pings) = tokio::join!(
+            join_all(targets.into_iter().take(MAX_PROBES - sources.len()).map(|probe| self.send(probe))),
+            join_all(sources.iter().map(gateway::ping)),
+        );
+        probes.extend(pings.into_iter().flatten());
         let body = serde_json::to_vec(&probes).unwrap_or_default();
         Ok(Document { content_type: "application/json", body: body.into() })
     }
 
-    async fn targets(&self) -> kube::Result<Vec<Probe>> {
+    /// The probes of Services, and one VIP of each VipNetwork from which to ping its gateway.
+    async fn targets(&self) -> kube::Result<(Vec<Probe>, Vec<VipAddress>)> {
         let kube = self.client.kube();
         let services: Vec<Service> = list(&kube, Selector::all()).await?;
         let addresses: Vec<VipAddress> = match list(&kube, Selector::all()).await {
@@ -79,7 +86,13 @@ impl WithProbes {
         if self.domain.is_none() {
             all.retain(|probe| !matches!(probe.kind, ProbeKind::ClusterDns | ProbeKind::ForwardedDns));
         }
-        Ok(all)
+        let mut sources = BTreeMap::new();
+        for address in addresses {
+            if address.spec.node == self.client.node_name() && is_ready(&address) {
+                sources.entry(address.spec.network.clone()).or_insert(address);
+            }
+        }
+        Ok((all, sources.into_values().take(MAX_PROBES / 4).collect()))
     }
 
     async fn send(&self, mut probe: Probe) -> Probe {
