@@ -21,8 +21,10 @@ TEST_MODULE = re.compile(r"^#\[cfg\(test\)\]\n(?:#.*\n)*(?:pub\S* )?mod \w+ \{",
 # Lines whose strings name Rust types, or that only compare with something that others have written.
 NO_REASONS = re.compile(r"^\s*(//|#\[)|debug_struct|debug_tuple|[=!]= (Some\()?\"|matches!\(")
 # Kinds and values of Kubernetes' API.
-OTHER_WORDS = """ClusterNetworkPolicy Egress Hostname Ingress Lease Linux NetworkPolicy Node Normal Pod Service
-VipAddress VipConfig VipGateway VipNetwork Warning""".split()
+OTHER_WORDS = """
+ClusterNetworkPolicy Complete ContainerCreating Egress Hostname Ingress InvalidImageName Lease Linux NetworkPolicy
+Node Normal Pod PodInitializing Service Services Suspended VipAddress VipConfig VipGateway VipNetwork Warning
+""".split()
 
 
 def used() -> Iterator[tuple[str, str]]:

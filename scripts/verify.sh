@@ -28,6 +28,7 @@ check "no import cycle in the server" bash -c 'python3 scripts/test_check_module
 check "licences and bans" cargo deny --locked --log-level error check licenses bans sources
 check "words and file shape" python3 scripts/check-text.py
 check "links in the documentation" python3 scripts/check-links.py
+check "names and reasons in the documentation" python3 scripts/check-names.py
 check "Helm chart" python3 scripts/check-chart.py
 check "format" cargo fmt --all --check
 check "shell scripts parse" bash -c 'for f in scripts/*.sh .ci/run; do bash -n "$f" || exit 1; done'
