@@ -86,7 +86,12 @@ fn unknown_pods(table: &mut Table, facts: &Facts, filters: &Filters, family: Fam
     };
     table.sets.insert(unguarded.clone(), set(false, known.copied().map(Part::from).collect()));
     table.sets.insert(all.clone(), set(true, networks.into_iter().map(Part::from).collect()));
+    // The controllers make pods known. When all of their own pods are new, they must get to the API without that.
+    let api = names(family).api_servers.to_owned();
+    let servers = facts.api_servers.iter().filter(|ip| Family::of(**ip) == family);
+    table.sets.insert(api.clone(), set(false, servers.copied().map(Part::from).collect()));
     vec![
+        Rule::InSet(Selector::OriginalDestination(family), api, Verdict::Return),
         Rule::InSet(Selector::OriginalSource(family), unguarded.clone(), Verdict::Return),
         Rule::Untracked(family, unguarded, Verdict::Return),
         Rule::Untracked(family, all.clone(), Verdict::Drop),

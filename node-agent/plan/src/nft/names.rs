@@ -17,6 +17,7 @@ pub(crate) struct Names {
     pub(crate) guarded_pods: &'static str,
     pub(crate) unguarded_pods: &'static str,
     pub(crate) pod_networks: &'static str,
+    pub(crate) api_servers: &'static str,
     pub(crate) gateway_pods: &'static str,
     /// The chains that consist of one map lookup each.
     pub(crate) ingress: &'static str,
@@ -45,6 +46,7 @@ const V4: Names = Names {
     guarded_pods: "guarded-pods",
     unguarded_pods: "unguarded-pods",
     pod_networks: "pod-networks",
+    api_servers: "api-servers",
     gateway_pods: "gateway-pods",
     ingress: "ingress",
     ingress_default: "ingress-default",
@@ -67,6 +69,7 @@ const V6: Names = Names {
     guarded_pods: "guarded-pods-ipv6",
     unguarded_pods: "unguarded-pods-ipv6",
     pod_networks: "pod-networks-ipv6",
+    api_servers: "api-servers-ipv6",
     gateway_pods: "gateway-pods-ipv6",
     ingress: "ingress-ipv6",
     ingress_default: "ingress-default-ipv6",
