@@ -19,7 +19,9 @@ def commands(page):
 
 def run(line, prefix=""):
     print(f"$ {line}", flush=True)
-    done = subprocess.run(["bash", "-ec", prefix + line], cwd=ROOT, stdout=subprocess.PIPE, text=True, timeout=3600, check=False)
+    done = subprocess.run(
+        ["bash", "-ec", prefix + line], cwd=ROOT, stdout=subprocess.PIPE, text=True, timeout=3600, check=False
+    )
     print(done.stdout, flush=True)
     assert done.returncode == 0, f"`{line}` ended with {done.returncode}"
     return done.stdout
@@ -31,7 +33,9 @@ def main():
     assert all(line in guide for line in install), f"docs/cluster.md lacks one of {install}"
     assert make == ["make up", "make test"], make
     if os.path.exists("/run/litek8s/dev/default"):
-        sys.exit("a dev cluster named default exists, and the README's commands would remove it: run `litek8s dev down` first")
+        sys.exit(
+            "a dev cluster named default exists, and the README's commands would remove it: run `litek8s dev down` first"
+        )
 
     export = re.search(r"^ *(export KUBECONFIG=.*)$", run("make up"), re.MULTILINE).group(1) + "; "
     try:

@@ -34,6 +34,7 @@ def beside_a_pod_network(release: Release) -> None:
     step(Release.install, release)
     for check in (checks.controllers_apart, checks.pod_network, checks.ingress, checks.egress, checks.gateway):
         step(check, release)
+    step(checks.controllers_restart, release)
     step(checks.upgrade, release, "policy.enabled=true")
     step(checks.policy, release)
     step(checks.doctor, release)

@@ -8,6 +8,7 @@ from upstream_cluster import CLIENT, address_of, condition, eventually, expect
 
 KUBELET_PORT, PROXY_PORT = 10250, 10256
 CLUSTER_POLICIES = "/apis/policy.networking.k8s.io/v1alpha2/clusternetworkpolicies"
+GUARD_IS_LOADED = "nft list set inet netwrangler pod-networks | grep elements"
 OFFICE = "172.30.0.1"
 
 
@@ -69,6 +70,7 @@ def egress(release: Release) -> None:
     """With `egress: required`, the outside never sees a new pod with another address than the VIP."""
     cluster = release.cluster
     release.expose("out", "out", labels={"netwrangler.dev/egress": "required"})
+    eventually("the node to know of it", lambda: cluster.nodes["node-1"].shell(GUARD_IS_LOADED))
     ask = f"timeout 1 wget -qO- http://{CLIENT}:{MIRROR_PORT}/$HOSTNAME 2>/dev/null | grep -q 203.0.113"
     with mirror(cluster.client.network) as seen:
 
@@ -83,6 +85,21 @@ def egress(release: Release) -> None:
         expect(seen == {(vip, "/out-1"), (vip, "/out-2")}, f"the VIP is {vip}, and the outside saw {seen}")
         for pod in web_pods(release):
             await_answer(pod.network, CLIENT, address_of(pod.node), port=MIRROR_PORT)
+
+
+def controllers_restart(release: Release) -> None:
+    """With egress required, a new pod waits for the controllers. They must not, when all of them are new."""
+    old = release.controllers()
+    pods = "/api/v1/namespaces/vips/pods?labelSelector=app.kubernetes.io/component=controllers"
+    expect(release.cluster.call("DELETE", pods).ok, "the controllers were not deleted")
+
+    def replaced() -> None:
+        expect(old.keys().isdisjoint(pod["metadata"]["name"] for pod in release.cluster.items(pods)), "old pods run")
+
+    eventually("the old controllers to end", replaced)
+    release.await_rollout()
+    release.expose("restarted", "web")
+    release.await_vips("restarted")
 
 
 def gateway(release: Release) -> None:

@@ -100,9 +100,13 @@ class Release:
 
     def leader_node(self) -> str:
         lease = "/apis/coordination.k8s.io/v1/namespaces/vips/leases/netwrangler-controllers"
-        return eventually(
-            "a leader", lambda: self.controllers()[self.cluster.get(lease)["spec"]["holderIdentity"].split("_")[0]]
-        )
+
+        def holder() -> str:
+            # It begins with a host name: that of the pod, or on the host's network that of the node.
+            host: str = self.cluster.get(lease)["spec"]["holderIdentity"].split("_")[0]
+            return host if host in self.cluster.nodes else self.controllers()[host]
+
+        return eventually("a leader", holder)
 
     def configure_vips(self) -> None:
         config = {"clusterCIDRs": [PODS, SERVICES], "defaultLoadBalancer": True}
