@@ -15,7 +15,7 @@ export function quantity(value, unit = "") {
 
 /** @param {number} milliseconds */
 export function roundTrip(milliseconds) {
-  return `${milliseconds < 10 ? Number(milliseconds.toPrecision(2)) : Math.round(milliseconds)} ms`;
+  return milliseconds < 1 ? "<1 ms" : `${Math.round(milliseconds)} ms`;
 }
 
 /** The time since a moment, in its largest unit. @param {number | null} seconds Unix time. */

@@ -27,8 +27,8 @@ export function layout(names, width, height) {
   const round = Math.min(width, height) / 2 - (narrow ? 80 : 96);
   let radii = { x: round, y: round };
   if (detailed) {
-    // The margins hold a label with its VIPs. Three or four nodes in a wide picture have the lower labels beside them.
-    const [top, bottom] = [144, !narrow && count <= 4 ? 104 : 130];
+    // The margins hold a label with its VIPs. Up to five nodes in a wide picture have the lower labels beside them.
+    const [top, bottom] = [144, !narrow && count <= 5 ? 104 : 130];
     const y = (height - top - bottom) / 2;
     centre.y = top + y;
     radii = { x: Math.min(width / 2 - (narrow ? 62 : 190), y * 1.7), y };

@@ -78,7 +78,7 @@ function picture({ nodes, vips, notices }, pairs, metrics, selected) {
 function legend(pairs, { failure }) {
   const entry = (/** @type {string} */ name, text = name) => h("li", { class: name }, text);
   const hint = () => {
-    if (!pairs.length) return "";
+    if (!pairs.length) return "No two nodes are known to be in a mesh.";
     if (failure?.cause === "notFound") return "No round trips or traffic: the cluster has no query API.";
     if (failure) return `No round trips or traffic: ${failure.message}`;
     return pairs.length > MAX_DRAWN_PAIRS ? "Pairs without a line are direct. Point at a node to see its own." : "";
@@ -172,16 +172,8 @@ function doctorTile() {
   const [errors, warnings, unchecked] = ["error", "warning", "unchecked"].map(
     (kind) => data.findings.filter(({ severity }) => severity === kind).length,
   );
-  const note = [
-    errors && counted(errors, "error"),
-    warnings && counted(warnings, "warning"),
-    unchecked && `${unchecked} unchecked`,
-  ].filter(Boolean);
-  return tile(
-    "doctor",
-    "Doctor",
-    errors ? "bad" : warnings ? "warn" : unchecked ? "idle" : "good",
-    errors + warnings,
-    note.join(", ") || "findings",
-  );
+  const noun = (errors ? "error" : warnings ? "warning" : "finding") + ((errors || warnings) === 1 ? "" : "s");
+  const note = [noun, errors && warnings && counted(warnings, "warning"), unchecked && `${unchecked} unchecked`];
+  const tone = errors ? "bad" : warnings ? "warn" : unchecked ? "idle" : "good";
+  return tile("doctor", "Doctor", tone, errors || warnings, note.filter(Boolean).join(", "));
 }

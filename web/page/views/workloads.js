@@ -50,7 +50,7 @@ export function workloadsView(cluster) {
       choice("Node", "node", [["", "All nodes"], ...cluster.nodes.map(({ name }) => [name])]),
       field("Filter", "filter", "oninput"),
     ];
-    const rows = shown.slice(0, MAX_ROWS).map((workload) => row(workload, workload === selected));
+    const rows = shown.slice(0, MAX_ROWS).map((workload) => row(workload, workload === selected, !missing(all, "Pod")));
     const list = card(
       "Workloads",
       filters,
@@ -68,8 +68,8 @@ export function workloadsView(cluster) {
   });
 }
 
-/** @param {Workload} workload @param {boolean} selected */
-function row(workload, selected) {
+/** @param {Workload} workload @param {boolean} selected @param {boolean} podsKnown */
+function row(workload, selected, podsKnown) {
   const { kind, namespace, name, pods } = workload;
   const dot = (/** @type {Pod} */ pod) =>
     h("span.dot", { class: TONES[pod.health], title: `${pod.name}: ${pod.status}` });
@@ -85,7 +85,11 @@ function row(workload, selected) {
     { key: id(workload), class: selected && "selected" },
     h("td", {}, h("a.name", link, h("span.muted", {}, `${namespace}/`), name)),
     h("td.muted", {}, kind),
-    h("td", {}, pill(failing ? "bad" : ready < wanted ? "warn" : wanted ? "good" : "idle", `${ready}/${wanted}`)),
+    h(
+      "td",
+      {},
+      podsKnown && pill(failing ? "bad" : ready < wanted ? "warn" : wanted ? "good" : "idle", `${ready}/${wanted}`),
+    ),
     h(
       "td",
       {},
@@ -97,11 +101,7 @@ function row(workload, selected) {
         failing && h("span.problem", {}, failing.status),
       ),
     ),
-    h(
-      "td",
-      {},
-      pods.reduce((sum, pod) => sum + pod.restarts, 0),
-    ),
+    h("td", {}, podsKnown && pods.reduce((sum, pod) => sum + pod.restarts, 0)),
   );
 }
 
