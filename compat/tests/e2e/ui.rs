@@ -20,6 +20,7 @@ use chromium::Chromium;
 
 const HANG_GUARD: Duration = Duration::from_secs(120);
 const VIP: &str = "203.0.113.10";
+const ENDPOINTS: [(&str, &str); 2] = [("node-1", "192.0.2.1"), ("node-2", "192.0.2.2")];
 /// It is the name of the context, and in an annotation, an Event and a log.
 const MARKUP: &str = "</pre><b id=injected>bold</b>&amp;";
 
@@ -84,8 +85,7 @@ fn write_kubeconfig(admin: &Kubectl, path: &Path) -> Result<()> {
 async fn the_page_follows_the_cluster_in_chromium() -> Result<()> {
     let cluster = Cluster::with_pods("page", 3, Runtime::Crun, &["busybox"]).await?;
     cluster.kubectl.ok(&["label", "node", "node-3", "litek8s.dev/relay=true"])?;
-    let slice =
-        endpoints("web", &[("node-1", "192.0.2.1"), ("node-2", "192.0.2.2"), ("node-3", "192.0.2.3")]);
+    let slice = endpoints("web", &ENDPOINTS[..1]);
     cluster.kubectl.apply(&list(&[config(), network(), service("web", &[VIP]), slice]))?;
     cluster.kubectl.apply(&list(&objects()))?;
     let directory = tempfile::tempdir()?;
@@ -197,16 +197,23 @@ fn servers_findings_and_metrics_are_shown(browser: &mut Chromium) -> Result<()> 
 }
 
 async fn a_dead_nodes_vip_moves(browser: &mut Chromium, cluster: &Cluster) -> Result<()> {
-    let holder = within(HANG_GUARD, "the VIP to be in place", || cluster.holder(VIP))?;
-    let ready = format!(".vip[data-vip='{VIP}']:not(.pending)");
+    let ready_on = |node: &str| format!(".vip[data-on='{node}']:not(.pending)");
     browser.click("nav a", "Overview")?;
-    browser.sees(&format!("{ready}[data-on='{holder}']"), VIP)?;
-    let node = Member::Node(holder.strip_prefix("node-").context("a node's name")?.parse()?);
+    browser.sees(&ready_on("node-1"), VIP)?;
+    // Only now can the VIP go elsewhere, however slow the nodes were so far.
+    cluster.kubectl.apply(&endpoints("web", &ENDPOINTS).to_string())?;
     for segment in [Segment::Public, Segment::Lan] {
-        cluster.lab.cut(&Cable { member: node.clone(), segment }).await?;
+        cluster.lab.cut(&Cable { member: Member::Node(1), segment }).await?;
     }
-    cluster.lab.kill(Role::Agent, &node)?;
-    browser.sees(&format!("{ready}:not([data-on='{holder}'])"), VIP)?;
-    browser.sees("aside", &format!("moved from {holder}"))?;
-    browser.sees(&format!(".link.broken[data-pair~='{holder}']"), "")
+    cluster.lab.kill(Role::Agent, &Member::Node(1))?;
+    browser.sees(&ready_on("node-2"), VIP)?;
+    within(HANG_GUARD, "the controller's reason on the page", || {
+        let vips = cluster.kubectl.json(&["get", "vipaddresses"])?;
+        let reason = vips["items"][0]["metadata"]["annotations"]["netwrangler.dev/placement"].as_str();
+        let reason = reason.filter(|reason| !reason.is_empty()).context("no reason")?;
+        let shown = browser.evaluate("document.querySelector('aside').textContent")?;
+        ensure!(shown.as_str().is_some_and(|shown| shown.contains(reason)), "{reason:?} is not in {shown}");
+        Ok(())
+    })?;
+    browser.sees(".link.broken[data-pair='node-1 node-2']", "")
 }
