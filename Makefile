@@ -57,7 +57,7 @@ test-vm: ## Test with the kernel's WireGuard in a virtual machine: the devices, 
 test-install: ## Install, upgrade, reboot and uninstall two virtual machines with systemd, as docs/cluster.md says
 	@scripts/tools.sh install
 	@[ -n "$${LITEK8S_BIN:-}" ] || cargo build --release --locked -p litek8s
-	@python3 compat/install/run.py "$${LITEK8S_BIN:-$$(scripts/target-dir.sh)/release/litek8s}"
+	@python3 compat/install/two_machines.py "$${LITEK8S_BIN:-$$(scripts/target-dir.sh)/release/litek8s}"
 
 .PHONY: dist
 dist: tools ## Build the binary, and write its tarball, Debian package, image and chart into dist/

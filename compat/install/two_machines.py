@@ -1,4 +1,4 @@
-"""Packages a binary and runs the scenario with it on two virtual machines: run.py BINARY
+"""Packages a binary and runs the scenario with it on two virtual machines: two_machines.py BINARY
 
 LITEK8S_RELEASE_BIN names an older binary for the units that are written by hand. If a step fails, the machines'
 journals are in .tools/install.
@@ -59,7 +59,7 @@ def save_journal(machine: Machine) -> None:
 
 def main() -> None:
     if len(sys.argv) != 2 or os.geteuid() != 0:
-        sys.exit("usage, as root: run.py BINARY")
+        sys.exit("usage, as root: two_machines.py BINARY")
     os.environ["PATH"] += ":/usr/sbin:/sbin"
     # The machines are stopped then too.
     signal.signal(signal.SIGTERM, signal.default_int_handler)
