@@ -73,7 +73,7 @@ pub(crate) fn restart(
                 );
             }
             if state.active == "active" {
-                show_warnings(&log(machine, invocation), &mut shown);
+                show_warnings(log(machine, invocation).lines().filter(is_lasting), &mut shown);
                 println!("{unit} is ready after {:.1} s", began.elapsed().as_secs_f32());
                 return Ok(());
             }
@@ -81,7 +81,7 @@ pub(crate) fn restart(
         if began.elapsed() >= next_progress {
             next_progress = began.elapsed() + PROGRESS_INTERVAL;
             if let Some(invocation) = &started {
-                show_warnings(&log(machine, invocation), &mut shown);
+                show_warnings(log(machine, invocation).lines(), &mut shown);
             }
             println!(
                 "  {seconds} s: {}",
@@ -102,13 +102,18 @@ fn log(machine: &Machine, invocation: &str) -> String {
     lines.unwrap_or_else(|error| format!("{error:#}"))
 }
 
-/// Prints each warning and error once, without its time.
-fn show_warnings(log: &str, shown: &mut BTreeSet<String>) {
-    for line in log.lines() {
+/// Whether a line still matters once the daemon is ready. A new server's agent retries until the definitions exist.
+fn is_lasting(line: &&str) -> bool {
+    !line.contains(", retrying") && !line.contains("cannot join yet")
+}
+
+/// Prints each warning and error once, without its time and module.
+fn show_warnings<'a>(lines: impl Iterator<Item = &'a str>, shown: &mut BTreeSet<String>) {
+    for line in lines {
         if let Some((_, message)) = line.split_once(" WARN ").or_else(|| line.split_once(" ERROR "))
             && shown.insert(message.to_owned())
         {
-            println!("  {message}");
+            println!("  {}", message.split_once(": ").map_or(message, |(_, text)| text));
         }
     }
 }

@@ -170,7 +170,10 @@ impl Component for Vips {
     }
 
     fn readiness(&self) -> Option<Startup> {
-        Some(Startup { reason: "no pass has succeeded yet", done: self.owner.synced.clone() })
+        Some(Startup {
+            reason: "the cluster's objects are not read and applied yet",
+            done: self.owner.synced.clone(),
+        })
     }
 
     fn drain(&self) -> Option<Drain> {
