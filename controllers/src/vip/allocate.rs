@@ -208,6 +208,13 @@ impl<'a> Allocator<'a> {
         {
             return Err(format!("the kernel of Node {node} does not take it: {why}"));
         }
+        // The node may have died before it got the address. Its neighbours cannot miss a VIP that never answered.
+        if let Some(mute) = self.nodes.get(node).and_then(|fact| fact.mute.as_ref())
+            && claim.object.is_some_and(|object| object.spec.node == node && !object.ready)
+            && self.anybody(table, network, key)
+        {
+            return Err(format!("it is not ready on Node {node}, and {mute}"));
+        }
         let presence = table.endpoints.nodes.get(node).copied().unwrap_or_default();
         if presence.ready > 0 {
             return Ok(Why::Kept);

@@ -412,6 +412,16 @@ fn a_node_whose_agent_is_silent_keeps_what_it_has_and_gets_nothing_new() {
 }
 
 #[test]
+fn a_vip_that_a_silent_agent_has_not_put_in_place_moves_on() {
+    let mut facts = web(&[10], &[("a", 1), ("b", 1)], &[(10, 1, "a")], 127);
+    facts.addresses[0].ready = false;
+    assert_eq!(decide(&facts, &Memory::default()).memory.intents.len(), 0, "its agent may be at it");
+    facts.nodes[0].mute = Some("its agent is silent".into());
+    settle(&mut facts, &mut Memory::default());
+    assert_eq!(placements(&facts), "b: .10#1");
+}
+
+#[test]
 fn without_another_place_a_silent_nodes_vips_stay() {
     let mut facts = web(&[10], &[("a", 1)], &[(10, 1, "a")], 127);
     facts.nodes[0].unfit = Some("does not answer".into());
