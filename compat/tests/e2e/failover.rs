@@ -105,18 +105,6 @@ async fn the_lease_of_a_dead_nodes_controllers_is_taken_before_it_expires() -> R
 }
 
 #[tokio::test]
-async fn a_node_that_dies_with_the_agents_api_server_loses_its_vip() -> Result<()> {
-    let cluster = cluster("failserver", Layout { servers: 3, ..Layout::lan(3) }).await?;
-    add_endpoints(&cluster, 3)?;
-    // The first server leads, and all agents joined through it.
-    cut_off(&cluster, &FIRST).await?;
-    cluster.lab.kill(Role::Apiserver, &Member::Server)?;
-    cluster.lab.kill(Role::Agent, &FIRST)?;
-    await_holder(&cluster, |holder| holder != "node-1")?;
-    cluster.passed()
-}
-
-#[tokio::test]
 async fn a_node_is_absent_only_when_its_kernel_is_silent() -> Result<()> {
     let cluster = cluster("failabsent", Layout::lan(2)).await?;
     let log = || std::fs::read_to_string(cluster.lab.log(Role::Agent, &Member::Node(2)));
@@ -163,6 +151,18 @@ mod long {
             });
         }
         running
+    }
+
+    #[tokio::test]
+    async fn a_node_that_dies_with_the_agents_api_server_loses_its_vip() -> Result<()> {
+        let cluster = cluster("failserver", Layout { servers: 3, ..Layout::lan(3) }).await?;
+        add_endpoints(&cluster, 3)?;
+        // The first server leads, and all agents joined through it.
+        cut_off(&cluster, &FIRST).await?;
+        cluster.lab.kill(Role::Apiserver, &Member::Server)?;
+        cluster.lab.kill(Role::Agent, &FIRST)?;
+        await_holder(&cluster, |holder| holder != "node-1")?;
+        cluster.passed()
     }
 
     /// Lasts an hour, or `LITEK8S_LOAD_MINUTES`.
