@@ -26,7 +26,7 @@ spec:
   containers:
   - name: notes
     image: {IMAGE}
-    command: [sh, -c, "trap 'touch /notes/stopped; exit' TERM; echo kept >/notes/note; sleep 100000 & wait"]
+    command: [sh, -c, "trap 'touch /notes/stopped; exit' QUIT; echo kept >/notes/note; sleep 100000 & wait"]
     lifecycle: {{preStop: {{exec: {{command: [touch, /notes/hook]}}}}}}
     volumeMounts: [{{name: notes, mountPath: /notes}}]
 """
