@@ -3,6 +3,7 @@
 
 mod data;
 
+use std::path::Path;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, ensure};
@@ -57,6 +58,7 @@ impl Uninstall {
             LOG_DIRS.iter().for_each(|directory| machine.remove_if_empty(directory));
         }
         await_pods_unit(machine)?;
+        remove_v1_cgroups(machine);
 
         if !self.delete_data {
             directories.save(machine)?;
@@ -119,6 +121,25 @@ fn await_pods_unit(machine: &Machine) -> anyhow::Result<()> {
         std::thread::sleep(POLL_INTERVAL);
     }
     Ok(())
+}
+
+/// With cgroup v1, systemd removes a unit's cgroups only in the hierarchies that it manages: not in `cpuset` or `freezer`.
+fn remove_v1_cgroups(machine: &Machine) {
+    for hierarchy in machine.mounts().into_iter().filter(|mount| mount.file_system == "cgroup") {
+        let slice = hierarchy.point.join("system.slice");
+        if machine.exists(slice.join(unit::PODS)) {
+            remove_cgroup(machine, &slice.join(unit::PODS));
+            machine.remove_if_empty(slice);
+        }
+    }
+}
+
+/// The kernel refuses to remove a cgroup that has processes.
+fn remove_cgroup(machine: &Machine, cgroup: &Path) {
+    for child in machine.entries(cgroup) {
+        remove_cgroup(machine, &child);
+    }
+    machine.remove_if_empty(cgroup);
 }
 
 fn remove_units(machine: &Machine) -> anyhow::Result<()> {

@@ -1,7 +1,5 @@
 //! What stays after each kind of removal.
 
-use std::path::Path;
-
 use super::*;
 use crate::testing::{Fixture, program};
 
@@ -45,6 +43,20 @@ fn a_directory_with_other_files_and_a_mount_are_spared() {
     // The second run finds the directories without a unit.
     assert!(left(&fixture, false, false).contains(&"/srv/node/node.key".to_owned()));
     assert_eq!(left(&fixture, true, false), ["/proc/self/mounts", mine, mounted, volume]);
+}
+
+#[test]
+fn the_cgroups_that_systemd_does_not_manage_are_removed() {
+    let fixture = server("", &[], &[]);
+    fixture.write("/proc/self/mounts", "cgroup /sys/fs/cgroup/freezer cgroup rw,freezer 0 0\n");
+    for cgroup in ["system.slice/litek8s-pods.service/pods/burstable", "other"] {
+        std::fs::create_dir_all(fixture.machine.path("/sys/fs/cgroup/freezer").join(cgroup)).unwrap();
+    }
+    left(&fixture, false, false);
+    assert_eq!(
+        fixture.machine.entries("/sys/fs/cgroup/freezer"),
+        [Path::new("/sys/fs/cgroup/freezer/other")]
+    );
 }
 
 #[test]
