@@ -5,7 +5,8 @@ list() { sed "s/^/$1: /" | sort -u; }
 
 find / -xdev \( -path /root -o -path /var/cache -o -path /var/backups -o -path /var/log/journal -o -path /var/log/apt \
     -o -path /var/lib/apt -o -path /var/lib/systemd -o -name 'systemd-private-*' \) -prune -o -print | list file
-find /run -iname '*litek8s*' -o -name crun -o -name netns | list file
+# `crun --version` makes the empty directory /run/crun.
+find /run -iname '*litek8s*' -o -path '/run/crun/*' -o -name netns | list file
 find /etc -type f -exec cksum {} + | list content
 systemctl list-unit-files --no-legend 'litek8s*' | list "unit file" || true
 systemctl list-units --all --plain --no-legend 'litek8s*' | list unit

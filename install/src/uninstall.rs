@@ -81,7 +81,8 @@ impl Uninstall {
             }
             if service.role == Role::Server && service.raft.is_some() {
                 println!(
-                    "if the cluster goes on without this server, run `litek8s server remove NAME` on another"
+                    "if the cluster goes on without this server and still lists it, run `litek8s server remove NAME` on another; \
+                     without a majority, `litek8s server recover`"
                 );
             } else if service.role == Role::Agent {
                 println!("if the cluster goes on without this node, run `kubectl delete node NAME`");
