@@ -243,6 +243,7 @@ class Scenario:
         self.agent.run("rm /etc/litek8s/agent-token")
         self.show(self.server, "sh install.sh")
         self.show(self.agent, "dpkg -i litek8s_*.deb; /usr/bin/litek8s install agent; rm /usr/local/bin/litek8s")
+        expect("is ready" in self.show(self.agent, "dpkg -i litek8s_*.deb"), "a later package to upgrade the service")
         self.server.run("grep -z MINE=kept /proc/$(systemctl show --value -p MainPID litek8s-server)/environ")
         for machine in self.both:
             machine.run("systemctl is-system-running")

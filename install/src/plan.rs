@@ -12,6 +12,7 @@ use crate::machine::Machine;
 use crate::options::Options;
 use crate::program::Program;
 use crate::service::{Role, STATE_DIR, Service};
+use crate::unit::syntax::{self, Directive};
 use crate::{binary, unit};
 
 const TOKEN_FLAGS: [&str; 2] = ["token", "token-file"];
@@ -187,6 +188,13 @@ fn replace_unit(machine: &Machine, name: &str, text: String) -> anyhow::Result<V
     let (path, mut files) = (unit::path(name), Vec::new());
     let earlier = machine.read_if_exists(&path)?;
     if let Some(earlier) = earlier.filter(|earlier| !earlier.starts_with(unit::HEADER)) {
+        let is_user =
+            |found: &Directive| matches!(found.key.as_str(), "User" | "DynamicUser") && found.value != "root";
+        ensure!(
+            !syntax::directives(&earlier).iter().any(is_user),
+            "{path} names a user, who could not read the files in /etc/litek8s: remove that line, or replace the \
+             binary and restart the unit yourself"
+        );
         // Both are private, because the unit may have had a token.
         let settings = installed::own_settings(&earlier, &text);
         files.extend(settings.map(|text| File::private(format!("{}/kept.conf", unit::drop_ins(name)), text)));

@@ -111,9 +111,11 @@ fn units_written_by_hand_keep_their_flags_and_settings() {
 }
 
 #[test]
-fn a_unit_whose_flags_are_elsewhere_is_left_alone() {
+fn a_unit_that_would_not_work_afterwards_is_left_alone() {
     let fixture = Fixture::new();
     let path = unit::path("litek8s-server.service");
+    fixture.write(&path, "[Service]\nUser=litek8s\nExecStart=/usr/local/bin/litek8s apiserver\n");
+    assert!(refusal(&fixture, Role::Server, "").contains("names a user"));
     fixture.write(&path, "[Service]\nExecStart=/usr/local/bin/litek8s apiserver $FLAGS\n");
     assert!(refusal(&fixture, Role::Server, "").contains("a variable or a specifier"));
     fixture.write(
