@@ -1,6 +1,6 @@
 """Runs the commands of README.md as they stand there, as root.
 
-Those that install are run in virtual machines by `make test-install`, from docs/cluster.md. Here they only have to be the same.
+`make test-install` runs those that install, from docs/cluster.md. Here they only have to be the same.
 """
 
 import os
@@ -33,9 +33,7 @@ def main():
     assert all(line in guide for line in install), f"docs/cluster.md lacks one of {install}"
     assert make == ["make up", "make test"], make
     if os.path.exists("/run/litek8s/dev/default"):
-        sys.exit(
-            "a dev cluster named default exists, and the README's commands would remove it: run `litek8s dev down` first"
-        )
+        sys.exit("these commands would remove your dev cluster: run `litek8s dev down` first")
 
     export = re.search(r"^ *(export KUBECONFIG=.*)$", run("make up"), re.MULTILINE).group(1) + "; "
     try:
