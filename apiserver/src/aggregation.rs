@@ -52,7 +52,7 @@ pub(crate) async fn renew(api: Arc<Api>, stop: CancellationToken) {
         if api.pki.check_clock(SystemTime::now()).is_ok()
             && let Err(error) = api.aggregation.front_proxy().refresh(SystemTime::now())
         {
-            tracing::warn!(%error, "the certificate for aggregated servers cannot be renewed");
+            tracing::warn!(%error, "failed to renew the front proxy's certificate, retrying");
         }
     }
 }

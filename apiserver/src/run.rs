@@ -391,7 +391,10 @@ async fn stop_in_order(
     connections.close();
     let grace = Duration::from_secs(options.shutdown_grace);
     if tokio::time::timeout(grace, connections.wait()).await.is_err() {
-        tracing::warn!(open = connections.len(), "requests did not end in time");
+        tracing::warn!(
+            open = connections.len(),
+            "failed to finish requests within --shutdown-grace, closing their connections"
+        );
     }
     drain.end.raise();
     connections.wait().await;

@@ -144,7 +144,9 @@ impl Election {
                     progress = Progress::new();
                 }
                 Ok(false) => {}
-                Err(error) => tracing::warn!(%error, "the Lease could not be read or written"),
+                Err(error) => {
+                    tracing::warn!(%error, "failed to read or write the controllers' Lease, retrying")
+                }
             }
             shutdown.run_until_cancelled(standby.changed(&progress.seen)).await;
         }
@@ -185,14 +187,17 @@ impl Election {
             match tokio::time::timeout_at(deadline, self.attempt(progress, None)).await {
                 Ok(Ok(true)) => {}
                 Ok(Ok(false)) => {
-                    tracing::warn!("another controller took the Lease");
+                    tracing::warn!("another replica took the controllers' Lease; this one stands by");
                     return;
                 }
-                Ok(Err(error)) => tracing::warn!(%error, "the Lease could not be renewed"),
-                Err(_) => tracing::warn!("the Lease could not be renewed in time"),
+                Ok(Err(error)) => tracing::warn!(%error, "failed to renew the controllers' Lease, retrying"),
+                Err(_) => tracing::warn!("failed to renew the controllers' Lease in time"),
             }
             if progress.renewed.elapsed() >= DEADLINE {
-                tracing::error!("stops working, the Lease was not renewed for {} s", DEADLINE.as_secs());
+                tracing::error!(
+                    "failed to renew the controllers' Lease for {} s, standing by",
+                    DEADLINE.as_secs()
+                );
                 return;
             }
         }
@@ -258,7 +263,10 @@ impl Election {
     async fn release(&self) {
         self.tenure.set_end(Instant::now());
         if tokio::time::timeout(PATIENCE, self.release_once()).await.is_err() {
-            tracing::warn!("the Lease was not released: the API did not answer in {} s", PATIENCE.as_secs());
+            tracing::warn!(
+                "failed to release the controllers' Lease in {} s; it will expire",
+                PATIENCE.as_secs()
+            );
         }
     }
 
@@ -267,7 +275,7 @@ impl Election {
         if record::holder(&lease) == Some(&self.identity) {
             let released = record::next(&lease, "", DURATION, jiff::Timestamp::now());
             if let Err(error) = self.api.replace(NAME, &PostParams::default(), &released).await {
-                tracing::warn!(%error, "the Lease was not released");
+                tracing::warn!(%error, "failed to release the controllers' Lease; it will expire");
             }
         }
     }

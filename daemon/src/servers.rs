@@ -189,11 +189,11 @@ impl ServersFile {
         match files::read_if_exists(&self.0) {
             Ok(text) => {
                 let told = parse(text?.as_bytes());
-                let spoilt = |error: &ServersError| tracing::warn!(%path, %error, "the servers kept on disk cannot be used");
+                let spoilt = |error: &ServersError| tracing::warn!(%path, %error, "failed to parse the saved list of servers, ignoring it");
                 told.inspect_err(spoilt).ok()
             }
             Err(error) => {
-                tracing::warn!(%path, %error, "the servers kept on disk cannot be read");
+                tracing::warn!(%path, %error, "failed to read the saved list of servers, ignoring it");
                 None
             }
         }

@@ -22,7 +22,7 @@ pub fn on_signals() -> std::io::Result<CancellationToken> {
                 tracing::info!(signal = name, "stopping");
                 cancelled.cancel();
             } else {
-                tracing::warn!(signal = name, "told twice, ending now");
+                tracing::warn!(signal = name, "received a second signal, exiting now");
                 std::process::exit(IMPATIENT);
             }
         }

@@ -81,7 +81,7 @@ impl Passing {
         metrics.open.inc();
         for stream in [&client, &server] {
             if let Err(error) = watch_over(stream) {
-                tracing::warn!(%error, "the kernel does not watch over a connection");
+                tracing::warn!(%error, "failed to enable TCP keepalive on a connection, continuing");
             }
         }
         let passing = async {

@@ -168,7 +168,7 @@ impl Watch {
         if let Some(file) = &self.file
             && let Err(error) = file.save(servers, former)
         {
-            tracing::warn!(%error, "the list of servers cannot be kept in --state-dir");
+            tracing::warn!(%error, "failed to save the list of servers in --data-dir, continuing");
         }
     }
 }

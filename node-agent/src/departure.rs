@@ -37,7 +37,7 @@ pub(crate) async fn run(
 
 async fn wait(Drain { what, mut busy, timeout }: Drain) {
     if tokio::time::timeout(timeout, busy.wait_for(|busy| !busy)).await.is_err() {
-        tracing::warn!("not all {what} went in time");
+        tracing::warn!("failed to drain all {what} in time, stopping anyway");
     }
 }
 

@@ -90,7 +90,7 @@ async fn run(
             }
             Err(error) => format!("{error:#}"),
         };
-        tracing::warn!(error, "this node is not in the mesh");
+        tracing::warn!(error, "failed to join the mesh, retrying");
         says.send_modify(|says| says.broken(&error));
         let again = tokio::time::sleep(RETRY);
         tokio::pin!(again);

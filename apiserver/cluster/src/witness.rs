@@ -188,7 +188,10 @@ async fn vote(
         if checked.is_none_or(|at: Instant| at.elapsed() >= CHECK) {
             checked = Some(Instant::now());
             if let Err(error) = check(pass, certificate, roots).await {
-                tracing::warn!(error = format!("{error:#}"), "will ask the servers again");
+                tracing::warn!(
+                    error = format!("{error:#}"),
+                    "failed to check the witness with the servers, retrying"
+                );
                 tokio::time::sleep(AGAIN).await;
                 checked = None;
             }

@@ -275,7 +275,7 @@ impl RaftSnapshotBuilder<TypeConfig> for Builder {
                     let (meta, snapshot) = self.snapshots.current_or_empty();
                     return Ok(Snapshot { meta, snapshot });
                 }
-                Err(error) => tracing::warn!(%error, "no snapshot could be written; it is tried again"),
+                Err(error) => tracing::warn!(%error, "failed to write a Raft snapshot, retrying"),
             }
             tokio::time::sleep(AGAIN).await;
             if self.machine.strong_count() == 0 {

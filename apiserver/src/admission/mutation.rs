@@ -145,7 +145,7 @@ impl Failures {
     fn note(&mut self, policy: &Policy, Stopped(binding, why): Stopped) {
         let name = &policy.name;
         if !policy.fails {
-            tracing::warn!(policy = name, why, "a mutating policy failed and is passed over");
+            tracing::warn!(policy = name, why, "failed to apply a mutating policy, ignoring it");
             return;
         }
         self.0.push(match binding {

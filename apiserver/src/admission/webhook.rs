@@ -62,7 +62,7 @@ impl Webhooks {
             let changed = match answered {
                 Ok(changed) => changed,
                 Err(problem) if hook.ignores(&problem) => {
-                    tracing::warn!(webhook = hook.name, %problem, "a webhook failed and is passed over");
+                    tracing::warn!(webhook = hook.name, %problem, "failed to call a webhook, ignoring it");
                     let key =
                         format!("failed-open.mutation.webhook.admission.k8s.io/round_{round}_index_{index}");
                     attributes.annotate(&key, &hook.name);
@@ -101,7 +101,7 @@ impl Webhooks {
             count(attributes, hook, "validating", &answered, started.elapsed());
             match answered {
                 Err(problem) if hook.ignores(&problem) => {
-                    tracing::warn!(webhook = hook.name, %problem, "a webhook failed and is passed over");
+                    tracing::warn!(webhook = hook.name, %problem, "failed to call a webhook, ignoring it");
                     let key =
                         format!("failed-open.validating.webhook.admission.k8s.io/round_0_index_{index}");
                     attributes.annotate(&key, &hook.name);

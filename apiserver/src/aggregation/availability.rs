@@ -183,7 +183,7 @@ impl Keeper {
     async fn propose(&self, command: Command) -> bool {
         let proposed = self.api.replica.propose(command, Some(self.term)).await;
         if let Err(error) = &proposed {
-            tracing::warn!(%error, "a change of an APIService will be tried again");
+            tracing::warn!(%error, "failed to update an APIService, retrying");
         }
         proposed.is_ok()
     }

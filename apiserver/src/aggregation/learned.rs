@@ -79,7 +79,11 @@ async fn round(api: &Api, backends: &Backends, asked: &mut BTreeMap<String, Aske
                         known.filter(|known| **known == learned).unwrap_or_else(|| Arc::new(learned))
                     }
                     Err(why) => {
-                        tracing::warn!(name = backend.name, why, "an APIService cannot be discovered");
+                        tracing::warn!(
+                            name = backend.name,
+                            why,
+                            "failed to discover an APIService, retrying"
+                        );
                         stale(known)
                     }
                 }

@@ -100,7 +100,11 @@ async fn look(api: &Api, namespace: &str) -> Content {
     }
     if !all.unknown.is_empty() {
         let unknown = &all.unknown;
-        tracing::warn!(namespace, ?unknown, "ends without what these APIServices may keep of it");
+        tracing::warn!(
+            namespace,
+            ?unknown,
+            "failed to list these APIServices; the namespace is deleted without their objects"
+        );
     }
     all
 }

@@ -29,7 +29,7 @@ impl Log {
                 match message {
                     Message::Line(line) => {
                         if let Err(error) = writer.write(&line) {
-                            tracing::error!(%error, "an audit event is lost");
+                            tracing::error!(%error, "failed to write an audit event, dropping it");
                         }
                     }
                     // The queue is in order, so all earlier lines are written.
@@ -86,7 +86,7 @@ impl Writer {
             && self.size + length > self.max_bytes
             && let Err(error) = self.rotate()
         {
-            tracing::error!(%error, path = %self.path.display(), "the audit log cannot be rotated");
+            tracing::error!(%error, path = %self.path.display(), "failed to rotate the audit log, appending to it");
         }
         self.file.write_all(line)?;
         self.size += length;

@@ -68,7 +68,7 @@ impl Current {
     fn set(&self, identity: &Identity) {
         match certified_key(identity) {
             Ok(key) => *self.0.write().unwrap_or_else(PoisonError::into_inner) = Some(Arc::new(key)),
-            Err(error) => tracing::error!(%error, "the certificate for aggregated servers cannot be used"),
+            Err(error) => tracing::error!(%error, "failed to load the front proxy's certificate"),
         }
     }
 }

@@ -68,7 +68,9 @@ impl Serving {
                 prints.insert(name.to_owned(), print);
                 api.registry.set_custom(name, versions);
             }
-            Err(error) => tracing::error!(definition = name, %error, "a stored definition cannot be served"),
+            Err(error) => {
+                tracing::error!(definition = name, %error, "failed to serve a stored CustomResourceDefinition, skipping it")
+            }
         }
     }
 }

@@ -149,7 +149,10 @@ impl Identities {
                 Ok(())
             });
             if let Err(error) = renewed {
-                tracing::warn!(error = format!("{error:#}"), "certificates cannot be renewed");
+                tracing::warn!(
+                    error = format!("{error:#}"),
+                    "failed to renew this server's certificates, retrying"
+                );
             }
         }
     }

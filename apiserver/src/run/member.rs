@@ -102,7 +102,10 @@ impl Member {
         } else {
             options.data_dir.join("raft.damaged")
         };
-        tracing::error!(error = format!("{error:#}"), "this server joins its cluster anew");
+        tracing::error!(
+            error = format!("{error:#}"),
+            "failed to open the store, rejoining with a new member ID"
+        );
         self.joining = Some(self.join_anew(options, &others, &aside).await.context(format!("{error:#}"))?);
         self.try_open(options).await
     }

@@ -74,7 +74,7 @@ pub(crate) async fn keep(api: Arc<Api>, known: ServersFile, stop: CancellationTo
             let known = known.clone();
             let saved = tokio::task::spawn_blocking(move || known.save(&others, &left)).await;
             if !matches!(saved, Ok(Ok(()))) {
-                tracing::warn!("the list of the other servers cannot be written");
+                tracing::warn!("failed to save the list of the other servers, continuing");
             }
         }
     }
@@ -134,8 +134,10 @@ pub(crate) async fn hand_over(api: &Api) {
     }
     match tokio::time::timeout(LEAVING, api.replica.transfer_leadership()).await {
         Ok(Ok(())) => tracing::info!("another server leads now"),
-        Ok(Err(error)) => tracing::warn!(%error, "the others have to elect a leader"),
-        Err(_) => tracing::warn!("the others have to elect a leader: no server took over in time"),
+        Ok(Err(error)) => {
+            tracing::warn!(%error, "failed to transfer the leadership; the others will elect a leader")
+        }
+        Err(_) => tracing::warn!("failed to transfer the leadership in time; the others will elect a leader"),
     }
 }
 

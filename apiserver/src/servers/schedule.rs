@@ -126,7 +126,7 @@ pub(crate) async fn take_snapshots(api: Arc<Api>, schedule: Option<Schedule>, st
     if let Err(error) = schedule.remove_drafts()
         && error.kind() != std::io::ErrorKind::NotFound
     {
-        tracing::warn!(%error, "a snapshot that was not finished cannot be removed");
+        tracing::warn!(%error, "failed to remove an unfinished snapshot");
     }
     // The metric starts with the newest existing snapshot. Otherwise an alert on old snapshots would fire after every
     // start.
@@ -155,7 +155,7 @@ pub(crate) async fn take_snapshots(api: Arc<Api>, schedule: Option<Schedule>, st
                 if !std::mem::replace(&mut failing, true) {
                     tracing::warn!(
                         error = format!("{error:#}"),
-                        "no snapshot of the cluster; it is tried again"
+                        "failed to take a snapshot of the cluster, retrying"
                     );
                 }
             }

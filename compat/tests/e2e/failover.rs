@@ -97,7 +97,7 @@ async fn the_lease_of_a_dead_nodes_controllers_is_taken_before_it_expires() -> R
     let moved = uids(&cluster)?;
     cluster.lab.heal(&Cable { member: FIRST, segment: Segment::Lan }).await?;
     leader.signal(Signal::SIGCONT)?;
-    await_log(&leader, &["another controller took the Lease", "stops working"])?;
+    await_log(&leader, &["another replica took the controllers' Lease", "standing by"])?;
     ensure!(uids(&cluster)? == moved, "the old leader changed something:\n{}", leader.log());
     let seen = observer.stop();
     ensure!(seen.holders() == [1, 2] && seen.overlap() == 0, "answered by {:?}", seen.holders());

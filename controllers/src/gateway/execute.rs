@@ -80,7 +80,9 @@ impl Executor {
         };
         match &result {
             Ok(()) => tracing::info!("{action}"),
-            Err(error) => tracing::warn!(error = brief(error), "{action}"),
+            Err(error) => {
+                tracing::warn!(error = brief(error), "failed to apply a change, retrying: {action}")
+            }
         }
         result.is_ok()
     }
@@ -109,7 +111,7 @@ impl Executor {
                 Err(error) => {
                     tracing::warn!(
                         error = brief(&error),
-                        "the status of VipGateway {} was not written",
+                        "failed to write the status of VipGateway {}, retrying",
                         report.name
                     );
                     failed += 1;

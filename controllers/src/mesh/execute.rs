@@ -63,7 +63,11 @@ impl Executor {
             // The Node was deleted or replaced by another one of the same name; the watch will report it.
             Err(kube::Error::Api(status)) if status.is_not_found() || status.is_conflict() => true,
             Err(error) => {
-                tracing::warn!(node = name, error = brief(&error), "a part of the mesh was not written");
+                tracing::warn!(
+                    node = name,
+                    error = brief(&error),
+                    "failed to write the Node's part of the mesh, retrying"
+                );
                 false
             }
         }

@@ -190,7 +190,7 @@ impl Executor {
                 Ok(written)
             }
             Err(error) => {
-                tracing::warn!(error = brief(&error), "{action}");
+                tracing::warn!(error = brief(&error), "failed to apply a change, retrying: {action}");
                 Err(())
             }
         }
@@ -359,7 +359,7 @@ impl Executor {
             }
             self.untold.note(what, result.is_ok(), Instant::now());
             if let Err(error) = result {
-                tracing::warn!(error = brief(error), "{what} was not written");
+                tracing::warn!(error = brief(error), "failed to write {what}, retrying");
             }
         }
         self.metrics.failed(told.iter().filter(|(_, result)| result.is_err()).count());

@@ -82,7 +82,10 @@ impl Credentials {
                 Ok(()) => return self.stored(&self.servers.current()),
                 // The renewal starts long before the certificate expires, so the old one can still be used.
                 Err(error) if self.is_valid() => {
-                    tracing::warn!(error = format!("{error:#}"), "the certificate cannot be renewed yet");
+                    tracing::warn!(
+                        error = format!("{error:#}"),
+                        "failed to renew the node's certificate, retrying"
+                    );
                 }
                 Err(error) => return Err(error),
             }

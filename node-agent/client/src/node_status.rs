@@ -105,7 +105,7 @@ impl NodeStatusWriter {
             self.connected.send_replace(error.is_none());
             match (error, failing) {
                 (Some(error), None) => {
-                    tracing::warn!(error, "cannot reach the Node");
+                    tracing::warn!(error, "failed to update the Node, retrying");
                     failing = Some(Instant::now());
                 }
                 (None, Some(since)) => {

@@ -86,7 +86,7 @@ impl Servers {
             return false;
         }
         if let Err(error) = self.file.save(&all, &former) {
-            tracing::warn!(%error, "the list of servers cannot be kept in the state directory");
+            tracing::warn!(%error, "failed to save the list of servers, continuing");
         }
         let mut known = self.known();
         (known.all, known.former) = (all, former);

@@ -66,7 +66,10 @@ pub async fn keep(client: Client, node: String, services: Services) {
             }
             Err(error) => {
                 if !failing {
-                    tracing::warn!(error = format!("{error:#}"), "no connection for streams; will try again");
+                    tracing::warn!(
+                        error = format!("{error:#}"),
+                        "failed to connect to the server for logs and exec, retrying"
+                    );
                 }
                 failing = true;
             }

@@ -58,13 +58,13 @@ impl Ground {
         }
         let filtered = self.overlay.filter(&mesh.filter).await;
         self.filter = filtered.is_ok().then(|| mesh.filter.clone());
-        self.report("filter", filtered)
+        self.report("failed to write the filter", filtered)
     }
 
     async fn settle_peers(&self, mesh: &Mesh) -> Result<(), String> {
         let observed = match self.plane.observe().await {
             Ok(observed) => observed,
-            error => return self.report("read the device", error.map(drop)),
+            error => return self.report("failed to read the device", error.map(drop)),
         };
         let mut done = Ok(());
         for op in diff(mesh, &observed) {
@@ -78,7 +78,7 @@ impl Ground {
     async fn settle_link(&self, mesh: &Mesh) -> Result<(), String> {
         let observed = match self.overlay.observe().await {
             Ok(observed) => observed,
-            error => return self.report("read addresses and routes", error.map(drop)),
+            error => return self.report("failed to read addresses and routes", error.map(drop)),
         };
         let mut done = Ok(());
         for op in link_diff(mesh, &observed) {
@@ -119,7 +119,7 @@ impl Ground {
         match self.plane.observe().await {
             Ok(observed) => Some(observed),
             Err(error) => {
-                tracing::warn!(%error, "cannot read the device");
+                tracing::warn!(%error, "failed to read the WireGuard device, retrying");
                 None
             }
         }

@@ -69,7 +69,7 @@ impl<T: Default + PartialEq + Serialize + DeserializeOwned> Kept<T> {
         let text = files::read_if_exists(&path).ok().flatten();
         let read = text.and_then(|text| {
             let read = serde_json::from_str(&text);
-            read.inspect_err(|error| tracing::warn!(path = %path.display(), %error, "cannot be used")).ok()
+            read.inspect_err(|error| tracing::warn!(path = %path.display(), %error, "failed to parse the saved mesh state, ignoring it")).ok()
         });
         Self { path, written: read.unwrap_or_default(), writing: None }
     }
@@ -93,7 +93,7 @@ impl<T: Default + PartialEq + Serialize + DeserializeOwned> Kept<T> {
             let written =
                 text.map_err(std::io::Error::other).and_then(|text| files::write_private(&path, &text));
             if let Err(error) = &written {
-                tracing::warn!(path = %path.display(), %error, "the next agent will not know what this one does");
+                tracing::warn!(path = %path.display(), %error, "failed to save the mesh state, continuing");
             }
             written.is_ok()
         };

@@ -266,7 +266,7 @@ impl<'a> Owner<'a> {
         let anew = uid.is_some() && self.uid.is_some() && uid != self.uid;
         self.uid = uid.or(self.uid.take());
         if lost || anew {
-            tracing::warn!("the Node says nothing of the mesh any more: it is told anew");
+            tracing::warn!("the Node has lost its mesh annotations, writing them again");
             self.says.send_modify(Says::again);
         }
         if self.nodes.listed() {
@@ -377,7 +377,7 @@ impl<'a> Owner<'a> {
                 };
                 navigator.set_surroundings(now, surroundings, self.nat);
             }
-            Err(error) => tracing::warn!(%error, "cannot look at the networks around this node"),
+            Err(error) => tracing::warn!(%error, "failed to read this node's networks, retrying"),
         }
         if let Ok(counters) = self.ground.overlay.counters().await {
             self.metrics.relayed(counters);
@@ -489,7 +489,7 @@ impl<'a> Owner<'a> {
             }
             Err(error) => {
                 let error = format!("{error:#}");
-                tracing::warn!(error, "the device is gone and cannot be made anew");
+                tracing::warn!(error, "failed to recreate the WireGuard device, retrying");
                 self.says.send_modify(|says| says.broken(&error));
                 // The retry will report the recovery.
                 self.retry.get_or_insert((Instant::now() + RETRY, 0));
@@ -537,7 +537,9 @@ impl<'a> Owner<'a> {
         let Some((mesh, rejected)) = navigator.mesh() else { return };
         self.last.save_ports(navigator.punched());
         if rejected != self.rejected {
-            rejected.iter().for_each(|rejected| tracing::warn!(?rejected, "a Node is no peer"));
+            rejected.iter().for_each(|rejected| {
+                tracing::warn!(?rejected, "failed to add a Node as a peer, skipping it")
+            });
             self.rejected = rejected;
             self.says.send_modify(|says| self.judge(says));
         }

@@ -52,10 +52,7 @@ pub(crate) async fn configure(
         if let Err(error) = &kept
             && !failing
         {
-            tracing::warn!(
-                error = format!("{error:#}"),
-                "the container runtime is not told of the pods' network"
-            );
+            tracing::warn!(error = format!("{error:#}"), "failed to write the CNI configuration");
         }
         failing = kept.is_err();
         tokio::select! {

@@ -76,7 +76,7 @@ pub(crate) async fn serve(
         }
         Err(error) => {
             let error = format!("{error:#}");
-            tracing::error!(error, "no pod can be connected");
+            tracing::error!(error, "failed to set up the pod network; no pod can be connected");
             kubelet.open(Err(error));
             policy.set_attachments(Vec::new());
         }
@@ -130,7 +130,7 @@ async fn answer_all(listener: &UnixListener, pods: Arc<Mutex<Pods>>, shutdown: &
                     tasks.spawn(converse(stream, pods.clone()));
                 }
                 Err(error) => {
-                    tracing::warn!(%error, "a network plugin cannot connect");
+                    tracing::warn!(%error, "failed to accept a CNI connection, retrying");
                     tokio::time::sleep(Duration::from_millis(100)).await;
                 }
             },
@@ -154,7 +154,7 @@ async fn converse(stream: UnixStream, pods: Arc<Mutex<Pods>>) {
         }
     };
     if let Err(failure) = &answer {
-        tracing::warn!(%failure, "a pod's network");
+        tracing::warn!(%failure, "failed to serve a CNI request");
     }
     let sending = async {
         let mut text = serde_json::to_vec(&answer)?;
@@ -220,7 +220,7 @@ impl Pods {
             Ok(connected) => Ok(Some(connected)),
             Err(failure) => {
                 if let Err(left) = self.remove(&key).await {
-                    tracing::warn!(%left, "a pod's network is half there");
+                    tracing::warn!(%left, "failed to roll back a pod's network setup");
                 }
                 Err(failure)
             }

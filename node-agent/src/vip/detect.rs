@@ -63,7 +63,7 @@ pub(crate) async fn run(
                     }
                 }
                 Err(error) => {
-                    tracing::warn!(%error, "cannot hear who has an address");
+                    tracing::warn!(%error, "failed to receive replies to address conflict probes, retrying");
                     tokio::time::sleep(RETRY).await;
                 }
             },

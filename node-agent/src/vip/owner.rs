@@ -277,7 +277,7 @@ impl Owner {
                             due = sooner(due, self.settle_kernel(Notice::Lost));
                         }
                         Err(error) => {
-                            tracing::error!(%error, "cannot watch the kernel");
+                            tracing::error!(%error, "failed to watch the kernel's network state, retrying");
                             tokio::time::sleep(RETRY).await;
                         }
                     },
@@ -304,7 +304,7 @@ impl Owner {
         let suspended = before.is_some_and(|before| slept(before, now));
         if suspended {
             tracing::warn!(
-                "this process did not run: addresses that ended stay away until the API lists them anew"
+                "agent was suspended; expired VIPs are not restored until VipAddresses are relisted"
             );
             self.memory.asleep = true;
             self.memory.announced.clear();
@@ -327,10 +327,12 @@ impl Owner {
         match self.kernel.observe().await {
             Ok(observed) => {
                 for (op, error) in self.kernel.apply(&parting(&observed)).await.warnings {
-                    tracing::warn!(%op, %error, "done without");
+                    tracing::warn!(%op, %error, "failed to apply an optional kernel operation, continuing");
                 }
             }
-            Err(error) => tracing::warn!(%error, "the addresses may end before another agent renews them"),
+            Err(error) => {
+                tracing::warn!(%error, "failed to extend the VIPs' lifetimes; they may expire before the next agent starts")
+            }
         }
     }
 
@@ -489,7 +491,11 @@ impl Owner {
                 self.memory.desired = None;
                 let delay = Exponential::new(RETRY, FULL_PASS).delay(self.memory.failed);
                 self.memory.failed += 1;
-                tracing::warn!(error = format!("{error:#}"), ?delay, "the node is not as it should be");
+                tracing::warn!(
+                    error = format!("{error:#}"),
+                    ?delay,
+                    "failed to apply the VIPs and gateways of this node, retrying"
+                );
                 Some(delay)
             }
         }

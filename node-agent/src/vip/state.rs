@@ -95,7 +95,7 @@ impl State {
                 Some(Known { facts: stored.facts, guards: stored.guards, rebooted })
             }
             Ok(_) | Err(_) => {
-                tracing::warn!(path = %self.path.display(), "the last known state cannot be used");
+                tracing::warn!(path = %self.path.display(), "failed to load the saved VIP state, waiting for the API");
                 None
             }
         }
@@ -185,7 +185,7 @@ async fn write_newest(
             last_written.send_replace(number);
         }
         if let Ok(Err(error)) = written {
-            tracing::warn!(error = format!("{error:#}"), "cannot keep the last known state");
+            tracing::warn!(error = format!("{error:#}"), "failed to save the VIP state, continuing");
         }
         if !more {
             return;

@@ -288,7 +288,7 @@ impl Writer {
             let name = segment::name(full.sequence);
             // Its entries are purged already. A file that remains only takes space until the next purge.
             if let Err(error) = self.shared.disk.remove(&name) {
-                tracing::warn!(name, %error, "an old segment of the log cannot be removed; it is tried again");
+                tracing::warn!(name, %error, "failed to remove an old log segment, retrying");
                 break;
             }
             self.full.pop_front();

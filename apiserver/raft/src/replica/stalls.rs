@@ -46,6 +46,6 @@ async fn hand_over(replica: Replica) {
     let busy = replica.inner.log.busy().unwrap_or_default().as_millis();
     tracing::warn!(busy_ms = busy, "the disk of the raft log does not answer; another server shall lead");
     if let Err(error) = replica.transfer_leadership().await {
-        tracing::warn!(%error, "the leadership was not handed over");
+        tracing::warn!(%error, "failed to transfer the leadership");
     }
 }

@@ -60,7 +60,7 @@ async fn supersede(inner: &Inner) {
     let (disk, identity) = (inner.disk.clone(), Identity { superseded: true, ..inner.identity });
     let noted = blocking(inner.flushing, move || identity.save(disk.as_ref()).map_err(io::Error::other));
     if let Err(error) = noted.await {
-        tracing::warn!(%error, "it will have to be told again after its next start");
+        tracing::warn!(%error, "failed to record that this cluster is superseded; a restart forgets it");
     }
 }
 

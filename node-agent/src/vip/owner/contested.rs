@@ -86,7 +86,7 @@ impl Owner {
         if !questions.is_empty()
             && let Err(error) = self.questions.try_send(questions)
         {
-            tracing::warn!(%error, "cannot ask whether somebody has an address");
+            tracing::warn!(%error, "failed to queue address conflict probes");
         }
     }
 
@@ -106,7 +106,10 @@ impl Owner {
                 .zip(place)
                 .is_some_and(|(since, place)| self.memory.contests.claimed_since(place, since));
             if claimed && self.memory.yielded.insert(vip.name.clone()) {
-                tracing::warn!(vip = vip.name, "another node has it by now, and the API is silent: given up");
+                tracing::warn!(
+                    vip = vip.name,
+                    "another node has the VIP and the API is unreachable, withdrawing it"
+                );
                 self.metrics.withdrawals.inc();
             }
         }
@@ -133,12 +136,12 @@ impl Owner {
             }
         }
         for (interface, addresses) in defended {
-            tracing::warn!(interface, ?addresses, "somebody else claims addresses that are in place here");
+            tracing::warn!(interface, ?addresses, "another host claims VIPs of this node");
             match self.kernel.announce(interface, &addresses).await {
                 Ok(()) => drop(
                     self.metrics.announcements.inc_by(u64::try_from(addresses.len()).unwrap_or_default()),
                 ),
-                Err(error) => tracing::warn!(interface, %error, "cannot announce"),
+                Err(error) => tracing::warn!(interface, %error, "failed to announce VIPs, continuing"),
             }
         }
     }

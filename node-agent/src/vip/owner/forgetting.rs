@@ -40,7 +40,7 @@ impl Forgetting {
         let Some((flows, task)) = &mut self.under_way else { return std::future::pending().await };
         // A panic was already logged by the panic hook.
         if let Ok(Err(error)) = task.await {
-            tracing::warn!(flows = flows.len(), %error, "connections are not forgotten");
+            tracing::warn!(flows = flows.len(), %error, "failed to delete conntrack entries, leaving them to expire");
         }
         self.under_way = None;
     }

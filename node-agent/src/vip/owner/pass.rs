@@ -84,7 +84,7 @@ impl Owner {
             let forgotten = ops.split_off(last);
             let applied = self.kernel.apply(&ops).await;
             for (op, error) in &applied.warnings {
-                tracing::warn!(%op, %error, "done without");
+                tracing::warn!(%op, %error, "failed to apply an optional kernel operation, continuing");
             }
             let Some((op, error)) = applied.failed else {
                 self.note_done(&facts, &plan, &observed, &applied.warnings);
@@ -194,7 +194,7 @@ impl Owner {
                 true
             }
             Err(error) => {
-                tracing::warn!(%error, "rules and routes of an older agent may be in the way");
+                tracing::warn!(%error, "failed to remove the rules and routes of an older agent, continuing");
                 false
             }
         }
@@ -213,7 +213,7 @@ impl Owner {
     /// compiled again for that reason.
     fn note(&mut self, observed: &Observed, ops: &[Op], facts: &Facts) -> bool {
         let Err(error) = self.ledger.before(observed, ops) else { return true };
-        tracing::warn!(%error, "cannot note what is added to WireGuard interfaces");
+        tracing::warn!(%error, "failed to record allowed IPs of WireGuard peers, closing their gateways");
         let added =
             |network| ops.iter().any(|op| matches!(op, Op::AddAllowedIp(key, _) if key.network == network));
         let waiting: Vec<_> =
@@ -228,7 +228,7 @@ impl Owner {
     fn note_done(&mut self, facts: &Facts, plan: &Plan, observed: &Observed, warnings: &[(Op, KernelError)]) {
         let refused = || warnings.iter().map(|(op, _)| op);
         if let Err(error) = self.ledger.after(&plan.desired, observed, refused()) {
-            tracing::warn!(%error, "cannot note what was removed from WireGuard interfaces");
+            tracing::warn!(%error, "failed to record removed allowed IPs of WireGuard peers, continuing");
         }
         self.memory.tunnels = match facts.gateways.is_empty() {
             true => BTreeMap::new(),
@@ -326,7 +326,7 @@ impl Owner {
             }
         }
         if foreign && changes > 0 {
-            tracing::warn!(changes, "repaired what somebody else changed");
+            tracing::warn!(changes, "another program changed VIP addresses, routes or rules; restored them");
             self.metrics.drift.inc_by(u64::try_from(changes).unwrap_or(u64::MAX));
             self.memory.undone += 1;
         } else if changes == 0 {
@@ -368,7 +368,7 @@ impl Owner {
         for (interface, addresses) in again {
             tracing::info!(interface, ?addresses, "announced again");
             if let Err(error) = self.kernel.announce(interface, &addresses).await {
-                tracing::warn!(interface, %error, "cannot announce");
+                tracing::warn!(interface, %error, "failed to announce VIPs, continuing");
                 announced.retain(|name, _| {
                     !facts.vips.iter().any(|vip| vip.name == *name && addresses.contains(&vip.address()))
                 });
@@ -404,7 +404,7 @@ impl Owner {
                     priority = rule.priority,
                     fwmark = format!("{:#x}/{:#x}", rule.mark, rule.mask),
                     table = rule.table,
-                    "a rule of another program looks at our mark bits"
+                    "a routing rule of another program matches our mark bits: choose others in the VipConfig"
                 );
             }
             self.memory.conflicts = conflicts;

@@ -85,7 +85,7 @@ impl LeaseKeeper {
             if let Some(error) = &error
                 && !failing
             {
-                tracing::warn!(error, "cannot renew the agent's Lease");
+                tracing::warn!(error, "failed to renew the agent's Lease, retrying");
             }
             failing = error.is_some();
             if !failing {
@@ -198,7 +198,7 @@ pub(super) async fn watch_over(
                     presence.heard(claim.address, claim.mac, Instant::now());
                 }
                 Err(error) => {
-                    tracing::warn!(%error, "cannot hear neighbours");
+                    tracing::warn!(%error, "failed to receive replies to neighbour probes, retrying");
                     tokio::time::sleep(RETRY).await;
                 }
             },

@@ -129,7 +129,7 @@ impl Client {
     async fn make_whole(&self, state: &mut State, mut connection: Lines) -> Result<Lines, TunnelError> {
         for op in state.last.iter().filter(|_| state.half).flat_map(replay) {
             if let Answer::Refused(why) = exchange(&mut connection, &Request::Apply(op)).await? {
-                tracing::warn!(why, "the new process does not do what the last one did");
+                tracing::warn!(why, "failed to restore a setting in the new tunnel process, continuing");
             }
         }
         state.half = false;
