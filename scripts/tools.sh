@@ -70,7 +70,7 @@ debian_packages() {
 		setpriv util-linux
 	END
     # Containers of the tests are made of it. Debian's other busybox has the same path, and needs libraries.
-    [[ $1 != test && $1 != vm ]] || is_static /bin/busybox || missing+=(busybox-static)
+    [[ $1 != test && $1 != vm && $1 != install ]] || is_static /bin/busybox || missing+=(busybox-static)
     # And boot a kernel of their own, and run containers there too.
     [[ $1 != test && $1 != vm ]] || while read -r program package; do
         have "$program" || missing+=("$package")
@@ -98,6 +98,7 @@ debian_packages() {
     [ "$1" != install ] || while read -r program package; do
         have "$program" || missing+=("$package")
     done <<-'END'
+		cpio cpio
 		depmod kmod
 		mke2fs e2fsprogs
 		mmdebstrap mmdebstrap

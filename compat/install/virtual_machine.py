@@ -2,9 +2,11 @@
 
 import base64
 import os
+import shutil
 import socket
 import subprocess
 import tarfile
+import tempfile
 import time
 from dataclasses import dataclass
 from pathlib import Path
@@ -14,6 +16,13 @@ TOOLS = HERE.parent.parent / ".tools"
 # Seconds for anything that must happen. The machines are emulated.
 TIMEOUT = 900
 SHELL_UNIT = "[Service]\nExecStart=/bin/bash /usr/local/lib/test-shell.sh\n"
+# The kernel's driver for virtio disks is a module.
+INIT = """#!/busybox sh
+for module in /modules/*; do /busybox insmod "$module"; done
+/busybox mount -t devtmpfs dev /dev
+until /busybox mount -t ext4 /dev/vda /root; do /busybox sleep 1; done
+exec /busybox switch_root /root /sbin/init
+"""
 
 
 @dataclass(frozen=True)
@@ -42,6 +51,22 @@ def make_disk(root: Path, disk: Path, host: Host, peer: Host) -> None:
     subprocess.run(["mke2fs", "-q", "-t", "ext4", "-d", root, disk, "12G"], check=True, stdout=subprocess.DEVNULL)
 
 
+def make_initramfs(file: Path) -> None:
+    release = next((TOOLS / "vm/lib/modules").iterdir()).name
+    query = ["modprobe", "-d", f"{TOOLS}/vm", "-S", release, "--show-depends", "-a", "virtio_pci", "virtio_blk"]
+    lines = subprocess.check_output(query, text=True).splitlines()
+    with tempfile.TemporaryDirectory() as name:
+        root = Path(name)
+        for directory in ("modules", "dev", "root"):
+            (root / directory).mkdir()
+        for index, module in enumerate(dict.fromkeys(line.split()[1] for line in lines if line.startswith("insmod"))):
+            shutil.copy(module, root / f"modules/{index:02}.ko")
+        shutil.copy("/bin/busybox", root)
+        (root / "init").write_text(INIT)
+        (root / "init").chmod(0o755)
+        file.write_bytes(subprocess.check_output("find . | cpio -o -H newc --quiet", shell=True, cwd=root))
+
+
 class Machine:
     """Runs scripts as root. The files of the machine are in `directory`, with its console's output."""
 
@@ -58,16 +83,16 @@ class Machine:
             files.truncate(4 << 30)
         wanted = " ".join(f"systemd.wants={unit}.service" for unit in ("test-shell", "systemd-networkd"))
         cable = f"local.type=unix,local.path={self._file('cable')},remote.type=unix"
-        # The kernel has NVMe and ext4 built in, so it needs no initial file system.
+        make_initramfs(self._file("initramfs"))
         options = [
             ("-accel", "tcg"),
             ("-cpu", "max"),
             ("-m", "2048"),
             ("-display", "none"),
             ("-kernel", str(next((TOOLS / "vm/boot").glob("vmlinuz-*")))),
-            ("-append", f"root=/dev/nvme0n1 rw console=ttyS0 quiet net.ifnames=0 mitigations=off {wanted}"),
-            ("-drive", f"file={self._file('disk')},format=raw,if=none,id=root,cache=unsafe"),
-            ("-device", "nvme,drive=root,serial=root"),
+            ("-initrd", str(self._file("initramfs"))),
+            ("-append", f"console=ttyS0 quiet net.ifnames=0 mitigations=off {wanted}"),
+            ("-drive", f"file={self._file('disk')},format=raw,if=virtio,cache=unsafe"),
             ("-drive", f"file={self._file('files')},format=raw,if=virtio,readonly=on,file.locking=off"),
             ("-netdev", f"dgram,id=lan,{cable},remote.path={self._directory}/{peer.name}.cable"),
             ("-device", f"virtio-net-pci,netdev=lan,romfile=,mac=52:54:00:00:00:{self.address.split('.')[3]:0>2}"),
@@ -136,5 +161,5 @@ class Machine:
         with open(self._file("files"), "r+b") as disk, tarfile.open(fileobj=disk, mode="w", dereference=True) as tar:
             for name, path in files.items():
                 tar.add(path, name.lstrip("/"))
-        self.eventually("test -b /dev/vda")
-        self.run("blockdev --flushbufs /dev/vda; tar -xf /dev/vda -b 2048 -C /")
+        self.eventually("test -b /dev/vdb")
+        self.run("blockdev --flushbufs /dev/vdb; tar -xf /dev/vdb -b 2048 -C /")
