@@ -167,23 +167,28 @@ async fn each_mistake_is_named_until_it_is_cured() -> Result<()> {
     cluster.passed()
 }
 
-#[tokio::test]
-async fn a_relay_that_does_not_forward_is_the_cause() -> Result<()> {
-    let home = Home { nodes: 1, nat: Nat::FullyRandom, ..Home::default() };
-    let cluster =
-        Cluster::with("doctorrelay", Layout { homes: vec![home.clone(), home], ..Layout::homes() }).await?;
-    let admin = Operator::new(&cluster, SERVER, None)?;
-    let relayed = ["pairs: 2 direct, 1 relayed, 0 broken", "relays    ok"];
-    admin.reads("doctor --no-probes", true, &relayed)?;
+mod long {
+    use super::*;
 
-    // As Docker and ufw do.
-    cluster.run(&Member::Server, &["iptables", "-P", "FORWARD", "DROP"])?;
-    admin.reads(
-        "doctor --no-probes",
-        false,
-        &["WRONG  Node server: RelayFailed", "between node-1 and node-2", "1 broken"],
-    )?;
-    admin.reads("tree", true, &["to node-2 via server: the relay server does not forward"])?;
-    admin.reads("vip doctor", false, &["RelayFailed"])?;
-    cluster.passed()
+    #[tokio::test]
+    async fn a_relay_that_does_not_forward_is_the_cause() -> Result<()> {
+        let home = Home { nodes: 1, nat: Nat::FullyRandom, ..Home::default() };
+        let cluster =
+            Cluster::with("doctorrelay", Layout { homes: vec![home.clone(), home], ..Layout::homes() })
+                .await?;
+        let admin = Operator::new(&cluster, SERVER, None)?;
+        let relayed = ["pairs: 2 direct, 1 relayed, 0 broken", "relays    ok"];
+        admin.reads("doctor --no-probes", true, &relayed)?;
+
+        // As Docker and ufw do.
+        cluster.run(&Member::Server, &["iptables", "-P", "FORWARD", "DROP"])?;
+        admin.reads(
+            "doctor --no-probes",
+            false,
+            &["WRONG  Node server: RelayFailed", "between node-1 and node-2", "1 broken"],
+        )?;
+        admin.reads("tree", true, &["to node-2 via server: the relay server does not forward"])?;
+        admin.reads("vip doctor", false, &["RelayFailed"])?;
+        cluster.passed()
+    }
 }
