@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Runs the tests that need upstream's programs. Without arguments: the comparison of the API servers, then the chart.
+# Runs the tests that need upstream's programs. Without arguments: the comparison of the API servers, beside the chart.
 #   upstream.sh api [ARGUMENT...]     only compat/upstream/differential.py
 #   upstream.sh chart [ARGUMENT...]   only compat/upstream/chart.py, which needs root
 set -euo pipefail
@@ -20,5 +20,18 @@ if [ -z "${LITEK8S_BIN:-}" ]; then
     cargo build --quiet --locked -p litek8s-features -p litek8s
     LITEK8S_BIN=$(scripts/target-dir.sh)/debug/litek8s
 fi
-[ "$part" = chart ] || python3 compat/upstream/differential.py "$LITEK8S_BIN" .tools/upstream/bin "$@"
-[ "$part" = api ] || python3 compat/upstream/chart.py "$LITEK8S_BIN" "$@"
+api=(python3 compat/upstream/differential.py "$LITEK8S_BIN" .tools/upstream/bin)
+chart=(python3 compat/upstream/chart.py "$LITEK8S_BIN")
+[ "$part" != api ] || exec "${api[@]}" "$@"
+[ "$part" != chart ] || exec "${chart[@]}" "$@"
+
+# The comparison computes while the clusters mostly wait.
+log=$(mktemp)
+"${api[@]}" >"$log" 2>&1 &
+comparison=$!
+trap 'jobs -pr | xargs -r kill; rm -f "$log"' EXIT
+failed=()
+"${chart[@]}" || failed+=(chart)
+wait "$comparison" || failed+=(api)
+cat "$log"
+[ ${#failed[@]} = 0 ] || die "failed: ${failed[*]}"
