@@ -131,9 +131,12 @@ class Scenario:
 
     def install_the_agent(self) -> None:
         token, url = self.server.run("cat /var/lib/litek8s/agent-token"), f"https://{self.server.address}:6443"
-        status, output = self.agent.attempt(f"sh dist/install.sh agent --server {url} --token {token}x --timeout 60")
-        print(output)
-        expect(status != 0 and "cannot join yet" in output, "why a wrong token does not join")
+        # The installer shows why a wrong token does not join, and ends when it is interrupted.
+        wrong = f"sh dist/install.sh agent --server {url} --token {token}x --timeout {TIMEOUT} >said 2>&1"
+        self.agent.run(
+            f"{wrong} & until grep -s 'cannot join yet' said; do kill -0 $!; sleep 1; done\n"
+            "(! grep -F K10 /proc/$!/cmdline); kill $!; wait $! || grep 'goes on trying' said"
+        )
         self.agent.run(
             "cd dist; " + self.manual.next("2. The agent on every machine", SERVER=self.server.address, TOKEN=token)
         )
