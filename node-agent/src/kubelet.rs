@@ -10,15 +10,16 @@ use crate::Options;
 use crate::component::{Component, Context, Drain};
 
 pub(crate) fn new(context: &Context<'_>, network: Arc<dyn PodNetwork>, dns: ClusterDns) -> Kubelet {
-    Kubelet::new(Config {
+    let config = Config {
         options: context.components.pods.clone(),
         state_dir: context.options.state_dir.clone(),
-        host_ips: context.addresses.clone(),
+        host_ips: context.addresses.borrow().clone(),
         client: context.client.clone(),
         dns,
         network,
         stopping: context.stopping.clone(),
-    })
+    };
+    Kubelet::new(config).with_host_ips(context.addresses.clone())
 }
 
 impl Component for Kubelet {

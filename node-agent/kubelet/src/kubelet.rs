@@ -40,7 +40,7 @@ pub struct Config {
     /// The agent's state directory.
     pub state_dir: PathBuf,
     /// The node's internal addresses.
-    pub host_ips: watch::Receiver<Vec<IpAddr>>,
+    pub host_ips: Vec<IpAddr>,
     /// The agent's client.
     pub client: Client,
     /// Where pods find DNS.
@@ -54,6 +54,7 @@ pub struct Config {
 /// The kubelet's role on a standalone node.
 pub struct Kubelet {
     config: Config,
+    host_ips: watch::Receiver<Vec<IpAddr>>,
     lookup: Arc<Lookup>,
     has_containers: watch::Sender<bool>,
 }
@@ -62,7 +63,14 @@ impl Kubelet {
     /// Nothing happens before [`Kubelet::run`].
     pub fn new(mut config: Config) -> Self {
         config.state_dir = std::path::absolute(&config.state_dir).unwrap_or(config.state_dir);
-        Self { config, lookup: Arc::default(), has_containers: watch::Sender::default() }
+        let (_, host_ips) = watch::channel(config.host_ips.clone());
+        Self { config, host_ips, lookup: Arc::default(), has_containers: watch::Sender::default() }
+    }
+
+    /// Follows these internal addresses of the node instead of keeping [`Config::host_ips`].
+    #[must_use]
+    pub fn with_host_ips(self, host_ips: watch::Receiver<Vec<IpAddr>>) -> Self {
+        Self { host_ips, ..self }
     }
 
     /// Whether a container runs.
@@ -178,7 +186,7 @@ impl Kubelet {
             (Objects::new(client.clone()), self.config.network.clone(), PodTable::default());
         Ok(Host {
             dns: self.config.dns.clone(),
-            ips: self.config.host_ips.clone(),
+            ips: self.host_ips.clone(),
             client,
             runtime,
             images,
