@@ -93,6 +93,11 @@ impl Plan {
             check_directories(earlier, &service)?;
         }
 
+        // Only the token of a service that joins is moved out of the unit, which every user can read.
+        ensure!(
+            service.join.is_some() || !flags.has("token"),
+            "--token needs --server: leave it out, or remove an installed one with --unset token"
+        );
         let is_new = request.token_in_environment || request.flags.has("token-file") || flags.has("token");
         if service.join.is_some() && is_new {
             let token = parsed.token()?.read()?;

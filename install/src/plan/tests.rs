@@ -43,6 +43,7 @@ fn the_token_is_only_in_a_private_file() {
     assert!(refusal(&fixture, Role::Agent, JOIN).contains("the join token is needed"));
     let as_server = format!("--server https://192.0.2.1:6443 --token {token}");
     assert!(refusal(&fixture, Role::Server, &as_server).contains("only lets nodes join"));
+    assert!(refusal(&fixture, Role::Server, &format!("--token {token}")).contains("--token needs --server"));
     fixture.install(Role::Agent, &format!("{JOIN} --token {token}")).unwrap();
     let mut holders = fixture.files(Path::new("/"));
     holders.retain(|file| fixture.machine.read(file).unwrap().contains(&token));
