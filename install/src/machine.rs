@@ -43,6 +43,14 @@ impl Machine {
         self.root.join(path.strip_prefix("/").unwrap_or(path))
     }
 
+    /// A path without links and `..`, as the table of mounts has it; the path itself if it does not exist.
+    pub(crate) fn resolve(&self, path: &Path) -> PathBuf {
+        let (Ok(real), Ok(root)) = (self.path(path).canonicalize(), self.root.canonicalize()) else {
+            return path.to_owned();
+        };
+        real.strip_prefix(root).map_or_else(|_| path.to_owned(), |rest| Path::new("/").join(rest))
+    }
+
     pub(crate) fn exists(&self, path: impl AsRef<Path>) -> bool {
         self.path(path).symlink_metadata().is_ok()
     }

@@ -41,6 +41,7 @@ pub(super) fn delete(
             let is_volume = |path: &PathBuf| {
                 path.file_name().is_some_and(|name| name.to_string_lossy().starts_with(VOLUME_PREFIX))
             };
+            let mounts = below(machine, storage, &mounts);
             for volume in machine.entries(storage).into_iter().filter(is_volume) {
                 remove_except(machine, &volume, &mounts)?;
             }
@@ -62,20 +63,20 @@ pub(super) fn delete(
         return Ok(kept);
     }
     storages.retain(|storage| !machine.entries(storage).is_empty());
-    let spared = [storages, mounts].concat();
+    let resolved: Vec<PathBuf> = storages.iter().map(|storage| machine.resolve(storage)).collect();
     for owned in &directories.owned {
         if machine.path(owned).is_symlink() {
             kept.push(format!("{}: it is a link; delete what it leads to yourself", owned.display()));
             continue;
         }
+        let mounts = below(machine, owned, &mounts);
+        let spared = [storages.clone(), below(machine, owned, &resolved), mounts.clone()].concat();
         // It may be a mount point itself.
         for entry in machine.entries(owned) {
             remove_except(machine, &entry, &spared)?;
         }
         machine.remove_if_empty(owned);
-        let mounted = spared
-            .iter()
-            .filter(|path| path.starts_with(owned) && *path != owned && !path.ends_with(STORAGE));
+        let mounted = mounts.iter().filter(|path| *path != owned && !path.ends_with(STORAGE));
         kept.extend(mounted.map(|mount| format!("{}: it is a mount", mount.display())));
     }
     let foreign = used().filter(|directory| !directories.is_owned(directory));
@@ -83,6 +84,16 @@ pub(super) fn delete(
         format!("{}: it may hold other files too; delete it yourself", directory.display())
     }));
     Ok(kept)
+}
+
+/// Those of the `resolved` paths that are in `directory`, which may be reached through a link, beginning with it.
+fn below(machine: &Machine, directory: &Path, resolved: &[PathBuf]) -> Vec<PathBuf> {
+    let real = machine.resolve(directory);
+    resolved
+        .iter()
+        .filter_map(|path| path.strip_prefix(&real).ok())
+        .map(|rest| directory.join(rest))
+        .collect()
 }
 
 /// Removes a tree, but for the `spared` paths and the directories that lead to them.

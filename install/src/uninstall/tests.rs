@@ -68,3 +68,13 @@ fn nothing_is_deleted_while_the_node_is_not_clean() {
     let cleanup = format!("{CLEANUP} --state-dir=/var/lib/litek8s/agent");
     assert_eq!(fixture.calls(), ["systemctl disable --quiet --now litek8s-server.service", cleanup.as_str()]);
 }
+
+#[test]
+fn a_mount_is_spared_when_a_link_leads_to_the_directory() {
+    let (disk, share) = ("/real/node/disk/file", "/real/node/storage/pvc-1/nfs/file");
+    let fixture = server("--node-dir /srv/node", &[], &[disk, share, "/real/node/node.key"]);
+    std::os::unix::fs::symlink("real", fixture.machine.path("/srv")).unwrap();
+    let mounts = "a /real/node/disk ext4 rw 0 0\nb /real/node/storage/pvc-1/nfs nfs rw 0 0\n";
+    fixture.write("/proc/self/mounts", mounts);
+    assert_eq!(left(&fixture, true, true), ["/proc/self/mounts", disk, share, "/srv"]);
+}
