@@ -1,8 +1,8 @@
 //! The record of an installation's directories. A directory that a flag names may hold other files too, so
-//! `uninstall --delete-data` deletes only those that were empty or missing at the installation.
+//! `uninstall --delete-data` deletes only those that were missing at the installation.
 
 use std::collections::BTreeSet;
-use std::path::{Path, PathBuf};
+use std::path::{Component, Path, PathBuf};
 
 use anyhow::Context;
 use litek8s_daemon::files::PRIVATE_FILE;
@@ -49,13 +49,15 @@ impl Directories {
         self.state.extend(service.state_dir.clone());
     }
 
-    /// Adds the directories of a service that is about to start, as ours if they have nothing in them.
+    /// Adds the directories of a service that is about to start, as ours if the service is to create them.
     pub(crate) fn claim(&mut self, machine: &Machine, service: &Service) {
         self.add(service);
+        // The path of one that was moved away may get another use.
+        self.owned.retain(|owned| owned.as_path() == Path::new(DATA_DIR) || machine.exists(owned));
         for directory in service.data_dir.iter().chain(&service.state_dir) {
-            let is_unused = machine.entries(directory).iter().all(|entry| entry.ends_with("lost+found"));
-            // A directory such as /srv is empty on a new machine, and still not ours.
-            let is_ours = !machine.exists(directory) || (is_unused && directory.components().count() > 2);
+            // An empty one, such as a new disk, may get other files later. `missing/..` will be one that exists.
+            let is_plain = directory.components().all(|part| part != Component::ParentDir);
+            let is_ours = is_plain && !machine.exists(directory);
             if is_ours && !self.is_owned(directory) {
                 self.owned.insert(directory.clone());
             }

@@ -78,3 +78,14 @@ fn a_mount_is_spared_when_a_link_leads_to_the_directory() {
     fixture.write("/proc/self/mounts", mounts);
     assert_eq!(left(&fixture, true, true), ["/proc/self/mounts", disk, share, "/srv"]);
 }
+
+#[test]
+fn a_directory_that_was_empty_or_was_given_up_is_spared() {
+    let fixture = server("--data-dir /old", &[], &[]);
+    left(&fixture, false, false);
+    std::fs::create_dir_all(fixture.machine.path("/mnt/disk")).unwrap();
+    fixture.install(Role::Server, "--data-dir /mnt/disk").unwrap();
+    let photos = ["/mnt/disk/photo", "/old/photo"];
+    photos.iter().for_each(|file| fixture.write(file, ""));
+    assert_eq!(left(&fixture, true, true), photos);
+}
