@@ -19,14 +19,14 @@ pub(super) fn delete(
     asked: Uninstall,
 ) -> anyhow::Result<Vec<String>> {
     // An agent that was started by hand may have had another directory beside the default.
-    let beside = directories.owned.iter().flat_map(|owned| machine.entries(owned));
+    let beside: Vec<PathBuf> = directories.owned.iter().flat_map(|owned| machine.entries(owned)).collect();
     let mut storages: Vec<PathBuf> =
-        directories.state.iter().cloned().chain(beside).map(|directory| directory.join(STORAGE)).collect();
+        directories.state.iter().chain(&beside).map(|directory| directory.join(STORAGE)).collect();
     storages.sort_unstable();
     storages.dedup();
     let used = || directories.data.union(&directories.state).filter(|directory| machine.exists(directory));
     if asked.delete_data || asked.delete_volumes {
-        for directory in used() {
+        for directory in used().chain(&beside) {
             ensure!(
                 !machine.is_locked(directory.join("litek8s.lock")),
                 "a litek8s that systemd did not start uses {}: stop it, and run this again",

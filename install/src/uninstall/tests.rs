@@ -89,3 +89,16 @@ fn a_directory_that_was_empty_or_was_given_up_is_spared() {
     photos.iter().for_each(|file| fixture.write(file, ""));
     assert_eq!(left(&fixture, true, true), photos);
 }
+
+#[test]
+fn nothing_is_deleted_while_another_process_uses_a_directory_in_ours() {
+    let lock = "/var/lib/litek8s/witness/litek8s.lock";
+    let fixture = server("", &[], &[OBJECTS, lock]);
+    let held = std::fs::File::open(fixture.machine.path(lock)).unwrap();
+    held.lock().unwrap();
+    fixture.answer(CLEANUP, "");
+    let asked = Uninstall { delete_data: true, delete_volumes: false };
+    let error = asked.remove(&fixture.machine, &program()).unwrap_err().to_string();
+    assert!(error.contains("uses /var/lib/litek8s/witness:"), "{error}");
+    assert!(fixture.machine.exists(OBJECTS) && fixture.machine.exists(lock));
+}
