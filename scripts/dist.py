@@ -44,7 +44,8 @@ Description: Small, highly available Kubernetes cluster in one binary
 """
 # Both scripts act only on services that run the package's binary.
 IS_IN_USE = (
-    "[ -d /run/systemd/system ] && grep -qs '^ExecStart=/usr/bin/litek8s ' /etc/systemd/system/litek8s-*.service"
+    "[ -d /run/systemd/system ] && grep -qs '^ExecStart=/usr/bin/litek8s '"
+    " /etc/systemd/system/litek8s-server.service /etc/systemd/system/litek8s-agent.service"
 )
 POSTINST = f"""#!/bin/sh
 set -e
