@@ -1,7 +1,7 @@
 //! The recent samples of all targets, within a fixed budget of memory.
 //!
 //! When the budget is used up, the oldest samples go first. Series may take three quarters of it without their
-//! samples; beyond that new ones are dropped and counted.
+//! samples; beyond that new ones are dropped and counted. So are those of a target that has taken a fifth of it.
 
 mod chunk;
 mod index;
@@ -24,6 +24,8 @@ pub const RETENTION: i64 = 2 * 60 * 60 * 1000;
 const RETENTION_SLACK: i64 = 10 * 60 * 1000;
 /// A clock that is set back by less than this is waited for. After a larger step the history is dropped.
 const MAX_CLOCK_STEP: i64 = 60 * 1000;
+/// The least share of a target. A small budget is for a small cluster, in which one server has most of the series.
+const MIN_SHARE: usize = 1 << 20;
 
 /// Time series. Queries and the one writer may use it at the same time; a query locks it only while it selects.
 #[derive(Debug)]
@@ -41,7 +43,8 @@ struct State {
 impl Store {
     /// An empty store that takes at most `budget` bytes after each [`Store::finish_round`].
     pub fn new(budget: usize) -> Self {
-        let state = State { targets: BTreeMap::new(), index: Index::new(budget / 4 * 3) };
+        let index = Index::new(budget / 4 * 3, (budget / 5).max(MIN_SHARE));
+        let state = State { targets: BTreeMap::new(), index };
         Self { state: RwLock::new(state), budget }
     }
 

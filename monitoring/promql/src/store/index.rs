@@ -32,11 +32,13 @@ pub(super) struct Index {
     /// The memory of keys, descriptions and series without their values.
     bytes: usize,
     limit: usize,
+    /// The most of it for one target, so that the two targets of a node cannot use up the room of all.
+    pub(super) share: usize,
 }
 
 impl Index {
-    pub(super) fn new(limit: usize) -> Self {
-        Self { keys: BTreeSet::new(), metadata: BTreeMap::new(), bytes: 0, limit }
+    pub(super) fn new(limit: usize, share: usize) -> Self {
+        Self { keys: BTreeSet::new(), metadata: BTreeMap::new(), bytes: 0, limit, share }
     }
 
     pub(super) fn bytes(&self) -> usize {
@@ -87,6 +89,11 @@ impl Index {
             text.clone_into(field);
         }
     }
+}
+
+/// What a series takes of its target's share. Its key counts although other targets may have it too.
+pub(super) fn series_bytes(key: &str) -> usize {
+    SERIES_BYTES + key_bytes(key)
 }
 
 /// The text with its reference counts, and its place in a B-tree.

@@ -4,10 +4,10 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use super::chunk::Chunk;
-use super::index::Index;
+use super::index::{Index, Metadata, series_bytes};
 use crate::exposition::{Line, metric_name};
 
-/// The most series of one target, so that one node cannot use up the room of all.
+/// The most series of one target, however large its share is.
 const MAX_SERIES: usize = 25_000;
 /// The series that describe a scrape. A target cannot have them itself.
 const UP: &str = "up";
@@ -22,6 +22,8 @@ pub(super) struct Target {
     pub(super) series: BTreeMap<Arc<str>, Chunk>,
     /// Whether all series were marked stale, and nothing has followed.
     ended: bool,
+    /// The bytes of its share that its series and descriptions take.
+    used: usize,
 }
 
 impl Target {
@@ -34,11 +36,11 @@ impl Target {
                 Line::Sample { key, value } => self.push(index, key, value),
                 Line::Invalid => false,
                 Line::Help { metric, text } => {
-                    index.describe(metric, |metadata| &mut metadata.help, text);
+                    self.describe(index, metric, |metadata| &mut metadata.help, text);
                     continue;
                 }
                 Line::Type { metric, kind } => {
-                    index.describe(metric, |metadata| &mut metadata.kind, kind);
+                    self.describe(index, metric, |metadata| &mut metadata.kind, kind);
                     continue;
                 }
                 Line::Comment => continue,
@@ -62,6 +64,21 @@ impl Target {
         }
     }
 
+    /// Sets a field of a metric's metadata, if the share has room.
+    fn describe(
+        &mut self,
+        index: &mut Index,
+        metric: &str,
+        field: fn(&mut Metadata) -> &mut String,
+        text: &str,
+    ) {
+        if self.used < index.share {
+            let before = index.bytes();
+            index.describe(metric, field, text);
+            self.used += index.bytes() - before;
+        }
+    }
+
     /// Adds a sample of the target. Returns whether it was stored.
     fn push(&mut self, index: &mut Index, key: &str, value: f64) -> bool {
         if [UP, SCRAPED, DROPPED].contains(&metric_name(key)) {
@@ -74,7 +91,7 @@ impl Target {
             }
             return is_first;
         }
-        let admitted = self.series.len() < MAX_SERIES && index.admits(key);
+        let admitted = self.series.len() < MAX_SERIES && self.used < index.share && index.admits(key);
         if admitted {
             self.record(index, key, value);
         }
@@ -84,6 +101,7 @@ impl Target {
     /// Adds a sample, whatever the limits are.
     fn record(&mut self, index: &mut Index, key: &str, value: f64) {
         if !self.series.contains_key(key) {
+            self.used += series_bytes(key);
             self.series.insert(index.add(key), Chunk::absent(self.times.len()));
         }
         if let Some(chunk) = self.series.get_mut(key) {
@@ -107,8 +125,11 @@ impl Target {
         if count > 0 {
             self.times.drain(..count);
             self.times.shrink_to_fit();
-            self.series.retain(|_, chunk| {
+            self.series.retain(|key, chunk| {
                 chunk.drop_front(count);
+                if chunk.is_absent() {
+                    self.used -= series_bytes(key);
+                }
                 !chunk.is_absent()
             });
         }

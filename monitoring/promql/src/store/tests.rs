@@ -98,3 +98,23 @@ fn collection_goes_on_when_the_clock_is_set_back() {
     assert_eq!(round(MINUTE, "x 3"), [""; 0]);
     assert_eq!(round(2 * MINUTE, "x 4"), ["{} 4"]);
 }
+
+#[test]
+fn one_node_leaves_room_for_the_others() {
+    const BUDGET: usize = 10 << 20;
+    let store = Store::new(BUDGET);
+    let flood = |job: &str, time| {
+        let long = "a".repeat(1000);
+        let line = |n| format!("# HELP {job}{n} {long}\n{job}{n}{{a=\"{long}\"}} 1\n");
+        store.append(&node(job), time, Some(&(0..4000).map(line).collect::<String>()))
+    };
+    assert!(flood("agent", 0) > 2000 && flood("kubelet", 0) > 2000);
+    assert!(store.bytes() < BUDGET / 5 * 2 + 20_000, "{}", store.bytes());
+    let text: String = (0..5000).map(|n| format!("x{{n=\"{n}\"}} 1\n")).collect();
+    assert_eq!(store.append(&node("b"), 0, Some(&text)), 0);
+
+    // Series that have ended give their part of the share back.
+    assert_eq!(store.append(&node("agent"), 60 * MINUTE, Some("y 1")), 1);
+    store.finish_round(140 * MINUTE);
+    assert_eq!(store.append(&node("agent"), 141 * MINUTE, Some("y 1")), 0);
+}
