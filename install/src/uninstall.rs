@@ -63,9 +63,13 @@ impl Uninstall {
         if !self.delete_data {
             directories.save(machine)?;
         }
-        let kept = data::delete(machine, &directories, self)?;
+        let mut kept = data::delete(machine, &directories, self)?;
         remove_units(machine)?;
-        self.remove_config(machine)?;
+        if self.delete_data {
+            kept.extend(data::delete_config(machine, &directories)?);
+        } else {
+            remove_generated_config(machine)?;
+        }
         if binary::destination(machine) == binary::LOCAL
             || found.iter().any(|(unit, _)| unit.binary == binary::LOCAL)
         {
@@ -90,24 +94,21 @@ impl Uninstall {
         }
         Ok(())
     }
+}
 
-    /// What the user has written stays, unless the data goes too.
-    fn remove_config(self, machine: &Machine) -> anyhow::Result<()> {
-        if self.delete_data {
-            return machine.remove(CONFIG_DIR);
+/// What the user has written stays.
+fn remove_generated_config(machine: &Machine) -> anyhow::Result<()> {
+    for role in Role::ALL {
+        machine.remove(role.file("-token"))?;
+        if machine.read(role.file(".yaml")).as_deref() == Some(EMPTY_CONFIG) {
+            machine.remove(role.file(".yaml"))?;
         }
-        for role in Role::ALL {
-            machine.remove(role.file("-token"))?;
-            if machine.read(role.file(".yaml")).as_deref() == Some(EMPTY_CONFIG) {
-                machine.remove(role.file(".yaml"))?;
-            }
-        }
-        if machine.path(KUBECONFIG_LINK).is_symlink() {
-            machine.remove(KUBECONFIG_LINK)?;
-        }
-        machine.remove_if_empty(CONFIG_DIR);
-        Ok(())
     }
+    if machine.path(KUBECONFIG_LINK).is_symlink() {
+        machine.remove(KUBECONFIG_LINK)?;
+    }
+    machine.remove_if_empty(CONFIG_DIR);
+    Ok(())
 }
 
 /// The unit refuses a manual stop. It ends when the agent's cleanup has told it to.

@@ -7,6 +7,7 @@ use anyhow::ensure;
 use crate::directories::Directories;
 use crate::machine::Machine;
 use crate::options::Uninstall;
+use crate::service::CONFIG_DIR;
 
 /// The directory of `local-path` volumes in a state directory, and how their names begin.
 const STORAGE: &str = "storage";
@@ -84,6 +85,29 @@ pub(super) fn delete(
         format!("{}: it may hold other files too; delete it yourself", directory.display())
     }));
     Ok(kept)
+}
+
+/// Deletes [`CONFIG_DIR`], but for mounts and for what [`delete`] has left in it. Returns the mounts that stay.
+pub(super) fn delete_config(machine: &Machine, directories: &Directories) -> anyhow::Result<Vec<String>> {
+    let config = Path::new(CONFIG_DIR);
+    if machine.path(config).is_symlink() {
+        machine.remove(config)?;
+        return Ok(Vec::new());
+    }
+    let mounts: Vec<PathBuf> = machine.mounts().into_iter().map(|mount| mount.point).collect();
+    let mounts = below(machine, config, &mounts);
+    let storages = directories.state.iter().map(|directory| directory.join(STORAGE));
+    let mut left: Vec<PathBuf> =
+        directories.data.union(&directories.state).cloned().chain(storages).collect();
+    left.retain(|directory| machine.exists(directory));
+    let resolved: Vec<PathBuf> = left.iter().map(|directory| machine.resolve(directory)).collect();
+    let spared = [left, below(machine, config, &resolved), mounts.clone()].concat();
+    for entry in machine.entries(config) {
+        remove_except(machine, &entry, &spared)?;
+    }
+    machine.remove_if_empty(config);
+    let unreported = mounts.iter().filter(|mount| mount.as_path() != config && !directories.is_owned(mount));
+    Ok(unreported.map(|mount| format!("{}: it is a mount", mount.display())).collect())
 }
 
 /// Those of the `resolved` paths that are in `directory`, which may be reached through a link, beginning with it.

@@ -102,3 +102,12 @@ fn nothing_is_deleted_while_another_process_uses_a_directory_in_ours() {
     assert!(error.contains("uses /var/lib/litek8s/witness:"), "{error}");
     assert!(fixture.machine.exists(OBJECTS) && fixture.machine.exists(lock));
 }
+
+#[test]
+fn mounts_and_volumes_among_the_configuration_are_spared() {
+    let (volume, mounted) = ("/etc/litek8s/node/storage/pvc-1/file", "/etc/litek8s/shared/file");
+    let others = ["/etc/litek8s/node/node.key", "/etc/litek8s/server.env"];
+    let fixture = server("--node-dir /etc/litek8s/node", &[], &[volume, mounted, others[0], others[1]]);
+    fixture.write("/proc/self/mounts", "a /etc/litek8s/shared nfs rw 0 0\n");
+    assert_eq!(left(&fixture, true, false), [volume, mounted, "/proc/self/mounts"]);
+}
