@@ -1,13 +1,14 @@
-//! Puts the running program where the units find it.
+//! Puts the running program where the units find it, and finds the units that run it.
 
 use std::fs::{self, File};
 use std::io::{self, BufRead, BufReader};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use anyhow::Context;
 use litek8s_daemon::files::Draft;
 
 use crate::machine::Machine;
+use crate::unit::{self, syntax};
 
 /// Where `litek8s install` copies itself.
 pub(crate) const LOCAL: &str = "/usr/local/bin/litek8s";
@@ -15,6 +16,14 @@ pub(crate) const LOCAL: &str = "/usr/local/bin/litek8s";
 pub(crate) const PACKAGED: &str = "/usr/bin/litek8s";
 /// The running program, also when its file has been removed.
 pub(crate) const RUNNING: &str = "/proc/self/exe";
+/// Where the system's units are (`systemd.unit(5)`).
+const UNIT_DIRS: [&str; 5] = [
+    unit::DIRECTORY,
+    "/run/systemd/system",
+    "/usr/local/lib/systemd/system",
+    "/usr/lib/systemd/system",
+    "/lib/systemd/system",
+];
 
 /// The path that the units are to run.
 pub(crate) fn destination(machine: &Machine) -> &'static str {
@@ -43,6 +52,30 @@ pub(crate) fn install(machine: &Machine) -> anyhow::Result<()> {
     copy().with_context(|| format!("failed to write {LOCAL}"))?;
     println!("installed {LOCAL}");
     Ok(())
+}
+
+/// A unit or a drop-in with a command that runs [`LOCAL`].
+pub(crate) fn find_unit(machine: &Machine) -> Option<PathBuf> {
+    let has_extension = |path: &Path, wanted: &str| path.extension().is_some_and(|found| found == wanted);
+    let mut files = Vec::new();
+    for entry in UNIT_DIRS.into_iter().flat_map(|directory| machine.entries(directory)) {
+        if has_extension(&entry, "d") {
+            files.extend(machine.entries(&entry).into_iter().filter(|file| has_extension(file, "conf")));
+        } else if has_extension(&entry, "service") {
+            files.push(entry);
+        }
+    }
+    files.into_iter().find(|file| {
+        let directives = syntax::directives(&machine.read(file).unwrap_or_default());
+        directives.iter().any(|found| found.key.starts_with("Exec") && runs_local(&found.value))
+    })
+}
+
+/// The path may follow a wrapper such as `sh -c`. systemd looks for a bare name in `/usr/local/bin` too.
+fn runs_local(command: &str) -> bool {
+    let command = command.trim_start_matches(['-', '@', '+', '!', ':', '"', '\'']);
+    let words: Vec<&str> = command.split([' ', '\t', '"', '\'']).collect();
+    words.first() == Some(&"litek8s") || words.contains(&LOCAL)
 }
 
 fn is_same(one: &Path, other: &Path) -> io::Result<bool> {

@@ -73,7 +73,10 @@ impl Uninstall {
         if binary::destination(machine) == binary::LOCAL
             || found.iter().any(|(unit, _)| unit.binary == binary::LOCAL)
         {
-            machine.remove(binary::LOCAL)?;
+            match binary::find_unit(machine).filter(|_| machine.exists(binary::LOCAL)) {
+                Some(unit) => kept.push(format!("{}: {} runs it", binary::LOCAL, unit.display())),
+                None => machine.remove(binary::LOCAL)?,
+            }
         }
 
         println!("{}", if found.is_empty() { "no service was installed" } else { "litek8s is removed" });

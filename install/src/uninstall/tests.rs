@@ -111,3 +111,18 @@ fn mounts_and_volumes_among_the_configuration_are_spared() {
     fixture.write("/proc/self/mounts", "a /etc/litek8s/shared nfs rw 0 0\n");
     assert_eq!(left(&fixture, true, false), [volume, mounted, "/proc/self/mounts"]);
 }
+
+#[test]
+fn the_binary_stays_while_another_unit_runs_it() {
+    for (file, command, stays) in [
+        ("witness.service", "/usr/local/bin/litek8s witness", true),
+        ("lb.service", "-litek8s lb", true),
+        ("lb.service.d/override.conf", "/bin/sh -c '/usr/local/bin/litek8s lb $FLAGS'", true),
+        ("other.service", "/opt/litek8s lb --name litek8s", false),
+    ] {
+        let fixture = server("", &[], &[]);
+        fixture.write(&unit::path(file), &format!("[Service]\nExecStart={command}\n"));
+        left(&fixture, false, false);
+        assert_eq!(fixture.machine.exists(binary::LOCAL), stays, "{command}");
+    }
+}
