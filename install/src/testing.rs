@@ -46,6 +46,11 @@ pub(crate) fn program() -> Program {
     Program::new(command(), |words| Ok(command().try_get_matches_from(words)?))
 }
 
+/// A program whose `--config` file is gone.
+pub(crate) fn program_without_config() -> Program {
+    Program::new(command(), |_| Err(anyhow::anyhow!("--config: no such file")))
+}
+
 /// Spaces separate the words; a no-break space stands for a space within one.
 pub(crate) fn flags(role: Role, line: &str) -> Flags {
     let words: Vec<String> = line.split_ascii_whitespace().map(|word| word.replace('\u{a0}', " ")).collect();

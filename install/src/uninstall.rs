@@ -39,7 +39,14 @@ impl Uninstall {
         let (mut directories, mut found) = (Directories::load(machine)?, Vec::new());
         for role in Role::ALL {
             if let Some(installed) = Installed::find(machine, program, role)? {
-                let service = installed.service(program, role)?;
+                let service = installed.service(program, role).with_context(|| {
+                    format!(
+                        "nothing was removed, because the directories of {} are unknown: correct its flags or write its \
+                         --config file anew, and run this again. The file needs only the directories and the server that \
+                         it named, and may be empty",
+                        role.unit()
+                    )
+                })?;
                 directories.add(&service);
                 found.push((installed, service));
             }

@@ -1,7 +1,7 @@
 //! What stays after each kind of removal.
 
 use super::*;
-use crate::testing::{Fixture, program};
+use crate::testing::{Fixture, program, program_without_config};
 
 const OBJECTS: &str = "/var/lib/litek8s/raft/log";
 const VOLUME: &str = "/var/lib/litek8s/agent/storage/pvc-1_default_a/file";
@@ -125,4 +125,15 @@ fn the_binary_stays_while_another_unit_runs_it() {
         left(&fixture, false, false);
         assert_eq!(fixture.machine.exists(binary::LOCAL), stays, "{command}");
     }
+}
+
+#[test]
+fn a_missing_configuration_file_is_reported_with_its_cure() {
+    let fixture = server("", &[], &[OBJECTS]);
+    let before = fixture.files(Path::new("/"));
+    let asked = Uninstall { delete_data: true, delete_volumes: true };
+    let error = format!("{:#}", asked.remove(&fixture.machine, &program_without_config()).unwrap_err());
+    assert!(error.contains("write its --config file anew") && error.ends_with("no such file"), "{error}");
+    assert_eq!(fixture.files(Path::new("/")), before);
+    assert!(fixture.calls().is_empty());
 }
