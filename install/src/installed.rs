@@ -1,13 +1,14 @@
 //! Reads the unit that a machine has already, whether `litek8s install` or a person wrote it.
 
 use std::fmt::Write;
+use std::path::Path;
 
-use anyhow::{Context, ensure};
+use anyhow::{Context, bail, ensure};
 
-use crate::flags::Flags;
+use crate::flags::{self, Flags};
 use crate::machine::Machine;
 use crate::program::Program;
-use crate::service::{Role, Service};
+use crate::service::{PATH_FLAGS, Role, Service};
 use crate::unit;
 use crate::unit::syntax::{self, Directive};
 
@@ -27,12 +28,16 @@ impl Installed {
         let path = unit::path(&role.unit());
         let Some(text) = machine.read_if_exists(&path)? else { return Ok(None) };
         ensure!(!text.is_empty(), "{path} is empty or masked: run `systemctl unmask {}`", role.unit());
-        let (mut line, mut overridden_by) = (exec_start(&text), None);
+        let (mut line, mut overridden_by) = (setting(&text, "ExecStart"), None);
+        let mut directory = setting(&text, "WorkingDirectory");
         for file in machine.entries(unit::drop_ins(&role.unit())) {
             if file.extension().is_some_and(|extension| extension == "conf")
-                && let Some(replacement) = machine.read_if_exists(&file)?.as_deref().and_then(exec_start)
+                && let Some(text) = machine.read_if_exists(&file)?
             {
-                (line, overridden_by) = (Some(replacement), Some(file.display().to_string()));
+                directory = setting(&text, "WorkingDirectory").or(directory);
+                if let Some(replacement) = setting(&text, "ExecStart") {
+                    (line, overridden_by) = (Some(replacement), Some(file.display().to_string()));
+                }
             }
         }
         let read = || -> anyhow::Result<(String, Flags)> {
@@ -46,6 +51,14 @@ impl Installed {
             let file = overridden_by.as_ref().unwrap_or(&path);
             format!("failed to read ExecStart in {file}; write its flags and values out, and run this again")
         })?;
+        if let Some(directory) = directory.filter(|directory| !matches!(directory.as_str(), "" | "/"))
+            && let Some(name) = relative_flag(program, role, &flags)?
+        {
+            bail!(
+                "--{name} of {path} is relative to WorkingDirectory={directory}: write the absolute path in the unit or \
+                 its --config file, and run this again"
+            );
+        }
         Ok(Some(Self { binary, flags, overridden_by }))
     }
 
@@ -55,11 +68,18 @@ impl Installed {
     }
 }
 
-fn exec_start(text: &str) -> Option<String> {
-    syntax::directives(text)
-        .into_iter()
-        .rfind(|directive| directive.key == "ExecStart")
-        .map(|found| found.value)
+/// The first of [`PATH_FLAGS`] with a relative path, in `given` or in their configuration file.
+fn relative_flag<'a>(program: &'a Program, role: Role, given: &Flags) -> anyhow::Result<Option<&'a str>> {
+    let (daemon, parsed) = (program.daemon(role)?, program.parse(role, given).ok());
+    Ok(PATH_FLAGS.into_iter().map(|name| flags::primary(daemon, name)).find(|name| {
+        let value = given.value(name).map(str::to_owned).or_else(|| parsed.as_ref()?.value(name));
+        value.is_some_and(|value| Path::new(&value).is_relative())
+    }))
+}
+
+/// The last value of a setting.
+fn setting(text: &str, key: &str) -> Option<String> {
+    syntax::directives(text).into_iter().rfind(|directive| directive.key == key).map(|found| found.value)
 }
 
 /// A drop-in with the settings of a unit written by hand that `ours` does not make; `None` if there are none.

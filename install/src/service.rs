@@ -18,6 +18,9 @@ pub(crate) const DATA_DIR: &str = "/var/lib/litek8s";
 pub(crate) const STATE_DIR: &str = "/var/lib/litek8s/agent";
 /// A link to the administrator's kubeconfig.
 pub(crate) const KUBECONFIG_LINK: &str = "/etc/litek8s/kubeconfig.yaml";
+/// The flags whose paths the installer uses itself.
+pub(crate) const PATH_FLAGS: [&str; 6] =
+    ["config", "data-dir", "node-dir", "kubeconfig", "agent-token-file", "server-token-file"];
 const WIREGUARD_PORT: u16 = 51820;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -86,7 +89,7 @@ pub(crate) struct Service {
 
 impl Service {
     pub(crate) fn of(role: Role, parsed: &Parsed<'_>) -> anyhow::Result<Self> {
-        // A service's working directory is the root.
+        // A relative path is refused if the service's working directory is not the root.
         let path = |name: &str| parsed.value(name).map(|value| Path::new("/").join(value));
         let port = |name: &str| parsed.value(name).and_then(|value| value.parse::<u16>().ok());
         let sockets = |name: &str| -> Vec<SocketAddr> {

@@ -125,3 +125,17 @@ fn a_unit_that_would_not_work_afterwards_is_left_alone() {
     );
     assert!(refusal(&fixture, Role::Server, "").contains("override.conf replaces the unit's ExecStart"));
 }
+
+#[test]
+fn a_path_relative_to_the_working_directory_is_refused() {
+    let (fixture, path) = (Fixture::new(), unit::path("litek8s-server.service"));
+    let by_hand = |more: &str| format!("[Service]\nExecStart=/usr/local/bin/litek8s apiserver {more}\n");
+    fixture.write(&path, &by_hand("--data-dir data\nWorkingDirectory=/srv"));
+    let error = refusal(&fixture, Role::Server, "");
+    assert!(error.starts_with("--data-dir of") && error.contains("write the absolute path"), "{error}");
+    fixture.write(&path, &by_hand("--node-dir node"));
+    fixture.write(&format!("{path}.d/override.conf"), "[Service]\nWorkingDirectory=/srv\n");
+    assert!(refusal(&fixture, Role::Server, "").contains("is relative to WorkingDirectory=/srv"));
+    fixture.write(&path, &by_hand("--data-dir /srv/data"));
+    fixture.install(Role::Server, "").unwrap();
+}
