@@ -101,7 +101,7 @@ fn find<'a>(config: &'a Value, list: &str, name: &str) -> Option<&'a Value> {
     items(config, list).find(|entry| entry["name"] == name)
 }
 
-fn is_merged(content: &Value) -> bool {
+pub(crate) fn is_merged(content: &Value) -> bool {
     find(content, "extensions", MARK).is_some()
 }
 

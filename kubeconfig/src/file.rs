@@ -19,6 +19,11 @@ pub fn default_path() -> anyhow::Result<PathBuf> {
     if let Some(path) = std::env::split_paths(&named).find(|path| !path.as_os_str().is_empty()) {
         return Ok(path);
     }
+    home_path()
+}
+
+/// `~/.kube/config`; under sudo, that of the calling user.
+pub(crate) fn home_path() -> anyhow::Result<PathBuf> {
     let caller = std::env::var("SUDO_USER").ok().filter(|_| geteuid().is_root());
     let home = caller.and_then(|name| Some(User::from_name(&name).ok()??.dir)).or_else(std::env::home_dir);
     Ok(home.context("there is no home directory: set KUBECONFIG")?.join(".kube/config"))

@@ -3,6 +3,7 @@
 
 mod entries;
 mod file;
+mod target;
 
 use std::path::{Path, PathBuf};
 
@@ -56,7 +57,10 @@ impl Command {
     pub fn run(self) -> anyhow::Result<()> {
         match self {
             Self::Merge { source, server, activate, target: Target { context, kubeconfig } } => {
-                let path = kubeconfig.map_or_else(default_path, Ok)?;
+                let path = match kubeconfig {
+                    Some(path) => path,
+                    None => target::for_merge(default_path()?, source.as_deref(), file::home_path)?,
+                };
                 let mut entries = read_source(source)?;
                 server.into_iter().for_each(|url| entries.set_server(url));
                 let is_current = file::edit(&path, |config| entries.add_to(config, &context, activate))?;
@@ -66,7 +70,10 @@ impl Command {
                 }
             }
             Self::Remove(Target { context, kubeconfig }) => {
-                let path = kubeconfig.map_or_else(default_path, Ok)?;
+                let path = match kubeconfig {
+                    Some(path) => path,
+                    None => target::for_remove(default_path()?, &context, file::home_path)?,
+                };
                 let found = remove(&path, &context)?;
                 anyhow::ensure!(found, "{} has no context {context} that litek8s merged", path.display());
                 println!("removed the context {context} from {}", path.display());
