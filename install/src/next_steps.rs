@@ -7,6 +7,9 @@ use std::path::Path;
 use crate::machine::Machine;
 use crate::service::{KUBECONFIG_LINK, Service};
 
+const TOKEN_HINT: &str =
+    "To keep the token out of ps and the shell's history, use --token-file FILE or LITEK8S_TOKEN.\n";
+
 /// The source address of the default route. Connecting a UDP socket sends nothing.
 pub(crate) fn default_source() -> Option<IpAddr> {
     let towards = |any: IpAddr, to: IpAddr| {
@@ -47,13 +50,13 @@ pub(crate) fn text(machine: &Machine, service: &Service, source: Option<IpAddr>,
     };
     add("a node", &format!("agent --server {url}"), agent_token);
     if service.raft.is_none() {
-        return text + "To let other servers join:\n  litek8s install server --cluster-init\n";
+        return text + TOKEN_HINT + "To let other servers join:\n  litek8s install server --cluster-init\n";
     }
     // All servers use one port.
     let port =
         if listen.port() == 6443 { String::new() } else { format!(" --listen 0.0.0.0:{}", listen.port()) };
     add("a server", &format!("server --server {url}{port}"), server_token);
-    text
+    text + TOKEN_HINT
 }
 
 #[cfg(test)]
@@ -81,5 +84,7 @@ mod tests {
             printed(flags, true).contains("server --server https://[2001:db8::1]:6443 --token for-servers\n")
         );
         assert!(!printed(flags, false).contains("for-"));
+        assert!(single.contains(&format!("--token for-nodes\n{TOKEN_HINT}")), "{single}");
+        assert!(printed(flags, false).ends_with(&format!("--token TOKEN\n{TOKEN_HINT}")));
     }
 }
