@@ -7,7 +7,7 @@
 use std::net::IpAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use litek8s_kernel::Netns;
 
@@ -45,6 +45,16 @@ impl Host {
         let output = self.0.command("sh").unwrap().args(["-ec", &script]).output().unwrap();
         assert!(output.status.success(), "{script}: {output:?}");
         String::from_utf8(output.stdout).unwrap()
+    }
+
+    /// Waits until packets for `address` are delivered. Even without DAD, the kernel adds the local route of an IPv6
+    /// address later, from a work queue.
+    fn await_local(&self, address: &str) {
+        let (family, deadline) = (if address.contains(':') { "-6" } else { "-4" }, Instant::now() + TIMEOUT);
+        while self.sh(&format!("ip {family} route show table local {address}")).is_empty() {
+            assert!(Instant::now() < deadline, "{address} gets no local route");
+            std::thread::sleep(Duration::from_millis(10));
+        }
     }
 
     /// Runs `work` inside the namespace. Its sockets stay there.
@@ -106,6 +116,13 @@ impl Network {
             ));
             pod
         });
+        outside.await_local("fe80::fe");
+        for address in ["fe80::1", "fd68::1", "fd42::1"] {
+            node.await_local(address);
+        }
+        for (pod, number) in pods.iter().zip(PODS) {
+            pod.await_local(&format!("fd42::{number}"));
+        }
         let mut dataplane = Dataplane::open(&node.0).unwrap();
         dataplane.guard.guard(&ports(&PODS.map(attachment), |_| false)).unwrap();
         let network = Self { node, outside, pods, dataplane };
@@ -138,6 +155,7 @@ impl Network {
             "ip addr replace {address} dev eth0{}",
             if address.is_ipv6() { " nodad" } else { "" }
         ));
+        self.outside.await_local(&address.to_string());
         &self.outside
     }
 
