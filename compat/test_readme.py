@@ -35,7 +35,7 @@ def main():
     if os.path.exists("/run/litek8s/dev/default"):
         sys.exit("these commands would remove your dev cluster: run `litek8s dev down` first")
 
-    export = re.search(r"^ *(export KUBECONFIG=.*)$", run("make up"), re.MULTILINE).group(1) + "; "
+    export = re.search(r"^ *(export KUBECONFIG=.* PATH=.*)$", run("make up"), re.MULTILINE).group(1) + "; "
     try:
         for line in tour:
             run(line, export)
