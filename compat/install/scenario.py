@@ -1,5 +1,6 @@
 """The life of an installation on two machines: by the commands of docs/cluster.md, then from units written by hand."""
 
+import base64
 import shlex
 import time
 from collections.abc import Callable
@@ -186,7 +187,9 @@ class Scenario:
         running = [containers(machine) for machine in self.both]
         self.show(self.server, self.manual.next("Upgrade"))
         self.show(self.server, f"litek8s install server --cluster-init --audit-log-path {shlex.quote(ODD_PATH)}")
-        arguments = self.server.run("cat /proc/$(systemctl show --value -p MainPID litek8s-server)/cmdline").split("\0")
+        # The output of a machine loses NUL bytes.
+        encoded = self.server.run("base64 /proc/$(systemctl show --value -p MainPID litek8s-server)/cmdline")
+        arguments = base64.b64decode(encoded).decode().split("\0")
         expect({f"--audit-log-path={ODD_PATH}", "--tls-san=k8s.example.org"} <= set(arguments), f"both in {arguments}")
         self.server.run("systemd-analyze verify /etc/systemd/system/litek8s-*.service 2>&1 | (! grep litek8s)")
         self.expect_service(running)
