@@ -3,6 +3,7 @@
 import json
 import os
 import subprocess
+import sys
 import tempfile
 import time
 from collections.abc import Iterator
@@ -97,8 +98,12 @@ class Node:
                         self.runtime: str = status["nodeInfo"]["containerRuntimeVersion"].replace("://", " ")
                         return
             time.sleep(0.5)
-        log = (self.directory / "node.log").read_text(errors="replace")[-4000:]
-        raise RuntimeError(f"node {name} takes no pods:\n{self.kubectl('describe', 'nodes')}\n{log}")
+        raise RuntimeError(f"node {name} takes no pods:\n{self.kubectl('describe', 'nodes')}")
+
+    def log_end(self) -> str:
+        """The last lines of the spawned programs."""
+        log = self.directory / "node.log"
+        return log.read_text(errors="replace")[-4000:] if log.exists() else ""
 
     def cpu(self) -> float:
         """Seconds used by all processes of the node, also those that have ended."""
@@ -138,5 +143,8 @@ def running(binary: Path) -> Iterator[Node]:
         try:
             node.up()
             yield node
+        except Exception:
+            print(node.log_end(), file=sys.stderr)
+            raise
         finally:
             node.down()

@@ -3,7 +3,6 @@
 Usage: policy.py BINARY [--results DIRECTORY]. POLICY_SAMPLES=N makes a shorter run.
 """
 
-import ctypes
 import json
 import os
 import select
@@ -11,7 +10,6 @@ import socket
 import statistics
 import tempfile
 import time
-from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 from pathlib import Path
 from typing import Any
@@ -19,12 +17,12 @@ from typing import Any
 from pod_api import PodApi, send
 from pod_node import BUSYBOX, Node, output
 from pod_report import main, number
+from service_probe import threads_in
 
 POLICIES = "/apis/networking.k8s.io/v1/namespaces/default/networkpolicies"
 SAMPLES = int(os.environ.get("POLICY_SAMPLES", "300"))
 # Policies that select the same pod beside the one that changes, and the pods that they allow.
 OTHER_POLICIES, OTHER_PODS = 50, 10
-CLONE_NEWNET = 0x40000000
 TIMEOUT = 30
 
 
@@ -40,19 +38,12 @@ def policy(name: str, app: str, peer: str, port: int) -> str:
 
 def udp_socket(pod: Any) -> socket.socket:
     """A socket in the network namespace of a pod's containers."""
-
-    def create(namespace: Path) -> socket.socket:
-        with namespace.open() as file:
-            if ctypes.CDLL(None, use_errno=True).setns(file.fileno(), CLONE_NEWNET):
-                raise OSError(ctypes.get_errno(), "setns")
-        return socket.socket(socket.AF_INET, socket.SOCK_DGRAM)
-
     for process in Path("/proc").glob("[0-9]*"):
         with suppress(OSError):
             is_container = (process / "cmdline").read_bytes().startswith(b"sh\0")
             if is_container and pod["metadata"]["uid"] in (process / "cgroup").read_text():
-                with ThreadPoolExecutor(1) as thread:
-                    return thread.submit(create, process / "ns/net").result()
+                with threads_in(process / "ns/net") as inside:
+                    return inside.submit(socket.socket, socket.AF_INET, socket.SOCK_DGRAM).result()
     raise RuntimeError(f"pod {pod['metadata']['name']} has no process")
 
 

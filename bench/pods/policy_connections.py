@@ -2,6 +2,7 @@
 
 import json
 import os
+import re
 import statistics
 from contextlib import ExitStack, suppress
 from dataclasses import dataclass
@@ -9,7 +10,7 @@ from functools import partial
 from pathlib import Path
 
 from pod_api import IMAGE, PODS, PodApi, send
-from pod_node import Node, running
+from pod_node import Node, output, running
 from pod_report import main, number
 from service_probe import Backend, connects, threads_in, when
 
@@ -75,6 +76,16 @@ def start(node: Node, api: PodApi, name: str) -> tuple[str, Path]:
     raise RuntimeError(f"pod {name} has no process")
 
 
+def remote_address(index: int) -> str:
+    """No two touch, so that none are merged into a range."""
+    return f"198.19.{index // 100}.{2 * (index % 100) + 1}"
+
+
+def has_remote_clients(node: Node) -> bool:
+    rules = output("nsenter", f"--net={node.netns}", "nft", "list", "table", "inet", "litek8s-policy")
+    return len(set(re.findall(r"198\.19\.\d+\.\d+", rules))) == PEERS - 1
+
+
 def add_remote_clients(api: PodApi) -> None:
     """Pods with addresses on a node that has no agent."""
     client = api.connect()
@@ -84,7 +95,7 @@ def add_remote_clients(api: PodApi) -> None:
         metadata = {"name": f"far-{index}", "labels": {"app": "client"}}
         pod = {"apiVersion": "v1", "kind": "Pod", "metadata": metadata, "spec": spec}
         send(client, "POST", PODS, json.dumps(pod))
-        address = f"198.19.{index // 200}.{index % 200 + 1}"
+        address = remote_address(index)
         status = {"phase": "Running", "podIP": address, "podIPs": [{"ip": address}]}
         send(client, "PUT", f"{PODS}/far-{index}/status", json.dumps({**pod, "status": status}))
 
@@ -118,6 +129,7 @@ def compare(binary: Path) -> list[str]:
             add_policies(api, server)
             if server.rules:
                 client.submit(when, f"the policies of {server.name}", partial(is_isolated, backend, address)).result()
+        when("the remote clients in the node's table", partial(has_remote_clients, node))
         for _ in range(ROUNDS):
             for _, address, backend, _, times in targets:
                 times += client.submit(backend.connect_time, (address, PORT), BATCH).result()

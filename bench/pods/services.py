@@ -94,6 +94,8 @@ class KubeProxy:
         self._process.wait(TIMEOUT)
 
     def start_dns(self) -> str:
+        # Its syncs would count as CoreDNS' CPU.
+        self.stop()
         context = json.loads(self._kubeconfig.read_text())["current-context"]
         kubernetes = f"kubernetes cluster.local in-addr.arpa {{\nkubeconfig {self._kubeconfig} {context}\nttl 30\n}}"
         corefile = self._node.directory / "Corefile"
@@ -191,7 +193,8 @@ def measure(node: Node, proxy: Proxy, inside: Executor) -> Figures:
             send(client, "POST", SLICES, endpoint_slice(f"s{number}", PORTS[0]))
         inside.submit(answers, backends[0], services[-1]).result()
         time.sleep(2 * PAUSE)
-        connection[count] = inside.submit(connection_times, backends[0], services[-1]).result()
+        # Early probes of the last Service have left entries without DNAT in conntrack, which a reused port would meet.
+        connection[count] = inside.submit(connection_times, backends[0], services[-2]).result()
 
     changes, client = [], api.connect()
     for number in range(1, CHANGES + 1):
@@ -245,10 +248,11 @@ def table(both: list[Figures]) -> list[str]:
 def compare(binary: Path) -> list[str]:
     with running(binary) as node, threads_in(node.netns) as inside:
         ours = measure(node, Agent(node), inside)
+    print(f"litek8s: {ours}", file=sys.stderr)
     with running(binary) as node, threads_in(node.netns) as inside:
         node.replace_agent_by_kubelet()
         theirs = measure(node, KubeProxy(node), inside)
-    versions = output(KUBE_PROXY, "--version").split()[-1], output(COREDNS, "--version").split()[0]
+    versions = (output(KUBE_PROXY, "--version").split()[-1], output(COREDNS, "--version").split()[0])
     return ["Upstream is kube-proxy {} and {}.".format(*versions), "", *table([ours, theirs]), "", METHOD]
 
 
