@@ -69,7 +69,7 @@ def leaves(schema, part=None, path=()):
 
 
 def table(text, schema):
-    rows = ["| value | default | form | what |", "| --- | --- | --- | --- |"]
+    rows = ["| value | default | type | description |", "| --- | --- | --- | --- |"]
     for path, default, words in values(text):
         words = words.replace("|", "\\|")
         if default is None:

@@ -512,7 +512,7 @@ spec:
               drop: [ALL]
 ---
 # Source: litek8s/templates/agent-policy.yaml
-# All agents have one ServiceAccount; the token of each names its node. Whoever takes a node over gets no further than it.
+# All agents share one ServiceAccount, and each token names its node. A compromised node can write only its own objects.
 apiVersion: admissionregistration.k8s.io/v1
 kind: ValidatingAdmissionPolicy
 metadata:
@@ -577,7 +577,7 @@ spec:
   validationActions: [Deny]
 ---
 # Source: litek8s/templates/cleanup-job.yaml
-# The nodes are clean: before the release goes, this withdraws what the API still says of them.
+# Runs after the agents have cleaned up, before the release is deleted: removes statuses and finalizers.
 apiVersion: batch/v1
 kind: Job
 metadata:

@@ -1444,7 +1444,7 @@ spec:
             severity: warning
 ---
 # Source: litek8s/templates/agent-policy.yaml
-# All agents have one ServiceAccount; the token of each names its node. Whoever takes a node over gets no further than it.
+# All agents share one ServiceAccount, and each token names its node. A compromised node can write only its own objects.
 apiVersion: admissionregistration.k8s.io/v1
 kind: ValidatingAdmissionPolicy
 metadata:

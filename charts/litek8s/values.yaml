@@ -1,9 +1,9 @@
-# The image with the litek8s binary. None is published: scripts/image.sh builds it, you push it to a registry of yours.
+# The image with the litek8s binary. None is published: build it with scripts/image.sh and push it to your registry.
 image:
   repository: ""
-  # The chart's appVersion unless given.
+  # Defaults to the chart's appVersion.
   tag: ""
-  # sha256:…; wins over the tag.
+  # A digest (sha256:…), which overrides the tag.
   digest: ""
   pullPolicy: IfNotPresent
 imagePullSecrets: []
@@ -11,71 +11,71 @@ imagePullSecrets: []
 nameOverride: ""
 fullnameOverride: ""
 
-# The value of the label netwrangler.dev/managed-by of what the controllers make. What has another is left alone.
+# The value of the label netwrangler.dev/managed-by on objects that the controllers create. They ignore objects with another value.
 managerName: netwrangler
 
-# Where pods reach the API server when the address of the Service kubernetes leads nowhere, as without kube-proxy.
+# The API server's address, for clusters where pods cannot reach the Service kubernetes, as without kube-proxy.
 apiServer:
   # An address or name in the API server's certificate.
   host: ""
   # Used with host only.
   port: 6443
 
-# The namespace of the controllers' and the agents' Leases; the release's unless given. Always kube-system beside the
-# controllers that are built into litek8s API servers.
+# The namespace of the controllers' and the agents' Leases; defaults to the release's. It is always kube-system in a
+# litek8s cluster with built-in controllers.
 leaseNamespace: ""
 
-# What the suite does. Switching a part off leaves what it did in place, except for policy.
+# vip, gateways, mesh and policy enable the parts of the suite. Disabling a part, other than policy, leaves its configuration in place.
 vip:
   enabled: true
-  # The controllers take the taint netwrangler.dev/agent-not-ready off a node once its agent is ready. They may patch Nodes
-  # then, and tolerate it.
+  # Remove the taint netwrangler.dev/agent-not-ready from a node once its agent is ready. The controllers then get
+  # permission to patch Nodes, and tolerate the taint.
   startupTaint: false
 gateways:
   enabled: true
 mesh:
-  # The cluster's pod network, over WireGuard: nodes behind routers find each other, directly or through others. Only for a
-  # cluster without another one.
+  # Provide the pod network over WireGuard. Nodes behind NAT connect directly or through a relay. Only for a
+  # cluster without another pod network.
   enabled: false
   # WireGuard's UDP port on every node.
   port: 51820
-  # What Nodes without spec.podCIDRs get theirs from, one network of a family, as in [10.42.0.0/16]. Without any
-  # kube-controller-manager gives them (--allocate-node-cidrs).
+  # The networks that Nodes without spec.podCIDRs get them from, at most one per family, as in [10.42.0.0/16]. If empty,
+  # kube-controller-manager must assign them (--allocate-node-cidrs).
   clusterCIDR: []
-  # Where the container runtime of a node looks for the configuration of its network.
+  # The CNI configuration directory of the nodes' container runtime.
   cniConfigDir: /etc/cni/net.d
 policy:
-  # Enforce NetworkPolicies and ClusterNetworkPolicies (docs/policy.md). Not beside another program that enforces them.
+  # Enforce NetworkPolicies and ClusterNetworkPolicies (docs/policy.md). Do not enable it if another program enforces them.
   enabled: false
-  # Install the definition of ClusterNetworkPolicy, unless Helm finds one. With false the cluster must have it.
+  # Install the ClusterNetworkPolicy CRD unless it exists. With false, the cluster must already have it.
   clusterNetworkPolicyCrd: true
 
 crds:
   # Install the custom resource definitions, and upgrade them with the chart.
   enabled: true
-  # Leave them, and with them every object of theirs, when the release is uninstalled.
+  # Keep the CRDs and their objects when the release is uninstalled.
   keep: true
 
 log:
-  # As in RUST_LOG: info, or info,litek8s_controllers=debug
+  # A filter in the syntax of RUST_LOG, such as info or info,litek8s_controllers=debug.
   filter: info
-  # text or json
+  # The format of log lines.
   format: text
 
 controllers:
-  # One of them works, by a Lease; another takes over at once when it ends, 3 s after its node died, else within 15 s.
+  # One replica is active. A standby takes over at once when it exits, 3 s after its node fails, and otherwise within 15 s.
   replicas: 2
-  # Metrics and health, plain HTTP. [::] is everywhere, by IPv4 too.
+  # The address for metrics and health checks (plain HTTP). [::] means all IPv6 and IPv4 addresses.
   listenAddress: "[::]"
   port: 9478
   resources:
     requests: {cpu: 20m, memory: 32Mi}
     limits: {memory: 512Mi}
   nodeSelector: {kubernetes.io/os: linux}
-  # A new cluster may have no other nodes than those of its control plane.
+  # The default lets the controllers run in a cluster that has only control plane nodes.
   tolerations: [{key: node-role.kubernetes.io/control-plane, operator: Exists, effect: NoSchedule}]
   affinity: {}
-  # Unless something else is given, replicas are on different nodes. One stays Pending while only one of several nodes takes pods.
+  # If empty, replicas run on different nodes. One stays Pending while only one of several nodes is schedulable.
   topologySpreadConstraints: []
   priorityClassName: system-cluster-critical
   podAnnotations: {}
@@ -83,27 +83,27 @@ controllers:
   podDisruptionBudget:
     enabled: true
 
-# A NetworkPolicy (policy.enabled is what enforces them): who may connect to the controllers' pods, and where they may connect to. The agents are on the host's
-# network, where none says anything.
+# A NetworkPolicy for the controllers' pods; policy.enabled or another program must enforce it. The agents use the host's
+# network, to which NetworkPolicies do not apply.
 networkPolicy:
   enabled: false
-  # The ports of the API server, behind its Service and in front of it.
+  # The ports of the API server: that of its Service and that of its endpoints.
   apiPorts: [443, 6443]
-  # Who may read metrics, as in the field "from" of a NetworkPolicy; everybody unless given.
+  # Who may read metrics, as in the field "from" of a NetworkPolicy; everybody if empty.
   metricsFrom: []
 
 agent:
-  # Metrics and health, plain HTTP, on every node.
+  # The port for metrics and health checks (plain HTTP) on every node.
   port: 9479
-  # node: on the node's address; loopback: on 127.0.0.1, where no Prometheus of another node reaches it.
+  # Listen on the node's address, or on 127.0.0.1, where a Prometheus on another node cannot scrape it.
   listen: node
-  # A directory of the node for what the agent must know after its restart. It should go with a reboot, as the kernel's
-  # state does.
+  # A host directory for state that must survive a restart of the agent. A reboot should clear it, as it clears the
+  # kernel's state.
   stateDir: /run/litek8s-agent
-  # Instead of doing its work, every agent removes all it has put into its node's kernel, and is ready when that is done:
-  # the step before the release is uninstalled. No controller runs, and `helm uninstall` withdraws statuses and finalizers.
+  # Set this before uninstalling. Each agent removes its configuration from the kernel and becomes ready when it is done.
+  # No controller runs, and `helm uninstall` removes statuses and finalizers.
   cleanup: false
-  # A ValidatingAdmissionPolicy: an agent writes only what belongs to its own node, though all have one ServiceAccount.
+  # Install a ValidatingAdmissionPolicy that lets each agent write only its own node's objects. All agents share one ServiceAccount.
   restrictToNode: true
   resources:
     requests: {cpu: 20m, memory: 32Mi}
@@ -119,7 +119,7 @@ agent:
   podLabels: {}
 
 metrics:
-  # These three need the Prometheus operator, or for the dashboard Grafana's sidecar.
+  # podMonitor and prometheusRule need the Prometheus operator; dashboard needs Grafana's sidecar.
   podMonitor:
     enabled: false
     interval: 30s
@@ -131,11 +131,11 @@ metrics:
     labels: {}
     # Names of alerts to leave out, as in docs/metrics.md.
     disabled: []
-    # More groups, as in a PrometheusRule.
+    # Additional rule groups, as in a PrometheusRule.
     extraGroups: []
   dashboard:
     enabled: false
     labels: {grafana_dashboard: "1"}
 
-# More objects of yours, rendered as templates.
+# Additional objects, rendered as templates.
 extraObjects: []

@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::schema;
 
-/// One VIP on one node, with everything the node's agent needs to put it in place.
+/// One VIP on one node, with everything the node's agent needs to configure it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, CustomResource, KubeSchema)]
 #[kube(
     group = "netwrangler.dev",
@@ -47,7 +47,7 @@ use crate::schema;
 pub struct VipAddressSpec {
     /// The Service that lists the VIP.
     pub service: VipService,
-    /// Its number within its Service: 1 to 4294967295.
+    /// The VIP's index within its Service: 1 to 4294967295.
     #[schemars(schema_with = "schema::count")]
     pub index: u32,
     /// The VipNetwork the VIP belongs to.
@@ -63,11 +63,12 @@ pub struct VipAddressSpec {
     #[serde(rename = "virtualCIDR")]
     #[schemars(schema_with = "schema::address_with_prefix")]
     pub virtual_cidr: String,
-    /// The router of the network.
+    /// The gateway of the network.
     #[serde(rename = "gatewayIP")]
     #[schemars(schema_with = "schema::ip")]
     pub gateway_ip: String,
-    /// The networks beyond the router whose traffic takes this VIP's way; the smallest list that covers the network's.
+    /// The remote networks whose traffic is routed through this VIP's interface and gateway: the VipNetwork's
+    /// `sourceCIDRs`, without redundant entries.
     #[serde(rename = "sourceCIDRs", default)]
     #[schemars(schema_with = "schema::cidrs")]
     pub source_cidrs: Vec<String>,
@@ -80,7 +81,7 @@ pub struct VipAddressSpec {
     /// The priority of the policy rule, unique on the node: 1 to 32765.
     #[schemars(schema_with = "schema::priority")]
     pub routing_priority: u32,
-    /// Whether the Service's endpoints on the node leave with the VIP as source.
+    /// Whether outgoing connections of the Service's endpoints on the node use the VIP as source address.
     #[serde(default)]
     pub egress_enabled: bool,
 }
@@ -89,38 +90,39 @@ pub struct VipAddressSpec {
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct VipService {
-    /// Its namespace, which is the VipAddress's.
+    /// The Service's namespace, the same as the VipAddress's.
     #[schemars(schema_with = "schema::name")]
     pub namespace: String,
-    /// Its name.
+    /// The Service's name.
     #[schemars(schema_with = "schema::name")]
     pub name: String,
 }
 
-/// What became of a VipAddress.
+/// The observed state of a VipAddress.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct VipAddressStatus {
-    /// The metadata.generation that was judged last.
+    /// The metadata.generation that this status describes.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub observed_generation: Option<i64>,
-    /// Of the agent: `Programmed`, `Announced`, `AddressConflict`, and `Ready` that sums them up.
+    /// `Programmed`, `Announced`, `AddressConflict`, and `Ready`, which summarises them. Written by the agent.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(schema_with = "schema::conditions")]
     pub conditions: Vec<Condition>,
-    /// Of the agent: the hardware address that answers for the VIP. Not set, none does.
+    /// The MAC address that answers for the VIP, if any. Written by the agent.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(max = 17))]
     pub hardware_address: Option<String>,
-    /// Of the controller: the Node that is to have the VIP next. It is said just before this VipAddress is deleted, so that
-    /// the next one can ask whether anybody else has the address while this one still serves.
+    /// The Node that gets the VIP next. The controller sets it just before deleting this VipAddress, so that the next
+    /// node can probe for address conflicts while this one still serves.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(max = 253))]
     pub next_node: Option<String>,
-    /// Of the controller: a move for balance that is wanted and held back. Not set, none is.
+    /// A pending rebalancing move, if any. Written by the controller.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub wanted_move: Option<WantedMove>,
-    /// Of the controller: the pods on the node that leave with this VIP as source. Empty unless `egressEnabled`.
+    /// The pods on the node whose outgoing connections use this VIP as source address. Empty unless `egressEnabled`.
+    /// Written by the controller.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(max = 10_000))]
     pub endpoints: Vec<VipEndpoint>,
@@ -130,25 +132,25 @@ pub struct VipAddressStatus {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct WantedMove {
-    /// The Node it would go to.
+    /// The Node that the VIP would move to.
     #[schemars(schema_with = "schema::name")]
     pub node: String,
-    /// Since when it is wanted without a break.
+    /// When the move became pending.
     #[schemars(schema_with = "schema::time")]
     pub since: Time,
 }
 
-/// A pod that leaves with a VIP as source.
+/// A pod whose outgoing connections use a VIP as source address.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct VipEndpoint {
     /// The pod's address.
     #[schemars(schema_with = "schema::ip")]
     pub address: String,
-    /// The pod's UID; not set when its EndpointSlice does not say.
+    /// The pod's UID; unset if the EndpointSlice does not have it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub uid: Option<String>,
-    /// The pod's name; not set when its EndpointSlice does not say.
+    /// The pod's name; unset if the EndpointSlice does not have it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub name: Option<String>,
 }

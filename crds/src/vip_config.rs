@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::schema;
 
-/// What VIPs may use on every node of the cluster. Without a VipConfig no VIP is placed.
+/// Cluster-wide settings for VIPs. Without a VipConfig no VIP is placed.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, CustomResource, KubeSchema)]
 #[kube(
     group = "netwrangler.dev",
@@ -18,7 +18,7 @@ use crate::schema;
     category = "netwrangler",
     status = "VipConfigStatus",
     derive = "PartialEq",
-    doc = "What VIPs may use on every node of the cluster. Only the one named `default` counts.",
+    doc = "Cluster-wide settings for VIPs. The only VipConfig is named `default`.",
     validation = Rule::new("self.metadata.name == 'default'")
         .message("the only VipConfig of a cluster is named 'default'"),
     printcolumn(name = "Mark", type_ = "integer", json_path = ".spec.firewallMark"),
@@ -54,45 +54,47 @@ pub struct VipConfigSpec {
     #[serde(default = "default_firewall_mark_mask")]
     #[schemars(schema_with = "schema::mark")]
     pub firewall_mark_mask: i64,
-    /// The route table of the first VIP of a node: 1 to 4294967295. The next VIPs get the next tables; 253 to 255 and
-    /// tables of VipGateways are left out.
+    /// The route table of the first VIP of a node: 1 to 4294967295. Further VIPs get the following tables, skipping 253
+    /// to 255 and the tables of VipGateways.
     #[serde(default = "default_route_table")]
     #[schemars(schema_with = "schema::table")]
     pub route_table: i64,
-    /// The priority of the first VIP's policy rule on a node: 1 to 32765. The next VIPs get the next priorities.
+    /// The priority of the first VIP's policy rule on a node: 1 to 32765. Further VIPs get the following priorities.
     #[serde(default = "default_routing_priority")]
     #[schemars(schema_with = "schema::priority")]
     pub routing_priority: i64,
-    /// How many VIPs of one Service a node takes at most: 1 to 4294967295. The mask limits it further.
+    /// The maximum number of VIPs of one Service on one node: 1 to 4294967295. The mask limits it further.
     #[serde(default = "default_max_address_count")]
     #[schemars(schema_with = "schema::count")]
     pub max_address_count: i64,
-    /// The networks of pods and Services, of both families, 1 to 64. Traffic to them never takes a VIP's way.
+    /// The networks of pods and Services, of both families, 1 to 64. Traffic to them is never routed through a VIP's
+    /// route table.
     #[serde(rename = "clusterCIDRs")]
     #[schemars(schema_with = "cluster_cidrs")]
     pub cluster_cidrs: Vec<String>,
-    /// How eagerly VIPs move to where the endpoints are.
+    /// Limits on moving VIPs to the nodes that have the endpoints.
     #[serde(default)]
     pub rebalance: RebalanceSpec,
-    /// How many seconds VIPs stay where they are when their Service has no ready endpoint at all: 0 to 86400.
+    /// How many seconds VIPs stay where they are when their Service has no ready endpoint: 0 to 86400.
     #[serde(default = "default_withdraw_delay_seconds")]
     #[schemars(schema_with = "schema::seconds")]
     pub withdraw_delay_seconds: i64,
-    /// Whether Services of type LoadBalancer that name no `loadBalancerClass` get VIPs too. Only where nobody else serves
-    /// them: no cloud, no MetalLB.
+    /// Whether Services of type LoadBalancer without a `loadBalancerClass` get VIPs too. Enable it only if no other
+    /// load balancer (a cloud's, MetalLB) serves them.
     #[serde(default)]
     pub default_load_balancer: bool,
 }
 
-/// How eagerly VIPs move to where the endpoints are. A VIP that lost its node is placed at once, whatever this says.
+/// Limits on moving VIPs to the nodes that have the endpoints. A VIP that lost its node is placed at once, regardless
+/// of these limits.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct RebalanceSpec {
-    /// How many seconds a move must be wanted without a break before it is made: 0 to 86400.
+    /// How many seconds a move must stay pending before it is made: 0 to 86400.
     #[serde(default = "default_stabilization_seconds")]
     #[schemars(schema_with = "schema::seconds")]
     pub stabilization_seconds: i64,
-    /// How many moves are made in the cluster in any minute: 1 to 4294967295. Not set, no limit.
+    /// The maximum number of moves per minute in the cluster: 1 to 4294967295. Unlimited if unset.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(schema_with = "schema::count")]
     pub max_moves_per_minute: Option<i64>,
@@ -104,18 +106,18 @@ impl Default for RebalanceSpec {
     }
 }
 
-/// What became of a VipConfig.
+/// The observed state of a VipConfig.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct VipConfigStatus {
-    /// The metadata.generation that was judged last.
+    /// The metadata.generation that this status describes.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub observed_generation: Option<i64>,
     /// `Accepted` (False with a reason when the specification cannot be used) and `Ready`.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(schema_with = "schema::conditions")]
     pub conditions: Vec<Condition>,
-    /// The last specification that was accepted. It stays in force while a later one is not.
+    /// The last specification that was accepted. It stays in force while a newer one is rejected.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub accepted: Option<VipConfigSpec>,
 }

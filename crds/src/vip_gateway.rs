@@ -50,7 +50,8 @@ pub struct VipGatewaySpec {
     /// The priority of the gateway's policy rule: 1 to 32765.
     #[schemars(schema_with = "schema::priority")]
     pub routing_priority: i64,
-    /// The pods that lead there. They carry the label `netwrangler.dev/gateway: enabled` as well.
+    /// Selects the pods that forward traffic to the destination. They also need the label `netwrangler.dev/gateway:
+    /// enabled`.
     pub pod_selector: PodSelector,
 }
 
@@ -63,21 +64,21 @@ pub struct PodSelector {
     pub match_labels: BTreeMap<String, String>,
 }
 
-/// What became of a VipGateway.
+/// The observed state of a VipGateway.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct VipGatewayStatus {
-    /// The metadata.generation that was judged last.
+    /// The metadata.generation that this status describes.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub observed_generation: Option<i64>,
-    /// `Accepted` and `Ready` (at least one pod leads there).
+    /// `Accepted` and `Ready` (at least one gateway pod is available).
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(schema_with = "schema::conditions")]
     pub conditions: Vec<Condition>,
-    /// How many pods lead there.
+    /// The number of available gateway pods.
     #[serde(default)]
     pub pods: i64,
-    /// How many nodes apply it, of all: `2/3`.
+    /// The nodes that have applied the gateway, out of all nodes, as in `2/3`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub nodes: Option<String>,
 }
@@ -88,7 +89,7 @@ fn destination(generator: &mut schemars::SchemaGenerator) -> schemars::Schema {
     {
         rules.push(serde_json::json!({
             "rule": "!isCIDR(self) || cidr(self).prefixLength() > 0",
-            "message": "a gateway cannot be the way to everywhere; a destination of prefix length 0 is refused on every node",
+            "message": "a gateway cannot be a default route: the prefix length must be greater than 0",
         }));
     }
     schema

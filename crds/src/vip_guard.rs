@@ -5,7 +5,8 @@ use serde::{Deserialize, Serialize};
 
 use crate::VipEndpoint;
 
-/// The pods of one node that never leave with the node's address. Made by the controller; its name is the node's.
+/// The pods of one node that must never use the node's address as source address. Made by the controller; its name is
+/// the node's.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, CustomResource, KubeSchema)]
 #[kube(
     group = "netwrangler.dev",
@@ -15,13 +16,13 @@ use crate::VipEndpoint;
     shortname = "vipgd",
     category = "netwrangler",
     derive = "PartialEq",
-    doc = "The pods of the node of the same name that never leave with the node's address. Made by the controller.",
+    doc = "The pods on the Node of this name that must never use its address as source. Made by the controller.",
     printcolumn(name = "Pods", type_ = "integer", json_path = ".spec.count"),
     printcolumn(name = "Age", type_ = "date", json_path = ".metadata.creationTimestamp")
 )]
 #[serde(rename_all = "camelCase")]
 pub struct VipGuardSpec {
-    /// How many pods these are.
+    /// The number of entries in `pods`.
     #[schemars(range(min = 0))]
     pub count: i64,
     /// The endpoints on the node of Services with the label `netwrangler.dev/egress: required`.

@@ -53,10 +53,10 @@ use crate::selector::Selector;
     ).message("pool must lie within networkCIDR").field_path(".pool")
 )]
 pub struct VipNetworkSpec {
-    /// The interface on the nodes that VIPs of this network are put on: 1 to 15 characters.
+    /// The node interface that VIPs of this network are assigned to: 1 to 15 characters.
     #[schemars(schema_with = "schema::interface")]
     pub interface: String,
-    /// The router of the network, an address within `networkCIDR`.
+    /// The gateway of the network, an address within `networkCIDR`.
     #[serde(rename = "gatewayIP")]
     #[schemars(schema_with = "schema::ip")]
     pub gateway_ip: String,
@@ -64,23 +64,24 @@ pub struct VipNetworkSpec {
     #[serde(rename = "networkCIDR")]
     #[schemars(schema_with = "schema::cidr")]
     pub network_cidr: String,
-    /// The networks beyond the router whose traffic takes a VIP's way, up to 64, of the family of `networkCIDR`;
-    /// `0.0.0.0/0` (or `::/0`) for all. Entries inside another entry are left out.
+    /// The remote networks whose traffic is routed through a VIP's interface and gateway, up to 64, of the same family
+    /// as `networkCIDR`; `0.0.0.0/0` (or `::/0`) for all. An entry inside another entry is ignored.
     #[serde(rename = "sourceCIDRs", default)]
     #[schemars(schema_with = "schema::cidrs")]
     pub source_cidrs: Vec<String>,
-    /// The addresses for Services of type LoadBalancer that name none: networks (`203.0.113.64/26`), ranges
-    /// (`203.0.113.100-203.0.113.149`) and single addresses within `networkCIDR`, up to 64. Not set, they get none of it.
+    /// The addresses to allocate to Services of type LoadBalancer that request none: networks (`203.0.113.64/26`),
+    /// ranges (`203.0.113.100-203.0.113.149`) and single addresses within `networkCIDR`, up to 64. If unset, none are
+    /// allocated from this network.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(schema_with = "schema::pool")]
     pub pool: Vec<String>,
-    /// The nodes that are on this network; not set, all.
+    /// Selects the nodes that are attached to this network; all nodes if unset.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub node_selector: Option<Selector>,
-    /// The namespaces whose Services may have VIPs of this network, by their labels; not set, all.
+    /// Selects the namespaces whose Services may have VIPs of this network; all namespaces if unset.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub namespace_selector: Option<Selector>,
-    /// Nodes whose interface has another name, up to 1024, one entry a node.
+    /// Overrides `interface` for single nodes: up to 1024 entries, one per node.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(
         length(max = 1024),
@@ -104,30 +105,30 @@ pub struct NodeInterface {
     /// The name of the Node.
     #[schemars(schema_with = "schema::name")]
     pub node_name: String,
-    /// The interface on it: 1 to 15 characters.
+    /// The interface on that node: 1 to 15 characters.
     #[schemars(schema_with = "schema::interface")]
     pub interface: String,
 }
 
-/// What became of a VipNetwork.
+/// The observed state of a VipNetwork.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct VipNetworkStatus {
-    /// The metadata.generation that was judged last.
+    /// The metadata.generation that this status describes.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub observed_generation: Option<i64>,
-    /// `Accepted` (the specification can be used), `Ready` (VIPs are placed on it) and `Degraded` (nodes that should be
-    /// on it cannot serve it).
+    /// `Accepted` (the specification can be used), `Ready` (VIPs are placed on it) and `Degraded` (some selected nodes
+    /// cannot serve it).
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(schema_with = "schema::conditions")]
     pub conditions: Vec<Condition>,
-    /// How many VipAddresses belong to it.
+    /// The number of VipAddresses in this network.
     #[serde(default)]
     pub used_addresses: i64,
-    /// How many addresses of `pool` nobody has. Not set without a pool.
+    /// The number of unallocated addresses in `pool`. Unset without a pool.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub free_addresses: Option<i64>,
-    /// What was left out of `sourceCIDRs`, in words.
+    /// One message for each entry of `sourceCIDRs` that was ignored.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub warnings: Vec<String>,
 }

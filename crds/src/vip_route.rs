@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::schema;
 
-/// A way to a VipGateway's destination: through one pod.
+/// A route to a VipGateway's destination through one pod.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, CustomResource, KubeSchema)]
 #[kube(
     group = "netwrangler.dev",
@@ -16,7 +16,7 @@ use crate::schema;
     shortname = "viprt",
     category = "netwrangler",
     derive = "PartialEq",
-    doc = "A way to a VipGateway's destination: through one pod. Made by the controller.",
+    doc = "A route to a VipGateway's destination through one pod. Made by the controller.",
     printcolumn(name = "Gateway", type_ = "string", json_path = ".spec.gateway"),
     printcolumn(name = "Pod IP", type_ = "string", json_path = ".spec.podIP"),
     printcolumn(name = "Node", type_ = "string", json_path = ".spec.node"),
@@ -28,10 +28,10 @@ use crate::schema;
 #[x_kube(validation = Rule::new("self == oldSelf")
     .message("a VipRoute is never changed; the controller deletes it and makes another"))]
 pub struct VipRouteSpec {
-    /// The VipGateway.
+    /// The name of the VipGateway.
     #[schemars(schema_with = "schema::name")]
     pub gateway: String,
-    /// The pod.
+    /// The gateway pod.
     pub pod: VipRoutePod,
     /// The pod's address.
     #[serde(rename = "podIP")]
@@ -56,10 +56,10 @@ pub struct VipRouteSpec {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct VipRoutePod {
-    /// Its namespace.
+    /// The pod's namespace.
     #[schemars(schema_with = "schema::name")]
     pub namespace: String,
-    /// Its name.
+    /// The pod's name.
     #[schemars(schema_with = "schema::name")]
     pub name: String,
 }

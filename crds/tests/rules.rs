@@ -195,7 +195,7 @@ fn a_gateway_takes_no_table_of_the_kernel_and_not_everything() {
     }
     let said =
         verdict(&VipGateway::crd(), &set(&gateway(), "/spec/destinationCIDR", "0.0.0.0/0".into()), None);
-    assert!(said.contains("cannot be the way to everywhere"), "{said}");
+    assert!(said.contains("cannot be a default route"), "{said}");
 }
 
 #[test]

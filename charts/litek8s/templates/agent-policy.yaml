@@ -1,7 +1,7 @@
 {{- if .Values.agent.restrictToNode }}
 {{- $name := printf "%s-agent" (include "litek8s.clusterName" .) }}
 {{- $labels := include "litek8s.labels" (dict "root" . "component" "agent") }}
-# All agents have one ServiceAccount; the token of each names its node. Whoever takes a node over gets no further than it.
+# All agents share one ServiceAccount, and each token names its node. A compromised node can write only its own objects.
 apiVersion: admissionregistration.k8s.io/v1
 kind: ValidatingAdmissionPolicy
 metadata:

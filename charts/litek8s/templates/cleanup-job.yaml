@@ -1,6 +1,6 @@
 {{- if and .Values.agent.cleanup (not (include "litek8s.hasBuiltInControllers" .)) }}
 {{- $labels := include "litek8s.labels" (dict "root" . "component" "cleanup") }}
-# The nodes are clean: before the release goes, this withdraws what the API still says of them.
+# Runs after the agents have cleaned up, before the release is deleted: removes statuses and finalizers.
 apiVersion: batch/v1
 kind: Job
 metadata:

@@ -53,14 +53,10 @@ impl NatClass {
         match self {
             Self::Unknown => "no two peers with public addresses have been asked yet",
             Self::Open => "other nodes reach this one directly",
-            Self::Firewalled => {
-                "a firewall lets in what was asked for; other nodes reach this one by hole punching"
-            }
-            Self::Easy => {
-                "the router maps the WireGuard port alike for every destination; hole punching works"
-            }
+            Self::Firewalled => "a firewall admits only replies; other nodes reach this one by hole punching",
+            Self::Easy => "the router uses one public port for all destinations; hole punching works",
             Self::Hard => {
-                "the router maps the WireGuard port anew for every destination: forward the UDP port on it to be \
+                "the router uses another public port for each destination (symmetric NAT): forward the UDP port on it to be \
                  reached directly by everybody"
             }
             Self::UdpBlocked => "UDP does not leave this network: allow the WireGuard port outbound",

@@ -7,20 +7,18 @@ use serde_json::Value;
 pub(crate) const PAGE: &str = "../docs/resources.md";
 
 const HEAD: &str = "\
-# Every kind, field by field
+# VIP resource reference
 
-Made from the definitions; `kubectl explain vipnetwork.spec` says the same. What they are for is in [vip.md](vip.md), and
-[samples](samples) has what a first Service needs. A value that does not fit is refused with the field's name.
+Generated from the CustomResourceDefinitions; `kubectl explain vipnetwork.spec` shows the same text. [vip.md](vip.md) explains
+the kinds, and [samples](samples) has the objects for a first Service. An invalid value is refused, and the error names the field.
 ";
 
 /// Who writes the objects of a kind.
 fn written(kind: &str) -> &'static str {
     match kind {
         "VipConfig" | "VipNetwork" | "VipGateway" => "You write it; the controllers write its status.",
-        "VipAddress" => {
-            "Made by the controllers, one for each VIP that has a place; its status is the node's agent's."
-        }
-        _ => "Made by the controllers.",
+        "VipAddress" => "The controllers create one for each placed VIP.",
+        _ => "The controllers create it.",
     }
 }
 
@@ -33,14 +31,14 @@ pub(crate) fn page(definitions: &[CustomResourceDefinition]) -> Result<String, B
         let names = &spec["names"];
         let kind = names["kind"].as_str().unwrap_or_default();
         let schema = &spec["versions"][0]["schema"]["openAPIV3Schema"];
-        let scope = if spec["scope"] == "Cluster" { "of the whole cluster" } else { "in a namespace" };
+        let scope = if spec["scope"] == "Cluster" { "cluster-scoped" } else { "namespaced" };
         let called: Vec<String> = [&names["plural"]]
             .into_iter()
             .chain(names["shortNames"].as_array().into_iter().flatten())
             .map(|name| format!("`{}`", name.as_str().unwrap_or_default()))
             .collect();
         text.push_str(&format!(
-            "\n## {kind}\n\n{} {} It is {scope}; for kubectl {}.\n\n| field | form | what |\n| --- | --- | --- |\n",
+            "\n## {kind}\n\n{} {} It is {scope}; kubectl calls it {}.\n\n| field | type | description |\n| --- | --- | --- |\n",
             // The next sentence says in more detail who writes it.
             described(schema).trim_end_matches(" Made by the controller."),
             written(kind),
@@ -80,9 +78,8 @@ fn form(field: &Value, needed: bool) -> String {
     let kind = field["type"].as_str().unwrap_or_default();
     let mut words = vec![match kind {
         "array" => "list".to_owned(),
-        "object" if field["additionalProperties"]["type"] == "string" => "map of texts".to_owned(),
+        "object" if field["additionalProperties"]["type"] == "string" => "map of strings".to_owned(),
         "string" if field["format"] == "date-time" => "time".to_owned(),
-        "string" => "text".to_owned(),
         other => other.to_owned(),
     }];
     if let Some(values) = field["enum"].as_array() {
