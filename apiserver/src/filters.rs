@@ -174,7 +174,7 @@ impl Pass {
         };
         let answered = answered.unwrap_or_else(|_| {
             // The panic hook has logged the message and the location.
-            tracing::error!("a request handler panicked");
+            tracing::error!("a request handler panicked; the client gets a 500");
             recording.iter().for_each(|recording| recording.panicked());
             Err(Status::internal("this request caused an error in the server; see its log"))
         });

@@ -29,26 +29,26 @@ pub struct Options {
     /// are served as well.
     #[arg(long, value_name = "ADDRESS:PORT", default_value = "127.0.0.1:6443", value_parser = serve::address)]
     pub listen: Vec<SocketAddr>,
-    /// The address that other machines reach this server at; by default the listening address, or with 0.0.0.0 the one
-    /// that this machine has towards the others.
+    /// The address that other machines reach this server at; by default the listening address, or with 0.0.0.0 the
+    /// source address of the route to the other machines.
     #[arg(long, value_name = "ADDRESS")]
     pub advertise_address: Option<IpAddr>,
     /// This machine's own address, or one of each family. Unless --advertise-address is given, other machines use it.
     #[arg(long, value_name = "ADDRESS", value_delimiter = ',')]
     pub node_ip: Vec<IpAddr>,
-    /// Its public address when no interface has it, or one of each family. The API is advertised there instead.
+    /// This machine's public address if no interface has it, or one of each family; the API is advertised at it.
     #[arg(long, value_name = "ADDRESS", value_delimiter = ',')]
     pub node_external_ip: Vec<IpAddr>,
     /// The name of this server; the host's name by default.
     #[arg(long, value_name = "NAME")]
     pub node_name: Option<String>,
-    /// Further host names or addresses for the server's certificate; may be repeated.
+    /// Additional host names or addresses for the server's certificate; may be repeated.
     #[arg(long, value_name = "NAME")]
     pub tls_san: Vec<String>,
     /// Where to write the administrator's kubeconfig, mode 0600; DIR/admin.kubeconfig by default.
     #[arg(long = "write-kubeconfig", visible_alias = "kubeconfig", value_name = "FILE")]
     pub kubeconfig: Option<PathBuf>,
-    /// Let other servers join, and keep what is in the data directory; needed once.
+    /// Let other servers join this one; existing data is kept. Needed only once.
     #[arg(long, conflicts_with_all = ["server", "token", "token_file"])]
     pub cluster_init: bool,
     /// Join the cluster of this server with the token from its DIR/server-token; needed once, and again when all servers
@@ -70,14 +70,14 @@ pub struct Options {
     /// Take regular backups of the whole cluster, encrypted with the passphrase in this file; without it there are none.
     #[arg(long, value_name = "FILE")]
     pub snapshot_passphrase_file: Option<PathBuf>,
-    /// Time between two of these backups, for example 30m or 12h.
+    /// Time between two scheduled backups, for example 30m or 12h.
     #[arg(long, value_name = "DURATION", default_value = "12h", value_parser = interval,
         requires = "snapshot_passphrase_file")]
     pub snapshot_interval: Duration,
-    /// How many of them to keep.
+    /// How many scheduled backups to keep.
     #[arg(long, value_name = "N", default_value = "5", requires = "snapshot_passphrase_file")]
     pub snapshot_keep: NonZeroUsize,
-    /// Where to write them; DIR/snapshots by default.
+    /// Where to write scheduled backups; DIR/snapshots by default.
     #[arg(long, value_name = "DIR", requires = "snapshot_passphrase_file")]
     pub snapshot_dir: Option<PathBuf>,
     /// The server's URL in the administrator's kubeconfig; the first listening address by default.
@@ -99,8 +99,8 @@ pub struct Options {
     #[arg(long, value_name = "BYTES", default_value_t = 1_572_864,
         value_parser = clap::value_parser!(u32).range(65_536..=67_108_864))]
     pub max_object_bytes: u32,
-    /// How many requests are served at a time, watches not counted. The sum of this and the next flag is shared by all
-    /// priority levels; with 0 nobody but administrators is served.
+    /// How many requests are served at a time, watches not counted. All priority levels share the sum of this and
+    /// --max-mutating-requests-inflight; if it is 0, only administrators are served.
     #[arg(long, value_name = "N", default_value_t = 400)]
     pub max_requests_inflight: usize,
     /// Added to --max-requests-inflight.
@@ -121,7 +121,7 @@ pub struct Options {
     /// Timeout of a request in seconds; watches have their own.
     #[arg(long, value_name = "SECONDS", default_value_t = 60, value_parser = litek8s_daemon::duration::seconds::<u64>)]
     pub request_timeout: u64,
-    /// Seconds to go on serving after SIGTERM while /readyz already fails, so that load balancers notice.
+    /// Seconds to keep serving after SIGTERM while /readyz already fails, so that load balancers notice.
     #[arg(long, value_name = "SECONDS", default_value_t = 0, value_parser = litek8s_daemon::duration::seconds::<u64>)]
     pub shutdown_delay: u64,
     /// Seconds that running requests get to finish when the server stops.
@@ -142,7 +142,7 @@ pub struct ControllerOptions {
     /// Store NetworkPolicies and ClusterNetworkPolicies without enforcing them; the same on all servers.
     #[arg(long)]
     pub disable_network_policy: bool,
-    /// How long a node may be silent before it counts as unreachable. Nodes report every 10s.
+    /// How long a node may go without reporting before it is marked unreachable. Nodes report every 10s.
     #[arg(long, value_name = "DURATION", default_value = "40s", value_parser = node_grace)]
     pub node_monitor_grace_period: Duration,
     /// How often each HorizontalPodAutoscaler is compared with its metrics.

@@ -153,7 +153,7 @@ impl Server {
         pki.repin(&server_token).and_then(|()| pki.repin(&agent_token))?;
         let tokens = join_tokens(&server_token, &agent_token, &trust.pin())?;
         if let Err(error) = crate::join::tokens::link(&options.data_dir, &server_token) {
-            tracing::warn!(%error, "failed to link join-token to server-token");
+            tracing::warn!(%error, "failed to link join-token to server-token, continuing");
         }
         let issuer = open_issuer(&identities.directory().join("service-account.key"))?;
         let metrics = ApiMetrics::default();

@@ -137,7 +137,7 @@ impl Session {
     fn apply(&mut self, kind: Kind, object: &Object, json: Option<&[u8]>) {
         let key = Key { namespace: object.key.namespace.clone(), name: object.key.name.clone() };
         let change = Change::parse(kind, key.clone(), json).unwrap_or_else(|error| {
-            tracing::warn!(?kind, %key, %error, "failed to read an object for scheduling");
+            tracing::warn!(?kind, %key, %error, "failed to read an object for scheduling, ignoring its content");
             Change::unreadable(kind, key)
         });
         if let Some(scheduler) = &mut self.scheduler {

@@ -51,7 +51,7 @@ pub struct Asking {
     /// The kubeconfig to use; KUBECONFIG, ~/.kube/config or the pod's ServiceAccount by default
     #[arg(long, value_name = "FILE")]
     pub kubeconfig: Option<PathBuf>,
-    /// The namespace of the agents' Leases; they are looked for in all namespaces by default
+    /// The namespace of the agents' Leases; by default all namespaces are searched
     #[arg(long, value_name = "NAME")]
     pub agent_namespace: Option<String>,
     /// Output format
@@ -62,7 +62,7 @@ pub struct Asking {
 /// Flags of `litek8s vip explain`.
 #[derive(Debug, Clone, Args)]
 pub struct Explain {
-    /// The Service, as NAME, NAMESPACE/NAME or one of its addresses; all Services with virtual IPs unless given
+    /// The Service, as NAME, NAMESPACE/NAME or one of its addresses; by default all Services with virtual IPs
     pub service: Option<String>,
     /// Its namespace
     #[arg(long, short, value_name = "NAME", default_value = "default")]

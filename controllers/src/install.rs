@@ -38,7 +38,10 @@ pub(crate) async fn definition(
         match apply(&api, &settings.manager, wanted).await {
             Ok(_) => {}
             Err(kube::Error::Api(status)) if status.is_forbidden() => {
-                tracing::warn!(definition = name, "not allowed to apply the definition, using what is there");
+                tracing::warn!(
+                    definition = name,
+                    "not allowed to apply the CustomResourceDefinition, using the existing one"
+                );
             }
             Err(error) => return Err(error).with_context(|| format!("applying {name}")),
         }

@@ -191,7 +191,7 @@ impl Election {
                     return;
                 }
                 Ok(Err(error)) => tracing::warn!(%error, "failed to renew the controllers' Lease, retrying"),
-                Err(_) => tracing::warn!("failed to renew the controllers' Lease in time"),
+                Err(_) => tracing::warn!("failed to renew the controllers' Lease in time, retrying"),
             }
             if progress.renewed.elapsed() >= DEADLINE {
                 tracing::error!(

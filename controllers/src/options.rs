@@ -14,34 +14,35 @@ pub struct Options {
     /// The kubeconfig to use; KUBECONFIG, ~/.kube/config or the pod's ServiceAccount by default.
     #[arg(long, value_name = "FILE")]
     pub kubeconfig: Option<PathBuf>,
-    /// The namespace of the Lease that decides which of several controllers works.
+    /// The namespace of the Lease for leader election.
     #[arg(long, value_name = "NAME", env = "POD_NAMESPACE", default_value = "kube-system")]
     pub namespace: String,
-    /// The name that marks what is ours, in the label netwrangler.dev/managed-by.
+    /// The value of the label netwrangler.dev/managed-by on the objects that the controllers create.
     #[arg(long, value_name = "NAME", env = "NETWRANGLER_MANAGER_NAME", default_value = names::DEFAULT_MANAGER)]
     pub manager_name: String,
-    /// The namespace of the agents' own Leases; the agents must be told the same.
+    /// The namespace of the agents' own Leases; the agents need the same value.
     #[arg(long, value_name = "NAME", default_value = names::AGENT_LEASE_NAMESPACE)]
     pub agent_namespace: String,
     /// Place virtual IPs.
     #[arg(long, value_name = "BOOL", default_value_t = true, action = clap::ArgAction::Set)]
     pub vips: bool,
-    /// Take the taint netwrangler.dev/agent-not-ready off Nodes whose agent is ready; needs the right to patch them.
+    /// Remove the taint netwrangler.dev/agent-not-ready from Nodes whose agent is ready; needs permission to patch
+    /// Nodes.
     #[arg(long, value_name = "BOOL", default_value_t = true, action = clap::ArgAction::Set)]
     pub startup_taint: bool,
-    /// Make the routes of VipGateways.
+    /// Create the VipRoutes of VipGateways.
     #[arg(long, value_name = "BOOL", default_value_t = true, action = clap::ArgAction::Set)]
     pub gateways: bool,
-    /// Give Nodes pod networks and route pairs of them through relays; only in a cluster whose pod network is litek8s's.
+    /// Run the mesh controller, which assigns pod CIDRs and relays; only if litek8s provides the pod network.
     #[arg(long, value_name = "BOOL", default_value_t = false, action = clap::ArgAction::Set)]
     pub mesh: bool,
-    /// With --mesh, the networks that Nodes get their pod networks from, one of a family.
+    /// With --mesh, the networks that pod CIDRs are assigned from, at most one per family.
     #[arg(long, value_name = "CIDR", default_value = "10.42.0.0/16", value_delimiter = ',')]
     pub cluster_cidr: Vec<IpNet>,
-    /// With --mesh, give Nodes pod networks; kube-controller-manager may do that as well, and then alone.
+    /// With --mesh, assign pod CIDRs to Nodes; set it to false if kube-controller-manager does that.
     #[arg(long, value_name = "BOOL", default_value_t = true, action = clap::ArgAction::Set)]
     pub allocate_node_cidrs: bool,
-    /// Serve /healthz, /readyz and /metrics on this address, by plain HTTP to whoever reaches it.
+    /// Serve /healthz, /readyz and /metrics on this address, over plain HTTP without authentication.
     #[arg(long = "metrics-listen", visible_alias = "listen", value_name = "ADDRESS:PORT", value_parser = litek8s_daemon::serve::address)]
     pub listen: Option<SocketAddr>,
     /// Do not apply the custom resource definitions; wait for them instead.

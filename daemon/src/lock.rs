@@ -59,7 +59,7 @@ impl DirectoryLock {
                 Ok(None) => tokio::time::sleep(RETRY).await,
                 Ok(held) => return Ok(Self { _held: held }),
                 Err(error) => {
-                    tracing::warn!(directory = %directory.display(), %error, "failed to lock the directory");
+                    tracing::warn!(directory = %directory.display(), %error, "failed to lock the directory, continuing without the lock");
                     return Ok(Self { _held: None });
                 }
             }

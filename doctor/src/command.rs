@@ -17,7 +17,7 @@ pub struct Options {
     /// The kubeconfig to use; KUBECONFIG, ~/.kube/config or the pod's ServiceAccount by default
     #[arg(long, value_name = "FILE")]
     pub kubeconfig: Option<PathBuf>,
-    /// The namespace of the agents' Leases; they are looked for in all namespaces by default
+    /// The namespace of the agents' Leases; by default all namespaces are searched
     #[arg(long, value_name = "NAME")]
     pub agent_namespace: Option<String>,
     /// Only read the API; do not have the nodes probe Services, DNS and their VIPs

@@ -12,7 +12,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(50);
 pub async fn report_readiness(check: impl FnMut() -> Result<(), String>) {
     let Ok(socket) = std::env::var("NOTIFY_SOCKET") else { return };
     if let Err(error) = report(&socket, check).await {
-        tracing::warn!(%error, socket, "failed to notify systemd");
+        tracing::warn!(%error, socket, "failed to notify systemd, which will not see this service as ready");
     }
 }
 

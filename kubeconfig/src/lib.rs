@@ -21,13 +21,13 @@ const SOURCES: [&str; 2] = ["/etc/litek8s/kubeconfig.yaml", "/var/lib/litek8s/ad
 pub enum Command {
     /// Add the cluster of a server's kubeconfig as a context, or bring that context up to date
     Merge {
-        /// The server's kubeconfig, or - for standard input; that of this machine's server unless given
+        /// The server's kubeconfig, or - for standard input; by default that of this machine's server
         #[arg(value_name = "FILE")]
         source: Option<PathBuf>,
         /// Reach the cluster at this URL instead of the one in the file
         #[arg(long, value_name = "URL", value_parser = https_url)]
         server: Option<String>,
-        /// Make it the current context, also if there is one
+        /// Make it the current context, even if another one is set
         #[arg(long = "use")]
         activate: bool,
         /// Where to add it.

@@ -30,10 +30,10 @@ pub struct Options {
     /// Check servers only by connecting, instead of asking for /readyz
     #[arg(long)]
     pub tcp_check: bool,
-    /// Where to keep the list of learned servers, for a start while those given are unreachable
+    /// Where to save the list of discovered servers, which is used at a start when the given ones are unreachable
     #[arg(long = "data-dir", visible_alias = "state-dir", value_name = "DIR")]
     pub state_dir: Option<PathBuf>,
-    /// Serve /healthz, /readyz and /metrics on this address, by plain HTTP to whoever reaches it
+    /// Serve /healthz, /readyz and /metrics on this address, over plain HTTP without authentication
     #[arg(long, value_name = "ADDRESS:PORT", value_parser = serve::address)]
     pub metrics_listen: Option<SocketAddr>,
 }

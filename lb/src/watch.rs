@@ -182,9 +182,13 @@ fn note(known: &mut Known, health: Health, why: &str) {
     let server = &known.backend.server;
     match health {
         Health::Ready | Health::Unknown => tracing::info!(%server, "ready"),
-        Health::Unready | Health::Stopping => tracing::warn!(%server, why, "not ready"),
-        Health::Gone => tracing::warn!(%server, why, "does not answer"),
-        Health::Former => tracing::warn!(%server, "not used: its cluster was recovered without it"),
+        Health::Unready | Health::Stopping => {
+            tracing::warn!(%server, why, "server is not ready, preferring others")
+        }
+        Health::Gone => tracing::warn!(%server, why, "server does not answer, preferring others"),
+        Health::Former => {
+            tracing::warn!(%server, "the cluster was recovered without this server, skipping it")
+        }
     }
     known.standing = Standing { health, since: Instant::now(), fresh: true };
 }

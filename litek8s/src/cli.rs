@@ -53,7 +53,8 @@ pub(crate) enum Command {
     },
     /// Set this machine up as a server or a node under systemd; without a subcommand, upgrade what is installed
     Install(litek8s_install::Install),
-    /// Remove the services, pods and network configuration of this machine; data and volumes stay unless asked for
+    /// Remove the services, pods and network configuration of this machine; data and volumes are kept unless a flag
+    /// deletes them
     Uninstall(litek8s_install::Uninstall),
     /// Import, list and remove the container images of this machine
     Image(litek8s_node_agent::ImageCommand),
@@ -77,7 +78,7 @@ pub(crate) enum Command {
         policy: litek8s_controllers::PolicyOptions,
         #[command(flatten)]
         election: litek8s_controllers::ElectionOptions,
-        /// Withdraw the statuses and finalizers of uninstalled controllers and agents, then exit
+        /// Remove the statuses and finalizers of uninstalled controllers and agents, then exit
         #[arg(long)]
         cleanup: bool,
     },
@@ -93,7 +94,7 @@ pub(crate) enum Command {
     /// Check, rotate and revoke certificates, and replace the CA
     #[command(subcommand, mut_subcommand("check", with_output))]
     Certificate(litek8s_apiserver::pki::CertificateCommand),
-    /// Start and break a throw-away cluster of several nodes on this machine
+    /// Run a disposable cluster of several nodes on this machine, and inject faults into it
     Dev(litek8s_lab::Options),
     /// Inspect virtual IPs: where they are and why, and what is wrong
     #[command(subcommand)]
@@ -103,7 +104,7 @@ pub(crate) enum Command {
     Policy(Policy),
     /// Query the metrics of servers, nodes and pods with PromQL, as a table or a plot
     Query(litek8s_monitoring::QueryCommand),
-    /// Check servers, nodes, pods, the mesh, Services, DNS and VIPs, and name the cause and cure of what is wrong
+    /// Check servers, nodes, pods, the mesh, Services, DNS and VIPs, and show the cause and the fix of each problem
     Doctor(litek8s_doctor::Options),
     /// Show the nodes, why some do not reach each other directly, and the workloads with their pods
     Tree(litek8s_controllers::inspect::Tree),
@@ -130,7 +131,7 @@ pub(crate) enum Server {
     List(litek8s_apiserver::servers::command::List),
     /// Remove an API server from the cluster, whether it runs or not
     Remove(litek8s_apiserver::servers::command::Remove),
-    /// Make the last server a cluster of its own when a majority is lost for good; shows first what may be lost
+    /// Turn a surviving server into a new cluster after a majority is permanently lost; first shows what may be lost
     Recover(litek8s_apiserver::servers::recover::Recover),
     /// Back up the whole cluster into one encrypted file, and restore it
     #[command(subcommand)]
@@ -153,7 +154,7 @@ pub(crate) enum Vip {
     Explain(litek8s_controllers::inspect::Explain),
     /// Show which virtual IPs a drain of a node would move, and where to
     Drain(litek8s_controllers::inspect::Drain),
-    /// Show what is wrong, or may become so, with virtual IPs and gateways on all nodes
+    /// Show problems and risks of virtual IPs and gateways on all nodes
     Doctor(litek8s_controllers::inspect::Doctor),
     /// Show what the agent of this machine would change in its kernel now
     Diff(litek8s_node_agent::DiffOptions),

@@ -26,7 +26,7 @@ impl InClusterPort {
             if self.in_cluster_port.is_none()
                 && let Err(error) = TcpListener::bind(address)
             {
-                tracing::warn!(%address, %error, "failed to open the in-cluster port");
+                tracing::warn!(%address, %error, "failed to open the in-cluster port, continuing without it");
                 continue;
             }
             listen.push(address);

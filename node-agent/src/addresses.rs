@@ -63,7 +63,10 @@ impl NodeAddresses {
             if let Err(error) = self.watch().await
                 && !std::mem::replace(&mut failing, true)
             {
-                tracing::warn!(error = format!("{error:#}"), "failed to watch the node's addresses");
+                tracing::warn!(
+                    error = format!("{error:#}"),
+                    "failed to watch the node's addresses, retrying"
+                );
             }
             tokio::time::sleep(RETRY).await;
         }

@@ -24,17 +24,18 @@ pub struct Options {
     /// Use this kubeconfig instead of joining
     #[arg(long, value_name = "FILE")]
     pub kubeconfig: Option<PathBuf>,
-    /// Use the ServiceAccount of the pod this runs in. The Node and its Lease are its kubelet's then: they are only read
+    /// Use the ServiceAccount of the pod this runs in. The Node and its Lease then belong to the kubelet, and the agent
+    /// only reads them
     #[arg(long)]
     pub in_cluster: bool,
-    /// The namespace of the agents' own Leases; the controllers must be told the same
+    /// The namespace of the agents' own Leases; the controllers need the same value
     #[arg(long, value_name = "NAMESPACE", default_value = names::AGENT_LEASE_NAMESPACE)]
     pub agent_namespace: String,
-    /// The name of this node; the host's name unless given
+    /// The name of this node; the host's name by default
     #[arg(long, value_name = "NAME")]
     pub node_name: Option<String>,
-    /// The address other nodes reach this one by, or one of each family (ADDRESS,ADDRESS); unless given, the source
-    /// of the default routes, which is followed when DHCP changes it
+    /// The address other nodes reach this one by, or one of each family (ADDRESS,ADDRESS); by default the source
+    /// address of the default routes, updated when DHCP changes it
     #[arg(long, value_name = "ADDRESS", value_delimiter = ',')]
     pub node_ip: Vec<IpAddr>,
     /// The public address of this node when no interface has it, as in many clouds, or one of each family
@@ -50,11 +51,12 @@ pub struct Options {
     /// Whether to ask this node's router to forward the mesh's port, by PCP, NAT-PMP or UPnP; agents with --in-cluster never do
     #[arg(long, value_name = "BOOL", default_value_t = true, action = clap::ArgAction::Set)]
     pub port_mapping: bool,
-    /// Whether this node's pods are reached by the WireGuard mesh; unless given, they are where the agent registers the Node
+    /// Whether this node's pods are reached through the WireGuard mesh; by default true if the agent registers the Node
+    /// itself
     #[arg(long, value_name = "BOOL")]
     pub mesh: Option<bool>,
-    /// With --in-cluster and --mesh, the directory where the node's container runtime looks for the configuration of its
-    /// network (/etc/cni/net.d): it is told to connect pods by the plugins `bridge`, `host-local` and `portmap`
+    /// With --in-cluster and --mesh, the CNI configuration directory of the node's container runtime (/etc/cni/net.d).
+    /// The agent writes a configuration there that uses the plugins `bridge`, `host-local` and `portmap`
     #[arg(long, value_name = "DIR")]
     pub cni_config_dir: Option<PathBuf>,
     /// Where the certificate and the last known state are kept
@@ -66,7 +68,7 @@ pub struct Options {
         default_value = "/var/lib/litek8s/agent"
     )]
     pub state_dir: PathBuf,
-    /// Serve /healthz, /readyz and /metrics on this address, by plain HTTP to whoever reaches it
+    /// Serve /healthz, /readyz and /metrics on this address, over plain HTTP without authentication
     #[arg(long = "metrics-listen", visible_alias = "listen", value_name = "ADDRESS:PORT", value_parser = litek8s_daemon::serve::address)]
     pub listen: Option<SocketAddr>,
     /// Remove everything the agent has put into the kernel, and exit. With --metrics-listen, keep running and report
@@ -110,10 +112,10 @@ impl ComponentOptions {
 #[derive(Debug, Clone, clap::Args)]
 #[command(group(clap::ArgGroup::new("server").args(["join", "kubeconfig"])))]
 pub struct DiffOptions {
-    /// The node, which is this machine
+    /// The name of this machine's Node
     pub node: String,
-    /// The API server; unless given, the one that the agent of this machine uses, else that of KUBECONFIG,
-    /// ~/.kube/config or the pod's ServiceAccount
+    /// The API server; by default the one that the agent of this machine uses, else that of KUBECONFIG, ~/.kube/config
+    /// or the pod's ServiceAccount
     #[arg(long = "server", visible_alias = "join", value_name = "URL")]
     pub join: Option<String>,
     /// The token for `join`

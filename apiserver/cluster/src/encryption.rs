@@ -110,7 +110,7 @@ impl Encryption {
             );
             if let Some(error) = error {
                 if before.as_ref() != Some(&error) {
-                    tracing::warn!(error, "failed to encrypt the log and the snapshot");
+                    tracing::warn!(error, "failed to encrypt the Raft log and snapshot, retrying");
                 }
                 tokio::time::sleep(RETRY).await;
             } else {

@@ -24,7 +24,7 @@ pub struct Recover {
     /// The data directory of this server, which must not run.
     #[arg(long, value_name = "DIR", default_value = "/var/lib/litek8s")]
     pub data_dir: PathBuf,
-    /// Do it; without this flag only show what would be lost.
+    /// Recover; without this flag only show what would be lost.
     #[arg(long)]
     pub yes: bool,
 }

@@ -52,7 +52,7 @@ pub struct Save {
 pub struct Verify {
     /// The snapshot.
     pub file: PathBuf,
-    /// The file of its passphrase.
+    /// File with the snapshot's passphrase.
     #[arg(long, value_name = "FILE")]
     pub passphrase_file: PathBuf,
 }
@@ -62,7 +62,7 @@ pub struct Verify {
 pub struct Restore {
     /// The snapshot.
     pub file: PathBuf,
-    /// The file of its passphrase.
+    /// File with the snapshot's passphrase.
     #[arg(long, value_name = "FILE")]
     pub passphrase_file: PathBuf,
     /// The data directory of the new server; there must be no cluster in it yet.

@@ -49,7 +49,7 @@ pub struct Options {
     /// Address and port for the API servers.
     #[arg(long, value_name = "ADDRESS:PORT", default_value = "0.0.0.0:6444", value_parser = serve::address)]
     pub listen: SocketAddr,
-    /// The address that the servers reach this machine at; by default the one it has towards them.
+    /// The address that the servers reach this machine at; by default the source address of the route to them.
     #[arg(long, value_name = "ADDRESS")]
     pub advertise_address: Option<IpAddr>,
     /// The name of the witness, which no server may have; the host's name by default.
@@ -64,7 +64,7 @@ pub struct Options {
     /// The timers of Raft.
     #[command(flatten)]
     pub heartbeat: Heartbeat,
-    /// Serve /healthz, /readyz and /metrics on this address, by plain HTTP to whoever reaches it.
+    /// Serve /healthz, /readyz and /metrics on this address, over plain HTTP without authentication.
     #[arg(long, value_name = "ADDRESS:PORT", value_parser = serve::address)]
     pub metrics_listen: Option<SocketAddr>,
 }

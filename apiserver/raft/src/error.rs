@@ -34,7 +34,7 @@ pub enum OpenError {
     #[error("the snapshot")]
     Snapshot(#[from] SnapshotError),
     /// The cluster was recovered without this server, which has to join again as a new member.
-    #[error("the cluster of {directory} was recovered without this server, which has to join it anew")]
+    #[error("the cluster of {directory} was recovered without this server, which has to join it again")]
     Superseded {
         /// The directory.
         directory: String,

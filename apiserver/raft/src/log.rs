@@ -142,7 +142,7 @@ impl Shared {
     /// Records the first error. The log refuses all later writes.
     pub(crate) fn fail(&self, error: &io::Error) {
         if self.failure.set(error.to_string()).is_ok() {
-            tracing::error!(%error, "the raft log cannot be written; this server stops writing");
+            tracing::error!(%error, "failed to write the Raft log; this server stops writing");
         }
     }
 
@@ -161,7 +161,7 @@ impl Shared {
         let mut blocked = self.blocked();
         match (&*blocked, &error) {
             (None, Some(error)) => {
-                tracing::error!(%error, "failed to write the raft log; this server waits until it can")
+                tracing::error!(%error, "failed to write the Raft log, retrying; writes wait")
             }
             (Some(_), None) if self.failure.get().is_none() => {
                 tracing::info!("the raft log is written again")
@@ -369,7 +369,7 @@ impl Log {
         loop {
             match self.read(range.clone()) {
                 Err(error) if is_transient(&error) && !self.shared.closing() => {
-                    tracing::warn!(%error, "failed to read the raft log; it is tried again");
+                    tracing::warn!(%error, "failed to read the Raft log, retrying");
                     tokio::time::sleep(RETRY).await;
                 }
                 read => return read,

@@ -232,7 +232,7 @@ impl RaftStateMachine<TypeConfig> for Machine {
             match installed.await {
                 // This ends with the replica, whose snapshots then refuse to be written.
                 Err(error) if is_transient(&error) => {
-                    tracing::warn!(%error, "failed to install the leader's snapshot; it is tried again");
+                    tracing::warn!(%error, "failed to install the leader's snapshot, retrying");
                     tokio::time::sleep(RETRY).await;
                 }
                 installed => break installed?,
@@ -269,7 +269,7 @@ impl RaftSnapshotBuilder<TypeConfig> for Builder {
             match blocking(self.flushing, move || snapshots.save(&state)).await {
                 Ok((meta, snapshot)) => return Ok(Snapshot { meta, snapshot }),
                 Err(error) if is_full(&error) => {
-                    tracing::warn!(%error, "failed to write a snapshot; the log is kept until one fits");
+                    tracing::warn!(%error, "failed to write a Raft snapshot; the log is kept until there is space");
                     tokio::time::sleep(FULL).await;
                     self.snapshots.ask();
                     let (meta, snapshot) = self.snapshots.current_or_empty();

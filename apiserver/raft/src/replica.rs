@@ -327,7 +327,7 @@ impl Replica {
         // openraft may be waiting for a write that waits for disk space.
         self.inner.log.stop_waiting();
         if self.inner.raft.shutdown().await.is_err() {
-            tracing::error!("the task of raft panicked");
+            tracing::error!("the Raft task panicked; the shutdown continues");
         }
         for task in [&self.inner.observer, &self.inner.watcher] {
             let task = task.lock().unwrap_or_else(PoisonError::into_inner).take();
@@ -344,7 +344,7 @@ impl Replica {
             Ok(())
         });
         if stopped.await.is_err() {
-            tracing::error!("the log did not stop");
+            tracing::error!("failed to stop the Raft log; the shutdown continues");
         }
         self.inner.disk.release();
     }

@@ -68,7 +68,9 @@ impl Current {
     fn set(&self, identity: &Identity) {
         match certified_key(identity) {
             Ok(key) => *self.0.write().unwrap_or_else(PoisonError::into_inner) = Some(Arc::new(key)),
-            Err(error) => tracing::error!(%error, "failed to load the front proxy's certificate"),
+            Err(error) => {
+                tracing::error!(%error, "failed to load the front proxy's certificate, keeping the last one")
+            }
         }
     }
 }

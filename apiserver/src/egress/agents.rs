@@ -133,7 +133,11 @@ pub(crate) async fn keep(nodes: &Nodes, node: &str, upgrade: OnUpgrade) {
         Err(_) => return tracing::info!(node, "a node's connection took too long"),
     };
     let Some(connected) = nodes.enter(node, sender) else {
-        return tracing::warn!(node, limit = MAX_NODES, "too many nodes are connected");
+        return tracing::warn!(
+            node,
+            limit = MAX_NODES,
+            "too many nodes are connected; logs and exec fail on this one"
+        );
     };
     tracing::info!(node, "the node is connected for streams");
     let ended = tokio::select! {

@@ -51,7 +51,7 @@ impl Strategy for CustomObjects {
         let rules = self.rules.get_or_init(|| {
             let (rules, errors) = Rules::compile(&self.schema, "spec.versions.schema.openAPIV3Schema");
             for error in errors {
-                tracing::error!(%error, resource = %cx.resource.group_resource(), "failed to compile a stored validation rule");
+                tracing::error!(%error, resource = %cx.resource.group_resource(), "failed to compile a stored validation rule, skipping it");
             }
             rules
         });

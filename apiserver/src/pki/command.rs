@@ -34,7 +34,7 @@ pub enum CertificateCommand {
         #[command(flatten)]
         waiting: Waiting,
     },
-    /// Withdraw all certificates that a user has got so far, on all servers
+    /// Revoke all certificates issued to a user so far, on all servers
     Revoke {
         /// The user as `kubectl auth whoami` shows it; system:admin for every copy of admin.kubeconfig
         user: String,
@@ -44,10 +44,10 @@ pub enum CertificateCommand {
     },
     /// Replace the cluster's CA. The old one stays trusted until this is run again with --finish
     RotateCa {
-        /// Stop trusting the old CA, and so every kubeconfig with a certificate of it
+        /// Stop trusting the old CA, which invalidates every kubeconfig with a certificate from it
         #[arg(long)]
         finish: bool,
-        /// Finish although some nodes have no certificate of the new CA yet
+        /// Finish even if some nodes have no certificate from the new CA yet
         #[arg(long, requires = "finish")]
         force: bool,
         /// Whom to ask, and how long to wait.
@@ -59,7 +59,7 @@ pub enum CertificateCommand {
 /// Whom to ask for a change, and how long to watch it.
 #[derive(Debug, Clone, Args)]
 pub struct Waiting {
-    /// How long to wait until the change is applied everywhere; it goes on without this command
+    /// How long to wait until the change is applied everywhere; the operation continues after a timeout
     #[arg(long, value_name = "SECONDS", default_value_t = 120, value_parser = litek8s_daemon::duration::seconds::<u32>)]
     timeout: u32,
     #[command(flatten)]

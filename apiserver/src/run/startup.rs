@@ -156,7 +156,7 @@ impl Startup {
         cluster.extend(changes.clone());
         if let Some(differences) = settings::differences(&self.given, &cluster) {
             tracing::warn!(
-                "{differences}: the cluster's value is used; remove the flag, or change it to change that"
+                "{differences}: the cluster's value is used; remove the flag, or give it a new value to change the cluster's"
             );
         }
         let mut applied = cluster.clone();

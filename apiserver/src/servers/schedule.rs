@@ -126,7 +126,7 @@ pub(crate) async fn take_snapshots(api: Arc<Api>, schedule: Option<Schedule>, st
     if let Err(error) = schedule.remove_drafts()
         && error.kind() != std::io::ErrorKind::NotFound
     {
-        tracing::warn!(%error, "failed to remove an unfinished snapshot");
+        tracing::warn!(%error, "failed to remove an unfinished snapshot, continuing");
     }
     // The metric starts with the newest existing snapshot. Otherwise an alert on old snapshots would fire after every
     // start.

@@ -50,7 +50,7 @@ pub(crate) enum Command {
         #[arg(long)]
         merge_kubeconfig: bool,
     },
-    /// Give the images of an archive to all nodes
+    /// Import the images of an archive on all nodes
     Load {
         #[command(flatten)]
         cluster: Cluster,
@@ -66,7 +66,7 @@ pub(crate) enum Command {
         #[arg(value_name = "MEMBER")]
         member: Member,
     },
-    /// Start a killed one again
+    /// Start a killed server, witness or agent again
     Start {
         #[command(flatten)]
         cluster: Cluster,
@@ -109,7 +109,7 @@ pub(crate) enum Command {
         /// The UDP port
         #[arg(long, default_value_t = WIREGUARD)]
         port: u16,
-        /// The node; the first one behind the router unless given
+        /// The node; by default the first one behind the router
         #[arg(long, value_name = "NODE")]
         to: Option<Member>,
         /// Remove the port forwarding
@@ -238,7 +238,7 @@ pub(crate) struct PodOptions {
     /// The Pod's name
     #[arg(value_name = "NAME")]
     pub(crate) pod: String,
-    /// A label of the Pod; may be given again
+    /// A label of the Pod; may be repeated
     #[arg(long = "label", value_name = "KEY=VALUE", value_parser = label)]
     pub(crate) labels: Vec<(String, String)>,
     /// The command and its arguments
@@ -260,7 +260,7 @@ pub(crate) struct Between {
     /// The other one
     #[arg(value_name = "OTHER")]
     pub(crate) to: Member,
-    /// Only what MEMBER sends to OTHER
+    /// Only the packets from MEMBER to OTHER
     #[arg(long)]
     pub(crate) one_way: bool,
 }

@@ -198,7 +198,7 @@ fn indirect(from: &Member<'_>, to: &Member<'_>) -> (String, Option<&'static str>
             Some("allow the WireGuard port outbound"),
         )
     } else if ends.iter().all(|(_, nat)| *nat == NatClass::Hard) {
-        (format!("{seen}; both routers map every destination anew"), Some("forward the UDP port on one"))
+        (format!("{seen}; both routers are symmetric NATs"), Some("forward the UDP port on one"))
     } else {
         (seen, None)
     }

@@ -214,9 +214,9 @@ mod tests {
         let expected = "\
 ├─ nodes
 │ ├─ Node a Ready, 2 pods, pods 10.42.1.0/24, NAT EndpointDependent, overlay: b via cloud
-│ │ └─ to b via cloud: probes get through in neither direction; both routers map every destination anew: forward the UDP port on one
+│ │ └─ to b via cloud: probes get through in neither direction; both routers are symmetric NATs: forward the UDP port on one
 │ ├─ Node b Ready, 0 pods, pods 10.42.1.0/24, NAT EndpointDependent, overlay: a via cloud
-│ │ └─ to a via cloud: probes get through in neither direction; both routers map every destination anew: forward the UDP port on one
+│ │ └─ to a via cloud: probes get through in neither direction; both routers are symmetric NATs: forward the UDP port on one
 │ └─ Node cloud Ready, 0 pods, pods 10.42.1.0/24, relay
 └─ workloads
   └─ Namespace shop

@@ -37,7 +37,7 @@ impl fmt::Display for Conflict {
             ),
             Self::Network(holder, network) => write!(
                 f,
-                "Node {holder}, which is older, has the pod network {network} too: delete this Node, so that it joins anew"
+                "Node {holder}, which is older, has the pod network {network} too: delete this Node, so that it joins again"
             ),
         }
     }

@@ -78,7 +78,7 @@ async fn write(client: &Client, mut receiver: mpsc::Receiver<(Report, Timestamp)
             .collect();
         for result in join_all(writes).await {
             if let Err(error) = result {
-                tracing::warn!(error = brief(&error), "failed to write Event");
+                tracing::warn!(error = brief(&error), "failed to write Event, dropping it");
             }
         }
     }

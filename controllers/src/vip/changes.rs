@@ -150,7 +150,7 @@ fn difference(facts: &Facts, service: &ServiceFact, claim: &Claim<'_>, place: &P
     }
     let owners = [&service.uid, &network.fact.uid];
     (facts.manager.is_empty() || !owners.into_iter().all(|owner| object.owners.contains(owner)))
-        .then(|| "its Service or VipNetwork was made anew".to_owned())
+        .then(|| "its Service or VipNetwork was recreated".to_owned())
 }
 
 /// Those VipAddresses of `anew` that carry no finalizer of others, so that their deletion takes effect at once.

@@ -139,7 +139,7 @@ impl Executor {
         let written: Vec<Written<'_>> = done.into_iter().flatten().collect();
         self.note(written.iter().filter_map(Written::note), now);
         if tokio::time::timeout(PATIENCE, shown(caches, &written)).await.is_err() {
-            tracing::warn!("the watch of VipAddresses is behind what was written");
+            tracing::warn!("the watch of VipAddresses lags behind the last writes, continuing");
         }
         stay
     }

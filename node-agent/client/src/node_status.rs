@@ -156,7 +156,7 @@ impl NodeWriter<'_> {
             && !node.metadata.labels.contains_key(register::AGENT_LABEL)
             && let Err(error) = register::label_node(&self.kube, self.name).await
         {
-            tracing::warn!(%error, label = register::AGENT_LABEL, "failed to label the Node");
+            tracing::warn!(%error, label = register::AGENT_LABEL, "failed to label the Node, retrying");
         }
         // The Lease is renewed even if the status is refused.
         let written = self.write_status(reported, node.status.unwrap_or_default()).await;

@@ -91,7 +91,7 @@ impl Source {
             if doubt.lost(ready, begun, Instant::now())
                 && let Some(other) = credentials.find_other().await
             {
-                tracing::warn!(lost = %server, server = %other, "the API server is lost; another one is used");
+                tracing::warn!(lost = %server, server = %other, "the API server is lost, switching to another one");
                 servers.choose(other);
                 return;
             }
@@ -117,7 +117,7 @@ impl Source {
             match Box::pin(credentials.refresh(client)).await.map_err(|error| format!("{error:#}")) {
                 Ok(true) => return,
                 Err(error) if error != reported => {
-                    tracing::warn!(error, "failed to renew the node's certificate");
+                    tracing::warn!(error, "failed to renew the node's certificate, retrying");
                     reported = error;
                 }
                 Ok(false) | Err(_) => {}

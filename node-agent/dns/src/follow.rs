@@ -69,7 +69,7 @@ fn configure(client: &Client, domain: &str, view: &mut View, change: Change<Conf
             if view.invalid_settings.as_ref() == Some(&message) {
                 return false;
             }
-            tracing::warn!(namespace, name, %error, "failed to apply the DNS configuration");
+            tracing::warn!(namespace, name, %error, "failed to apply the DNS configuration, keeping the last valid one");
             client.recorder().record(
                 config_map.object_ref(&()),
                 EventType::Warning,

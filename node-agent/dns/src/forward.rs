@@ -186,7 +186,7 @@ impl Forwarder {
         let mut warned = lock(&self.warned);
         if warned.is_none_or(|last| last.elapsed() >= WARNING_INTERVAL) {
             *warned = Some(Instant::now());
-            tracing::warn!(servers = ?question.servers, %error, "failed to forward a DNS query");
+            tracing::warn!(servers = ?question.servers, %error, "failed to forward a DNS query, answering SERVFAIL");
         }
     }
 }

@@ -116,7 +116,7 @@ impl Eviction {
         let (host, sampler) = (self.host.clone(), self.sampler.clone());
         let (sample, pids) =
             tokio::task::spawn_blocking(move || (sampler.sample(&host), machine::pids())).await.ok()?;
-        let sample = sample.inspect_err(|error| tracing::warn!(%error, "failed to measure the node")).ok()?;
+        let sample = sample.inspect_err(|error| tracing::warn!(%error, "failed to measure the node's memory and disk, skipping this eviction check")).ok()?;
         let mut signals = vec![
             (Signal::Memory, sample.memory),
             (Signal::Disk, sample.disk.bytes),

@@ -115,8 +115,9 @@ impl Images {
     ///
     /// The caller must hold the [`Image`] of every container by now: all others count as unused.
     pub async fn run(&self, shutdown: CancellationToken) {
-        let _running = command::hold_agent_lock(&self.store)
-            .inspect_err(|error| tracing::warn!(%error, "failed to lock image store"));
+        let _running = command::hold_agent_lock(&self.store).inspect_err(
+            |error| tracing::warn!(%error, "failed to lock image store, continuing without the lock"),
+        );
         let folder = ImportFolder::new(self.store.clone());
         let mut watch = FolderWatch::new(&[self.store.names_dir(), folder.dir()]);
         let signal = async {
@@ -154,7 +155,9 @@ impl Images {
                     NodeStatusPart { images: Some(status_images(images)), ..NodeStatusPart::default() };
                 self.client.node_status().set("images", part);
             }
-            Err(error) => tracing::warn!(%error, "failed to list images"),
+            Err(error) => {
+                tracing::warn!(%error, "failed to list images; the Node's status keeps the last list")
+            }
         }
     }
 
@@ -167,7 +170,7 @@ impl Images {
                 collected.bytes
             }
             Err(error) => {
-                tracing::warn!(%error, "failed to collect unused images");
+                tracing::warn!(%error, "failed to collect unused images, retrying later");
                 0
             }
         }

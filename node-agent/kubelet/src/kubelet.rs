@@ -180,7 +180,7 @@ impl Kubelet {
             memory_limit_bytes: Some(unsigned(context.allocatable.memory())),
         };
         if let Err(error) = runtime.set_allocatable(for_pods) {
-            tracing::warn!(%error, "failed to limit pods to the node's allocatable resources");
+            tracing::warn!(%error, "failed to limit pods to the node's allocatable resources, continuing");
         }
         let (objects, network, table) =
             (Objects::new(client.clone()), self.config.network.clone(), PodTable::default());

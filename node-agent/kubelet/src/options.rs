@@ -31,10 +31,10 @@ pub struct Options {
     /// The OCI runtime that runs this node's pods
     #[arg(long, value_enum, default_value_t = RuntimeOption::Auto)]
     pub runtime: RuntimeOption,
-    /// The most pods that run on this node at the same time
+    /// The maximum number of pods on this node
     #[arg(long, value_name = "COUNT", default_value_t = MAX_PODS, value_parser = clap::value_parser!(u16).range(1..))]
     pub max_pods: u16,
-    /// Evict pods when less than this is left; of two thresholds of one signal the lower counts
+    /// Evict pods when less than this is left; if a signal has two thresholds, the lower one applies
     #[arg(long, value_name = "SIGNAL<AMOUNT,...", default_value = EVICTION_HARD)]
     pub eviction_hard: Thresholds,
     /// Where images come from

@@ -57,6 +57,6 @@ async fn stop_containers(host: &Host, critical: bool, seconds: u64) {
         pods.values().all(|view| view.progress.stopped || is_critical(&view.pod) != critical)
     });
     if tokio::time::timeout(Duration::from_secs(seconds) + KILL_TIMEOUT, stopped).await.is_err() {
-        tracing::warn!("failed to stop all containers before the shutdown");
+        tracing::warn!("failed to stop all containers before the shutdown, continuing");
     }
 }

@@ -166,7 +166,9 @@ impl PodVolumes {
                     bytes: usage.bytes,
                     inodes: usage.inodes,
                 }),
-                Err(error) => tracing::warn!(%error, "failed to measure an emptyDir"),
+                Err(error) => {
+                    tracing::warn!(%error, "failed to measure an emptyDir, not checking its size this time")
+                }
             }
         }
         all

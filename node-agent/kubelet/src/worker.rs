@@ -200,7 +200,9 @@ impl Worker {
         let directory = self.host.pod_dir(uid(&self.desired.pod));
         match spawn_blocking(move || checkpoint::write(&directory, &encoded).map(|()| encoded)).await {
             Ok(Ok(encoded)) => self.stored = encoded,
-            Ok(Err(error)) => tracing::warn!(pod = self.name(), %error, "failed to write pod checkpoint"),
+            Ok(Err(error)) => {
+                tracing::warn!(pod = self.name(), %error, "failed to write pod checkpoint, continuing")
+            }
             Err(_shutting_down) => {}
         }
     }

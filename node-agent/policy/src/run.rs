@@ -66,7 +66,7 @@ impl Enforcer {
                 return self.enforce(&shutdown).await;
             }
             if let Err(error) = Self::cleanup(&self.config.state_dir).await {
-                tracing::warn!(%error, "failed to remove the rules of network policies");
+                tracing::warn!(%error, "failed to remove the rules of network policies; they stay in force");
             }
             shutdown.cancelled().await;
             Ok(())

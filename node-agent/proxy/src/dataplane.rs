@@ -85,7 +85,7 @@ impl Dataplane {
             tracing::info!(services, duration = ?start.elapsed(), "serving Services");
             // The file exists once a rule has loaded conntrack.
             if let Err(error) = self.netns.write_sysctl(BE_LIBERAL, "1") {
-                tracing::warn!(%error, "failed to set nf_conntrack_tcp_be_liberal");
+                tracing::warn!(%error, "failed to set nf_conntrack_tcp_be_liberal, continuing");
             }
         }
         Outcome { health_checks, conflicts, written }

@@ -69,7 +69,9 @@ async fn allocate(
                     decided.send_replace(Some(decision));
                 }
             }
-            Err(error) => tracing::warn!(%error, "failed to read the machine's sockets"),
+            Err(error) => {
+                tracing::warn!(%error, "failed to read the machine's sockets; Service ports stay as they are")
+            }
         }
         let poll = !claims.is_empty();
         tokio::select! {
@@ -92,7 +94,7 @@ async fn used_before(client: &Client) -> Vec<Port> {
 fn log_changes(before: Option<&Decision>, after: &Decision) {
     for (port, report) in &after.reports.0 {
         if report.state != PortState::Open && before.and_then(|old| old.reports.0.get(port)) != Some(report) {
-            tracing::warn!(%port, service = report.service, state = ?report.state, "failed to open a Service's port");
+            tracing::warn!(%port, service = report.service, state = ?report.state, "failed to open a Service's port on this node; its other addresses work");
         }
     }
     if after.surplus > before.map_or(0, |old| old.surplus) {

@@ -82,7 +82,7 @@ async fn serve(config: Config) -> anyhow::Result<()> {
     let Config { options, client, metrics, mesh } = config;
     if !options.service_proxy {
         if let Err(error) = Proxy::cleanup().await {
-            tracing::warn!(%error, "failed to remove the rules of Services");
+            tracing::warn!(%error, "failed to remove the rules of Services; they stay in force");
         }
         host_ports::withdraw(&client).await;
         return std::future::pending().await;
@@ -206,7 +206,7 @@ impl Task {
             self.health_checks.set(service, check);
         }
         for Conflict { address, loser, winner } in outcome.conflicts {
-            tracing::warn!(service = %loser, %address, holder = %winner, "failed to serve address: it is taken");
+            tracing::warn!(service = %loser, %address, holder = %winner, "failed to serve address: it is taken by another Service, skipping it");
             if let Some(service) = dataplane.index.service(&loser) {
                 let message = format!("{address} leads to the Service {winner}; use another address or port");
                 self.client.recorder().record(

@@ -38,7 +38,9 @@ pub(crate) async fn configure(
 ) {
     let cables = match Netns::current().and_then(Cables::open) {
         Ok(cables) => cables,
-        Err(error) => return tracing::error!(%error, "failed to open the pod network"),
+        Err(error) => {
+            return tracing::error!(%error, "failed to open the pod network; no pod can be connected");
+        }
     };
     let [mut masquerading, _] = cables.tables.watches();
     let mut failing = false;
@@ -52,7 +54,7 @@ pub(crate) async fn configure(
         if let Err(error) = &kept
             && !failing
         {
-            tracing::warn!(error = format!("{error:#}"), "failed to write the CNI configuration");
+            tracing::warn!(error = format!("{error:#}"), "failed to write the CNI configuration, retrying");
         }
         failing = kept.is_err();
         tokio::select! {

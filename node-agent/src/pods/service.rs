@@ -120,7 +120,7 @@ async fn answer_all(listener: &UnixListener, pods: Arc<Mutex<Pods>>, shutdown: &
             () = host_ports.changed() => repair = Some(Instant::now()),
             () = tokio::time::sleep_until(repair.unwrap_or_else(Instant::now)), if repair.is_some() => {
                 repair = pods.lock().await.repair_tables().err().map(|error| {
-                    tracing::warn!(%error, "failed to repair the pods' nftables tables");
+                    tracing::warn!(%error, "failed to repair the pods' nftables tables, retrying");
                     Instant::now() + RETRY
                 });
             }
@@ -154,7 +154,7 @@ async fn converse(stream: UnixStream, pods: Arc<Mutex<Pods>>) {
         }
     };
     if let Err(failure) = &answer {
-        tracing::warn!(%failure, "failed to serve a CNI request");
+        tracing::warn!(%failure, "failed to serve a CNI request, returning the error to the runtime");
     }
     let sending = async {
         let mut text = serde_json::to_vec(&answer)?;
@@ -220,7 +220,7 @@ impl Pods {
             Ok(connected) => Ok(Some(connected)),
             Err(failure) => {
                 if let Err(left) = self.remove(&key).await {
-                    tracing::warn!(%left, "failed to roll back a pod's network setup");
+                    tracing::warn!(%left, "failed to roll back a pod's network setup, continuing");
                 }
                 Err(failure)
             }

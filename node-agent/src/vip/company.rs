@@ -62,7 +62,7 @@ pub(crate) async fn run(mut questions: watch::Receiver<Option<Questions>>, event
         match Netns::current().and_then(|namespace| Prober::open(&namespace)) {
             Ok(prober) => ask(&prober, &questions, &events).await,
             Err(error) => {
-                tracing::warn!(%error, "failed to ask routers and nodes, this node counts as isolated");
+                tracing::warn!(%error, "failed to probe routers and nodes; this node counts as isolated");
                 let _ = events.send(Event::Company(false)).await;
                 tokio::time::sleep(ROUND * MISSES.1).await;
             }
@@ -87,7 +87,7 @@ async fn ask(prober: &Prober, questions: &watch::Receiver<Option<Questions>>, ev
                 }
                 (Ok(_), None) => None,
                 (Err(error), _) => {
-                    tracing::warn!(%error, "failed to receive the answers of routers and nodes");
+                    tracing::warn!(%error, "failed to receive the answers of routers and nodes, retrying");
                     return tokio::time::sleep(ROUND).await;
                 }
             },

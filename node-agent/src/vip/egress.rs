@@ -108,7 +108,7 @@ async fn follow(client: Client, file: PathBuf, owner: mpsc::Sender<Event>, known
             let (path, content) = (file.clone(), serde_json::to_vec(&requirements).unwrap_or_default());
             let written = tokio::task::spawn_blocking(move || save(&path, &content)).await;
             if let Ok(Err(error)) = written {
-                tracing::warn!(file = %file.display(), %error, "failed to save the Services that require egress");
+                tracing::warn!(file = %file.display(), %error, "failed to save the Services that require egress, continuing");
             }
             saved = Some(requirements);
         }

@@ -47,7 +47,7 @@ impl Ledger {
             }
             Ok(Some(_)) | Err(_) => {
                 let path = ledger.path.display();
-                tracing::warn!(%path, "what was added to WireGuard interfaces cannot be read: it stays there");
+                tracing::warn!(%path, "failed to read the record of added WireGuard allowed IPs; they will not be removed");
             }
         }
         ledger

@@ -35,7 +35,7 @@ pub enum SecretsEncrypt {
 #[derive(Debug, Clone, Args)]
 #[non_exhaustive]
 pub struct Change {
-    /// How long to wait for all members, in seconds. They go on afterwards.
+    /// How long to wait for all members, in seconds; the operation continues after a timeout.
     #[arg(long, value_name = "SECONDS", default_value_t = 300, value_parser = litek8s_daemon::duration::seconds::<u32>)]
     pub timeout: u32,
     /// Whom to ask.
@@ -94,7 +94,10 @@ impl Change {
             tokio::time::sleep(POLL).await;
             match ask(&self.asking, Method::GET, "").await {
                 Ok(next) => survey = next,
-                Err(error) => tracing::warn!(error = format!("{error:#}"), "failed to get the progress"),
+                Err(error) => tracing::warn!(
+                    error = format!("{error:#}"),
+                    "failed to get the progress of the encryption, retrying"
+                ),
             }
         }
     }

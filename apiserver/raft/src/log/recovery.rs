@@ -124,7 +124,7 @@ impl Recovery {
                 offset = scan.end,
                 bytes = remains - scan.end,
                 reason,
-                "the log ends in a write that was never acknowledged; it is cut off"
+                "the Raft log ends in a write that was never acknowledged, truncating it"
             );
             let zeros = vec![0; remains - scan.end];
             file.write_at(scan.end as u64, &zeros).map_err(failed)?;

@@ -58,8 +58,10 @@ impl Reserve {
         let name = name(sizes.len());
         drop(sizes);
         match disk.remove(&name) {
-            Ok(()) => tracing::warn!(name, bytes = size, "the disk is full; a part of the reserve is used"),
-            Err(error) => tracing::warn!(name, %error, "failed to release a part of the reserve"),
+            Ok(()) => tracing::warn!(name, bytes = size, "the disk is full, releasing a reserve file"),
+            Err(error) => {
+                tracing::warn!(name, %error, "failed to release a reserve file; the disk stays full")
+            }
         }
         true
     }

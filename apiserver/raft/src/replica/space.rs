@@ -190,9 +190,9 @@ impl Keeper {
         inner.admission.measured.store(true, Ordering::Relaxed);
         self.report(plan.headroom < 0);
         if plan.headroom < 0 && inner.leadership.borrow().leader && replica.majority_has_space() {
-            tracing::warn!("the disk is nearly full; another server shall lead");
+            tracing::warn!("the disk is nearly full, transferring the leadership");
             if let Err(error) = replica.transfer_leadership().await {
-                tracing::warn!(%error, "failed to hand the leadership over");
+                tracing::warn!(%error, "failed to transfer the leadership; this server stays leader");
             }
         }
         plan.headroom

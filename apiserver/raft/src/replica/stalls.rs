@@ -44,8 +44,8 @@ async fn stall(replica: &Weak<Inner>, limit: Duration) {
 
 async fn hand_over(replica: Replica) {
     let busy = replica.inner.log.busy().unwrap_or_default().as_millis();
-    tracing::warn!(busy_ms = busy, "the disk of the raft log does not answer; another server shall lead");
+    tracing::warn!(busy_ms = busy, "the disk of the Raft log is stalled, transferring the leadership");
     if let Err(error) = replica.transfer_leadership().await {
-        tracing::warn!(%error, "failed to transfer the leadership");
+        tracing::warn!(%error, "failed to transfer the leadership; this server stays leader");
     }
 }

@@ -75,11 +75,11 @@ pub(super) async fn give_way(replica: Weak<Inner>, written: Option<SystemTime>) 
         let Some(inner) = replica.upgrade() else { return };
         let lived_on = written.is_some_and(|written| written > recovered);
         if begun.elapsed() <= YIELDS && !lived_on {
-            tracing::error!("the cluster was recovered without this server, which takes no part any more");
+            tracing::error!("the cluster was recovered without this server, which stops taking part");
             return supersede(&inner).await;
         }
         tracing::error!(
-            "another cluster was made of this one by `litek8s server recover`, and both live: stop the servers of one of them and empty their directories"
+            "`litek8s server recover` made a second cluster from this one, and both are running: stop the servers of one of them and empty their data directories"
         );
         inner.network.superseded.send_replace(None);
         drop(inner);

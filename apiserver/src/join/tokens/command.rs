@@ -22,7 +22,7 @@ use super::stored::{Created, id_of};
 pub enum TokenCommand {
     /// Print a new token with which nodes can join until it expires
     Create {
-        /// How long it is valid, for example 30m, 12h or 7d; 0 for ever
+        /// How long it is valid, for example 30m, 12h or 7d; 0 never expires
         #[arg(long, value_name = "DURATION", default_value = "24h", value_parser = seconds)]
         ttl: u64,
         /// What it is for, as `litek8s token list` shows it
@@ -46,7 +46,7 @@ pub enum TokenCommand {
         #[command(flatten)]
         asking: Asking,
     },
-    /// Replace the tokens in server-token and agent-token on all servers; what has joined stays
+    /// Replace the tokens in server-token and agent-token on all servers; machines that have joined are not affected
     Rotate {
         /// Replace only this one
         #[arg(value_enum)]

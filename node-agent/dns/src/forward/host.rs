@@ -47,7 +47,7 @@ impl HostResolvers {
             }
             // Some programs remove the file before they write it, so the last servers stay.
             Err(error) if !was_unreadable => {
-                tracing::warn!(%path, %error, "failed to read the host's resolvers")
+                tracing::warn!(%path, %error, "failed to read the host's resolvers, keeping the last ones")
             }
             Ok(_) | Err(_) => {}
         }

@@ -145,7 +145,7 @@ impl TableWatch {
                 }
             }
             if let Err(error) = self.notified().await {
-                tracing::warn!(%error, table = self.events.table, "failed to wait for nftables notifications");
+                tracing::warn!(%error, table = self.events.table, "failed to wait for nftables notifications, polling");
                 self.events.receive().received += 1;
                 self.due = Some(Instant::now() + FALLBACK_INTERVAL);
             }

@@ -78,7 +78,7 @@ impl Store {
         if imported.is_err()
             && let Err(error) = self.sweep(Duration::ZERO)
         {
-            tracing::warn!(%error, "failed to delete the layers of a failed import");
+            tracing::warn!(%error, "failed to delete the layers of a failed import, leaving them to garbage collection");
         }
         imported
     }

@@ -116,7 +116,7 @@ impl Store {
                 if let Failure::Store(error) = &failure {
                     // The good layers of a bad image are of no use, and a full disk needs the room.
                     if let Err(error) = self.blocking(|store| store.sweep(Duration::ZERO)).await {
-                        tracing::warn!(%error, "failed to delete the layers of a failed pull");
+                        tracing::warn!(%error, "failed to delete the layers of a failed pull, leaving them to garbage collection");
                     }
                     if !matches!(error, StoreError::Invalid(_)) {
                         return Err(PullError::Store(error.clone()));

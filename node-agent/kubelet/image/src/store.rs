@@ -166,5 +166,10 @@ fn entries(dir: &Path) -> Result<Vec<PathBuf>> {
 
 /// An image that cannot be read counts as absent, so that it is pulled again.
 fn or_warn<T>(found: Result<Option<T>>) -> Option<T> {
-    found.inspect_err(|error| tracing::warn!(%error, "failed to read image store")).ok().flatten()
+    found
+        .inspect_err(
+            |error| tracing::warn!(%error, "failed to read image store, treating the image as absent"),
+        )
+        .ok()
+        .flatten()
 }

@@ -33,7 +33,12 @@ pub(super) fn prepare(
             sub_path::bind(&mount.source, &path, &target).map_err(|error| {
                 // A variable in a subPathExpr may come from a Secret.
                 let error = error.without_paths();
-                tracing::warn!(container, volume = name, error, "failed to prepare a subPath");
+                tracing::warn!(
+                    container,
+                    volume = name,
+                    error,
+                    "failed to prepare a subPath; the container does not start"
+                );
                 format!("failed to prepare subPath for volumeMount {name:?} of container {container:?}")
             })?;
             mount.source = target;

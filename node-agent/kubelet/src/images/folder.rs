@@ -70,7 +70,7 @@ fn scan(store: &Store, dir: &Path, mut invalid: Versions, cancel: CancellationTo
             }
             Err(StoreError::Cancelled) => {}
             Err(error) => {
-                tracing::warn!(archive = %path.display(), %error, "failed to import image archive");
+                tracing::warn!(archive = %path.display(), %error, "failed to import image archive, skipping it");
                 invalid.extend(matches!(error, StoreError::Invalid(_)).then_some((name, version)));
             }
         }
@@ -78,7 +78,7 @@ fn scan(store: &Store, dir: &Path, mut invalid: Versions, cancel: CancellationTo
     if imported != known
         && let Err(error) = files::write_private(&ledger, &serde_json::to_vec(&imported).unwrap_or_default())
     {
-        tracing::warn!(path = %ledger.display(), %error, "failed to write list of imported archives");
+        tracing::warn!(path = %ledger.display(), %error, "failed to write list of imported archives; they will be imported again");
     }
     invalid
 }

@@ -23,7 +23,11 @@ impl Pods {
         });
         for orphan in orphans {
             if let Err(error) = self.remove_orphan(&orphan).await {
-                tracing::warn!(uid = orphan, error = format!("{error:#}"), "failed to remove orphaned pod");
+                tracing::warn!(
+                    uid = orphan,
+                    error = format!("{error:#}"),
+                    "failed to remove orphaned pod, continuing"
+                );
             }
         }
     }

@@ -66,7 +66,7 @@ async fn reconcile(client: &Client, node: &Node, storage: &Path) -> bool {
         Ok(Err(error)) => error.to_string(),
         Err(error) => error.to_string(),
     };
-    tracing::warn!(error, "failed to write the Node's local-path annotations");
+    tracing::warn!(error, "failed to write the Node's local-path annotations, retrying");
     false
 }
 

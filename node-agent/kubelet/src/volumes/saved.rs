@@ -172,7 +172,7 @@ impl PodObjects {
         if changed != *saved {
             let content = changed.clone();
             if let Err(error) = self.dir.run(move |layout| write(layout, &content)).await {
-                tracing::warn!(path = %self.dir.layout().objects().0.display(), %error, "failed to save a pod's objects");
+                tracing::warn!(path = %self.dir.layout().objects().0.display(), %error, "failed to save a pod's Secrets and ConfigMaps; a restart needs the API");
             }
             *saved = changed;
         }

@@ -69,7 +69,11 @@ impl Operations {
             Ok(ips) => Ok((sandbox, ips)),
             Err(error) => {
                 if let Err(error) = self.destroy_sandbox(Some(&sandbox)).await {
-                    tracing::warn!(pod = name(&self.pod), error, "failed to roll back pod sandbox");
+                    tracing::warn!(
+                        pod = name(&self.pod),
+                        error,
+                        "failed to roll back pod sandbox, continuing"
+                    );
                 }
                 Err(error)
             }
@@ -209,7 +213,7 @@ impl Operations {
         if let Ok(Err(error)) =
             spawn_blocking(move || log_files::rotate(&pod, &container, restart_count)).await
         {
-            tracing::warn!(pod = name(&self.pod), %error, "failed to link container log");
+            tracing::warn!(pod = name(&self.pod), %error, "failed to link container log, continuing");
         }
     }
 
@@ -227,7 +231,7 @@ impl Operations {
         if let Some(sandbox) = &self.sandbox
             && let Err(error) = sandbox.signal(&id.into(), signal).await
         {
-            tracing::warn!(pod = name(&self.pod), %error, "failed to signal container");
+            tracing::warn!(pod = name(&self.pod), %error, "failed to signal container; SIGKILL follows if it does not exit");
         }
         Done::Nothing
     }
@@ -238,7 +242,7 @@ impl Operations {
         if let Some(sandbox) = &self.sandbox
             && let Err(error) = sandbox.remove_container(&id).await
         {
-            tracing::warn!(pod = name(&self.pod), %error, "failed to remove container, leaving it to the pod's end");
+            tracing::warn!(pod = name(&self.pod), %error, "failed to remove container; it is removed with the pod");
         }
         // Like the container, it goes with the pod at the latest.
         let _ =

@@ -76,7 +76,7 @@ async fn write(client: &Client, node: &Node, text: Option<&String>, backoff: &mu
             true
         }
         Err(error) => {
-            tracing::warn!(%error, "failed to report the Services' ports on the Node");
+            tracing::warn!(%error, "failed to report the Services' ports on the Node, retrying");
             tokio::time::sleep(backoff.next_delay()).await;
             false
         }

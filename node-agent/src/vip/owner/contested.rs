@@ -86,7 +86,7 @@ impl Owner {
         if !questions.is_empty()
             && let Err(error) = self.questions.try_send(questions)
         {
-            tracing::warn!(%error, "failed to queue address conflict probes");
+            tracing::warn!(%error, "failed to queue address conflict probes, skipping them");
         }
     }
 
@@ -136,7 +136,11 @@ impl Owner {
             }
         }
         for (interface, addresses) in defended {
-            tracing::warn!(interface, ?addresses, "another host claims VIPs of this node");
+            tracing::warn!(
+                interface,
+                ?addresses,
+                "another host claims VIPs of this node, announcing them again"
+            );
             match self.kernel.announce(interface, &addresses).await {
                 Ok(()) => drop(
                     self.metrics.announcements.inc_by(u64::try_from(addresses.len()).unwrap_or_default()),

@@ -116,7 +116,7 @@ impl Owner {
             if left_out.insert(name.to_owned(), entry).is_some() {
                 anyhow::bail!(text);
             }
-            tracing::warn!(name, error = text, "the kernel refuses a VIP or gateway");
+            tracing::warn!(name, error = text, "the kernel refuses a VIP or gateway, retrying without it");
         };
         let over_mesh = Some(gateways::over_mesh(&facts, &plan));
         self.over_mesh.send_if_modified(|before| {
@@ -156,13 +156,15 @@ impl Owner {
     async fn demote_vips(&self) {
         let ops = match self.kernel.demotions().await {
             Ok(ops) => ops,
-            Err(error) => return tracing::warn!(%error, "failed to read the order of addresses"),
+            Err(error) => {
+                return tracing::warn!(%error, "failed to read the order of the node's addresses, continuing");
+            }
         };
         for address in ops.iter().filter_map(added) {
             tracing::info!(%address, "adding a VIP again, behind the node's own address");
         }
         if let Some((op, error)) = self.kernel.apply(&ops).await.failed {
-            tracing::warn!(%op, %error, "failed to put a VIP behind the node's own address");
+            tracing::warn!(%op, %error, "failed to make a VIP a secondary address, continuing");
         }
     }
 
@@ -291,7 +293,7 @@ impl Owner {
                     if let Some(why) = &standing.refused {
                         tracing::error!(gateway, %why, "a gateway is refused on this node");
                     } else if !standing.unusable.is_empty() {
-                        tracing::warn!(gateway, pods = ?standing.unusable, "pods of a gateway cannot be reached");
+                        tracing::warn!(gateway, pods = ?standing.unusable, "pods of a gateway cannot be reached, skipping them");
                     }
                 }
             }
@@ -404,7 +406,7 @@ impl Owner {
                     priority = rule.priority,
                     fwmark = format!("{:#x}/{:#x}", rule.mark, rule.mask),
                     table = rule.table,
-                    "a routing rule of another program matches our mark bits: choose others in the VipConfig"
+                    "a routing rule of another program matches the VIPs' mark bits: change firewallMarkMask in the VipConfig"
                 );
             }
             self.memory.conflicts = conflicts;

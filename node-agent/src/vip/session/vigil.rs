@@ -238,10 +238,10 @@ fn publish(
     let now = Sight { unreachable, absent, alone };
     sight.send_if_modified(|before| {
         if (&before.unreachable, before.alone) != (&now.unreachable, now.alone) {
-            tracing::warn!(nodes = ?now.unreachable, alone = now.alone, "neighbours that do not answer");
+            tracing::warn!(nodes = ?now.unreachable, alone = now.alone, "the set of nodes that do not answer neighbour probes changed");
         }
         if !now.absent.is_subset(&before.absent) {
-            tracing::warn!(nodes = ?now.absent, "neighbours answer for no address, while the router does");
+            tracing::warn!(nodes = ?now.absent, "neighbours answer for no address while the router answers, reporting them as absent");
         }
         std::mem::replace(before, now) != *before
     });

@@ -160,7 +160,7 @@ fn read<T: DeserializeOwned>(path: &Path) -> Result<Option<T>> {
     match std::fs::read(path) {
         Ok(bytes) => Ok(serde_json::from_slice(&bytes)
             .inspect_err(
-                |error| tracing::warn!(path = %path.display(), %error, "failed to parse image record"),
+                |error| tracing::warn!(path = %path.display(), %error, "failed to parse image record, treating the image as absent"),
             )
             .ok()),
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),

@@ -118,7 +118,7 @@ impl Node {
         if before != millis
             && let Err(error) = self.root().class(Qos::Burstable).set(resources)
         {
-            tracing::warn!(%error, "failed to set the CPU weight of burstable pods");
+            tracing::warn!(%error, "failed to set the CPU weight of burstable pods, continuing");
         }
     }
 }
@@ -130,7 +130,7 @@ fn raise_open_files_limit() {
     if current.is_some_and(|current| current < wanted)
         && let Err(error) = setrlimit(Resource::Nofile, Rlimit { current: Some(wanted), maximum })
     {
-        tracing::warn!(%error, "failed to raise the limit of open files");
+        tracing::warn!(%error, "failed to raise the limit of open files, keeping the current one");
     }
 }
 

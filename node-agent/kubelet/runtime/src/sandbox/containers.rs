@@ -33,7 +33,7 @@ impl Sandbox {
             }
             let result = this.create_and_run(spec).await;
             if result.is_err() && !has_started() && let Err(error) = this.remove_bundle(&id).await {
-                tracing::warn!(uid = this.uid(), container = %id, %error, "failed to remove a container that did not start");
+                tracing::warn!(uid = this.uid(), container = %id, %error, "failed to remove a container that did not start, continuing");
             }
             result
         })

@@ -54,7 +54,7 @@ impl Sandbox {
         };
         if let Err(error) = created.await {
             if let Err(error) = remove(node, &dir).await {
-                tracing::warn!(uid = dir.uid, %error, "failed to remove an unfinished sandbox");
+                tracing::warn!(uid = dir.uid, %error, "failed to remove an unfinished sandbox, continuing");
             }
             return Err(error);
         }
@@ -76,7 +76,7 @@ impl Sandbox {
             read_json::<SandboxRecord>(&dir.record())?.filter(|record| record.boot_id == node.boot_id)
         else {
             if let Err(error) = remove(node, &dir).await {
-                tracing::warn!(uid, %error, "failed to remove a sandbox of another boot");
+                tracing::warn!(uid, %error, "failed to remove a sandbox of another boot, continuing");
             }
             return Ok(None);
         };
@@ -97,7 +97,7 @@ impl Sandbox {
                 .await
                 .at("read from", &sandbox.0.dir.socket())?;
         } else if let Err(error) = sandbox.remove_unstarted().await {
-            tracing::warn!(uid, %error, "failed to remove an unfinished container");
+            tracing::warn!(uid, %error, "failed to remove an unfinished container, continuing");
         }
         Ok(Some(sandbox))
     }
@@ -111,7 +111,7 @@ impl Sandbox {
             watch::follow(&watched.0, &watched.1).await;
             while let Some(inner) = inner.upgrade() {
                 let Err(error) = Self(inner).supervisor_ended().await else { return };
-                tracing::warn!(uid = watched.0.uid, %error, "failed to end a pod whose supervisor is gone");
+                tracing::warn!(uid = watched.0.uid, %error, "failed to end a pod whose supervisor is gone, retrying");
                 tokio::time::sleep(RETRY_INTERVAL).await;
             }
         });

@@ -88,7 +88,7 @@ pub(super) async fn follow(dir: &SandboxDir, state: &State) {
             // A dying process closes its sockets one by one.
             Ok(true) => tokio::time::sleep(RETRY_INTERVAL / 100).await,
             Err(error) => {
-                tracing::warn!(uid = dir.uid, %error, "failed to watch a pod's supervisor");
+                tracing::warn!(uid = dir.uid, %error, "failed to watch a pod's supervisor, retrying");
                 tokio::time::sleep(RETRY_INTERVAL).await;
             }
         }
@@ -101,7 +101,7 @@ pub(super) async fn settle_dead(dir: &SandboxDir, cgroup: &Cgroup, state: &Arc<S
     blocking(move || {
         // A killed process that is stuck in the kernel runs no more code, and must not hold up the adoption of other pods.
         if let Err(error) = cgroup.empty() {
-            tracing::warn!(uid = dir.uid, %error, "failed to end the processes of a pod");
+            tracing::warn!(uid = dir.uid, %error, "failed to end the processes of a pod, continuing");
         }
         let mut snapshot = state.snapshot();
         for id in names(&dir.containers())?.into_iter().map(ContainerId) {
