@@ -80,7 +80,7 @@ async fn the_lease_of_a_dead_nodes_controllers_is_taken_before_it_expires() -> R
     add_endpoints(&cluster, 2)?;
     let leader = Replica::start(&cluster.lab, &FIRST)?;
     await_leader(&cluster, "node-1")?;
-    await_log(&leader, &["caches are synced"])?;
+    await_log(&leader, &["knows all objects"])?;
     let _standby = Replica::start(&cluster.lab, &Member::Node(2))?;
     let observer = Observer::start(&cluster.lab, VIP)?;
 

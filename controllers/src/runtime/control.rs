@@ -47,7 +47,11 @@ pub(crate) async fn run<C: Controller>(mut controller: C, shutdown: Cancellation
 
 async fn control<C: Controller>(controller: &mut C) {
     controller.synced().await;
-    tracing::info!(controller = C::NAME, "caches are synced, reconciling from now on");
+    // Scripts wait for "knows all objects".
+    tracing::info!(
+        controller = C::NAME,
+        "caches are synced: it knows all objects, and reconciles from now on"
+    );
     let (trigger, mut backoff) = (controller.trigger(), Backoff::default());
     loop {
         let outcome = controller.reconcile().await;
