@@ -61,6 +61,16 @@ fn await_log(replica: &Replica, lines: &[&str]) -> Result<()> {
     })
 }
 
+/// Waits until the second node reports the first as unreachable, which takes longer than to find it absent.
+fn await_unreachable(cluster: &Cluster) -> Result<()> {
+    within(GUARD, "its neighbour to miss the VIP", || {
+        let lease =
+            cluster.kubectl.json(&["-n", "kube-system", "get", "lease", "netwrangler-agent.node-2"])?;
+        ensure!(lease["metadata"]["annotations"]["netwrangler.dev/unreachable"] == "node-1", "{lease}");
+        Ok(())
+    })
+}
+
 fn uids(cluster: &Cluster) -> Result<String> {
     let get = ["get", "vipaddresses", "-A", "-o", "jsonpath={.items[*].metadata.uid}"];
     eventually("the VipAddresses", || cluster.kubectl.ok(&get))
@@ -112,12 +122,7 @@ async fn a_node_is_absent_only_when_its_kernel_is_silent() -> Result<()> {
     // Its agent is dead and its VIP is gone, but its own address answers.
     cluster.lab.kill(Role::Agent, &FIRST)?;
     cluster.run(&FIRST, &["ip", "address", "delete", &format!("{VIP}/24"), "dev", "eth1"])?;
-    within(GUARD, "its neighbour to miss the VIP", || {
-        let lease =
-            cluster.kubectl.json(&["-n", "kube-system", "get", "lease", "netwrangler-agent.node-2"])?;
-        ensure!(lease["metadata"]["annotations"]["netwrangler.dev/unreachable"] == "node-1", "{lease}");
-        Ok(())
-    })?;
+    await_unreachable(&cluster)?;
     ensure!(!log()?.contains(ABSENT));
 
     cut_off(&cluster, &FIRST).await?;
@@ -125,6 +130,24 @@ async fn a_node_is_absent_only_when_its_kernel_is_silent() -> Result<()> {
         ensure!(log()?.contains(ABSENT), "not in its log");
         Ok(())
     })?;
+    cluster.passed()
+}
+
+#[tokio::test]
+async fn a_node_whose_own_address_is_silent_is_present_by_another_vip() -> Result<()> {
+    const SECOND: &str = "203.0.113.11";
+    let cluster = cluster("failsecond", Layout::lan(2)).await?;
+    let log = || std::fs::read_to_string(cluster.lab.log(Role::Agent, &Member::Node(2)));
+    cluster.kubectl.apply(&list(&[service("shop", &[SECOND]), endpoints("shop", &NODES[..1])]))?;
+    within(GUARD, "the second VIP", || cluster.holder(SECOND))?;
+
+    // The neighbour keeps asking for the first VIP, and learns of the second meanwhile.
+    answered_neighbours(&cluster, VIP)?;
+    cluster.lab.kill(Role::Agent, &FIRST)?;
+    cluster.run(&FIRST, &["sysctl", "-qw", "net.ipv4.conf.eth1.arp_ignore=1"])?;
+    cluster.run(&FIRST, &["ip", "address", "delete", &format!("{VIP}/24"), "dev", "eth1"])?;
+    await_unreachable(&cluster)?;
+    ensure!(!log()?.contains(ABSENT));
     cluster.passed()
 }
 

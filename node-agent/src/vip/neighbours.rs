@@ -28,6 +28,8 @@ const MOST_WATCHERS: usize = 6;
 const MISSES: u32 = 3;
 /// How many questions another host may have missed for this node to still count as connected.
 const HEARS: u32 = 1;
+/// How many further VIPs of a node are asked for when one falls silent.
+const FURTHER_VIPS: usize = 3;
 /// How long a node stays unreachable after its VIPs moved and there is no address left to ask for.
 const MEMORY: Duration = Duration::from_secs(10);
 
@@ -314,12 +316,18 @@ impl Neighbours {
             places.filter(|place| !asked.contains(place)).map(|(node, _)| node).collect();
         let target = |place: &Place| {
             let spec = self.networks.get(&place.network)?;
-            let addresses = self.nodes.get(&place.node)?.addresses.iter().copied();
+            let own = self.nodes.get(&place.node)?.addresses.iter().copied();
+            let own = own.filter(|own| own.is_ipv4() || place.address.is_ipv6());
+            let further = self.places.values().filter(|other| {
+                other.programmed
+                    && other.address != place.address
+                    && (&other.node, &other.network) == (&place.node, &place.network)
+            });
             Some(Target {
                 interface: spec.interface_on(&self.own).to_owned(),
                 router: spec.gateway_ip.parse().ok()?,
                 vip: place.address,
-                addresses: addresses.filter(|own| own.is_ipv4() || place.address.is_ipv6()).collect(),
+                addresses: own.chain(further.take(FURTHER_VIPS).map(|other| other.address)).collect(),
             })
         };
         let whole = self.asked.iter().filter(|((node, _), _)| !elsewhere.contains(node.as_str()));
@@ -574,6 +582,20 @@ mod tests {
         elsewhere.spec.network = "another".to_owned();
         neighbours.hear(Change::Apply(elsewhere));
         assert!(neighbours.targets().is_empty());
+    }
+
+    #[test]
+    fn further_vips_of_a_node_show_that_it_is_there() {
+        let mut neighbours = neighbours();
+        neighbours.hear(Change::Apply(vip("other", "c", "203.0.113.30")));
+        for last in 20..=25 {
+            neighbours.hear(Change::Apply(vip(&format!("z{last}"), "b", &format!("203.0.113.{last}"))));
+        }
+        let address = |last: u8| IpAddr::from([203, 0, 113, last]);
+        neighbours.places.values_mut().for_each(|place| place.programmed = place.address != address(20));
+        neighbours.tick(Instant::now());
+        let target = &neighbours.targets()[&("b".to_owned(), "public".to_owned())];
+        assert_eq!((target.vip, &target.addresses[..]), (Y, &[21, 22, 23].map(address)[..]));
     }
 
     #[test]

@@ -2,8 +2,9 @@
 //!
 //! It rests only on what kernels answer, so a stalled agent on either side proves nothing:
 //!
-//! - A VIP that falls silent is asked for in quick rounds, together with its node's own addresses. Linux answers ARP for
-//!   those on every interface, so a node that merely lost the VIP is not absent.
+//! - A VIP that falls silent is asked for in quick rounds, together with its node's own addresses and further VIPs,
+//!   so a node that merely lost the VIP is not absent. Its own addresses are not enough: on another interface they do
+//!   not answer by IPv6, or with `arp_ignore`.
 //! - Rounds are counted, not time, and only those in which the router answered. So neither a pause of this agent nor
 //!   the loss of its own link counts against others.
 
@@ -36,7 +37,7 @@ pub(crate) struct Target {
     pub(crate) router: IpAddr,
     /// One of the node's VIPs.
     pub(crate) vip: IpAddr,
-    /// The node's own addresses.
+    /// The node's own addresses, and some of its other VIPs in the network.
     pub(crate) addresses: Vec<IpAddr>,
 }
 
