@@ -48,6 +48,16 @@ pub struct VipPorts {
 impl Filters {
     /// The table [`PORTS_TABLE`] for the VIPs that are on the node or about to be; `None` if none of them is closed.
     pub fn ports_table(&self, desired: &Desired, observed: &Observed) -> Option<Table> {
+        let closed = self.closed(desired, observed);
+        (!closed.is_empty()).then(|| table(&closed))
+    }
+
+    /// The VIPs that [`ports_table`](Self::ports_table) closes.
+    pub fn closed_vips(&self, desired: &Desired, observed: &Observed) -> BTreeSet<IpAddr> {
+        self.closed(desired, observed).into_iter().map(|(vip, _)| vip).collect()
+    }
+
+    fn closed(&self, desired: &Desired, observed: &Observed) -> Vec<(IpAddr, &VipPorts)> {
         let present: BTreeSet<IpNet> =
             desired.addresses.keys().chain(observed.addresses.keys()).map(|key| key.address).collect();
         let interfaces = observed.interfaces.iter().filter(|(name, _)| *name != IPVS_INTERFACE);
@@ -57,8 +67,7 @@ impl Filters {
             present.contains(*vip)
                 && !ports.others_open.unwrap_or_else(|| own.iter().any(|ip| vip.contains(ip)))
         });
-        let closed: Vec<(IpAddr, &VipPorts)> = closed.map(|(vip, ports)| (vip.addr(), ports)).collect();
-        (!closed.is_empty()).then(|| table(&closed))
+        closed.map(|(vip, ports)| (vip.addr(), ports)).collect()
     }
 }
 

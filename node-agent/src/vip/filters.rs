@@ -1,7 +1,8 @@
 //! Reads the node's [`Filters`] from the annotations of its VipAddresses and its VipGuard, and keeps the table that
 //! closes ports at VIPs.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
 use std::str::FromStr;
 use std::sync::{Arc, Mutex, PoisonError};
 
@@ -11,6 +12,9 @@ use litek8s_crds::{ServicePorts, VipAddress, VipGuard, names};
 use litek8s_kernel::{CachedTable, Netns, TableWatch, TableWriter};
 use litek8s_nft::Table;
 use litek8s_plan::{Desired, Filters, Observed, PORTS_TABLE, VipPorts};
+
+/// After how many failed writes of the table in a row the failure counts as lasting.
+const LASTING: u32 = 4;
 
 /// The filters that these objects ask for. A VipAddress of a controller that lists no ports is not filtered.
 pub(super) fn read<'a>(addresses: impl Iterator<Item = &'a VipAddress>, guard: Option<&VipGuard>) -> Filters {
@@ -28,7 +32,7 @@ pub(super) fn read<'a>(addresses: impl Iterator<Item = &'a VipAddress>, guard: O
             .extend(listed::<ipnet::IpNet>(guard.annotations(), names::ANNOTATION_POD_NETWORKS));
         filters
             .unguarded_pods
-            .extend(listed::<std::net::IpAddr>(guard.annotations(), names::ANNOTATION_UNGUARDED_PODS));
+            .extend(listed::<IpAddr>(guard.annotations(), names::ANNOTATION_UNGUARDED_PODS));
     }
     filters
 }
@@ -47,6 +51,17 @@ pub(crate) struct FilterState {
     watch: TableWatch,
     /// What the kernel has, if that is known; the inner `None` is no table.
     written: Option<Option<Table>>,
+    /// The VIPs that the kernel's table is known to close. A failed write leaves them closed.
+    closed: BTreeSet<IpAddr>,
+    /// The number of failed writes in a row.
+    failures: u32,
+}
+
+/// A lasting failure to write the table.
+pub(super) struct Unclosed {
+    /// The desired VIPs that would be open although they must not be.
+    pub(super) vips: BTreeSet<IpAddr>,
+    pub(super) error: String,
 }
 
 impl FilterState {
@@ -58,6 +73,8 @@ impl FilterState {
             table: Arc::new(Mutex::new(CachedTable::new(writer))),
             watch,
             written: None,
+            closed: BTreeSet::new(),
+            failures: 0,
         })
     }
 
@@ -70,9 +87,28 @@ impl FilterState {
         self.in_force = filters;
     }
 
-    /// Writes the table if it differs. This comes before an address is added.
-    pub(super) async fn close_ports(&mut self, desired: &Desired, observed: &Observed) -> anyhow::Result<()> {
-        let wanted = self.in_force.ports_table(desired, observed);
+    /// Writes the table if it differs. This comes before an address is added. A failure that lasts is returned as
+    /// [`Unclosed`], because VIPs expire while passes fail.
+    pub(super) async fn close_ports(
+        &mut self,
+        desired: &Desired,
+        observed: &Observed,
+    ) -> anyhow::Result<Option<Unclosed>> {
+        let closed = self.in_force.closed_vips(desired, observed);
+        let Err(error) = self.write(self.in_force.ports_table(desired, observed)).await else {
+            (self.closed, self.failures) = (closed, 0);
+            return Ok(None);
+        };
+        self.failures = self.failures.saturating_add(1);
+        if self.failures < LASTING {
+            return Err(error);
+        }
+        let addresses = desired.addresses.keys().map(|key| key.address.addr());
+        let vips = addresses.filter(|vip| closed.contains(vip) && !self.closed.contains(vip)).collect();
+        Ok(Some(Unclosed { vips, error: format!("{error:#}") }))
+    }
+
+    async fn write(&mut self, wanted: Option<Table>) -> anyhow::Result<()> {
         if self.written.as_ref() == Some(&wanted) {
             return Ok(());
         }
@@ -84,7 +120,9 @@ impl FilterState {
             }
             table.write(copy)
         };
-        let changes = tokio::task::spawn_blocking(write).await?.context("close the ports of VIPs")?;
+        let written = tokio::task::spawn_blocking(write).await?;
+        let changes =
+            written.with_context(|| format!("close the ports of VIPs in table inet {PORTS_TABLE}"))?;
         if !changes.is_empty() {
             tracing::info!(table = PORTS_TABLE, "nft, {} changes in one transaction", changes.len());
         }
@@ -96,6 +134,7 @@ impl FilterState {
     pub(super) async fn changed(&mut self) {
         self.watch.changed().await;
         self.written = None;
+        self.closed.clear();
     }
 }
 

@@ -1,8 +1,9 @@
 //! A network namespace with an interface on the VIP network, and an agent in it.
 
+use std::io::Write;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
-use std::process::Output;
+use std::process::{Output, Stdio};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
@@ -84,6 +85,14 @@ impl Place {
             self.netns.command("sh").unwrap().args(["-c", line]).output().unwrap();
         assert!(status.success(), "{line}: {}", String::from_utf8_lossy(&stderr));
         String::from_utf8(stdout).unwrap()
+    }
+
+    /// Creates a table of family `inet` that no other process may change. It ends with the input of the returned `nft`.
+    pub(crate) fn own_table(&self, name: &str) -> std::process::Child {
+        let mut command = self.netns.command("nft").unwrap();
+        let mut nft = command.arg("-i").stdin(Stdio::piped()).stdout(Stdio::null()).spawn().unwrap();
+        writeln!(nft.stdin.as_mut().unwrap(), "add table inet {name} {{ flags owner; }}").unwrap();
+        nft
     }
 
     /// Records all changes of addresses, routes and rules until [`Changes::end`].

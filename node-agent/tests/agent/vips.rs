@@ -207,6 +207,28 @@ fn a_vip_the_kernel_refuses_is_reported_and_does_not_keep_the_others_out() {
 }
 
 #[test]
+fn a_vip_whose_ports_cannot_be_closed_is_left_out_and_the_others_are_served() {
+    Place::run(|place| async move {
+        let api = api();
+        let mut closed = vip("web-3", "n1", "203.0.113.12", 3);
+        closed["metadata"]["annotations"] = json!({litek8s_crds::names::ANNOTATION_PORTS: "TCP/80"});
+        api.put("vipaddresses", closed);
+        let mut nft = place.own_table("netwrangler-ports");
+        eventually("the table is taken", || place.state().contains("flags owner")).await;
+        let agent = place.agent(api.serve(CancellationToken::new()).await);
+        eventually("the open VIP is ready", || is_ready(&api, "web-1") && place.has_vip()).await;
+        let why = || condition(&api, "web-3", "Programmed");
+        eventually("the refusal is reported", || why() == Some(("False".into(), "KernelRefused".into())))
+            .await;
+        let status = api.get("vipaddresses", "default/web-3").unwrap()["status"].to_string();
+        assert!(status.contains("netwrangler-ports"), "{status}");
+        assert!(!place.state().contains("203.0.113.12/24"), "{}", place.state());
+        agent.stop().await;
+        nft.wait().unwrap();
+    });
+}
+
+#[test]
 fn an_address_that_a_stranger_on_the_network_has_is_not_added_until_he_is_gone() {
     Place::run(|place| async move {
         let api = api();

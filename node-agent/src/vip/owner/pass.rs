@@ -14,6 +14,7 @@ use litek8s_plan::{
 use tokio::time::Instant;
 
 use super::{Owner, SILENT, Told};
+use crate::vip::filters::Unclosed;
 use crate::vip::fitness;
 use crate::vip::gateways::{self, Question, Ways};
 use crate::vip::state::Guards;
@@ -62,7 +63,11 @@ impl Owner {
                 self.filters.update(self.index.filters(), &facts.vips, &observed);
             }
             let plan = compile_with(&facts, &self.filters.in_force);
-            self.filters.close_ports(&plan.desired, &observed).await?;
+            if let Some(unclosed) = self.filters.close_ports(&plan.desired, &observed).await?
+                && self.exclude_unclosed(&unclosed, &facts)
+            {
+                continue;
+            }
             if self.take_over(&plan).await {
                 continue;
             }
@@ -150,6 +155,23 @@ impl Owner {
         self.metrics.last_success.set(time.as_secs_f64());
         self.memory.desired = Some(plan.desired);
         Ok(())
+    }
+
+    /// Leaves out the VIPs whose ports cannot be closed. Returns whether the plan has to be compiled again.
+    fn exclude_unclosed(&mut self, unclosed: &Unclosed, facts: &Facts) -> bool {
+        let mut names = Vec::new();
+        for vip in facts.vips.iter().filter(|vip| unclosed.vips.contains(&vip.address())) {
+            let entry = (unclosed.error.clone(), Instant::now() + EXCLUSION);
+            if self.memory.excluded.insert(vip.name.clone(), entry).is_none() {
+                names.push(&vip.name);
+            }
+        }
+        tracing::warn!(
+            error = unclosed.error,
+            left_out = ?names,
+            "failed to write the port filter, continuing without the VIPs that it does not close"
+        );
+        !names.is_empty()
     }
 
     /// Puts VIPs behind the node's own address after that was replaced. The pass restores what is lost on the way.
