@@ -19,6 +19,7 @@ use litek8s_daemon::join_token::TokenSource;
 use litek8s_daemon::pki::{self, CertificateInfo};
 use litek8s_daemon::servers::{self, SERVERS_PATH, ServerUrl, ServersFile, Told};
 
+use crate::probes::LATEST;
 use crate::servers::{self as choice, Servers};
 use crate::transport;
 
@@ -112,7 +113,10 @@ impl Credentials {
 
     async fn answers(&self, server: &ServerUrl) -> bool {
         match self.prober(server) {
-            Ok(client) => is_ready(&client, choice::LOST).await && !self.is_former(&client).await,
+            Ok(client) => {
+                is_ready(&client, self.servers.latency.limit(choice::LOST)).await
+                    && !self.is_former(&client).await
+            }
             Err(_) => false,
         }
     }
@@ -128,7 +132,7 @@ impl Credentials {
     /// When this node has not joined yet.
     pub(crate) fn prober(&self, server: &ServerUrl) -> anyhow::Result<Client> {
         let mut config = self.stored(server)?;
-        config.connect_timeout = Some(choice::LOST);
+        config.connect_timeout = Some(LATEST);
         transport::client(config)
     }
 

@@ -15,6 +15,7 @@ mod client;
 mod session;
 
 mod credentials;
+mod probes;
 mod servers;
 mod source;
 pub mod transport;

@@ -8,8 +8,11 @@ use std::time::{Duration, Instant};
 
 use litek8s_daemon::servers::{ServerUrl, ServersFile, Told, merged};
 
+use crate::probes::Latency;
+
 /// The interval between two readiness probes of the server in use, and the pause after a failed one. Together with the
-/// two limits below, the agent switches to another server within two seconds of any failure.
+/// two limits below, the agent switches to another server within two seconds of any failure, unless answers were slow
+/// before it.
 pub(crate) const PROBE: Duration = Duration::from_millis(500);
 pub(crate) const RETRY: Duration = Duration::from_millis(100);
 /// The time limit for a probe on an existing connection.
@@ -29,6 +32,7 @@ pub(crate) struct Servers {
     given: ServerUrl,
     file: ServersFile,
     known: Arc<Mutex<Known>>,
+    pub(crate) latency: Latency,
 }
 
 #[derive(Debug)]
@@ -45,7 +49,7 @@ impl Servers {
         let file = ServersFile::of(state_dir);
         let all = merged([given.clone()].into_iter().chain(file.load()));
         let known = Known { all, current: given.clone(), former: file.former() };
-        Self { given, file, known: Arc::new(Mutex::new(known)) }
+        Self { given, file, known: Arc::new(Mutex::new(known)), latency: Latency::default() }
     }
 
     fn known(&self) -> MutexGuard<'_, Known> {

@@ -11,7 +11,8 @@ use litek8s_daemon::servers::ServerUrl;
 use tokio::sync::watch;
 
 use crate::credentials::{self, Credentials};
-use crate::servers::{Doubt, LEARN, PROBE, RETRY};
+use crate::probes::{LATEST, Probes, Verdict};
+use crate::servers::{LEARN, PROBE, RETRY};
 use crate::transport;
 
 /// The origin of the client's credentials.
@@ -78,18 +79,24 @@ impl Source {
         let Self::Joined(credentials) = self else { return std::future::pending().await };
         let servers = credentials.servers();
         let server = servers.current();
-        let (mut doubt, mut prober, mut learned) = (Doubt::default(), None, None::<Instant>);
+        let mut probes = Probes::new(servers.latency.clone());
+        let (mut prober, mut learned) = (None::<Client>, None::<Instant>);
         loop {
-            let begun = Instant::now();
             // After a failed probe the connection is not reused, so the time limit includes a new connection.
-            let patience = doubt.patience(prober.is_some(), begun);
+            let connected = prober.is_some();
             let client = prober.take().or_else(|| credentials.prober(&server).ok());
-            let ready = match &client {
-                Some(client) => credentials::is_ready(client, patience).await,
-                None => false,
+            let probed = client.clone();
+            let probe = async move {
+                match probed {
+                    Some(client) => credentials::is_ready(&client, LATEST).await,
+                    None => false,
+                }
             };
-            if doubt.lost(ready, begun, Instant::now())
+            let verdict = probes.send(connected, probe).await;
+            let ready = verdict == Verdict::Ready;
+            if verdict == Verdict::Lost
                 && let Some(other) = credentials.find_other().await
+                && !probes.is_answered()
             {
                 tracing::warn!(lost = %server, server = %other, "the API server is lost, switching to another one");
                 servers.choose(other);
