@@ -50,7 +50,7 @@ pub(crate) use control::VipController;
 pub use decide::decide;
 pub(crate) use decide::decide_with;
 pub use decision::{Action, Decision, Note, NoteKind, Subject};
-pub(crate) use details::Details;
+pub(crate) use details::{Details, named_pod_networks};
 pub use facts::{
     AddressFact, ConfigFact, EndpointFact, Facts, Freed, NetworkFact, NodeFact, ServiceFact, Terminating,
     Unnamed,

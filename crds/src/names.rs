@@ -62,7 +62,8 @@ pub const ANNOTATION_PLACEMENT: &str = "netwrangler.dev/placement";
 /// separated by commas.
 pub const ANNOTATION_SERVICE_CIDRS: &str = "netwrangler.dev/service-cidrs";
 /// Annotation of a VipGuard: the networks from which the node's pods get addresses, separated by commas. Their
-/// addresses cannot leave the cluster without a VIP, unless [`ANNOTATION_UNGUARDED_PODS`] lists them.
+/// addresses cannot leave the cluster without a VIP, unless [`ANNOTATION_UNGUARDED_PODS`] lists them. On the
+/// VipConfig, the user names with it the networks of all pods.
 pub const ANNOTATION_POD_NETWORKS: &str = "netwrangler.dev/pod-networks";
 /// Annotation of a VipGuard: the addresses of the node's pods that no Service with required egress selects, separated
 /// by commas.

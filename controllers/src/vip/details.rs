@@ -82,6 +82,12 @@ pub(super) fn pod_networks(node: &Node) -> Vec<IpNet> {
     listed.iter().filter_map(|text| cidr::network(text)).collect()
 }
 
+/// The pod networks in the VipConfig's annotation, or its first entry that is no network.
+pub(crate) fn named_pod_networks(objects: &Objects) -> Option<Result<Vec<IpNet>, &str>> {
+    let entries = objects.config()?.annotations().get(names::ANNOTATION_POD_NETWORKS)?.split(',');
+    Some(entries.map(|entry| cidr::network(entry.trim()).map(|found| found.trunc()).ok_or(entry)).collect())
+}
+
 /// The `clusterCIDRs` that the agents use.
 pub(super) fn cluster_cidrs(objects: &Objects) -> Vec<IpNet> {
     let Some(config) = objects.config() else { return Vec::new() };

@@ -8,6 +8,7 @@ use crate::cidr;
 use crate::inspect::finding::{Area, Finding, Severity};
 use crate::inspect::snapshot::Snapshot;
 use crate::mesh::gather;
+use crate::vip::named_pod_networks;
 
 /// The bits of the packet mark that kube-proxy uses by default.
 const KUBE_PROXY_MARKS: i64 = 0xc000;
@@ -66,6 +67,12 @@ fn config(spec: &VipConfigSpec, snapshot: &Snapshot) -> Vec<Finding> {
             spec.firewall_mark_mask
         );
         found.push(warning(object, "MarkConflict", message).with_cure("choose other bits, such as 0x7f"));
+    }
+    if let Some(Err(entry)) = named_pod_networks(&snapshot.objects) {
+        let key = names::ANNOTATION_POD_NETWORKS;
+        let message = format!("the annotation {key} is ignored, because {entry:?} is no network");
+        let cure = "list networks such as 10.244.0.0/16, separated by commas";
+        found.push(warning(object, "UnknownValue", message).with_cure(cure));
     }
     for network in &snapshot.facts.networks {
         let Some(own) = cidr::network(&network.spec.network_cidr) else { continue };
@@ -156,6 +163,16 @@ mod tests {
         };
         let snapshot = Snapshot::new(objects, &[], jiff::Timestamp::UNIX_EPOCH);
         findings(&snapshot).into_iter().map(|finding| finding.reason).collect()
+    }
+
+    #[test]
+    fn pod_networks_that_cannot_be_read_are_named() {
+        let annotations = json!({names::ANNOTATION_POD_NETWORKS: "10.42.0.0/16,10.43"});
+        let config = json!({"metadata": {"name": "default", "annotations": annotations},
+            "spec": {"clusterCIDRs": ["10.42.0.0/16"]}});
+        let objects = Objects { configs: vec![Arc::new(from_value(config).unwrap())], ..Objects::default() };
+        let found = findings(&Snapshot::new(objects, &[], jiff::Timestamp::UNIX_EPOCH));
+        assert!(found.len() == 1 && found[0].message.contains("\"10.43\""), "{found:?}");
     }
 
     #[test]

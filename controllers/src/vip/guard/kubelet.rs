@@ -14,7 +14,7 @@ use litek8s_crds::{VipEndpoint, names};
 
 use crate::cidr;
 use crate::runtime::PodSummary;
-use crate::vip::details::{cluster_cidrs, pod_networks};
+use crate::vip::details::{cluster_cidrs, named_pod_networks, pod_networks};
 use crate::vip::gather::{Objects, required};
 
 /// The runtimes that our own agent reports. It guards a pod before it starts the pod.
@@ -68,7 +68,13 @@ impl KubeletGuards {
             let mut all = pods_of(node).into_iter().flat_map(addresses);
             all.all(|ip| networks.iter().any(|network| network.contains(&ip)))
         });
-        let configured = cluster_cidrs(objects);
+        // What the user has named is believed only while no pod contradicts it.
+        let has_all_pods = |networks: &Vec<IpNet>| {
+            let mut all = by_node.values().flatten().flat_map(|pod| addresses(pod));
+            all.all(|ip| networks.iter().any(|network| network.contains(&ip)))
+        };
+        let named = named_pod_networks(objects).and_then(Result::ok).filter(has_all_pods);
+        let configured = named.unwrap_or_else(|| cluster_cidrs(objects));
         for node in objects.nodes.iter().filter(|node| !starts_own_pods(node)) {
             let mut networks: BTreeSet<IpNet> = pod_networks(node).into_iter().collect();
             if networks.is_empty() || !follows_pod_cidrs {
@@ -219,6 +225,21 @@ mod tests {
         let mut objects = objects();
         objects.pods = Some(vec![pod("other", "10.42.200.3", "Running")]);
         assert_eq!(wanted(&objects), ["10.42.0.0/16,10.42.1.0/24", "10.42.200.3"]);
+    }
+
+    #[test]
+    fn named_pod_networks_replace_cluster_cidrs_while_they_have_all_pods() {
+        let with = |named: &str| {
+            let mut objects = objects();
+            objects.pods = Some(vec![pod("other", "10.42.200.3", "Running")]);
+            let annotations = Arc::make_mut(&mut objects.configs[0]).annotations_mut();
+            annotations.insert(names::ANNOTATION_POD_NETWORKS.to_owned(), named.to_owned());
+            wanted(&objects).remove(0)
+        };
+        assert_eq!(with("10.42.192.0/18, fd42::/56"), "10.42.1.0/24,10.42.192.0/18,fd42::/56");
+        for wrong in ["10.42.0.0/18", "10.42.192.0/18,10.43", ""] {
+            assert_eq!(with(wrong), "10.42.0.0/16,10.42.1.0/24", "{wrong}");
+        }
     }
 
     #[test]
