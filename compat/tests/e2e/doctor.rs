@@ -168,7 +168,38 @@ async fn each_mistake_is_named_until_it_is_cured() -> Result<()> {
 }
 
 mod long {
+    use super::super::manifests::{dual_config, dual_service, long_endpoints, long_network};
     use super::*;
+
+    #[tokio::test]
+    async fn an_ipv6_vip_is_probed_by_its_node_and_from_outside() -> Result<()> {
+        let cluster = Cluster::up("doctorsix", 1).await?;
+        let (kubectl, admin) = (&cluster.kubectl, Operator::new(&cluster, SERVER, None)?);
+        // As above, no probe is sent before the node forwards its DNS queries to a machine of the lab.
+        kubectl.apply(&forwarders(". nonsense"))?;
+        admin.reads("doctor --no-probes", true, &["InvalidConfiguration"])?;
+        kubectl.apply(&forwarders(". 192.0.2.254"))?;
+        admin.reads("doctor --no-probes", true, &["dns       ok     1 of 1 nodes listen; not probed"])?;
+
+        kubectl.apply(&list(&[
+            dual_config(),
+            long_network(),
+            dual_service("web", &["2001:db8:113::10"]),
+            long_endpoints("web", &[("node-1", "2001:db8:192::1")]),
+        ]))?;
+        admin.reads("doctor", false, &["VipRefuses: [2001:db8:113::10]:80"])?;
+        let _web = cluster.responder(&NODE, 80)?;
+        let answers =
+            ["vips      ok     1 of 1 ready; 2 of 2 probes", "1 of 1 TCP ports answer this machine"];
+        admin.reads("doctor --connect", true, &answers)?;
+        cluster.run(&NODE, &["ip6tables", "-A", "INPUT", "-i", "eth1", "-p", "tcp", "-j", "DROP"])?;
+        admin.reads("doctor --connect", false, &["VipUnreachable", "the firewall of node-1"])?;
+
+        let router = r#"{"spec":{"gatewayIP":"2001:db8:113::253"}}"#;
+        kubectl.ok(&["patch", "vipnetwork", "public-ipv6", "--type=merge", "-p", router])?;
+        admin.reads("vip doctor", false, &["GatewayUnreachable: the gateway 2001:db8:113::253"])?;
+        cluster.passed()
+    }
 
     #[tokio::test]
     async fn a_relay_that_does_not_forward_is_the_cause() -> Result<()> {

@@ -142,19 +142,20 @@ pub(crate) fn pod(node: &Member) -> Member {
     Member::Pod(node.to_string())
 }
 
-/// Runs a port mapping service (UPnP IGD and NAT-PMP) on a home's router, as consumer routers have.
-fn map_ports(cluster: &Cluster, home: &Member) -> Result<Background> {
+/// Runs a port mapping service on a home's router, as consumer routers have: UPnP IGD, and with `nat_pmp` also NAT-PMP.
+/// It starts without mappings.
+pub(super) fn map_ports(cluster: &Cluster, home: &Member, nat_pmp: bool) -> Result<Background> {
     let directory = cluster.lab.state_dir(home);
     std::fs::create_dir_all(&directory)?;
     let (configuration, process) = (directory.join("miniupnpd.conf"), directory.join("miniupnpd.pid"));
     // miniupnpd refuses to work with an external address from the documentation ranges, which the lab uses, so it is
     // given another one.
-    let text = "ext_ifname=eth0\next_ip=9.9.9.9\nlistening_ip=eth1\nenable_natpmp=yes\nenable_upnp=yes\n\
+    let text = "ext_ifname=eth0\next_ip=9.9.9.9\nlistening_ip=eth1\nenable_upnp=yes\n\
                 uuid=00000000-0000-0000-0000-000000000001\nupnp_table_name=upnp\nupnp_nat_table_name=upnp\n\
                 upnp_forward_chain=forwarded\nupnp_nat_chain=mapped\nupnp_nat_postrouting_chain=left\n\
                 allow 1024-65535 10.99.0.0/24 1024-65535\ndeny 0-65535 0.0.0.0/0 0-65535\n";
-    std::fs::write(&configuration, text)?;
-    let table = "table inet upnp {
+    std::fs::write(&configuration, format!("enable_natpmp={}\n{text}", if nat_pmp { "yes" } else { "no" }))?;
+    let table = "add table inet upnp; delete table inet upnp; table inet upnp {
         chain forwarded { }
         chain mapped { }
         chain left { }
@@ -167,7 +168,8 @@ fn map_ports(cluster: &Cluster, home: &Member) -> Result<Background> {
     let (configuration, process) = (configuration.display().to_string(), process.display().to_string());
     let running = cluster.start(home, &[&program, "-d", "-f", &configuration, "-P", &process])?;
     eventually("the router's service", || {
-        let listening = cluster.run(home, &["ss", "-Hlun", "sport", "=", ":5351"])?;
+        let listening =
+            cluster.run(home, &["ss", "-Hlun", "sport", "=", if nat_pmp { ":5351" } else { ":1900" }])?;
         ensure!(!listening.is_empty(), "nobody listens");
         Ok(())
     })?;
@@ -255,7 +257,7 @@ async fn homes_that_cannot_reach_each_other_are_relayed_until_they_can() -> Resu
     pulse.lives()?;
     mesh.goes(&one, &other, "via server")?;
     // The router now offers port mappings, which an agent requests at its start.
-    let _router = map_ports(&mesh.cluster, &Member::Home(1))?;
+    let _router = map_ports(&mesh.cluster, &Member::Home(1), true)?;
     mesh.cluster.lab.kill(Role::Agent, &one)?;
     mesh.dev(&["start", "node-1"])?;
     mesh.goes(&one, &other, "direct")?;

@@ -92,6 +92,16 @@ async fn what_is_wrong_with_a_machine_or_its_network_concerns_no_other_pair() ->
     mesh.dev(&["start", "node-3"])?;
     mesh.is(&three, "litek8s.dev/MeshConflict", "True", "SameWireGuardKey")?;
     mesh.is(&three, "NetworkUnavailable", "True", "")?;
+    within(GUARD, "the doctor to name the clone", || {
+        let mut doctor = Command::new(mesh.cluster.program());
+        let output = doctor
+            .args(["doctor", "--no-probes"])
+            .env("KUBECONFIG", mesh.cluster.lab.kubeconfig())
+            .output()?;
+        let text = String::from_utf8(output.stdout)?;
+        ensure!(!output.status.success() && text.contains("WRONG  Node node-3: MeshConflict"), "{text}");
+        Ok(())
+    })?;
     let seen = mesh.says(&two, "peers")?;
     let endpoint = seen["node-1"]["endpoint"].as_str().unwrap_or_default();
     ensure!(["192.0.2.1:51820", "[2001:db8:192::1]:51820"].contains(&endpoint), "{seen}");

@@ -142,6 +142,31 @@ async fn nodes_and_mesh_follow_new_addresses() -> Result<()> {
 }
 
 #[tokio::test]
+async fn nodes_and_mesh_follow_a_new_ipv6_prefix() -> Result<()> {
+    let home = Home { nodes: 2, ipv6: true, ..Home::default() };
+    let mesh = Mesh::up("homeprefix", Layout { homes: vec![home], ..Layout::homes() }, &NODES).await?;
+    mesh.goes(&NODES[0], &NODES[1], "direct")?;
+    for (node, host) in NODES.iter().zip([2, 3]) {
+        // As after a router advertisement that deprecates the old prefix (RFC 9096).
+        let (old, new) = (format!("2001:db8:99:1::{host}"), format!("2001:db8:99:77::{host}"));
+        let renumber = format!(
+            "ip address add {new}/64 dev eth0 nodad; ip address change {old}/64 dev eth0 preferred_lft 0"
+        );
+        mesh.cluster.run(node, &["sh", "-ec", &renumber])?;
+        within(GUARD, "the new address to replace the old one", || {
+            let object = mesh.cluster.kubectl.json(&["get", "node", &node.to_string()])?;
+            for text in [object["status"]["addresses"].to_string(), mesh.says(node, "endpoint")?.to_string()]
+            {
+                ensure!(text.contains(&new) && !text.contains(&old), "{text}");
+            }
+            Ok(())
+        })?;
+    }
+    mesh.all_ask()?;
+    mesh.cluster.passed()
+}
+
+#[tokio::test]
 async fn a_path_that_drops_large_packets_carries_ipv4_and_is_reported() -> Result<()> {
     let [one, two] = &NODES;
     let mesh = Mesh::up("homemtu", Layout::lan(2), &NODES).await?;

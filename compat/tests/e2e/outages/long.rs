@@ -1,12 +1,13 @@
-//! The soak test of homes: outages in an order that a seed gives. `make soak` sets seed and length.
+//! The soak test of homes: outages in an order that a seed gives. `make soak` sets seed and length. And a router that
+//! loses its port mappings.
 
 use std::time::Duration;
 
-use anyhow::{Context, Result};
-use litek8s_compat::seed;
-use litek8s_lab::{Home, Member};
+use anyhow::{Context, Result, ensure};
+use litek8s_compat::{seed, within};
+use litek8s_lab::{Home, Layout, Member, Nat};
 
-use super::super::homes::Mesh;
+use super::super::homes::{GUARD, Mesh, map_ports};
 use super::super::soak::Random;
 use super::{HOME, NODES, answers, follows, holder, home_with_vip, offers, reaches_at};
 
@@ -35,6 +36,33 @@ async fn outages_leave_one_holder_and_a_direct_mesh() -> Result<()> {
             .with_context(context)?;
         mesh.all_ask().with_context(context)?;
     }
+    mesh.cluster.passed()
+}
+
+/// Both NATs defeat hole punching, so the path is direct only while the router has the mapping.
+#[tokio::test]
+async fn a_upnp_mapping_is_made_late_and_again_after_the_routers_restart() -> Result<()> {
+    let [one, two] = &NODES;
+    let homes = [Nat::Random, Nat::FullyRandom].map(|nat| Home { nodes: 1, nat, ..Home::default() });
+    let mesh = Mesh::up("homeupnp", Layout { homes: homes.into(), ..Layout::homes() }, &NODES).await?;
+    let is_mapped = || {
+        within(GUARD, "one mapping", || {
+            let rules = mesh.cluster.run(&HOME, &["nft", "list", "chain", "inet", "upnp", "mapped"])?;
+            ensure!(rules.matches("dnat").count() == 1 && rules.contains("10.99.0.2:51820"), "{rules}");
+            Ok(())
+        })?;
+        mesh.goes(one, two, "direct").and_then(|()| mesh.all_ask())
+    };
+    mesh.goes(one, two, "via server")?;
+    let service = map_ports(&mesh.cluster, &HOME, false)?;
+    is_mapped().context("the router has booted after the node")?;
+
+    mesh.cluster.lab.router_off(&HOME).await?;
+    service.terminate()?;
+    mesh.cluster.run(&HOME, &["nft", "delete", "table", "inet", "upnp"])?;
+    mesh.cluster.lab.router_on(&HOME).await?;
+    let _service = map_ports(&mesh.cluster, &HOME, false)?;
+    is_mapped().context("the router has restarted")?;
     mesh.cluster.passed()
 }
 
