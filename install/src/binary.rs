@@ -12,6 +12,8 @@ use crate::unit::{self, syntax};
 
 /// Where `litek8s install` copies itself.
 pub(crate) const LOCAL: &str = "/usr/local/bin/litek8s";
+/// The binary that the last upgrade replaced.
+pub(crate) const PREVIOUS: &str = "/usr/local/bin/litek8s.previous";
 /// Where the Debian package has it. That file is the package's, and is never written or removed here.
 pub(crate) const PACKAGED: &str = "/usr/bin/litek8s";
 /// The running program, also when its file has been removed.
@@ -39,19 +41,31 @@ pub(crate) fn install(machine: &Machine) -> anyhow::Result<()> {
         }
         return Ok(());
     }
-    let (from, to) = (machine.path(RUNNING), machine.path(LOCAL));
-    if is_same(&from, &to).unwrap_or(false) {
-        return Ok(());
+    if copy(machine, RUNNING, LOCAL)? {
+        println!("installed {LOCAL}");
     }
-    let copy = || {
+    Ok(())
+}
+
+/// Whether a file has the running program.
+pub(crate) fn is_running(machine: &Machine, file: &str) -> bool {
+    is_same(&machine.path(RUNNING), &machine.path(file)).unwrap_or(false)
+}
+
+/// Replaces `target` atomically. Returns false if it has that content already.
+pub(crate) fn copy(machine: &Machine, source: &str, target: &str) -> anyhow::Result<bool> {
+    let (from, to) = (machine.path(source), machine.path(target));
+    if is_same(&from, &to).unwrap_or(false) {
+        return Ok(false);
+    }
+    let write = || {
         to.parent().map_or(Ok(()), fs::create_dir_all)?;
         let mut draft = Draft::create(&to, 0o755)?;
         io::copy(&mut BufReader::with_capacity(1 << 20, File::open(&from)?), &mut draft)?;
         draft.publish()
     };
-    copy().with_context(|| format!("failed to write {LOCAL}"))?;
-    println!("installed {LOCAL}");
-    Ok(())
+    write().with_context(|| format!("failed to write {target}"))?;
+    Ok(true)
 }
 
 /// A unit or a drop-in with a command that runs [`LOCAL`].

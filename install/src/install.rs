@@ -2,7 +2,7 @@
 
 use std::io::IsTerminal;
 
-use anyhow::{Context, ensure};
+use anyhow::{Context, bail, ensure};
 use litek8s_daemon::{files, join_token};
 use tokio_util::sync::CancellationToken;
 
@@ -12,8 +12,9 @@ use crate::machine::Machine;
 use crate::options::{Install, Options, What};
 use crate::plan::{PUBLIC_FILE, Plan, Request};
 use crate::program::Program;
-use crate::service::{CONFIG_DIR, KUBECONFIG_LINK, Role};
-use crate::systemd::{self, State};
+use crate::rollback::Rollback;
+use crate::service::{CONFIG_DIR, KUBECONFIG_LINK, Role, Service};
+use crate::systemd::{self, Outcome, State};
 use crate::{binary, next_steps, preflight, unit};
 
 impl Install {
@@ -82,12 +83,35 @@ fn apply(
     interrupt: &CancellationToken,
 ) -> anyhow::Result<()> {
     ensure!(!interrupt.is_cancelled(), "interrupted");
+    let rollback = Rollback::prepare(machine, plan)?;
     binary::install(machine)?;
     write(machine, plan)?;
     let unit = plan.service.role.unit();
     machine.run("systemctl", &["daemon-reload"])?;
     machine.run("systemctl", &["enable", "--quiet", &unit])?;
-    systemd::restart(machine, &unit, options.timeout(), interrupt)
+    let restart = || systemd::restart(machine, &unit, options.timeout(), interrupt);
+    let Outcome::Ended(lines) = restart()? else { return Ok(()) };
+    let ended = format!("{unit} ended before it was ready. Its last lines:\n{lines}");
+    let retried =
+        "systemd starts it again; correct its flags with `litek8s install`, or run `litek8s uninstall`";
+    match rollback {
+        Rollback::None => bail!("{ended}\n{retried}"),
+        Rollback::Advice(advice) => bail!("{ended}\n{retried}.\n{advice}"),
+        Rollback::Files(replaced) => {
+            let undo = || {
+                replaced.restore(machine)?;
+                plan.earlier.iter().try_for_each(|earlier| link_kubeconfig(machine, earlier))?;
+                machine.run("systemctl", &["daemon-reload"])?;
+                restart()
+            };
+            match undo().with_context(|| format!("{ended}\nfailed to go back to the earlier flags"))? {
+                Outcome::Started => bail!("{ended}\nThe change was undone, and it runs as before"),
+                Outcome::Ended(lines) => {
+                    bail!("{ended}\nThe change was undone, but it ended again:\n{lines}\n{retried}")
+                }
+            }
+        }
+    }
 }
 
 pub(crate) fn write(machine: &Machine, plan: &Plan) -> anyhow::Result<()> {
@@ -111,6 +135,10 @@ pub(crate) fn write(machine: &Machine, plan: &Plan) -> anyhow::Result<()> {
         }
         machine.write(&file.path, &file.text, file.mode)?;
     }
+    link_kubeconfig(machine, service)
+}
+
+fn link_kubeconfig(machine: &Machine, service: &Service) -> anyhow::Result<()> {
     let link = machine.path(KUBECONFIG_LINK);
     if let Some(kubeconfig) = &service.kubeconfig {
         if link.is_symlink() {
@@ -123,3 +151,6 @@ pub(crate) fn write(machine: &Machine, plan: &Plan) -> anyhow::Result<()> {
     }
     Ok(())
 }
+
+#[cfg(test)]
+mod tests;

@@ -20,6 +20,7 @@ mod options;
 mod plan;
 mod preflight;
 mod program;
+mod rollback;
 mod service;
 mod systemd;
 #[cfg(test)]

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
-use anyhow::{bail, ensure};
+use anyhow::ensure;
 use tokio_util::sync::CancellationToken;
 
 use crate::machine::Machine;
@@ -22,12 +22,22 @@ pub(crate) struct State {
     status: String,
     /// Changes with every start.
     invocation: String,
+    main_pid: String,
+}
+
+#[must_use]
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) enum Outcome {
+    /// The daemon is ready, or was not waited for.
+    Started,
+    /// It ended before it was ready, with these last lines.
+    Ended(String),
 }
 
 impl State {
     pub(crate) fn of(machine: &Machine, unit: &str) -> anyhow::Result<Self> {
-        let text = machine
-            .run("systemctl", &["show", "--property=ActiveState,SubState,StatusText,InvocationID", unit])?;
+        let properties = "--property=ActiveState,SubState,StatusText,InvocationID,MainPID";
+        let text = machine.run("systemctl", &["show", properties, unit])?;
         let get =
             |key: &str| text.lines().find_map(|line| line.strip_prefix(key)).unwrap_or_default().to_owned();
         Ok(Self {
@@ -35,7 +45,13 @@ impl State {
             sub: get("SubState="),
             status: get("StatusText="),
             invocation: get("InvocationID="),
+            main_pid: get("MainPID="),
         })
+    }
+
+    /// The program of a daemon that is ready, also when its file has been replaced.
+    pub(crate) fn executable(&self) -> Option<String> {
+        (self.active == "active").then(|| format!("/proc/{}/exe", self.main_pid))
     }
 
     pub(crate) fn is_stopped(&self) -> bool {
@@ -49,33 +65,34 @@ pub(crate) fn restart(
     unit: &str,
     timeout: Duration,
     interrupt: &CancellationToken,
-) -> anyhow::Result<()> {
-    let earlier = State::of(machine, unit)?.invocation;
+) -> anyhow::Result<Outcome> {
+    let mut earlier = State::of(machine, unit)?;
+    // A daemon that keeps ending is started again by systemd at any moment, which would be taken for this start.
+    if earlier.active == "activating" {
+        machine.run("systemctl", &["stop", unit])?;
+        earlier = State::of(machine, unit)?;
+    }
     machine.run("systemctl", &["restart", "--no-block", unit])?;
     println!("starting {unit}");
     if timeout.is_zero() {
-        return Ok(());
+        return Ok(Outcome::Started);
     }
     let (began, mut next_progress) = (Instant::now(), PROGRESS_INTERVAL);
     let (mut started, mut shown) = (None, BTreeSet::new());
     loop {
         let state = State::of(machine, unit)?;
         let seconds = began.elapsed().as_secs();
-        if state.invocation != earlier && !state.invocation.is_empty() {
+        if state.invocation != earlier.invocation && !state.invocation.is_empty() {
             let invocation = started.get_or_insert_with(|| state.invocation.clone());
             // systemd 254 added `auto-restart-queued`.
             if *invocation != state.invocation || state.is_stopped() || state.sub.starts_with("auto-restart")
             {
-                bail!(
-                    "{unit} ended before it was ready. systemd starts it again; correct its flags with `litek8s \
-                     install`, or run `litek8s uninstall`. Its last lines:\n{}",
-                    log(machine, invocation)
-                );
+                return Ok(Outcome::Ended(log(machine, invocation)));
             }
             if state.active == "active" {
                 show_warnings(log(machine, invocation).lines().filter(is_lasting), &mut shown);
                 println!("{unit} is ready after {:.1} s", began.elapsed().as_secs_f32());
-                return Ok(());
+                return Ok(Outcome::Started);
             }
         }
         if began.elapsed() >= next_progress {
@@ -123,24 +140,34 @@ mod tests {
     use super::*;
     use crate::testing::Fixture;
 
-    fn wait(states: &[(&str, &str, &str)]) -> anyhow::Result<()> {
+    fn wait(states: &[(&str, &str, &str)]) -> Outcome {
         let fixture = Fixture::new();
         let text = |(id, active, sub): &(&str, &str, &str)| {
             format!("InvocationID={id}\nActiveState={active}\nSubState={sub}")
         };
         fixture.answers("systemctl show", states.iter().map(text).collect());
         fixture.answer("systemctl restart", "");
+        fixture.answer("systemctl stop", "");
         fixture.answer("journalctl", "litek8s: the reason");
-        restart(&fixture.machine, "a.service", Duration::from_secs(60), &CancellationToken::new())
+        restart(&fixture.machine, "a.service", Duration::from_secs(60), &CancellationToken::new()).unwrap()
     }
 
     #[test]
     fn only_the_new_process_counts() {
         let old = ("1", "active", "running");
-        wait(&[old, old, ("2", "activating", "start"), ("2", "active", "running")]).unwrap();
+        assert_eq!(
+            wait(&[old, old, ("2", "activating", "start"), ("2", "active", "running")]),
+            Outcome::Started
+        );
         for end in [("2", "activating", "auto-restart"), ("3", "activating", "start")] {
-            let error = wait(&[old, old, ("2", "activating", "start"), end]).unwrap_err().to_string();
-            assert!(error.ends_with("Its last lines:\nlitek8s: the reason"), "{error}");
+            let outcome = wait(&[old, old, ("2", "activating", "start"), end]);
+            assert_eq!(outcome, Outcome::Ended("litek8s: the reason".to_owned()));
         }
+    }
+
+    #[test]
+    fn a_start_that_systemd_makes_meanwhile_does_not_count() {
+        let (failing, stopped) = (("1", "activating", "auto-restart"), ("2", "inactive", "dead"));
+        assert_eq!(wait(&[failing, stopped, stopped, ("3", "active", "running")]), Outcome::Started);
     }
 }

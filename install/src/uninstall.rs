@@ -85,6 +85,7 @@ impl Uninstall {
                 None => machine.remove(binary::LOCAL)?,
             }
         }
+        machine.remove(binary::PREVIOUS)?;
 
         println!("{}", if found.is_empty() { "no service was installed" } else { "litek8s is removed" });
         kept.iter().for_each(|line| println!("kept {line}"));

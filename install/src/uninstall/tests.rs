@@ -12,7 +12,7 @@ fn server(flags: &str, before: &[&str], after: &[&str]) -> Fixture {
     fixture.answer("systemctl", "ActiveState=inactive");
     before.iter().for_each(|file| fixture.write(file, ""));
     fixture.install(Role::Server, flags).unwrap();
-    after.iter().chain(&[binary::LOCAL]).for_each(|file| fixture.write(file, ""));
+    after.iter().chain(&[binary::LOCAL, binary::PREVIOUS]).for_each(|file| fixture.write(file, ""));
     fixture
 }
 
