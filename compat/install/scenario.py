@@ -2,7 +2,6 @@
 
 import base64
 import shlex
-import time
 from collections.abc import Callable
 
 from manual import Manual
@@ -32,20 +31,9 @@ spec:
     volumeMounts: [{{name: notes, mountPath: /notes}}]
 """
 NOTES = "/var/lib/litek8s/agent/storage/pvc-*"
-# As docs/cluster.md had them before there was an installer.
-UNIT_BY_HAND = """[Unit]
-Description=litek8s
-Wants=network-online.target
-After=network-online.target
-
-[Service]
-ExecStart=/usr/local/bin/litek8s {command}
-Restart=always
-{settings}
-
-[Install]
-WantedBy=multi-user.target
-"""
+NGINX_CGROUP = "grep /system.slice/litek8s-pods.service/pods/ /proc/$(pgrep -o nginx)/cgroup"
+# The first release ran no pods, so its VIPs lead to programs of the machines.
+WEB_SERVER = r"""sed -n '/^\r$/q'; printf 'HTTP/1.0 200 OK\r\n\r\nthe machine itself\n'"""
 
 
 def expect(condition: object, what: str) -> None:
@@ -58,8 +46,8 @@ def state(machine: Machine) -> set[str]:
 
 
 def containers(machine: Machine) -> str:
-    """The process ids and start times of nginx."""
-    return machine.eventually("pgrep nginx | xargs -r -I{} cut -d' ' -f1,22 /proc/{}/stat | grep .")
+    """The process ids and start times of nginx, without the workers that it may still be starting."""
+    return machine.eventually("pgrep -f '^nginx: master' | xargs -r -I{} cut -d' ' -f1,22 /proc/{}/stat | grep .")
 
 
 def write(machine: Machine, path: str, text: str) -> None:
@@ -67,10 +55,15 @@ def write(machine: Machine, path: str, text: str) -> None:
 
 
 class Scenario:
-    """Both machines have the files of two builds in /root/dist and /root/next, and an older binary in /root/earlier."""
+    """Both machines have the files of two builds in /root/dist and /root/next, the second one's binary in
+    /root/litek8s, and that of the first release in /root/release."""
 
-    def __init__(self, server: Machine, agent: Machine, manual: Manual) -> None:
-        self.server, self.agent, self.manual = server, agent, manual
+    def __init__(self, server: Machine, agent: Machine, manual: Manual, first_manual: Manual) -> None:
+        self.server, self.agent, self.manual, self.first_manual = server, agent, manual, first_manual
+        self.units_by_hand = (
+            first_manual.next("1. The API server", "ini"),
+            first_manual.next("2. The agent on every machine", "ini", SERVER=server.address),
+        )
         self.both = (server, agent)
         self.before: dict[str, set[str]] = {}
 
@@ -82,12 +75,18 @@ class Scenario:
             self.run_pods_behind_a_vip,
             self.upgrade,
             self.change_flags,
+            self.go_back,
             self.reboot,
             self.uninstall_the_agent,
             self.join_as_a_server,
             self.delete_everything,
-            self.take_over_units_written_by_hand,
+            self.take_over_running_pods,
+            self.reboot_into_the_pods_unit,
             self.remove_the_package,
+            self.run_the_first_release,
+            self.take_over_the_first_release,
+            self.run_pods_after_the_takeover,
+            self.remove_what_was_taken_over,
         ]
 
     def show(self, machine: Machine, script: str, directory: str = "dist") -> str:
@@ -98,24 +97,27 @@ class Scenario:
     def kubectl(self, arguments: str) -> str:
         return self.server.eventually(f"kubectl --kubeconfig {KUBECONFIG} {arguments}")
 
-    def await_page(self, command: str) -> None:
+    def await_page(self, command: str, text: str = "nginx") -> None:
         """Runs a command of curl on a third machine of the network, which is a namespace on the server's interface."""
         join = "nsenter -t 1 -n ip link add client link eth0 netns $$ type macvlan mode bridge"
         client = f"{join}; ip address add 192.168.1.99/24 dev client; ip link set client up; timeout 30 {command}"
-        self.server.eventually(f"unshare --net bash -ec {shlex.quote(client)} | grep -i nginx")
+        self.server.eventually(f"unshare --net bash -ec {shlex.quote(client)} | grep -i {shlex.quote(text)}")
 
-    def await_state(self, machine: Machine, but_for: str = "\0") -> None:
-        """Waits until a machine is as it was before the installation, but for the lines that begin with `but_for`."""
-        deadline = time.monotonic() + TIMEOUT / 10
-        while changed := {line for line in state(machine) ^ self.before[machine.name] if not line.startswith(but_for)}:
-            expect(time.monotonic() < deadline, f"{machine.name} as before, but:\n" + "\n".join(sorted(changed)))
+    def expect_state(self, machine: Machine, but_for: str = "\0") -> None:
+        """A machine is as it was before the installation, but for the lines that begin with `but_for`."""
+        # The kernel removes namespaces, and systemd empty cgroups, in the background.
+        for _ in range(3):
+            changed = {line for line in state(machine) ^ self.before[machine.name] if not line.startswith(but_for)}
+            if not changed:
+                return
+        raise RuntimeError(f"expected {machine.name} as before, but:\n" + "\n".join(sorted(changed)))
 
     def a_failed_check_changes_nothing(self) -> None:
         self.before["cloud"] = state(self.server)
         status, output = self.server.attempt("sh dist/install.sh server")
         print(output)
         expect(status != 0 and "apt-get install crun" in output, "the missing runtime with its cure")
-        self.await_state(self.server)
+        self.expect_state(self.server)
         # One node has the kernel's WireGuard, the other the userspace tunnel.
         write(self.agent, "/etc/modprobe.d/no-wireguard.conf", "install wireguard /bin/false\n")
         requirements = self.manual.next("What you need")
@@ -160,7 +162,7 @@ class Scenario:
         self.kubectl("apply -f volume.yaml")
         self.agent.eventually(f"grep kept {NOTES}/note")
         for machine in self.both:
-            machine.run("grep /system.slice/litek8s-pods.service/pods/ /proc/$(pgrep -o nginx)/cgroup")
+            machine.run(NGINX_CGROUP)
 
     def upgrade(self) -> None:
         write(self.server, "dist/passphrase", "a passphrase for this test\n")
@@ -179,8 +181,8 @@ class Scenario:
 
     def expect_service(self, running: list[str]) -> None:
         self.await_page("curl http://192.168.1.50")
-        address = self.kubectl("get pods -l app=web --field-selector spec.nodeName=home-a -o jsonpath={..podIP}")
-        self.server.eventually(f"curl -m 30 http://{address}")
+        address = "get pods -l app=web --field-selector spec.nodeName=home-a -o jsonpath={..podIP}"
+        self.server.eventually(f"curl -m 30 http://$(kubectl --kubeconfig {KUBECONFIG} {address})")
         expect([containers(machine) for machine in self.both] == running, "the same processes in the containers")
 
     def change_flags(self) -> None:
@@ -194,6 +196,21 @@ class Scenario:
         self.server.run("systemd-analyze verify /etc/systemd/system/litek8s-*.service 2>&1 | (! grep litek8s)")
         self.expect_service(running)
 
+    def go_back(self) -> None:
+        """A flag with which the server ends is undone, and the binary of before the upgrade can be installed again."""
+        running, unit = [containers(machine) for machine in self.both], "cat /etc/systemd/system/litek8s-server.service"
+        before = self.server.run(unit)
+        status, output = self.server.attempt("litek8s install server --audit-log-path /proc/missing/audit.log")
+        print(output)
+        expect(status != 0 and "/proc/missing" in output and "runs as before" in output, "the reason and the return")
+        expect(self.server.run(unit) == before, "the earlier unit")
+        self.server.run(f"kubectl --kubeconfig {KUBECONFIG} get --raw /readyz")
+        self.show(self.agent, "litek8s.previous install")
+        self.agent.run(
+            "tar -xOf dist/*.tar.gz litek8s | cmp - /proc/$(systemctl show --value -p MainPID litek8s-agent)/exe"
+        )
+        self.expect_service(running)
+
     def reboot(self) -> None:
         for machine in self.both:
             machine.reboot()
@@ -205,8 +222,10 @@ class Scenario:
         self.expect_service([containers(machine) for machine in self.both])
 
     def uninstall_the_agent(self) -> None:
+        # However long the node is away, its pod gets no replacement elsewhere.
+        self.kubectl("cordon cloud")
         self.show(self.agent, self.manual.next("Remove it"))
-        self.await_state(self.agent, but_for="file: /var/lib/litek8s")
+        self.expect_state(self.agent, but_for="file: /var/lib/litek8s")
         self.agent.run(f"grep kept {NOTES}/note; test -s /var/lib/litek8s/agent/node.key")
 
     def join_as_a_server(self) -> None:
@@ -222,44 +241,91 @@ class Scenario:
         command = self.manual.next("Remove it")
         for machine in (self.agent, self.server):
             self.show(machine, command)
-            self.await_state(machine)
+            self.expect_state(machine)
         expect(not self.manual.unused(), f"every command of the manual to have run: {self.manual.unused()}")
 
-    def start_by_hand(self, machine: Machine, role: str, command: str, settings: str) -> None:
-        unit = UNIT_BY_HAND.format(command=command, settings=settings)
-        write(machine, f"/etc/systemd/system/litek8s-{role}.service", unit)
-        machine.run(
-            f"install earlier /usr/local/bin/litek8s; systemctl daemon-reload; systemctl enable --now litek8s-{role}"
-        )
-
-    def take_over_units_written_by_hand(self) -> None:
-        """The server's machine has both units, and is upgraded by the tarball; the other one by the package."""
-        self.start_by_hand(self.server, "server", "apiserver --listen 0.0.0.0:6443", "Environment=MINE=kept")
+    def start_by_hand(self, binary: str) -> None:
+        """The units are those of the first release's manual. The server's machine has both."""
+        server_unit, agent_unit = self.units_by_hand
+        for machine in self.both:
+            machine.run(f"install {binary} /usr/local/bin/litek8s")
+        unit = server_unit.replace("[Service]\n", "[Service]\nEnvironment=MINE=kept\n")
+        write(self.server, "/etc/systemd/system/litek8s-server.service", unit)
+        self.server.run("systemctl daemon-reload; systemctl enable --now litek8s-server")
         token = self.server.eventually("cat /var/lib/litek8s/agent-token")
-        join = f"agent --join https://{self.server.address}:6443 --token-file /etc/litek8s/agent-token"
         for machine in self.both:
             machine.run(f"mkdir /etc/litek8s; install -m 600 <(echo {token}) /etc/litek8s/agent-token")
-            self.start_by_hand(machine, "agent", join, "RestartSec=3\nKillMode=process")
-            machine.run("litek8s image import /root/nginx.tar")
+            write(machine, "/etc/systemd/system/litek8s-agent.service", agent_unit)
+            machine.run("systemctl daemon-reload; systemctl enable --now litek8s-agent")
         self.kubectl("wait --for=condition=Ready node/cloud node/home-a")
+        # The manual allows that once a node has joined.
+        self.agent.run("rm /etc/litek8s/agent-token")
+
+    def expect_takeover(self) -> None:
+        self.server.run("grep -z MINE=kept /proc/$(systemctl show --value -p MainPID litek8s-server)/environ")
+        for machine in self.both:
+            machine.run("systemctl is-system-running; systemctl show -p Type litek8s-agent | grep notify")
+
+    def take_over_running_pods(self) -> None:
+        """The server's machine is upgraded by the tarball, the other one by the package."""
+        self.start_by_hand("litek8s")
+        for machine in self.both:
+            machine.run("litek8s image import /root/nginx.tar")
         self.kubectl(f"create deployment web --image={IMAGE} --replicas=2")
         self.kubectl("apply -f dist/vip.yaml")
         self.kubectl("rollout status deployment/web --timeout=60s")
         running = [containers(machine) for machine in self.both]
-        self.agent.run("rm /etc/litek8s/agent-token")
         self.show(self.server, "sh install.sh")
         self.show(self.agent, "dpkg -i litek8s_*.deb; /usr/bin/litek8s install agent; rm /usr/local/bin/litek8s")
         expect("is ready" in self.show(self.agent, "dpkg -i litek8s_*.deb"), "a later package to upgrade the service")
-        self.server.run("grep -z MINE=kept /proc/$(systemctl show --value -p MainPID litek8s-server)/environ")
-        for machine in self.both:
-            machine.run("systemctl is-system-running")
+        self.expect_takeover()
         self.expect_service(running)
+
+    def reboot_into_the_pods_unit(self) -> None:
         self.agent.reboot()
         self.agent.await_boot()
-        self.agent.eventually("grep /system.slice/litek8s-pods.service/pods/ /proc/$(pgrep -o nginx)/cgroup")
+        self.agent.eventually(NGINX_CGROUP)
+        self.await_page("curl http://192.168.1.50")
 
     def remove_the_package(self) -> None:
         self.show(self.agent, "dpkg --purge litek8s")
-        self.await_state(self.agent, but_for="file: /var/lib/litek8s")
+        self.agent.run("rm -r /var/lib/litek8s")
+        self.expect_state(self.agent)
         self.show(self.server, "litek8s uninstall --delete-data --delete-volumes")
-        self.await_state(self.server)
+        self.expect_state(self.server)
+
+    def run_the_first_release(self) -> None:
+        self.start_by_hand("release")
+        write(self.agent, "web-server.sh", WEB_SERVER)
+        self.agent.run("systemd-run --unit web systemd-socket-activate -l 0.0.0.0:80 -a --inetd sh /root/web-server.sh")
+        write(self.server, "first-vip.yaml", self.first_manual.next("3. An address that moves", "yaml"))
+        self.kubectl("apply -f first-vip.yaml")
+        self.kubectl(f"create deployment web --image={IMAGE} --replicas=2")
+        self.await_page("curl http://192.168.1.50", "the machine itself")
+
+    def take_over_the_first_release(self) -> None:
+        identities = "get nodes,deployments,services/web,vipaddresses -o jsonpath={.items[*].metadata.uid}"
+        objects = self.kubectl(identities)
+        self.agent.run("systemd-run --unit addresses -p StandardOutput=file:/root/addresses ip monitor address")
+        for machine in self.both:
+            self.show(machine, "sh install.sh")
+        self.expect_takeover()
+        expect(self.kubectl(identities) == objects, "the same objects")
+        self.await_page("curl http://192.168.1.50", "the machine itself")
+        self.agent.run("systemctl stop addresses web; (! grep 'Deleted.* 192.168.1.50/' addresses)")
+
+    def run_pods_after_the_takeover(self) -> None:
+        """The Deployment is the one that the first release stored. The VIP's Service gets a selector."""
+        for machine in self.both:
+            machine.run("litek8s image import /root/nginx.tar")
+        self.kubectl("delete endpointslice web-1 --ignore-not-found")
+        self.kubectl("apply -f dist/vip.yaml")
+        running = [containers(machine) for machine in self.both]
+        for machine in self.both:
+            machine.run(NGINX_CGROUP)
+        self.expect_service(running)
+
+    def remove_what_was_taken_over(self) -> None:
+        for machine in (self.agent, self.server):
+            self.show(machine, "litek8s uninstall --delete-data --delete-volumes")
+            self.expect_state(machine)

@@ -1,6 +1,6 @@
 """Packages a binary and runs the scenario with it on two virtual machines: two_machines.py BINARY
 
-LITEK8S_RELEASE_BIN names an older binary for the units that are written by hand. If a step fails, the machines'
+LITEK8S_RELEASE_BIN names a binary of the first release, which is built otherwise. If a step fails, the machines'
 journals are in .tools/install.
 """
 
@@ -19,12 +19,21 @@ from virtual_machine import HERE, TOOLS, Host, Machine
 
 ROOT = HERE.parent.parent
 SERVER, AGENT = Host("cloud", "192.168.1.1"), Host("home-a", "192.168.1.11")
+# Its manual has units to write by hand.
+FIRST_RELEASE = "eb5fb55"
+
+
+def first_manual(directory: Path) -> Manual:
+    page = directory / "first-cluster.md"
+    page.write_bytes(subprocess.check_output(["git", "-C", ROOT, "show", f"{FIRST_RELEASE}:docs/cluster.md"]))
+    return Manual(page)
 
 
 def package(binary: Path, directory: Path) -> dict[str, Path]:
     """The files for a machine, by their paths there."""
-    program, earlier = directory / "litek8s", directory / "earlier"
-    subprocess.run(["strip", "-o", earlier, os.environ.get("LITEK8S_RELEASE_BIN", binary)], check=True)
+    program = directory / "litek8s"
+    release = subprocess.check_output([ROOT / "scripts/release-binary.sh", FIRST_RELEASE], text=True).strip()
+    subprocess.run(["strip", "-o", directory / "release", release], check=True)
     subprocess.run(["strip", "-o", program, binary], check=True)
     dist = [sys.executable, str(ROOT / "scripts/dist.py"), "--only", "tarball"]
     subprocess.run([*dist, "--only", "deb", directory / "dist", program], check=True)
@@ -33,7 +42,7 @@ def package(binary: Path, directory: Path) -> dict[str, Path]:
         file.write(b"\0")
     subprocess.run([*dist, directory / "next", program], check=True)
     return {
-        **{f"/root/{name}": directory / name for name in ("dist", "next", "earlier")},
+        **{f"/root/{name}": directory / name for name in ("dist", "next", "litek8s", "release")},
         "/root/nginx.tar": TOOLS / "images/nginx.tar",
         "/root/state.sh": HERE / "state.sh",
         "/usr/local/bin/kubectl": TOOLS / "bin/kubectl",
@@ -68,11 +77,12 @@ def main() -> None:
         directory = Path(name)
         files = package(Path(sys.argv[1]), directory)
         machines = server, agent = Machine(directory, SERVER), Machine(directory, AGENT)
+        scenario = Scenario(server, agent, Manual(ROOT / "docs/cluster.md"), first_manual(directory))
         try:
             boot(server, agent, directory)
             for machine in machines:
                 machine.copy(files)
-            for step in Scenario(server, agent, Manual(ROOT / "docs/cluster.md")).steps():
+            for step in scenario.steps():
                 print(f"[{time.monotonic() - began:4.0f}s] {step.__name__.replace('_', ' ')}", flush=True)
                 try:
                     step()
