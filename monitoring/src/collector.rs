@@ -153,15 +153,10 @@ impl Collector {
         let pending: Vec<_> =
             targets.into_iter().map(|(job, node)| self.scrape_node(job, node, deadline)).collect();
         let mut answers = futures::stream::iter(pending).buffer_unordered(MAX_CONCURRENT);
-        let (mut scrapes, mut bytes) = (Vec::new(), 0);
+        let mut scrapes = Vec::new();
         while let Some(answer) = answers.next().await {
-            let Some(mut scrape) = answer else { continue };
-            bytes += scrape.text.as_ref().map_or(0, String::len);
-            if bytes > MAX_SCRAPES {
-                tracing::debug!(node = scrape.instance, "failed to keep a scrape: the round is too large");
-                scrape.text = None;
-            }
-            scrapes.push(scrape);
+            scrapes.extend(answer);
+            drop_largest(&mut scrapes, MAX_SCRAPES);
         }
         scrapes
     }
@@ -206,6 +201,17 @@ impl Collector {
                 Vec::new()
             })
         })
+    }
+}
+
+/// Marks the largest scrapes as failed, until the texts of the others fit into `limit` bytes.
+fn drop_largest(scrapes: &mut [Scrape], limit: usize) {
+    let size = |scrape: &Scrape| scrape.text.as_ref().map_or(0, String::len);
+    while scrapes.iter().map(size).sum::<usize>() > limit
+        && let Some(largest) = scrapes.iter_mut().max_by_key(|scrape| size(scrape))
+    {
+        tracing::debug!(node = largest.instance, "failed to keep a scrape: the round is too large");
+        largest.text = None;
     }
 }
 

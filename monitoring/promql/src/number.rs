@@ -23,9 +23,19 @@ pub fn seconds_to_millis(seconds: f64) -> Option<i64> {
 pub fn parse_duration(text: &str) -> Option<i64> {
     let seconds = match text.parse() {
         Ok(seconds) => seconds,
+        Err(_) if has_overflowing_part(text) => return None,
         Err(_) => promql_parser::util::parse_duration(text).ok()?.as_secs_f64(),
     };
     seconds_to_millis(seconds).filter(|millis| *millis > 0)
+}
+
+/// Whether `text` is a duration with units of which a number exceeds 32 bits. The parser would read that number as 0.
+pub(crate) fn has_overflowing_part(text: &str) -> bool {
+    let is_unit = |c: char| "ywdhms".contains(c);
+    text.starts_with(|c: char| c.is_ascii_digit())
+        && text.ends_with(is_unit)
+        && text.chars().all(|c| c.is_ascii_digit() || is_unit(c))
+        && text.split(is_unit).any(|number| !number.is_empty() && number.parse::<u32>().is_err())
 }
 
 /// The shortest decimal that reads back as `value`, or `NaN`, `+Inf` or `-Inf`.
@@ -45,7 +55,7 @@ mod tests {
     fn a_duration_is_positive_and_finite() {
         assert_eq!(parse_duration("1h30m"), Some(5_400_000));
         assert_eq!(parse_duration("0.25"), Some(250));
-        for text in ["", "0", "0s", "-5", "NaN", "inf", "1e300", "5 m", "0.0001"] {
+        for text in ["", "0", "0s", "-5", "NaN", "inf", "1e300", "5 m", "0.0001", "1m5000000000s"] {
             assert_eq!(parse_duration(text), None, "{text}");
         }
     }

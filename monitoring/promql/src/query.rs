@@ -27,9 +27,9 @@ impl Query {
     /// [`Error::Invalid`] and [`Error::Unsupported`].
     pub fn parse(text: &str) -> Result<Self> {
         limits::check(text)?;
-        // The parser panics on a duration such as `[1e30]`.
+        // The limits exclude the known panics of the parser. Another one must not end the caller's thread.
         let parsed = std::panic::catch_unwind(|| promql_parser::parser::parse(text))
-            .unwrap_or_else(|_| Err("a number is out of range".to_owned()))
+            .unwrap_or_else(|_| Err("the parser failed".to_owned()))
             .map_err(|why| Error::Invalid(format!("parse error: {why}")))?;
         compile::expression(&parsed).map(Self)
     }

@@ -1,11 +1,13 @@
 //! The recent samples of all targets, within a fixed budget of memory.
 //!
-//! When the budget is used up, the oldest samples go first. Series may take three quarters of it without their
-//! samples; beyond that new ones are dropped and counted. So are those of a target that has taken a fifth of it.
+//! Series may take three quarters of it without their samples, and those of one target a fifth. When the targets want
+//! more than there is, the largest lose first: their series beyond a fair share, and their oldest samples. So no target
+//! can take the room of one that is smaller.
 
 mod chunk;
 mod index;
 mod select;
+mod share;
 mod target;
 #[cfg(test)]
 mod tests;
@@ -24,8 +26,10 @@ pub const RETENTION: i64 = 2 * 60 * 60 * 1000;
 const RETENTION_SLACK: i64 = 10 * 60 * 1000;
 /// A clock that is set back by less than this is waited for. After a larger step the history is dropped.
 const MAX_CLOCK_STEP: i64 = 60 * 1000;
-/// The least share of a target. A small budget is for a small cluster, in which one server has most of the series.
+/// The least limit of one target. A small budget is for a small cluster, in which one server has most of the series.
 const MIN_SHARE: usize = 1 << 20;
+/// A target loses its last scrapes only when all others are down to as few. `rate` needs some.
+const MIN_SCRAPES: usize = 5;
 
 /// Time series. Queries and the one writer may use it at the same time; a query locks it only while it selects.
 #[derive(Debug)]
@@ -78,6 +82,8 @@ impl Store {
         if state.oldest().is_some_and(|oldest| oldest < time - RETENTION - RETENTION_SLACK) {
             state.drop_before(time - RETENTION);
         }
+        state.divide();
+        state.shorten_largest(self.budget);
         while state.bytes() > self.budget
             && let Some(oldest) = state.oldest()
         {
@@ -123,6 +129,37 @@ impl State {
 
     fn oldest(&self) -> Option<i64> {
         self.targets.values().filter_map(|target| target.times.first().copied()).min()
+    }
+
+    /// Sets the share of a target for the next round, and drops the series beyond it.
+    fn divide(&mut self) {
+        let used = self.targets.values().map(Target::used).sum();
+        self.index.divide(used, self.targets.values().map(Target::demand));
+        let share = self.index.share;
+        let dropped: usize = self.targets.values_mut().map(|target| target.trim(share)).sum();
+        if dropped > 0 {
+            self.index.remove(dropped);
+        }
+    }
+
+    /// Drops the oldest samples of the targets whose samples take the most memory, until the store fits into `budget`.
+    fn shorten_largest(&mut self, budget: usize) {
+        let mut excess = self.bytes().saturating_sub(budget);
+        if excess == 0 {
+            return;
+        }
+        let mut targets: Vec<_> =
+            self.targets.values_mut().map(|target| (target.history_bytes(), target)).collect();
+        let mut ended = 0;
+        while excess > 0 {
+            let long = targets.iter_mut().filter(|(_, target)| target.times.len() > MIN_SCRAPES);
+            let Some((history, target)) = long.max_by_key(|(history, _)| *history) else { break };
+            let (before, first_kept) = (target.bytes(), target.times[target.times.len().div_ceil(8)]);
+            ended += target.drop_before(first_kept);
+            excess = excess.saturating_sub(before.saturating_sub(target.bytes()));
+            *history = target.history_bytes();
+        }
+        self.index.remove(ended);
     }
 
     fn drop_before(&mut self, time: i64) {

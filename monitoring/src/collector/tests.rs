@@ -133,3 +133,10 @@ async fn an_agent_is_scraped_once_a_round() {
         );
     }
 }
+
+#[test]
+fn a_round_that_is_too_large_loses_its_largest_scrapes() {
+    let mut scrapes = [60, 50, 40, 5].map(|size| Scrape::new(AGENT, "node", Some("x".repeat(size))));
+    drop_largest(&mut scrapes, 50);
+    assert_eq!(scrapes.map(|scrape| scrape.text.is_some()), [false, false, true, true]);
+}

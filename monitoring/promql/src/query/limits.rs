@@ -1,8 +1,9 @@
-//! Limits on the text of a query. They are checked before the parser sees it, because the parser recurses over its tree
-//! and compiles regular expressions of any size.
+//! Limits on the text of a query. They are checked before the parser sees it, because the parser recurses over its
+//! tree, compiles regular expressions of any size, and panics on a duration that is out of range.
 
 use regex::{Regex, RegexBuilder};
 
+use crate::number::{has_overflowing_part, seconds_to_millis};
 use crate::{Error, Result};
 
 const MAX_LENGTH: usize = 4096;
@@ -37,7 +38,38 @@ pub(super) fn check(text: &str) -> Result<()> {
         }
         previous = token;
     }
+    check_durations(text)
+}
+
+/// Refuses a duration that is out of range: a number of seconds in brackets or after `offset`, or one with units.
+fn check_durations(text: &str) -> Result<()> {
+    let (mut is_duration, mut in_brackets) = (false, false);
+    for token in tokens(text) {
+        let literal = literal_at(&text[token.as_ptr().addr() - text.as_ptr().addr()..]);
+        let seconds = literal.parse::<f64>().ok().filter(|_| is_duration);
+        if seconds.is_some_and(|seconds| seconds_to_millis(seconds).is_none())
+            || has_overflowing_part(literal)
+        {
+            return Err(Error::Invalid(format!("the duration {literal} is out of range")));
+        }
+        in_brackets = token == "[" || (in_brackets && token != "]");
+        is_duration = match token {
+            "[" | ":" => in_brackets,
+            "+" | "-" => is_duration,
+            _ => token.eq_ignore_ascii_case("offset"),
+        };
+    }
     Ok(())
+}
+
+/// The word or number that `text` begins with, including a fraction and a signed exponent.
+fn literal_at(text: &str) -> &str {
+    let mut previous = ' ';
+    let end = text.find(|c: char| {
+        let after_e = std::mem::replace(&mut previous, c).eq_ignore_ascii_case(&'e');
+        !(c.is_ascii_alphanumeric() || c == '.' || (after_e && matches!(c, '+' | '-')))
+    });
+    &text[..end.unwrap_or(text.len())]
 }
 
 /// Whether a word ends in one of these keywords. It may begin with a number, as in `1or`.

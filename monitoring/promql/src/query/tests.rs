@@ -45,13 +45,44 @@ fn the_text_has_limits() {
         (r#"x{a=~ "\\w{200}"}"#.to_owned(), "size limit"),
         (r#"label_replace(x, "a", "b", "c", "\\w{200}")"#.to_owned(), "size limit"),
         (r#"x{a=~"("}"#.to_owned(), "invalid regular expression \"(\": unclosed group"),
-        ("x[1e30]".to_owned(), "parse error"),
         ("x offset 40000y".to_owned(), "out of range"),
         ("exp(NaN)".to_owned(), "expected an instant vector"),
         (String::new(), "no expression"),
     ] {
         let refusal = refusal(&text);
         assert!(refusal.contains(expected), "{text}: {refusal}");
+    }
+}
+
+#[test]
+fn a_duration_out_of_range_is_named() {
+    for (text, duration) in [
+        ("x[1e30]", "1e30"),
+        ("rate(x[ 1.5E+999 ])", "1.5E+999"),
+        ("x[1m:99999999999999999999999]", "99999999999999999999999"),
+        ("x offset Inf", "Inf"),
+        ("x OFFSET - # why not\n .5e30", ".5e30"),
+        ("x offset +NaN", "NaN"),
+        ("x[1m5000000000s]", "1m5000000000s"),
+        ("x > 5000000000s", "5000000000s"),
+    ] {
+        assert_eq!(refusal(text), format!("the duration {duration} is out of range"));
+    }
+    for text in ["x[90] offset -1.5e2", "rate(x[5m:1m]) < 1e30", "x offset 5 - Inf", "a:inf{b='[1e30]'}"] {
+        Query::parse(text).expect(text);
+    }
+}
+
+proptest::proptest! {
+    #![proptest_config(proptest::test_runner::Config::with_cases(2000))]
+
+    #[test]
+    fn the_parser_does_not_panic_on_text_within_the_limits(
+        text in r#"(x|sum\(x\))(\[|\[1m:| offset | @ |\{a=)?[-+ ]?(1e30|\.5e\+99|Inf|NaN|0x7fffffffffffffff|5|9y|[\]\[:(){}",é .e]){1,4}"#,
+    ) {
+        if limits::check(&text).is_ok() {
+            drop(promql_parser::parser::parse(&text));
+        }
     }
 }
 

@@ -71,6 +71,11 @@ impl Chunk {
         self.encoded.is_empty() && self.step == Step::Absent
     }
 
+    /// Whether the last value is absent.
+    pub(super) fn has_ended(&self) -> bool {
+        self.step == Step::Absent
+    }
+
     /// The memory that it takes beside the struct, with the allocator's rounding.
     pub(super) fn heap_bytes(&self) -> usize {
         self.encoded.capacity().next_multiple_of(16)

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use super::chunk::Chunk;
+use super::share;
 use crate::exposition;
 use crate::labels::is_metric_name;
 
@@ -32,13 +33,27 @@ pub(super) struct Index {
     /// The memory of keys, descriptions and series without their values.
     bytes: usize,
     limit: usize,
-    /// The most of it for one target, so that the two targets of a node cannot use up the room of all.
+    /// The memory of descriptions. They are never dropped.
+    described: usize,
+    /// The most memory for one target in this round.
     pub(super) share: usize,
+    /// The share while there is room for all.
+    max_share: usize,
 }
 
 impl Index {
-    pub(super) fn new(limit: usize, share: usize) -> Self {
-        Self { keys: BTreeSet::new(), metadata: BTreeMap::new(), bytes: 0, limit, share }
+    pub(super) fn new(limit: usize, max_share: usize) -> Self {
+        let (keys, metadata) = (BTreeSet::new(), BTreeMap::new());
+        Self { keys, metadata, bytes: 0, limit, described: 0, share: max_share, max_share }
+    }
+
+    /// Sets the share from what the targets have `used` together, and what each wants. `used` exceeds the memory of the
+    /// index by the keys that targets have in common.
+    pub(super) fn divide(&mut self, used: usize, demands: impl Iterator<Item = usize>) {
+        // A part stays free, so that a small target gets a new series at once.
+        let capacity = (used + self.limit - self.limit / 16).saturating_sub(self.bytes);
+        let demands = demands.map(|demand| demand.min(self.max_share)).collect();
+        self.share = share::fair(demands, capacity).unwrap_or(self.max_share);
     }
 
     pub(super) fn bytes(&self) -> usize {
@@ -76,9 +91,11 @@ impl Index {
 
     /// Sets a field of a metric's metadata, unless an earlier scrape has.
     pub(super) fn describe(&mut self, metric: &str, field: fn(&mut Metadata) -> &mut String, text: &str) {
-        if self.bytes >= self.limit || metric.len().max(text.len()) > MAX_TEXT {
+        let is_full = self.bytes >= self.limit || self.described >= self.limit / 8;
+        if is_full || metric.len().max(text.len()) > MAX_TEXT {
             return;
         }
+        let before = self.bytes;
         if !self.metadata.contains_key(metric) && self.metadata.len() < MAX_METADATA && is_metric_name(metric)
         {
             self.bytes += 2 * size_of::<(String, Metadata)>() + metric.len();
@@ -88,6 +105,7 @@ impl Index {
             self.bytes += text.len();
             text.clone_into(field);
         }
+        self.described += self.bytes - before;
     }
 }
 

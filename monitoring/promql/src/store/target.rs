@@ -24,12 +24,15 @@ pub(super) struct Target {
     ended: bool,
     /// The bytes of its share that its series and descriptions take.
     used: usize,
+    /// The bytes that the series would take which the last scrape could not add.
+    refused: usize,
 }
 
 impl Target {
     /// Adds a scrape, which has failed if there is no text. Returns the number of samples that were dropped.
     pub(super) fn append(&mut self, index: &mut Index, time: i64, text: Option<&str>) -> usize {
         let (mut scraped, mut dropped) = (0, 0);
+        self.refused = 0;
         self.record(index, UP, f64::from(text.is_some()));
         for line in text.unwrap_or_default().lines() {
             let stored = match Line::parse(line) {
@@ -59,6 +62,7 @@ impl Target {
 
     /// Marks all series stale.
     pub(super) fn end(&mut self, time: i64) {
+        self.refused = 0;
         if !std::mem::replace(&mut self.ended, true) {
             self.complete(time);
         }
@@ -94,6 +98,8 @@ impl Target {
         let admitted = self.series.len() < MAX_SERIES && self.used < index.share && index.admits(key);
         if admitted {
             self.record(index, key, value);
+        } else {
+            self.refused += series_bytes(key);
         }
         admitted
     }
@@ -134,6 +140,44 @@ impl Target {
             });
         }
         before - self.series.len()
+    }
+
+    pub(super) fn used(&self) -> usize {
+        self.used
+    }
+
+    /// The share that all its series need.
+    pub(super) fn demand(&self) -> usize {
+        self.used + self.refused
+    }
+
+    /// Drops the series that a share of this size would not have admitted, first those that have ended. Returns their
+    /// number.
+    pub(super) fn trim(&mut self, share: usize) -> usize {
+        let before = self.series.len();
+        for ended_only in [true, false] {
+            let mut surplus = Vec::new();
+            for (key, chunk) in self.series.iter().rev() {
+                if [UP, SCRAPED, DROPPED].contains(&&**key) || (ended_only && !chunk.has_ended()) {
+                    continue;
+                }
+                if self.used < share + series_bytes(key) {
+                    break;
+                }
+                self.used -= series_bytes(key);
+                surplus.push(key.clone());
+            }
+            for key in surplus {
+                self.series.remove(&key);
+            }
+        }
+        before - self.series.len()
+    }
+
+    /// The memory that a shorter history would free. A single value takes up to 16 bytes already.
+    pub(super) fn history_bytes(&self) -> usize {
+        let values: usize = self.series.values().map(|chunk| chunk.heap_bytes().saturating_sub(16)).sum();
+        size_of_val(&self.times[..]) + values
     }
 
     /// The memory of times and values, and of the first node of the B-tree. The index counts the rest.

@@ -118,3 +118,73 @@ fn one_node_leaves_room_for_the_others() {
     store.finish_round(140 * MINUTE);
     assert_eq!(store.append(&node("agent"), 141 * MINUTE, Some("y 1")), 0);
 }
+
+/// A scrape with `count` series of about 1 KiB, which no other target has.
+fn large_scrape(target: u32, count: u32) -> String {
+    let long = "a".repeat(900);
+    (0..count).map(|n| format!("t{target}{{a=\"{long}\",n=\"{n}\"}} 1\n")).collect()
+}
+
+#[test]
+fn a_full_store_makes_room_for_a_small_target_and_gives_it_back() {
+    const BUDGET: usize = 2 << 20;
+    let store = Store::new(BUDGET);
+    let large: Vec<String> = (0..4).map(|target| large_scrape(target, 900)).collect();
+    let small: String = (0..1000).map(|n| format!("x{{n=\"{n}\"}} 1\n")).collect();
+    let round = |time, large: &[String], small: Option<&str>| {
+        for (target, text) in large.iter().enumerate() {
+            store.append(&node(&target.to_string()), time, Some(text));
+        }
+        let dropped = store.append(&node("small"), time, small);
+        store.finish_round(time);
+        assert!(store.bytes() <= BUDGET, "{}", store.bytes());
+        dropped
+    };
+    round(0, &large, None);
+    round(1000, &large, None);
+    round(2000, &large, Some(&small));
+    for second in 3..6 {
+        assert_eq!(round(second * 1000, &large, Some(&small)), 0, "at {second} s");
+    }
+    assert_eq!(query(&store, "count(x)", 5000), ["{} 1000"]);
+    // The large ones have equal parts, whichever came first, and still report what they lose.
+    assert_eq!(query(&store, "max(scrape_samples_dropped) < bool 700", 5000), ["{} 1"]);
+    assert_eq!(query(&store, "count(scrape_samples_dropped > 550)", 5000), ["{} 4"]);
+
+    for minute in [140, 141, 142] {
+        round(minute * MINUTE, &large[..1], Some(&small));
+    }
+    assert_eq!(query(&store, "max(scrape_samples_dropped)", 142 * MINUTE), ["{} 0"]);
+}
+
+#[test]
+fn a_target_with_many_changing_values_shortens_only_its_own_history() {
+    const BUDGET: usize = 256 << 10;
+    let store = Store::new(BUDGET);
+    for round in 0..200u32 {
+        let line = |series| format!("x{{n=\"{series}\"}} {}\n", f64::from(round * series).sqrt());
+        let time = i64::from(round) * 1000;
+        store.append(&node("large"), time, Some(&(0..500).map(line).collect::<String>()));
+        store.append(&node("small"), time, Some(&line(2)));
+        store.finish_round(time);
+        assert!(store.bytes() <= BUDGET, "{}", store.bytes());
+    }
+    let samples = r#"count_over_time(x{n="2"}[1h])"#;
+    assert_eq!(query(&store, &format!("{samples} == 200"), 199_000), [r#"{n="2", node="small"} 200"#]);
+    assert_eq!(query(&store, &format!("count({samples} < 100)"), 199_000), ["{} 1"]);
+}
+
+#[test]
+fn series_that_have_ended_are_dropped_before_current_ones() {
+    let store = Store::new(64 << 10);
+    let series =
+        |name: &str, count| (0..count).map(|n| format!("{name}{{n=\"{n}\"}} 1\n")).collect::<String>();
+    store.append(&node("a"), 0, Some(&(series("ended", 120) + &series("x", 80))));
+    store.finish_round(0);
+    for time in [1000, 2000] {
+        store.append(&node("a"), time, Some(&series("x", 80)));
+        store.append(&node("b"), time, Some(&series("y", 80)));
+        store.finish_round(time);
+    }
+    assert_eq!(query(&store, "count(x) + count(y)", 2000), ["{} 160"]);
+}
