@@ -97,7 +97,7 @@ pub(crate) enum Command {
     /// Run a disposable cluster of several nodes on this machine, and inject faults into it
     Dev(litek8s_lab::Options),
     /// Inspect virtual IPs: where they are and why, and what is wrong
-    #[command(subcommand)]
+    #[command(subcommand, mut_subcommand("diff", with_output))]
     Vip(Vip),
     /// Inspect network policies: whether a connection is allowed, and why
     #[command(subcommand)]
@@ -134,7 +134,7 @@ pub(crate) enum Server {
     /// Turn a surviving server into a new cluster after a majority is permanently lost; first shows what may be lost
     Recover(litek8s_apiserver::servers::recover::Recover),
     /// Back up the whole cluster into one encrypted file, and restore it
-    #[command(subcommand)]
+    #[command(subcommand, mut_subcommand("verify", with_output))]
     Snapshot(Snapshot),
 }
 
@@ -183,6 +183,33 @@ mod tests {
         for flag in ["--runtime none", "--service-proxy false"] {
             assert!(parses(&format!("litek8s apiserver --node-dir /node {flag}")), "{flag}");
             assert!(!parses(&format!("litek8s apiserver {flag}")), "{flag}");
+        }
+    }
+
+    #[test]
+    fn every_command_that_only_reports_prints_json() {
+        for command in [
+            "certificate check",
+            "dev status",
+            "doctor",
+            "image list",
+            "policy explain a b 80",
+            "query up",
+            "secrets-encrypt status",
+            "server list",
+            "server snapshot verify file --passphrase-file file",
+            "token list",
+            "tree",
+            "version",
+            "vip diff node",
+            "vip doctor",
+            "vip drain node --dry-run",
+            "vip explain",
+        ] {
+            for format in ["text", "json"] {
+                let line = format!("litek8s {command} -o {format}");
+                Cli::try_parse_from(line.split(' ')).expect(&line);
+            }
         }
     }
 

@@ -105,7 +105,9 @@ fn start(cli: Cli) -> anyhow::Result<()> {
             Command::Server(Server::Remove(remove)) => command::remove(remove).await,
             Command::Server(Server::Recover(recover)) => servers::recover::recover(recover).await,
             Command::Server(Server::Snapshot(Snapshot::Save(save))) => snapshot::save(save).await,
-            Command::Server(Server::Snapshot(Snapshot::Verify(verify))) => snapshot::verify(verify).await,
+            Command::Server(Server::Snapshot(Snapshot::Verify(verify))) => {
+                snapshot::verify_as(&verify, cli.output.format)
+            }
             Command::Server(Server::Snapshot(Snapshot::Restore(restore))) => snapshot::restore(restore).await,
             Command::SecretsEncrypt(command) => command.run_as(cli.output.format, shutdown).await,
             Command::Certificate(command) => command.run_as(cli.output.format).await,
@@ -114,7 +116,7 @@ fn start(cli: Cli) -> anyhow::Result<()> {
             Command::Vip(Vip::Explain(options)) => litek8s_controllers::inspect::explain(options).await,
             Command::Vip(Vip::Drain(options)) => litek8s_controllers::inspect::drain(options).await,
             Command::Vip(Vip::Doctor(options)) => litek8s_controllers::inspect::doctor(options).await,
-            Command::Vip(Vip::Diff(options)) => litek8s_node_agent::diff(options).await,
+            Command::Vip(Vip::Diff(options)) => litek8s_node_agent::diff_as(options, cli.output.format).await,
             Command::Policy(Policy::Explain(options)) => {
                 litek8s_controllers::inspect::explain_policy(options).await
             }

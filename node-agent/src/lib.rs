@@ -33,4 +33,4 @@ pub use litek8s_tunnel as tunnel;
 pub use options::{ComponentOptions, DiffOptions, Options};
 pub use pods::{PLUGIN, plugin};
 pub use run::{cleanup, run, run_with, run_with_pods, run_with_readiness};
-pub use vip::diff;
+pub use vip::{diff, diff_as};

@@ -49,7 +49,7 @@ use tokio_util::sync::CancellationToken;
 
 use crate::Options;
 use crate::component::{Component, Context, Drain, NEEDS_CAPABILITIES, Startup};
-pub use diff::diff;
+pub use diff::{diff, diff_as};
 pub(crate) use egress::EgressGate;
 use filters::FilterState;
 use index::Index;

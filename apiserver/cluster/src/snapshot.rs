@@ -13,6 +13,7 @@ use http_body_util::BodyExt;
 use kube::Client;
 use litek8s_daemon::join_token::TokenSource;
 use litek8s_daemon::lock::DirectoryLock;
+use litek8s_daemon::output::{Format, print_json};
 use litek8s_daemon::{files, pki};
 use litek8s_raft::{Peer, Summary};
 use litek8s_store::{Command, Precondition};
@@ -111,9 +112,22 @@ async fn fetch(save: Save) -> anyhow::Result<()> {
 
 /// Verifies a snapshot by reading all of it, and prints a summary.
 pub async fn verify(verify: Verify) -> anyhow::Result<()> {
+    verify_as(&verify, Format::Text)
+}
+
+/// Like [`verify`], with the summary in this format.
+pub fn verify_as(verify: &Verify, format: Format) -> anyhow::Result<()> {
     let backup = Passphrase::read(&verify.passphrase_file)?.open(&verify.file)?;
     let summary = litek8s_raft::verify(|| backup.snapshot());
-    report(&verify.file, summary.with_context(|| verify.file.display().to_string())?);
+    let file = verify.file.display().to_string();
+    let summary = summary.with_context(|| file.clone())?;
+    match format {
+        Format::Text => report(&verify.file, summary),
+        Format::Json => {
+            let (objects, revision) = (summary.objects, summary.revision);
+            print_json(&serde_json::json!({"file": file, "objects": objects, "revision": revision}))?;
+        }
+    }
     Ok(())
 }
 

@@ -281,6 +281,7 @@ pub(crate) struct Cluster {
 
 #[derive(Debug, Clone, Copy, ValueEnum)]
 pub(crate) enum Format {
+    #[value(alias = "text")]
     Table,
     Json,
 }

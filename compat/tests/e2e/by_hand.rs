@@ -130,7 +130,12 @@ async fn a_server_is_a_node_too_and_its_snapshot_takes_the_agents_to_another_mac
     snapshot("save", &format!("--server {FIRST} --token-file DIR/s1/server-token"))?;
     home.terminate()?;
     server.terminate()?;
-    snapshot("verify", "")?;
+    let text = snapshot("verify", "")?;
+    let json: serde_json::Value = serde_json::from_str(&snapshot("verify", "-o json")?)?;
+    ensure!(
+        text.contains(&format!("{} objects at revision {}", json["objects"], json["revision"])),
+        "{json}"
+    );
     snapshot("restore", "--data-dir DIR/s3 --node-name s3")?;
     let _restored = machines.server(3, "")?;
     // The agent's certificate is still good, so it needs no token.

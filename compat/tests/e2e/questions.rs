@@ -149,5 +149,11 @@ async fn a_person_is_told_why_and_what_differs() -> Result<()> {
     let (text, same) = diff(&cluster, &on, &holder, &flags)?;
     let due = "ip rule add fwmark 0x1/0x7f table 20001 priority 20001";
     ensure!(!same && text.contains(due) && text.contains("a change is due"), "{text}");
+    let (text, same) = diff(&cluster, &on, &holder, &[&flags[..], &["-o=json".to_owned()]].concat())?;
+    // The error message follows the report.
+    let report =
+        serde_json::Deserializer::from_str(&text).into_iter::<serde_json::Value>().next().transpose()?;
+    let expected = serde_json::json!({"vips": 1, "problems": [], "changes": [due], "portFilterChanges": []});
+    ensure!(!same && report == Some(expected), "{text}");
     cluster.passed()
 }

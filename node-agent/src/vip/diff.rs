@@ -7,8 +7,10 @@ use futures::future::BoxFuture;
 use k8s_openapi::api::core::v1::Node;
 use kube::Client;
 use litek8s_client::{Object, Selector};
+use litek8s_daemon::output::{Format, print_json};
 use litek8s_kernel::{Kernel, Netns, TableWriter};
 use litek8s_plan::{Observed, PORTS_TABLE, compile_with};
+use serde::Serialize;
 
 use crate::change::Change;
 use crate::options::DiffOptions;
@@ -22,10 +24,68 @@ use crate::vip::owner::find_pods;
 /// # Errors
 /// When the API or the kernel cannot be read, when this machine is not the named node, or when there is a difference.
 pub fn diff(options: DiffOptions) -> BoxFuture<'static, anyhow::Result<()>> {
-    Box::pin(compare(options))
+    diff_as(options, Format::Text)
 }
 
-async fn compare(options: DiffOptions) -> anyhow::Result<()> {
+/// Like [`diff`], in this format.
+///
+/// # Errors
+/// As [`diff`].
+pub fn diff_as(options: DiffOptions, format: Format) -> BoxFuture<'static, anyhow::Result<()>> {
+    Box::pin(async move {
+        let report = compare(options).await?;
+        match format {
+            Format::Text => report.print(),
+            Format::Json => print_json(&report)?,
+        }
+        match report.changes.len() + usize::from(!report.port_filter_changes.is_empty()) {
+            0 => Ok(()),
+            1 => bail!("a change is due: see whether the agent runs, and its log"),
+            count => bail!("{count} changes are due: see whether the agent runs, and its log"),
+        }
+    })
+}
+
+#[derive(Serialize)]
+#[serde(rename_all = "camelCase")]
+struct Report {
+    /// The number of VIPs that the kernel should have.
+    vips: usize,
+    problems: Vec<Problem>,
+    changes: Vec<String>,
+    /// The agent applies these in one transaction.
+    port_filter_changes: Vec<String>,
+}
+
+/// Why a VIP is not configured, or not completely.
+#[derive(Serialize)]
+struct Problem {
+    vip: String,
+    reason: String,
+    message: String,
+}
+
+impl Problem {
+    fn new(vip: &str, reason: &str, message: &impl ToString) -> Self {
+        Self { vip: vip.to_owned(), reason: reason.to_owned(), message: message.to_string() }
+    }
+}
+
+impl Report {
+    fn print(&self) {
+        for Problem { vip, reason, message } in &self.problems {
+            println!("# {vip}: {reason}: {message}");
+        }
+        for change in self.changes.iter().chain(&self.port_filter_changes) {
+            println!("{change}");
+        }
+        if self.changes.is_empty() && self.port_filter_changes.is_empty() {
+            println!("# {} VIPs; the kernel holds what it should", self.vips);
+        }
+    }
+}
+
+async fn compare(options: DiffOptions) -> anyhow::Result<Report> {
     let (client, servers) = options.source()?.client().await?;
     let kernel = Kernel::open(Netns::current()?).context("the kernel cannot be used (root is needed)")?;
     let mut observed = kernel.observe().await.context("read the kernel")?;
@@ -39,34 +99,21 @@ async fn compare(options: DiffOptions) -> anyhow::Result<()> {
     find_pods(&kernel, &mut facts, &observed).await?;
     let filters = index.filters();
     let plan = compile_with(&facts, &filters);
-    for (vip, (reason, message)) in &unusable {
-        println!("# {vip}: {reason}: {message}");
-    }
-    for (vip, message) in &conflicts {
-        println!("# {vip}: AddressConflict: {message}");
-    }
-    for (vip, problems) in &plan.problems {
-        for problem in problems {
-            println!("# {vip}: {}: {problem}", problem.reason());
-        }
+    let mut problems = Vec::new();
+    problems.extend(unusable.iter().map(|(vip, (reason, message))| Problem::new(vip, reason, message)));
+    problems.extend(conflicts.iter().map(|(vip, message)| Problem::new(vip, "AddressConflict", message)));
+    for (vip, found) in &plan.problems {
+        problems.extend(found.iter().map(|problem| Problem::new(vip, problem.reason(), problem)));
     }
     let ops = litek8s_plan::diff(&plan.desired, &observed);
-    for op in &ops {
-        println!("{op}");
-    }
     let present = TableWriter::open(&Netns::current()?, PORTS_TABLE)?.read().context("read the kernel")?;
     let ports = litek8s_nft::diff(filters.ports_table(&plan.desired, &observed).as_ref(), present.as_ref());
-    for change in &ports {
-        println!("{}", change.display(PORTS_TABLE));
-    }
-    match ops.len() + usize::from(!ports.is_empty()) {
-        0 => {
-            println!("# {} VIPs; the kernel holds what it should", plan.desired.addresses.len());
-            Ok(())
-        }
-        1 => bail!("a change is due: see whether the agent runs, and its log"),
-        count => bail!("{count} changes are due: see whether the agent runs, and its log"),
-    }
+    Ok(Report {
+        vips: plan.desired.addresses.len(),
+        problems,
+        changes: ops.iter().map(ToString::to_string).collect(),
+        port_filter_changes: ports.iter().map(|change| change.display(PORTS_TABLE).to_string()).collect(),
+    })
 }
 
 /// Reads the node's objects, after checking that this machine is that node.

@@ -67,6 +67,7 @@ enum Action {
 
 #[derive(Clone, Copy, Debug, clap::ValueEnum)]
 enum Format {
+    #[value(alias = "text")]
     Table,
     Json,
 }
