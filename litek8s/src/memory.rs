@@ -35,7 +35,8 @@ pub(crate) async fn forget_start() {
 
 /// Called for the program and for each of its libraries.
 unsafe extern "C" fn forget(program: *mut libc::dl_phdr_info, _: usize, _: *mut c_void) -> c_int {
-    const PAGE: u64 = 4096;
+    // SAFETY: the call has no preconditions. Some arm64 kernels have pages of 16 or 64 KiB.
+    let Ok(page @ 1..) = u64::try_from(unsafe { libc::sysconf(libc::_SC_PAGESIZE) }) else { return 0 };
     // SAFETY: the loader passes valid headers, which live as long as this call.
     let (base, headers) = unsafe {
         let program = &*program;
@@ -44,8 +45,8 @@ unsafe extern "C" fn forget(program: *mut libc::dl_phdr_info, _: usize, _: *mut 
     let constant =
         |header: &&libc::Elf64_Phdr| header.p_type == libc::PT_LOAD && header.p_flags & libc::PF_W == 0;
     for header in headers.iter().filter(constant) {
-        let start = (base + header.p_vaddr).next_multiple_of(PAGE);
-        let end = (base + header.p_vaddr + header.p_filesz) / PAGE * PAGE;
+        let start = (base + header.p_vaddr).next_multiple_of(page);
+        let end = (base + header.p_vaddr + header.p_filesz) / page * page;
         if let Ok(length @ 1..) = usize::try_from(end.saturating_sub(start)) {
             // SAFETY: nobody has written to these pages, so that the file has the same contents. The call is advice,
             // and an error changes nothing.
