@@ -6,7 +6,7 @@ mod long;
 
 use anyhow::{Context, Result, ensure};
 use litek8s_compat::{Counters, vips_on, within};
-use litek8s_lab::{Cable, Home, Layout, Member, Part, Role, Segment};
+use litek8s_lab::{Cable, Home, Layout, Member, Role, Segment};
 use serde_json::json;
 
 use super::homes::{GUARD, Mesh, pod};
@@ -16,6 +16,9 @@ const VIP: &str = "10.99.0.50";
 const HOME: Member = Member::Home(1);
 const NODES: [Member; 2] = [Member::Node(1), Member::Node(2)];
 const LOW_PATH_MTU: &str = "litek8s.dev/LowPathMTU";
+/// A link with the smallest MTU that has to work, which sends no ICMP error.
+const NARROW: &str = "table inet narrow { chain arriving { type filter hook prerouting priority -400;
+    udp dport 51820 meta length > 1280 drop; }; }";
 
 /// A server with a public address, and two nodes in the first home with a VIP on their only interface.
 async fn home_with_vip(name: &str, further: &[Home], pods: &[Member]) -> Result<Mesh> {
@@ -112,6 +115,9 @@ async fn a_vip_outlasts_the_router_and_returns_without_the_api() -> Result<()> {
     lab.heal(&cable).await?;
     lab.router_on(&HOME).await?;
     answers(&mesh, &HOME)?;
+
+    mesh.dev(&["restart-router", "home-1", "--off-for", "1"])?;
+    answers(&mesh, &HOME)?;
     mesh.cluster.passed()
 }
 
@@ -172,7 +178,9 @@ async fn a_path_that_drops_large_packets_carries_ipv4_and_is_reported() -> Resul
     let mesh = Mesh::up("homemtu", Layout::lan(2), &NODES).await?;
     mesh.goes(one, two, "direct")?;
     mesh.is(one, LOW_PATH_MTU, "False", "NoLowPathMTU")?;
-    mesh.cluster.lab.lose(one, two, Some(Part::Large))?;
+    for node in &NODES {
+        mesh.cluster.run(node, &["nft", NARROW])?;
+    }
     mesh.is(one, LOW_PATH_MTU, "True", "node-2")?;
     mesh.goes(one, two, "direct")?;
     let address = mesh.address(two)?.to_string();
