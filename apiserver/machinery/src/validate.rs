@@ -4,6 +4,7 @@
 mod checks;
 mod cursor;
 mod decodable;
+mod equality;
 mod format;
 mod limits;
 mod lists;
@@ -23,6 +24,7 @@ use crate::schema::Schema;
 pub use checks::service_addresses;
 pub use cursor::{Field, check, same};
 pub use decodable::{mistyped, well_typed, well_typed_metadata};
+pub use equality::same_as;
 pub use meta::{MetaRules, object_meta, object_meta_update};
 pub use name::{is_dns_label, is_dns_subdomain, label_value_errors, name_errors, qualified_name_errors};
 pub use ratchet::{drop_inherited, drop_stored};

@@ -173,7 +173,14 @@ fn subject(kind: &str, name: &str) -> Value {
 }
 
 fn wanted(plural: &'static str, name: &str, spec: Value) -> Wanted {
-    let merge = if MANDATORY.contains(&name) { Merge::Replace(&["spec"]) } else { Merge::Follow };
+    let merge = if spec["type"] == "Exempt" {
+        // Its shares are the administrator's, and validation allows no other change.
+        Merge::Keep
+    } else if MANDATORY.contains(&name) {
+        Merge::Replace(&["spec"])
+    } else {
+        Merge::Follow
+    };
     let metadata = json!({"name": name, "annotations": {AUTO_UPDATE: "true"}});
     let object = json!({"metadata": metadata, "spec": spec});
     Wanted { group: "flowcontrol.apiserver.k8s.io", version: "v1", plural, object, merge }

@@ -96,6 +96,9 @@ async fn once(
     let served = &call.served;
     let Proposal { object: mut new, owned } = proposal;
     check_preconditions(call, &new, current)?;
+    if writing.subresource().is_empty() {
+        check_deletion_fields(call, &new, old)?;
+    }
     keep_system_fields(&mut new, old);
     separate_subresources(writing, &mut new, old);
     object_meta::drop_duplicate_owners(&mut new, &call.ctx.warnings);
@@ -223,6 +226,21 @@ pub(crate) fn match_name(call: &Call<'_>, object: &Value) -> Result<(), Failure>
     let message =
         format!("the name of the object ({given}) does not match the name on the URL ({})", call.name());
     Err(Status::bad_request(message))
+}
+
+/// 422 if an update starts a deletion or changes its grace period. Only a delete does that.
+fn check_deletion_fields(call: &Call<'_>, new: &Value, old: &Value) -> Result<(), Failure> {
+    let changed = |field: &str| {
+        let given =
+            metadata::field(new, field).filter(|given| Some(*given) != metadata::field(old, field))?;
+        Some(FieldError::invalid(format!("metadata.{field}"), given.clone(), "field is immutable"))
+    };
+    let started = changed("deletionTimestamp").filter(|_| !metadata::is_deleting(old));
+    let errors: Vec<FieldError> = started.into_iter().chain(changed("deletionGracePeriodSeconds")).collect();
+    if errors.is_empty() {
+        return Ok(());
+    }
+    Err(Status::invalid(&call.served.resource.group_kind(), call.name(), &errors))
 }
 
 /// Restores the metadata fields that no client can change.

@@ -42,7 +42,26 @@ fn time_zone(value: &Value) -> Option<FieldError> {
     } else if name.eq_ignore_ascii_case("local") {
         "timeZone must be an explicit time zone as defined in https://www.iana.org/time-zones".to_owned()
     } else {
-        zone(Some(name)).err()?
+        // The database finds a name in any case. Other programs that read the CronJob do not.
+        match zone(Some(name)) {
+            Ok(found) if found.iana_name() == Some(name) => return None,
+            Ok(_) | Err(_) => format!("unknown time zone {name}"),
+        }
     };
     Some(FieldError::invalid("spec.timeZone", name, detail))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_time_zone_is_spelled_as_in_the_database() {
+        for name in ["UTC", "Etc/UTC", "Europe/Berlin", "US/Eastern"] {
+            assert!(time_zone(&name.into()).is_none(), "{name}");
+        }
+        for name in ["utc", "europe/berlin", "Etc/Unknown", "Local", ""] {
+            assert!(time_zone(&name.into()).is_some(), "{name}");
+        }
+    }
 }

@@ -8,6 +8,7 @@ mod resize;
 
 use litek8s_machinery::field::FieldError;
 use litek8s_machinery::object::metadata;
+use litek8s_machinery::validate::check;
 use litek8s_workloads::amount;
 use serde_json::{Value, json};
 
@@ -62,9 +63,8 @@ impl Strategy for Pod {
             "ephemeralcontainers" => keep_all_but(object, old, "ephemeralContainers"),
             "resize" => resize::prepare(object, old),
             "status" => {
-                metadata::object(object, "status")["qosClass"] = old["status"]["qosClass"].clone();
-                // Clients that are older than the field drop it.
-                keep_if_absent(object, old, "status", &["observedGeneration"]);
+                // Clients that are older than these fields drop them.
+                keep_if_absent(object, old, "status", &["observedGeneration", "qosClass"]);
                 // A node that writes the status must not change the owners of its pods as well.
                 metadata::set(object, "ownerReferences", metadata::field(old, "ownerReferences").cloned());
             }
@@ -91,6 +91,9 @@ impl Strategy for Pod {
             "" => change::update(spec, &old["spec"]),
             "ephemeralcontainers" => change::ephemeral(spec, &old["spec"]),
             "resize" => resize::validate(object, old),
+            "status" if !old["status"]["qosClass"].is_null() => check(object, Some(old), |pod| {
+                pod.get("status.qosClass").immutable();
+            }),
             _ => Vec::new(),
         }
     }

@@ -47,6 +47,9 @@ async fn the_objects_of_flow_control_are_there_and_stay() {
     admin.until(&path("system-nodes"), |found| found["spec"]["matchingPrecedence"] == 500).await;
     change["metadata"] = json!({"annotations": {"apf.kubernetes.io/autoupdate-spec": "false"}});
     patch.send(Method::PATCH, &path("system-nodes"), Some(&change)).await;
+    let (exempt, shares) = (format!("{LEVELS}/exempt"), json!({"nominalConcurrencyShares": 5}));
+    let shared = patch.send(Method::PATCH, &exempt, Some(&json!({"spec": {"exempt": shares}}))).await;
+    assert_eq!(shared.code, StatusCode::OK, "{}", shared.text());
     let found = admin.until(&path("catch-all"), |found| !dangling(found).is_null()).await;
     assert_eq!(
         (&dangling(&found)["reason"], &dangling(&found)["message"]),
@@ -67,6 +70,7 @@ async fn the_objects_of_flow_control_are_there_and_stay() {
     assert_eq!(dangling(&lost)["reason"], "NotFound");
     let kept = admin.get(&path("system-nodes")).await.json();
     assert_eq!(kept["spec"]["matchingPrecedence"], 8000);
+    assert_eq!(admin.get(&exempt).await.json()["spec"]["exempt"]["nominalConcurrencyShares"], 5);
     server.stop().await;
 }
 

@@ -33,6 +33,7 @@ use serde_json::Value;
 
 use super::Field;
 use super::checks::{self, Check};
+use super::meta::IMMUTABLE;
 use crate::resource::NameRule;
 use crate::schema::TypeName;
 
@@ -55,7 +56,12 @@ pub(super) fn apply(ty: TypeName, value: Field) {
     for row in rows.get_or_init(|| rows_of(ty)) {
         if row.conditions.iter().all(|condition| condition.holds(value)) {
             for &name in &row.fields {
-                row.rule.check(if name == "-" { value } else { value.get(name) }, value);
+                let field = if name == "-" { value } else { value.get(name) };
+                if name == "-" || !matches!(row.rule, Rule::Immutable) {
+                    row.rule.check(field, value);
+                } else if value.changes(ty.as_str(), name) {
+                    field.invalid(IMMUTABLE);
+                }
             }
         }
     }

@@ -111,3 +111,15 @@ async fn a_scale_is_of_the_object_in_the_url_and_changes_nothing_else_of_it() {
         (&json!(3), &json!("{}"))
     );
 }
+
+#[tokio::test]
+async fn a_status_keeps_the_qos_class_and_cannot_change_it() {
+    let server = Server::start().await;
+    let pod = json!({"metadata": {"name": "p"}, "spec": {"containers": [{"name": "c", "image": "i"}]}});
+    assert_eq!(server.post("/api/v1/namespaces/default/pods", pod).await.code, 201);
+    let (path, merge) = ("/api/v1/namespaces/default/pods/p/status", "application/merge-patch+json");
+    let dropped = server.patch(path, merge, json!({"status": {"qosClass": null}})).await;
+    assert_eq!(dropped.body["status"]["qosClass"], "BestEffort", "{}", dropped.text);
+    let changed = server.patch(path, merge, json!({"status": {"qosClass": "Guaranteed"}})).await;
+    assert_eq!(changed.body["details"]["causes"][0]["field"], "status.qosClass", "{}", changed.text);
+}

@@ -2,7 +2,8 @@
 //! upstream.
 
 use litek8s_machinery::field::FieldError;
-use serde_json::{Map, Value};
+use litek8s_machinery::validate::{same, same_as};
+use serde_json::Value;
 
 use super::list;
 
@@ -38,8 +39,12 @@ pub(super) fn update(new: &Value, old: &Value) -> Vec<FieldError> {
         errors.extend(narrowed(new, old));
         masked["nodeSelector"] = old["nodeSelector"].clone();
         masked["affinity"]["nodeAffinity"] = old["affinity"]["nodeAffinity"].clone();
+        // The node affinity may have come or gone together with `affinity`.
+        if same(&masked["affinity"], &old["affinity"]) {
+            masked["affinity"] = old["affinity"].clone();
+        }
     }
-    if !same(&masked, old) {
+    if !same_as("core/v1.PodSpec", &masked, old) {
         errors.push(FieldError::forbidden("spec", UPDATABLE));
     }
     errors
@@ -52,36 +57,13 @@ pub(super) fn ephemeral(new: &Value, old: &Value) -> Vec<FieldError> {
         let now = list(new, "ephemeralContainers").iter().find(|other| other["name"] == *name);
         let done = match now {
             None => "removed",
-            Some(now) if !same(now, container) => "changed",
+            Some(now) if !same_as("core/v1.EphemeralContainer", now, container) => "changed",
             Some(_) => return None,
         };
         let detail = format!("existing ephemeral containers {name} may not be {done}");
         Some(FieldError::forbidden("spec.ephemeralContainers", detail))
     };
     list(old, "ephemeralContainers").iter().filter_map(refuse).collect()
-}
-
-/// Whether two values are equivalent: an absent field, `null` and an empty list or object are the same.
-pub(super) fn same(a: &Value, b: &Value) -> bool {
-    match (a, b) {
-        (Value::Object(a), Value::Object(b)) => {
-            let covers = |a: &Map<String, Value>, b: &Map<String, Value>| {
-                a.iter().all(|(key, value)| same(value, b.get(key).unwrap_or(&Value::Null)))
-            };
-            covers(a, b) && covers(b, a)
-        }
-        (Value::Array(a), Value::Array(b)) => a.len() == b.len() && a.iter().zip(b).all(|(a, b)| same(a, b)),
-        _ => a == b || (says_nothing(a) && says_nothing(b)),
-    }
-}
-
-fn says_nothing(value: &Value) -> bool {
-    match value {
-        Value::Null => true,
-        Value::Array(items) => items.is_empty(),
-        Value::Object(fields) => fields.values().all(says_nothing),
-        Value::Bool(_) | Value::Number(_) | Value::String(_) => false,
-    }
 }
 
 /// `activeDeadlineSeconds` can be set once, and after that only be reduced.
@@ -189,6 +171,7 @@ mod tests {
         for (field, value, part) in [
             ("/containers/0/resources/requests/cpu", json!("100m"), "may not change fields other than"),
             ("/terminationGracePeriodSeconds", json!(1), "may not change fields other than"),
+            ("/dnsConfig", json!({}), "may not change fields other than"),
             ("/hostNetwork", json!(true), "may not change fields other than"),
             ("/ephemeralContainers", json!([{"name": "e"}]), "may not change fields other than"),
             ("/nodeSelector", json!({"a": "b"}), "may not change fields other than"),

@@ -2,9 +2,10 @@
 
 use litek8s_machinery::field::FieldError;
 use litek8s_machinery::object::metadata;
+use litek8s_machinery::validate::same;
 use serde_json::Value;
 
-use super::change::{LISTS, same};
+use super::change::LISTS;
 use super::{list, qos_class};
 
 /// Reverts all changes to the pod except those of its containers' resources. Added, removed or renamed containers are

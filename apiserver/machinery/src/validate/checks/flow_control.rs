@@ -32,10 +32,12 @@ fn is_wildcard(list: Field) -> bool {
     list.list().iter().any(|item| item == "*")
 }
 
-/// The server keeps the mandatory objects at their fixed value, so every change leads away from it.
+/// The server keeps the mandatory objects at their fixed value, so every change leads away from it. Only the shares
+/// of the exempt level are free, and it has no other field.
 fn mandatory(spec: Field) {
     if let Some(name @ ("exempt" | "catch-all")) = spec.root()["metadata"]["name"].as_str()
         && spec.changed()
+        && spec.get("type").str() != "Exempt"
     {
         spec.invalid(format!("spec of '{name}' must equal the fixed value"));
     }

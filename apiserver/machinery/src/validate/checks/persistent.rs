@@ -160,7 +160,7 @@ fn claim_update(claim: Field) {
         "resources" if is_bound => spec.get("resources.limits").changed(),
         // Either field may name the source, and the server fills in the other.
         "dataSource" | "dataSourceRef" => !same(data_source(spec.value()), data_source(&old["spec"])),
-        _ => spec.get(name).changed(),
+        _ => spec.changes("core/v1.PersistentVolumeClaimSpec", name),
     };
     if spec.keys().chain(spec.with(&old["spec"]).keys()).any(is_changed) {
         spec.forbidden("spec is immutable after creation except resources.requests and volumeAttributesClassName for bound claims");

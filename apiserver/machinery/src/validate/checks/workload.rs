@@ -118,7 +118,7 @@ fn stateful_set(spec: Field) {
         }
     }
     let fixed = ["podManagementPolicy", "selector", "serviceName", "volumeClaimTemplates"];
-    if fixed.iter().any(|field| spec.get(field).changed()) {
+    if fixed.iter().any(|field| spec.changes("apps/v1.StatefulSetSpec", field)) {
         spec.forbidden(
             "updates to statefulset spec for fields other than 'replicas', 'ordinals', 'template', 'updateStrategy', \
              'revisionHistoryLimit', 'persistentVolumeClaimRetentionPolicy' and 'minReadySeconds' are forbidden",

@@ -39,6 +39,8 @@
   update: true
   cases:
   - [{spec: {volumeName: v, storageClassName: s, resources: {requests: {storage: "1073741824"}}}}, '']
+  - [{spec: {selector: {}}}, 'spec is immutable after creation']
+  - [{spec: {resources: {limits: {}}}}, '']
   - [{spec: {resources: {requests: {storage: 2Gi}}}}, 'spec is immutable after creation except resources.requests']
   - [{metadata: {annotations: {volume.beta.kubernetes.io/storage-class: s}}}, 'field is immutable']
   - [{status: {allocatedResources: {cpu: "1"}}}, 'status.allocatedResources: Unsupported value: "cpu"']
@@ -113,3 +115,9 @@
   - [{devices: [{name: a, attributes: {v: {version: 1.2.3-rc.1+b}}}]}, '']
   - [{devices: [{name: a, attributes: {v: {version: "1.2"}}}]}, 'must be a string compatible with semver.org spec 2.0.0']
   - [{devices: [{name: a, attributes: {a-b: {int: 1}}}]}, 'a valid C identifier']
+
+- object: {apiVersion: storage.k8s.io/v1, kind: CSIStorageCapacity, storageClassName: s, nodeTopology: {}}
+  update: true
+  cases:
+  - [{nodeTopology: null}, 'nodeTopology: Invalid value']
+  - [{nodeTopology: {matchLabels: {}}}, '']

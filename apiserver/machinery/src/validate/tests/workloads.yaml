@@ -96,3 +96,16 @@
   cases:
   - [{startingDeadlineSeconds: -1}, 'startingDeadlineSeconds: Invalid value: -1']
   - [{jobTemplate: {spec: {selector: {matchLabels: {a: b}}}}}, '`selector` will be auto-generated']
+
+- object:
+    apiVersion: apps/v1
+    kind: StatefulSet
+    spec:
+      selector: {matchLabels: {a: b}}
+      template: {metadata: {labels: {a: b}}, spec: {containers: [{name: c, image: i}]}}
+      volumeClaimTemplates: [{metadata: {name: v}, spec: {accessModes: [ReadWriteOnce], resources: {requests: {storage: 1Gi}}}}]
+  at: /spec/volumeClaimTemplates/0/spec
+  update: true
+  cases:
+  - [{selector: {}}, 'updates to statefulset spec for fields other than']
+  - [{resources: {requests: {storage: 1024Mi}}}, '']
