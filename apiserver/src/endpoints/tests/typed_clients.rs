@@ -1,5 +1,7 @@
 //! Whatever is stored, by any verb, can be read by a typed client: one unreadable object would end its every list.
 
+use std::collections::BTreeMap;
+
 use k8s_openapi::api::{
     admissionregistration, apps, autoscaling, batch, certificates, coordination, core as legacy, discovery,
     events, flowcontrol, networking, node, policy, rbac, resource, scheduling, storage,
@@ -27,7 +29,9 @@ const MANIFESTS: [&str; 5] = [
     include_str!("../../../../compat/upstream/manifests/pods.yaml"),
     include_str!("../../../../compat/upstream/manifests/storage.yaml"),
 ];
-const WRITES_PER_MANIFEST: usize = 25;
+const VERBS: [&str; 8] =
+    ["create", "update", "merge patch", "strategic patch", "JSON patch", "apply", "status", "subresource"];
+const WRITES_PER_VERB: usize = 5;
 const MERGE: &str = "application/merge-patch+json";
 
 /// Reads an object as the type of k8s-openapi that has its `apiVersion` and `kind`.
@@ -98,38 +102,59 @@ async fn whatever_is_stored_can_be_read_by_a_typed_client() {
     let (mut runner, choices) =
         (TestRunner::deterministic(), proptest::collection::vec(proptest::prelude::any::<Index>(), 4..10));
     let text = MANIFESTS.join("---\n").replace("$NAMESPACE", "default");
-    let (mut stored, mut unreadable) = (0, Vec::new());
+    let (mut stored, mut unreadable) = (BTreeMap::from(VERBS.map(|verb| (verb, 0))), Vec::new());
     for manifest in serde_saphyr::from_str_multiple::<Value, Vec<Value>>(&text).unwrap() {
         let Some(resource) = find_kind(&GroupVersionKind::of(&manifest).unwrap()) else { continue };
         let path = format!("{}/{}", collection(resource), manifest["metadata"]["name"].as_str().unwrap());
         let created = server.post(&collection(resource), manifest.clone()).await;
         assert_eq!(created.code, 201, "{path}: {}", created.text);
         let (apply, status) = (format!("{path}?fieldManager=m&force=true"), format!("{path}/status"));
-        for round in 0..WRITES_PER_MANIFEST {
+        let is_of_the_object = |name: &&str| resource.subresource(name).is_some();
+        let others: Vec<&str> = ["approval", "ephemeralcontainers", "finalize", "resize"]
+            .into_iter()
+            .filter(is_of_the_object)
+            .collect();
+        for (round, verb) in (0..WRITES_PER_VERB).flat_map(|round| VERBS.map(|verb| (round, verb))) {
             let choices = choices.new_tree(&mut runner).unwrap().current();
             let (schema, mut object) = (resource.schema.get(), manifest.clone());
-            match schema.field("status").filter(|_| round % 5 == 4) {
+            if matches!(verb, "JSON patch" | "subresource") {
+                object = server.get(&path).await.body;
+            }
+            let current = object.clone();
+            match schema.field("status").filter(|_| verb == "status") {
                 Some(schema) => spoil(schema, &mut object["status"], &choices),
                 None => spoil(schema, &mut object, &choices),
             }
-            let answer = match round % 5 {
-                0 => server.post(&format!("{}?dryRun=All", collection(resource)), renamed(&object)).await,
-                1 => server.put(&path, object.clone()).await,
-                2 => server.patch(&path, MERGE, &object).await,
-                3 => server.patch(&apply, "application/apply-patch+yaml", &object).await,
-                _ => server.patch(&status, MERGE, json!({"status": object["status"]})).await,
+            let answer = match verb {
+                "create" => {
+                    server.post(&format!("{}?dryRun=All", collection(resource)), renamed(&object)).await
+                }
+                "update" => server.put(&path, object.clone()).await,
+                "merge patch" => server.patch(&path, MERGE, &object).await,
+                "strategic patch" => {
+                    server.patch(&path, "application/strategic-merge-patch+json", &object).await
+                }
+                "JSON patch" => {
+                    let patch = json!(json_patch::diff(&current, &object));
+                    server.patch(&path, "application/json-patch+json", patch).await
+                }
+                "apply" => server.patch(&apply, "application/apply-patch+yaml", &object).await,
+                "status" => server.patch(&status, MERGE, json!({"status": object["status"]})).await,
+                _ if others.is_empty() => continue,
+                _ => server.put(&format!("{path}/{}", others[round % others.len()]), object.clone()).await,
             };
             if answer.code < 300 {
-                stored += 1;
+                *stored.entry(verb).or_default() += 1;
                 unreadable
-                    .extend(read_typed(&answer.body).err().map(|why| format!("{why}: {round} {object}")));
+                    .extend(read_typed(&answer.body).err().map(|why| format!("{why}: {verb} {object}")));
             }
         }
         // No quota or limit may apply to the objects that follow.
         server.delete(&path, Value::Null).await;
     }
     assert!(unreadable.is_empty(), "{}", unreadable.join("\n"));
-    assert!(stored > 200, "only {stored} writes were accepted");
+    let is_enough = stored.values().all(|count| *count > 0) && stored.values().sum::<usize>() > 300;
+    assert!(is_enough, "too few writes were accepted: {stored:?}");
 }
 
 fn renamed(object: &Value) -> Value {
