@@ -1,4 +1,6 @@
-//! The steps of decoding that do not depend on a request: YAML, pruning and defaults.
+//! The steps of decoding that do not depend on a request: YAML, pruning and defaults, and reading what is stored.
+
+use std::borrow::Cow;
 
 use litek8s_cel::on_large_stack;
 use litek8s_machinery::decode::{DecodeError, Decoded, Limits};
@@ -6,6 +8,8 @@ use litek8s_machinery::resource::Resource;
 use litek8s_machinery::schema::Schema;
 use litek8s_machinery::status::Status;
 use litek8s_machinery::{decode, defaults, validate};
+use litek8s_store::Object;
+use serde::de::DeserializeOwned;
 use serde_json::Value;
 
 use crate::request::MAX_BODY;
@@ -53,4 +57,14 @@ pub(crate) fn settle_fields(schema: &Schema, custom: bool, value: &mut Value) ->
     }
     defaults::apply_within(schema, value, MAX_BODY)
         .map_err(|error| Status::request_entity_too_large(error.to_string()))
+}
+
+/// The JSON of a stored object as clients see it: without the `null` items that an earlier release kept.
+pub(crate) fn stored_json(object: &Object) -> Cow<'_, [u8]> {
+    decode::mended(&object.key.resource.group, &object.key.resource.resource, &object.json)
+}
+
+/// Parses [`stored_json`].
+pub(crate) fn stored<T: DeserializeOwned>(object: &Object) -> serde_json::Result<T> {
+    serde_json::from_slice(&stored_json(object))
 }

@@ -13,6 +13,7 @@ use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 use crate::api::Api;
+use crate::decoding;
 use crate::options::ControllerOptions;
 use execute::Executor;
 
@@ -136,7 +137,9 @@ impl Session {
 
     fn apply(&mut self, kind: Kind, object: &Object, json: Option<&[u8]>) {
         let key = Key { namespace: object.key.namespace.clone(), name: object.key.name.clone() };
-        let change = Change::parse(kind, key.clone(), json).unwrap_or_else(|error| {
+        let mended = |_| Change::parse(kind, key.clone(), Some(&*decoding::stored_json(object)));
+        let parsed = Change::parse(kind, key.clone(), json).or_else(mended);
+        let change = parsed.unwrap_or_else(|error| {
             tracing::warn!(?kind, %key, %error, "failed to read an object for scheduling, ignoring its content");
             Change::unreadable(kind, key)
         });

@@ -10,7 +10,7 @@ use serde_json::Value;
 
 pub use crate::protobuf::{MAGIC, from_protobuf};
 pub use fields::{normalize, normalize_metadata, prune, unknown_fields};
-pub use mend::{is_damaged, mend};
+pub use mend::{is_damaged, mend, mended};
 pub(crate) use scalars::bytes as base64_bytes;
 
 /// Limits of a request body.

@@ -9,6 +9,7 @@ use litek8s_workloads::amount::{self, Amounts, show};
 use serde_json::{Map, Value, json};
 
 use super::attributes::{Attributes, Operation};
+use crate::decoding;
 use crate::response::Failure;
 
 /// The annotation that lists the defaults that the plugin filled in.
@@ -22,7 +23,7 @@ fn items(attributes: &Attributes<'_>) -> Vec<Value> {
     }
     let ranges = cx.view.list(&GroupResource::new("", "limitranges"), Some(cx.namespace));
     let items = ranges.flat_map(|range| {
-        let value: Value = serde_json::from_slice(&range.json).unwrap_or_default();
+        let value: Value = decoding::stored(range).unwrap_or_default();
         value["spec"]["limits"].as_array().cloned().unwrap_or_default()
     });
     items.collect()

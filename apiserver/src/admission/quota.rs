@@ -15,6 +15,7 @@ use serde_json::{Value, json};
 use tokio::sync::OwnedMutexGuard;
 
 use crate::admission::{Admission, ServedResource};
+use crate::decoding;
 use crate::response::Failure;
 
 /// One lock per namespace with quotas. Every write there updates the quota objects, so concurrent writers would only
@@ -60,7 +61,7 @@ pub(crate) fn charge(
 ) -> Result<Vec<Command>, Failure> {
     let mut commands = Vec::new();
     for quota in quotas(view, namespace) {
-        let value: Value = serde_json::from_slice(&quota.json).unwrap_or_default();
+        let value: Value = decoding::stored(quota).unwrap_or_default();
         if let Some(object) =
             charge_one(&admission.quota_usage, view, served, (&quota.key, &value), new, old)?
         {

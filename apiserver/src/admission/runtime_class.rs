@@ -6,6 +6,7 @@ use litek8s_store::{GroupResource, ObjectKey};
 use serde_json::Value;
 
 use super::attributes::Attributes;
+use crate::decoding;
 use crate::response::Failure;
 
 /// Merges the RuntimeClass of a new pod into its spec; 403 if the class does not exist or conflicts with the spec.
@@ -27,7 +28,7 @@ pub(super) fn merge(attributes: &Attributes<'_>, object: &mut Value) -> Result<(
     let Some(stored) = attributes.cx.view.get(&ObjectKey::new(classes, "", &name)) else {
         return Err(attributes.forbidden(format!("pod rejected: RuntimeClass {name:?} not found")));
     };
-    let class: Value = serde_json::from_slice(&stored.json).unwrap_or_default();
+    let class: Value = decoding::stored(stored).unwrap_or_default();
     apply(&class, spec).map_err(|why| attributes.forbidden(why))
 }
 

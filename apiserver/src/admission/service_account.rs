@@ -9,6 +9,7 @@ use serde_json::{Value, json};
 
 use crate::admission::Context;
 use crate::authorization::MIRROR;
+use crate::decoding;
 use crate::object_meta::random_name;
 use crate::response::Failure;
 
@@ -35,7 +36,7 @@ pub(super) fn admit_create(cx: &Context<'_>, object: &mut Value) -> Result<(), F
     let accounts = StoreResource::new("", "serviceaccounts");
     let stored = cx.view.get(&ObjectKey::new(accounts, cx.namespace, &name));
     let account: Value = match stored {
-        Some(account) => serde_json::from_slice(&account.json).unwrap_or_default(),
+        Some(account) => decoding::stored(account).unwrap_or_default(),
         // A controller creates the default ServiceAccount shortly after its namespace; pods need not wait for it.
         None if name == "default" => Value::Null,
         None => {

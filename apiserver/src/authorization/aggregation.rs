@@ -13,6 +13,7 @@ use serde_json::Value;
 use tokio_util::sync::CancellationToken;
 
 use super::RBAC_GROUP;
+use crate::decoding;
 
 /// The delay after a change before the roles are computed again, so that one pass covers several changes.
 const SETTLE: Duration = Duration::from_millis(100);
@@ -52,7 +53,7 @@ fn cluster_roles() -> GroupResource {
 fn updates(view: &View) -> Vec<Command> {
     let roles: Vec<(Arc<Object>, Value)> = view
         .list(&cluster_roles(), None)
-        .filter_map(|object| Some((object.clone(), serde_json::from_slice(&object.json).ok()?)))
+        .filter_map(|object| Some((object.clone(), decoding::stored(object).ok()?)))
         .collect();
     roles.iter().filter_map(|(object, role)| update(object, role, &roles)).collect()
 }

@@ -9,6 +9,7 @@ use serde::Deserialize;
 
 use super::rule::PolicyRule;
 use super::{Attributes, RBAC_GROUP};
+use crate::decoding;
 use crate::request::UserInfo;
 
 /// The role that a binding refers to.
@@ -119,13 +120,13 @@ impl Index {
         let key = key_of(object);
         match &*object.key.resource.resource {
             "roles" | "clusterroles" => {
-                let rules = serde_json::from_slice::<RoleObject>(&object.json).ok().and_then(|r| r.rules);
+                let rules = decoding::stored::<RoleObject>(object).ok().and_then(|r| r.rules);
                 self.roles.insert(key, rules.unwrap_or_default().into());
             }
             "rolebindings" | "clusterrolebindings" => {
                 self.unbind(&key);
                 // A binding that cannot be parsed grants nothing.
-                if let Ok(binding) = serde_json::from_slice::<BindingObject>(&object.json) {
+                if let Ok(binding) = decoding::stored::<BindingObject>(object) {
                     self.bind(key, binding);
                 }
             }

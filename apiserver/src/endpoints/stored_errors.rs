@@ -11,6 +11,7 @@ use serde_json::Value;
 
 use crate::api::registry::Served;
 use crate::api::strategy::WriteContext;
+use crate::decoding;
 
 /// The subresources whose rules are about the object. Those of the others are about the request, and none is excused.
 const OF_THE_OBJECT: [&str; 5] = ["", "status", "scale", "finalize", "approval"];
@@ -57,7 +58,7 @@ fn stored_as(resource: &Resource) -> GroupResource {
 }
 
 fn errors_of(resource: &Resource, stored: &Object) -> Option<Vec<FieldError>> {
-    let mut value: Value = serde_json::from_slice(&stored.json).ok()?;
+    let mut value: Value = decoding::stored(stored).ok()?;
     defaults::apply(resource.schema.get(), &mut value);
     Some(validate::object(resource, &value, Some(&value)))
 }

@@ -24,6 +24,7 @@ use tokio::sync::Mutex;
 use super::controller::{Context, Controller, Outcome, Work};
 use super::work_queue::WorkQueue;
 use crate::api::Api;
+use crate::decoding;
 use history::History;
 use sync::Scaler;
 
@@ -95,7 +96,7 @@ impl Controller for Autoscalers {
 }
 
 fn parse(object: &Object) -> Option<HorizontalPodAutoscaler> {
-    serde_json::from_slice(&object.json)
+    decoding::stored(object)
         .inspect_err(
             |error| tracing::warn!(key = %object.key, %error, "failed to read an autoscaler, skipping it"),
         )

@@ -20,6 +20,7 @@ use serde::de::DeserializeOwned;
 use super::controller::{Context, Controller, Outcome, Work};
 use super::work_queue::WorkQueue;
 use crate::api::Api;
+use crate::decoding;
 use crate::endpoints::internal::{Internal, controller_user};
 use crate::events::{EventWriter, NewEvent};
 use decide::{Decision, Facts, NodeFact};
@@ -155,7 +156,7 @@ fn endpoint_nodes(cx: &Context<'_>, service: &ObjectKey) -> BTreeSet<String> {
 }
 
 fn parse<T: DeserializeOwned>(object: &Object) -> Option<T> {
-    serde_json::from_slice(&object.json).ok()
+    decoding::stored(object).ok()
 }
 
 fn services() -> GroupResource {

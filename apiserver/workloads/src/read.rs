@@ -3,12 +3,14 @@
 use std::collections::BTreeMap;
 
 use jiff::Timestamp;
+use litek8s_machinery::decode::mended;
 use litek8s_store::Object;
 use serde_json::{Map, Value};
 
-/// The object as JSON. `None` if it cannot be parsed, which the store prevents.
+/// The object as clients see it. `None` if it cannot be parsed, which the store prevents.
 pub(crate) fn value(object: &Object) -> Option<Value> {
-    serde_json::from_slice(&object.json).ok()
+    let stored_as = &object.key.resource;
+    serde_json::from_slice(&mended(&stored_as.group, &stored_as.resource, &object.json)).ok()
 }
 
 /// A string; empty when missing.

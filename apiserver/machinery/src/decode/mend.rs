@@ -3,13 +3,15 @@
 //!
 //! Only what is served changes. The store keeps its bytes until the next write, so all replicas stay the same.
 
+use std::borrow::Cow;
+
 use serde::Deserialize;
 use serde::de::IgnoredAny;
 use serde_json::Value;
 
 use super::fields::{object_meta, replace_null};
 use crate::defaults;
-use crate::resource::Resource;
+use crate::resource::{Resource, builtin};
 use crate::schema::{Property, Schema};
 use crate::validate::mistyped;
 
@@ -39,6 +41,19 @@ pub fn mend(resource: &Resource, object: &mut Value) -> bool {
         defaults::apply(schema, object);
     }
     changed
+}
+
+/// The stored JSON of an object as [`mend`] leaves it, for code that reads the store itself. `group` and `plural` are
+/// those of its key; the JSON of a custom resource is returned as it is.
+pub fn mended<'a>(group: &str, plural: &str, json: &'a [u8]) -> Cow<'a, [u8]> {
+    let repaired = || {
+        let resource = builtin()
+            .iter()
+            .find(|it| *it.plural == *plural && *it.group == *group && it.stored.is_none())?;
+        let mut value: Value = serde_json::from_slice(json).ok()?;
+        mend(resource, &mut value).then(|| value.to_string().into_bytes())
+    };
+    is_suspect(json).then(repaired).flatten().map_or(Cow::Borrowed(json), Cow::Owned)
 }
 
 fn status_default(resource: &Resource) -> Option<&Value> {
@@ -105,7 +120,6 @@ mod tests {
     use serde_json::json;
 
     use super::*;
-    use crate::resource::builtin;
 
     fn mended(kind: &str, mut object: Value) -> Option<Value> {
         let resource = builtin().iter().find(|resource| *resource.kind == *kind).unwrap();
@@ -133,6 +147,14 @@ mod tests {
         let condition = json!({"status": {"conditions": [{"type": "A", "lastTransitionTime": null}]}});
         let time = &mended("Service", condition).unwrap()["status"]["conditions"][0]["lastTransitionTime"];
         assert_eq!(time, "0001-01-01T00:00:00Z");
+    }
+
+    #[test]
+    fn stored_json_is_mended_by_its_key() {
+        let role = br#"{"rules":[{"apiGroups":[null],"verbs":["get"]}]}"#;
+        let read = super::mended("rbac.authorization.k8s.io", "roles", role);
+        assert_eq!(serde_json::from_slice::<Value>(&read).unwrap()["rules"][0]["apiGroups"], json!([""]));
+        assert!(matches!(super::mended("example.com", "roles", role), Cow::Borrowed(_)));
     }
 
     #[test]

@@ -16,6 +16,7 @@ use super::super::expressions::{self, Condition, NAMES, Verdict, compiling};
 use super::super::matching::Matching;
 use super::review::VERSIONS;
 use crate::admission::ServedResource;
+use crate::decoding;
 use crate::egress::webhook::{MAX_ANSWER, Target};
 use crate::response::Failure;
 
@@ -73,7 +74,7 @@ impl Problem {
 impl Hook {
     /// The webhooks of a configuration, in their order.
     pub(super) fn of_configuration(object: &Object) -> Vec<Self> {
-        let value: Value = serde_json::from_slice(&object.json).unwrap_or_default();
+        let value: Value = decoding::stored(object).unwrap_or_default();
         let hooks = value["webhooks"].as_array().into_iter().flatten().enumerate();
         hooks.map(|(index, hook)| Self::of(hook, &object.key.name, index)).collect()
     }

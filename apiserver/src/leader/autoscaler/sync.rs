@@ -16,6 +16,7 @@ use super::history::History;
 use super::{GROUP, RESOURCE};
 use crate::api::Api;
 use crate::api::registry::Served;
+use crate::decoding;
 use crate::endpoints::internal::{CONTROLLER_MANAGER, Internal, controller_user};
 use crate::events::{EventWriter, NewEvent};
 use crate::request::UserInfo;
@@ -101,7 +102,7 @@ impl Scaler {
         let (pods, metrics) = match &selected {
             Ok((selector, pods)) => {
                 let metrics = resource_metrics::of_selected_pods(&self.api, namespace, selector, pods).await;
-                (pods.iter().filter_map(|pod| serde_json::from_slice(&pod.json).ok()).collect(), metrics)
+                (pods.iter().filter_map(|pod| decoding::stored(pod).ok()).collect(), metrics)
             }
             Err(_) => (Vec::new(), Ok(Vec::new())),
         };

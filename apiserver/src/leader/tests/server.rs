@@ -282,3 +282,29 @@ async fn a_cron_job_starts_jobs_and_cannot_be_misread() {
     world.until(PODS, |pods| items(pods) == 0).await;
     world.stop().await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn controllers_and_admission_read_stored_nulls_as_clients_do() {
+    use litek8s_store::{Command, GroupResource, ObjectKey};
+
+    let world = Controlled::start().await;
+    let account = json!({"apiVersion": "v1", "kind": "ServiceAccount", "imagePullSecrets": [null]});
+    let outdated = json!({"type": litek8s_crds::names::CONDITION_NODE_PORTS, "status": "False",
+        "reason": "PortConflict", "message": "", "lastTransitionTime": "2026-01-01T00:00:00Z"});
+    let service = json!({"apiVersion": "v1", "kind": "Service", "status": {"conditions": [outdated]},
+        "spec": {"type": "LoadBalancer",
+        "ports": [{"port": 80, "protocol": "TCP"}], "loadBalancerSourceRanges": [null]}});
+    for (plural, mut object) in [("serviceaccounts", account), ("services", service)] {
+        object["metadata"] = json!({"name": "old", "namespace": "default", "uid": plural});
+        let key = ObjectKey::new(GroupResource::new("", plural), "default", "old");
+        let create = Command::Create { key, object: object.to_string().into(), claims: Vec::new() };
+        world.server.api.replica.propose(create, None).await.unwrap();
+    }
+    let spec = json!({"serviceAccountName": "old", "containers": [{"name": "c", "image": "i"}]});
+    let pod = world.post(PODS, json!({"metadata": {"name": "p"}, "spec": spec})).await.body;
+    assert!(pod["spec"]["imagePullSecrets"][0].is_object(), "{pod}");
+    let is_judged =
+        |service: &Value| service["kind"] == "Service" && service["status"]["conditions"][0].is_null();
+    world.until("/api/v1/namespaces/default/services/old", is_judged).await;
+    world.stop().await;
+}

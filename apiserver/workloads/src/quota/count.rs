@@ -119,7 +119,7 @@ pub(crate) fn is_recounted(before: &Object, after: &Object) -> bool {
 }
 
 fn parsed(object: &Object) -> Value {
-    serde_json::from_slice(&object.json).unwrap_or_default()
+    crate::read::value(object).unwrap_or_default()
 }
 
 /// Whether the usage depends on the object's content and not only on its existence.
