@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use litek8s_machinery::duration;
 use litek8s_machinery::status::Status;
 
 use crate::request::RequestInfo;
@@ -14,38 +15,12 @@ pub(super) fn of(info: &RequestInfo, limit: Duration) -> Result<Option<Duration>
     let Some(text) = info.query.get("timeout").filter(|text| !text.is_empty()) else {
         return Ok(Some(limit));
     };
-    let wanted = parse(text).ok_or_else(|| {
+    let nanos = duration::parse(text).and_then(|nanos| u64::try_from(nanos).ok());
+    let wanted = nanos.map(Duration::from_nanos).ok_or_else(|| {
         Status::bad_request(format!("invalid timeout specified in the request URL - {text:?}"))
     })?;
     // Zero means the server's own limit.
     Ok(Some(if wanted.is_zero() { limit } else { wanted.min(limit) }))
-}
-
-/// A duration as Go writes it: `1m30s`, `500ms`, `1.5h`, `0`.
-fn parse(text: &str) -> Option<Duration> {
-    if text == "0" {
-        return Some(Duration::ZERO);
-    }
-    let mut rest = text;
-    let mut seconds = 0.0;
-    while !rest.is_empty() {
-        let digits = rest.find(|c: char| !c.is_ascii_digit() && c != '.').filter(|at| *at > 0)?;
-        let (number, tail) = rest.split_at(digits);
-        let unit = tail.find(|c: char| c.is_ascii_digit() || c == '.').unwrap_or(tail.len());
-        let (unit, tail) = tail.split_at(unit);
-        let factor = match unit {
-            "ns" => 1e-9,
-            "us" | "µs" => 1e-6,
-            "ms" => 1e-3,
-            "s" => 1.0,
-            "m" => 60.0,
-            "h" => 3_600.0,
-            _ => return None,
-        };
-        seconds += number.parse::<f64>().ok()? * factor;
-        rest = tail;
-    }
-    (!text.is_empty()).then(|| Duration::try_from_secs_f64(seconds).ok()).flatten()
 }
 
 #[cfg(test)]

@@ -7,6 +7,7 @@ use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::autoscaling::v2::{HPAScalingRules, MetricTarget, MetricValueStatus};
 use k8s_openapi::api::core::v1::{Pod, ResourceRequirements};
 use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
+use litek8s_machinery::duration;
 use litek8s_podspec::{is_sidecar, quantity};
 
 use super::decide::Facts;
@@ -188,7 +189,7 @@ fn is_starting(pod: &Pod, sample: &PodMetrics, now: Timestamp) -> bool {
     let (Some(ready), Some(started)) = (ready, &status.start_time) else { return true };
     let since = ready.last_transition_time.as_ref().map_or(Timestamp::UNIX_EPOCH, |time| time.0);
     if now.duration_since(started.0) < CPU_INITIALIZATION {
-        let window: SignedDuration = sample.window.parse().unwrap_or_default();
+        let window = SignedDuration::from_nanos(duration::parse(&sample.window).unwrap_or(0));
         ready.status == "False" || sample.timestamp.0.duration_since(since) < window
     } else {
         ready.status == "False" && since.duration_since(started.0) < INITIAL_READINESS
