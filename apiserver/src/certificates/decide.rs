@@ -6,6 +6,8 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use jiff::{SignedDuration, Timestamp};
 use litek8s_daemon::pki::{Authority, inspect};
+use litek8s_machinery::object::condition::{self, Condition};
+use litek8s_machinery::object::metadata;
 use litek8s_machinery::time::after;
 use litek8s_store::View;
 use serde_json::{Value, json};
@@ -163,12 +165,10 @@ fn sign(request: &Value, facts: &Facts<'_>) -> Value {
 }
 
 fn add_condition(request: &mut Value, (kind, reason, message): (&str, &str, &str), now: Timestamp) {
-    let now = litek8s_machinery::object::metadata::time(now);
-    let condition = json!({"type": kind, "status": "True", "reason": reason, "message": message,
-        "lastUpdateTime": now, "lastTransitionTime": now});
-    let mut list = request["status"]["conditions"].as_array().cloned().unwrap_or_default();
-    list.push(condition);
-    request["status"]["conditions"] = Value::Array(list);
+    let status = metadata::object(request, "status");
+    let mut built = condition::build(status, &Condition { ty: kind, status: "True", reason, message }, now);
+    built["lastUpdateTime"] = json!(metadata::time(now));
+    condition::put(status, built);
 }
 
 fn text(value: &Value) -> &str {

@@ -173,14 +173,11 @@ fn decremented(budget: &Value, pod: &str, now: Timestamp) -> Result<Value, Failu
     let status = metadata::object(&mut charged, "status");
     status["disruptionsAllowed"] = json!(allowed - 1);
     metadata::object(status, "disruptedPods")[pod] = json!(metadata::time(now));
-    if allowed == 1 {
-        for condition in status["conditions"].as_array_mut().into_iter().flatten() {
-            if condition["type"] == "DisruptionAllowed" && condition["status"] != "False" {
-                condition["status"] = json!("False");
-                condition["reason"] = json!("InsufficientPods");
-                condition["lastTransitionTime"] = json!(metadata::time(now));
-            }
-        }
+    let known = condition::find(status, "DisruptionAllowed");
+    if let Some(known) = known.filter(|known| allowed == 1 && known["status"] != "False") {
+        let mut used_up = condition::with_status(known, "False", now);
+        used_up["reason"] = json!("InsufficientPods");
+        condition::put(status, used_up);
     }
     Ok(charged)
 }

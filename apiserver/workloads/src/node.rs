@@ -76,11 +76,9 @@ fn silenced(mut value: Value, now: Timestamp) -> Value {
         let made = match condition::find(status, ty) {
             Some(known) if known["status"] == "Unknown" => continue,
             Some(known) => {
-                let mut known = known.clone();
-                known["status"] = json!("Unknown");
+                let mut known = condition::with_status(known, "Unknown", now);
                 known["reason"] = json!("NodeStatusUnknown");
                 known["message"] = json!("Kubelet stopped posting node status.");
-                known["lastTransitionTime"] = json!(metadata::time(now));
                 known
             }
             None if never => json!({

@@ -10,7 +10,7 @@ use litek8s_machinery::object::metadata;
 use litek8s_machinery::time::seconds_after;
 use litek8s_podspec::tolerates;
 use litek8s_store::Object;
-use serde_json::{Value, json};
+use serde_json::Value;
 
 use crate::action::{Action, Decision, Event};
 use crate::facts::Facts;
@@ -59,11 +59,8 @@ fn unready(node: &Health, pod: &Value, now: Timestamp) -> Option<Action> {
     if read::time(&ready["lastTransitionTime"]).is_some_and(|at| at > since) {
         return None;
     }
-    let mut ready = ready.clone();
-    ready["status"] = json!("False");
-    ready["lastTransitionTime"] = json!(metadata::time(now));
     let mut changed = pod.clone();
-    condition::put(&mut changed["status"], ready);
+    condition::put(&mut changed["status"], condition::with_status(ready, "False", now));
     Some(Action::status(Kind::Pod, changed).with_event(Event::warning("NodeNotReady", "Node is not ready")))
 }
 

@@ -33,11 +33,16 @@ pub fn is_true(object: &Value, ty: &str) -> bool {
     find(&object["status"], ty).is_some_and(|condition| condition["status"] == "True")
 }
 
+/// The `lastTransitionTime` of a condition that gets `status`. `before` is the status and the time that it has.
+pub fn transition_time<T>(before: Option<(&str, T)>, status: &str, now: T) -> T {
+    before.filter(|(known, _)| *known == status).map_or(now, |(_, since)| since)
+}
+
 /// What [`set`] would store, for callers that add fields of their own before they [`put`] it.
 pub fn build(status: &Value, condition: &Condition<'_>, now: Timestamp) -> Value {
-    let before = find(status, condition.ty).filter(|known| known["status"] == condition.status);
-    let since =
-        before.map_or_else(|| json!(metadata::time(now)), |known| known["lastTransitionTime"].clone());
+    let before = find(status, condition.ty)
+        .and_then(|known| Some((known["status"].as_str()?, known["lastTransitionTime"].clone())));
+    let since = transition_time(before, condition.status, json!(metadata::time(now)));
     json!({
         "type": condition.ty, "status": condition.status, "reason": condition.reason,
         "message": condition.message, "lastTransitionTime": since,
@@ -56,6 +61,15 @@ pub fn put(status: &mut Value, condition: Value) {
             None => conditions.push(condition),
         },
     }
+}
+
+/// A copy of a condition with another status, and with the `lastTransitionTime` that follows from it.
+pub fn with_status(known: &Value, status: &str, now: Timestamp) -> Value {
+    let before = known["status"].as_str().map(|before| (before, known["lastTransitionTime"].clone()));
+    let mut changed = known.clone();
+    changed["lastTransitionTime"] = transition_time(before, status, json!(metadata::time(now)));
+    changed["status"] = status.into();
+    changed
 }
 
 /// Sets a condition.

@@ -10,6 +10,7 @@ use k8s_openapi::api::autoscaling::v2::{
 };
 use k8s_openapi::api::core::v1::Pod;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
+use litek8s_machinery::object::condition::{status_of, transition_time};
 
 use super::history::History;
 use super::limits;
@@ -235,15 +236,16 @@ impl Report {
     }
 
     fn set(&mut self, type_: &str, holds: bool, reason: &str, message: &str) {
-        let status = if holds { "True" } else { "False" };
-        let unchanged = self.stored.iter().find(|known| known.type_ == type_ && known.status == status);
-        let since = unchanged.and_then(|known| known.last_transition_time.clone());
+        let status = status_of(holds);
+        let known = self.stored.iter().find(|known| known.type_ == type_);
+        let before =
+            known.and_then(|known| Some((known.status.as_str(), known.last_transition_time.clone()?)));
         let condition = HorizontalPodAutoscalerCondition {
             type_: type_.to_owned(),
             status: status.to_owned(),
             reason: Some(reason.to_owned()),
             message: Some(message.to_owned()),
-            last_transition_time: since.or(Some(Time(self.now))),
+            last_transition_time: Some(transition_time(before, status, Time(self.now))),
             observed_generation: self.status.observed_generation,
         };
         let conditions = self.status.conditions.get_or_insert_default();

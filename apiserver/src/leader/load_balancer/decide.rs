@@ -10,6 +10,7 @@ use k8s_openapi::api::core::v1::{
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{Condition, Time};
 use litek8s_crds::names::{self, CONDITION_LOAD_BALANCER_PORTS, CONDITION_NODE_PORTS};
 use litek8s_crds::{Port, PortReport, PortReports, PortState};
+use litek8s_machinery::object::condition::{status_of, transition_time};
 
 /// The reason of a condition, and of its Event, when a port has another owner.
 pub(super) const PORT_CONFLICT: &str = "PortConflict";
@@ -238,17 +239,17 @@ impl Decision {
             return;
         };
         let conditions = self.status.conditions.get_or_insert_default();
-        let (old, status) = (at.map(|at| &conditions[at]), if holds { "True" } else { "False" });
+        let (old, status) = (at.map(|at| &conditions[at]), status_of(holds));
         if reason == PORT_CONFLICT && old.is_none_or(|old| old.message != message) {
             self.conflicts.push(message.clone());
         }
-        let since = old.filter(|old| old.status == status).map(|old| old.last_transition_time.clone());
+        let before = old.map(|old| (old.status.as_str(), old.last_transition_time.clone()));
         let new = Condition {
             type_: type_.to_owned(),
             status: status.to_owned(),
             reason: reason.to_owned(),
             message,
-            last_transition_time: since.unwrap_or(Time(now)),
+            last_transition_time: transition_time(before, status, Time(now)),
             observed_generation: None,
         };
         match at {
