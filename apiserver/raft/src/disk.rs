@@ -68,6 +68,10 @@ pub trait Disk: Send + Sync + 'static {
     fn space(&self) -> Option<Space> {
         None
     }
+    /// Whether the process can open a file now. It must not wait for the disk.
+    fn has_descriptors(&self) -> bool {
+        true
+    }
 
     /// The bytes that the log stores for an encoded [`litek8s_store::Entry`], for a disk that encrypts.
     fn seal(&self, entry: Bytes) -> io::Result<Bytes> {

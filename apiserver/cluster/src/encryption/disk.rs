@@ -134,6 +134,10 @@ impl Disk for EncryptedDisk {
         self.disk.space()
     }
 
+    fn has_descriptors(&self) -> bool {
+        self.disk.has_descriptors()
+    }
+
     fn delay(&self) -> Duration {
         self.disk.delay()
     }

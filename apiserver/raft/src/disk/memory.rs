@@ -275,6 +275,10 @@ impl Disk for MemoryDisk {
         self.state().space()
     }
 
+    fn has_descriptors(&self) -> bool {
+        self.state().descriptor().is_ok()
+    }
+
     fn list(&self) -> io::Result<Vec<String>> {
         self.state().descriptor()?;
         Ok(self.state().names.keys().cloned().collect())

@@ -88,6 +88,12 @@ impl Disk for RealDisk {
         std::fs::metadata(self.path.join(name)).and_then(|found| found.modified()).ok()
     }
 
+    fn has_descriptors(&self) -> bool {
+        // The root directory is always cached.
+        !File::open("/")
+            .is_err_and(|error| matches!(Errno::from_io_error(&error), Some(Errno::MFILE | Errno::NFILE)))
+    }
+
     fn space(&self) -> Option<Space> {
         // File systems without a limit, such as ramfs, report no blocks.
         let found = fstatvfs(&self.directory).ok().filter(|found| found.f_blocks > 0)?;

@@ -297,6 +297,20 @@ async fn a_leader_whose_disk_stalls_lets_another_lead() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_leader_that_can_open_no_file_lets_another_lead() {
+    let cluster = Cluster::start().await;
+    // Nothing is written, so its log is not blocked.
+    cluster.first.exhaust_descriptors(true);
+    let next = cluster.leader(&[1, 2]).await;
+    let (key, create) = object("meanwhile");
+    cluster.servers[next].propose(create, None).await.unwrap();
+    cluster.first.exhaust_descriptors(false);
+    cluster.servers[0].read_barrier().await.unwrap();
+    assert!(cluster.servers[0].view().get(&key).is_some());
+    cluster.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_follower_whose_disk_stalls_disturbs_nobody() {
     let cluster = Cluster::start().await;
     cluster.servers[0].transfer_leadership().await.unwrap();

@@ -46,6 +46,11 @@ impl StallingDisk {
         disk
     }
 
+    /// Makes everything that needs a file descriptor fail, or work again.
+    pub(super) fn exhaust_descriptors(&self, exhausted: bool) {
+        self.disk.exhaust_descriptors(exhausted);
+    }
+
     /// Makes the disk full from now on, so that no file can grow, or frees space again.
     pub(super) fn fill(&self, full: bool) {
         self.gate.full.store(full, Ordering::Relaxed);
@@ -75,6 +80,10 @@ impl Disk for StallingDisk {
 
     fn sync_directory(&self) -> io::Result<()> {
         self.disk.sync_directory()
+    }
+
+    fn has_descriptors(&self) -> bool {
+        self.disk.has_descriptors()
     }
 
     fn written(&self, _name: &str) -> Option<SystemTime> {
