@@ -38,10 +38,14 @@ fn leases() -> GroupResource {
     GroupResource::new("coordination.k8s.io", "leases")
 }
 
-/// Whether the cluster needs an object to keep running, also on nearly full disks: any Lease, and the records that the
-/// servers keep about themselves.
+/// Whether the cluster needs an object to keep running, also on nearly full disks: the Leases of servers, nodes and
+/// controllers, and the records that the servers keep about themselves. Users can create neither in their namespaces.
 pub fn is_essential(key: &ObjectKey) -> bool {
-    key.resource == leases() || (&*key.namespace == NAMESPACE && key.name.starts_with("litek8s-"))
+    match &*key.namespace {
+        NAMESPACE => key.resource == leases() || key.name.starts_with("litek8s-"),
+        "kube-node-lease" => key.resource == leases(),
+        _ => false,
+    }
 }
 
 /// The key of the Lease of the server `name`.

@@ -81,6 +81,13 @@ async fn a_full_disk_takes_deletions_and_a_missing_file_is_refused() -> Result<(
         ensure!(!create(&cluster, &format!("small{number}"), 1, &[])?);
         Ok(())
     })?;
+    for (namespace, admitted) in [("much", false), ("kube-node-lease", true)] {
+        let metadata = json!({"name": "new", "namespace": namespace});
+        let lease = json!({"apiVersion": "coordination.k8s.io/v1", "kind": "Lease", "metadata": metadata});
+        let done = cluster.kubectl.run(&["create", "--validate=false", "-f", "-"], &lease.to_string())?;
+        let expected = if admitted { done.code == 0 } else { done.stderr.contains(REFUSAL) };
+        ensure!(expected, "a Lease in {namespace}: {}", done.stderr);
+    }
     delete_everything(&cluster)?;
     disk.free()?;
     begin(&cluster)?;
