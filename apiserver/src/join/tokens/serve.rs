@@ -76,6 +76,8 @@ async fn create(api: &Api, Creation { ttl_seconds, description }: Creation) -> R
         )));
     }
     let now = api.clock.now();
+    // The token's end, and which of the others have expired, go by this clock.
+    api.pki.check_clock(now.into())?;
     let end = (ttl_seconds > 0).then(|| now.checked_add(Duration::from_secs(ttl_seconds))).transpose();
     let end: Option<Timestamp> =
         end.map_err(|_| Status::bad_request("the lifetime is too long; 0 means for ever"))?;
