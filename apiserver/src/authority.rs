@@ -100,12 +100,7 @@ impl Trust {
 impl Pki {
     /// Opens the CA in `directory`, or creates it.
     pub(crate) fn open(directory: &Path, now: SystemTime) -> anyhow::Result<Self> {
-        let path = directory.join(STATE_FILE);
-        let text = files::read_if_exists(&path).with_context(|| format!("read {}", path.display()))?;
-        let state = text.map(|text| serde_json::from_str::<State>(&text)).transpose();
-        let state =
-            state.with_context(|| format!("{} is damaged: copy it from another server", path.display()))?;
-        let state = state.unwrap_or_default();
+        let state = read_state(directory)?;
         write_authority(directory, &state)?;
         let trust = Trust::new(state, directory, now)?;
         Ok(Self {
@@ -139,6 +134,21 @@ impl Pki {
         self.changed.raise();
         written
     }
+}
+
+fn read_state(directory: &Path) -> anyhow::Result<State> {
+    let path = directory.join(STATE_FILE);
+    let text = files::read_if_exists(&path).with_context(|| format!("read {}", path.display()))?;
+    let state = text.map(|text| serde_json::from_str::<State>(&text)).transpose();
+    let state =
+        state.with_context(|| format!("{} is damaged: copy it from another server", path.display()))?;
+    Ok(state.unwrap_or_default())
+}
+
+/// Whether the cluster with this `pki` directory has, or had before a rotation, the CA with this fingerprint.
+pub(crate) fn has_had(directory: &Path, fingerprint: &str) -> anyhow::Result<bool> {
+    let state = read_state(directory)?;
+    Ok(pki::pinned(&(state.bundle().unwrap_or_default() + &state.retired()), fingerprint).is_some())
 }
 
 /// Makes `ca.crt` and `ca.key` the oldest trusted CA. Joining servers and backups get these files.

@@ -83,8 +83,12 @@ impl Application<'_> {
         );
         let ca = fetch_ca(server, token).await?;
         let held = files::read_if_exists(&self.data_dir.join("pki/ca.crt"))?;
+        let is_same_cluster = match held {
+            Some(held) => has_had(server, &ca, &held).await?,
+            None => true,
+        };
         ensure!(
-            held.is_none_or(|held| pki::der_of_pem(&held).ok() == pki::der_of_pem(&ca).ok()),
+            is_same_cluster,
             "{} belongs to another cluster: empty it, or give another --data-dir",
             self.data_dir.display()
         );
@@ -254,6 +258,19 @@ async fn document(server: &str, ca: &str) -> anyhow::Result<String> {
     config.root_cert = Some(vec![pki::der_of_pem(ca)?]);
     let request = http::Request::get(SERVERS_PATH).body(Vec::new())?;
     Client::try_from(config)?.request_text(request).await.with_context(|| unanswered(server))
+}
+
+/// Whether `other` is a present or an earlier CA of the cluster of `server`, whose certificate leads to `ca`.
+async fn has_had(server: &str, ca: &str, other: &str) -> anyhow::Result<bool> {
+    let (ca, Ok(other)) = (pki::der_of_pem(ca)?, pki::der_of_pem(other)) else { return Ok(false) };
+    if ca == other {
+        return Ok(true);
+    }
+    let mut config = config(server)?;
+    config.root_cert = Some(vec![ca]);
+    let request = http::Request::get(CA_PATH).body(Vec::new())?;
+    let all = Client::try_from(config)?.request_text(request).await.with_context(|| unanswered(server))?;
+    Ok(pki::ders_of_pem(&all)?.contains(&other))
 }
 
 /// What to say before the reason why a request got no answer.

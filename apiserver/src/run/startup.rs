@@ -63,7 +63,8 @@ impl Startup {
                 (options.token.read(), TokenSource::file(token_files(options).0).read())
         {
             ensure!(
-                given.ca_hash() == own.ca_hash(),
+                given.ca_hash() == own.ca_hash()
+                    || crate::authority::has_had(&options.data_dir.join("pki"), given.ca_hash())?,
                 "{directory} holds another cluster than the token is for: to join {server}, empty it or give another \
                  --data-dir; to keep what it holds, leave out --server and the token"
             );
