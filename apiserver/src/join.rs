@@ -1,6 +1,7 @@
 //! How machines join the cluster: a node sends a certificate signing request with a join token, or with its current
 //! certificate for a renewal, and receives a client certificate for its own key.
 
+mod bindings;
 pub(crate) mod tokens;
 
 use std::sync::Arc;
@@ -13,6 +14,7 @@ use litek8s_machinery::status::Status;
 use serde::Deserialize;
 use serde_json::{Value, json};
 
+pub(crate) use bindings::prune_bindings;
 pub use litek8s_cluster::protocol::{CA_PATH, SERVER_TOKEN_USER};
 pub use tokens::{Permanent, TokenCommand, open as open_token};
 

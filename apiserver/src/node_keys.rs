@@ -6,6 +6,7 @@
 
 mod binding;
 mod decide;
+mod prune;
 
 use std::net::IpAddr;
 use std::time::SystemTime;
@@ -19,6 +20,7 @@ use litek8s_store::{GroupResource, Object, Outcome, Rejection, View};
 
 pub(crate) use binding::{Keys, Name, Seen, key_id};
 pub(crate) use decide::Applicant;
+pub(crate) use prune::prune;
 
 use crate::response::Failure;
 use crate::storage::{newest, unproposed};

@@ -10,6 +10,8 @@ use serde_json::{Value, json};
 
 use crate::object_meta;
 
+/// What precedes the node's name in that of its binding.
+const PREFIX: &str = "litek8s-node.";
 const KEY: &str = "litek8s.dev/node-key";
 const PREVIOUS_KEY: &str = "litek8s.dev/previous-node-key";
 const NODE_UID: &str = "litek8s.dev/node-uid";
@@ -48,9 +50,15 @@ impl Keys {
             binding: ObjectKey::new(
                 GroupResource::new("", "configmaps"),
                 "kube-system",
-                &format!("litek8s-node.{name}"),
+                &format!("{PREFIX}{name}"),
             ),
         }
+    }
+
+    /// Those of all names that have a binding.
+    pub(super) fn all(view: &View) -> Vec<Self> {
+        let config_maps = view.list(&GroupResource::new("", "configmaps"), Some("kube-system"));
+        config_maps.filter_map(|object| object.key.name.strip_prefix(PREFIX)).map(Self::of).collect()
     }
 
     pub(super) fn node<'a>(&self, view: &'a View) -> Option<&'a Object> {
@@ -92,6 +100,9 @@ pub(super) struct Details {
     /// Whether the holder is an agent that renews its certificate with the same key.
     pub(super) keeps_key: bool,
     pub(super) certificate: Option<Seen>,
+    /// When the Node was first found deleted, in Unix seconds.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) deleted_at: Option<i64>,
 }
 
 /// A certificate with which a node has connected.
