@@ -165,3 +165,17 @@ fn write(path: &Path, text: &str) -> anyhow::Result<()> {
     }
     files::write_private(path, text.as_bytes()).with_context(|| format!("write {}", path.display()))
 }
+
+/// The key and the data of a sealed record in the format that releases have stored.
+#[cfg(test)]
+pub(crate) fn released_record(
+    record: litek8s_cluster::record::Record,
+) -> (litek8s_cluster::cluster_key::ClusterKey, litek8s_cluster::record::Data) {
+    let directory = tempfile::tempdir().unwrap();
+    std::fs::create_dir(directory.path().join("pki")).unwrap();
+    std::fs::write(directory.path().join("pki/service-account.key"), "placeholder").unwrap();
+    let all: serde_json::Value =
+        serde_json::from_str(include_str!("../../compat/releases/sealed.json")).unwrap();
+    let key = litek8s_cluster::cluster_key::ClusterKey::read(directory.path()).unwrap();
+    (key, serde_json::from_value(all[record.0].clone()).unwrap())
+}

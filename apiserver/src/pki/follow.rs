@@ -108,3 +108,18 @@ pub(super) async fn update(
     });
     updated.await
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::authority::released_record;
+
+    #[test]
+    fn the_state_of_earlier_releases_opens() {
+        let (key, record) = released_record(RECORD);
+        let state: State = serde_json::from_slice(&key.open(PURPOSE, &record[STATE]).unwrap()).unwrap();
+        assert_eq!((state.epoch, state.since(), state.revoked["system:admin"]), (3, 2, 1));
+        assert_eq!(state.trusted().collect::<Vec<_>>(), [("second\n", "placeholder")]);
+        assert_eq!((state.retired().as_str(), state.chain().as_str()), ("first\n", "cross\n"));
+    }
+}

@@ -121,3 +121,25 @@ pub(super) fn is_created(record: &Data, key: &ClusterKey, secret: &str, now: Tim
         !found.is_expired(now) && found.mac(key, secret).as_bytes().ct_eq(found.mac.as_bytes()).into()
     })
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::authority::released_record;
+
+    #[test]
+    fn the_tokens_of_earlier_releases_open() {
+        let (key, record) = released_record(RECORD);
+        let token = |rest: &str| format!("K10{}::{rest}", "ab".repeat(32)).parse::<JoinToken>().unwrap();
+        for user in ["server", "node"] {
+            let stored = token(&format!("{user}:placeholder-{user}"));
+            assert!(!is_retired(&record, &key, &stored));
+            assert_eq!(permanent(&record, &key, &token(&format!("{user}:other"))), Some(stored));
+        }
+        assert!(is_retired(&record, &key, &token("node:replaced")));
+        let is_valid = |secret: &str, at: &str| is_created(&record, &key, secret, at.parse().unwrap());
+        assert!(is_valid("abcdef.placeholder", "2026-12-31T23:59:59Z"));
+        assert!(!is_valid("abcdef.placeholder", "2027-01-01T00:00:00Z"));
+        assert!(!is_valid("abcdef.other", "2026-12-31T23:59:59Z"));
+    }
+}
