@@ -12,6 +12,8 @@ mod age;
 mod agreement;
 #[path = "nemesis/clients.rs"]
 mod clients;
+#[path = "nemesis/connection.rs"]
+mod connection;
 #[path = "nemesis/faults.rs"]
 mod faults;
 #[path = "nemesis/jobs.rs"]
@@ -50,6 +52,8 @@ const OUTAGE: Duration = Duration::from_secs(20);
 const HEALING: Duration = Duration::from_secs(60);
 /// How long a server can open no file.
 const WITHOUT_FILES: Duration = Duration::from_secs(3);
+/// How long a clock is far ahead: longer than the interval at which a server renews its Lease.
+const AHEAD: Duration = Duration::from_secs(6);
 /// The size of a server's disk in MiB, and the number of objects of 1 MiB that fill more than a segment of the log.
 const DISK: u32 = 160;
 const MUCH: usize = 17;
@@ -123,14 +127,20 @@ impl Arena {
     }
 
     /// Waits until each of these endpoints has acknowledged a write that began after this call. Returns how long the
-    /// first one took.
-    async fn write_on(&self, who: &str, endpoints: Vec<&Endpoint>, patience: Duration) -> Result<Duration> {
+    /// first one took. Each endpoint has so many `clients`.
+    async fn write_on(
+        &self,
+        who: &str,
+        endpoints: Vec<&Endpoint>,
+        clients: usize,
+        patience: Duration,
+    ) -> Result<Duration> {
         let begun = Instant::now();
         let before: Vec<usize> = endpoints.iter().map(|endpoint| endpoint.done()).collect();
         let mut first = None;
         loop {
-            // Each session may have had one write in progress when this call began.
-            let on = |(endpoint, before): (&&Endpoint, &usize)| endpoint.done() > before + SESSIONS;
+            // Each client may have had one write in progress when this call began.
+            let on = |(endpoint, before): (&&Endpoint, &usize)| endpoint.done() > before + clients;
             let waiting: Vec<&str> = endpoints
                 .iter()
                 .zip(&before)
@@ -150,7 +160,7 @@ impl Arena {
 
     /// Applies the faults one after another, each to the current leader. The other servers must keep working, and the
     /// old leader must rejoin them afterwards.
-    async fn torment(&self, order: &[Fault], objects: &Objects) -> Result<Seen> {
+    async fn torment(&self, order: &[Fault], objects: &Objects, clients: usize) -> Result<Seen> {
         let mut seen = Seen::default();
         for fault in order {
             let mut victim = self.leader().await?;
@@ -172,22 +182,26 @@ impl Arena {
             if *fault == Fault::Full {
                 self.write_much().await?;
             }
+            if *fault == Fault::Ahead {
+                tokio::time::sleep(AHEAD).await;
+            }
             if *fault == Fault::OutOfFiles {
                 // A leader that cannot read its log waits for that to pass, and a follower that lags waits with it.
                 tokio::time::sleep(WITHOUT_FILES).await;
                 blow.end(&self.cluster)?;
                 let all = self.servers.iter().chain([&self.balanced]).collect();
-                self.write_on(&format!("{name} can open files again"), all, HEALING).await?;
+                self.write_on(&format!("{name} can open files again"), all, clients, HEALING).await?;
                 continue;
             }
             let others = self.servers.iter().filter(|endpoint| endpoint.name != name).collect();
-            let outage = self.write_on(&format!("{name} is {fault:?}"), others, OUTAGE).await?;
+            let outage = self.write_on(&format!("{name} is {fault:?}"), others, clients, OUTAGE).await?;
             seen.outages.push((*fault, outage));
             let lasted = begun.elapsed();
             blow.end(&self.cluster)?;
             let mended = Instant::now();
             let all = self.servers.iter().chain([&self.balanced]).collect();
-            self.write_on(&format!("{name} is not {fault:?} any more"), all, HEALING).await?;
+            self.write_on(&format!("{name} is not {fault:?} any more"), all, clients, HEALING).await?;
+            faults::remove_damaged_store(&self.cluster, &victim)?;
             if fault.is_planned() {
                 seen.planned.push((from, objects.now()));
             }
@@ -203,8 +217,15 @@ impl Arena {
     /// segment.
     async fn write_much(&self) -> Result<()> {
         let (path, content) = ("/api/v1/namespaces", "x".repeat(1 << 20));
-        let made = self.balanced.call("POST", path, &json!({"metadata": {"generateName": "much-"}})).await;
-        let made = made.map_err(|answer| anyhow::anyhow!("no namespace for much: {answer:?}"))?;
+        let begun = Instant::now();
+        // Other writers may have used up the reserve of the full disk already.
+        let made = loop {
+            match self.balanced.call("POST", path, &json!({"metadata": {"generateName": "much-"}})).await {
+                Ok(made) => break made,
+                Err(answer) => ensure!(begun.elapsed() < OUTAGE, "no namespace for much: {answer:?}"),
+            }
+            tokio::time::sleep(Duration::from_millis(50)).await;
+        };
         let namespace = format!("{path}/{}", made["metadata"]["name"].as_str().context("no name")?);
         let object = json!({"metadata": {"generateName": "much-"}, "data": {"content": content}});
         let path = format!("{namespace}/configmaps");
@@ -270,7 +291,7 @@ async fn round(arena: &Arena, namespace: &str, order: &[Fault]) -> Result<Seen> 
     let job = jobs::Work::start(arena, namespace).await?;
     let services = services::Claims::start(arena, namespace, &end);
 
-    let tormented = arena.torment(order, &objects).await;
+    let tormented = arena.torment(order, &objects, SESSIONS).await;
     end.store(true, Ordering::Relaxed);
     let mut seen = tormented?;
     seen.balanced = u32::try_from(arena.servers.len() * SESSIONS)?;

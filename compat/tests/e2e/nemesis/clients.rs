@@ -11,8 +11,11 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result};
 use kube::Client;
 use kube::config::{KubeConfigOptions, Kubeconfig};
+use kube::core::Status;
 use litek8s_checker::history::{Answer, List, Operation, Request, Time, Version};
 use serde_json::{Value, json};
+
+use super::connection::{Connection, Target};
 
 /// The number of objects. It is small, so that the clients compete for them.
 const OBJECTS: u64 = 8;
@@ -33,6 +36,7 @@ pub(crate) struct Endpoint {
     /// Whether the same server answers every request.
     pub(crate) one_server: bool,
     client: Client,
+    target: Target,
     done: Arc<AtomicUsize>,
 }
 
@@ -48,8 +52,8 @@ impl Endpoint {
         config.read_timeout = Some(Duration::from_secs(60));
         // A repeated request would appear as a single operation in the history.
         config.default_retry = false;
-        let client = Client::try_from(config)?;
-        Ok(Self { name: name.to_owned(), one_server: server.is_some(), client, done: Arc::default() })
+        let (target, client) = (Target::of(&config)?, Client::try_from(config)?);
+        Ok(Self { name: name.to_owned(), one_server: server.is_some(), client, target, done: Arc::default() })
     }
 
     /// The number of writes acknowledged by this endpoint.
@@ -71,23 +75,30 @@ impl Endpoint {
             .header(http::header::CONTENT_TYPE, "application/json")
             .body(body);
         let Ok(request) = request else { return Err(Answer::Refused) };
-        let patience = if self.one_server { PATIENCE } else { BALANCED };
-        match tokio::time::timeout(patience, self.client.request_text(request)).await {
+        match tokio::time::timeout(self.patience(), self.client.request_text(request)).await {
             Ok(Ok(text)) => serde_json::from_str(&text).map_err(|_| Answer::Unknown),
-            Ok(Err(kube::Error::Api(status))) => Err(match (status.code, status.reason.as_str()) {
-                (404, _) => Answer::NotFound,
-                (409, "AlreadyExists") => Answer::Exists,
-                (409, _) => Answer::Conflict,
-                // As documented in docs/consistency.md, these requests had no effect.
-                (429 | 507, _) => Answer::Refused,
-                (503, _) if status.details.as_ref().is_some_and(|told| told.retry_after_seconds > 0) => {
-                    Answer::Refused
-                }
-                _ => Answer::Unknown,
-            }),
+            Ok(Err(kube::Error::Api(status))) => Err(failure(&status)),
             Ok(Err(error)) if was_refused(&error) => Err(Answer::Refused),
             Ok(Err(_)) | Err(_) => Err(Answer::Unknown),
         }
+    }
+
+    fn patience(&self) -> Duration {
+        if self.one_server { PATIENCE } else { BALANCED }
+    }
+
+    /// Replaces an object through `connection`, which is opened if there is none. Blocks.
+    pub(super) fn put(&self, connection: &mut Option<Connection>, path: &str, json: &str) -> Answer {
+        let Ok(mut open) = connection.take().map_or_else(|| self.target.connect(self.patience()), Ok) else {
+            return Answer::Refused;
+        };
+        let Ok((code, body)) = open.put(path, json) else { return Answer::Unknown };
+        *connection = Some(open);
+        if code != 200 {
+            return serde_json::from_str::<Status>(&body).map_or(Answer::Unknown, |status| failure(&status));
+        }
+        let version = body.split_once(r#""resourceVersion":""#).and_then(|(_, rest)| rest.split_once('"'));
+        Answer::Done(version.and_then(|(version, _)| version.parse().ok()), None)
     }
 
     /// A response without an end, to be read line by line.
@@ -97,6 +108,20 @@ impl Endpoint {
     ) -> Result<impl futures::AsyncBufRead + Unpin + use<>, kube::Error> {
         let request = http::Request::get(path).body(Vec::new()).map_err(kube::Error::HttpError)?;
         self.client.request_stream(request).await.map(Box::pin)
+    }
+}
+
+fn failure(status: &Status) -> Answer {
+    match (status.code, status.reason.as_str()) {
+        (404, _) => Answer::NotFound,
+        (409, "AlreadyExists") => Answer::Exists,
+        (409, _) => Answer::Conflict,
+        // As documented in docs/consistency.md, these requests had no effect.
+        (429 | 507, _) => Answer::Refused,
+        (503, _) if status.details.as_ref().is_some_and(|told| told.retry_after_seconds > 0) => {
+            Answer::Refused
+        }
+        _ => Answer::Unknown,
     }
 }
 

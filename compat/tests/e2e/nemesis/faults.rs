@@ -47,6 +47,8 @@ pub(crate) enum Fault {
     SegmentLost,
     /// It can open no file and accept no connection (`EMFILE`), not even with the descriptors of its reserve.
     OutOfFiles,
+    /// Its clock is so far ahead that its certificates seem due and all Leases expired, and is later set back.
+    Ahead,
 }
 
 impl Fault {
@@ -65,8 +67,9 @@ impl Fault {
         Self::Upgraded,
     ];
 
-    /// The faults of files, which the ledger adds to [`Fault::ALL`].
-    pub(crate) const OF_FILES: [Self; 3] = [Self::RolledBack, Self::SegmentLost, Self::OutOfFiles];
+    /// The faults that the ledger adds to [`Fault::ALL`].
+    pub(crate) const OF_LEDGER: [Self; 4] =
+        [Self::RolledBack, Self::SegmentLost, Self::OutOfFiles, Self::Ahead];
 
     /// Whether servers are stopped gracefully, which clients of the load balancer must not notice.
     pub(crate) fn is_planned(self) -> bool {
@@ -92,6 +95,7 @@ impl Fault {
             Self::Stalled => blow.frozen = Some(lab.disk(victim).freeze()?),
             Self::Full => lab.disk(victim).fill()?,
             Self::Jumping => lab.clock(victim).set(-600)?,
+            Self::Ahead => lab.clock(victim).set(270 * 24 * 60 * 60)?,
             Self::OutOfFiles => limit_open_files(cluster, victim, 0)?,
             Self::RolledBack => {
                 lab.signal(role, victim, Signal::SIGSTOP)?;
@@ -152,7 +156,7 @@ impl Blow {
                 Ok(())
             }
             Fault::Full => lab.disk(&self.victim).free(),
-            Fault::Jumping => lab.clock(&self.victim).set(0),
+            Fault::Jumping | Fault::Ahead => lab.clock(&self.victim).set(0),
             // A daemon's soft limit is the hard one, which it has inherited from this process.
             Fault::OutOfFiles => {
                 limit_open_files(cluster, &self.victim, getrlimit(Resource::RLIMIT_NOFILE)?.1)
@@ -172,6 +176,15 @@ impl Blow {
         }
         Ok(())
     }
+}
+
+/// Removes the store that a server has set aside, as its operator would. It takes up to half of the disk.
+pub(super) fn remove_damaged_store(cluster: &Cluster, victim: &Member) -> Result<()> {
+    let aside = cluster.lab.data_dir(victim).join("raft.damaged");
+    if aside.exists() {
+        std::fs::remove_dir_all(aside)?;
+    }
+    Ok(())
 }
 
 /// Kills a server, and waits until it has ended.

@@ -27,7 +27,7 @@ struct Progress {
     end: AtomicBool,
 }
 
-/// Writes while data directories lose files and are put back. With `writes` above zero, all faults are repeated until
+/// Writes while data directories lose files and are put back, and a clock is far ahead. With `writes` above zero, all faults are repeated until
 /// that many writes were acknowledged.
 pub(super) async fn check(arena: &Arena, writes: u64, seed: u64) -> Result<()> {
     let objects = Objects { path: "/api/v1/namespaces/default/configmaps".to_owned(), clock: Instant::now() };
@@ -37,16 +37,19 @@ pub(super) async fn check(arena: &Arena, writes: u64, seed: u64) -> Result<()> {
     let mut writers = Vec::new();
     for (number, at) in endpoints.flat_map(|at| std::iter::repeat_n(at, count)).enumerate() {
         let writer = Writer { objects: objects.clone(), at: at.clone(), key: format!("ledger-{number}") };
-        let work = writer.count(progress.clone(), pause);
+        let work = writer.on_thread(progress.clone(), pause);
         writers.push(if at.one_server { arena.inside.spawn(work) } else { tokio::spawn(work) });
     }
     let acknowledged = || progress.acknowledged.load(Ordering::Relaxed);
     let tormented = async {
-        arena.torment(&Fault::OF_FILES, &objects).await?;
+        arena.torment(&Fault::OF_LEDGER, &objects, count).await?;
         let mut round = seed;
         while acknowledged() < writes && !writers.iter().any(|writer| writer.is_finished()) {
-            arena.torment(&[&shuffled(round)[..], &Fault::OF_FILES].concat(), &objects).await?;
-            tokio::time::sleep(CALM).await;
+            arena.torment(&[&shuffled(round)[..], &Fault::OF_LEDGER].concat(), &objects, count).await?;
+            let calm = Instant::now();
+            while calm.elapsed() < CALM && acknowledged() < writes {
+                tokio::time::sleep(PAUSE).await;
+            }
             println!("{} of {writes} writes after {:.0?}", acknowledged(), objects.clock.elapsed());
             round = round.wrapping_add(1);
         }
@@ -70,21 +73,34 @@ struct Writer {
 }
 
 impl Writer {
+    /// Counts on a blocking thread of the current runtime, which is in the runtime's network namespace.
+    async fn on_thread(self, progress: Arc<Progress>, pause: Duration) -> Result<()> {
+        let runtime = tokio::runtime::Handle::current();
+        tokio::task::spawn_blocking(move || runtime.block_on(self.count(progress, pause))).await?
+    }
+
     async fn count(self, progress: Arc<Progress>, pause: Duration) -> Result<()> {
         // The last count that is known to be stored, and its version.
-        let (mut count, mut version) = (0_u64, None);
+        let (mut count, mut version) = (0_u64, None::<Version>);
         // Whether the next count may have been stored without an answer.
         let mut unsure = false;
+        let (key, path, mut connection) = (&self.key, format!("{}/{}", self.objects.path, self.key), None);
         while !progress.end.load(Ordering::Relaxed) {
-            let next = (count + 1).to_string();
-            let request =
-                if version.is_some() { Request::Update(next, version) } else { Request::Create(next) };
-            match self.objects.ask(&self.at, &self.key, &request).await {
+            let next = count + 1;
+            let answer = match version {
+                Some(version) => {
+                    let metadata = format!(r#"{{"name":"{key}","resourceVersion":"{version}"}}"#);
+                    let object = format!(r#"{{"metadata":{metadata},"data":{{"content":"{next}"}}}}"#);
+                    self.at.put(&mut connection, &path, &object)
+                }
+                None => self.objects.ask(&self.at, key, &Request::Create(next.to_string())).await,
+            };
+            match answer {
                 Answer::Done(new, _) => {
                     (count, version, unsure) = (count + 1, Some(new.context("no version")?), false);
                     progress.acknowledged.fetch_add(1, Ordering::Relaxed);
                     self.at.count_write();
-                    tokio::time::sleep(pause).await;
+                    std::thread::sleep(pause);
                 }
                 Answer::Conflict | Answer::Exists => {
                     let (found, at) = self.read().await?;
