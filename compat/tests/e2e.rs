@@ -16,6 +16,8 @@ mod chart_permissions;
 mod chart_pods;
 #[path = "e2e/clients.rs"]
 mod clients;
+#[path = "e2e/clocks.rs"]
+mod clocks;
 #[path = "e2e/component_flags.rs"]
 mod component_flags;
 #[path = "e2e/configuration.rs"]

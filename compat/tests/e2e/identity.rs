@@ -58,6 +58,9 @@ async fn credentials_are_withdrawn_and_the_ca_is_replaced() -> Result<()> {
     certificate(&cluster, "revoke system:admin")?;
     ensure!(!works(&first) && works(&cluster.kubectl));
 
+    let pods = cluster.kubectl.ok(&["get", "node", "node-2", "-o", "jsonpath={.spec.podCIDR}"])?;
+    let reaches_two = || cluster.run(&ONE, &["ping", "-n", "-c1", "-W2", &pods.replace("0/24", "1")]);
+
     // A machine without the key of a node is a second machine.
     let (key, away) = (lab.state_dir(&TWO).join("node.key"), copies.path().join("node.key"));
     lab.kill(Role::Agent, &TWO)?;
@@ -82,7 +85,14 @@ async fn credentials_are_withdrawn_and_the_ca_is_replaced() -> Result<()> {
     })?;
     twin.terminate()?;
     ensure!(!key.exists());
+    // Its WireGuard device outlives the agent, and keeps its peers.
+    eventually("the mesh", reaches_two)?;
     cluster.kubectl.ok(&["delete", "node", "node-2"])?;
+    eventually("the deleted node to leave the mesh", || {
+        let routes = cluster.run(&ONE, &["ip", "route", "show", "table", "all"])?;
+        ensure!(!routes.contains(pods.trim()) && reaches_two().is_err(), "{routes}");
+        Ok(())
+    })?;
     lab.revive().await?;
     connected(&cluster, &TWO)?;
     ensure!(fs::read(&key)? != fs::read(&away)?);
@@ -114,4 +124,72 @@ async fn credentials_are_withdrawn_and_the_ca_is_replaced() -> Result<()> {
     })?;
     ensure!(certificate(&cluster, "check")?.contains("litek8s-ca-"));
     cluster.passed()
+}
+
+mod long {
+    use anyhow::Result;
+    use litek8s_compat::{Cluster, eventually};
+    use litek8s_lab::{Layout, Runtime};
+
+    use super::certificate;
+    use crate::by_hand::{FIRST, Machines, prints};
+    use crate::ingress::api::{CALLS, CHART};
+
+    #[tokio::test]
+    async fn a_pod_calls_the_api_in_each_step_of_a_rotation() -> Result<()> {
+        let layout = Layout { servers: 3, ..Layout::lan(1) };
+        let cluster = Cluster::with_layout_and_pods("rotatepods", layout, Runtime::Auto, &["nginx"]).await?;
+        cluster.kubectl.with_client("bin/helm")?.ok(&["install", "extension", CHART])?;
+        let pod = cluster.pod("extension");
+        pod.await_ready()?;
+        pod.await_output(CALLS, "answered\n")?;
+        // nginx keeps the CA that it read at its start.
+        for (step, authorities) in [("rotate-ca", "2\n"), ("rotate-ca --finish", "1\n")] {
+            certificate(&cluster, step)?;
+            pod.await_output(
+                "grep -c BEGIN /var/run/secrets/kubernetes.io/serviceaccount/ca.crt",
+                authorities,
+            )?;
+            pod.await_output(CALLS, "answered\n")?;
+        }
+        pod.await_value("{.status.containerStatuses[0].restartCount}", "0")?;
+        cluster.passed()
+    }
+
+    #[tokio::test]
+    async fn load_balancers_and_tokens_of_the_old_ca_keep_working() -> Result<()> {
+        let machines = Machines::new("rotatetokens", 3).await?;
+        let _first = machines.server(1, "--cluster-init")?;
+        machines.run(1, "cp DIR/s1/server-token DIR")?;
+        let join = |server: &str| format!("--server {server} --token-file DIR/server-token");
+        let second = machines.server(2, &join(FIRST))?;
+        let voters = || machines.run(1, "litek8s server list --kubeconfig DIR/s1/admin.kubeconfig");
+        prints(" voter ", 1, voters)?;
+        let lb = format!("litek8s lb --listen 127.0.0.1:7443 --state-dir DIR/lb {}", join(FIRST));
+        let balanced = || machines.kubectl(1, "--server https://127.0.0.1:7443 get --raw /api");
+        let running = machines.start(1, &lb)?;
+        eventually("the load balancer", balanced)?;
+        for step in ["rotate-ca", "rotate-ca --finish"] {
+            machines.run(1, &format!("litek8s certificate {step} {}", join(FIRST)))?;
+            balanced()?;
+        }
+
+        // Only the old token names the CA here.
+        let _third = machines.server(3, &join(FIRST))?;
+        prints(" voter ", 2, voters)?;
+        prints("192.0.2.3", 1, || Ok(std::fs::read_to_string(machines.path("lb/servers.json"))?))?;
+        running.terminate()?;
+        let _lb = machines.start(1, &lb)?;
+        eventually("the restarted load balancer", balanced)?;
+        second.terminate()?;
+        let second = machines.server(2, &join("https://192.0.2.3:6443"))?;
+
+        // It joins again beside the new CA's files.
+        second.terminate()?;
+        eventually("the removal", || machines.run(1, &format!("litek8s server remove s2 {}", join(FIRST))))?;
+        std::fs::remove_dir_all(machines.path("s2/raft"))?;
+        let _second = machines.server(2, &join(FIRST))?;
+        prints(" voter ", 2, voters)?;
+        machines.cluster.passed()
+    }
 }

@@ -2,7 +2,7 @@
 //! an application that Helm installs behind an ingress.
 
 #[path = "ingress/api.rs"]
-mod api;
+pub(super) mod api;
 #[path = "ingress/ports.rs"]
 mod ports;
 #[path = "ingress/shop.rs"]

@@ -7,10 +7,10 @@ use litek8s_lab::{Home, Layout, Member, Role, Runtime};
 
 use super::TIMEOUT;
 
-const CHART: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/charts/extension");
+pub(crate) const CHART: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/charts/extension");
 /// Twenty connections to the Service `kubernetes` with the pod's token. nginx resolves the name, and checks the
 /// certificate for it.
-const CALLS: &str = r#"token=$(cat /var/run/secrets/kubernetes.io/serviceaccount/token)
+pub(crate) const CALLS: &str = r#"token=$(cat /var/run/secrets/kubernetes.io/serviceaccount/token)
     for call in $(seq 20); do
         timeout 10 wget -qO- --header "Authorization: Bearer $token" http://127.0.0.1:8081/api | grep -q APIVersions || exit 1
     done; echo answered"#;
