@@ -1,6 +1,7 @@
 //! A replica: a server's copy of the cluster's state, and the interface to read and change it. This module opens and
 //! stops replicas, reports their status and finds the leader; its submodules each extend [`Replica`] by one task.
 
+mod batching;
 mod heartbeats;
 mod members;
 mod moving;
@@ -45,6 +46,7 @@ use crate::snapshot::{Arriving, Snapshots};
 use crate::status::{Leadership, Quorum, ReplicaStatus};
 use crate::storage::LogStorage;
 use crate::types::TypeConfig;
+use batching::Batches;
 use heartbeats::beat;
 use opening::{failed, open_disk, open_files, raft_config, seed};
 use reading::Rounds;
@@ -88,6 +90,7 @@ struct Inner {
     leadership: watch::Receiver<Leadership>,
     sole_voter: Arc<AtomicBool>,
     proposer: Proposer,
+    batches: Batches,
     patience: Duration,
     snapshot_bytes: u64,
     history: Limits,
@@ -156,6 +159,7 @@ impl Replica {
                 leadership,
                 sole_voter: storage.sole_voter(),
                 proposer: Proposer::new((config.random)()),
+                batches: Batches::default(),
                 patience: config.patience,
                 snapshot_bytes: config.snapshot_bytes,
                 history: config.history,

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use litek8s_store::{Command, Entry, Outcome, Rejection};
 use openraft::async_runtime::watch::WatchReceiver;
-use openraft::errors::{ClientWriteError, RaftError};
+use openraft::errors::ClientWriteError;
 use tokio::time::{Instant, sleep, timeout_at};
 
 use super::{Lead, RETRY, Replica};
@@ -111,18 +111,18 @@ impl Replica {
         if !essential && let Err(why) = self.admit(&proposal.0.command) {
             return Ok(Forwarded::Refused(why));
         }
-        let write = self.inner.raft.client_write(proposal.clone());
+        let write = self.inner.batches.write(&self.inner.raft, proposal.clone());
         match timeout_at(deadline, write).await {
-            Ok(Ok(response)) => match response.data.0 {
-                Some(outcome) => Ok(Forwarded::Applied(response.log_id.index, outcome)),
+            Ok(Ok(Ok(written))) => match written.response.0 {
+                Some(outcome) => Ok(Forwarded::Applied(written.log_id.index, outcome)),
                 None => Err(ProposeError::Unknown("an entry without outcome".to_owned())),
             },
-            Ok(Err(RaftError::APIError(ClientWriteError::ForwardToLeader(_)))) => Ok(Forwarded::NotLeading),
-            Ok(Err(RaftError::APIError(error @ ClientWriteError::LogEntryDiscarded(_)))) => {
+            Ok(Ok(Err(ClientWriteError::ForwardToLeader(_)))) => Ok(Forwarded::NotLeading),
+            Ok(Ok(Err(error @ ClientWriteError::LogEntryDiscarded(_)))) => {
                 Ok(Forwarded::Unknown(error.to_string()))
             }
-            Ok(Err(RaftError::APIError(error))) => Err(ProposeError::NotApplied(error.to_string())),
-            Ok(Err(RaftError::Fatal(error))) => Err(ProposeError::Unknown(error.to_string())),
+            Ok(Ok(Err(error))) => Err(ProposeError::NotApplied(error.to_string())),
+            Ok(Err(error)) => Err(ProposeError::Unknown(error.to_string())),
             Err(_) if self.inner.log.blocked().is_some() => Err(ProposeError::Unknown(self.reason())),
             Err(_) => Err(ProposeError::Unknown("no quorum answered in time".to_owned())),
         }
