@@ -11,6 +11,7 @@ use crate::label_groups::LabelGroups;
 use crate::node::NodeInfo;
 use crate::object::Budget;
 use crate::pod::PodInfo;
+use crate::services::Services;
 use crate::storage::Storage;
 use crate::{Key, Kind};
 
@@ -19,11 +20,15 @@ use crate::{Key, Kind};
 pub(crate) struct Cluster {
     pub(crate) namespaces: BTreeMap<Arc<str>, Labels>,
     pub(crate) budgets: BTreeMap<Key, Arc<Budget>>,
+    pub(crate) services: Services,
+    /// The selectors of controllers.
     pub(crate) selectors: BTreeMap<(Kind, Key), LabelSelector>,
     pub(crate) storage: Storage,
     /// Pending pods for which preemption made room, with their nodes.
     pub(crate) nominated: BTreeMap<Key, (String, Arc<PodInfo>)>,
     pub(crate) nodes: BTreeMap<Arc<str>, Arc<NodeInfo>>,
+    /// The number of `nodes` that have an image, by each of its names.
+    image_holders: BTreeMap<String, usize>,
     /// By the name of the node, which need not exist.
     loads: BTreeMap<String, Load>,
     /// The node of each pod in `loads`.
@@ -77,6 +82,26 @@ impl Load {
 }
 
 impl Cluster {
+    /// Inserts, replaces or removes a node, and returns the old one.
+    pub(crate) fn set_node(&mut self, name: Arc<str>, node: Option<&Arc<NodeInfo>>) -> Option<Arc<NodeInfo>> {
+        let old = replace(&mut self.nodes, name, node);
+        for image in node.iter().flat_map(|node| node.images.keys()) {
+            *self.image_holders.entry(image.clone()).or_default() += 1;
+        }
+        for image in old.iter().flat_map(|old| old.images.keys()) {
+            match self.image_holders.get_mut(image) {
+                Some(count) if *count > 1 => *count -= 1,
+                Some(_) | None => _ = self.image_holders.remove(image),
+            }
+        }
+        old
+    }
+
+    /// The number of nodes that have an image.
+    pub(crate) fn image_holders(&self, image: &str) -> usize {
+        self.image_holders.get(image).copied().unwrap_or(0)
+    }
+
     /// All nodes, by name.
     pub(crate) fn hosts(&self) -> impl Iterator<Item = Host<'_>> {
         self.nodes.values().map(|node| self.with_load(node))

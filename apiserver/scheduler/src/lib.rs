@@ -14,6 +14,7 @@ mod cluster;
 mod label_groups;
 mod node;
 mod pod;
+mod services;
 mod storage;
 
 mod affinity;

@@ -12,7 +12,7 @@ use crate::cluster::{Cluster, replace};
 use crate::object::Object;
 use crate::pod::{Pending, PodInfo};
 use crate::queue::{Attempt, Cause, Queue};
-use crate::{Action, Change, Event, Key, LocalPath, Outcome, Task};
+use crate::{Action, Change, Event, Key, Kind, LocalPath, Outcome, Task};
 use cycle::{Decision, Unschedulable};
 
 /// The `schedulerName` of the pods that this scheduler places.
@@ -39,7 +39,7 @@ impl Scheduler {
         match object {
             Object::Pod(pod) => self.apply_pod(key, pod.as_ref()),
             Object::Node(node) => {
-                let old = replace(&mut cluster.nodes, name, node.as_ref());
+                let old = cluster.set_node(name, node.as_ref());
                 if !old.zip(node.as_ref()).is_some_and(|(old, new)| old.filters_alike(new)) {
                     self.queue.notify(Cause::NodeChanged);
                 }
@@ -64,6 +64,7 @@ impl Scheduler {
             Object::Budget(budget) => {
                 replace(&mut cluster.budgets, key.clone(), budget.as_ref());
             }
+            Object::Selector(Kind::Service, selector) => cluster.services.set(key, selector.as_ref()),
             Object::Selector(kind, selector) => {
                 replace(&mut cluster.selectors, (*kind, key.clone()), selector.as_ref());
             }

@@ -13,7 +13,6 @@ use crate::node::NodeInfo;
 use crate::pod::PodInfo;
 use crate::queue::Cause;
 use crate::score::MAX_SCORE;
-use crate::{Key, Kind};
 
 /// The topology keys and skews of the default constraints.
 const DEFAULTS: [(&str, i64); 2] = [("kubernetes.io/hostname", 3), ("topology.kubernetes.io/zone", 5)];
@@ -51,12 +50,7 @@ impl<'a> Constraint<'a> {
 
     /// The default constraints, over the pods that share all Services and the controller with this one.
     fn defaults(cluster: &'a Cluster, pod: &'a PodInfo) -> Vec<Self> {
-        let services = cluster
-            .selectors
-            .range((Kind::Service, Key::new(pod.namespace(), ""))..)
-            .take_while(|((kind, key), _)| *kind == Kind::Service && *key.namespace == *pod.namespace())
-            .map(|(_, selector)| selector)
-            .filter(|selector| matches_labels(selector, &pod.labels));
+        let services = cluster.services.selecting(pod.namespace(), &pod.labels).into_iter();
         let controller = pod.pending.as_ref().and_then(|it| cluster.selectors.get(it.controller.as_ref()?));
         let selectors: Vec<_> = services.chain(controller).filter(|it| !is_empty(it)).collect();
         let constraint = |(topology_key, max_skew)| Self {
