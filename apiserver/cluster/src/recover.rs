@@ -51,7 +51,7 @@ pub async fn recover(recover: Recover) -> anyhow::Result<()> {
         );
     }
     if !recover.yes {
-        println!("\nNothing was changed. Say --yes to let {} go on alone.", own.name);
+        println!("\nNothing was changed. Add --yes to make {} the only server.", own.name);
         return Ok(());
     }
     let cluster = remains.cluster();
@@ -65,7 +65,7 @@ pub async fn recover(recover: Recover) -> anyhow::Result<()> {
         own.name, summary.objects, summary.revision
     );
     println!(
-        "Start it as before, and before the others: one that starts and reaches it takes no part in the old cluster any more, and joins this one with its next start."
+        "Start it with its usual flags, before the others. An old server that reaches it leaves the old cluster, and joins this one at its next start."
     );
     Ok(())
 }
@@ -83,17 +83,21 @@ fn report(remains: &Remains, own: &Peer, others: &[Peer]) -> String {
     };
     line(format!("server:  {}, of a cluster with {names}", own.name));
     line(format!("has:     {objects} objects at revision {}", view.revision()));
-    line(format!("log end: term {term}, entry {index}; of several servers left, the greatest has most"));
+    line(format!(
+        "log end: term {term}, entry {index}; if several servers are left, recover the one with the highest"
+    ));
     match last_heard(&view, own) {
-        Some(at) => line(format!("LOST:    whatever the others answered after {at} without this server")),
-        None => line("LOST:    whatever the others answered without this server".to_owned()),
+        Some(at) => {
+            line(format!("LOST:    writes that the others acknowledged after {at} without this server"))
+        }
+        None => line("LOST:    writes that the others acknowledged without this server".to_owned()),
     }
     if remains.latest_term() > term {
         let latest = remains.latest_term();
         line(format!("LOST:    everything of a later leader, if there was one: term {latest} had begun"));
     }
     line(
-        "kept:    writes that were on their way to the others, which their clients may believe lost"
+        "kept:    writes that were still being replicated, which their clients may think have failed"
             .to_owned(),
     );
     text
