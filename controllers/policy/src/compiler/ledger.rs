@@ -1,6 +1,8 @@
 //! The objects of one node: those it should have, those that are stored, and how far it has loaded them.
+//!
+//! One pod can change an object of every node, so a plan looks only at the objects that changed.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
 use litek8s_crds::policy::{Id, NodePolicy, NodePolicySpec};
@@ -39,7 +41,13 @@ pub(super) struct Ledger {
     desired: BTreeMap<String, Chunk>,
     /// The names of the desired objects of each part.
     names: BTreeMap<Part, Vec<String>>,
+    /// The sum of the desired digests.
+    state: Id,
     stored: BTreeMap<String, Stored>,
+    /// The names of the stored objects by their serials.
+    by_serial: BTreeMap<u64, BTreeSet<String>>,
+    /// The names of the objects whose stored content is not the desired one.
+    differing: BTreeSet<String>,
     /// The highest serial that was planned or seen.
     serial: u64,
     acknowledged: u64,
@@ -64,19 +72,63 @@ impl Ledger {
 
     /// Why the node failed to load the last change, if it says so.
     pub(super) fn error(&self) -> Option<&String> {
-        let last = self.last_stored();
-        let of_last = self.stored.values().filter(|stored| stored.serial == last && last > self.acknowledged);
-        of_last.filter_map(|stored| stored.error.as_ref()).next()
+        if self.last_stored() <= self.acknowledged {
+            return None;
+        }
+        self.of_last_change().find_map(|stored| stored.error.as_ref())
     }
 
     pub(super) fn set_desired(&mut self, node: &str, part: Part, items: Vec<Arc<Item>>) {
-        for name in self.names.remove(&part).unwrap_or_default() {
-            self.desired.remove(&name);
-        }
         let chunks = Chunk::cut(node, &part, items);
-        if !chunks.is_empty() {
-            self.names.insert(part, chunks.iter().map(|(name, _)| name.clone()).collect());
-            self.desired.extend(chunks);
+        let names: Vec<String> = chunks.iter().map(|(name, _)| name.clone()).collect();
+        let before = if names.is_empty() { self.names.remove(&part) } else { self.names.insert(part, names) };
+        // The number in a chunk's name is its position, so only the last names can be gone.
+        for name in before.into_iter().flatten().skip(chunks.len()) {
+            self.replace_desired(&name, None);
+        }
+        for (name, chunk) in chunks {
+            self.replace_desired(&name, Some(chunk));
+        }
+    }
+
+    fn replace_desired(&mut self, name: &str, chunk: Option<Chunk>) {
+        let digest = |chunk: Option<&Chunk>| chunk.map_or(0, |chunk| chunk.digest.0);
+        let added = digest(chunk.as_ref());
+        let before = match chunk {
+            Some(chunk) => self.desired.insert(name.to_owned(), chunk),
+            None => self.desired.remove(name),
+        };
+        self.state = Id(self.state.0.wrapping_add(added).wrapping_sub(digest(before.as_ref())));
+        self.compare(name);
+    }
+
+    fn replace_stored(&mut self, name: &str, stored: Option<Stored>) {
+        if let Some(before) = self.stored.remove(name)
+            && let Some(names) = self.by_serial.get_mut(&before.serial)
+        {
+            names.remove(name);
+            if names.is_empty() {
+                self.by_serial.remove(&before.serial);
+            }
+        }
+        if let Some(stored) = stored {
+            self.by_serial.entry(stored.serial).or_default().insert(name.to_owned());
+            self.stored.insert(name.to_owned(), stored);
+        }
+        self.compare(name);
+    }
+
+    /// Notes whether an object has to be written. One that is not desired may be absent or empty.
+    fn compare(&mut self, name: &str) {
+        let stored = self.stored.get(name).map(|stored| stored.digest);
+        let differs = match self.desired.get(name) {
+            Some(chunk) => stored.flatten() != Some(chunk.digest),
+            None => stored.is_some_and(|digest| digest != Some(Id::EMPTY)),
+        };
+        if differs {
+            self.differing.insert(name.to_owned());
+        } else {
+            self.differing.remove(name);
         }
     }
 
@@ -104,7 +156,7 @@ impl Ledger {
             serial: spec.serial,
             error: status.error,
         };
-        self.stored.insert(name.to_owned(), stored);
+        self.replace_stored(name, Some(stored));
         self.advance();
         true
     }
@@ -112,7 +164,7 @@ impl Ledger {
     /// Forgets an object, unless it was created again after `revision`.
     pub(super) fn remove_stored(&mut self, name: &str, revision: u64) {
         if self.stored.get(name).is_some_and(|known| revision == 0 || known.revision <= revision) {
-            self.stored.remove(name);
+            self.replace_stored(name, None);
         }
     }
 
@@ -121,8 +173,7 @@ impl Ledger {
     /// An object that is no longer needed is emptied like any other change, so that the node can acknowledge it. It is
     /// deleted after that, or at once if the node is not `awaited`.
     pub(super) fn plan(&mut self, node: &str, clock: u64, awaited: bool) -> Vec<Write> {
-        let state: Id = self.desired.values().map(|chunk| chunk.digest).sum();
-        let outdated = self.outdated(state);
+        let (state, outdated) = (self.state, self.outdated());
         if outdated.is_empty() {
             self.issue(self.last_stored(), clock);
             return self.deletions(awaited);
@@ -144,28 +195,12 @@ impl Ledger {
     }
 
     /// The names of the objects to write.
-    fn outdated(&self, state: Id) -> Vec<String> {
-        let mut names = Vec::new();
-        // Both maps are sorted by name, so one pass over each compares them.
-        let mut stored = self.stored.iter().peekable();
-        let has_content = |(_, stored): &(&String, &Stored)| stored.digest != Some(Id::EMPTY);
-        for (name, chunk) in &self.desired {
-            let surplus = std::iter::from_fn(|| stored.next_if(|(other, _)| *other < name));
-            names.extend(surplus.filter(has_content).map(|(other, _)| other.clone()));
-            let found = stored.next_if(|(other, _)| *other == name);
-            if found.and_then(|(_, found)| found.digest) != Some(chunk.digest) {
-                names.push(name.clone());
-            }
-        }
-        names.extend(stored.filter(has_content).map(|(other, _)| other.clone()));
-
+    fn outdated(&self) -> Vec<String> {
         // After a change that was abandoned half-way, the content can be right while no object says so.
-        let last = self.last_stored();
-        let is_sealed = self.stored.values().any(|stored| stored.serial == last && stored.state == state);
-        if names.is_empty() && !is_sealed {
-            names.extend(self.stored.keys().next().cloned());
+        if self.differing.is_empty() && !self.of_last_change().any(|stored| stored.state == self.state) {
+            return Vec::from_iter(self.stored.keys().next().cloned());
         }
-        names
+        self.differing.iter().cloned().collect()
     }
 
     fn deletions(&self, awaited: bool) -> Vec<Write> {
@@ -182,7 +217,13 @@ impl Ledger {
     }
 
     fn last_stored(&self) -> u64 {
-        self.stored.values().map(|stored| stored.serial).max().unwrap_or(0)
+        self.by_serial.last_key_value().map_or(0, |(serial, _)| *serial)
+    }
+
+    /// The stored objects with the highest serial.
+    fn of_last_change(&self) -> impl Iterator<Item = &Stored> {
+        let names = self.by_serial.last_key_value().into_iter().flat_map(|(_, names)| names);
+        names.filter_map(|name| self.stored.get(name))
     }
 
     fn issue(&mut self, serial: u64, clock: u64) {
