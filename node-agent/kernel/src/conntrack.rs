@@ -14,7 +14,7 @@ use crate::wire::{
     Answer, Attributes, HEADER, NLM_F_DUMP, NLM_F_REQUEST, NetfilterSocket, Writer, messages, read_address,
 };
 use crate::{KernelError, Netns};
-pub use review::{Connection, Review, review_connections};
+pub use review::{Connection, Conntrack, Review, review_connections};
 
 /// `NFNL_SUBSYS_CTNETLINK`
 const SUBSYSTEM: u16 = 1;

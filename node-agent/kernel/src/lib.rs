@@ -40,7 +40,7 @@ mod prober;
 mod tun;
 
 pub use conntrack::{
-    Connection, Review, UdpFlow, forget_udp_flows, forget_udp_flows_where, review_connections,
+    Connection, Conntrack, Review, UdpFlow, forget_udp_flows, forget_udp_flows_where, review_connections,
 };
 pub use datagrams::{Datagram, Datagrams, Mark};
 pub use dns_link::{DNS_DEVICE, DnsLink};

@@ -9,14 +9,14 @@ use kube::api::{Patch, PatchParams};
 use kube::{Api, Resource, ResourceExt};
 use litek8s_client::{Client, EventType, FIELD_MANAGER};
 use litek8s_crds::policy::{ANNOTATION_FENCE, NodeRules};
-use litek8s_kernel::Netns;
+use litek8s_kernel::{Conntrack, Netns};
 use serde_json::json;
 use tokio::sync::watch;
 use tokio::task::spawn_blocking;
 use tokio::time::{Instant, timeout, timeout_at};
 
+use crate::Attachment;
 use crate::compile::DropSites;
-use crate::{Attachment, sweep};
 
 /// How long after the agent's start pods wait for the list of NodePolicy objects. Then the saved ones count.
 const LIST_TIMEOUT: Duration = Duration::from_secs(3);
@@ -48,6 +48,8 @@ struct Shared {
     attachments: watch::Sender<Option<Attachments>>,
     applied: watch::Receiver<Applied>,
     list_deadline: Instant,
+    /// For deleting the connections that an earlier pod with the same addresses has left.
+    conntrack: Conntrack,
 }
 
 impl Gate {
@@ -64,6 +66,7 @@ impl Gate {
             attachments,
             applied,
             list_deadline: Instant::now() + LIST_TIMEOUT,
+            conntrack: Conntrack::default(),
         })))
     }
 
@@ -102,8 +105,8 @@ impl Gate {
         if !rules.pods.contains_key(uid) {
             return Ok(());
         }
-        let addresses_copy = addresses.to_vec();
-        let forgotten = spawn_blocking(move || sweep::forget(&Netns::current()?, &addresses_copy));
+        let (owner, inherited) = (Arc::clone(shared), addresses.to_vec());
+        let forgotten = spawn_blocking(move || owner.conntrack.forget(&Netns::current()?, &inherited));
         shared.wait_for_peers(pod, uid, addresses).await;
         let forgotten = forgotten.await.map_err(anyhow::Error::from).and_then(|forgotten| Ok(forgotten?));
         forgotten

@@ -4,12 +4,11 @@
 //! entry is not deleted: the server's next packet would then begin a connection the other way round, which may be allowed.
 
 use std::collections::BTreeMap;
-use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
 use litek8s_crds::policy::Port;
-use litek8s_kernel::{Connection, KernelError, Netns, Review, review_connections};
+use litek8s_kernel::{Connection, Conntrack, KernelError, Netns, Review};
 use prometheus_client::metrics::counter::Counter;
 use tokio::sync::{Notify, watch};
 use tokio::task::spawn_blocking;
@@ -31,11 +30,12 @@ pub(crate) async fn run(
     due: Arc<Notify>,
     revoked: Counter,
 ) {
+    let conntrack = Arc::new(Conntrack::default());
     loop {
         due.notified().await;
         sleep(SETTLE).await;
-        let (netns, views) = (netns.clone(), views.clone());
-        let swept = spawn_blocking(move || sweep(&netns, || views.borrow().clone())).await;
+        let (conntrack, netns, views) = (conntrack.clone(), netns.clone(), views.clone());
+        let swept = spawn_blocking(move || sweep(&conntrack, &netns, || views.borrow().clone())).await;
         match swept.map_err(anyhow::Error::from).and_then(|swept| Ok(swept?)) {
             Ok(count) => {
                 revoked.inc_by(count);
@@ -51,9 +51,13 @@ pub(crate) async fn run(
 }
 
 /// Marks the forbidden connections and unmarks the others. Returns how many it has marked.
-pub(crate) fn sweep(netns: &Netns, newest: impl Fn() -> Arc<View>) -> Result<u64, KernelError> {
+pub(crate) fn sweep(
+    conntrack: &Conntrack,
+    netns: &Netns,
+    newest: impl Fn() -> Arc<View>,
+) -> Result<u64, KernelError> {
     let (view, mut allowed, mut marked) = (newest(), BTreeMap::new(), 0);
-    review_connections(netns, |connection| {
+    conntrack.review(netns, |connection| {
         let flow = flow(connection);
         let is_subject = view.subjects.contains_key(&flow.client) || view.subjects.contains_key(&flow.server);
         let is_exempt = !is_subject || connection.from_node || connection.related;
@@ -68,15 +72,6 @@ pub(crate) fn sweep(netns: &Netns, newest: impl Fn() -> Arc<View>) -> Result<u64
         Review::Mark { mask: REVOKED, value: if is_forbidden { REVOKED } else { 0 } }
     })?;
     Ok(marked)
-}
-
-/// Deletes the connections that an earlier pod with these addresses has left.
-pub(crate) fn forget(netns: &Netns, addresses: &[IpAddr]) -> Result<usize, KernelError> {
-    review_connections(netns, |connection| {
-        let is_inherited =
-            addresses.contains(&connection.client) || addresses.contains(&connection.server.ip());
-        if is_inherited { Review::Delete } else { Review::Keep }
-    })
 }
 
 fn flow(connection: &Connection) -> Flow {

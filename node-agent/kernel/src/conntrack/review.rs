@@ -1,6 +1,8 @@
 //! Shows every tracked connection to a caller, who may delete it or change bits of its mark.
 
+use std::fmt;
 use std::net::{IpAddr, SocketAddr};
+use std::sync::{Mutex, PoisonError};
 
 use super::{
     NESTED, NEW, ORIGINAL, REPLY, SUBSYSTEM, ZONE, change_each, local_addresses, read_tuple, write_deletion,
@@ -50,23 +52,78 @@ pub enum Review {
     },
 }
 
-/// Does to each connection what `review` says, and returns how many were changed. Reads the whole table, and blocks.
+/// A socket for conntrack that is opened at its first use and then stays open. Calls block, one after another.
+///
+/// Closing any netfilter socket waits until the kernel has finished with recent nftables transactions, which takes a
+/// grace period of RCU, and no table can be written meanwhile (`nft_rcv_nl_event`). Every call must name the same
+/// namespace.
+#[derive(Default)]
+pub struct Conntrack(Mutex<Option<NetfilterSocket>>);
+
+impl Conntrack {
+    /// Does to each connection what `review` says, and returns how many were changed. Reads the whole table.
+    ///
+    /// # Errors
+    /// When the kernel refuses.
+    pub fn review(
+        &self,
+        namespace: &Netns,
+        mut review: impl FnMut(&Connection) -> Review,
+    ) -> Result<usize, KernelError> {
+        let local = namespace.run(local_addresses)??;
+        self.change_each(namespace, |requests, family, attributes| {
+            let connection = read(attributes, |address| local.contains(&address));
+            match connection.map_or(Review::Keep, |connection| review(&connection)) {
+                Review::Keep => {}
+                Review::Delete => write_deletion(requests, family, attributes),
+                Review::Mark { mask, value } => write_mark(requests, family, attributes, mask, value),
+            }
+        })
+    }
+
+    /// Deletes the connections that have one of `addresses` as a real end, and returns how many there were. Reads the
+    /// whole table.
+    ///
+    /// # Errors
+    /// When the kernel refuses.
+    pub fn forget(&self, namespace: &Netns, addresses: &[IpAddr]) -> Result<usize, KernelError> {
+        self.change_each(namespace, |requests, family, attributes| {
+            let ends = read_tuple(attributes).map(|tuple| [tuple.original_source, tuple.reply_source]);
+            if ends.into_iter().flatten().any(|end| addresses.contains(&end)) {
+                write_deletion(requests, family, attributes);
+            }
+        })
+    }
+
+    /// After a failure the socket is closed, because it may hold the rest of a dump.
+    fn change_each(
+        &self,
+        namespace: &Netns,
+        change: impl FnMut(&mut Writer, u8, Attributes<'_>),
+    ) -> Result<usize, KernelError> {
+        let mut kept = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut socket = kept.take().map_or_else(|| NetfilterSocket::open(namespace), Ok)?;
+        let count = change_each(&mut socket, change)?;
+        *kept = Some(socket);
+        Ok(count)
+    }
+}
+
+impl fmt::Debug for Conntrack {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Conntrack").finish_non_exhaustive()
+    }
+}
+
+/// [`Conntrack::review`], for a single use.
 ///
 /// # Errors
 /// When the kernel refuses.
 pub fn review_connections(
     namespace: &Netns,
-    mut review: impl FnMut(&Connection) -> Review,
+    review: impl FnMut(&Connection) -> Review,
 ) -> Result<usize, KernelError> {
-    let local = namespace.run(local_addresses)??;
-    change_each(&mut NetfilterSocket::open(namespace)?, |requests, family, attributes| {
-        let connection = read(attributes, |address| local.contains(&address));
-        match connection.map_or(Review::Keep, |connection| review(&connection)) {
-            Review::Keep => {}
-            Review::Delete => write_deletion(requests, family, attributes),
-            Review::Mark { mask, value } => write_mark(requests, family, attributes, mask, value),
-        }
-    })
+    Conntrack::default().review(namespace, review)
 }
 
 fn read(connection: Attributes<'_>, is_local: impl Fn(IpAddr) -> bool) -> Option<Connection> {

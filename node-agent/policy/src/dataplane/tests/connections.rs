@@ -5,11 +5,12 @@ use std::net::{TcpListener, TcpStream, UdpSocket};
 use std::sync::Arc;
 use std::time::Duration;
 
+use litek8s_kernel::Conntrack;
 use serde_json::{Value, json};
 
 use super::network::{Host, Network, TIMEOUT};
 use crate::fixtures::{ip, policy, rule, view};
-use crate::sweep::{forget, sweep};
+use crate::sweep::sweep;
 
 /// How long a packet that must not come is waited for.
 const SILENCE: Duration = Duration::from_millis(100);
@@ -18,7 +19,7 @@ const SILENCE: Duration = Duration::from_millis(100);
 fn change(network: &mut Network, policies: Vec<Value>) -> u64 {
     let view = view(policies, Vec::new());
     network.load(&view);
-    sweep(&network.node.0, || Arc::clone(&view)).unwrap()
+    sweep(&Conntrack::default(), &network.node.0, || Arc::clone(&view)).unwrap()
 }
 
 /// Both ends of a connection to `address`, which leads to port 80 of `server`.
@@ -103,6 +104,8 @@ fn a_forbidden_flow_is_silent_both_ways_until_it_is_allowed_again() {
     both_pass(true);
 
     // A later pod with the server's address cannot pass its packets off as answers.
-    assert_eq!(forget(&network.node.0, &[ip("10.42.0.2")]).unwrap(), 1);
+    let conntrack = Conntrack::default();
+    let forgotten = [(); 2].map(|()| conntrack.forget(&network.node.0, &[ip("10.42.0.2")]).unwrap());
+    assert_eq!(forgotten, [1, 0]);
     passes(&server, &client, false);
 }
