@@ -95,10 +95,11 @@ impl Runtime {
         &self.oci_runtime.version
     }
 
-    /// The sandboxes of this boot, alive or not. Those of another boot are cleared away.
+    /// The sandboxes of this boot, alive or not. Those of another boot are cleared away. One whose supervisor does not
+    /// answer within 10 s has the state that its files show, until it does.
     ///
     /// # Errors
-    /// When the state directory cannot be read or a supervisor cannot be reached. Nothing is changed for that sandbox.
+    /// When the state directory cannot be read. Nothing is changed for that sandbox.
     pub async fn sandboxes(&self) -> Result<Vec<Sandbox>> {
         let uids = names(&self.node.state.sandboxes())?.into_iter().filter(|uid| is_valid_name(uid));
         let found = uids.map(|uid| {

@@ -20,7 +20,7 @@ use crate::protocol::{ParentRequest, Reply, Request, Setup};
 use crate::runtime::Node;
 use crate::{ContainerId, SandboxSpec};
 
-/// How long adoption waits for a container that the last agent was starting.
+/// How long adoption waits for a supervisor's answer, and so for a container that the last agent was starting.
 const SETTLE_TIMEOUT: Duration = Duration::from_secs(10);
 /// The time for a supervisor to answer, or to end after `SIGKILL`.
 const SUPERVISOR_TIMEOUT: Duration = Duration::from_secs(60);
@@ -87,15 +87,11 @@ impl Sandbox {
         let sandbox = Self::new(node, dir, record, state);
         if !matches!(tokio::time::timeout(SETTLE_TIMEOUT, sandbox.change(&Request::Settle)).await, Ok(Ok(())))
         {
-            // An empty list of containers would be a lie, so the watcher's first answer is waited for.
-            let first_answer = async {
-                while sandbox.0.state.snapshot().generation == 0 {
-                    tokio::time::sleep(RETRY_INTERVAL / 10).await;
-                }
-            };
-            tokio::time::timeout(SUPERVISOR_TIMEOUT, first_answer)
-                .await
-                .at("read from", &sandbox.0.dir.socket())?;
+            // One pod must not keep the others from being adopted. The watcher goes on waiting for an answer.
+            if sandbox.0.state.snapshot().generation == 0 {
+                tracing::warn!(uid, "failed to reach a pod's supervisor, using its files until it answers");
+                watch::publish_written(&sandbox.0.dir, &sandbox.0.state).await?;
+            }
         } else if let Err(error) = sandbox.remove_unstarted().await {
             tracing::warn!(uid, %error, "failed to remove an unfinished container, continuing");
         }

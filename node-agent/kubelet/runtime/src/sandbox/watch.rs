@@ -1,5 +1,6 @@
 //! Keeps the agent's view of a sandbox current from its supervisor's messages, and settles it when the supervisor is gone.
 
+use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -40,10 +41,10 @@ impl State {
         lock(&self.snapshot).clone()
     }
 
-    /// Takes a snapshot, unless a newer one came first.
+    /// Takes a snapshot, unless a newer one came first. A supervisor counts from 1, and 0 is what its files say.
     pub(super) fn publish(&self, snapshot: Snapshot, alive: bool) {
         let mut newest = lock(&self.snapshot);
-        if snapshot.generation > newest.generation {
+        if snapshot.generation > newest.generation || newest.generation == 0 {
             let containers =
                 snapshot.containers.iter().map(|(id, record)| (id.clone(), (*record).into())).collect();
             let status = SandboxStatus { alive, containers };
@@ -104,8 +105,7 @@ pub(super) async fn settle_dead(dir: &SandboxDir, cgroup: &Cgroup, state: &Arc<S
             tracing::warn!(uid = dir.uid, %error, "failed to end the processes of a pod, continuing");
         }
         let mut snapshot = state.snapshot();
-        for id in names(&dir.containers())?.into_iter().map(ContainerId) {
-            let Some(written) = read_json::<ContainerRecord>(&dir.container_record(&id))? else { continue };
+        for (id, written) in read_records(&dir)? {
             let known = snapshot.containers.entry(id).or_insert(written);
             known.exit = known.exit.or(written.exit);
         }
@@ -119,8 +119,28 @@ pub(super) async fn settle_dead(dir: &SandboxDir, cgroup: &Cgroup, state: &Arc<S
     .await
 }
 
-/// Whether a supervisor listens.
+/// Publishes the containers that a supervisor wrote down before it fell silent, unless it has answered meanwhile.
+pub(super) async fn publish_written(dir: &SandboxDir, state: &State) -> Result<()> {
+    let dir = dir.clone();
+    let containers = blocking(move || read_records(&dir)).await?;
+    state.publish(Snapshot { containers, ..Snapshot::default() }, true);
+    Ok(())
+}
+
+fn read_records(dir: &SandboxDir) -> Result<BTreeMap<ContainerId, ContainerRecord>> {
+    let mut records = BTreeMap::new();
+    for id in names(&dir.containers())?.into_iter().map(ContainerId) {
+        let written = read_json::<ContainerRecord>(&dir.container_record(&id))?;
+        records.extend(written.map(|record| (id, record)));
+    }
+    Ok(records)
+}
+
+/// Whether a supervisor listens. One whose queue of connections is full does, but has stopped accepting them.
 pub(super) fn is_supervised(dir: &SandboxDir) -> Result<bool> {
     let socket = dir.socket();
-    Ok(crate::channel::Channel::connect(&socket).at("connect to", &socket)?.is_some())
+    match crate::channel::Channel::connect(&socket) {
+        Err(error) if error.kind() == std::io::ErrorKind::WouldBlock => Ok(true),
+        connected => Ok(connected.at("connect to", &socket)?.is_some()),
+    }
 }

@@ -82,7 +82,7 @@ impl Container {
         self.save(setup);
     }
 
-    /// The file matters only if the supervisor dies. On a full disk the agent is told all the same.
+    /// The file matters only if the supervisor dies or falls silent. On a full disk the agent is told all the same.
     fn save(&self, setup: &Setup) {
         let _ = write_json(&setup.dir.container_record(&self.start.id), &self.record);
     }

@@ -108,6 +108,33 @@ pub(crate) async fn a_dead_supervisor_takes_only_its_pod(node: Node) {
     assert_eq!(node.output(&replaced, node.shell("again", "echo back")).await, "back\n");
 }
 
+pub(crate) async fn a_silent_supervisor_keeps_no_pod_from_being_adopted(node: Node) {
+    let runtime = node.open().await;
+    for uid in ["answering", "silent"] {
+        let sandbox = runtime.create_sandbox(pod(uid)).await.unwrap();
+        sandbox.start(node.shell("done", "exit 3")).await.unwrap();
+        sandbox.start(node.shell("running", "sleep 600")).await.unwrap();
+        exit(&sandbox, "done").await;
+    }
+    let before = runtime.create_sandbox(pod("silent")).await.unwrap().status().borrow().clone();
+    drop(runtime);
+    let supervisor = processes("pod-silent")[0];
+    kill_process(supervisor, Signal::STOP).unwrap();
+
+    let runtime = node.open().await;
+    let [answering, silent] = &runtime.sandboxes().await.unwrap()[..] else {
+        unreachable!("there are two pods")
+    };
+    assert_eq!(exec(answering, "running", "hostname").await, "host-answering\n");
+    assert_eq!(*silent.status().borrow(), before);
+
+    kill_process(supervisor, Signal::CONT).unwrap();
+    assert_eq!(exec(silent, "running", "hostname").await, "host-silent\n");
+    silent.signal(&"running".into(), litek8s_runtime::Signal::KILL).await.unwrap();
+    let killed = exit(silent, "running").await;
+    assert_eq!((killed.code, killed.unknown), (137, false));
+}
+
 pub(crate) async fn sandboxes_of_another_boot_are_cleared_away(node: Node) {
     node.open()
         .await
