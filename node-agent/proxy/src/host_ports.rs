@@ -2,7 +2,8 @@
 //! a program of the machine or a pod uses is left out, and reported on the Node.
 //!
 //! No socket is held on a port that a Service has. It would make sshd or an API server fail when they start after the
-//! agent. Instead the machine's sockets are read again and again, and a Service yields to a program that appears.
+//! agent. Instead the machine's sockets are read again and again, and a Service yields to a program of the system
+//! that appears.
 
 mod decide;
 mod report;
@@ -10,14 +11,14 @@ mod sockets;
 #[cfg(test)]
 mod tests;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use k8s_openapi::api::core::v1::{Pod, Service};
 use kube::ResourceExt;
 use litek8s_client::{Change, Client, Object, Selector, Subscription};
-use litek8s_crds::{Port, PortReports, PortState};
+use litek8s_crds::{PortReports, PortState};
 use tokio::sync::watch;
 
 use crate::inputs::HostPorts;
@@ -51,14 +52,17 @@ async fn allocate(
     let own_pods = Selector::all().fields(&format!("spec.nodeName={}", client.node_name()));
     let mut pods = Selection::new(client.watch::<Pod>(own_pods), decide::has_host_ports);
     let mut services = Selection::new(client.watch::<Service>(Selector::all()), decide::asks_for_ports);
-    let (used, (), ()) = tokio::join!(used_before(client), services.changed(), pods.changed());
-    let mut machine = MachinePorts::new(used, Instant::now());
+    let (mut earlier, (), ()) = tokio::join!(earlier_report(client), services.changed(), pods.changed());
+    let mut machine = MachinePorts::new([], Instant::now());
     loop {
         let claims = decide::claims(services.objects.values().map(AsRef::as_ref), load_balancers);
-        let sockets = if claims.is_empty() { Ok(BTreeSet::new()) } else { sockets::read() };
+        if let Some(reports) = earlier.take() {
+            machine = MachinePorts::resume(&reports, &claims, Instant::now());
+        }
+        let sockets = if claims.is_empty() { Ok(BTreeMap::new()) } else { sockets::read() };
         match sockets {
             Ok(sockets) => {
-                machine.observe(sockets.into_iter().filter(|port| claims.contains_key(port)), Instant::now());
+                machine.observe(&claims, &sockets, Instant::now());
                 let pods: Vec<&Pod> = pods.objects.values().map(AsRef::as_ref).collect();
                 let decision = decide::decide(&claims, &pods, &machine);
                 if wanted.borrow().as_ref() != Some(&decision.ports) {
@@ -82,13 +86,10 @@ async fn allocate(
     }
 }
 
-/// The ports that the machine used according to the agent's previous run. After a boot, their programs may not have
-/// started yet.
-async fn used_before(client: &Client) -> Vec<Port> {
+/// What the agent's previous run has reported on the Node.
+async fn earlier_report(client: &Client) -> Option<PortReports> {
     let mut node = client.node();
-    let reports = node.wait_for(Option::is_some).await.ok().and_then(|node| PortReports::of(node.as_ref()?));
-    let reports = reports.unwrap_or_default().0.into_iter();
-    reports.filter(|(_, report)| report.state == PortState::UsedByMachine).map(|(port, _)| port).collect()
+    node.wait_for(Option::is_some).await.ok().and_then(|node| PortReports::of(node.as_ref()?))
 }
 
 fn log_changes(before: Option<&Decision>, after: &Decision) {

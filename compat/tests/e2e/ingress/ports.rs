@@ -91,6 +91,18 @@ async fn a_port_goes_to_the_machine_then_a_pod_then_the_first_service() -> Resul
         await_answer(&cluster, &format!("192.0.2.{address}"), wanted)?;
     }
 
+    // An ordinary user takes no port from a Service. The agent has seen the socket when it has yielded to root's.
+    let user = ["setpriv", "--reuid=1000", "--regid=1000", "--clear-groups"];
+    let _late = cluster
+        .start(&ONE, &[&user[..], &["/bin/busybox", "httpd", "-f", "-p", "9002", "-h", "/usr"]].concat())?;
+    eventually("the user's socket", || {
+        ensure!(cluster.run(&ONE, &["ss", "-Hlnt"])?.contains(":9002 "), "it does not listen");
+        Ok(())
+    })?;
+    let _root = cluster.responder(&ONE, 30081)?;
+    await_answer(&cluster, "192.0.2.1:30081", "node-1")?;
+    ensure!(cluster.answer(&Member::Outside, "http://192.0.2.1:9002/")? == "red", "a user took the port");
+
     // sshd keeps its port, also when the agent starts again.
     let conflict = "22/TCP is used by a program of the machine on node-1";
     await_service(kubectl, "git", MESSAGES, conflict)?;

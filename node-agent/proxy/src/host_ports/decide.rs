@@ -1,7 +1,7 @@
 //! Who gets each port of the node: a pod's `hostPort`, then a program of the machine, then a NodePort, then the first
 //! LoadBalancer Service by namespace and name. Pure.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -35,18 +35,55 @@ pub(super) struct Decision {
     pub(super) surplus: usize,
 }
 
-/// The ports that the machine's programs use, each with the time when it was last seen.
+/// Whose socket is on a port.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Owner {
+    /// Root's or a system account's, or one that took a privilege to bind.
+    System,
+    /// Any other. It keeps a port that it had first, and takes none from a Service.
+    User,
+}
+
+/// The ports that the machine's programs use.
 #[derive(Debug)]
-pub(super) struct MachinePorts(BTreeMap<Port, Instant>);
+pub(super) struct MachinePorts {
+    /// Each with the time when it was last seen.
+    used: BTreeMap<Port, Instant>,
+    /// The claimed ports that were not the machine's at the last look.
+    served: BTreeSet<Port>,
+}
 
 impl MachinePorts {
     pub(super) fn new(used: impl IntoIterator<Item = Port>, now: Instant) -> Self {
-        Self(used.into_iter().map(|port| (port, now)).collect())
+        Self { used: used.into_iter().map(|port| (port, now)).collect(), served: BTreeSet::new() }
     }
 
-    pub(super) fn observe(&mut self, used: impl IntoIterator<Item = Port>, now: Instant) {
-        self.0.extend(used.into_iter().map(|port| (port, now)));
-        self.0.retain(|_, seen| now.duration_since(*seen) < GRACE);
+    /// Continues from the report of the agent's previous run, which lists a NodePort only if it is not open. After a
+    /// boot, the machine's programs may not have started yet.
+    pub(super) fn resume(reports: &PortReports, claims: &BTreeMap<Port, Claim<'_>>, now: Instant) -> Self {
+        let used = reports.0.iter().filter(|(_, report)| report.state == PortState::UsedByMachine);
+        let served = claims.iter().filter(|(port, claim)| {
+            reports.0.get(*port).map_or(claim.is_node_port, |report| report.state == PortState::Open)
+        });
+        Self {
+            served: served.map(|(port, _)| *port).collect(),
+            ..Self::new(used.map(|(port, _)| *port), now)
+        }
+    }
+
+    pub(super) fn observe(
+        &mut self,
+        claims: &BTreeMap<Port, Claim<'_>>,
+        sockets: &BTreeMap<Port, Owner>,
+        now: Instant,
+    ) {
+        for (port, owner) in sockets {
+            if claims.contains_key(port) && (*owner == Owner::System || !self.served.contains(port)) {
+                self.used.insert(*port, now);
+            }
+        }
+        self.used.retain(|_, seen| now.duration_since(*seen) < GRACE);
+        self.served = claims.keys().copied().filter(|port| !self.used.contains_key(port)).collect();
     }
 }
 
@@ -102,7 +139,7 @@ pub(super) fn decide(claims: &BTreeMap<Port, Claim<'_>>, pods: &[&Pod], machine:
         let (state, translate) = match of_pods.get(&port) {
             Some((pod, host_port)) if claim.is_served_by(pod, host_port) => (PortState::Open, false),
             Some(_) => (PortState::UsedByPod, false),
-            None if machine.0.contains_key(&port) => (PortState::UsedByMachine, false),
+            None if machine.used.contains_key(&port) => (PortState::UsedByMachine, false),
             None => (PortState::Open, true),
         };
         if claim.is_node_port && !translate {

@@ -1,22 +1,30 @@
 //! The ports on which programs of this network namespace wait for clients, from `/proc/net` (proc_net(5)). Nothing is
 //! bound to find out, so no program can fail because it starts at that moment.
 
-use std::collections::BTreeSet;
+use std::collections::BTreeMap;
 use std::fs::File;
 use std::io::{self, BufRead, BufReader, ErrorKind};
 use std::net::IpAddr;
 
 use litek8s_crds::{Port, PortProtocol};
 
+use super::decide::Owner;
+
 /// `TCP_LISTEN`, and `TCP_CLOSE`, which is the state of a UDP socket that is not connected.
 const LISTEN: &str = "0A";
 const UNCONNECTED: &str = "07";
 /// The kernel formats as many lines as are read, and a machine may have a million connections behind its listeners.
 const BUFFER: usize = 512;
+/// `UID_MIN` of login.defs(5). Root and the accounts of daemons are below it.
+const FIRST_USER: u32 = 1000;
+/// The lowest port that can be bound without a privilege, and its default.
+const FIRST_OPEN_PORT: (&str, u16) = ("/proc/sys/net/ipv4/ip_unprivileged_port_start", 1024);
 
 /// The ports in use, except those on loopback addresses.
-pub(super) fn read() -> io::Result<BTreeSet<Port>> {
-    let mut ports = BTreeSet::new();
+pub(super) fn read() -> io::Result<BTreeMap<Port, Owner>> {
+    let setting = std::fs::read_to_string(FIRST_OPEN_PORT.0).unwrap_or_default();
+    let first_open_port = setting.trim().parse::<u16>().unwrap_or(FIRST_OPEN_PORT.1);
+    let mut ports = BTreeMap::<Port, Owner>::new();
     for (table, protocol) in [
         ("tcp", PortProtocol::Tcp),
         ("tcp6", PortProtocol::Tcp),
@@ -29,31 +37,37 @@ pub(super) fn read() -> io::Result<BTreeSet<Port>> {
             Err(error) if error.kind() == ErrorKind::NotFound => continue,
             file => file?,
         };
-        for (address, number) in parse(BufReader::with_capacity(BUFFER, file), protocol)? {
+        for ((address, number), uid) in parse(BufReader::with_capacity(BUFFER, file), protocol)? {
             if !address.is_loopback() {
-                ports.insert(Port { number, protocol });
+                let owner = ports.entry(Port { number, protocol }).or_insert(Owner::User);
+                if uid < FIRST_USER || number < first_open_port {
+                    *owner = Owner::System;
+                }
             }
         }
     }
     Ok(ports)
 }
 
-fn parse(table: impl BufRead, protocol: PortProtocol) -> io::Result<Vec<(IpAddr, u16)>> {
+/// The address and port of each server's socket, with the UID that opened it.
+fn parse(table: impl BufRead, protocol: PortProtocol) -> io::Result<Vec<((IpAddr, u16), u32)>> {
     let mut found = Vec::new();
     for line in table.lines().skip(1) {
         let line = line?;
         let fields: Vec<&str> = line.split_ascii_whitespace().collect();
         match (protocol, fields.as_slice()) {
-            (PortProtocol::Tcp, [_, local, _, LISTEN, ..])
-            | (PortProtocol::Udp, [_, local, _, UNCONNECTED, ..]) => {
-                found.extend(socket_address(local));
+            (PortProtocol::Tcp, [_, local, _, LISTEN, _, _, _, uid, ..])
+            | (PortProtocol::Udp, [_, local, _, UNCONNECTED, _, _, _, uid, ..]) => {
+                found.extend(socket_address(local).zip(uid.parse::<u32>().ok()));
             }
             // All listeners come first (`tcp_get_idx`).
             (PortProtocol::Tcp, _) => break,
             // ENDPT SOCK STY SST HBKT LPORT UID INODE LADDRS
-            (PortProtocol::Sctp, [_, _, _, _, _, port, _, _, addresses @ ..]) => {
-                let bound =
-                    |address: &&str| Some((address.parse::<IpAddr>().ok()?, port.parse::<u16>().ok()?));
+            (PortProtocol::Sctp, [_, _, _, _, _, port, uid, _, addresses @ ..]) => {
+                let bound = |address: &&str| {
+                    let socket = (address.parse::<IpAddr>().ok()?, port.parse::<u16>().ok()?);
+                    Some((socket, uid.parse::<u32>().ok()?))
+                };
                 found.extend(addresses.iter().filter_map(bound));
             }
             (PortProtocol::Udp | PortProtocol::Sctp, _) => {}
@@ -88,7 +102,8 @@ mod tests {
             parse(BufReader::new(File::open(format!("/proc/thread-self/net/{name}")).unwrap()), protocol)
                 .unwrap()
         };
-        let pair = |address: std::net::SocketAddr| (address.ip(), address.port());
+        let uid = std::os::unix::fs::MetadataExt::uid(&std::fs::metadata("/proc/self").unwrap());
+        let pair = |address: std::net::SocketAddr| ((address.ip(), address.port()), uid);
         let (tcp, udp) = (TcpListener::bind("127.0.0.1:0").unwrap(), UdpSocket::bind("127.0.0.1:0").unwrap());
         let client = TcpStream::connect(tcp.local_addr().unwrap()).unwrap();
         // A table is read in pieces, so a socket of another test that closes meanwhile can hide a line.
@@ -110,7 +125,11 @@ mod tests {
         assert_eq!(socket_address(&words("2001:db8::1")), Some(on("2001:db8::1")));
         assert_eq!(socket_address(&words("::ffff:127.0.0.1")), Some(on("127.0.0.1")));
         assert_eq!(socket_address("0100007:0035"), None);
-        let sctp = " ENDPT SOCK STY SST HBKT LPORT UID INODE LADDRS\n0 0 2 10 29 53 0 1234 192.0.2.1 ::1 \n";
-        assert_eq!(parse(sctp.as_bytes(), PortProtocol::Sctp).unwrap(), [on("192.0.2.1"), on("::1")]);
+        let sctp =
+            " ENDPT SOCK STY SST HBKT LPORT UID INODE LADDRS\n0 0 2 10 29 53 1001 1234 192.0.2.1 ::1 \n";
+        assert_eq!(
+            parse(sctp.as_bytes(), PortProtocol::Sctp).unwrap(),
+            [(on("192.0.2.1"), 1001), (on("::1"), 1001)]
+        );
     }
 }

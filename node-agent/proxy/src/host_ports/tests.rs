@@ -1,12 +1,13 @@
 //! Who gets a port that several want.
 
+use std::collections::BTreeMap;
 use std::time::Instant;
 
 use k8s_openapi::api::core::v1::{Pod, Service};
 use litek8s_crds::{Port, PortReports, names};
 use serde_json::{Value, json};
 
-use super::decide::{Decision, GRACE, MachinePorts, claims, decide};
+use super::decide::{Decision, GRACE, MachinePorts, Owner, claims, decide};
 
 fn service(name: &str, ports: &Value) -> Service {
     let condition = json!({"type": names::CONDITION_LOAD_BALANCER_PORTS, "status": "False", "reason": "NoNodes",
@@ -18,6 +19,10 @@ fn service(name: &str, ports: &Value) -> Service {
 
 fn machine(ports: &[&str]) -> MachinePorts {
     MachinePorts::new(ports.iter().map(|&port| Port::try_from(port.to_owned()).unwrap()), Instant::now())
+}
+
+fn sockets(ports: &[&str], owner: Owner) -> BTreeMap<Port, Owner> {
+    ports.iter().map(|&port| (Port::try_from(port.to_owned()).unwrap(), owner)).collect()
 }
 
 fn reported(decision: &Decision) -> Vec<String> {
@@ -78,12 +83,31 @@ fn a_program_keeps_its_port_through_a_restart_and_no_longer() {
     let services = [service("a", &json!([{"port": 22}]))];
     let (claims, start) = (claims(services.iter(), true), Instant::now());
     let mut machine = MachinePorts::new(claims.keys().copied(), start);
-    machine.observe([], start + GRACE / 2);
+    machine.observe(&claims, &BTreeMap::new(), start + GRACE / 2);
     assert!(translated(&decide(&claims, &[], &machine)).is_empty());
-    machine.observe([], start + GRACE);
+    machine.observe(&claims, &BTreeMap::new(), start + GRACE);
     assert_eq!(translated(&decide(&claims, &[], &machine)), [22]);
-    machine.observe(claims.keys().copied(), start + GRACE * 2);
+    machine.observe(&claims, &sockets(&["22/TCP"], Owner::System), start + GRACE * 2);
     assert!(translated(&decide(&claims, &[], &machine)).is_empty());
+}
+
+#[test]
+fn a_user_keeps_a_port_that_it_had_first_and_takes_none_from_a_service() {
+    let services = [service("a", &json!([{"port": 8080}, {"port": 8443, "nodePort": 30001}]))];
+    let (claims, now) = (claims(services.iter(), true), Instant::now());
+    let mut machine = machine(&[]);
+    machine.observe(&claims, &sockets(&["8080/TCP"], Owner::User), now);
+    let first = decide(&claims, &[], &machine);
+    assert_eq!(reported(&first), ["8080/TCP shop/a UsedByMachine", "8443/TCP shop/a Open"]);
+
+    let all = ["8080/TCP", "8443/TCP", "30001/TCP"];
+    for mut machine in [machine, MachinePorts::resume(&first.reports, &claims, now)] {
+        machine.observe(&claims, &sockets(&all, Owner::User), now + GRACE * 2);
+        assert_eq!(decide(&claims, &[], &machine), first);
+        machine.observe(&claims, &sockets(&all, Owner::System), now + GRACE * 2);
+        let yielded = decide(&claims, &[], &machine);
+        assert_eq!((translated(&yielded), yielded.ports.refused_node_ports.len()), (vec![], 1));
+    }
 }
 
 #[test]
