@@ -16,6 +16,7 @@ mod limits;
 mod matching;
 mod mutation;
 mod namespace;
+mod network_policy_size;
 mod node_restriction;
 mod pod_security;
 mod policy;
@@ -164,6 +165,7 @@ async fn check(attributes: &Attributes<'_>, object: Option<&Value>) -> Result<()
             claim_resize::check(attributes, object)
         })?;
         counted(attributes, "PodSecurity", VALIDATE, || pod_security::check(attributes, object))?;
+        network_policy_size::check(attributes, object)?;
     }
     if attributes.is_of_other_kind() {
         return Ok(());

@@ -53,6 +53,25 @@ pub const MAX_ENTRIES: usize = 10_000;
 /// The most pairs of a listed peer and a listed port, summed over the rules of one policy.
 pub const MAX_PAIRS: usize = 100_000;
 
+/// Why a policy is beyond [`MAX_ENTRIES`] or [`MAX_PAIRS`], if it is. Each rule is given as its number of peers, with
+/// their networks and exceptions, and its number of ports.
+pub fn exceeded_limit(rules: impl Iterator<Item = (usize, usize)>) -> Option<String> {
+    let (mut entries, mut pairs) = (0_usize, 0_usize);
+    for (peers, ports) in rules {
+        entries += 1 + peers + ports;
+        pairs = pairs.saturating_add(peers.max(1).saturating_mul(ports.max(1)));
+    }
+    if entries > MAX_ENTRIES {
+        Some(format!(
+            "spec: {entries} rules, peers, exceptions and ports are more than {MAX_ENTRIES}, split it"
+        ))
+    } else if pairs > MAX_PAIRS {
+        Some(format!("spec: {pairs} pairs of a peer and a port are more than {MAX_PAIRS}, split it"))
+    } else {
+        None
+    }
+}
+
 /// The definition of [`NodePolicy`].
 ///
 /// # Errors

@@ -26,6 +26,8 @@ pub(crate) struct Context<'a> {
     pub(crate) warnings: &'a Warnings,
     pub(crate) annotations: &'a Annotations,
     pub(crate) dry_run: bool,
+    /// Whether network policy is switched on.
+    pub(crate) network_policy: bool,
     pub(crate) admission: &'a Admission,
     pub(crate) authorizer: &'a Authorizer,
     pub(crate) catalog: &'a dyn Catalog,

@@ -82,6 +82,7 @@ impl WriteContext<'_> {
             warnings,
             annotations,
             dry_run,
+            network_policy: !api.controllers.disable_network_policy,
             admission: &api.admission,
             authorizer: &api.authorizer,
             catalog: &api.registry,

@@ -6,7 +6,7 @@ use k8s_openapi::api::networking::v1::{NetworkPolicyPeer, NetworkPolicyPort, Net
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{LabelSelector, LabelSelectorRequirement};
 use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
 use litek8s_crds::policy::{
-    ClusterNetworkPolicySpec, ClusterPeer, ClusterProtocol, ClusterRule, MAX_ENTRIES, MAX_PAIRS, Protocol,
+    ClusterNetworkPolicySpec, ClusterPeer, ClusterProtocol, ClusterRule, Protocol, exceeded_limit,
 };
 
 /// How many characters of a user's value a message quotes.
@@ -157,19 +157,7 @@ pub(crate) fn is_readable(requirement: &LabelSelectorRequirement) -> bool {
 
 /// Checks the numbers of peers and ports of each rule against the limits.
 fn size(rules: impl Iterator<Item = (usize, usize)>) -> Option<Problem> {
-    let (mut entries, mut pairs) = (0_usize, 0_usize);
-    for (peers, ports) in rules {
-        entries += 1 + peers + ports;
-        pairs = pairs.saturating_add(peers.max(1).saturating_mul(ports.max(1)));
-    }
-    let message = if entries > MAX_ENTRIES {
-        format!("spec: {entries} rules, peers, exceptions and ports are more than {MAX_ENTRIES}, split it")
-    } else if pairs > MAX_PAIRS {
-        format!("spec: {pairs} pairs of a peer and a port are more than {MAX_PAIRS}, split it")
-    } else {
-        return None;
-    };
-    Some(Problem { reason: "TooLarge", message })
+    exceeded_limit(rules).map(|message| Problem { reason: "TooLarge", message })
 }
 
 fn network(text: &str) -> Checked {

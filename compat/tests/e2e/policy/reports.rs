@@ -1,6 +1,6 @@
 //! What policies report: status, Events, counters and the log; and policies that cannot be enforced as written.
 
-use anyhow::{Result, ensure};
+use anyhow::{Context, Result, ensure};
 use litek8s_compat::eventually;
 use litek8s_lab::{Member, Role};
 use nix::sys::signal::Signal;
@@ -25,7 +25,7 @@ fn await_count(network: &Network<'_>, name: &str, message: &str) -> Result<()> {
     })
 }
 
-fn await_event(network: &Network<'_>, name: &str, reason: &str) -> Result<()> {
+pub(super) fn await_event(network: &Network<'_>, name: &str, reason: &str) -> Result<()> {
     let selector = format!("--field-selector=involvedObject.name={name},reason={reason},type=Warning");
     eventually(&format!("an Event {reason} of {name}"), || {
         ensure!(!network.cluster.kubectl.ok(&["get", "events", &selector, "-o", "name"])?.is_empty(), "none");
@@ -72,18 +72,22 @@ pub(super) fn the_status_counts_only_nodes_that_acknowledged(network: &Network<'
     })
 }
 
-pub(super) fn a_policy_that_is_too_large_harms_no_other(network: &Network<'_>) -> Result<()> {
+/// The policy `large`, which allows all pods of its namespace to reach the pod `selected`, and is beyond the limits.
+pub(super) fn too_large(selected: &str) -> String {
     let mut peers: Vec<_> =
         (0..250).map(|host| json!({"ipBlock": {"cidr": format!("172.16.0.{host}/32")}})).collect();
     peers.push(json!({"podSelector": {}}));
     let ports: Vec<_> = (8000..8500).map(|port| json!({"port": port})).collect();
-    let spec = json!({"podSelector": {"matchLabels": {"name": "api"}}, "ingress": [{"from": peers, "ports": ports}]});
-    let small = policy("small", &CLIENTS_ONLY.replace("role: server", "name: web"));
-    network.enforce(&[policy("large", &spec.to_string()), small])?;
-    await_status(network.cluster, "large", "TooLarge 1/1")?;
+    let spec = json!({"podSelector": {"matchLabels": {"name": selected}}, "ingress": [{"from": peers, "ports": ports}]});
+    policy("large", &spec.to_string())
+}
+
+pub(super) fn a_policy_that_is_too_large_harms_no_other(network: &Network<'_>) -> Result<()> {
+    network.enforce(&[policy("small", &CLIENTS_ONLY.replace("role: server", "name: web"))])?;
+    let refusal = network.cluster.kubectl.apply(&too_large("api")).err().context("it was stored")?;
+    ensure!(format!("{refusal:#}").contains("125500 pairs of a peer and a port are more"), "{refusal:#}");
     await_status(network.cluster, "small", "InForce 1/1")?;
-    await_event(network, "large", "TooLarge")?;
-    network.require(&[tcp("far", "web", 8080)], &[tcp("far", "api", 8080), tcp("alien", "web", 8080)])
+    network.require(&[tcp("far", "web", 8080), tcp("alien", "api", 8080)], &[tcp("alien", "web", 8080)])
 }
 
 /// The definition may be that of a later release, which stores what this one cannot read.

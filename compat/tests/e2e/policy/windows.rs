@@ -6,6 +6,7 @@ use litek8s_lab::{Member, Role, Runtime};
 use serde_json::{Value, json};
 
 use super::network::{Network, TIMEOUT, pod, policy, tcp};
+use super::reports::{await_event, too_large};
 use super::{await_status, metric};
 
 const NODE: Member = Member::Node(1);
@@ -26,6 +27,7 @@ async fn there_is_no_window() -> Result<()> {
     a_reused_address_inherits_nothing(&network).await.context("address reuse")?;
     a_reboot_without_the_server_opens_nothing(&network).await.context("reboot")?;
     switching_policy_off_opens_all(&network).await.context("--disable-network-policy")?;
+    a_stored_policy_that_is_too_large_fails_closed(&network).await.context("too large")?;
     cluster.passed()
 }
 
@@ -186,17 +188,35 @@ async fn a_reboot_without_the_server_opens_nothing(network: &Network<'_>) -> Res
     Ok(())
 }
 
-/// A server takes the cluster's settings when it starts. Pods that were fenced before must still start.
+/// A server takes the cluster's settings when it starts.
+async fn set_disabled(cluster: &Cluster, disabled: bool) -> Result<()> {
+    let setting = json!({"data": {"disable-network-policy": disabled.to_string()}}).to_string();
+    cluster.kubectl.ok(&["-n", "kube-system", "patch", "configmap", "litek8s-settings", "-p", &setting])?;
+    cluster.lab.kill(Role::Apiserver, &Member::Server)?;
+    cluster.lab.revive_server().await
+}
+
+/// Pods that were fenced before must still start.
 async fn switching_policy_off_opens_all(network: &Network<'_>) -> Result<()> {
     let cluster = network.cluster;
-    let setting = r#"{"data": {"disable-network-policy": "true"}}"#;
-    cluster.kubectl.ok(&["-n", "kube-system", "patch", "configmap", "litek8s-settings", "-p", setting])?;
-    cluster.lab.kill(Role::Apiserver, &Member::Server)?;
-    cluster.lab.revive_server().await?;
+    set_disabled(cluster, true).await?;
     await_status(cluster, "servers", "Disabled 0/0")?;
     network.expect(&[tcp("alien", "web", 9000)], &[])?;
     network.run_pods(&[pod("unfenced", 1, "server")])?;
     ensure!(!cluster.pod("unfenced").get("{.metadata.annotations}")?.contains("policy-fence"));
     cluster.lab.reboot(&NODE).await?;
     cluster.pod("web").await_value("{.status.containerStatuses[0]['restartCount','ready']}", "2 true")
+}
+
+/// The API takes it while policy is switched off.
+async fn a_stored_policy_that_is_too_large_fails_closed(network: &Network<'_>) -> Result<()> {
+    let cluster = network.cluster;
+    cluster.kubectl.apply(&too_large("alien"))?;
+    set_disabled(cluster, false).await?;
+    await_status(cluster, "large", "TooLarge 1/1")?;
+    await_event(network, "large", "TooLarge")?;
+    await_status(cluster, "servers", "InForce 1/1")?;
+    network.find_pod("web")?;
+    network.require(&[tcp("far", "web", 9000)], &[tcp("far", "alien", 8080), tcp("alien", "web", 9000)])?;
+    cluster.kubectl.ok(&["label", "networkpolicy", "large", "seen=true"]).map(drop)
 }
