@@ -45,7 +45,10 @@ pub(super) fn outside_clients_are_judged_by_their_own_address(network: &Network<
     let ports = |port: u16| json!([{"port": port, "targetPort": 8080}]);
     let service = |name: &str, labels, spec| json!({"apiVersion": "v1", "kind": "Service", "metadata": {"name": name, "labels": labels}, "spec": spec});
     let selector = json!({"name": "web"});
-    let balancer = json!({"type": "LoadBalancer", "selector": selector, "ports": ports(8443)});
+    let both = ["TCP", "UDP"].map(|protocol| {
+        json!({"name": protocol.to_lowercase(), "protocol": protocol, "port": 8443, "targetPort": 8080})
+    });
+    let balancer = json!({"type": "LoadBalancer", "selector": selector, "ports": both});
     kubectl.apply(&service("ports", json!({}), balancer).to_string())?;
     let from =
         |source: &str, address: &str, port| tcp("outside", "web", 8080).via(address, port).source(source);
@@ -61,6 +64,9 @@ pub(super) fn outside_clients_are_judged_by_their_own_address(network: &Network<
         network.expect_source(&from(OUTSIDE, address, port), OUTSIDE)
     };
     check("192.0.2.1", 8443, "192.0.2.254").context("a LoadBalancer port")?;
+    let datagram = |source: &str| udp("outside", "web", 8080).via("192.0.2.1", 8443).source(source);
+    network.require(&[datagram(OUTSIDE)], &[datagram("192.0.2.254")]).context("a UDP LoadBalancer port")?;
+    network.expect_source(&datagram(OUTSIDE), OUTSIDE)?;
     kubectl.ok(&["delete", "service", "ports"])?;
 
     apply_vip_samples(network)?;

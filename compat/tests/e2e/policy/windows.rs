@@ -220,3 +220,55 @@ async fn a_stored_policy_that_is_too_large_fails_closed(network: &Network<'_>) -
     network.require(&[tcp("far", "web", 9000)], &[tcp("far", "alien", 8080), tcp("alien", "web", 9000)])?;
     cluster.kubectl.ok(&["label", "networkpolicy", "large", "seen=true"]).map(drop)
 }
+
+mod long {
+    use litek8s_lab::Layout;
+
+    use super::*;
+
+    fn leader(cluster: &Cluster) -> Result<Member> {
+        let path = "/v1-litek8s/servers/:members";
+        let members: Value =
+            serde_json::from_str(&cluster.kubectl.ok(&["get", "--raw", path, "--request-timeout=3s"])?)?;
+        let mut servers = members["servers"].as_array().into_iter().flatten();
+        let name = &servers.find(|server| server["role"] == "leader").context("no leader")?["name"];
+        cluster.lab.topology().servers().find(|server| *name == server.to_string()).context("no such server")
+    }
+
+    /// The compiler runs on the leader, and a new one knows only what the objects say.
+    #[tokio::test]
+    async fn a_change_of_leader_opens_and_breaks_nothing() -> Result<()> {
+        let layout = Layout { servers: 3, ..Layout::lan(2) };
+        let cluster =
+            Cluster::with_layout_and_pods("policyleader", layout, Runtime::Auto, &["busybox"]).await?;
+        let network = Network::new(&cluster)?;
+        network.enforce(&[policy("servers", SERVERS)])?;
+        let pods = [("web", 1, "server"), ("open", 1, "none"), ("far", 2, "client"), ("alien", 2, "none")];
+        network.run_pods(&pods.map(|(name, node, role)| pod(name, node, role)))?;
+        network.require(&[tcp("far", "web", 9000)], &[tcp("alien", "web", 9000)])?;
+        let held = network.hold(&tcp("far", "web", 8080))?;
+        network.start_scan("alien", &[network.address("web")?, network.address("open")?])?;
+
+        let first = eventually("a leader", || leader(&cluster))?;
+        cluster.lab.kill(Role::Apiserver, &first)?;
+        network
+            .require(&[tcp("far", "web", 9000)], &[tcp("alien", "web", 9000)])
+            .context("in the election")?;
+        // It is created as early as the API takes it, which may be before the new compiler has its lists.
+        let late = pod("late", 1, "server").to_string();
+        within(TIMEOUT, "a write", || cluster.kubectl.apply(&late))?;
+        network.find_pod("late")?;
+        ensure!(eventually("a leader", || leader(&cluster))? != first, "the dead server leads");
+        let denied = [tcp("alien", "late", 9000), tcp("alien", "web", 9000)];
+        network.require(&[tcp("far", "late", 9000), tcp("far", "web", 9000)], &denied)?;
+        network.require_open(&held)?;
+
+        network.enforce(&[policy("servers", &SERVERS.replace("role: client", "name: open"))])?;
+        await_status(&cluster, "servers", "InForce 1/1")?;
+        network.expect_reset(&held)?;
+        network.require(&[tcp("open", "web", 9000)], &[tcp("far", "web", 9000)])?;
+        let accepted = network.end_scan()?;
+        ensure!(accepted == [network.address("open")?], "{accepted:?} accepted a connection");
+        cluster.passed()
+    }
+}
