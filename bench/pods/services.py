@@ -23,7 +23,7 @@ SERVICES = "/api/v1/namespaces/default/services"
 SLICES = "/apis/discovery.k8s.io/v1/namespaces/default/endpointslices"
 NODE_IP, PORTS = "192.0.2.1", (8080, 8081)
 HTTPD = ["sh", "-c", "trap 'exit 0' TERM; httpd -f -p 8080 & wait"]
-FEW, MANY, CHANGES, CONNECTIONS, DNS_SECONDS = 5, 5000, 10, 5000, 5
+FEW, MANY, CHANGES, CONNECTIONS, DNS_SECONDS = 5, 5000, 10, 20000, 5
 # Longer than kube-proxy's minSyncPeriod, so that it does not hold a change back.
 PAUSE = 1.5
 
@@ -144,9 +144,10 @@ def ready_to_answer(api: PodApi, inside: Executor, pods: int) -> list[float]:
 def connection_times(backend: Backend, service: Address) -> tuple[float, float]:
     """Through the Service, and to its endpoint."""
     through, direct = [], []
-    for _ in range(CONNECTIONS // 100):
-        through += backend.connect_time(service, 100)
-        direct += backend.connect_time((NODE_IP, PORTS[0]), 100)
+    # The machine's speed drifts by more than the difference, so single connections take turns.
+    for _ in range(CONNECTIONS):
+        through += backend.connect_time(service, 1)
+        direct += backend.connect_time((NODE_IP, PORTS[0]), 1)
     return 1e6 * statistics.median(through), 1e6 * statistics.median(direct)
 
 
