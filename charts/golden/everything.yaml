@@ -855,7 +855,7 @@ metadata:
     app.kubernetes.io/managed-by: Helm
     helm.sh/chart: litek8s-0.1.0
 rules:
-  # The agents' Leases say who lives; its own says which of the replicas works.
+  # The agents' Leases show which nodes are alive; the controllers' Lease elects the leader.
   - apiGroups: [coordination.k8s.io]
     resources: [leases]
     verbs: [get, list, watch, create]
@@ -946,7 +946,7 @@ spec:
       imagePullSecrets:
         - name: registry
       priorityClassName: "system-node-critical"
-      # It is the node's network that it sets up. Traffic goes on without it, so it may end at once.
+      # The agent configures the node's network. Traffic continues without it, so it may stop at once.
       hostNetwork: true
       terminationGracePeriodSeconds: 10
       securityContext:
@@ -1189,7 +1189,7 @@ spec:
     - port: metrics
       path: /metrics
       scheme: http
-      # The namespaces and nodes that the metrics name are those of virtual IPs, not of the pod that tells.
+      # The namespaces and nodes that the metrics name are those of virtual IPs, not of the scraped pod.
       honorLabels: true
       interval: 30s
 ---
@@ -1217,7 +1217,7 @@ spec:
     - port: metrics
       path: /metrics
       scheme: http
-      # The namespaces and nodes that the metrics name are those of virtual IPs, not of the pod that tells.
+      # The namespaces and nodes that the metrics name are those of virtual IPs, not of the scraped pod.
       honorLabels: true
       interval: 30s
       relabelings:
@@ -1246,7 +1246,7 @@ spec:
           annotations:
             description: kubectl describe service says why, in the condition netwrangler.dev/VipsReady
               and in Events.
-            summary: '{{ $value }} virtual IPs have no place: {{ $labels.reason }}'
+            summary: '{{ $value }} virtual IPs have no node: {{ $labels.reason }}'
           expr: sum by (reason) (litek8s_vip_unplaced_addresses) > 0
           for: 5m
           labels:
@@ -1256,7 +1256,7 @@ spec:
           annotations:
             description: 'Its agent does not answer, or the kernel refuses the address: see
               the VipAddress of {{ $labels.namespace }}/{{ $labels.service }}.'
-            summary: '{{ $labels.address }} is placed on {{ $labels.node }} and not in place
+            summary: '{{ $labels.address }} is placed on {{ $labels.node }} but not configured
               there'
           expr: sum by (namespace, service, address, node) (litek8s_vip_info{state="pending"})
             > 0
@@ -1323,8 +1323,9 @@ spec:
         -
           alert: VipReleaseUnanswered
           annotations:
-            description: 'It may have answered for it beside the new holder: look at its agent.'
-            summary: A node did not say in time that it let go of a virtual IP
+            description: 'Two nodes may have answered for the address: check the old node''s
+              agent.'
+            summary: A node did not confirm the release of a virtual IP in time
           expr: sum(increase(litek8s_vip_releases_unanswered_total[15m])) > 0
           labels:
             severity: warning
@@ -1333,7 +1334,7 @@ spec:
           annotations:
             description: Virtual IPs stay where they are; nothing new is placed and nothing
               moves.
-            summary: Not exactly one of the controllers works
+            summary: No replica of the controllers leads, or several do
           expr: (sum(litek8s_controllers_leading) or vector(0)) != 1
           for: 2m
           labels:
@@ -1341,7 +1342,7 @@ spec:
         -
           alert: VipControllersFailing
           annotations:
-            description: Their log says which and why.
+            description: The controllers' log has the errors.
             summary: The controllers' writes fail
           expr: sum(increase(litek8s_vip_write_failures_total[15m])) + sum(increase(litek8s_gateway_write_failures_total[15m]))
             > 5
@@ -1350,7 +1351,7 @@ spec:
         -
           alert: VipAgentCutOff
           annotations:
-            description: What is in place stays; changes do not arrive.
+            description: The node keeps its current configuration and gets no changes.
             summary: The agent on {{ $labels.node }} does not reach the API
           expr: litek8s_agent_api_connected == 0
           for: 2m
@@ -1361,7 +1362,7 @@ spec:
           annotations:
             description: No pass of its agent has succeeded for two minutes; its log names what
               the kernel refuses.
-            summary: '{{ $labels.node }} is not as it should be'
+            summary: The agent on {{ $labels.node }} fails to configure its node
           expr: time() - litek8s_agent_last_success_timestamp_seconds > 120
           for: 2m
           labels:
@@ -1370,7 +1371,7 @@ spec:
           alert: VipNodeTamperedWith
           annotations:
             description: 'Often a network manager or a firewall''s reload: docs/troubleshooting.md.'
-            summary: Something on {{ $labels.node }} keeps removing what the agent puts there
+            summary: Something on {{ $labels.node }} keeps undoing the agent's configuration
           expr: increase(litek8s_agent_drift_repairs_total[15m]) > 10
           labels:
             severity: warning
@@ -1378,7 +1379,7 @@ spec:
           alert: VipMarkConflict
           annotations:
             description: The agent's log lists them; choose other bits in the VipConfig.
-            summary: Rules of another program on {{ $labels.node }} look at our mark bits
+            summary: Rules of another program on {{ $labels.node }} match the VIPs' mark bits
           expr: litek8s_agent_mark_conflicts > 0
           for: 5m
           labels:
@@ -1386,8 +1387,8 @@ spec:
         -
           alert: GatewayClosed
           annotations:
-            description: Traffic to it is refused on every node meanwhile.
-            summary: No pod leads to the destination of VipGateway {{ $labels.gateway }}
+            description: Traffic to its destination is refused on every node.
+            summary: VipGateway {{ $labels.gateway }} has no usable pod
           expr: litek8s_gateway_ready == 0
           for: 5m
           labels:
@@ -1425,8 +1426,8 @@ spec:
         -
           alert: MeshNodeWithoutPods
           annotations:
-            description: 'No pod starts there: the cluster''s network is used up, or nobody
-              gives nodes their part of it.'
+            description: 'No pod starts there: the cluster''s network is used up, or no controller
+              assigns pod CIDRs.'
             summary: A node has no pod network
           expr: sum(litek8s_mesh_nodes_without_pod_network) > 0
           for: 5m
@@ -1490,7 +1491,7 @@ spec:
     - expression: >-
         request.resource.resource != "events"
         || (has(object.reportingInstance) && object.reportingInstance == variables.node)
-      messageExpression: '"the agent of node " + variables.node + " may only tell Events of its own"'
+      messageExpression: '"the agent of node " + variables.node + " may write only its own Events"'
 ---
 # Source: litek8s/templates/agent-policy.yaml
 apiVersion: admissionregistration.k8s.io/v1

@@ -230,7 +230,7 @@ metadata:
     app.kubernetes.io/managed-by: Helm
     helm.sh/chart: litek8s-0.1.0
 rules:
-  # The agents' Leases say who lives; its own says which of the replicas works.
+  # The agents' Leases show which nodes are alive; the controllers' Lease elects the leader.
   - apiGroups: [coordination.k8s.io]
     resources: [leases]
     verbs: [get, list, watch, create]
@@ -318,7 +318,7 @@ spec:
     spec:
       serviceAccountName: suite-litek8s-agent
       priorityClassName: "system-node-critical"
-      # It is the node's network that it sets up. Traffic goes on without it, so it may end at once.
+      # The agent configures the node's network. Traffic continues without it, so it may stop at once.
       hostNetwork: true
       terminationGracePeriodSeconds: 10
       securityContext:
@@ -606,7 +606,7 @@ spec:
     - expression: >-
         request.resource.resource != "events"
         || (has(object.reportingInstance) && object.reportingInstance == variables.node)
-      messageExpression: '"the agent of node " + variables.node + " may only tell Events of its own"'
+      messageExpression: '"the agent of node " + variables.node + " may write only its own Events"'
     - expression: request.resource.resource != "nodes" || object.metadata.name == variables.node
       messageExpression: '"the agent of node " + variables.node + " may only write its own Node"'
     - expression: >-

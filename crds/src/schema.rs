@@ -159,18 +159,18 @@ pub(crate) fn conditions(_: &mut SchemaGenerator) -> Schema {
                 "type": {
                     "type": "string",
                     "maxLength": 316,
-                    "description": "What is said, in CamelCase.",
+                    "description": "The type of the condition, in CamelCase.",
                 },
                 "status": {
                     "type": "string",
                     "enum": ["True", "False", "Unknown"],
-                    "description": "Whether it is so.",
+                    "description": "Whether the condition holds.",
                 },
                 "observedGeneration": {
                     "type": "integer",
                     "format": "int64",
                     "minimum": 0,
-                    "description": "The metadata.generation that was judged.",
+                    "description": "The metadata.generation that the condition describes.",
                 },
                 "lastTransitionTime": {
                     "type": "string",
@@ -182,12 +182,12 @@ pub(crate) fn conditions(_: &mut SchemaGenerator) -> Schema {
                     "minLength": 1,
                     "maxLength": 1024,
                     "pattern": "^[A-Za-z]([A-Za-z0-9_,:]*[A-Za-z0-9_])?$",
-                    "description": "Why, as one word for programs.",
+                    "description": "The reason for the status, in CamelCase.",
                 },
                 "message": {
                     "type": "string",
                     "maxLength": 32768,
-                    "description": "Why, for people.",
+                    "description": "A human-readable explanation.",
                 },
             },
         },

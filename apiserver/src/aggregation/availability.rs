@@ -181,9 +181,15 @@ impl Keeper {
     /// Proposes a change and returns whether it was processed. A conflict counts as processed: the write that caused
     /// it wakes the loop again.
     async fn propose(&self, command: Command) -> bool {
+        let name = match &command {
+            Command::Create { key, .. } | Command::Update { key, .. } | Command::Delete { key, .. } => {
+                Some(key.to_string())
+            }
+            Command::Batch(_) => None,
+        };
         let proposed = self.api.replica.propose(command, Some(self.term)).await;
         if let Err(error) = &proposed {
-            tracing::warn!(%error, "failed to update an APIService, retrying");
+            tracing::warn!(name, %error, "failed to update an APIService, retrying");
         }
         proposed.is_ok()
     }

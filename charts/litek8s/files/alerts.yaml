@@ -5,14 +5,14 @@ rules:
     for: 5m
     labels: {severity: warning}
     annotations:
-      summary: "{{ $value }} virtual IPs have no place: {{ $labels.reason }}"
+      summary: "{{ $value }} virtual IPs have no node: {{ $labels.reason }}"
       description: "kubectl describe service says why, in the condition netwrangler.dev/VipsReady and in Events."
   - alert: VipNotInPlace
     expr: sum by (namespace, service, address, node) (litek8s_vip_info{state="pending"}) > 0
     for: 5m
     labels: {severity: critical}
     annotations:
-      summary: "{{ $labels.address }} is placed on {{ $labels.node }} and not in place there"
+      summary: "{{ $labels.address }} is placed on {{ $labels.node }} but not configured there"
       description: "Its agent does not answer, or the kernel refuses the address: see the VipAddress of {{ $labels.namespace }}/{{ $labels.service }}."
   - alert: VipProblem
     expr: sum by (node, instance, reason) (litek8s_agent_vip_problems) > 0
@@ -66,55 +66,55 @@ rules:
     expr: sum(increase(litek8s_vip_releases_unanswered_total[15m])) > 0
     labels: {severity: warning}
     annotations:
-      summary: A node did not say in time that it let go of a virtual IP
-      description: "It may have answered for it beside the new holder: look at its agent."
+      summary: A node did not confirm the release of a virtual IP in time
+      description: "Two nodes may have answered for the address: check the old node's agent."
   - alert: VipControllersIdle
     expr: (sum(litek8s_controllers_leading) or vector(0)) != 1
     for: 2m
     labels: {severity: critical}
     annotations:
-      summary: Not exactly one of the controllers works
+      summary: No replica of the controllers leads, or several do
       description: "Virtual IPs stay where they are; nothing new is placed and nothing moves."
   - alert: VipControllersFailing
     expr: sum(increase(litek8s_vip_write_failures_total[15m])) + sum(increase(litek8s_gateway_write_failures_total[15m])) > 5
     labels: {severity: warning}
     annotations:
       summary: The controllers' writes fail
-      description: "Their log says which and why."
+      description: "The controllers' log has the errors."
   - alert: VipAgentCutOff
     expr: litek8s_agent_api_connected == 0
     for: 2m
     labels: {severity: warning}
     annotations:
       summary: "The agent on {{ $labels.node }} does not reach the API"
-      description: "What is in place stays; changes do not arrive."
+      description: "The node keeps its current configuration and gets no changes."
   - alert: VipAgentFailing
     expr: time() - litek8s_agent_last_success_timestamp_seconds > 120
     for: 2m
     labels: {severity: critical}
     annotations:
-      summary: "{{ $labels.node }} is not as it should be"
+      summary: "The agent on {{ $labels.node }} fails to configure its node"
       description: "No pass of its agent has succeeded for two minutes; its log names what the kernel refuses."
   - alert: VipNodeTamperedWith
     expr: increase(litek8s_agent_drift_repairs_total[15m]) > 10
     labels: {severity: warning}
     annotations:
-      summary: "Something on {{ $labels.node }} keeps removing what the agent puts there"
+      summary: "Something on {{ $labels.node }} keeps undoing the agent's configuration"
       description: "Often a network manager or a firewall's reload: docs/troubleshooting.md."
   - alert: VipMarkConflict
     expr: litek8s_agent_mark_conflicts > 0
     for: 5m
     labels: {severity: warning}
     annotations:
-      summary: "Rules of another program on {{ $labels.node }} look at our mark bits"
+      summary: "Rules of another program on {{ $labels.node }} match the VIPs' mark bits"
       description: "The agent's log lists them; choose other bits in the VipConfig."
   - alert: GatewayClosed
     expr: litek8s_gateway_ready == 0
     for: 5m
     labels: {severity: warning}
     annotations:
-      summary: "No pod leads to the destination of VipGateway {{ $labels.gateway }}"
-      description: "Traffic to it is refused on every node meanwhile."
+      summary: "VipGateway {{ $labels.gateway }} has no usable pod"
+      description: "Traffic to its destination is refused on every node."
   - alert: GatewayRefused
     expr: litek8s_gateway_applied_nodes < litek8s_gateway_nodes
     for: 5m
@@ -142,7 +142,7 @@ rules:
     labels: {severity: critical}
     annotations:
       summary: A node has no pod network
-      description: "No pod starts there: the cluster's network is used up, or nobody gives nodes their part of it."
+      description: "No pod starts there: the cluster's network is used up, or no controller assigns pod CIDRs."
   - alert: MeshConflict
     expr: sum(litek8s_mesh_conflicts) > 0
     for: 5m

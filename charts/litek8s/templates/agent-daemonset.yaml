@@ -37,7 +37,7 @@ spec:
         {{- toYaml . | nindent 8 }}
       {{- end }}
       priorityClassName: {{ .Values.agent.priorityClassName | quote }}
-      # It is the node's network that it sets up. Traffic goes on without it, so it may end at once.
+      # The agent configures the node's network. Traffic continues without it, so it may stop at once.
       hostNetwork: true
       terminationGracePeriodSeconds: 10
       securityContext:

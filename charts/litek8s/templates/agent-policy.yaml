@@ -64,7 +64,7 @@ spec:
     - expression: >-
         request.resource.resource != "events"
         || (has(object.reportingInstance) && object.reportingInstance == variables.node)
-      messageExpression: '"the agent of node " + variables.node + " may only tell Events of its own"'
+      messageExpression: '"the agent of node " + variables.node + " may write only its own Events"'
     {{- if include "litek8s.enforcesPolicy" . }}
     - expression: request.resource.resource != "nodepolicies" || oldObject.spec.node == variables.node
       messageExpression: '"the agent of node " + variables.node + " may only acknowledge its own NodePolicies"'

@@ -160,7 +160,7 @@ metadata:
   labels:
     {{- $labels | nindent 4 }}
 rules:
-  # The agents' Leases say who lives; its own says which of the replicas works.
+  # The agents' Leases show which nodes are alive; the controllers' Lease elects the leader.
   - apiGroups: [coordination.k8s.io]
     resources: [leases]
     verbs: [get, list, watch, create]

@@ -21,7 +21,7 @@ spec:
     - port: metrics
       path: /metrics
       scheme: http
-      # The namespaces and nodes that the metrics name are those of virtual IPs, not of the pod that tells.
+      # The namespaces and nodes that the metrics name are those of virtual IPs, not of the scraped pod.
       honorLabels: true
       interval: {{ $root.Values.metrics.podMonitor.interval }}
       {{- if eq $component "agent" }}

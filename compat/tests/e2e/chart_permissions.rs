@@ -226,7 +226,7 @@ async fn an_agent_writes_only_what_belongs_to_its_node() -> Result<()> {
     let told = create(&event("node-1"))?;
     ensure!(told.code == 0, "{}", told.stderr);
     let refused = create(&event("node-2"))?;
-    ensure!(refused.stderr.contains("may only tell Events of its own"), "{}", refused.stderr);
+    ensure!(refused.stderr.contains("may write only its own Events"), "{}", refused.stderr);
     cluster.passed()
 }
 

@@ -108,7 +108,7 @@ fn terms(gateway: &GatewayFact) -> Result<Terms, Verdict> {
         })?;
     let table = u32::try_from(spec.route_table).ok().filter(|table| !KERNEL_TABLES.contains(table));
     let table =
-        table.ok_or_else(|| refuse("ReservedTable", format!("route table {} is not ours", spec.route_table)));
+        table.ok_or_else(|| refuse("ReservedTable", format!("route table {} is reserved", spec.route_table)));
     let priority = u32::try_from(spec.routing_priority).ok().filter(|number| (1..MAIN_RULE).contains(number));
     let priority = priority.ok_or_else(|| {
         refuse(

@@ -76,24 +76,23 @@ async fn write(client: &Client, mut receiver: mpsc::Receiver<(Report, Timestamp)
                 record(client, event, *count)
             })
             .collect();
-        for result in join_all(writes).await {
-            if let Err(error) = result {
-                tracing::warn!(error = brief(&error), "failed to write Event, dropping it");
-            }
-        }
+        join_all(writes).await;
     }
 }
 
-async fn record(client: &Client, event: Event, count: i32) -> Result<(), kube::Error> {
+async fn record(client: &Client, event: Event, count: i32) {
     let namespace = event.metadata.namespace.clone().unwrap_or_default();
     let name = event.metadata.name.clone().unwrap_or_default();
     let api: Api<Event> = Api::namespaced(client.clone(), &namespace);
-    match api.create(&PostParams::default(), &event).await {
+    let written = match api.create(&PostParams::default(), &event).await {
         Err(kube::Error::Api(status)) if status.is_already_exists() => {
             let patch = json!({ "count": count.max(2), "lastTimestamp": event.last_timestamp });
             api.patch(&name, &PatchParams::default(), &Patch::Merge(patch)).await.map(drop)
         }
         other => other.map(drop),
+    };
+    if let Err(error) = written {
+        tracing::warn!(namespace, name, error = brief(&error), "failed to write Event, dropping it");
     }
 }
 

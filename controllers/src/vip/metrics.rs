@@ -42,7 +42,7 @@ impl VipMetrics {
             unanswered: counter(
                 metrics,
                 "litek8s_vip_releases_unanswered",
-                "VIPs whose old node did not say in time that it let go",
+                "VIPs whose old node did not confirm the release in time",
             ),
             failures: counter(metrics, "litek8s_vip_write_failures", "Writes to the API that failed"),
             seconds: Histogram::new(SECONDS),
@@ -226,7 +226,7 @@ fn state(decision: &Decision) -> Vec<GaugeFamily> {
         network("litek8s_vip_network_used_addresses", "VIPs placed in a VipNetwork", |found| found.used),
         GaugeFamily {
             name: "litek8s_vip_pool_free_addresses",
-            help: "Addresses in a VipNetwork's pool that nobody has",
+            help: "Free addresses in a VipNetwork's pool",
             labels: &["network"],
             series: decision
                 .networks

@@ -179,7 +179,7 @@ fn degraded(network: &NetworkFact, facts: &Facts) -> Verdict {
     });
     let (unserved, conflicts) = (listed(unserved.collect()), listed(conflicts.collect()));
     match (unserved, conflicts) {
-        (None, None) => Verdict::new(false, "Served", "no node says that it cannot serve it"),
+        (None, None) => Verdict::new(false, "Served", "no node reports a problem with it"),
         (Some(nodes), None) => Verdict::new(true, "NodesCannotServe", nodes),
         (None, Some(addresses)) => Verdict::new(true, "AddressConflict", addresses),
         (Some(nodes), Some(addresses)) => {

@@ -7,7 +7,7 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::{Condition, LabelSelector};
 use kube::CustomResource;
 use serde::{Deserialize, Serialize};
 
-/// Rules of the cluster's administrator, asked before or after the NetworkPolicies of a namespace.
+/// Rules of the cluster's administrator, evaluated before or after the NetworkPolicies of a namespace.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, CustomResource)]
 #[kube(
     group = "policy.networking.k8s.io",
@@ -17,7 +17,7 @@ use serde::{Deserialize, Serialize};
     status = "ClusterNetworkPolicyStatus",
     schema = "disabled",
     derive = "PartialEq",
-    doc = "Rules of the cluster's administrator, asked before or after the NetworkPolicies of a namespace."
+    doc = "Rules of the cluster's administrator, evaluated before or after the NetworkPolicies of a namespace."
 )]
 #[serde(default)]
 pub struct ClusterNetworkPolicySpec {

@@ -138,7 +138,7 @@ async fn learn(credentials: &Credentials, client: &Client) -> bool {
     match credentials::list(client).await {
         Ok(told) => credentials.servers().learn(told),
         Err(error) => {
-            tracing::debug!(error = format!("{error:#}"), "the server does not tell of the others");
+            tracing::debug!(error = format!("{error:#}"), "failed to get the list of servers");
             false
         }
     }

@@ -102,7 +102,7 @@ async fn watch(
             }
             Err(error) if error.raw_os_error() == Some(libc::ENOBUFS) => vec![Notice::Lost],
             Err(error) => {
-                tracing::error!(%error, "failed to receive kernel notifications");
+                tracing::error!(%error, "failed to receive kernel notifications, closing the monitor");
                 return;
             }
         };

@@ -141,7 +141,8 @@ impl Subject<'_> {
             let volume =
                 volumes.get(volume_name).ok_or_else(|| format!("cannot find volume {volume_name:?}"))?;
             sub_path::read(&volume.path, path, env_file::MAX_SIZE).map_err(|error| {
-                tracing::warn!(%error, "failed to read the file of a fileKeyRef; the container does not start");
+                let (pod, container) = (&self.pod.metadata.name, &self.container.name);
+                tracing::warn!(pod, container, %error, "failed to read a fileKeyRef; the container does not start");
                 format!(
                     "failed to read the file {path:?} in volume {volume_name:?}; the agent's log says why"
                 )

@@ -167,7 +167,7 @@ impl PodVolumes {
                     inodes: usage.inodes,
                 }),
                 Err(error) => {
-                    tracing::warn!(%error, "failed to measure an emptyDir, not checking its size this time")
+                    tracing::warn!(pod = pod.metadata.name, volume = volume.name, %error, "failed to measure an emptyDir, skipping it")
                 }
             }
         }

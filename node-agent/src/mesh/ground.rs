@@ -92,7 +92,7 @@ impl Ground {
     /// Logs a failure and returns it as text.
     fn report<E: std::fmt::Display>(&self, what: &str, result: Result<(), E>) -> Result<(), String> {
         result.map_err(|error| {
-            tracing::warn!(%error, device = DEVICE, "{what}");
+            tracing::warn!(%error, device = DEVICE, "{what}, retrying");
             format!("{what}: {error}")
         })
     }

@@ -67,8 +67,8 @@ impl MeshMetrics {
         }
         const PEER: &[&str] = &["peer"];
         self.peers.set(vec![
-            family("litek8s_overlay_peer_receive_bytes_total", "Bytes that came from a peer", PEER, received),
-            family("litek8s_overlay_peer_transmit_bytes_total", "Bytes that went to a peer", PEER, sent),
+            family("litek8s_overlay_peer_receive_bytes_total", "Bytes received from a peer", PEER, received),
+            family("litek8s_overlay_peer_transmit_bytes_total", "Bytes sent to a peer", PEER, sent),
             family(
                 "litek8s_overlay_peer_last_handshake_age_seconds",
                 "Time since the last handshake with a peer",

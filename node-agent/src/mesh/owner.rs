@@ -435,7 +435,7 @@ impl<'a> Owner<'a> {
         let around = self.navigator.as_ref().map(|navigator| navigator.surroundings().own.clone());
         if let Some((nat, seen)) = self.scout.look(&self.observers(), &around.unwrap_or_default(), self.nat) {
             if nat != self.nat {
-                tracing::info!(nat = nat.reason(), "what is between this node and others");
+                tracing::info!(nat = nat.reason(), "classified this node's NAT");
                 self.nat = nat;
                 // A router that has restarted has lost the mapping, and filters again.
                 self.mapping.iter().for_each(Mapping::renew);

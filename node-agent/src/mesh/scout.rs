@@ -137,7 +137,7 @@ impl Scout {
             match self.datagrams.receive().await {
                 Ok(datagram) => return datagram,
                 Err(error) => {
-                    tracing::debug!(%error, "cannot hear what others say of this node's packets");
+                    tracing::debug!(%error, "failed to receive NAT discovery replies");
                     tokio::time::sleep(PATIENCE).await;
                 }
             }

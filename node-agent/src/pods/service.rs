@@ -220,7 +220,7 @@ impl Pods {
             Ok(connected) => Ok(Some(connected)),
             Err(failure) => {
                 if let Err(left) = self.remove(&key).await {
-                    tracing::warn!(%left, "failed to roll back a pod's network setup, continuing");
+                    tracing::warn!(container = %key.container, error = %left, "failed to roll back a pod's network setup, continuing");
                 }
                 Err(failure)
             }

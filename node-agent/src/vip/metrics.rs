@@ -51,9 +51,9 @@ impl AgentMetrics {
             let mut counter = |name: &str, help: &str, counter: &Counter| {
                 registry.register(format!("litek8s_agent_{name}"), help, counter.clone());
             };
-            counter("passes", "Comparisons of the node with what it should be", &own.passes);
+            counter("passes", "Reconciliation passes", &own.passes);
             counter("pass_failures", "Passes that the kernel or the API kept from succeeding", &own.failures);
-            counter("drift_repairs", "Changes made because somebody else changed the node", &own.drift);
+            counter("drift_repairs", "Changes by other programs that were undone", &own.drift);
             counter("announcements", "Addresses announced by gratuitous ARP", &own.announcements);
             counter("status_patches_dropped", "Status patches that found no room", &own.dropped_patches);
             counter("probes_missed", "Probes that a neighbour's VIP did not answer", &own.missed_probes);
@@ -65,7 +65,7 @@ impl AgentMetrics {
             gauge("gateways", "VipGateways applied on this node", &own.gateways);
             gauge(
                 "mark_conflicts",
-                "Rules of other programs that look at our mark bits",
+                "Rules of other programs that match the VIPs' mark bits",
                 &own.mark_conflicts,
             );
             gauge("api_connected", "Whether the API answers", &own.api_connected);

@@ -41,13 +41,13 @@ const WRITE: [(&str, &str, &str); 3] = [
 const FORCE: (&str, &str, &str) = ("force", "boolean", "Takes over fields of other managers; apply only.");
 const DELETE: [(&str, &str, &str); 4] = [
     ("dryRun", "string", "'All' makes a change that is checked and answered, and not kept."),
-    ("gracePeriodSeconds", "integer", "Seconds until the object goes; zero is at once."),
+    ("gracePeriodSeconds", "integer", "Seconds until the object is deleted; zero deletes it at once."),
     ("orphanDependents", "boolean", "Deprecated: use propagationPolicy."),
     ("propagationPolicy", "string", "What becomes of dependents: Orphan, Background or Foreground."),
 ];
 const LIST: [(&str, &str, &str); 10] = [
     ("allowWatchBookmarks", "boolean", "Lets a watch send bookmarks."),
-    ("continue", "string", "Where a list of pages goes on."),
+    ("continue", "string", "The token at which a paginated list continues."),
     ("fieldSelector", "string", "Limits the list by fields."),
     ("labelSelector", "string", "Limits the list by labels."),
     ("limit", "integer", "The most items of one answer."),

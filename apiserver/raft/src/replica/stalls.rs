@@ -65,13 +65,13 @@ async fn hand_over(replica: Replica, stalled: Stall) {
     match stalled {
         Stall::Disk(busy) => tracing::warn!(
             busy_ms = busy.as_millis(),
-            "the disk of the raft log does not answer; another server shall lead"
+            "the disk of the Raft log is stalled, transferring the leadership"
         ),
         Stall::Descriptors => {
             tracing::warn!("failed to open a file: too many are open; transferring the leadership")
         }
     }
     if let Err(error) = replica.transfer_leadership().await {
-        tracing::warn!(%error, "failed to transfer the leadership");
+        tracing::warn!(%error, "failed to transfer the leadership; this server stays leader");
     }
 }

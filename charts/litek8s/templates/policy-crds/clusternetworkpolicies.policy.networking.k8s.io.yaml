@@ -34,7 +34,7 @@ spec:
     schema:
       openAPIV3Schema:
         type: object
-        description: Rules of the cluster's administrator, asked before or after the NetworkPolicies of a namespace.
+        description: Rules of the cluster's administrator, evaluated before or after the NetworkPolicies of a namespace.
         required: [metadata, spec]
         properties:
           apiVersion: {type: string}
@@ -46,12 +46,12 @@ spec:
             properties:
               tier:
                 type: string
-                description: Admin is asked before NetworkPolicies. Baseline is asked for pods that none isolates.
+                description: Admin is evaluated before NetworkPolicies, Baseline for pods that none isolates.
                 enum: [Admin, Baseline]
               priority:
                 type: integer
                 format: int32
-                description: The rank in the tier, lowest first. Policies of equal priority are asked by name.
+                description: The rank in the tier, lowest first. Policies of equal priority are ordered by name.
                 minimum: 0
                 maximum: 1000
               subject:

@@ -34,6 +34,7 @@ pub(super) fn prepare(
                 // A variable in a subPathExpr may come from a Secret.
                 let error = error.without_paths();
                 tracing::warn!(
+                    pod = subject.pod.metadata.name,
                     container,
                     volume = name,
                     error,

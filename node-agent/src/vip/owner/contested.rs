@@ -117,7 +117,7 @@ impl Owner {
         let (gone, stays) = facts.vips.drain(..).partition(|vip| yielded.contains(&vip.name));
         facts.vips = stays;
         let gone: Vec<Vip> = gone;
-        let why = || ("Yielded", "somebody else has it, and the API was silent meanwhile".to_owned());
+        let why = || ("Yielded", "another host claimed it while the API was unreachable".to_owned());
         unusable.extend(gone.into_iter().map(|vip| (vip.name, why())));
     }
 

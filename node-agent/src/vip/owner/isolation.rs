@@ -30,9 +30,7 @@ impl Owner {
                 tracing::info!("the API is silent, but a router or a node answers: the VIPs stay")
             }
             (true, true) => {
-                tracing::info!(
-                    "a router or a node answers again: the VIPs that nobody else has are taken back"
-                );
+                tracing::info!("a router or a node answers again, restoring the VIPs that no other host has");
             }
             (false, false) => {
                 tracing::warn!("this node is cut off: its VIPs are taken down");

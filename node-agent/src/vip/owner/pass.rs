@@ -313,7 +313,7 @@ impl Owner {
             if before.get(key) != says.get(key) {
                 for (gateway, standing) in &plan.gateways {
                     if let Some(why) = &standing.refused {
-                        tracing::error!(gateway, %why, "a gateway is refused on this node");
+                        tracing::error!(gateway, %why, "failed to apply a VipGateway on this node, skipping it");
                     } else if !standing.unusable.is_empty() {
                         tracing::warn!(gateway, pods = ?standing.unusable, "pods of a gateway cannot be reached, skipping them");
                     }
