@@ -77,11 +77,12 @@ fn listed(service: &Service) -> bool {
 
 /// Builds the facts.
 pub(crate) fn facts(objects: &Objects, manager: &str, now: Timestamp) -> Facts {
-    let mut endpoints: BTreeMap<(String, String), Vec<EndpointFact>> = BTreeMap::new();
+    // Most Services have no VIP, and their endpoints are never read.
+    let mut slices: BTreeMap<(&str, &str), Vec<&EndpointSlice>> = BTreeMap::new();
     for slice in &objects.slices {
         let Some(service) = slice.labels().get(SERVICE_NAME) else { continue };
-        let key = (slice.namespace().unwrap_or_default(), service.clone());
-        endpoints.entry(key).or_default().extend(slice.endpoints.iter().flatten().filter_map(endpoint));
+        let namespace = slice.metadata.namespace.as_deref().unwrap_or_default();
+        slices.entry((namespace, service.as_str())).or_default().push(slice.as_ref());
     }
     let (lives, silence) = liveness::judge(&objects.leases, now);
     let services = objects.services.iter().filter(|service| objects.asks(service) && !deleting(&***service));
@@ -110,8 +111,10 @@ pub(crate) fn facts(objects: &Objects, manager: &str, now: Timestamp) -> Facts {
         namespaces: objects.namespaces.iter().map(|one| (one.name_any(), one.labels().clone())).collect(),
         services: services
             .map(|found| {
-                let key = (found.namespace().unwrap_or_default(), found.name_any());
-                service(found, objects.balances(found), endpoints.remove(&key).unwrap_or_default())
+                let (namespace, name) = (found.namespace().unwrap_or_default(), found.name_any());
+                let own = slices.get(&(namespace.as_str(), name.as_str())).into_iter().flatten();
+                let endpoints = own.flat_map(|slice| slice.endpoints.iter().flatten()).filter_map(endpoint);
+                service(found, objects.balances(found), endpoints.collect())
             })
             .collect(),
         guards: objects
