@@ -65,7 +65,10 @@ impl Kind {
 
     /// The kind of a resource, if it is one of these.
     pub fn of_resource(group: &str, plural: &str) -> Option<Self> {
-        Self::ALL.into_iter().find(|kind| kind.resource() == (group, plural))
+        Self::ALL
+            .into_iter()
+            .filter(|kind| kind.resource().1 == plural)
+            .find(|kind| kind.resource().0 == group)
     }
 }
 

@@ -1,7 +1,9 @@
 //! Turns stored JSON into protobuf in one pass, without a tree. The bytes are those that [`super::to_protobuf`] makes of
 //! the parsed object.
 
+use std::collections::btree_map;
 use std::ops::Range;
+use std::sync::Arc;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
@@ -10,7 +12,7 @@ use serde_json::Value;
 use super::varint::{put_bytes, put_number, put_varint};
 use super::{MAGIC, write};
 use crate::json::Scanner;
-use crate::schema::{Schema, Type, TypeName, Wire};
+use crate::schema::{Property, Schema, Type, TypeName, Wire};
 
 /// The number of an envelope's `raw`, and also of the `items` of every list.
 const OBJECT_FIELD: u32 = 2;
@@ -25,8 +27,8 @@ pub fn transcode(schema: &Schema, json: &[u8]) -> Option<Vec<u8>> {
     let start = transcoder.begin(OBJECT_FIELD);
     transcoder.message(schema, &mut Scanner::new(json)?)?;
     transcoder.end(start);
-    transcoder.out.shrink_to_fit();
-    Some(transcoder.out)
+    // A copy, because an allocator may shrink a buffer without giving up any of it. The buffer serves the next object.
+    Some(transcoder.out.as_slice().to_vec())
 }
 
 /// The body for one object that [`transcode`] has encoded.
@@ -59,6 +61,29 @@ fn envelope_start(api_version: &str, kind: &str) -> Vec<u8> {
 /// The tag of a length-delimited field.
 fn delimited(number: u32) -> u64 {
     (u64::from(number) << 3) | 2
+}
+
+/// Finds the properties of a type in one pass, as long as they are asked for in the order of their names. Stored JSON has
+/// that order.
+struct Properties<'a> {
+    schema: &'a Schema,
+    rest: btree_map::Iter<'a, Arc<str>, Property>,
+}
+
+impl<'a> Properties<'a> {
+    fn of(schema: &'a Schema) -> Self {
+        Self { schema, rest: schema.properties.iter() }
+    }
+
+    fn find(&mut self, name: &str) -> Option<&'a Property> {
+        match self.rest.find(|&(known, _)| **known == *name) {
+            Some((_, property)) => Some(property),
+            None => {
+                self.rest = self.schema.properties.iter();
+                self.schema.property(name)
+            }
+        }
+    }
 }
 
 #[derive(Default)]
@@ -94,9 +119,10 @@ impl Transcoder {
             return scanner.skip().map(drop);
         }
         let (object, start, first) = (*scanner, self.out.len(), self.fields.len());
+        let mut properties = Properties::of(schema);
         let mut more = scanner.open(b'{')?;
         while more {
-            let property = schema.property(&scanner.key()?).filter(|property| property.number > 0);
+            let property = properties.find(&scanner.key()?).filter(|property| property.number > 0);
             match property {
                 Some(property) if scanner.peek()? != b'n' => {
                     let from = self.out.len();
