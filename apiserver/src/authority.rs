@@ -31,8 +31,8 @@ pub(crate) struct Pki {
     /// Raised when there is a new [`Trust`].
     pub(crate) changed: Signal,
 
-    /// Why the other servers' clocks show that this one is wrong.
-    skew: Mutex<Option<String>>,
+    /// What the clocks of the other live servers showed last.
+    other_clocks: Mutex<Vec<jiff::Timestamp>>,
 }
 
 /// One [`State`], parsed.
@@ -109,7 +109,7 @@ impl Pki {
             current: RwLock::new(Arc::new(trust)),
             changed: Signal::default(),
 
-            skew: Mutex::default(),
+            other_clocks: Mutex::default(),
         })
     }
 

@@ -40,7 +40,14 @@ impl Pki {
     /// 503 with the reason.
     pub(crate) fn check_clock(&self, now: SystemTime) -> Result<(), Failure> {
         let reason = match pki::check_clock(now, Some(&self.trust().signer_info)) {
-            Ok(()) => self.skew.lock().unwrap_or_else(PoisonError::into_inner).clone(),
+            // Compared at each use, because the clock may have jumped since the others' were noted.
+            Ok(()) => {
+                let others = self.other_clocks.lock().unwrap_or_else(PoisonError::into_inner);
+                let is_wrong = Timestamp::try_from(now).is_ok_and(|now| is_outvoted(now, &others));
+                is_wrong.then(|| {
+                    "its clock is more than an hour from those of most servers: set the clock".to_owned()
+                })
+            }
             Err(error) => Some(error.to_string()),
         };
         reason.map_or(Ok(()), |reason| {
@@ -53,10 +60,9 @@ impl Pki {
         self.check_clock(now).map(|()| self.trust().signer.clone())
     }
 
-    /// Compares `now` with the times that the other live servers have just shown.
-    pub(crate) fn compare_clocks(&self, now: Timestamp, others: &[Timestamp]) {
-        let reason = || "its clock is more than an hour from those of most servers: set the clock".to_owned();
-        *self.skew.lock().unwrap_or_else(PoisonError::into_inner) = is_outvoted(now, others).then(reason);
+    /// Notes the times that the other live servers have just shown.
+    pub(crate) fn note_clocks(&self, others: Vec<Timestamp>) {
+        *self.other_clocks.lock().unwrap_or_else(PoisonError::into_inner) = others;
     }
 }
 
@@ -71,6 +77,15 @@ fn is_outvoted(now: Timestamp, others: &[Timestamp]) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_jump_of_the_clock_is_noticed_at_once() {
+        let (directory, now) = (tempfile::tempdir().unwrap(), SystemTime::now());
+        let pki = Pki::open(directory.path(), now).unwrap();
+        pki.note_clocks(vec![Timestamp::try_from(now).unwrap(); 2]);
+        assert!(pki.signer(now).is_ok());
+        assert!(pki.signer(now + Duration::from_secs(2 * 3600)).is_err());
+    }
 
     #[test]
     fn only_a_majority_that_agrees_outvotes_a_clock() {

@@ -26,7 +26,7 @@ pub(crate) async fn follow(api: Arc<Api>, stop: CancellationToken) {
         loop {
             let (view, now) = (api.replica.view(), api.clock.now());
             api.open_streams.close_withdrawn(&api.pki.trust(), &view);
-            api.pki.compare_clocks(now, &api.servers.clocks_of_others(&api.replica, &view, now));
+            api.pki.note_clocks(api.servers.clocks_of_others(&api.replica, &view, now));
             let (record, mut failure) = (RECORD.read(&view), None);
             if applied.as_ref() != Some(&record) {
                 match apply(&api, &record).await {
