@@ -33,6 +33,7 @@ FORMATS = {
     "backup": "apiserver/cluster/src/backup.rs",
     "encryption": "apiserver/cluster/src/encryption/keys.rs",
     "agent-state": "node-agent/src/vip/state.rs",
+    "pod-checkpoint": "node-agent/kubelet/src/checkpoint.rs",
     "raft-messages": "apiserver/raft/src/message.rs",
 }
 CLUSTER = Path("/run/litek8s/dev/default")
@@ -176,6 +177,24 @@ def store_cluster(binary: Path, out: Path) -> list[bytes]:
     return secrets + remove_secrets(out)
 
 
+def store_pod(binary: Path, out: Path) -> None:
+    """Runs a pod in a new dev cluster, and copies the files with which a restarted agent goes on with it."""
+    run(binary, "dev", "up", "--nodes", "1")
+    try:
+        run(binary, "dev", "load", ROOT / ".tools/images/busybox.tar")
+        kubectl("apply --server-side --filename -", (RELEASES / "pod.yaml").read_text())
+        kubectl("wait --for condition=Ready --timeout 120s pod/running")
+        uid = kubectl("get pod running --output jsonpath={.metadata.uid}")
+        node = CLUSTER / "nodes/node-1"
+        policy = node / "network-policy.json"
+        wait_for("the policy", lambda: policy.exists() and uid in policy.read_text())
+        out.mkdir()
+        for path in (node / "pods" / uid / "checkpoint.json", node / "pods.json", policy):
+            (out / path.name).write_text(path.read_text() + "\n")
+    finally:
+        run(binary, "dev", "down")
+
+
 def hide_machine() -> None:
     """The Node of a fixture does not tell which machine recorded it."""
     run("mount", "-t", "tmpfs", "tmpfs", "/run")
@@ -206,6 +225,7 @@ def record(name: str, binary: Path) -> None:
             if any(secret in content or base64.b64encode(secret) in content for secret in secrets):
                 sys.exit(f"{path.relative_to(out)} holds a secret: extend remove_secrets")
         fixture.mkdir()
+        store_pod(binary, fixture / "pod")
         run("tar", "--numeric-owner", "--sort=name", "-C", out, "-czf", fixture / "stored.tar.gz", ".")
     (fixture / "cli.txt").write_text("".join(f"{line}\n" for line in command_line(binary)))
     (fixture / "formats.txt").write_text("".join(f"{line}\n" for line in format_versions()))

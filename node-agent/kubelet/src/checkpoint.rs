@@ -75,3 +75,32 @@ pub(crate) fn remove_pod_files(pod_dir: &Path) -> io::Result<()> {
     log_files::remove(&pod_dir.file_name().unwrap_or_default().to_string_lossy())?;
     litek8s_volume::remove::tree(pod_dir, litek8s_volume::remove::Mounts::Unmount).map_err(io::Error::other)
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_checkpoints_of_releases_are_read() {
+        let releases =
+            std::fs::read_dir(concat!(env!("CARGO_MANIFEST_DIR"), "/../../compat/releases")).unwrap();
+        let all = releases.map(|release| release.unwrap().path().join("pod"));
+        let directories: Vec<_> = all.filter(|directory| directory.is_dir()).collect();
+        assert!(!directories.is_empty());
+        for directory in directories {
+            let text = std::fs::read_to_string(directory.join(FILE)).unwrap();
+            let Checkpoint { pod, state, .. } = Checkpoint::decode(&text).unwrap();
+            assert_eq!(pod.metadata.name.as_deref(), Some("running"));
+            let stored: serde_json::Value = serde_json::from_str(&text).unwrap();
+            assert_kept(&stored["state"], &serde_json::to_value(state).unwrap());
+        }
+    }
+
+    /// A later release may add fields.
+    fn assert_kept(old: &serde_json::Value, new: &serde_json::Value) {
+        match old.as_object() {
+            Some(fields) => fields.iter().for_each(|(name, old)| assert_kept(old, &new[name])),
+            None => assert_eq!(old, new),
+        }
+    }
+}

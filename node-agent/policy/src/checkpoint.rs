@@ -95,6 +95,20 @@ fn local_part(objects: &Objects) -> Id {
 mod tests {
     use super::*;
 
+    #[test]
+    fn the_policies_of_releases_are_read() {
+        let releases =
+            std::fs::read_dir(concat!(env!("CARGO_MANIFEST_DIR"), "/../../compat/releases")).unwrap();
+        let all = releases.map(|release| release.unwrap().path().join("pod"));
+        let directories: Vec<_> = all.filter(|directory| directory.is_dir()).collect();
+        assert!(!directories.is_empty());
+        for directory in directories {
+            let rules = Checkpoint::new(&directory).load().unwrap();
+            assert_eq!(rules.policies.len(), 1);
+            assert!(rules.pods.values().any(|pod| pod.name == "running"), "{rules:?}");
+        }
+    }
+
     #[tokio::test]
     async fn the_last_state_comes_back_and_a_damaged_file_is_not_an_empty_one() {
         let directory = tempfile::tempdir().unwrap();

@@ -332,3 +332,22 @@ pub(crate) async fn remove(state_dir: &Path) -> anyhow::Result<()> {
     }
     Ok(())
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_assignments_of_releases_are_read() {
+        let releases = std::fs::read_dir(concat!(env!("CARGO_MANIFEST_DIR"), "/../compat/releases")).unwrap();
+        let all = releases.map(|release| release.unwrap().path().join("pod"));
+        let directories: Vec<_> = all.filter(|directory| directory.is_dir()).collect();
+        assert!(!directories.is_empty());
+        for directory in directories {
+            let stored = load(&directory.join(FILE)).unwrap();
+            let pod = stored.book.pods().iter().find(|pod| !pod.ports.is_empty()).unwrap();
+            assert!(pod.routed && !pod.given.is_empty(), "{pod:?}");
+            assert_eq!(pod.given.len(), stored.networks.len());
+        }
+    }
+}
