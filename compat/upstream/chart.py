@@ -5,6 +5,7 @@ Needs root. The clusters are made of namespaces that have no way out; nothing of
 
 import argparse
 import contextlib
+import functools
 import signal
 import sys
 import tempfile
@@ -14,7 +15,7 @@ from pathlib import Path
 from typing import Concatenate, ParamSpec, TypeVar
 
 import checks
-from release import Release, build_image
+from release import CHART, Release, build_image, package
 from upstream_cluster import Cluster, Settings, eventually, expect
 
 P = ParamSpec("P")
@@ -88,6 +89,14 @@ def a_lost_node(release: Release) -> None:
     step(checks.controllers_apart, release)
 
 
+def packaged(release: Release) -> None:
+    """The image and the chart of `make dist`. The image's tag is the chart's default."""
+    release.cluster.add_nodes(1)
+    step(Release.install, release, "image.tag=")
+    for check in (checks.pod_network, checks.ingress, checks.uninstall):
+        step(check, release)
+
+
 Scenario = Callable[[Release], None]
 SCENARIOS: dict[Scenario, Settings] = {
     beside_a_pod_network: Settings(),
@@ -97,16 +106,17 @@ LONG_SCENARIOS: dict[Scenario, Settings] = {
     one_node: Settings(),
     three_nodes_in_a_mesh: Settings(pod_network=False, proxy_mode="iptables"),
     a_lost_node: Settings(node_grace_period="50s"),
+    packaged: Settings(),
 }
 
 
-def play(scenario: Scenario, settings: Settings, image: Path) -> None:
+def play(scenario: Scenario, settings: Settings, image: Path, chart: Path) -> None:
     print(f"{scenario.__name__}: {scenario.__doc__}", flush=True)
     started = time.monotonic()
     with tempfile.TemporaryDirectory(dir=image.parent) as directory, contextlib.ExitStack() as cleanup:
         cluster = Cluster(settings, image, Path(directory), cleanup)
         try:
-            scenario(Release(cluster))
+            scenario(Release(cluster, chart))
         except Exception:
             cluster.describe()
             raise
@@ -124,9 +134,11 @@ def main() -> None:
     usual = [scenario.__name__ for scenario in SCENARIOS]
     # /tmp may be a tmpfs, which is no place for images.
     with tempfile.TemporaryDirectory(prefix="litek8s-upstream-", dir="/var/tmp") as directory:
-        image = build_image(arguments.binary.resolve(), Path(directory))
+        binary = arguments.binary.resolve()
+        image = functools.cache(lambda: build_image(binary, Path(directory)))
         for name in [arguments.only] if arguments.only else everything if arguments.long else usual:
-            play(*everything[name], image)
+            files = package(binary, Path(directory, "dist")) if name == packaged.__name__ else (image(), CHART)
+            play(*everything[name], *files)
 
 
 if __name__ == "__main__":

@@ -1,6 +1,7 @@
 """The chart in a cluster, handled with the commands of docs/install.md, and the workloads that the checks use."""
 
 import os
+import sys
 from dataclasses import dataclass
 from pathlib import Path
 
@@ -9,6 +10,7 @@ from hosts import run
 from upstream_cluster import HERE, PODS, SERVICES, TIMEOUT, Cluster, condition, eventually, expect
 
 ROOT = HERE.parent.parent
+CHART = ROOT / "charts/litek8s"
 IMAGE = "localhost/litek8s:test"
 VIPS = "/apis/netwrangler.dev/v1"
 APPS = "/apis/apps/v1/namespaces/vips"
@@ -28,6 +30,14 @@ def build_image(binary: Path, directory: Path) -> Path:
     return archive
 
 
+def package(binary: Path, directory: Path) -> tuple[Path, Path]:
+    """The image and the chart as `make dist` writes them."""
+    directory.mkdir()
+    run("strip", "-o", directory / "litek8s", binary)
+    run(sys.executable, ROOT / "scripts/dist.py", "--only=image", "--only=chart", directory, directory / "litek8s")
+    return next(directory.glob("*.tar")), next(directory.glob("*.tgz"))
+
+
 @dataclass(frozen=True)
 class Pod:
     name: str
@@ -39,8 +49,8 @@ class Pod:
 class Release:
     """The release `suite` in the namespace `vips`."""
 
-    def __init__(self, cluster: Cluster) -> None:
-        self.cluster, self.upgrades = cluster, 0
+    def __init__(self, cluster: Cluster, chart: Path = CHART) -> None:
+        self.cluster, self.chart, self.upgrades = cluster, chart, 0
 
     def _environment(self) -> list[str]:
         return ["env", "-i", f"PATH={os.environ['PATH']}", f"HOME={self.cluster.directory}"]
@@ -58,7 +68,7 @@ class Release:
         self.cluster.apply("v1/Namespace", "vips", {}, labels={"pod-security.kubernetes.io/enforce": "privileged"})
         repository, _, tag = IMAGE.partition(":")
         settings = ",".join([f"image.repository={repository}", f"image.tag={tag}", *values])
-        notes = self.helm("install", "suite", ROOT / "charts/litek8s", f"--set={settings}")
+        notes = self.helm("install", "suite", self.chart, f"--set={settings}")
         self.await_rollout()
         return notes
 
@@ -66,9 +76,7 @@ class Release:
         """Replaces every pod."""
         self.upgrades += 1
         labels = [f"{part}.podLabels.upgrade=u{self.upgrades}" for part in ("agent", "controllers")]
-        self.helm(
-            "upgrade", "suite", ROOT / "charts/litek8s", "--reuse-values", f"--set={','.join([*labels, *values])}"
-        )
+        self.helm("upgrade", "suite", self.chart, "--reuse-values", f"--set={','.join([*labels, *values])}")
         self.await_rollout()
 
     def await_rollout(self) -> None:
