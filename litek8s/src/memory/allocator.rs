@@ -5,7 +5,8 @@
 //! an agent's. Agents run on every machine, and use the C library's allocator, as do the pods' supervisors.
 
 use std::alloc::{GlobalAlloc, Layout, System};
-use std::sync::LazyLock;
+use std::sync::{LazyLock, Mutex};
+use std::time::Duration;
 
 use mimalloc::MiMalloc;
 
@@ -33,12 +34,32 @@ unsafe extern "C" {
 /// Returns freed memory to the operating system.
 pub(super) fn collect() {
     if *IS_AGENT {
-        // SAFETY: there are no preconditions. Other C libraries return memory when it is freed.
-        #[cfg(target_env = "gnu")]
-        let _ = unsafe { libc::malloc_trim(0) };
+        if is_trim_due() {
+            // SAFETY: there are no preconditions. Other C libraries return memory when it is freed.
+            #[cfg(target_env = "gnu")]
+            let _ = unsafe { libc::malloc_trim(0) };
+        }
     } else {
         mi_collect(false);
     }
+}
+
+/// Whether the process has worked enough since the last trim. A trim covers all threads and makes a system call for every
+/// free range, also for those that it has returned before.
+fn is_trim_due() -> bool {
+    /// Processor time: that of two pods' starts, or of an idle agent in ten seconds.
+    const WORK: Duration = Duration::from_millis(40);
+    static TRIMMED_AT: Mutex<Duration> = Mutex::new(Duration::ZERO);
+    let mut time = libc::timespec { tv_sec: 0, tv_nsec: 0 };
+    // SAFETY: the pointer is valid. After an error the time stays zero.
+    unsafe { libc::clock_gettime(libc::CLOCK_PROCESS_CPUTIME_ID, &raw mut time) };
+    let used = Duration::new(time.tv_sec.try_into().unwrap_or(0), time.tv_nsec.try_into().unwrap_or(0));
+    let Ok(mut trimmed_at) = TRIMMED_AT.try_lock() else { return false };
+    let is_due = used >= *trimmed_at + WORK;
+    if is_due {
+        *trimmed_at = used;
+    }
+    is_due
 }
 
 /// Its functions are not inlined: the choice would be repeated in the code of every allocation.
