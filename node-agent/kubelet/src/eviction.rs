@@ -105,17 +105,26 @@ impl Eviction {
         }
     }
 
-    /// A sample, and the signals that are below their thresholds after unused images were removed.
+    /// A sample, and the signals that are below their thresholds after unused images were removed. With such a signal,
+    /// the sample has the pods.
     async fn measure(&self) -> Option<(Sample, Vec<(Signal, Supply)>)> {
-        let first = self.sample().await?;
-        let disk = first.1.iter().any(|(signal, _)| matches!(signal, Signal::Disk | Signal::Inodes));
-        if disk && self.host.images.reclaim().await > 0 { self.sample().await } else { Some(first) }
+        let first = self.sample(Sampler::sample_node).await?;
+        if first.1.is_empty() {
+            return Some(first);
+        }
+        if first.1.iter().any(|(signal, _)| matches!(signal, Signal::Disk | Signal::Inodes)) {
+            self.host.images.reclaim().await;
+        }
+        self.sample(Sampler::sample).await
     }
 
-    async fn sample(&self) -> Option<(Sample, Vec<(Signal, Supply)>)> {
+    async fn sample(
+        &self,
+        take: fn(&Sampler, &Host) -> std::io::Result<Sample>,
+    ) -> Option<(Sample, Vec<(Signal, Supply)>)> {
         let (host, sampler) = (self.host.clone(), self.sampler.clone());
         let (sample, pids) =
-            tokio::task::spawn_blocking(move || (sampler.sample(&host), machine::pids())).await.ok()?;
+            tokio::task::spawn_blocking(move || (take(&sampler, &host), machine::pids())).await.ok()?;
         let sample = sample.inspect_err(|error| tracing::warn!(%error, "failed to measure the node's memory and disk, skipping this eviction check")).ok()?;
         let mut signals = vec![
             (Signal::Memory, sample.memory),

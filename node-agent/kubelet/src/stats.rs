@@ -19,6 +19,8 @@ pub(crate) use summary::summary;
 
 /// The shortest time over which a rate of CPU use is computed, where counters that old exist.
 const WINDOW: SignedDuration = SignedDuration::from_secs(5);
+/// The age at which the counters of pods are read although nobody asks for them. Scrapes come a little more often.
+const REFRESH: SignedDuration = SignedDuration::from_secs(18);
 /// The key of the node among the IDs of containers and the UIDs of pods.
 const NODE: &str = "";
 
@@ -59,6 +61,17 @@ struct Counters {
 pub(crate) struct Sampler(Mutex<[Counters; 2]>);
 
 impl Sampler {
+    /// A sample that may lack the pods. They are read only when their rates would otherwise cover too long a time.
+    pub(crate) fn sample_node(&self, host: &Host) -> io::Result<Sample> {
+        let (time, newest) =
+            (Timestamp::now(), self.0.lock().unwrap_or_else(PoisonError::into_inner)[1].time);
+        if time.duration_since(newest).abs() >= REFRESH {
+            return self.sample(host);
+        }
+        let usage = host.runtime.stats().map_err(io::Error::other)?.node;
+        Sample::new(host, time, Reading { usage, nano_cores: None }, Vec::new())
+    }
+
     /// Blocks, for a few small files of each container.
     pub(crate) fn sample(&self, host: &Host) -> io::Result<Sample> {
         let mut earlier = self.0.lock().unwrap_or_else(PoisonError::into_inner);
@@ -91,9 +104,15 @@ impl Sampler {
             earlier.swap(0, 1);
             earlier[1] = now;
         }
+        Sample::new(host, time, node, pods)
+    }
+}
+
+impl Sample {
+    fn new(host: &Host, time: Timestamp, node: Reading, pods: Vec<PodSample>) -> io::Result<Self> {
         let capacity = unsigned(host.context.capacity.get(MEMORY));
         let memory = Supply { capacity, available: capacity.saturating_sub(node.usage.working_set_bytes) };
-        Ok(Sample { time, node, memory, disk: machine::file_system(&host.state_dir)?, pods })
+        Ok(Self { time, node, memory, disk: machine::file_system(&host.state_dir)?, pods })
     }
 }
 
