@@ -22,7 +22,9 @@ pub fn enable_forwarding(namespace: &Netns, family: Family) -> Result<bool, Kern
         Family::V4 => ("net.ipv4.ip_forward", || replace(Path::new(IPV4), "0", "1")),
         Family::V6 => ("net.ipv6.conf.all.forwarding", enable_ipv6),
     };
-    namespace.run(enable)?.map_err(|source| KernelError::Refused { what: format!("sysctl {key}=1"), source })
+    namespace
+        .within(enable)?
+        .map_err(|source| KernelError::Refused { what: format!("sysctl {key}=1"), source })
 }
 
 fn enable_ipv6() -> io::Result<bool> {

@@ -229,6 +229,8 @@ impl Links {
         let index = self.get(name).await?.index;
         let mut request = AddressMessage::default();
         request.header.family = AddressFamily::Unspec;
+        // With strict checking, the kernel then does not visit the links of all pods.
+        request.header.index = index;
         let all = self.rtnl.dump(RouteNetlinkMessage::GetAddress(request), "addresses").await?;
         let mut found = Vec::new();
         for message in all {

@@ -202,6 +202,11 @@ impl Netns {
         })
     }
 
+    /// Like [`Netns::run`], but on the calling thread if that is in the namespace. `work` must not change its thread.
+    pub(crate) fn within<T: Send>(&self, work: impl FnOnce() -> T + Send) -> Result<T, KernelError> {
+        if self.is_current().unwrap_or(false) { Ok(work()) } else { self.run(work) }
+    }
+
     /// Returns a command that will start in the namespace. As with [`Netns::enter`], this needs no privilege if the
     /// spawning thread is there already. The namespace may be dropped before the command is spawned.
     ///
@@ -221,7 +226,7 @@ impl Netns {
     /// When the sysctl does not exist.
     pub fn read_sysctl(&self, key: &str) -> Result<String, KernelError> {
         let path = sysctl_path(key);
-        let read = self.run(|| fs::read_to_string(&path))?;
+        let read = self.within(|| fs::read_to_string(&path))?;
         let text = read.map_err(|source| KernelError::Refused { what: format!("sysctl {key}"), source })?;
         Ok(text.trim().to_owned())
     }
@@ -232,7 +237,7 @@ impl Netns {
     /// When the sysctl does not exist or the kernel refuses the value.
     pub fn write_sysctl(&self, key: &str, value: &str) -> Result<(), KernelError> {
         let path = sysctl_path(key);
-        self.run(|| fs::write(&path, value))?
+        self.within(|| fs::write(&path, value))?
             .map_err(|source| KernelError::Refused { what: format!("sysctl {key}={value}"), source })
     }
 

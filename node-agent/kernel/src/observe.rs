@@ -77,7 +77,7 @@ pub(crate) async fn tunnels(
 }
 
 fn read_interfaces(namespace: &Netns, links: &[Link]) -> Result<BTreeMap<String, Interface>, KernelError> {
-    namespace.run(|| {
+    namespace.within(|| {
         let all_filter = number("all", "rp_filter");
         let all_ignore = number("all", "arp_ignore");
         let all_marked = number("all", "src_valid_mark");

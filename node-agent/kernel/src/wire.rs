@@ -233,7 +233,7 @@ pub(crate) struct NetfilterSocket {
 
 impl NetfilterSocket {
     pub(crate) fn open(namespace: &Netns) -> Result<Self, KernelError> {
-        namespace.run(Self::open_here)?.map_err(KernelError::Socket)
+        namespace.within(Self::open_here)?.map_err(KernelError::Socket)
     }
 
     fn open_here() -> io::Result<Self> {
