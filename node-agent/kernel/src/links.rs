@@ -362,6 +362,17 @@ pub(crate) async fn link_named(rtnl: &Rtnl, name: &str) -> Result<Link, KernelEr
     }
 }
 
+/// The link with that index; `None` if it is gone.
+pub(crate) async fn link_at(rtnl: &Rtnl, index: u32) -> Result<Option<Link>, KernelError> {
+    let mut request = LinkMessage::default();
+    request.header.index = index;
+    match rtnl.ask(RouteNetlinkMessage::GetLink(request), || format!("link show ifindex {index}")).await {
+        Ok(RouteNetlinkMessage::NewLink(message)) => Ok(link_of(&message)),
+        Err(error) if error.raw_os_error() != Some(libc::ENODEV) => Err(error),
+        _ => Ok(None),
+    }
+}
+
 /// [`KernelError::NoLink`] in place of the kernel's `ENODEV`.
 fn no_link(error: KernelError, name: &str) -> KernelError {
     match error {

@@ -23,7 +23,7 @@ use rtnetlink::packet_route::route::{
 };
 use rtnetlink::packet_route::{AddressFamily, RouteNetlinkMessage};
 
-use crate::links::{Link, address_message, allow_forwarding, delete_link, link_named, list_links};
+use crate::links::{Link, address_message, allow_forwarding, delete_link, link_at, link_named};
 use crate::routing::ip_of;
 use crate::rtnl::Rtnl;
 use crate::{Counters, KernelError, Netns, TableWatch, TableWriter};
@@ -121,17 +121,20 @@ impl Overlay {
     /// # Errors
     /// When the kernel's state cannot be read.
     pub async fn around(&self) -> Result<Vec<(IpNet, u32)>, KernelError> {
-        let links = list_links(&self.rtnl).await?;
         let request = RouteNetlinkMessage::GetAddress(AddressMessage::default());
-        let mut found = Vec::new();
+        // Only links with such an address are read, and so not those of all pods.
+        let (mut found, mut last) = (Vec::new(), None::<Link>);
         for message in self.rtnl.dump(request, "addresses").await? {
             let RouteNetlinkMessage::NewAddress(message) = message else { continue };
+            if message.header.scope != AddressScope::Universe {
+                continue;
+            }
+            if last.as_ref().is_none_or(|link| link.index != message.header.index) {
+                last = link_at(&self.rtnl, message.header.index).await?;
+            }
             // kube-proxy keeps Service addresses on its dummy interface (`kube-ipvs0`); they belong to no network.
-            let other = |link: &&Link| {
-                link.index == message.header.index && ![DEVICE, IPVS_INTERFACE].contains(&link.name.as_str())
-            };
-            if let Some(link) = links.iter().find(other).filter(|link| link.up)
-                && message.header.scope == AddressScope::Universe
+            let other = |link: &&Link| link.up && ![DEVICE, IPVS_INTERFACE].contains(&link.name.as_str());
+            if let Some(link) = last.as_ref().filter(other)
                 && let Some(address) = local_address(&message)
                 && let Ok(address) = IpNet::new(address, message.header.prefix_len)
             {
