@@ -51,3 +51,6 @@ export function nat(node) {
 export function roles(node) {
   return [node.server && "server", node.relay && "relay", node.cordoned && "cordoned"].filter((role) => role !== false);
 }
+
+/** Orders names with their numbers by value: node-2 comes before node-10. */
+export const byName = new Intl.Collator("en", { numeric: true }).compare;

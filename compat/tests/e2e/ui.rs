@@ -217,3 +217,55 @@ async fn a_dead_nodes_vip_moves(browser: &mut Chromium, cluster: &Cluster) -> Re
     })?;
     browser.sees(".link.broken[data-pair='node-1 node-2']", "")
 }
+
+/// Nodes without agents: `n0` is the relay, and of the others none reaches `n1` directly.
+fn simulated_node(number: u8) -> Value {
+    let (direct, unreachable) = (json!({"state": "direct"}), json!({"state": "unreachable"}));
+    let peers = match number {
+        0 => json!({"*": direct}),
+        1 => json!({"*": unreachable, "n0": direct}),
+        _ => json!({"*": direct, "n1": unreachable}),
+    };
+    json!({"apiVersion": "v1", "kind": "Node",
+        "metadata": {"name": format!("n{number}"), "labels": {"litek8s.dev/relay": (number == 0).to_string()},
+            "annotations": {"litek8s.dev/wireguard-public-key": format!("{number:042}A="),
+                "litek8s.dev/wireguard-peers": peers.to_string()}},
+        "status": {"conditions": [{"type": "Ready", "status": "True"}]}})
+}
+
+#[tokio::test]
+async fn the_relayed_pairs_of_one_node_are_one_line_and_one_item() -> Result<()> {
+    let cluster = Cluster::up("ring", 0).await?;
+    let directory = tempfile::tempdir()?;
+    let kubeconfig = directory.path().join("kubeconfig");
+    cluster.kubectl.ok(&["create", "serviceaccount", "viewer"])?;
+    write_kubeconfig(&cluster.kubectl, &kubeconfig)?;
+    let page = Page::start(&cluster, &kubeconfig, MARKUP)?;
+    let mut browser = Chromium::start()?;
+    browser.open(&page.url)?;
+    browser.sees(".canvas", "No node has joined yet")?;
+
+    cluster.kubectl.apply(&list(&(0..12).map(simulated_node).collect::<Vec<_>>()))?;
+    let shows = |browser: &mut Chromium, lines: u8, text: &str| {
+        within(HANG_GUARD, &format!("{lines} relayed lines and {text:?}"), || {
+            // However long this takes, the Nodes stay ready.
+            let now = std::process::Command::new("date").args(["-u", "+%FT%T.%6NZ"]).output()?.stdout;
+            let now = String::from_utf8(now)?;
+            let lease = |number| {
+                json!({"apiVersion": "coordination.k8s.io/v1", "kind": "Lease",
+                    "metadata": {"name": format!("n{number}"), "namespace": "kube-node-lease"},
+                    "spec": {"renewTime": now.trim()}})
+            };
+            cluster.kubectl.apply(&list(&(0..12u8).map(lease).collect::<Vec<_>>()))?;
+            let drawn = browser.evaluate("document.querySelectorAll('.link.relayed').length")?;
+            let panel = browser.evaluate("document.querySelector('aside').textContent")?;
+            ensure!(drawn == lines && panel.to_string().contains(text), "{drawn} lines, and {panel}");
+            Ok(())
+        })
+    };
+    shows(&mut browser, 1, "10 pairs relayed")?;
+    browser.click("aside a", "n1")?;
+    shows(&mut browser, 11, "Peers")?;
+    ensure!(browser.errors.is_empty(), "{:?}", browser.errors);
+    cluster.passed()
+}

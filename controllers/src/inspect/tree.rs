@@ -17,6 +17,9 @@ use super::paths::{Member, Mesh};
 pub(super) use workloads::Workloads;
 use workloads::{Workload, by_namespace};
 
+/// The most indirect routes that are drawn for one node.
+const MAX_WAYS: usize = 8;
+
 /// What `tree` prints.
 #[derive(Debug, Serialize)]
 pub(super) struct Tree {
@@ -129,7 +132,13 @@ impl Line {
         parts.extend(node.relay.then(|| "relay".to_owned()));
         // The NAT is unknown until the node has asked others for its mapped address.
         parts.extend((node.nat != NatClass::Unknown.reason()).then(|| format!("NAT {}", node.nat)));
-        for (place, way) in node.ways.iter().enumerate() {
+        let mut ways: Vec<&Way> = node.ways.iter().collect();
+        let omitted = ways.len().saturating_sub(MAX_WAYS);
+        if omitted > 0 {
+            ways.sort_by_key(|way| !way.broken);
+            ways.truncate(MAX_WAYS);
+        }
+        for (place, way) in ways.iter().enumerate() {
             let failing = if way.broken && way.route.starts_with("via ") { " (failing)" } else { "" };
             parts.push(format!(
                 "{}{} {}{failing}",
@@ -138,7 +147,8 @@ impl Line {
                 way.route
             ));
         }
-        let ways = node.ways.iter().map(|way| format!("to {} {}: {}", way.to, way.route, way.why));
+        parts.extend((omitted > 0).then(|| format!("and {omitted} more (see -o json)")));
+        let ways = ways.iter().map(|way| format!("to {} {}: {}", way.to, way.route, way.why));
         let below = node.excluded.iter().chain(&node.firewall).chain(&node.low_path_mtu).cloned().chain(ways);
         Self(parts.join(", "), below.map(Self::leaf).collect())
     }
@@ -226,6 +236,24 @@ mod tests {
     └─ Pod lone ImagePullBackOff, on a
 ";
         assert_eq!(tree(&homes("via cloud", &[]), &workloads, Vec::new()).to_string(), expected);
+    }
+
+    #[test]
+    fn of_many_indirect_routes_the_broken_ones_are_drawn_and_the_rest_counted() {
+        let mut nodes = homes("via cloud", &[]);
+        nodes.push(node(
+            "far",
+            &json!({}),
+            &json!({"*": "via cloud", "cloud": "direct", "n9": "unreachable"}),
+            &[],
+        ));
+        nodes.extend((0..10).map(|n| node(&format!("n{n}"), &json!({}), &json!({}), &[])));
+        let text = tree(&nodes, &Workloads::default(), Vec::new()).to_string();
+        let line = text.lines().find(|line| line.contains("Node far")).unwrap();
+        assert!(
+            line.contains("overlay: n9 unreachable, a via") && line.ends_with("and 4 more (see -o json)"),
+            "{line}"
+        );
     }
 
     #[test]

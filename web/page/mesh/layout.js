@@ -1,5 +1,7 @@
 // Where nodes stand: on a ring in the order of their names, so that a change of state moves nothing.
 
+import { byName } from "../format.js";
+
 /**
  * @typedef {object} Place
  * @property {number} x
@@ -35,7 +37,7 @@ export function layout(names, width, height) {
   }
   // Two and four nodes look better level than upright.
   const first = -Math.PI / 2 - (detailed && count % 2 === 0 ? Math.PI / count : 0);
-  const sorted = names.toSorted(new Intl.Collator("en", { numeric: true }).compare);
+  const sorted = names.toSorted(byName);
   const angles = sorted.map((_, index) => first + (2 * Math.PI * index) / count);
   // With an odd number, the lowest nodes are nearer to the centre than the highest one.
   const lowest = detailed && count > 2 ? Math.max(...angles.map(Math.sin)) : 1;

@@ -1,11 +1,12 @@
 // Draws the pairs of the mesh: a line if direct, a path through the relays if relayed, a crossed line if broken.
 
 import { h } from "../dom.js";
-import { quantity, roundTrip, shortened } from "../format.js";
+import { counted, quantity, roundTrip, shortened } from "../format.js";
 import { between, xy } from "./layout.js";
-import { TONES, describe, endsAt } from "./pairs.js";
+import { TONES, describe, endsAt, relaysOf } from "./pairs.js";
 
 /** @import { Layout } from "./layout.js" */
+/** @import { Group } from "./pairs.js" */
 /** @import { PairMetrics } from "../metrics.js" */
 
 /** With more pairs than this (24 nodes), direct ones are drawn only for the node in focus. */
@@ -19,12 +20,17 @@ const BUSY = 20_000;
  * @param {Link[]} pairs @param {Layout} layout @param {PairMetrics} metrics
  * @param {string} focus The node that is selected or pointed at, if any.
  * @param {Set<string>} down The nodes that are not ready. Their pairs are faint, so that other faults stand out.
+ * @param {Group[]} groups A relayed one is drawn as one line to each of its relays, unless its node is in focus.
  */
-export function drawLinks(pairs, layout, metrics, focus, down) {
+export function drawLinks(pairs, layout, metrics, focus, down, groups) {
   const isDown = (/** @type {Link} */ pair) => down.has(pair.a) || down.has(pair.b);
+  const grouped = new Set(groups.flatMap((group) => group.pairs));
+  const isFaint = (/** @type {Link} */ pair) => isDown(pair) || grouped.has(pair);
   const at = (/** @type {string} */ name) => layout.places.get(name) ?? layout.centre;
   const inFocus = (/** @type {Link} */ pair) => endsAt(pair, focus) || pair.via.includes(focus);
-  const exceptions = pairs.filter((pair) => pair.state !== "direct");
+  const bundles = groups.filter(({ state }) => state === "relayed");
+  const bundled = new Set(bundles.flatMap((group) => group.pairs));
+  const exceptions = pairs.filter((pair) => pair.state !== "direct" && (!bundled.has(pair) || endsAt(pair, focus)));
   const faults = exceptions.filter((pair) => pair.state !== "unknown" && !isDown(pair));
   const direct = pairs.filter((pair) => pair.state === "direct" && (pairs.length <= MAX_DRAWN_PAIRS || inFocus(pair)));
 
@@ -50,7 +56,7 @@ export function drawLinks(pairs, layout, metrics, focus, down) {
       "g.link",
       {
         key: `${a} ${b}`,
-        class: [state, TONES[state], isDown(pair) && "down", focus && (inFocus(pair) ? "focus" : "dim")],
+        class: [state, TONES[state], isFaint(pair) && "faint", focus && (inFocus(pair) ? "focus" : "dim")],
         "data-pair": `${a} ${b}`,
         "data-via": pair.via.join(" "),
       },
@@ -60,6 +66,17 @@ export function drawLinks(pairs, layout, metrics, focus, down) {
       layout.detailed && traffic > BUSY && h("path.flow", { d: path, style }),
     );
   };
+
+  /** @param {Group} group */
+  const bundle = ({ node, pairs: own }) =>
+    relaysOf(own).map((relay) =>
+      h(
+        "g.link.relayed.warn.bundle",
+        { key: `${node} via ${relay}`, class: focus && focus !== relay && "dim" },
+        h("title", {}, `${node}: ${counted(own.filter(({ via }) => via.includes(relay)).length, "pair")} via ${relay}`),
+        h("path.route", { d: chord(at(node), at(relay)) }),
+      ),
+    );
 
   /** @param {Link} pair */
   const figures = ({ a, b }) => {
@@ -102,8 +119,9 @@ export function drawLinks(pairs, layout, metrics, focus, down) {
   return [
     pairs.length > 0 &&
       !drawn.length &&
+      !bundles.length &&
       h("text.total", { y: -6, transform: `translate(${xy(layout.centre)})` }, total),
-    h("g.links", {}, drawn.map(line)),
+    h("g.links", {}, drawn.map(line), bundles.flatMap(bundle)),
     h("g.figures", {}, layout.detailed && drawn.filter(isLabelled).map(label)),
   ];
 }

@@ -4,8 +4,10 @@ import { h } from "../dom.js";
 import { counted, nat, roles, shortened } from "../format.js";
 import { changed } from "../route.js";
 import { xy } from "./layout.js";
+import { TONES } from "./pairs.js";
 
 /** @import { Layout, Place } from "./layout.js" */
+/** @import { Group } from "./pairs.js" */
 
 const ICONS = {
   server: "M-9-9h18v7.5h-18zM-9 1.5h18v7.5h-18zM-5.5-5.25h1M-5.5 5.25h1",
@@ -60,14 +62,16 @@ function radialLabel(node, { angle }, distance) {
 /**
  * @param {ClusterNode[]} nodes @param {Layout} layout @param {string} selected
  * @param {(name: string) => void} point Called with the node under the pointer or with the focus, and with "" after it.
+ * @param {Group[]} groups Their nodes get the colour of their pairs.
  */
-export function drawNodes(nodes, layout, selected, point) {
+export function drawNodes(nodes, layout, selected, point, groups) {
   const byName = new Map(nodes.map((node) => [node.name, node]));
   const tabStop = byName.has(selected) ? selected : layout.places.keys().next().value;
   const { radius, detailed } = layout;
   return [...layout.places].map(([name, place]) => {
     const node = /** @type {ClusterNode} */ (byName.get(name));
-    const tone = !node.ready ? "bad" : node.problems.length ? "warn" : "good";
+    const group = groups.find((group) => group.node === name);
+    const tone = !node.ready ? "bad" : group ? TONES[group.state] : node.problems.length ? "warn" : "good";
     const [enter, leave] = [() => point(name), () => point("")];
     const important = node.relay || tone !== "good" || name === selected;
     return h(

@@ -1,5 +1,7 @@
 // All pairs of the mesh. The API lists only those that are not direct.
 
+import { byName } from "../format.js";
+
 /** @param {Cluster} cluster @returns {Link[]} */
 export function allPairs({ nodes, links }) {
   const listed = new Map(links.map((link) => [`${link.a} ${link.b}`, link]));
@@ -25,4 +27,42 @@ export const TONES = { direct: "good", relayed: "warn", broken: "bad", unknown: 
 /** @param {Link} pair @param {string} from The end from which the relays are listed. */
 export function describe({ a, state, via }, from = a) {
   return state === "relayed" ? `via ${(from === a ? via : via.toReversed()).join(", ")}` : state;
+}
+
+/** A node with fewer relayed or broken pairs than this has no group. */
+const MIN_GROUP = 5;
+
+/**
+ * @typedef {object} Group All pairs of one node that have one state. That node is their likely cause.
+ * @property {string} node
+ * @property {Link["state"]} state
+ * @property {Link[]} pairs
+ */
+
+/**
+ * The nodes that account for most broken and relayed pairs, broken first. One hard NAT among 100 nodes makes 99 pairs.
+ * @param {Link[]} links @param {Set<string>} down The nodes that are not ready, whose pairs need no other cause.
+ * @returns {Group[]}
+ */
+export function groupPairs(links, down) {
+  return /** @type {const} */ (["broken", "relayed"]).flatMap((state) => {
+    const all = links.filter((pair) => pair.state === state && !down.has(pair.a) && !down.has(pair.b));
+    /** @type {Group[]} */
+    const groups = [];
+    for (let rest = all; rest.length >= MIN_GROUP; ) {
+      /** @type {Map<string, number>} */
+      const counts = new Map();
+      for (const end of rest.flatMap(({ a, b }) => [a, b])) counts.set(end, (counts.get(end) ?? 0) + 1);
+      const [node, count] = [...counts].reduce((most, next) => (next[1] > most[1] ? next : most));
+      if (count < MIN_GROUP) break;
+      groups.push({ node, state, pairs: all.filter((pair) => endsAt(pair, node)) });
+      rest = rest.filter((pair) => !endsAt(pair, node));
+    }
+    return groups;
+  });
+}
+
+/** The relays of these pairs. @param {Link[]} pairs */
+export function relaysOf(pairs) {
+  return [...new Set(pairs.flatMap((pair) => pair.via))].sort(byName);
 }

@@ -2,7 +2,7 @@
 
 import { use } from "../api.js";
 import { h } from "../dom.js";
-import { age, counted, nat, quantity, roles, roundTrip } from "../format.js";
+import { age, byName, counted, nat, quantity, roles, roundTrip } from "../format.js";
 import {
   banner,
   block,
@@ -17,11 +17,14 @@ import {
   waitingItem,
 } from "../parts.js";
 import { to } from "../route.js";
-import { TONES, describe, endsAt } from "./pairs.js";
+import { TONES, describe, endsAt, groupPairs, relaysOf } from "./pairs.js";
 
+/** @import { Group } from "./pairs.js" */
 /** @import { PairMetrics } from "../metrics.js" */
 
 const MAX_ITEMS = 5;
+/** The states of a pair, the worst first. */
+const STATES = ["broken", "relayed", "unknown", "direct"];
 
 /** @param {Child[]} items @param {string} noun */
 function firstItems(items, noun) {
@@ -54,9 +57,10 @@ function vipItem({ address, namespace, service, node, reason, since, problem }) 
 /** @param {Cluster} cluster @param {Link[]} pairs */
 export function summaryPanel({ nodes, links, vips, waiting, notices }, pairs) {
   const down = nodes.filter((node) => !node.ready);
+  const groups = groupPairs(links, new Set(down.map(({ name }) => name)));
+  const grouped = new Set(groups.flatMap((group) => group.pairs));
   // A node that is down explains all of its pairs.
-  const others = links.filter((pair) => !down.some(({ name }) => endsAt(pair, name)));
-  const order = ["broken", "relayed", "unknown"];
+  const others = links.filter((pair) => !grouped.has(pair) && !down.some(({ name }) => endsAt(pair, name)));
   const nodeItem = (/** @type {ClusterNode} */ { name, ready, problems }) =>
     h(
       "li",
@@ -76,10 +80,23 @@ export function summaryPanel({ nodes, links, vips, waiting, notices }, pairs) {
       ),
       h("p", {}, pair.why),
     );
+  const groupItem = (/** @type {Group} */ { node, state, pairs: own }) => {
+    const cause = nodes.filter(({ name }) => name === node).map(nat);
+    const path = state === "relayed" ? `via ${relaysOf(own).join(", ")}` : own[0].why;
+    return h(
+      "li",
+      { key: `${node}: ${state}` },
+      h("div.line", {}, h("span.grow", {}, nodeLink(node)), pill(TONES[state], `${own.length} pairs ${state}`)),
+      h("p", {}, [...cause, path].filter(Boolean).join("; ")),
+    );
+  };
   const items = [
     ...nodes.filter((node) => !node.ready || node.problems.length).map(nodeItem),
     ...waiting.map(waitingItem),
-    ...others.toSorted((a, b) => order.indexOf(a.state) - order.indexOf(b.state)).map(pairItem),
+    ...STATES.flatMap((wanted) => [
+      ...groups.filter(({ state }) => state === wanted).map(groupItem),
+      ...others.filter(({ state }) => state === wanted).map(pairItem),
+    ]),
   ];
   const calm = pairs.length ? "All nodes are ready, and every pair is direct." : "All nodes are ready.";
   const newest = vips.toSorted((a, b) => (b.since ?? 0) - (a.since ?? 0));
@@ -104,8 +121,9 @@ export function nodePanel(node, cluster, pairs, metrics) {
   const { name } = node;
   const own = pairs.filter((pair) => endsAt(pair, name));
   const vips = cluster.vips.filter((vip) => vip.node === name);
+  const peerOf = (/** @type {Link} */ pair) => (pair.a === name ? pair.b : pair.a);
   const row = (/** @type {Link} */ pair) => {
-    const peer = pair.a === name ? pair.b : pair.a;
+    const peer = peerOf(pair);
     const [time, traffic] = pair.state === "direct" ? [metrics.roundTrip(name, peer), metrics.traffic(name, peer)] : [];
     return h(
       "tr",
@@ -116,7 +134,9 @@ export function nodePanel(node, cluster, pairs, metrics) {
       h("td.number", {}, traffic !== undefined && quantity(traffic, "B/s")),
     );
   };
-  const exceptionsFirst = own.toSorted((a, b) => Number(a.state === "direct") - Number(b.state === "direct"));
+  const exceptionsFirst = own.toSorted(
+    (a, b) => STATES.indexOf(a.state) - STATES.indexOf(b.state) || byName(peerOf(a), peerOf(b)),
+  );
   return card(
     name,
     [node.ready ? pill("good", "ready") : pill("bad", "not ready"), closeLink({ node: "" })],

@@ -39,6 +39,11 @@ function item({ severity, object, reason, message, cure }) {
     {},
     h("div.line", {}, pill(TONES[severity], severity), h("strong", {}, object), h("span.muted.grow", {}, reason)),
     h("p", {}, message),
-    cure && h("p.cure", {}, cure),
+    cure && h("p.cure", {}, withCode(cure)),
   );
+}
+
+/** Shows the parts between backticks as code. @param {string} text */
+function withCode(text) {
+  return text.split("`").map((part, index) => (index % 2 ? h("code", {}, part) : part));
 }

@@ -6,7 +6,7 @@ import { counted } from "../format.js";
 import { layout } from "../mesh/layout.js";
 import { MAX_DRAWN_PAIRS, drawLinks } from "../mesh/links.js";
 import { drawNodes, drawVips } from "../mesh/nodes.js";
-import { allPairs, countOf } from "../mesh/pairs.js";
+import { allPairs, countOf, groupPairs } from "../mesh/pairs.js";
 import { nodePanel, summaryPanel } from "../mesh/panel.js";
 import { NO_PAIR_METRICS, pairMetrics } from "../metrics.js";
 import { arrowKeys, empty, missing, notices } from "../parts.js";
@@ -44,7 +44,7 @@ export function meshView(cluster) {
 }
 
 /** @param {Cluster} cluster @param {Link[]} pairs @param {PairMetrics} metrics @param {string} selected */
-function picture({ nodes, vips, notices }, pairs, metrics, selected) {
+function picture({ nodes, links, vips, notices }, pairs, metrics, selected) {
   if (!nodes.length) return empty(missing(notices, "Node") ?? "No node has joined yet.");
   if (!size.width) return null;
   const plan = layout(
@@ -53,6 +53,7 @@ function picture({ nodes, vips, notices }, pairs, metrics, selected) {
     size.height,
   );
   const down = new Set(nodes.filter((node) => !node.ready).map(({ name }) => name));
+  const groups = plan.detailed ? [] : groupPairs(links, down);
   const point = (/** @type {string} */ name) => {
     pointed = name;
     redraw();
@@ -67,8 +68,8 @@ function picture({ nodes, vips, notices }, pairs, metrics, selected) {
       "aria-label": "Nodes and the paths between them",
       onkeydown: arrowKeys(1),
     },
-    drawLinks(pairs, plan, metrics, pointed || selected, down),
-    h("g.nodes", {}, drawNodes(nodes, plan, selected, point)),
+    drawLinks(pairs, plan, metrics, pointed || selected, down, groups),
+    h("g.nodes", {}, drawNodes(nodes, plan, selected, point, groups)),
     // A new key, so that VIPs do not trail behind their nodes when the window is resized.
     h("g.vips", { key: `${size.width} ${size.height}` }, drawVips(vips, plan)),
   );
@@ -81,7 +82,7 @@ function legend(pairs, { failure }) {
     if (!pairs.length) return "No two nodes are known to be in a mesh.";
     if (failure?.cause === "notFound") return "No round trips or traffic: the cluster has no query API.";
     if (failure) return `No round trips or traffic: ${failure.message}`;
-    return pairs.length > MAX_DRAWN_PAIRS ? "Pairs without a line are direct. Point at a node to see its own." : "";
+    return pairs.length > MAX_DRAWN_PAIRS ? "Direct pairs are hidden. Point at a node to see all of its pairs." : "";
   };
   const entries = [
     ["direct", "relayed", "broken"].map((name) => entry(name)),

@@ -2,7 +2,7 @@
 
 import { use } from "../api.js";
 import { h } from "../dom.js";
-import { nat, quantity, roles } from "../format.js";
+import { byName, nat, quantity, roles } from "../format.js";
 import { instant } from "../metrics.js";
 import { card, empty, facts, field, missing, nodeLink, notices, pill, table, when } from "../parts.js";
 import { parameter } from "../route.js";
@@ -43,7 +43,7 @@ function serverItem({ name, role, live, url, raftAddress }) {
 
 /** @param {Cluster} cluster */
 function nodeTable({ nodes, vips, notices }) {
-  const shown = nodes.filter(({ name }) => name.includes(parameter("filter")));
+  const shown = nodes.filter(({ name }) => name.includes(parameter("filter"))).sort((a, b) => byName(a.name, b.name));
   if (!shown.length) return empty(missing(notices, "Node") ?? "No nodes.");
   const cores = instant("rate(node_cpu_usage_seconds_total[1m])", "node").values;
   const memory = instant("node_memory_working_set_bytes", "node").values;
