@@ -14,6 +14,8 @@ mod ownership;
 mod prune;
 mod shape;
 
+use std::borrow::Cow;
+
 use serde_json::{Map, Value};
 
 use crate::defaults;
@@ -88,7 +90,8 @@ pub fn update_managed(schema: &Schema, live: Option<&Value>, new: &mut Value, wr
     let managers = if managers.owners.is_empty() && live.is_some() {
         managers
     } else {
-        let base = live.map_or_else(|| defaults::zero(schema), without_managed_fields);
+        // The `managedFields` of `live` count as removed, which changes nothing: no manager owns them.
+        let base = live.map_or_else(|| Cow::Owned(defaults::zero(schema)), Cow::Borrowed);
         let mut managers = ownership::after_update(schema, &base, new, managers, writer);
         managers.cap_updates();
         managers

@@ -9,7 +9,7 @@ use litek8s_machinery::status::{Reason, Status};
 use litek8s_store::{Command, ObjectKey, Outcome, Precondition, Rejection, View};
 use serde_json::Value;
 
-use super::options::WriteOptions;
+use super::options::{FieldValidation, WriteOptions};
 use super::write::{ATTEMPTS, Writing, Written, rejected};
 use super::{Call, input, metadata};
 use crate::admission::{self, Attributes, Operation};
@@ -23,33 +23,39 @@ const NAMES: usize = 8;
 /// Creates the object in the body.
 pub(crate) async fn create(call: &Call<'_>, body: &Bytes) -> Result<Response, Failure> {
     let options = WriteOptions::parse(&call.ctx.info.query, "CreateOptions", false)?;
-    let mut object = input::object(call, body, options.field_validation)?;
+    let writing = Writing::new(call, options);
+    let object = || decode(call, body, writing.options.field_validation);
+    create_object(&writing, object, false).await?.answer(call)
+}
+
+fn decode(call: &Call<'_>, body: &Bytes, validation: FieldValidation) -> Result<Value, Failure> {
+    let mut object = input::object(call, body, validation)?;
     if !metadata::text(&object, "resourceVersion").is_empty() {
         let message = "resourceVersion should not be set on objects to be created";
         return Err(Status::new(500, Reason::Unknown, message));
     }
     match_namespace(&mut object, call.namespace())?;
-    let writing = Writing::new(call, options);
-    create_object(&writing, object, false).await?.answer(call)
+    Ok(object)
 }
 
-/// Creates an object that is already decoded, pruned and defaulted.
+/// Creates the decoded, pruned and defaulted object that `make` returns. Each attempt calls it, so that none needs a copy.
 ///
 /// `owned` says whether `managedFields` are already set, as after an apply.
 pub(crate) async fn create_object(
     writing: &Writing<'_>,
-    object: Value,
+    make: impl Fn() -> Result<Value, Failure>,
     owned: bool,
 ) -> Result<Written, Failure> {
     let call = writing.call;
-    let generate = metadata::text(&object, "generateName").to_owned();
-    let generated = metadata::text(&object, "name").is_empty() && !generate.is_empty();
     let mut names_left = NAMES;
     for attempt in 0..ATTEMPTS {
+        let mut new = make()?;
         let view = call.view_for(attempt).await?;
-        let mut new = object.clone();
+        let generate = metadata::text(&new, "generateName");
+        let generated = metadata::text(&new, "name").is_empty() && !generate.is_empty();
         if generated {
-            metadata::set(&mut new, "name", Some(Value::from(random_name(&generate))));
+            let name = random_name(generate);
+            metadata::set(&mut new, "name", Some(Value::from(name)));
         }
         prepare(writing, &view, &mut new, owned).await?;
         let key = call.served.object_key(call.namespace(), metadata::text(&new, "name"));

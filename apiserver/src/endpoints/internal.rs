@@ -53,7 +53,7 @@ impl Internal<'_> {
         let ctx = self.context(served, "create", "", &object);
         settle(served, &mut object)?;
         let call = self.call(served, &ctx);
-        match create_object(&self.writing(&call), object, false).await? {
+        match create_object(&self.writing(&call), || Ok(object.clone()), false).await? {
             Written::Stored { object, .. } => Ok(object),
             Written::Shown { .. } => Err(Status::internal("nothing was stored")),
         }

@@ -65,7 +65,7 @@ pub(crate) async fn change(
             // The request was authorized as an update or patch; creating needs its own permission.
             let wanted = Attributes { verb: "create", ..Attributes::from(&call.ctx.info) };
             call.api.authorizer.demand(&call.ctx.user, &wanted, &view)?;
-            match Box::pin(create_object(writing, object, owned)).await {
+            match Box::pin(create_object(writing, || Ok(object.clone()), owned)).await {
                 Err(status) if status.reason == litek8s_machinery::status::Reason::AlreadyExists => continue,
                 other => return other,
             }
@@ -268,19 +268,19 @@ fn keep_system_fields(new: &mut Value, old: &Value) {
 fn separate_subresources(writing: &Writing<'_>, new: &mut Value, old: &Value) {
     let resource = &writing.call.served.resource;
     match writing.subresource() {
-        "" if resource.has_status => put(new, "status", old.get("status").cloned()),
+        "" if resource.has_status => restore(new, old, "status"),
         "status" => {
-            let mut given = std::mem::take(new);
-            let mut take = |field: &str| given.as_object_mut().and_then(|fields| fields.remove(field));
+            // For custom resources, `status` changes no metadata but `managedFields`.
+            let managers = resource.custom.then(|| metadata::field(new, "managedFields").cloned());
             let is_kept = |name: &str| name != "status" && (resource.custom || name != "metadata");
-            let kept = old.as_object().into_iter().flatten().filter(|(name, _)| is_kept(name));
-            *new = kept.map(|(name, value)| (name.clone(), value.clone())).collect();
-            put(new, "status", take("status"));
-            if resource.custom {
-                // For custom resources, `status` changes no metadata but `managedFields`.
-                metadata::set(new, "managedFields", metadata::field(&given, "managedFields").cloned());
-            } else {
-                put(new, "metadata", take("metadata"));
+            if let Some(fields) = new.as_object_mut() {
+                fields.retain(|name, _| !is_kept(name) || old.get(name).is_some());
+            }
+            for (name, _) in old.as_object().into_iter().flatten().filter(|(name, _)| is_kept(name)) {
+                restore(new, old, name);
+            }
+            if let Some(managers) = managers {
+                metadata::set(new, "managedFields", managers);
             }
         }
         "finalize" => {
@@ -291,6 +291,13 @@ fn separate_subresources(writing: &Writing<'_>, new: &mut Value, old: &Value) {
             *new = kept;
         }
         _ => {}
+    }
+}
+
+/// Gives a field of `new` its value in `old`. Mostly it has that already, and comparing is cheaper than copying.
+fn restore(new: &mut Value, old: &Value, field: &str) {
+    if new.get(field) != old.get(field) {
+        put(new, field, old.get(field).cloned());
     }
 }
 

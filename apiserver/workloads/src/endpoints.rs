@@ -48,23 +48,21 @@ pub(crate) fn decide(facts: &Facts<'_>, key: &ObjectKey, object: Option<&Arc<Obj
     let mut entries = pods.iter().flat_map(|pod| entries(&service, pod));
     let mut subsets = repack(entries.by_ref().take(MOST_ENTRIES));
     let truncated = truncate::truncate(&mut subsets) || entries.next().is_some();
+    let subsets = Value::Array(subsets);
     let mut labels = service.labels();
     labels.insert(MANAGED_BY.0.to_owned(), MANAGED_BY.1.to_owned());
     let before = stored.and_then(|object| read::value(object));
-    let mut value = before
-        .clone()
-        .unwrap_or_else(|| json!({"metadata": {"name": &*key.name, "namespace": &*key.namespace}}));
+    let is_new = before.is_none();
+    let mut value =
+        before.unwrap_or_else(|| json!({"metadata": {"name": &*key.name, "namespace": &*key.namespace}}));
     let mut annotations = read::texts(&value["metadata"]["annotations"]);
     let said = annotations.get(OVER_CAPACITY).map(String::as_str);
     let wanted = truncated.then_some("truncated");
     let labelled = stored.is_some_and(|object| object.meta.labels == labels);
-    if labelled && said == wanted && read::same(&value["subsets"], &Value::Array(subsets.clone())) {
+    if labelled && said == wanted && read::same(&value["subsets"], &subsets) {
         return Decision::nothing();
     }
-    let trigger = match &before {
-        Some(before) => trigger(&service, &pods, before),
-        None => Some(service.created()),
-    };
+    let trigger = if is_new { Some(service.created()) } else { trigger(&service, &pods, &value) };
     for (name, text) in [(OVER_CAPACITY, wanted.map(str::to_owned)), (TRIGGER_TIME, trigger)] {
         match text {
             Some(text) => annotations.insert(name.to_owned(), text),
@@ -73,7 +71,7 @@ pub(crate) fn decide(facts: &Facts<'_>, key: &ObjectKey, object: Option<&Arc<Obj
     }
     metadata::set(&mut value, "annotations", (!annotations.is_empty()).then(|| json!(annotations)));
     metadata::set(&mut value, "labels", Some(json!(labels)));
-    value["subsets"] = Value::Array(subsets);
+    value["subsets"] = subsets;
     match stored {
         Some(_) => vec![Action::update(Kind::Endpoints, value)].into(),
         None if object.meta.is_terminating() => Decision::nothing(),
@@ -89,7 +87,8 @@ fn entries(service: &Service<'_>, pod: &Backend<'_>) -> Vec<Entry> {
     }
     let family = service.families().first().copied().unwrap_or(Family::V4);
     let Some(ip) = pod.addresses(family).into_iter().next() else { return Vec::new() };
-    let mut address = json!({"ip": ip, "targetRef": pod.reference()});
+    let mut address = json!({"ip": ip});
+    address["targetRef"] = pod.reference();
     if !pod.node().is_empty() {
         address["nodeName"] = json!(pod.node());
     }

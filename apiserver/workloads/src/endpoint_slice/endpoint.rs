@@ -40,8 +40,8 @@ pub(super) fn endpoint(
     let mut value = json!({
         "addresses": addresses,
         "conditions": {"ready": ready, "serving": serving, "terminating": terminating},
-        "targetRef": pod.reference(),
     });
+    value["targetRef"] = pod.reference();
     if !pod.node().is_empty() {
         value["nodeName"] = json!(pod.node());
     }
@@ -85,10 +85,7 @@ pub(super) fn identity(endpoint: &Value) -> Identity {
 
 /// Whether two endpoints with the same identity have equal content.
 pub(super) fn is_same(a: &Value, b: &Value) -> bool {
-    let target = |endpoint: &Value| {
-        let target = &endpoint["targetRef"];
-        (target["kind"].clone(), target["uid"].clone())
-    };
     let fields = ["nodeName", "zone", "conditions", "hints"];
-    fields.iter().all(|field| a[*field] == b[*field]) && target(a) == target(b)
+    fields.iter().all(|field| a[*field] == b[*field])
+        && ["kind", "uid"].iter().all(|field| a["targetRef"][*field] == b["targetRef"][*field])
 }
