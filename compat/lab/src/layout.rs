@@ -28,15 +28,19 @@ pub struct Layout {
     /// The number of API servers: 1, 3 or 5, or 2 with a witness. Each has a public address.
     pub servers: u8,
     /// Whether there is a witness, on a machine of its own, that votes with two servers.
+    #[serde(deserialize_with = "yaml::null_as_default")]
     pub witness: bool,
     /// Whether the servers' machines are also nodes.
+    #[serde(deserialize_with = "yaml::null_as_default")]
     pub servers_are_nodes: bool,
     /// The number of nodes with a public address.
+    #[serde(deserialize_with = "yaml::null_as_default")]
     pub nodes: u8,
     /// The routers with nodes behind them; the first one is `home-1`.
     #[serde(deserialize_with = "yaml::null_as_default")]
     pub homes: Vec<Home>,
     /// Whether the machines have no IPv4 addresses. Pods have both families all the same.
+    #[serde(deserialize_with = "yaml::null_as_default")]
     pub ipv6_only: bool,
 }
 
@@ -58,16 +62,20 @@ impl Default for Layout {
 #[serde(rename_all = "camelCase", deny_unknown_fields, default)]
 pub struct Home {
     /// The number of nodes behind it, all on one network.
+    #[serde(deserialize_with = "yaml::null_as_default")]
     pub nodes: u8,
     /// The kind of its NAT.
+    #[serde(deserialize_with = "yaml::null_as_default")]
     pub nat: Nat,
     /// Whether the router's own sockets receive unsolicited packets, instead of the packets being dropped.
+    #[serde(deserialize_with = "yaml::null_as_default")]
     pub accepts_input: bool,
     /// The home whose router this one is connected to. That one acts as a provider with carrier-grade NAT.
     pub behind: Option<u8>,
     /// The packets that the router never forwards, in either direction.
     pub drops: Option<Part>,
     /// Whether the nodes also have public IPv6 addresses, behind the router's stateful firewall.
+    #[serde(deserialize_with = "yaml::null_as_default")]
     pub ipv6: bool,
 }
 
@@ -265,6 +273,13 @@ mod tests {
             let error = format!("{:#}", read(text).unwrap_err());
             assert!(error.contains(named) && error.contains("topology.yaml"), "{text}: {error}");
         }
+    }
+
+    #[test]
+    fn a_key_without_a_value_has_its_default() {
+        let text =
+            "serversAreNodes: true\nnodes:\nwitness:\nhomes:\n- nodes: 1\n  ipv6:\n- nodes: 1\n  nat:\n";
+        assert_eq!(read(text).unwrap(), Layout::homes());
     }
 
     #[test]
