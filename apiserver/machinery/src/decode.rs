@@ -88,10 +88,21 @@ pub fn from_yaml(bytes: &[u8], limits: &Limits) -> Result<Decoded, DecodeError> 
             DecodeError::Malformed(
                 "the YAML has several documents; send each in a request of its own".to_owned(),
             )
+        } else if let Some(line) = no_break_space(bytes).filter(|_| !deep) {
+            DecodeError::Malformed(format!(
+                "{error}; line {line} has a no-break space: type an ordinary space instead"
+            ))
         } else {
             refuse(&error, deep, limits)
         }
     })
+}
+
+/// The first line, from 1, with a no-break space where YAML needs a space. Text copied from a web page has them.
+fn no_break_space(bytes: &[u8]) -> Option<usize> {
+    let has_one =
+        |line: &str| line.trim_start_matches([' ', '-']).starts_with('\u{a0}') || line.contains(":\u{a0}");
+    str::from_utf8(bytes).ok()?.lines().position(has_one).map(|index| index + 1)
 }
 
 /// A text up to the first `---` after which there are only comments.

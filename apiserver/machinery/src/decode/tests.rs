@@ -224,3 +224,11 @@ fn bytes_may_have_line_breaks() {
     assert_eq!(secret["data"], json!({"wrapped": "YWJjZGVm", "bits": "YQ==", "null": ""}));
     assert!(crate::validate::mistyped(schema, &json!({"data": {"spaced": "YWJj ZGVm"}})).is_some());
 }
+
+#[test]
+fn a_no_break_space_is_named_when_it_breaks_the_yaml() {
+    let read = |text: &str| from_yaml(text.as_bytes(), &Limits::default());
+    let error = read("a:\u{a0}1\nb: 2\n").unwrap_err().to_string();
+    assert!(error.contains("line 1 has a no-break space"), "{error}");
+    assert_eq!(read("a: b:\u{a0}c\n").unwrap().value, json!({"a": "b:\u{a0}c"}));
+}
