@@ -64,7 +64,8 @@ pub fn object(resource: &Resource, new: &Value, old: Option<&Value>) -> Vec<Fiel
         }
         errors.extend(structural(schema, &body, &Path::root()));
     } else if let Some(ty) = type_of(&resource.gvk()) {
-        errors.extend(check(new, old, |object| {
+        let effective = checks::without_replaced_volumes(new);
+        errors.extend(check(effective.as_ref().unwrap_or(new), old, |object| {
             meta::finalizer_domains(resource, object.get("metadata.finalizers"));
             walk::types(ty, object, &mut |ty, value| {
                 rows::apply(ty, value);

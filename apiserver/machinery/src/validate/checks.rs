@@ -39,6 +39,7 @@ mod workload;
 use super::Field;
 
 pub use service::service_addresses;
+pub(super) use workload::without_replaced_volumes;
 
 /// Reports the errors in a value that is not absent.
 pub(super) type Check = fn(Field<'_, '_>);

@@ -9,6 +9,7 @@ use crate::validate::{Field, qualified_name_errors};
 pub(super) const CHECKS: Checks = &[
     ("data-keys", data_keys),
     ("namespace-finalizers", finalizers),
+    ("pod-security-labels", pod_security_labels),
     ("budget-bounds", budget_bounds),
     ("standard-conditions", conditions),
     ("api-service", api_service),
@@ -29,6 +30,27 @@ fn finalizers(list: Field) {
             details.push("name is neither a standard finalizer name nor is it fully qualified".to_owned());
         }
         details.into_iter().for_each(|detail| list.invalid_as(name, detail));
+    }
+}
+
+/// The levels and versions of the Pod Security Standards that a Namespace asks for.
+fn pod_security_labels(labels: Field) {
+    let is_minor = |text: &str| text.parse::<u32>().is_ok_and(|minor| minor.to_string() == text);
+    for (key, label) in labels.entries() {
+        let text = label.str();
+        match key.strip_prefix("pod-security.kubernetes.io/") {
+            Some("enforce" | "audit" | "warn")
+                if !matches!(text, "privileged" | "baseline" | "restricted") =>
+            {
+                label.invalid("must be one of privileged, baseline, restricted");
+            }
+            Some("enforce-version" | "audit-version" | "warn-version")
+                if text != "latest" && !text.strip_prefix("v1.").is_some_and(is_minor) =>
+            {
+                label.invalid(r#"must be "latest" or "v1.x""#);
+            }
+            Some(_) | None => {}
+        }
     }
 }
 

@@ -1,5 +1,9 @@
 //! Checks of the kinds that keep pods running: ReplicationController, ReplicaSet, Deployment, StatefulSet, DaemonSet.
 
+use std::collections::BTreeSet;
+
+use serde_json::Value;
+
 use super::Checks;
 use crate::resource::NameRule;
 use crate::selector::LabelSelector;
@@ -84,6 +88,21 @@ fn deployment(spec: Field) {
     }
 }
 
+/// A StatefulSet without the volumes that its claim templates replace, if it has any. No pod gets them, so they need
+/// not be valid.
+pub(in crate::validate) fn without_replaced_volumes(set: &Value) -> Option<Value> {
+    let claims = set["spec"]["volumeClaimTemplates"].as_array()?;
+    let claims: BTreeSet<&str> =
+        claims.iter().filter_map(|claim| claim["metadata"]["name"].as_str()).collect();
+    let is_replaced = |volume: &Value| volume["name"].as_str().is_some_and(|name| claims.contains(name));
+    if !set["spec"]["template"]["spec"]["volumes"].as_array()?.iter().any(is_replaced) {
+        return None;
+    }
+    let mut set = set.clone();
+    set.pointer_mut("/spec/template/spec/volumes")?.as_array_mut()?.retain(|volume| !is_replaced(volume));
+    Some(set)
+}
+
 fn stateful_set(spec: Field) {
     long_running(spec, "statefulset", "StatefulSet");
     let policy = spec.get("podManagementPolicy");
@@ -164,7 +183,7 @@ fn replica_counts(status: Field) {
         status.get("availableReplicas").invalid(format!("cannot be greater than {ready}"));
     }
     let collisions = status.get("collisionCount");
-    if collisions.old().and_then(serde_json::Value::as_i64).is_some_and(|old| count("collisionCount") < old) {
+    if collisions.old().and_then(Value::as_i64).is_some_and(|old| count("collisionCount") < old) {
         collisions.invalid_as(count("collisionCount"), "cannot be decremented");
     }
 }

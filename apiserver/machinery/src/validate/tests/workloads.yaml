@@ -109,3 +109,15 @@
   cases:
   - [{selector: {}}, 'updates to statefulset spec for fields other than']
   - [{resources: {requests: {storage: 1024Mi}}}, '']
+
+- object:
+    apiVersion: apps/v1
+    kind: StatefulSet
+    spec:
+      selector: {matchLabels: {a: b}}
+      template: {metadata: {labels: {a: b}}, spec: {containers: [{name: c, image: i, volumeMounts: [{name: v, mountPath: /a}]}]}}
+      volumeClaimTemplates: [{metadata: {name: v}, spec: {accessModes: [ReadWriteOnce], resources: {requests: {storage: 1Gi}}}}]
+  at: /spec/template/spec
+  cases:
+  - [{volumes: [{name: v, persistentVolumeClaim: {}}]}, '']
+  - [{volumes: [{name: w, persistentVolumeClaim: {}}]}, 'claimName: Required value']
