@@ -34,8 +34,13 @@ struct Configuration {
     /// The path of the agent's socket.
     socket: Option<PathBuf>,
     prev_result: Option<Previous>,
-    #[serde(rename = "cni.dev/valid-attachments")]
+    #[serde(rename = "cni.dev/valid-attachments", default, deserialize_with = "attachments")]
     valid: Option<Vec<Key>>,
+}
+
+/// libcni writes an empty list as `null`. Only a missing key is `None`.
+fn attachments<'de, D: serde::Deserializer<'de>>(deserializer: D) -> Result<Option<Vec<Key>>, D::Error> {
+    Ok(Some(Option::<Vec<Key>>::deserialize(deserializer)?.unwrap_or_default()))
 }
 
 /// The result of an earlier `ADD`.

@@ -101,6 +101,7 @@ fn what_prints_nothing_asks_the_agent_all_the_same() {
             Question::Check(attachment(Some("/run/netns/pod")), vec!["10.42.1.2/24".parse().unwrap()]),
         ),
         ("COMMAND=GC", valid, Question::Gc(vec![key()])),
+        ("COMMAND=GC", json!({"cni.dev/valid-attachments": null}), Question::Gc(Vec::new())),
         ("COMMAND=STATUS", json!({}), Question::Status),
     ] {
         let (printed, asked) = told(environment, &configuration(more));
