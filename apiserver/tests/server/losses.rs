@@ -13,7 +13,7 @@ use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
 
 use crate::client::{Client, Running};
-use crate::servers::{first, join};
+use crate::servers::{assert_expired, first, join};
 
 const MAPS: &str = "/api/v1/namespaces/default/configmaps";
 const PATIENCE: Duration = Duration::from_secs(120);
@@ -48,6 +48,7 @@ async fn the_last_server_goes_on_alone_when_it_is_told_to() {
     let flags = ["--node-name", "s2", "--server", &first_url, "--token-file", token.to_str().unwrap()];
     let two = Running::start_again(data, listen, &flags).await;
     make(&two.admin(false).await, "without").await;
+    let newest = two.admin(false).await.get(MAPS).await.json();
     let (lost, mut again) = ([&two, &three].map(|server| (server.directory(), server.address())), Vec::new());
     let ask = |yes| recover(Recover { data_dir: directory.path().join("data"), yes });
     three.stop().await;
@@ -66,6 +67,7 @@ async fn the_last_server_goes_on_alone_when_it_is_told_to() {
     let admin = alone.admin(false).await;
     assert_eq!(admin.get(&format!("{MAPS}/kept")).await.code, StatusCode::OK);
     make(&admin, "new").await;
+    assert_expired(&admin, &newest).await;
 
     // The other servers come back. They would be a quorum of the old cluster, but must not serve anything any more.
     let mut back = Vec::new();

@@ -39,6 +39,13 @@ async fn three() -> [Running; 3] {
     [first, second, third]
 }
 
+/// Checks that a watch cannot be resumed from the version of `object`.
+pub(crate) async fn assert_expired(client: &Client, object: &Value) {
+    let version = object["metadata"]["resourceVersion"].as_str().unwrap();
+    let answer = client.get(&format!("{MAPS}?watch=1&timeoutSeconds=20&resourceVersion={version}")).await;
+    assert_eq!(answer.json()["object"]["code"], 410, "{}", answer.text());
+}
+
 async fn make(client: &Client, name: &str) -> StatusCode {
     client.post(MAPS, &json!({"metadata": {"name": name}})).await.code
 }
@@ -464,6 +471,7 @@ async fn a_snapshot_starts_a_cluster_elsewhere() {
     // The certificates of the old cluster are still valid, and the object is unchanged.
     let client = restored.client(Some((&admin.certificate, &admin.key)), false).await;
     assert_eq!(client.get(&format!("{MAPS}/kept")).await.json(), before);
+    assert_expired(&client, &before).await;
     let alone = |found: &Value| {
         let rows = found["servers"].as_array().unwrap();
         rows.len() == 1 && rows[0]["name"] == "elsewhere" && rows[0]["raftAddress"] != ""
