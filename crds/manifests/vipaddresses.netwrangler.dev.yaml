@@ -60,11 +60,13 @@ spec:
         description: One VIP on one node. Made by the controller.
         properties:
           spec:
-            description: One VIP on one node, with everything the node's agent needs to put it in place.
+            description: One VIP on one node, with everything the node's agent needs to configure it.
             properties:
               egressEnabled:
                 default: false
-                description: Whether the Service's endpoints on the node leave with the VIP as source.
+                description: >-
+                  Whether outgoing connections of the Service's endpoints on the node use the VIP
+                  as source address.
                 type: boolean
               firewallMark:
                 description: "The packet mark, unique on the node: 1 to 4294967295, within the VipConfig's mask."
@@ -73,7 +75,7 @@ spec:
                 minimum: 1.0
                 type: integer
               gatewayIP:
-                description: The router of the network.
+                description: The gateway of the network.
                 maxLength: 45
                 minLength: 1
                 type: string
@@ -81,7 +83,7 @@ spec:
                 - message: must be an IPv4 or IPv6 address such as 203.0.113.254, without leading zeros
                   rule: isIP(self)
               index:
-                description: "Its number within its Service: 1 to 4294967295."
+                description: "The VIP's index within its Service: 1 to 4294967295."
                 format: int64
                 maximum: 4294967295.0
                 minimum: 1.0
@@ -120,12 +122,12 @@ spec:
                 description: The Service that lists the VIP.
                 properties:
                   name:
-                    description: Its name.
+                    description: The Service's name.
                     maxLength: 253
                     minLength: 1
                     type: string
                   namespace:
-                    description: Its namespace, which is the VipAddress's.
+                    description: The Service's namespace, the same as the VipAddress's.
                     maxLength: 253
                     minLength: 1
                     type: string
@@ -135,9 +137,9 @@ spec:
                 type: object
               sourceCIDRs:
                 default: []
-                description: >-
-                  The networks beyond the router whose traffic takes this VIP's way; the smallest
-                  list that covers the network's.
+                description: |-
+                  The remote networks whose traffic is routed through this VIP's interface and gateway: the VipNetwork's
+                  `sourceCIDRs`, without redundant entries.
                 items:
                   maxLength: 49
                   minLength: 1
@@ -174,11 +176,11 @@ spec:
             - message: a VipAddress is never changed; the controller deletes it and makes another
               rule: self == oldSelf
           status:
-            description: What became of a VipAddress.
+            description: The observed state of a VipAddress.
             nullable: true
             properties:
               conditions:
-                description: "Of the agent: `Programmed`, `Announced`, `AddressConflict`, and `Ready` that sums them up."
+                description: "`Programmed`, `Announced`, `AddressConflict`, and `Ready`, which summarises them. Written by the agent."
                 items:
                   properties:
                     lastTransitionTime:
@@ -186,29 +188,29 @@ spec:
                       format: date-time
                       type: string
                     message:
-                      description: Why, for people.
+                      description: A human-readable explanation.
                       maxLength: 32768
                       type: string
                     observedGeneration:
-                      description: The metadata.generation that was judged.
+                      description: The metadata.generation that the condition describes.
                       format: int64
                       minimum: 0.0
                       type: integer
                     reason:
-                      description: Why, as one word for programs.
+                      description: The reason for the status, in CamelCase.
                       maxLength: 1024
                       minLength: 1
                       pattern: ^[A-Za-z]([A-Za-z0-9_,:]*[A-Za-z0-9_])?$
                       type: string
                     status:
-                      description: Whether it is so.
+                      description: Whether the condition holds.
                       enum:
                       - "True"
                       - "False"
                       - Unknown
                       type: string
                     type:
-                      description: What is said, in CamelCase.
+                      description: The type of the condition, in CamelCase.
                       maxLength: 316
                       type: string
                   required:
@@ -223,9 +225,11 @@ spec:
                 - type
                 x-kubernetes-list-type: map
               endpoints:
-                description: "Of the controller: the pods on the node that leave with this VIP as source. Empty unless `egressEnabled`."
+                description: |-
+                  The pods on the node whose outgoing connections use this VIP as source address. Empty unless `egressEnabled`.
+                  Written by the controller.
                 items:
-                  description: A pod that leaves with a VIP as source.
+                  description: A pod whose outgoing connections use a VIP as source address.
                   properties:
                     address:
                       description: The pod's address.
@@ -236,11 +240,11 @@ spec:
                       - message: must be an IPv4 or IPv6 address such as 203.0.113.254, without leading zeros
                         rule: isIP(self)
                     name:
-                      description: The pod's name; not set when its EndpointSlice does not say.
+                      description: The pod's name; unset if the EndpointSlice does not have it.
                       nullable: true
                       type: string
                     uid:
-                      description: The pod's UID; not set when its EndpointSlice does not say.
+                      description: The pod's UID; unset if the EndpointSlice does not have it.
                       nullable: true
                       type: string
                   required:
@@ -249,33 +253,33 @@ spec:
                 maxItems: 10000
                 type: array
               hardwareAddress:
-                description: "Of the agent: the hardware address that answers for the VIP. Not set, none does."
+                description: The MAC address that answers for the VIP, if any. Written by the agent.
                 maxLength: 17
                 nullable: true
                 type: string
               nextNode:
                 description: |-
-                  Of the controller: the Node that is to have the VIP next. It is said just before this VipAddress is deleted, so that
-                  the next one can ask whether anybody else has the address while this one still serves.
+                  The Node that gets the VIP next. The controller sets it just before deleting this VipAddress, so that the next
+                  node can probe for address conflicts while this one still serves.
                 maxLength: 253
                 nullable: true
                 type: string
               observedGeneration:
-                description: The metadata.generation that was judged last.
+                description: The metadata.generation that this status describes.
                 format: int64
                 nullable: true
                 type: integer
               wantedMove:
-                description: "Of the controller: a move for balance that is wanted and held back. Not set, none is."
+                description: A pending rebalancing move, if any. Written by the controller.
                 nullable: true
                 properties:
                   node:
-                    description: The Node it would go to.
+                    description: The Node that the VIP would move to.
                     maxLength: 253
                     minLength: 1
                     type: string
                   since:
-                    description: Since when it is wanted without a break.
+                    description: When the move became pending.
                     format: date-time
                     type: string
                 required:

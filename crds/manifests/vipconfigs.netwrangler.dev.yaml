@@ -42,19 +42,15 @@ spec:
     name: v1
     schema:
       openAPIV3Schema:
-        description: >-
-          What VIPs may use on every node of the cluster. Only the one named `default`
-          counts.
+        description: Cluster-wide settings for VIPs. The only VipConfig is named `default`.
         properties:
           spec:
-            description: >-
-              What VIPs may use on every node of the cluster. Without a VipConfig no VIP is
-              placed.
+            description: Cluster-wide settings for VIPs. Without a VipConfig no VIP is placed.
             properties:
               clusterCIDRs:
-                description: >-
-                  The networks of pods and Services, of both families, 1 to 64. Traffic to them
-                  never takes a VIP's way.
+                description: |-
+                  The networks of pods and Services, of both families, 1 to 64. Traffic to them is never routed through a VIP's
+                  route table.
                 items:
                   maxLength: 49
                   minLength: 1
@@ -71,8 +67,8 @@ spec:
               defaultLoadBalancer:
                 default: false
                 description: |-
-                  Whether Services of type LoadBalancer that name no `loadBalancerClass` get VIPs too. Only where nobody else serves
-                  them: no cloud, no MetalLB.
+                  Whether Services of type LoadBalancer without a `loadBalancerClass` get VIPs too. Enable it only if no other
+                  load balancer (a cloud's, MetalLB) serves them.
                 type: boolean
               firewallMark:
                 default: 1
@@ -92,7 +88,7 @@ spec:
                 type: integer
               maxAddressCount:
                 default: 127
-                description: "How many VIPs of one Service a node takes at most: 1 to 4294967295. The mask limits it further."
+                description: "The maximum number of VIPs of one Service on one node: 1 to 4294967295. The mask limits it further."
                 format: int64
                 maximum: 4294967295.0
                 minimum: 1.0
@@ -100,17 +96,17 @@ spec:
               rebalance:
                 default:
                   stabilizationSeconds: 60
-                description: How eagerly VIPs move to where the endpoints are.
+                description: Limits on moving VIPs to the nodes that have the endpoints.
                 properties:
                   maxMovesPerMinute:
-                    description: "How many moves are made in the cluster in any minute: 1 to 4294967295. Not set, no limit."
+                    description: "The maximum number of moves per minute in the cluster: 1 to 4294967295. Unlimited if unset."
                     format: int64
                     maximum: 4294967295.0
                     minimum: 1.0
                     type: integer
                   stabilizationSeconds:
                     default: 60
-                    description: "How many seconds a move must be wanted without a break before it is made: 0 to 86400."
+                    description: "How many seconds a move must stay pending before it is made: 0 to 86400."
                     format: int64
                     maximum: 86400.0
                     minimum: 0.0
@@ -119,22 +115,22 @@ spec:
               routeTable:
                 default: 20001
                 description: |-
-                  The route table of the first VIP of a node: 1 to 4294967295. The next VIPs get the next tables; 253 to 255 and
-                  tables of VipGateways are left out.
+                  The route table of the first VIP of a node: 1 to 4294967295. Further VIPs get the following tables, skipping 253
+                  to 255 and the tables of VipGateways.
                 format: int64
                 maximum: 4294967295.0
                 minimum: 1.0
                 type: integer
               routingPriority:
                 default: 20001
-                description: "The priority of the first VIP's policy rule on a node: 1 to 32765. The next VIPs get the next priorities."
+                description: "The priority of the first VIP's policy rule on a node: 1 to 32765. Further VIPs get the following priorities."
                 format: int64
                 maximum: 32765.0
                 minimum: 1.0
                 type: integer
               withdrawDelaySeconds:
                 default: 30
-                description: "How many seconds VIPs stay where they are when their Service has no ready endpoint at all: 0 to 86400."
+                description: "How many seconds VIPs stay where they are when their Service has no ready endpoint: 0 to 86400."
                 format: int64
                 maximum: 86400.0
                 minimum: 0.0
@@ -147,19 +143,19 @@ spec:
               message: firewallMark must lie within firewallMarkMask
               rule: "[1, 2, 4, 8, 16, 32, 64, 128, 256, 512, 1024, 2048, 4096, 8192, 16384, 32768, 65536, 131072, 262144, 524288, 1048576, 2097152, 4194304, 8388608, 16777216, 33554432, 67108864, 134217728, 268435456, 536870912, 1073741824, 2147483648].all(b, (self.firewallMark / b) % 2 <= (self.firewallMarkMask / b) % 2)"
           status:
-            description: What became of a VipConfig.
+            description: The observed state of a VipConfig.
             nullable: true
             properties:
               accepted:
                 description: >-
-                  The last specification that was accepted. It stays in force while a later one
-                  is not.
+                  The last specification that was accepted. It stays in force while a newer one
+                  is rejected.
                 nullable: true
                 properties:
                   clusterCIDRs:
-                    description: >-
-                      The networks of pods and Services, of both families, 1 to 64. Traffic to them
-                      never takes a VIP's way.
+                    description: |-
+                      The networks of pods and Services, of both families, 1 to 64. Traffic to them is never routed through a VIP's
+                      route table.
                     items:
                       maxLength: 49
                       minLength: 1
@@ -176,8 +172,8 @@ spec:
                   defaultLoadBalancer:
                     default: false
                     description: |-
-                      Whether Services of type LoadBalancer that name no `loadBalancerClass` get VIPs too. Only where nobody else serves
-                      them: no cloud, no MetalLB.
+                      Whether Services of type LoadBalancer without a `loadBalancerClass` get VIPs too. Enable it only if no other
+                      load balancer (a cloud's, MetalLB) serves them.
                     type: boolean
                   firewallMark:
                     default: 1
@@ -197,7 +193,7 @@ spec:
                     type: integer
                   maxAddressCount:
                     default: 127
-                    description: "How many VIPs of one Service a node takes at most: 1 to 4294967295. The mask limits it further."
+                    description: "The maximum number of VIPs of one Service on one node: 1 to 4294967295. The mask limits it further."
                     format: int64
                     maximum: 4294967295.0
                     minimum: 1.0
@@ -205,17 +201,17 @@ spec:
                   rebalance:
                     default:
                       stabilizationSeconds: 60
-                    description: How eagerly VIPs move to where the endpoints are.
+                    description: Limits on moving VIPs to the nodes that have the endpoints.
                     properties:
                       maxMovesPerMinute:
-                        description: "How many moves are made in the cluster in any minute: 1 to 4294967295. Not set, no limit."
+                        description: "The maximum number of moves per minute in the cluster: 1 to 4294967295. Unlimited if unset."
                         format: int64
                         maximum: 4294967295.0
                         minimum: 1.0
                         type: integer
                       stabilizationSeconds:
                         default: 60
-                        description: "How many seconds a move must be wanted without a break before it is made: 0 to 86400."
+                        description: "How many seconds a move must stay pending before it is made: 0 to 86400."
                         format: int64
                         maximum: 86400.0
                         minimum: 0.0
@@ -224,22 +220,22 @@ spec:
                   routeTable:
                     default: 20001
                     description: |-
-                      The route table of the first VIP of a node: 1 to 4294967295. The next VIPs get the next tables; 253 to 255 and
-                      tables of VipGateways are left out.
+                      The route table of the first VIP of a node: 1 to 4294967295. Further VIPs get the following tables, skipping 253
+                      to 255 and the tables of VipGateways.
                     format: int64
                     maximum: 4294967295.0
                     minimum: 1.0
                     type: integer
                   routingPriority:
                     default: 20001
-                    description: "The priority of the first VIP's policy rule on a node: 1 to 32765. The next VIPs get the next priorities."
+                    description: "The priority of the first VIP's policy rule on a node: 1 to 32765. Further VIPs get the following priorities."
                     format: int64
                     maximum: 32765.0
                     minimum: 1.0
                     type: integer
                   withdrawDelaySeconds:
                     default: 30
-                    description: "How many seconds VIPs stay where they are when their Service has no ready endpoint at all: 0 to 86400."
+                    description: "How many seconds VIPs stay where they are when their Service has no ready endpoint: 0 to 86400."
                     format: int64
                     maximum: 86400.0
                     minimum: 0.0
@@ -260,29 +256,29 @@ spec:
                       format: date-time
                       type: string
                     message:
-                      description: Why, for people.
+                      description: A human-readable explanation.
                       maxLength: 32768
                       type: string
                     observedGeneration:
-                      description: The metadata.generation that was judged.
+                      description: The metadata.generation that the condition describes.
                       format: int64
                       minimum: 0.0
                       type: integer
                     reason:
-                      description: Why, as one word for programs.
+                      description: The reason for the status, in CamelCase.
                       maxLength: 1024
                       minLength: 1
                       pattern: ^[A-Za-z]([A-Za-z0-9_,:]*[A-Za-z0-9_])?$
                       type: string
                     status:
-                      description: Whether it is so.
+                      description: Whether the condition holds.
                       enum:
                       - "True"
                       - "False"
                       - Unknown
                       type: string
                     type:
-                      description: What is said, in CamelCase.
+                      description: The type of the condition, in CamelCase.
                       maxLength: 316
                       type: string
                   required:
@@ -297,7 +293,7 @@ spec:
                 - type
                 x-kubernetes-list-type: map
               observedGeneration:
-                description: The metadata.generation that was judged last.
+                description: The metadata.generation that this status describes.
                 format: int64
                 nullable: true
                 type: integer

@@ -51,7 +51,7 @@ spec:
             description: A network that VIPs belong to.
             properties:
               gatewayIP:
-                description: The router of the network, an address within `networkCIDR`.
+                description: The gateway of the network, an address within `networkCIDR`.
                 maxLength: 45
                 minLength: 1
                 type: string
@@ -59,7 +59,7 @@ spec:
                 - message: must be an IPv4 or IPv6 address such as 203.0.113.254, without leading zeros
                   rule: isIP(self)
               interface:
-                description: "The interface on the nodes that VIPs of this network are put on: 1 to 15 characters."
+                description: "The node interface that VIPs of this network are assigned to: 1 to 15 characters."
                 maxLength: 15
                 minLength: 1
                 type: string
@@ -68,8 +68,8 @@ spec:
                   rule: self.matches('^[^/:\\s]+$') && self != '.' && self != '..'
               namespaceSelector:
                 description: >-
-                  The namespaces whose Services may have VIPs of this network, by their labels;
-                  not set, all.
+                  Selects the namespaces whose Services may have VIPs of this network; all
+                  namespaces if unset.
                 nullable: true
                 properties:
                   matchExpressions:
@@ -78,7 +78,7 @@ spec:
                       description: One requirement on a label.
                       properties:
                         key:
-                          description: The label.
+                          description: The label's key.
                           maxLength: 317
                           minLength: 1
                           type: string
@@ -105,7 +105,7 @@ spec:
                   matchLabels:
                     additionalProperties:
                       type: string
-                    description: Labels that must be there with exactly this value.
+                    description: Labels that must be present with exactly these values.
                     type: object
                 type: object
               networkCIDR:
@@ -120,12 +120,12 @@ spec:
                   messageExpression: "'has bits set after the prefix length; did you mean %s?'.format([string(cidr(self).masked())])"
                   rule: "!isCIDR(self) || cidr(self) == cidr(self).masked()"
               nodeInterfaces:
-                description: Nodes whose interface has another name, up to 1024, one entry a node.
+                description: "Overrides `interface` for single nodes: up to 1024 entries, one per node."
                 items:
                   description: The interface of one node.
                   properties:
                     interface:
-                      description: "The interface on it: 1 to 15 characters."
+                      description: "The interface on that node: 1 to 15 characters."
                       maxLength: 15
                       minLength: 1
                       type: string
@@ -147,7 +147,7 @@ spec:
                 - nodeName
                 x-kubernetes-list-type: map
               nodeSelector:
-                description: The nodes that are on this network; not set, all.
+                description: Selects the nodes that are attached to this network; all nodes if unset.
                 nullable: true
                 properties:
                   matchExpressions:
@@ -156,7 +156,7 @@ spec:
                       description: One requirement on a label.
                       properties:
                         key:
-                          description: The label.
+                          description: The label's key.
                           maxLength: 317
                           minLength: 1
                           type: string
@@ -183,13 +183,14 @@ spec:
                   matchLabels:
                     additionalProperties:
                       type: string
-                    description: Labels that must be there with exactly this value.
+                    description: Labels that must be present with exactly these values.
                     type: object
                 type: object
               pool:
                 description: |-
-                  The addresses for Services of type LoadBalancer that name none: networks (`203.0.113.64/26`), ranges
-                  (`203.0.113.100-203.0.113.149`) and single addresses within `networkCIDR`, up to 64. Not set, they get none of it.
+                  The addresses to allocate to Services of type LoadBalancer that request none: networks (`203.0.113.64/26`),
+                  ranges (`203.0.113.100-203.0.113.149`) and single addresses within `networkCIDR`, up to 64. If unset, none are
+                  allocated from this network.
                 items:
                   maxLength: 91
                   minLength: 1
@@ -208,8 +209,8 @@ spec:
               sourceCIDRs:
                 default: []
                 description: |-
-                  The networks beyond the router whose traffic takes a VIP's way, up to 64, of the family of `networkCIDR`;
-                  `0.0.0.0/0` (or `::/0`) for all. Entries inside another entry are left out.
+                  The remote networks whose traffic is routed through a VIP's interface and gateway, up to 64, of the same family
+                  as `networkCIDR`; `0.0.0.0/0` (or `::/0`) for all. An entry inside another entry is ignored.
                 items:
                   maxLength: 49
                   minLength: 1
@@ -238,13 +239,13 @@ spec:
               message: pool must lie within networkCIDR
               rule: "!isCIDR(self.networkCIDR) || !has(self.pool) || self.pool.all(p, p.split('-').all(a, isIP(a) ? cidr(self.networkCIDR).containsIP(a) : !isCIDR(a) || cidr(self.networkCIDR).containsCIDR(a)))"
           status:
-            description: What became of a VipNetwork.
+            description: The observed state of a VipNetwork.
             nullable: true
             properties:
               conditions:
                 description: |-
-                  `Accepted` (the specification can be used), `Ready` (VIPs are placed on it) and `Degraded` (nodes that should be
-                  on it cannot serve it).
+                  `Accepted` (the specification can be used), `Ready` (VIPs are placed on it) and `Degraded` (some selected nodes
+                  cannot serve it).
                 items:
                   properties:
                     lastTransitionTime:
@@ -252,29 +253,29 @@ spec:
                       format: date-time
                       type: string
                     message:
-                      description: Why, for people.
+                      description: A human-readable explanation.
                       maxLength: 32768
                       type: string
                     observedGeneration:
-                      description: The metadata.generation that was judged.
+                      description: The metadata.generation that the condition describes.
                       format: int64
                       minimum: 0.0
                       type: integer
                     reason:
-                      description: Why, as one word for programs.
+                      description: The reason for the status, in CamelCase.
                       maxLength: 1024
                       minLength: 1
                       pattern: ^[A-Za-z]([A-Za-z0-9_,:]*[A-Za-z0-9_])?$
                       type: string
                     status:
-                      description: Whether it is so.
+                      description: Whether the condition holds.
                       enum:
                       - "True"
                       - "False"
                       - Unknown
                       type: string
                     type:
-                      description: What is said, in CamelCase.
+                      description: The type of the condition, in CamelCase.
                       maxLength: 316
                       type: string
                   required:
@@ -289,22 +290,22 @@ spec:
                 - type
                 x-kubernetes-list-type: map
               freeAddresses:
-                description: How many addresses of `pool` nobody has. Not set without a pool.
+                description: The number of unallocated addresses in `pool`. Unset without a pool.
                 format: int64
                 nullable: true
                 type: integer
               observedGeneration:
-                description: The metadata.generation that was judged last.
+                description: The metadata.generation that this status describes.
                 format: int64
                 nullable: true
                 type: integer
               usedAddresses:
                 default: 0
-                description: How many VipAddresses belong to it.
+                description: The number of VipAddresses in this network.
                 format: int64
                 type: integer
               warnings:
-                description: What was left out of `sourceCIDRs`, in words.
+                description: One message for each entry of `sourceCIDRs` that was ignored.
                 items:
                   type: string
                 type: array

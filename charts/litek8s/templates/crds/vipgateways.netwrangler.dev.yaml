@@ -60,12 +60,12 @@ spec:
                 - message: has bits set after the prefix length
                   messageExpression: "'has bits set after the prefix length; did you mean %s?'.format([string(cidr(self).masked())])"
                   rule: "!isCIDR(self) || cidr(self) == cidr(self).masked()"
-                - message: >-
-                    a gateway cannot be the way to everywhere; a destination of prefix length 0 is
-                    refused on every node
+                - message: "a gateway cannot be a default route: the prefix length must be greater than 0"
                   rule: "!isCIDR(self) || cidr(self).prefixLength() > 0"
               podSelector:
-                description: "The pods that lead there. They carry the label `netwrangler.dev/gateway: enabled` as well."
+                description: |-
+                  Selects the pods that forward traffic to the destination. They also need the label `netwrangler.dev/gateway:
+                  enabled`.
                 properties:
                   matchLabels:
                     additionalProperties:
@@ -98,11 +98,11 @@ spec:
             - routingPriority
             type: object
           status:
-            description: What became of a VipGateway.
+            description: The observed state of a VipGateway.
             nullable: true
             properties:
               conditions:
-                description: "`Accepted` and `Ready` (at least one pod leads there)."
+                description: "`Accepted` and `Ready` (at least one gateway pod is available)."
                 items:
                   properties:
                     lastTransitionTime:
@@ -110,29 +110,29 @@ spec:
                       format: date-time
                       type: string
                     message:
-                      description: Why, for people.
+                      description: A human-readable explanation.
                       maxLength: 32768
                       type: string
                     observedGeneration:
-                      description: The metadata.generation that was judged.
+                      description: The metadata.generation that the condition describes.
                       format: int64
                       minimum: 0.0
                       type: integer
                     reason:
-                      description: Why, as one word for programs.
+                      description: The reason for the status, in CamelCase.
                       maxLength: 1024
                       minLength: 1
                       pattern: ^[A-Za-z]([A-Za-z0-9_,:]*[A-Za-z0-9_])?$
                       type: string
                     status:
-                      description: Whether it is so.
+                      description: Whether the condition holds.
                       enum:
                       - "True"
                       - "False"
                       - Unknown
                       type: string
                     type:
-                      description: What is said, in CamelCase.
+                      description: The type of the condition, in CamelCase.
                       maxLength: 316
                       type: string
                   required:
@@ -147,17 +147,17 @@ spec:
                 - type
                 x-kubernetes-list-type: map
               nodes:
-                description: "How many nodes apply it, of all: `2/3`."
+                description: The nodes that have applied the gateway, out of all nodes, as in `2/3`.
                 nullable: true
                 type: string
               observedGeneration:
-                description: The metadata.generation that was judged last.
+                description: The metadata.generation that this status describes.
                 format: int64
                 nullable: true
                 type: integer
               pods:
                 default: 0
-                description: How many pods lead there.
+                description: The number of available gateway pods.
                 format: int64
                 type: integer
             type: object

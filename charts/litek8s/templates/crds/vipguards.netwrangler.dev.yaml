@@ -29,23 +29,23 @@ spec:
     schema:
       openAPIV3Schema:
         description: >-
-          The pods of the node of the same name that never leave with the node's address.
+          The pods on the Node of this name that must never use its address as source.
           Made by the controller.
         properties:
           spec:
-            description: >-
-              The pods of one node that never leave with the node's address. Made by the
-              controller; its name is the node's.
+            description: |-
+              The pods of one node that must never use the node's address as source address. Made by the controller; its name is
+              the node's.
             properties:
               count:
-                description: How many pods these are.
+                description: The number of entries in `pods`.
                 format: int64
                 minimum: 0.0
                 type: integer
               pods:
                 description: "The endpoints on the node of Services with the label `netwrangler.dev/egress: required`."
                 items:
-                  description: A pod that leaves with a VIP as source.
+                  description: A pod whose outgoing connections use a VIP as source address.
                   properties:
                     address:
                       description: The pod's address.
@@ -56,11 +56,11 @@ spec:
                       - message: must be an IPv4 or IPv6 address such as 203.0.113.254, without leading zeros
                         rule: isIP(self)
                     name:
-                      description: The pod's name; not set when its EndpointSlice does not say.
+                      description: The pod's name; unset if the EndpointSlice does not have it.
                       nullable: true
                       type: string
                     uid:
-                      description: The pod's UID; not set when its EndpointSlice does not say.
+                      description: The pod's UID; unset if the EndpointSlice does not have it.
                       nullable: true
                       type: string
                   required:

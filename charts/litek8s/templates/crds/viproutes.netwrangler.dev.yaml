@@ -42,10 +42,10 @@ spec:
     name: v1
     schema:
       openAPIV3Schema:
-        description: "A way to a VipGateway's destination: through one pod. Made by the controller."
+        description: A route to a VipGateway's destination through one pod. Made by the controller.
         properties:
           spec:
-            description: "A way to a VipGateway's destination: through one pod."
+            description: A route to a VipGateway's destination through one pod.
             properties:
               destinationCIDR:
                 description: The gateway's destination.
@@ -59,7 +59,7 @@ spec:
                   messageExpression: "'has bits set after the prefix length; did you mean %s?'.format([string(cidr(self).masked())])"
                   rule: "!isCIDR(self) || cidr(self) == cidr(self).masked()"
               gateway:
-                description: The VipGateway.
+                description: The name of the VipGateway.
                 maxLength: 253
                 minLength: 1
                 type: string
@@ -69,15 +69,15 @@ spec:
                 minLength: 1
                 type: string
               pod:
-                description: The pod.
+                description: The gateway pod.
                 properties:
                   name:
-                    description: Its name.
+                    description: The pod's name.
                     maxLength: 253
                     minLength: 1
                     type: string
                   namespace:
-                    description: Its namespace.
+                    description: The pod's namespace.
                     maxLength: 253
                     minLength: 1
                     type: string
