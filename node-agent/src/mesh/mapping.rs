@@ -5,6 +5,7 @@
 //! own statement about its external address is not used, because there may be another NAT behind it; other nodes report
 //! the address that they see.
 
+use std::collections::BTreeSet;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::num::NonZeroU16;
 use std::sync::Arc;
@@ -49,6 +50,8 @@ pub(super) struct Mapping {
     /// The external port of the router that leads to WireGuard's port, while there is one.
     pub(super) port: watch::Receiver<Option<u16>>,
     renew: Arc<Notify>,
+    /// The endpoints at which other nodes last saw this one.
+    seen: BTreeSet<SocketAddr>,
     task: JoinHandle<()>,
 }
 
@@ -63,12 +66,21 @@ impl Mapping {
                 keep(addresses, port, nonce, &requests, tell).await;
             }
         });
-        Self { port: told, renew, task }
+        Self { port: told, renew, seen: BTreeSet::new(), task }
     }
 
     /// Asks the router again now, because it may have lost the mapping.
     pub(super) fn renew(&self) {
         self.renew.notify_one();
+    }
+
+    /// Renews the mapping when other nodes see this one at a new port, or again after a silence. Behind a symmetric NAT
+    /// nothing else shows that the router has restarted.
+    pub(super) fn seen_at(&mut self, seen: &BTreeSet<SocketAddr>) {
+        if self.port.borrow().is_some() && !seen.is_subset(&self.seen) {
+            self.renew();
+        }
+        self.seen.clone_from(seen);
     }
 }
 

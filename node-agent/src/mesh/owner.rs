@@ -442,6 +442,7 @@ impl<'a> Owner<'a> {
                 self.introduce();
                 self.full = Instant::now();
             }
+            self.mapping.iter_mut().for_each(|mapping| mapping.seen_at(&seen));
             self.found_at(seen);
         }
         self.settle().await;
