@@ -190,14 +190,23 @@ mod long {
         admin.reads("doctor", false, &["VipRefuses: [2001:db8:113::10]:80"])?;
         let _web = cluster.responder(&NODE, 80)?;
         let answers =
-            ["vips      ok     1 of 1 ready; 2 of 2 probes", "1 of 1 TCP ports answer this machine"];
+            ["vips      ok     1 of 1 ready; 1 of 1 probes", "1 of 1 TCP ports answer this machine"];
         admin.reads("doctor --connect", true, &answers)?;
         cluster.run(&NODE, &["ip6tables", "-A", "INPUT", "-i", "eth1", "-p", "tcp", "-j", "DROP"])?;
         admin.reads("doctor --connect", false, &["VipUnreachable", "the firewall of node-1"])?;
 
-        let router = r#"{"spec":{"gatewayIP":"2001:db8:113::253"}}"#;
-        kubectl.ok(&["patch", "vipnetwork", "public-ipv6", "--type=merge", "-p", router])?;
-        admin.reads("vip doctor", false, &["GatewayUnreachable: the gateway 2001:db8:113::253"])?;
+        // Unlike ARP, neighbour discovery is answered only on the address's own link, so this needs no ping.
+        for (spec, finding) in [
+            (json!({"interface": "eth0"}), "WrongNetwork: the gateway 2001:db8:113::254"),
+            (
+                json!({"interface": "eth1", "gatewayIP": "2001:db8:113::253"}),
+                "GatewayUnreachable: the gateway 2001:db8:113::253",
+            ),
+        ] {
+            let patch = json!({"spec": spec}).to_string();
+            kubectl.ok(&["patch", "vipnetwork", "public-ipv6", "--type=merge", "-p", &patch])?;
+            admin.reads("vip doctor", false, &[finding])?;
+        }
         cluster.passed()
     }
 
