@@ -242,9 +242,13 @@ mod long {
         let cluster =
             Cluster::with_layout_and_pods("policyleader", layout, Runtime::Auto, &["busybox"]).await?;
         let network = Network::new(&cluster)?;
-        network.enforce(&[policy("servers", SERVERS)])?;
+        // The load balancer resets connections to a server that is too busy for its checks.
+        let enforce =
+            |spec: &str| within(TIMEOUT, "the policy", || network.enforce(&[policy("servers", spec)]));
+        enforce(SERVERS)?;
         let pods = [("web", 1, "server"), ("open", 1, "none"), ("far", 2, "client"), ("alien", 2, "none")];
-        network.run_pods(&pods.map(|(name, node, role)| pod(name, node, role)))?;
+        let pods = pods.map(|(name, node, role)| pod(name, node, role));
+        within(TIMEOUT, "the pods", || network.run_pods(&pods))?;
         network.require(&[tcp("far", "web", 9000)], &[tcp("alien", "web", 9000)])?;
         let held = network.hold(&tcp("far", "web", 8080))?;
         network.start_scan("alien", &[network.address("web")?, network.address("open")?])?;
@@ -263,7 +267,7 @@ mod long {
         network.require(&[tcp("far", "late", 9000), tcp("far", "web", 9000)], &denied)?;
         network.require_open(&held)?;
 
-        network.enforce(&[policy("servers", &SERVERS.replace("role: client", "name: open"))])?;
+        enforce(&SERVERS.replace("role: client", "name: open"))?;
         await_status(&cluster, "servers", "InForce 1/1")?;
         network.expect_reset(&held)?;
         network.require(&[tcp("open", "web", 9000)], &[tcp("far", "web", 9000)])?;
