@@ -2,6 +2,7 @@
 //! token with which servers join.
 
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
 use anyhow::{Context, bail};
 use clap::Args;
@@ -13,12 +14,16 @@ use litek8s_daemon::join_token::TokenSource;
 use litek8s_daemon::output::{Format, print_json};
 use litek8s_daemon::pki;
 use serde_json::Value;
+use tokio::time::Instant;
 
 use crate::joining::{config, fetch_ca, unanswered};
 use crate::protocol::{MEMBERS, SERVERS_PATH};
 
 /// The administrator's kubeconfig of a server with the default data directory.
 const ADMIN_KUBECONFIG: &str = "/var/lib/litek8s/admin.kubeconfig";
+
+/// How long a request is repeated that had no effect, as during an election, and the pause in between.
+const REFUSED: (Duration, Duration) = (Duration::from_secs(30), Duration::from_secs(1));
 
 /// Whom to ask, and as whom.
 #[derive(Debug, Clone, Args)]
@@ -82,6 +87,21 @@ pub fn remove(remove: Remove) -> BoxFuture<'static, anyhow::Result<()>> {
     })
 }
 
+/// Sends a request, and again while the server says that it had no effect and should be repeated.
+async fn send(client: &Client, request: &http::Request<Vec<u8>>) -> Result<String, kube::Error> {
+    let deadline = Instant::now() + REFUSED.0;
+    loop {
+        match client.request_text(request.clone()).await {
+            Err(kube::Error::Api(status))
+                if matches!(status.code, 429 | 503)
+                    && status.details.as_ref().is_some_and(|details| details.retry_after_seconds > 0)
+                    && Instant::now() < deadline => {}
+            answer => return answer,
+        }
+        tokio::time::sleep(REFUSED.1).await;
+    }
+}
+
 impl Asking {
     /// Sends a request without a body, and returns the answer.
     pub async fn ask(&self, method: Method, path: &str) -> anyhow::Result<Value> {
@@ -91,7 +111,7 @@ impl Asking {
     /// Sends a request, and returns the answer. An error says what to do.
     pub async fn ask_with(&self, method: Method, path: &str, body: Option<&Value>) -> anyhow::Result<Value> {
         let mut request = http::Request::builder().method(method).uri(path);
-        let config = match &self.server {
+        let mut config = match &self.server {
             Some(server) => {
                 let mut config = config(server)?;
                 let token = self.token.read()?;
@@ -104,7 +124,9 @@ impl Asking {
         let server = config.cluster_url.to_string().trim_end_matches('/').to_owned();
         let request = request.header(http::header::CONTENT_TYPE, "application/json");
         let request = request.body(body.map(Value::to_string).unwrap_or_default().into_bytes())?;
-        let answer = match Client::try_from(config)?.request_text(request).await {
+        // The library would repeat every 503 and 504 for minutes: it hides the reason, and may apply a change twice.
+        config.default_retry = false;
+        let answer = match send(&Client::try_from(config)?, &request).await {
             Ok(answer) => answer,
             Err(kube::Error::Api(status)) => {
                 let next = match status.code {

@@ -60,7 +60,7 @@ async fn nothing_is_signed_by_a_wrong_clock_and_all_goes_on_once_it_is_set() -> 
         machines.run(
             2,
             &format!(
-                "litek8s token create --description kept --server {FIRST} --token-file DIR/s1/server-token"
+                "timeout 60 litek8s token create --description kept --server {FIRST} --token-file DIR/s1/server-token"
             ),
         )
     };
