@@ -50,8 +50,6 @@ const SESSIONS: usize = 2;
 /// cluster again. Both are ten times the target.
 const OUTAGE: Duration = Duration::from_secs(20);
 const HEALING: Duration = Duration::from_secs(60);
-/// How long a server can open no file.
-const WITHOUT_FILES: Duration = Duration::from_secs(3);
 /// How long a clock is far ahead: longer than the interval at which a server renews its Lease.
 const AHEAD: Duration = Duration::from_secs(6);
 /// The size of a server's disk in MiB, and the number of objects of 1 MiB that fill more than a segment of the log.
@@ -126,6 +124,23 @@ impl Arena {
         }
     }
 
+    /// Waits until another server follows a leader other than `name`.
+    async fn replaced(&self, name: &str) -> Result<()> {
+        let other = self.servers.iter().find(|other| other.name != name).context("no other server")?;
+        let begun = Instant::now();
+        loop {
+            let other = other.clone();
+            let ask = async move { other.call("GET", "/v1-litek8s/servers/:members", &Value::Null).await };
+            let listed = self.inside.spawn(ask).await?.unwrap_or_default();
+            let mut members = listed["servers"].as_array().into_iter().flatten();
+            if members.any(|server| server["role"] == "leader" && server["name"] != name) {
+                return Ok(());
+            }
+            ensure!(begun.elapsed() < OUTAGE, "{name} still leads: {listed}");
+            tokio::time::sleep(Duration::from_millis(50)).await;
+        }
+    }
+
     /// Waits until each of these endpoints has acknowledged a write that began after this call. Returns how long the
     /// first one took. Each endpoint has so many `clients`.
     async fn write_on(
@@ -186,12 +201,7 @@ impl Arena {
                 tokio::time::sleep(AHEAD).await;
             }
             if *fault == Fault::OutOfFiles {
-                // A leader that cannot read its log waits for that to pass, and a follower that lags waits with it.
-                tokio::time::sleep(WITHOUT_FILES).await;
-                blow.end(&self.cluster)?;
-                let all = self.servers.iter().chain([&self.balanced]).collect();
-                self.write_on(&format!("{name} can open files again"), all, clients, HEALING).await?;
-                continue;
+                self.replaced(&name).await?;
             }
             let others = self.servers.iter().filter(|endpoint| endpoint.name != name).collect();
             let outage = self.write_on(&format!("{name} is {fault:?}"), others, clients, OUTAGE).await?;
