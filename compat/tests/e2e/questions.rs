@@ -147,7 +147,7 @@ async fn a_person_is_told_why_and_what_differs() -> Result<()> {
     cluster.lab.kill(Role::Agent, &on)?;
     cluster.run(&on, &["ip", "rule", "del", "priority", "20001"])?;
     let (text, same) = diff(&cluster, &on, &holder, &flags)?;
-    let due = "ip rule add fwmark 0x1/0x7f table 20001 priority 20001";
+    let due = "ip rule add fwmark 0x1/0x7f table 20001 priority 20001 protocol 110";
     ensure!(!same && text.contains(due) && text.contains("a change is due"), "{text}");
     let (text, same) = diff(&cluster, &on, &holder, &[&flags[..], &["-o=json".to_owned()]].concat())?;
     // The error message follows the report.
