@@ -300,11 +300,11 @@ class Scenario:
         self.agent.run("systemd-run --unit web systemd-socket-activate -l 0.0.0.0:80 -a --inetd sh /root/web-server.sh")
         write(self.server, "first-vip.yaml", self.first_manual.next("3. An address that moves", "yaml"))
         self.kubectl("apply -f first-vip.yaml")
-        self.kubectl(f"create deployment web --image={IMAGE} --replicas=2")
+        self.kubectl(f"create deployment web --image={IMAGE}")
         self.await_page("curl http://192.168.1.50", "the machine itself")
 
     def take_over_the_first_release(self) -> None:
-        identities = "get nodes,deployments,services/web,vipaddresses -o jsonpath={.items[*].metadata.uid}"
+        identities = "get nodes,deployments,services,vipaddresses -o jsonpath={.items[*].metadata.uid}"
         objects = self.kubectl(identities)
         self.agent.run("systemd-run --unit addresses -p StandardOutput=file:/root/addresses ip monitor address")
         for machine in self.both:
@@ -318,6 +318,8 @@ class Scenario:
         """The Deployment is the one that the first release stored. The VIP's Service gets a selector."""
         for machine in self.both:
             machine.run("litek8s image import /root/nginx.tar")
+        # Its first pod went to the node that was upgraded first.
+        self.kubectl("scale deployment/web --replicas=2")
         self.kubectl("delete endpointslice web-1 --ignore-not-found")
         self.kubectl("apply -f dist/vip.yaml")
         running = [containers(machine) for machine in self.both]
