@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # Builds the release binary and packages it into dist/, or into DIST.
-# TARGETS names further Rust targets to build, such as aarch64-unknown-linux-gnu.
+# TARGETS names further Rust targets to build, such as aarch64-unknown-linux-gnu. Each binary is started under qemu.
 # LITEK8S_BIN names binaries that were built elsewhere, separated by colons; then nothing is built.
 set -euo pipefail
 cd "$(dirname "$0")/.."
@@ -10,8 +10,10 @@ export PATH="$PWD/.tools/bin:$PATH"
 IFS=: read -ra binaries <<<"${LITEK8S_BIN:-}"
 if [ ${#binaries[@]} = 0 ]; then
     for target in ${TARGETS:-}; do
-        [ -d "$(rustc --print target-libdir --target "$target")" ] || die "no standard library: rustup target add $target"
+        [ -d "$(rustc --print target-libdir --target "$target")" ] ||
+            die "no standard library: rustup target add $target, or see docs/installer.md for Debian's"
         command -v "${target/-unknown/}-gcc" >/dev/null || die "no C compiler: apt-get install gcc-${target/-unknown/}"
+        command -v "qemu-${target%%-*}-static" >/dev/null || die "no emulator: apt-get install qemu-user-static"
     done
     say "building the binary"
     cargo build --quiet --locked --release -p litek8s
@@ -21,6 +23,8 @@ if [ ${#binaries[@]} = 0 ]; then
         cargo build --quiet --locked --release -p litek8s --target "$target" \
             --config "target.$target.linker='${target/-unknown/}-gcc'"
         binaries+=("$(scripts/target-dir.sh)/$target/release/litek8s")
+        say "starting it under qemu"
+        "qemu-${target%%-*}-static" -L "/usr/${target/-unknown/}" "${binaries[-1]}" --version
     done
 fi
 python3 scripts/dist.py "${DIST:-dist}" "${binaries[@]}"
