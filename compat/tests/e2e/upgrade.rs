@@ -91,9 +91,11 @@ async fn three_servers_and_their_agents_are_upgraded_under_writes() -> Result<()
 
     let (done, count) = (&AtomicBool::new(false), &AtomicUsize::new(0));
     let more_writes = || {
-        let wanted = count.load(Ordering::Relaxed) + WRITES;
-        eventually("more writes", || {
-            (count.load(Ordering::Relaxed) >= wanted).then_some(()).context("too few")
+        let before = count.load(Ordering::Relaxed);
+        (before + 1..=before + WRITES).try_for_each(|wanted| {
+            eventually("another write", || {
+                (count.load(Ordering::Relaxed) >= wanted).then_some(()).context("none")
+            })
         })
     };
     let mut upgrade = || {
