@@ -91,6 +91,23 @@ impl Servers {
         Ok(self.balanced.at(&address.to_string(), 6443))
     }
 
+    /// Waits until a server is ready. One that was killed and started again counts as live before it listens.
+    async fn await_ready(&self, server: &Member) -> anyhow::Result<()> {
+        let (peer, begun) = (self.at(server)?, Instant::now());
+        let ready = self.inside.spawn(async move {
+            while begun.elapsed() < HANG {
+                if let Ok(mut connection) = peer.connect().await
+                    && connection.get("/readyz").await.is_ok()
+                {
+                    return Some(());
+                }
+                tokio::time::sleep(LOOK).await;
+            }
+            None
+        });
+        ready.await?.with_context(|| format!("{server} does not become ready"))
+    }
+
     /// The leader and one other server, once all servers are live members.
     async fn roles(&self) -> anyhow::Result<(Member, Member)> {
         let begun = Instant::now();
@@ -176,6 +193,7 @@ async fn happen(servers: &Servers, times: usize, signal: Signal) -> anyhow::Resu
     let mut outages = Outages::default();
     for time in 0..times {
         let (leader, other) = servers.roles().await?;
+        servers.await_ready(&other).await?;
         let follower = servers.at(&other)?;
         let balanced = Prober::writes(servers.balanced.clone(), OBJECTS, "balanced");
         let balanced = (balanced.0, tokio::spawn(balanced.1));
