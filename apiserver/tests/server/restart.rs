@@ -149,6 +149,8 @@ async fn no_request_fails_while_one_server_takes_over_from_another() {
     let server = Running::start_on(&listener, None).await;
     let url = format!("https://{}", listener.local_addr().unwrap());
     let (ca, admin) = (server.ca(), server.admin_identity());
+    // A controller adds this ConfigMap shortly after the server is ready.
+    server.admin(true).await.until_text(MAPS, |text| text.contains("kube-root-ca.crt")).await;
     let (rounds, stop) = (Arc::new(AtomicUsize::new(0)), CancellationToken::new());
     let seen = Arc::new(std::sync::Mutex::new(Vec::new()));
     let (mut workers, mut watchers) = (Vec::new(), Vec::new());
@@ -184,8 +186,8 @@ async fn no_request_fails_while_one_server_takes_over_from_another() {
     };
     tokio::time::timeout(Duration::from_secs(60), all).await.unwrap();
     let seen = seen.lock().unwrap().clone();
+    assert_eq!(seen.iter().cloned().collect::<BTreeSet<_>>(), made);
     assert_eq!(seen.len(), made.len(), "every event once");
-    assert_eq!(seen.into_iter().collect::<BTreeSet<_>>(), made);
     for watcher in watchers {
         assert!(!watcher.is_finished(), "a watch failed");
         watcher.abort();
