@@ -103,7 +103,7 @@ fn attached(name: &str, flags: c_int, offloads: c_uint) -> io::Result<File> {
         return Err(io::ErrorKind::InvalidInput.into());
     }
     for (place, byte) in request.ifr_name.iter_mut().zip(name.bytes()) {
-        *place = byte.cast_signed();
+        *place = libc::c_char::from_ne_bytes([byte]);
     }
     let device = file.as_raw_fd();
     // The offloads are always set: a persistent device keeps those of its last user.
