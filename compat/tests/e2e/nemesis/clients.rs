@@ -75,7 +75,7 @@ impl Endpoint {
             .header(http::header::CONTENT_TYPE, "application/json")
             .body(body);
         let Ok(request) = request else { return Err(Answer::Refused) };
-        match tokio::time::timeout(self.patience(), self.client.request_text(request)).await {
+        match tokio::time::timeout(self.timeout(), self.client.request_text(request)).await {
             Ok(Ok(text)) => serde_json::from_str(&text).map_err(|_| Answer::Unknown),
             Ok(Err(kube::Error::Api(status))) => Err(failure(&status)),
             Ok(Err(error)) if was_refused(&error) => Err(Answer::Refused),
@@ -83,13 +83,13 @@ impl Endpoint {
         }
     }
 
-    fn patience(&self) -> Duration {
+    fn timeout(&self) -> Duration {
         if self.one_server { PATIENCE } else { BALANCED }
     }
 
     /// Replaces an object through `connection`, which is opened if there is none. Blocks.
     pub(super) fn put(&self, connection: &mut Option<Connection>, path: &str, json: &str) -> Answer {
-        let Ok(mut open) = connection.take().map_or_else(|| self.target.connect(self.patience()), Ok) else {
+        let Ok(mut open) = connection.take().map_or_else(|| self.target.connect(self.timeout()), Ok) else {
             return Answer::Refused;
         };
         let Ok((code, body)) = open.put(path, json) else { return Answer::Unknown };

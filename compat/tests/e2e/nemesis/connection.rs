@@ -28,12 +28,12 @@ impl Target {
         Ok(Self { address: address.as_str().parse()?, tls: Arc::new(tls) })
     }
 
-    /// `patience` limits each read and write.
-    pub(super) fn connect(&self, patience: Duration) -> io::Result<Connection> {
+    /// `timeout` limits each read and write.
+    pub(super) fn connect(&self, timeout: Duration) -> io::Result<Connection> {
         let socket = TcpStream::connect_timeout(&self.address, CONNECT)?;
         socket.set_nodelay(true)?;
-        socket.set_read_timeout(Some(patience))?;
-        socket.set_write_timeout(Some(patience))?;
+        socket.set_read_timeout(Some(timeout))?;
+        socket.set_write_timeout(Some(timeout))?;
         let name = ServerName::from(self.address.ip());
         let tls = ClientConnection::new(self.tls.clone(), name).map_err(io::Error::other)?;
         Ok(Connection(BufReader::new(StreamOwned::new(tls, socket))))
