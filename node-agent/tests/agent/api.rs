@@ -271,9 +271,9 @@ pub(crate) async fn settled(what: &str, look: impl Fn() -> usize) -> usize {
     }
 }
 
-/// Waits until a condition is true. A time limit ends the test.
+/// Waits until a condition is true. The time limit guards against hangs, also in an emulated machine.
 pub(crate) async fn eventually(what: &str, mut condition: impl FnMut() -> bool) {
-    let deadline = tokio::time::Instant::now() + Duration::from_secs(30);
+    let deadline = tokio::time::Instant::now() + Duration::from_secs(120);
     while !condition() {
         assert!(tokio::time::Instant::now() < deadline, "never: {what}");
         tokio::time::sleep(Duration::from_millis(20)).await;
