@@ -16,10 +16,22 @@ pub const EPHEMERAL_STORAGE: &str = "ephemeral-storage";
 /// The number of pods on a node.
 pub const PODS: &str = "pods";
 
+/// The resources that nearly every pod or node has, in order. They are found without following a pointer, which matters to
+/// the scheduler: it reads them on a hundred nodes for each pod.
+const COMMON: [&str; 3] = [CPU, MEMORY, PODS];
+
 /// Amounts by resource name: [`CPU`] in thousandths, all others in units. An absent resource and an amount of zero are
 /// the same. Sums saturate.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Resources(BTreeMap<String, i64>);
+pub struct Resources {
+    common: [i64; COMMON.len()],
+    others: BTreeMap<String, i64>,
+}
+
+#[inline]
+fn common_index(name: &str) -> Option<usize> {
+    COMMON.iter().position(|common| *common == name)
+}
 
 impl Resources {
     /// Reads a `ResourceList` of the API.
@@ -45,8 +57,12 @@ impl Resources {
     }
 
     /// The amount of one resource.
+    #[inline]
     pub fn get(&self, name: &str) -> i64 {
-        self.0.get(name).copied().unwrap_or(0)
+        match common_index(name) {
+            Some(index) => self.common[index],
+            None => self.others.get(name).copied().unwrap_or(0),
+        }
     }
 
     /// Processor time, in thousandths of a core.
@@ -61,23 +77,30 @@ impl Resources {
 
     /// Sets the amount of one resource.
     pub fn set(&mut self, name: &str, amount: i64) {
-        if amount == 0 {
-            self.0.remove(name);
-        } else if let Some(known) = self.0.get_mut(name) {
+        if let Some(index) = common_index(name) {
+            self.common[index] = amount;
+        } else if amount == 0 {
+            self.others.remove(name);
+        } else if let Some(known) = self.others.get_mut(name) {
             *known = amount;
         } else {
-            self.0.insert(name.to_owned(), amount);
+            self.others.insert(name.to_owned(), amount);
         }
     }
 
     /// The amounts that are not zero, by name.
     pub fn iter(&self) -> impl Iterator<Item = (&str, i64)> {
-        self.0.iter().map(|(name, amount)| (name.as_str(), *amount))
+        let mut common = COMMON.into_iter().zip(self.common).filter(|(_, amount)| *amount != 0).peekable();
+        let mut others = self.others.iter().map(|(name, amount)| (name.as_str(), *amount)).peekable();
+        std::iter::from_fn(move || {
+            let is_next = |(other, _): &(&str, i64)| common.peek().is_none_or(|(name, _)| *other < *name);
+            others.next_if(is_next).or_else(|| common.next())
+        })
     }
 
     /// Whether all amounts are zero.
     pub fn is_empty(&self) -> bool {
-        self.0.is_empty()
+        self.iter().next().is_none()
     }
 
     /// Adds the amounts of `other`.
@@ -186,6 +209,19 @@ mod tests {
         let mut sidecar = container(cpu);
         sidecar["restartPolicy"] = json!("Always");
         sidecar
+    }
+
+    #[test]
+    fn amounts_come_in_the_order_of_their_names_and_zero_is_absent() {
+        let all = [("a.example/gpu", 1), (CPU, 2), (EPHEMERAL_STORAGE, 3), (MEMORY, 4), (PODS, 5), ("z", 6)];
+        let mut resources: Resources = all.into_iter().rev().collect();
+        assert_eq!(resources.iter().collect::<Vec<_>>(), all);
+        for (at, (name, amount)) in all.into_iter().enumerate() {
+            assert_eq!((resources.get(name), resources.is_empty()), (amount, false));
+            resources.set(name, 0);
+            assert_eq!(resources.iter().collect::<Vec<_>>(), all[at + 1..]);
+        }
+        assert!(resources.is_empty() && resources == Resources::default());
     }
 
     #[test]
