@@ -26,16 +26,31 @@ pub(crate) struct Cluster {
     pub(crate) storage: Storage,
     /// Pending pods for which preemption made room, with their nodes.
     pub(crate) nominated: BTreeMap<Key, (String, Arc<PodInfo>)>,
-    pub(crate) nodes: BTreeMap<Arc<str>, Arc<NodeInfo>>,
+    /// Sorted by name, so that a search can begin at any position and looks nothing up.
+    nodes: Vec<Entry>,
     /// The number of `nodes` that have an image, by each of its names.
     image_holders: BTreeMap<String, usize>,
-    /// By the name of the node, which need not exist.
-    loads: BTreeMap<String, Load>,
-    /// The node of each pod in `loads`.
+    /// The pods on nodes that do not exist, by the node's name. No load is empty.
+    without_node: BTreeMap<Arc<str>, Load>,
+    /// The node of each pod that counts on one.
     placements: BTreeMap<Key, String>,
-    no_load: Load,
-    /// The pods in `loads` by their labels.
+    /// The number of those pods that have pod affinity or anti-affinity.
+    pods_with_affinity: usize,
+    /// Those pods by their labels.
     pub(crate) groups: LabelGroups,
+}
+
+#[derive(Debug)]
+struct Entry {
+    name: Arc<str>,
+    node: Arc<NodeInfo>,
+    load: Load,
+}
+
+impl Entry {
+    fn host(&self) -> Host<'_> {
+        Host { node: &self.node, load: &self.load }
+    }
 }
 
 /// The pods on one node.
@@ -84,7 +99,22 @@ impl Load {
 impl Cluster {
     /// Inserts, replaces or removes a node, and returns the old one.
     pub(crate) fn set_node(&mut self, name: Arc<str>, node: Option<&Arc<NodeInfo>>) -> Option<Arc<NodeInfo>> {
-        let old = replace(&mut self.nodes, name, node);
+        let old = match (self.position(&name), node.cloned()) {
+            (Ok(at), Some(node)) => Some(std::mem::replace(&mut self.nodes[at].node, node)),
+            (Ok(at), None) => {
+                let Entry { node, load, .. } = self.nodes.remove(at);
+                if !load.pods.is_empty() {
+                    self.without_node.insert(name, load);
+                }
+                Some(node)
+            }
+            (Err(at), Some(node)) => {
+                let load = self.without_node.remove(&name).unwrap_or_default();
+                self.nodes.insert(at, Entry { name, node, load });
+                None
+            }
+            (Err(_), None) => None,
+        };
         for image in node.iter().flat_map(|node| node.images.keys()) {
             *self.image_holders.entry(image.clone()).or_default() += 1;
         }
@@ -97,6 +127,15 @@ impl Cluster {
         old
     }
 
+    /// Where a node is in `nodes`, or would be.
+    fn position(&self, name: &str) -> Result<usize, usize> {
+        self.nodes.binary_search_by(|entry| (*entry.name).cmp(name))
+    }
+
+    pub(crate) fn node_count(&self) -> usize {
+        self.nodes.len()
+    }
+
     /// The number of nodes that have an image.
     pub(crate) fn image_holders(&self, image: &str) -> usize {
         self.image_holders.get(image).copied().unwrap_or(0)
@@ -104,39 +143,45 @@ impl Cluster {
 
     /// All nodes, by name.
     pub(crate) fn hosts(&self) -> impl Iterator<Item = Host<'_>> {
-        self.nodes.values().map(|node| self.with_load(node))
+        self.nodes.iter().map(Entry::host)
     }
 
     /// All nodes, beginning with the one at this position by name.
     pub(crate) fn hosts_from(&self, first: usize) -> impl Iterator<Item = Host<'_>> {
-        let nodes = self.nodes.values().skip(first).chain(self.nodes.values().take(first));
-        nodes.map(|node| self.with_load(node))
+        let (before, after) = self.nodes.split_at(first.min(self.nodes.len()));
+        after.iter().chain(before).map(Entry::host)
     }
 
     /// The nodes with pods that may attract or repel `pod`.
     pub(crate) fn hosts_with_affinity(&self, pod: &PodInfo) -> impl Iterator<Item = Host<'_>> + use<'_> {
         let has_terms = pod.affinity.is_some();
-        let loads = self.loads.iter().filter(move |(_, load)| has_terms || load.has_affinity);
-        loads.filter_map(|(name, load)| Some(Host { node: self.nodes.get(name.as_str())?, load }))
+        let nodes: &[Entry] = if has_terms || self.pods_with_affinity > 0 { &self.nodes } else { &[] };
+        let may_matter = move |load: &Load| load.has_affinity || (has_terms && !load.pods.is_empty());
+        nodes.iter().filter(move |entry| may_matter(&entry.load)).map(Entry::host)
     }
 
     pub(crate) fn host(&self, name: &str) -> Option<Host<'_>> {
-        self.nodes.get(name).map(|node| self.with_load(node))
+        self.position(name).ok().map(|at| self.nodes[at].host())
     }
 
-    fn with_load<'a>(&'a self, node: &'a NodeInfo) -> Host<'a> {
-        Host { node, load: self.loads.get(node.name()).unwrap_or(&self.no_load) }
+    fn load_mut(&mut self, node: &str) -> &mut Load {
+        match self.position(node) {
+            Ok(at) => &mut self.nodes[at].load,
+            Err(_) => self.without_node.entry(node.into()).or_default(),
+        }
     }
 
     /// All pods that count on a node.
     pub(crate) fn pods(&self) -> impl Iterator<Item = &PodInfo> {
-        self.loads.values().flat_map(|load| load.pods.values()).map(|pod| &**pod)
+        let loads = self.nodes.iter().map(|entry| &entry.load).chain(self.without_node.values());
+        loads.flat_map(|load| load.pods.values()).map(|pod| &**pod)
     }
 
     /// The node on which a pod counts, and the revision of the pod that does.
     pub(crate) fn placement(&self, key: &Key) -> Option<(&str, &Arc<PodInfo>)> {
         let node = self.placements.get(key)?;
-        Some((node, self.loads.get(node)?.pods.get(key)?))
+        let load = self.host(node).map(|host| host.load).or_else(|| self.without_node.get(node.as_str()))?;
+        Some((node, load.pods.get(key)?))
     }
 
     /// Counts a pod on a node, and no longer where it counted before.
@@ -149,12 +194,13 @@ impl Cluster {
         if !counts_alike {
             self.remove(pod.key());
             self.placements.insert(pod.key().clone(), node.to_owned());
+            self.pods_with_affinity += usize::from(pod.affinity.is_some());
         }
-        let load = self.loads.entry(node.to_owned()).or_default();
+        self.groups.add(&pod, node);
+        let load = self.load_mut(node);
         if !counts_alike {
             load.count_in(&pod);
         }
-        self.groups.add(&pod, node);
         if let Some(old) = load.pods.insert(pod.key().clone(), pod) {
             self.groups.remove(&old, node);
         }
@@ -163,13 +209,15 @@ impl Cluster {
     /// Stops counting a pod, and returns the node on which it counted.
     pub(crate) fn remove(&mut self, key: &Key) -> Option<String> {
         let node = self.placements.remove(key)?;
-        let load = self.loads.get_mut(&node)?;
-        if let Some(pod) = load.pods.remove(key) {
-            self.groups.remove(&pod, &node);
-        }
+        let load = self.load_mut(&node);
+        let pod = load.pods.remove(key);
         load.recount();
         if load.pods.is_empty() {
-            self.loads.remove(&node);
+            self.without_node.remove(node.as_str());
+        }
+        if let Some(pod) = pod {
+            self.groups.remove(&pod, &node);
+            self.pods_with_affinity -= usize::from(pod.affinity.is_some());
         }
         Some(node)
     }

@@ -91,7 +91,7 @@ fn images(cluster: &Cluster, spec: &PodSpec) -> Vec<(String, f64)> {
     let containers = spec.init_containers.iter().flatten().chain(&spec.containers);
     let with_share = |name: String| {
         let holders = cluster.image_holders(&name);
-        (name, holders as f64 / cluster.nodes.len() as f64)
+        (name, holders as f64 / cluster.node_count() as f64)
     };
     containers.filter_map(|container| container.image.as_deref()).map(full_name).map(with_share).collect()
 }

@@ -1,7 +1,7 @@
 //! Topology spread constraints (KEP-895): those of the pod, or else the default that spreads the pods of a Service or
 //! a controller over nodes and zones.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use k8s_openapi::api::core::v1::{PodSpec, TopologySpreadConstraint};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::LabelSelector;
@@ -82,15 +82,27 @@ impl<'a> Constraint<'a> {
         node.label(self.topology_key).filter(|_| !excluded)
     }
 
-    /// The number of selected pods in each domain that has any.
-    fn counts(&self, cluster: &'a Cluster, spec: &PodSpec, required: &[Self]) -> BTreeMap<&'a str, i64> {
-        let mut counts = BTreeMap::new();
+    /// Nodes with a number of selected pods. A node may occur several times.
+    fn selected(&self, cluster: &'a Cluster) -> Vec<(&'a NodeInfo, i64)> {
         if self.selectors.is_empty() {
-            return counts;
+            return Vec::new();
         }
-        for (node, pods) in cluster.groups.selected(self.pod.namespace(), &self.selectors) {
-            if let Some(domain) = cluster.nodes.get(node).and_then(|node| self.domain(node, spec, required)) {
-                *counts.entry(domain).or_default() += pods;
+        let named = cluster.groups.selected(self.pod.namespace(), &self.selectors).into_iter();
+        named.filter_map(|(node, pods)| Some((cluster.host(node)?.node, pods))).collect()
+    }
+
+    /// The number of `selected` pods in each of `domains`.
+    fn counts<'d>(
+        &self,
+        domains: impl Iterator<Item = &'d str>,
+        selected: &[(&NodeInfo, i64)],
+        spec: &PodSpec,
+        required: &[Self],
+    ) -> BTreeMap<&'d str, i64> {
+        let mut counts: BTreeMap<_, _> = domains.map(|domain| (domain, 0)).collect();
+        for (node, pods) in selected {
+            if let Some(count) = self.domain(node, spec, required).and_then(|domain| counts.get_mut(domain)) {
+                *count += pods;
             }
         }
         counts
@@ -121,12 +133,8 @@ impl<'a> SpreadFilter<'a> {
     pub(crate) fn new(cluster: &'a Cluster, pod: &'a PodInfo, spec: &'a PodSpec) -> Self {
         let constraints = Constraint::all(pod, spec, "DoNotSchedule");
         let distribution = |constraint: &Constraint<'a>| {
-            let mut counts = constraint.counts(cluster, spec, &constraints);
-            for domain in
-                cluster.nodes.values().filter_map(|node| constraint.domain(node, spec, &constraints))
-            {
-                counts.entry(domain).or_default();
-            }
+            let domains = cluster.hosts().filter_map(|host| constraint.domain(host.node, spec, &constraints));
+            let counts = constraint.counts(domains, &constraint.selected(cluster), spec, &constraints);
             let mut lowest: Vec<_> = counts.iter().map(|(domain, count)| (*count, *domain)).collect();
             lowest.sort_unstable();
             lowest.truncate(2);
@@ -168,12 +176,17 @@ pub(crate) fn scores(cluster: &Cluster, pod: &PodInfo, spec: &PodSpec, hosts: &[
     let required = if has_own { constraints.as_slice() } else { &[] };
     let mut penalties: Vec<Option<f64>> =
         hosts.iter().map(|host| has_keys(host.node, required).then_some(0.0)).collect();
-    for constraint in &constraints {
-        let counts = constraint.counts(cluster, spec, required);
-        let domains = || hosts.iter().map(|host| host.node.label(constraint.topology_key));
+    let mut selected = Vec::new();
+    for (at, constraint) in constraints.iter().enumerate() {
+        // The defaults all select the same pods.
+        if has_own || at == 0 {
+            selected = constraint.selected(cluster);
+        }
+        let domains: Vec<_> = hosts.iter().map(|host| host.node.label(constraint.topology_key)).collect();
+        let counts = constraint.counts(domains.iter().flatten().copied(), &selected, spec, required);
         // Among many small domains one pod weighs more than among a few large ones.
-        let weight = (domains().flatten().collect::<BTreeSet<_>>().len() as f64 + 2.0).ln();
-        for (penalty, domain) in penalties.iter_mut().zip(domains()) {
+        let weight = (counts.len() as f64 + 2.0).ln();
+        for (penalty, domain) in penalties.iter_mut().zip(domains) {
             if let (Some(penalty), Some(domain)) = (penalty, domain) {
                 let count = counts.get(domain).copied().unwrap_or(0);
                 *penalty += count as f64 * weight + (constraint.max_skew - 1) as f64;

@@ -53,13 +53,13 @@ impl Unschedulable {
 
 /// Decides about a pod that counts on no node. `preferred` is taken without scoring if the pod fits there.
 pub(super) fn decide(cluster: &Cluster, pod: &PodInfo, spec: &PodSpec, preferred: Option<&str>) -> Decision {
-    if cluster.nodes.is_empty() {
+    let nodes = cluster.node_count();
+    if nodes == 0 {
         return Decision::Unschedulable(Unschedulable::new("no nodes available to schedule pods".to_owned()));
     }
     let filter = match Filter::new(cluster, pod, spec) {
         Ok(filter) => filter,
         Err(reason) => {
-            let nodes = cluster.nodes.len();
             let preemption = summary(&vec![preemption::not_helpful(); nodes]);
             let mut result = Unschedulable::new(format!(
                 "0/{nodes} nodes are available: {reason}. preemption: {preemption}"
@@ -75,7 +75,7 @@ pub(super) fn decide(cluster: &Cluster, pod: &PodInfo, spec: &PodSpec, preferred
     }
     let (mut feasible, mut rejections) = (Vec::new(), Vec::new());
     let enough = if has_preferences(pod, spec) { usize::MAX } else { ENOUGH_NODES };
-    let first = if cluster.nodes.len() > enough { position(pod, cluster.nodes.len()) } else { 0 };
+    let first = if nodes > enough { position(pod, nodes) } else { 0 };
     for host in cluster.hosts_from(first) {
         match filter.check(host, &[]) {
             Ok(()) => feasible.push(host),

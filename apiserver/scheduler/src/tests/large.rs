@@ -68,3 +68,22 @@ fn pods_count_for_spreading_only_while_they_are_placed_and_selected() {
         assert_eq!(world.result(&next), "a");
     }
 }
+
+#[test]
+fn pods_count_on_a_node_that_comes_after_them_or_comes_back() {
+    let mut world = World::new();
+    let apart = json!({"labelSelector": {"matchLabels": {"app": "web"}}, "topologyKey": HOSTNAME});
+    let spec = json!({"nodeName": "b", "affinity": {"podAntiAffinity": {REQUIRED: [apart]}}});
+    world.add_pod("db-0", merged(requesting("3"), &spec));
+    world.add_node("a", json!({"spec": {"unschedulable": true}}));
+    for round in 0..2 {
+        world.add_node("b", json!({}));
+        assert!(world.schedule(&format!("big-{round}"), requesting("2")).contains("1 Insufficient cpu"));
+        assert!(world.schedule(&format!("web-{round}"), json!({})).contains("existing pods anti-affinity"));
+        world.remove(Kind::Node, "b");
+    }
+    world.remove(Kind::Pod, "db-0");
+    world.add_node("b", json!({}));
+    world.settle();
+    assert_eq!(["big-0", "big-1", "web-0", "web-1"].map(|pod| world.result(pod)), ["b"; 4]);
+}
