@@ -46,18 +46,19 @@ impl Frame {
 
     /// Stores an object and returns the previous one with the same key.
     pub(crate) fn put(&mut self, object: Arc<Object>) -> Option<Arc<Object>> {
-        let previous = self.get(&object.key).cloned();
-        if let Some(previous) = &previous {
-            self.unindex(previous);
+        let table = self.tables.entry(object.key.resource.clone()).or_default();
+        let previous = table.insert(Name::from(&object.key), object.clone());
+        self.size += size(&object);
+        self.size -= previous.as_deref().map_or(0, size);
+        // A change of an index copies the nodes that views share, so most updates must not touch them.
+        let is_indexed_alike =
+            |it: &Object| it.meta.owners == object.meta.owners && it.claims == object.claims;
+        if !previous.as_deref().is_some_and(is_indexed_alike) {
+            if let Some(previous) = &previous {
+                self.unindex(previous);
+            }
+            self.index(&object);
         }
-        self.size += object.json.len() + OBJECT_OVERHEAD;
-        for uid in owners(&object) {
-            self.dependents.entry(uid).or_default().insert(object.key.clone());
-        }
-        for claim in object.claims.iter() {
-            self.claims.insert(claim.clone(), object.key.clone());
-        }
-        self.tables.entry(object.key.resource.clone()).or_default().insert(Name::from(&object.key), object);
         previous
     }
 
@@ -68,12 +69,21 @@ impl Frame {
         if table.is_empty() {
             self.tables.remove(&key.resource);
         }
+        self.size -= size(&removed);
         self.unindex(&removed);
         Some(removed)
     }
 
+    fn index(&mut self, object: &Object) {
+        for uid in owners(object) {
+            self.dependents.entry(uid).or_default().insert(object.key.clone());
+        }
+        for claim in object.claims.iter() {
+            self.claims.insert(claim.clone(), object.key.clone());
+        }
+    }
+
     fn unindex(&mut self, object: &Object) {
-        self.size -= object.json.len() + OBJECT_OVERHEAD;
         for uid in owners(object) {
             if let Some(set) = self.dependents.get_mut(&uid) {
                 set.remove(&object.key);
@@ -86,6 +96,10 @@ impl Frame {
             self.claims.remove(claim);
         }
     }
+}
+
+fn size(object: &Object) -> usize {
+    object.json.len() + OBJECT_OVERHEAD
 }
 
 fn owners(object: &Object) -> impl Iterator<Item = Arc<str>> {
