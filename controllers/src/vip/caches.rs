@@ -1,19 +1,48 @@
 //! What the VIP controller watches, and which changes wake it.
 
-use std::sync::{Arc, OnceLock};
+use std::collections::BTreeSet;
+use std::sync::{Arc, Mutex, OnceLock};
 
 use k8s_openapi::api::core::v1::{Namespace, Node, Service};
 use k8s_openapi::api::discovery::v1::EndpointSlice;
+use kube::ResourceExt;
 use litek8s_client::Selector;
 use litek8s_crds::{VipAddress, VipConfig, VipGateway, VipGuard, VipNetwork};
 
 use super::gather::{self, Objects};
 use super::guard;
-use crate::runtime::{AgentLeases, Cache, Change, PodSummary, Trigger, Watches};
+use crate::runtime::{AgentLeases, Cache, Change, PodSummary, Trigger, Watches, lock};
+
+/// The Services that ask for VIPs, by namespace and name. The EndpointSlices of all others are of no concern.
+#[derive(Default)]
+struct Asking(BTreeSet<(String, String)>);
+
+impl Asking {
+    fn of(objects: &Objects) -> Self {
+        let services = objects.services.iter().filter(|service| objects.asks(service));
+        Self(services.map(|service| (service.namespace().unwrap_or_default(), service.name_any())).collect())
+    }
+
+    fn owns(&self, slice: &EndpointSlice) -> bool {
+        let service = slice.labels().get(gather::SERVICE_NAME);
+        service.is_some_and(|name| self.0.contains(&(slice.namespace().unwrap_or_default(), name.clone())))
+    }
+
+    fn is_concerned(&self, change: &Change<'_, EndpointSlice>) -> bool {
+        match change {
+            Change::Relisting => false,
+            Change::Applied { old, new } => self.owns(new) || old.is_some_and(|old| self.owns(old)),
+            Change::Deleted(slice) => self.owns(slice),
+            Change::Listed => true,
+        }
+    }
+}
 
 pub(crate) struct Caches {
     services: Cache<Service>,
     slices: Cache<EndpointSlice>,
+    /// As of the last call of [`Self::objects`]. A change that adds a Service to it wakes the controller itself.
+    asking: Arc<Mutex<Asking>>,
     nodes: Cache<Node>,
     namespaces: Cache<Namespace>,
     configs: Cache<VipConfig>,
@@ -33,9 +62,18 @@ impl Caches {
     pub(crate) fn subscribe(watches: &Watches, agents: &str) -> Self {
         let trigger = Trigger::default();
         let (for_addresses, for_agents) = (trigger.clone(), trigger.clone());
+        let asking = Arc::<Mutex<Asking>>::default();
         Self {
             services: watches.subscribe(Selector::all(), trigger.on_change()),
-            slices: watches.subscribe(Selector::all(), trigger.on_change()),
+            slices: watches.subscribe::<EndpointSlice>(Selector::all(), {
+                let (asking, trigger) = (asking.clone(), trigger.clone());
+                move |change| {
+                    if lock(&asking).is_concerned(change) {
+                        trigger.fire();
+                    }
+                }
+            }),
+            asking,
             nodes: watches.subscribe(Selector::all(), trigger.on_change()),
             namespaces: watches.subscribe(Selector::all(), trigger.on_change()),
             configs: watches.subscribe(Selector::all(), trigger.on_change()),
@@ -77,10 +115,10 @@ impl Caches {
     pub(crate) fn objects(&self) -> Objects {
         let services = self.services.all();
         let pods = services.iter().any(|service| gather::required(service)).then(|| self.pods()).flatten();
-        Objects {
+        let mut objects = Objects {
             services,
             pods,
-            slices: self.slices.all(),
+            slices: Vec::new(),
             nodes: self.nodes.all(),
             namespaces: self.namespaces.all(),
             configs: self.configs.all(),
@@ -89,7 +127,11 @@ impl Caches {
             guards: self.guards.all(),
             addresses: self.addresses.all(),
             leases: self.agents.facts(),
-        }
+        };
+        // In this order, a change of a slice is either read here or wakes the controller.
+        *lock(&self.asking) = Asking::of(&objects);
+        objects.slices = self.slices.all();
+        objects
     }
 
     /// The pods, or `None` until they are listed. There may be many, so they are watched only from the first call on,
@@ -109,5 +151,34 @@ impl Caches {
     /// A VipAddress.
     pub(crate) fn address(&self, namespace: &str, name: &str) -> Option<Arc<VipAddress>> {
         self.addresses.get(namespace, name)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use litek8s_crds::names;
+    use serde_json::{from_value, json};
+
+    use super::*;
+
+    #[test]
+    fn only_the_slices_of_services_that_ask_for_vips_wake_the_controller() {
+        let service = |name: &str, ingress: &str| {
+            let metadata = json!({"namespace": "a", "name": name, "labels": {names::LABEL_INGRESS: ingress}});
+            Arc::new(from_value::<Service>(json!({"metadata": metadata})).unwrap())
+        };
+        let slice = |namespace: &str, service: &str| {
+            let metadata = json!({"namespace": namespace, "labels": {gather::SERVICE_NAME: service}});
+            let slice = json!({"metadata": metadata, "addressType": "IPv4", "endpoints": []});
+            Arc::new(from_value::<EndpointSlice>(slice).unwrap())
+        };
+        let services = vec![service("web", names::ENABLED), service("db", "no")];
+        let asking = Asking::of(&Objects { services, ..Objects::default() });
+        let (web, db, elsewhere) = (slice("a", "web"), slice("a", "db"), slice("b", "web"));
+        for (new, wakes) in [(&web, true), (&db, false), (&elsewhere, false)] {
+            assert_eq!(asking.is_concerned(&Change::Applied { old: None, new }), wakes);
+            assert_eq!(asking.is_concerned(&Change::Deleted(new)), wakes);
+        }
+        assert!(asking.is_concerned(&Change::Applied { old: Some(&*web), new: &db }));
     }
 }

@@ -173,8 +173,8 @@ fn network(network: &VipNetwork) -> NetworkFact {
 /// Reads a Node. `Ready: Unknown` only means that the kubelet is silent. If the node has an agent, the agent's Lease
 /// and the reports of other agents decide whether the node is dead.
 fn node(node: &Node, lives: &BTreeMap<String, Life>, leases: &[LeaseFact]) -> NodeFact {
-    let lease = leases.iter().find(|lease| lease.node == node.name_any());
-    let life = lives.get(&node.name_any());
+    let name = node.name_any();
+    let (lease, life) = (leases.iter().find(|lease| lease.node == name), lives.get(&name));
     let status = node.status.as_ref();
     let conditions = status.and_then(|status| status.conditions.as_ref());
     let ready = conditions.into_iter().flatten().find(|condition| condition.type_ == "Ready");
@@ -213,7 +213,7 @@ fn node(node: &Node, lives: &BTreeMap<String, Life>, leases: &[LeaseFact]) -> No
     let (held, taints): (Vec<&Taint>, Vec<&Taint>) =
         taints.into_iter().flatten().partition(|taint| taint.key == names::TAINT_AGENT_NOT_READY);
     NodeFact {
-        name: node.name_any(),
+        name,
         labels: node.labels().clone(),
         unfit: unfit.map(str::to_owned),
         dead: dead.map(str::to_owned),
