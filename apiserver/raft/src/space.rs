@@ -2,9 +2,10 @@
 //! and when to compact. Nothing here does I/O.
 //!
 //! Deleting objects frees space only through a new snapshot, which is written beside the old one. So growth ends while
-//! that snapshot still fits, with a margin for the log of the deletions.
+//! that snapshot still fits, with a margin for the log of the deletions. Small updates go on, until together they have
+//! used an allowance that is a small part of the margin.
 
-use litek8s_store::{Command, ObjectKey, View};
+use litek8s_store::{Command, Meta, ObjectKey, View};
 
 use crate::disk::Space;
 use crate::log::PIECES;
@@ -18,18 +19,37 @@ const ESSENTIAL_SLACK: usize = 8 << 10;
 /// Whether the cluster needs an object to keep running, so that it may be created on a nearly full disk.
 pub(crate) type Essential = fn(&ObjectKey) -> bool;
 
+/// The bytes by which the objects have grown since the disks became nearly full, and by which they may.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Growth {
+    pub(crate) so_far: u64,
+    /// Half of it is kept for objects that are essential or are being deleted.
+    pub(crate) allowance: u64,
+}
+
 /// Whether a command has to be refused on a nearly full disk. One that the store is going to reject need not be.
-pub(crate) fn is_growth(command: &Command, view: &View, essential: Essential) -> bool {
+pub(crate) fn is_growth(command: &Command, view: &View, essential: Essential, growth: Growth) -> bool {
     match command {
         Command::Create { key, object, .. } => {
             view.get(key).is_none() && (!essential(key) || object.len() > ESSENTIAL_SLACK)
         }
+        Command::Update { key, object, .. } if essential(key) && object.len() <= ESSENTIAL_SLACK => false,
         Command::Update { key, object, .. } => view.get(key).is_some_and(|old| {
-            let slack = if old.meta.is_terminating() || essential(key) { ESSENTIAL_SLACK } else { SLACK };
-            object.len() > old.json.len() + slack
+            let (slack, allowance) = if old.meta.is_terminating() || essential(key) {
+                (ESSENTIAL_SLACK, growth.allowance)
+            } else {
+                (SLACK, growth.allowance / 2)
+            };
+            let added = object.len().saturating_sub(old.json.len());
+            // This happens once to an object, so it needs no allowance.
+            let begins_deletion =
+                || !old.meta.is_terminating() && Meta::of(object).is_some_and(|new| new.is_terminating());
+            added > slack || (added > 0 && growth.so_far >= allowance && !begins_deletion())
         }),
         Command::Delete { .. } => false,
-        Command::Batch(commands) => commands.iter().any(|command| is_growth(command, view, essential)),
+        Command::Batch(commands) => {
+            commands.iter().any(|command| is_growth(command, view, essential, growth))
+        }
     }
 }
 
@@ -69,13 +89,23 @@ pub(crate) struct Plan {
     pub(crate) compact: Option<usize>,
 }
 
+/// The allowance of [`Growth`], for segments of up to `segment` bytes: a sixteenth of the margin. Growth takes its size
+/// twice, in the old snapshot and in the new, and garbage takes up to half of the margin.
+pub(crate) fn allowance(segment: u64, total: u64) -> u64 {
+    margin(segment, total) / 16
+}
+
+fn margin(segment: u64, total: u64) -> u64 {
+    (2 * segment).min(total / 8)
+}
+
 /// Plans for a log with segments of up to `segment` bytes. With the default of 16 MiB the reserve is 16 MiB and the
 /// margin 32 MiB, but neither is more than an eighth of the disk.
 pub(crate) fn plan(usage: Usage, segment: u64) -> Plan {
     let Usage { space: Space { available, total }, reserve: (pieces, reserved), live, snapshot, garbage } =
         usage;
     let piece = (segment.min(total / 8) / PIECES as u64).max(1);
-    let (margin, smallest) = ((2 * segment).min(total / 8), segment / 16);
+    let (margin, smallest) = (margin(segment, total), segment / 16);
     let missing = PIECES.saturating_sub(pieces) as u64 * piece;
     let headroom = available.checked_signed_diff(missing + snapshot + margin).unwrap_or(i64::MAX);
     let spare = u64::try_from(headroom).unwrap_or(0);
@@ -141,19 +171,22 @@ mod tests {
             object: object(more, size),
             claims: Vec::new(),
         };
-        let update = |name, size| Command::Update {
+        let update_with = |name, more, size| Command::Update {
             key: key(name),
-            object: object("", size),
+            object: object(more, size),
             precondition: Precondition::default(),
             claims: Vec::new(),
         };
-        let mut store = Store::default();
-        for command in
-            [create("old", "", 5000), create("going", r#","deletionTimestamp":"2026-01-01T00:00:00Z""#, 0)]
-        {
+        let update = |name, size| update_with(name, "", size);
+        let (mut store, going) = (Store::default(), r#","deletionTimestamp":"2026-01-01T00:00:00Z""#);
+        for command in [create("old", "", 5000), create("going", going, 0), create("lease-held", "", 0)] {
             store.apply(1, Entry { session: 0, sequence: 0, acknowledged: 0, bound_term: None, command });
         }
-        let grows = |command: &Command| is_growth(command, &store.view(), |key| &*key.name == "lease");
+        let grows_after = |so_far, command: &Command| {
+            let growth = Growth { so_far, allowance: 100 };
+            is_growth(command, &store.view(), |key| key.name.starts_with("lease"), growth)
+        };
+        let grows = |command: &Command| grows_after(0, command);
         let delete = Command::Delete { key: key("old"), precondition: Precondition::default() };
         for allowed in [&delete, &update("old", 5500), &update("going", 4000), &create("lease", "", 500)] {
             assert!(!grows(allowed), "{allowed:?}");
@@ -161,6 +194,12 @@ mod tests {
         let batch = Command::Batch(vec![delete, create("new", "", 0)]);
         for refused in [&batch, &update("old", 7000), &create("lease", "", 9000)] {
             assert!(grows(refused), "{refused:?}");
+        }
+        let refused = |command: &Command| [49, 50, 100].map(|so_far| grows_after(so_far, command));
+        assert_eq!(refused(&update("old", 5500)), [false, true, true]);
+        assert_eq!(refused(&update_with("going", going, 4000)), [false, false, true]);
+        for always in [update("old", 5000), update_with("old", going, 5000), update("lease-held", 500)] {
+            assert_eq!(refused(&always), [false; 3], "{always:?}");
         }
     }
 }

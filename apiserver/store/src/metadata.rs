@@ -29,6 +29,11 @@ pub struct Meta {
 }
 
 impl Meta {
+    /// The metadata of an object in JSON; `None` if the store would reject it.
+    pub fn of(json: &[u8]) -> Option<Self> {
+        parse(json).ok().map(|parsed| parsed.meta)
+    }
+
     /// Whether deletion has begun.
     pub fn is_terminating(&self) -> bool {
         self.deletion_timestamp.is_some()

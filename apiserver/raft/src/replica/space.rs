@@ -4,11 +4,11 @@
 //! stop the others, and does not lead them.
 
 use std::collections::BTreeSet;
-use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
-use litek8s_store::{Command, ObjectKey};
+use litek8s_store::{Command, ObjectKey, View};
 use openraft::async_runtime::watch::WatchReceiver;
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
@@ -20,7 +20,7 @@ use crate::error::NO_SPACE;
 use crate::log::durably;
 use crate::machine::blocking;
 use crate::runtime::spawn;
-use crate::space::{Essential, Plan, Usage, is_growth, plan, written};
+use crate::space::{Essential, Growth, Plan, Usage, allowance, is_growth, plan, written};
 use crate::status::{DiskStatus, Leadership};
 
 /// How often the disk is measured while the log does not grow: with little headroom, and with more than [`PLENTY`].
@@ -37,6 +37,9 @@ pub(super) struct Admission {
     /// The measured headroom in bytes, less what was admitted since; `i64::MAX` before the first measurement.
     headroom: AtomicI64,
     measured: AtomicBool,
+    /// The least size of the objects since this leader found the disks nearly full; `u64::MAX` while they are not.
+    least_size: AtomicU64,
+    allowance: AtomicU64,
     essential: OnceLock<Essential>,
 }
 
@@ -45,8 +48,20 @@ impl Default for Admission {
         Self {
             headroom: AtomicI64::new(i64::MAX),
             measured: AtomicBool::new(false),
+            least_size: AtomicU64::new(u64::MAX),
+            allowance: AtomicU64::new(u64::MAX),
             essential: OnceLock::new(),
         }
+    }
+}
+
+impl Admission {
+    /// Whether a command is refused now that no majority has space.
+    fn refuses(&self, command: &Command, view: &View) -> bool {
+        let size = view.size() as u64;
+        let so_far = size.saturating_sub(self.least_size.fetch_min(size, Ordering::Relaxed));
+        let growth = Growth { so_far, allowance: self.allowance.load(Ordering::Relaxed) };
+        is_growth(command, view, self.essential.get().copied().unwrap_or(|_| false), growth)
     }
 }
 
@@ -80,8 +95,9 @@ impl Replica {
         if self.is_nearly_full() {
             short.insert(self.inner.identity.node);
         }
-        let essential = admission.essential.get().copied().unwrap_or(|_| false);
-        if !short.is_empty() && !self.majority_has_space() && is_growth(command, &self.view(), essential) {
+        if short.is_empty() || self.majority_has_space() {
+            admission.least_size.store(u64::MAX, Ordering::Relaxed);
+        } else if admission.refuses(command, &self.view()) {
             let members = self.members().into_iter().filter(|member| short.contains(&member.id));
             let names: Vec<String> = members.map(|member| member.name).collect();
             if !names.is_empty() {
@@ -165,6 +181,9 @@ impl Keeper {
     /// Measures the disk, acts, and returns the headroom.
     async fn step(&mut self, replica: Replica) -> i64 {
         let inner = &replica.inner;
+        if !inner.leadership.borrow().leader {
+            inner.admission.least_size.store(u64::MAX, Ordering::Relaxed);
+        }
         let Some(mut plan) = self.measure(inner).await else {
             return inner.admission.headroom.load(Ordering::Relaxed);
         };
@@ -203,6 +222,7 @@ impl Keeper {
         let (disk, snapshots) = (inner.disk.clone(), inner.snapshots.clone());
         let space = move || Ok(disk.space().filter(|_| !snapshots.is_writing()));
         let space = blocking(inner.flushing, space).await.ok()??;
+        inner.admission.allowance.store(allowance(self.segment_size, space.total), Ordering::Relaxed);
         let view = inner.published.view();
         let live = view.size() as u64;
         let beyond = (inner.log.size() + inner.snapshots.size()).saturating_sub(live);

@@ -3,8 +3,10 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use litek8s_store::{Command, Precondition};
+
 use super::stalling::StallingDisk;
-use super::{create, delete, in_memory, objects};
+use super::{create, delete, in_memory, key, objects};
 use crate::disk::{Disk, MemoryDisk};
 use crate::error::DISK_FULL;
 use crate::{Config, Flushing, ProposeError, Replica};
@@ -88,6 +90,49 @@ async fn a_disk_that_something_else_fills_still_takes_deletions() {
     tokio::time::sleep(Duration::from_secs(2)).await;
     replica.propose(create("more"), None).await.unwrap();
     assert_eq!(disk.list().unwrap().iter().filter(|name| name.starts_with("reserve-")).count(), 4);
+    replica.stop().await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn small_updates_do_not_take_the_room_for_deletions() {
+    let (_disk, replica) = on_small_disk().await;
+    let propose = async |command| {
+        tokio::time::sleep(Duration::from_millis(100)).await;
+        replica.propose(command, None).await
+    };
+    let resize = |name: &str, size| Command::Update {
+        key: key(name),
+        object: format!(r#"{{"metadata":{{"name":"{name}","uid":"{name}"}},"x":"{}"}}"#, "x".repeat(size))
+            .into(),
+        precondition: Precondition::default(),
+        claims: Vec::new(),
+    };
+    let names: Vec<String> = (0..100).map(|number| format!("n{number}")).collect();
+    for name in &names {
+        propose(create(name)).await.unwrap();
+    }
+    // Together these would be twice the disk, and none adds more than 500 bytes.
+    let mut refused = 0;
+    for _ in 0..10 {
+        for name in &names {
+            let size = replica.view().get(&key(name)).unwrap().json.len() + 400;
+            if let Err(error) = propose(resize(name, size)).await {
+                assert!(error.is_out_of_space(), "{error}");
+                refused += 1;
+            }
+        }
+    }
+    assert!(refused > 0);
+    // The log goes on: these are more bytes than the disk has, too.
+    let size = replica.view().get(&key("n0")).unwrap().json.len() - 100;
+    for _ in 0..(256 << 10) / size {
+        propose(resize("n0", size)).await.unwrap().into_object().unwrap();
+    }
+    for name in &names {
+        propose(delete(name)).await.unwrap().into_object().unwrap();
+    }
+    tokio::time::sleep(Duration::from_secs(2)).await;
+    propose(create("more")).await.unwrap();
     replica.stop().await;
 }
 
