@@ -16,15 +16,13 @@ use litek8s_daemon::servers::{self, ServersFile, Told};
 use litek8s_raft::{Replica, Start};
 use serde::{Deserialize, Serialize};
 use serde_json::json;
-use tokio::time::Instant;
 
 use crate::protocol::{Admission, CA_PATH, Candidate, SERVER_TOKEN_USER, SERVERS_PATH, Settings};
+use crate::retry;
 use crate::shared::SHARED;
 
 /// The timeout of a request to another server.
 const PATIENCE: Duration = Duration::from_secs(20);
-/// How long a request that another server refuses for now is repeated, and the interval.
-const REFUSED: (Duration, Duration) = (Duration::from_secs(60), Duration::from_secs(1));
 /// How long it may take to become a voter, which may include receiving the whole state.
 const TAKEN_IN: Duration = Duration::from_secs(600);
 /// The file that records a join until it is complete.
@@ -204,28 +202,19 @@ pub(crate) async fn ask(
             config.auth_info = serde_json::from_value(given)?;
         }
     }
-    let client = Client::try_from(config)?;
-    let deadline = Instant::now() + REFUSED.0;
-    loop {
-        let mut request = http::Request::builder()
-            .method(method.clone())
-            .uri(&path)
-            .header(http::header::CONTENT_TYPE, "application/json");
-        if let Some(bearer) = &bearer {
-            request = request.header(http::header::AUTHORIZATION, bearer);
-        }
-        match client.request_text(request.body(serde_json::to_vec(candidate)?)?).await {
-            Ok(answer) => return Ok(answer),
-            // The Lease of a dead server with this name may not have expired yet, or an election may be in progress.
-            Err(kube::Error::Api(status))
-                if matches!(status.code, 409 | 503) && Instant::now() < deadline =>
-            {
-                tracing::info!(server, why = status.message, "waiting to join");
-                tokio::time::sleep(REFUSED.1).await;
-            }
-            Err(kube::Error::Api(status)) => anyhow::bail!("{server} refuses: {}", status.message),
-            Err(error) => return Err(error).with_context(|| unanswered(server)),
-        }
+    let mut request = http::Request::builder()
+        .method(method)
+        .uri(path)
+        .header(http::header::CONTENT_TYPE, "application/json");
+    if let Some(bearer) = bearer {
+        request = request.header(http::header::AUTHORIZATION, bearer);
+    }
+    let (client, request) = (Client::try_from(config)?, request.body(serde_json::to_vec(candidate)?)?);
+    let report = |why: &str| tracing::info!(server, why, "waiting to join");
+    match retry::until_final(|| client.request_text(request.clone()), report).await {
+        Ok(answer) => Ok(answer),
+        Err(kube::Error::Api(status)) => anyhow::bail!("{server} refuses: {}", status.message),
+        Err(error) => Err(error).with_context(|| unanswered(server)),
     }
 }
 
@@ -304,6 +293,8 @@ pub(crate) fn config(server: &str) -> anyhow::Result<Config> {
     );
     config.connect_timeout = Some(PATIENCE);
     config.read_timeout = Some(PATIENCE);
+    // The library would repeat every 429, 503 and 504 for minutes without showing the reason.
+    config.default_retry = false;
     Ok(config)
 }
 
@@ -313,7 +304,7 @@ mod tests {
 
     #[test]
     fn no_server_is_asked_without_tls() {
-        assert!(config("https://192.0.2.10:6443").is_ok());
+        assert!(config("https://192.0.2.10:6443").is_ok_and(|config| !config.default_retry));
         for server in ["http://192.0.2.10:6443", "192.0.2.10:6443"] {
             assert!(config(server).is_err_and(|error| error.to_string().contains("https://")), "{server}");
         }

@@ -23,6 +23,7 @@ pub mod protocol;
 pub mod raft_port;
 pub mod record;
 pub mod recover;
+mod retry;
 pub mod shared;
 pub mod snapshot;
 pub mod storage;

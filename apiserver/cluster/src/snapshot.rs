@@ -23,6 +23,7 @@ use crate::encryption::Encryption;
 use crate::joining::{config, fetch_ca, unanswered};
 use crate::passphrase::Passphrase;
 use crate::protocol::SNAPSHOT_PATH;
+use crate::retry;
 use crate::shared::SHARED;
 use crate::{lease, membership};
 
@@ -90,15 +91,26 @@ async fn fetch(save: Save) -> anyhow::Result<()> {
         .method(Method::GET)
         .uri(SNAPSHOT_PATH)
         .header(http::header::AUTHORIZATION, format!("Bearer {}", token.reveal()))
-        .body(kube::client::Body::empty())?;
-    let answer = Client::try_from(config)?.send(request).await;
-    let answer = answer.with_context(|| unanswered(&save.server))?;
-    let (code, mut content) = (answer.status(), answer.into_body());
-    if !code.is_success() {
+        .body(())?;
+    let client = Client::try_from(config)?;
+    let download = || async {
+        let answer = client.send(request.clone().map(|()| kube::client::Body::empty())).await?;
+        let (code, content) = (answer.status(), answer.into_body());
+        if code.is_success() {
+            return Ok(content);
+        }
         let why = content.collect_bytes().await.unwrap_or_default();
-        let why = serde_json::from_slice::<kube::core::Status>(&why).map(|status| status.message);
-        bail!("{} refuses: {} (HTTP {})", save.server, why.unwrap_or_default(), code.as_u16());
-    }
+        let status: kube::core::Status = serde_json::from_slice(&why).unwrap_or_default();
+        Err(kube::Error::Api(kube::core::Status { code: code.as_u16(), ..status }.into()))
+    };
+    let waiting = |why: &str| eprintln!("waiting for {}: {why}", save.server);
+    let mut content = match retry::until_final(download, waiting).await {
+        Ok(content) => content,
+        Err(kube::Error::Api(status)) => {
+            bail!("{} refuses: {} (HTTP {})", save.server, status.message, status.code)
+        }
+        Err(error) => return Err(error).with_context(|| unanswered(&save.server)),
+    };
     let mut file = Saving::begin(&save.file, passphrase)?;
     let written = || format!("write {}", save.file.display());
     while let Some(frame) = content.frame().await {
