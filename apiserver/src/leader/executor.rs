@@ -45,6 +45,15 @@ pub(super) async fn run(
     let entries = controllers.into_iter().map(|controller| Entry { controller, queue: WorkQueue::default() });
     let shared = Shared { api, term, index: Index::default(), uids: Uids::default() };
     let mut executor = Executor { shared, entries: entries.collect(), syncs: JoinSet::new(), last: None };
+    // The first list reads every object. On a worker thread it would delay the requests that waited for this leader.
+    let listing = tokio::task::spawn_blocking(move || {
+        let snapshot = executor.snapshot();
+        executor.last = Some(snapshot.cursor());
+        executor.relist(&snapshot);
+        executor
+    });
+    // The panic hook has logged a failure, and the supervisor starts this task again.
+    let Some(Ok(mut executor)) = over.run_until_cancelled(listing).await else { return };
     let (mut finished, mut backends_changed) = (Vec::new(), false);
     loop {
         applied.borrow_and_update();
@@ -113,6 +122,12 @@ struct Cursor {
     now: Timestamp,
 }
 
+impl Snapshot {
+    fn cursor(&self) -> Cursor {
+        Cursor { revision: self.view.revision(), ca: self.ca.clone(), now: self.now }
+    }
+}
+
 impl Shared {
     fn context<'a>(&'a self, Snapshot { view, table, ca, now }: &'a Snapshot) -> Context<'a> {
         let Self { api, term, index, uids } = self;
@@ -124,14 +139,11 @@ impl Executor {
     /// Takes all changes, ends the syncs that have finished before, and starts others. Returns the time until there is
     /// more to do without a change.
     fn pass(&mut self, finished: Vec<(Key, Outcome)>, backends_changed: bool) -> Option<Duration> {
-        let api = &self.shared.api;
-        let (view, table) = (api.replica.view(), api.registry.table());
-        let snapshot = Snapshot { view, table, ca: api.pki.trust().bundle.clone(), now: api.clock.now() };
+        let snapshot = self.snapshot();
         let now = snapshot.now;
         let earliest = self.next_timer();
         self.shared.index.check_timer(earliest, now);
-        let cursor = Cursor { revision: snapshot.view.revision(), ca: snapshot.ca.clone(), now };
-        let last = self.last.replace(cursor);
+        let last = self.last.replace(snapshot.cursor());
         let last = last.filter(|last| last.ca == snapshot.ca && last.now.duration_since(now) <= CLOCK_JUMP);
         if !last.is_some_and(|last| self.follow(&snapshot, last.revision)) {
             self.relist(&snapshot);
@@ -155,6 +167,12 @@ impl Executor {
             }
         }
         Some(Duration::ZERO)
+    }
+
+    fn snapshot(&self) -> Snapshot {
+        let api = &self.shared.api;
+        let (view, table) = (api.replica.view(), api.registry.table());
+        Snapshot { view, table, ca: api.pki.trust().bundle.clone(), now: api.clock.now() }
     }
 
     fn next_timer(&self) -> Option<Timestamp> {

@@ -65,7 +65,8 @@ impl Index {
     pub fn new(view: &View, now: Timestamp) -> Self {
         let mut index = Self::default();
         // Nodes come before their pods and their Leases, by the order of resources.
-        for object in view.resources().flat_map(|(resource, _)| view.list(resource, None)) {
+        let indexed = view.resources().filter(|(resource, _)| Kind::of_resource(resource).is_some());
+        for object in indexed.flat_map(|(resource, _)| view.list(resource, None)) {
             let (revision, object) = (object.revision, object.clone());
             index.apply(&Event { revision, kind: EventKind::Added, object, previous: None }, now);
         }
