@@ -5,16 +5,14 @@ use std::path::Path;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, bail};
-use bytes::Bytes;
-use http::Method;
 use litek8s_lab::{Lab, LabOptions, Layout, Member, Role, Tasks};
 use nix::sys::signal::Signal;
 use serde_json::Value;
+use tokio::task::JoinHandle;
 
 use crate::client::Target as Peer;
 use crate::latency::Latencies;
 use crate::report::{Report, Target};
-use crate::scenario::api::JSON;
 use crate::scenario::objects::HANG;
 use crate::scenario::prober::{Probed, Prober};
 use crate::scenario::throughput::{self, Make};
@@ -91,21 +89,20 @@ impl Servers {
         Ok(self.balanced.at(&address.to_string(), 6443))
     }
 
-    /// Waits until a server is ready. One that was killed and started again counts as live before it listens.
-    async fn await_ready(&self, server: &Member) -> anyhow::Result<()> {
-        let (peer, begun) = (self.at(server)?, Instant::now());
-        let ready = self.inside.spawn(async move {
+    /// Starts to poll a server until it answers a GET of `path`. The result is the time from this call until then.
+    fn poll(&self, server: &Member, path: String) -> anyhow::Result<JoinHandle<anyhow::Result<Duration>>> {
+        let (peer, name, begun) = (self.at(server)?, server.to_string(), Instant::now());
+        Ok(self.inside.spawn(async move {
             while begun.elapsed() < HANG {
                 if let Ok(mut connection) = peer.connect().await
-                    && connection.get("/readyz").await.is_ok()
+                    && connection.get(&path).await.is_ok()
                 {
-                    return Some(());
+                    return Ok(begun.elapsed());
                 }
                 tokio::time::sleep(LOOK).await;
             }
-            None
-        });
-        ready.await?.with_context(|| format!("{server} does not become ready"))
+            bail!("{name} does not answer GET {path}")
+        }))
     }
 
     /// The leader and one other server, once all servers are live members.
@@ -193,7 +190,6 @@ async fn happen(servers: &Servers, times: usize, signal: Signal) -> anyhow::Resu
     let mut outages = Outages::default();
     for time in 0..times {
         let (leader, other) = servers.roles().await?;
-        servers.await_ready(&other).await?;
         let follower = servers.at(&other)?;
         let balanced = Prober::writes(servers.balanced.clone(), OBJECTS, "balanced");
         let balanced = (balanced.0, tokio::spawn(balanced.1));
@@ -225,6 +221,8 @@ async fn happen(servers: &Servers, times: usize, signal: Signal) -> anyhow::Resu
             failed.iter().for_each(|failure| eprintln!("  {signal} {time} of {leader}: {failure}"));
         }
         servers.lab.revive_server().await?;
+        // A killed server still counts as live, by its Lease, before it listens again.
+        servers.poll(&leader, "/readyz".to_owned())?.await??;
     }
     Ok(outages)
 }
@@ -244,21 +242,8 @@ async fn catch_up(servers: &Servers, missed: usize) -> anyhow::Result<Duration> 
     let newest = servers.balanced.connect().await?.get(&format!("{OBJECTS}?limit=1")).await?;
     let newest: Value = serde_json::from_slice(&newest)?;
     let version = newest["metadata"]["resourceVersion"].as_str().context("no version")?.to_owned();
-    let peer = servers.at(&away)?;
-    let begin = Instant::now();
-    let reached = servers.inside.spawn(async move {
-        let path = format!("{OBJECTS}?limit=1&resourceVersion={version}");
-        // The server answers once it has reached this resourceVersion, for which it waits a limited time.
-        while begin.elapsed() < HANG {
-            if let Ok(mut connection) = peer.connect().await
-                && connection.call(Method::GET, &path, JSON, Bytes::new()).await.is_ok()
-            {
-                return Some(begin.elapsed());
-            }
-            tokio::time::sleep(LOOK).await;
-        }
-        None
-    });
+    // The server answers once it has reached this resourceVersion, for which it waits a limited time.
+    let reached = servers.poll(&away, format!("{OBJECTS}?limit=1&resourceVersion={version}"))?;
     servers.lab.revive_server().await?;
-    reached.await?.with_context(|| format!("{away} does not catch up"))
+    reached.await?
 }
