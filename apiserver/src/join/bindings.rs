@@ -13,7 +13,11 @@ const INTERVAL: Duration = Duration::from_secs(12 * 60 * 60);
 
 /// Runs until `stop`, and acts while this server leads.
 pub(crate) async fn prune_bindings(api: Arc<Api>, stop: CancellationToken) {
-    while stop.run_until_cancelled(tokio::time::sleep(INTERVAL)).await.is_some() {
+    prune_every(INTERVAL, api, stop).await;
+}
+
+async fn prune_every(interval: Duration, api: Arc<Api>, stop: CancellationToken) {
+    while stop.run_until_cancelled(tokio::time::sleep(interval)).await.is_some() {
         let (leadership, now) = (*api.replica.leadership().borrow(), api.clock.now());
         if !leadership.leader || api.pki.check_clock(now.into()).is_err() {
             continue;
@@ -26,5 +30,51 @@ pub(crate) async fn prune_bindings(api: Arc<Api>, stop: CancellationToken) {
                 break;
             }
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::{Value, json};
+
+    use super::*;
+    use crate::endpoints::tests::Server;
+
+    const BINDINGS: &str = "/api/v1/namespaces/kube-system/configmaps";
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn the_task_removes_only_the_binding_of_a_node_that_was_deleted_long_ago() {
+        let server = Server::start().await;
+        let node = server.post("/api/v1/nodes", json!({"metadata": {"name": "live"}})).await;
+        let (live, gone) = (&node.body["metadata"]["uid"], &json!("gone"));
+        let nodes =
+            [("live", live, json!({})), ("old", gone, json!({"deletedAt": 0})), ("recent", gone, json!({}))];
+        for (name, uid, details) in nodes {
+            let labels = json!({"litek8s.dev/node-key": "key", "litek8s.dev/node-uid": uid});
+            let metadata = json!({"name": format!("litek8s-node.{name}"), "labels": labels});
+            let binding = json!({"metadata": metadata, "data": {"details": details.to_string()}});
+            assert_eq!(server.post(BINDINGS, binding).await.code, 201);
+        }
+        let stop = CancellationToken::new();
+        let task = tokio::spawn(prune_every(Duration::from_millis(10), server.api.clone(), stop.clone()));
+        // Each binding that is left, and whether its Node is noted as deleted.
+        let state = |binding: &Value| {
+            json!([binding["metadata"]["name"], binding["data"].to_string().contains("deletedAt")])
+        };
+        let expected = [json!(["litek8s-node.live", false]), json!(["litek8s-node.recent", true])];
+        let pruned = async {
+            while !server.get(BINDINGS).await.body["items"]
+                .as_array()
+                .unwrap()
+                .iter()
+                .map(state)
+                .eq(expected.clone())
+            {
+                tokio::time::sleep(Duration::from_millis(10)).await;
+            }
+        };
+        tokio::time::timeout(Duration::from_secs(30), pruned).await.unwrap();
+        stop.cancel();
+        task.await.unwrap();
     }
 }

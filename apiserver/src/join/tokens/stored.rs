@@ -128,6 +128,18 @@ mod tests {
     use crate::authority::released_record;
 
     #[test]
+    fn a_new_token_drops_the_expired_ones_and_no_other() {
+        let (key, mut record) = released_record(RECORD);
+        let created = || {
+            serde_json::from_str(r#"{"expires":"2028-01-01T00:00:00Z","description":"","mac":""}"#).unwrap()
+        };
+        create(&mut record, &key, "first.secret", created(), "2026-12-31T23:59:59Z".parse().unwrap());
+        assert!(record.contains_key("token.abcdef"));
+        create(&mut record, &key, "second.secret", created(), "2027-01-01T00:00:00Z".parse().unwrap());
+        assert!(record.keys().eq(["node", "retired", "server", "token.first", "token.second"]));
+    }
+
+    #[test]
     fn the_tokens_of_earlier_releases_open() {
         let (key, record) = released_record(RECORD);
         let token = |rest: &str| format!("K10{}::{rest}", "ab".repeat(32)).parse::<JoinToken>().unwrap();
