@@ -4,7 +4,7 @@ import json
 import subprocess
 import sys
 
-# Crate → the crates of ours it may use. `daemon` (logs, health, shutdown, PKI) is a leaf that every daemon shares.
+# Crate → the crates of ours it may use. `daemon` (logs, health, shutdown, PKI) is what every daemon shares.
 ARROWS = {
     "litek8s": {"apiserver", "runtime", "controllers", "node-agent", "lab", "lb", "daemon"}
     | {"doctor", "install", "kubeconfig", "manifests", "monitoring", "web"},
@@ -18,23 +18,25 @@ ARROWS = {
     "apiserver": {"workloads", "cel", "cluster", "raft", "store", "machinery", "scheduler", "podspec", "daemon", "crds"},
     "cel": {"machinery", "quantity"},
     "cluster": {"raft", "store", "machinery", "daemon"},
-    "workloads": {"store", "machinery", "podspec"},
-    "scheduler": {"podspec"},
+    "workloads": {"store", "machinery", "podspec", "reconcile"},
+    "scheduler": {"podspec", "reconcile"},
     "podspec": {"quantity"},
     "quantity": set(),
+    "reconcile": set(),
     "raft": {"store"},
     "base2histogram": set(),
     "store": set(),
-    "machinery": {"quantity"},
-    "controllers": {"policy-compiler", "client", "crds", "daemon"},
+    "machinery": {"quantity", "reconcile"},
+    "controllers": {"policy-compiler", "client", "crds", "daemon", "reconcile"},
     "policy-compiler": {"crds"},
-    "node-agent": {"client", "kubelet", "proxy", "policy", "dns", "nft", "podspec", "plan", "kernel", "tunnel", "crds", "daemon"},
-    "client": {"daemon"},
+    "node-agent": {"client", "kubelet", "proxy", "policy", "dns", "nft", "podspec", "plan", "kernel", "tunnel", "crds", "daemon"}
+    | {"reconcile"},
+    "client": {"daemon", "reconcile"},
     "kubelet": {"client", "image", "runtime", "volume", "pod-worker", "podspec", "kernel", "crds", "daemon"},
     "image": {"daemon"},
     "runtime": {"volume", "daemon"},
     "volume": {"podspec"},
-    "pod-worker": {"podspec"},
+    "pod-worker": {"podspec", "reconcile"},
     "tunnel": {"plan", "kernel", "daemon"},
     "proxy": {"podspec", "client", "kernel", "nft", "plan", "crds", "daemon"},
     "policy": {"client", "kernel", "nft", "crds", "daemon"},
@@ -44,7 +46,7 @@ ARROWS = {
     "kernel": {"plan", "nft"},
     "crds": set(),
     "lb": {"daemon"},
-    "daemon": set(),
+    "daemon": {"reconcile"},
     "lab": {"kubeconfig", "kernel", "crds", "daemon"},
     "checker": set(),
     "features": set(),
@@ -53,7 +55,7 @@ ARROWS = {
 }
 # What would bring a clock, a file, a socket or an executor into code that only decides.
 PURE = {"store", "machinery", "nft", "plan", "checker", "podspec", "quantity", "scheduler", "pod-worker"}
-PURE |= {"workloads", "policy-compiler", "promql"}
+PURE |= {"workloads", "policy-compiler", "promql", "reconcile"}
 IMPURE = {"tokio", "hyper", "hyper-util", "kube", "reqwest", "rtnetlink", "nix", "libc", "rand", "getrandom", "openraft"}
 # Crates only one of ours may name.
 OWNERS = {

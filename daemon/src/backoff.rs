@@ -5,27 +5,10 @@ use std::collections::BTreeMap;
 use std::hash::{BuildHasher, RandomState};
 use std::time::{Duration, Instant};
 
+pub use litek8s_reconcile::backoff::Exponential;
+
 /// The pauses of [`Backoff`].
 const WRITES: Exponential = Exponential::new(Duration::from_millis(500), Duration::from_secs(30));
-
-/// Delays that double with each failure, for callers that count the failures themselves.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Exponential {
-    first: Duration,
-    max: Duration,
-}
-
-impl Exponential {
-    /// Delays that double from `first` to `max`.
-    pub const fn new(first: Duration, max: Duration) -> Self {
-        Self { first, max }
-    }
-
-    /// The delay after a failure that follows `earlier_failures` others.
-    pub fn delay(self, earlier_failures: u32) -> Duration {
-        self.first.saturating_mul(2_u32.saturating_pow(earlier_failures)).min(self.max)
-    }
-}
 
 /// The delays between the attempts of one operation. They have jitter, so that the nodes of a cluster do not all retry
 /// at the same moment.

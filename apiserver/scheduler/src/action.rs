@@ -2,14 +2,15 @@
 
 use std::time::Duration;
 
+use litek8s_reconcile::backoff::Exponential;
 use serde_json::{Value, json};
 
 use crate::{Kind, Reference};
 
-/// Delay after the first failure of a task; it doubles with each further one.
-const INITIAL_BACKOFF: Duration = Duration::from_millis(100);
 /// The longest delay between two attempts, as in kube-scheduler.
 pub(crate) const MAX_BACKOFF: Duration = Duration::from_secs(10);
+/// The delays of a task that keeps failing.
+const BACKOFF: Exponential = Exponential::new(Duration::from_millis(100), MAX_BACKOFF);
 
 /// Actions to execute in order, up to the first that fails.
 #[derive(Debug, Clone, PartialEq)]
@@ -123,5 +124,5 @@ pub(crate) fn backoff(outcome: Outcome, earlier_failures: u32) -> Duration {
     if outcome == Outcome::Conflict && earlier_failures == 0 {
         return Duration::ZERO;
     }
-    INITIAL_BACKOFF.saturating_mul(2_u32.saturating_pow(earlier_failures)).min(MAX_BACKOFF)
+    BACKOFF.delay(earlier_failures)
 }

@@ -12,6 +12,7 @@ use k8s_openapi::api::core::v1::{Node, NodeCondition};
 use kube::api::{Patch, PatchParams};
 use kube::{Api, Client, ResourceExt};
 use litek8s_crds::names;
+use litek8s_reconcile::condition::transition_time;
 use serde_json::{Value, json};
 
 use super::conflict::Conflict;
@@ -123,16 +124,14 @@ fn condition(node: &Node, conflict: Option<&Conflict>, now: Timestamp) -> Option
         return None;
     }
     let now = k8s_openapi::apimachinery::pkg::apis::meta::v1::Time(now);
-    let since = before
-        .filter(|before| before.status == status)
-        .and_then(|before| before.last_transition_time.clone());
+    let before = before.and_then(|known| Some((known.status.as_str(), known.last_transition_time.clone()?)));
     Some(NodeCondition {
         type_: names::CONDITION_MESH_CONFLICT.to_owned(),
         status: status.to_owned(),
         reason,
         message,
         last_heartbeat_time: Some(now.clone()),
-        last_transition_time: since.or(Some(now)),
+        last_transition_time: Some(transition_time(before, status, now)),
     })
 }
 

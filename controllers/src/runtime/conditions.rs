@@ -5,6 +5,7 @@ use std::fmt;
 
 use jiff::Timestamp;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{Condition, Time};
+use litek8s_reconcile::condition::{status_of, transition_time};
 
 /// How many nodes or addresses a condition names.
 const MAX_NAMED: usize = 8;
@@ -40,15 +41,16 @@ pub(crate) fn condition(
     before: &[Condition],
     now: Timestamp,
 ) -> Condition {
-    let status = if verdict.good { "True" } else { "False" };
-    let old = before.iter().find(|old| old.type_ == kind && old.status == status);
+    let status = status_of(verdict.good);
+    let old = before.iter().find(|old| old.type_ == kind);
+    let old = old.map(|old| (old.status.as_str(), old.last_transition_time.clone()));
     Condition {
         type_: kind.to_owned(),
         status: status.to_owned(),
         reason: verdict.reason.clone(),
         message: verdict.message.clone(),
         observed_generation: generation,
-        last_transition_time: old.map_or(Time(now), |old| old.last_transition_time.clone()),
+        last_transition_time: transition_time(old, status, Time(now)),
     }
 }
 

@@ -3,6 +3,7 @@
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{Condition, Time};
 use litek8s_crds::names;
 use litek8s_plan::{Plan, Problem};
+use litek8s_reconcile::condition::{status_of, transition_time};
 
 use crate::vip::vips::Unusable;
 
@@ -99,16 +100,16 @@ impl Standing {
         }
         list.into_iter()
             .map(|(kind, (holds, reason, message))| {
-                let status = if holds { "True" } else { "False" };
-                let old = before.iter().find(|old| old.type_ == kind && old.status == status);
+                let status = status_of(holds);
+                let old = before.iter().find(|old| old.type_ == kind);
+                let old = old.map(|old| (old.status.as_str(), old.last_transition_time.clone()));
                 Condition {
                     type_: kind.to_owned(),
                     status: status.to_owned(),
                     reason,
                     message,
                     observed_generation: generation,
-                    last_transition_time: old
-                        .map_or_else(|| now.clone(), |old| old.last_transition_time.clone()),
+                    last_transition_time: transition_time(old, status, now.clone()),
                 }
             })
             .collect()

@@ -1,6 +1,7 @@
 //! Reads and writes the `conditions` of a status. `lastTransitionTime` changes only if the condition's status does.
 
 use jiff::Timestamp;
+pub use litek8s_reconcile::condition::{status_of, transition_time};
 use serde_json::{Value, json};
 
 use super::metadata;
@@ -18,11 +19,6 @@ pub struct Condition<'a> {
     pub message: &'a str,
 }
 
-/// `True` or `False`.
-pub fn status_of(holds: bool) -> &'static str {
-    if holds { "True" } else { "False" }
-}
-
 /// The condition of type `ty`.
 pub fn find<'a>(status: &'a Value, ty: &str) -> Option<&'a Value> {
     status["conditions"].as_array()?.iter().find(|condition| condition["type"] == ty)
@@ -31,11 +27,6 @@ pub fn find<'a>(status: &'a Value, ty: &str) -> Option<&'a Value> {
 /// Whether the status of `object` has the condition `ty` with the status `True`.
 pub fn is_true(object: &Value, ty: &str) -> bool {
     find(&object["status"], ty).is_some_and(|condition| condition["status"] == "True")
-}
-
-/// The `lastTransitionTime` of a condition that gets `status`. `before` is the status and the time that it has.
-pub fn transition_time<T>(before: Option<(&str, T)>, status: &str, now: T) -> T {
-    before.filter(|(known, _)| *known == status).map_or(now, |(_, since)| since)
 }
 
 /// What [`set`] would store, for callers that add fields of their own before they [`put`] it.

@@ -1,19 +1,19 @@
 //! The delay before failed pods of a Job are replaced, computed from its pods and from those that are gone.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
-use jiff::{SignedDuration, Timestamp};
+use jiff::Timestamp;
+use litek8s_reconcile::backoff::Exponential;
 use litek8s_store::{Event, EventKind, Object};
 
 use super::{Job, is_tracked, pods};
 use crate::pod::{Phase, Pod};
 
-/// The delay after the first failure; it doubles with each further one.
-const FIRST: SignedDuration = SignedDuration::from_secs(10);
-/// The longest delay.
-const LONGEST: SignedDuration = SignedDuration::from_mins(10);
+/// Upstream's delays after the failures of a Job's pods.
+const BACKOFF: Exponential = Exponential::new(Duration::from_secs(10), Duration::from_secs(600));
 
-/// From this many failures on, the delay is [`LONGEST`].
+/// From this many failures on, the delay is the longest.
 const MAX_FAILURES: usize = 7;
 
 /// When the counted pods of each Job ended, by the Job's UID. A pod that was evicted or preempted is gone as soon as it
@@ -59,14 +59,8 @@ impl History {
 
 /// When a new pod may be created after `failures` failures, the latest at `last`.
 fn after(failures: i64, last: Timestamp) -> Timestamp {
-    let mut wait = FIRST;
-    for _ in 1..failures {
-        wait = (wait * 2).min(LONGEST);
-        if wait == LONGEST {
-            break;
-        }
-    }
-    last.checked_add(wait).unwrap_or(last)
+    let earlier = u32::try_from(failures.max(1) - 1).unwrap_or(u32::MAX);
+    last.checked_add(BACKOFF.delay(earlier)).unwrap_or(last)
 }
 
 /// When a new pod may be created, given the failures since the last success.

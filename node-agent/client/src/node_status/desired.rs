@@ -6,6 +6,7 @@ use k8s_openapi::api::core::v1::{ContainerImage, NodeAddress, NodeCondition, Nod
 use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use k8s_openapi::jiff::{SignedDuration, Timestamp};
+use litek8s_reconcile::condition::transition_time;
 use serde_json::{Value, json};
 
 use super::{Condition, Reported};
@@ -96,10 +97,9 @@ impl Desired {
     pub(super) fn patch(&self, observed: &NodeStatus, now: Timestamp) -> Value {
         let conditions = self.conditions.iter().map(|wanted| {
             let status = wanted.status.as_str();
-            let unchanged = find(observed, &wanted.type_).filter(|found| found.status == status);
-            let since = unchanged.and_then(|found| found.last_transition_time.clone());
+            let before = find(observed, &wanted.type_).and_then(|found| Some((found.status.as_str(), found.last_transition_time.clone()?)));
             json!({"type": wanted.type_, "status": status, "reason": wanted.reason, "message": wanted.message,
-                "lastHeartbeatTime": Time(now), "lastTransitionTime": since.unwrap_or(Time(now))})
+                "lastHeartbeatTime": Time(now), "lastTransitionTime": transition_time(before, status, Time(now))})
         });
         let mut status = json!({"conditions": conditions.collect::<Vec<_>>()});
         if let Some(machine) = &self.machine {

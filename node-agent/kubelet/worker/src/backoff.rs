@@ -1,16 +1,15 @@
 //! Exponential back-off, and the arithmetic of times.
 
+use std::time::Duration;
+
 use k8s_openapi::jiff::{SignedDuration, Timestamp};
+use litek8s_reconcile::backoff::Exponential;
 use serde::{Deserialize, Serialize};
 
-/// The first and the longest delay, in seconds.
-#[derive(Debug, Clone, Copy)]
-pub(crate) struct Delays(i64, i64);
-
 /// Upstream's delays for restarts and pulls.
-pub(crate) const CONTAINER: Delays = Delays(10, 300);
+pub(crate) const CONTAINER: Exponential = Exponential::new(Duration::from_secs(10), Duration::from_secs(300));
 /// For what the node or the API will probably have in a moment: a pod network, a ConfigMap.
-pub(crate) const SETUP: Delays = Delays(1, 8);
+pub(crate) const SETUP: Exponential = Exponential::new(Duration::from_secs(1), Duration::from_secs(8));
 
 /// The delay before an operation that keeps failing is tried again.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -21,8 +20,9 @@ pub(crate) struct Backoff {
 }
 
 impl Backoff {
-    pub(crate) fn fail(&mut self, Delays(first, longest): Delays, now: Timestamp) {
-        self.delay = (self.delay * 2).clamp(first, longest);
+    pub(crate) fn fail(&mut self, schedule: Exponential, now: Timestamp) {
+        let previous = Duration::from_secs(u64::try_from(self.delay).unwrap_or(0));
+        self.delay = i64::try_from(schedule.after(previous).as_secs()).unwrap_or(i64::MAX);
         self.until = after(now, self.delay);
     }
 

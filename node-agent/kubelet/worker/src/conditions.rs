@@ -2,6 +2,7 @@
 
 use k8s_openapi::api::core::v1::{Pod, PodCondition, PodStatus};
 use k8s_openapi::jiff::Timestamp;
+use litek8s_reconcile::condition::{status_of, transition_time};
 
 use crate::spec::{Member, Role};
 use crate::status::api_time;
@@ -73,16 +74,16 @@ impl PodState {
             ));
         }
         let condition = |(kind, (holds, why)): (&str, Verdict)| {
-            let status = if holds { "True" } else { "False" };
-            let unchanged = find(previous, kind).filter(|before| before.status == status);
-            let since = unchanged.and_then(|before| before.last_transition_time.clone());
+            let status = status_of(holds);
+            let before = find(previous, kind)
+                .and_then(|known| Some((known.status.as_str(), known.last_transition_time.clone()?)));
             let (reason, message) = why.map(|why| (why.reason, why.message)).unzip();
             PodCondition {
                 type_: kind.to_owned(),
                 status: status.to_owned(),
                 reason,
                 message: message.filter(|message| !message.is_empty()),
-                last_transition_time: Some(since.unwrap_or_else(|| api_time(now))),
+                last_transition_time: Some(transition_time(before, status, api_time(now))),
                 observed_generation: pod.metadata.generation,
                 last_probe_time: None,
             }

@@ -3,15 +3,17 @@
 //! Until a startup or readiness probe has succeeded once, it is also tried between its periods, soon at first. Those
 //! early attempts can only succeed: a container becomes ready sooner, and has the same time to fail as upstream.
 
+use std::time::Duration;
+
 use k8s_openapi::api::core::v1::{Container, Probe};
-use k8s_openapi::jiff::{SignedDuration, Timestamp};
+use k8s_openapi::jiff::Timestamp;
+use litek8s_reconcile::backoff::Exponential;
 
 use crate::backoff::after;
 use crate::{Action, Instance, Plan};
 
-/// The first and the longest pause between early attempts.
-const EARLY_FIRST: SignedDuration = SignedDuration::from_millis(25);
-const EARLY_LONGEST: SignedDuration = SignedDuration::from_secs(1);
+/// The pauses between early attempts.
+const EARLY_PAUSES: Exponential = Exponential::new(Duration::from_millis(25), Duration::from_secs(1));
 /// Early attempts end after this many: a container that never gets ready is probed at its own period.
 const EARLY_ATTEMPTS: u32 = 35;
 
@@ -107,8 +109,7 @@ impl Schedule {
 
     fn retry_early(&mut self, now: Timestamp) {
         self.early = self.early.filter(|(_, attempts)| *attempts < EARLY_ATTEMPTS).map(|(_, attempts)| {
-            let pause = EARLY_FIRST.saturating_mul(1 << attempts.min(8)).min(EARLY_LONGEST);
-            (now.checked_add(pause).unwrap_or(now), attempts + 1)
+            (now.checked_add(EARLY_PAUSES.delay(attempts)).unwrap_or(now), attempts + 1)
         });
     }
 }
