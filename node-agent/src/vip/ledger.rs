@@ -109,6 +109,19 @@ mod tests {
     use super::*;
 
     #[test]
+    fn the_record_of_earlier_releases_is_read() {
+        let directory = tempfile::tempdir().unwrap();
+        let released = include_str!("../../../compat/releases/allowed-ips.json");
+        std::fs::write(directory.path().join("allowed-ips.json"), released).unwrap();
+        let (network, key) = ("172.30.0.0/16".parse().unwrap(), PeerKey([2; 32]));
+        let mut tunnel = Tunnel { index: 7, ..Tunnel::default() };
+        tunnel.peers.entry(key).or_default().allowed_ips.insert(network);
+        let mut observed = Observed { tunnels: [("wg0".to_owned(), tunnel)].into(), ..Observed::default() };
+        Ledger::of_boot(directory.path(), "00000000-0000-4000-8000-000000000001").sort_out(&mut observed);
+        assert_eq!(observed.allowed_ips.get(&AllowedIp { interface: "wg0".into(), network }), Some(&key));
+    }
+
+    #[test]
     fn what_was_added_is_known_to_the_next_agent_of_the_same_boot() {
         let directory = tempfile::tempdir().unwrap();
         let open = |boot| Ledger::of_boot(directory.path(), boot);

@@ -266,3 +266,33 @@ async fn buy(server: &ServerUrl, token: &JoinToken, name: &str, address: &str) -
     let heartbeat_ms = settings.get(HEARTBEAT).and_then(|millis| millis.parse().ok());
     Ok(Kept { name, address, cluster, id, ca, certificate, key: made.key, member: false, heartbeat_ms })
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn the_credentials_of_earlier_releases_open() {
+        let released: [serde_json::Value; 2] =
+            serde_json::from_str(include_str!("../../../../compat/releases/witness.json")).unwrap();
+        let expected = [
+            (0x0fd0_d030_b2c8_4871_8549_604d_e82a_aa7f, 7_436_496_531_340_076_760, None),
+            (0x6bf5_daf4_6dff_4254_8a44_a2ac_6281_b7cd, 5_897_958_269_333_938_804, Some(100)),
+        ];
+        for (stored, expected) in released.iter().zip(expected) {
+            let directory = tempfile::tempdir().unwrap();
+            std::fs::write(directory.path().join("witness.json"), stored.to_string()).unwrap();
+            let opening =
+                Pass::open(directory.path(), "attic", "10.99.0.12:6444", None, Heartbeat::default());
+            let pass = opening.await.unwrap();
+            assert_eq!((pass.cluster().unwrap(), pass.id().unwrap(), pass.heartbeat_ms()), expected);
+            assert!(pass.is_member());
+            assert_eq!(
+                (pass.kept.address.as_str(), pass.identity().key.as_str()),
+                (pass.address(), "placeholder")
+            );
+            let certificate = pki::der_of_pem(&pass.identity().certificate).unwrap();
+            assert!(pki::is_signed_by(&certificate, &pass.authorities().unwrap()[0]));
+        }
+    }
+}

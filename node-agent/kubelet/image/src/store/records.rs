@@ -173,3 +173,47 @@ fn write(path: &Path, value: &impl Serialize) -> Result<()> {
     let written = bytes.and_then(|bytes| litek8s_daemon::files::write_private(path, &bytes));
     written.map_err(|error| StoreError::io("write", path, error))
 }
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeMap;
+
+    use super::*;
+
+    #[test]
+    fn the_images_of_earlier_releases_are_found() {
+        let directory = tempfile::tempdir().unwrap();
+        let files: BTreeMap<PathBuf, String> =
+            serde_json::from_str(include_str!("../../../../../compat/releases/images.json")).unwrap();
+        for (path, content) in files {
+            let path = directory.path().join(path);
+            std::fs::create_dir_all(path.parent().unwrap()).unwrap();
+            std::fs::write(path, content).unwrap();
+        }
+        let store = Store::open(directory.path(), crate::Limits::default()).unwrap();
+        let image = store.get_as(&"registry.example/web:1".parse().unwrap(), &[]).unwrap();
+        let config = ImageConfig {
+            entrypoint: vec!["/web".into()],
+            cmd: vec!["serve".into()],
+            env: vec!["A=b".into()],
+            working_dir: "/srv".into(),
+            user: "1:2".into(),
+            stop_signal: "SIGQUIT".into(),
+        };
+        assert_eq!((&image.config, image.size), (&config, 25_606));
+        assert_eq!(
+            ["/lower", "/upper"].map(|path| image.read_file(path).unwrap().unwrap()),
+            [b"one", b"two"]
+        );
+        assert_eq!(store.get(&image.image_id().parse().unwrap()).unwrap().id, image.id);
+        assert!(store.list().unwrap()[0].imported);
+
+        let is_admitted = |password: &str| {
+            let auths = serde_json::json!({"registry.example": {"username": "user", "password": password}});
+            let credentials =
+                Credential::parse_docker_config(auths.to_string().as_bytes(), "", None).unwrap();
+            store.get_as(&"registry.example/private:1".parse().unwrap(), &credentials).is_some()
+        };
+        assert_eq!(["placeholder", "other"].map(is_admitted), [true, false]);
+    }
+}
