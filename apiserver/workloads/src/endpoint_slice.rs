@@ -16,8 +16,8 @@ use crate::endpoints::MOST_ENTRIES;
 use crate::facts::Facts;
 use crate::kind::Kind;
 use crate::read;
-use crate::service::{self, Family, MANAGED_BY, NAME_LABEL, Service, TRIGGER_TIME};
-use endpoint::{Identity, Wanted, endpoint, identity};
+use crate::service::{self, Backend, Family, MANAGED_BY, NAME_LABEL, Service, TRIGGER_TIME};
+use endpoint::{Identity, Wanted, endpoint};
 use pack::{Group, Packed, Slice};
 
 /// The value of the label `endpointslice.kubernetes.io/managed-by` for these slices.
@@ -54,16 +54,18 @@ pub(crate) fn decide(facts: &Facts<'_>, object: &Arc<Object>) -> Decision {
         // Every slice repeats all ports, so their total number is limited. Pods beyond the limit are left out; the
         // Endpoints object has been marked as truncated long before.
         let mut room = MOST_ENTRIES;
-        for pod in &pods {
-            let Some(wanted) = endpoint(facts, &service, pod, family) else { continue };
-            let ports = service.ports(pod);
+        for alike in pods.chunk_by(Backend::has_ports_of) {
+            let ports = service.ports(&alike[0]);
             let key = key(&ports);
-            if groups.get(&key).is_none_or(|group| group.endpoints.len().is_multiple_of(MOST)) {
-                let Some(left) = room.checked_sub(ports.len()) else { continue };
-                room = left;
+            for wanted in alike.iter().filter_map(|pod| endpoint(facts, &service, pod, family)) {
+                if groups.get(&key).is_none_or(|group| group.endpoints.len().is_multiple_of(MOST)) {
+                    let Some(left) = room.checked_sub(ports.len()) else { continue };
+                    room = left;
+                }
+                let empty = || Group { ports: ports.clone(), ..Group::default() };
+                let group = groups.entry(key.clone()).or_insert_with(empty);
+                group.endpoints.insert(wanted.endpoint.identity(), wanted);
             }
-            let group = groups.entry(key).or_insert_with(|| Group { ports, ..Group::default() });
-            group.endpoints.insert(identity(&wanted.value), wanted);
         }
         packed.append(of_family(
             &service,
@@ -73,7 +75,7 @@ pub(crate) fn decide(facts: &Facts<'_>, object: &Arc<Object>) -> Decision {
             &labels,
         ));
     }
-    let trigger = if is_new { Some(service.created()) } else { packed.trigger.take() };
+    let trigger = if is_new { Some(service.created()) } else { packed.trigger.map(metadata::time) };
     finish(object, packed, trigger.as_deref())
 }
 

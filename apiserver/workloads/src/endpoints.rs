@@ -116,7 +116,7 @@ fn trigger(service: &Service<'_>, pods: &[Backend<'_>], before: &Value) -> Optio
         let ready = service.publishes_unready() || pod.is_ready();
         !pod.object.meta.is_terminating() && !told.contains(&(pod.object.meta.uid.as_str(), ready))
     };
-    pods.iter().filter(is_new).filter_map(Backend::since).min()
+    pods.iter().filter(is_new).filter_map(Backend::since).min().map(metadata::time)
 }
 
 #[cfg(test)]

@@ -73,7 +73,7 @@ impl Phase {
     }
 }
 
-#[derive(Debug)]
+#[derive(Debug, PartialEq, Eq)]
 pub(crate) struct NamedPort {
     pub(crate) name: String,
     pub(crate) protocol: String,

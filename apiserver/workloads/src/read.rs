@@ -5,10 +5,16 @@ use std::collections::BTreeMap;
 use jiff::Timestamp;
 use litek8s_machinery::decode::mended;
 use litek8s_store::Object;
+use serde::de::DeserializeOwned;
 use serde_json::{Map, Value};
 
 /// The object as clients see it. `None` if it cannot be parsed, which the store prevents.
 pub(crate) fn value(object: &Object) -> Option<Value> {
+    typed(object)
+}
+
+/// As [`value`], into a type.
+pub(crate) fn typed<T: DeserializeOwned>(object: &Object) -> Option<T> {
     let stored_as = &object.key.resource;
     serde_json::from_slice(&mended(&stored_as.group, &stored_as.resource, &object.json)).ok()
 }

@@ -1,23 +1,57 @@
 //! A single endpoint: its content for a pod, its identity, and the comparison with a stored one.
 
+use jiff::Timestamp;
+use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
 use crate::facts::Facts;
 use crate::kind::Kind;
-use crate::read;
 use crate::service::{self, Backend, Family, Service};
 
 /// What identifies an endpoint: its addresses, its hostname and its pod. All other fields can change in place.
 pub(super) type Identity = (Vec<String>, String, String, String);
 
+/// The fields of an endpoint that this controller writes. Each sync reads and makes all endpoints of a Service, which
+/// costs several times as much with trees of JSON.
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub(super) struct Endpoint {
+    addresses: Vec<String>,
+    conditions: Conditions,
+    target_ref: Target,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    node_name: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    zone: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    hostname: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    hints: Option<Value>,
+}
+
+#[derive(Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+struct Conditions {
+    ready: Option<bool>,
+    serving: Option<bool>,
+    terminating: Option<bool>,
+}
+
+#[derive(Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+struct Target {
+    kind: String,
+    namespace: String,
+    name: String,
+    uid: String,
+}
+
 /// An endpoint that should exist.
-#[derive(Debug, Clone)]
+#[derive(Debug)]
 pub(super) struct Wanted {
-    /// The endpoint.
-    pub(super) value: Value,
+    pub(super) endpoint: Endpoint,
     /// When the pod's present state began; the source of the annotation
     /// `endpoints.kubernetes.io/last-change-trigger-time`.
-    pub(super) since: Option<String>,
+    pub(super) since: Option<Timestamp>,
 }
 
 /// The endpoint for a pod; `None` when the pod has no address of this family, or its node does not exist.
@@ -37,55 +71,57 @@ pub(super) fn endpoint(
     }
     let (serving, terminating) = (pod.is_ready(), pod.object.meta.is_terminating());
     let ready = service.publishes_unready() || (serving && !terminating);
-    let mut value = json!({
-        "addresses": addresses,
-        "conditions": {"ready": ready, "serving": serving, "terminating": terminating},
-    });
-    value["targetRef"] = pod.reference();
-    if !pod.node().is_empty() {
-        value["nodeName"] = json!(pod.node());
-    }
     let zone = node.and_then(|node| node.meta.labels.get(service::ZONE)).filter(|zone| !zone.is_empty());
-    if let Some(zone) = zone {
-        value["zone"] = json!(zone);
+    let key = &pod.object.key;
+    let mut endpoint = Endpoint {
+        addresses,
+        conditions: Conditions { ready: Some(ready), serving: Some(serving), terminating: Some(terminating) },
+        target_ref: Target {
+            kind: "Pod".to_owned(),
+            namespace: key.namespace.to_string(),
+            name: key.name.to_string(),
+            uid: pod.object.meta.uid.clone(),
+        },
+        node_name: Some(pod.node()).filter(|node| !node.is_empty()).map(str::to_owned),
+        zone: zone.cloned(),
+        hostname: pod.hostname(&service.object.key.name).map(str::to_owned),
+        hints: None,
+    };
+    if ready {
+        endpoint.hints = hints(service.distribution(), &endpoint);
     }
-    if let Some(hostname) = pod.hostname(&service.object.key.name) {
-        value["hostname"] = json!(hostname);
-    }
-    if ready && let Some(hints) = hints(service.distribution(), &value) {
-        value["hints"] = hints;
-    }
-    Some(Wanted { value, since: pod.since() })
+    Some(Wanted { endpoint, since: pod.since() })
 }
 
 /// The topology hints of an endpoint, if the Service's `trafficDistribution` asks for them.
-fn hints(distribution: &str, endpoint: &Value) -> Option<Value> {
+fn hints(distribution: &str, endpoint: &Endpoint) -> Option<Value> {
     if !matches!(distribution, "PreferClose" | "PreferSameZone" | "PreferSameNode") {
         return None;
     }
     let mut hints = json!({});
-    if endpoint["zone"].is_string() {
-        hints["forZones"] = json!([{"name": endpoint["zone"]}]);
+    if let Some(zone) = &endpoint.zone {
+        hints["forZones"] = json!([{"name": zone}]);
     }
-    if distribution == "PreferSameNode" && endpoint["nodeName"].is_string() {
-        hints["forNodes"] = json!([{"name": endpoint["nodeName"]}]);
+    if let Some(node) = endpoint.node_name.as_ref().filter(|_| distribution == "PreferSameNode") {
+        hints["forNodes"] = json!([{"name": node}]);
     }
     hints.as_object().is_some_and(|hints| !hints.is_empty()).then_some(hints)
 }
 
-/// The identity of an endpoint.
-pub(super) fn identity(endpoint: &Value) -> Identity {
-    let addresses = read::list(&endpoint["addresses"]).iter();
-    let mut addresses: Vec<String> = addresses.map(|address| read::text(address).to_owned()).collect();
-    addresses.sort();
-    let text = |value: &Value| read::text(value).to_owned();
-    let target = &endpoint["targetRef"];
-    (addresses, text(&endpoint["hostname"]), text(&target["namespace"]), text(&target["name"]))
-}
+impl Endpoint {
+    pub(super) fn identity(&self) -> Identity {
+        let mut addresses = self.addresses.clone();
+        addresses.sort();
+        let Target { namespace, name, .. } = &self.target_ref;
+        (addresses, self.hostname.clone().unwrap_or_default(), namespace.clone(), name.clone())
+    }
 
-/// Whether two endpoints with the same identity have equal content.
-pub(super) fn is_same(a: &Value, b: &Value) -> bool {
-    let fields = ["nodeName", "zone", "conditions", "hints"];
-    fields.iter().all(|field| a[*field] == b[*field])
-        && ["kind", "uid"].iter().all(|field| a["targetRef"][*field] == b["targetRef"][*field])
+    /// Whether two endpoints with the same identity have equal content.
+    pub(super) fn is_same(&self, other: &Self) -> bool {
+        self.conditions == other.conditions
+            && self.target_ref == other.target_ref
+            && self.node_name == other.node_name
+            && self.zone == other.zone
+            && self.hints == other.hints
+    }
 }

@@ -4,11 +4,13 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use jiff::Timestamp;
 use litek8s_store::Object;
-use serde_json::{Value, json};
+use serde::Deserialize;
+use serde_json::{Map, Value, json};
 
-use super::endpoint::is_same;
-use super::{Identity, MOST, Wanted, identity};
+use super::endpoint::Endpoint;
+use super::{Identity, MOST, Wanted};
 use crate::read;
 
 /// Endpoints with the same ports.
@@ -22,18 +24,31 @@ pub(super) struct Group {
 #[derive(Debug)]
 pub(super) struct Slice<'a> {
     pub(super) object: &'a Arc<Object>,
+    /// Not to be asked for the endpoints.
     pub(super) value: Value,
+    endpoints: Vec<Endpoint>,
 }
 
 impl<'a> Slice<'a> {
     pub(super) fn read(object: &'a Arc<Object>) -> Option<Self> {
-        Some(Self { object, value: read::value(object)? })
+        #[derive(Deserialize)]
+        struct Stored {
+            endpoints: Option<Vec<Endpoint>>,
+            #[serde(flatten)]
+            rest: Map<String, Value>,
+        }
+        // Somebody else has written a `null`. One endpoint that no pod has stands for all, so they are replaced.
+        let edited =
+            || Some(Stored { endpoints: Some(vec![Endpoint::default()]), rest: read::typed(object)? });
+        let Stored { endpoints, rest } = read::typed(object).or_else(edited)?;
+        Some(Self { object, value: rest.into(), endpoints: endpoints.unwrap_or_default() })
     }
 
     /// Whether it is a correct slice for a Service without endpoints.
     pub(super) fn is_empty(&self, labels: &BTreeMap<String, String>) -> bool {
-        let nothing = |field: &str| read::list(&self.value[field]).is_empty();
-        nothing("endpoints") && nothing("ports") && self.object.meta.labels == *labels
+        self.endpoints.is_empty()
+            && read::list(&self.value["ports"]).is_empty()
+            && self.object.meta.labels == *labels
     }
 }
 
@@ -44,7 +59,7 @@ pub(super) struct Packed {
     pub(super) update: Vec<Value>,
     pub(super) delete: Vec<Arc<Object>>,
     /// The time of the earliest change that these writes publish.
-    pub(super) trigger: Option<String>,
+    pub(super) trigger: Option<Timestamp>,
 }
 
 impl Packed {
@@ -53,12 +68,11 @@ impl Packed {
         self.create.extend(other.create);
         self.update.extend(other.update);
         self.delete.extend(other.delete);
-        self.tell(other.trigger.as_ref());
+        self.tell(other.trigger);
     }
 
-    fn tell(&mut self, since: Option<&String>) {
-        let earliest = self.trigger.iter().chain(since).min();
-        self.trigger = earliest.cloned();
+    fn tell(&mut self, since: Option<Timestamp>) {
+        self.trigger = self.trigger.into_iter().chain(since).min();
     }
 
     /// Turns pairs of a deletion and a creation into updates. All slices must be of one address family, which is
@@ -80,7 +94,7 @@ impl Packed {
 struct Draft<'a> {
     object: &'a Arc<Object>,
     value: Value,
-    endpoints: Vec<Value>,
+    endpoints: Vec<Endpoint>,
     changed: bool,
 }
 
@@ -94,17 +108,17 @@ pub(super) fn pack(
     let mut packed = Packed::default();
     let mut drafts = Vec::new();
     for slice in slices {
-        let stored = read::list(&slice.value["endpoints"]);
+        let stored = &slice.endpoints;
         let mut changed = slice.object.meta.labels != *labels;
         let mut endpoints = Vec::with_capacity(stored.len());
         for endpoint in stored {
             // Removed from `wanted`, so that an endpoint that is in two slices stays only in the first.
-            let Some(now) = wanted.remove(&identity(endpoint)) else { continue };
-            if !is_same(&now.value, endpoint) {
+            let Some(now) = wanted.remove(&endpoint.identity()) else { continue };
+            if !now.endpoint.is_same(endpoint) {
                 changed = true;
-                packed.tell(now.since.as_ref());
+                packed.tell(now.since);
             }
-            endpoints.push(now.value);
+            endpoints.push(now.endpoint);
         }
         changed |= endpoints.len() != stored.len();
         if endpoints.is_empty() && !stored.is_empty() {
@@ -113,19 +127,19 @@ pub(super) fn pack(
         }
         drafts.push(Draft { object: slice.object, value: slice.value, endpoints, changed });
     }
-    wanted.values().for_each(|new| packed.tell(new.since.as_ref()));
-    let mut rest: Vec<Value> = wanted.into_values().map(|new| new.value).collect();
+    wanted.values().for_each(|new| packed.tell(new.since));
+    let mut rest: Vec<Endpoint> = wanted.into_values().map(|new| new.endpoint).collect();
     fill(&mut drafts, &mut rest);
     for draft in drafts.into_iter().filter(|draft| draft.changed) {
         let mut slice = draft.value;
         slice["metadata"]["labels"] = json!(labels);
         slice["metadata"]["resourceVersion"] = json!(draft.object.revision.to_string());
-        slice["endpoints"] = Value::Array(draft.endpoints);
+        slice["endpoints"] = json!(draft.endpoints);
         packed.update.push(slice);
     }
-    while !rest.is_empty() {
+    for endpoints in rest.chunks(MOST) {
         let mut slice = fresh.clone();
-        slice["endpoints"] = rest.drain(..rest.len().min(MOST)).collect();
+        slice["endpoints"] = json!(endpoints);
         packed.create.push(slice);
     }
     packed
@@ -133,7 +147,7 @@ pub(super) fn pack(
 
 /// Puts the remaining endpoints into slices that are written anyway, the fullest first, then into one more slice if
 /// they fit.
-fn fill(drafts: &mut [Draft<'_>], rest: &mut Vec<Value>) {
+fn fill(drafts: &mut [Draft<'_>], rest: &mut Vec<Endpoint>) {
     let mut changed: Vec<&mut Draft<'_>> = drafts.iter_mut().filter(|draft| draft.changed).collect();
     changed.sort_by_key(|draft| std::cmp::Reverse(draft.endpoints.len()));
     for draft in changed {

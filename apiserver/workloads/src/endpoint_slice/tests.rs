@@ -266,3 +266,19 @@ fn services_without_selector_are_left_alone() {
     world.settle();
     assert_eq!(world.written, Vec::<String>::new());
 }
+
+#[test]
+fn endpoints_that_somebody_has_edited_are_restored() {
+    let mut world = world(http());
+    pod(&mut world, "a", &["10.42.0.1"], true);
+    world.settle();
+    let before = slices(&world).remove(0);
+    let name = before["metadata"]["name"].as_str().unwrap();
+    for field in ["conditions", "targetRef", "zone", "hints"] {
+        let wrong = if field == "hints" { json!({"forZones": [{"name": "z"}]}) } else { Value::Null };
+        world.edit(Kind::EndpointSlice, name, |slice| slice["endpoints"][0][field] = wrong);
+        world.settle();
+        assert_eq!(sizes(&world), [1], "{field}");
+        assert_eq!(slices(&world)[0]["endpoints"], before["endpoints"], "{field}");
+    }
+}

@@ -3,7 +3,7 @@
 use std::net::IpAddr;
 use std::sync::Arc;
 
-use litek8s_machinery::object::metadata;
+use jiff::Timestamp;
 use litek8s_store::Object;
 use serde_json::{Value, json};
 
@@ -50,14 +50,19 @@ impl<'a> Backend<'a> {
     }
 
     /// When its present readiness began.
-    pub(crate) fn since(&self) -> Option<String> {
-        self.pod.readiness_since().map(metadata::time)
+    pub(crate) fn since(&self) -> Option<Timestamp> {
+        self.pod.readiness_since()
     }
 
     /// The number of the container port with this name and protocol.
     pub(crate) fn port(&self, name: &str, protocol: &str) -> Option<i64> {
         let port = self.pod.ports.iter().find(|port| port.name == name && port.protocol == protocol)?;
         Some(port.number)
+    }
+
+    /// Whether every Service has the same ports for both pods.
+    pub(crate) fn has_ports_of(&self, other: &Self) -> bool {
+        self.pod.ports == other.pod.ports
     }
 
     /// The `targetRef` of its endpoints.
