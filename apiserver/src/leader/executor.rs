@@ -28,10 +28,7 @@ const BATCH: usize = 64;
 const CHANGES: usize = 1000;
 /// When the clock is set back by more than this, all timers are computed again.
 const CLOCK_JUMP: SignedDuration = SignedDuration::from_secs(5);
-/// A key is not synced again for this many times the processor time of its decision. A workload of thousands of pods,
-/// whose every change would cost a pass over all of them, so takes a tenth of a core however often they change.
-const THROTTLE: u32 = 10;
-/// Shorter pauses are not made, and longer ones are cut.
+/// Shorter pauses of [`Controller::throttle`] are not made, and longer ones are cut.
 const PAUSE: (Duration, Duration) = (Duration::from_millis(5), Duration::from_secs(1));
 
 /// Runs controllers until `over`. Every write is bound to `term`.
@@ -212,8 +209,8 @@ impl Executor {
         // An object that a controller cannot deal with must not stop it for the others.
         let work = catch_unwind(AssertUnwindSafe(|| controller.sync(&cx, &object)));
         let Work { writes, requeue_at } = work.unwrap_or_else(|_| Work::writing(async { panicked() }));
-        let pause =
-            Some((cpu_time().saturating_sub(before) * THROTTLE).min(PAUSE.1)).filter(|it| *it >= PAUSE.0);
+        let pause = cpu_time().saturating_sub(before) * controller.throttle();
+        let pause = Some(pause.min(PAUSE.1)).filter(|it| *it >= PAUSE.0);
         if writes.is_none() && pause.is_none() {
             queue.done(object, requeue_at, snapshot.now);
         } else {
