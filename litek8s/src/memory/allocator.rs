@@ -50,10 +50,7 @@ fn is_trim_due() -> bool {
     /// Processor time: that of two pods' starts, or of an idle agent in ten seconds.
     const WORK: Duration = Duration::from_millis(40);
     static TRIMMED_AT: Mutex<Duration> = Mutex::new(Duration::ZERO);
-    let mut time = libc::timespec { tv_sec: 0, tv_nsec: 0 };
-    // SAFETY: the pointer is valid. After an error the time stays zero.
-    unsafe { libc::clock_gettime(libc::CLOCK_PROCESS_CPUTIME_ID, &raw mut time) };
-    let used = Duration::new(time.tv_sec.try_into().unwrap_or(0), time.tv_nsec.try_into().unwrap_or(0));
+    let used = super::cpu_time();
     let Ok(mut trimmed_at) = TRIMMED_AT.try_lock() else { return false };
     let is_due = used >= *trimmed_at + WORK;
     if is_due {
