@@ -5,11 +5,13 @@
 
 mod checksum;
 mod coalesce;
+mod gather;
 mod segment;
 #[cfg(test)]
 mod tests;
 
 pub(super) use coalesce::Coalescer;
+pub(super) use gather::gather;
 pub(super) use segment::Segments;
 
 /// The length of a `struct virtio_net_hdr`.

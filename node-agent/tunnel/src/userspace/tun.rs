@@ -8,10 +8,12 @@ use gotatun::tun::{IpRecv, IpSend, MtuWatcher};
 use litek8s_kernel::Tun;
 use tokio::sync::mpsc;
 
-use super::offload::{Coalescer, MAX_FRAME, Segments};
+use super::offload::{Coalescer, MAX_FRAME, Segments, gather};
 
 /// How many packets may wait for the device. Those that wait together can be coalesced.
 const QUEUE_LEN: usize = 256;
+/// WireGuard pads a packet to a multiple of this.
+const PADDING: usize = 16;
 
 /// Reads frames from the device and segments them.
 pub(super) struct TunReader {
@@ -37,14 +39,16 @@ pub(super) fn split(tun: Tun, mtu: MtuWatcher) -> (TunWriter, TunReader) {
 impl IpRecv for TunReader {
     async fn recv<'a>(
         &'a mut self,
-        pool: &mut PacketBufPool,
+        _: &mut PacketBufPool,
     ) -> io::Result<impl Iterator<Item = Packet<Ip>> + Send + 'a> {
         let length = self.tun.receive(&mut self.frame).await?;
         // Anything that is not an IP packet is ignored.
         if let Some(segments) = self.frame.get(..length).and_then(Segments::parse) {
             self.packets.extend((0..segments.count()).filter_map(|index| {
-                let mut packet = pool.get();
-                packet.buf_mut().resize(segments.len_of(index), 0);
+                // The library's pool hands out its oldest buffer, which is no longer in the processor's cache.
+                let (mut packet, length) = (Packet::<[u8]>::default(), segments.len_of(index));
+                packet.buf_mut().reserve(length.next_multiple_of(PADDING));
+                packet.buf_mut().resize(length, 0);
                 segments.write(index, packet.buf_mut());
                 packet.try_into_ip().ok()
             }));
@@ -63,10 +67,11 @@ impl IpSend for TunWriter {
     }
 }
 
-/// Writes whatever is queued, without waiting for more. That the device was deleted is noticed by the reader.
+/// Writes what is queued. That the device was deleted is noticed by the reader.
 async fn write_queued(tun: Arc<Tun>, mut queued: mpsc::Receiver<Packet>) {
     let (mut coalescer, mut batch) = (Coalescer::default(), Vec::new());
     while queued.recv_many(&mut batch, QUEUE_LEN).await > 0 {
+        gather(&mut queued, &mut batch, QUEUE_LEN).await;
         let mut rest = batch.as_slice();
         while let Some((first, following)) = rest.split_first() {
             let (frame, count) = coalescer.next(first, following);

@@ -81,6 +81,11 @@ impl Coalescer {
     }
 }
 
+/// Whether a later packet could be coalesced with this one: it is TCP data without PSH.
+pub(super) fn may_continue(packet: &[u8]) -> bool {
+    data_segment(packet).is_some_and(|layout| packet[layout.tcp + TCP_FLAGS] == ACK)
+}
+
 /// The layout of a plain TCP segment with data: no IP options, extension headers or fragments, and no flags but ACK and
 /// PSH. Its checksums have to be right, because the kernel takes those of a coalesced frame for verified.
 fn data_segment(packet: &[u8]) -> Option<TcpLayout> {

@@ -1,7 +1,9 @@
 //! Segmentation and coalescing are inverse to each other, also for packets that must stay apart.
 
+use futures::FutureExt;
 use proptest::collection::vec;
 use proptest::prelude::*;
+use tokio::sync::mpsc;
 
 use super::*;
 
@@ -129,4 +131,50 @@ fn a_udp_checksum_of_zero_is_sent_as_all_ones() {
         VirtioHeader { flags: NEEDS_CSUM, csum_start: 20, csum_offset: 6, ..VirtioHeader::default() };
     let packet = [&[0x45; 20][..], &[0xff, 0, 0, 0xf0, 0, 8, 0, 7]].concat();
     assert_eq!(segment(&[&header.encode()[..], &packet].concat())[0][26..], [0xff, 0xff]);
+}
+
+/// What is gathered behind the first packet while another task queues the others, three in each turn.
+async fn gathered(packets: &[Vec<u8>], limit: usize) -> Vec<Vec<u8>> {
+    let (queue, mut queued) = mpsc::channel(packets.len());
+    let mut batch = packets[..1].to_vec();
+    let gathering = tokio::spawn(async move {
+        gather(&mut queued, &mut batch, limit).await;
+        batch
+    });
+    let (rest, sender) = (packets[1..].to_vec(), queue.clone());
+    tokio::spawn(async move {
+        for turn in rest.chunks(3) {
+            for packet in turn {
+                // The receiver is gone once the limit is reached.
+                let _ = sender.try_send(packet.clone());
+            }
+            tokio::task::yield_now().await;
+        }
+    });
+    // The queue stays open, as a device's does.
+    tokio::time::timeout(std::time::Duration::from_secs(60), gathering).await.unwrap().unwrap()
+}
+
+#[tokio::test]
+async fn segments_that_come_in_several_turns_become_one_frame() {
+    let packets = stream(false, 7, &[1; 4000], 100);
+    let batch = gathered(&packets, 256).await;
+    assert_eq!(batch, packets);
+    assert_eq!(coalesce(&batch).len(), 1);
+}
+
+#[tokio::test]
+async fn gathering_ends_at_the_limit_and_when_nothing_follows() {
+    let packets = stream(true, 7, &[1; 4000], 100);
+    assert_eq!(gathered(&packets, 9).await, packets[..9]);
+    assert_eq!(gathered(&packets[..20], 256).await, packets[..20]);
+}
+
+#[test]
+fn a_packet_that_nothing_can_continue_does_not_wait() {
+    let (_queue, mut queued) = mpsc::channel(1);
+    let pushed = stream(false, 7, &[1; 100], 100).remove(0);
+    for packet in [pushed, vec![0x45; 84], Vec::new()] {
+        assert!(gather(&mut queued, &mut vec![packet], 256).now_or_never().is_some());
+    }
 }
