@@ -3,6 +3,7 @@
 # Without any --part, all parts run.
 set -euo pipefail
 cd "$(dirname "$0")/.."
+export PATH="$PWD/.tools/bin:$PATH"
 built=$1
 shift
 

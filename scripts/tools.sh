@@ -20,6 +20,7 @@ helm_3_version=3.17.2
 kubelet_version=1.34.3 # later ones refuse cgroup v1 by default
 apiserver_version=1.34.3
 etcd_version=3.4.16
+wireguard_go_suite=trixie # the first Debian whose wireguard-go has TUN offloads and UDP segmentation
 nextest_version=0.9.148
 deny_version=0.20.2
 ruff_version=0.17.8
@@ -107,7 +108,6 @@ debian_packages() {
     [ "$1" != up ] || have crun || have runc || missing+=(crun)
     # What the mesh is compared with.
     [ "$1" != bench ] || have wg || missing+=(wireguard-tools)
-    [ "$1" != bench ] || have wireguard-go || missing+=(wireguard-go)
     # What pods run on, ours and upstream's.
     [ "$1" != bench ] || while read -r program package; do
         have "$program" || missing+=("$package")
@@ -229,6 +229,24 @@ reference_prometheus() {
     install "$scratch/prometheus/usr/bin/prometheus" .tools/bin/prometheus
 }
 
+# What the mesh is compared with. It may be of another Debian than this machine's, so apt gets lists of its own.
+reference_tunnel() {
+    current wireguard-go "$wireguard_go_suite" && return 0
+    say "downloading wireguard-go of Debian $wireguard_go_suite"
+    local apt=$PWD/$scratch/apt keyring=/usr/share/keyrings/debian-archive-keyring.gpg
+    local options=(-qq -o APT::Sandbox::User=root -o "Dir::Etc::sourcelist=$apt/sources.list" -o Dir::Etc::sourceparts=-
+        -o "Dir::State::lists=$apt/lists" -o Dir::State::status=/dev/null -o "Dir::Cache=$apt/cache")
+    mkdir -p "$apt/lists/partial" "$apt/cache"
+    echo "deb [signed-by=$keyring] http://deb.debian.org/debian $wireguard_go_suite main" >"$apt/sources.list"
+    if ! (cd "$apt" && apt-get "${options[@]}" update && apt-get "${options[@]}" download wireguard-go); then
+        say "could not download wireguard-go: to measure the mesh, put one into .tools/bin"
+        return 0
+    fi
+    dpkg-deb -x "$apt"/wireguard-go_*.deb "$apt/unpacked"
+    install "$apt/unpacked/usr/bin/wireguard-go" .tools/bin/wireguard-go
+    echo "$wireguard_go_suite" >.tools/wireguard-go.version
+}
+
 # The node that pods are compared with. containerd is unpacked, not installed, for its service would start.
 reference_node() {
     if [ ! -e .tools/containerd ]; then
@@ -313,6 +331,7 @@ bench | upstream)
     python3 scripts/images.py busybox
     reference_node
     reference_server
+    [ "$1" != bench ] || reference_tunnel
     ;;
 esac
 say "tools: kubectl $kubectl_version, helm $helm_version, cargo-nextest $nextest_version, cargo-deny $deny_version"

@@ -13,6 +13,8 @@ use crate::facts::Facts;
 pub(crate) enum Target {
     /// The figure should not exceed this.
     AtMost(f64),
+    /// The figure should reach this.
+    AtLeast(f64),
     /// The figure should be this many times better than the reference's.
     Times(f64),
     /// There is no target; the figure is for orientation.
@@ -23,6 +25,7 @@ impl Target {
     fn text(self, unit: &str) -> String {
         match self {
             Self::AtMost(bound) => format!("≤ {} {unit}", number(bound)),
+            Self::AtLeast(bound) => format!("≥ {} {unit}", number(bound)),
             Self::Times(bound) => format!("≥ {bound}×"),
             Self::None => "–".into(),
         }
@@ -32,6 +35,7 @@ impl Target {
     fn met(self, value: f64, ratio: Option<f64>) -> &'static str {
         let met = match self {
             Self::AtMost(bound) => value <= bound,
+            Self::AtLeast(bound) => value >= bound,
             Self::Times(bound) => match ratio {
                 Some(ratio) => ratio >= bound,
                 None => return "",

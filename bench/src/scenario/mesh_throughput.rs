@@ -21,6 +21,9 @@ const PORT: u16 = 7020;
 const MB: f64 = 1e6;
 /// Clock ticks per second in `/proc/stat` (`USER_HZ`), which is 100 on Linux.
 const TICKS: f64 = 100.0;
+/// For MB/s and for s/GB: three times as good as the 350 Mbit/s and 44 s/GB of a tunnel without offloads.
+const TARGETS: [Target; 2] = [Target::AtLeast(3.0 * 350.0 / 8.0), Target::AtMost(44.0 / 3.0)];
+const NO_TARGETS: [Target; 2] = [Target::None, Target::None];
 
 /// Measures each path for `seconds`.
 ///
@@ -53,24 +56,29 @@ async fn measure(report: &mut Report, lab: &Lab, span: Duration) -> anyhow::Resu
 
     let outside =
         lab.topology().reached_at(&OTHER).into_iter().next().context("a node without an address")?;
-    add(report, "between nodes, not encrypted", carry(lab, (&ONE, &OTHER, outside), span)?);
+    add(report, "between nodes, not encrypted", NO_TARGETS, carry(lab, (&ONE, &OTHER, outside), span)?);
     let reference = WireguardGo::between(lab, [&ONE, &OTHER]).await?;
     report.note(format!("The reference is {}.", reference.version));
-    add(report, "between nodes, by wireguard-go", carry(lab, (&ONE, &OTHER, WireguardGo::address(1)), span)?);
+    add(
+        report,
+        "between nodes, by wireguard-go",
+        NO_TARGETS,
+        carry(lab, (&ONE, &OTHER, WireguardGo::address(1)), span)?,
+    );
     drop(reference);
     until(&mut connection, "direct").await?;
     let pods = (&one.member, &other.member, other.address);
-    add(report, "between pods, directly", carry(lab, pods, span)?);
+    add(report, "between pods, directly", TARGETS, carry(lab, pods, span)?);
     lab.lose(&ONE, &OTHER, None)?;
     until(&mut connection, "via server").await?;
-    add(report, "between pods, through a relay", carry(lab, pods, span)?);
+    add(report, "between pods, through a relay", NO_TARGETS, carry(lab, pods, span)?);
     Ok(())
 }
 
 /// Reports bytes per second, and the CPU seconds that the whole machine spent per gigabyte.
-fn add(report: &mut Report, what: &str, (rate, cost): (f64, f64)) {
-    report.add(format!("one connection {what}"), rate / MB, "MB/s", Target::None, None);
-    report.add(format!("one connection {what}: processor time"), cost, "s/GB", Target::None, None);
+fn add(report: &mut Report, what: &str, [of_rate, of_cost]: [Target; 2], (rate, cost): (f64, f64)) {
+    report.add(format!("one connection {what}"), rate / MB, "MB/s", of_rate, None);
+    report.add(format!("one connection {what}: processor time"), cost, "s/GB", of_cost, None);
 }
 
 fn carry(
