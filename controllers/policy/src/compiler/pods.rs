@@ -42,7 +42,8 @@ impl Record {
 #[derive(Debug, Default)]
 pub(super) struct Pods {
     records: BTreeMap<Key, Record>,
-    claimants: BTreeMap<IpAddr, BTreeSet<Key>>,
+    /// The pods that show each address, in the order of their claims. The last one owns it.
+    claimants: BTreeMap<IpAddr, BTreeSet<(Claim, Key)>>,
     /// Pods that are left out until the policies from before them are known.
     pub(super) held: BTreeSet<Key>,
 }
@@ -52,34 +53,46 @@ impl Pods {
         self.records.get(key)
     }
 
-    /// Replaces a pod's record. Returns the pods whose addresses this may have changed, itself included.
+    /// Replaces a pod's record. Returns the pod itself, and those that gain or lose an address by this.
     pub(super) fn set(&mut self, key: &Key, record: Option<Record>) -> BTreeSet<Key> {
-        let mut affected = BTreeSet::from([key.clone()]);
-        for address in self.records.remove(key).into_iter().flat_map(|old| old.endpoint.addresses) {
-            let Some(claimants) = self.claimants.get_mut(&address) else { continue };
-            claimants.remove(key);
-            affected.extend(claimants.iter().cloned());
-            if claimants.is_empty() {
-                self.claimants.remove(&address);
+        let old = self.records.remove(key);
+        let addresses = old.iter().chain(&record).flat_map(|record| &record.endpoint.addresses);
+        let owners: BTreeMap<IpAddr, Option<Key>> =
+            addresses.map(|&address| (address, self.owner(address).cloned())).collect();
+        if let Some(old) = old {
+            let claimant = (old.claim, key.clone());
+            for address in old.endpoint.addresses {
+                let Some(claimants) = self.claimants.get_mut(&address) else { continue };
+                claimants.remove(&claimant);
+                if claimants.is_empty() {
+                    self.claimants.remove(&address);
+                }
             }
         }
-        let Some(record) = record else { return affected };
-        for &address in &record.endpoint.addresses {
-            let claimants = self.claimants.entry(address).or_default();
-            affected.extend(claimants.iter().cloned());
-            claimants.insert(key.clone());
+        if let Some(record) = record {
+            for &address in &record.endpoint.addresses {
+                self.claimants.entry(address).or_default().insert((record.claim.clone(), key.clone()));
+            }
+            self.records.insert(key.clone(), record);
         }
-        self.records.insert(key.clone(), record);
+        let mut affected = BTreeSet::from([key.clone()]);
+        for (address, before) in owners {
+            let after = self.owner(address);
+            if before.as_ref() != after {
+                affected.extend(before.into_iter().chain(after.cloned()));
+            }
+        }
         affected
     }
 
     /// The pod as sets see it: with the addresses that it owns, and not at all while it is held.
     pub(super) fn endpoint(&self, key: &Key) -> Option<Endpoint> {
         let mut endpoint = self.get(key).filter(|_| !self.held.contains(key))?.endpoint.clone();
-        endpoint.addresses.retain(|address| {
-            let claimants = self.claimants.get(address).into_iter().flatten();
-            claimants.max_by_key(|other| self.get(other).map(|record| &record.claim)) == Some(key)
-        });
+        endpoint.addresses.retain(|&address| self.owner(address) == Some(key));
         Some(endpoint)
+    }
+
+    fn owner(&self, address: IpAddr) -> Option<&Key> {
+        self.claimants.get(&address)?.last().map(|(_, key)| key)
     }
 }

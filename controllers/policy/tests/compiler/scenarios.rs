@@ -122,6 +122,37 @@ fn an_address_that_is_given_anew_inherits_nothing() {
 }
 
 #[test]
+fn an_address_that_a_thousand_pods_show_passes_from_one_to_the_next() {
+    // Their times are equal, so the greatest UID has the address. Every second pod is a client, and is on node 1.
+    let claimant = |number: u16| {
+        let (app, node) = if number.is_multiple_of(2) { ("client", 1) } else { ("other", 2) };
+        pod(&format!("p{number:04}"), app, node, "Running", Some(CLIENT))
+    };
+    let mut world = World::of(&cluster(vec![clients_only()]));
+    let is_allowed = |world: &mut World| {
+        world.settle();
+        let (source, destination) = (CLIENT.parse().unwrap(), WEB.parse().unwrap());
+        let port = Some(Port { protocol: Protocol::Tcp, number: 80 });
+        Nodes::of(&world.compiled())
+            .dropped_by(&Connection { source, destination, port }, false, false)
+            .is_none()
+    };
+    (0..1000).for_each(|number| world.compiler.set_pod(&claimant(number)));
+    assert!(!is_allowed(&mut world));
+    world.compiler.remove_pod(&claimant(999));
+    assert!(is_allowed(&mut world));
+
+    let mut terminating = claimant(998);
+    terminating.metadata.deletion_timestamp = typed(json!("2030-01-01T00:00:00Z"));
+    world.compiler.set_pod(&terminating);
+    assert!(!is_allowed(&mut world));
+    (0..997).for_each(|number| world.compiler.remove_pod(&claimant(number)));
+    assert!(!is_allowed(&mut world));
+    world.compiler.remove_pod(&claimant(997));
+    assert!(is_allowed(&mut world));
+}
+
+#[test]
 fn tiers_are_asked_in_order_and_an_unknown_peer_fails_closed() {
     let with = |tier: &str, action: &str, peer: Value| {
         let rules = json!([{"action": action, "from": [peer]}]);
