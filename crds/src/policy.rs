@@ -20,6 +20,7 @@ mod fence;
 mod id;
 mod node;
 mod rules;
+mod size;
 mod status;
 
 use k8s_openapi::apiextensions_apiserver::pkg::apis::apiextensions::v1::CustomResourceDefinition;
@@ -35,6 +36,7 @@ pub use node::{
     PolicyRef, Port, PortRange, Ports, Protocol, Rule, Tier,
 };
 pub use rules::{NodeRules, Set};
+pub use size::{MAX_ENTRIES, MAX_PAIRS, cluster_policy_excess, exceeded_limit, policy_excess};
 pub use status::{CONDITION_ENFORCED, Enforcement, NetworkPolicyStatus, NetworkPolicyStatusSpec};
 
 /// The API group of [`NodePolicy`].
@@ -47,30 +49,6 @@ pub const FIELD_NODE: &str = "spec.node";
 pub const ANNOTATION_AUDIT: &str = "litek8s.dev/audit";
 /// Annotation of a Pod, by the API server when the pod gets its node: a [`Fence`].
 pub const ANNOTATION_FENCE: &str = "litek8s.dev/policy-fence";
-
-/// The most rules, peers, networks, exceptions and ports that one policy may list, all counted together.
-pub const MAX_ENTRIES: usize = 10_000;
-/// The most pairs of a listed peer and a listed port, summed over the rules of one policy.
-pub const MAX_PAIRS: usize = 100_000;
-
-/// Why a policy is beyond [`MAX_ENTRIES`] or [`MAX_PAIRS`], if it is. Each rule is given as its number of peers, with
-/// their networks and exceptions, and its number of ports.
-pub fn exceeded_limit(rules: impl Iterator<Item = (usize, usize)>) -> Option<String> {
-    let (mut entries, mut pairs) = (0_usize, 0_usize);
-    for (peers, ports) in rules {
-        entries += 1 + peers + ports;
-        pairs = pairs.saturating_add(peers.max(1).saturating_mul(ports.max(1)));
-    }
-    if entries > MAX_ENTRIES {
-        Some(format!(
-            "spec: {entries} rules, peers, exceptions and ports are more than {MAX_ENTRIES}, split it"
-        ))
-    } else if pairs > MAX_PAIRS {
-        Some(format!("spec: {pairs} pairs of a peer and a port are more than {MAX_PAIRS}, split it"))
-    } else {
-        None
-    }
-}
 
 /// The definition of [`NodePolicy`].
 ///

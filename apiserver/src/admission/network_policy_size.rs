@@ -1,39 +1,35 @@
 //! Refuses a NetworkPolicy or ClusterNetworkPolicy that is too large to be enforced. One that is stored already fails
 //! closed in the compiler, and can still be labelled and deleted.
 
-use litek8s_crds::policy::exceeded_limit;
+use k8s_openapi::api::networking::v1::NetworkPolicySpec;
+use litek8s_crds::policy::{ClusterNetworkPolicySpec, cluster_policy_excess, policy_excess};
+use serde::Deserialize;
 use serde_json::Value;
 
 use super::attributes::Attributes;
 use crate::response::Failure;
 
-const RESOURCES: [(&str, &str); 2] =
-    [("networking.k8s.io", "networkpolicies"), ("policy.networking.k8s.io", "clusternetworkpolicies")];
-
 /// Does nothing where policy is switched off: another program enforces it there, with limits of its own.
 pub(super) fn check(attributes: &Attributes<'_>, policy: &Value) -> Result<(), Failure> {
     let resource = attributes.cx.resource;
-    if !attributes.cx.network_policy
-        || !RESOURCES.contains(&(&*resource.group, &*resource.plural))
-        || attributes.old.is_some_and(|old| old["spec"] == policy["spec"])
-    {
+    let excess: fn(&Value) -> Option<String> = match (&*resource.group, &*resource.plural) {
+        ("networking.k8s.io", "networkpolicies") => of_policy,
+        ("policy.networking.k8s.io", "clusternetworkpolicies") => of_cluster_policy,
+        _ => return Ok(()),
+    };
+    if !attributes.cx.network_policy || attributes.old.is_some_and(|old| old["spec"] == policy["spec"]) {
         return Ok(());
     }
     excess(&policy["spec"]).map_or(Ok(()), |why| Err(attributes.forbidden(why)))
 }
 
-/// Counts a spec of either kind as the compiler does.
-fn excess(spec: &Value) -> Option<String> {
-    let size_of_peer =
-        |peer: &Value| list(&peer["networks"]).len().max(1) + list(&peer["ipBlock"]["except"]).len();
-    exceeded_limit(list(&spec["ingress"]).iter().chain(list(&spec["egress"])).map(|rule| {
-        let peers = list(&rule["from"]).iter().chain(list(&rule["to"])).map(size_of_peer).sum::<usize>();
-        (peers, list(&rule["ports"]).len() + list(&rule["protocols"]).len())
-    }))
+fn of_policy(spec: &Value) -> Option<String> {
+    policy_excess(&NetworkPolicySpec::deserialize(spec).ok()?)
 }
 
-fn list(value: &Value) -> &[Value] {
-    value.as_array().map(Vec::as_slice).unwrap_or_default()
+/// A spec that cannot be decoded has no size: it fails closed in the compiler.
+fn of_cluster_policy(spec: &Value) -> Option<String> {
+    cluster_policy_excess(&ClusterNetworkPolicySpec::deserialize(spec).ok()?)
 }
 
 #[cfg(test)]
@@ -45,17 +41,23 @@ mod tests {
 
     #[test]
     fn both_kinds_are_counted_up_to_the_limits() {
-        let many = |count: usize| vec![json!({}); count];
-        let block = |count| json!({"egress": [{"to": [{"ipBlock": {"except": many(count)}}]}]});
-        let networks = |count| json!({"egress": [{"to": [{"networks": many(count)}]}]});
-        assert_eq!((excess(&block(MAX_ENTRIES - 2)), excess(&networks(MAX_ENTRIES - 1))), (None, None));
-        for spec in [block(MAX_ENTRIES - 1), networks(MAX_ENTRIES)] {
-            assert!(excess(&spec).unwrap().contains("10001 rules, peers"));
+        let ranges = |count: usize| vec!["10.0.0.0/9"; count];
+        let block = |count| {
+            of_policy(
+                &json!({"egress": [{"to": [{"ipBlock": {"cidr": "10.0.0.0/8", "except": ranges(count)}}]}]}),
+            )
+        };
+        let networks = |count| of_cluster_policy(&json!({"egress": [{"to": [{"networks": ranges(count)}]}]}));
+        assert_eq!((block(MAX_ENTRIES - 2), networks(MAX_ENTRIES - 1)), (None, None));
+        for excess in [block(MAX_ENTRIES - 1), networks(MAX_ENTRIES)] {
+            assert!(excess.unwrap().contains("10001 rules, peers"));
         }
-        for field in ["ports", "protocols"] {
-            let pairs = |count| json!({"ingress": [{"from": many(100), field: many(count)}]});
-            assert_eq!(excess(&pairs(1000)), None);
-            assert!(excess(&pairs(1001)).unwrap().contains("100100 pairs"));
+        let many = |count: usize| vec![json!({}); count];
+        let pairs = |field: &str, count| json!({"ingress": [{"from": many(100), field: many(count)}]});
+        assert_eq!(of_policy(&pairs("ports", 1000)), None);
+        assert_eq!(of_cluster_policy(&pairs("protocols", 1000)), None);
+        for excess in [of_policy(&pairs("ports", 1001)), of_cluster_policy(&pairs("protocols", 1001))] {
+            assert!(excess.unwrap().contains("100100 pairs"));
         }
     }
 }

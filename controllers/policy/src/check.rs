@@ -6,7 +6,8 @@ use k8s_openapi::api::networking::v1::{NetworkPolicyPeer, NetworkPolicyPort, Net
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{LabelSelector, LabelSelectorRequirement};
 use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
 use litek8s_crds::policy::{
-    ClusterNetworkPolicySpec, ClusterPeer, ClusterProtocol, ClusterRule, Protocol, exceeded_limit,
+    ClusterNetworkPolicySpec, ClusterPeer, ClusterProtocol, ClusterRule, Protocol, cluster_policy_excess,
+    policy_excess,
 };
 
 /// How many characters of a user's value a message quotes.
@@ -39,11 +40,8 @@ pub(crate) const ISOLATES: &str = "the policy isolates its pods and allows nothi
 
 /// The first problem of a NetworkPolicy.
 pub(crate) fn policy(spec: &NetworkPolicySpec) -> Option<Problem> {
-    let ingress = list(&spec.ingress).iter().map(|rule| (list(&rule.from), list(&rule.ports)));
-    let egress = list(&spec.egress).iter().map(|rule| (list(&rule.to), list(&rule.ports)));
-    let blocks = |peer: &NetworkPolicyPeer| 1 + peer.ip_block.as_ref().map_or(0, |b| list(&b.except).len());
-    let sizes = ingress.chain(egress).map(|(peers, ports)| (peers.iter().map(blocks).sum(), ports.len()));
-    let problem = size(sizes).or_else(|| policy_fields(spec).err().map(Problem::invalid))?;
+    let problem =
+        policy_excess(spec).map(too_large).or_else(|| policy_fields(spec).err().map(Problem::invalid))?;
     Some(problem.with_effect(ISOLATES))
 }
 
@@ -86,14 +84,11 @@ fn port(port: &NetworkPolicyPort) -> Checked {
 
 /// The problem of a ClusterNetworkPolicy as a whole. With one, each of its rules fails closed.
 pub(crate) fn cluster_policy(spec: &ClusterNetworkPolicySpec) -> Option<Problem> {
-    let networks = |peer: &ClusterPeer| list(&peer.networks).len().max(1);
-    let rules = spec.ingress.iter().chain(&spec.egress);
-    let sizes =
-        rules.map(|rule| (rule.from.iter().chain(&rule.to).map(networks).sum(), rule.protocols.len()));
     let fields = at("spec.tier", one_of(&spec.tier, &["Admin", "Baseline"]))
         .and(at("spec.priority", require((0..=1000).contains(&spec.priority), "must be from 0 to 1000")))
         .and(at("spec.subject", cluster_peer(&spec.subject, false)));
-    let problem = size(sizes).or_else(|| fields.err().map(Problem::invalid))?;
+    let problem =
+        cluster_policy_excess(spec).map(too_large).or_else(|| fields.err().map(Problem::invalid))?;
     Some(problem.with_effect("its Accept rules match nothing, and its other rules deny everything"))
 }
 
@@ -155,9 +150,8 @@ pub(crate) fn is_readable(requirement: &LabelSelectorRequirement) -> bool {
     }
 }
 
-/// Checks the numbers of peers and ports of each rule against the limits.
-fn size(rules: impl Iterator<Item = (usize, usize)>) -> Option<Problem> {
-    exceeded_limit(rules).map(|message| Problem { reason: "TooLarge", message })
+fn too_large(message: String) -> Problem {
+    Problem { reason: "TooLarge", message }
 }
 
 fn network(text: &str) -> Checked {
