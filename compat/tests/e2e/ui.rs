@@ -249,12 +249,11 @@ async fn the_relayed_pairs_of_one_node_are_one_line_and_one_item() -> Result<()>
     let shows = |browser: &mut Chromium, lines: u8, text: &str| {
         within(HANG_GUARD, &format!("{lines} relayed lines and {text:?}"), || {
             // However long this takes, the Nodes stay ready.
-            let now = std::process::Command::new("date").args(["-u", "+%FT%T.%6NZ"]).output()?.stdout;
-            let now = String::from_utf8(now)?;
+            let now = format!("{:.6}", jiff::Timestamp::now());
             let lease = |number| {
                 json!({"apiVersion": "coordination.k8s.io/v1", "kind": "Lease",
                     "metadata": {"name": format!("n{number}"), "namespace": "kube-node-lease"},
-                    "spec": {"renewTime": now.trim()}})
+                    "spec": {"renewTime": now}})
             };
             cluster.kubectl.apply(&list(&(0..12u8).map(lease).collect::<Vec<_>>()))?;
             let drawn = browser.evaluate("document.querySelectorAll('.link.relayed').length")?;
