@@ -80,6 +80,12 @@ impl Writer {
     async fn write(&mut self, report: &Report) -> kube::Result<()> {
         let api = Api::<Pod>::namespaced(self.client.kube(), namespace(&report.pod));
         self.had_address |= report.status.pod_ip.is_some();
+        // Once the watch shows our write, one copy of the pod is enough.
+        if let Some(written) = &mut self.written
+            && revision(&written.pod).is_some_and(|own| Some(own) == revision(&report.pod))
+        {
+            written.pod = report.pod.clone();
+        }
         // The watch may still show the pod from before our write.
         let own = self.written.as_ref().filter(|written| revision(&written.pod) >= revision(&report.pod));
         let mut newest = own.map_or(&report.pod, |written| &written.pod).clone();
@@ -95,7 +101,9 @@ impl Writer {
             }
             let params =
                 PatchParams { field_manager: Some(FIELD_MANAGER.to_owned()), ..PatchParams::default() };
-            newest = Arc::new(api.patch_status(name(&newest), &params, &Patch::Strategic(patch)).await?);
+            let mut answered = api.patch_status(name(&newest), &params, &Patch::Strategic(patch)).await?;
+            answered.metadata.managed_fields = None;
+            newest = Arc::new(answered);
             self.written = Some(Report { pod: newest.clone(), status: report.status.clone() });
         }
         let ended = matches!(report.status.phase.as_deref(), Some("Succeeded" | "Failed"));
