@@ -41,13 +41,28 @@ fn files(resources: Resources, v2: bool) -> Vec<(&'static str, String)> {
     }
 }
 
+fn is_unlimited(value: &str) -> bool {
+    value == "-1" || value.starts_with("max")
+}
+
 impl Cgroup {
     /// Sets the weight and the limits.
     pub(crate) fn set(&self, resources: Resources) -> Result<()> {
-        for (name, value) in files(resources, self.is_v2()) {
+        self.write_limits(files(resources, self.is_v2()))
+    }
+
+    /// Like `set`, for a cgroup that has no limits yet. The kernel checks every CPU quota, also "none", against all cgroups.
+    pub(crate) fn set_first(&self, resources: Resources) -> Result<()> {
+        let mut files = files(resources, self.is_v2());
+        files.retain(|(_, value)| !is_unlimited(value));
+        self.write_limits(files)
+    }
+
+    fn write_limits(&self, files: Vec<(&str, String)>) -> Result<()> {
+        for (name, value) in files {
             let result = self.write(name, &value);
             // A kernel may be built without swap accounting or CPU quotas. Only a limit that was asked for is missed.
-            let optional = name.contains("sw") || value == "-1" || value.starts_with("max");
+            let optional = name.contains("sw") || is_unlimited(&value);
             if result.is_err() && (!optional || self.file(name).exists()) {
                 return result;
             }

@@ -65,7 +65,7 @@ impl Sandbox {
             bundle::create(&dir, &spec.id, &spec.layers, &config)?;
             cgroup.create()?;
             cgroup.set_oom_group()?;
-            cgroup.set(spec.resources)
+            cgroup.set_first(spec.resources)
         })
         .await?;
         match self.change(&Request::Start(start)).await {

@@ -47,7 +47,7 @@ impl Sandbox {
                 write_json(&dir.record(), &record)?;
                 cgroup.create_inner()?;
                 cgroup.set_max_pids(pids)?;
-                cgroup.set(record.spec.resources)
+                cgroup.set_first(record.spec.resources)
             })
             .await?;
             spawn_supervisor(node, setup).await
