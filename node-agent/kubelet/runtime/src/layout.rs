@@ -6,8 +6,9 @@
 //! runtime/oci/UID.ID/                 the OCI runtime's own state
 //! sandboxes/UID/sandbox.json          boot id, cgroup and specification
 //! sandboxes/UID/supervisor.sock
-//! sandboxes/UID/{netns,shm}           mounts
-//! sandboxes/UID/containers/ID/        the bundle: config.json, rootfs (a mount), upper, work, status.json
+//! sandboxes/UID/netns                 a link to the supervisor's network namespace; earlier supervisors mount it
+//! sandboxes/UID/shm                   a mount point
+//! sandboxes/UID/containers/ID/        the bundle: config.json, rootfs (a mount point), upper, work, status.json
 //! ```
 
 use std::fs::{self, DirBuilder, OpenOptions};
@@ -118,6 +119,10 @@ impl SandboxDir {
 
     pub(crate) fn bundle(&self, id: &ContainerId) -> PathBuf {
         self.containers().join(id.as_str())
+    }
+
+    pub(crate) fn rootfs(&self, id: &ContainerId) -> PathBuf {
+        self.bundle(id).join("rootfs")
     }
 
     pub(crate) fn container_record(&self, id: &ContainerId) -> PathBuf {

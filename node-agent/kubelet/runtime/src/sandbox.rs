@@ -64,7 +64,7 @@ impl Sandbox {
         &self.0.record.spec
     }
 
-    /// The mount of its network namespace; `None` on the host's network.
+    /// The path of its network namespace, while it is alive; `None` on the host's network.
     pub fn netns(&self) -> Option<PathBuf> {
         (!self.spec().host_network).then(|| self.0.dir.netns())
     }

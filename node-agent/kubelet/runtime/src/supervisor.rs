@@ -7,6 +7,7 @@
 mod container;
 mod inheritance;
 mod launch;
+mod mounts;
 mod namespaces;
 mod output;
 mod parent;

@@ -21,7 +21,7 @@ const MAX_LAYERS: usize = 160;
 
 pub(super) fn create(dir: &SandboxDir, id: &ContainerId, layers: &[PathBuf], config: &Value) -> Result<()> {
     let bundle = dir.bundle(id);
-    let [rootfs, upper, work] = ["rootfs", "upper", "work"].map(|name| bundle.join(name));
+    let (rootfs, upper, work) = (dir.rootfs(id), bundle.join("upper"), bundle.join("work"));
     [&rootfs, &upper, &work].into_iter().try_for_each(|dir| create_private_dir(dir))?;
     // This is the mode of the container's `/`.
     fs::set_permissions(&upper, Permissions::from_mode(0o755)).at("set the mode of", &upper)?;
@@ -76,7 +76,7 @@ fn mount_overlay(lower: &[&PathBuf], upper: &Path, work: &Path, target: &Path) -
 /// Removes a bundle whose processes are gone, and the OCI runtime's state of it. That is all its `delete` would do.
 pub(super) fn remove(dir: &SandboxDir, id: &ContainerId) -> Result<()> {
     let (bundle, state) = (dir.bundle(id), dir.state.oci().join(dir.oci_name(id)));
-    remove_mount_point(&bundle.join("rootfs"))?;
+    remove_mount_point(&dir.rootfs(id))?;
     remove_tree(&state)?;
     remove_tree(&bundle)
 }

@@ -1,7 +1,7 @@
 //! Makes a sandbox's network, UTS and IPC namespaces, and its `/dev/shm`. The supervisor itself moves into the namespaces
-//! and so keeps them, and containers inherit them. Only the network namespace is also mounted, for the agent.
+//! and so keeps them, and containers inherit them. The agent finds the network namespace by a link.
 
-use std::fs::{self, File};
+use std::fs;
 use std::io;
 
 use nix::sched::{CloneFlags, unshare};
@@ -29,9 +29,8 @@ pub(super) fn enter(Setup { dir, spec, .. }: &Setup) -> Result<()> {
             let _ = fs::write(path, value);
         }
         let netns = dir.netns();
-        File::create(&netns).at("create", &netns)?;
-        rustix::mount::mount_bind("/proc/self/ns/net", &netns)
-            .at("mount the network namespace at", &netns)?;
+        std::os::unix::fs::symlink(format!("/proc/{}/ns/net", std::process::id()), &netns)
+            .at("link the network namespace at", &netns)?;
     }
     if !spec.host_ipc {
         unshare(CloneFlags::CLONE_NEWIPC).context("create an IPC namespace")?;

@@ -13,6 +13,7 @@ use rustix::process::{Pid, Signal, getpgid, getpid, kill_process, kill_process_g
 
 use super::container::Container;
 use super::launch::Launch;
+use super::mounts::{Shm, detach_rootfs};
 use super::requests::{Client, Role};
 use super::{namespaces, pause, reap, signals, stop_requested};
 use crate::ContainerId;
@@ -26,6 +27,7 @@ pub(super) struct Supervisor {
     pub(super) setup: Setup,
     cgroup: Cgroup,
     pause: Option<Pid>,
+    pub(super) shm: Shm,
     listener: OwnedFd,
     signals: SignalFd,
     pub(super) clients: Vec<Client>,
@@ -75,6 +77,7 @@ impl Supervisor {
             setup,
             cgroup,
             pause,
+            shm: Shm::default(),
             signals,
             clients: Vec::new(),
             launches: Vec::new(),
@@ -124,6 +127,10 @@ impl Supervisor {
             self.clients.push(Client { channel, role: Role::New });
         }
         self.serve_clients();
+        // A new sandbox keeps it for its first container.
+        if !self.containers.is_empty() && self.starting().next().is_none() {
+            self.shm.detach(&self.setup);
+        }
         Ok(())
     }
 
@@ -153,9 +160,11 @@ impl Supervisor {
         match (launch.finish(code), purpose) {
             (Err(message), _) => channel.refuse(&message),
             (Ok(process), Purpose::Container(start, log)) => {
-                self.containers.insert(start.id.clone(), Container::new(&self.setup, start, process, log));
+                let id = start.id.clone();
+                self.containers.insert(id.clone(), Container::new(&self.setup, start, process, log));
                 self.generation += 1;
                 channel.reply(&Reply::Status(self.snapshot()));
+                detach_rootfs(&self.setup, &id);
             }
             (Ok(process), Purpose::Exec { terminal }) => {
                 let present = process.stdio.each_ref().map(Option::is_some);

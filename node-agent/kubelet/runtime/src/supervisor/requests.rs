@@ -124,7 +124,7 @@ impl Supervisor {
         })
     }
 
-    fn start(&self, start: Start) -> Result<Next> {
+    fn start(&mut self, start: Start) -> Result<Next> {
         if self.containers.contains_key(&start.id) || self.starting().any(|id| *id == start.id) {
             return Ok(Next::Wait(Role::Settle));
         }
@@ -135,6 +135,7 @@ impl Supervisor {
             return Err(RuntimeError::Invalid(format!("a pod has at most {MAX_CONTAINERS} containers")));
         }
         let log = LogWriter::open(&start.log_path, self.setup.rotation).at("open", &start.log_path)?;
+        self.shm.attach(&self.setup)?;
         let launch = Launch::run(&self.setup, &start.id, start.tty).at("run", &self.setup.oci_runtime)?;
         Ok(Next::Launch(launch, Box::new(Purpose::Container(start, log))))
     }
@@ -150,7 +151,7 @@ impl Supervisor {
         self.containers.get(id).is_some_and(|container| container.running().is_some())
     }
 
-    fn starting(&self) -> impl Iterator<Item = &ContainerId> {
+    pub(super) fn starting(&self) -> impl Iterator<Item = &ContainerId> {
         self.launches.iter().filter_map(|pending| match &pending.purpose {
             Purpose::Container(start, _) => Some(&start.id),
             Purpose::Exec { .. } => None,

@@ -15,6 +15,7 @@ use std::process::ExitCode;
 fn main() -> ExitCode {
     harness::main(&[
         harness::on_both!(running::a_container_runs_and_leaves_nothing),
+        harness::on_both!(running::a_running_pod_has_no_mount_on_the_host),
         harness::on_both!(running::a_start_that_fails_says_why_and_leaves_nothing),
         harness::on_both!(running::a_shared_pid_namespace_has_a_harmless_first_process),
         harness::on_both!(confinement::a_container_has_the_rights_it_was_given),

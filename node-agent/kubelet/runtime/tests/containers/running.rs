@@ -1,6 +1,7 @@
 //! A container's life from its start to its removal.
 
 use std::fs;
+use std::os::unix::fs::MetadataExt;
 
 use litek8s_runtime::{ContainerSpec, SandboxSpec, Signal, StartError, User};
 
@@ -68,6 +69,30 @@ pub(crate) async fn a_container_runs_and_leaves_nothing(node: Node) {
     drop((runtime, sandbox, next));
     eventually("the end of the unused parent", async || processes("litek8s-pods").is_empty()).await;
     assert!(cgroups().iter().all(|path| !path.contains("/memory/")), "{:?}", cgroups());
+}
+
+pub(crate) async fn a_running_pod_has_no_mount_on_the_host(node: Node) {
+    let unmounted = async || !fs::read_to_string("/proc/self/mounts").unwrap().contains("/sandboxes/");
+    let runtime = node.open().await;
+    let sandbox = runtime.create_sandbox(pod("a")).await.unwrap();
+
+    // Shared memory outlasts a time without any container, and a start that fails.
+    node.output(&sandbox, node.shell("writer", "echo kept >/dev/shm/x")).await;
+    eventually("the end of the first container's mounts", unmounted).await;
+    sandbox.remove_container(&"writer".into()).await.unwrap();
+    sandbox.start(ContainerSpec { args: words(&["absent"]), ..node.shell("broken", "") }).await.unwrap_err();
+    sandbox.start(node.shell("main", "exec sleep 600")).await.unwrap();
+    eventually("the end of the running container's mounts", unmounted).await;
+    let script = "echo written >/file; cat /file /dev/shm/x; grep -c ' /dev/shm .*size=65536k' /proc/mounts";
+    assert_eq!(exec(&sandbox, "main", script).await, "written\nkept\n1\n");
+
+    node.output(&sandbox, node.shell("later", "echo shared >/dev/shm/x")).await;
+    eventually("the end of the later container's mounts", unmounted).await;
+    assert_eq!(exec(&sandbox, "main", "cat /dev/shm/x").await, "shared\n");
+    let netns = fs::metadata(sandbox.netns().unwrap()).unwrap().ino();
+    assert!(exec(&sandbox, "main", "ls -l /proc/self/ns/net").await.contains(&format!("net:[{netns}]")));
+    sandbox.destroy().await.unwrap();
+    assert_eq!(node.remains(), [""; 0]);
 }
 
 pub(crate) async fn a_start_that_fails_says_why_and_leaves_nothing(node: Node) {
