@@ -111,10 +111,10 @@ class Node:
             return int((self._cgroup / "cpuacct.usage").read_text()) / 1e9
         return int((self._cgroup / "cpu.stat").read_text().split()[1]) / 1e6
 
-    def memory(self) -> float:
-        """MiB of proportional set size of the node's processes, without the workload's own."""
+    def memory(self, field: str = "Pss") -> float:
+        """MiB of proportional set size of the node's processes, without the workload's own, or a `field` of it."""
         pids = {pid for procs in self._cgroup.rglob("cgroup.procs") for pid in procs.read_text().split()}
-        return sum(map(proportional_kib, pids)) / 1024
+        return sum(proportional_kib(pid, field) for pid in pids) / 1024
 
     def server_memory(self) -> float:
         """MiB of proportional set size of the cluster's API server."""
@@ -126,11 +126,11 @@ class Node:
         raise RuntimeError("the API server does not run")
 
 
-def proportional_kib(pid: str) -> int:
+def proportional_kib(pid: str, field: str = "Pss") -> int:
     try:
         if Path(f"/proc/{pid}/exe").readlink().name == "busybox":
             return 0
-        return int(Path(f"/proc/{pid}/smaps_rollup").read_text().split("\nPss:")[1].split()[0])
+        return int(Path(f"/proc/{pid}/smaps_rollup").read_text().split(f"\n{field}:")[1].split()[0])
     except (FileNotFoundError, ProcessLookupError):
         return 0
 
