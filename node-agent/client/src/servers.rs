@@ -15,6 +15,8 @@ use crate::probes::Latency;
 /// before it.
 pub(crate) const PROBE: Duration = Duration::from_millis(500);
 pub(crate) const RETRY: Duration = Duration::from_millis(100);
+/// The interval while no other server is known. Nothing follows from a failed probe then: TCP finds a dead connection.
+const SOLE_PROBE: Duration = Duration::from_secs(5);
 /// The time limit for a probe on an existing connection.
 pub(crate) const PATIENCE: Duration = Duration::from_millis(500);
 /// How long the server in use may be unready before the agent looks for another one, and the time limit for the others'
@@ -67,6 +69,11 @@ impl Servers {
         let first = known.all.iter().position(|server| *server == known.current);
         let (before, after) = known.all.split_at(first.unwrap_or(0));
         after.iter().chain(before).cloned().collect()
+    }
+
+    /// The time from a successful probe to the next.
+    pub(crate) fn probe_interval(&self) -> Duration {
+        if self.known().all.len() > 1 { PROBE } else { SOLE_PROBE }
     }
 
     /// Switches to this server.
@@ -178,6 +185,16 @@ mod tests {
         }
         assert_eq!(servers.circle()[..3], [url(1), url(59), url(58)]);
         assert_eq!(servers.circle().len(), KEPT);
+    }
+
+    #[test]
+    fn a_server_is_probed_often_only_when_there_is_another() {
+        let directory = tempfile::tempdir().unwrap();
+        let servers = Servers::open(url(1), directory.path());
+        servers.learn(told(&[1]));
+        assert_eq!(servers.probe_interval(), SOLE_PROBE);
+        servers.learn(told(&[1, 2]));
+        assert_eq!(servers.probe_interval(), PROBE);
     }
 
     #[test]

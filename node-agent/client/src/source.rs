@@ -12,7 +12,7 @@ use tokio::sync::watch;
 
 use crate::credentials::{self, Credentials};
 use crate::probes::{LATEST, Probes, Verdict};
-use crate::servers::{LEARN, PROBE, RETRY};
+use crate::servers::{LEARN, RETRY};
 use crate::transport;
 
 /// The origin of the client's credentials.
@@ -111,7 +111,7 @@ impl Source {
                 }
                 prober = Some(client);
             }
-            tokio::time::sleep(if ready { PROBE } else { RETRY }).await;
+            tokio::time::sleep(if ready { servers.probe_interval() } else { RETRY }).await;
         }
     }
 
