@@ -174,6 +174,15 @@ impl Neighbours {
         self.asked.values().map(|(_, record)| u64::from(record.answered && record.missed > 0)).sum()
     }
 
+    /// Whether there is no VIP, and nothing left of the questions for earlier ones. A tick would change nothing then.
+    pub(crate) fn is_idle(&self) -> bool {
+        self.places.is_empty()
+            && self.held.is_empty()
+            && self.asked.is_empty()
+            && self.routers.is_empty()
+            && self.unreachable.is_empty()
+    }
+
     /// Evaluates the questions so far, and returns the addresses to ask for next, by interface.
     pub(crate) fn tick(&mut self, now: Instant) -> BTreeMap<String, Vec<IpAddr>> {
         let mut silent: BTreeMap<String, bool> = BTreeMap::new();

@@ -42,6 +42,17 @@ const ROUTER: IpAddr = IpAddr::V4(std::net::Ipv4Addr::new(203, 0, 113, 1));
 const Y: IpAddr = IpAddr::V4(std::net::Ipv4Addr::new(203, 0, 113, 11));
 
 #[test]
+fn ticks_are_needed_until_nothing_is_left_of_the_last_vip() {
+    assert!(Neighbours::new("a").is_idle());
+    let (mut neighbours, now) = (neighbours(), Instant::now());
+    assert!(!neighbours.is_idle());
+    neighbours.tick(now);
+    neighbours.hear(Change::Reset(Vec::new()));
+    assert!(!neighbours.is_idle());
+    assert!(neighbours.tick(now).is_empty() && neighbours.is_idle());
+}
+
+#[test]
 fn a_node_that_answered_once_and_missed_three_is_unreachable_until_it_answers() {
     let mut neighbours = neighbours();
     let now = Instant::now();

@@ -177,6 +177,7 @@ pub(super) async fn watch_over(
             }
         }
         let due = presence.due();
+        let is_idle = neighbours.is_idle() && *sight.borrow() == Sight::default();
         tokio::select! {
             heard = news.recv() => match heard {
                 Some(News::Address(change)) => {
@@ -209,7 +210,7 @@ pub(super) async fn watch_over(
                 }
                 publish(&neighbours, &mut presence, &sight, &metrics);
             }
-            _ = ask.tick() => {
+            _ = ask.tick(), if !is_idle => {
                 metrics.missed_probes.inc_by(neighbours.missed());
                 for (interface, addresses) in neighbours.tick(Instant::now()) {
                     if prober.ask(&interface, &addresses, Asker::Ourselves).await.is_err() {
