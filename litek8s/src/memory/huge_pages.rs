@@ -8,7 +8,7 @@ use std::ffi::{c_int, c_void};
 use std::ops::Range;
 use std::time::Duration;
 
-use super::cpu_time;
+use super::{allocator, cpu_time};
 
 /// The resident anonymous memory from which a heap is large, in KiB.
 const LARGE_KIB: u64 = 192 << 10;
@@ -64,6 +64,7 @@ fn advise(advice: &[c_int]) {
     if setting.is_empty() || setting.contains("[never]") {
         return;
     }
+    allocator::keep_huge_pages_whole(advice.contains(&libc::MADV_HUGEPAGE));
     for heap in read("/proc/self/maps").lines().filter_map(heap_mapping) {
         for &advice in advice {
             // SAFETY: this advice changes no contents, whatever is mapped there by now. An error changes nothing.
