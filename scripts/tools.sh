@@ -233,11 +233,13 @@ reference_prometheus() {
 reference_tunnel() {
     current wireguard-go "$wireguard_go_suite" && return 0
     say "downloading wireguard-go of Debian $wireguard_go_suite"
-    local apt=$PWD/$scratch/apt keyring=/usr/share/keyrings/debian-archive-keyring.gpg
+    local apt=$PWD/$scratch/apt keyring=/usr/share/keyrings/debian-archive-keyring.gpg mirror
     local options=(-qq -o APT::Sandbox::User=root -o "Dir::Etc::sourcelist=$apt/sources.list" -o Dir::Etc::sourceparts=-
         -o "Dir::State::lists=$apt/lists" -o Dir::State::status=/dev/null -o "Dir::Cache=$apt/cache")
     mkdir -p "$apt/lists/partial" "$apt/cache"
-    echo "deb [signed-by=$keyring] http://deb.debian.org/debian $wireguard_go_suite main" >"$apt/sources.list"
+    # shellcheck disable=SC2016 # The field is apt's.
+    mirror=$(apt-get indextargets --format '$(REPO_URI)' 'Label: Debian' | sed -n 1p)
+    echo "deb [signed-by=$keyring] $mirror $wireguard_go_suite main" >"$apt/sources.list"
     if ! (cd "$apt" && apt-get "${options[@]}" update && apt-get "${options[@]}" download wireguard-go); then
         say "could not download wireguard-go: to measure the mesh, put one into .tools/bin"
         return 0
