@@ -19,6 +19,7 @@ const BUSY: Duration = Duration::from_millis(250);
 const LINGER: u32 = 30;
 /// The least size of a mapping that is taken for the heap. mimalloc reserves 1 GiB at a time.
 const LEAST_MAPPING: usize = 256 << 20;
+const HUGE_PAGE: usize = 2 << 20;
 /// Since Linux 6.1. The `libc` crate does not have it for every C library.
 const MADV_COLLAPSE: c_int = 25;
 
@@ -67,10 +68,29 @@ fn advise(advice: &[c_int]) {
     allocator::keep_huge_pages_whole(advice.contains(&libc::MADV_HUGEPAGE));
     for heap in read("/proc/self/maps").lines().filter_map(heap_mapping) {
         for &advice in advice {
-            // SAFETY: this advice changes no contents, whatever is mapped there by now. An error changes nothing.
-            unsafe { libc::madvise(heap.start as *mut c_void, heap.len(), advice) };
+            if advice == MADV_COLLAPSE {
+                let starts = (heap.start.next_multiple_of(HUGE_PAGE)..heap.end).step_by(HUGE_PAGE);
+                starts
+                    .filter(|at| is_mostly_resident(*at))
+                    .for_each(|at| madvise(at..at + HUGE_PAGE, advice));
+            } else {
+                madvise(heap.clone(), advice);
+            }
         }
     }
+}
+
+fn madvise(range: Range<usize>, advice: c_int) {
+    // SAFETY: advice on huge pages changes no contents, whatever is mapped there by now. An error changes nothing.
+    unsafe { libc::madvise(range.start as *mut c_void, range.len(), advice) };
+}
+
+/// Whether a huge page at `start` would add little memory. Never with pages above 4 KiB, where it has another size.
+fn is_mostly_resident(start: usize) -> bool {
+    let mut pages = [0_u8; HUGE_PAGE / 4096];
+    // SAFETY: the kernel writes a byte for each page, and none is smaller than 4 KiB. An error leaves zeros.
+    unsafe { libc::mincore(start as *mut c_void, HUGE_PAGE, pages.as_mut_ptr()) };
+    pages.iter().filter(|page| **page & 1 == 1).count() > pages.len() * 2 / 3
 }
 
 /// Empty if the file cannot be read.
