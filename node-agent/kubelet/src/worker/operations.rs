@@ -1,6 +1,8 @@
 //! The operations on one pod, each a few calls to images, volumes, network and runtime. Any of them may be repeated.
 
 use std::net::IpAddr;
+use std::os::fd::AsRawFd;
+use std::path::PathBuf;
 use std::sync::Arc;
 
 use k8s_openapi::api::core::v1::{Container, Pod};
@@ -65,7 +67,14 @@ impl Operations {
         let spec = config::sandbox(&self.pod, &self.context).map_err(|error| error.message)?;
         let sandbox = self.host.runtime.create_sandbox(spec).await.map_err(|error| error.to_string())?;
         let Some(netns) = sandbox.netns() else { return Ok((sandbox, Vec::new())) };
-        match self.host.network.set_up(&self.pod, &netns).await {
+        let connected = async {
+            // The link names a process id, which another process may have by the time the network is ready for the pod.
+            let held = std::fs::File::open(&netns)
+                .map_err(|error| format!("failed to open {}: {error}", netns.display()))?;
+            let path = PathBuf::from(format!("/proc/self/fd/{}", held.as_raw_fd()));
+            self.host.network.set_up(&self.pod, &path).await
+        };
+        match connected.await {
             Ok(ips) => Ok((sandbox, ips)),
             Err(error) => {
                 if let Err(error) = self.destroy_sandbox(Some(&sandbox)).await {
