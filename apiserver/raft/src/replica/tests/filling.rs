@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use litek8s_store::{Command, Precondition};
+use litek8s_store::{Command, Limits, Precondition};
 
 use super::stalling::StallingDisk;
 use super::{create, delete, in_memory, key, objects};
@@ -61,12 +61,17 @@ async fn a_file_system_that_copies_is_written_again_when_it_has_room() {
 
 /// A server on a disk of 256 KiB, in virtual time.
 async fn on_small_disk() -> (MemoryDisk, Replica) {
+    on_small_disk_with(Limits::default()).await
+}
+
+async fn on_small_disk_with(history: Limits) -> (MemoryDisk, Replica) {
     let disk = MemoryDisk::new();
     disk.limit(256 << 10);
     let config = Config {
         flushing: Flushing::Task,
         segment_size: 16 << 10,
         snapshot_entries: 1_000_000,
+        history,
         ..in_memory(&disk)
     };
     let replica = Replica::open(config).await.unwrap();
@@ -95,7 +100,8 @@ async fn a_disk_that_something_else_fills_still_takes_deletions() {
 
 #[tokio::test(start_paused = true)]
 async fn small_updates_do_not_take_the_room_for_deletions() {
-    let (_disk, replica) = on_small_disk().await;
+    // A snapshot has the end of the history, which by default is larger than this disk.
+    let (_disk, replica) = on_small_disk_with(Limits { bytes: 2 << 10, ..Limits::default() }).await;
     let propose = async |command| {
         tokio::time::sleep(Duration::from_millis(100)).await;
         replica.propose(command, None).await
@@ -107,13 +113,13 @@ async fn small_updates_do_not_take_the_room_for_deletions() {
         precondition: Precondition::default(),
         claims: Vec::new(),
     };
-    let names: Vec<String> = (0..100).map(|number| format!("n{number}")).collect();
+    let names: Vec<String> = (0..60).map(|number| format!("n{number}")).collect();
     for name in &names {
         propose(create(name)).await.unwrap();
     }
     // Together these would be twice the disk, and none adds more than 500 bytes.
     let mut refused = 0;
-    for _ in 0..10 {
+    for _ in 0..20 {
         for name in &names {
             let size = replica.view().get(&key(name)).unwrap().json.len() + 400;
             if let Err(error) = propose(resize(name, size)).await {
