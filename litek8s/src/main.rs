@@ -78,9 +78,6 @@ fn start(cli: Cli) -> anyhow::Result<()> {
         .enable_all()
         .build()?;
     drop(runtime.spawn(memory::forget_start()));
-    if matches!(cli.command, Command::Apiserver(_)) {
-        drop(runtime.spawn(memory::huge_pages::follow_load()));
-    }
     runtime.block_on(async {
         let shutdown = litek8s_daemon::shutdown::on_signals()?;
         match cli.command {

@@ -4,7 +4,6 @@
 #![expect(unsafe_code, reason = "the allocator and the kernel are asked by plain C calls")]
 
 mod allocator;
-pub(crate) mod huge_pages;
 
 use std::cell::Cell;
 use std::ffi::{c_int, c_void};
@@ -24,14 +23,6 @@ pub(crate) fn at_rest() {
         LAST.set(Some(now));
         allocator::collect();
     }
-}
-
-/// The processor time that the process has used.
-fn cpu_time() -> Duration {
-    let mut time = libc::timespec { tv_sec: 0, tv_nsec: 0 };
-    // SAFETY: the pointer is valid. After an error the time stays zero.
-    unsafe { libc::clock_gettime(libc::CLOCK_PROCESS_CPUTIME_ID, &raw mut time) };
-    Duration::new(time.tv_sec.try_into().unwrap_or(0), time.tv_nsec.try_into().unwrap_or(0))
 }
 
 /// Once the daemon has started, releases the pages with the program's code and constants. Pages that are used again are

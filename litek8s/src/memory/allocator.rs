@@ -5,7 +5,6 @@
 //! an agent's. Agents run on every machine, and use the C library's allocator, as do the pods' supervisors.
 
 use std::alloc::{GlobalAlloc, Layout, System};
-use std::ffi::{c_int, c_long};
 use std::sync::{LazyLock, Mutex};
 use std::time::Duration;
 
@@ -28,17 +27,8 @@ static IS_AGENT: LazyLock<bool> = LazyLock::new(|| {
 });
 
 unsafe extern "C" {
-    // Functions of mimalloc, which <https://microsoft.github.io/mimalloc> describes.
+    /// A function of mimalloc, which <https://microsoft.github.io/mimalloc> describes.
     safe fn mi_collect(force: bool);
-    safe fn mi_option_set(option: c_int, value: c_long);
-}
-
-/// `mi_option_minimal_purge_size`, in KiB. The number holds for the version that a test names.
-const MINIMAL_PURGE_SIZE: c_int = 44;
-
-/// Whether only whole huge pages are returned to the operating system. Returning a part of one splits it for good.
-pub(super) fn keep_huge_pages_whole(whole: bool) {
-    mi_option_set(MINIMAL_PURGE_SIZE, if whole { 2048 } else { 0 });
 }
 
 /// Returns freed memory to the operating system.
@@ -60,7 +50,10 @@ fn is_trim_due() -> bool {
     /// Processor time: that of two pods' starts, or of an idle agent in ten seconds.
     const WORK: Duration = Duration::from_millis(40);
     static TRIMMED_AT: Mutex<Duration> = Mutex::new(Duration::ZERO);
-    let used = super::cpu_time();
+    let mut time = libc::timespec { tv_sec: 0, tv_nsec: 0 };
+    // SAFETY: the pointer is valid. After an error the time stays zero.
+    unsafe { libc::clock_gettime(libc::CLOCK_PROCESS_CPUTIME_ID, &raw mut time) };
+    let used = Duration::new(time.tv_sec.try_into().unwrap_or(0), time.tv_nsec.try_into().unwrap_or(0));
     let Ok(mut trimmed_at) = TRIMMED_AT.try_lock() else { return false };
     let is_due = used >= *trimmed_at + WORK;
     if is_due {
@@ -94,17 +87,5 @@ unsafe impl GlobalAlloc for ByRole {
     #[inline(never)]
     unsafe fn dealloc(&self, at: *mut u8, layout: Layout) {
         unsafe { if *IS_AGENT { System.dealloc(at, layout) } else { MiMalloc.dealloc(at, layout) } }
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    unsafe extern "C" {
-        safe fn mi_version() -> super::c_int;
-    }
-
-    #[test]
-    fn mimalloc_has_the_version_whose_options_were_counted() {
-        assert_eq!(mi_version(), 30302, "compare MINIMAL_PURGE_SIZE with mi_option_e in mimalloc.h");
     }
 }
