@@ -8,6 +8,7 @@ import os
 import platform
 import resource
 import signal
+import statistics
 import sys
 import tempfile
 import time
@@ -24,6 +25,8 @@ OLD, NEW = "registry.example/app:1", "registry.example/app:2"
 LARGE, SMALL = 3, 26
 LIMIT = 12
 TIMEOUT = 900
+# The small cluster's phases take a second or two and vary by a third, so it runs this often before and after the large.
+SMALL_RUNS = 3
 # Seconds and the server's processor seconds of each phase, and its memory, by the text of the row.
 Figures = dict[str, float]
 
@@ -181,6 +184,14 @@ async def measure(binary: Path, size: int) -> Figures:
         return cluster.figures
 
 
+def compare(binary: Path, sizes: tuple[int, int]) -> tuple[Figures, Figures]:
+    """The medians of the small cluster, and the figures of the large one."""
+    around = [sizes[0]] * SMALL_RUNS
+    runs = [asyncio.run(measure(binary, size)) for size in (*around, sizes[1], *around)]
+    large = runs.pop(SMALL_RUNS)
+    return {what: statistics.median(run[what] for run in runs) for what in large}, large
+
+
 def report(sizes: tuple[int, int], small: Figures, large: Figures) -> str:
     pods = 1 + LARGE + SMALL
     columns = " | ".join(f"{size} nodes, {size * pods:,} pods" for size in sizes)
@@ -189,6 +200,7 @@ def report(sizes: tuple[int, int], small: Figures, large: Figures) -> str:
         "",
         f"{len(os.sched_getaffinity(0))} cores, Linux {platform.release().split('-')[0]}. "
         "The simulated nodes run on the same machine; processor time and memory are the server's alone.",
+        f"The small cluster's figures are medians of {2 * SMALL_RUNS} runs, half of them after the large one.",
         "",
         f"| what | {columns} | ratio | target | met |",
         "| --- | --- | --- | --- | --- | --- |",
@@ -215,7 +227,7 @@ def main() -> None:
     # The server is stopped then too.
     signal.signal(signal.SIGTERM, signal.default_int_handler)
     sizes = (options.nodes // 10, options.nodes)
-    text = report(sizes, *(asyncio.run(measure(options.binary.resolve(), size)) for size in sizes))
+    text = report(sizes, *compare(options.binary.resolve(), sizes))
     options.results.mkdir(parents=True, exist_ok=True)
     (options.results / "cluster.md").write_text(text)
     print(text)
