@@ -10,9 +10,11 @@ use std::path::Path;
 use k8s_openapi::api::core::v1::Pod;
 use litek8s_daemon::files;
 use litek8s_pod_worker::PodState;
+use litek8s_volume::remove::{self, Mounts};
 use serde::{Deserialize, Serialize};
 
 use crate::log_files;
+use crate::volumes::Layout;
 
 const FILE: &str = "checkpoint.json";
 const VERSION: u32 = 1;
@@ -73,7 +75,9 @@ pub(crate) fn read_all(pods_dir: &Path) -> io::Result<Vec<Checkpoint>> {
 /// Removes all files of a pod. Its directory goes last: while that exists, a restarted agent finishes the job. Blocks.
 pub(crate) fn remove_pod_files(pod_dir: &Path) -> io::Result<()> {
     log_files::remove(&pod_dir.file_name().unwrap_or_default().to_string_lossy())?;
-    litek8s_volume::remove::tree(pod_dir, litek8s_volume::remove::Mounts::Unmount).map_err(io::Error::other)
+    remove::tree(&Layout(pod_dir.to_owned()).on_node_tmpfs(), Mounts::Unmount)
+        .and_then(|()| remove::tree(pod_dir, Mounts::Unmount))
+        .map_err(io::Error::other)
 }
 
 #[cfg(test)]

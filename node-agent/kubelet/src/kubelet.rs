@@ -11,6 +11,7 @@ use litek8s_client::{Client, Condition, NodeStatusPart};
 use litek8s_daemon::files;
 use litek8s_podspec::Resources;
 use litek8s_runtime::{Choice, Runtime};
+use litek8s_volume::remove::{self, Mounts};
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
@@ -24,6 +25,7 @@ use crate::objects::Objects;
 use crate::pods::Pods;
 use crate::streams::{Containers, PodStreams};
 use crate::table::PodTable;
+use crate::volumes::PROJECTED;
 use crate::{ClusterDns, Options, PodNetwork, RuntimeOption, checkpoint, log_files, shutdown, volumes};
 
 /// The name of the kubelet's part of the Node's status.
@@ -247,5 +249,6 @@ pub fn cleanup(state_dir: &Path) -> anyhow::Result<()> {
         checkpoint::remove_pod_files(&directory)
             .with_context(|| format!("failed to remove {}", directory.display()))?;
     }
+    remove::tree(&state_dir.join(PROJECTED), Mounts::Unmount)?;
     Ok(log_files::absent(std::fs::remove_dir(pods))?)
 }

@@ -30,7 +30,7 @@ use tokio::sync::watch;
 
 use backing::Backing;
 pub(crate) use backing::MountedVolume;
-pub(crate) use pod_dir::{Layout, PodDir};
+pub(crate) use pod_dir::{Layout, PROJECTED, PodDir};
 use projector::Projector;
 pub(crate) use saved::PodObjects;
 pub(crate) use source::{VolumeSource, used_volumes};
@@ -219,7 +219,9 @@ impl PodVolumes {
     async fn mount(&self, pod: &Pod, context: &PodContext, volume: &Volume) -> Result<MountedVolume, String> {
         let name = volume.name.clone();
         let backing = match VolumeSource::of(volume)? {
-            VolumeSource::Projected(_) => return self.dir.layout().projected_volume(&name),
+            VolumeSource::Projected(_) => {
+                return self.dir.run(move |layout| layout.projected_volume(&name)).await;
+            }
             VolumeSource::EmptyDir { source, memory } => Backing::empty_dir(source, memory, pod, context),
             VolumeSource::HostPath(source) => Backing::host_path(source, false)?,
             VolumeSource::Nfs(source) => Backing::Nfs(nfs::Export::new(source, &[], false)?),

@@ -110,8 +110,8 @@ async fn pods_come_back_without_the_server(cluster: &Cluster) -> Result<()> {
 fn deleted_pods_leave_nothing(cluster: &Cluster, uids: &[String]) -> Result<()> {
     let state = cluster.lab.state_dir(&NODE).display().to_string();
     let inventory = format!(
-        "cat /proc/mounts {state}/pods.json; find {state}/pods {state}/sandboxes /var/log /run /sys/fs/cgroup; \
-         ls -l /var/log/containers; ip -o link show type veth | grep master; true"
+        "cat /proc/mounts {state}/pods.json; find {state}/pods {state}/projected {state}/sandboxes /var/log /run \
+         /sys/fs/cgroup; ls -l /var/log/containers; ip -o link show type veth | grep master; true"
     );
     let of_pods = || -> Result<Vec<String>> {
         let ours = |line: &&str| line.contains(" master ") || uids.iter().any(|uid| line.contains(uid));
@@ -119,7 +119,7 @@ fn deleted_pods_leave_nothing(cluster: &Cluster, uids: &[String]) -> Result<()> 
     };
     let running = of_pods()?;
     let count = |text: &str| running.iter().filter(|line| line.contains(text)).count();
-    ensure!(count(" master ") == 3 && count("/projected tmpfs ") == 3, "{running:#?}");
+    ensure!(count(" master ") == 3 && count("/..data") == 3 && count(" tmpfs ") == 0, "{running:#?}");
     ensure!(count("/upper") > 0 && count("/sys/fs/cgroup/") > 0, "{running:#?}");
 
     cluster.kubectl.ok(&["delete", "pods", "--all", "--timeout=90s"])?;

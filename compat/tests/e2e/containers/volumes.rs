@@ -77,8 +77,10 @@ fn nothing_of_the_pods_stays(cluster: &Cluster) -> Result<()> {
     let annotation = r"jsonpath={.metadata.annotations.litek8s\.dev/local-path}";
     let storage = cluster.kubectl.ok(&["get", "node", "node-1", "-o", annotation])?;
     let pods = std::path::Path::new(&storage).with_file_name("pods");
-    let list = || on_node(cluster, &format!("ls -A {0}; grep -F {0} /proc/mounts; true", pods.display()));
-    ensure!(list()?.contains("/projected"), "{}", list()?);
+    let script =
+        format!("find {0} {0}/../projected -mindepth 1; grep -F {0} /proc/mounts; true", pods.display());
+    let list = || on_node(cluster, &script);
+    ensure!(list()?.contains("/projected/") && list()?.contains("/checkpoint.json"), "{}", list()?);
     cluster.kubectl.ok(&["delete", "pods", "--all", "--timeout=90s"])?;
     eventually("the removal of the pods' directories", || {
         let left = list()?;

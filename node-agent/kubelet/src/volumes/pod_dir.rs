@@ -1,8 +1,10 @@
 //! A pod's directory on the node, and the order of work in it.
 //!
 //! ```text
+//! STATE_DIR/projected/        one tmpfs for all pods: each mount of the host slows the start of every container
+//!     UID/VOLUME/             ConfigMap, Secret, downward API and projected volumes
 //! STATE_DIR/pods/UID/
-//!     projected/VOLUME/       ConfigMap, Secret, downward API and projected volumes, all on one tmpfs
+//!     projected/VOLUME/       the same on a tmpfs of the pod's own, if an earlier release has mounted one
 //!     volumes/VOLUME/         emptyDir, image and NFS volumes
 //!     subpaths/CONTAINER/N    the subPath of the container's Nth mount
 //!     etc/                    hosts, hostname, resolv.conf
@@ -11,14 +13,15 @@
 //! ```
 
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
+use std::sync::{Arc, PoisonError};
 
 use litek8s_volume::remove::{self, Mounts};
+use litek8s_volume::{DiskError, mount};
 use tokio::sync::Mutex;
 
 use super::MountedVolume;
 
-const PROJECTED: &str = "projected";
+pub(crate) const PROJECTED: &str = "projected";
 const VOLUMES: &str = "volumes";
 const SUB_PATHS: &str = "subpaths";
 const ETC: &str = "etc";
@@ -31,12 +34,29 @@ const NEW_OBJECTS: &str = "objects.json.tmp";
 pub(crate) struct Layout(pub(crate) PathBuf);
 
 impl Layout {
-    pub(super) fn projected(&self) -> PathBuf {
-        self.0.join(PROJECTED)
+    /// The place of the pod's projected volumes, which is on a tmpfs when this returns. Blocks.
+    fn projected(&self) -> Result<PathBuf, DiskError> {
+        /// Two pods that both found no mount would hide each other's files.
+        static MOUNTING: std::sync::Mutex<()> = std::sync::Mutex::new(());
+
+        let own = self.0.join(PROJECTED);
+        if mount::is_mount_point(&own)? {
+            return Ok(own);
+        }
+        let _alone = MOUNTING.lock().unwrap_or_else(PoisonError::into_inner);
+        mount::tmpfs(&self.state_dir().join(PROJECTED), None, 0o700, None)?;
+        Ok(self.on_node_tmpfs())
     }
 
+    /// Blocks.
     pub(super) fn projected_volume(&self, name: &str) -> Result<MountedVolume, String> {
-        Ok(MountedVolume { path: self.projected().join(label(name)?), read_only: true, projected: true })
+        let path = self.projected().map_err(|error| error.to_string())?.join(label(name)?);
+        Ok(MountedVolume { path, read_only: true, projected: true })
+    }
+
+    /// The pod's directory on the node's tmpfs.
+    pub(crate) fn on_node_tmpfs(&self) -> PathBuf {
+        self.state_dir().join(PROJECTED).join(self.0.file_name().unwrap_or_default())
     }
 
     pub(super) fn volume(&self, name: &str) -> Result<PathBuf, String> {
@@ -77,8 +97,8 @@ impl Layout {
     /// Removes what is listed above, going on after a failure. The pod worker's checkpoint is not ours.
     pub(super) fn remove(&self) -> Result<(), String> {
         let names = [SUB_PATHS, PROJECTED, VOLUMES, ETC, TERMINATION, OBJECTS, NEW_OBJECTS];
-        let failures =
-            names.iter().filter_map(|name| remove::tree(&self.0.join(name), Mounts::Unmount).err());
+        let trees = names.iter().map(|name| self.0.join(name)).chain([self.on_node_tmpfs()]);
+        let failures = trees.filter_map(|tree| remove::tree(&tree, Mounts::Unmount).err());
         let failures: Vec<_> = failures.map(|error| error.to_string()).collect();
         let _ = std::fs::remove_dir(&self.0);
         if failures.is_empty() { Ok(()) } else { Err(failures.join("; ")) }

@@ -14,7 +14,8 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use kube::Resource;
 use litek8s_client::{Client, EventType};
 use litek8s_volume::fs_group::FsGroup;
-use litek8s_volume::{atomic, directory, mount};
+use litek8s_volume::quota::Quota;
+use litek8s_volume::{atomic, directory};
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep_until};
 use tokio_util::task::AbortOnDropHandle;
@@ -25,8 +26,8 @@ use super::{Layout, PodDir, PodObjects, PodVolumes, VolumeError, VolumeSource, u
 use crate::config::{PodContext, fs_group, namespace};
 use crate::objects::{FetchError, REQUEST_TIMEOUT, Reference, Source, Token, TokenSpec};
 
-/// The size of the tmpfs that holds all projected volumes of a pod.
-const TMPFS_SIZE: u64 = 128 << 20;
+/// The most bytes in all projected volumes of a pod.
+const POD_QUOTA: u64 = 128 << 20;
 /// The pause before a volume that failed is written again, should no event come first.
 const RETRY: Duration = Duration::from_secs(10);
 
@@ -255,13 +256,21 @@ fn write_volumes(
 ) -> (Vec<VolumeError>, Vec<VolumeError>) {
     let group = fs_group(&subject.pod).map(|(gid, _)| FsGroup { gid, read_only: true });
     let (mut empty, mut stale) = (Vec::new(), Vec::new());
+    let mut quota = None;
     for (name, source) in subject.volumes() {
-        // `PodVolumes::mount` reports an invalid name.
-        let Ok(volume) = layout.projected_volume(name) else { continue };
+        let volume = match layout.projected_volume(name) {
+            Ok(volume) => volume,
+            Err(cause) => {
+                empty.push(VolumeError::setup(name, cause));
+                continue;
+            }
+        };
+        let quota = quota.get_or_insert_with(|| {
+            Quota::new(volume.path.parent().unwrap_or(&volume.path).to_owned(), POD_QUOTA)
+        });
         let written = payload(&source, &subject.pod, &subject.context, inputs).and_then(|payload| {
-            mount::tmpfs(&layout.projected(), Some(TMPFS_SIZE), 0o700, None)
-                .and_then(|()| directory::volume(&volume.path, 0o777, group))
-                .and_then(|()| atomic::write(&volume.path, &payload, group))
+            directory::volume(&volume.path, 0o777, group)
+                .and_then(|()| atomic::write_within(&volume.path, &payload, group, Some(quota)))
                 .map_err(|error| error.to_string())
         });
         if let Err(cause) = written {

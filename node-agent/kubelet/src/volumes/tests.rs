@@ -109,13 +109,24 @@ impl Server {
 struct Fixture {
     pod: Pod,
     dir: PathBuf,
+    /// Its directory on the node's tmpfs.
+    projected: PathBuf,
     volumes: PodVolumes,
 }
 
 impl Fixture {
     fn new(state: &Path, client: Client, pod: Pod) -> Self {
-        let dir = state.join("pods/uid-1");
-        Self { volumes: PodVolumes::new(client.clone(), Objects::new(client), dir.clone()), pod, dir }
+        Self::with_uid("uid-1", state, client, pod)
+    }
+
+    fn with_uid(uid: &str, state: &Path, client: Client, pod: Pod) -> Self {
+        let (dir, projected) = (state.join("pods").join(uid), state.join("projected").join(uid));
+        Self {
+            volumes: PodVolumes::new(client.clone(), Objects::new(client), dir.clone()),
+            pod,
+            dir,
+            projected,
+        }
     }
 
     async fn setup(&self) -> Result<(), VolumeError> {
@@ -140,7 +151,7 @@ impl Fixture {
 
     /// Waits until a file of a projected volume has this content. [`TIMEOUT`] bounds the wait.
     async fn until(&self, file: &str, content: &str) {
-        while fs::read_to_string(self.dir.join("projected").join(file)).ok().as_deref() != Some(content) {
+        while fs::read_to_string(self.projected.join(file)).ok().as_deref() != Some(content) {
             tokio::time::sleep(Duration::from_millis(5)).await;
         }
     }
@@ -200,7 +211,66 @@ fn files_follow_their_sources_and_outlast_them() {
         assert!(node.volumes.usage(&node.pod).await[0].bytes >= 1 << 16);
 
         node.volumes.teardown().await.unwrap();
-        assert!(!node.dir.exists());
+        assert!(!node.dir.exists() && !node.projected.exists());
+    });
+}
+
+fn pod_with_secret() -> Pod {
+    pod(json!({
+        "volumes": [{"name": "login", "secret": {"secretName": "login"}}],
+        "containers": [{"name": "c", "volumeMounts": [{"name": "login", "mountPath": "/login"}]}],
+    }))
+}
+
+/// The mount points below `state`, each with the type of its file system.
+fn mounts(state: &Path) -> Vec<String> {
+    let table = text("/proc/self/mounts".into());
+    let below = table.lines().filter_map(|line| line.split_once(state.to_str()?));
+    below.map(|(_, rest)| rest.split(' ').take(2).collect::<Vec<_>>().join(" ")).collect()
+}
+
+#[test]
+fn all_pods_share_one_tmpfs_and_take_only_their_files_with_them() {
+    isolated(async |state| {
+        let server = Server::default();
+        server.put("secrets", "login", json!({"data": {"password": "aHVudGVyMg=="}}));
+        let uids = (0..8).map(|number| format!("uid-{number}"));
+        let pods: Vec<_> =
+            uids.map(|uid| Fixture::with_uid(&uid, state, server.client(), pod_with_secret())).collect();
+        futures::future::try_join_all(pods.iter().map(Fixture::setup)).await.unwrap();
+        assert_eq!(mounts(state), ["/projected tmpfs"]);
+        assert_eq!(fs::metadata(state.join("projected")).unwrap().mode() & 0o777, 0o700);
+
+        pods[0].volumes.teardown().await.unwrap();
+        crate::checkpoint::remove_pod_files(&pods[1].dir).unwrap();
+        assert!(!pods[0].projected.exists() && !pods[1].projected.exists());
+        for pod in &pods[2..] {
+            assert_eq!(source(&pod.container().await, "/login"), pod.projected.join("login"));
+            assert_eq!(text(pod.projected.join("login/password")), "hunter2");
+        }
+
+        drop(pods);
+        crate::cleanup(state).unwrap();
+        assert!(mounts(state).is_empty() && fs::read_dir(state).unwrap().next().is_none());
+    });
+}
+
+#[test]
+fn a_pod_keeps_the_tmpfs_that_an_earlier_release_mounted_for_it() {
+    isolated(async |state| {
+        let server = Server::default();
+        server.put("secrets", "login", json!({"data": {"password": "b2xk"}}));
+        let mut node = Fixture::new(state, server.client(), pod_with_secret());
+        node.projected = node.dir.join("projected");
+        litek8s_volume::mount::tmpfs(&node.projected, Some(128 << 20), 0o700, None).unwrap();
+        node.setup().await.unwrap();
+        assert_eq!(source(&node.container().await, "/login"), node.projected.join("login"));
+        server.put("secrets", "login", json!({"data": {"password": "bmV3"}}));
+        node.until("login/password", "new").await;
+        assert_eq!(mounts(state), ["/pods/uid-1/projected tmpfs"]);
+
+        node.volumes.teardown().await.unwrap();
+        assert!(mounts(state).is_empty() && !node.dir.exists());
     });
 }
 
@@ -237,9 +307,9 @@ fn after_a_reboot_a_pod_gets_all_it_had_without_the_api() {
         assert_eq!(fs::metadata(data.join("db/rows")).unwrap().gid(), 2000);
         assert_eq!(fs::metadata(node.dir.join("objects.json")).unwrap().mode() & 0o777, 0o600);
 
-        let projected = node.dir.join("projected");
+        let projected = node.projected.clone();
         drop(node);
-        remove::tree(&projected, Mounts::Unmount).unwrap();
+        remove::tree(&state.join("projected"), Mounts::Unmount).unwrap();
         let (unconnected, _driver) = Client::new("node-1");
         let node = Fixture::new(state, unconnected, pod);
         let (secrets, setup) = tokio::join!(node.volumes.pull_secrets(&node.pod), node.setup());

@@ -19,6 +19,7 @@ use std::path::{Component, Path, PathBuf};
 
 use crate::error::{Context, DiskError};
 use crate::fs_group::FsGroup;
+use crate::quota::Quota;
 use crate::{directory, sub_path};
 
 const DATA: &str = "..data";
@@ -50,6 +51,16 @@ type Files<'a> = BTreeMap<PathBuf, &'a ProjectedFile>;
 ///
 /// After an error the old content is still whole.
 pub fn write(volume: &Path, payload: &Payload, group: Option<FsGroup>) -> Result<bool, DiskError> {
+    write_within(volume, payload, group, None)
+}
+
+/// Like [`write()`], if the new version fits into `quota` beside the old one. An unchanged payload needs no space.
+pub fn write_within(
+    volume: &Path,
+    payload: &Payload,
+    group: Option<FsGroup>,
+    quota: Option<&mut Quota>,
+) -> Result<bool, DiskError> {
     let files = payload.iter().map(|(path, file)| Ok((clean(path)?, file)));
     let files = files.collect::<Result<Files<'_>, DiskError>>()?;
     let current = fs::read_link(volume.join(DATA)).ok();
@@ -57,7 +68,14 @@ pub fn write(volume: &Path, payload: &Payload, group: Option<FsGroup>) -> Result
     let changed = current.is_none();
     let version = match current {
         Some(version) => version,
-        None => publish(volume, &files, group).context("write", volume)?,
+        None => {
+            if let Some(quota) = quota {
+                // At most: an inode for each component of each path, and one for the link to its first.
+                let inodes = files.keys().map(|path| path.iter().count() + 1).sum();
+                quota.reserve(files.values().map(|file| file.data.len()), inodes)?;
+            }
+            publish(volume, &files, group).context("write", volume)?
+        }
     };
     link_and_prune(volume, &files, &version).context("write", volume)?;
     Ok(changed)

@@ -13,6 +13,7 @@ pub mod directory;
 pub mod fs_group;
 pub mod host_path;
 pub mod mount;
+pub mod quota;
 pub mod remove;
 pub mod sub_path;
 pub mod usage;

@@ -4,8 +4,9 @@ use std::fs;
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 
-use litek8s_volume::atomic::{Payload, ProjectedFile, write};
+use litek8s_volume::atomic::{Payload, ProjectedFile, write, write_within};
 use litek8s_volume::fs_group::FsGroup;
+use litek8s_volume::quota::Quota;
 use litek8s_volume::{DiskError, mount, sub_path};
 
 use crate::{access, isolated, names, text};
@@ -84,5 +85,33 @@ fn a_full_disk_keeps_the_old_content() {
         let error = write(&volume, &payload(&[("a", &"x".repeat(1 << 20))]), None).unwrap_err();
         assert!(error.to_string().contains("No space left"), "{error}");
         assert_eq!((text(&volume.join("a")).as_str(), names(&volume)), ("old", before));
+    });
+}
+
+#[test]
+fn the_volumes_below_a_directory_share_its_quota() {
+    isolated(|scratch| {
+        let root = scratch.join("pod");
+        mount::tmpfs(&root, None, 0o700, None).unwrap();
+        let quota = || Quota::new(root.clone(), 4 << 20);
+        let put = |quota: &mut Quota, name: &str, files: &[(&str, &str)]| {
+            fs::create_dir_all(root.join(name)).unwrap();
+            write_within(&root.join(name), &payload(files), None, Some(quota)).map_err(|e| e.to_string())
+        };
+        let [old, new] = ["o", "n"].map(|letter| letter.repeat(1 << 20));
+        let mut series = quota();
+        // Each old version is gone by the time the next volume is written.
+        for content in [&old, &new] {
+            for name in ["a", "b"] {
+                assert_eq!(put(&mut series, name, &[("file", content)]), Ok(true));
+            }
+        }
+        assert_eq!(put(&mut series, "c", &[("file", &old)]), Ok(true));
+        for quota in [&mut series, &mut quota()] {
+            let error = put(quota, "a", &[("file", &old)]).unwrap_err();
+            assert!(error.contains("more than 4 MiB") && text(&root.join("a/file")) == new, "{error}");
+            assert_eq!(put(quota, "a", &[("file", &new)]), Ok(false));
+            assert!(put(quota, "d", &[(&"deep/".repeat(1024), "")]).unwrap_err().contains("more than 4 MiB"));
+        }
     });
 }
