@@ -69,6 +69,21 @@ impl Sandbox {
         (!self.spec().host_network).then(|| self.0.dir.netns())
     }
 
+    /// Opens its network namespace; `None` on the host's network. The path of [`netns`](Self::netns) names the supervisor's
+    /// process id, so after the supervisor's end it may lead to the namespace of any other process. This never does.
+    ///
+    /// # Errors
+    /// When the supervisor is gone.
+    pub fn open_netns(&self) -> Result<Option<OwnedFd>> {
+        let Some(link) = self.netns() else { return Ok(None) };
+        let opened = std::fs::File::open(&link);
+        // A supervisor that listens now has had its id all along, unless it is that of the pod's next sandbox.
+        if !self.is_alive() || !watch::is_supervised(&self.0.dir)? {
+            return Err(RuntimeError::SandboxDead);
+        }
+        Ok(Some(opened.at("open", &link)?.into()))
+    }
+
     /// Its state, now and after every change.
     pub fn status(&self) -> tokio::sync::watch::Receiver<SandboxStatus> {
         self.0.state.subscribe()

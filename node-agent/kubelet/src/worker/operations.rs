@@ -66,11 +66,10 @@ impl Operations {
         self.destroy_sandbox(self.sandbox.as_ref()).await?;
         let spec = config::sandbox(&self.pod, &self.context).map_err(|error| error.message)?;
         let sandbox = self.host.runtime.create_sandbox(spec).await.map_err(|error| error.to_string())?;
-        let Some(netns) = sandbox.netns() else { return Ok((sandbox, Vec::new())) };
         let connected = async {
-            // The link names a process id, which another process may have by the time the network is ready for the pod.
-            let held = std::fs::File::open(&netns)
-                .map_err(|error| format!("failed to open {}: {error}", netns.display()))?;
+            let Some(held) = sandbox.open_netns().map_err(|error| error.to_string())? else {
+                return Ok(Vec::new());
+            };
             let path = PathBuf::from(format!("/proc/self/fd/{}", held.as_raw_fd()));
             self.host.network.set_up(&self.pod, &path).await
         };

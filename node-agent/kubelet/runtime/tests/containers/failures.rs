@@ -1,12 +1,12 @@
 //! The agent, a supervisor, the parent or the machine goes away.
 
 use std::fs;
-use std::os::unix::fs::{PermissionsExt, symlink};
+use std::os::unix::fs::{MetadataExt, PermissionsExt, symlink};
 use std::os::unix::net::UnixDatagram;
 use std::path::Path;
 use std::time::Duration;
 
-use litek8s_runtime::{Choice, Config, ContainerSpec, Mount, Runtime, StartError};
+use litek8s_runtime::{Choice, Config, ContainerSpec, Mount, Runtime, RuntimeError, StartError};
 use rustix::process::{Pid, Signal, kill_process, kill_process_group};
 use tokio::process::Command;
 
@@ -106,6 +106,37 @@ pub(crate) async fn a_dead_supervisor_takes_only_its_pod(node: Node) {
     assert_eq!(exec(spared, "running", "hostname").await, "host-spared\n");
     let replaced = runtime.create_sandbox(pod("watched")).await.unwrap();
     assert_eq!(node.output(&replaced, node.shell("again", "echo back")).await, "back\n");
+}
+
+pub(crate) async fn the_id_of_a_dead_supervisor_leads_to_no_other_network(node: Node) {
+    let runtime = node.open().await;
+    let sandbox = runtime.create_sandbox(pod("a")).await.unwrap();
+    let (link, supervisor) = (sandbox.netns().unwrap(), processes("pod-a")[0]);
+    let inode = |path: &Path| fs::metadata(path).unwrap().ino();
+    let (of_pod, of_host) = (inode(&link), inode(Path::new("/proc/self/ns/net")));
+    let held = fs::File::from(sandbox.open_netns().unwrap().unwrap());
+
+    // Nothing is awaited from here on, so the sandbox has not been told of its supervisor's end.
+    kill_process(supervisor, Signal::KILL).unwrap();
+    let deadline = std::time::Instant::now() + TIMEOUT;
+    let mut successor = loop {
+        // The test has a PID namespace of its own.
+        fs::write("/proc/sys/kernel/ns_last_pid", (supervisor.as_raw_pid() - 1).to_string()).unwrap();
+        let mut child = std::process::Command::new("sleep").arg("600").spawn().unwrap();
+        if Pid::from_child(&child) == supervisor {
+            break child;
+        }
+        child.kill().and_then(|()| child.wait()).unwrap();
+        assert!(std::time::Instant::now() < deadline, "the id {supervisor} is still taken");
+        std::thread::sleep(Duration::from_millis(20));
+    };
+    assert!(inode(&link) == of_host && of_host != of_pod);
+    assert!(matches!(sandbox.open_netns(), Err(RuntimeError::SandboxDead)));
+    assert_eq!(held.metadata().unwrap().ino(), of_pod);
+
+    sandbox.destroy().await.unwrap();
+    assert_eq!(successor.try_wait().unwrap(), None, "the process with the supervisor's id was killed");
+    successor.kill().and_then(|()| successor.wait()).unwrap();
 }
 
 pub(crate) async fn a_silent_supervisor_keeps_no_pod_from_being_adopted(node: Node) {

@@ -28,6 +28,7 @@ fn main() -> ExitCode {
         harness::on_crun!(streams::a_full_disk_blocks_no_container),
         harness::on_crun!(failures::containers_outlive_the_agent_and_its_upgrade),
         harness::on_crun!(failures::a_dead_supervisor_takes_only_its_pod),
+        harness::on_crun!(failures::the_id_of_a_dead_supervisor_leads_to_no_other_network),
         harness::on_crun!(failures::a_silent_supervisor_keeps_no_pod_from_being_adopted),
         harness::on_crun!(failures::sandboxes_of_another_boot_are_cleared_away),
         harness::on_crun!(failures::a_stopped_service_gives_containers_their_grace_period),
