@@ -133,10 +133,7 @@ impl Cables {
         if let Some(first) = pod.given.first() {
             links.set_mac(interface, mac(first.address.addr())).await?;
         }
-        if pod.given.iter().any(|given| given.address.addr().is_ipv6()) {
-            inside.write_sysctl(&format!("net/ipv6/conf/{interface}/disable_ipv6"), "0")?;
-        }
-        ignore_redirects(&inside, pod, interface)?;
+        inside.run(|| set_sysctls(&inside, pod, interface))??;
         // A port of a bridge needs no address and no routes of its own. A kernel without IPv6 gives it none anyway.
         let _ = self.netns.write_sysctl(&format!("net/ipv6/conf/{host}/disable_ipv6"), "1");
         self.links.attach(&host, BRIDGE).await?;
@@ -209,8 +206,17 @@ impl Cables {
     }
 }
 
-/// Keeps a pod from learning, by an ICMP redirect of the node, that its neighbours are on its own link.
-fn ignore_redirects(inside: &Netns, pod: &Pod, interface: &str) -> Result<(), KernelError> {
+/// Sets up a pod's interface before it goes up. Outside the pod's namespace, each write would need a thread.
+fn set_sysctls(inside: &Netns, pod: &Pod, interface: &str) -> Result<(), KernelError> {
+    if pod.given.iter().any(|given| given.address.addr().is_ipv6()) {
+        inside.write_sysctl(&format!("net/ipv6/conf/{interface}/disable_ipv6"), "0")?;
+    }
+    // The bridge would flood each router solicitation and duplicate address probe to all other pods. No router
+    // advertises itself there, and hardware addresses are unique. A kernel without IPv6 lacks the settings.
+    for setting in ["accept_ra", "accept_dad"] {
+        let _ = inside.write_sysctl(&format!("net/ipv6/conf/{interface}/{setting}"), "0");
+    }
+    // A pod must not learn, by an ICMP redirect of the node, that its neighbours are on its own link.
     for given in &pod.given {
         // IPv4 accepts them if either setting does.
         let (family, scopes) = match given.address {

@@ -25,6 +25,7 @@ async fn pods_get_what_their_specs_ask_for() -> Result<()> {
             ("grace period", a_container_that_ignores_the_signal_is_killed),
             ("back-off", a_crashing_container_backs_off),
             ("ephemeral container", an_ephemeral_container_sees_its_target),
+            ("multicast", network::a_pod_solicits_no_router_and_probes_for_no_duplicate),
             ("egress", network::a_pod_reaches_the_outside_as_its_node),
             ("host port", network::a_host_port_leads_to_its_pod_from_everywhere),
             ("memory limit", resources::a_container_over_its_limit_is_oom_killed),

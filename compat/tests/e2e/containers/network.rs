@@ -32,6 +32,16 @@ pub(super) fn a_pod_reaches_the_outside_as_its_node(cluster: &Cluster) -> Result
     cluster.pod("neighbour").await_output("timeout 10 wget -qO- http://198.51.100.1/client", "192.0.2.1\n")
 }
 
+/// Both kinds of packets would go to every other pod of the node.
+pub(super) fn a_pod_solicits_no_router_and_probes_for_no_duplicate(cluster: &Cluster) -> Result<()> {
+    let pod = cluster.pod("neighbour");
+    // The kernel sends them before, or just when, the link-local address stops being tentative.
+    pod.await_output("ip -6 addr show dev eth0 | grep 'scope link' | grep -vc tentative", "1\n")?;
+    let sent = pod.shell("awk '/^Icmp6Out(Router|Neighbor)Solicits/ {print $2}' /proc/net/snmp6")?;
+    ensure!(sent == "0\n0\n", "{sent}");
+    Ok(())
+}
+
 pub(super) fn a_host_port_leads_to_its_pod_from_everywhere(cluster: &Cluster) -> Result<()> {
     for (from, url) in [(Member::Outside, HOST_PORT), (NODE, HOST_PORT), (NODE, "http://127.0.0.1:8080/")] {
         let answer = eventually(&format!("{url} from {from}"), || cluster.ask(&from, url, None))?;
