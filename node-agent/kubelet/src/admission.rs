@@ -93,6 +93,8 @@ impl Room<'_> {
             )
         } else if self.pressure.disk && !critical {
             ("Evicted", "The node had condition: [DiskPressure]. ")
+        } else if self.pressure.pids && !critical {
+            ("Evicted", "The node had condition: [PIDPressure]. ")
         } else if self.pressure.memory && best_effort && !critical {
             ("Evicted", "The node had condition: [MemoryPressure]. ")
         } else {
@@ -187,9 +189,16 @@ mod tests {
         with_room(Pressure { memory: true, ..Pressure::default() }, |room| {
             assert_eq!(pods.each_ref().map(|pod| reason(room.admit(pod))), ["Evicted", "Admit", "Admit"]);
         });
-        with_room(Pressure { disk: true, ..Pressure::default() }, |room| {
-            assert_eq!(pods.each_ref().map(|pod| reason(room.admit(pod))), ["Evicted", "Evicted", "Admit"]);
-        });
+        for pressure in
+            [Pressure { disk: true, ..Pressure::default() }, Pressure { pids: true, ..Pressure::default() }]
+        {
+            with_room(pressure, |room| {
+                assert_eq!(
+                    pods.each_ref().map(|pod| reason(room.admit(pod))),
+                    ["Evicted", "Evicted", "Admit"]
+                );
+            });
+        }
     }
 
     #[test]
