@@ -9,6 +9,8 @@ mod bad_input;
 mod behind_vips;
 #[path = "containers/databases.rs"]
 mod databases;
+#[path = "containers/eviction.rs"]
+mod eviction;
 #[path = "containers/lifecycle.rs"]
 mod lifecycle;
 #[path = "containers/network.rs"]
