@@ -21,6 +21,8 @@ mod recovery;
 mod resources;
 #[path = "containers/streams.rs"]
 mod streams;
+#[path = "containers/usage.rs"]
+mod usage;
 #[path = "containers/volumes.rs"]
 mod volumes;
 

@@ -4,20 +4,22 @@ use anyhow::{Result, ensure};
 use litek8s_compat::Cluster;
 use litek8s_lab::Runtime;
 
-use super::{network, on_node, resources, run_all};
+use super::{network, on_node, resources, run_all, usage};
 
 const READY: &str = r#"{.status.conditions[?(@.type=="Ready")].status}"#;
 
 #[tokio::test]
 async fn pods_get_what_their_specs_ask_for() -> Result<()> {
     let cluster = Cluster::with_pods("podspecs", 1, Runtime::Auto, &["busybox"]).await?;
-    cluster
-        .kubectl
-        .apply(&[include_str!("lifecycle.yaml"), resources::MANIFEST, network::MANIFEST].join("\n---\n"))?;
+    cluster.kubectl.apply(
+        &[include_str!("lifecycle.yaml"), resources::MANIFEST, network::MANIFEST, usage::MANIFEST]
+            .join("\n---\n"),
+    )?;
     run_all(
         &cluster,
         &[
             ("variables", variables_are_resolved_and_expanded_once),
+            ("defaults", a_container_has_its_defaults_and_leaves_a_message),
             ("volumes", volumes_follow_their_sources),
             ("sidecar", a_sidecar_starts_after_init_and_stops_after_the_job),
             ("probes", probes_decide_readiness_and_restarts),
@@ -28,6 +30,7 @@ async fn pods_get_what_their_specs_ask_for() -> Result<()> {
             ("multicast", network::a_pod_solicits_no_router_and_probes_for_no_duplicate),
             ("egress", network::a_pod_reaches_the_outside_as_its_node),
             ("host port", network::a_host_port_leads_to_its_pod_from_everywhere),
+            ("usage", usage::each_document_of_the_node_has_the_container),
             ("memory limit", resources::a_container_over_its_limit_is_oom_killed),
             ("resize", resources::a_resize_changes_the_cgroup_of_a_running_container),
             ("eviction", resources::a_pod_over_its_size_limit_is_evicted),
@@ -43,6 +46,24 @@ fn variables_are_resolved_and_expanded_once(cluster: &Cluster) -> Result<()> {
     pod.await_value("{.status.phase}", "Succeeded")?;
     let log = pod.logs(&[])?;
     ensure!(log == "node-1 $(UNKNOWN)|$(GREETING)|large|blue|sesame|32|variables|443|/tmp\n", "{log}");
+    Ok(())
+}
+
+fn a_container_has_its_defaults_and_leaves_a_message(cluster: &Cluster) -> Result<()> {
+    let pod = cluster.pod("defaults");
+    pod.await_value(
+        "{.status.phase} {.status.qosClass} {.status.observedGeneration}",
+        "Succeeded BestEffort 1",
+    )?;
+    let message = pod.get("{..terminated.message}")?;
+    ensure!(message == "x".repeat(4096), "{} bytes: {message}", message.len());
+    let log = pod.logs(&[])?;
+    let [files, score, hosts @ ..] = &log.lines().collect::<Vec<_>>()[..] else { anyhow::bail!("{log}") };
+    // Without CAP_SYS_RESOURCE, the node's own hard limit is the most.
+    let hard: u64 = on_node(cluster, "ulimit -Hn")?.trim().parse()?;
+    ensure!([1 << 20, hard].contains(&files.parse()?) && *score == "1000", "{log}");
+    let own = format!("{}\tdefaults", pod.get("{.status.podIP}")?);
+    ensure!(hosts.contains(&own.as_str()) && hosts.contains(&"192.0.2.7\talias"), "{log}");
     Ok(())
 }
 

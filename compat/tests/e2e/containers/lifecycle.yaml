@@ -31,6 +31,18 @@ spec:
 ---
 apiVersion: v1
 kind: Pod
+metadata: {name: defaults}
+spec:
+  restartPolicy: Never
+  securityContext: {runAsUser: 1000}
+  hostAliases: [{ip: 192.0.2.7, hostnames: [alias]}]
+  containers:
+    - name: main
+      image: localhost/busybox:debian
+      command: [sh, -c, 'ulimit -n; cat /proc/self/oom_score_adj /etc/hosts; printf %5000s | tr " " x >/dev/termination-log']
+---
+apiVersion: v1
+kind: Pod
 metadata: {name: volumes, labels: {tier: one}}
 spec:
   securityContext: {runAsUser: 1000, runAsGroup: 1000, fsGroup: 2000, seccompProfile: {type: RuntimeDefault}}

@@ -16,7 +16,7 @@ spec:
     - name: main
       image: localhost/busybox:debian
       command: [sh, -c, 'hostname >/tmp/index.html; httpd -f -h /tmp']
-      ports: [{containerPort: 80, hostPort: 8080}]
+      ports: [{containerPort: 80, hostPort: 8080}, {containerPort: 80, hostPort: 8081, hostIP: 127.0.0.1}]
 ---
 apiVersion: v1
 kind: Pod
@@ -43,10 +43,15 @@ pub(super) fn a_pod_solicits_no_router_and_probes_for_no_duplicate(cluster: &Clu
 }
 
 pub(super) fn a_host_port_leads_to_its_pod_from_everywhere(cluster: &Cluster) -> Result<()> {
-    for (from, url) in [(Member::Outside, HOST_PORT), (NODE, HOST_PORT), (NODE, "http://127.0.0.1:8080/")] {
+    let loopback = ["http://127.0.0.1:8080/", "http://127.0.0.1:8081/"].map(|url| (NODE, url));
+    for (from, url) in [(Member::Outside, HOST_PORT), (NODE, HOST_PORT)].into_iter().chain(loopback) {
         let answer = eventually(&format!("{url} from {from}"), || cluster.ask(&from, url, None))?;
         ensure!(answer == "published", "{answer}");
     }
+    ensure!(
+        cluster.ask(&NODE, "http://192.0.2.1:8081/", None).is_err(),
+        "the port of 127.0.0.1 is open elsewhere"
+    );
     for pod in ["neighbour", "published"] {
         cluster.pod(pod).await_output(&format!("timeout 10 wget -qO- {HOST_PORT}"), "published\n")?;
     }
