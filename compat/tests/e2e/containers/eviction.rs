@@ -16,6 +16,8 @@ async fn disk_pressure_evicts_the_pod_that_exceeds_its_request() -> Result<()> {
     let cluster = Cluster::with_pods("eviction", 1, Runtime::Auto, &["busybox"]).await?;
     let state = cluster.lab.state_dir(&NODE).display().to_string();
     cluster.lab.kill(Role::Agent, &NODE)?;
+    // The processes that outlive an agent would listen at sockets that the new file system hides.
+    on_node(&cluster, &format!("{} agent --cleanup --state-dir {state}", cluster.lab.program().display()))?;
     on_node(
         &cluster,
         &format!(
@@ -42,7 +44,7 @@ async fn disk_pressure_evicts_the_pod_that_exceeds_its_request() -> Result<()> {
         &format!("fallocate -l $(({} - (2 << 20))) {state}/ballast", available(&cluster, &state)?),
     )?;
     the_victim_says_why(&cluster).context("the eviction")?;
-    await_pressure(&cluster, "True node.kubernetes.io/disk-pressure")?;
+    await_pressure(&cluster, "True NoSchedule")?;
     eventually("the victim's space to be free", || {
         let bytes = available(&cluster, &state)?;
         ensure!(bytes > 8 << 20, "{bytes} bytes are available");
@@ -73,10 +75,13 @@ fn available(cluster: &Cluster, path: &str) -> Result<u64> {
     Ok(on_node(cluster, &format!("echo $(($(stat -f -c '%a * %S' {path})))"))?.trim().parse()?)
 }
 
-/// Waits for the status of the Node's `DiskPressure`, followed by its taints.
+/// Waits for the status of the Node's `DiskPressure`, followed by the effect of its taint.
 fn await_pressure(cluster: &Cluster, wanted: &str) -> Result<()> {
-    let template = r#"jsonpath={.status.conditions[?(@.type=="DiskPressure")].status} {.spec.taints[*].key}"#;
-    eventually("the Node's condition and taints", || {
+    let template = concat!(
+        r#"jsonpath={.status.conditions[?(@.type=="DiskPressure")].status} "#,
+        r#"{.spec.taints[?(@.key=="node.kubernetes.io/disk-pressure")].effect}"#
+    );
+    eventually("the Node's condition and taint", || {
         let found = cluster.kubectl.ok(&["get", "node/node-1", "-o", template])?;
         ensure!(found == wanted, "they are {found:?}");
         Ok(())
