@@ -119,7 +119,8 @@ fn deleted_pods_leave_nothing(cluster: &Cluster, uids: &[String]) -> Result<()> 
     };
     let running = of_pods()?;
     let count = |text: &str| running.iter().filter(|line| line.contains(text)).count();
-    ensure!(count(" master ") == 3 && count("/..data") == 3 && count(" tmpfs ") == 0, "{running:#?}");
+    // Three tokens and a ConfigMap, none of which is a mount of its own.
+    ensure!(count(" master ") == 3 && count("/..data") == 4 && count(" tmpfs ") == 0, "{running:#?}");
     ensure!(count("/upper") > 0 && count("/sys/fs/cgroup/") > 0, "{running:#?}");
 
     cluster.kubectl.ok(&["delete", "pods", "--all", "--timeout=90s"])?;
