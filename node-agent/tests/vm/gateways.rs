@@ -1,6 +1,8 @@
 //! Adds the destination of a VipGateway to the allowed IPs of another program's WireGuard interface, and removes it
 //! again.
 
+use std::time::{Duration, Instant};
+
 use serde_json::json;
 use tokio_util::sync::CancellationToken;
 
@@ -8,6 +10,8 @@ use crate::api::{Api, eventually};
 use crate::node::{Place, api};
 
 const DESTINATION: &str = "172.30.0.0/16";
+/// The interval at which the agent compares everything with the kernel.
+const FULL_PASS: Duration = Duration::from_secs(20);
 
 /// A WireGuard interface with two peers. The pod 10.42.2.5 is behind the first one.
 struct Tunnel<'a> {
@@ -46,6 +50,14 @@ impl<'a> Tunnel<'a> {
     fn given(&self) -> [bool; 2] {
         self.allowed().map(|networks| networks.iter().any(|network| network == DESTINATION))
     }
+
+    /// Moves the pod's network to a peer. Returns the time until the destination has followed.
+    async fn move_pod(&self, peer: usize) -> Duration {
+        self.owner_sets(peer, ["10.42.2.0/24,192.0.2.128/25", "10.42.2.0/24,10.42.3.0/24"][peer]);
+        let started = Instant::now();
+        eventually("it follows the pod", || self.given() == [peer == 0, peer == 1]).await;
+        started.elapsed()
+    }
 }
 
 fn put_gateway(api: &Api) {
@@ -76,11 +88,17 @@ fn the_destination_is_given_to_the_pods_peer_for_as_long_as_the_gateway_is_there
         eventually("the pod's peer has the destination", || tunnel.given() == [true, false]).await;
         eventually("and its route", || place.sh("ip route show table 200").contains("dev wg0")).await;
 
-        // The kernel sends no notification about this change.
-        let started = std::time::Instant::now();
-        tunnel.owner_sets(1, "10.42.2.0/24,10.42.3.0/24");
-        eventually("it follows the pod", || tunnel.given() == [false, true]).await;
-        assert!(started.elapsed().as_secs() < 10, "long before the next full pass");
+        // The kernel sends no notification about these changes. Without polling, each move after the first would wait
+        // for the next full pass. A single move proves nothing: it is slow while the kernel loads modules.
+        tunnel.move_pod(1).await;
+        let mut is_polled = false;
+        for _ in 0..10 {
+            is_polled = tunnel.move_pod(0).await.min(tunnel.move_pod(1).await) < FULL_PASS / 2;
+            if is_polled {
+                break;
+            }
+        }
+        assert!(is_polled, "only full passes follow the pod");
 
         // The agent's exit leaves the allowed IP in place, and the next agent recognises it as the agent's own.
         agent.stop().await;
