@@ -27,6 +27,8 @@ LIMIT = 12
 TIMEOUT = 900
 # The small cluster's phases take a second or two and vary by a third, so it runs this often before and after the large.
 SMALL_RUNS = 3
+# In its first ten seconds a server also watches all pods for NetworkPolicy. Only the small cluster would pay for that.
+START_UP = 11.0
 # Seconds and the server's processor seconds of each phase, and its memory, by the text of the row.
 Figures = dict[str, float]
 
@@ -164,7 +166,7 @@ async def measure(binary: Path, size: int) -> Figures:
         server = Server(binary, Path(directory), flags)
         cleanup.callback(server.stop)
         await until(server, "the server is ready", lambda: is_ready(server))
-        cluster = Cluster(server, size)
+        started, cluster = time.monotonic(), Cluster(server, size)
         for client in (cluster.admin, *cluster.pools):
             cleanup.callback(client.close)
         await asyncio.gather(*(node.register() for node in cluster.nodes))
@@ -175,6 +177,7 @@ async def measure(binary: Path, size: int) -> Figures:
                 return all(node.watches for node in cluster.nodes)
 
             await until(server, "all nodes watch", are_watching)
+            await asyncio.sleep(started + START_UP - time.monotonic())
             await cluster.deploy()
             updated = await cluster.roll_out()
             await cluster.lose(tasks, updated)
