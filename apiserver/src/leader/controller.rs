@@ -16,9 +16,6 @@ use crate::api::registry::Table;
 
 /// How many proposals of one sync are in flight; they share the log's syncs.
 const MAX_PROPOSALS: usize = 32;
-/// The usual [`Controller::throttle`]. A workload of thousands of pods, whose every change would cost a pass over all of
-/// them, so takes a tenth of a core however often they change.
-pub(super) const THROTTLE: u32 = 10;
 
 /// A controller. All of its methods run on the executor's task and must not block; it waits only in its [`Writes`].
 pub(super) trait Controller: Send {
@@ -36,11 +33,6 @@ pub(super) trait Controller: Send {
 
     /// Decides on a key. The view has all writes of the key's earlier syncs, and no two syncs of a key overlap.
     fn sync(&mut self, cx: &Context<'_>, key: &ObjectKey) -> Work;
-
-    /// A key is not synced again for this many times the processor time of its decision.
-    fn throttle(&self) -> u32 {
-        THROTTLE
-    }
 
     /// The writes that report a failure in the object's status.
     fn on_failure(&mut self, _cx: &Context<'_>, _key: &ObjectKey, _failure: &Failure) -> Option<Writes> {

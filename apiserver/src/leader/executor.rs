@@ -16,6 +16,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::controller::{Context, Controller, Outcome, Work, Writes};
 use super::lifecycle::Uids;
+use super::throttle::Throttle;
 use super::work_queue::WorkQueue;
 use crate::api::Api;
 use crate::api::registry::Table;
@@ -28,8 +29,6 @@ const BATCH: usize = 64;
 const CHANGES: usize = 1000;
 /// When the clock is set back by more than this, all timers are computed again.
 const CLOCK_JUMP: SignedDuration = SignedDuration::from_secs(5);
-/// Shorter pauses of [`Controller::throttle`] are not made, and longer ones are cut.
-const PAUSE: (Duration, Duration) = (Duration::from_millis(5), Duration::from_secs(1));
 
 /// Runs controllers until `over`. Every write is bound to `term`.
 pub(super) async fn run(
@@ -39,7 +38,7 @@ pub(super) async fn run(
     over: CancellationToken,
 ) {
     let (mut applied, mut contents) = (api.replica.applied(), api.aggregation.contents());
-    let entries = controllers.into_iter().map(|controller| Entry { controller, queue: WorkQueue::default() });
+    let entries = controllers.into_iter().map(Entry::new);
     let shared = Shared { api, term, index: Index::default(), uids: Uids::default() };
     let mut executor = Executor { shared, entries: entries.collect(), syncs: JoinSet::new(), last: None };
     // The first list reads every object. On a worker thread it would delay the requests that waited for this leader.
@@ -86,6 +85,15 @@ struct Executor {
 struct Entry {
     controller: Box<dyn Controller>,
     queue: WorkQueue,
+    /// The number of syncs whose writes are under way.
+    writing: usize,
+    throttle: Throttle<(Key, Outcome)>,
+}
+
+impl Entry {
+    fn new(controller: Box<dyn Controller>) -> Self {
+        Self { controller, queue: WorkQueue::default(), writing: 0, throttle: Throttle::new(Instant::now()) }
+    }
 }
 
 /// What all controllers read.
@@ -102,6 +110,8 @@ struct Key {
     controller: usize,
     object: ObjectKey,
     requeue_at: Option<Timestamp>,
+    /// The sync does not end before this, so that no other sync of the key begins.
+    held_until: Option<Instant>,
 }
 
 /// What one pass sees.
@@ -145,21 +155,22 @@ impl Executor {
         if !last.is_some_and(|last| self.follow(&snapshot, last.revision)) {
             self.relist(&snapshot);
         }
-        for Entry { controller, queue } in &mut self.entries {
+        let mut released = Vec::new();
+        for Entry { controller, queue, throttle, .. } in &mut self.entries {
+            released.extend(throttle.release(Instant::now()));
             queue.fire_timers(now);
             if backends_changed {
                 controller.on_backend_change(&self.shared.context(&snapshot), queue);
             }
         }
-        for (key, outcome) in finished {
+        finished.iter().for_each(|(key, _)| self.entries[key.controller].writing -= 1);
+        for (key, outcome) in released.into_iter().chain(finished) {
             self.finish(&snapshot, key, outcome);
         }
         let mut decisions = 0;
         while decisions < BATCH {
             match (0..self.entries.len()).filter(|controller| self.start(&snapshot, *controller)).count() {
-                0 => {
-                    return self.next_timer().map(|at| at.duration_since(now).try_into().unwrap_or_default());
-                }
+                0 => return self.idle_time(now),
                 started => decisions += started,
             }
         }
@@ -176,6 +187,13 @@ impl Executor {
         self.entries.iter().filter_map(|entry| entry.queue.next_timer()).min()
     }
 
+    /// The time until a timer fires or a held sync ends.
+    fn idle_time(&self, now: Timestamp) -> Option<Duration> {
+        let timer = self.next_timer().map(|at| at.duration_since(now).try_into().unwrap_or_default());
+        let release = self.entries.iter().filter_map(|entry| entry.throttle.next_release()).min();
+        timer.into_iter().chain(release.map(|at| at.saturating_duration_since(Instant::now()))).min()
+    }
+
     /// Passes on the changes after `revision`. Returns false if the history no longer has them.
     fn follow(&mut self, snapshot: &Snapshot, mut revision: Revision) -> bool {
         loop {
@@ -186,7 +204,7 @@ impl Executor {
                 self.shared.uids.apply(event);
                 let change = self.shared.index.apply(event, snapshot.now);
                 let cx = self.shared.context(snapshot);
-                for Entry { controller, queue } in &mut self.entries {
+                for Entry { controller, queue, .. } in &mut self.entries {
                     controller.on_change(&cx, &change, queue);
                 }
             }
@@ -196,32 +214,39 @@ impl Executor {
     fn relist(&mut self, snapshot: &Snapshot) {
         self.shared.index = Index::new(&snapshot.view, snapshot.now);
         self.shared.uids = Uids::new(&snapshot.view);
-        for Entry { controller, queue } in &mut self.entries {
+        for Entry { controller, queue, .. } in &mut self.entries {
             controller.list(&self.shared.context(snapshot), queue);
         }
     }
 
     /// Syncs the next key of a controller. Returns false if it has no key or no free slot.
     fn start(&mut self, snapshot: &Snapshot, at: usize) -> bool {
-        let Entry { controller, queue } = &mut self.entries[at];
-        let Some(object) = (queue.processing() < SLOTS).then(|| queue.pop()).flatten() else { return false };
+        let Entry { controller, queue, writing, throttle } = &mut self.entries[at];
+        let Some(object) = (*writing < SLOTS).then(|| queue.pop()).flatten() else { return false };
         let (cx, before) = (self.shared.context(snapshot), cpu_time());
         // An object that a controller cannot deal with must not stop it for the others.
         let work = catch_unwind(AssertUnwindSafe(|| controller.sync(&cx, &object)));
         let Work { writes, requeue_at } = work.unwrap_or_else(|_| Work::writing(async { panicked() }));
-        let pause = cpu_time().saturating_sub(before) * controller.throttle();
-        let pause = Some(pause.min(PAUSE.1)).filter(|it| *it >= PAUSE.0);
-        if writes.is_none() && pause.is_none() {
-            queue.done(object, requeue_at, snapshot.now);
-        } else {
-            let not_before = pause.map(|pause| Instant::now() + pause);
-            self.syncs.spawn(execute(Key { controller: at, object, requeue_at }, writes, not_before));
+        let held_until = throttle.charge(cpu_time().saturating_sub(before), Instant::now());
+        let key = Key { controller: at, object, requeue_at, held_until };
+        match writes {
+            Some(writes) => self.spawn(key, execute(writes)),
+            None => self.finish(snapshot, key, Outcome::Done),
         }
         true
     }
 
+    /// Runs writes in one of their controller's slots.
+    fn spawn(&mut self, key: Key, writes: impl Future<Output = Outcome> + Send + 'static) {
+        self.entries[key.controller].writing += 1;
+        self.syncs.spawn(writes.map(|outcome| (key, outcome)));
+    }
+
     fn finish(&mut self, snapshot: &Snapshot, key: Key, outcome: Outcome) {
-        let Entry { controller, queue } = &mut self.entries[key.controller];
+        let Entry { controller, queue, throttle, .. } = &mut self.entries[key.controller];
+        if let Some(until) = key.held_until.filter(|until| *until > Instant::now()) {
+            return throttle.hold((key, outcome), until);
+        }
         match outcome {
             Outcome::Done => return queue.done(key.object, key.requeue_at, snapshot.now),
             Outcome::Requeue => {}
@@ -232,9 +257,7 @@ impl Executor {
                 let report =
                     catch_unwind(AssertUnwindSafe(|| controller.on_failure(&cx, &key.object, &failure)));
                 if let Ok(Some(writes)) = report {
-                    self.syncs
-                        .spawn(execute(key, Some(writes), None).map(|(key, _)| (key, Outcome::Requeue)));
-                    return;
+                    return self.spawn(key, execute(writes).map(|_| Outcome::Requeue));
                 }
             }
         }
@@ -242,15 +265,9 @@ impl Executor {
     }
 }
 
-async fn execute(key: Key, writes: Option<Writes>, not_before: Option<Instant>) -> (Key, Outcome) {
-    let outcome = match writes {
-        Some(writes) => AssertUnwindSafe(writes).catch_unwind().await.unwrap_or_else(|_| panicked()),
-        None => Outcome::Done,
-    };
-    if let Some(not_before) = not_before {
-        tokio::time::sleep_until(not_before).await;
-    }
-    (key, outcome)
+/// The outcome of writes, also if they panic.
+async fn execute(writes: Writes) -> Outcome {
+    AssertUnwindSafe(writes).catch_unwind().await.unwrap_or_else(|_| panicked())
 }
 
 /// The panic hook has logged the message and the location.
@@ -259,6 +276,6 @@ fn panicked() -> Outcome {
 }
 
 /// The processor time that this thread has used.
-fn cpu_time() -> Duration {
+pub(super) fn cpu_time() -> Duration {
     clock_gettime(ClockId::CLOCK_THREAD_CPUTIME_ID).map(Duration::from).unwrap_or_default()
 }

@@ -92,11 +92,6 @@ impl WorkQueue {
         Some(key)
     }
 
-    /// The number of keys that are being synced.
-    pub(super) fn processing(&self) -> usize {
-        self.states.len() - self.queue.len()
-    }
-
     /// Ends a sync that has succeeded.
     pub(super) fn done(&mut self, key: ObjectKey, requeue_at: Option<Timestamp>, now: Timestamp) {
         self.failures.remove(&key);
@@ -145,7 +140,6 @@ mod tests {
         let mut queue = WorkQueue::default();
         queue.extend(["z", "a", "z", "m"].map(key));
         assert_eq!(std::iter::from_fn(|| queue.pop()).collect::<Vec<_>>(), ["z", "a", "m"].map(key));
-        assert_eq!(queue.processing(), 3);
     }
 
     #[test]

@@ -8,10 +8,10 @@ use jiff::{SignedDuration, Timestamp};
 use litek8s_machinery::resource::Resource;
 use litek8s_store::{Object, ObjectKey};
 use litek8s_workloads::{
-    self as workloads, Action, Change, Decision, Discovery, Facts, Failure, Kind, TokenSigner,
+    self as workloads, Action, Change, Decision, Discovery, Facts, Failure, TokenSigner,
 };
 
-use super::controller::{Context, Controller, THROTTLE, Work, Writes};
+use super::controller::{Context, Controller, Work, Writes};
 use super::work_queue::WorkQueue;
 use crate::api::Api;
 use crate::api::registry::Table;
@@ -21,9 +21,6 @@ use actor::Actor;
 
 /// The lifetime of a legacy token in seconds, a hundred years. In effect it ends with its Secret or its ServiceAccount.
 const TOKEN_LIFETIME: i64 = 100 * 365 * 24 * 3600;
-/// The [`Controller::throttle`] for Services. Their endpoints list the pods, so that writing them, and sending them to
-/// every node, costs several times as much as deciding on them.
-const SERVICE_THROTTLE: u32 = 4 * THROTTLE;
 
 pub(super) fn controllers() -> impl Iterator<Item = Box<dyn Controller>> {
     let events = Arc::<EventWriter>::default();
@@ -71,10 +68,6 @@ impl Controller for Workload {
     fn sync(&mut self, cx: &Context<'_>, key: &ObjectKey) -> Work {
         let Decision { actions, requeue_at } = self.decide(cx, key, None);
         Work { writes: self.writes(cx, key, actions), requeue_at }
-    }
-
-    fn throttle(&self) -> u32 {
-        if self.controller.kind == Kind::Service { SERVICE_THROTTLE } else { THROTTLE }
     }
 
     fn on_failure(&mut self, cx: &Context<'_>, key: &ObjectKey, failure: &Failure) -> Option<Writes> {

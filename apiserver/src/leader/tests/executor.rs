@@ -1,5 +1,6 @@
 //! No controller waits for another, whatever happens to it.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use litek8s_store::ObjectKey;
@@ -10,7 +11,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::server::Controlled;
 use crate::endpoints::tests::{MAPS, Server};
-use crate::leader::controller::{Context, Controller, Work};
+use crate::leader::controller::{Context, Controller, Outcome, Work};
 use crate::leader::executor::{self, SLOTS};
 use crate::leader::work_queue::WorkQueue;
 
@@ -81,6 +82,39 @@ async fn a_controller_that_hangs_or_panics_holds_up_no_other() {
     over.cancel();
     running.await.unwrap();
     assert_eq!(std::iter::from_fn(|| hanging.try_recv().ok()).count(), SLOTS);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_throttled_controller_loses_no_change_and_no_slot() {
+    let server = Server::start().await;
+    // Far more than the controller's share, so that every key is held.
+    let work = |_: &str| {
+        let end = executor::cpu_time() + Duration::from_millis(10);
+        while executor::cpu_time() < end {}
+        Work::writing(async { Outcome::Done })
+    };
+    let (sender, mut synced) = mpsc::unbounded_channel();
+    let controllers: Vec<Box<dyn Controller>> = vec![Box::new(Reporting { synced: sender, work })];
+    let names: BTreeSet<String> = (0..2 * SLOTS).map(|number| format!("m{number:02}")).collect();
+    for name in &names {
+        assert_eq!(server.post(MAPS, json!({"metadata": {"name": name}})).await.code, 201);
+    }
+    let (term, over) = (server.api.replica.leadership().borrow().term, CancellationToken::new());
+    let running = tokio::spawn(executor::run(server.api.clone(), term, controllers, over.clone()));
+    for name in &names {
+        assert_eq!(next(&mut synced).await, *name);
+    }
+    for name in names.iter().rev() {
+        let (path, patch) = (format!("{MAPS}/{name}"), json!({"data": {"changed": "once"}}));
+        assert_eq!(server.patch(&path, "application/merge-patch+json", patch).await.code, 200);
+    }
+    let mut again = BTreeSet::new();
+    for _ in &names {
+        again.insert(next(&mut synced).await);
+    }
+    assert_eq!(again, names);
+    over.cancel();
+    running.await.unwrap();
 }
 
 #[tokio::test(flavor = "multi_thread")]
