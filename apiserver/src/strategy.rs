@@ -10,6 +10,7 @@ mod cron_job;
 mod daemon_set;
 mod deployment;
 mod job;
+mod limit_range;
 mod namespace;
 mod persistent_volume;
 mod plain;

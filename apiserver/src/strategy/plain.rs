@@ -14,6 +14,7 @@ use super::cron_job::CronJob;
 use super::daemon_set::DaemonSet;
 use super::deployment::Deployment;
 use super::job::Job;
+use super::limit_range::LimitRange;
 use super::namespace::Namespace;
 use super::persistent_volume::PersistentVolume;
 use super::pod::Pod;
@@ -51,6 +52,7 @@ impl Strategy for Plain {
 pub(crate) fn for_builtin(resource: &Resource) -> Arc<dyn Strategy> {
     match (&*resource.group, &*resource.plural) {
         ("", "componentstatuses") => Arc::new(ComponentStatus),
+        ("", "limitranges") => Arc::new(LimitRange),
         ("", "namespaces") => Arc::new(Namespace),
         ("", "persistentvolumeclaims") => Arc::new(Claim),
         ("", "persistentvolumes") => Arc::new(PersistentVolume),
