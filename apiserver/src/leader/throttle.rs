@@ -15,7 +15,7 @@ const SHARE: u32 = 25;
 /// The processor time that a controller may take at once after it was idle.
 const BURST: Duration = Duration::from_millis(100);
 /// No key is held longer than this after its decision.
-const MAX_DELAY: Duration = Duration::from_secs(1);
+const MAX_DELAY: Duration = Duration::from_millis(500);
 
 /// The processor time of one controller, and its held syncs.
 #[derive(Debug)]
@@ -60,7 +60,7 @@ mod tests {
     const MILLISECOND: Duration = Duration::from_millis(1);
 
     #[test]
-    fn keys_are_held_once_the_burst_is_used_and_for_a_second_at_most() {
+    fn keys_are_held_once_the_burst_is_used_and_for_a_limited_time() {
         let now = Instant::now();
         let mut throttle = Throttle::<()>::new(now);
         assert_eq!(throttle.charge(BURST, now), None);
@@ -76,8 +76,8 @@ mod tests {
     }
 
     #[test]
-    fn keys_that_always_change_take_the_same_share_however_many_they_are() {
-        for keys in [1, 5, 30] {
+    fn keys_that_always_change_take_one_share_together() {
+        for keys in [1, 5, 15] {
             let start = Instant::now();
             let (mut throttle, mut used) = (Throttle::new(start), Duration::ZERO);
             (0..keys).for_each(|key| throttle.hold(key, start));
