@@ -27,6 +27,9 @@ const STRATEGIC_PATCH: &str = "application/strategic-merge-patch+json";
 
 /// The number of nodes that have pods and watch them.
 const NODES: usize = 100;
+/// How often both servers are started and measured. A collection of Go's garbage costs more than the lists of one form,
+/// and falls on another row in each run.
+const RUNS: u32 = 3;
 /// How often a whole list is read. The first time finds nothing cached.
 const LISTS: usize = 5;
 /// How often a list with a selector is read.
@@ -46,23 +49,37 @@ pub(crate) async fn real_objects(
     binary: &Path,
     options: &Options,
 ) -> anyhow::Result<()> {
-    let (upstream, _) = Upstream::start(&options.reference.programs).await?;
-    report.note(format!("The reference server is {}.", upstream.target()?.version().await?));
-    let theirs = measure(&upstream.target()?, &upstream.processes(), options.pods).await?;
-    drop(upstream);
-    let (server, _) = Server::start(binary).await?;
-    settle(&server).await?;
-    let ours = measure(&server.target()?, &[server.process()], options.pods).await?;
+    let (mut ours, mut theirs) = (Vec::new(), Vec::new());
+    for run in 0..RUNS {
+        let (upstream, _) = Upstream::start(&options.reference.programs).await?;
+        if run == 0 {
+            report.note(format!("The reference server is {}.", upstream.target()?.version().await?));
+        }
+        theirs.push(measure(&upstream.target()?, &upstream.processes(), options.pods).await?);
+        drop(upstream);
+        let (server, _) = Server::start(binary).await?;
+        settle(&server).await?;
+        ours.push(measure(&server.target()?, &[server.process()], options.pods).await?);
+    }
     report.note(format!(
-        "Processor time of the server for one request, with {0} pods and {0} custom objects. A whole list is the mean \
-         of {LISTS}. Lists have `resourceVersion=0`, which kube-apiserver answers from its cache.",
+        "Processor time of the server for one request, with {0} pods and {0} custom objects. Each figure is the mean \
+         of {RUNS} runs on new servers. In each, a whole list is read {LISTS} times. Lists have `resourceVersion=0`, which kube-apiserver answers from its cache.",
         options.pods
     ));
-    for (ours, theirs) in ours.into_iter().zip(theirs) {
+    for (ours, theirs) in mean(ours).into_iter().zip(mean(theirs)) {
         let reference = Some(Reference::Measured(theirs.value));
         report.add(ours.what, ours.value, ours.unit, Target::Times(ours.times), reference);
     }
     Ok(())
+}
+
+/// Each row with the mean of its values in all runs.
+fn mean(runs: Vec<Vec<Row>>) -> Vec<Row> {
+    let add = |sums: Vec<Row>, run: Vec<Row>| {
+        sums.into_iter().zip(run).map(|(sum, row)| Row { value: sum.value + row.value, ..sum }).collect()
+    };
+    let sums = runs.into_iter().reduce(add).unwrap_or_default();
+    sums.into_iter().map(|sum| Row { value: sum.value / f64::from(RUNS), ..sum }).collect()
 }
 
 /// One figure of one server.
