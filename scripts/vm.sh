@@ -14,11 +14,13 @@ modules=(wireguard veth bridge br_netfilter tun nf_tables nf_conntrack nf_conntr
     nft_ct nft_chain_nat nft_nat nft_masq nft_reject_inet nft_fib_inet nft_objref overlay)
 programs=(sh mount modprobe ip ping nft sysctl wg busybox crun runc)
 # The initial file system may take half of the memory, and holds test programs with debug information.
-target=vm memory=2048 threads=2
+target=vm memory=2048
+# With two emulated processors the kernel can end in a soft lockup. Only whole clusters need their speed.
+processors=1
 if [ "${1:-}" = --clusters ]; then
     shift
     [ $# != 0 ] || set -- homes:: machines:: underlays:: mesh::nodes mesh_gateways::
-    target=e2e memory=4096 threads=1 patience=3600
+    target=e2e memory=4096 processors=2 patience=3600
     programs+=(awk conntrack grep kill seq ss tr xargs)
 fi
 vm=.tools/vm
@@ -74,14 +76,14 @@ done
 cp "$vm/lib/modules/$release"/modules.{builtin,builtin.modinfo,order} "$root/lib/modules/$release/"
 depmod -b "$root" "$release"
 install scripts/vm-init.sh "$root/init"
-echo "--test-threads $threads $*" >"$root/arguments"
+echo "--test-threads 1 $*" >"$root/arguments"
 (cd "$root" && find . | cpio -o -H newc --quiet) >"$scratch/initramfs"
 
 say "booting"
 status=0
-timeout --foreground "$patience" qemu-system-x86_64 -accel tcg,thread=multi -cpu max -smp 2 -m "$memory" -nodefaults -no-reboot \
+timeout --foreground "$patience" qemu-system-x86_64 -accel tcg,thread=multi -cpu max -smp "$processors" -m "$memory" -nodefaults -no-reboot \
     -display none -serial stdio -serial "file:$scratch/said" -kernel "$vm/boot/vmlinuz-$release" -initrd "$scratch/initramfs" \
-    -append "console=ttyS0 quiet loglevel=4 panic=-1" </dev/null | sed -u 's/\r$//' | tee "$vm/console.log" || status=$?
+    -append "console=ttyS0 quiet loglevel=5 panic=-1" </dev/null | sed -u 's/\r$//' | tee "$vm/console.log" || status=$?
 [ "$status" != 124 ] || die "the machine did not end within $patience s: $vm/console.log"
 [ "$status" = 0 ] || die "qemu ended with $status: $vm/console.log"
 case $(tr -d '\r' <"$scratch/said") in
