@@ -40,6 +40,8 @@ def read(file: Path) -> Iterator[Json]:
 def steady(answer: Answer) -> Json:
     """An object without the random parts of its texts."""
     text = re.sub(r"kube-api-access-\w{5}", "kube-api-access", json.dumps(answer.body))
+    # A LimitRange without a name is given a UUID.
+    text = re.sub(r'"name": "\w{8}(-\w{4}){3}-\w{12}"', '"name": "UID"', text)
     return json.loads(text.replace(answer.body["metadata"].get("uid") or "\0", "UID"))
 
 
