@@ -14,6 +14,7 @@ mod parent;
 mod pause;
 mod pod;
 mod requests;
+mod sealed;
 
 use std::ffi::OsString;
 use std::path::Path;

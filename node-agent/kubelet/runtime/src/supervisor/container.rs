@@ -57,7 +57,7 @@ impl Container {
         // Real-time signals have no safe call.
         let arguments =
             vec!["kill".into(), setup.dir.oci_name(&self.start.id).into(), number.to_string().into()];
-        launch::spawn(setup, arguments, &[]).map(drop)
+        launch::spawn(setup, None, arguments, &[]).map(drop)
     }
 
     /// Sends the stop signal, and starts the grace period.

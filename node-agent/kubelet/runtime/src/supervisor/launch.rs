@@ -16,6 +16,7 @@ use rustix::pipe::{PipeFlags, pipe_with};
 use rustix::process::Pid;
 use serde::Deserialize;
 
+use super::sealed::SealedRuntime;
 use crate::ContainerId;
 use crate::channel::{Channel, ShortPath, listen};
 use crate::protocol::Setup;
@@ -65,22 +66,34 @@ impl Drop for CallFiles {
 
 impl Launch {
     /// Starts the container of a bundle.
-    pub(super) fn run(setup: &Setup, id: &ContainerId, tty: bool) -> io::Result<Self> {
+    pub(super) fn run(
+        setup: &Setup,
+        sealed: &SealedRuntime,
+        id: &ContainerId,
+        tty: bool,
+    ) -> io::Result<Self> {
         let bundle = setup.dir.bundle(id);
         let files = CallFiles(bundle.join("run"));
-        Self::start(setup, id, files, vec!["run".into(), "--bundle".into(), bundle.into()], tty)
+        Self::start(setup, sealed, id, files, vec!["run".into(), "--bundle".into(), bundle.into()], tty)
     }
 
     /// Starts the process that the bundle's file `NAME.json` describes.
-    pub(super) fn exec(setup: &Setup, id: &ContainerId, name: &str, tty: bool) -> io::Result<Self> {
+    pub(super) fn exec(
+        setup: &Setup,
+        sealed: &SealedRuntime,
+        id: &ContainerId,
+        name: &str,
+        tty: bool,
+    ) -> io::Result<Self> {
         let files = CallFiles(setup.dir.bundle(id).join(name));
         let mut command = vec!["exec".into(), "--process".into(), files.path("json").into()];
         command.extend(tty.then(|| "--tty".into()));
-        Self::start(setup, id, files, command, tty)
+        Self::start(setup, sealed, id, files, command, tty)
     }
 
     fn start(
         setup: &Setup,
+        sealed: &SealedRuntime,
         id: &ContainerId,
         files: CallFiles,
         command: Vec<OsString>,
@@ -105,7 +118,7 @@ impl Launch {
         let ((its_in, our_in), (our_out, its_out), (our_err, its_err)) = (pipe()?, pipe()?, pipe()?);
         let stdio = [our_in, our_out, our_err];
         stdio.iter().try_for_each(|fd| rustix::io::ioctl_fionbio(fd, true))?;
-        let pid = spawn(setup, arguments, &[its_in, its_out, its_err])?;
+        let pid = spawn(setup, sealed.path(&setup.oci_runtime), arguments, &[its_in, its_out, its_err])?;
         Ok(Self { pid, deadline: Some(Instant::now() + TIMEOUT), files, _log: log, console, stdio })
     }
 
@@ -161,8 +174,13 @@ fn terminal(listener: &OwnedFd) -> io::Result<[Option<OwnedFd>; 3]> {
     Ok([Some(master.try_clone()?), Some(master), None])
 }
 
-/// Starts the OCI runtime. `std::process` would pass our blocked signals on to the container.
-pub(super) fn spawn(setup: &Setup, arguments: Vec<OsString>, stdio: &[OwnedFd]) -> io::Result<Pid> {
+/// Starts the OCI runtime, from `copy` if that can be executed. `std::process` would pass our blocked signals on to the container.
+pub(super) fn spawn(
+    setup: &Setup,
+    copy: Option<PathBuf>,
+    arguments: Vec<OsString>,
+    stdio: &[OwnedFd],
+) -> io::Result<Pid> {
     let first = [setup.oci_runtime.clone().into(), "--root".into(), setup.dir.state.oci().into()];
     let arguments = first.into_iter().chain(arguments).map(|word: OsString| CString::new(word.into_vec()));
     let arguments = arguments.collect::<Result<Vec<_>, _>>()?;
@@ -176,6 +194,8 @@ pub(super) fn spawn(setup: &Setup, arguments: Vec<OsString>, stdio: &[OwnedFd]) 
     attributes.set_flags(PosixSpawnFlags::POSIX_SPAWN_SETSIGMASK | PosixSpawnFlags::POSIX_SPAWN_SETSIGDEF)?;
     // Nothing else is passed on: both runtimes act on systemd's NOTIFY_SOCKET and LISTEN_FDS.
     let environment = [c"PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"];
-    let pid = posix_spawn(&setup.oci_runtime, &actions, &attributes, &arguments, &environment)?;
+    let start = |program: &PathBuf| posix_spawn(program, &actions, &attributes, &arguments, &environment);
+    // A security module may forbid to execute a memfd.
+    let pid = copy.and_then(|copy| start(&copy).ok()).map_or_else(|| start(&setup.oci_runtime), Ok)?;
     Ok(Pid::from_raw(pid.as_raw()).ok_or(io::ErrorKind::InvalidData)?)
 }

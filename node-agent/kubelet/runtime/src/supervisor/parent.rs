@@ -15,6 +15,7 @@ use rustix::event::{PollFd, PollFlags};
 use rustix::net::SocketType;
 use rustix::process::{Signal, getpid};
 
+use super::sealed::SealedRuntime;
 use super::{SUBCOMMAND, inheritance, pod, reap, signals, stop_requested};
 use crate::cgroup::Cgroup;
 use crate::channel::{Channel, listen, poll};
@@ -47,6 +48,7 @@ struct Parent {
     connections: Vec<Channel>,
     /// See [`crate::fd_store`].
     stored: Vec<OwnedFd>,
+    sealed: SealedRuntime,
     /// Until then it waits for an agent. `None` once one was there.
     waits_until: Option<Instant>,
     stopping: bool,
@@ -56,7 +58,7 @@ struct Parent {
 enum Outcome {
     Done,
     /// This process is a new supervisor.
-    Forked(Channel, Box<Setup>),
+    Forked(Channel, Box<Setup>, SealedRuntime),
 }
 
 pub(super) fn run(state_dir: &Path, mode: Mode) -> Result<()> {
@@ -98,12 +100,13 @@ pub(super) fn run(state_dir: &Path, mode: Mode) -> Result<()> {
         signals: signals()?,
         connections: Vec::new(),
         stored: Vec::new(),
+        sealed: SealedRuntime::default(),
         waits_until: Some(Instant::now() + FIRST_CONNECTION_TIMEOUT),
         stopping: false,
     };
     match parent.serve()? {
         Outcome::Done => Ok(()),
-        Outcome::Forked(channel, setup) => pod::run(channel, *setup, &root),
+        Outcome::Forked(channel, setup, sealed) => pod::run(channel, *setup, sealed, &root),
     }
 }
 
@@ -166,11 +169,16 @@ impl Parent {
             Ok(Some(ParentRequest::Spawn(_))) if self.stopping => {
                 channel.refuse(&"the node is stopping its pods")
             }
-            Ok(Some(ParentRequest::Spawn(setup))) => match fork() {
-                Ok(true) => return Some(Outcome::Forked(channel, setup)),
-                Ok(false) => {}
-                Err(error) => channel.refuse(&error),
-            },
+            Ok(Some(ParentRequest::Spawn(setup))) => {
+                self.sealed.refresh(&setup.oci_runtime);
+                match fork() {
+                    Ok(true) => {
+                        return Some(Outcome::Forked(channel, setup, std::mem::take(&mut self.sealed)));
+                    }
+                    Ok(false) => {}
+                    Err(error) => channel.refuse(&error),
+                }
+            }
             Ok(Some(ParentRequest::Quit)) => return Some(self.quit()),
             Ok(Some(ParentRequest::StoreFds)) => {
                 self.stored = fds;

@@ -15,6 +15,7 @@ use super::container::Container;
 use super::launch::Launch;
 use super::mounts::{Shm, detach_rootfs};
 use super::requests::{Client, Role};
+use super::sealed::SealedRuntime;
 use super::{namespaces, pause, reap, signals, stop_requested};
 use crate::ContainerId;
 use crate::cgroup::Cgroup;
@@ -25,6 +26,7 @@ use crate::protocol::{Reply, Setup, Snapshot, Start};
 
 pub(super) struct Supervisor {
     pub(super) setup: Setup,
+    pub(super) sealed: SealedRuntime,
     cgroup: Cgroup,
     pause: Option<Pid>,
     pub(super) shm: Shm,
@@ -53,8 +55,9 @@ pub(super) enum Purpose {
 }
 
 /// Creates the sandbox, tells the agent on `channel`, and supervises it until it is killed or has stopped.
-pub(super) fn run(channel: Channel, setup: Setup, cgroups: &Cgroup) -> Result<()> {
-    let mut supervisor = Supervisor::new(setup, cgroups).inspect_err(|error| channel.refuse(error))?;
+pub(super) fn run(channel: Channel, setup: Setup, sealed: SealedRuntime, cgroups: &Cgroup) -> Result<()> {
+    let mut supervisor =
+        Supervisor::new(setup, sealed, cgroups).inspect_err(|error| channel.refuse(error))?;
     // The successor of an agent that died just now may have taken this sandbox for dead.
     channel.send(&Reply::Done, &[]).context("answer the agent")?;
     drop(channel);
@@ -65,7 +68,7 @@ pub(super) fn run(channel: Channel, setup: Setup, cgroups: &Cgroup) -> Result<()
 }
 
 impl Supervisor {
-    fn new(setup: Setup, cgroups: &Cgroup) -> Result<Self> {
+    fn new(setup: Setup, sealed: SealedRuntime, cgroups: &Cgroup) -> Result<Self> {
         rustix::process::setsid().context("start a session")?;
         rustix::process::set_child_subreaper(Some(getpid())).context("become a subreaper")?;
         let _ = rustix::thread::set_name(&CString::new(format!("pod-{}", setup.dir.uid)).unwrap_or_default());
@@ -75,6 +78,7 @@ impl Supervisor {
         Ok(Self {
             listener: listen(&socket, SocketType::SEQPACKET).at("listen at", &socket)?,
             setup,
+            sealed,
             cgroup,
             pause,
             shm: Shm::default(),

@@ -100,7 +100,8 @@ impl Supervisor {
                 if !self.is_running(&id) {
                     return Err(RuntimeError::NotRunning(id));
                 }
-                let launch = Launch::exec(&self.setup, &id, &name, tty).at("run", &self.setup.oci_runtime)?;
+                let launch = Launch::exec(&self.setup, &self.sealed, &id, &name, tty)
+                    .at("run", &self.setup.oci_runtime)?;
                 Next::Launch(launch, Box::new(Purpose::Exec { terminal: tty }))
             }
             Request::Attach { id, stdin } => {
@@ -136,7 +137,8 @@ impl Supervisor {
         }
         let log = LogWriter::open(&start.log_path, self.setup.rotation).at("open", &start.log_path)?;
         self.shm.attach(&self.setup)?;
-        let launch = Launch::run(&self.setup, &start.id, start.tty).at("run", &self.setup.oci_runtime)?;
+        let launch = Launch::run(&self.setup, &self.sealed, &start.id, start.tty)
+            .at("run", &self.setup.oci_runtime)?;
         Ok(Next::Launch(launch, Box::new(Purpose::Container(start, log))))
     }
 
