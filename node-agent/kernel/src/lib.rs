@@ -16,6 +16,7 @@ mod host_addresses;
 mod links;
 mod master;
 mod neighbour;
+mod pod_links;
 mod resolve;
 mod routing;
 mod untagged;
@@ -60,6 +61,7 @@ pub use nft::{
     TableWriter, base_chains, map_host_ports, masquerade_pods,
 };
 pub use overlay::Overlay;
+pub use pod_links::PodEnd;
 pub use probe::{MissingFeature, probe};
 pub use prober::{Asker, Claim, Prober};
 pub use tun::Tun;

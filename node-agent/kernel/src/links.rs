@@ -25,7 +25,7 @@ use rtnetlink::{
 use crate::rtnl::Rtnl;
 use crate::{KernelError, Netns};
 
-const POD_LINK: &str = "litek8s-";
+pub(crate) const POD_LINK: &str = "litek8s-";
 
 /// A network interface.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -51,7 +51,7 @@ pub struct Link {
 /// The links of one namespace.
 #[derive(Debug)]
 pub struct Links {
-    rtnl: Rtnl,
+    pub(crate) rtnl: Rtnl,
 }
 
 impl Links {
@@ -136,10 +136,7 @@ impl Links {
     pub async fn set_hairpin(&self, port: &str) -> Result<(), KernelError> {
         let mut message = LinkMessage::default();
         message.header.index = self.get(port).await?.index;
-        let hairpin = InfoPortData::BridgePort(vec![InfoBridgePort::HairpinMode(true)]);
-        let info = vec![LinkInfo::PortKind(InfoPortKind::Bridge), LinkInfo::PortData(hairpin)];
-        message.attributes.push(LinkAttribute::LinkInfo(info));
-        // `RTM_SETLINK` reports success but ignores the settings of a bridge port.
+        message.attributes.push(hairpin_mode());
         let what = || format!("link set {port} type bridge_slave hairpin on");
         self.rtnl.change(RouteNetlinkMessage::NewLink(message), 0, what).await
     }
@@ -200,12 +197,16 @@ impl Links {
     /// # Errors
     /// When the address exists already, or the link does not.
     pub async fn add_address_without_route(&self, name: &str, address: IpNet) -> Result<(), KernelError> {
-        let mut message = address_message(self.get(name).await?.index, address);
+        self.add_unrouted_address(&self.get(name).await?, address).await
+    }
+
+    pub(crate) async fn add_unrouted_address(&self, link: &Link, address: IpNet) -> Result<(), KernelError> {
+        let mut message = address_message(link.index, address);
         message.attributes.retain(|attribute| !matches!(attribute, AddressAttribute::Flags(_)));
         message.attributes.push(AddressAttribute::Flags(AddressFlags::Nodad | AddressFlags::Noprefixroute));
         self.rtnl
             .change(RouteNetlinkMessage::NewAddress(message), NLM_F_CREATE | NLM_F_EXCL, || {
-                format!("addr add {address} dev {name} noprefixroute")
+                format!("addr add {address} dev {} noprefixroute", link.name)
             })
             .await
     }
@@ -265,6 +266,16 @@ impl Links {
         gateway: Option<IpAddr>,
         name: &str,
     ) -> Result<(), KernelError> {
+        self.replace_route(destination, gateway, &self.get(name).await?).await
+    }
+
+    pub(crate) async fn replace_route(
+        &self,
+        destination: IpNet,
+        gateway: Option<IpAddr>,
+        link: &Link,
+    ) -> Result<(), KernelError> {
+        let name = &link.name;
         let what = || match gateway {
             Some(gateway) => format!("route replace {destination} via {gateway} dev {name}"),
             None => format!("route replace {destination} dev {name}"),
@@ -273,11 +284,10 @@ impl Links {
             what: what(),
             source: std::io::Error::new(std::io::ErrorKind::InvalidInput, error),
         };
-        let index = self.get(name).await?.index;
         let mut builder = RouteMessageBuilder::<IpAddr>::new()
             .destination_prefix(destination.network(), destination.prefix_len())
             .map_err(|error| invalid(error.to_string()))?
-            .output_interface(index);
+            .output_interface(link.index);
         builder = match gateway {
             Some(gateway) => builder.gateway(gateway).map_err(|error| invalid(error.to_string()))?,
             None => builder.scope(rtnetlink::packet_route::route::RouteScope::Link),
@@ -287,9 +297,19 @@ impl Links {
             .await
     }
 
-    async fn set(&self, message: LinkMessage, what: impl FnOnce() -> String) -> Result<(), KernelError> {
+    pub(crate) async fn set(
+        &self,
+        message: LinkMessage,
+        what: impl FnOnce() -> String,
+    ) -> Result<(), KernelError> {
         self.rtnl.change(RouteNetlinkMessage::SetLink(message), 0, what).await
     }
+}
+
+/// For `RTM_NEWLINK`. `RTM_SETLINK` reports success but ignores the settings of a bridge port.
+pub(crate) fn hairpin_mode() -> LinkAttribute {
+    let hairpin = InfoPortData::BridgePort(vec![InfoBridgePort::HairpinMode(true)]);
+    LinkAttribute::LinkInfo(vec![LinkInfo::PortKind(InfoPortKind::Bridge), LinkInfo::PortData(hairpin)])
 }
 
 /// Enables `promote_secondaries`: when a subnet's primary address is deleted, a secondary one takes its place instead

@@ -6,10 +6,11 @@
 use std::io;
 
 use netlink_sys::{AsyncSocket, AsyncSocketExt, SocketAddr, TokioSocket};
+use socket2::{SockFilter, SockRef};
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 
-use crate::links::pod_link_number;
+use crate::links::POD_LINK;
 use crate::nft::{NFTABLES_GROUP, concerns};
 use crate::wire::{Attributes, Received, messages};
 use crate::{KernelError, Netns};
@@ -54,6 +55,7 @@ impl Monitor {
     pub fn open(namespace: &Netns) -> Result<Self, KernelError> {
         let (sender, notices) = mpsc::channel(256);
         let route = subscribe(namespace, netlink_sys::protocols::NETLINK_ROUTE, ROUTE_GROUPS)?;
+        SockRef::from(route.socket_ref()).attach_filter(&pod_link_filter()).map_err(KernelError::Socket)?;
         let netfilter = subscribe(namespace, netlink_sys::protocols::NETLINK_NETFILTER, NFTABLES_GROUP)?;
         let mut tasks = JoinSet::new();
         tasks.spawn(watch(route, sender.clone(), route_notice));
@@ -117,7 +119,7 @@ async fn watch(
 fn route_notice(message: &Received<'_>) -> Option<Notice> {
     let bytes = message.bytes;
     match message.kind {
-        16 | 17 if is_pod_link(bytes) || is_feature_change(bytes) => None,
+        16 | 17 if is_feature_change(bytes) => None,
         16 | 17 => Some(Notice::Link),
         20 | 21 => Some(Notice::Address),
         // Byte 5 of `struct rtmsg` is `rtm_protocol`.
@@ -128,14 +130,30 @@ fn route_notice(message: &Received<'_>) -> Option<Notice> {
     }
 }
 
-/// Whether a link message is about a pod's port of the bridge. These come and go with every pod, and nothing that is
-/// observed depends on them. `IFLA_IFNAME` (3) follows the header and `struct ifinfomsg`, of 16 bytes each.
-fn is_pod_link(bytes: &[u8]) -> bool {
-    bytes
-        .get(32..)
-        .and_then(|attributes| Attributes(attributes).string(3))
-        .and_then(pod_link_number)
-        .is_some()
+/// A socket filter that drops the link messages about pods' ports of the bridge, so that they wake nobody. These come
+/// and go with every pod, and nothing that is observed depends on them.
+///
+/// The kernel puts `IFLA_IFNAME` (3) first, after the header and `struct ifinfomsg`, of 16 bytes each. A filter loads in
+/// network byte order, and netlink has the host's.
+fn pod_link_filter() -> [SockFilter; 14] {
+    let half = |value: u16| u32::from(value.to_be());
+    let prefix = |word: usize| u32::from_be_bytes(POD_LINK.as_bytes().as_chunks().0[word]);
+    [
+        SockFilter::new(0x28, 0, 0, 4),           // ldh [4]
+        SockFilter::new(0x15, 1, 0, half(16)),    // jeq #RTM_NEWLINK
+        SockFilter::new(0x15, 0, 10, half(17)),   // jeq #RTM_DELLINK
+        SockFilter::new(0x28, 0, 0, 34),          // ldh [34]
+        SockFilter::new(0x15, 0, 8, half(3)),     // jeq #IFLA_IFNAME
+        SockFilter::new(0x20, 0, 0, 36),          // ld [36]
+        SockFilter::new(0x15, 0, 6, prefix(0)),   // jeq #"lite"
+        SockFilter::new(0x20, 0, 0, 40),          // ld [40]
+        SockFilter::new(0x15, 0, 4, prefix(1)),   // jeq #"k8s-"
+        SockFilter::new(0x30, 0, 0, 44),          // ldb [44]
+        SockFilter::new(0x35, 0, 2, b'0'.into()), // jge #'0'
+        SockFilter::new(0x25, 1, 0, b'9'.into()), // jgt #'9'
+        SockFilter::new(0x06, 0, 0, 0),           // ret #0
+        SockFilter::new(0x06, 0, 0, u32::MAX),    // ret #-1
+    ]
 }
 
 /// Whether a link message only says that offloads were recomputed, as a bridge's are for each new port:

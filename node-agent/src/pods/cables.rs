@@ -3,10 +3,10 @@
 
 use std::net::IpAddr;
 
-use ipnet::{IpNet, Ipv4Net, Ipv6Net};
+use ipnet::IpNet;
 use litek8s_kernel::{
-    KernelError, Links, Netns, PodTables, PortMapping, enable_forwarding, forget_udp_flows, pod_link,
-    pod_link_number,
+    KernelError, Link, Links, Netns, PodEnd, PodTables, PortMapping, enable_forwarding, forget_udp_flows,
+    pod_link, pod_link_number,
 };
 use litek8s_plan::Family;
 use litek8s_plan::mesh::{DEVICE, pod_side};
@@ -41,19 +41,25 @@ impl Cables {
         &self,
         addresses: impl IntoIterator<Item = IpNet> + Clone,
         mtu: u32,
-    ) -> Result<(), KernelError> {
-        if self.links.get(BRIDGE).await.is_err() {
-            self.links.add_bridge(BRIDGE).await?;
-        }
+    ) -> Result<Link, KernelError> {
+        let found = match self.links.get(BRIDGE).await {
+            Err(KernelError::NoLink(_)) => {
+                self.links.add_bridge(BRIDGE).await?;
+                self.links.get(BRIDGE).await?
+            }
+            other => other?,
+        };
         // Without an address of its own, a bridge takes the lowest hardware address of its ports. When that changed,
         // the pods' neighbour entries for the node would be outdated.
         let own = addresses.clone().into_iter().next().map(|first| mac(first.addr()));
         if let Some(own) = own
-            && self.links.get(BRIDGE).await?.mac != Some(own)
+            && found.mac != Some(own)
         {
             self.links.set_mac(BRIDGE, own).await?;
         }
-        self.links.set_mtu(BRIDGE, mtu).await?;
+        if found.mtu != mtu {
+            self.links.set_mtu(BRIDGE, mtu).await?;
+        }
         let present = self.links.addresses(BRIDGE).await?;
         for address in addresses.clone() {
             if !present.contains(&address) {
@@ -73,7 +79,10 @@ impl Cables {
         self.netns.write_sysctl(&format!("net/ipv4/conf/{BRIDGE}/forwarding"), "1")?;
         // No pod may become the node's router. A kernel without IPv6 lacks the setting.
         let _ = self.netns.write_sysctl(&format!("net/ipv6/conf/{BRIDGE}/accept_ra"), "0");
-        self.links.set_up(BRIDGE).await
+        if !found.up {
+            self.links.set_up(BRIDGE).await?;
+        }
+        Ok(Link { up: true, mac: own.or(found.mac), mtu, ..found })
     }
 
     /// Masquerades the pods' packets to destinations outside the pod networks. Does nothing if that is already set up.
@@ -115,7 +124,7 @@ impl Cables {
 
     /// Creates a pod's veth pair and configures the pod's end. After a failure, [`Cables::unplug`] removes what was
     /// created.
-    pub(super) async fn plug(&self, pod: &Pod, netns: &str, mtu: u32) -> Result<Connected, Failure> {
+    pub(super) async fn plug(&self, pod: &Pod, netns: &str, bridge: &Link) -> Result<Connected, Failure> {
         let inside = self.inside(netns)?;
         let (host, interface) = (host_end(pod), pod.key.interface.as_str());
         let links = Links::open(&inside)?;
@@ -125,32 +134,19 @@ impl Cables {
                 format!("the container has an interface {interface}"),
             ));
         }
-        self.links.add_veth(&host, interface, &inside).await?;
-        self.links.set_mtu(&host, mtu).await?;
-        links.set_mtu(interface, mtu).await?;
         // The hardware address is derived from the IP address. When a later pod gets the same IP address, the neighbour
         // entries of other pods stay valid.
-        if let Some(first) = pod.given.first() {
-            links.set_mac(interface, mac(first.address.addr())).await?;
-        }
+        let mac = pod.given.first().map(|first| mac(first.address.addr()));
+        self.links.add_pod_port(&host, bridge, PodEnd { namespace: &inside, name: interface, mac }).await?;
         inside.run(|| set_sysctls(&inside, pod, interface))??;
         // A port of a bridge needs no address and no routes of its own. A kernel without IPv6 gives it none anyway.
         let _ = self.netns.write_sysctl(&format!("net/ipv6/conf/{host}/disable_ipv6"), "1");
-        self.links.attach(&host, BRIDGE).await?;
-        self.links.set_hairpin(&host).await?;
-        links.set_up("lo").await?;
-        links.set_up(interface).await?;
-        for given in &pod.given {
-            // Only the node is on-link. An answer that was bridged from pod to pod would pass by conntrack, and so
-            // keep the address to which a Service had translated the request.
-            links.add_address_without_route(interface, given.address).await?;
-            links.add_route(given.gateway.into(), None, interface).await?;
-            links.add_route(everywhere(given.gateway), Some(given.gateway), interface).await?;
-        }
-        let end = |name: &str, mac: Option<[u8; 6]>| End { name: name.to_owned(), mac: text(mac) };
-        let ends =
-            [end(&host, self.links.get(&host).await?.mac), end(interface, links.get(interface).await?.mac)];
-        Ok(Connected { ends, mtu, addresses: pod.given.clone() })
+        let (port, end) = (self.links.get(&host).await?, links.get(interface).await?);
+        self.links.set_pod_port_up(&port).await?;
+        let addresses: Vec<_> = pod.given.iter().map(|given| (given.address, given.gateway)).collect();
+        links.set_pod_end_up(&end, &addresses).await?;
+        let ends = [port, end].map(|link| End { name: link.name, mac: text(link.mac) });
+        Ok(Connected { ends, mtu: bridge.mtu, addresses: pod.given.clone() })
     }
 
     /// Removes a pod's veth pair; a missing one is no error.
@@ -242,8 +238,4 @@ pub(super) fn mac(address: IpAddr) -> [u8; 6] {
 fn text(mac: Option<[u8; 6]>) -> String {
     let bytes: Vec<String> = mac.into_iter().flatten().map(|byte| format!("{byte:02x}")).collect();
     bytes.join(":")
-}
-
-fn everywhere(gateway: IpAddr) -> IpNet {
-    if gateway.is_ipv4() { Ipv4Net::default().into() } else { Ipv6Net::default().into() }
 }

@@ -211,8 +211,9 @@ impl Pods {
         let connected = async {
             self.save()?;
             let mtu = self.mtu().await?;
-            self.cables.keep_bridge(self.stored.book.gateways(&self.stored.networks), mtu).await?;
-            let connected = self.cables.plug(&pod, &netns, mtu).await?;
+            let bridge =
+                self.cables.keep_bridge(self.stored.book.gateways(&self.stored.networks), mtu).await?;
+            let connected = self.cables.plug(&pod, &netns, &bridge).await?;
             self.map_ports(&self.stored.book, &pod.ports)?;
             Ok(connected)
         };

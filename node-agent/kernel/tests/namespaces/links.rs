@@ -4,7 +4,7 @@ use std::io::ErrorKind;
 use std::os::unix::process::CommandExt;
 use std::time::{Duration, Instant};
 
-use litek8s_kernel::{Echo, KernelError, Links, Netns};
+use litek8s_kernel::{Echo, KernelError, Links, Monitor, Netns, Notice, PodEnd, pod_link};
 
 use crate::scratch::Scratch;
 
@@ -37,6 +37,39 @@ async fn a_packet_passes_a_veth_pair_and_a_bridge_between_namespaces() {
     assert!(!links.get("eth0").await.unwrap().up);
     links.delete("eth0").await.unwrap();
     assert!(matches!(links.get("eth0").await, Err(KernelError::NoLink(_))));
+}
+
+#[tokio::test]
+async fn a_pod_reaches_its_gateway_through_its_port() {
+    let (node, pod) = (Scratch::new(), Scratch::new());
+    node.sh("ip link add br0 up mtu 1400 type bridge && ip addr add 192.0.2.1/24 dev br0");
+    let (links, inside) = (Links::open(&node.netns).unwrap(), Links::open(&pod.netns).unwrap());
+    let end = PodEnd { namespace: &pod.netns, name: "eth0", mac: Some([2, 0, 0, 0, 0, 7]) };
+    links.add_pod_port("port", &links.get("br0").await.unwrap(), end).await.unwrap();
+    let (port, eth0) = (links.get("port").await.unwrap(), inside.get("eth0").await.unwrap());
+    assert_eq!((port.up, port.mtu, eth0.up, eth0.mtu, eth0.mac), (false, 1400, false, 1400, end.mac));
+
+    links.set_pod_port_up(&port).await.unwrap();
+    let addresses = [("192.0.2.7/24".parse().unwrap(), "192.0.2.1".parse().unwrap())];
+    inside.set_pod_end_up(&eth0, &addresses).await.unwrap();
+    pod.sh("ping -c1 -W20 192.0.2.1 && ping -c1 -W20 127.0.0.1");
+    assert!(pod.sh("ip route get 192.0.2.8").contains("via 192.0.2.1 dev eth0"));
+    assert!(node.sh("ip -details link show port").contains("hairpin on"));
+}
+
+#[tokio::test]
+async fn a_monitor_reports_every_link_but_those_of_pods() {
+    let (node, pod) = (Scratch::new(), Scratch::new());
+    let links = Links::open(&node.netns).unwrap();
+    let names = [pod_link(0), pod_link(97), "litek8s-dns".into(), "litek8s0".into(), "eth0".into()];
+    for (number, name) in names.iter().enumerate() {
+        let mut monitor = Monitor::open(&node.netns).unwrap();
+        links.add_veth(name, "eth0", &pod.netns).await.unwrap();
+        links.delete(name).await.unwrap();
+        node.sh(&format!("ip rule add priority {} table 7", number + 1));
+        let first = tokio::time::timeout(Duration::from_secs(20), monitor.next()).await.unwrap();
+        assert_eq!(first, Some(if number < 2 { Notice::Rule } else { Notice::Link }), "{name}");
+    }
 }
 
 #[tokio::test]

@@ -1,0 +1,83 @@
+//! The veth pair of a pod, in few requests: each one notifies every monitor on the host, and each lookup by name is
+//! answered with all statistics of the link.
+
+use std::net::IpAddr;
+
+use ipnet::{IpNet, Ipv4Net, Ipv6Net};
+use rtnetlink::packet_core::{NLM_F_CREATE, NLM_F_EXCL};
+use rtnetlink::packet_route::RouteNetlinkMessage;
+use rtnetlink::packet_route::link::{InfoData, InfoVeth};
+use rtnetlink::{LinkUnspec, LinkVeth};
+
+use crate::links::hairpin_mode;
+use crate::{KernelError, Link, Links, Netns};
+
+const LOOPBACK_INDEX: u32 = 1;
+
+/// The end of a veth pair that is in a pod.
+#[derive(Debug, Clone, Copy)]
+pub struct PodEnd<'a> {
+    /// The pod's network namespace.
+    pub namespace: &'a Netns,
+    /// The name of the interface there.
+    pub name: &'a str,
+    /// Its hardware address; `None` for a random one.
+    pub mac: Option<[u8; 6]>,
+}
+
+impl Links {
+    /// Creates a veth pair with the MTU of `bridge`, of which `name` becomes a port. Both ends stay down.
+    ///
+    /// # Errors
+    /// When either name is taken, or the bridge is gone or full.
+    pub async fn add_pod_port(&self, name: &str, bridge: &Link, end: PodEnd<'_>) -> Result<(), KernelError> {
+        let mut peer =
+            LinkUnspec::new_with_name(end.name).setns_by_fd(end.namespace.raw_fd()).mtu(bridge.mtu);
+        if let Some(mac) = end.mac {
+            peer = peer.address(mac.to_vec());
+        }
+        let peer = InfoData::Veth(InfoVeth::Peer(peer.build()));
+        let port = LinkVeth::new(name, end.name).set_info_data(peer).mtu(bridge.mtu).controller(bridge.index);
+        let what = || {
+            let (bridge, peer, netns) = (&bridge.name, end.name, end.namespace.name());
+            format!("link add {name} master {bridge} type veth peer {peer} netns {netns}")
+        };
+        self.rtnl.change(RouteNetlinkMessage::NewLink(port.build()), NLM_F_CREATE | NLM_F_EXCL, what).await
+    }
+
+    /// Sets a port of a bridge up, in hairpin mode: see [`Links::set_hairpin`].
+    ///
+    /// # Errors
+    /// When the link is gone, or is not a port of a bridge.
+    pub async fn set_pod_port_up(&self, port: &Link) -> Result<(), KernelError> {
+        let message = LinkUnspec::new_with_index(port.index).up().append_extra_attribute(hairpin_mode());
+        let what = || format!("link set {} up type bridge_slave hairpin on", port.name);
+        self.rtnl.change(RouteNetlinkMessage::NewLink(message.build()), 0, what).await
+    }
+
+    /// In a pod: sets `lo` and `link` up, and gives `link` these addresses, each with its default gateway.
+    ///
+    /// Only the gateway is on-link. An answer that was bridged from pod to pod would pass by conntrack, and so keep the
+    /// address to which a Service had translated the request.
+    ///
+    /// # Errors
+    /// When the link is gone, or has one of the addresses already.
+    pub async fn set_pod_end_up(
+        &self,
+        link: &Link,
+        addresses: &[(IpNet, IpAddr)],
+    ) -> Result<(), KernelError> {
+        for (index, name) in [(LOOPBACK_INDEX, "lo"), (link.index, &link.name)] {
+            self.set(LinkUnspec::new_with_index(index).up().build(), || format!("link set {name} up"))
+                .await?;
+        }
+        for &(address, gateway) in addresses {
+            let default =
+                if gateway.is_ipv4() { Ipv4Net::default().into() } else { Ipv6Net::default().into() };
+            self.add_unrouted_address(link, address).await?;
+            self.replace_route(gateway.into(), None, link).await?;
+            self.replace_route(default, Some(gateway), link).await?;
+        }
+        Ok(())
+    }
+}
