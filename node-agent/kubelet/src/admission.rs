@@ -2,7 +2,7 @@
 //!
 //! The scheduler has decided the same before, but it may have been bypassed, or may not have known all.
 
-use k8s_openapi::api::core::v1::{Container, Node, Pod, PodSpec};
+use k8s_openapi::api::core::v1::{Container, Node, Pod, PodSpec, Taint};
 use litek8s_pod_worker::{Failure, ResizePending};
 use litek8s_podspec::{HostPort, PODS, QosClass, Resources};
 
@@ -95,7 +95,7 @@ impl Room<'_> {
             ("Evicted", "The node had condition: [DiskPressure]. ")
         } else if self.pressure.pids && !critical {
             ("Evicted", "The node had condition: [PIDPressure]. ")
-        } else if self.pressure.memory && best_effort && !critical {
+        } else if self.pressure.memory && best_effort && !critical && !tolerates_memory_pressure(spec) {
             ("Evicted", "The node had condition: [MemoryPressure]. ")
         } else {
             return None;
@@ -111,6 +111,13 @@ impl Room<'_> {
             never.or_else(|| demand.misfit(&self.all, self.allocatable).map(|why| ("Deferred", why)))?;
         Some(Failure::new(reason, why.message))
     }
+}
+
+/// The pods of a DaemonSet do.
+fn tolerates_memory_pressure(spec: &PodSpec) -> bool {
+    let (key, effect) = ("node.kubernetes.io/memory-pressure".to_owned(), "NoSchedule".to_owned());
+    let taint = Taint { key, effect, ..Taint::default() };
+    spec.tolerations.iter().flatten().any(|toleration| litek8s_podspec::tolerates(toleration, &taint))
 }
 
 fn containers(pod: &Pod) -> impl Iterator<Item = &Container> {
@@ -188,6 +195,8 @@ mod tests {
         let pods = [pod("0", json!({})), pod("1m", json!({})), pod("0", json!({"priority": 2_000_000_000}))];
         with_room(Pressure { memory: true, ..Pressure::default() }, |room| {
             assert_eq!(pods.each_ref().map(|pod| reason(room.admit(pod))), ["Evicted", "Admit", "Admit"]);
+            let toleration = json!({"key": "node.kubernetes.io/memory-pressure", "operator": "Exists"});
+            assert_eq!(room.admit(&pod("0", json!({"tolerations": [toleration]}))), Verdict::Admit);
         });
         for pressure in
             [Pressure { disk: true, ..Pressure::default() }, Pressure { pids: true, ..Pressure::default() }]

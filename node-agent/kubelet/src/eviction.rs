@@ -6,7 +6,7 @@ mod ranking;
 mod storage;
 mod thresholds;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -86,6 +86,7 @@ impl Eviction {
     /// Runs until it is dropped.
     pub(crate) async fn run(self) {
         let mut crossed_at: BTreeMap<Signal, Instant> = BTreeMap::new();
+        let mut victims = BTreeSet::new();
         loop {
             let evicted = match self.measure().await {
                 Some((sample, crossed)) => {
@@ -95,7 +96,7 @@ impl Eviction {
                     let disk = short(Signal::Disk) || short(Signal::Inodes);
                     let now = Pressure { memory: short(Signal::Memory), disk, pids: short(Signal::Pids) };
                     self.pressure.send_if_modified(|before| std::mem::replace(before, now) != now);
-                    self.enforce_storage_limits().await | self.relieve(&sample, &crossed).await
+                    self.enforce_storage_limits().await | self.relieve(&sample, &crossed, &mut victims).await
                 }
                 None => false,
             };
@@ -137,11 +138,18 @@ impl Eviction {
         Some((sample, signals))
     }
 
-    /// Evicts one pod for the first signal that is crossed.
-    async fn relieve(&self, sample: &Sample, crossed: &[(Signal, Supply)]) -> bool {
+    /// Evicts one pod for the first signal that is crossed. A pod that is being deleted may be the one: it loses the rest of
+    /// its grace period. `victims` are the UIDs of those that were evicted and have not ended.
+    async fn relieve(
+        &self,
+        sample: &Sample,
+        crossed: &[(Signal, Supply)],
+        victims: &mut BTreeSet<String>,
+    ) -> bool {
         let Some((signal, supply)) = crossed.first().copied() else { return false };
+        victims.retain(|victim| sample.pods.iter().any(|pod| uid(&pod.view.pod) == victim));
         let mut candidates = Vec::new();
-        for pod in sample.pods.iter().filter(|pod| !pod.view.progress.terminating) {
+        for pod in sample.pods.iter().filter(|pod| !victims.contains(uid(&pod.view.pod))) {
             let usage = match signal {
                 Signal::Memory => pod.pod.usage.working_set_bytes,
                 Signal::Pids => pod.pod.usage.pids,
@@ -157,6 +165,7 @@ impl Eviction {
             self.thresholds.minimum(signal, supply.capacity),
             supply.available
         );
+        victims.insert(uid(&view.pod).to_owned());
         self.evict(view, message, true).await;
         true
     }

@@ -155,7 +155,8 @@ impl PodVolumes {
             let Ok(VolumeSource::EmptyDir { source, memory: false }) = VolumeSource::of(volume) else {
                 continue;
             };
-            let Some(MountedVolume { path, .. }) = self.state().mounted.get(&volume.name).cloned() else {
+            // An adopted pod has its files before its volumes are set up again.
+            let Some(path) = self.dir.layout().volume(&volume.name).ok().filter(|path| path.exists()) else {
                 continue;
             };
             let size_limit = source.size_limit.as_ref().and_then(|limit| u64::try_from(units(limit)).ok());

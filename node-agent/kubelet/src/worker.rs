@@ -94,6 +94,8 @@ impl Worker {
         let mut worker = Self::with(host, desired, state, sandbox);
         worker.status = worker.desired.pod.status.clone();
         worker.adopt();
+        // Eviction begins beside the workers, and must choose among all pods.
+        worker.publish(&worker.status.clone().unwrap_or_default());
         worker
     }
 
