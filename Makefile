@@ -48,9 +48,10 @@ build: ## Compile the binary and every test
 	@scripts/build.sh
 
 .PHONY: test-vm
-test-vm: ## Test with the kernel's WireGuard in a virtual machine: the devices, then whole clusters
+test-vm: ## Test with WireGuard, cgroup v2 and NFS in a virtual machine: the devices, containers, then whole clusters
 	@scripts/tools.sh vm
 	@scripts/vm.sh
+	@scripts/vm.sh --containers
 	@scripts/vm.sh --clusters
 
 .PHONY: test-install

@@ -1,6 +1,7 @@
 #!/usr/bin/env bash
 # Brings into place what building and testing need: pinned programs in .tools/bin, and Debian packages that are missing.
-# `tools.sh test` also brings the other clients that the tests use and what `tools.sh vm` brings: the virtual machine.
+# `tools.sh test` also brings the other clients that the tests use and the virtual machine.
+# `tools.sh vm` also brings the virtual machine, and for its clusters NFS and the image of BusyBox.
 # `tools.sh bench` also brings wireguard-go, and upstream's programs as `tools.sh upstream` does.
 # `tools.sh upstream` also brings upstream's control plane (.tools/upstream), node (.tools/kubelet) and containerd.
 # `tools.sh install` also brings a kernel, a root file system with systemd, and the image of nginx.
@@ -211,6 +212,21 @@ port_mapper() {
     install "$scratch/miniupnpd/usr/sbin/miniupnpd" .tools/bin/miniupnpd
 }
 
+# The programs of NFS' server and client, for the virtual machine: unpacked, not installed, for their services would start.
+nfs_programs() {
+    [ -e .tools/nfs ] && return 0
+    say "downloading nfs-kernel-server"
+    local all=$scratch/nfs-packages package
+    mkdir -p "$all" "$scratch"/nfs/{etc,lib,sbin}
+    (cd "$all" && apt-get download -qq -o APT::Sandbox::User=root nfs-kernel-server nfs-common libwrap0 libtirpc-common netbase)
+    for package in "$all"/*.deb; do dpkg-deb -x "$package" "$all"; done
+    find "$all" -type f -path '*/sbin/*' \( -name mount.nfs -o -name exportfs -o -name rpc.mountd -o -name rpc.nfsd \) \
+        -exec install -t "$scratch/nfs/sbin" {} +
+    cp -L "$all"/usr/lib/*/libwrap.so.0 "$scratch/nfs/lib"
+    cp "$all"/etc/{netconfig,protocols,services} "$scratch/nfs/etc"
+    mv "$scratch/nfs" .tools/nfs
+}
+
 # A real registry: unpacked, not installed, for its service would start.
 registry() {
     [ -x .tools/bin/docker-registry ] && return 0
@@ -328,6 +344,7 @@ install)
 test | vm)
     debian_kernel
     port_mapper
+    [ "$1" != vm ] || { nfs_programs; python3 scripts/images.py busybox; }
     ;;
 bench | upstream)
     python3 scripts/images.py busybox

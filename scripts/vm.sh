@@ -1,8 +1,9 @@
 #!/usr/bin/env bash
-# Runs tests with the kernel's WireGuard, in a virtual machine with Debian's kernel and no disk and no network. By software
+# Runs tests with the kernel's WireGuard, NFS and cgroup v2, in a virtual machine with Debian's kernel and no disk and no network. By software
 # emulation: slow, and the same wherever this runs. What the machine said stays in .tools/vm/console.log.
 #   vm.sh [FILTER…]              all test targets of the name `vm`
-#   vm.sh --clusters [FILTER…]   the end-to-end tests of the mesh, with a release build (or LITEK8S_BIN)
+#   vm.sh --containers [FILTER…] the container runtime's tests
+#   vm.sh --clusters [FILTER…]   the end-to-end tests of the mesh and of `containers::vm`, with a release build (or LITEK8S_BIN)
 set -euo pipefail
 cd "$(dirname "$0")/.."
 . scripts/say.sh
@@ -17,11 +18,16 @@ programs=(sh mount modprobe ip ping nft sysctl wg busybox crun runc)
 target=vm memory=2048
 # With two emulated processors the kernel can end in a soft lockup. Only whole clusters need their speed.
 processors=1
-if [ "${1:-}" = --clusters ]; then
+if [ "${1:-}" = --containers ]; then
     shift
-    [ $# != 0 ] || set -- homes:: machines:: underlays:: mesh::nodes mesh_gateways::
+    target=containers patience=3600
+    programs+=(sleep)
+elif [ "${1:-}" = --clusters ]; then
+    shift
+    [ $# != 0 ] || set -- homes:: machines:: underlays:: mesh::nodes mesh_gateways:: containers::vm::
     target=e2e memory=4096 processors=2 patience=3600
-    programs+=(awk conntrack grep kill seq ss tr xargs)
+    programs+=(awk cat conntrack env grep kill mkdir seq sleep ss touch tr xargs)
+    modules+=(nfsd nfsv4)
 fi
 vm=.tools/vm
 release=$(basename "$vm"/lib/modules/*)
@@ -51,7 +57,7 @@ if [ "$target" = e2e ]; then
 fi
 
 say "making the initial file system for Linux $release"
-mkdir -p "$root"/{proc,sys,dev,run,tmp,var,usr/{bin,sbin,lib,lib64}}
+mkdir -p "$root"/{proc,sys,dev,mnt,run,tmp,var/log,usr/{bin,sbin,lib,lib64}}
 ln -s usr/bin usr/sbin usr/lib usr/lib64 "$root"
 ln -s ../run "$root/var"
 for program in "${programs[@]}"; do
@@ -63,6 +69,12 @@ if [ "$target" = e2e ]; then
     bring "$binary" /usr/bin/litek8s
     bring "$(pwd -P)/.tools/bin/kubectl"
     bring "$(pwd -P)/.tools/bin/miniupnpd"
+    bring "$(pwd -P)/.tools/images/busybox.tar"
+    for program in .tools/nfs/sbin/*; do
+        LD_LIBRARY_PATH=$(pwd -P)/.tools/nfs/lib bring "$program" "/usr/sbin/$(basename "$program")"
+    done
+    cp .tools/nfs/lib/* "$root/usr/lib"
+    cp -r .tools/nfs/etc "$root"
 fi
 # A client of an API does not start without certificate authorities.
 install -D -m 644 {,"$root"}/etc/ssl/certs/ca-certificates.crt
@@ -81,9 +93,10 @@ echo "--test-threads 1 $*" >"$root/arguments"
 
 say "booting"
 status=0
+# QEMU translates code anew at each address that it is loaded to. With `norandmaps`, containers start three times as fast.
 timeout --foreground "$patience" qemu-system-x86_64 -accel tcg,thread=multi -cpu max -smp "$processors" -m "$memory" -nodefaults -no-reboot \
     -display none -serial stdio -serial "file:$scratch/said" -kernel "$vm/boot/vmlinuz-$release" -initrd "$scratch/initramfs" \
-    -append "console=ttyS0 quiet loglevel=5 panic=-1" </dev/null | sed -u 's/\r$//' | tee "$vm/console.log" || status=$?
+    -append "console=ttyS0 quiet norandmaps mitigations=off loglevel=5 panic=-1" </dev/null | sed -u 's/\r$//' | tee "$vm/console.log" || status=$?
 [ "$status" != 124 ] || die "the machine did not end within $patience s: $vm/console.log"
 [ "$status" = 0 ] || die "qemu ended with $status: $vm/console.log"
 case $(tr -d '\r' <"$scratch/said") in

@@ -23,6 +23,8 @@ mod resources;
 mod streams;
 #[path = "containers/usage.rs"]
 mod usage;
+#[path = "containers/vm.rs"]
+mod vm;
 #[path = "containers/volumes.rs"]
 mod volumes;
 

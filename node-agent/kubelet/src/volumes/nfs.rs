@@ -11,7 +11,9 @@ use tokio::process::Command;
 use super::PodDir;
 
 const PROGRAM: &str = "mount.nfs";
-/// By itself, `mount.nfs` tries for two minutes and says nothing.
+/// By itself, `mount.nfs` tries for two minutes and says nothing. A `retry` of the volume comes later, and so wins.
+const NO_RETRY: &str = "retry=0";
+/// For a server whose packets are lost.
 const TIMEOUT: Duration = Duration::from_secs(30);
 
 /// A directory of an NFS server.
@@ -47,7 +49,12 @@ impl Export {
         let cause = match tokio::time::timeout(TIMEOUT, command.output()).await {
             Ok(Ok(output)) if output.status.success() => return Ok(()),
             Ok(Ok(output)) => {
-                format!("{}: {}", output.status, String::from_utf8_lossy(&output.stderr).trim())
+                // `kubectl get events` shows only the first line of a message.
+                format!(
+                    "{}: {}",
+                    output.status,
+                    String::from_utf8_lossy(&output.stderr).trim().replace('\n', " ")
+                )
             }
             Ok(Err(error)) => {
                 format!("cannot run {PROGRAM}: {error}; install nfs-common or nfs-utils on the node")
@@ -58,15 +65,13 @@ impl Export {
     }
 
     fn command(&self, target: &Path) -> Command {
-        let options: Vec<_> =
-            self.options.iter().map(String::as_str).chain(self.read_only.then_some("ro")).collect();
+        let options = [NO_RETRY].into_iter().chain(self.options.iter().map(String::as_str));
+        let options: Vec<_> = options.chain(self.read_only.then_some("ro")).collect();
         let mut command = Command::new(PROGRAM);
         command.arg(&self.remote).arg(target).stdin(Stdio::null()).kill_on_drop(true);
         // The agent's environment may hold its token, and `mount.nfs` may leave `rpc.statd` running.
         command.env_clear().envs(std::env::var_os("PATH").map(|path| ("PATH", path)));
-        if !options.is_empty() {
-            command.arg("-o").arg(options.join(","));
-        }
+        command.arg("-o").arg(options.join(","));
         command
     }
 }
@@ -85,7 +90,7 @@ mod tests {
     fn the_server_is_never_an_option() {
         let command = export("fd00::2").unwrap().command(Path::new("/target"));
         let arguments: Vec<_> = command.as_std().get_args().collect();
-        assert_eq!(arguments, ["[fd00::2]:/media", "/target", "-o", "vers=4.1,ro"]);
+        assert_eq!(arguments, ["[fd00::2]:/media", "/target", "-o", "retry=0,vers=4.1,ro"]);
         assert!(export("-osuid").is_err());
     }
 }
