@@ -2,6 +2,8 @@
 
 mod allocate;
 
+use std::collections::{BTreeMap, BTreeSet};
+
 use litek8s_machinery::gvk::GroupKind;
 use litek8s_machinery::object::metadata;
 use litek8s_machinery::status::Status;
@@ -187,20 +189,21 @@ fn carry_over(object: &mut Value, old: &Value) {
 
 /// A port without a node port keeps the one that the port of the same name had, whatever else changed.
 fn carry_ports(spec: &mut Value, old: &Value) {
-    let given: Vec<Value> =
-        spec["ports"].as_array().into_iter().flatten().map(|p| p["nodePort"].clone()).collect();
+    let given = node_ports(&spec["ports"]);
+    let old = old.as_array().into_iter().flatten();
+    let before: BTreeMap<&str, i64> =
+        old.filter_map(|port| Some((port_name(port), port["nodePort"].as_i64()?))).collect();
     for port in spec["ports"].as_array_mut().into_iter().flatten() {
-        if port["nodePort"].as_i64().unwrap_or(0) != 0 {
-            continue;
-        }
-        let same = |p: &&Value| port_name(p) == port_name(port);
-        let before = old.as_array().into_iter().flatten().find(same);
-        if let Some(node_port) =
-            before.map(|p| p["nodePort"].clone()).filter(|n| !n.is_null() && !given.contains(n))
+        if port["nodePort"].as_i64().unwrap_or(0) == 0
+            && let Some(number) = before.get(port_name(port)).filter(|number| !given.contains(number))
         {
-            port["nodePort"] = node_port;
+            port["nodePort"] = Value::from(*number);
         }
     }
+}
+
+fn node_ports(ports: &Value) -> BTreeSet<i64> {
+    ports.as_array().into_iter().flatten().filter_map(|port| port["nodePort"].as_i64()).collect()
 }
 
 /// Removes what the Service had and has no use for any more, as kube-apiserver does. What the update sets anew is left
@@ -239,9 +242,9 @@ fn drop_leftovers(object: &mut Value, old: &Value) {
 
 /// Removes the node ports of a Service that is no longer published, unless the update sets new ones.
 fn drop_ports(spec: &mut Value, old: &Value) {
-    let before: Vec<&Value> = old.as_array().into_iter().flatten().map(|p| &p["nodePort"]).collect();
+    let before = node_ports(old);
     for port in spec["ports"].as_array_mut().into_iter().flatten() {
-        if before.contains(&&port["nodePort"]) {
+        if port["nodePort"].as_i64().is_some_and(|number| before.contains(&number)) {
             port["nodePort"] = Value::Null;
         }
         remove_nulls(port);

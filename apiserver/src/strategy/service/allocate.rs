@@ -182,25 +182,25 @@ pub(super) fn ports(cx: &WriteContext<'_>, object: &mut Value) -> Result<(), Fai
         return Ok(());
     }
     let list = object["spec"]["ports"].as_array().cloned().unwrap_or_default();
-    let mut ours: BTreeSet<(String, u16)> = BTreeSet::new();
+    let mut ours: BTreeSet<(&str, u16)> = BTreeSet::new();
     // A port that has several protocols, as DNS does, gets the same node port for all.
     let mut by_port = BTreeMap::new();
     for (at, port) in list.iter().enumerate() {
         let path = format!("spec.ports[{at}].nodePort");
         let given = given_port(cx, object, &path, &port["nodePort"], protocol(port))?;
         by_port.extend(given.map(|number| (port["port"].as_u64(), number)));
-        ours.extend(given.map(|number| (protocol(port).to_owned(), number)));
+        ours.extend(given.map(|number| (protocol(port), number)));
     }
     let health = &object["spec"]["healthCheckNodePort"];
     let health = given_port(cx, object, "spec.healthCheckNodePort", health, "TCP")?;
-    ours.extend(health.map(|number| ("TCP".to_owned(), number)));
+    ours.extend(health.map(|number| ("TCP", number)));
     let allocates = has_node_ports(object);
     let is_missing = |port: &Value| allocates && port["nodePort"].as_u64().unwrap_or(0) == 0;
     for (at, port) in list.iter().enumerate().filter(|(_, port)| is_missing(port)) {
         let number = free_port(cx.view, &ours, protocol(port), by_port.get(&port["port"].as_u64()).copied());
         let number = number.ok_or_else(|| range_full(object))?;
         by_port.insert(port["port"].as_u64(), number);
-        ours.insert((protocol(port).to_owned(), number));
+        ours.insert((protocol(port), number));
         object["spec"]["ports"][at]["nodePort"] = Value::from(number);
     }
     if health.is_none() && is_checked(&object["spec"]) {
@@ -250,12 +250,12 @@ pub(super) fn port_claims(object: &Value) -> Vec<Claim> {
 
 fn free_port(
     view: &View,
-    ours: &BTreeSet<(String, u16)>,
+    ours: &BTreeSet<(&str, u16)>,
     protocol: &str,
     preferred: Option<u16>,
 ) -> Option<u16> {
     let free = |port: &u16| {
-        !ours.iter().any(|(p, n)| p == protocol && n == port)
+        !ours.contains(&(protocol, *port))
             && view.claim_holder(&Claim::new(PORT_SPACE, &format!("{protocol}/{port}"))).is_none()
     };
     let span = u128::from(NODE_PORTS.end() - NODE_PORTS.start()) + 1;
