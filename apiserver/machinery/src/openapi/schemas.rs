@@ -192,7 +192,9 @@ impl Schemas {
         // kubectl and Helm refuse the whole document when one list lacks the type of its items, so `array` is left out
         // then.
         let whole = schema.ty != Type::Array || !v2 || (schema.items.is_some() && !open);
-        if let Some(ty) = type_name(schema.ty).filter(|_| whole && !silent) {
+        // Clients that validate by version 2 refuse `null` in the unknown fields of an `object`.
+        let untyped = silent || (open && schema.ty == Type::Object);
+        if let Some(ty) = type_name(schema.ty).filter(|_| whole && !untyped) {
             out.insert("type".into(), json!(ty));
         }
         if let Some(format) = &schema.format {

@@ -136,6 +136,7 @@ pub(crate) fn unreadable(schema: &Value) -> Option<&Value> {
 fn every_client_reads_the_second_version() {
     let fields = json!({
         "open": {"type": "array", "items": {"type": "object"}, "x-kubernetes-preserve-unknown-fields": true},
+        "free": {"type": "object", "x-kubernetes-preserve-unknown-fields": true},
         "null": {"type": "array", "items": {"type": "string"}, "nullable": true},
         "list": {"type": "array", "items": {"type": "array", "items": {"type": "string"}}},
     });
@@ -152,6 +153,7 @@ fn every_client_reads_the_second_version() {
     let document = parsed(&Swagger::new(&resources).json());
     let spec = &document["definitions"]["org.example.v1.Widget"]["properties"]["spec"];
     assert_eq!(spec["required"], json!(["list"]));
+    assert_eq!(spec["properties"]["free"], json!({"x-kubernetes-preserve-unknown-fields": true}));
 }
 
 #[test]
