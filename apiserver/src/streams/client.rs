@@ -9,6 +9,7 @@ use hyper::upgrade::{OnUpgrade, Upgraded};
 use hyper_util::rt::TokioIo;
 use litek8s_daemon::streams::frame::{self, Frame};
 use litek8s_machinery::status::Status;
+use serde_json::Value;
 use tokio::sync::mpsc;
 use tokio_util::task::AbortOnDropHandle;
 
@@ -18,8 +19,16 @@ use super::websocket::{self, Coding, Handshake};
 use crate::egress::upgrade;
 use crate::response::{Failure, Response};
 
-/// The WebSocket subprotocols of exec and attach, in order of preference.
-const PROTOCOLS: [&str; 3] = ["v5.channel.k8s.io", "v4.channel.k8s.io", "v4.base64.channel.k8s.io"];
+/// The WebSocket subprotocols of exec and attach, in order of preference. A client that names none gets
+/// `channel.k8s.io`.
+const PROTOCOLS: [&str; 6] = [
+    "v5.channel.k8s.io",
+    "v4.channel.k8s.io",
+    "v4.base64.channel.k8s.io",
+    "channel.k8s.io",
+    "base64.channel.k8s.io",
+    "",
+];
 /// The protocol of exec and attach over SPDY.
 const SPDY_PROTOCOL: &str = "v4.channel.k8s.io";
 /// The header in which SPDY clients name the protocol that they use on the streams.
@@ -62,7 +71,11 @@ impl Client {
             Self::WebSocket(handshake) => {
                 let socket = websocket::open(upgraded).await;
                 let (sender, receiver) = websocket::split(socket, Coding::of(handshake.protocol));
-                Ok((Sender::WebSocket(sender), Receiver::WebSocket(receiver, Bytes::new(), 0)))
+                let unversioned = !handshake.protocol.starts_with('v');
+                Ok((
+                    Sender::WebSocket { sender, unversioned },
+                    Receiver::WebSocket(receiver, Bytes::new(), 0),
+                ))
             }
             Self::Spdy => open_spdy(upgraded, options).await,
         }
@@ -127,7 +140,11 @@ async fn open_spdy(upgraded: Upgraded, options: &Options) -> anyhow::Result<(Sen
 
 /// Sends frames to the client.
 pub(super) enum Sender {
-    WebSocket(websocket::Sender),
+    WebSocket {
+        sender: websocket::Sender,
+        /// Whether the subprotocol is from before version 4. Its error channel has no Status, only a failure's message.
+        unversioned: bool,
+    },
     Spdy(SpdySender),
 }
 
@@ -144,7 +161,15 @@ impl Sender {
     /// Sends a frame, and returns once it is handed to the connection.
     pub(super) async fn send(&mut self, frame: Frame) -> std::io::Result<()> {
         match self {
-            Self::WebSocket(sender) => sender.send(&frame).await,
+            Self::WebSocket { sender, unversioned: true } if frame.channel == frame::ERROR => {
+                let status: Value = serde_json::from_slice(&frame.data).unwrap_or_default();
+                if status["status"] == "Success" {
+                    return Ok(());
+                }
+                let data = status["message"].as_str().map_or(frame.data, |text| text.to_owned().into());
+                sender.send(&Frame { channel: frame::ERROR, data }).await
+            }
+            Self::WebSocket { sender, .. } => sender.send(&frame).await,
             Self::Spdy(SpdySender { stdout, stderr, error, .. }) => {
                 let output = match frame.channel {
                     frame::STDOUT => stdout,
@@ -163,7 +188,7 @@ impl Sender {
     /// Tells the client that nothing more follows.
     pub(super) async fn finish(&mut self) {
         match self {
-            Self::WebSocket(sender) => sender.finish().await,
+            Self::WebSocket { sender, .. } => sender.finish().await,
             Self::Spdy(SpdySender { stdout, stderr, error, silent: [stdin, resize] }) => {
                 for output in [stdout, stderr, error, stdin, resize].into_iter().flatten() {
                     output.finish().await;

@@ -124,6 +124,23 @@ async fn a_client_that_knows_text_only_gets_base64() {
     place.stop().await;
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn a_client_of_the_first_protocol_gets_a_message_instead_of_a_status() {
+    let place = Place::start().await;
+    let path = |command: &str| format!("exec?container=app&stdout=1&command={command}");
+    let mut socket = websocket(&place, &path("echo&command=hi"), "channel.k8s.io").await;
+    assert_eq!(next(&mut socket).await, b"\x01hi\n");
+    assert!(socket.next().await.unwrap().unwrap().is_close(), "success is not reported");
+    drop(socket);
+    let mut socket = websocket(&place, &path("false"), "channel.k8s.io").await;
+    assert_eq!(next(&mut socket).await, b"\x03command terminated with non-zero exit code: 1");
+    drop(socket);
+    let mut socket = websocket(&place, &path("echo&command=hi"), "base64.channel.k8s.io").await;
+    assert_eq!(next(&mut socket).await, b"1aGkK");
+    drop(socket);
+    place.stop().await;
+}
+
 /// A browser can send neither a client certificate nor headers with a WebSocket, only subprotocols; they carry the
 /// token.
 #[tokio::test(flavor = "multi_thread")]
