@@ -1,10 +1,10 @@
 //! `nodes/NAME/proxy`, `pods/NAME/proxy` and `services/NAME/proxy`: forwards any HTTP request to the target, through
-//! the agent of the node that the target runs on. Works like kube-apiserver's `UpgradeAwareHandler`, but does not
-//! rewrite links in HTML.
+//! the agent of the node that the target runs on. Works like kube-apiserver's `UpgradeAwareHandler`.
 
 mod dial;
 mod head;
 pub(super) mod kubelet;
+mod links;
 mod path;
 mod target;
 
@@ -123,7 +123,8 @@ async fn passed(
     let (mut parts, body) = answer.into_parts();
     strip_hop_by_hop(&mut parts.headers, switched);
     head::incoming(&mut parts.headers, before, [to, &host]);
-    let mut response = Response::from_parts(parts, dial::body(body));
+    let mut response =
+        links::through_proxy(Response::from_parts(parts, dial::body(body)), before, [to, &host]);
     if let Some(theirs) = theirs {
         let ours = ours.ok_or_else(|| unreachable("it changed protocols unasked"))?;
         let open = Open::new(api, ctx, &headers, &mut response);

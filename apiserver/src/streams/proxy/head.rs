@@ -83,8 +83,8 @@ pub(super) fn incoming(headers: &mut HeaderMap, before: &str, own: [&str; 2]) {
     }
 }
 
-/// The rewritten redirect; `None` if it leads elsewhere and stays as it is.
-fn rewritten(there: &str, before: &str, own: [&str; 2]) -> Option<String> {
+/// The rewritten redirect or link; `None` if it leads elsewhere and stays as it is.
+pub(super) fn rewritten(there: &str, before: &str, own: [&str; 2]) -> Option<String> {
     let path = if there.starts_with('/') && !there.starts_with("//") {
         there
     } else {

@@ -15,6 +15,9 @@ use crate::request::RequestContext;
 use crate::response::Failure;
 use crate::storage::newest;
 
+/// The port of a kubelet whose Node names none.
+const KUBELET_PORT: u64 = 10250;
+
 /// The target of a proxied request.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Target {
@@ -99,7 +102,9 @@ impl Objects<'_> {
     fn node(&self, named: Named<'_>, invalid: impl Fn() -> Failure) -> Result<Target, Failure> {
         let node = self.get("nodes", "", named.name)?;
         let name = named.name.to_owned();
-        if named.port.is_empty() {
+        let declared = node["status"]["daemonEndpoints"]["kubeletEndpoint"]["Port"].as_u64();
+        let kubelet = declared.filter(|port| *port > 0).unwrap_or(KUBELET_PORT);
+        if named.port.is_empty() || named.port == kubelet.to_string() {
             return Ok(Target::Agent { node: name });
         }
         let addresses = node["status"]["addresses"].as_array().into_iter().flatten();

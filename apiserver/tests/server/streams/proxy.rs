@@ -4,6 +4,8 @@ use std::convert::Infallible;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use flate2::Compression;
+use flate2::write::GzEncoder;
 use http::{Method, Request, Response, StatusCode, header};
 use http_body_util::{BodyExt, Full};
 use hyper::body::Incoming;
@@ -22,6 +24,7 @@ const PODS: &str = "/api/v1/namespaces/default/pods";
 const SERVICES: &str = "/api/v1/namespaces/default/services";
 const SLICES: &str = "/apis/discovery.k8s.io/v1/namespaces/default/endpointslices";
 const POD_IP: &str = "10.42.1.5";
+const PAGE: &str = r#"<a href="/login">Log in</a>"#;
 
 /// Starts the web server on the loopback interface, with or without TLS, and returns its port.
 async fn web_server(tls: bool) -> u16 {
@@ -71,6 +74,19 @@ async fn answer(mut request: Request<Incoming>) -> Response<Full<Bytes>> {
         "/away" => {
             *response.status_mut() = StatusCode::FOUND;
             response.headers_mut().insert(header::LOCATION, "/login?next=away".parse().unwrap());
+        }
+        "/page" | "/page.gz" | "/page.txt" => {
+            let mut page = PAGE.as_bytes().to_vec();
+            if request.uri().path() == "/page.gz" {
+                let mut gzip = GzEncoder::new(Vec::new(), Compression::fast());
+                std::io::Write::write_all(&mut gzip, &page).unwrap();
+                page = gzip.finish().unwrap();
+                response.headers_mut().insert(header::CONTENT_ENCODING, "gzip".parse().unwrap());
+            }
+            let media =
+                if request.uri().path() == "/page.txt" { "text/plain" } else { "text/html; charset=utf-8" };
+            response.headers_mut().insert(header::CONTENT_TYPE, media.parse().unwrap());
+            *response.body_mut() = Full::new(Bytes::from(page));
         }
         "/shout" => {
             *response.status_mut() = StatusCode::SWITCHING_PROTOCOLS;
@@ -153,6 +169,12 @@ async fn a_pod_gets_the_request_without_what_is_for_the_server() {
         assert_eq!(admin.get(&format!("{pod}/teapot")).await.code, StatusCode::IM_A_TEAPOT);
         let away = admin.get(&format!("{pod}/away")).await;
         assert_eq!(away.headers[header::LOCATION], format!("{pod}/login?next=away"));
+        for page in ["page", "page.gz"] {
+            let answer = admin.get(&format!("{pod}/{page}")).await;
+            assert_eq!(answer.text(), PAGE.replace("/login", &format!("{pod}/login")), "{page}");
+            assert!(answer.headers.get(header::CONTENT_ENCODING).is_none());
+        }
+        assert_eq!(admin.get(&format!("{pod}/page.txt")).await.text(), PAGE);
         let root = admin.get(&format!("{pod}?q=1")).await;
         assert_eq!(root.code, StatusCode::MOVED_PERMANENTLY);
         assert_eq!(root.headers[header::LOCATION], format!("{pod}/?q=1"));
@@ -241,6 +263,7 @@ async fn a_node_shows_its_agent_and_what_listens_on_it() {
     let patch = admin.with_header("content-type", "application/merge-patch+json");
     patch.send(Method::PATCH, "/api/v1/nodes/n1/status", Some(&json!({"status": status}))).await;
     assert_eq!(admin.get(&own("healthz")).await.text(), "ok");
+    assert_eq!(admin.get("/api/v1/nodes/n1:10250/proxy/healthz").await.text(), "ok", "the kubelet's port");
     let metrics = place.kubectl(&["get", "--raw", &own("metrics")]).await.ok();
     assert!(metrics.contains("process_threads"), "{metrics}");
     for hidden in ["containerLogs/default/web/app", "dial?address=192.0.2.1&port=22", "own/healthz"] {
