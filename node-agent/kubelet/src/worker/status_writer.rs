@@ -21,6 +21,9 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 const RETRY: (Duration, Duration) = (Duration::from_millis(200), Duration::from_secs(5));
 /// A pod that runs within this time is written once, as running, and not at each step of its start.
 const START_DEBOUNCE: Duration = Duration::from_millis(300);
+/// A container that gets another image and is ready again within this time is never reported as unready, as with a
+/// kubelet, which replaces it between two reports.
+const REPLACEMENT_DEBOUNCE: Duration = Duration::from_secs(1);
 
 /// The node's part of the status, and the pod as the watch last showed it.
 #[derive(Debug, Clone, PartialEq)]
@@ -41,8 +44,8 @@ pub(super) async fn run(client: Client, had_address: bool, mut reports: watch::R
     let mut failing = false;
     loop {
         let report = reports.borrow_and_update().clone();
-        if let Some(report) = report {
-            let result = timeout(REQUEST_TIMEOUT, writer.write(&report)).await;
+        if let Some(report) = &report {
+            let result = timeout(REQUEST_TIMEOUT, writer.write(report)).await;
             let error = match result {
                 Ok(Ok(())) => None,
                 // The pod is gone, or its name has another; the watch will say so.
@@ -64,7 +67,23 @@ pub(super) async fn run(client: Client, had_address: bool, mut reports: watch::R
         if reports.changed().await.is_err() {
             return;
         }
+        let replaces = report
+            .zip(reports.borrow().clone())
+            .is_some_and(|(old, new)| replaces_ready_container(&old, &new.pod));
+        if replaces {
+            sleep(REPLACEMENT_DEBOUNCE).await;
+        }
     }
+}
+
+/// Whether `pod` has another image for a container that was ready in the report `before`.
+fn replaces_ready_container(before: &Report, pod: &Pod) -> bool {
+    let mut statuses = before.status.container_statuses.iter().flatten();
+    statuses.any(|status| status.ready && image(&before.pod, &status.name) != image(pod, &status.name))
+}
+
+fn image<'a>(pod: &'a Pod, container: &str) -> Option<&'a str> {
+    pod.spec.as_ref()?.containers.iter().find(|it| it.name == container)?.image.as_deref()
 }
 
 struct Writer {
@@ -121,4 +140,25 @@ impl Writer {
 
 fn revision(pod: &Pod) -> Option<u128> {
     pod.metadata.resource_version.as_ref()?.parse().ok()
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::{from_value, json};
+
+    use super::*;
+
+    #[test]
+    fn only_a_new_image_of_a_ready_container_delays_the_status() {
+        let pod = |a: &str, b: &str| -> Pod {
+            let containers = json!([{"name": "a", "image": a}, {"name": "b", "image": b}]);
+            from_value(json!({"spec": {"containers": containers}})).unwrap()
+        };
+        let statuses = json!([{"name": "a", "ready": true}, {"name": "b", "ready": false}]);
+        let status = from_value(json!({"containerStatuses": statuses})).unwrap();
+        let before = Report { pod: Arc::new(pod("a:1", "b:1")), status };
+        assert!(replaces_ready_container(&before, &pod("a:2", "b:1")));
+        assert!(!replaces_ready_container(&before, &pod("a:1", "b:2")));
+        assert!(!replaces_ready_container(&before, &pod("a:1", "b:1")));
+    }
 }
