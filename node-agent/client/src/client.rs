@@ -100,6 +100,11 @@ impl Client {
         self.0.sessions.end_current();
     }
 
+    /// The current session; waits while there is none.
+    pub async fn session(&self) -> Session {
+        self.0.sessions.current().await
+    }
+
     /// Runs `task` once in each session and drops it when the session ends; never returns. For what must not survive a
     /// change of server, such as a connection of its own. A task that returns ends its session.
     pub async fn each_session<F: Future<Output = ()>>(&self, mut task: impl FnMut(Session) -> F) {

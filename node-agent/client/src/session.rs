@@ -27,6 +27,9 @@ pub struct Session {
     server: Option<ServerUrl>,
     servers: watch::Receiver<BTreeSet<IpAddr>>,
     ended: CancellationToken,
+    /// Shared with the following sessions while they use the same server and nothing calls for new connections.
+    /// `ended` is its child.
+    disconnected: CancellationToken,
 }
 
 impl Session {
@@ -55,12 +58,18 @@ impl Session {
     }
 
     /// Runs `future` unless the session ends first. It is not polled after that.
-    pub(crate) async fn run<T>(&self, future: impl Future<Output = T>) -> Option<T> {
+    pub async fn run<T>(&self, future: impl Future<Output = T>) -> Option<T> {
         tokio::select! {
             biased;
             () = self.ended.cancelled() => None,
             output = future => Some(output),
         }
+    }
+
+    /// Runs `future` until the server or the certificate changes, or [`crate::Client::reconnect`] is called. Unlike
+    /// [`Self::run`] it outlasts a session that ends only so that all objects are listed again.
+    pub async fn run_while_connected<T>(&self, future: impl Future<Output = T>) -> Option<T> {
+        self.disconnected.run_until_cancelled(future).await
     }
 }
 
@@ -84,7 +93,7 @@ impl Sessions {
 
     pub(crate) fn end_current(&self) {
         if let Some(session) = &*self.0.borrow() {
-            session.end();
+            session.disconnected.cancel();
         }
     }
 
@@ -106,25 +115,29 @@ impl Sessions {
 
     /// Begins one session after the other; never returns.
     pub(crate) async fn run(&self, source: Source) {
+        let mut previous = None;
         loop {
             let (kube, addresses) = connect(&source).await;
             let addresses = watch::Sender::new(addresses);
-            let session = self.begin(kube, source.server(), addresses.subscribe());
+            let session = self.begin(kube, source.server(), addresses.subscribe(), previous.take());
             tokio::select! {
                 () = session.ended.cancelled() => {}
-                () = source.until_server_lost(&addresses) => {}
-                () = source.until_renewed(&session.kube, RENEWAL_CHECK) => {}
+                () = source.until_server_lost(&addresses) => session.disconnected.cancel(),
+                () = source.until_renewed(&session.kube, RENEWAL_CHECK) => session.disconnected.cancel(),
             }
-            session.end();
             self.0.send_replace(None);
+            previous = Some(session);
         }
     }
 
     /// The same with a given client.
     pub(crate) async fn run_with(&self, kube: kube::Client) {
         let addresses = watch::Sender::default();
+        let mut previous = None;
         loop {
-            self.begin(kube.clone(), None, addresses.subscribe()).ended.cancelled().await;
+            let session = self.begin(kube.clone(), None, addresses.subscribe(), previous.take());
+            session.ended.cancelled().await;
+            previous = Some(session);
         }
     }
 
@@ -133,8 +146,14 @@ impl Sessions {
         kube: kube::Client,
         server: Option<ServerUrl>,
         servers: watch::Receiver<BTreeSet<IpAddr>>,
+        previous: Option<Session>,
     ) -> Session {
-        let session = Session { kube, server, servers, ended: CancellationToken::new() };
+        if let Some(previous) = previous.as_ref().filter(|previous| previous.server != server) {
+            previous.disconnected.cancel();
+        }
+        let kept = previous.map(|previous| previous.disconnected).filter(|token| !token.is_cancelled());
+        let disconnected = kept.unwrap_or_default();
+        let session = Session { kube, server, servers, ended: disconnected.child_token(), disconnected };
         self.0.send_replace(Some(session.clone()));
         session
     }

@@ -100,6 +100,21 @@ async fn after_a_reconnect_no_list_is_from_the_session_before() {
 }
 
 #[tokio::test]
+async fn a_connection_outlasts_a_relist_but_not_a_reconnect() {
+    let server = Server::start(vec![]).await;
+    let client = client(&server);
+    let first = client.session().await;
+    // A task that returns ends its session.
+    first.run(client.each_session(|_| async {})).await;
+    assert_eq!(first.run(async {}).await, None);
+    client.session().await;
+    assert_eq!(first.run_while_connected(async {}).await, Some(()));
+    client.reconnect();
+    assert_eq!(first.run_while_connected(async {}).await, None);
+    assert_eq!(client.session().await.run_while_connected(async {}).await, Some(()));
+}
+
+#[tokio::test]
 async fn a_watch_on_a_dead_connection_is_resumed_on_another() {
     let server = Server::start(vec![]).await;
     let mut services = client(&server).watch(Selector::all());

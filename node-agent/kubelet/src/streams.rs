@@ -51,30 +51,62 @@ pub struct Services {
 
 /// Connects, serves requests, and connects again; never returns.
 pub async fn keep(client: Client, node: String, services: Services) {
-    let mut retry = RETRY;
-    let mut failing = false;
+    let mut attempts = Attempts::new(client, &node);
     loop {
-        let begun = Instant::now();
-        match connect(&client, &node).await {
-            Ok(upgraded) => {
-                tracing::info!(node, "connected for streams");
-                failing = false;
-                serve::connection(upgraded, services.clone()).await;
-                if begun.elapsed() >= GOOD {
-                    retry.reset();
-                }
-            }
-            Err(error) => {
-                if !failing {
-                    tracing::warn!(
-                        error = format!("{error:#}"),
-                        "failed to connect to the server for logs and exec, retrying"
-                    );
-                }
-                failing = true;
-            }
+        serve::connection(attempts.connect().await, services.clone()).await;
+    }
+}
+
+/// Like [`keep`], with the server that the agent uses at the time. A server that was only slow keeps its connection,
+/// and with it the running commands and the calls of webhooks.
+pub async fn follow(client: &litek8s_client::Client, services: &Services) {
+    loop {
+        let session = client.session().await;
+        let mut attempts = Attempts::new(session.kube(), client.node_name());
+        while let Some(upgraded) = session.run(attempts.connect()).await {
+            session.run_while_connected(serve::connection(upgraded, services.clone())).await;
         }
-        tokio::time::sleep(retry.next_delay()).await;
+    }
+}
+
+/// The attempts to connect to one server.
+struct Attempts<'a> {
+    client: Client,
+    node: &'a str,
+    retry: Retry,
+    connected: Option<Instant>,
+}
+
+impl<'a> Attempts<'a> {
+    fn new(client: Client, node: &'a str) -> Self {
+        Self { client, node, retry: RETRY, connected: None }
+    }
+
+    /// Tries until there is a connection. Every attempt but the first waits for a pause.
+    async fn connect(&mut self) -> hyper::upgrade::Upgraded {
+        if let Some(connected) = self.connected.take() {
+            if connected.elapsed() >= GOOD {
+                self.retry.reset();
+            }
+            tokio::time::sleep(self.retry.next_delay()).await;
+        }
+        let mut failing = false;
+        loop {
+            match connect(&self.client, self.node).await {
+                Ok(upgraded) => {
+                    tracing::info!(node = self.node, "connected for streams");
+                    self.connected = Some(Instant::now());
+                    return upgraded;
+                }
+                Err(error) if !failing => tracing::warn!(
+                    error = format!("{error:#}"),
+                    "failed to connect to the server for logs and exec, retrying"
+                ),
+                Err(_) => {}
+            }
+            failing = true;
+            tokio::time::sleep(self.retry.next_delay()).await;
+        }
     }
 }
 

@@ -9,7 +9,7 @@ use litek8s_daemon::serve::Readiness;
 use tokio_util::sync::CancellationToken;
 
 use super::probes::WithProbes;
-use super::{Containers, Services, keep};
+use super::{Containers, Services, follow};
 use crate::Options;
 use crate::component::{Component, Context};
 
@@ -36,10 +36,7 @@ impl Component for StreamServer {
     fn run(self: Box<Self>, shutdown: CancellationToken) -> BoxFuture<'static, anyhow::Result<()>> {
         let Self { client, services } = *self;
         Box::pin(async move {
-            let sessions = client.each_session(|session| {
-                keep(session.kube(), client.node_name().to_owned(), services.clone())
-            });
-            shutdown.run_until_cancelled(sessions).await;
+            shutdown.run_until_cancelled(follow(&client, &services)).await;
             Ok(())
         })
     }
@@ -64,10 +61,11 @@ pub async fn run(
     let ready = Readiness::new("the server was not reached yet");
     let services = Services { containers, metrics: Metrics::default(), ready };
     let (client, driver) = Client::new(&node);
-    let sessions = client.each_session(|session| {
+    let sessions = async {
+        client.session().await;
         services.ready.ready();
-        keep(session.kube(), node.clone(), services.clone())
-    });
+        follow(&client, &services).await;
+    };
     shutdown.run_until_cancelled(futures::future::join(driver.connect(source), sessions)).await;
     Ok(())
 }

@@ -59,6 +59,7 @@ async fn sample_on(name: &str, runtime: Runtime) -> Result<()> {
             ("top", top_shows_each_pod),
             ("egress", required_egress_holds_from_the_first_packet),
             ("scaling", vips_follow_the_last_pod),
+            ("slow server", streams::exec_outlasts_a_slow_server),
         ],
     )?;
     cluster.passed()?;

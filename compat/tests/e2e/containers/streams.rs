@@ -3,9 +3,15 @@
 use std::fs::File;
 use std::io::{Read, Write};
 use std::net::TcpStream;
+use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use litek8s_compat::{Background, Cluster, PATIENCE, eventually};
+use litek8s_lab::{Member, Role};
+use nix::sys::signal::Signal;
+
+/// Long enough for an agent to find its server silent, and shorter than the time limit of a PING.
+const SILENCE: Duration = Duration::from_millis(7500);
 
 pub(super) const MANIFEST: &str = r#"
 apiVersion: v1
@@ -38,6 +44,37 @@ pub(super) fn exec(cluster: &Cluster) -> Result<()> {
     let missing = cluster.kubectl.run(&["exec", "streams", "--", "no-such-program"], "")?;
     ensure!(missing.code != 0 && missing.stderr.contains("no-such-program"), "{missing:?}");
     Ok(())
+}
+
+/// The agent lists everything again after its server was silent for five seconds. That must not end a command.
+pub(super) fn exec_outlasts_a_slow_server(cluster: &Cluster) -> Result<()> {
+    let printed = tempfile::NamedTempFile::new()?;
+    let script = "echo waiting; until [ -e /tmp/go ]; do sleep 0.1; done; echo done";
+    let mut command = cluster.kubectl.command(&["exec", "-q", "streams", "--", "sh", "-c", script]);
+    command.stdout(File::create(printed.path())?);
+    let _running = Background::start(command)?;
+    let prints = |wanted: &str| {
+        eventually("the command's output", || {
+            let text = std::fs::read_to_string(printed.path())?;
+            ensure!(text == wanted, "{text:?}");
+            Ok(())
+        })
+    };
+    prints("waiting\n")?;
+
+    let node = cluster.kubectl.ok(&["get", "pod", "streams", "-o", "jsonpath={.spec.nodeName}"])?;
+    let log = cluster.lab.log(Role::Agent, &node.parse().map_err(anyhow::Error::msg)?);
+    let relists = || anyhow::Ok(std::fs::read_to_string(&log)?.matches("the API answers again").count());
+    let before = relists()?;
+    cluster.lab.signal(Role::Apiserver, &Member::Server, Signal::SIGSTOP)?;
+    std::thread::sleep(SILENCE);
+    cluster.lab.signal(Role::Apiserver, &Member::Server, Signal::SIGCONT)?;
+    eventually("the agent to list everything again", || {
+        ensure!(relists()? > before, "it has not");
+        Ok(())
+    })?;
+    eventually("another command", || cluster.kubectl.ok(&["exec", "streams", "--", "touch", "/tmp/go"]))?;
+    prints("waiting\ndone\n")
 }
 
 pub(super) fn attach(cluster: &Cluster) -> Result<()> {
