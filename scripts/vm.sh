@@ -27,7 +27,7 @@ elif [ "${1:-}" = --clusters ]; then
     [ $# != 0 ] || set -- homes:: machines:: underlays:: mesh::nodes mesh_gateways:: containers::vm::
     target=e2e memory=4096 processors=2 patience=3600
     programs+=(awk cat conntrack env grep kill mkdir seq sleep ss touch tr xargs)
-    modules+=(nfsd nfsv4)
+    modules+=(nfnetlink_log nft_log nft_numgen nfsd nfsv4)
 fi
 vm=.tools/vm
 release=$(basename "$vm"/lib/modules/*)
@@ -104,6 +104,6 @@ case $(tr -d '\r' <"$scratch/said") in
     failed=*) die "tests failed in the machine: $vm/console.log" ;;
     *) die "the machine ended before its tests did: $vm/console.log" ;;
 esac
-# A filter that matches nothing is no success.
-grep -q '^test .* ok$' "$vm/console.log" || die "no test was run: $vm/console.log"
+# A filter that matches nothing is no success. A message of the kernel can come between a test's name and its result.
+grep -Eq '^(test .* )?ok$' "$vm/console.log" || die "no test was run: $vm/console.log"
 say "the tests in the machine passed"
