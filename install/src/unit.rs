@@ -27,9 +27,10 @@ pub(crate) fn drop_ins(unit: &str) -> String {
 
 /// The unit of a server or an agent. Nothing in it makes a mount namespace: pods would not see their volumes.
 pub(crate) fn daemon(service: &Service, binary: &str, flags: &Flags) -> String {
-    let description = match service.role {
-        Role::Server => "API server",
-        Role::Agent => "node agent",
+    // The agent has the kubelet's score, below the -997 of Guaranteed pods: it is what evicts them.
+    let (description, oom_score) = match service.role {
+        Role::Server => ("API server", -900),
+        Role::Agent => ("node agent", -999),
     };
     let pods = if service.runtime.is_some() { format!(" {PODS}") } else { String::new() };
     let arguments = flags.words().iter().fold(String::new(), |all, word| all + " \\\n    " + &quote(word));
@@ -60,7 +61,7 @@ TimeoutStopSec=120
 # Containers and the userspace tunnel go on while it is restarted.
 KillMode=process
 OOMPolicy=continue
-OOMScoreAdjust=-900
+OOMScoreAdjust={oom_score}
 LimitNOFILE=1048576
 TasksMax=infinity
 
