@@ -88,3 +88,46 @@ fn nothing_of_the_pods_stays(cluster: &Cluster) -> Result<()> {
         Ok(())
     })
 }
+
+mod long {
+    use std::time::Duration;
+
+    use anyhow::{Result, ensure};
+    use litek8s_compat::{Cluster, within};
+    use litek8s_lab::Runtime;
+    use serde_json::{Value, json};
+
+    use crate::containers::eviction::{pod, start};
+
+    /// The API grants no token for less than ten minutes, so this takes eight.
+    #[tokio::test]
+    async fn a_token_is_renewed_in_its_file_and_ends_with_its_pod() -> Result<()> {
+        let cluster = Cluster::with_pods("podtoken", 1, Runtime::Auto, &["busybox"]).await?;
+        let script = "cp /data/token /tmp/first; (while cmp -s /data/token /tmp/first; do sleep 1; done; echo renewed) & true";
+        let mut holder = pod("holder", script);
+        let source = json!({"serviceAccountToken": {"path": "token", "expirationSeconds": 600}});
+        holder["spec"]["volumes"] = json!([{"name": "data", "projected": {"sources": [source]}}]);
+        start(&cluster, &[holder])?;
+        let holder = cluster.pod("holder");
+        within(Duration::from_secs(600), "the renewal", || {
+            let log = holder.logs(&["--follow", "--limit-bytes=13", "--request-timeout=60s"])?;
+            ensure!(log == "done\nrenewed\n", "{log}");
+            Ok(())
+        })?;
+
+        let review = json!({"apiVersion": "authentication.k8s.io/v1", "kind": "TokenReview",
+            "spec": {"token": holder.shell("cat /data/token")?}});
+        let user = || -> Result<Value> {
+            let arguments = ["create", "-f", "-", "-o", "json"];
+            let answer = cluster.kubectl.run(&arguments, &review.to_string())?.success(&arguments)?;
+            Ok(serde_json::from_str::<Value>(&answer)?["status"]["user"]["username"].take())
+        };
+        ensure!(user()? == "system:serviceaccount:default:default", "{}", user()?);
+        cluster.kubectl.ok(&["delete", "pod/holder", "--timeout=90s"])?;
+        holder.wait("the end of its token", || {
+            ensure!(user()?.is_null(), "it is valid");
+            Ok(())
+        })?;
+        cluster.passed()
+    }
+}
