@@ -123,12 +123,17 @@ impl<'a> Record<'a> {
 struct Segment {
     file: File,
     inode: u64,
+    /// Its size when it was opened. A reader that does not follow ends there, and so gives no more lines than its tail.
+    length: u64,
 }
 
 impl Segment {
     fn open(path: &Path) -> io::Result<Option<Self>> {
         match File::open(path) {
-            Ok(file) => Ok(Some(Self { inode: file.metadata()?.ino(), file })),
+            Ok(file) => {
+                let metadata = file.metadata()?;
+                Ok(Some(Self { inode: metadata.ino(), length: metadata.len(), file }))
+            }
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
             Err(error) => Err(error),
         }
@@ -186,7 +191,9 @@ impl Reader {
     /// The text of the next records, which is empty if none is selected. `None` at the present end of the log.
     fn next(&mut self) -> io::Result<Option<Vec<u8>>> {
         let Some(segment) = self.segments.front() else { return Ok(None) };
-        let chunk = segment.read(self.offset, CHUNK)?;
+        let wanted =
+            if self.following { CHUNK } else { segment.length.saturating_sub(self.offset).min(CHUNK) };
+        let chunk = segment.read(self.offset, wanted)?;
         if let Some(last) = chunk.iter().rposition(|byte| *byte == b'\n') {
             self.offset += last as u64 + 1;
             return Ok(Some(self.render(&chunk[..=last])));
@@ -245,7 +252,7 @@ fn start_of_tail(
 ) -> io::Result<(usize, u64)> {
     let mut seen = 0;
     for (index, segment) in segments.iter().enumerate().rev() {
-        let mut end = segment.file.metadata()?.len();
+        let mut end = segment.length;
         while end > 0 {
             let start = end.saturating_sub(CHUNK);
             let chunk = segment.read(start, end - start)?;

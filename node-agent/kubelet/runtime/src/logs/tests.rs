@@ -48,6 +48,16 @@ async fn lines_are_joined_per_stream_and_selected() {
 }
 
 #[tokio::test]
+async fn a_tail_has_no_line_that_is_written_while_it_is_read() {
+    let (_dir, path, mut log) = writer(Rotation::default());
+    log.write(Stream::Stdout, numbers(0..3).as_bytes(), at(0));
+    let tail = read(&path, Options { tail_lines: Some(1), ..Options::default() }, None).await.unwrap();
+    log.write(Stream::Stdout, numbers(3..5).as_bytes(), at(1));
+    let chunks: Vec<_> = tail.try_collect().await.unwrap();
+    assert_eq!(chunks.concat(), b"line 2\n");
+}
+
+#[tokio::test]
 async fn a_long_line_is_split_in_the_file_and_whole_for_the_reader() {
     let (_dir, path, mut log) = writer(Rotation::default());
     let line = "x".repeat(100_000) + "\n";
