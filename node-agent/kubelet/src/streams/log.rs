@@ -3,7 +3,6 @@
 use std::collections::HashMap;
 use std::time::Duration;
 
-use bytes::Bytes;
 use futures::StreamExt;
 use http::StatusCode;
 use k8s_openapi::jiff::Timestamp;
@@ -56,22 +55,26 @@ fn bad(name: &str, text: &str) -> Refusal {
     Refusal::new(StatusCode::BAD_REQUEST, format!("{name}: {text:?} makes no sense"))
 }
 
-/// The first `limit` bytes.
+/// The first `limit` bytes. It ends with the last of them, also when a followed log has no more yet.
 fn limited(log: ByteStream, limit: u64) -> ByteStream {
-    let cut = log.scan(limit, |left, bytes| {
-        let Ok(mut bytes) = bytes else { return futures::future::ready(Some(bytes)) };
-        if *left == 0 {
-            return futures::future::ready(None);
+    let cut = futures::stream::unfold((log, limit), |(mut log, mut left)| async move {
+        if left == 0 {
+            return None;
         }
-        bytes.truncate(usize::try_from(*left).unwrap_or(usize::MAX));
-        *left -= bytes.len() as u64;
-        futures::future::ready(Some(Ok::<Bytes, _>(bytes)))
+        let mut chunk = log.next().await?;
+        if let Ok(bytes) = &mut chunk {
+            bytes.truncate(usize::try_from(left).unwrap_or(usize::MAX));
+            left -= bytes.len() as u64;
+        }
+        Some((chunk, (log, left)))
     });
     cut.boxed()
 }
 
 #[cfg(test)]
 mod tests {
+    use bytes::Bytes;
+
     use super::*;
 
     #[tokio::test]
@@ -80,6 +83,12 @@ mod tests {
         let log = limited(futures::stream::iter(chunks).boxed(), 5);
         let got: Vec<Bytes> = log.map(Result::unwrap).collect().await;
         assert_eq!(got, ["abc", "de"]);
+    }
+
+    #[test]
+    fn a_followed_log_ends_at_its_limit() {
+        let followed = futures::stream::iter([Ok(Bytes::from("abc"))]).chain(futures::stream::pending());
+        assert_eq!(futures::FutureExt::now_or_never(limited(followed.boxed(), 3).count()), Some(1));
     }
 
     #[test]
