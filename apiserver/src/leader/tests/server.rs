@@ -127,12 +127,19 @@ async fn a_deployment_rolls_out_back_and_away() {
 
 /// Reports all pods as ready, as a kubelet would.
 async fn make_ready(world: &Controlled) {
+    let ready = json!({"type": "Ready", "status": "True", "lastTransitionTime": "2024-01-01T00:00:00Z"});
+    report(world, json!({"phase": "Running", "conditions": [ready]})).await;
+}
+
+/// Gives this status to the pods in another phase. The others may be deleted as a result of the first report.
+async fn report(world: &Controlled, status: Value) {
     let pods = world.server.get(PODS).await.body;
-    for pod in pods["items"].as_array().unwrap() {
+    for pod in
+        pods["items"].as_array().unwrap().iter().filter(|pod| pod["status"]["phase"] != status["phase"])
+    {
         let path = format!("{PODS}/{}/status", pod["metadata"]["name"].as_str().unwrap());
-        let ready = json!({"type": "Ready", "status": "True", "lastTransitionTime": "2024-01-01T00:00:00Z"});
-        let status = json!({"status": {"phase": "Running", "conditions": [ready]}});
-        assert_eq!(world.server.patch(&path, "application/merge-patch+json", status).await.code, 200);
+        let patch = json!({"status": status});
+        assert_eq!(world.server.patch(&path, "application/merge-patch+json", patch).await.code, 200);
     }
 }
 
@@ -205,12 +212,7 @@ async fn a_daemon_set_follows_the_nodes() {
 
 /// Reports all pods as ended, as a kubelet would.
 async fn end_all(world: &Controlled, phase: &str) {
-    let pods = world.server.get(PODS).await.body;
-    for pod in pods["items"].as_array().unwrap() {
-        let path = format!("{PODS}/{}/status", pod["metadata"]["name"].as_str().unwrap());
-        let status = json!({"status": {"phase": phase}});
-        assert_eq!(world.server.patch(&path, "application/merge-patch+json", status).await.code, 200);
-    }
+    report(world, json!({"phase": phase})).await;
 }
 
 const JOBS: &str = "/apis/batch/v1/namespaces/default/jobs";
