@@ -32,6 +32,8 @@ mod corpus;
 mod crash;
 #[path = "e2e/dev_cluster.rs"]
 mod dev_cluster;
+#[path = "e2e/dev_images.rs"]
+mod dev_images;
 #[path = "e2e/dev_nodes.rs"]
 mod dev_nodes;
 #[path = "e2e/dev_servers.rs"]

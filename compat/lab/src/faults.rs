@@ -61,6 +61,7 @@ fn as_started(state: &State, program: &Path) -> Wanted {
         topology: state.topology(),
         program: program.to_owned(),
         kubeconfig_copy: None,
+        private_registry: None,
         // Existing disks stay in use.
         disks: None,
         progress: Progress::new(),

@@ -64,6 +64,7 @@ impl Lab {
     async fn bring_up(options: LabOptions, runtime: Runtime) -> Result<Self> {
         let name: crate::ClusterName = options.name.parse().map_err(anyhow::Error::msg)?;
         let wanted = Wanted {
+            private_registry: None,
             topology: Topology::new(name.clone(), options.layout),
             program: options.program,
             kubeconfig_copy: None,
@@ -147,7 +148,7 @@ impl Lab {
     /// # Errors
     /// The error of every node that did not import it.
     pub fn load(&self, archive: &Path) -> Result<()> {
-        load::load(self.topology().name(), self.program(), archive, &Progress::quiet())
+        load::load(self.topology().name(), self.program(), archive, None, &Progress::quiet())
     }
 
     /// Resets a node like `dev reboot`, without waiting until it is ready again.

@@ -1,47 +1,95 @@
 //! `dev load`: imports an image archive on every node, as `litek8s image import` does on one.
 
 use std::fs::File;
+use std::io::{self, IsTerminal, Read, Write};
+use std::os::fd::AsFd;
 use std::path::Path;
-use std::process::{Command, Stdio};
+use std::process::{Child, ChildStdin, Command, Stdio};
 
 use anyhow::{Context, Result, bail, ensure};
 
 use crate::progress::Progress;
 use crate::{ClusterName, Runtime, faults};
 
-/// Imports on all nodes at the same time, and reports every node on which it failed.
-pub(crate) fn load(name: &ClusterName, program: &Path, archive: &Path, progress: &Progress) -> Result<()> {
+/// Imports on all nodes at the same time. `-` is standard input. The error has each different complaint once, with the
+/// nodes that made it.
+pub(crate) fn load(
+    name: &ClusterName,
+    program: &Path,
+    archive: &Path,
+    tag: Option<&str>,
+    progress: &Progress,
+) -> Result<()> {
     let (directory, state) = faults::load(name)?;
     ensure!(
         state.runtime != Runtime::None,
         "cluster {name} runs no pods: it was started with --runtime none"
     );
-    let metadata = File::open(archive).and_then(|file| file.metadata());
-    let kind = metadata.with_context(|| format!("read {}", archive.display()))?.file_type();
-    ensure!(kind.is_file() || kind.is_dir(), "{} is no file, and every node must read it", archive.display());
-    let archive = std::path::absolute(archive)?;
+    let stream = as_stream(archive).with_context(|| format!("read {}", archive.display()))?;
+    let source = if stream.is_some() { "-".into() } else { std::path::absolute(archive)? };
 
     let mut imports = Vec::new();
     for node in state.topology().agents() {
         let mut command = Command::new(program);
         command.args(["image", "import", "--state-dir"]).arg(directory.node_data(&node.to_string()));
-        command.arg(&archive).stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped());
+        command.args(tag.map(|tag| format!("--tag={tag}"))).arg(&source);
+        command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
         imports.push((node, command.spawn()));
     }
-    let mut failures = Vec::new();
+    let inputs = imports.iter_mut().filter_map(|(_, import)| import.as_mut().ok()?.stdin.take()).collect();
+    let copied = stream.map_or(Ok(()), |stream| copy_to_all(stream, inputs));
+
+    let mut failures: Vec<(Vec<String>, String)> = Vec::new();
     for (node, import) in imports {
-        match import.and_then(std::process::Child::wait_with_output) {
+        let complaint = match import.and_then(Child::wait_with_output) {
             Ok(output) if output.status.success() => {
                 for line in String::from_utf8_lossy(&output.stdout).lines() {
                     progress.say(format!("{node}: {line}"));
                 }
+                continue;
             }
             Ok(output) => {
-                let complaint = String::from_utf8_lossy(&output.stderr);
-                failures.push(format!("{node}: {}", complaint.trim().trim_start_matches("litek8s: ")));
+                String::from_utf8_lossy(&output.stderr).trim().trim_start_matches("litek8s: ").to_owned()
             }
-            Err(error) => failures.push(format!("{node}: {error}")),
+            Err(error) => error.to_string(),
+        };
+        match failures.iter_mut().find(|(_, known)| *known == complaint) {
+            Some((nodes, _)) => nodes.push(node.to_string()),
+            None => failures.push((vec![node.to_string()], complaint)),
         }
     }
-    if failures.is_empty() { Ok(()) } else { bail!("{}", failures.join("\n")) }
+    copied.with_context(|| format!("read {}", archive.display()))?;
+    let lines: Vec<_> = failures.iter().map(|(nodes, why)| format!("{}: {why}", nodes.join(", "))).collect();
+    if lines.is_empty() { Ok(()) } else { bail!("{}", lines.join("\n")) }
+}
+
+/// The archive, if it can be read only once and so not by each node.
+fn as_stream(archive: &Path) -> Result<Option<File>> {
+    let is_stdin = archive == Path::new("-");
+    let file = if is_stdin { io::stdin().as_fd().try_clone_to_owned()?.into() } else { File::open(archive)? };
+    ensure!(
+        !file.is_terminal(),
+        "it is a terminal: pipe an archive in, as in `docker save IMAGE | litek8s dev load -`"
+    );
+    let kind = file.metadata()?.file_type();
+    ensure!(
+        !kind.is_dir(),
+        "it is a directory: pipe an OCI layout in, as in `tar -cC DIR . | litek8s dev load -`"
+    );
+    // To a child, /dev/stdin and /dev/fd/N would be its own descriptors.
+    Ok((is_stdin || !kind.is_file() || archive.starts_with("/dev")).then_some(file))
+}
+
+/// An import that has stopped reading is left out; it says why itself.
+fn copy_to_all(mut stream: File, mut inputs: Vec<ChildStdin>) -> io::Result<()> {
+    let mut buffer = vec![0; 64 << 10];
+    while !inputs.is_empty() {
+        match stream.read(&mut buffer) {
+            Ok(0) => break,
+            Ok(read) => inputs.retain_mut(|input| input.write_all(&buffer[..read]).is_ok()),
+            Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
+            Err(error) => return Err(error),
+        }
+    }
+    Ok(())
 }

@@ -41,6 +41,9 @@ pub(crate) enum Command {
         /// The nodes' container runtime
         #[arg(long, value_enum, default_value_t)]
         runtime: Runtime,
+        /// The nodes' registries.yaml; in it, host.litek8s.internal is this machine's loopback [default: this machine's]
+        #[arg(long, value_name = "FILE")]
+        private_registry: Option<PathBuf>,
         #[command(flatten)]
         cluster: Cluster,
         /// Also write the kubeconfig to this file; `down` removes it
@@ -50,13 +53,16 @@ pub(crate) enum Command {
         #[arg(long)]
         merge_kubeconfig: bool,
     },
-    /// Import the images of an archive on all nodes
+    /// Import the images of archives on all nodes
     Load {
         #[command(flatten)]
         cluster: Cluster,
-        /// An OCI archive, or the output of `docker save`
-        #[arg(value_name = "ARCHIVE")]
-        archive: PathBuf,
+        /// Archives of `docker save`, or OCI layouts in a tar file: plain, gzip or zstd; - is standard input
+        #[arg(required = true, value_name = "ARCHIVE")]
+        archives: Vec<PathBuf>,
+        /// Give the archive's image this name instead of its own
+        #[arg(long, short, value_name = "NAME")]
+        tag: Option<String>,
     },
     /// Kill a server, witness or agent, like `kill -9`; a node's pods keep running
     Kill {

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use anyhow::{Context, Result};
+use anyhow::{Context, Result, ensure};
 use futures::future::LocalBoxFuture;
 use tokio_util::sync::CancellationToken;
 
@@ -27,10 +27,21 @@ pub fn run(options: Options, stop: CancellationToken) -> LocalBoxFuture<'static,
 async fn obey(options: Options, stop: CancellationToken) -> Result<()> {
     let program = || std::env::current_exe().context("find this program");
     match options.command {
-        Command::Up { topology, nodes, servers, witness, runtime, cluster, kubeconfig, merge_kubeconfig } => {
+        Command::Up {
+            topology,
+            nodes,
+            servers,
+            witness,
+            runtime,
+            private_registry,
+            cluster,
+            kubeconfig,
+            merge_kubeconfig,
+        } => {
             let wanted = Wanted {
                 suite: true,
                 runtime,
+                private_registry,
                 disks: None,
                 topology: Topology::new(cluster.name.clone(), topology.layout(nodes, servers, witness)?),
                 program: program()?,
@@ -61,9 +72,13 @@ async fn obey(options: Options, stop: CancellationToken) -> Result<()> {
             probe::root()?;
             faults::reboot(&cluster.name, &node, &program()?).await
         }
-        Command::Load { cluster, archive } => {
+        Command::Load { cluster, archives, tag } => {
             probe::root()?;
-            load::load(&cluster.name, &program()?, &archive, &Progress::new())
+            ensure!(tag.is_none() || archives.len() == 1, "--tag needs a single archive");
+            let (program, progress) = (program()?, Progress::new());
+            archives
+                .iter()
+                .try_for_each(|it| load::load(&cluster.name, &program, it, tag.as_deref(), &progress))
         }
         Command::Cut { cluster, between, only } => {
             probe::root()?;

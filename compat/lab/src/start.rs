@@ -252,6 +252,9 @@ pub(crate) fn start_agent(
     if state.runtime != Runtime::Auto {
         arguments.extend(["--runtime".to_owned(), state.runtime.to_string()]);
     }
+    if let Some(file) = &state.private_registry {
+        arguments.extend(["--private-registry".to_owned(), file.display().to_string()]);
+    }
     start(wanted, directory, state, Role::Agent, node, arguments, None)
 }
 

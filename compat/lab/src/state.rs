@@ -42,6 +42,8 @@ pub(crate) struct State {
     pub(crate) suite: bool,
     #[serde(default = "no_runtime")]
     pub(crate) runtime: Runtime,
+    /// The `registries.yaml` of the agents, in place of the machine's.
+    pub(crate) private_registry: Option<PathBuf>,
     /// The proxy through which nodes pull images.
     pub(crate) proxy: Option<Running>,
     /// The process that publishes the ports of Services on the host's loopback.
@@ -256,6 +258,7 @@ mod tests {
             layout: Layout::homes(),
             suite: true,
             runtime: Runtime::Auto,
+            private_registry: None,
             proxy: None,
             publisher: None,
             phase: Phase::Starting,

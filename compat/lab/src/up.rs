@@ -11,7 +11,7 @@ use tokio_util::sync::CancellationToken;
 
 use crate::progress::Progress;
 use crate::state::{Directory, Phase, State};
-use crate::{Runtime, Topology, down, network, probe, start};
+use crate::{Role, Runtime, Topology, down, network, probe, start};
 
 /// The options of `dev up`.
 #[derive(Debug)]
@@ -23,6 +23,8 @@ pub(crate) struct Wanted {
     /// Whether controllers and agents run.
     pub(crate) suite: bool,
     pub(crate) runtime: Runtime,
+    /// The nodes' `registries.yaml`. Without one, a running cluster keeps what it has.
+    pub(crate) private_registry: Option<PathBuf>,
     /// The size in MiB of a separate disk for each API server, which also gets a clock of its own.
     pub(crate) disks: Option<u32>,
     pub(crate) progress: Progress,
@@ -31,6 +33,9 @@ pub(crate) struct Wanted {
 /// Starts the cluster. If `stop` is cancelled meanwhile, everything is removed again.
 pub(crate) async fn up(wanted: &Wanted, stop: &CancellationToken) -> Result<State> {
     probe::check().await?;
+    if let Some(file) = &wanted.private_registry {
+        fs::read(file).with_context(|| format!("read {}", file.display()))?;
+    }
     let directory = Directory::of(wanted.topology.name());
     directory.create()?;
     let _lock = directory.lock()?;
@@ -61,7 +66,7 @@ async fn bring_up(wanted: &Wanted, directory: &Directory) -> Result<State> {
     if state.build != build {
         if !state.build.is_empty() {
             wanted.progress.say("another build runs: restarting its processes");
-            down::end_processes(&state.running())?;
+            down::end_processes(&state.running().into_iter().chain(state.proxy).collect::<Vec<_>>())?;
         }
         state.build = build;
         directory.save(&state)?;
@@ -70,6 +75,9 @@ async fn bring_up(wanted: &Wanted, directory: &Directory) -> Result<State> {
         state.kubeconfig_copy = Some(std::path::absolute(copy)?);
         directory.save(&state)?;
     }
+    if let Some(file) = &wanted.private_registry {
+        use_registries(&std::path::absolute(file)?, directory, &mut state)?;
+    }
     start::start_servers(wanted, directory, &mut state).await?;
     if wanted.suite {
         start::start_agents(wanted, directory, &mut state).await?;
@@ -77,6 +85,17 @@ async fn bring_up(wanted: &Wanted, directory: &Directory) -> Result<State> {
     state.phase = Phase::Up;
     directory.save(&state)?;
     Ok(state)
+}
+
+/// Ends the agents that were started with another `registries.yaml`. Their pods keep running.
+fn use_registries(file: &Path, directory: &Directory, state: &mut State) -> Result<()> {
+    if state.private_registry.as_deref() == Some(file) {
+        return Ok(());
+    }
+    let agents = state.processes.iter().filter(|process| process.role == Role::Agent);
+    down::end_processes(&agents.map(|agent| agent.running).collect::<Vec<_>>())?;
+    state.private_registry = Some(file.to_owned());
+    directory.save(state)
 }
 
 /// The state of an existing cluster that can be reused: it was up once, and all of its namespaces exist.
@@ -112,6 +131,7 @@ async fn fresh(wanted: &Wanted, directory: &Directory) -> Result<State> {
         layout: wanted.topology.layout().clone(),
         suite: wanted.suite,
         runtime: wanted.runtime,
+        private_registry: None,
         proxy: None,
         publisher: None,
         phase: Phase::Starting,
