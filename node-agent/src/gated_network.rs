@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use std::net::IpAddr;
 use std::path::Path;
 
-use futures::future::BoxFuture;
+use futures::future::{BoxFuture, join};
 use k8s_openapi::api::core::v1::Pod;
 use litek8s_kubelet::PodNetwork;
 
@@ -21,7 +21,10 @@ pub(crate) struct GatedNetwork<N> {
 impl<N: PodNetwork> PodNetwork for GatedNetwork<N> {
     fn set_up<'a>(&'a self, pod: &'a Pod, netns: &'a Path) -> BoxFuture<'a, Result<Vec<IpAddr>, String>> {
         Box::pin(async move {
-            let addresses = self.network.set_up(pod, netns).await?;
+            let (addresses, caught_up) =
+                join(self.network.set_up(pod, netns), self.egress.catch_up(pod)).await;
+            let addresses = addresses?;
+            caught_up?;
             self.egress.admit(pod, &addresses).await?;
             // Last, because it may publish the addresses, and a failure releases them.
             self.policy.admit(Some(pod), &addresses).await?;

@@ -30,6 +30,7 @@ const GUARD_TIMEOUT: Duration = Duration::from_secs(20);
 /// Holds a pod back until it is guarded, if a Service requires that.
 #[derive(Clone)]
 pub(crate) struct EgressGate {
+    client: Client,
     known: watch::Receiver<Known>,
     owner: mpsc::Sender<Event>,
 }
@@ -49,7 +50,35 @@ impl EgressGate {
         owner: mpsc::Sender<Event>,
     ) -> (Self, impl Future<Output = ()> + use<>) {
         let (known_tx, known) = watch::channel(Known::default());
-        (Self { known, owner: owner.clone() }, follow(client, state_dir.join(FILE), owner, known_tx))
+        let gate = Self { client: client.clone(), known, owner: owner.clone() };
+        (gate, follow(client, state_dir.join(FILE), owner, known_tx))
+    }
+
+    /// Returns once the gate knows every requirement for a new pod that the API has now. Pods and Services come by two
+    /// watches, so a pod can arrive before a Service that was created first.
+    ///
+    /// # Errors
+    /// When the API does not answer, or the watch stays behind; the text is for the pod's status.
+    pub(crate) async fn catch_up(&self, pod: &Pod) -> Result<(), String> {
+        // Without a first list the API may be away, and a pod that has run before has to come back without it.
+        let has_run = pod.status.as_ref().is_some_and(|status| status.pod_ip.is_some());
+        if has_run || !self.known.borrow().listed {
+            return Ok(());
+        }
+        let selector = requiring().in_namespace(pod.metadata.namespace.as_deref().unwrap_or_default());
+        let (pod, mut known) = (StartingPod::new(pod, &[]), self.known.clone());
+        let caught_up = async {
+            let services = litek8s_client::list::<Service>(&self.client.kube(), selector).await;
+            let services = services.map_err(|error| error.to_string())?;
+            let wanted: Vec<_> =
+                services.iter().filter_map(Requirement::of).filter(|one| one.selects(&pod)).collect();
+            let has_all = |known: &Known| {
+                wanted.iter().all(|one| known.requirements.iter().flatten().any(|it| it == one))
+            };
+            known.wait_for(has_all).await.map(drop).map_err(|error| error.to_string())
+        };
+        let result = timeout(GUARD_TIMEOUT, caught_up).await.unwrap_or_else(|_| Err("timed out".to_owned()));
+        result.map_err(|why| format!("failed to read the Services that require egress: {why}"))
     }
 
     /// Returns once the pod with these addresses may start.
@@ -84,6 +113,10 @@ impl EgressGate {
     }
 }
 
+fn requiring() -> Selector {
+    Selector::all().labels(&format!("{}={}", names::LABEL_EGRESS, names::REQUIRED))
+}
+
 async fn follow(client: Client, file: PathBuf, owner: mpsc::Sender<Event>, known: watch::Sender<Known>) {
     // The owner gets them before any pod that the gate matches with them.
     let publish = async |requirements: Vec<Requirement>, listed| {
@@ -95,8 +128,7 @@ async fn follow(client: Client, file: PathBuf, owner: mpsc::Sender<Event>, known
     if let Some(saved) = saved.clone() {
         publish(saved, false).await;
     }
-    let label = format!("{}={}", names::LABEL_EGRESS, names::REQUIRED);
-    let mut services = client.watch::<Service>(Selector::all().labels(&label));
+    let mut services = client.watch::<Service>(requiring());
     loop {
         services.next().await;
         let requirements: Vec<_> = services.objects().iter().filter_map(|one| Requirement::of(one)).collect();
@@ -131,12 +163,60 @@ pub(super) fn forget(state_dir: &Path) -> std::io::Result<()> {
 #[cfg(test)]
 mod tests {
     use serde_json::json;
+    use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
+    use tokio::net::{TcpListener, TcpStream};
+    use tokio_util::sync::CancellationToken;
 
     use super::*;
 
     fn pod(app: &str) -> Pod {
         serde_json::from_value(json!({"metadata": {"namespace": "shop", "uid": app, "labels": {"app": app}}}))
             .unwrap()
+    }
+
+    /// An API whose Service is created after the first list, and appears in the watch only when `delivered` says so.
+    async fn answer(stream: TcpStream, delivered: CancellationToken) -> std::io::Result<()> {
+        let labels = json!({names::LABEL_INGRESS: names::ENABLED, names::LABEL_EGRESS: names::REQUIRED});
+        let service = json!({
+            "metadata": {"namespace": "shop", "name": "web", "resourceVersion": "2", "labels": labels},
+            "spec": {"selector": {"app": "web"}},
+        });
+        let (mut stream, mut head) = (BufReader::new(stream), String::new());
+        while !head.ends_with("\r\n\r\n") && stream.read_line(&mut head).await? > 0 {}
+        let body = if head.contains("watch=true") {
+            delivered.cancelled().await;
+            json!({"type": "ADDED", "object": service})
+        } else {
+            let items = Vec::from_iter(head.contains("/namespaces/shop/").then_some(service));
+            json!({"metadata": {"resourceVersion": "1"}, "items": items})
+        };
+        stream.write_all(format!("HTTP/1.1 200 OK\r\nConnection: close\r\n\r\n{body}\n").as_bytes()).await
+    }
+
+    #[tokio::test]
+    async fn a_pod_waits_for_an_older_service_that_the_watch_has_not_delivered() {
+        let _ = rustls::crypto::aws_lc_rs::default_provider().install_default();
+        let (listener, delivered) =
+            (TcpListener::bind("127.0.0.1:0").await.unwrap(), CancellationToken::new());
+        let config = kube::Config::new(format!("http://{}", listener.local_addr().unwrap()).parse().unwrap());
+        let signal = delivered.clone();
+        tokio::spawn(async move {
+            while let Ok((stream, _)) = listener.accept().await {
+                tokio::spawn(answer(stream, signal.clone()));
+            }
+        });
+        let (directory, (owner, _events)) = (tempfile::tempdir().unwrap(), mpsc::channel(8));
+        let client = Client::from_kube(config.try_into().unwrap(), "n1");
+        let (gate, follow) = EgressGate::new(client, directory.path(), owner);
+        tokio::spawn(follow);
+        timeout(GUARD_TIMEOUT, gate.known.clone().wait_for(|known| known.listed)).await.unwrap().unwrap();
+
+        assert_eq!(gate.catch_up(&pod("other")).await, Ok(()));
+        let web = pod("web");
+        let mut waiting = std::pin::pin!(gate.catch_up(&web));
+        assert!(timeout(Duration::from_millis(300), &mut waiting).await.is_err());
+        delivered.cancel();
+        assert_eq!(waiting.await, Ok(()));
     }
 
     #[tokio::test(start_paused = true)]
