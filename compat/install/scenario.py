@@ -32,6 +32,10 @@ spec:
 """
 NOTES = "/var/lib/litek8s/agent/storage/pvc-*"
 NGINX_CGROUP = "grep /system.slice/litek8s-pods.service/pods/ /proc/$(pgrep -o nginx)/cgroup"
+OOM_SCORES = (
+    "for pid in $(systemctl show --value -p MainPID litek8s-agent litek8s-pods) $(pgrep -o ^pod-);"
+    " do cat /proc/$pid/oom_score_adj; done"
+)
 # The first release ran no pods, so its VIPs lead to programs of the machines.
 WEB_SERVER = r"""sed -n '/^\r$/q'; printf 'HTTP/1.0 200 OK\r\n\r\nthe machine itself\n'"""
 
@@ -163,6 +167,8 @@ class Scenario:
         self.agent.eventually(f"grep kept {NOTES}/note")
         for machine in self.both:
             machine.run(NGINX_CGROUP)
+            scores = machine.run(OOM_SCORES).split()
+            expect(scores == ["-999"] * 3, f"agent, parent and supervisor with the OOM score -999, not {scores}")
 
     def upgrade(self) -> None:
         write(self.server, "dist/passphrase", "a passphrase for this test\n")

@@ -22,6 +22,7 @@ async fn pods_are_limited_measured_and_evicted_on_version_2() -> Result<()> {
             ("top", kubectl_top_has_the_memory_and_the_cpu_time),
             ("OOM group", the_oom_killer_ends_the_whole_container),
             ("classes", each_class_has_its_cgroup_weight_and_oom_score),
+            ("supervisors", supervisors_are_the_last_for_the_oom_killer),
             ("pressure", only_the_pod_that_causes_a_pressure_is_evicted),
         ],
     )?;
@@ -76,6 +77,17 @@ fn each_class_has_its_cgroup_weight_and_oom_score(cluster: &Cluster) -> Result<(
         let found = on_node(cluster, &script)?;
         ensure!(found == expected, "{name}: {found:?}");
     }
+    Ok(())
+}
+
+/// The agent has its score from its systemd unit, which `make test-install` checks.
+fn supervisors_are_the_last_for_the_oom_killer(cluster: &Cluster) -> Result<()> {
+    let script = "for pid in $(cat /sys/fs/cgroup/litek8s-*/supervisors/cgroup.procs); do \
+                  echo $(cat /proc/$pid/comm /proc/$pid/oom_score_adj); done";
+    let scores = on_node(cluster, script)?;
+    let count = |name: &str| scores.lines().filter(|line| line.starts_with(name)).count();
+    ensure!(count("litek8s-pods ") == 1 && count("pod-") >= 3, "{scores}");
+    ensure!(scores.lines().all(|line| line.ends_with(" -999")), "{scores}");
     Ok(())
 }
 
