@@ -3,6 +3,8 @@
 //! A test applies all of its manifests at once and then checks one scenario after another, so that scenarios share a
 //! cluster and wait for their timers at the same time.
 
+#[path = "containers/bad_images.rs"]
+mod bad_images;
 #[path = "containers/bad_input.rs"]
 mod bad_input;
 #[path = "containers/behind_vips.rs"]
@@ -11,8 +13,20 @@ mod behind_vips;
 mod databases;
 #[path = "containers/eviction.rs"]
 mod eviction;
+#[path = "containers/floods.rs"]
+mod floods;
+#[path = "containers/full_disk.rs"]
+mod full_disk;
+#[path = "containers/handlers.rs"]
+mod handlers;
+#[path = "containers/jobs.rs"]
+mod jobs;
+#[path = "containers/label_keys.rs"]
+mod label_keys;
 #[path = "containers/lifecycle.rs"]
 mod lifecycle;
+#[path = "containers/members.rs"]
+mod members;
 #[path = "containers/network.rs"]
 mod network;
 #[path = "containers/recovery.rs"]

@@ -4,7 +4,7 @@ use anyhow::{Result, ensure};
 use litek8s_compat::{Cluster, eventually, tool};
 use litek8s_lab::Runtime;
 
-use super::run_all;
+use super::{NODE, bad_images, floods, on_node, run_all};
 use crate::dev_cluster::dev;
 
 const NAME: &str = "badpods";
@@ -60,12 +60,34 @@ items:
     spec:
       securityContext: {appArmorProfile: {type: Localhost, localhostProfile: strict}}
       containers: [{name: main, image: "localhost/busybox:debian"}]
+  - apiVersion: v1
+    kind: Pod
+    metadata: {name: block-device}
+    spec:
+      nodeName: node-1
+      containers: [{name: main, image: "localhost/busybox:debian", volumeDevices: [{name: disk, devicePath: /dev/disk}]}]
+      volumes: [{name: disk, persistentVolumeClaim: {claimName: disk}}]
+  - apiVersion: v1
+    kind: Pod
+    metadata: {name: gpu}
+    spec: {containers: [{name: main, image: "localhost/busybox:debian", resources: {limits: {example.com/gpu: 1}}}]}
+  - apiVersion: v1
+    kind: Pod
+    metadata: {name: bystander}
+    spec:
+      containers:
+        - name: main
+          image: localhost/busybox:debian
+          command: [sh, -c, 'trap exit TERM; httpd -h /etc; echo serving; sleep infinity & wait']
+          readinessProbe: {httpGet: {port: 80, path: /passwd}, periodSeconds: 1, timeoutSeconds: 30, failureThreshold: 1}
 "#;
 
 #[tokio::test]
 async fn a_pod_that_cannot_run_says_why() -> Result<()> {
     let cluster = Cluster::with_pods(NAME, 1, Runtime::Auto, &["busybox"]).await?;
+    let _registry = bad_images::start_registry(&cluster)?;
     cluster.kubectl.apply(MANIFEST)?;
+    cluster.pod("bystander").await_ready()?;
     run_all(
         &cluster,
         &[
@@ -73,7 +95,15 @@ async fn a_pod_that_cannot_run_says_why() -> Result<()> {
             ("program", a_missing_program_is_a_start_error),
             ("features", a_missing_feature_is_refused_by_name),
             ("image", a_missing_image_holds_its_pod_until_it_is_loaded),
-            ("deletion", pods_that_never_ran_can_be_deleted),
+            ("bad images", bad_images::each_bad_image_is_refused_with_its_cause),
+            ("links", bad_images::links_to_the_node_stay_inside_the_container),
+            ("stalled pull", bad_images::a_stalled_pull_holds_up_no_other_and_ends_with_its_pod),
+            ("log rotation", floods::following_a_log_over_rotations_gives_each_line_once),
+            ("log flood", floods::a_log_flood_fills_five_files),
+            ("forks", floods::endless_forks_stop_at_a_lowered_limit),
+            ("bystander", the_bystander_was_never_disturbed),
+            ("deletion", deleted_pods_leave_nothing),
+            ("remains of images", bad_images::nothing_of_them_is_on_the_node),
         ],
     )?;
     cluster.passed()
@@ -106,17 +136,18 @@ fn a_missing_program_is_a_start_error(cluster: &Cluster) -> Result<()> {
 }
 
 fn a_missing_feature_is_refused_by_name(cluster: &Cluster) -> Result<()> {
-    for (name, feature) in [("csi", "csi"), ("apparmor", "apparmor")] {
+    for (name, reason, feature) in [
+        ("csi", "UnsupportedFeature", "the volume type csi"),
+        ("block-device", "UnsupportedFeature", "block devices (volumeDevices)"),
+        ("apparmor", "AppArmor", "Cannot enforce AppArmor"),
+    ] {
         let pod = cluster.pod(name);
-        let selector = format!("--field-selector=involvedObject.name={name},type=Warning");
-        pod.wait("the refusal", || {
-            let messages = cluster.kubectl.ok(&["get", "events", &selector, "-o", "jsonpath={..message}"])?;
-            ensure!(messages.to_lowercase().contains(feature), "{messages}");
-            Ok(())
-        })?;
-        pod.await_value("{.status.phase}{..containerID}", "Pending")?;
+        pod.await_event(reason, feature)?;
+        pod.await_value("{.status.phase} {.status.reason}{..containerID}", &format!("Pending {reason}"))?;
+        let message = pod.get("{.status.message}")?;
+        ensure!(message.contains(feature), "{message}");
     }
-    Ok(())
+    cluster.pod("gpu").await_event("FailedScheduling", "Insufficient example.com/gpu")
 }
 
 fn a_missing_image_holds_its_pod_until_it_is_loaded(cluster: &Cluster) -> Result<()> {
@@ -138,8 +169,35 @@ fn a_missing_image_holds_its_pod_until_it_is_loaded(cluster: &Cluster) -> Result
     pod.await_ready()
 }
 
-fn pods_that_never_ran_can_be_deleted(cluster: &Cluster) -> Result<()> {
-    cluster.kubectl.ok(&["delete", "pods", "--all", "--timeout=90s"]).map(drop)
+fn the_bystander_was_never_disturbed(cluster: &Cluster) -> Result<()> {
+    let pod = cluster.pod("bystander");
+    let state = pod.get("{.status.phase} {..ready} {..restartCount}")?;
+    ensure!(state == "Running true 0" && pod.logs(&[])? == "serving\n", "{state}");
+    // Its probe may fail before httpd listens, and then with a refused connection only.
+    let warnings = "--field-selector=involvedObject.name=bystander,type=Warning";
+    let template = r#"jsonpath={range .items[*]}{.message}{"\n"}{end}"#;
+    let messages = cluster.kubectl.ok(&["get", "events", warnings, "-o", template])?;
+    ensure!(messages.lines().all(|line| line.to_lowercase().contains("connection refused")), "{messages}");
+    pod.await_output("seq 3 | wc -l", "3\n")
+}
+
+fn deleted_pods_leave_nothing(cluster: &Cluster) -> Result<()> {
+    let state = cluster.lab.state_dir(&NODE).display().to_string();
+    let inventory = format!(
+        "find {state}/pods {state}/projected {state}/sandboxes /var/log/pods /var/log/containers -mindepth 1 -maxdepth 1
+         find /sys/fs/cgroup -name 'pod*-*'; grep -F -e {state}/pods/ -e {state}/sandboxes/ /proc/mounts
+         ip -o link show type veth | grep master; true"
+    );
+    let running = on_node(cluster, &inventory)?;
+    for kind in ["/projected/", "/sandboxes/", "/var/log/pods/", "/sys/fs/cgroup/", " master "] {
+        ensure!(running.contains(kind), "no {kind} in {running}");
+    }
+    cluster.kubectl.ok(&["delete", "pods", "--all", "--timeout=90s"])?;
+    eventually("nothing to be left", || {
+        let left = on_node(cluster, &inventory)?;
+        ensure!(left.is_empty(), "{left}");
+        Ok(())
+    })
 }
 
 #[tokio::test]
@@ -161,4 +219,40 @@ async fn a_node_without_a_runtime_gets_no_pods_and_says_why() -> Result<()> {
         "{refused:?}"
     );
     cluster.passed()
+}
+
+mod long {
+    use std::time::Duration;
+
+    use anyhow::{Result, ensure};
+    use litek8s_compat::{Cluster, within};
+    use litek8s_lab::Runtime;
+
+    use crate::containers::{bad_images, floods};
+
+    /// The agent gives up after four attempts of 30 s each.
+    #[tokio::test]
+    async fn a_stalled_pull_reports_its_progress_and_then_fails() -> Result<()> {
+        let cluster = Cluster::with_pods("stalledpull", 1, Runtime::Auto, &["busybox"]).await?;
+        let _registry = bad_images::start_registry(&cluster)?;
+        cluster.kubectl.apply(&bad_images::pulling("stalled", "stalling:1", "true").to_string())?;
+        let pod = cluster.pod("stalled");
+        pod.await_event("Pulling", "1 of 2 layers unpacked")?;
+        within(Duration::from_secs(300), "the end of the pull", || {
+            let reason = pod.get("{..waiting.reason}")?;
+            ensure!(reason != "ContainerCreating", "{reason}");
+            Ok(())
+        })?;
+        bad_images::await_failed_pull(&cluster, "stalled", "stopped at 100 of")?;
+        cluster.kubectl.ok(&["delete", "pod/stalled", "--timeout=30s"])?;
+        bad_images::nothing_of_them_is_on_the_node(&cluster)?;
+        cluster.passed()
+    }
+
+    #[tokio::test]
+    async fn endless_forks_stop_at_the_default_limit() -> Result<()> {
+        let cluster = Cluster::with_pods("forks", 1, Runtime::Auto, &["busybox"]).await?;
+        floods::endless_forks_stop_at_the_limit(&cluster, None)?;
+        cluster.passed()
+    }
 }

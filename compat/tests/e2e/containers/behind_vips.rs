@@ -6,7 +6,7 @@ use anyhow::{Context, Result, ensure};
 use litek8s_compat::{Cluster, eventually};
 use litek8s_lab::{Member, Runtime};
 
-use super::{run_all, streams};
+use super::{handlers, label_keys, run_all, streams};
 use crate::dev_cluster::left_of;
 
 const SAMPLES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/samples");
@@ -45,7 +45,7 @@ async fn sample_on(name: &str, runtime: Runtime) -> Result<()> {
     for sample in ["1-vipconfig.yaml", "2-vipnetwork.yaml", "pods"] {
         cluster.kubectl.ok(&["apply", "-f", &format!("{SAMPLES}/{sample}")])?;
     }
-    cluster.kubectl.apply(streams::MANIFEST)?;
+    cluster.kubectl.apply(&[streams::MANIFEST, handlers::MANIFEST].join("\n---\n"))?;
     cluster.kubectl.ok(&["rollout", "status", "deployment/web", "--timeout=90s"])?;
     let versions = cluster.kubectl.ok(&["get", "nodes", "-o", "jsonpath={..containerRuntimeVersion}"])?;
     ensure!(versions.matches(&format!("{runtime}://")).count() == 3, "{versions}");
@@ -56,6 +56,9 @@ async fn sample_on(name: &str, runtime: Runtime) -> Result<()> {
             ("exec", streams::exec),
             ("attach", streams::attach),
             ("port-forward", streams::port_forward),
+            ("gRPC probe", handlers::a_grpc_probe_follows_the_serving_status),
+            ("HTTP hook", handlers::an_http_hook_comes_before_the_stop_signal),
+            ("matchLabelKeys", label_keys::a_new_revision_gets_a_pod_on_each_node),
             ("top", top_shows_each_pod),
             ("egress", required_egress_holds_from_the_first_packet),
             ("scaling", vips_follow_the_last_pod),

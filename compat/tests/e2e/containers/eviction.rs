@@ -18,7 +18,7 @@ const INODES: u32 = 10_000;
 
 /// A condition of the Node, and the name in its taint.
 pub(super) type Pressure = (&'static str, &'static str);
-const DISK_PRESSURE: Pressure = ("DiskPressure", "disk-pressure");
+pub(super) const DISK_PRESSURE: Pressure = ("DiskPressure", "disk-pressure");
 pub(super) const MEMORY_PRESSURE: Pressure = ("MemoryPressure", "memory-pressure");
 pub(super) const PID_PRESSURE: Pressure = ("PIDPressure", "pid-pressure");
 
@@ -158,7 +158,7 @@ fn all_are_evicted_in_order(
 }
 
 /// Moves the agent's state directory to a tmpfs with these options, and returns its path.
-async fn mount_disk(cluster: &Cluster, options: &str) -> Result<String> {
+pub(super) async fn mount_disk(cluster: &Cluster, options: &str) -> Result<String> {
     let state = cluster.lab.state_dir(&NODE).display().to_string();
     cluster.lab.kill(Role::Agent, &NODE)?;
     // The processes that outlive an agent would listen at sockets that the new file system hides.

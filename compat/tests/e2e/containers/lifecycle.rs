@@ -4,17 +4,22 @@ use anyhow::{Result, ensure};
 use litek8s_compat::Cluster;
 use litek8s_lab::Runtime;
 
-use super::{network, on_node, resources, run_all, usage};
+use super::{jobs, members, network, on_node, resources, run_all, usage};
 
 const READY: &str = r#"{.status.conditions[?(@.type=="Ready")].status}"#;
 
 #[tokio::test]
 async fn pods_get_what_their_specs_ask_for() -> Result<()> {
     let cluster = Cluster::with_pods("podspecs", 1, Runtime::Auto, &["busybox"]).await?;
-    cluster.kubectl.apply(
-        &[include_str!("lifecycle.yaml"), resources::MANIFEST, network::MANIFEST, usage::MANIFEST]
-            .join("\n---\n"),
-    )?;
+    let manifests = [
+        include_str!("lifecycle.yaml"),
+        jobs::MANIFEST,
+        members::MANIFEST,
+        network::MANIFEST,
+        resources::MANIFEST,
+        usage::MANIFEST,
+    ];
+    cluster.kubectl.apply(&manifests.join("\n---\n"))?;
     run_all(
         &cluster,
         &[
@@ -25,6 +30,7 @@ async fn pods_get_what_their_specs_ask_for() -> Result<()> {
             ("probes", probes_decide_readiness_and_restarts),
             ("hooks", hooks_run_after_the_start_and_before_the_signal),
             ("grace period", a_container_that_ignores_the_signal_is_killed),
+            ("members", members::a_name_that_was_asked_for_too_early_resolves_with_its_endpoint),
             ("back-off", a_crashing_container_backs_off),
             ("ephemeral container", an_ephemeral_container_sees_its_target),
             ("multicast", network::a_pod_solicits_no_router_and_probes_for_no_duplicate),
@@ -34,6 +40,9 @@ async fn pods_get_what_their_specs_ask_for() -> Result<()> {
             ("memory limit", resources::a_container_over_its_limit_is_oom_killed),
             ("resize", resources::a_resize_changes_the_cgroup_of_a_running_container),
             ("eviction", resources::a_pod_over_its_size_limit_is_evicted),
+            ("podFailurePolicy", jobs::an_exit_code_fails_the_job_or_is_ignored),
+            ("backoffLimitPerIndex", jobs::each_index_has_its_own_retries),
+            ("successPolicy", jobs::the_success_of_one_index_stops_the_others),
             ("full node", resources::jobs_follow_each_other_on_a_full_node),
             ("preemption", resources::a_pod_of_higher_priority_takes_the_place_of_another),
         ],
