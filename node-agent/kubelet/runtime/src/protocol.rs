@@ -67,8 +67,8 @@ pub(crate) enum Request {
     Signal { id: ContainerId, signal: Signal },
     /// Kills a container if it runs, and forgets it. Answered with `Status`.
     Remove { id: ContainerId },
-    /// Runs the process in the bundle's file `NAME.json`. Answered with `Streams` and later `Exited`. Closing the
-    /// connection kills it.
+    /// Runs the process in the file `NAME.json`, where `NAME` is absolute or relative to the bundle. The OCI runtime's
+    /// files go beside it. Answered with `Streams` and later `Exited`. Closing the connection kills it.
     Exec { id: ContainerId, name: String, tty: bool },
     /// Answered with `Streams`. Closing the connection ends a `stdin_once`.
     Attach { id: ContainerId, stdin: bool },

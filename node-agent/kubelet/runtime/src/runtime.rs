@@ -1,6 +1,7 @@
 //! The agent's handle on a node's containers: opens the runtime, and finds and creates sandboxes.
 
 mod cleanup;
+mod exec_dir;
 mod node;
 mod self_test;
 

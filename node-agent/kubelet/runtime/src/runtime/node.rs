@@ -12,6 +12,7 @@ use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use tokio::time::{Instant, sleep, timeout};
 
 use super::Config;
+use super::exec_dir::ExecDir;
 use crate::cgroup::Cgroup;
 use crate::channel::Call;
 use crate::error::{Context, Result, RuntimeError};
@@ -36,6 +37,7 @@ pub(crate) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 #[derive(Debug)]
 pub(crate) struct Node {
     pub(crate) state: StateDir,
+    pub(crate) exec_dir: ExecDir,
     pub(crate) boot_id: String,
     pub(crate) program: PathBuf,
     pub(crate) rotation: Rotation,
@@ -65,6 +67,7 @@ impl Node {
         let machine_pids_limit = limit("pid_max")?.min(limit("threads-max")?);
         let node = Self {
             state,
+            exec_dir: ExecDir::new(),
             boot_id: sysctl("random/boot_id")?,
             program,
             rotation: config.rotation,

@@ -3,7 +3,7 @@
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::pin::pin;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures::stream::BoxStream;
@@ -16,8 +16,8 @@ use tokio::net::{TcpSocket, TcpStream};
 use super::{Sandbox, unexpected};
 use crate::channel::Call;
 use crate::error::{Context, Result, RuntimeError, blocking};
-use crate::layout::{read_json, write_json};
-use crate::protocol::{Reply, Request, now};
+use crate::layout::read_json;
+use crate::protocol::{Reply, Request};
 use crate::{ContainerId, ExecSpec, oci};
 
 const CHUNK: usize = 32 * 1024;
@@ -105,21 +105,19 @@ impl Sandbox {
         spec: ExecSpec,
         size: Option<TerminalSize>,
     ) -> Result<(Call, Streams)> {
-        static COUNT: AtomicU64 = AtomicU64::new(0);
         self.ensure_running(id)?;
-        let name = format!("exec-{}-{}", now(), COUNT.fetch_add(1, Ordering::Relaxed));
-        let (bundle, tty) = (self.0.dir.bundle(id), spec.tty);
-        let file = bundle.join(&name).with_extension("json");
-        blocking(move || {
+        let (node, bundle, tty) = (Arc::clone(&self.0.node), self.0.dir.bundle(id), spec.tty);
+        let file = blocking(move || {
             let config = read_json(&bundle.join("config.json"))?.unwrap_or_default();
             let mut process = oci::exec_process(config, &spec.command, tty)?;
             if let Some(TerminalSize { width, height }) = size {
                 process["consoleSize"] = serde_json::json!({"width": width, "height": height});
             }
-            write_json(&file, &process)
+            node.exec_dir.write(&bundle, &process)
         })
         .await?;
-        let (call, streams) = self.open_streams(&Request::Exec { id: id.clone(), name, tty }).await?;
+        let request = Request::Exec { id: id.clone(), name: file.name.clone(), tty };
+        let (call, streams) = self.open_streams(&request).await?;
         // Not every runtime heeds `consoleSize`.
         if let (Some(size), Some(master)) = (size, &streams.stdin) {
             set_size(master, size);

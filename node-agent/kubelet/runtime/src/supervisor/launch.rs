@@ -33,9 +33,8 @@ pub(super) struct Launch {
     /// `None` once it was killed.
     pub(super) deadline: Option<Instant>,
     files: CallFiles,
-    _log: ShortPath,
     /// Where the runtime sends the master of a terminal.
-    console: Option<(OwnedFd, ShortPath)>,
+    console: Option<OwnedFd>,
     stdio: [OwnedFd; 3],
 }
 
@@ -47,11 +46,14 @@ pub(super) struct Process {
 }
 
 /// The files of a call: this path with their extensions. They are removed with this value.
-struct CallFiles(PathBuf);
+///
+/// The path leads through a descriptor of the supervisor. So it stays valid when an agent dies whose directory it is in,
+/// and has no colon, before which crun would look for the type of its log.
+struct CallFiles(ShortPath);
 
 impl CallFiles {
     fn path(&self, extension: &str) -> PathBuf {
-        self.0.with_extension(extension)
+        self.0.path.with_extension(extension)
     }
 }
 
@@ -73,11 +75,11 @@ impl Launch {
         tty: bool,
     ) -> io::Result<Self> {
         let bundle = setup.dir.bundle(id);
-        let files = CallFiles(bundle.join("run"));
+        let files = CallFiles(ShortPath::of(&bundle.join("run"))?);
         Self::start(setup, sealed, id, files, vec!["run".into(), "--bundle".into(), bundle.into()], tty)
     }
 
-    /// Starts the process that the bundle's file `NAME.json` describes.
+    /// Starts the process that the file `NAME.json` describes. `name` is absolute, or relative to the bundle.
     pub(super) fn exec(
         setup: &Setup,
         sealed: &SealedRuntime,
@@ -85,7 +87,7 @@ impl Launch {
         name: &str,
         tty: bool,
     ) -> io::Result<Self> {
-        let files = CallFiles(setup.dir.bundle(id).join(name));
+        let files = CallFiles(ShortPath::of(&setup.dir.bundle(id).join(name))?);
         let mut command = vec!["exec".into(), "--process".into(), files.path("json").into()];
         command.extend(tty.then(|| "--tty".into()));
         Self::start(setup, sealed, id, files, command, tty)
@@ -99,17 +101,14 @@ impl Launch {
         command: Vec<OsString>,
         tty: bool,
     ) -> io::Result<Self> {
-        // crun takes what comes before a colon for the type of the log.
-        let log = ShortPath::of(&files.path("log"))?;
         let mut arguments =
-            vec!["--log".into(), log.path.clone().into(), "--log-format".into(), "json".into()];
+            vec!["--log".into(), files.path("log").into(), "--log-format".into(), "json".into()];
         arguments.extend(command);
         arguments.extend(["--detach".into(), "--pid-file".into(), files.path("pid").into()]);
         let socket = files.path("sock");
-        let console =
-            if tty { Some((listen(&socket, SocketType::STREAM)?, ShortPath::of(&socket)?)) } else { None };
-        if let Some((_, short)) = &console {
-            arguments.extend(["--console-socket".into(), short.path.clone().into()]);
+        let console = tty.then(|| listen(&socket, SocketType::STREAM)).transpose()?;
+        if tty {
+            arguments.extend(["--console-socket".into(), socket.into()]);
         }
         arguments.push(setup.dir.oci_name(id).into());
 
@@ -119,7 +118,7 @@ impl Launch {
         let stdio = [our_in, our_out, our_err];
         stdio.iter().try_for_each(|fd| rustix::io::ioctl_fionbio(fd, true))?;
         let pid = spawn(setup, sealed.path(&setup.oci_runtime), arguments, &[its_in, its_out, its_err])?;
-        Ok(Self { pid, deadline: Some(Instant::now() + TIMEOUT), files, _log: log, console, stdio })
+        Ok(Self { pid, deadline: Some(Instant::now() + TIMEOUT), files, console, stdio })
     }
 
     /// The process that the runtime left behind when it exited with `code`, or its error message.
@@ -136,7 +135,7 @@ impl Launch {
             .ok_or("the OCI runtime wrote no process id")?;
         let stdio = match &self.console {
             None => self.stdio.map(Some),
-            Some((listener, _)) => terminal(listener).map_err(|error| {
+            Some(listener) => terminal(listener).map_err(|error| {
                 let _ = rustix::process::kill_process(pid, rustix::process::Signal::KILL);
                 format!("failed to receive the terminal: {error}")
             })?,

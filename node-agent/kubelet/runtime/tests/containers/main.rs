@@ -26,6 +26,7 @@ fn main() -> ExitCode {
         harness::on_both!(streams::attach_and_connect_reach_the_main_process),
         harness::on_crun!(streams::a_flood_is_followed_across_rotations_and_bounded),
         harness::on_crun!(streams::a_full_disk_blocks_no_container),
+        harness::on_both!(streams::commands_run_on_a_full_disk),
         harness::on_crun!(failures::containers_outlive_the_agent_and_its_upgrade),
         harness::on_crun!(failures::a_dead_supervisor_takes_only_its_pod),
         harness::on_crun!(failures::the_id_of_a_dead_supervisor_leads_to_no_other_network),

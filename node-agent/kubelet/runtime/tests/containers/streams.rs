@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use futures::{FutureExt, StreamExt, TryStreamExt};
-use litek8s_runtime::{ContainerSpec, ExecSpec, Io, Rotation, RuntimeError, TerminalSize, logs};
+use litek8s_runtime::{ContainerSpec, ExecSpec, Io, Rotation, RuntimeError, Seccomp, TerminalSize, logs};
 use rustix::mount::MountFlags;
 use tokio::io::{AsyncReadExt, AsyncWriteExt, DuplexStream};
 
@@ -170,4 +170,32 @@ pub(crate) async fn a_full_disk_blocks_no_container(node: Node) {
     };
     eventually("a line after the gap", has_room).await;
     assert!(node.log("app").await.contains("bytes of this log could not be written"));
+}
+
+pub(crate) async fn commands_run_on_a_full_disk(node: Node) {
+    let disk = &node.config.state_dir;
+    std::fs::create_dir(disk).unwrap();
+    rustix::mount::mount("tmpfs", disk, "tmpfs", MountFlags::empty(), c"size=8m,nr_inodes=500").unwrap();
+    let sandbox = node.open().await.create_sandbox(pod("a")).await.unwrap();
+    let spec = node.shell("app", "touch /ballast; echo up; exec sleep 600");
+    sandbox.start(ContainerSpec { seccomp: Seccomp::RuntimeDefault, ..spec }).await.unwrap();
+    node.wait_for_log("app", "up").await;
+    let (app, shell) = ("app".into(), |script| words(&["sh", "-c", script]));
+
+    // The container takes every block, and the host every inode. A new agent adopts the pod on that disk.
+    assert_eq!(sandbox.exec_sync(&app, shell("cat /dev/zero >/ballast"), TIMEOUT).await.unwrap().0, 1);
+    assert!((0..500).any(|number| std::fs::File::create(disk.join(number.to_string())).is_err()));
+    let free = || rustix::fs::statvfs(disk).map(|disk| (disk.f_bfree, disk.f_ffree)).unwrap();
+    assert_eq!(free(), (0, 0));
+    drop(sandbox);
+    let sandbox = node.open().await.sandboxes().await.unwrap().remove(0);
+
+    assert_eq!(exec(&sandbox, "app", "hostname").await, "host-a\n");
+    let error = sandbox.exec_sync(&app, words(&["absent"]), TIMEOUT).await.unwrap_err();
+    assert!(error.to_string().contains("not found"), "{error}");
+    let (io, _input, mut output) = client();
+    let spec = ExecSpec { command: shell("[ -t 0 ] && busybox rm /ballast; echo removed $?"), tty: true };
+    let (code, ()) = tokio::join!(sandbox.exec(&app, spec, io), read_until(&mut output, "removed 0"));
+    assert_eq!(code.unwrap(), 0);
+    assert!(free().0 > 0);
 }
