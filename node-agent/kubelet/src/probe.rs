@@ -34,30 +34,35 @@ struct Endpoint {
 }
 
 impl Target<'_> {
-    pub(crate) async fn probe(&self, kind: ProbeKind) -> ProbeResult {
-        let Some(probe) = kind.of(self.container) else { return ProbeResult::Success };
+    /// The result, and the message of a `ProbeWarning` event if a success deserves one.
+    pub(crate) async fn probe(&self, kind: ProbeKind) -> (ProbeResult, Option<String>) {
+        let Some(probe) = kind.of(self.container) else { return (ProbeResult::Success, None) };
         let seconds =
             probe.timeout_seconds.and_then(|seconds| u64::try_from(seconds).ok()).unwrap_or(1).max(1);
         let limit = Duration::from_secs(seconds);
         if let Some(exec) = &probe.exec {
             let command = config::probe_command(self.container, exec.command.as_deref().unwrap_or_default());
-            return self.exec(command, limit).await;
+            return (self.exec(command, limit).await, None);
         }
         let check = async {
             if let Some(action) = &probe.http_get {
-                self.http_get(action, "kube-probe").await?.into_result()
+                let is_own = action.host.as_deref().is_none_or(str::is_empty);
+                self.http_get(action, "kube-probe").await?.into_result(is_own)
             } else if let Some(action) = &probe.tcp_socket {
-                self.endpoint(action.host.as_deref(), &action.port)?.connect().await.map(drop)
+                self.endpoint(action.host.as_deref(), &action.port)?.connect().await.map(|_| None)
             } else if let Some(action) = &probe.grpc {
                 let endpoint = self.endpoint(None, &IntOrString::Int(action.port))?;
-                grpc::check(&endpoint, action.service.as_deref().unwrap_or_default()).await
+                grpc::check(&endpoint, action.service.as_deref().unwrap_or_default()).await.map(|()| None)
             } else {
                 Err("the probe has no handler".to_owned())
             }
         };
         match tokio::time::timeout(limit, check).await {
-            Ok(result) => result.map_or_else(ProbeResult::Failure, |()| ProbeResult::Success),
-            Err(_) => ProbeResult::Failure(format!("no answer within the timeout of {seconds}s")),
+            Ok(Ok(warning)) => {
+                (ProbeResult::Success, warning.map(|text| format!("{kind:?} probe warning: {text}")))
+            }
+            Ok(Err(output)) => (ProbeResult::Failure(output), None),
+            Err(_) => (ProbeResult::Failure(format!("no answer within the timeout of {seconds}s")), None),
         }
     }
 

@@ -23,13 +23,23 @@ const VERSION: &str = "1.37";
 
 /// The last answer, after redirects.
 #[derive(Debug)]
-pub(super) struct Answer(StatusCode);
+pub(super) struct Answer {
+    status: StatusCode,
+    location: Option<String>,
+    body: Vec<u8>,
+}
 
 impl Answer {
-    /// The body is not passed on: a probe could otherwise show a pod's author what only the node may read.
-    pub(super) fn into_result(self) -> Result<(), String> {
-        match self.0.as_u16() {
-            200..400 => Ok(()),
+    /// A redirect that was not followed succeeds with a warning. That has the body only if the answer is the pod's own:
+    /// a probe with a `host` could otherwise show a pod's author what only the node may read.
+    pub(super) fn into_result(self, is_own: bool) -> Result<Option<String>, String> {
+        match self.status.as_u16() {
+            200..300 => Ok(None),
+            300..400 if is_own => Ok(Some(format!(
+                "Probe terminated redirects, Response body: {}",
+                String::from_utf8_lossy(&self.body)
+            ))),
+            300..400 => Ok(Some("Probe terminated redirects".to_owned())),
             code => Err(format!("HTTP probe failed with statuscode: {code}")),
         }
     }
@@ -48,12 +58,12 @@ pub(super) async fn get(endpoint: Endpoint, action: &HTTPGetAction, agent: &str)
     let mut url = Url { tls: action.scheme.as_deref() == Some("HTTPS"), endpoint, path };
     let headers = headers(action, agent)?;
     for _ in 0..=MAX_REDIRECTS {
-        let (status, location) =
-            url.request(&headers).await.map_err(|error| format!("Get \"{url}\": {error}"))?;
-        let next = location.filter(|_| status.is_redirection()).and_then(|location| url.join(&location));
+        let answer = url.request(&headers).await.map_err(|error| format!("Get \"{url}\": {error}"))?;
+        let location = answer.location.as_deref().filter(|_| answer.status.is_redirection());
+        let next = location.and_then(|location| url.join(location));
         match next.filter(|next| next.endpoint.host == url.endpoint.host) {
             Some(next) => url = next,
-            None => return Ok(Answer(status)),
+            None => return Ok(answer),
         }
     }
     Err(format!("Get \"{url}\": stopped after {MAX_REDIRECTS} redirects"))
@@ -79,8 +89,7 @@ fn headers(action: &HTTPGetAction, agent: &str) -> Result<HeaderMap, String> {
 }
 
 impl Url {
-    /// The status and `Location` of the answer.
-    async fn request(&self, headers: &HeaderMap) -> anyhow::Result<(StatusCode, Option<String>)> {
+    async fn request(&self, headers: &HeaderMap) -> anyhow::Result<Answer> {
         let mut request = Request::get(&self.path).body(Empty::<Bytes>::new())?;
         *request.headers_mut() = headers.clone();
         request.headers_mut().entry(HOST).or_insert(self.endpoint.to_string().try_into()?);
@@ -89,14 +98,15 @@ impl Url {
             hyper::client::conn::http1::Builder::new().title_case_headers(true).handshake(io).await?;
         let exchange = async {
             let (head, mut body) = sender.send_request(request).await?.into_parts();
-            let mut read = 0;
-            while read < BODY_BYTES
+            let mut read = Vec::new();
+            while read.len() < BODY_BYTES
                 && let Some(frame) = body.frame().await
             {
-                read += frame?.data_ref().map_or(0, Bytes::len);
+                read.extend_from_slice(&frame?.into_data().unwrap_or_default());
             }
+            read.truncate(BODY_BYTES);
             let location = head.headers.get(LOCATION).and_then(|value| value.to_str().ok());
-            Ok((head.status, location.map(str::to_owned)))
+            Ok(Answer { status: head.status, location: location.map(str::to_owned), body: read })
         };
         beside(connection, exchange).await
     }

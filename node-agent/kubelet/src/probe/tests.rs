@@ -53,7 +53,7 @@ async fn serve() -> u16 {
     port
 }
 
-/// The probe's complaint, or `ok`.
+/// The probe's complaint, or its warning after `ok, `, or `ok`.
 async fn probe(port: u16, mut probe: Value) -> String {
     probe.as_object_mut().unwrap().entry("timeoutSeconds").or_insert(json!(30));
     let container =
@@ -61,9 +61,10 @@ async fn probe(port: u16, mut probe: Value) -> String {
     let container = &serde_json::from_value(container).unwrap();
     let target = Target { sandbox: None, container, id: "a".into(), ip: Some([127, 0, 0, 1].into()) };
     match target.probe(ProbeKind::Readiness).await {
-        ProbeResult::Success => "ok".to_owned(),
-        ProbeResult::Failure(why) => why,
-        ProbeResult::Error(why) => panic!("{why}"),
+        (ProbeResult::Success, None) => "ok".to_owned(),
+        (ProbeResult::Success, Some(warning)) => format!("ok, {warning}"),
+        (ProbeResult::Failure(why), _) => why,
+        (ProbeResult::Error(why), _) => panic!("{why}"),
     }
 }
 
@@ -76,7 +77,6 @@ async fn http_probes_follow_upstreams_rules() {
         (json!({"path": "/host", "port": port, "httpHeaders": headers}), "ok"),
         (json!({"path": "/host", "port": port}), "statuscode: 500"),
         (json!({"path": "/a/local", "port": port}), "statuscode: 500"),
-        (json!({"path": "/foreign", "port": port}), "ok"),
         (json!({"path": "/loop", "port": port}), "stopped after 10 redirects"),
         (json!({"path": "/ok", "port": "other"}), "no port named \"other\""),
     ] {
@@ -85,6 +85,16 @@ async fn http_probes_follow_upstreams_rules() {
     }
     let said = probe(port, json!({"httpGet": {"path": "/silent", "port": port}, "timeoutSeconds": 1})).await;
     assert!(said.contains("timeout of 1s"), "{said}");
+}
+
+#[tokio::test]
+async fn a_redirect_to_another_host_succeeds_with_a_warning_that_quotes_only_the_pod() {
+    const WARNING: &str = "ok, Readiness probe warning: Probe terminated redirects";
+    let port = serve().await;
+    let said = probe(port, json!({"httpGet": {"path": "/foreign", "port": port}})).await;
+    assert_eq!(said, format!("{WARNING}, Response body: {}", "x".repeat(10 * 1024)));
+    let said = probe(port, json!({"httpGet": {"host": "127.0.0.1", "path": "/foreign", "port": port}})).await;
+    assert_eq!(said, WARNING);
 }
 
 #[tokio::test]

@@ -4,7 +4,7 @@ use std::net::IpAddr;
 
 use k8s_openapi::api::core::v1::Container;
 use litek8s_image::Image;
-use litek8s_pod_worker::{Action, Event, Failure, PulledImage};
+use litek8s_pod_worker::{Action, Event, Failure, PulledImage, Record};
 use litek8s_runtime::{Sandbox, Signal};
 
 use super::Worker;
@@ -84,7 +84,11 @@ impl Worker {
             Action::Probe { container, id, kind } => {
                 let container = self.container(&container);
                 self.spawn(Some(TaskKey::Handler(id.clone())), async move {
-                    let result = node.target(&container, &id).probe(kind).await;
+                    let (result, warning) = node.target(&container, &id).probe(kind).await;
+                    if let Some(message) = warning {
+                        let (container, reason) = (Some(container.name), "ProbeWarning".to_owned());
+                        node.host.record(&node.pod, Record { container, warning: true, reason, message });
+                    }
                     Event::Probed { id, kind, result }.into()
                 });
             }
