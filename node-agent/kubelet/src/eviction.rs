@@ -2,6 +2,7 @@
 //!
 //! Unused images go before any pod does. One pod is evicted at a time, and the next only after a new measurement.
 
+mod message;
 mod ranking;
 mod storage;
 mod thresholds;
@@ -10,14 +11,16 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use litek8s_client::Condition;
+use k8s_openapi::api::core::v1::Node;
+use kube::Resource;
+use litek8s_client::{Condition, EventType};
 use litek8s_pod_worker::{Event, Failure, Kill};
 use tokio::sync::watch;
 use tokio::time::Instant;
 
 use crate::host::{Host, name, uid};
 use crate::machine::{self, Supply};
-use crate::stats::{Sample, Sampler};
+use crate::stats::{PodSample, Sample, Sampler};
 use crate::table::PodView;
 pub(crate) use ranking::is_critical;
 use ranking::{Candidate, victim};
@@ -147,27 +150,27 @@ impl Eviction {
         victims: &mut BTreeSet<String>,
     ) -> bool {
         let Some((signal, supply)) = crossed.first().copied() else { return false };
+        self.record_threshold_met(signal);
         victims.retain(|victim| sample.pods.iter().any(|pod| uid(&pod.view.pod) == victim));
         let mut candidates = Vec::new();
         for pod in sample.pods.iter().filter(|pod| !victims.contains(uid(&pod.view.pod))) {
-            let usage = match signal {
-                Signal::Memory => pod.pod.usage.working_set_bytes,
-                Signal::Pids => pod.pod.usage.pids,
-                Signal::Disk => storage::measure(&pod.view).await.total().bytes,
-                Signal::Inodes => storage::measure(&pod.view).await.total().inodes,
-            };
-            candidates.push((Candidate::new(&pod.view.pod, signal, usage), &pod.view));
+            let (usage, containers) = usage(pod, signal).await;
+            candidates.push((Candidate::new(&pod.view.pod, signal, usage), (&pod.view, containers)));
         }
-        let Some(view) = victim(candidates) else { return false };
-        let message = format!(
-            "The node was low on resource: {}. Threshold quantity: {}, available: {}. ",
-            signal.resource(),
-            self.thresholds.minimum(signal, supply.capacity),
-            supply.available
-        );
+        let Some((view, containers)) = victim(candidates) else { return false };
+        let message = message::low_on((signal, supply), &self.thresholds, &view.pod, &containers);
         victims.insert(uid(&view.pod).to_owned());
         self.evict(view, message, true).await;
         true
+    }
+
+    fn record_threshold_met(&self, signal: Signal) {
+        let client = &self.host.client;
+        let Some(node) = client.node().borrow().as_deref().map(|node: &Node| node.object_ref(&())) else {
+            return;
+        };
+        let message = format!("Attempting to reclaim {}", signal.resource());
+        client.recorder().record(node, EventType::Warning, "EvictionThresholdMet", message);
     }
 
     async fn enforce_storage_limits(&self) -> bool {
@@ -192,5 +195,22 @@ impl Eviction {
         let mut table = self.host.table.subscribe();
         let ended = table.wait_for(|pods| pods.get(uid(&view.pod)).is_none_or(|now| now.progress.finished));
         drop(tokio::time::timeout(EVICTION_TIMEOUT, ended).await);
+    }
+}
+
+/// What a pod uses of a signal's resource. If that can be requested, also what each container uses, by name.
+async fn usage(pod: &PodSample, signal: Signal) -> (u64, BTreeMap<String, u64>) {
+    match signal {
+        Signal::Memory => {
+            let containers =
+                pod.containers.iter().map(|(name, of)| (name.clone(), of.usage.working_set_bytes));
+            (pod.pod.usage.working_set_bytes, containers.collect())
+        }
+        Signal::Disk => {
+            let storage = storage::measure(&pod.view).await;
+            (storage.total().bytes, storage.container_bytes())
+        }
+        Signal::Inodes => (storage::measure(&pod.view).await.total().inodes, BTreeMap::new()),
+        Signal::Pids => (pod.pod.usage.pids, BTreeMap::new()),
     }
 }

@@ -6,6 +6,7 @@ use k8s_openapi::api::core::v1::{Container, Pod};
 use litek8s_podspec::{EPHEMERAL_STORAGE, container_limits};
 use litek8s_runtime::DiskUsage;
 
+use super::message::quantity;
 use crate::log_files;
 use crate::machine::unsigned;
 use crate::table::PodView;
@@ -63,6 +64,11 @@ impl Storage {
         })
     }
 
+    /// The bytes of each container's writable layer and log, by name.
+    pub(super) fn container_bytes(&self) -> BTreeMap<String, u64> {
+        self.containers.iter().map(|(name, usage)| (name.clone(), usage.bytes)).collect()
+    }
+
     /// Upstream's message for the first limit that the pod exceeds.
     pub(super) fn excess(&self, pod: &Pod) -> Option<String> {
         let of_volume = self.empty_dirs.iter().find_map(|volume| {
@@ -72,14 +78,16 @@ impl Storage {
         });
         let of_pod = || {
             let limit = unsigned(litek8s_podspec::limits(pod.spec.as_ref()?).get(EPHEMERAL_STORAGE));
-            let message =
-                format!("Pod ephemeral local storage usage exceeds the total limit of containers {limit}. ");
+            let message = format!(
+                "Pod ephemeral local storage usage exceeds the total limit of containers {}. ",
+                quantity(EPHEMERAL_STORAGE, limit)
+            );
             (limit > 0 && self.total().bytes > limit).then_some(message)
         };
         let of_container = || {
             containers(pod).find_map(|container| {
                 let used = self.containers.get(&container.name)?.bytes;
-                let limit = limit(container).filter(|limit| used > *limit)?;
+                let limit = quantity(EPHEMERAL_STORAGE, limit(container).filter(|limit| used > *limit)?);
                 Some(format!(
                     "Container {} exceeded its local ephemeral storage limit \"{limit}\". ",
                     container.name
@@ -98,19 +106,29 @@ mod tests {
 
     #[test]
     fn each_of_the_three_limits_is_enforced_by_name() {
-        let container = |name| json!({"name": name, "resources": {"limits": {"ephemeral-storage": "100"}}});
+        let container = |name| json!({"name": name, "resources": {"limits": {"ephemeral-storage": "1Mi"}}});
         let pod = json!({"metadata": {}, "spec": {"containers": [container("a"), container("b")]}});
         let pod: Pod = serde_json::from_value(pod).unwrap();
         let excess = |a, scratch| {
             let containers = BTreeMap::from([("a".to_owned(), DiskUsage { bytes: a, inodes: 1 })]);
-            let volume =
-                EmptyDirUsage { name: "scratch".into(), size_limit: Some(150), bytes: scratch, inodes: 1 };
+            let volume = EmptyDirUsage {
+                name: "scratch".into(),
+                size_limit: Some(3 << 19),
+                bytes: scratch,
+                inodes: 1,
+            };
             Storage { containers, empty_dirs: vec![volume] }.excess(&pod).unwrap_or_default()
         };
         assert!(has_limits(&pod) && !has_limits(&Pod::default()));
-        assert_eq!(excess(100, 100), "");
-        assert!(excess(0, 151).starts_with("Usage of EmptyDir volume \"scratch\""));
-        assert!(excess(100, 101).starts_with("Pod ephemeral local storage"));
-        assert!(excess(101, 0).starts_with("Container a exceeded"));
+        assert_eq!(excess(1 << 20, 1 << 20), "");
+        assert!(excess(0, (3 << 19) + 1).starts_with("Usage of EmptyDir volume \"scratch\""));
+        assert_eq!(
+            excess(1 << 20, (1 << 20) + 1),
+            "Pod ephemeral local storage usage exceeds the total limit of containers 2Mi. "
+        );
+        assert_eq!(
+            excess((1 << 20) + 1, 0),
+            "Container a exceeded its local ephemeral storage limit \"1Mi\". "
+        );
     }
 }

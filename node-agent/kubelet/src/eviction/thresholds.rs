@@ -5,6 +5,7 @@ use std::str::FromStr;
 use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
 use litek8s_podspec::{EPHEMERAL_STORAGE, MEMORY, quantity};
 
+use super::message;
 use crate::machine::unsigned;
 
 /// What a node can run out of.
@@ -38,9 +39,10 @@ impl Signal {
     }
 }
 
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq)]
 enum Threshold {
-    Amount(u64),
+    /// With the quantity as it was given.
+    Amount(u64, String),
     /// Thousandths of a percent of the capacity.
     Share(u64),
 }
@@ -52,14 +54,33 @@ pub struct Thresholds(Vec<(Signal, Threshold)>);
 impl Thresholds {
     /// The least that has to be available of `capacity`; 0 without a threshold.
     pub(crate) fn minimum(&self, signal: Signal, capacity: u64) -> u64 {
+        self.lowest(signal, capacity).map_or(0, |threshold| threshold.amount(capacity))
+    }
+
+    /// [`minimum`](Self::minimum) as a quantity.
+    pub(super) fn quantity(&self, signal: Signal, capacity: u64) -> String {
+        match self.lowest(signal, capacity) {
+            Some(Threshold::Amount(_, given)) => given.clone(),
+            Some(Threshold::Share(_)) | None => {
+                message::quantity(signal.resource(), self.minimum(signal, capacity))
+            }
+        }
+    }
+
+    fn lowest(&self, signal: Signal, capacity: u64) -> Option<&Threshold> {
         let of_signal = self.0.iter().filter(|(of, _)| *of == signal && capacity > 0);
-        let amounts = of_signal.map(|(_, threshold)| match threshold {
-            Threshold::Amount(amount) => *amount,
-            Threshold::Share(share) => {
+        of_signal.map(|(_, threshold)| threshold).min_by_key(|threshold| threshold.amount(capacity))
+    }
+}
+
+impl Threshold {
+    fn amount(&self, capacity: u64) -> u64 {
+        match self {
+            Self::Amount(amount, _) => *amount,
+            Self::Share(share) => {
                 (u128::from(capacity) * u128::from(*share) / 100_000).try_into().unwrap_or(0)
             }
-        });
-        amounts.min().unwrap_or(0)
+        }
     }
 }
 
@@ -85,7 +106,9 @@ fn parse(entry: &str) -> Result<(Signal, Threshold), String> {
         true if positive && quantity::units(&number) <= 100 => {
             Ok((*signal, Threshold::Share(unsigned(quantity::millis(&number)))))
         }
-        false if positive => Ok((*signal, Threshold::Amount(unsigned(quantity::units(&number))))),
+        false if positive => {
+            Ok((*signal, Threshold::Amount(unsigned(quantity::units(&number)), amount.to_owned())))
+        }
         _ => Err(format!("{amount:?} is neither a quantity such as 100Mi nor a share from 0% to 100%")),
     }
 }
