@@ -15,6 +15,11 @@ if [ ${#binaries[@]} = 0 ]; then
         command -v "${target/-unknown/}-gcc" >/dev/null || die "no C compiler: apt-get install gcc-${target/-unknown/}"
         command -v "qemu-${target%%-*}-static" >/dev/null || die "no emulator: apt-get install qemu-user-static"
     done
+    # For /version. An unpacked archive has no commit, also when it lies inside another repository.
+    if [ -z "${LITEK8S_GIT_COMMIT:-}" ] && git ls-files --error-unmatch Makefile >/dev/null 2>&1; then
+        LITEK8S_GIT_COMMIT=$(git describe --always --abbrev=64 --exclude='*' --dirty)
+        export LITEK8S_GIT_COMMIT
+    fi
     say "building the binary"
     cargo build --quiet --locked --release -p litek8s
     binaries=("$(scripts/target-dir.sh)/release/litek8s")

@@ -1,19 +1,37 @@
 //! What `/version` says: the Kubernetes version whose behaviour is served.
 
+use std::sync::OnceLock;
+
 use serde_json::{Value, json};
 
 /// Major and minor version of the Kubernetes API that is served.
 pub const KUBERNETES: (&str, &str) = ("1", "37");
 
+static COMMIT: OnceLock<&'static str> = OnceLock::new();
+
+/// Names the commit that the program was built from: its hash, with `-dirty` appended if files differed from it. Only the
+/// first call counts. It is no constant of this crate, which would then be compiled again for every commit.
+pub fn set_commit(commit: &'static str) {
+    COMMIT.get_or_init(|| commit);
+}
+
 /// The document at `/version`.
 pub fn document() -> Value {
+    document_of(COMMIT.get().copied().unwrap_or_default())
+}
+
+fn document_of(commit: &str) -> Value {
     let (major, minor) = KUBERNETES;
+    let (commit, tree_state) = match commit.strip_suffix("-dirty") {
+        Some(hash) => (hash, "dirty"),
+        None => (commit, if commit.is_empty() { "" } else { "clean" }),
+    };
     json!({
         "major": major,
         "minor": minor,
         "gitVersion": git_version(),
-        "gitCommit": "",
-        "gitTreeState": "",
+        "gitCommit": commit,
+        "gitTreeState": tree_state,
         "buildDate": "",
         "goVersion": "",
         "compiler": "rustc",
@@ -33,5 +51,20 @@ fn platform() -> &'static str {
         "x86_64" => "amd64",
         "aarch64" => "arm64",
         other => other,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_commit_is_a_bare_hash_and_an_unknown_one_claims_no_tree_state() {
+        for (given, commit, state) in
+            [("", "", ""), ("5fb55e", "5fb55e", "clean"), ("5fb55e-dirty", "5fb55e", "dirty")]
+        {
+            let document = document_of(given);
+            assert_eq!((&document["gitCommit"], &document["gitTreeState"]), (&json!(commit), &json!(state)));
+        }
     }
 }

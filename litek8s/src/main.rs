@@ -26,6 +26,8 @@ fn main() -> ExitCode {
     if let Some(code) = litek8s_runtime::supervisor::main() {
         return code;
     }
+    // scripts/dist.sh sets it.
+    litek8s_apiserver::version::set_commit(option_env!("LITEK8S_GIT_COMMIT").unwrap_or_default());
     // Installed before any use of TLS, so that all libraries find the same provider.
     if rustls::crypto::aws_lc_rs::default_provider().install_default().is_err() {
         return fail(&anyhow::anyhow!("a TLS provider was installed before"));
