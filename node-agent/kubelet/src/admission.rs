@@ -64,7 +64,11 @@ pub(crate) enum Verdict {
 }
 
 impl Room<'_> {
+    /// A pod that has started here was admitted then. It is seen again if a power cut has damaged its checkpoint.
     pub(crate) fn admit(&self, pod: &Pod) -> Verdict {
+        if has_started(pod) {
+            return Verdict::Admit;
+        }
         let demand = Demand::of(pod);
         let unfit = pod.spec.as_ref().and_then(|spec| self.unsuitable(spec, is_critical(pod)));
         match unfit.or_else(|| demand.misfit(&self.staying, self.allocatable)) {
@@ -111,6 +115,10 @@ impl Room<'_> {
             never.or_else(|| demand.misfit(&self.all, self.allocatable).map(|why| ("Deferred", why)))?;
         Some(Failure::new(reason, why.message))
     }
+}
+
+pub(crate) fn has_started(pod: &Pod) -> bool {
+    pod.status.as_ref().is_some_and(|status| status.start_time.is_some())
 }
 
 /// The pods of a DaemonSet do.
@@ -223,5 +231,15 @@ mod tests {
         let held = with_resources_of(&before, &after);
         assert!(is_resized(&before, &after) && !is_resized(&before, &held));
         assert_eq!(held.spec.unwrap().active_deadline_seconds, Some(5));
+    }
+
+    #[test]
+    fn a_pod_that_has_started_is_never_rejected() {
+        let mut pod = pod("2", json!({"nodeSelector": {"a": "c"}}));
+        with_room(Pressure { disk: true, ..Pressure::default() }, |room| {
+            assert_eq!(reason(room.admit(&pod)), "NodeAffinity");
+            pod.status = serde_json::from_value(json!({"startTime": "2026-01-02T03:04:05Z"})).unwrap();
+            assert_eq!(room.admit(&pod), Verdict::Admit);
+        });
     }
 }

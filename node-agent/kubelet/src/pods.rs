@@ -20,7 +20,7 @@ use litek8s_runtime::Sandbox;
 use tokio::sync::watch;
 use tokio::task::{JoinSet, spawn_blocking};
 
-use crate::admission::{Demand, Room, Verdict, is_resized, with_resources_of};
+use crate::admission::{Demand, Room, Verdict, has_started, is_resized, with_resources_of};
 use crate::eviction::Pressure;
 use crate::host::{Host, PODS, uid};
 use crate::worker::{Desired, Source, Worker};
@@ -256,10 +256,6 @@ impl Admitted {
 
 fn is_ending(pod: &Pod) -> bool {
     pod.metadata.deletion_timestamp.is_some() || is_terminal(pod)
-}
-
-fn has_started(pod: &Pod) -> bool {
-    pod.status.as_ref().is_some_and(|status| status.start_time.is_some())
 }
 
 fn reject(failure: Failure) -> Event {
