@@ -1,6 +1,7 @@
 //! Compares the state with the sandbox as it is: exits, a dead supervisor, and what an earlier agent left.
 
-use std::io::Read;
+use std::io::{self, Read, Seek, SeekFrom};
+use std::path::Path;
 
 use k8s_openapi::api::core::v1::Pod;
 use k8s_openapi::jiff::Timestamp;
@@ -85,10 +86,7 @@ impl Worker {
         let pod = &self.desired.pod;
         let limit = MESSAGE_BYTES.min(POD_MESSAGE_BYTES / container_count(pod).max(1));
         let file = config::termination_message_path(&self.host.pod_dir(uid(pod)), id);
-        let read = move || {
-            let mut bytes = Vec::new();
-            std::fs::File::open(file)?.take(limit as u64).read_to_end(&mut bytes).map(|_| bytes)
-        };
+        let read = move || read_message(&file);
         let mut bytes = tokio::task::spawn_blocking(read).await.ok().and_then(Result::ok).unwrap_or_default();
         let policy =
             litek8s_pod_worker::container(pod, name).and_then(|one| one.termination_message_policy.clone());
@@ -98,7 +96,7 @@ impl Worker {
                 .await
                 .unwrap_or_default();
         }
-        String::from_utf8_lossy(&bytes).into_owned()
+        text_within(&bytes, limit)
     }
 
     /// Ends the back-off of pulls if an image that the pod waits for has been imported.
@@ -123,5 +121,40 @@ impl Worker {
 }
 
 fn container_count(pod: &Pod) -> usize {
-    pod.spec.as_ref().map_or(0, |spec| spec.containers.len() + spec.init_containers.iter().flatten().count())
+    pod.spec.as_ref().map_or(0, |spec| {
+        let ephemeral = spec.ephemeral_containers.iter().flatten().count();
+        spec.containers.len() + spec.init_containers.iter().flatten().count() + ephemeral
+    })
+}
+
+/// The end of a termination message's file, which is where a program that logs into it says why it ended. Blocks.
+fn read_message(path: &Path) -> io::Result<Vec<u8>> {
+    let (mut file, mut bytes) = (std::fs::File::open(path)?, Vec::new());
+    let start = file.metadata()?.len().saturating_sub(MESSAGE_BYTES as u64);
+    file.seek(SeekFrom::Start(start))?;
+    file.take(MESSAGE_BYTES as u64).read_to_end(&mut bytes).map(|_| bytes)
+}
+
+/// It is cut as text, because the replacement of a byte that is not UTF-8 has three.
+fn text_within(bytes: &[u8], limit: usize) -> String {
+    let mut text = String::from_utf8_lossy(bytes).into_owned();
+    text.truncate(text.floor_char_boundary(limit));
+    text
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_termination_message_is_the_end_of_its_file_and_stays_within_its_limit() {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        for (written, read) in
+            [("done".to_owned(), "done".to_owned()), ("x".repeat(5000) + "why", "x".repeat(4093) + "why")]
+        {
+            std::fs::write(&file, written).unwrap();
+            assert_eq!(read_message(file.path()).unwrap(), read.as_bytes());
+        }
+        assert_eq!(text_within(&[0xff; MESSAGE_BYTES], MESSAGE_BYTES), "\u{fffd}".repeat(MESSAGE_BYTES / 3));
+    }
 }
