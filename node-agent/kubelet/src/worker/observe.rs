@@ -10,6 +10,7 @@ use litek8s_runtime::{ContainerId, SandboxStatus};
 
 use super::Worker;
 use crate::host::uid;
+use crate::volumes::image_volumes;
 use crate::{config, log_files};
 
 /// The most bytes of a termination message, and of all those of a pod.
@@ -111,8 +112,10 @@ impl Worker {
             let reason = container.state.as_ref().and_then(|state| state.waiting.as_ref()?.reason.as_deref());
             let spec = litek8s_pod_worker::container(&self.desired.pod, &container.name);
             let image = spec.as_ref().and_then(|spec| spec.image.as_deref());
+            let of_volumes = image_volumes(&self.desired.pod).into_iter();
+            let mut images = of_volumes.filter_map(|(_, source)| source.reference.as_deref()).chain(image);
             reason.is_some_and(|reason| reason.contains("Image"))
-                && image.is_some_and(|image| self.host.images.is_present(image))
+                && images.any(|image| self.host.images.is_present(image))
         });
         if arrived {
             self.handle(Event::Retry);

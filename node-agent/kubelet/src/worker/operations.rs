@@ -49,7 +49,7 @@ impl Operations {
             let path = format!("spec.volumes{{{name}}}");
             let image = self.ensure_image(reference, source.pull_policy.as_deref(), &path).await;
             let image = image.map_err(|error| {
-                Failure::new(MOUNT_ERROR, format!("volume {name:?}: {}: {}", error.reason, error.message))
+                Failure::new(&error.reason, format!("volume {name:?}: {}", error.message))
             })?;
             images.insert(name.to_owned(), image);
             let noted = note_volume_images(pod_dir.clone(), &images).await;

@@ -15,6 +15,8 @@ use crate::{Hook, PodState, ProbeKind, ProbeResult, Record};
 const BACKOFF_RESET: i64 = 600;
 /// For this many seconds the status has a pull's error, then `ImagePullBackOff`.
 const PULL_ERROR_SHOWN: i64 = 2;
+/// The reasons for which an image is missing.
+const IMAGE_ERRORS: [&str; 3] = ["ErrImagePull", "ErrImageNeverPull", "InvalidImageName"];
 
 /// The result of an action, or an observation. `container` is a name in the spec, `id` one run of it.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -122,12 +124,7 @@ impl PodState {
     /// Takes note of an event. One about a run that is no longer the newest is ignored.
     pub fn handle(&mut self, pod: &Pod, event: Event, now: Timestamp) {
         match event {
-            Event::VolumesReady(result) => {
-                if let Err(failure) = &result {
-                    self.warn(None, &failure.reason, Some(&failure.message));
-                }
-                self.transient.volumes.finish(result.map_err(|failure| failure.message), now);
-            }
+            Event::VolumesReady(result) => self.volumes_ready(result, now),
             Event::SandboxCreated(result) => self.sandbox_created(result, now),
             Event::SandboxLost => self.sandbox_lost(now),
             Event::ImagePulled { container, image, result } => {
@@ -203,6 +200,22 @@ impl PodState {
                 Failure::new("Terminated", "Pod was terminated in response to imminent node shutdown.");
             self.kill(pod, Kill { failure, max_grace_period: Some(seconds), disruption: true }, now);
         }
+    }
+
+    /// The image of a volume is waited for like that of a container: a registry is not asked every few seconds.
+    fn volumes_ready(&mut self, result: Result<(), Failure>, now: Timestamp) {
+        let mut pulls = self.transient.volumes.backoff;
+        self.transient.volumes.finish(result.clone().map_err(|failure| failure.message), now);
+        self.transient.volume_image = None;
+        let Err(failure) = result else { return };
+        if !IMAGE_ERRORS.contains(&failure.reason.as_str()) {
+            return self.warn(None, &failure.reason, Some(&failure.message));
+        }
+        self.warn(None, "FailedMount", Some(&failure.message));
+        pulls.fail(backoff::CONTAINER, now);
+        self.transient.volumes.backoff = pulls;
+        let show_backoff_at = (failure.reason == "ErrImagePull").then(|| after(now, PULL_ERROR_SHOWN));
+        self.transient.volume_image = Some((failure, show_backoff_at));
     }
 
     fn sandbox_created(&mut self, result: Result<Vec<IpAddr>, String>, now: Timestamp) {

@@ -29,6 +29,8 @@ pub struct PodState {
 #[derive(Debug, Clone, Default, PartialEq)]
 pub(crate) struct Transient {
     pub(crate) volumes: Operation,
+    /// Why a volume's image is missing, and when `ErrImagePull` gives way to `ImagePullBackOff`.
+    pub(crate) volume_image: Option<(Failure, Option<Timestamp>)>,
     pub(crate) sandbox: Operation,
     pub(crate) resize: Operation,
     /// The resources that the resize in flight applies.

@@ -174,7 +174,8 @@ impl PodState {
 
     fn why_waiting(&self, record: &ContainerRecord, initialized: bool) -> Failure {
         let transient = &self.transient;
-        transient.refusal.clone().or_else(|| record.waiting.clone()).unwrap_or_else(|| {
+        let of_volume = transient.volume_image.as_ref().map(|(failure, _)| failure);
+        transient.refusal.as_ref().or(record.waiting.as_ref()).or(of_volume).cloned().unwrap_or_else(|| {
             let error = transient.volumes.error.as_ref().or(transient.sandbox.error.as_ref());
             let reason = if initialized { "ContainerCreating" } else { "PodInitializing" };
             Failure::new(reason, error.cloned().unwrap_or_default())

@@ -6,7 +6,7 @@ use k8s_openapi::jiff::Timestamp;
 use crate::backoff::after;
 use crate::spec::{Member, Role, grace_period, members};
 use crate::state::{Operation, Step, Termination};
-use crate::{Action, Failure, Hook, Kill, Plan, PodState};
+use crate::{Action, Failure, Hook, Kill, Plan, PodState, Record};
 
 impl PodState {
     /// What to do now. The state then counts the actions as in flight.
@@ -99,6 +99,13 @@ impl PodState {
     fn set_up(&mut self, members: &[Member], plan: &mut Plan, now: Timestamp) {
         if !self.transient.volumes.done && self.transient.volumes.begin(plan, now) {
             plan.push(Action::SetUpVolumes);
+        }
+        if let Some((failure, show_backoff_at)) = &mut self.transient.volume_image
+            && show_backoff_at.take_if(|time| plan.is_due(*time, now)).is_some()
+        {
+            let message = format!("Back-off pulling image: {}: {}", failure.reason, failure.message);
+            plan.record(Record::normal(None, "BackOff", &message));
+            *failure = Failure::new("ImagePullBackOff", message);
         }
         let busy = self.transient.resize.in_flight || !self.is_stopped();
         if self.sandbox.is_none() && !busy && self.transient.sandbox.begin(plan, now) {

@@ -194,6 +194,10 @@ impl Node {
 
     fn execute(&mut self, action: Action) -> Option<Event> {
         match action {
+            Action::SetUpVolumes if self.failing.contains("pull volume") => {
+                self.note("pull volume");
+                Some(Event::VolumesReady(Err(Failure::new("ErrImagePull", "not found"))))
+            }
             Action::SetUpVolumes => {
                 let result = self.outcome("volumes")?;
                 Some(Event::VolumesReady(result.map_err(|error| Failure::new("FailedMount", error))))

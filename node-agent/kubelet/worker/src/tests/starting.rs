@@ -96,6 +96,20 @@ fn a_failing_pull_backs_off_holds_no_other_container_and_ends_with_an_import_or_
 }
 
 #[test]
+fn the_image_of_a_volume_has_the_reasons_and_the_back_off_of_a_pull() {
+    let mut node = Node::new(json!({"containers": [plain("app")]}));
+    node.failing.insert("pull volume".into());
+    node.sync();
+    assert_eq!(node.reason("app"), "ErrImagePull");
+    node.pass(35.0);
+    assert_eq!(node.reason("app"), "ImagePullBackOff");
+    assert_eq!(node.events[..2], ["FailedMount", "BackOff"]);
+    node.failing.clear();
+    node.handle(Event::Retry);
+    assert_eq!(node.journal(), ["0 pull volume", "10 pull volume", "30 pull volume", "35 start app"]);
+}
+
+#[test]
 fn what_is_missing_is_shown_and_waited_for() {
     for (failing, reason, event) in [
         ("volumes", "ContainerCreating", "FailedMount"),
