@@ -105,7 +105,7 @@ impl PodState {
         let (state, last_state) = self.states(member, record, initialized, runtime);
         let mounts = member.spec.volume_mounts.iter().flatten().map(|mount| {
             let read_only = mount.read_only.filter(|read_only| *read_only);
-            let recursive = mount.recursive_read_only.as_deref() == Some("Enabled");
+            let recursive = matches!(mount.recursive_read_only.as_deref(), Some("Enabled" | "IfPossible"));
             VolumeMountStatus {
                 name: mount.name.clone(),
                 mount_path: mount.mount_path.clone(),

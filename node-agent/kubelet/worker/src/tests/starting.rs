@@ -152,3 +152,13 @@ fn an_ephemeral_container_starts_beside_a_stuck_init_container_and_runs_once() {
     assert_eq!(node.journal(), ["0 start a", "0 start debug"]);
     assert_eq!(node.reason("debug"), "Error");
 }
+
+#[test]
+fn the_status_says_which_mounts_are_read_only_recursively() {
+    let mount = |mode| json!({"name": "v", "mountPath": "/v", "readOnly": true, "recursiveReadOnly": mode});
+    let mounts = ["Disabled", "IfPossible", "Enabled"].map(mount);
+    let node = Node::started(json!({"containers": [container("app", json!({"volumeMounts": mounts}))]}));
+    let shown = node.container("app").volume_mounts.iter().flatten();
+    let modes: Vec<_> = shown.filter_map(|mount| mount.recursive_read_only.as_deref()).collect();
+    assert_eq!(modes, ["Disabled", "Enabled", "Enabled"]);
+}
