@@ -24,6 +24,8 @@ use std::sync::LazyLock;
 use std::time::Duration;
 
 use k8s_openapi::api::core::v1::{Container, FileKeySelector, Pod, PodSpec};
+use kube::Resource;
+use litek8s_client::EventType;
 use litek8s_image::Image;
 use litek8s_podspec::Resources;
 use litek8s_runtime::{ContainerId, ContainerSpec};
@@ -110,13 +112,18 @@ pub async fn container(
     let (sources, services) =
         volumes.objects().environment(pod, &references).await.map_err(ConfigError::config)?;
     let (pod, container, image, context) = (pod.clone(), container.clone(), image.clone(), context.clone());
-    let mounted = volumes.mounted();
+    let (mounted, recorder) = (volumes.mounted(), volumes.client().recorder().clone());
     let configure = move |layout: &Layout| {
         let subject = Subject { pod: &pod, container: &container, context: &context };
         let variables = subject.variables(&sources, &services, &mounted).map_err(ConfigError::config)?;
         let mut spec = subject.process(&image, &variables, layout)?;
-        spec.mounts =
-            mounts::prepare(subject, &variables, &mounted, layout, &id).map_err(ConfigError::config)?;
+        let (resolv_conf, warnings) =
+            dns::resolv_conf(&pod, &context, &dns::HostResolver::read(&context.resolv_conf));
+        for message in warnings {
+            recorder.record(pod.object_ref(&()), EventType::Warning, "DNSConfigForming", message);
+        }
+        spec.mounts = mounts::prepare(subject, &variables, &mounted, layout, &id, resolv_conf)
+            .map_err(ConfigError::config)?;
         Ok(ContainerSpec { id, log_path, layers: image.layers.clone(), ..spec })
     };
     volumes.dir().run(configure).await

@@ -190,6 +190,10 @@ impl PodVolumes {
         Ok(())
     }
 
+    pub(crate) fn client(&self) -> &Client {
+        &self.client
+    }
+
     pub(crate) fn dir(&self) -> &PodDir {
         &self.dir
     }

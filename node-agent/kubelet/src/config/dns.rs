@@ -84,19 +84,33 @@ impl Resolver {
         }
     }
 
-    fn render(&self) -> String {
+    /// The file, and upstream's warning for each list that was cut.
+    fn render(&self) -> (String, Vec<String>) {
         let mut length = 0;
         let searches = distinct(&self.searches).take(MAX_SEARCHES.0).take_while(|domain| {
             length += domain.len() + 1;
             length <= MAX_SEARCHES.1 + 1
         });
+        let searches: Vec<_> = searches.collect();
+        let servers: Vec<_> = distinct(&self.nameservers).take(MAX_NAMESERVERS).collect();
+        let mut warnings = Vec::new();
+        if servers.len() < distinct(&self.nameservers).count() {
+            warnings.push(format!(
+                "Nameserver limits were exceeded, some nameservers have been omitted, the applied nameserver line is: {}",
+                servers.join(" ")
+            ));
+        }
+        if searches.len() < distinct(&self.searches).count() {
+            warnings.push(format!(
+                "Search Line limits were exceeded, some search paths have been omitted, the applied search line is: {}",
+                searches.join(" ")
+            ));
+        }
         let line =
             |key, words: &str| if words.is_empty() { String::new() } else { format!("{key} {words}\n") };
-        let mut text = line("search", &searches.collect::<Vec<_>>().join(" "));
-        text.extend(
-            distinct(&self.nameservers).take(MAX_NAMESERVERS).map(|server| line("nameserver", server)),
-        );
-        text + &line("options", &self.options.join(" "))
+        let mut text = line("search", &searches.join(" "));
+        text.extend(servers.iter().map(|server| line("nameserver", server)));
+        (text + &line("options", &self.options.join(" ")), warnings)
     }
 }
 
@@ -114,7 +128,8 @@ pub(crate) fn uses_cluster_dns(pod: &Pod) -> bool {
     policy == "ClusterFirstWithHostNet" || (policy == "ClusterFirst" && spec.host_network != Some(true))
 }
 
-pub(super) fn resolv_conf(pod: &Pod, context: &PodContext, host: &HostResolver) -> String {
+/// The file, and the messages of its `DNSConfigForming` events.
+pub(super) fn resolv_conf(pod: &Pod, context: &PodContext, host: &HostResolver) -> (String, Vec<String>) {
     let spec = pod_spec(pod);
     let host_network = spec.host_network == Some(true);
     let policy = spec.dns_policy.as_deref().unwrap_or("ClusterFirst");
@@ -147,7 +162,7 @@ mod tests {
     const CLUSTER: &str = "search ns.svc.cluster.local svc.cluster.local cluster.local lan\nnameserver 10.43.0.10\noptions ndots:5\n";
 
     fn render(spec: Value, context: &PodContext, own: &str) -> String {
-        resolv_conf(&pod(spec), context, &HostResolver { own: own.to_owned(), upstream: HOST.to_owned() })
+        resolv_conf(&pod(spec), context, &HostResolver { own: own.to_owned(), upstream: HOST.to_owned() }).0
     }
 
     #[test]
@@ -180,6 +195,23 @@ mod tests {
         assert_eq!(render(json!({"dnsPolicy": "Default", "dnsConfig": config}), &context(), HOST), expected);
     }
 
+    #[test]
+    fn what_is_beyond_a_limit_is_dropped_with_a_warning() {
+        let warnings = |servers: u8, searches: u8| {
+            let servers: Vec<_> = (1..=servers).map(|number| format!("192.0.2.{number}")).collect();
+            let searches: Vec<_> = (1..=searches).map(|number| format!("d{number}")).collect();
+            let pod = pod(
+                json!({"dnsPolicy": "None", "dnsConfig": {"nameservers": servers, "searches": searches}}),
+            );
+            resolv_conf(&pod, &context(), &HostResolver { own: String::new(), upstream: String::new() })
+                .1
+                .join("\n")
+        };
+        assert_eq!(warnings(3, 32), "");
+        assert!(warnings(4, 32).ends_with("the applied nameserver line is: 192.0.2.1 192.0.2.2 192.0.2.3"));
+        assert!(warnings(3, 33).starts_with("Search Line limits") && warnings(3, 33).ends_with(" d31 d32"));
+    }
+
     /// coredns/coredns#2087.
     #[test]
     fn only_the_host_network_gets_a_resolver_on_loopback() {
@@ -187,6 +219,6 @@ mod tests {
         assert_eq!(render(json!({}), &context, stub), "nameserver 192.0.2.53\n");
         assert_eq!(render(json!({"hostNetwork": true}), &context, stub), stub);
         let alone = HostResolver { own: "nameserver ::1".to_owned(), upstream: String::new() };
-        assert_eq!(resolv_conf(&pod(json!({})), &context, &alone), "");
+        assert_eq!(resolv_conf(&pod(json!({})), &context, &alone).0, "");
     }
 }

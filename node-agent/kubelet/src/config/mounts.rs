@@ -7,7 +7,6 @@ use k8s_openapi::api::core::v1::VolumeMount;
 use litek8s_runtime::{ContainerId, Mount, Propagation};
 use litek8s_volume::{directory, sub_path};
 
-use super::dns::{HostResolver, resolv_conf};
 use super::expansion::expand;
 use super::{Subject, Variables, hosts, termination_message_path};
 use crate::volumes::{Layout, MountedVolume};
@@ -19,6 +18,7 @@ pub(super) fn prepare(
     volumes: &BTreeMap<String, MountedVolume>,
     layout: &Layout,
     id: &ContainerId,
+    resolv_conf: String,
 ) -> Result<Vec<Mount>, String> {
     let container = &subject.container.name;
     let mut mounts = Vec::new();
@@ -46,7 +46,7 @@ pub(super) fn prepare(
         }
         mounts.push(mount);
     }
-    for file in own_files(subject, layout, id)? {
+    for file in own_files(subject, layout, id, resolv_conf)? {
         if !mounts.iter().any(|mount| Path::new(&mount.destination) == Path::new(&file.mount.destination)) {
             directory::write_file(&file.mount.source, file.content.as_bytes(), file.mode)
                 .map_err(|e| e.to_string())?;
@@ -109,7 +109,12 @@ struct OwnFile {
     mode: u32,
 }
 
-fn own_files(subject: Subject<'_>, layout: &Layout, id: &ContainerId) -> Result<Vec<OwnFile>, String> {
+fn own_files(
+    subject: Subject<'_>,
+    layout: &Layout,
+    id: &ContainerId,
+    resolv_conf: String,
+) -> Result<Vec<OwnFile>, String> {
     let Subject { pod, container, context } = subject;
     let read_only =
         container.security_context.as_ref().and_then(|own| own.read_only_root_filesystem) == Some(true);
@@ -121,7 +126,7 @@ fn own_files(subject: Subject<'_>, layout: &Layout, id: &ContainerId) -> Result<
     let mut files = vec![
         etc("hosts", hosts::hosts_file(pod, context, &String::from_utf8_lossy(&of_host))),
         etc("hostname", hosts::kernel_hostname(pod, context)? + "\n"),
-        etc("resolv.conf", resolv_conf(pod, context, &HostResolver::read(&context.resolv_conf))),
+        etc("resolv.conf", resolv_conf),
     ];
     if let Some(path) = container.termination_message_path.as_deref().filter(|path| !path.is_empty()) {
         let (source, destination) = (termination_message_path(&layout.0, id), in_container(path));
