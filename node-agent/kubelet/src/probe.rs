@@ -4,15 +4,20 @@ mod grpc;
 mod http;
 
 use std::net::IpAddr;
+use std::sync::Arc;
 use std::time::Duration;
 
 use k8s_openapi::api::core::v1::{Container, ExecAction, HTTPGetAction};
 use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
+use litek8s_daemon::pki::AnyCertificate;
 use litek8s_pod_worker::{Hook, ProbeKind, ProbeResult};
 use litek8s_runtime::{ContainerId, RuntimeError, Sandbox};
+use rustls::pki_types::ServerName;
 use tokio::net::TcpStream;
+use tokio_rustls::TlsConnector;
 
 use crate::config;
+use crate::streams::Connection;
 
 /// A hook has no time limit of its own: it is cancelled when its container exits.
 const HOOK_TIMEOUT: Duration = Duration::from_secs(365 * 24 * 3600);
@@ -52,7 +57,7 @@ impl Target<'_> {
                 self.endpoint(action.host.as_deref(), &action.port)?.connect().await.map(|_| None)
             } else if let Some(action) = &probe.grpc {
                 let endpoint = self.endpoint(None, &IntOrString::Int(action.port))?;
-                grpc::check(&endpoint, action.service.as_deref().unwrap_or_default()).await.map(|()| None)
+                grpc::check(&endpoint, action).await.map(|()| None)
             } else {
                 Err("the probe has no handler".to_owned())
             }
@@ -130,6 +135,22 @@ impl Endpoint {
         let stream = stream.map_err(|error| format!("dial tcp {self}: connect: {error}"))?;
         let _ = stream.set_nodelay(true);
         Ok(stream)
+    }
+
+    /// A connection for HTTP. With `tls`, any certificate will do.
+    async fn open(&self, tls: bool, http2: bool) -> anyhow::Result<Box<dyn Connection>> {
+        let stream = self.connect().await.map_err(anyhow::Error::msg)?;
+        if !tls {
+            return Ok(Box::new(stream));
+        }
+        let provider = Arc::new(rustls::crypto::aws_lc_rs::default_provider());
+        let verifier = Arc::new(AnyCertificate(provider.signature_verification_algorithms));
+        let config =
+            rustls::ClientConfig::builder_with_provider(provider).with_safe_default_protocol_versions()?;
+        let mut config = config.dangerous().with_custom_certificate_verifier(verifier).with_no_client_auth();
+        config.alpn_protocols.extend(http2.then(|| b"h2".to_vec()));
+        let name = ServerName::try_from(self.host.clone())?;
+        Ok(Box::new(TlsConnector::from(Arc::new(config)).connect(name, stream).await?))
     }
 }
 

@@ -1,10 +1,11 @@
-//! `grpc`: one call of `grpc.health.v1.Health/Check` over HTTP/2 without TLS. Its two messages have one field each.
+//! `grpc`: one call of `grpc.health.v1.Health/Check` over HTTP/2. Its two messages have one field each.
 
 use bytes::Bytes;
 use http::header::{CONTENT_TYPE, TE};
 use http::{HeaderMap, Request};
 use http_body_util::{BodyExt, Full, Limited};
 use hyper_util::rt::{TokioExecutor, TokioIo};
+use k8s_openapi::api::core::v1::GRPCAction;
 
 use super::Endpoint;
 use super::http::beside;
@@ -19,9 +20,8 @@ const STATUSES: [&str; 4] = ["UNKNOWN", "SERVING", "NOT_SERVING", "SERVICE_UNKNO
 const STRING_1: u8 = 0x0a;
 const VARINT_1: u8 = 0x08;
 
-pub(super) async fn check(endpoint: &Endpoint, service: &str) -> Result<(), String> {
-    let answer =
-        call(endpoint, service).await.map_err(|error| format!("health rpc probe failed: {error}"))?;
+pub(super) async fn check(endpoint: &Endpoint, action: &GRPCAction) -> Result<(), String> {
+    let answer = call(endpoint, action).await.map_err(|error| format!("health rpc probe failed: {error}"))?;
     let status = match answer.get(PREFIX_BYTES..) {
         Some([VARINT_1, status, ..]) => STATUSES.get(usize::from(*status)).copied(),
         _ => None,
@@ -32,12 +32,15 @@ pub(super) async fn check(endpoint: &Endpoint, service: &str) -> Result<(), Stri
     }
 }
 
-async fn call(endpoint: &Endpoint, service: &str) -> anyhow::Result<Bytes> {
-    let request = Request::post(format!("http://{endpoint}/grpc.health.v1.Health/Check"))
+async fn call(endpoint: &Endpoint, action: &GRPCAction) -> anyhow::Result<Bytes> {
+    let (service, tls) =
+        (action.service.as_deref().unwrap_or_default(), action.mode.as_deref() == Some("TLS"));
+    let scheme = if tls { "https" } else { "http" };
+    let request = Request::post(format!("{scheme}://{endpoint}/grpc.health.v1.Health/Check"))
         .header(CONTENT_TYPE, "application/grpc")
         .header(TE, "trailers")
         .body(Full::new(Bytes::from(encode(service)?)))?;
-    let io = TokioIo::new(endpoint.connect().await.map_err(anyhow::Error::msg)?);
+    let io = TokioIo::new(endpoint.open(tls, true).await?);
     let (mut sender, connection) = hyper::client::conn::http2::handshake(TokioExecutor::new(), io).await?;
     let exchange = async {
         let (head, body) = sender.send_request(request).await?.into_parts();

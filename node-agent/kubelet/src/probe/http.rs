@@ -1,19 +1,14 @@
 //! `httpGet`: one connection for each request, no proxy, no check of the certificate, redirects on the same host only.
 
-use std::sync::Arc;
-
 use bytes::Bytes;
 use http::header::{ACCEPT, CONNECTION, HOST, LOCATION, USER_AGENT};
-use http::{HeaderMap, HeaderName, HeaderValue, Request, StatusCode, Uri};
+use http::{HeaderMap, HeaderName, HeaderValue, Request, Response, StatusCode, Uri};
 use http_body_util::{BodyExt, Empty};
-use hyper_util::rt::TokioIo;
+use hyper::body::Incoming;
+use hyper_util::rt::{TokioExecutor, TokioIo};
 use k8s_openapi::api::core::v1::HTTPGetAction;
-use litek8s_daemon::pki::AnyCertificate;
-use rustls::pki_types::ServerName;
-use tokio_rustls::TlsConnector;
 
 use super::Endpoint;
-use crate::streams::Connection;
 
 /// The most bytes of a body that are read.
 const BODY_BYTES: usize = 10 * 1024;
@@ -30,6 +25,18 @@ pub(super) struct Answer {
 }
 
 impl Answer {
+    async fn read(response: Response<Incoming>) -> anyhow::Result<Self> {
+        let ((head, mut rest), mut body) = (response.into_parts(), Vec::new());
+        while body.len() < BODY_BYTES
+            && let Some(frame) = rest.frame().await
+        {
+            body.extend_from_slice(&frame?.into_data().unwrap_or_default());
+        }
+        body.truncate(BODY_BYTES);
+        let location = head.headers.get(LOCATION).and_then(|value| value.to_str().ok());
+        Ok(Self { status: head.status, location: location.map(str::to_owned), body })
+    }
+
     /// A redirect that was not followed succeeds with a warning. That has the body only if the answer is the pod's own:
     /// a probe with a `host` could otherwise show a pod's author what only the node may read.
     pub(super) fn into_result(self, is_own: bool) -> Result<Option<String>, String> {
@@ -56,9 +63,9 @@ pub(super) async fn get(endpoint: Endpoint, action: &HTTPGetAction, agent: &str)
     let path = action.path.as_deref().unwrap_or_default();
     let path = format!("/{}", path.strip_prefix('/').unwrap_or(path)).replace(' ', "%20");
     let mut url = Url { tls: action.scheme.as_deref() == Some("HTTPS"), endpoint, path };
-    let headers = headers(action, agent)?;
+    let (headers, http2) = (headers(action, agent)?, action.protocol.as_deref() == Some("HTTP2"));
     for _ in 0..=MAX_REDIRECTS {
-        let answer = url.request(&headers).await.map_err(|error| format!("Get \"{url}\": {error}"))?;
+        let answer = url.request(&headers, http2).await.map_err(|error| format!("Get \"{url}\": {error}"))?;
         let location = answer.location.as_deref().filter(|_| answer.status.is_redirection());
         let next = location.and_then(|location| url.join(location));
         match next.filter(|next| next.endpoint.host == url.endpoint.host) {
@@ -84,45 +91,28 @@ fn headers(action: &HTTPGetAction, agent: &str) -> Result<HeaderMap, String> {
             headers.remove(name);
         }
     }
-    headers.insert(CONNECTION, HeaderValue::from_static("close"));
     Ok(headers)
 }
 
 impl Url {
-    async fn request(&self, headers: &HeaderMap) -> anyhow::Result<Answer> {
+    async fn request(&self, headers: &HeaderMap, http2: bool) -> anyhow::Result<Answer> {
         let mut request = Request::get(&self.path).body(Empty::<Bytes>::new())?;
         *request.headers_mut() = headers.clone();
         request.headers_mut().entry(HOST).or_insert(self.endpoint.to_string().try_into()?);
-        let io = TokioIo::new(self.connect().await?);
+        let io = TokioIo::new(self.endpoint.open(self.tls, http2).await?);
+        if http2 {
+            // HTTP/2 has the host in the URI.
+            let host = request.headers_mut().remove(HOST).unwrap_or(HeaderValue::from_static(""));
+            *request.uri_mut() = format!("{}://{}{}", self.scheme(), host.to_str()?, self.path).parse()?;
+            let (mut sender, connection) =
+                hyper::client::conn::http2::handshake(TokioExecutor::new(), io).await?;
+            return beside(connection, async { Answer::read(sender.send_request(request).await?).await })
+                .await;
+        }
+        request.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
         let (mut sender, connection) =
             hyper::client::conn::http1::Builder::new().title_case_headers(true).handshake(io).await?;
-        let exchange = async {
-            let (head, mut body) = sender.send_request(request).await?.into_parts();
-            let mut read = Vec::new();
-            while read.len() < BODY_BYTES
-                && let Some(frame) = body.frame().await
-            {
-                read.extend_from_slice(&frame?.into_data().unwrap_or_default());
-            }
-            read.truncate(BODY_BYTES);
-            let location = head.headers.get(LOCATION).and_then(|value| value.to_str().ok());
-            Ok(Answer { status: head.status, location: location.map(str::to_owned), body: read })
-        };
-        beside(connection, exchange).await
-    }
-
-    async fn connect(&self) -> anyhow::Result<Box<dyn Connection>> {
-        let stream = self.endpoint.connect().await.map_err(anyhow::Error::msg)?;
-        if !self.tls {
-            return Ok(Box::new(stream));
-        }
-        let provider = Arc::new(rustls::crypto::aws_lc_rs::default_provider());
-        let verifier = Arc::new(AnyCertificate(provider.signature_verification_algorithms));
-        let config =
-            rustls::ClientConfig::builder_with_provider(provider).with_safe_default_protocol_versions()?;
-        let config = config.dangerous().with_custom_certificate_verifier(verifier).with_no_client_auth();
-        let name = ServerName::try_from(self.endpoint.host.clone())?;
-        Ok(Box::new(TlsConnector::from(Arc::new(config)).connect(name, stream).await?))
+        beside(connection, async { Answer::read(sender.send_request(request).await?).await }).await
     }
 
     /// Where a `Location` leads from here.

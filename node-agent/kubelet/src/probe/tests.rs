@@ -1,15 +1,19 @@
 //! Probes against servers on loopback.
 
 use std::convert::Infallible;
+use std::time::SystemTime;
 
-use ::http::{HeaderMap, Request, Response};
+use ::http::{HeaderMap, Request, Response, Version};
 use bytes::Bytes;
 use http_body_util::combinators::BoxBody;
 use http_body_util::{BodyExt, Full};
 use hyper::body::Incoming;
 use hyper_util::rt::{TokioExecutor, TokioIo};
+use litek8s_daemon::pki::{Authority, Leaf, Usage};
+use litek8s_daemon::tls::ServingCertificate;
 use serde_json::{Value, json};
 use tokio::net::TcpListener;
+use tokio_rustls::TlsAcceptor;
 
 use super::*;
 
@@ -28,6 +32,7 @@ async fn answer(request: Request<Incoming>) -> Result<Response<BoxBody<Bytes, In
         }
         "/ok" if header("user-agent").unwrap().starts_with("kube-probe/") => respond(200),
         "/host" if header("host") == Some("shop.example") && header("accept").is_none() => respond(200),
+        "/h2" if head.version == Version::HTTP_2 && head.uri.host() == Some("shop.example") => respond(200),
         "/a/local" => respond(302).header("location", "broken"),
         "/foreign" => respond(302).header("location", "http://127.0.0.2:1/"),
         "/loop" => respond(302).header("location", "/loop"),
@@ -38,19 +43,44 @@ async fn answer(request: Request<Incoming>) -> Result<Response<BoxBody<Bytes, In
 }
 
 async fn serve() -> u16 {
+    serve_with(None).await
+}
+
+async fn serve_with(tls: Option<TlsAcceptor>) -> u16 {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let port = listener.local_addr().unwrap().port();
     tokio::spawn(async move {
         while let Ok((stream, _)) = listener.accept().await {
+            let tls = tls.clone();
             tokio::spawn(async move {
+                let stream: Box<dyn Connection> = match tls {
+                    Some(tls) => Box::new(tls.accept(stream).await.ok()?),
+                    None => Box::new(stream),
+                };
                 let builder = hyper_util::server::conn::auto::Builder::new(TokioExecutor::new());
-                drop(
-                    builder.serve_connection(TokioIo::new(stream), hyper::service::service_fn(answer)).await,
-                );
+                builder.serve_connection(TokioIo::new(stream), hyper::service::service_fn(answer)).await.ok()
             });
         }
     });
     port
+}
+
+/// With a certificate for another name, by an unknown authority.
+fn acceptor() -> TlsAcceptor {
+    let (directory, now) = (tempfile::tempdir().unwrap(), SystemTime::now());
+    let leaf = Leaf {
+        common_name: "shop".to_owned(),
+        organizations: Vec::new(),
+        hostnames: vec!["shop.example".to_owned()],
+        addresses: Vec::new(),
+        usage: Usage::Peer,
+        life: Duration::from_secs(3600),
+    };
+    let identity = Authority::open(directory.path(), "ca", now).unwrap().issue(&leaf, now).unwrap();
+    let provider = Arc::new(rustls::crypto::aws_lc_rs::default_provider());
+    let config = rustls::ServerConfig::builder_with_provider(provider).with_safe_default_protocol_versions();
+    let certificate = Arc::new(ServingCertificate::new(&identity).unwrap());
+    TlsAcceptor::from(Arc::new(config.unwrap().with_no_client_auth().with_cert_resolver(certificate)))
 }
 
 /// The probe's complaint, or its warning after `ok, `, or `ok`.
@@ -108,4 +138,18 @@ async fn tcp_and_grpc_probes_tell_healthy_from_not() {
     assert_eq!(probe(port, json!({"grpc": {"port": port}})).await, "ok");
     let said = probe(port, json!({"grpc": {"port": port, "service": "db"}})).await;
     assert_eq!(said, "service unhealthy (responded with \"NOT_SERVING\")");
+}
+
+#[tokio::test]
+async fn probes_speak_tls_and_http_2_when_they_are_told_to() {
+    let (plain, tls) = (serve().await, serve_with(Some(acceptor())).await);
+    assert_eq!(probe(tls, json!({"httpGet": {"scheme": "HTTPS", "path": "/ok", "port": tls}})).await, "ok");
+    assert_eq!(probe(tls, json!({"grpc": {"port": tls, "mode": "TLS"}})).await, "ok");
+    let said = probe(tls, json!({"grpc": {"port": tls}})).await;
+    assert!(said.starts_with("health rpc probe failed"), "{said}");
+    let headers = json!([{"name": "Host", "value": "shop.example"}]);
+    for (protocol, expected) in [("HTTP2", "ok"), ("HTTP1", "HTTP probe failed with statuscode: 500")] {
+        let action = json!({"path": "/h2", "port": plain, "protocol": protocol, "httpHeaders": headers});
+        assert_eq!(probe(plain, json!({"httpGet": action})).await, expected);
+    }
 }
