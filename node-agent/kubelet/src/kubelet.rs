@@ -99,6 +99,9 @@ impl Kubelet {
         let (pressure, mut pressures) = watch::channel(Pressure::default());
         let (host, pods) = self.start(&pressures).await;
         tracing::info!(runtime = host.runtime.version(), "running pods");
+        if let Err(error) = machine::lower_oom_score(Path::new("/proc/self/oom_score_adj")) {
+            tracing::debug!(%error, "failed to lower the agent's OOM score, keeping it");
+        }
         self.lookup.host.get_or_init(|| host.clone());
         let (sampler, thresholds) = (self.lookup.sampler.clone(), self.config.options.eviction_hard.clone());
         let eviction = Eviction { host: host.clone(), sampler, thresholds, pressure };

@@ -5,6 +5,9 @@ use std::path::Path;
 
 use litek8s_podspec::{CPU, EPHEMERAL_STORAGE, MEMORY, PODS, Resources};
 
+/// The kubelet's OOM score, below that of every pod: the agent is what evicts them.
+const OOM_SCORE_ADJ: &str = "-999";
+
 /// A total, and what is left of it.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(crate) struct Supply {
@@ -50,10 +53,30 @@ pub(crate) fn pids() -> Option<Supply> {
     Some(Supply { capacity, available: capacity.saturating_sub(used) })
 }
 
+/// Writes the agent's OOM score to `file`, unless it was started with one. Without `CAP_SYS_RESOURCE` the kernel refuses.
+pub(crate) fn lower_oom_score(file: &Path) -> io::Result<()> {
+    if std::fs::read_to_string(file)?.trim() == "0" { std::fs::write(file, OOM_SCORE_ADJ) } else { Ok(()) }
+}
+
 pub(crate) fn signed(amount: u64) -> i64 {
     amount.try_into().unwrap_or(i64::MAX)
 }
 
 pub(crate) fn unsigned(amount: i64) -> u64 {
     amount.try_into().unwrap_or(0)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_oom_score_is_lowered_unless_one_was_chosen() {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        for (before, after) in [("0\n", "-999"), ("-500\n", "-500\n")] {
+            std::fs::write(&file, before).unwrap();
+            lower_oom_score(file.path()).unwrap();
+            assert_eq!(std::fs::read_to_string(&file).unwrap(), after);
+        }
+    }
 }
