@@ -15,12 +15,16 @@ use litek8s_runtime::{ContainerId, RuntimeError, Sandbox};
 use rustls::pki_types::ServerName;
 use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
+use tokio_rustls::client::TlsStream;
+use tokio_util::either::Either;
 
 use crate::config;
-use crate::streams::Connection;
 
 /// A hook has no time limit of its own: it is cancelled when its container exits.
 const HOOK_TIMEOUT: Duration = Duration::from_secs(365 * 24 * 3600);
+
+/// No trait object: with one, the compiler cannot tell that hyper's HTTP/2 handshake is `Send`.
+type Connection = Either<TcpStream, Box<TlsStream<TcpStream>>>;
 
 /// A running container.
 pub(crate) struct Target<'a> {
@@ -138,10 +142,10 @@ impl Endpoint {
     }
 
     /// A connection for HTTP. With `tls`, any certificate will do.
-    async fn open(&self, tls: bool, http2: bool) -> anyhow::Result<Box<dyn Connection>> {
+    async fn open(&self, tls: bool, http2: bool) -> anyhow::Result<Connection> {
         let stream = self.connect().await.map_err(anyhow::Error::msg)?;
         if !tls {
-            return Ok(Box::new(stream));
+            return Ok(Either::Left(stream));
         }
         let provider = Arc::new(rustls::crypto::aws_lc_rs::default_provider());
         let verifier = Arc::new(AnyCertificate(provider.signature_verification_algorithms));
@@ -150,7 +154,7 @@ impl Endpoint {
         let mut config = config.dangerous().with_custom_certificate_verifier(verifier).with_no_client_auth();
         config.alpn_protocols.extend(http2.then(|| b"h2".to_vec()));
         let name = ServerName::try_from(self.host.clone())?;
-        Ok(Box::new(TlsConnector::from(Arc::new(config)).connect(name, stream).await?))
+        Ok(Either::Right(Box::new(TlsConnector::from(Arc::new(config)).connect(name, stream).await?)))
     }
 }
 

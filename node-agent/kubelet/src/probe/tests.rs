@@ -53,9 +53,9 @@ async fn serve_with(tls: Option<TlsAcceptor>) -> u16 {
         while let Ok((stream, _)) = listener.accept().await {
             let tls = tls.clone();
             tokio::spawn(async move {
-                let stream: Box<dyn Connection> = match tls {
-                    Some(tls) => Box::new(tls.accept(stream).await.ok()?),
-                    None => Box::new(stream),
+                let stream = match tls {
+                    Some(tls) => Either::Right(tls.accept(stream).await.ok()?),
+                    None => Either::Left(stream),
                 };
                 let builder = hyper_util::server::conn::auto::Builder::new(TokioExecutor::new());
                 builder.serve_connection(TokioIo::new(stream), hyper::service::service_fn(answer)).await.ok()
