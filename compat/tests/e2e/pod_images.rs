@@ -187,16 +187,17 @@ async fn an_import_starts_the_waiting_pod_and_no_removal_takes_its_files() -> Re
     image(&cluster, &["remove", "localhost/redis:debian"], true)?;
     await_node_image(&cluster, "localhost/redis:debian", false)?;
 
-    image(&cluster, &["import", "--tag", "data:1", &tool("images/redis.tar")?.display().to_string()], true)?;
     let mounts = [json!({"name": "data", "mountPath": "/data"})];
     let spec = json!({
         "nodeName": NODE.to_string(),
         "containers": [{"name": "main", "image": "app:1", "command": ["sleep", "600"], "volumeMounts": mounts}],
-        "volumes": [{"name": "data", "image": {"reference": "data:1"}}],
+        "volumes": [{"name": "data", "image": {"reference": "data:1", "pullPolicy": "Never"}}],
         "terminationGracePeriodSeconds": 1,
     });
     let pod = json!({"apiVersion": "v1", "kind": "Pod", "metadata": {"name": "mounting"}, "spec": spec});
     cluster.kubectl.apply(&pod.to_string())?;
+    await_state(&cluster, "mounting", &["ErrImageNeverPull"])?;
+    image(&cluster, &["import", "--tag", "data:1", &tool("images/redis.tar")?.display().to_string()], true)?;
     await_state(&cluster, "mounting", &["Running"])?;
 
     cluster.lab.kill(Role::Agent, &NODE)?;

@@ -57,6 +57,7 @@ async fn sample_on(name: &str, runtime: Runtime) -> Result<()> {
             ("attach", streams::attach),
             ("port-forward", streams::port_forward),
             ("gRPC probe", handlers::a_grpc_probe_follows_the_serving_status),
+            ("warnings", handlers::a_foreign_redirect_and_a_dropped_name_server_are_events),
             ("HTTP hook", handlers::an_http_hook_comes_before_the_stop_signal),
             ("matchLabelKeys", label_keys::a_new_revision_gets_a_pod_on_each_node),
             ("top", top_shows_each_pod),

@@ -33,6 +33,8 @@ async fn disk_pressure_evicts_the_pod_that_exceeds_its_request() -> Result<()> {
     let (mut modest, mut critical) = (writer("modest", 12), writer("critical", 12));
     modest["spec"]["containers"][0]["resources"] = json!({"requests": {"ephemeral-storage": "16Mi"}});
     critical["spec"]["priorityClassName"] = json!("system-node-critical");
+    critical["spec"]["containers"][0]["readinessProbe"] = json!({"exec": {"command": ["test", "-e", "/dev/shm/ready"]},
+        "periodSeconds": 1, "timeoutSeconds": 30});
     start(&cluster, &[modest, critical, writer("victim", 8)])?;
     await_pressure(&cluster, DISK_PRESSURE, "False ")?;
 
@@ -58,7 +60,28 @@ async fn disk_pressure_evicts_the_pod_that_exceeds_its_request() -> Result<()> {
         spared.await_value("{.status.phase} {..restartCount}", "Running 0")?;
         spared.await_output("stat -c %s /data/file", &format!("{}\n", 12 << 20))?;
     }
+    cluster.pod("node-1").await_event("EvictionThresholdMet", "Attempting to reclaim ephemeral-storage")?;
+    commands_run_on_a_full_disk(&cluster, &state).context("a full disk")?;
     cluster.passed()
+}
+
+/// Only the pod `critical` is left, so that no eviction frees a block.
+fn commands_run_on_a_full_disk(cluster: &Cluster, state: &str) -> Result<()> {
+    cluster.kubectl.ok(&["delete", "pod/modest", "pod/victim", "pod/bound", "--timeout=90s"])?;
+    eventually("the end of the other pods' files", || {
+        let pods = on_node(cluster, &format!("ls {state}/pods"))?;
+        ensure!(pods.lines().count() == 1, "{pods}");
+        Ok(())
+    })?;
+    on_node(cluster, &format!("! cat /dev/zero >>{state}/ballast"))?;
+    let pod = cluster.pod("critical");
+    pod.shell("touch /dev/shm/ready")?;
+    pod.await_ready()?;
+    let bytes = available(cluster, state)?;
+    ensure!(bytes == 0, "{bytes} bytes are available");
+    pod.shell("rm /data/file")?;
+    ensure!(available(cluster, state)? > 8 << 20, "the pod's file still takes its space");
+    Ok(())
 }
 
 /// The inodes run out while the agent is away, so it has to measure pods that it has only just adopted.

@@ -1,4 +1,4 @@
-//! A gRPC probe and an HTTP hook, with nginx at the other end.
+//! A gRPC probe, a redirected one and an HTTP hook, with nginx at the other end.
 
 use anyhow::{Result, ensure};
 use litek8s_compat::{Cluster, eventually};
@@ -26,6 +26,7 @@ data:
         location = /health { internal; root /tmp; default_type application/grpc; add_trailer grpc-status 0; }
       }
       server { listen 8080; access_log /out/hooks hook; return 204; }
+      server { listen 8081; access_log off; return 302 http://elsewhere.invalid/; }
     }
 ---
 apiVersion: v1
@@ -33,11 +34,13 @@ kind: Pod
 metadata: {name: handlers}
 spec:
   nodeName: node-1
+  dnsConfig: {nameservers: [192.0.2.1, 192.0.2.2, 192.0.2.3]}
   containers:
     - name: nginx
       image: localhost/nginx:debian
       ports: [{name: hooks, containerPort: 8080}]
       readinessProbe: {grpc: {port: 9000}, periodSeconds: 1, timeoutSeconds: 30, failureThreshold: 1}
+      livenessProbe: {httpGet: {port: 8081}, periodSeconds: 2, timeoutSeconds: 30, failureThreshold: 90}
       lifecycle: {preStop: {httpGet: {port: hooks, path: /drain, httpHeaders: [{name: X-Reason, value: stop}]}}}
       volumeMounts: [{name: config, mountPath: /etc/nginx}, {name: out, mountPath: /out}]
   volumes:
@@ -59,6 +62,16 @@ pub(super) fn a_grpc_probe_follows_the_serving_status(cluster: &Cluster) -> Resu
         "Unhealthy",
         r#"Readiness probe failed: service unhealthy (responded with "NOT_SERVING")"#,
     )
+}
+
+/// The cluster's name server is the first of four.
+pub(super) fn a_foreign_redirect_and_a_dropped_name_server_are_events(cluster: &Cluster) -> Result<()> {
+    let pod = cluster.pod("handlers");
+    pod.await_event(
+        "ProbeWarning",
+        "Liveness probe warning: Probe terminated redirects, Response body: <html>",
+    )?;
+    pod.await_event("DNSConfigForming", "Nameserver limits were exceeded")
 }
 
 /// After its stop signal, nginx would accept no request.
