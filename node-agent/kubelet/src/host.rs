@@ -15,6 +15,7 @@ use crate::config::PodContext;
 use crate::images::Images;
 use crate::objects::Objects;
 use crate::table::PodTable;
+use crate::worker::StartQueue;
 use crate::{ClusterDns, PodNetwork};
 
 /// The directory in the agent's state directory that has one directory for each pod, named by its UID.
@@ -29,6 +30,7 @@ pub(crate) struct Host {
     pub(crate) network: Arc<dyn PodNetwork>,
     pub(crate) dns: ClusterDns,
     pub(crate) table: PodTable,
+    pub(crate) starts: StartQueue,
     pub(crate) state_dir: PathBuf,
     /// The node's internal addresses.
     pub(crate) ips: watch::Receiver<Vec<IpAddr>>,

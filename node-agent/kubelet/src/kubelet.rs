@@ -1,6 +1,7 @@
 //! Starts the kubelet's parts once the node has a container runtime, and says in the Node what it can run.
 
 use std::net::IpAddr;
+use std::num::NonZeroUsize;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
@@ -26,6 +27,7 @@ use crate::pods::Pods;
 use crate::streams::{Containers, PodStreams};
 use crate::table::PodTable;
 use crate::volumes::PROJECTED;
+use crate::worker::StartQueue;
 use crate::{ClusterDns, Options, PodNetwork, RuntimeOption, checkpoint, log_files, shutdown, volumes};
 
 /// The name of the kubelet's part of the Node's status.
@@ -198,6 +200,7 @@ impl Kubelet {
             objects,
             network,
             table,
+            starts: StartQueue::new(std::thread::available_parallelism().unwrap_or(NonZeroUsize::MIN)),
             state_dir,
             context,
         })

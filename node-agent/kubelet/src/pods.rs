@@ -254,7 +254,7 @@ impl Admitted {
     }
 }
 
-fn is_ending(pod: &Pod) -> bool {
+pub(crate) fn is_ending(pod: &Pod) -> bool {
     pod.metadata.deletion_timestamp.is_some() || is_terminal(pod)
 }
 

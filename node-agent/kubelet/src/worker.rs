@@ -6,6 +6,7 @@
 mod actions;
 mod observe;
 mod operations;
+mod start_queue;
 mod status_patch;
 mod status_writer;
 
@@ -18,7 +19,7 @@ use k8s_openapi::jiff::Timestamp;
 use litek8s_image::Image;
 use litek8s_pod_worker::{Event, PodState, ResizePending, StatusContext};
 use litek8s_runtime::{Sandbox, SandboxStatus};
-use tokio::sync::{Mutex, mpsc, watch};
+use tokio::sync::{Mutex, OwnedSemaphorePermit, mpsc, watch};
 use tokio::task::{AbortHandle, JoinSet, spawn_blocking};
 
 use crate::checkpoint::{self, Checkpoint};
@@ -27,6 +28,7 @@ use crate::host::{Host, name, namespace, uid};
 use crate::table::{ContainerView, PodView, Progress};
 use crate::volumes::PodVolumes;
 use actions::{Done, TaskKey};
+pub(crate) use start_queue::StartQueue;
 use status_writer::Report;
 
 /// What a pod is to be.
@@ -126,11 +128,14 @@ impl Worker {
 
     /// Runs until the pod is gone from the API and from the node.
     pub(crate) async fn run(mut self, mut desired: watch::Receiver<Desired>) {
-        let (reports, to_write) = watch::channel(None);
+        let slot = self.wait_for_turn(&mut desired).await;
+        let (reports, mut to_write) = watch::channel(None);
         let had_address = self.desired.pod.status.as_ref().is_some_and(|status| status.pod_ip.is_some());
-        let writer = status_writer::run(self.host.client.clone(), had_address, to_write);
+        let client = self.host.client.clone();
         self.tasks.spawn(async move {
-            writer.await;
+            status_writer::wait_for_start(&mut to_write).await;
+            drop(slot);
+            status_writer::run(client, had_address, to_write).await;
             Done::Nothing
         });
         let mut images = self.host.images.changed();
@@ -160,6 +165,20 @@ impl Worker {
                 () = tokio::time::sleep(wake_in.unwrap_or_default()), if wake_in.is_some() => {}
             }
         }
+    }
+
+    /// Waits in the node's [`StartQueue`], if the pod is new.
+    async fn wait_for_turn(
+        &mut self,
+        desired: &mut watch::Receiver<Desired>,
+    ) -> Option<OwnedSemaphorePermit> {
+        if self.desired.source != Source::Api || self.sandbox.is_some() || self.state.is_terminating() {
+            return None;
+        }
+        self.publish(&PodStatus::default());
+        let slot = self.host.starts.enter(desired.clone()).await;
+        self.desired = desired.borrow_and_update().clone();
+        slot
     }
 
     /// One step of the state machine. Returns the time until the next one is due.

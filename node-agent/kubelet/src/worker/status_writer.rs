@@ -11,7 +11,7 @@ use kube::api::{DeleteParams, Patch, PatchParams, Preconditions};
 use litek8s_client::{Backoff, Client};
 use litek8s_podspec::is_terminal;
 use tokio::sync::watch;
-use tokio::time::{Instant, sleep, timeout, timeout_at};
+use tokio::time::{sleep, timeout};
 
 use super::status_patch;
 use crate::host::{name, namespace, uid};
@@ -32,13 +32,17 @@ pub(super) struct Report {
     pub(super) status: PodStatus,
 }
 
-/// Runs until `reports` is closed. `None` means that the pod is not known to be in the API. `had_address` says
-/// whether its status had an address before the worker began.
-pub(super) async fn run(client: Client, had_address: bool, mut reports: watch::Receiver<Option<Report>>) {
+/// Returns when the pod is no longer pending, or when its start is slow enough to be reported step by step.
+pub(super) async fn wait_for_start(reports: &mut watch::Receiver<Option<Report>>) {
     let started = |report: &Option<Report>| {
         report.as_ref().is_some_and(|it| it.status.phase.as_deref() != Some("Pending"))
     };
-    drop(timeout_at(Instant::now() + START_DEBOUNCE, reports.wait_for(started)).await);
+    drop(timeout(START_DEBOUNCE, reports.wait_for(started)).await);
+}
+
+/// Runs until `reports` is closed. `None` means that the pod is not known to be in the API. `had_address` says
+/// whether its status had an address before the worker began.
+pub(super) async fn run(client: Client, had_address: bool, mut reports: watch::Receiver<Option<Report>>) {
     let mut writer = Writer { client, written: None, deleted: false, had_address };
     let mut backoff = Backoff::new(RETRY.0, RETRY.1);
     let mut failing = false;

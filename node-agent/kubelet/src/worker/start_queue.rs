@@ -1,0 +1,73 @@
+//! Limits how many new pods start at the same time.
+//!
+//! A hundred pods that share the processors are all ready late, and each reports the steps of its slow start. In the
+//! order of their arrival, most are ready sooner, and each is reported once.
+
+use std::num::NonZeroUsize;
+use std::sync::Arc;
+
+use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
+
+use super::Desired;
+use crate::eviction::is_critical;
+use crate::pods::is_ending;
+
+/// A start also waits for the API and the disk, so one for each processor would leave them idle.
+const SLOTS_PER_PROCESSOR: usize = 4;
+
+/// The slots of a node. A pod holds one until it runs or its start turns out to be slow, as with an image pull.
+pub(crate) struct StartQueue(Arc<Semaphore>);
+
+impl StartQueue {
+    pub(crate) fn new(processors: NonZeroUsize) -> Self {
+        Self(Arc::new(Semaphore::new(SLOTS_PER_PROCESSOR * processors.get())))
+    }
+
+    /// Waits for a slot. A critical pod needs none, nor does one that is deleted before its turn.
+    pub(super) async fn enter(&self, mut desired: watch::Receiver<Desired>) -> Option<OwnedSemaphorePermit> {
+        tokio::select! {
+            biased;
+            _ = desired.wait_for(|desired| is_critical(&desired.pod) || is_ending(&desired.pod)) => None,
+            slot = self.0.clone().acquire_owned() => slot.ok(),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::task::Poll;
+
+    use futures::poll;
+    use serde_json::{Value, from_value, json};
+
+    use super::*;
+    use crate::worker::Source;
+
+    fn desired(pod: Value) -> Desired {
+        Desired { pod: Arc::new(from_value(pod).unwrap()), resize_pending: None, source: Source::Api }
+    }
+
+    #[tokio::test]
+    async fn pods_wait_in_order_unless_they_are_critical_or_deleted() {
+        let queue = StartQueue::new(NonZeroUsize::MIN);
+        let [plain, deleted] = [(); 2].map(|()| watch::Sender::new(desired(json!({}))));
+        let mut slots = Vec::new();
+        for _ in 0..SLOTS_PER_PROCESSOR {
+            slots.push(queue.enter(plain.subscribe()).await.unwrap());
+        }
+        let mut waiting = [&deleted, &plain, &plain].map(|pod| Box::pin(queue.enter(pod.subscribe())));
+        for pod in &mut waiting {
+            assert!(poll!(pod).is_pending());
+        }
+
+        let critical = json!({"spec": {"containers": [], "priority": 2_000_001_000}});
+        let critical = watch::Sender::new(desired(critical));
+        assert!(matches!(poll!(Box::pin(queue.enter(critical.subscribe()))), Poll::Ready(None)));
+        deleted.send_replace(desired(json!({"metadata": {"deletionTimestamp": "2026-01-01T00:00:00Z"}})));
+        assert!(matches!(poll!(&mut waiting[0]), Poll::Ready(None)));
+
+        slots.pop();
+        assert!(poll!(&mut waiting[2]).is_pending());
+        assert!(matches!(poll!(&mut waiting[1]), Poll::Ready(Some(_))));
+    }
+}
