@@ -165,6 +165,9 @@ impl View {
 /// name an address that another pod has by now.
 fn addresses(rules: &NodeRules, attachments: &[Attachment]) -> BTreeMap<String, Vec<IpAddr>> {
     let mut addresses = BTreeMap::<String, Vec<IpAddr>>::new();
+    if rules.sets.is_empty() {
+        return addresses;
+    }
     for pod in attachments {
         if let Some(uid) = &pod.uid {
             addresses.entry(uid.clone()).or_default().extend(&pod.addresses);

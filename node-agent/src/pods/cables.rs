@@ -1,6 +1,7 @@
 //! The kernel state of the pod network: a bridge, and for each pod a veth pair from the bridge into the pod's network
 //! namespace.
 
+use std::collections::BTreeSet;
 use std::net::IpAddr;
 
 use ipnet::IpNet;
@@ -26,20 +27,22 @@ pub(super) struct Cables {
     netns: Netns,
     links: Links,
     pub(super) tables: PodTables,
+    /// The index and the addresses of the bridge when its sysctls and its table were last written.
+    configured: Option<(u32, BTreeSet<IpNet>)>,
 }
 
 impl Cables {
     pub(super) fn open(netns: Netns) -> Result<Self, KernelError> {
         let links = Links::open(&netns)?;
         let tables = PodTables::open(&netns)?;
-        Ok(Self { netns, links, tables })
+        Ok(Self { netns, links, tables, configured: None })
     }
 
     /// Creates the bridge or corrects it: it gets exactly these addresses, forwards packets of pods, and masquerades
     /// those that leave the cluster.
     pub(super) async fn keep_bridge(
-        &self,
-        addresses: impl IntoIterator<Item = IpNet> + Clone,
+        &mut self,
+        addresses: BTreeSet<IpNet>,
         mtu: u32,
     ) -> Result<Link, KernelError> {
         let found = match self.links.get(BRIDGE).await {
@@ -51,7 +54,7 @@ impl Cables {
         };
         // Without an address of its own, a bridge takes the lowest hardware address of its ports. When that changed,
         // the pods' neighbour entries for the node would be outdated.
-        let own = addresses.clone().into_iter().next().map(|first| mac(first.addr()));
+        let own = addresses.first().map(|first| mac(first.addr()));
         if let Some(own) = own
             && found.mac != Some(own)
         {
@@ -61,28 +64,43 @@ impl Cables {
             self.links.set_mtu(BRIDGE, mtu).await?;
         }
         let present = self.links.addresses(BRIDGE).await?;
-        for address in addresses.clone() {
+        for &address in &addresses {
             if !present.contains(&address) {
                 self.links.add_address(BRIDGE, address).await?;
             }
         }
         for address in present {
-            if !addresses.clone().into_iter().any(|wanted| wanted == address) {
+            if !addresses.contains(&address) {
                 self.links.delete_address(BRIDGE, address).await?;
             }
         }
-        // Answers to pods, and clients of host ports, may arrive on any interface.
-        for address in addresses.clone() {
-            enable_forwarding(&self.netns, Family::of(address.addr()))?;
+        // The kernel takes longer to look up a sysctl of the node with each pod's namespace.
+        let wanted = (found.index, addresses);
+        if self.configured.as_ref() != Some(&wanted) {
+            self.configure_routing(&wanted.1)?;
+            self.configured = Some(wanted);
         }
-        self.masquerade(addresses)?;
-        self.netns.write_sysctl(&format!("net/ipv4/conf/{BRIDGE}/forwarding"), "1")?;
-        // No pod may become the node's router. A kernel without IPv6 lacks the setting.
-        let _ = self.netns.write_sysctl(&format!("net/ipv6/conf/{BRIDGE}/accept_ra"), "0");
         if !found.up {
             self.links.set_up(BRIDGE).await?;
         }
         Ok(Link { up: true, mac: own.or(found.mac), mtu, ..found })
+    }
+
+    /// Makes the next [`keep_bridge`](Self::keep_bridge) write the sysctls again.
+    pub(super) fn invalidate(&mut self) {
+        self.configured = None;
+    }
+
+    fn configure_routing(&self, addresses: &BTreeSet<IpNet>) -> Result<(), KernelError> {
+        // Answers to pods, and clients of host ports, may arrive on any interface.
+        for address in addresses {
+            enable_forwarding(&self.netns, Family::of(address.addr()))?;
+        }
+        self.masquerade(addresses.iter().copied())?;
+        self.netns.write_sysctl(&format!("net/ipv4/conf/{BRIDGE}/forwarding"), "1")?;
+        // No pod may become the node's router. A kernel without IPv6 lacks the setting.
+        let _ = self.netns.write_sysctl(&format!("net/ipv6/conf/{BRIDGE}/accept_ra"), "0");
+        Ok(())
     }
 
     /// Masquerades the pods' packets to destinations outside the pod networks. Does nothing if that is already set up.

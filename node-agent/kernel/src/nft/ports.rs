@@ -4,12 +4,13 @@
 //! may address only the node. So whatever it sends to a neighbour is routed, and meets the node's other tables. The rules
 //! are fixed (`expression/fixed.rs`); pods are elements of sets.
 
+use std::collections::BTreeSet;
 use std::net::IpAddr;
 
-use litek8s_nft::{Chain, Change, Datum, Family, Field, Hook, Set, Table};
+use litek8s_nft::{Chain, Change, Datum, Family, Field, Hook, Set, Table, diff};
 
 use super::dialect::Dialect;
-use super::{CachedTable, TableWatch, TableWriter};
+use super::{TableWatch, TableWriter};
 use crate::{KernelError, Netns};
 
 /// Before `br_netfilter` (0), so that a forged packet never reaches connection tracking.
@@ -34,7 +35,7 @@ pub(super) mod set {
 }
 
 /// A pod's port of the bridge.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub struct PodPort {
     /// The name of the node's end of the veth pair.
     pub link: String,
@@ -49,8 +50,10 @@ pub struct PodPort {
 /// The owner of the table. Its calls block, and the table stays when it is dropped.
 #[derive(Debug)]
 pub struct PortGuard {
-    table: CachedTable,
+    writer: TableWriter,
     name: String,
+    /// The ports that the kernel has, if that is known.
+    guarded: Option<BTreeSet<PodPort>>,
 }
 
 impl PortGuard {
@@ -60,7 +63,7 @@ impl PortGuard {
     /// When netlink is not allowed.
     pub fn open(namespace: &Netns, name: &str) -> Result<Self, KernelError> {
         let writer = TableWriter::open_as(namespace, name, Dialect::Ports)?;
-        Ok(Self { table: CachedTable::new(writer), name: name.to_owned() })
+        Ok(Self { writer, name: name.to_owned(), guarded: None })
     }
 
     /// Guards exactly these ports, and returns what had to change. Without ports the table is removed.
@@ -68,12 +71,28 @@ impl PortGuard {
     /// # Errors
     /// When the kernel refuses the transaction, as one without `CONFIG_NF_TABLES_BRIDGE` does.
     pub fn guard(&mut self, ports: &[PodPort]) -> Result<Vec<Change>, KernelError> {
-        self.table.write((!ports.is_empty()).then(|| table(&self.name, ports)))
+        let table_of = |exists: bool, ports: &[PodPort]| exists.then(|| table(&self.name, ports));
+        if let Some(mut guarded) = self.guarded.take() {
+            // Each element belongs to one port, so the ports that stay are left out of both tables.
+            let (had_table, wanted) = (!guarded.is_empty(), BTreeSet::from_iter(ports));
+            let removed: Vec<_> = guarded.extract_if(.., |port| !wanted.contains(port)).collect();
+            let added: Vec<_> = ports.iter().filter(|port| !guarded.contains(port)).cloned().collect();
+            let changes =
+                diff(table_of(!ports.is_empty(), &added).as_ref(), table_of(had_table, &removed).as_ref());
+            if self.writer.apply(&changes).is_ok() {
+                guarded.extend(added);
+                self.guarded = Some(guarded);
+                return Ok(changes);
+            }
+        }
+        let changes = self.writer.converge(table_of(!ports.is_empty(), ports).as_ref())?;
+        self.guarded = Some(ports.iter().cloned().collect());
+        Ok(changes)
     }
 
     /// Makes the next [`guard`](Self::guard) read the table, after [`watch`](Self::watch) has reported a change.
     pub fn invalidate(&mut self) {
-        self.table.invalidate();
+        self.guarded = None;
     }
 
     /// The links that the kernel has as those of routers.
@@ -81,7 +100,7 @@ impl PortGuard {
     /// # Errors
     /// When the set cannot be read.
     pub fn routers(&mut self) -> Result<Vec<String>, KernelError> {
-        let keys = self.table.writer.elements(set::ROUTERS)?.into_keys().flatten();
+        let keys = self.writer.elements(set::ROUTERS)?.into_keys().flatten();
         Ok(keys
             .filter_map(|key| if let Datum::Interface(link) = key { Some(link.to_string()) } else { None })
             .collect())
@@ -92,12 +111,12 @@ impl PortGuard {
     /// # Errors
     /// When the rules cannot be read.
     pub fn forged_packets(&mut self) -> Result<u64, KernelError> {
-        Ok(self.table.writer.counters()?.get(chain::FORGED).map_or(0, |counters| counters.packets))
+        Ok(self.writer.counters()?.get(chain::FORGED).map_or(0, |counters| counters.packets))
     }
 
     /// A way to wait for other programs' changes to the table.
     pub fn watch(&self) -> TableWatch {
-        self.table.writer.watch()
+        self.writer.watch()
     }
 }
 

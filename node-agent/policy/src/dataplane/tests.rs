@@ -108,6 +108,24 @@ async fn drops_are_counted_and_logged_by_pod_and_policy() {
 }
 
 #[tokio::test]
+async fn ports_that_come_change_and_go_leave_the_table_that_a_full_write_would() {
+    let network = Network::new(false);
+    let (mut dataplane, all) = (Dataplane::open(&network.node.0).unwrap(), PODS.map(attachment));
+    let [plain, routers] = [false, true].map(|is_router| ports(&all, |_| is_router));
+    let one_router = [&plain[..1], &routers[1..2], &plain[2..]].concat();
+    for pods in [&plain[..1], &plain, &one_router, &plain[1..], &plain[..1], &[], &[], &routers] {
+        dataplane.guard.guard(pods).unwrap();
+        let mut reader = Dataplane::open(&network.node.0).unwrap();
+        assert_eq!(reader.guard.guard(pods).unwrap(), [], "{pods:?}");
+    }
+    let changes = dataplane.guard.guard(&one_router).unwrap();
+    assert!(
+        matches!(&changes[..], [litek8s_nft::Change::DeleteElements(set, ..)] if set == "routers"),
+        "{changes:?}"
+    );
+}
+
+#[tokio::test]
 async fn the_tables_are_taken_over_repaired_and_removed_and_others_stay() {
     let mut network = Network::new(false);
     let (policies, members) = every_kind();

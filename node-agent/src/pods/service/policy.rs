@@ -39,6 +39,8 @@ pub(super) async fn add(pods: &Mutex<Pods>, attachment: Attachment) -> Answer {
     let connected = {
         let mut pods = pods.lock().await;
         pods.follow_networks();
+        // Beside a kubelet no other component switches forwarding on again.
+        pods.cables.invalidate();
         pods.add(attachment, Vec::new(), uid).await?
     };
     let given = connected.iter().flat_map(|pod| &pod.addresses);
