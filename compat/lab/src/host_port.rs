@@ -63,6 +63,7 @@ mod tests {
                 layout: Layout::lan(0),
                 suite: false,
                 runtime: Runtime::None,
+                private_registry: None,
                 proxy: None,
                 publisher: None,
                 phase: Phase::Up,

@@ -132,6 +132,7 @@ fn down_removes_the_copied_kubeconfig_only_while_it_is_ours() {
             layout: Layout::lan(1),
             suite: true,
             runtime: Runtime::None,
+            private_registry: None,
             proxy: None,
             publisher: None,
             phase: Phase::Up,
