@@ -68,11 +68,23 @@ impl Delta<'_> {
     }
 }
 
+/// The one node that the pod's required affinity names, as that of a DaemonSet's pod does.
+fn only_node(spec: &PodSpec) -> Option<&str> {
+    let affinity = spec.affinity.as_ref()?.node_affinity.as_ref()?;
+    let required = affinity.required_during_scheduling_ignored_during_execution.as_ref()?;
+    let [term] = required.node_selector_terms.as_slice() else { return None };
+    let mut fields = term.match_fields.iter().flatten();
+    let field = fields.find(|field| field.key == "metadata.name" && field.operator == "In")?;
+    let [name] = field.values.as_deref()? else { return None };
+    Some(name)
+}
+
 /// The filters for one pod, with all that can be computed before a node is known.
 pub(crate) struct Filter<'a> {
     pub(crate) cluster: &'a Cluster,
     pub(crate) pod: &'a PodInfo,
     pub(crate) spec: &'a PodSpec,
+    pub(crate) only_node: Option<&'a str>,
     pub(crate) volumes: VolumeFilter<'a>,
     spread: SpreadFilter<'a>,
     affinity: AffinityFilter<'a>,
@@ -96,6 +108,7 @@ impl<'a> Filter<'a> {
             cluster,
             pod,
             spec,
+            only_node: only_node(spec),
             volumes: VolumeFilter::new(cluster, pod)?,
             spread: SpreadFilter::new(cluster, pod, spec),
             affinity: AffinityFilter::new(cluster, pod),
@@ -123,7 +136,9 @@ impl<'a> Filter<'a> {
             effect: "NoSchedule".to_owned(),
             ..Taint::default()
         };
-        let reason = if node.lacks_runtime {
+        let reason = if self.only_node.is_some_and(|name| name != node.name()) {
+            "node(s) didn't satisfy plugin(s) [NodeAffinity]"
+        } else if node.lacks_runtime {
             "node(s) had no container runtime (ContainerRuntimeReady=False)"
         } else if node.unschedulable && repels(&[cordon()]) {
             "node(s) were unschedulable"

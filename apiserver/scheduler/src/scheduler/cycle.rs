@@ -68,7 +68,7 @@ pub(super) fn decide(cluster: &Cluster, pod: &PodInfo, spec: &PodSpec, preferred
             return Decision::Unschedulable(result);
         }
     };
-    if let Some(host) = preferred.or_else(|| only_node(spec)).and_then(|name| cluster.host(name))
+    if let Some(host) = preferred.or(filter.only_node).and_then(|name| cluster.host(name))
         && filter.check(host, &[]).is_ok()
     {
         return place(&filter, host);
@@ -93,17 +93,6 @@ pub(super) fn decide(cluster: &Cluster, pod: &PodInfo, spec: &PodSpec, preferred
             Decision::Unschedulable(preempt(&filter, &rejections))
         }
     }
-}
-
-/// The one node that the pod's required affinity names, as that of a DaemonSet's pod does.
-fn only_node(spec: &PodSpec) -> Option<&str> {
-    let affinity = spec.affinity.as_ref()?.node_affinity.as_ref()?;
-    let required = affinity.required_during_scheduling_ignored_during_execution.as_ref()?;
-    let [term] = required.node_selector_terms.as_slice() else { return None };
-    let mut fields = term.match_fields.iter().flatten();
-    let field = fields.find(|field| field.key == "metadata.name" && field.operator == "In")?;
-    let [name] = field.values.as_deref()? else { return None };
-    Some(name)
 }
 
 /// Whether a pod's author has said which of the possible nodes are better. Then all of them are compared.

@@ -43,7 +43,12 @@ fn a_daemon_goes_to_its_node_although_that_is_cordoned() {
         "affinity": {"nodeAffinity": {REQUIRED: {"nodeSelectorTerms": [term]}}},
         "tolerations": [{"key": "node.kubernetes.io/unschedulable", "operator": "Exists"}],
     });
-    assert_eq!(world.schedule("p", spec), "n2");
+    assert_eq!(world.schedule("p", spec.clone()), "n2");
+
+    // Only its own node says what it lacks.
+    world.add_node("n3", json!({"spec": {"taints": [{"key": "k", "effect": "NoSchedule"}]}}));
+    let message = "1 Insufficient cpu, 2 node(s) didn't satisfy plugin(s) [NodeAffinity]. preemption:";
+    assert_says(&world.schedule("large", merged(spec, &requesting("100"))), message);
 }
 
 #[test]
