@@ -172,6 +172,30 @@ mod tests {
         }
     }
 
+    /// Every text of up to four pieces, as the image's user, its stop signal and the end of a line of both files.
+    #[test]
+    fn no_text_of_an_image_gives_an_id_out_of_range_or_passes_for_non_root() {
+        const PIECES: [&str; 12] =
+            ["", ":", "0", "7", "-", "+", "app", "4294967296", "\n", "\0", "\u{fffd}", "RTMAX"];
+        let pods = [false, true].map(|flag| pod(json!({"securityContext": {"runAsNonRoot": flag}})));
+        let count = PIECES.len();
+        for case in 0..count.pow(4) {
+            let text: String = (0..4).map(|place| PIECES[case / count.pow(place) % count]).collect();
+            let signal = litek8s_runtime::Signal::parse(&text);
+            assert!(signal.is_none_or(|signal| (1..=64).contains(&signal.0)), "{text:?}");
+            let (passwd, group) = (format!("app:x:{text}:1\n7:x:7:{text}"), format!("app:x:{text}:app,7"));
+            let accounts = Accounts { passwd: &passwd, group: &group };
+            for (pod, non_root) in pods.iter().zip([false, true]) {
+                for image_user in [text.as_str(), "app:app", "7"] {
+                    let Ok((user, home)) = resolve(pod, first(pod), image_user, accounts) else { continue };
+                    let mut ids = user.additional_gids.iter().chain([&user.uid, &user.gid]);
+                    assert!(ids.all(|id| i32::try_from(*id).is_ok()) && !home.is_empty(), "{text:?}");
+                    assert!(!non_root || user.uid != 0, "{text:?}");
+                }
+            }
+        }
+    }
+
     #[test]
     fn run_as_non_root_needs_a_number_other_than_zero() {
         let refusal =
