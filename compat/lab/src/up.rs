@@ -39,8 +39,9 @@ pub(crate) async fn up(wanted: &Wanted, stop: &CancellationToken) -> Result<Stat
     let directory = Directory::of(wanted.topology.name());
     directory.create()?;
     let _lock = directory.lock()?;
+    let running = reusable(wanted, &directory)?;
     let done = tokio::select! {
-        done = bring_up(wanted, &directory) => done,
+        done = bring_up(wanted, &directory, running) => done,
         () = stop.cancelled() => {
             wanted.progress.say("stopped; removing what was made");
             down::sweep(wanted.topology.name(), &directory)?;
@@ -57,9 +58,9 @@ pub(crate) async fn up(wanted: &Wanted, stop: &CancellationToken) -> Result<Stat
     })
 }
 
-async fn bring_up(wanted: &Wanted, directory: &Directory) -> Result<State> {
+async fn bring_up(wanted: &Wanted, directory: &Directory, running: Option<State>) -> Result<State> {
     let build = build_of(&wanted.program)?;
-    let mut state = match reusable(wanted, directory)? {
+    let mut state = match running {
         Some(state) => state,
         None => fresh(wanted, directory).await?,
     };

@@ -98,8 +98,13 @@ impl ImageCommand {
         if !rustix::process::geteuid().is_root() {
             bail!("a node's images belong to root: run this with sudo");
         }
-        if !matches!(self.action, Action::Import { .. }) && !self.state_dir.is_dir() {
-            bail!("{} does not exist: give the agent's --state-dir", self.state_dir.display());
+        if !self.state_dir.is_dir() {
+            let dir = self.state_dir.display();
+            if !matches!(self.action, Action::Import { .. }) {
+                bail!("{dir} does not exist: give the agent's --data-dir");
+            }
+            // Images may be imported before the agent's first start.
+            eprintln!("creating {dir}; an agent with another --data-dir will not see these images");
         }
         let store = Store::open(&store_dir(&self.state_dir), Limits::default())?;
         match self.action {
@@ -133,6 +138,9 @@ fn import(store: &Store, path: &Path, options: &ImportOptions) -> anyhow::Result
     };
     if archive.is_terminal() {
         bail!("it is a terminal: pipe an archive in, as in `docker save IMAGE | litek8s image import -`");
+    }
+    if archive.metadata()?.is_dir() {
+        bail!("it is a directory: pipe an OCI layout in, as in `tar -cC DIR . | litek8s image import -`");
     }
     let (is_watched, mut drawn) = (io::stderr().is_terminal(), Instant::now());
     let imported = store.import(archive, options, &mut |progress| {

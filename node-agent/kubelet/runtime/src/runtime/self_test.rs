@@ -46,10 +46,7 @@ pub(super) fn candidates(config: &Config) -> Result<Vec<(&'static str, PathBuf)>
     };
     let found: Vec<_> = names.iter().filter_map(|name| Some((*name, find(name)?))).collect();
     if found.is_empty() {
-        return Err(Unavailable(format!(
-            "no OCI runtime was found: install {} and restart the agent",
-            names.join(" or ")
-        )));
+        return Err(Unavailable(format!("no OCI runtime was found: install {}", names.join(" or "))));
     }
     Ok(found)
 }
