@@ -1,5 +1,6 @@
 """Measures pods on a litek8s node and on upstream's kubelet with containerd. Writes pods.md; asserts no speed."""
 
+import os
 import random
 import sys
 import time
@@ -16,8 +17,12 @@ SETTLE, AFTER_START = 3.0, 0.3
 IDLE_SECONDS = 30
 # Seconds until a new node has released the memory that only its start needed.
 START_UP = 10
-# How often ten pods are started on our node. Its starts are so short that ten samples cannot show a change of 10 %.
-ROUNDS = 4
+# Seconds after pods were removed. Without a journal, ext4 searches past the inodes that were freed in the last 5 s.
+AFTER_DELETE = 6
+# How often our node is filled and emptied. Its starts are so short that ten samples cannot show a change of 10 %.
+ROUNDS = 5
+# How often in a round ten pods are started at once.
+BATCHES = 2
 
 METHOD = f"""## Method
 
@@ -29,8 +34,10 @@ bridge plugin, and neither kube-proxy nor DNS.
   and one pod has run before, {START_UP} s after the node's start: by then the node has released its start-up memory.
 - A start lasts from the create request until a watch shows `Running`, scheduling included. "One pod" is ten pods, one
   after another, with pauses that spread them over the kubelet's relist period of one second. They are the 1st to 10th
-  pod of the node, and the 101st to 110th in the rows that compare the two. On our node the ten are deleted and
-  started again, {ROUNDS} rounds in all. The figures are medians, and the intervals come from resampling these starts.
+  pod of the node, or the 101st to 110th on a full one.
+- "At once" begins with an empty node and lasts from the first create request until the last pod is `Running`.
+- Our node is filled and emptied {ROUNDS} times, so that a change of the machine's speed meets both sides of a ratio.
+  The figures are medians, and the intervals come from resampling them.
 - CPU is that of the node's cgroup: agent or kubelet, runtime, supervisors or shims, plugins, userspace WireGuard
   where the kernel has none, and the containers. The API server is outside. A start counts until {AFTER_START} s after
   `Running`. Idle is {IDLE_SECONDS} s.
@@ -42,7 +49,7 @@ bridge plugin, and neither kube-proxy nor DNS.
 
 @dataclass(frozen=True)
 class Starts:
-    """Pods that were started one after another, in milliseconds."""
+    """Samples of the cost of one pod's start, in milliseconds."""
 
     latency: list[float] = field(default_factory=list)
     cpu: list[float] = field(default_factory=list)
@@ -55,6 +62,8 @@ class Figures:
     runtime: str
     first: Starts
     last: Starts
+    few: Starts
+    many: Starts
     twenty: float
     idle: float
     memory: dict[int, float]
@@ -93,31 +102,54 @@ def start_one_by_one(node: Node, api: PodApi, pods: list[str], starts: Starts) -
         starts.cpu.append(1000 * (node.cpu() - before))
 
 
+def start_at_once(node: Node, api: PodApi, pods: list[str], starts: Starts) -> None:
+    """Adds one sample: the cost of all, divided by their number."""
+    before = node.cpu()
+    starts.latency.append(1000 * api.start(pods) / len(pods))
+    time.sleep(AFTER_START)
+    starts.cpu.append(1000 * (node.cpu() - before) / len(pods))
+
+
+def remove(api: PodApi, pods: list[str]) -> None:
+    api.delete(pods)
+    os.sync()
+    time.sleep(AFTER_DELETE)
+
+
 def measure(node: Node, rounds: int) -> Figures:
     api, memory, anonymous = PodApi(node.kubeconfig), {}, {}
+    first, last, few, many = Starts(), Starts(), Starts(), Starts()
 
     def settle(pods: int) -> None:
-        time.sleep(SETTLE)
-        memory[pods], anonymous[pods] = node.memory(), node.memory("Pss_Anon")
-        print(f"{node.runtime}: {pods} pods, {memory[pods]:.1f} MiB", file=sys.stderr)
-
-    def ten_more(present: int) -> Starts:
-        """Leaves the node with the pods that it had. Memory is that of the first round."""
-        starts = Starts()
-        for number in range(rounds):
-            pods = names(f"after-{present}-{number}", 10)
-            start_one_by_one(node, api, pods, starts)
-            if number == 0:
-                settle(present + 10)
-            api.delete(pods)
+        """Memory is that of the first round."""
+        if pods not in memory:
             time.sleep(SETTLE)
-        return starts
+            memory[pods], anonymous[pods] = node.memory(), node.memory("Pss_Anon")
+
+    def empty_node(number: int) -> None:
+        pods = names(f"first-{number}", 10)
+        start_one_by_one(node, api, pods, first)
+        settle(10)
+        remove(api, pods)
+        for batch in range(BATCHES):
+            pods = names(f"few-{number}-{batch}", 10)
+            start_at_once(node, api, pods, few)
+            remove(api, pods)
+
+    def full_node(number: int) -> None:
+        pods, ten = names(f"many-{number}", 110), names(f"last-{number}", 10)
+        start_at_once(node, api, pods, many)
+        remove(api, pods[100:])
+        start_one_by_one(node, api, ten, last)
+        settle(110)
+        remove(api, pods[:100] + ten)
+        print(f"{node.runtime}: round {number + 1} of {rounds}", file=sys.stderr)
 
     time.sleep(START_UP)
     api.start(["warm-up"])
     api.delete(["warm-up"])
     settle(0)
-    first = ten_more(0)
+    empty_node(0)
 
     twenty = 1000 * api.start(names("twenty", 20))
     time.sleep(SETTLE)
@@ -125,14 +157,17 @@ def measure(node: Node, rounds: int) -> Figures:
     time.sleep(IDLE_SECONDS)
     idle = 100 * (node.cpu() - before) / IDLE_SECONDS
     settle(20)
+    remove(api, names("twenty", 20))
 
-    api.start(names("fill", 80))
-    time.sleep(SETTLE)
-    return Figures(node.runtime, first, ten_more(100), twenty, idle, memory, anonymous)
+    full_node(0)
+    for number in range(1, rounds):
+        empty_node(number)
+        full_node(number)
+    return Figures(node.runtime, first, last, few, many, twenty, idle, memory, anonymous)
 
 
 def table(both: list[Figures]) -> list[str]:
-    full, first, last = "at 110 pods against at 10", both[0].first, both[0].last
+    full, more, ours = "110 pods against 10", "one more pod, on a full node against an empty one", both[0]
     return [
         *HEADER,
         row("one pod: create to Running, p50", " ms", [median(one.first.latency) for one in both], factor=7),
@@ -142,13 +177,16 @@ def table(both: list[Figures]) -> list[str]:
         row("20 pods: CPU of the idle node, of one core", " %", [one.idle for one in both], limit=0.5),
         row("no pod: memory of the node", " MiB", [one.memory[0] for one in both]),
         row("110 pods: memory of the node", " MiB", [one.memory[110] for one in both]),
-        row(f"{full}: create to Running", "×", [ratio(x.first.latency, x.last.latency) for x in both], limit=1),
-        row(f"{full}: CPU of a start", "×", [ratio(x.first.cpu, x.last.cpu) for x in both], limit=1),
         row(f"{full}: memory per pod", "×", [memory_ratio(one.memory) for one in both], limit=1),
         row(f"{full}: anonymous memory per pod", "×", [memory_ratio(one.anonymous) for one in both]),
+        row(f"{full}, at once: time per pod", "×", [ratio(x.few.latency, x.many.latency) for x in both], limit=1),
+        row(f"{full}, at once: CPU per pod", "×", [ratio(x.few.cpu, x.many.cpu) for x in both], limit=1),
+        row(f"{more}: create to Running", "×", [ratio(x.first.latency, x.last.latency) for x in both], limit=1),
+        row(f"{more}: CPU of its start", "×", [ratio(x.first.cpu, x.last.cpu) for x in both], limit=1),
         "",
-        f"The 95 % intervals of our ratios {full} are {interval(first.latency, last.latency)} for create to Running,",
-        f"and {interval(first.cpu, last.cpu)} for the CPU of a start.",
+        f"The 95 % intervals of our last four ratios are {interval(ours.few.latency, ours.many.latency)}, "
+        f"{interval(ours.few.cpu, ours.many.cpu)},",
+        f"{interval(ours.first.latency, ours.last.latency)} and {interval(ours.first.cpu, ours.last.cpu)}.",
     ]
 
 
