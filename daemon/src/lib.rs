@@ -7,6 +7,7 @@ pub mod duration;
 pub mod files;
 pub mod health;
 pub mod join_token;
+pub mod journal;
 pub mod lock;
 pub mod logging;
 pub mod message;

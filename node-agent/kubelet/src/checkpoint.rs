@@ -1,14 +1,13 @@
 //! A pod's checkpoint: what a restarted agent needs to go on with it, also while the API is away.
 //!
-//! It is replaced by a rename and not synced, since every step of a pod's start would wait for the disk. One that a
-//! power cut has damaged is ignored, and the pod's status in the API takes its place.
+//! It is a [`journal`] and not synced, since every step of a pod's start would wait for the disk. If a power cut has
+//! left no whole version, the pod's status in the API takes its place.
 
-use std::io::{self, Write};
-use std::os::unix::fs::OpenOptionsExt;
+use std::io;
 use std::path::Path;
 
 use k8s_openapi::api::core::v1::Pod;
-use litek8s_daemon::files;
+use litek8s_daemon::{files, journal};
 use litek8s_pod_worker::PodState;
 use litek8s_volume::remove::{self, Mounts};
 use serde::{Deserialize, Serialize};
@@ -17,7 +16,8 @@ use crate::log_files;
 use crate::volumes::Layout;
 
 const FILE: &str = "checkpoint.json";
-const VERSION: u32 = 1;
+/// A file of version 1 has a single line.
+const VERSION: u32 = 2;
 
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct Checkpoint {
@@ -35,11 +35,11 @@ impl Checkpoint {
         Self { version: VERSION, pod, state }
     }
 
-    pub(crate) fn decode(text: &str) -> Result<Self, String> {
-        let checkpoint: Self = serde_json::from_str(text).map_err(|error| error.to_string())?;
+    pub(crate) fn decode(encoded: &[u8]) -> Result<Self, String> {
+        let checkpoint: Self = serde_json::from_slice(encoded).map_err(|error| error.to_string())?;
         match checkpoint.version {
-            VERSION => Ok(checkpoint),
-            other => Err(format!("it has format version {other}, and this release reads {VERSION}")),
+            1..=VERSION => Ok(checkpoint),
+            other => Err(format!("it has format version {other}, and this release reads up to {VERSION}")),
         }
     }
 }
@@ -47,27 +47,18 @@ impl Checkpoint {
 /// Blocks.
 pub(crate) fn write(pod_dir: &Path, encoded: &[u8]) -> io::Result<()> {
     files::private_directory(pod_dir)?;
-    let draft = pod_dir.join(format!("{FILE}{}", files::DRAFT));
-    let mut options = std::fs::OpenOptions::new();
-    options
-        .write(true)
-        .create(true)
-        .truncate(true)
-        .mode(files::PRIVATE_FILE)
-        .open(&draft)?
-        .write_all(encoded)?;
-    std::fs::rename(draft, pod_dir.join(FILE))
+    journal::append(&pod_dir.join(FILE), encoded)
 }
 
 /// The checkpoints in the directory of all pods. Blocks.
 pub(crate) fn read_all(pods_dir: &Path) -> io::Result<Vec<Checkpoint>> {
     let read = |pod_dir: &std::path::PathBuf| {
         let file = pod_dir.join(FILE);
-        let text = files::read_if_exists(&file).map_err(|error| error.to_string()).transpose()?;
+        let last = journal::read_last(&file).map_err(|error| error.to_string()).transpose()?;
         let warn = |error: &String| {
             tracing::warn!(file = %file.display(), error, "failed to read pod checkpoint, waiting for the API");
         };
-        text.and_then(|text| Checkpoint::decode(&text)).inspect_err(warn).ok()
+        last.and_then(|last| Checkpoint::decode(&last)).inspect_err(warn).ok()
     };
     Ok(log_files::entries(pods_dir)?.iter().filter_map(read).collect())
 }
@@ -92,10 +83,10 @@ mod tests {
         let directories: Vec<_> = all.filter(|directory| directory.is_dir()).collect();
         assert!(!directories.is_empty());
         for directory in directories {
-            let text = std::fs::read_to_string(directory.join(FILE)).unwrap();
-            let Checkpoint { pod, state, .. } = Checkpoint::decode(&text).unwrap();
+            let last = journal::read_last(&directory.join(FILE)).unwrap().unwrap();
+            let Checkpoint { pod, state, .. } = Checkpoint::decode(&last).unwrap();
             assert_eq!(pod.metadata.name.as_deref(), Some("running"));
-            let stored: serde_json::Value = serde_json::from_str(&text).unwrap();
+            let stored: serde_json::Value = serde_json::from_slice(&last).unwrap();
             assert_kept(&stored["state"], &serde_json::to_value(state).unwrap());
         }
     }

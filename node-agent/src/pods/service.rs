@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use anyhow::Context;
 use ipnet::IpNet;
-use litek8s_daemon::files;
+use litek8s_daemon::{files, journal};
 use litek8s_kernel::{KernelError, Netns};
 use litek8s_plan::mesh;
 use litek8s_policy::Gate;
@@ -57,6 +57,8 @@ struct Pods {
     file: PathBuf,
     networks: watch::Receiver<Option<Vec<IpNet>>>,
     stored: Stored,
+    /// The pod networks as this run has last synced them to the disk.
+    synced: Option<Vec<IpNet>>,
     policy: Gate,
 }
 
@@ -90,8 +92,8 @@ async fn open(
 ) -> anyhow::Result<(UnixListener, Pods)> {
     files::private_directory(state_dir)?;
     let file = state_dir.join(FILE);
-    let mut pods =
-        Pods { cables: Cables::open(Netns::current()?)?, stored: load(&file)?, file, networks, policy };
+    let cables = Cables::open(Netns::current()?)?;
+    let mut pods = Pods { cables, stored: load(&file)?, synced: None, file, networks, policy };
     pods.begin().await.context("pods of an earlier run")?;
     let socket = state_dir.join(SOCKET);
     // A socket of an earlier run. A state directory belongs to a single agent.
@@ -103,8 +105,8 @@ async fn open(
 
 /// Reads the assignments of an earlier run. An unreadable file is an error, because pods may use the addresses in it.
 fn load(file: &Path) -> anyhow::Result<Stored> {
-    let Some(text) = files::read_if_exists(file)? else { return Ok(Stored::default()) };
-    serde_json::from_str(&text)
+    let Some(last) = journal::read_last(file)? else { return Ok(Stored::default()) };
+    serde_json::from_slice(&last)
         .with_context(|| format!("{} does not read; remove it when no pod runs on this node", file.display()))
 }
 
@@ -307,8 +309,15 @@ impl Pods {
         Ok(())
     }
 
-    fn save(&self) -> io::Result<()> {
-        files::write_private(&self.file, &serde_json::to_vec(&self.stored)?)
+    /// Only the networks have to outlast a power cut, so pods do not wait for the disk one after another.
+    fn save(&mut self) -> io::Result<()> {
+        let encoded = serde_json::to_vec(&self.stored)?;
+        if self.synced.as_ref() == Some(&self.stored.networks) {
+            return journal::append(&self.file, &encoded);
+        }
+        files::write_private(&self.file, &encoded)?;
+        self.synced = Some(self.stored.networks.clone());
+        Ok(())
     }
 
     /// The MTU for pods: that of the mesh's device, so that their packets fit into the tunnel.

@@ -110,8 +110,8 @@ async fn pods_come_back_without_the_server(cluster: &Cluster) -> Result<()> {
 fn deleted_pods_leave_nothing(cluster: &Cluster, uids: &[String]) -> Result<()> {
     let state = cluster.lab.state_dir(&NODE).display().to_string();
     let inventory = format!(
-        "cat /proc/mounts {state}/pods.json; find {state}/pods {state}/projected {state}/sandboxes /var/log /run \
-         /sys/fs/cgroup; ls -l /var/log/containers; ip -o link show type veth | grep master; true"
+        "cat /proc/mounts; tail -n 1 {state}/pods.json; echo; find {state}/pods {state}/projected {state}/sandboxes \
+         /var/log /run /sys/fs/cgroup; ls -l /var/log/containers; ip -o link show type veth | grep master; true"
     );
     let of_pods = || -> Result<Vec<String>> {
         let ours = |line: &&str| line.contains(" master ") || uids.iter().any(|uid| line.contains(uid));

@@ -141,7 +141,9 @@ async fn a_reused_address_inherits_nothing(network: &Network<'_>) -> Result<()> 
     let host: u32 = address.rsplit('.').next().unwrap_or_default().parse()?;
     cluster.lab.kill(Role::Agent, &NODE)?;
     let file = cluster.lab.state_dir(&NODE).join("pods.json");
-    let book = std::fs::read_to_string(&file)?;
+    let current =
+        || anyhow::Ok(std::fs::read_to_string(&file)?.lines().last().unwrap_or_default().to_owned());
+    let book = current()?;
     let last = format!(r#""last":{host}"#);
     ensure!(book.contains(&last), "{book}");
     std::fs::write(&file, book.replace(&last, &format!(r#""last":{}"#, host - 1)))?;
@@ -151,7 +153,7 @@ async fn a_reused_address_inherits_nothing(network: &Network<'_>) -> Result<()> 
 
     cluster.kubectl.ok(&["delete", "pod", "former"])?;
     eventually("the address to be free", || {
-        ensure!(!std::fs::read_to_string(&file)?.contains(&format!("\"{address}/")), "it is in use");
+        ensure!(!current()?.contains(&format!("\"{address}/")), "it is in use");
         Ok(())
     })?;
     network.run_pods(&[first_request("heir", 1, "none", &web)])?;
