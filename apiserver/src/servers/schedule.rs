@@ -90,8 +90,7 @@ impl Schedule {
     }
 
     /// Writes a snapshot and verifies it. Only then are the oldest ones removed.
-    async fn take(&self, api: &Api, now: Timestamp) -> anyhow::Result<PathBuf> {
-        let content = content(&api.replica, &api.shared).await.map_err(anyhow::Error::msg)?;
+    async fn take(&self, content: impl Read + Send + 'static, now: Timestamp) -> anyhow::Result<PathBuf> {
         let path = self.directory.join(format!("{}{}{SUFFIX}", self.prefix, now.strftime(TIME)));
         let (schedule, written) = (self.clone(), path.clone());
         tokio::task::spawn_blocking(move || schedule.write(content, &written)).await??;
@@ -138,11 +137,7 @@ pub(crate) async fn take_snapshots(api: Arc<Api>, schedule: Option<Schedule>, st
             () = stop.cancelled() => return,
             _ = pace.tick() => {}
         }
-        let taken = tokio::select! {
-            () = stop.cancelled() => return,
-            taken = next(&api, &schedule) => taken,
-        };
-        match taken {
+        match next(&api, &schedule, &stop).await {
             Ok(None) => {}
             Ok(Some(path)) => {
                 failing = false;
@@ -163,12 +158,16 @@ pub(crate) async fn take_snapshots(api: Arc<Api>, schedule: Option<Schedule>, st
     }
 }
 
-async fn next(api: &Api, schedule: &Schedule) -> anyhow::Result<Option<PathBuf>> {
+/// `stop` ends only the wait for the cluster. A write cannot be cancelled, and must not outlast the server.
+async fn next(api: &Api, schedule: &Schedule, stop: &CancellationToken) -> anyhow::Result<Option<PathBuf>> {
     files::private_directory(&schedule.directory)
         .with_context(|| format!("make {}", schedule.directory.display()))?;
     let now = api.clock.now();
     if !schedule.is_due(now)? {
         return Ok(None);
     }
-    schedule.take(api, now).await.map(Some)
+    let Some(content) = stop.run_until_cancelled(content(&api.replica, &api.shared)).await else {
+        return Ok(None);
+    };
+    schedule.take(content.map_err(anyhow::Error::msg)?, now).await.map(Some)
 }

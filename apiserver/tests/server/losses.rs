@@ -180,6 +180,7 @@ async fn snapshots_are_written_on_a_schedule_and_the_newest_kept() {
     assert!(metrics.contains("litek8s_snapshot_last_success_timestamp_seconds 1"), "{metrics}");
     assert!(metrics.contains("litek8s_snapshot_failures_total 0"));
     server.stop().await;
+    assert_eq!(std::fs::read_dir(&directory).unwrap().count(), 2, "a write has outlasted the server");
     for file in found() {
         snapshot::verify(snapshot::Verify { file, passphrase_file: secret.clone() }).await.unwrap();
     }
