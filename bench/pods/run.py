@@ -20,7 +20,7 @@ START_UP = 10
 # Seconds after pods were removed. Without a journal, ext4 searches past the inodes that were freed in the last 5 s.
 AFTER_DELETE = 6
 # How often our node is filled and emptied. Its starts are so short that ten samples cannot show a change of 10 %.
-ROUNDS = 5
+ROUNDS = 8
 # How often in a round ten pods are started at once.
 BATCHES = 2
 
@@ -40,7 +40,7 @@ bridge plugin, and neither kube-proxy nor DNS.
   The figures are medians, and the intervals come from resampling them.
 - CPU is that of the node's cgroup: agent or kubelet, runtime, supervisors or shims, plugins, userspace WireGuard
   where the kernel has none, and the containers. The API server is outside. A start counts until {AFTER_START} s after
-  `Running`. Idle is {IDLE_SECONDS} s.
+  `Running`. Idle is {IDLE_SECONDS} s; per pod it is the whole node's, divided by the number of pods.
 - Memory is the proportional set size of the node's processes without the containers' own. Per pod it is the growth
   from the empty node, divided by the number of pods. Kernel memory is not counted. Anonymous memory leaves out the
   pages of programs, which do not grow with the pods.
@@ -57,7 +57,7 @@ class Starts:
 
 @dataclass(frozen=True)
 class Figures:
-    """Times in milliseconds, memory in MiB by the number of pods, idle CPU in percent of a core."""
+    """Times in milliseconds, idle CPU in percent of a core and memory in MiB by the number of pods."""
 
     runtime: str
     first: Starts
@@ -65,7 +65,7 @@ class Figures:
     few: Starts
     many: Starts
     twenty: float
-    idle: float
+    idle: dict[int, float]
     memory: dict[int, float]
     anonymous: dict[int, float]
 
@@ -117,13 +117,16 @@ def remove(api: PodApi, pods: list[str]) -> None:
 
 
 def measure(node: Node, rounds: int) -> Figures:
-    api, memory, anonymous = PodApi(node.kubeconfig), {}, {}
+    api, idle, memory, anonymous = PodApi(node.kubeconfig), {}, {}, {}
     first, last, few, many = Starts(), Starts(), Starts(), Starts()
 
     def settle(pods: int) -> None:
-        """Memory is that of the first round."""
+        """Idle CPU and memory are those of the first round."""
         if pods not in memory:
             time.sleep(SETTLE)
+            before = node.cpu()
+            time.sleep(IDLE_SECONDS)
+            idle[pods] = 100 * (node.cpu() - before) / IDLE_SECONDS
             memory[pods], anonymous[pods] = node.memory(), node.memory("Pss_Anon")
 
     def empty_node(number: int) -> None:
@@ -152,10 +155,6 @@ def measure(node: Node, rounds: int) -> Figures:
     empty_node(0)
 
     twenty = 1000 * api.start(names("twenty", 20))
-    time.sleep(SETTLE)
-    before = node.cpu()
-    time.sleep(IDLE_SECONDS)
-    idle = 100 * (node.cpu() - before) / IDLE_SECONDS
     settle(20)
     remove(api, names("twenty", 20))
 
@@ -174,11 +173,13 @@ def table(both: list[Figures]) -> list[str]:
         row("20 pods at once: first create to last Running", " ms", [one.twenty for one in both], factor=5),
         row("one pod: CPU of its start, p50", " ms", [median(one.first.cpu) for one in both], factor=7),
         row("20 pods: memory per pod", " MiB", [per_pod(one.memory, 20) for one in both], limit=1),
-        row("20 pods: CPU of the idle node, of one core", " %", [one.idle for one in both], limit=0.5),
+        row("20 pods: CPU of the idle node, of one core", " %", [one.idle[20] for one in both], limit=0.5),
+        row("110 pods: CPU of the idle node, of one core", " %", [one.idle[110] for one in both]),
         row("no pod: memory of the node", " MiB", [one.memory[0] for one in both]),
         row("110 pods: memory of the node", " MiB", [one.memory[110] for one in both]),
         row(f"{full}: memory per pod", "×", [memory_ratio(one.memory) for one in both], limit=1),
         row(f"{full}: anonymous memory per pod", "×", [memory_ratio(one.anonymous) for one in both]),
+        row(f"{full}: idle CPU per pod", "×", [(x.idle[110] / 110) / (x.idle[10] / 10) for x in both], limit=1),
         row(f"{full}, at once: time per pod", "×", [ratio(x.few.latency, x.many.latency) for x in both], limit=1),
         row(f"{full}, at once: CPU per pod", "×", [ratio(x.few.cpu, x.many.cpu) for x in both], limit=1),
         row(f"{more}: create to Running", "×", [ratio(x.first.latency, x.last.latency) for x in both], limit=1),
