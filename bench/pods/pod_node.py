@@ -33,14 +33,14 @@ def output(*command: str | Path) -> str:
 class Node:
     """`node-1` of a dev cluster. All of its processes are below one cgroup; the API server is not."""
 
-    def __init__(self, binary: Path, directory: Path) -> None:
-        self.binary, self.directory = binary, directory
+    def __init__(self, binary: Path, directory: Path, prefix: str = "bench") -> None:
+        self.binary, self.directory, self.cluster = binary, directory, f"{prefix}{os.getpid()}"
         self.kubeconfig = directory / "admin.conf"
         self._children: list[subprocess.Popen[bytes]] = []
         self._cgroup, self.netns = Path(), Path()
 
     def dev(self, verb: str, *arguments: str | Path) -> list[str | Path]:
-        return [self.binary, "dev", verb, "--name", f"bench{os.getpid()}", *arguments]
+        return [self.binary, "dev", verb, "--name", self.cluster, *arguments]
 
     def spawn(self, *command: str | Path) -> subprocess.Popen[bytes]:
         with open(self.directory / "node.log", "ab") as log:
@@ -68,7 +68,7 @@ class Node:
     def remove_agent(self) -> None:
         output(*self.dev("kill", "node-1"))
         # A new boot would start the agent again, so its helpers are ended by its own cleanup.
-        state = f"/var/lib/litek8s-dev/bench{os.getpid()}/node-1/agent"
+        state = f"/var/lib/litek8s-dev/{self.cluster}/node-1/agent"
         output(*self.dev("exec", "node-1", "--", self.binary, "agent", "--cleanup", "--state-dir", state))
         self.kubectl("delete", "node", "node-1")
 
@@ -121,7 +121,7 @@ class Node:
         for process in Path("/proc").glob("[0-9]*"):
             with suppress(OSError):
                 line = (process / "cmdline").read_text(errors="replace")
-                if "\0apiserver\0" in line and f"/bench{os.getpid()}/" in line:
+                if "\0apiserver\0" in line and f"/{self.cluster}/" in line:
                     return proportional_kib(process.name) / 1024
         raise RuntimeError("the API server does not run")
 
@@ -136,10 +136,11 @@ def proportional_kib(pid: str, field: str = "Pss") -> int:
 
 
 @contextmanager
-def running(binary: Path) -> Iterator[Node]:
+def running(binary: Path, prefix: str = "bench") -> Iterator[Node]:
+    """Clusters that run at the same time need different prefixes for their names."""
     # /tmp may be a tmpfs, and both nodes are to write to a disk.
     with tempfile.TemporaryDirectory(prefix="litek8s-bench-", dir="/var/tmp") as directory:
-        node = Node(binary, Path(directory))
+        node = Node(binary, Path(directory), prefix)
         try:
             node.up()
             yield node

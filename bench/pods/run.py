@@ -23,12 +23,14 @@ AFTER_DELETE = 6
 ROUNDS = 8
 # How often in a round ten pods are started at once.
 BATCHES = 2
+# How often the two nodes take turns.
+TURNS = 5
 
 METHOD = f"""## Method
 
-`make bench BENCH_ARGS="--part pods"`, or `python3 bench/pods/run.py BINARY`. Each node is measured alone, in a dev
-cluster of its own whose API server and scheduler are litek8s'. Ours runs all its components. Upstream's has the
-bridge plugin, and neither kube-proxy nor DNS.
+`make bench BENCH_ARGS="--part pods"`, or `python3 bench/pods/run.py BINARY`. Each node is in a dev cluster of its
+own, whose API server and scheduler are litek8s'. Ours runs all its components. Upstream's has the bridge plugin, and
+neither kube-proxy nor DNS.
 
 - A pod is one BusyBox container that sleeps, with a pod network and a ServiceAccount token. Its image is on the node,
   and one pod has run before, {START_UP} s after the node's start: by then the node has released its start-up memory.
@@ -36,8 +38,9 @@ bridge plugin, and neither kube-proxy nor DNS.
   after another, with pauses that spread them over the kubelet's relist period of one second. They are the 1st to 10th
   pod of the node, or the 101st to 110th on a full one.
 - "At once" begins with an empty node and lasts from the first create request until the last pod is `Running`.
-- Our node is filled and emptied {ROUNDS} times, so that a change of the machine's speed meets both sides of a ratio.
-  The figures are medians, and the intervals come from resampling them.
+- The speed of a shared machine changes within minutes, so the two sides of a ratio alternate. For the first three
+  rows the nodes take turns {TURNS} times, while the other is empty. For the rest each node runs alone, and ours is
+  filled and emptied {ROUNDS} times. The figures are medians, and the intervals come from resampling them.
 - CPU is that of the node's cgroup: agent or kubelet, runtime, supervisors or shims, plugins, userspace WireGuard
   where the kernel has none, and the containers. The API server is outside. A start counts until {AFTER_START} s after
   `Running`. Idle is {IDLE_SECONDS} s; per pod it is the whole node's, divided by the number of pods.
@@ -64,10 +67,17 @@ class Figures:
     last: Starts
     few: Starts
     many: Starts
-    twenty: float
     idle: dict[int, float]
     memory: dict[int, float]
     anonymous: dict[int, float]
+
+
+@dataclass(frozen=True)
+class Turns:
+    """The starts of one of two nodes that take turns."""
+
+    one: Starts = field(default_factory=Starts)
+    twenty: Starts = field(default_factory=Starts)
 
 
 def per_pod(memory: dict[int, float], pods: int) -> float:
@@ -116,8 +126,32 @@ def remove(api: PodApi, pods: list[str]) -> None:
     time.sleep(AFTER_DELETE)
 
 
+def warm_up(node: Node) -> PodApi:
+    api = PodApi(node.kubeconfig)
+    time.sleep(START_UP)
+    api.start(["warm-up"])
+    api.delete(["warm-up"])
+    time.sleep(SETTLE)
+    return api
+
+
+def take_turns(nodes: list[Node]) -> list[Turns]:
+    both = [(node, warm_up(node), Turns()) for node in nodes]
+    for turn in range(TURNS):
+        for node, api, turns in both:
+            pods = names(f"one-{turn}", 10)
+            start_one_by_one(node, api, pods, turns.one)
+            remove(api, pods)
+        for node, api, turns in both:
+            pods = names(f"twenty-{turn}", 20)
+            start_at_once(node, api, pods, turns.twenty)
+            remove(api, pods)
+        print(f"both nodes: turn {turn + 1} of {TURNS}", file=sys.stderr)
+    return [turns for _, _, turns in both]
+
+
 def measure(node: Node, rounds: int) -> Figures:
-    api, idle, memory, anonymous = PodApi(node.kubeconfig), {}, {}, {}
+    api, idle, memory, anonymous = warm_up(node), {}, {}, {}
     first, last, few, many = Starts(), Starts(), Starts(), Starts()
 
     def settle(pods: int) -> None:
@@ -148,13 +182,10 @@ def measure(node: Node, rounds: int) -> Figures:
         remove(api, pods[:100] + ten)
         print(f"{node.runtime}: round {number + 1} of {rounds}", file=sys.stderr)
 
-    time.sleep(START_UP)
-    api.start(["warm-up"])
-    api.delete(["warm-up"])
     settle(0)
     empty_node(0)
 
-    twenty = 1000 * api.start(names("twenty", 20))
+    api.start(names("twenty", 20))
     settle(20)
     remove(api, names("twenty", 20))
 
@@ -162,16 +193,17 @@ def measure(node: Node, rounds: int) -> Figures:
     for number in range(1, rounds):
         empty_node(number)
         full_node(number)
-    return Figures(node.runtime, first, last, few, many, twenty, idle, memory, anonymous)
+    return Figures(node.runtime, first, last, few, many, idle, memory, anonymous)
 
 
-def table(both: list[Figures]) -> list[str]:
+def table(turns: list[Turns], both: list[Figures]) -> list[str]:
     full, more, ours = "110 pods against 10", "one more pod, on a full node against an empty one", both[0]
+    twenty = [20 * median(x.twenty.latency) for x in turns]
     return [
         *HEADER,
-        row("one pod: create to Running, p50", " ms", [median(one.first.latency) for one in both], factor=7),
-        row("20 pods at once: first create to last Running", " ms", [one.twenty for one in both], factor=5),
-        row("one pod: CPU of its start, p50", " ms", [median(one.first.cpu) for one in both], factor=7),
+        row("one pod: create to Running, p50", " ms", [median(x.one.latency) for x in turns], factor=7),
+        row("20 pods at once: first create to last Running", " ms", twenty, factor=5),
+        row("one pod: CPU of its start, p50", " ms", [median(x.one.cpu) for x in turns], factor=7),
         row("20 pods: memory per pod", " MiB", [per_pod(one.memory, 20) for one in both], limit=1),
         row("20 pods: CPU of the idle node, of one core", " %", [one.idle[20] for one in both], limit=0.5),
         row("110 pods: CPU of the idle node, of one core", " %", [one.idle[110] for one in both]),
@@ -185,13 +217,17 @@ def table(both: list[Figures]) -> list[str]:
         row(f"{more}: create to Running", "×", [ratio(x.first.latency, x.last.latency) for x in both], limit=1),
         row(f"{more}: CPU of its start", "×", [ratio(x.first.cpu, x.last.cpu) for x in both], limit=1),
         "",
-        f"The 95 % intervals of our last four ratios are {interval(ours.few.latency, ours.many.latency)}, "
+        f"The 95 % interval of the ratio of a start's CPU is {interval(turns[0].one.cpu, turns[1].one.cpu)}.",
+        f"Those of our last four ratios are {interval(ours.few.latency, ours.many.latency)}, "
         f"{interval(ours.few.cpu, ours.many.cpu)},",
         f"{interval(ours.first.latency, ours.last.latency)} and {interval(ours.first.cpu, ours.last.cpu)}.",
     ]
 
 
 def compare(binary: Path) -> list[str]:
+    with running(binary) as node, running(binary, "peer") as peer:
+        peer.replace_agent_by_kubelet()
+        turns = take_turns([node, peer])
     with running(binary) as node:
         ours = measure(node, ROUNDS)
     with running(binary) as node:
@@ -199,7 +235,7 @@ def compare(binary: Path) -> list[str]:
         theirs = measure(node, rounds=1)
     kubelet, runc = output(KUBELET, "--version").split()[-1], output("runc", "--version").split()[2]
     programs = f"litek8s runs {ours.runtime}. Upstream is kubelet {kubelet} with {theirs.runtime} and runc {runc}."
-    return [programs, "", *table([ours, theirs]), "", METHOD]
+    return [programs, "", *table(turns, [ours, theirs]), "", METHOD]
 
 
 if __name__ == "__main__":
