@@ -3,29 +3,37 @@
 //! those peers continue.
 
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
-use futures::FutureExt;
 use k8s_openapi::api::core::v1::Node;
 use litek8s_daemon::files;
-use litek8s_plan::mesh::Rewritten;
+use litek8s_plan::mesh::{MeshNode, Rewritten};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
-use tokio::task::JoinHandle;
+use tokio::sync::watch;
+use tokio::task::spawn_blocking;
 
 use super::members::Seen;
 
 const NODES: &str = "last-known-nodes.json";
 const PORTS: &str = "punched-ports.json";
+const RETRY_DELAY: Duration = Duration::from_secs(10);
 
 /// The saved Nodes and punched ports.
 pub(super) struct LastKnown {
     nodes: Kept<Vec<Node>>,
     ports: Kept<Rewritten>,
+    /// The keys, networks and endpoints of the members, as last seen.
+    members: Vec<MeshNode>,
 }
 
 impl LastKnown {
     pub(super) fn at(state_dir: &Path) -> Self {
-        Self { nodes: Kept::at(state_dir.join(NODES)), ports: Kept::at(state_dir.join(PORTS)) }
+        Self {
+            nodes: Kept::at(state_dir.join(NODES)),
+            ports: Kept::at(state_dir.join(PORTS)),
+            members: Vec::new(),
+        }
     }
 
     /// Whether an earlier agent saved its Nodes.
@@ -35,35 +43,40 @@ impl LastKnown {
 
     /// The Nodes that an earlier agent knew.
     pub(super) fn nodes(&self) -> Vec<Seen> {
-        self.nodes.written.iter().map(Seen::of).collect()
+        self.nodes.0.borrow().iter().map(Seen::of).collect()
     }
 
     /// The ports that an earlier agent opened by hole punching.
     pub(super) fn ports(&self) -> Rewritten {
-        self.ports.written.clone()
+        self.ports.0.borrow().clone()
     }
 
-    /// Saves the Nodes if they changed. A write that is still running is not repeated at once, so this has to be called
-    /// regularly.
-    pub(super) fn save_nodes<'a>(&mut self, nodes: impl Iterator<Item = &'a Seen>) {
+    /// Saves the Nodes if a member has come or gone, or has another key, network or endpoint: without these a rebooted
+    /// node cannot reach it. Their reports change often, and can wait for [`Self::save_nodes`].
+    pub(super) fn save_if_members_changed<'a>(&mut self, nodes: impl Iterator<Item = &'a Seen>) {
+        let nodes: Vec<&Seen> = nodes.collect();
+        let members = || nodes.iter().filter_map(|node| Some(&node.member.as_ref()?.node));
+        if members().ne(&self.members) {
+            self.members = members().cloned().collect();
+            self.save_nodes(nodes.into_iter());
+        }
+    }
+
+    /// Saves the Nodes if they changed.
+    pub(super) fn save_nodes<'a>(&self, nodes: impl Iterator<Item = &'a Seen>) {
         self.nodes.keep(nodes.map(|node| node.said.clone()).collect());
     }
 
-    /// Saves the punched ports, under the same conditions as [`Self::save_nodes`].
-    pub(super) fn save_ports(&mut self, ports: Rewritten) {
+    /// Saves the punched ports if they changed.
+    pub(super) fn save_ports(&self, ports: Rewritten) {
         self.ports.keep(ports);
     }
 }
 
-/// A file and its contents.
-struct Kept<T> {
-    path: PathBuf,
-    written: T,
-    /// The write in progress. It runs in a separate task, so that a slow disk delays nothing else.
-    writing: Option<(T, JoinHandle<bool>)>,
-}
+/// The contents of a file. A separate task writes them, so that a slow disk delays nothing else.
+struct Kept<T>(watch::Sender<T>);
 
-impl<T: Default + PartialEq + Serialize + DeserializeOwned> Kept<T> {
+impl<T: Default + PartialEq + Serialize + DeserializeOwned + Send + Sync + 'static> Kept<T> {
     /// Reads the file. One that is missing or unreadable counts as empty.
     fn at(path: PathBuf) -> Self {
         let text = files::read_if_exists(&path).ok().flatten();
@@ -71,33 +84,28 @@ impl<T: Default + PartialEq + Serialize + DeserializeOwned> Kept<T> {
             let read = serde_json::from_str(&text);
             read.inspect_err(|error| tracing::warn!(path = %path.display(), %error, "failed to parse the saved mesh state, ignoring it")).ok()
         });
-        Self { path, written: read.unwrap_or_default(), writing: None }
+        let (sender, values) = watch::channel(read.unwrap_or_default());
+        tokio::spawn(write_changes(path, values));
+        Self(sender)
     }
 
-    fn keep(&mut self, value: T) {
-        if let Some((being, mut writing)) = self.writing.take() {
-            match (&mut writing).now_or_never() {
-                None => {
-                    self.writing = Some((being, writing));
-                    return;
-                }
-                Some(Ok(true)) => self.written = being,
-                Some(_) => {}
+    fn keep(&self, value: T) {
+        self.0.send_if_modified(|known| std::mem::replace(known, value) != *known);
+    }
+}
+
+/// Writes the latest value after each change, until the sender is gone.
+async fn write_changes<T: Serialize>(path: PathBuf, mut values: watch::Receiver<T>) {
+    while values.changed().await.is_ok() {
+        let (file, text) = (path.clone(), serde_json::to_vec(&*values.borrow_and_update()));
+        let written = spawn_blocking(move || files::write_private(&file, &text?)).await;
+        if let Ok(Err(error)) = written {
+            tracing::warn!(path = %path.display(), %error, "failed to save the mesh state, retrying");
+            tokio::time::sleep(RETRY_DELAY).await;
+            if values.has_changed().is_ok() {
+                values.mark_changed();
             }
         }
-        if value == self.written {
-            return;
-        }
-        let (path, text) = (self.path.clone(), serde_json::to_vec(&value));
-        let write = move || {
-            let written =
-                text.map_err(std::io::Error::other).and_then(|text| files::write_private(&path, &text));
-            if let Err(error) = &written {
-                tracing::warn!(path = %path.display(), %error, "failed to save the mesh state, continuing");
-            }
-            written.is_ok()
-        };
-        self.writing = Some((value, tokio::task::spawn_blocking(write)));
     }
 }
 
@@ -118,18 +126,48 @@ mod tests {
         }))
         .unwrap();
         let seen = Seen::of(&node);
-        let mut first = LastKnown::at(directory.path());
+        let first = LastKnown::at(directory.path());
         assert_eq!((first.nodes(), first.ports()), (vec![], Rewritten::new()));
         let ports = Rewritten::from([("a".to_owned(), ("198.51.100.1:4000".parse().unwrap(), 20_000))]);
-        let done = |last: &LastKnown| last.nodes.written.len() == 1 && last.ports.written.len() == 1;
-        while !done(&first) {
-            first.save_nodes([&seen].into_iter());
-            first.save_ports(ports.clone());
-            tokio::task::yield_now().await;
-        }
+        first.save_nodes([&seen].into_iter());
+        first.save_ports(ports.clone());
+        await_saved(directory.path(), |next| next.nodes().len() == 1 && next.ports().len() == 1).await;
         let next = LastKnown::at(directory.path());
         assert_eq!((next.nodes(), next.ports()), (vec![seen], ports));
         let text = std::fs::read_to_string(directory.path().join(NODES)).unwrap();
         assert!(!text.contains("secret") && !text.contains("zone"), "{text}");
+    }
+
+    #[tokio::test]
+    async fn a_new_member_is_saved_at_once_also_during_a_write_and_its_reports_are_not() {
+        let seen = |name: &str, peers: &str| {
+            let annotations = json!({
+                "litek8s.dev/wireguard-public-key": "hSDwCYkwp1R0i33ctD73Wg2/Og0mOBr066SpjqqbTmo=",
+                "litek8s.dev/wireguard-peers": peers,
+            });
+            Seen::of(
+                &serde_json::from_value(json!({"metadata": {"name": name, "annotations": annotations}}))
+                    .unwrap(),
+            )
+        };
+        let directory = tempfile::tempdir().unwrap();
+        let mut last = LastKnown::at(directory.path());
+        let both = [seen("a", ""), seen("b", "")];
+        last.save_if_members_changed(both[..1].iter());
+        tokio::task::yield_now().await;
+        last.save_if_members_changed(both.iter());
+        await_saved(directory.path(), |next| next.nodes() == both).await;
+
+        last.save_if_members_changed([seen("a", ""), seen("b", "other")].iter());
+        assert_eq!(last.nodes(), both);
+    }
+
+    async fn await_saved(directory: &Path, is_saved: impl Fn(&LastKnown) -> bool) {
+        let polling = async {
+            while !is_saved(&LastKnown::at(directory)) {
+                tokio::time::sleep(Duration::from_millis(5)).await;
+            }
+        };
+        tokio::time::timeout(Duration::from_secs(60), polling).await.unwrap();
     }
 }

@@ -310,6 +310,7 @@ impl<'a> Owner<'a> {
         self.scout.know(&self.ground.key, &members);
         self.resolver.want(&members);
         navigator.set_members(now, members, own.routes, &own.standbys);
+        self.last.save_if_members_changed(self.nodes.iter());
         let reported = self.nodes.seen_at(&self.means.node);
         // A peer's WireGuard is the first to notice that the router has a new public address.
         let before = std::mem::replace(&mut self.reported, reported.iter().map(SocketAddr::ip).collect());
