@@ -24,7 +24,7 @@ impl Prometheus {
     pub(super) fn start() -> Self {
         let directory = tempfile::tempdir().unwrap();
         fs::write(directory.path().join("prometheus.yml"), "{}").unwrap();
-        let process = Command::new(Path::new(env!("CARGO_MANIFEST_DIR")).join("../.tools/bin/prometheus"))
+        let process = Command::new(Path::new(env!("CARGO_MANIFEST_DIR")).join("../../.tools/bin/prometheus"))
             .args(["--config.file=prometheus.yml", "--storage.tsdb.path=data"])
             .args(["--web.listen-address=127.0.0.1:0", "--web.enable-remote-write-receiver"])
             .current_dir(directory.path())
