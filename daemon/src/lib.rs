@@ -2,6 +2,7 @@
 
 pub mod accept;
 pub mod backoff;
+pub mod checkpoint;
 pub mod connections;
 pub mod duration;
 pub mod files;
