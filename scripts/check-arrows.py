@@ -10,11 +10,11 @@ ARROWS = {
     | {"doctor", "install", "kubeconfig", "manifests", "monitoring", "web"},
     "kubeconfig": {"daemon"},
     "manifests": {"machinery", "daemon"},
-    "doctor": {"client", "controllers", "crds", "daemon"},
+    "doctor": {"podspec", "client", "controllers", "crds", "daemon"},
     "install": {"daemon"},
     "monitoring": {"promql", "client", "daemon"},
     "promql": set(),
-    "web": {"doctor", "controllers", "client", "policy-compiler", "crds", "daemon"},
+    "web": {"podspec", "doctor", "controllers", "client", "policy-compiler", "crds", "daemon"},
     "apiserver": {"workloads", "cel", "cluster", "raft", "store", "machinery", "scheduler", "podspec", "daemon", "crds"},
     "cel": {"machinery", "quantity"},
     "cluster": {"raft", "store", "machinery", "daemon"},
@@ -27,10 +27,11 @@ ARROWS = {
     "base2histogram": set(),
     "store": set(),
     "machinery": {"quantity", "reconcile"},
-    "controllers": {"policy-compiler", "client", "crds", "daemon", "reconcile"},
+    "controllers": {"podspec", "policy-compiler", "client", "crds", "daemon", "reconcile"},
     "policy-compiler": {"crds"},
     "node-agent": {"client", "kubelet", "proxy", "policy", "dns", "nft", "podspec", "plan", "kernel", "tunnel", "crds", "daemon"}
-    | {"reconcile"},
+    | {"reachability", "reconcile"},
+    "reachability": set(),
     "client": {"daemon", "reconcile"},
     "kubelet": {"client", "image", "runtime", "volume", "pod-worker", "podspec", "kernel", "crds", "daemon"},
     "image": {"daemon"},
@@ -38,9 +39,9 @@ ARROWS = {
     "volume": {"podspec"},
     "pod-worker": {"podspec", "reconcile"},
     "tunnel": {"plan", "kernel", "daemon"},
-    "proxy": {"podspec", "client", "kernel", "nft", "plan", "crds", "daemon"},
+    "proxy": {"reachability", "podspec", "client", "kernel", "nft", "plan", "crds", "daemon"},
     "policy": {"client", "kernel", "nft", "crds", "daemon"},
-    "dns": {"client", "kernel", "nft", "daemon"},
+    "dns": {"reachability", "podspec", "client", "kernel", "nft", "daemon"},
     "nft": set(),
     "plan": {"nft", "crds"},
     "kernel": {"plan", "nft"},
@@ -55,7 +56,7 @@ ARROWS = {
 }
 # What would bring a clock, a file, a socket or an executor into code that only decides.
 PURE = {"store", "machinery", "nft", "plan", "checker", "podspec", "quantity", "scheduler", "pod-worker"}
-PURE |= {"workloads", "policy-compiler", "promql", "reconcile"}
+PURE |= {"workloads", "policy-compiler", "promql", "reachability", "reconcile"}
 IMPURE = {"tokio", "hyper", "hyper-util", "kube", "reqwest", "rtnetlink", "nix", "libc", "rand", "getrandom", "openraft"}
 # Crates only one of ours may name.
 OWNERS = {

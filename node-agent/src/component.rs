@@ -11,6 +11,7 @@ use futures::stream::FuturesUnordered;
 use litek8s_client::Client;
 use litek8s_daemon::metrics::Metrics;
 use litek8s_daemon::serve::Readiness;
+use litek8s_reachability::Reachability;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::AbortOnDropHandle;
@@ -37,6 +38,8 @@ pub(crate) struct Context<'a> {
     pub(crate) mode: Mode,
     /// The addresses at which other nodes reach this one, at most one of each family.
     pub(crate) addresses: watch::Receiver<Vec<IpAddr>>,
+    /// Which other nodes this one reaches.
+    pub(crate) reachability: watch::Receiver<Reachability>,
     pub(crate) client: Client,
     pub(crate) metrics: Metrics,
     /// The readiness of the whole agent. Components contribute through [`Component::readiness`].

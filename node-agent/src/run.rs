@@ -13,6 +13,7 @@ use litek8s_kernel::{Kernel, Netns};
 use litek8s_kubelet::Kubelet;
 use litek8s_policy::Enforcer;
 use litek8s_proxy::Proxy;
+use litek8s_reachability::Reachability;
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
@@ -164,11 +165,13 @@ async fn start(
     let (client, driver) = Client::new(name);
     let (stopping_tx, stopping) = watch::channel(false);
     let addresses = NodeAddresses::open(options, client.clone()).await?;
+    let reachability = watch::Sender::new(Reachability::default());
     let context = Context {
         options,
         components: component_options,
         mode: options.mode(),
         addresses: addresses.subscribe(),
+        reachability: reachability.subscribe(),
         client,
         metrics: Metrics::default(),
         readiness,

@@ -4,6 +4,7 @@
 //! k8s-openapi's types.
 
 mod affinity;
+pub mod failover;
 pub mod local_path;
 mod pod;
 mod ports;
