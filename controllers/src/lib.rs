@@ -6,6 +6,7 @@
 //! `policy` feeds an incremental compiler instead. `run` starts those that are enabled and makes sure, by a Lease or the
 //! API server's leader term, that only one process runs each.
 
+mod builder;
 mod cidr;
 mod cleanup;
 mod connect;
@@ -26,8 +27,10 @@ pub mod inspect;
 pub mod mesh;
 pub mod vip;
 
+pub use builder::{
+    Builder, run, run_in_process, run_in_process_with, run_replica, run_with, run_with_client,
+};
 pub use cleanup::cleanup;
 pub use connect::InProcess;
 pub use metrics::ControllerMetrics;
 pub use options::{ElectionOptions, Options, PolicyOptions, Settings};
-pub use run::{run, run_in_process, run_in_process_with, run_replica, run_with, run_with_client};

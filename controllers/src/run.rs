@@ -17,35 +17,15 @@ use crate::kind::{Kind, Kinds};
 use crate::lease::{self, Election, Share, Standby};
 use crate::mesh::MeshController;
 use crate::metrics::ControllerMetrics;
-use crate::options::{ElectionOptions, Options, PolicyOptions, Settings};
+use crate::options::{Options, PolicyOptions, Settings};
 use crate::policy::{self, PolicyController};
 use crate::runtime::{self, Watches};
 use crate::vip::VipController;
 use crate::writes::{self, Tenure};
 
-type Running = BoxFuture<'static, anyhow::Result<()>>;
+pub(crate) type Running = BoxFuture<'static, anyhow::Result<()>>;
 
-/// [`run_with`], without the policy controller.
-pub fn run(options: Options, shutdown: CancellationToken) -> Running {
-    run_with(options, PolicyOptions::default(), shutdown)
-}
-
-/// [`run_replica`], on a node that is not known.
-pub fn run_with(options: Options, policy: PolicyOptions, shutdown: CancellationToken) -> Running {
-    run_replica(options, policy, ElectionOptions::default(), shutdown)
-}
-
-/// `litek8s controllers`: runs the controllers whenever this process holds the Lease, until `shutdown`.
-pub fn run_replica(
-    options: Options,
-    policy: PolicyOptions,
-    election: ElectionOptions,
-    shutdown: CancellationToken,
-) -> Running {
-    Box::pin(run_elected(options, policy, election.node_name, shutdown))
-}
-
-async fn run_elected(
+pub(crate) async fn run_elected(
     options: Options,
     policy: PolicyOptions,
     node: Option<String>,
@@ -75,30 +55,7 @@ async fn run_elected(
     election.lead(&standby, shutdown, |term| suite.clone().lead(kinds.clone(), term)).await
 }
 
-/// [`run_in_process_with`], without anything that concerns network policy.
-pub fn run_in_process(
-    access: InProcess,
-    settings: Settings,
-    metrics: ControllerMetrics,
-    shutdown: CancellationToken,
-) -> Running {
-    built_in(access, settings, None, metrics, shutdown)
-}
-
-/// Runs the controllers inside the API server's process, which calls this during its term as leader. Each stands by
-/// while the holder of the Lease in `kube-system` runs it. If `policy` is off, the rules that nodes have are
-/// removed.
-pub fn run_in_process_with(
-    access: InProcess,
-    settings: Settings,
-    policy: PolicyOptions,
-    metrics: ControllerMetrics,
-    shutdown: CancellationToken,
-) -> Running {
-    built_in(access, settings, Some(policy), metrics, shutdown)
-}
-
-fn built_in(
+pub(crate) fn built_in(
     access: InProcess,
     settings: Settings,
     policy: Option<PolicyOptions>,
@@ -178,15 +135,16 @@ async fn wait_for(
 
 /// Runs the controllers of `settings` with the given client until `shutdown`. The caller must make sure that no other
 /// process runs them.
-pub fn run_with_client(
+pub(crate) fn run_unelected(
     client: Client,
     settings: Settings,
+    policy: PolicyOptions,
     metrics: ControllerMetrics,
     shutdown: CancellationToken,
 ) -> Running {
-    let kinds = enabled(&settings, false);
+    let kinds = enabled(&settings, policy.policy);
     let watches = Watches::new(writes::limited(client, None));
-    Suite { watches, settings, enforces: false, metrics }.lead(kinds, shutdown)
+    Suite { watches, settings, enforces: policy.policy, metrics }.lead(kinds, shutdown)
 }
 
 fn enabled(settings: &Settings, policy: bool) -> Kinds {

@@ -88,7 +88,11 @@ fn start(cli: Cli) -> anyhow::Result<()> {
                 let readiness = Readiness::new("the agent is starting");
                 let reported = readiness.clone();
                 drop(tokio::spawn(litek8s_install::report_readiness(move || reported.result())));
-                litek8s_node_agent::run_with_readiness(options, components, readiness, shutdown).await
+                litek8s_node_agent::Builder::new(options)
+                    .components(components)
+                    .readiness(readiness)
+                    .run(shutdown)
+                    .await
             }
             Command::Install(install) => install.run(&parse::program(), &shutdown),
             Command::Uninstall(uninstall) => uninstall.run(&parse::program()),
@@ -101,7 +105,7 @@ fn start(cli: Cli) -> anyhow::Result<()> {
                 litek8s_controllers::cleanup(options, policy, shutdown).await
             }
             Command::Controllers { options, policy, election, cleanup: false } => {
-                litek8s_controllers::run_replica(options, policy, election, shutdown).await
+                litek8s_controllers::Builder::replica(options, election).policy(policy).run(shutdown).await
             }
             Command::Server(Server::List(list)) => command::list_as(list, cli.output.format).await,
             Command::Server(Server::Remove(remove)) => command::remove(remove).await,

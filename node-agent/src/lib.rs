@@ -3,6 +3,7 @@
 //! It is a list of components that share one API client and import no other component. When the agent exits, traffic
 //! keeps flowing; only [`cleanup`] removes everything for good.
 
+mod builder;
 mod component;
 mod options;
 mod run;
@@ -24,6 +25,7 @@ mod departure;
 mod gated_network;
 mod lock;
 
+pub use builder::{Builder, run, run_with, run_with_pods, run_with_readiness};
 pub use litek8s_dns::DnsOptions;
 pub use litek8s_kubelet::images::ImageCommand;
 pub use litek8s_kubelet::{Options as PodOptions, RuntimeOption};
@@ -32,5 +34,5 @@ pub use litek8s_proxy::ProxyOptions;
 pub use litek8s_tunnel as tunnel;
 pub use options::{ComponentOptions, DiffOptions, Options};
 pub use pods::{PLUGIN, plugin};
-pub use run::{cleanup, run, run_with, run_with_pods, run_with_readiness};
+pub use run::cleanup;
 pub use vip::{diff, diff_as};

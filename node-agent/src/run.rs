@@ -4,7 +4,6 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 
 use anyhow::Context as _;
-use futures::future::BoxFuture;
 use litek8s_client::{Client, Registration, Source};
 use litek8s_daemon::lock::DirectoryLock;
 use litek8s_daemon::metrics::Metrics;
@@ -28,7 +27,7 @@ use crate::mesh::Mesh;
 use crate::pods::{Cni, KubeletNetwork};
 use crate::streams::StreamServer;
 use crate::vip::Vips;
-use crate::{ComponentOptions, Options, PodOptions, RuntimeOption, departure, kubelet, lock, policy, proxy};
+use crate::{ComponentOptions, Options, departure, kubelet, lock, policy, proxy};
 
 /// The components of this node.
 fn components(context: &Context<'_>) -> anyhow::Result<Components> {
@@ -94,63 +93,19 @@ async fn remove_all(options: &Options) -> anyhow::Result<()> {
     Vips::cleanup(options).await
 }
 
-/// Keeps this node configured as the API's objects demand, until `shutdown`. The configuration stays in the kernel
-/// after that, so traffic continues.
-///
-/// # Errors
-/// When the flags are contradictory, there is neither a certificate nor a token, the kernel refuses access, or another
-/// agent runs on this node. An unreachable API is not an error.
-pub fn run(options: Options, shutdown: CancellationToken) -> BoxFuture<'static, anyhow::Result<()>> {
-    run_with_pods(options, PodOptions::new(RuntimeOption::None), shutdown)
-}
-
-/// Like [`run`], and also runs the node's pods. The program's `main` must begin with
-/// `litek8s_runtime::supervisor::main`, because the pods' supervisors are the same program.
-///
-/// # Errors
-/// As [`run`].
-pub fn run_with_pods(
-    options: Options,
-    pods: PodOptions,
-    shutdown: CancellationToken,
-) -> BoxFuture<'static, anyhow::Result<()>> {
-    run_with(options, ComponentOptions::only(pods), shutdown)
-}
-
-/// Like [`run_with_pods`], with all components that `components` switches on.
-///
-/// # Errors
-/// As [`run`].
-pub fn run_with(
-    options: Options,
-    components: ComponentOptions,
-    shutdown: CancellationToken,
-) -> BoxFuture<'static, anyhow::Result<()>> {
-    run_with_readiness(options, components, Readiness::new(""), shutdown)
-}
-
-/// Like [`run_with`], and keeps in `readiness` what `/readyz` says.
-///
-/// # Errors
-/// As [`run`].
-pub fn run_with_readiness(
+pub(crate) async fn run_or_cleanup(
     options: Options,
     components: ComponentOptions,
     readiness: Readiness,
     shutdown: CancellationToken,
-) -> BoxFuture<'static, anyhow::Result<()>> {
-    readiness.unready("the agent is starting");
-    Box::pin(async move {
-        if options.cleanup {
-            cleanup_and_stay(&options, shutdown).await
-        } else {
-            let name = options.node_name()?;
-            let source = options.source(&name)?;
-            source.check()?;
-            lock::exclusively(Box::pin(start(&options, &components, &name, source, readiness, shutdown)))
-                .await
-        }
-    })
+) -> anyhow::Result<()> {
+    if options.cleanup {
+        return cleanup_and_stay(&options, shutdown).await;
+    }
+    let name = options.node_name()?;
+    let source = options.source(&name)?;
+    source.check()?;
+    lock::exclusively(Box::pin(start(&options, &components, &name, source, readiness, shutdown))).await
 }
 
 async fn start(

@@ -1,0 +1,113 @@
+//! How a program starts the controllers. A new setting is a method of [`Builder`]; the functions are shorthands for it.
+
+use kube::Client;
+use tokio_util::sync::CancellationToken;
+
+use crate::connect::InProcess;
+use crate::metrics::ControllerMetrics;
+use crate::options::{ElectionOptions, Options, PolicyOptions, Settings};
+use crate::run::{Running, built_in, run_elected, run_unelected};
+
+/// Controllers that are not running yet. The constructor says who makes sure that only one process runs each.
+#[must_use]
+pub struct Builder {
+    mode: Mode,
+    policy: Option<PolicyOptions>,
+}
+
+enum Mode {
+    Replica(Options, ElectionOptions),
+    InProcess(InProcess, Settings, ControllerMetrics),
+    Client(Client, Settings, ControllerMetrics),
+}
+
+impl Builder {
+    /// `litek8s controllers`: they run whenever this process holds the Lease.
+    pub fn replica(options: Options, election: ElectionOptions) -> Self {
+        Self { mode: Mode::Replica(options, election), policy: None }
+    }
+
+    /// Inside an API server, during its term as leader. Each controller stands by while the holder of the Lease in
+    /// `kube-system` runs it.
+    pub fn in_process(access: InProcess, settings: Settings, metrics: ControllerMetrics) -> Self {
+        Self { mode: Mode::InProcess(access, settings, metrics), policy: None }
+    }
+
+    /// With a client of the caller, who must make sure that no other process runs them.
+    pub fn from_client(client: Client, settings: Settings, metrics: ControllerMetrics) -> Self {
+        Self { mode: Mode::Client(client, settings, metrics), policy: None }
+    }
+
+    /// Switches the policy controller on or off. Inside an API server, off also removes the rules that nodes have;
+    /// without this call they are left alone.
+    pub fn policy(self, policy: PolicyOptions) -> Self {
+        Self { policy: Some(policy), ..self }
+    }
+
+    /// Runs the controllers until `shutdown`.
+    pub fn run(self, shutdown: CancellationToken) -> Running {
+        let policy = self.policy.unwrap_or_default();
+        match self.mode {
+            Mode::Replica(options, election) => {
+                Box::pin(run_elected(options, policy, election.node_name, shutdown))
+            }
+            Mode::InProcess(access, settings, metrics) => {
+                built_in(access, settings, self.policy, metrics, shutdown)
+            }
+            Mode::Client(client, settings, metrics) => {
+                run_unelected(client, settings, policy, metrics, shutdown)
+            }
+        }
+    }
+}
+
+/// [`Builder::replica`] on a node that is not known.
+pub fn run(options: Options, shutdown: CancellationToken) -> Running {
+    Builder::replica(options, ElectionOptions::default()).run(shutdown)
+}
+
+/// [`Builder::replica`] on a node that is not known, with [`policy`](Builder::policy).
+pub fn run_with(options: Options, policy: PolicyOptions, shutdown: CancellationToken) -> Running {
+    Builder::replica(options, ElectionOptions::default()).policy(policy).run(shutdown)
+}
+
+/// [`Builder::replica`] with [`policy`](Builder::policy).
+pub fn run_replica(
+    options: Options,
+    policy: PolicyOptions,
+    election: ElectionOptions,
+    shutdown: CancellationToken,
+) -> Running {
+    Builder::replica(options, election).policy(policy).run(shutdown)
+}
+
+/// [`Builder::in_process`].
+pub fn run_in_process(
+    access: InProcess,
+    settings: Settings,
+    metrics: ControllerMetrics,
+    shutdown: CancellationToken,
+) -> Running {
+    Builder::in_process(access, settings, metrics).run(shutdown)
+}
+
+/// [`Builder::in_process`] with [`policy`](Builder::policy).
+pub fn run_in_process_with(
+    access: InProcess,
+    settings: Settings,
+    policy: PolicyOptions,
+    metrics: ControllerMetrics,
+    shutdown: CancellationToken,
+) -> Running {
+    Builder::in_process(access, settings, metrics).policy(policy).run(shutdown)
+}
+
+/// [`Builder::from_client`].
+pub fn run_with_client(
+    client: Client,
+    settings: Settings,
+    metrics: ControllerMetrics,
+    shutdown: CancellationToken,
+) -> Running {
+    Builder::from_client(client, settings, metrics).run(shutdown)
+}

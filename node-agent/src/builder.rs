@@ -1,0 +1,78 @@
+//! How a program starts the agent. A new setting is a method of [`Builder`]; the functions are shorthands for it.
+
+use futures::future::BoxFuture;
+use litek8s_daemon::serve::Readiness;
+use tokio_util::sync::CancellationToken;
+
+use crate::{ComponentOptions, Options, PodOptions, RuntimeOption};
+
+/// An agent that is not running yet. Without [`components`](Self::components) it serves VIPs, gateways and the mesh.
+#[must_use]
+pub struct Builder {
+    options: Options,
+    components: ComponentOptions,
+    readiness: Readiness,
+}
+
+impl Builder {
+    /// An agent with these flags.
+    pub fn new(options: Options) -> Self {
+        let components = ComponentOptions::only(PodOptions::new(RuntimeOption::None));
+        Self { options, components, readiness: Readiness::new("") }
+    }
+
+    /// Also runs the components that `components` switches on. To run pods, the program's `main` must begin with
+    /// `litek8s_runtime::supervisor::main`, because the pods' supervisors are the same program.
+    pub fn components(self, components: ComponentOptions) -> Self {
+        Self { components, ..self }
+    }
+
+    /// Reports in `readiness` what `/readyz` says.
+    pub fn readiness(self, readiness: Readiness) -> Self {
+        Self { readiness, ..self }
+    }
+
+    /// Keeps this node configured as the API's objects demand, until `shutdown`. The configuration stays in the kernel
+    /// after that, so traffic continues.
+    ///
+    /// # Errors
+    /// When the flags are contradictory, there is neither a certificate nor a token, the kernel refuses access, or
+    /// another agent runs on this node. An unreachable API is not an error.
+    pub fn run(self, shutdown: CancellationToken) -> BoxFuture<'static, anyhow::Result<()>> {
+        self.readiness.unready("the agent is starting");
+        Box::pin(crate::run::run_or_cleanup(self.options, self.components, self.readiness, shutdown))
+    }
+}
+
+/// [`Builder::run`] with the defaults.
+pub fn run(options: Options, shutdown: CancellationToken) -> BoxFuture<'static, anyhow::Result<()>> {
+    Builder::new(options).run(shutdown)
+}
+
+/// [`Builder::run`] with pods as the only one of the [`components`](Builder::components).
+pub fn run_with_pods(
+    options: Options,
+    pods: PodOptions,
+    shutdown: CancellationToken,
+) -> BoxFuture<'static, anyhow::Result<()>> {
+    Builder::new(options).components(ComponentOptions::only(pods)).run(shutdown)
+}
+
+/// [`Builder::run`] with [`components`](Builder::components).
+pub fn run_with(
+    options: Options,
+    components: ComponentOptions,
+    shutdown: CancellationToken,
+) -> BoxFuture<'static, anyhow::Result<()>> {
+    Builder::new(options).components(components).run(shutdown)
+}
+
+/// [`Builder::run`] with [`components`](Builder::components) and [`readiness`](Builder::readiness).
+pub fn run_with_readiness(
+    options: Options,
+    components: ComponentOptions,
+    readiness: Readiness,
+    shutdown: CancellationToken,
+) -> BoxFuture<'static, anyhow::Result<()>> {
+    Builder::new(options).components(components).readiness(readiness).run(shutdown)
+}
