@@ -79,9 +79,9 @@ nemesis: ## Let everything happen to SERVERS=5 real API servers for MINUTES=10, 
 	@scripts/nemesis.sh $(or $(MINUTES),10) $(or $(SERVERS),5) $(or $(WRITES),0)
 
 .PHONY: upgrade
-upgrade: ## Upgrade three servers and their agents from the release FROM=eb5fb55, while clients write
+upgrade: ## Upgrade three servers and their agents from each release (only FROM=8abd3112), while clients write
 	@scripts/tools.sh test
-	@scripts/upgrade.sh $(or $(FROM),eb5fb55)
+	@for release in $(or $(FROM),eb5fb55 8abd3112); do scripts/upgrade.sh $$release; done
 
 .PHONY: policy-vectors
 policy-vectors: ## Run the network policy cases in the file LITEK8S_POLICY_VECTORS, by the model and with packets

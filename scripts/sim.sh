@@ -3,7 +3,11 @@
 set -euo pipefail
 cd "$(dirname "$0")/.."
 . scripts/say.sh
-run() { cargo test --quiet --locked -p litek8s-features -p litek8s-raft --test sim -- --nocapture --exact "seeds::$1"; }
+# openraft checks its state after every step, with code that is compiled in our crate: optimised, it runs ten times as many seeds.
+run() {
+    cargo test --quiet --locked --config profile.dev.package.litek8s-raft.opt-level=1 \
+        -p litek8s-features -p litek8s-raft --test sim -- --nocapture --exact "seeds::$1"
+}
 if [ "${1:-}" = --seed ]; then
     export LITEK8S_SIM_SEED="$2" LITEK8S_SIM_FACTS=1
     run one_seed

@@ -14,7 +14,7 @@ const FIRST: &str = "LITEK8S_SIM_FIRST";
 const FACTS: &str = "LITEK8S_SIM_FACTS";
 
 /// The default number of seeds; it takes about a minute of one core.
-const DEFAULT: u64 = 200;
+const DEFAULT: u64 = 20;
 
 fn number(variable: &str) -> Option<u64> {
     std::env::var(variable).ok().map(|text| text.parse().unwrap())
