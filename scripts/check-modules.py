@@ -1,26 +1,19 @@
 """The top-level modules of a crate import each other without a cycle. Test code is not counted.
 
-Usage: check-modules.py [--edges] [SRC...]; the default is apiserver/src. `--edges` prints every import between modules.
+Usage: check-modules.py [--edges] [SRC...]; the default is every crate. `--edges` prints every import between modules.
 """
 
-import re
 import sys
 from collections import deque
 from collections.abc import Iterator
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from pathlib import Path
 
-# What holds no code: comments, and literals of strings and characters.
-NOT_CODE = re.compile(
-    r"""//[^\n]* | /\*.*?\*/ | \b[bc]?r(\#*)".*?"\1 | "(?:\\.|[^"\\])*" | '(?:\\(?:u\{\w+\}|x\w\w|.)|[^'\\])'""",
-    re.DOTALL | re.VERBOSE,
-)
-TOKEN = re.compile(r"\w+|::|\S")
+from rust_source import NOT_CODE, OPENING, TOKEN, ModulePath, crates, items, parse
+
 TEST_ONLY = ["#", "[", "cfg", "(", "test", ")", "]"]
 ITEMS = {"const", "enum", "fn", "impl", "let", "static", "struct", "trait", "type"}
-OPENING = {"{": "}", "(": ")", "[": "]"}
-
-ModulePath = tuple[str, ...]
+KNOWN = Path("scripts/module-cycles.txt")
 
 
 @dataclass(frozen=True)
@@ -126,17 +119,32 @@ def shortest_cycle(start: str, edges: dict[str, dict[str, Import]]) -> list[Impo
     return []
 
 
+def crate_imports(src: Path) -> Iterator[Import]:
+    """What the crate's root re-exports counts as an import of the module that it comes from."""
+    root = src / "lib.rs" if (src / "lib.rs").exists() else src / "main.rs"
+    uses = dict(pair for item in items(parse(root)) for pair in item.uses)
+    for edge in imports(src, root, ()):
+        if edge.target in uses and not (src / f"{edge.target}.rs").exists():
+            edge = replace(edge, path=tuple(word for word in uses[edge.target] if word != "crate"))
+        if edge.target != edge.source:
+            yield edge
+
+
+def known_cycles(src: Path) -> set[str]:
+    lines = KNOWN.read_text().splitlines() if KNOWN.exists() else []
+    return {module for line in lines if line.startswith(f"{src}: ") for module in line.split()[1:]}
+
+
 def problems(src: Path, found: list[Import]) -> Iterator[str]:
     edges: dict[str, dict[str, Import]] = {}
     for edge in found:
-        if (src / f"{edge.target}.rs").exists():
-            edges.setdefault(edge.source, {}).setdefault(edge.target, edge)
-        else:
-            # A re-export of the crate's root would hide the module that it comes from.
-            yield f"{edge}: import it from the module that defines it"
-    cycles = {
-        frozenset(cycle): cycle for start in sorted(edges, reverse=True) if (cycle := shortest_cycle(start, edges))
-    }
+        edges.setdefault(edge.source, {}).setdefault(edge.target, edge)
+    known = known_cycles(src)
+    for module in sorted(known):
+        if not shortest_cycle(module, edges):
+            yield f"{src}: {module} is on no cycle any more: remove it from {KNOWN}"
+    starts = sorted(edges.keys() - known, reverse=True)
+    cycles = {frozenset(cycle): cycle for start in starts if (cycle := shortest_cycle(start, edges))}
     for cycle in sorted(cycles.values(), key=len):
         yield "import cycle: " + " -> ".join([*(edge.source for edge in cycle), cycle[0].source])
         yield from (f"    {edge}" for edge in cycle)
@@ -145,8 +153,9 @@ def problems(src: Path, found: list[Import]) -> Iterator[str]:
 def main() -> int:
     arguments = sys.argv[1:]
     failed = False
-    for src in [Path(argument) for argument in arguments if argument != "--edges"] or [Path("apiserver/src")]:
-        found = list(imports(src, src / "lib.rs", ()))
+    named = [Path(argument) for argument in arguments if argument != "--edges"]
+    for src in named or [src for _, src in crates(Path())]:
+        found = list(crate_imports(src))
         for line in found if "--edges" in arguments else problems(src, found):
             print(line)
             failed = "--edges" not in arguments

@@ -60,8 +60,14 @@ class CheckModules(unittest.TestCase):
         self.assertEqual(check(files), (1, expected))
 
     def test_a_re_export_of_the_root_cannot_hide_an_import(self) -> None:
-        expected = "b -> A (src/b.rs:1): import it from the module that defines it\n"
+        expected = "import cycle: a -> b -> a\n    a -> b::B (src/a.rs:1)\n    b -> a::A (src/b.rs:1)\n"
         self.assertEqual(check({"lib.rs": "mod a;\nmod b;\npub use a::A;", "b.rs": "use crate::A;"}), (1, expected))
+
+    def test_the_list_of_known_cycles_only_shrinks(self) -> None:
+        known = {"../scripts/module-cycles.txt": "src: a b\n"}
+        self.assertEqual(check(known | {"b.rs": "use crate::a;"}), (0, ""))
+        self.assertIn("c -> a -> b -> c", check(known | {"b.rs": "use crate::c;", "c.rs": "use crate::a;"})[1])
+        self.assertIn("a is on no cycle any more", check(known)[1])
 
 
 if __name__ == "__main__":
