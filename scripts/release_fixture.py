@@ -1,4 +1,4 @@
-"""Records what later versions owe to a release: its command line, and a cluster as it stored it.
+"""Records what later versions owe to a release: its command line, its public Rust items, and a cluster as it stored it.
 
     release_fixture.py record NAME BINARY   as root, in a checkout of the release: writes compat/releases/NAME
     release_fixture.py check                fails if the source has a format version that no fixture has
@@ -18,6 +18,8 @@ import time
 from collections.abc import Callable, Iterator
 from pathlib import Path
 from typing import Any
+
+import public_items
 
 ROOT = Path(__file__).resolve().parent.parent
 RELEASES = ROOT / "compat/releases"
@@ -189,7 +191,9 @@ def store_pod(binary: Path, out: Path) -> None:
         policy = node / "network-policy.json"
         wait_for("the policy", lambda: policy.exists() and uid in policy.read_text())
         out.mkdir()
-        for path in (node / "pods" / uid / "checkpoint.json", node / "pods.json", policy):
+        wait_for("the DNS records", (node / "dns.json").exists)
+        run(binary, "dev", "kill", "node-1")
+        for path in (node / "pods" / uid / "checkpoint.json", *node.glob("*.json")):
             (out / path.name).write_text(path.read_text() + "\n")
     finally:
         run(binary, "dev", "down")
@@ -229,6 +233,7 @@ def record(name: str, binary: Path) -> None:
         run("tar", "--numeric-owner", "--sort=name", "-C", out, "-czf", fixture / "stored.tar.gz", ".")
     (fixture / "cli.txt").write_text("".join(f"{line}\n" for line in command_line(binary)))
     (fixture / "formats.txt").write_text("".join(f"{line}\n" for line in format_versions()))
+    public_items.record(fixture, ROOT)
 
 
 def check() -> None:

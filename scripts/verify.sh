@@ -24,7 +24,8 @@ check() { # name, command...
     fi
 }
 check "crate arrows and the feature set" python3 scripts/check-arrows.py
-check "no import cycle in the server" bash -c 'python3 scripts/test_check_modules.py && python3 scripts/check-modules.py'
+check "no new import cycle" bash -c 'python3 scripts/test_check_modules.py && python3 scripts/check-modules.py'
+check "the releases' public Rust items" bash -c 'python3 scripts/test_public_items.py && python3 scripts/public_items.py check'
 check "licences and bans" cargo deny --locked --log-level error check licenses bans sources
 check "words and file shape" python3 scripts/check-text.py
 check "links in the documentation" python3 scripts/check-links.py
