@@ -5,6 +5,7 @@ use std::sync::{Arc, OnceLock};
 use k8s_openapi::api::core::v1::Node;
 use tokio::sync::watch;
 
+use crate::diagnostics::Diagnostics;
 use crate::events::{EventSink, Recorder};
 use crate::node_status::{NodeStatusWriter, Registration};
 use crate::session::{Session, Sessions};
@@ -23,6 +24,7 @@ struct Inner {
     node: OnceLock<watch::Sender<Option<Arc<Node>>>>,
     node_status: NodeStatusWriter,
     recorder: Recorder,
+    diagnostics: Diagnostics,
 }
 
 /// Connects, and writes the Node's status and the events, for as long as [`Driver::run`] runs.
@@ -44,6 +46,7 @@ impl Client {
             node: OnceLock::new(),
             node_status: NodeStatusWriter::default(),
             recorder,
+            diagnostics: Diagnostics::default(),
         }));
         (client.clone(), Driver { client, events })
     }
@@ -93,6 +96,11 @@ impl Client {
     /// The one recorder of this node's events.
     pub fn recorder(&self) -> &Recorder {
         &self.0.recorder
+    }
+
+    /// What the components report to `litek8s doctor` on this machine.
+    pub fn diagnostics(&self) -> &Diagnostics {
+        &self.0.diagnostics
     }
 
     /// Ends the current session: connections are opened again, and every watch relists.

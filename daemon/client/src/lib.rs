@@ -20,6 +20,7 @@ mod servers;
 mod source;
 pub mod transport;
 
+pub mod diagnostics;
 mod events;
 mod node_status;
 mod watch;
