@@ -5,7 +5,7 @@ use std::process::{Output, Stdio};
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use anyhow::{Context, Result, bail};
-use litek8s_lab::{Lab, LabOptions, Layout, Member, Runtime};
+use litek8s_lab::{Lab, LabBuilder, LabOptions, Layout, Member, Runtime};
 use serde_json::Value;
 
 use crate::{Background, Kubectl, litek8s};
@@ -65,11 +65,29 @@ impl Cluster {
         runtime: Runtime,
         images: &[&str],
     ) -> Result<Self> {
-        let cluster = Self::start_lab(name, layout, true, None, runtime).await?;
+        Self::start_lab(name, layout, true, None, runtime).await?.load(images)
+    }
+
+    /// Like [`Cluster::with_layout_and_pods`], for tests of power cuts: these lose the writes that were not synced.
+    ///
+    /// # Errors
+    /// As [`Cluster::up`].
+    pub async fn with_lossy_disks(
+        name: &str,
+        layout: Layout,
+        runtime: Runtime,
+        images: &[&str],
+    ) -> Result<Self> {
+        let options =
+            LabOptions { name: name.to_owned(), layout, program: litek8s()?, suite: true, disks: None };
+        Self::of(Lab::builder(options).runtime(runtime).lossy_disks()).await?.load(images)
+    }
+
+    fn load(self, images: &[&str]) -> Result<Self> {
         for image in images {
-            cluster.lab.load(&crate::tool(&format!("images/{image}.tar"))?)?;
+            self.lab.load(&crate::tool(&format!("images/{image}.tar"))?)?;
         }
-        Ok(cluster)
+        Ok(self)
     }
 
     /// Starts several API servers without nodes and without the operator suite. Each gets a disk of its own with `disk`
@@ -97,12 +115,15 @@ impl Cluster {
         disks: Option<u32>,
         runtime: Runtime,
     ) -> Result<Self> {
+        let options = LabOptions { name: name.to_owned(), layout, program: litek8s()?, suite, disks };
+        Self::of(Lab::builder(options).runtime(runtime)).await
+    }
+
+    async fn of(builder: LabBuilder) -> Result<Self> {
         // Another test of this process may have installed the provider already.
         let _ = rustls::crypto::aws_lc_rs::default_provider().install_default();
-        let program = litek8s()?;
-        let name = name.to_owned();
-        let options = LabOptions { name, layout, program: program.clone(), suite, disks };
-        let lab = Lab::up_with_runtime(options, runtime).await?;
+        let lab = builder.up().await?;
+        let program = lab.program().to_owned();
         let kubectl = Kubectl::new(&lab.kubeconfig())?;
         Ok(Self { lab, kubectl, program, passed: AtomicBool::new(false) })
     }

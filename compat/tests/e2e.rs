@@ -54,6 +54,8 @@ mod egress;
 mod egress_required;
 #[path = "e2e/failover.rs"]
 mod failover;
+#[path = "e2e/failures.rs"]
+mod failures;
 #[path = "e2e/forwarding.rs"]
 mod forwarding;
 #[path = "e2e/gateways.rs"]

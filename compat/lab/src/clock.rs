@@ -1,4 +1,4 @@
-//! A clock for a single API server, which tests can set. libfaketime, loaded into the server's process, adds the offset
+//! A clock for a single server or agent, which tests can set. libfaketime, loaded into its process, adds the offset
 //! in a file to the time of day. The monotonic clock, which timeouts and durations use, is not affected.
 
 use std::fs;
@@ -22,6 +22,10 @@ pub struct ServerClock(PathBuf);
 impl ServerClock {
     pub(crate) fn of(directory: &Directory, server: &Member) -> Self {
         Self(directory.server_data(server).with_extension(FILE))
+    }
+
+    pub(crate) fn of_agent(directory: &Directory, node: &Member) -> Self {
+        Self(directory.node_link(&node.to_string()).with_extension(FILE))
     }
 
     /// Sets the clock's offset from the machine's clock, in seconds.

@@ -1,5 +1,7 @@
-//! A disk of its own for one API server, which tests can fill or freeze: an ext4 file system in an image file in the
-//! cluster's directory, mounted at the server's data directory.
+//! A disk of its own for one API server or node, which tests can fill, freeze or cut the power of: an ext4 file system
+//! in an image file, which lies beside the directory that it is mounted at.
+
+mod power_loss;
 
 use std::ffi::OsStr;
 use std::fs::{self, File};
@@ -17,6 +19,8 @@ use crate::state::Directory;
 
 /// The extension of image files. The file stem is the name of the server's data directory.
 const IMAGE: &str = ".disk";
+/// The size in MiB of each disk of `--lossy-disks`. Its image is sparse.
+pub(crate) const LOSSY_DISK_SIZE: u32 = 8192;
 /// The file that fills a disk.
 const BALLAST: &str = "ballast";
 
@@ -46,8 +50,15 @@ pub struct Disk {
 
 impl Disk {
     pub(crate) fn of(directory: &Directory, server: &Member) -> Self {
-        let mounted = directory.server_data(server);
+        Self::at(directory.server_data(server))
+    }
+
+    pub(crate) fn at(mounted: PathBuf) -> Self {
         Self { image: mounted.with_extension(&IMAGE[1..]), mounted }
+    }
+
+    pub(crate) fn exists(&self) -> bool {
+        self.image.exists()
     }
 
     /// Creates and mounts the disk unless its image exists.
@@ -57,13 +68,19 @@ impl Disk {
         }
         let create = || {
             let file = File::options().write(true).create_new(true).mode(0o600).open(&self.image)?;
-            file.set_len(u64::from(mebibytes) << 20)?;
-            fs::DirBuilder::new().recursive(true).mode(0o700).create(&self.mounted)
+            file.set_len(u64::from(mebibytes) << 20)
         };
         create().with_context(|| format!("make {}", self.image.display()))?;
         // `-m0` reserves no blocks for root, as root is the user that fills the disk.
         run("mkfs.ext4", [OsStr::new("-qFm0"), self.image.as_os_str()])?;
-        run("mount", [OsStr::new("-oloop"), self.image.as_os_str(), self.mounted.as_os_str()])
+        self.mount()
+    }
+
+    fn mount(&self) -> Result<()> {
+        fs::DirBuilder::new().recursive(true).mode(0o700).create(&self.mounted)?;
+        // By default ext4 makes up for a missing fsync before a rename, which other file systems do not.
+        let options = OsStr::new("-oloop,noauto_da_alloc");
+        run("mount", [options, self.image.as_os_str(), self.mounted.as_os_str()])
     }
 
     /// Writes until no space is left (`ENOSPC`).
@@ -118,22 +135,25 @@ impl Disk {
         run("fsfreeze", [OsStr::new("-u"), self.mounted.as_os_str()])
     }
 
-    /// Unmounts all disks of a cluster, whatever state they are in. The image files are deleted with the cluster's
-    /// directory.
-    pub(crate) fn remove_all(directory: &Directory) -> Result<()> {
-        let Ok(entries) = fs::read_dir(directory.path()) else { return Ok(()) };
+    /// Unmounts all disks in a directory, whatever state they are in. The image files are deleted with the directory.
+    pub(crate) fn remove_all(directory: &Path) -> Result<()> {
+        let Ok(entries) = fs::read_dir(directory) else { return Ok(()) };
         let images = entries.flatten().map(|entry| entry.path());
         for image in images.filter(|path| path.extension() == Some(OsStr::new(&IMAGE[1..]))) {
             let disk = Self { mounted: image.with_extension(""), image };
             // A frozen file system cannot be unmounted. Thawing fails for the others, which is fine.
             let _ = disk.thaw();
-            match umount2(&disk.mounted, MntFlags::MNT_DETACH) {
-                // The image exists, but was not mounted.
-                Ok(()) | Err(nix::errno::Errno::EINVAL | nix::errno::Errno::ENOENT) => {}
-                Err(errno) => bail!("unmount {}: {errno}", disk.mounted.display()),
-            }
+            disk.unmount()?;
         }
         Ok(())
+    }
+
+    fn unmount(&self) -> Result<()> {
+        match umount2(&self.mounted, MntFlags::MNT_DETACH) {
+            // The image exists, but was not mounted.
+            Ok(()) | Err(nix::errno::Errno::EINVAL | nix::errno::Errno::ENOENT) => Ok(()),
+            Err(errno) => bail!("unmount {}: {errno}", self.mounted.display()),
+        }
     }
 }
 

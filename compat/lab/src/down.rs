@@ -72,7 +72,7 @@ pub(crate) fn sweep(name: &ClusterName, directory: &Directory) -> Result<usize> 
     for namespace in &ours {
         note(&mut failures, end_inside(namespace));
     }
-    note(&mut failures, Disk::remove_all(directory));
+    note(&mut failures, Disk::remove_all(directory.path()));
     note(&mut failures, Machine::remove_disks(name));
     for namespace in &ours {
         count += 1;

@@ -1,14 +1,13 @@
-//! `dev kill`, `dev start` and `dev reboot`: failures of machines. Those of the network are in `cut`.
+//! `dev kill`, `dev start`, `dev power-off` and `dev reboot`: failures of machines. Those of the network are in `cut`.
 
 use std::path::Path;
 
 use anyhow::{Context, Result, bail, ensure};
 
-use crate::machine::Machine;
 use crate::progress::Progress;
 use crate::state::{Directory, State};
 use crate::up::Wanted;
-use crate::{ClusterName, Member, Role, down, network, start};
+use crate::{ClusterName, Member, Role, down, power, start};
 
 /// Kills a member's process (SIGKILL).
 pub(crate) fn kill(name: &ClusterName, member: &Member) -> Result<()> {
@@ -18,8 +17,9 @@ pub(crate) fn kill(name: &ClusterName, member: &Member) -> Result<()> {
     down::kill(process.with_context(|| format!("nothing was started in {member}"))?.running)
 }
 
-/// Starts a member's process again, without waiting until it is ready: it may need other members that are still dead.
-pub(crate) fn start(name: &ClusterName, member: &Member, program: &Path) -> Result<()> {
+/// Switches a member on and starts its dead processes, without waiting until they are ready: they may need other
+/// members that are still dead.
+pub(crate) async fn start(name: &ClusterName, member: &Member, program: &Path) -> Result<()> {
     let (directory, _) = load(name)?;
     let _lock = directory.lock()?;
     let (_, mut state) = load(name)?;
@@ -27,30 +27,38 @@ pub(crate) fn start(name: &ClusterName, member: &Member, program: &Path) -> Resu
     if !wanted.topology.members().contains(member) {
         bail!("cluster {name} has no {member}");
     }
+    let was_off = state.off.contains(&member.to_string());
+    power::on(&directory, &mut state, member).await?;
     match role(member)? {
-        Role::Agent => start::start_agent(&wanted, &directory, &mut state, member),
-        Role::Witness => start::start_witness(&wanted, &directory, &mut state),
-        Role::Apiserver | Role::Lb => start::start_server(&wanted, &directory, &mut state, member),
+        Role::Agent if !was_off => return start::start_agent(&wanted, &directory, &mut state, member),
+        Role::Agent => {}
+        Role::Witness => start::start_witness(&wanted, &directory, &mut state)?,
+        Role::Apiserver | Role::Lb => start::start_server(&wanted, &directory, &mut state, member)?,
     }
+    if state.suite && wanted.topology.agents().contains(member) {
+        start::start_agent(&wanted, &directory, &mut state, member)?;
+    }
+    Ok(())
 }
 
-/// Resets a node as a power cut does, and starts its processes again without waiting until they are ready. Only its
-/// files stay.
-pub(crate) async fn reboot(name: &ClusterName, node: &Member, program: &Path) -> Result<()> {
+/// Cuts the power of a node, a server or the witness. Only its files stay.
+pub(crate) async fn power_off(name: &ClusterName, member: &Member) -> Result<()> {
     let (directory, _) = load(name)?;
     let _lock = directory.lock()?;
     let (_, mut state) = load(name)?;
-    let wanted = as_started(&state, program);
-    ensure!(wanted.topology.agents().contains(node), "{node} is no node of cluster {name}");
-    Machine::of(name, node).power_off()?;
-    down::kill_inside(&wanted.topology.namespace(node))?;
-    network::rebuild(&wanted.topology, node)
-        .await
-        .with_context(|| format!("rebuild the network of {node}"))?;
-    if role(node)? == Role::Apiserver {
-        start::start_server(&wanted, &directory, &mut state, node)?;
+    ensure!(
+        role(member).is_ok() && state.topology().members().contains(member),
+        "{member} is no node or server of cluster {name}"
+    );
+    power::off(&directory, &mut state, member).await
+}
+
+/// Cuts a member's power, and switches it on again.
+pub(crate) async fn reboot(name: &ClusterName, member: &Member, program: &Path) -> Result<()> {
+    if !load(name)?.1.off.contains(&member.to_string()) {
+        power_off(name, member).await?;
     }
-    if state.suite { start::start_agent(&wanted, &directory, &mut state, node) } else { Ok(()) }
+    start(name, member, program).await
 }
 
 /// The options with which a cluster was started.
@@ -64,6 +72,7 @@ fn as_started(state: &State, program: &Path) -> Wanted {
         private_registry: None,
         // Existing disks stay in use.
         disks: None,
+        lossy_disks: state.lossy_disks,
         progress: Progress::new(),
     }
 }

@@ -1,5 +1,7 @@
 //! A cluster for a test: it can be started, inspected, damaged and repaired, and is removed when dropped.
 
+mod machines;
+
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr};
 use std::path::{Path, PathBuf};
@@ -17,7 +19,7 @@ use crate::progress::Progress;
 use crate::state::{Directory, State};
 use crate::up::{self, Wanted};
 use crate::{Cable, Disk, Layout, Member, Part, Process, Role, Runtime, ServerClock, Topology};
-use crate::{cut, down, faults, load, network, outage, router, start};
+use crate::{cut, down, faults, load, network, outage, power, router, start};
 
 /// The settings of a test cluster.
 #[derive(Debug, Clone)]
@@ -35,6 +37,35 @@ pub struct LabOptions {
     pub disks: Option<u32>,
 }
 
+/// A cluster that is yet to be started.
+#[derive(Debug)]
+#[must_use]
+pub struct LabBuilder {
+    options: LabOptions,
+    runtime: Runtime,
+    lossy_disks: bool,
+}
+
+impl LabBuilder {
+    /// As `dev up --runtime`. The default is [`Runtime::None`].
+    pub fn runtime(self, runtime: Runtime) -> Self {
+        Self { runtime, ..self }
+    }
+
+    /// As `dev up --lossy-disks`.
+    pub fn lossy_disks(self) -> Self {
+        Self { lossy_disks: true, ..self }
+    }
+
+    /// Starts the cluster.
+    ///
+    /// # Errors
+    /// As `dev up`.
+    pub fn up(self) -> LocalBoxFuture<'static, Result<Lab>> {
+        Box::pin(Lab::bring_up(self))
+    }
+}
+
 /// A running cluster. Dropping it removes everything.
 #[derive(Debug)]
 pub struct Lab {
@@ -45,6 +76,11 @@ pub struct Lab {
 }
 
 impl Lab {
+    /// Prepares a cluster with further settings.
+    pub fn builder(options: LabOptions) -> LabBuilder {
+        LabBuilder { options, runtime: Runtime::None, lossy_disks: false }
+    }
+
     /// Starts a cluster like `dev up --runtime none`. No kubelet writes the status of its pods, so a test can.
     ///
     /// # Errors
@@ -58,10 +94,10 @@ impl Lab {
     /// # Errors
     /// As `dev up`.
     pub fn up_with_runtime(options: LabOptions, runtime: Runtime) -> LocalBoxFuture<'static, Result<Self>> {
-        Box::pin(Self::bring_up(options, runtime))
+        Self::builder(options).runtime(runtime).up()
     }
 
-    async fn bring_up(options: LabOptions, runtime: Runtime) -> Result<Self> {
+    async fn bring_up(LabBuilder { options, runtime, lossy_disks }: LabBuilder) -> Result<Self> {
         let name: crate::ClusterName = options.name.parse().map_err(anyhow::Error::msg)?;
         let wanted = Wanted {
             private_registry: None,
@@ -71,6 +107,7 @@ impl Lab {
             suite: options.suite,
             runtime,
             disks: options.disks,
+            lossy_disks,
             progress: Progress::quiet(),
         };
         // This value exists before the start, so that dropping it cleans up after a failure.
@@ -203,7 +240,15 @@ impl Lab {
         cut::cut(self.topology(), &Between::both(one, other), only)
     }
 
-    /// Undoes [`Lab::lose`].
+    /// Drops the packets from one member to another, like `dev cut --one-way`.
+    ///
+    /// # Errors
+    /// As [`Lab::lose`].
+    pub fn lose_one_way(&self, from: &Member, to: &Member) -> Result<()> {
+        cut::cut(self.topology(), &Between { one_way: true, ..Between::both(from, to) }, None)
+    }
+
+    /// Undoes [`Lab::lose`] and [`Lab::lose_one_way`].
     ///
     /// # Errors
     /// As [`Lab::lose`].
@@ -309,6 +354,9 @@ impl Lab {
     pub async fn revive_server(&self) -> Result<()> {
         let _lock = self.directory.lock()?;
         let mut state = self.state()?;
+        for server in self.topology().servers().chain(self.topology().witness()) {
+            power::on(&self.directory, &mut state, &server).await?;
+        }
         start::start_servers(&self.wanted, &self.directory, &mut state).await
     }
 

@@ -20,10 +20,11 @@ use nix::sched::{CloneFlags, setns, unshare};
 use serde::{Deserialize, Serialize};
 
 use self::cgroups::Cgroups;
+use crate::disk::LOSSY_DISK_SIZE;
 use crate::progress::Progress;
 use crate::state::{Directory, write_private};
 use crate::topology::namespace_prefix;
-use crate::{ClusterName, Member, Running};
+use crate::{ClusterName, Disk, Member, Running};
 
 /// The parent of the nodes' disks. `/run` is no place for images and volumes: it is usually small and `noexec`.
 const DISKS: &str = "/var/lib/litek8s-dev";
@@ -69,11 +70,31 @@ impl Machine {
     pub(crate) fn remove_disks(cluster: &ClusterName) -> Result<()> {
         let disks = Path::new(DISKS).join(cluster.as_str());
         if disks.exists() {
+            Disk::remove_all(&disks)?;
             fs::remove_dir_all(&disks).with_context(|| format!("remove {}", disks.display()))?;
             // Fails while another cluster has disks.
             let _ = fs::remove_dir(DISKS);
         }
         Ok(())
+    }
+
+    /// The file system that holds the machine's files with `--lossy-disks`.
+    pub(crate) fn lossy_disk(&self) -> Disk {
+        Disk::at(self.disk())
+    }
+
+    /// Creates and mounts that file system unless it exists.
+    pub(crate) fn make_lossy_disk(&self) -> Result<()> {
+        let create = || fs::DirBuilder::new().recursive(true).mode(0o700).create(self.disk());
+        // Another cluster's `down` may remove the parent at the same moment.
+        create().or_else(|_| create())?;
+        self.lossy_disk().make(LOSSY_DISK_SIZE)
+    }
+
+    /// The processes of the machine and of its pods.
+    pub(crate) fn processes(&self) -> Result<Vec<Running>> {
+        let pids = self.load()?.map(|boot| boot.cgroups.processes()).unwrap_or_default();
+        Ok(pids.into_iter().map(|pid| Running::of(pid.as_raw().unsigned_abs())).collect())
     }
 
     /// Boots the machine in the node's network namespace, unless it is running.

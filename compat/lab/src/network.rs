@@ -3,12 +3,12 @@
 use std::net::IpAddr;
 use std::path::Path;
 
-use anyhow::{Context, Result};
+use anyhow::{Context, Result, bail};
 use ipnet::{IpNet, Ipv4Net};
 use litek8s_kernel::{Links, Netns};
 
 use crate::topology::{everywhere, pod_address, pod_gateway, pod_v6, within};
-use crate::{Cable, Member, Topology, router};
+use crate::{Cable, Member, Segment, Topology, router};
 
 /// The prefix of bridges without other ports. The port of a cut cable moves to such a bridge and thus keeps its
 /// carrier, like a broken switch.
@@ -31,6 +31,7 @@ pub(crate) async fn build(topology: &Topology) -> Result<()> {
     }
     for cable in topology.cables() {
         plug_in(topology, &lan, &cable, None).await.with_context(|| format!("plug in {}", cable.port()))?;
+        lan.attach(&cable.port(), &cable.segment.bridge()).await?;
     }
     for member in topology.members() {
         address(topology, &member).await.with_context(|| format!("address {member}"))?;
@@ -39,7 +40,7 @@ pub(crate) async fn build(topology: &Topology) -> Result<()> {
 }
 
 /// Replaces a member's namespace by a new one, as it was built. Its devices keep their hardware addresses, which the
-/// neighbours have cached.
+/// neighbours have cached, and have no carrier until [`heal`].
 pub(crate) async fn rebuild(topology: &Topology, member: &Member) -> Result<()> {
     let lan = Links::open(&open(topology, &Member::Lan)?)?;
     let old = Links::open(&open(topology, member)?)?;
@@ -77,10 +78,10 @@ async fn add_member(topology: &Topology, member: &Member) -> Result<()> {
     Ok(links.set_up("lo").await?)
 }
 
+/// Creates a cable. Its port is down, and on no bridge.
 async fn plug_in(topology: &Topology, lan: &Links, cable: &Cable, mac: Option<[u8; 6]>) -> Result<()> {
     let far = open(topology, &cable.member)?;
     lan.add_veth(&cable.port(), cable.device(), &far).await?;
-    lan.attach(&cable.port(), &cable.segment.bridge()).await?;
     let far = Links::open(&far)?;
     if let Some(mac) = mac {
         far.set_mac(cable.device(), mac).await?;
@@ -140,6 +141,26 @@ pub(crate) async fn add_pod(topology: &Topology, node: u8, name: &str, index: u8
         inside.add_route(everywhere(gateway), Some(gateway), "eth0").await?;
     }
     Ok(address)
+}
+
+/// Adds a namespace to the network of a home, with the IPv4 address that ends in `number`.
+pub(crate) async fn add_host(topology: &Topology, host: &Member, home: &Member, number: u8) -> Result<()> {
+    let inside = topology.addresses(home).into_iter().find(|interface| interface.device == "eth1");
+    let (&Member::Home(index), Some(IpNet::V4(router))) = (home, inside.map(|interface| interface.address))
+    else {
+        bail!("{home} is no home with IPv4");
+    };
+    let mut address = router.addr().octets();
+    address[3] = number;
+    add_member(topology, host).await?;
+    let (lan, namespace) = (Links::open(&open(topology, &Member::Lan)?)?, open(topology, host)?);
+    let port = format!("h{index}-host-{number}");
+    lan.add_veth(&port, "eth0", &namespace).await?;
+    lan.attach(&port, &Segment::Home(index).bridge()).await?;
+    let (links, gateway) = (Links::open(&namespace)?, IpAddr::V4(router.addr()));
+    links.set_up("eth0").await?;
+    links.add_address("eth0", Ipv4Net::new(address.into(), router.prefix_len())?.into()).await?;
+    Ok(links.add_route(everywhere(gateway), Some(gateway), "eth0").await?)
 }
 
 /// Detaches a cable's port from its bridge: packets are lost, while both ends keep their carrier.

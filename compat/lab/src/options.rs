@@ -41,6 +41,9 @@ pub(crate) enum Command {
         /// The nodes' container runtime
         #[arg(long, value_enum, default_value_t)]
         runtime: Runtime,
+        /// Give each machine a disk that loses its unsynced writes at `power-off` and `reboot`; needs loop devices
+        #[arg(long)]
+        lossy_disks: bool,
         /// The nodes' registries.yaml; in it, host.litek8s.internal is this machine's loopback [default: this machine's]
         #[arg(long, value_name = "FILE")]
         private_registry: Option<PathBuf>,
@@ -72,13 +75,21 @@ pub(crate) enum Command {
         #[arg(value_name = "MEMBER")]
         member: Member,
     },
-    /// Start a killed server, witness or agent again
+    /// Start a killed server, witness or agent again, or switch a machine on
     Start {
         #[command(flatten)]
         cluster: Cluster,
         /// server, server-2, …, node-1, …
         #[arg(value_name = "MEMBER")]
         member: Member,
+    },
+    /// Pull the plug of a node or a server: it is silent at once, until `start` or `reboot`
+    PowerOff {
+        #[command(flatten)]
+        cluster: Cluster,
+        /// node-1, node-2, …, server, server-2, …, witness
+        #[arg(value_name = "NODE")]
+        node: Member,
     },
     /// Reset a node like a power cut: it loses its processes, mounts and network state, and keeps its files
     Reboot {
@@ -325,6 +336,7 @@ mod tests {
             "up --runtime docker",
             "load",
             "reboot",
+            "power-off",
             "kill",
             "cut server",
             "cut server node-1 --only ham",

@@ -33,6 +33,7 @@ async fn obey(options: Options, stop: CancellationToken) -> Result<()> {
             servers,
             witness,
             runtime,
+            lossy_disks,
             private_registry,
             cluster,
             kubeconfig,
@@ -43,6 +44,7 @@ async fn obey(options: Options, stop: CancellationToken) -> Result<()> {
                 runtime,
                 private_registry,
                 disks: None,
+                lossy_disks,
                 topology: Topology::new(cluster.name.clone(), topology.layout(nodes, servers, witness)?),
                 program: program()?,
                 kubeconfig_copy: kubeconfig,
@@ -66,7 +68,11 @@ async fn obey(options: Options, stop: CancellationToken) -> Result<()> {
         }
         Command::Start { cluster, member } => {
             probe::root()?;
-            faults::start(&cluster.name, &member, &program()?)
+            faults::start(&cluster.name, &member, &program()?).await
+        }
+        Command::PowerOff { cluster, node } => {
+            probe::root()?;
+            faults::power_off(&cluster.name, &node).await
         }
         Command::Reboot { cluster, node } => {
             probe::root()?;

@@ -8,6 +8,7 @@ use std::time::Duration;
 use anyhow::{Context, Result, bail};
 use tokio::time::Instant;
 
+use crate::disk::LOSSY_DISK_SIZE;
 use crate::machine::Machine;
 use crate::process::{Launch, launch};
 use crate::state::{Directory, State, write_private};
@@ -70,6 +71,8 @@ pub(crate) fn start_server(
     if let Some(size) = wanted.disks {
         Disk::of(directory, member).make(size)?;
         ServerClock::of(directory, member).set(0)?;
+    } else if state.lossy_disks {
+        Disk::of(directory, member).make(LOSSY_DISK_SIZE)?;
     }
     let alone = wanted.topology.layout().servers == 1;
     let listener = alone.then(|| host_port::listen(directory, state)).transpose()?;
@@ -121,6 +124,9 @@ pub(crate) fn start_witness(wanted: &Wanted, directory: &Directory, state: &mut 
     let name = member.to_string();
     if state.process(Role::Witness, &name).is_some_and(Process::alive) {
         return Ok(());
+    }
+    if state.lossy_disks {
+        Disk::of(directory, &member).make(LOSSY_DISK_SIZE)?;
     }
     let text = |path: PathBuf| path.display().to_string();
     let address = wanted.topology.server_address(&member);
@@ -226,13 +232,19 @@ pub(crate) fn start_agent(
     node: &Member,
 ) -> Result<()> {
     let name = node.to_string();
-    let mut arguments = Vec::new();
+    let machine = Machine::of(&state.name, node);
     if state.runtime != Runtime::None {
         proxy::start(wanted, directory, state)?;
-        let machine = Machine::of(&state.name, node);
+        if state.lossy_disks {
+            machine.make_lossy_disk()?;
+        }
         machine.power_on(&network::open(&wanted.topology, node)?, &wanted.program, &wanted.progress)?;
+    }
+    let mut arguments = Vec::new();
+    let other_program = state.agent_programs.get(&name);
+    if state.runtime != Runtime::None || other_program.is_some() {
         arguments.extend(machine.exec_arguments());
-        arguments.push(wanted.program.display().to_string());
+        arguments.push(other_program.unwrap_or(&wanted.program).display().to_string());
     }
     if state.process(Role::Agent, &name).is_some_and(Process::alive) {
         return Ok(());
@@ -242,7 +254,7 @@ pub(crate) fn start_agent(
         "--join",
         &url(wanted, &Member::Server),
         "--token-file",
-        &directory.server_data(&Member::Server).join("agent-token").display().to_string(),
+        &agent_token(directory, state)?.display().to_string(),
         "--node-name",
         &name,
         "--state-dir",
@@ -258,6 +270,17 @@ pub(crate) fn start_agent(
     start(wanted, directory, state, Role::Agent, node, arguments, None)
 }
 
+/// The file with the agents' token. Nodes do not see a server's own disk, so they get a copy.
+fn agent_token(directory: &Directory, state: &State) -> Result<PathBuf> {
+    let original = directory.server_data(&Member::Server).join("agent-token");
+    if !state.lossy_disks {
+        return Ok(original);
+    }
+    let copy = directory.path().join("agent-token");
+    write_private(&copy, &fs::read(&original).with_context(|| format!("read {}", original.display()))?)?;
+    Ok(copy)
+}
+
 fn start(
     wanted: &Wanted,
     directory: &Directory,
@@ -271,8 +294,14 @@ fn start(
     let log = directory.log(role, &member.to_string());
     let environment = match role {
         Role::Apiserver => ServerClock::of(directory, member).environment()?,
-        Role::Agent if state.runtime != Runtime::None => proxy::environment(&wanted.topology, directory)?,
-        Role::Agent | Role::Witness | Role::Lb => Vec::new(),
+        Role::Agent => {
+            let mut environment = ServerClock::of_agent(directory, member).environment()?;
+            if state.runtime != Runtime::None {
+                environment.extend(proxy::environment(&wanted.topology, directory)?);
+            }
+            environment
+        }
+        Role::Witness | Role::Lb => Vec::new(),
     };
     let how = Launch { program: &wanted.program, arguments, environment, log, listener };
     let running = launch(&namespace, how)?;

@@ -1,7 +1,7 @@
 //! The state of a cluster on this machine, in a directory of its own. It is written before each step, so that `down`
 //! can clean up after an `up` that was killed at any point.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, File};
 use std::io::Write;
 use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
@@ -44,6 +44,15 @@ pub(crate) struct State {
     pub(crate) runtime: Runtime,
     /// The `registries.yaml` of the agents, in place of the machine's.
     pub(crate) private_registry: Option<PathBuf>,
+    /// Whether a power cut loses the writes that were not synced.
+    #[serde(default)]
+    pub(crate) lossy_disks: bool,
+    /// The members without power.
+    #[serde(default)]
+    pub(crate) off: BTreeSet<String>,
+    /// The nodes whose agent is another binary than the cluster's.
+    #[serde(default)]
+    pub(crate) agent_programs: BTreeMap<String, PathBuf>,
     /// The proxy through which nodes pull images.
     pub(crate) proxy: Option<Running>,
     /// The process that publishes the ports of Services on the host's loopback.
@@ -259,6 +268,9 @@ mod tests {
             suite: true,
             runtime: Runtime::Auto,
             private_registry: None,
+            lossy_disks: false,
+            off: BTreeSet::new(),
+            agent_programs: BTreeMap::new(),
             proxy: None,
             publisher: None,
             phase: Phase::Starting,

@@ -32,6 +32,7 @@ pub(crate) struct MemberStatus {
     name: String,
     namespace: String,
     present: bool,
+    powered_off: bool,
     /// Its role among the API servers, as they report it: `leader`, `voter` …
     #[serde(skip_serializing_if = "Option::is_none")]
     server: Option<String>,
@@ -83,6 +84,7 @@ pub(crate) async fn status(name: &ClusterName) -> Result<Status> {
         let addresses = addresses(&topology, &member).await;
         members.push(MemberStatus {
             server: servers.iter().find(|server| server.name == text).map(|server| server.role.clone()),
+            powered_off: state.off.contains(&text),
             name: text,
             namespace: topology.namespace(&member),
             present: addresses.is_some(),
@@ -124,6 +126,7 @@ pub(crate) fn table(status: &Status) -> String {
     for member in &status.members {
         let (role, pid, state) = match &member.process {
             _ if !member.present => ("-", "-".to_owned(), "no namespace"),
+            _ if member.powered_off => ("-", "-".to_owned(), "off"),
             None => ("-", "-".to_owned(), "-"),
             Some(process) => {
                 let role = match process.role {

@@ -1,6 +1,6 @@
 //! Starts a cluster, or changes a running one to the requested state. Running processes are left alone.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
@@ -11,7 +11,7 @@ use tokio_util::sync::CancellationToken;
 
 use crate::progress::Progress;
 use crate::state::{Directory, Phase, State};
-use crate::{Role, Runtime, Topology, down, network, probe, start};
+use crate::{Role, Runtime, Topology, down, network, power, probe, start};
 
 /// The options of `dev up`.
 #[derive(Debug)]
@@ -27,6 +27,8 @@ pub(crate) struct Wanted {
     pub(crate) private_registry: Option<PathBuf>,
     /// The size in MiB of a separate disk for each API server, which also gets a clock of its own.
     pub(crate) disks: Option<u32>,
+    /// Whether a power cut loses the writes that were not synced. Without it, a running cluster keeps what it has.
+    pub(crate) lossy_disks: bool,
     pub(crate) progress: Progress,
 }
 
@@ -79,6 +81,9 @@ async fn bring_up(wanted: &Wanted, directory: &Directory, running: Option<State>
     if let Some(file) = &wanted.private_registry {
         use_registries(&std::path::absolute(file)?, directory, &mut state)?;
     }
+    for member in wanted.topology.members() {
+        power::on(directory, &mut state, &member).await?;
+    }
     start::start_servers(wanted, directory, &mut state).await?;
     if wanted.suite {
         start::start_agents(wanted, directory, &mut state).await?;
@@ -113,6 +118,9 @@ fn reusable(wanted: &Wanted, directory: &Directory) -> Result<Option<State>> {
     if wanted.runtime != Runtime::Auto && wanted.runtime != state.runtime {
         bail!("cluster {name} runs with --runtime {}: `litek8s dev down --name {name}` first", state.runtime);
     }
+    if wanted.lossy_disks && !state.lossy_disks {
+        bail!("cluster {name} runs without --lossy-disks: `litek8s dev down --name {name}` first");
+    }
     let names: BTreeSet<String> = Netns::list()?.into_iter().collect();
     let whole =
         state.topology().members().iter().all(|member| names.contains(&state.topology().namespace(member)));
@@ -133,6 +141,9 @@ async fn fresh(wanted: &Wanted, directory: &Directory) -> Result<State> {
         suite: wanted.suite,
         runtime: wanted.runtime,
         private_registry: None,
+        lossy_disks: wanted.lossy_disks,
+        off: BTreeSet::new(),
+        agent_programs: BTreeMap::new(),
         proxy: None,
         publisher: None,
         phase: Phase::Starting,

@@ -91,6 +91,12 @@ impl Cgroups {
         Ok(())
     }
 
+    /// The processes in and below the cgroups. Each hierarchy has all of them.
+    pub(super) fn processes(&self) -> Vec<Pid> {
+        let cgroups = self.0.first().map(|hierarchy| tree(&hierarchy.cgroup)).unwrap_or_default();
+        cgroups.iter().flat_map(|cgroup| processes(cgroup)).collect()
+    }
+
     /// Kills all processes in and below the cgroups, and removes them.
     pub(super) fn remove(&self) -> Result<()> {
         eventually("its processes to end", || {
