@@ -54,6 +54,7 @@ impl Client {
     /// A client on top of `kube`, for tests and tools. It registers no Node. Its driver ends with the runtime.
     pub fn from_kube(kube: kube::Client, node_name: &str) -> Self {
         let (client, driver) = Self::new(node_name);
+        client.0.watches.first_contact.record();
         let sessions = client.0.sessions.clone();
         tokio::spawn(async move { tokio::join!(sessions.run_with(kube), driver.write(None)) });
         client
@@ -74,6 +75,12 @@ impl Client {
     /// ends with the last of them. Objects come without `managedFields`, and Nodes without `status.images`.
     pub fn watch<K: Object>(&self, selector: Selector) -> Subscription<K> {
         self.0.watches.subscribe(selector)
+    }
+
+    /// Runs `future`, which waits for the API, unless the agent has started without a server: from one second after
+    /// the start until a watch has its first list, the result is `None`, and the caller goes on with saved state.
+    pub async fn unless_offline<T>(&self, future: impl Future<Output = T>) -> Option<T> {
+        self.0.watches.first_contact.unless_overdue(future).await
     }
 
     /// This node's Node: `None` until it is listed, and while it does not exist.

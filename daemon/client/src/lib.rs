@@ -12,6 +12,7 @@
 //! requests go to the new server. Controllers that have their own caches use [`transport`] and [`watcher`] alone.
 
 mod client;
+mod first_contact;
 mod session;
 
 mod credentials;

@@ -12,6 +12,7 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::AbortOnDropHandle;
 
 use super::{Object, Selector, Unreadable, watcher};
+use crate::first_contact::FirstContact;
 use crate::session::{Session, Sessions};
 
 /// The changes that may wait for one subscriber.
@@ -32,6 +33,8 @@ type AnyWatch = dyn Any + Send + Sync;
 
 /// The running watches, by kind and selector.
 pub(crate) struct Watches {
+    /// Made by the first complete list.
+    pub(crate) first_contact: FirstContact,
     sessions: Sessions,
     running: Mutex<BTreeMap<(TypeId, Selector), Weak<AnyWatch>>>,
 }
@@ -45,6 +48,7 @@ struct Watch<K> {
 struct Shared<K> {
     state: Mutex<State<K>>,
     changed: Notify,
+    first_contact: FirstContact,
 }
 
 /// Namespace and name.
@@ -69,7 +73,7 @@ pub struct Subscription<K> {
 
 impl Watches {
     pub(crate) fn new(sessions: Sessions) -> Self {
-        Self { sessions, running: Mutex::default() }
+        Self { first_contact: FirstContact::new(), sessions, running: Mutex::default() }
     }
 
     pub(crate) fn subscribe<K: Object>(&self, selector: Selector) -> Subscription<K> {
@@ -87,7 +91,11 @@ impl Watches {
             queues: BTreeMap::new(),
             subscribers: 0,
         };
-        let shared = Arc::new(Shared::<K> { state: Mutex::new(state), changed: Notify::new() });
+        let shared = Arc::new(Shared::<K> {
+            state: Mutex::new(state),
+            changed: Notify::new(),
+            first_contact: self.first_contact.clone(),
+        });
         let task = tokio::spawn(shared.clone().run(self.sessions.clone(), selector));
         let watch = Arc::new(Watch { shared, _task: AbortOnDropHandle::new(task) });
         let any: Arc<AnyWatch> = watch.clone();
@@ -121,6 +129,7 @@ impl<K: Object> Shared<K> {
                 Event::Init => listed.clear(),
                 Event::InitApply(object) => drop(listed.insert(key(&object), Arc::new(object))),
                 Event::InitDone => {
+                    self.first_contact.record();
                     state.objects = std::mem::take(&mut listed);
                     state.listed_in = Some(session.ended());
                     // Without a queue, a subscriber gets the list.
