@@ -19,7 +19,7 @@ const HOME: Member = Member::Home(1);
 const NODE_1: Member = Member::Node(1);
 const NODE_2: Member = Member::Node(2);
 
-const IMAGE: &str = "localhost/busybox:1";
+const IMAGE: &str = "localhost/busybox:debian";
 /// Answers `/` with the pod's name and `/cgi-bin/client` with the client's address, on port `$PORT` or 80.
 const WEB_SERVER: &str = r#"
     mkdir -p /tmp/cgi-bin; hostname >/tmp/index.html
