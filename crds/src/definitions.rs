@@ -4,7 +4,7 @@ use k8s_openapi::apiextensions_apiserver::pkg::apis::apiextensions::v1::CustomRe
 use kube::CustomResourceExt;
 
 use crate::names;
-use crate::{VipAddress, VipConfig, VipGateway, VipGuard, VipNetwork, VipRoute};
+use crate::{VipConfig, VipGateway, VipGuard, VipNetwork, VipPlacement, VipRoute};
 
 /// Every definition of this crate.
 pub fn definitions() -> Vec<CustomResourceDefinition> {
@@ -13,7 +13,7 @@ pub fn definitions() -> Vec<CustomResourceDefinition> {
         VipNetwork::crd(),
         VipGateway::crd(),
         VipRoute::crd(),
-        VipAddress::crd(),
+        VipPlacement::crd(),
         VipGuard::crd(),
     ];
     for definition in &mut all {

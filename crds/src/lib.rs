@@ -32,6 +32,7 @@ mod vip_gateway;
 mod vip_guard;
 #[allow(unreachable_pub, reason = "the schema derive repeats the type inside a function")]
 mod vip_network;
+mod vip_placement;
 #[allow(unreachable_pub, reason = "the schema derive repeats the type inside a function")]
 mod vip_route;
 
@@ -54,4 +55,5 @@ pub use vip_config::{
 pub use vip_gateway::{PodSelector, VipGateway, VipGatewaySpec, VipGatewayStatus};
 pub use vip_guard::{VipGuard, VipGuardSpec};
 pub use vip_network::{NodeInterface, VipNetwork, VipNetworkSpec, VipNetworkStatus};
+pub use vip_placement::{Takeovers, VipPlacement, VipSuccessor};
 pub use vip_route::{VipRoute, VipRoutePod, VipRouteSpec};

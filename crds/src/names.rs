@@ -81,6 +81,9 @@ pub const ANNOTATION_UNREACHABLE: &str = "netwrangler.dev/unreachable";
 /// Annotation of an agent's Lease: those unreachable nodes that have just stopped answering for any address while the
 /// router answered, separated by commas.
 pub const ANNOTATION_ABSENT: &str = "netwrangler.dev/absent";
+/// Annotation of an agent's Lease: the VIPs that its node holds as a successor ([`Takeovers`](crate::Takeovers)). An
+/// agent that can take VIPs over always writes it, also when it is empty.
+pub const ANNOTATION_TAKEN_OVER: &str = "netwrangler.dev/taken-over";
 /// Annotation of an agent's Lease: a JSON object with the state of each VipGateway on the agent's node
 /// ([`GatewayOnNode`](crate::GatewayOnNode)), by name.
 pub const ANNOTATION_GATEWAYS: &str = "netwrangler.dev/gateways";
@@ -105,6 +108,13 @@ pub const REASON_RELEASED: &str = "Released";
 
 /// Reason of `Programmed: False`: the kernel of the node refuses the VIP.
 pub const REASON_KERNEL_REFUSED: &str = "KernelRefused";
+
+/// Reason of `Ready: False`, by the controller: the node of a VIP, or of every pod of a gateway, is dead.
+pub const REASON_NODE_DEAD: &str = "NodeDead";
+/// Reason of `Ready: Unknown`, by the controller: the node's whole site is silent, and may still be served.
+pub const REASON_NODE_CUT_OFF: &str = "NodeCutOff";
+/// Reason of `Ready: Unknown`, by the controller: the node's agent is silent, and nothing more is known.
+pub const REASON_NODE_SILENT: &str = "NodeSilent";
 
 /// Taint of a Node: the controller removes it once the node's agent is ready. Nodes register with it if no pod may
 /// start before its egress traffic is guarded.

@@ -22,6 +22,8 @@ pub enum ProbeKind {
     Vip,
     /// A ping from a VIP that the node holds to its gateway. The target's port is 0.
     Gateway,
+    /// A TCP connection to the cluster IP of a Service whose pods use the host network in another site.
+    HostNetwork,
     /// A probe of a later release.
     #[serde(other)]
     Other,

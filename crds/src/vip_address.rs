@@ -105,7 +105,8 @@ pub struct VipAddressStatus {
     /// The metadata.generation that this status describes.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub observed_generation: Option<i64>,
-    /// `Programmed`, `Announced`, `AddressConflict`, and `Ready`, which summarises them. Written by the agent.
+    /// `Programmed`, `Announced`, `AddressConflict`, and `Ready`, which summarises them. Written by the agent, and by the
+    /// controller while the node is dead or silent.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(schema_with = "schema::conditions")]
     pub conditions: Vec<Condition>,
