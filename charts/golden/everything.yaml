@@ -771,6 +771,10 @@ rules:
   - apiGroups: [netwrangler.dev]
     resources: [vipnetworks/finalizers]
     verbs: [update]
+  # Whether the node of a gateway's pod is dead or cut off.
+  - apiGroups: [""]
+    resources: [nodes]
+    verbs: [list, watch]
   - apiGroups: [netwrangler.dev]
     resources: [viproutes]
     verbs: [list, watch, create, delete]

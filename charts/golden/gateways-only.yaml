@@ -86,6 +86,10 @@ rules:
   - apiGroups: [""]
     resources: [pods]
     verbs: [list, watch]
+  # Whether the node of a gateway's pod is dead or cut off.
+  - apiGroups: [""]
+    resources: [nodes]
+    verbs: [list, watch]
   - apiGroups: [netwrangler.dev]
     resources: [viproutes]
     verbs: [list, watch, create, delete]

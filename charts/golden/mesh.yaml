@@ -146,6 +146,10 @@ rules:
   - apiGroups: [""]
     resources: [nodes/status]
     verbs: [patch]
+  # Whether the node of a gateway's pod is dead or cut off.
+  - apiGroups: [""]
+    resources: [nodes]
+    verbs: [list, watch]
   - apiGroups: [netwrangler.dev]
     resources: [viproutes]
     verbs: [list, watch, create, delete]

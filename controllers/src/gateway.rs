@@ -5,6 +5,7 @@
 //! the new statuses and the Events. `gather` collects the facts from the `caches`, `execute` writes the result.
 
 mod facts;
+mod failover;
 mod names;
 
 mod decide;

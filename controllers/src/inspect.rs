@@ -125,8 +125,9 @@ async fn print_drain(options: Drain) -> anyhow::Result<()> {
         names::ANNOTATION_DRAIN
     );
     let snapshot = read(&options.asking).await?;
-    let answer = drain::drain(&snapshot.facts, &Details::of(&snapshot.objects), &options.node)
-        .with_context(|| format!("there is no Node {}", options.node))?;
+    let answer =
+        drain::drain(&snapshot.facts, &Details::of(&snapshot.objects, snapshot.facts.now), &options.node)
+            .with_context(|| format!("there is no Node {}", options.node))?;
     print(options.asking.output, &answer)
 }
 

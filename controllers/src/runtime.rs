@@ -11,6 +11,7 @@ mod watches;
 
 mod agents;
 pub(crate) mod liveness;
+pub(crate) mod outage;
 mod pods;
 
 mod control;

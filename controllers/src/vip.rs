@@ -5,6 +5,7 @@
 
 mod details;
 mod facts;
+mod failover;
 
 mod config;
 mod marks;
@@ -25,6 +26,7 @@ mod guard;
 mod memory;
 mod quota;
 mod rebalance;
+mod successors;
 
 mod annotations;
 mod changes;
@@ -33,6 +35,7 @@ mod decision;
 mod outside;
 mod report;
 
+mod address_status;
 mod caches;
 mod control;
 mod events;

@@ -91,6 +91,10 @@ rules:
     verbs: [patch]
   {{- end }}
   {{- if $gateways }}
+  # Whether the node of a gateway's pod is dead or cut off.
+  - apiGroups: [""]
+    resources: [nodes]
+    verbs: [list, watch]
   - apiGroups: [netwrangler.dev]
     resources: [viproutes]
     verbs: [list, watch, create, delete]

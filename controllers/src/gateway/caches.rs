@@ -2,18 +2,19 @@
 
 use jiff::Timestamp;
 use k8s_openapi::api::coordination::v1::Lease;
-use k8s_openapi::api::core::v1::Pod;
+use k8s_openapi::api::core::v1::{Node, Pod};
 use kube::ResourceExt;
 use litek8s_client::Selector;
 use litek8s_crds::{VipGateway, VipRoute, names};
 
 use super::gather::Objects;
-use crate::runtime::liveness::judge;
+use crate::runtime::outage::{Outage, judge};
 use crate::runtime::{AgentLeases, Cache, Change, Trigger, Watches};
 
 pub(crate) struct Caches {
     gateways: Cache<VipGateway>,
     pods: Cache<Pod>,
+    nodes: Cache<Node>,
     routes: Cache<VipRoute>,
     agents: AgentLeases,
     pub(super) trigger: Trigger,
@@ -24,11 +25,16 @@ impl Caches {
     /// on gateways or on other nodes does.
     pub(crate) fn subscribe(watches: &Watches, agents: &str) -> Self {
         let trigger = Trigger::default();
-        let for_agents = trigger.clone();
+        let (for_agents, for_nodes) = (trigger.clone(), trigger.clone());
         let labelled = Selector::all().labels(&format!("{}={}", names::LABEL_GATEWAY, names::ENABLED));
         Self {
             gateways: watches.subscribe(Selector::all(), trigger.on_change()),
             pods: watches.subscribe(labelled, trigger.on_change()),
+            nodes: watches.subscribe::<Node>(Selector::all(), move |change| match change {
+                Change::Relisting => {}
+                Change::Applied { old, new } if old.and_then(Outage::of_node) == Outage::of_node(new) => {}
+                Change::Applied { .. } | Change::Deleted(_) | Change::Listed => for_nodes.fire(),
+            }),
             routes: watches.subscribe(Selector::all(), trigger.on_change()),
             agents: AgentLeases::subscribe(watches, agents, move |change, is_news| {
                 let report_differs = match change {
@@ -47,19 +53,22 @@ impl Caches {
     pub(crate) async fn synced(&self) {
         self.gateways.synced().await;
         self.pods.synced().await;
+        self.nodes.synced().await;
         self.routes.synced().await;
         self.agents.cache.synced().await;
     }
 
     /// Everything that is cached now, and the time at which the next agent counts as silent unless it renews its Lease.
     pub(crate) fn objects(&self, now: Timestamp) -> (Objects, Option<Timestamp>) {
-        let (lives, silence) = judge(&self.agents.facts(), now);
+        let leases = self.agents.facts();
+        let (outages, silence) = judge(&self.nodes.all(), &leases, now);
         let objects = Objects {
             gateways: self.gateways.all(),
             pods: self.pods.all(),
             routes: self.routes.all(),
             says: self.agents.cache.all().iter().filter_map(|lease| report(lease)).collect(),
-            silent: lives.into_keys().collect(),
+            leases,
+            outages,
         };
         (objects, silence)
     }

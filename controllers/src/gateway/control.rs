@@ -6,8 +6,9 @@ use std::time::Duration;
 use jiff::Timestamp;
 
 use super::caches::Caches;
-use super::decide::decide;
+use super::decide::decide_with;
 use super::execute::Executor;
+use super::failover::Failover;
 use super::gather;
 use super::metrics::GatewayMetrics;
 use crate::options::Settings;
@@ -19,6 +20,7 @@ pub(crate) struct GatewayController {
     metrics: GatewayMetrics,
     /// `said` of the previous decision.
     said: BTreeMap<String, String>,
+    failover: Failover,
 }
 
 impl GatewayController {
@@ -29,6 +31,7 @@ impl GatewayController {
             executor: Executor::new(watches.client(), recorder, settings.manager.clone()),
             metrics,
             said: BTreeMap::new(),
+            failover: Failover::default(),
         }
     }
 }
@@ -50,7 +53,9 @@ impl Controller for GatewayController {
     async fn reconcile(&mut self) -> Outcome {
         let now = Timestamp::now();
         let (objects, silence) = self.caches.objects(now);
-        let decision = decide(&gather::facts(&objects, &self.executor.manager), &self.said);
+        self.failover = self.failover.next(objects.outages.clone(), &objects.leases, now);
+        let decision =
+            decide_with(&gather::facts(&objects, &self.executor.manager), &self.failover, &self.said);
         self.metrics.decided(&decision);
         tracing::debug!("{decision}");
         self.said.clone_from(&decision.said);
@@ -60,7 +65,8 @@ impl Controller for GatewayController {
             return Outcome::Failed;
         }
         // An agent that falls silent causes no watch event.
-        Outcome::Done(silence.and_then(|at| Duration::try_from(at.duration_since(now)).ok()))
+        let wake = silence.into_iter().chain(self.failover.wake()).min();
+        Outcome::Done(wake.and_then(|at| Duration::try_from(at.duration_since(now)).ok()))
     }
 
     fn stopped(&self) {

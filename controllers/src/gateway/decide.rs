@@ -9,9 +9,11 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::{ObjectMeta, OwnerReference}
 use litek8s_crds::{VipRoute, VipRoutePod, VipRouteSpec, names};
 
 use super::facts::{AgentFact, Facts, GatewayFact, PodFact};
+use super::failover::Failover;
 use super::names as route_names;
 use super::verdict::{Action, Decision, GatewayReport};
 use crate::cidr;
+use crate::runtime::outage::Outage;
 use crate::runtime::{Verdict, few};
 use crate::vip::{Note, NoteKind, Subject, label};
 
@@ -34,6 +36,12 @@ struct Terms {
 
 /// Makes the decision. `said` is [`Decision::said`] of the previous decision.
 pub fn decide(facts: &Facts, said: &BTreeMap<String, String>) -> Decision {
+    decide_with(facts, &Failover::default(), said)
+}
+
+/// [`decide`], with what is known about failed nodes.
+pub(super) fn decide_with(facts: &Facts, failover: &Failover, said: &BTreeMap<String, String>) -> Decision {
+    let there: BTreeSet<&str> = facts.routes.iter().map(|route| route.name.as_str()).collect();
     let mut decision = Decision::default();
     let mut wanted: BTreeMap<String, VipRoute> = BTreeMap::new();
     let terms: BTreeMap<&str, Terms> =
@@ -44,13 +52,16 @@ pub fn decide(facts: &Facts, said: &BTreeMap<String, String>) -> Decision {
         let judged = judge(gateway, &terms);
         let mut pods = Pods::default();
         if let Ok(terms) = &judged {
-            pods = leading(gateway, terms, facts);
-            for pod in &pods.leading {
-                let route = route(facts, gateway, terms, pod);
+            pods = leading(gateway, terms, facts, failover);
+            let route = |pod: &Leading<'_>| route(facts, gateway, terms, pod);
+            let exists =
+                |route: &VipRoute| route.metadata.name.as_deref().is_some_and(|name| there.contains(name));
+            for route in pods.leading.iter().map(route).chain(pods.retained.iter().map(route).filter(exists))
+            {
                 wanted.insert(route.metadata.name.clone().unwrap_or_default(), route);
             }
         }
-        let report = report(facts, gateway, &judged, &terms, &pods);
+        let report = report(facts, failover, gateway, &judged, &terms, &pods);
         let before = said.get(&gateway.uid).or(gateway.said.as_ref()).filter(|reason| *reason != PENDING);
         if report.ready.reason == PENDING {
             // `Pending` soon ends and causes no Event. The reason that was reported before it is kept.
@@ -76,7 +87,6 @@ pub fn decide(facts: &Facts, said: &BTreeMap<String, String>) -> Decision {
         }
         decision.reports.push(report);
     }
-    let there: BTreeSet<&str> = facts.routes.iter().map(|route| route.name.as_str()).collect();
     let new = wanted.iter().filter(|(name, _)| !there.contains(name.as_str()));
     decision.actions.extend(new.map(|(_, route)| Action::Create(Box::new(route.clone()))));
     for route in facts.routes.iter().filter(|route| route.managed) {
@@ -139,13 +149,15 @@ fn judge(gateway: &GatewayFact, all: &BTreeMap<&str, Terms>) -> Result<Terms, Ve
 struct Pods<'a> {
     /// Those that carry its traffic.
     leading: Vec<Leading<'a>>,
+    /// Those that keep a VipRoute that they have, because their site is cut off or just back.
+    retained: Vec<Leading<'a>>,
     /// Those whose node does not apply the gateway. Traffic sent there would leave by that node's default route.
     waiting: Vec<Leading<'a>>,
 }
 
 /// The pods that carry a gateway's traffic. A pod that is terminating or not ready, or whose node's agent is silent, is
 /// used only while there is no better one.
-fn leading<'a>(gateway: &GatewayFact, terms: &Terms, facts: &'a Facts) -> Pods<'a> {
+fn leading<'a>(gateway: &GatewayFact, terms: &Terms, facts: &'a Facts, failover: &Failover) -> Pods<'a> {
     let destination = terms.destination.to_string();
     let applied = |agent: &&AgentFact| {
         agent.says.get(&gateway.name).is_some_and(|says| says.applied.as_ref() == Some(&destination))
@@ -171,9 +183,15 @@ fn leading<'a>(gateway: &GatewayFact, terms: &Terms, facts: &'a Facts) -> Pods<'
     let (found, waiting): (Vec<_>, Vec<_>) = found.into_iter().partition(|pod| applying.contains(pod.node));
     let silent: BTreeSet<&str> =
         facts.agents.iter().filter(|agent| agent.silent).map(|agent| agent.node.as_str()).collect();
-    let rank = |found: &Leading<'_>| (silent.contains(found.node), !found.pod.ready, found.pod.terminating);
+    let rank = |found: &Leading<'_>| {
+        let is_dead = failover.outages.get(found.node) == Some(&Outage::Dead);
+        (is_dead, silent.contains(found.node), !found.pod.ready, found.pod.terminating)
+    };
     let best = found.iter().map(rank).min();
-    Pods { leading: found.into_iter().filter(|found| Some(rank(found)) == best).collect(), waiting }
+    let (leading, mut retained): (Vec<_>, Vec<_>) =
+        found.into_iter().partition(|found| Some(rank(found)) == best);
+    retained.retain(|found| failover.retained.contains_key(found.node) && !found.pod.terminating);
+    Pods { leading, retained, waiting }
 }
 
 struct Leading<'a> {
@@ -228,6 +246,7 @@ fn route(facts: &Facts, gateway: &GatewayFact, terms: &Terms, leading: &Leading<
 
 fn report(
     facts: &Facts,
+    failover: &Failover,
     gateway: &GatewayFact,
     judged: &Result<Terms, Verdict>,
     all: &BTreeMap<&str, Terms>,
@@ -257,6 +276,8 @@ fn report(
         (true, 1) => Verdict::new(true, "PodsReady", "1 pod leads there"),
         (true, pods) => Verdict::new(true, "PodsReady", format!("{pods} pods lead there")),
     };
+    let ready = outage(&pods.leading, failover).unwrap_or(ready);
+    let confirmed = says().filter(|(agent, says)| !agent.silent && says.applied.is_some()).count();
     let shadow = judged.as_ref().ok().and_then(|own| shadow(gateway, own, all));
     let degraded = match shadow {
         _ if accepted.good && !refused.is_empty() => Verdict::new(true, "RefusedOnNodes", few(&refused)),
@@ -271,8 +292,17 @@ fn report(
         ready,
         degraded,
         pods: i64::try_from(pods.leading.len()).unwrap_or(i64::MAX),
-        nodes: (applied, facts.agents.len()),
+        nodes: (confirmed, facts.agents.len()),
     }
+}
+
+/// The condition `Ready` of a gateway that has pods, but only on nodes with an outage.
+fn outage(pods: &[Leading<'_>], failover: &Failover) -> Option<Verdict> {
+    let nodes: BTreeMap<&str, Outage> =
+        pods.iter().map(|pod| Some((pod.node, *failover.outages.get(pod.node)?))).collect::<Option<_>>()?;
+    let each: Vec<String> = nodes.iter().map(|(node, outage)| outage.describe(node)).collect();
+    let message = format!("none of its pods is on a node that reports: {}", few(&each));
+    Some(Verdict::new(false, nodes.values().min()?.reason(), message))
 }
 
 /// The message of a gateway without a pod that carries its traffic.
@@ -313,6 +343,7 @@ fn shadow(gateway: &GatewayFact, own: &Terms, all: &BTreeMap<&str, Terms>) -> Op
 fn note(gateway: &GatewayFact, report: &GatewayReport) -> Note {
     let kind = match (report.ready.good, report.accepted.good) {
         (true, _) => NoteKind::GatewayReady,
+        (false, true) if report.ready.is_unknown() => NoteKind::GatewayDegraded,
         (false, true) => NoteKind::GatewayClosed,
         (false, false) => NoteKind::GatewayRefused,
     };

@@ -1,6 +1,6 @@
 //! Converts API objects into the facts that a gateway decision is based on. Pure.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use k8s_openapi::api::core::v1::Pod;
@@ -9,6 +9,8 @@ use litek8s_crds::{VipGateway, VipRoute, names};
 
 use super::facts::{AgentFact, Facts, GatewayFact, PodFact, RouteFact};
 use crate::cidr;
+use crate::runtime::liveness::LeaseFact;
+use crate::runtime::outage::Outages;
 
 /// All cached objects, and the report that each agent wrote into its Lease.
 #[derive(Debug, Default)]
@@ -17,8 +19,8 @@ pub(crate) struct Objects {
     pub(crate) pods: Vec<Arc<Pod>>,
     pub(crate) routes: Vec<Arc<VipRoute>>,
     pub(crate) says: BTreeMap<String, String>,
-    /// The nodes whose agents are silent.
-    pub(crate) silent: BTreeSet<String>,
+    pub(crate) leases: Vec<LeaseFact>,
+    pub(crate) outages: Outages,
 }
 
 /// The facts.
@@ -42,7 +44,7 @@ pub(crate) fn facts(objects: &Objects, manager: &str) -> Facts {
         agents: objects
             .says
             .iter()
-            .map(|(node, text)| AgentFact { silent: objects.silent.contains(node), ..agent(node, text) })
+            .map(|(node, text)| AgentFact { silent: objects.outages.contains_key(node), ..agent(node, text) })
             .collect(),
     }
 }

@@ -74,7 +74,7 @@ impl Snapshot {
 
     /// What a controller that started now would decide.
     pub(super) fn decide(&self) -> Decision {
-        decide_with(&self.facts, &Details::of(&self.objects), &Memory::recall(&self.facts))
+        decide_with(&self.facts, &Details::of(&self.objects, self.facts.now), &Memory::recall(&self.facts))
     }
 }
 

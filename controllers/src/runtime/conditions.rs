@@ -7,13 +7,15 @@ use jiff::Timestamp;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{Condition, Time};
 use litek8s_reconcile::condition::{status_of, transition_time};
 
+use super::outage::Outage;
+
 /// How many nodes or addresses a condition names.
 const MAX_NAMED: usize = 8;
 
 /// A condition's status, reason and message.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Verdict {
-    /// True or False.
+    /// Whether the status is True. Otherwise it is False, or Unknown with the reasons `NodeCutOff` and `NodeSilent`.
     pub good: bool,
     /// The CamelCase reason, for programs.
     pub reason: String,
@@ -24,6 +26,11 @@ pub struct Verdict {
 impl Verdict {
     pub(crate) fn new(good: bool, reason: &str, message: impl Into<String>) -> Self {
         Self { good, reason: reason.to_owned(), message: message.into() }
+    }
+
+    /// Whether the status is Unknown.
+    pub(crate) fn is_unknown(&self) -> bool {
+        matches!(Outage::from_reason(&self.reason), Some(Outage::CutOff | Outage::Silent))
     }
 }
 
@@ -41,7 +48,7 @@ pub(crate) fn condition(
     before: &[Condition],
     now: Timestamp,
 ) -> Condition {
-    let status = status_of(verdict.good);
+    let status = if verdict.is_unknown() { "Unknown" } else { status_of(verdict.good) };
     let old = before.iter().find(|old| old.type_ == kind);
     let old = old.map(|old| (old.status.as_str(), old.last_transition_time.clone()));
     Condition {

@@ -18,7 +18,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::coordination::v1::Lease;
 use kube::ResourceExt;
-use litek8s_crds::{Finding, names};
+use litek8s_crds::{Finding, Takeovers, names};
+use litek8s_podspec::failover::ANNOTATION_UNREACHABLE_PEERS;
 
 /// A Lease is overdue after this time. Agents renew every 2 s.
 const OVERDUE: SignedDuration = SignedDuration::from_millis(2500);
@@ -28,12 +29,14 @@ const EXPIRY: SignedDuration = SignedDuration::from_secs(6);
 const WITNESSES: usize = 2;
 
 /// What is known about an agent from its Lease.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct LeaseFact {
     /// Its node.
     pub(crate) node: String,
     /// When the controller saw the last renewal.
     pub(crate) heard: Timestamp,
+    /// False while `heard` is only assumed: the Lease was listed, or no renewal could be seen for a time.
+    pub(crate) was_renewed: bool,
     /// The nodes whose VIPs do not answer this agent's probes.
     pub(crate) unreachable: BTreeSet<String>,
     /// Those of them that answer nothing at all, each with the time at which the controller first saw that report.
@@ -42,6 +45,12 @@ pub(crate) struct LeaseFact {
     pub(crate) unserved: BTreeMap<String, String>,
     /// Whether the agent has completed a pass, so that its node is configured as the API demands.
     pub(crate) passed: bool,
+    /// What it finds wrong with its node.
+    pub(crate) findings: Vec<Finding>,
+    /// The VIPs that it holds as a successor; `None` if it cannot take any over.
+    pub(crate) takeovers: Option<Takeovers>,
+    /// The peers that it sends no traffic to; `None` if it does not probe its peers.
+    pub(crate) unreachable_peers: Option<BTreeSet<String>>,
 }
 
 impl LeaseFact {
@@ -64,13 +73,34 @@ impl LeaseFact {
             .unwrap_or_default();
         let unserved = networks.into_iter().map(|(network, finding)| (network, finding.message)).collect();
         let passed = lease.annotations().contains_key(names::ANNOTATION_AGENT_READY);
-        Some(Self { node, heard, unreachable, absent, unserved, passed })
+        let text = |annotation: &str| lease.annotations().get(annotation);
+        let findings = text(names::ANNOTATION_FINDINGS).and_then(|text| serde_json::from_str(text).ok());
+        Some(Self {
+            node,
+            heard,
+            was_renewed: true,
+            unreachable,
+            absent,
+            unserved,
+            passed,
+            findings: findings.unwrap_or_default(),
+            takeovers: text(names::ANNOTATION_TAKEN_OVER).map(|text| Takeovers::parse(text)),
+            unreachable_peers: text(ANNOTATION_UNREACHABLE_PEERS)
+                .map(|_| listed(ANNOTATION_UNREACHABLE_PEERS)),
+        })
+    }
+
+    /// Whether the agent was seen to renew the Lease, and the next renewal is not overdue.
+    pub(crate) fn is_current(&self, now: Timestamp) -> bool {
+        self.was_renewed && now.duration_since(self.heard) < OVERDUE
     }
 
     /// Whether the agent's reports differ; a mere renewal makes no difference.
     fn differs(&self, other: &Self) -> bool {
         (&self.unreachable, &self.absent, &self.unserved, self.passed)
             != (&other.unreachable, &other.absent, &other.unserved, other.passed)
+            || (&self.findings, &self.takeovers, &self.unreachable_peers)
+                != (&other.findings, &other.takeovers, &other.unreachable_peers)
     }
 }
 
@@ -142,6 +172,7 @@ impl Heard {
                     first.is_some() || *before != renewed
                 });
                 let changed = fact.differs(known) || heard.duration_since(known.heard) >= EXPIRY;
+                fact.was_renewed = known.was_renewed || *before != renewed;
                 *before = renewed;
                 *known = LeaseFact { heard, ..fact };
                 changed
@@ -149,6 +180,7 @@ impl Heard {
             None => {
                 // The report may be of any age. It counts once the Lease is renewed with it.
                 fact.absent.clear();
+                fact.was_renewed = false;
                 self.leases.insert(fact.node.clone(), (renewed, fact));
                 true
             }
@@ -168,6 +200,7 @@ impl Heard {
         let last = self.last.replace(now).unwrap_or(now);
         for (_, fact) in self.leases.values_mut() {
             fact.absent.clear();
+            fact.was_renewed = false;
             let age = last.duration_since(fact.heard);
             fact.heard = if age < OVERDUE { now } else { now.checked_sub(age).unwrap_or(fact.heard) };
         }
@@ -188,14 +221,7 @@ mod tests {
 
     fn lease(node: &str, heard: i64, unreachable: &[&str]) -> LeaseFact {
         let unreachable = unreachable.iter().map(|&node| node.to_owned()).collect();
-        LeaseFact {
-            node: node.into(),
-            heard: at(heard),
-            unreachable,
-            absent: BTreeMap::new(),
-            unserved: BTreeMap::new(),
-            passed: true,
-        }
+        LeaseFact { node: node.into(), heard: at(heard), unreachable, passed: true, ..LeaseFact::default() }
     }
 
     fn lives(leases: &[LeaseFact], now: i64) -> Vec<(String, Life)> {

@@ -3,17 +3,16 @@
 //! long enough.
 
 mod assign;
+mod keep;
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use jiff::{SignedDuration, Timestamp};
 
 use super::board::{Place, Seat, Table, Totals, Why};
-use super::claims::Claim;
 use super::config::Rules;
 use super::details::Details;
-use super::facts::{Facts, NodeFact, Terminating};
-use super::marks::Slot;
+use super::facts::{Facts, NodeFact};
 use super::memory::{Memory, SeatKey, Wish};
 use super::networks::Network;
 use super::quota::Shares;
@@ -36,15 +35,6 @@ pub(crate) struct Allocator<'a> {
     pub(crate) wake: Option<Timestamp>,
 }
 
-/// The present node of an address.
-struct Before {
-    node: String,
-    index: u32,
-    slot: Slot,
-    moved: Option<(String, String)>,
-    reason: Option<String>,
-}
-
 impl<'a> Allocator<'a> {
     /// Decides on all Services. `tables` are in the order in which the Services choose.
     pub(crate) fn run(&mut self, facts: &Facts, tables: &mut [Table<'a>]) {
@@ -55,6 +45,11 @@ impl<'a> Allocator<'a> {
             table.shares = self.shares(table);
             let ready = table.endpoints.nodes.iter().filter(|(_, presence)| presence.ready > 0);
             table.unfit = ready.filter_map(|(node, _)| self.unfit_for_all(node)).collect();
+            table.is_proxied =
+                self.details.services.get(&table.fact.uid).is_some_and(|service| service.is_proxied);
+            table.has_endpoint = table.endpoints.nodes.iter().any(|(node, presence)| {
+                presence.ready > 0 && self.nodes.get(node.as_str()).is_some_and(|fact| fact.dead.is_none())
+            });
             self.keep(table);
         }
         for table in tables.iter_mut() {
@@ -74,7 +69,7 @@ impl<'a> Allocator<'a> {
     }
 
     /// Why a node may not hold a VIP of this network; `None` when it may.
-    fn unfit(&self, network: &Network<'_>, node: &str) -> Option<String> {
+    pub(super) fn unfit(&self, network: &Network<'_>, node: &str) -> Option<String> {
         if let Some(unfit) = self.unfit_for_all(node) {
             return Some(unfit);
         }
@@ -87,8 +82,21 @@ impl<'a> Allocator<'a> {
     }
 
     /// Whether a node may get an additional VIP of this network.
-    fn takes(&self, network: &Network<'_>, node: &str) -> bool {
+    pub(super) fn takes(&self, network: &Network<'_>, node: &str) -> bool {
         self.unfit(network, node).is_none() && self.nodes.get(node).is_some_and(|fact| fact.mute.is_none())
+    }
+
+    /// Whether nothing is known against a node passing this network's traffic on to other nodes.
+    pub(super) fn can_forward(&self, network: &Network<'_>, node: &str) -> bool {
+        self.details.not_forwarding.get(&network.fact.name).is_none_or(|nodes| !nodes.contains(node))
+    }
+
+    /// The nodes that may get a VIP of this network without having an endpoint.
+    pub(super) fn forwarders(&self, network: &Network<'_>) -> impl Iterator<Item = &'a str> {
+        self.nodes
+            .keys()
+            .copied()
+            .filter(move |node| self.takes(network, node) && self.can_forward(network, node))
     }
 
     fn shares(&self, table: &Table<'a>) -> Shares {
@@ -116,136 +124,11 @@ impl<'a> Allocator<'a> {
         table.shares.nodes().any(|node| self.takes(network, node) && !self.next.avoided.has(key, node))
     }
 
-    fn before(&self, key: &SeatKey, claim: &Claim<'_>) -> Option<Before> {
-        if let Some(object) = claim.object {
-            let spec = &object.spec;
-            return Some(Before {
-                node: spec.node.clone(),
-                index: spec.index,
-                slot: Slot {
-                    mark: spec.firewall_mark,
-                    table: spec.route_table,
-                    priority: spec.routing_priority,
-                },
-                moved: None,
-                reason: self.details.reasons.get(&object.uid).cloned(),
-            });
-        }
-        let intent = self.memory.intents.get(key)?;
-        Some(Before {
-            node: intent.node.clone(),
-            index: intent.index,
-            slot: intent.slot,
-            moved: intent.moved.clone(),
-            reason: intent.reason.clone(),
-        })
-    }
-
-    fn keep(&mut self, table: &mut Table<'a>) {
-        let mut kept: Vec<(usize, Before, Why)> = Vec::new();
-        for position in 0..table.seats.len() {
-            let Some(claim) = table.seats[position].claim else { continue };
-            let key = table.key(&claim);
-            let Some(before) = self.before(&key, &claim) else { continue };
-            table.seats[position].before = Some((before.index, before.slot));
-            match self.stays(table, &claim, &key, &before.node) {
-                Ok(Why::Kept) => {
-                    let why =
-                        before.moved.clone().map_or(Why::Kept, |(from, cause)| Why::Moved { from, cause });
-                    kept.push((position, before, why));
-                }
-                Ok(why) => kept.push((position, before, why)),
-                Err(cause) => table.seats[position].left = Some((before.node, cause)),
-            }
-        }
-        kept.sort_by_key(|(position, before, _)| (before.index, *position));
-        for (position, before, why) in kept {
-            let frozen = why == Why::Frozen;
-            let full = self.rules.filter(|_| !frozen).and_then(|rules| {
-                let limit = rules.limit;
-                if table.placed.of(&before.node) >= limit {
-                    Some(format!("Node {} has {limit} addresses of this Service, the limit", before.node))
-                } else {
-                    (self.totals.of(&before.node) >= rules.slots.capacity())
-                        .then(|| format!("Node {} has no free mark, route table and priority", before.node))
-                }
-            });
-            let seat = &mut table.seats[position];
-            if let Some(cause) = full {
-                seat.left = Some((before.node, cause));
-                continue;
-            }
-            self.totals.add(&before.node);
-            table.placed.add(&before.node);
-            let Before { node, index, slot, reason, .. } = before;
-            seat.outcome = Ok(Place { node, index: Some(index), slot: Some(slot), why, reason });
-        }
-    }
-
-    /// Why an address stays on its node, or, as an error, why it has to leave.
-    fn stays(
-        &mut self,
-        table: &Table<'a>,
-        claim: &Claim<'a>,
-        key: &SeatKey,
-        node: &str,
-    ) -> Result<Why, String> {
-        let (Some(network), Some(rules)) = (claim.network, self.rules) else { return Ok(Why::Frozen) };
-        if let Some(cause) = self.unfit(network, node) {
-            // The node may recover, and no other node could take the address meanwhile, so it stays.
-            let passing = self.nodes.get(node).is_some_and(|fact| {
-                fact.silent || (fact.unfit.is_none() && fact.unserved.contains_key(&network.fact.name))
-            });
-            return if passing && !self.anybody(table, network, key) {
-                Ok(Why::Stuck(cause))
-            } else {
-                Err(cause)
-            };
-        }
-        if let Some(why) = claim.object.and_then(|object| object.refused.as_ref())
-            && self.next.avoided.has(key, node)
-            && self.anybody(table, network, key)
-        {
-            return Err(format!("the kernel of Node {node} does not take it: {why}"));
-        }
-        // The node may have died before it got the address. Its neighbours cannot miss a VIP that never answered.
-        if let Some(mute) = self.nodes.get(node).and_then(|fact| fact.mute.as_ref())
-            && claim.object.is_some_and(|object| object.spec.node == node && !object.ready)
-            && self.anybody(table, network, key)
-        {
-            return Err(format!("it is not ready on Node {node}, and {mute}"));
-        }
-        let presence = table.endpoints.nodes.get(node).copied().unwrap_or_default();
-        if presence.ready > 0 {
-            return Ok(Why::Kept);
-        }
-        let others = self.anybody(table, network, key);
-        if presence.leaving > 0 {
-            if !others {
-                return Ok(Why::Leaving(None));
-            }
-            if table.fact.terminating == Terminating::Keep {
-                let since = self.memory.leaving.get(key).copied().unwrap_or(self.now);
-                let until = later(since, SignedDuration::from_secs(rules.stabilization));
-                if self.now < until {
-                    self.next.leaving.insert(key.clone(), since);
-                    self.wake_at(until);
-                    return Ok(Why::Leaving(Some(until)));
-                }
-            }
-            return Err(format!("Node {node} has only terminating endpoints"));
-        }
-        if others {
-            return Err(format!("Node {node} has no ready endpoint"));
-        }
-        let since = self.memory.bare.get(key).copied().unwrap_or(self.now);
-        self.next.bare.insert(key.clone(), since);
-        let until = later(since, SignedDuration::from_secs(rules.withdraw_delay));
-        if self.now < until {
-            self.wake_at(until);
-            return Ok(Why::Bare(until));
-        }
-        Err("there is no ready endpoint".to_owned())
+    /// Whether some node could take this VIP, with an endpoint or without.
+    fn can_move(&self, table: &Table<'a>, network: &Network<'_>, key: &SeatKey) -> bool {
+        self.anybody(table, network, key)
+            || (table.is_forwardable()
+                && self.forwarders(network).any(|node| !self.next.avoided.has(key, node)))
     }
 
     fn rebalance(&mut self, table: &mut Table<'a>) {

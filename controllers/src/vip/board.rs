@@ -13,6 +13,7 @@ use super::memory::SeatKey;
 use super::quota::Shares;
 use super::refusal::Refusal;
 use crate::runtime::few;
+use crate::runtime::outage::Grace;
 
 /// How many addresses of one Service are considered. Each costs time for which all other Services wait.
 const MOST: usize = 1024;
@@ -31,10 +32,36 @@ pub(crate) enum Why {
     Stuck(String),
     /// The Service has no endpoint at all; the address is withdrawn at this time.
     Bare(Timestamp),
+    /// No node that could take it has an endpoint, so its node forwards to those of others.
+    Forwarded,
+    /// Its site is cut off or just back.
+    CutOff(Grace),
     /// It had no node before.
     Assigned,
     /// It was on another node before.
     Moved { from: String, cause: String },
+    /// A successor has taken it over, so no node has to release it.
+    Adopted { from: String },
+}
+
+impl Why {
+    /// The node that the address leaves, and why.
+    pub(crate) fn moved(&self) -> Option<(String, String)> {
+        match self {
+            Self::Moved { from, cause } => Some((from.clone(), cause.clone())),
+            Self::Adopted { from } => {
+                Some((from.clone(), "its successor took it over without an API server".to_owned()))
+            }
+            Self::Kept
+            | Self::Frozen
+            | Self::Leaving(_)
+            | Self::Stuck(_)
+            | Self::Bare(_)
+            | Self::Forwarded
+            | Self::CutOff(_)
+            | Self::Assigned => None,
+        }
+    }
 }
 
 /// The node of an address, its number within the Service, and its mark, table and priority.
@@ -78,6 +105,10 @@ pub(crate) struct Table<'a> {
     pub(crate) placed: Totals,
     /// Why the nodes that its ready endpoints name may hold no VIP at all.
     pub(crate) unfit: Vec<String>,
+    /// Whether a node without an endpoint can serve its addresses: the traffic policy is `Cluster`.
+    pub(crate) is_proxied: bool,
+    /// Whether it has a ready endpoint on a node that is not dead.
+    pub(crate) has_endpoint: bool,
 }
 
 impl<'a> Table<'a> {
@@ -97,7 +128,21 @@ impl<'a> Table<'a> {
             claim: listed.claim.ok(),
         });
         let (shares, placed) = (Shares::default(), Totals::default());
-        Self { fact, seats: seats.collect(), endpoints, shares, placed, unfit: Vec::new() }
+        Self {
+            fact,
+            seats: seats.collect(),
+            endpoints,
+            shares,
+            placed,
+            unfit: Vec::new(),
+            is_proxied: false,
+            has_endpoint: false,
+        }
+    }
+
+    /// Whether a node without an endpoint would have one to forward to.
+    pub(crate) fn is_forwardable(&self) -> bool {
+        self.is_proxied && self.has_endpoint
     }
 
     /// A refusal for people, with the nodes that it is about.

@@ -7,7 +7,7 @@ use k8s_openapi::api::core::v1::{Namespace, Node, Service};
 use k8s_openapi::api::discovery::v1::EndpointSlice;
 use kube::ResourceExt;
 use litek8s_client::Selector;
-use litek8s_crds::{VipAddress, VipConfig, VipGateway, VipGuard, VipNetwork};
+use litek8s_crds::{VipConfig, VipGateway, VipGuard, VipNetwork, VipPlacement};
 
 use super::gather::{self, Objects};
 use super::guard;
@@ -49,7 +49,7 @@ pub(crate) struct Caches {
     networks: Cache<VipNetwork>,
     gateways: Cache<VipGateway>,
     guards: Cache<VipGuard>,
-    addresses: Cache<VipAddress>,
+    addresses: Cache<VipPlacement>,
     agents: AgentLeases,
     pods: OnceLock<Cache<PodSummary>>,
     watches: Watches,
@@ -80,7 +80,7 @@ impl Caches {
             networks: watches.subscribe(Selector::all(), trigger.on_change()),
             gateways: watches.subscribe(Selector::all(), trigger.on_change()),
             guards: watches.subscribe(Selector::all(), trigger.on_change()),
-            addresses: watches.subscribe::<VipAddress>(Selector::all(), move |change| match change {
+            addresses: watches.subscribe::<VipPlacement>(Selector::all(), move |change| match change {
                 Change::Relisting => {}
                 Change::Applied { new, .. } if gather::let_go(new) => for_addresses.fire_urgently(),
                 Change::Applied { .. } | Change::Deleted(_) | Change::Listed => for_addresses.fire(),
@@ -149,7 +149,7 @@ impl Caches {
     }
 
     /// A VipAddress.
-    pub(crate) fn address(&self, namespace: &str, name: &str) -> Option<Arc<VipAddress>> {
+    pub(crate) fn address(&self, namespace: &str, name: &str) -> Option<Arc<VipPlacement>> {
         self.addresses.get(namespace, name)
     }
 }

@@ -55,7 +55,7 @@ pub(crate) fn compare<'a>(
                     }
                     (Some(object), Some(why)) => {
                         deleted.insert(&object.uid, why);
-                        if object.spec.node == place.node {
+                        if object.spec.node == place.node || matches!(place.why, Why::Adopted { .. }) {
                             anew.insert(&object.uid);
                         } else {
                             next_nodes.insert(&object.uid, &place.node);
@@ -92,7 +92,7 @@ pub(crate) fn compare<'a>(
             next: next.map(|node| (*node).to_owned()),
         });
     }
-    // A VipAddress that returns to the same node is deleted and created in the same round.
+    // A VipAddress that returns to the same node, or follows a takeover, is deleted and created in the same round.
     let gone: BTreeSet<&str> = gone.iter().copied().chain(freed(facts, &anew)).collect();
     changes.actions.sort_by_key(ToString::to_string);
     // Computed on first use, because most decisions create nothing.
@@ -102,17 +102,13 @@ pub(crate) fn compare<'a>(
     let mut creates = Vec::new();
     for (table, seat, place, claim) in wanted {
         let (Some(index), Some(slot)) = (place.index, place.slot) else { continue };
-        let moved = match &place.why {
-            Why::Moved { from, cause } => Some((from.clone(), cause.clone())),
-            Why::Kept | Why::Frozen | Why::Leaving(_) | Why::Stuck(_) | Why::Bare(_) | Why::Assigned => None,
-        };
         let intent = Intent {
             network: claim.network.map(|network| network.fact.name.clone()),
             node: place.node.clone(),
             index,
             slot,
             replaces: claim.object.map(|object| object.uid.clone()),
-            moved,
+            moved: place.why.moved(),
             reason: place.reason.clone(),
         };
         if let Some(network) = claim.network {
@@ -136,11 +132,9 @@ fn difference(facts: &Facts, service: &ServiceFact, claim: &Claim<'_>, place: &P
         return Some("it has no mark, table and priority".to_owned());
     };
     if object.spec.node != place.node {
-        return Some(match &place.why {
-            Why::Moved { cause, .. } => format!("it moves to {}, {cause}", place.node),
-            Why::Kept | Why::Frozen | Why::Leaving(_) | Why::Stuck(_) | Why::Bare(_) | Why::Assigned => {
-                format!("it belongs on {}", place.node)
-            }
+        return Some(match place.why.moved() {
+            Some((_, cause)) => format!("it moves to {}, {cause}", place.node),
+            None => format!("it belongs on {}", place.node),
         });
     }
     if object.spec != spec(service, network, claim, &place.node, index, slot)

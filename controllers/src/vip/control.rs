@@ -4,13 +4,16 @@ use std::time::{Duration, Instant};
 
 use jiff::Timestamp;
 
+use super::address_status::StatusWriter;
 use super::caches::Caches;
+use super::decide::decide_all;
+use super::decision::Action;
+use super::details::Details;
 use super::execute::Executor;
 use super::gather;
 use super::memory::Memory;
 use super::metrics::{Moving, VipMetrics};
 use super::service_cidrs::ServiceCidrs;
-use super::{Details, decide_with};
 use crate::options::Settings;
 use crate::runtime::{Controller, Debounce, Outcome, Recorder, Trigger, Watches};
 
@@ -18,6 +21,7 @@ pub(crate) struct VipController {
     caches: Caches,
     service_cidrs: ServiceCidrs,
     executor: Executor,
+    statuses: StatusWriter,
     startup_taint: bool,
     /// The memory of the previous decision, and the time of that decision.
     memory: Option<(Memory, Timestamp)>,
@@ -32,6 +36,7 @@ impl VipController {
             service_cidrs: ServiceCidrs::start(watches.client(), caches.trigger.clone()),
             caches,
             executor: Executor::new(watches.client(), recorder, settings.manager.clone(), metrics),
+            statuses: StatusWriter::new(watches.client(), settings.manager.clone()),
             startup_taint: settings.startup_taint,
             memory: None,
             moving: Moving::new(),
@@ -60,13 +65,14 @@ impl Controller for VipController {
         let memory = self.memory.take().filter(|(_, then)| now >= *then).map(|(memory, _)| memory);
         let objects = self.caches.objects();
         let started = Instant::now();
-        let details = Details::of(&objects).with_service_networks(&objects, self.service_cidrs.networks());
-        let (decision, nodes) = {
+        let details =
+            Details::of(&objects, now).with_service_networks(&objects, self.service_cidrs.networks());
+        let ((decision, statuses), nodes) = {
             let mut facts = gather::facts(&objects, &self.executor.manager, now);
             if !self.startup_taint {
                 facts.nodes.iter_mut().for_each(|node| node.freed = None);
             }
-            (decide_with(&facts, &details, &memory.unwrap_or_else(|| Memory::recall(&facts))), facts.nodes)
+            (decide_all(&facts, &details, &memory.unwrap_or_else(|| Memory::recall(&facts))), facts.nodes)
         };
         self.executor.metrics.decided(&nodes, &decision, started.elapsed());
         self.executor.metrics.time_handovers(&mut self.moving, &decision, started);
@@ -74,7 +80,13 @@ impl Controller for VipController {
         self.memory = Some((decision.memory.clone(), now));
         // Each write has a backoff of its own.
         let retry = self.executor.execute(&decision, details, &objects, &self.caches, now).await;
-        Outcome::Done([decision.wake.map(until), retry].into_iter().flatten().min())
+        // A deletion is followed by another round, for which a VIP may be waiting.
+        let is_moving =
+            retry.is_none() && decision.actions.iter().any(|action| matches!(action, Action::Delete { .. }));
+        let (failed, rest) =
+            if is_moving { (0, None) } else { self.statuses.write(statuses, &objects.addresses, now).await };
+        self.executor.metrics.failed(failed);
+        Outcome::Done([decision.wake.map(until), retry, rest].into_iter().flatten().min())
     }
 
     fn stopped(&self) {

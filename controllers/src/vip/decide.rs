@@ -6,6 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use jiff::SignedDuration;
 use litek8s_crds::{VipService, WantedMove};
 
+use super::address_status::StatusChanges;
 use super::allocate::{Allocator, later};
 use super::board::{Table, Totals, Why};
 use super::changes::{self, Changes};
@@ -26,6 +27,8 @@ use super::pool::{self, Taken};
 use super::refusal::Refusal;
 use super::release;
 use super::report;
+use super::successors;
+use crate::runtime::outage::Outage;
 
 /// How long a new Service may lack an EndpointSlice before an Event says that it has no endpoint.
 const SLICE_TIMEOUT: SignedDuration = SignedDuration::from_secs(10);
@@ -37,6 +40,11 @@ pub fn decide(facts: &Facts, memory: &Memory) -> Decision {
 
 /// [`decide`], with everything that is known.
 pub(crate) fn decide_with(facts: &Facts, details: &Details, memory: &Memory) -> Decision {
+    decide_all(facts, details, memory).0
+}
+
+/// [`decide_with`], and the changes that the public [`Decision`] has no field for.
+pub(super) fn decide_all(facts: &Facts, details: &Details, memory: &Memory) -> (Decision, StatusChanges) {
     let facts = &*pool::give(facts, memory);
     let judged = config::judge(facts);
     let networks = networks::judge(facts, memory);
@@ -63,7 +71,8 @@ pub(crate) fn decide_with(facts: &Facts, details: &Details, memory: &Memory) -> 
     }
     allocator.run(facts, &mut tables);
     number(facts, &mut tables);
-    slots(facts, judged.rules.as_ref().map(|rules| &rules.slots), &mut tables);
+    let ledger = slots(facts, judged.rules.as_ref().map(|rules| &rules.slots), &mut tables);
+    let successors = successors::changes(facts, &allocator, &tables, ledger);
 
     let mut services: Vec<_> = tables.iter().map(|table| report::service(table, &allocator)).collect();
     let mut config = facts.config.as_ref().map(|fact| report::config(fact, &judged));
@@ -94,7 +103,22 @@ pub(crate) fn decide_with(facts: &Facts, details: &Details, memory: &Memory) -> 
     };
     decision.networks.sort_by(|a, b| a.name.cmp(&b.name));
     notes(facts, details, &tables, memory, &mut decision);
-    decision
+    (decision, StatusChanges { successors, outages: outages(facts, details, &stay) })
+}
+
+/// The outages that have to replace a node's report that a VIP is in place, by UID of the VipAddress.
+fn outages(
+    facts: &Facts,
+    details: &Details,
+    stay: &BTreeMap<&str, &ServiceFact>,
+) -> BTreeMap<String, Outage> {
+    let failover = &details.failover;
+    let changed = facts.addresses.iter().filter_map(|address| {
+        let outage = failover.outages.get(&address.spec.node)?;
+        let is_outdated = failover.was_ready(address) && failover.recorded.get(&address.uid) != Some(outage);
+        (is_outdated && stay.contains_key(address.uid.as_str())).then(|| (address.uid.clone(), *outage))
+    });
+    changed.collect()
 }
 
 /// Assigns the lowest free index of its Service to each new place. The index is part of the VipAddress's name.
@@ -120,12 +144,12 @@ fn number(facts: &Facts, tables: &mut [Table<'_>]) {
 
 /// Assigns a mark, a route table and a rule priority to each place, unique on its node. Places that already have theirs
 /// keep them.
-fn slots(facts: &Facts, slots: Option<&Slots>, tables: &mut [Table<'_>]) {
+fn slots(facts: &Facts, slots: Option<&Slots>, tables: &mut [Table<'_>]) -> Ledger {
     let mut ledger = Ledger::default();
     for address in facts.addresses.iter().filter(|address| !address.managed) {
-        ledger.take(&address.spec.node, of(address));
+        ledger.take(&address.spec.node, Slot::from(&address.spec));
     }
-    let Some(slots) = slots else { return };
+    let Some(slots) = slots else { return ledger };
     let mut missing = Vec::new();
     for (number, table) in tables.iter_mut().enumerate() {
         for (position, seat) in table.seats.iter_mut().enumerate() {
@@ -151,14 +175,7 @@ fn slots(facts: &Facts, slots: Option<&Slots>, tables: &mut [Table<'_>]) {
             None => seat.outcome = Err(Refusal::NodeFull),
         }
     }
-}
-
-fn of(address: &AddressFact) -> Slot {
-    Slot {
-        mark: address.spec.firewall_mark,
-        table: address.spec.route_table,
-        priority: address.spec.routing_priority,
-    }
+    ledger
 }
 
 /// Removes the startup taint from nodes whose agent is ready.

@@ -4,13 +4,18 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use ipnet::IpNet;
+use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{Node, Service};
 use kube::ResourceExt;
 use litek8s_crds::{ServicePorts, names};
 
+use super::failover::Failover;
 use super::gather::{Objects, SERVICE_NAME};
 use super::guard::KubeletGuards;
 use crate::cidr;
+
+/// The reasons of an agent's findings that a VipNetwork is not on its interface, or is not forwarded from there.
+const NOT_FORWARDING: [&str; 3] = ["WrongNetwork", "WrongInterface", "ForwardingOff"];
 
 /// What is known besides the facts. The default knows nothing, and nothing is concluded from it.
 #[derive(Debug, Clone, Default)]
@@ -24,6 +29,9 @@ pub(crate) struct Details {
     /// The networks of ServiceCIDRs that `clusterCIDRs` does not cover; `None` until they are listed.
     pub(crate) service_networks: Option<Vec<IpNet>>,
     pub(crate) guards: KubeletGuards,
+    pub(crate) failover: Failover,
+    /// By VipNetwork, the nodes that could not pass its traffic on to the endpoints of other nodes.
+    pub(crate) not_forwarding: BTreeMap<String, BTreeSet<String>>,
 }
 
 /// What is known of a Service besides its [`ServiceFact`](super::ServiceFact).
@@ -33,10 +41,12 @@ pub(crate) struct ServiceDetails {
     /// The value of the annotation that opens or closes all other ports.
     pub(crate) other_ports: Option<String>,
     pub(crate) has_slice: bool,
+    /// Whether a Service proxy forwards from its VIPs to the endpoints of all nodes.
+    pub(crate) is_proxied: bool,
 }
 
 impl Details {
-    pub(crate) fn of(objects: &Objects) -> Self {
+    pub(crate) fn of(objects: &Objects, now: Timestamp) -> Self {
         let sliced: BTreeSet<(Option<&String>, Option<&String>)> = (objects.slices.iter())
             .map(|slice| (slice.metadata.namespace.as_ref(), slice.labels().get(SERVICE_NAME)))
             .collect();
@@ -46,6 +56,7 @@ impl Details {
                 ports: ports(service),
                 other_ports: service.annotations().get(names::ANNOTATION_OTHER_PORTS).cloned(),
                 has_slice: sliced.contains(&key),
+                is_proxied: is_proxied(service),
             };
             (service.uid().unwrap_or_default(), details)
         });
@@ -58,6 +69,12 @@ impl Details {
             pod_networks: Some(objects.nodes.iter().flat_map(|node| pod_networks(node)).collect()),
             service_networks: None,
             guards: KubeletGuards::of(objects),
+            failover: Failover::of(objects, now),
+            not_forwarding: objects
+                .networks
+                .iter()
+                .map(|network| (network.name_any(), not_forwarding(objects, &network.name_any())))
+                .collect(),
         }
     }
 
@@ -68,6 +85,24 @@ impl Details {
         self.service_networks = listed.map(|all| all.into_iter().filter(is_missing).collect());
         self
     }
+}
+
+fn is_proxied(service: &Service) -> bool {
+    service.spec.as_ref().is_some_and(|spec| {
+        spec.external_traffic_policy.as_deref() != Some("Local")
+            && spec.cluster_ip.as_deref().is_some_and(|ip| cidr::address(ip).is_some())
+    })
+}
+
+/// A finding names its VipNetwork only in its message, also in the agents of earlier releases.
+fn not_forwarding(objects: &Objects, network: &str) -> BTreeSet<String> {
+    let named = format!("VipNetwork {network} ");
+    let leases = objects.leases.iter().filter(|lease| {
+        let mut findings = lease.findings.iter();
+        findings
+            .any(|found| NOT_FORWARDING.contains(&found.reason.as_str()) && found.message.contains(&named))
+    });
+    leases.map(|lease| lease.node.clone()).collect()
 }
 
 fn ports(service: &Service) -> ServicePorts {

@@ -9,7 +9,10 @@ use k8s_openapi::api::core::v1::{Namespace, Node, Service, ServiceSpec, Taint};
 use k8s_openapi::api::discovery::v1::{Endpoint, EndpointSlice};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Condition;
 use kube::ResourceExt;
-use litek8s_crds::{VipAddress, VipConfig, VipGateway, VipGuard, VipNetwork, VipService, names};
+use litek8s_crds::{
+    VipAddress, VipConfig, VipGateway, VipGuard, VipNetwork, VipPlacement, VipService, names,
+};
+use litek8s_podspec::failover::ANNOTATION_CUT_OFF_ENDPOINTS;
 use serde_json::json;
 
 use super::facts::{
@@ -19,7 +22,8 @@ use super::facts::{
 use super::status;
 use crate::cidr;
 use crate::runtime::PodSummary;
-use crate::runtime::liveness::{self, LeaseFact, Life};
+use crate::runtime::liveness::LeaseFact;
+use crate::runtime::outage::{self, Outage, Outages};
 
 /// The label of an EndpointSlice that names its Service.
 pub(super) const SERVICE_NAME: &str = "kubernetes.io/service-name";
@@ -38,7 +42,7 @@ pub(crate) struct Objects {
     pub(crate) networks: Vec<Arc<VipNetwork>>,
     pub(crate) gateways: Vec<Arc<VipGateway>>,
     pub(crate) guards: Vec<Arc<VipGuard>>,
-    pub(crate) addresses: Vec<Arc<VipAddress>>,
+    pub(crate) addresses: Vec<Arc<VipPlacement>>,
     /// `None` while no Service needs them, or while they are not listed yet.
     pub(crate) pods: Option<Vec<Arc<PodSummary>>>,
     pub(crate) leases: Vec<LeaseFact>,
@@ -84,7 +88,7 @@ pub(crate) fn facts(objects: &Objects, manager: &str, now: Timestamp) -> Facts {
         let namespace = slice.metadata.namespace.as_deref().unwrap_or_default();
         slices.entry((namespace, service.as_str())).or_default().push(slice.as_ref());
     }
-    let (lives, silence) = liveness::judge(&objects.leases, now);
+    let (outages, silence) = outage::judge(&objects.nodes, &objects.leases, now);
     let services = objects.services.iter().filter(|service| objects.asks(service) && !deleting(&***service));
     Facts {
         now,
@@ -106,14 +110,14 @@ pub(crate) fn facts(objects: &Objects, manager: &str, now: Timestamp) -> Facts {
             .iter()
             .filter_map(|gateway| u32::try_from(gateway.spec.route_table).ok())
             .collect(),
-        nodes: objects.nodes.iter().map(|fact| node(fact, &lives, &objects.leases)).collect(),
+        nodes: objects.nodes.iter().map(|fact| node(fact, &outages, &objects.leases)).collect(),
         silence,
         namespaces: objects.namespaces.iter().map(|one| (one.name_any(), one.labels().clone())).collect(),
         services: services
             .map(|found| {
                 let (namespace, name) = (found.namespace().unwrap_or_default(), found.name_any());
                 let own = slices.get(&(namespace.as_str(), name.as_str())).into_iter().flatten();
-                let endpoints = own.flat_map(|slice| slice.endpoints.iter().flatten()).filter_map(endpoint);
+                let endpoints = own.flat_map(|slice| endpoints(slice));
                 service(found, objects.balances(found), endpoints.collect())
             })
             .collect(),
@@ -170,11 +174,11 @@ fn network(network: &VipNetwork) -> NetworkFact {
     }
 }
 
-/// Reads a Node. `Ready: Unknown` only means that the kubelet is silent. If the node has an agent, the agent's Lease
-/// and the reports of other agents decide whether the node is dead.
-fn node(node: &Node, lives: &BTreeMap<String, Life>, leases: &[LeaseFact]) -> NodeFact {
+/// Reads a Node. `Ready: Unknown` only means that the kubelet is silent. If the node has an agent, its outage says
+/// whether it is dead.
+fn node(node: &Node, outages: &Outages, leases: &[LeaseFact]) -> NodeFact {
     let name = node.name_any();
-    let (lease, life) = (leases.iter().find(|lease| lease.node == name), lives.get(&name));
+    let (lease, outage) = (leases.iter().find(|lease| lease.node == name), outages.get(&name).copied());
     let status = node.status.as_ref();
     let conditions = status.and_then(|status| status.conditions.as_ref());
     let ready = conditions.into_iter().flatten().find(|condition| condition.type_ == "Ready");
@@ -183,7 +187,7 @@ fn node(node: &Node, lives: &BTreeMap<String, Life>, leases: &[LeaseFact]) -> No
     let not_ready = ready.filter(|ready| ready.status != "True").map(|ready| ready.status.as_str());
     let dead = if deleting(node) {
         Some("is being deleted")
-    } else if life == Some(&Life::Dead) {
+    } else if outage == Some(Outage::Dead) {
         Some("does not answer")
     } else if not_ready.is_some() && lease.is_none() {
         Some("is not ready")
@@ -205,11 +209,12 @@ fn node(node: &Node, lives: &BTreeMap<String, Life>, leases: &[LeaseFact]) -> No
     };
     let mute = match lease {
         None if !leases.is_empty() => Some("no agent runs there"),
-        Some(_) if life == Some(&Life::Mute) => Some("its agent is silent"),
+        Some(_) if outage == Some(Outage::CutOff) => Some("its site is cut off"),
+        Some(_) if outage == Some(Outage::Silent) => Some("its agent is silent"),
         Some(_) | None => None,
     };
     let addresses = status.and_then(|status| status.addresses.as_ref());
-    let agent_ready = lease.is_some_and(|lease| lease.passed) && life.is_none();
+    let agent_ready = lease.is_some_and(|lease| lease.passed) && outage.is_none();
     let (held, taints): (Vec<&Taint>, Vec<&Taint>) =
         taints.into_iter().flatten().partition(|taint| taint.key == names::TAINT_AGENT_NOT_READY);
     NodeFact {
@@ -217,7 +222,7 @@ fn node(node: &Node, lives: &BTreeMap<String, Life>, leases: &[LeaseFact]) -> No
         labels: node.labels().clone(),
         unfit: unfit.map(str::to_owned),
         dead: dead.map(str::to_owned),
-        silent: life == Some(&Life::Dead),
+        silent: outage == Some(Outage::Dead),
         mute: mute.map(str::to_owned),
         unserved: lease.map(|lease| lease.unserved.clone()).unwrap_or_default(),
         addresses: addresses
@@ -284,6 +289,20 @@ fn unnamed(service: &Service) -> Unnamed {
         foreign: !had.is_empty() && !status::left_over(service),
         had,
     }
+}
+
+/// Reads the endpoints of a slice. One that is not ready only because its node is cut off still serves its own site.
+fn endpoints(slice: &EndpointSlice) -> impl Iterator<Item = EndpointFact> {
+    let listed = slice.annotations().get(ANNOTATION_CUT_OFF_ENDPOINTS).into_iter();
+    let cut_off: BTreeSet<IpAddr> =
+        listed.flat_map(|text| text.split(',')).filter_map(cidr::address).collect();
+    slice.endpoints.iter().flatten().filter_map(endpoint).map(move |found| {
+        if cut_off.contains(&found.address) {
+            EndpointFact { ready: true, serving: true, ..found }
+        } else {
+            found
+        }
+    })
 }
 
 /// Reads an endpoint. A missing `ready` or `serving` means true, as `discovery.k8s.io/v1` specifies.

@@ -3,6 +3,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use litek8s_crds::{VipAddressSpec, VipSuccessor};
+
 /// The numbers that one VIP uses on its node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Slot {
@@ -12,6 +14,22 @@ pub(crate) struct Slot {
     pub(crate) table: u32,
     /// The priority of the policy routing rule.
     pub(crate) priority: u32,
+}
+
+impl From<&VipAddressSpec> for Slot {
+    fn from(spec: &VipAddressSpec) -> Self {
+        Self { mark: spec.firewall_mark, table: spec.route_table, priority: spec.routing_priority }
+    }
+}
+
+impl From<&VipSuccessor> for Slot {
+    fn from(successor: &VipSuccessor) -> Self {
+        Self {
+            mark: successor.firewall_mark,
+            table: successor.route_table,
+            priority: successor.routing_priority,
+        }
+    }
 }
 
 /// The kernel's own route tables: default, main and local.

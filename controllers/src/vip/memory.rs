@@ -13,6 +13,7 @@ use super::avoid::Avoided;
 use super::decision::Subject;
 use super::facts::{AddressFact, Facts};
 use super::marks::Slot;
+use crate::runtime::outage::Grace;
 
 /// Identifies one address of one Service.
 pub(crate) type SeatKey = (VipService, IpAddr);
@@ -50,6 +51,8 @@ pub struct Memory {
     pub(crate) leaving: BTreeMap<SeatKey, Timestamp>,
     /// Since when the Service of a VIP has had no ready endpoint.
     pub(crate) bare: BTreeMap<SeatKey, Timestamp>,
+    /// The VIPs whose sites are cut off or just back.
+    pub(crate) cut_off: BTreeMap<SeatKey, Grace>,
     /// The times of the moves for balance within the last minute.
     pub(crate) moves: Vec<Timestamp>,
     /// Since when the deletion of a VipAddress has been waiting for its node, by UID.

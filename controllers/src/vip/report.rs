@@ -15,6 +15,7 @@ use super::memory::SeatKey;
 use super::networks::{NetworkProblem, Networks};
 use super::pool::Taken;
 use crate::cidr;
+use crate::runtime::outage::{Grace, Outage};
 use crate::runtime::{Verdict, few};
 
 /// The status of the VipConfig.
@@ -68,7 +69,7 @@ pub struct ServiceReport {
     pub uid: String,
     /// `netwrangler.dev/VipsReady`.
     pub verdict: Verdict,
-    /// The addresses for the Service's status: those that have a VipAddress, or all that it got from a pool.
+    /// The addresses for the Service's status: those that have a VipAddress or are moving, or all that it got from a pool.
     pub placed: Vec<IpAddr>,
     /// The state of each address that it lists.
     pub addresses: Vec<AddressReport>,
@@ -79,7 +80,7 @@ pub struct ServiceReport {
 pub enum AddressState {
     /// In place on its node.
     Ready,
-    /// A node was chosen, but does not report the address as in place yet.
+    /// A node was chosen, but does not report the address as in place yet, or no longer reports.
     Pending,
     /// It has no node, for this reason.
     Unplaced(&'static str),
@@ -196,12 +197,12 @@ fn listed(mut all: Vec<String>) -> Option<String> {
 pub(crate) fn service(table: &Table<'_>, allocator: &Allocator<'_>) -> ServiceReport {
     let total = table.seats.len();
     // Addresses from a pool stay in the status even when they are not placed: the next controller reads from there that
-    // the Service has them.
+    // the Service has them. So does one that moves, because proxies forward only the addresses in the status.
     let given = table.fact.unnamed.is_some();
     let placed: Vec<IpAddr> = table
         .seats
         .iter()
-        .filter(|seat| given || object(seat).is_some_and(|object| seat.node() == Some(&object.spec.node)))
+        .filter(|seat| given || (seat.node().is_some() && seat.before.is_some()))
         .filter_map(|seat| cidr::address(&seat.text))
         .collect();
     let ready = table.seats.iter().filter(|seat| object(seat).is_some_and(|object| object.ready)).count();
@@ -211,16 +212,32 @@ pub(crate) fn service(table: &Table<'_>, allocator: &Allocator<'_>) -> ServiceRe
         .filter_map(|seat| Some((seat, seat.outcome.as_ref().err()?)))
         .map(|(seat, refusal)| format!("{}: {}, {}", seat.text, refusal.reason(), table.describe(refusal)))
         .collect();
+    let outages = || table.seats.iter().filter_map(|seat| Some((seat, outage(seat, allocator)?)));
     let mut verdict = if total == 0 {
         let message = "the Service lists no address in externalIPs";
         Verdict::new(false, "NoAddresses", message)
     } else if !refused.is_empty() {
         let message = format!("{}/{total} placed: {}", total - refused.len(), few(&refused));
         Verdict::new(false, "NotPlaced", message)
+    } else if let Some(worst) = outages().map(|(_, (outage, _))| outage).max() {
+        let each =
+            outages().map(|(seat, (outage, node))| format!("{}: {}", seat.text, outage.describe(node)));
+        Verdict::new(false, worst.reason(), few(&each.collect::<Vec<_>>()))
     } else if ready < total {
         // A running count would cost a write of the status for each address.
         let message = format!("{total}/{total} placed, not all in place on their nodes yet");
         Verdict::new(false, "Pending", message)
+    } else if table.fact.egress
+        && let Some(seat) = table
+            .seats
+            .iter()
+            .find(|seat| seat.outcome.as_ref().is_ok_and(|place| place.why == Why::Forwarded))
+    {
+        let message = format!(
+            "{} answers, but is no pod's source address: run a pod on a node that can hold it",
+            seat.text
+        );
+        Verdict::new(false, "NoLocalEndpoint", message)
     } else {
         Verdict::new(true, "Ready", format!("{total}/{total} in place on their nodes"))
     };
@@ -237,6 +254,7 @@ pub(crate) fn service(table: &Table<'_>, allocator: &Allocator<'_>) -> ServiceRe
         node: seat.node().map(str::to_owned),
         state: match &seat.outcome {
             Err(refusal) => AddressState::Unplaced(refusal.reason()),
+            Ok(_) if outage(seat, allocator).is_some() => AddressState::Pending,
             Ok(_) if object(seat).is_some_and(|object| object.ready) => AddressState::Ready,
             Ok(_) => AddressState::Pending,
         },
@@ -257,6 +275,12 @@ fn object<'a>(seat: &Seat<'a>) -> Option<&'a AddressFact> {
     seat.claim?.object
 }
 
+/// The outage of the node on which an address stays, and that node.
+fn outage<'a>(seat: &Seat<'a>, allocator: &Allocator<'_>) -> Option<(Outage, &'a str)> {
+    let object = object(seat).filter(|object| seat.node() == Some(&object.spec.node))?;
+    Some((allocator.details.failover.outage(object)?, &object.spec.node))
+}
+
 fn explain(seat: &Seat<'_>, table: &Table<'_>, allocator: &Allocator<'_>) -> String {
     let place = match &seat.outcome {
         Ok(place) => place,
@@ -264,9 +288,17 @@ fn explain(seat: &Seat<'_>, table: &Table<'_>, allocator: &Allocator<'_>) -> Str
     };
     let share = table.shares.describe(&place.node);
     let why = match &place.why {
-        Why::Kept | Why::Assigned | Why::Moved { .. } => {
+        Why::Kept | Why::Assigned | Why::Moved { .. } | Why::Adopted { .. } => {
             place.reason.clone().unwrap_or_else(|| "no reason was recorded".to_owned())
         }
+        Why::Forwarded => {
+            return format!(
+                "{}: forwards to other nodes, because none with a ready endpoint can take it",
+                place.node
+            );
+        }
+        Why::CutOff(Grace::Open) => "it stays while its site is cut off".to_owned(),
+        Why::CutOff(Grace::Until(end)) => format!("its site is back, and has until {end} to report"),
         Why::Frozen => "nothing changes while its network or the VipConfig cannot be used".to_owned(),
         Why::Leaving(None) => "its endpoints are terminating, and no other node has a ready one".to_owned(),
         Why::Leaving(Some(until)) => format!("its endpoints are terminating, it goes at {until}"),

@@ -6,6 +6,8 @@ use litek8s_crds::{GatewayOnNode, PodSelector, VipGatewaySpec};
 
 use super::*;
 use crate::gateway::RouteFact;
+use crate::runtime::liveness::LeaseFact;
+use crate::vip::fixture::at;
 
 fn gateway(name: &str, destination: &str, table: i64, priority: i64) -> GatewayFact {
     GatewayFact {
@@ -319,4 +321,34 @@ fn before_any_agent_has_looked_nothing_is_told() {
     assert_eq!((second.reports[0].ready.reason.as_str(), second.notes), ("PodsReady", Vec::new()));
     facts.pods.clear();
     assert_eq!(decide(&facts, &first.said).notes[0].kind, NoteKind::GatewayClosed);
+}
+
+#[test]
+fn a_cut_off_node_keeps_its_route_if_the_others_can_avoid_it() {
+    let mut facts = facts(vec![pod("home", "10.42.0.5")]);
+    facts.agents.push(agent("cloud", &[("g", applied("172.30.0.0/16"))]));
+    settle(&mut facts);
+    facts.pods[0].ready = false;
+    let mut failover = Failover::default();
+    let mut step = |facts: &mut Facts, second, outage: Option<Outage>, has_mesh: bool| {
+        facts.agents[0].silent = outage.is_some();
+        let leases = ["node-1", "cloud"].map(|node| LeaseFact {
+            node: node.into(),
+            unreachable_peers: has_mesh.then(BTreeSet::new),
+            ..LeaseFact::default()
+        });
+        let outages = outage.map(|outage| ("node-1".to_owned(), outage)).into_iter().collect();
+        failover = failover.next(outages, &leases, at(second));
+        let decision = decide_with(facts, &failover, &BTreeMap::new());
+        let created = made(&decision).len();
+        format!("{} +{created} -{}", decision.reports[0].ready.reason, decision.actions.len() - created)
+    };
+    assert_eq!(step(&mut facts, 0, Some(Outage::Dead), true), "NodeDead +0 -0");
+    assert_eq!(step(&mut facts, 1, Some(Outage::CutOff), true), "NodeCutOff +0 -0");
+    facts.pods.push(PodFact { node: Some("cloud".into()), ..pod("stand-in", "10.42.1.5") });
+    assert_eq!(step(&mut facts, 2, Some(Outage::Dead), true), "PodsReady +1 -1");
+    assert_eq!(step(&mut facts, 3, Some(Outage::CutOff), false), "PodsReady +1 -1");
+    assert_eq!(step(&mut facts, 4, Some(Outage::CutOff), true), "PodsReady +1 -0");
+    assert_eq!(step(&mut facts, 9_000, None, true), "PodsReady +1 -0");
+    assert_eq!(step(&mut facts, 9_030, None, true), "PodsReady +1 -1", "its pod has not become ready");
 }

@@ -30,7 +30,7 @@ impl<'a> Allocator<'a> {
         });
         let mut placed = Vec::new();
         for (position, network, key) in open {
-            match self.best(table, network, rules, &key) {
+            match self.best(table, position, network, rules, &key) {
                 Ok(choice) => {
                     self.place(table, position, choice);
                     placed.push(position);
@@ -76,15 +76,21 @@ impl<'a> Allocator<'a> {
     }
 
     /// Of the nodes with capacity left, the one that is furthest below its share; among equals the one with more
-    /// endpoints, then the one with fewer VIPs of all Services, then the first by name.
+    /// endpoints, then the first successor of a dead holder, then the one with fewer VIPs of all Services, then the first
+    /// by name. Nodes without an endpoint count only if there is no other.
     fn best(
         &self,
         table: &Table<'a>,
+        position: usize,
         network: &Network<'_>,
         rules: &Rules,
         key: &SeatKey,
     ) -> Result<Choice, Refusal> {
-        let mut nodes: Vec<&String> = table.shares.nodes().filter(|node| self.takes(network, node)).collect();
+        let mut nodes: Vec<&str> =
+            table.shares.nodes().map(String::as_str).filter(|node| self.takes(network, node)).collect();
+        if table.is_forwardable() && !self.anybody(table, network, key) {
+            nodes.extend(self.forwarders(network).filter(|node| table.shares.endpoints(node) == 0));
+        }
         if nodes.iter().any(|node| !self.next.avoided.has(key, node)) {
             nodes.retain(|node| !self.next.avoided.has(key, node));
         }
@@ -96,24 +102,41 @@ impl<'a> Allocator<'a> {
             return Err(Refusal::NodeLimit(rules.limit));
         }
         let capacity = rules.slots.capacity();
+        nodes.retain(|node| self.totals.of(node) < capacity);
+        let (failover, seat) = (&self.details.failover, &table.seats[position]);
+        // A controller has stopped between the two writes of an adoption.
+        if let Some(reports) = failover.takeovers.get(&key.1).filter(|_| seat.before.is_none())
+            && let Some(&node) = nodes.iter().find(|node| reports.contains_key(**node))
+        {
+            return Ok(Choice { node: node.to_owned(), why: "taken over without an API server" });
+        }
+        let object =
+            seat.claim.and_then(|claim| claim.object).filter(|object| failover.is_dead(&object.spec.node));
+        let successors = object.map(|object| failover.successors_of(object)).unwrap_or_default();
+        let rank = |node: &str| successors.iter().take_while(|successor| successor.node != node).count();
         let mut ranked: Vec<_> = (nodes.into_iter())
-            .map(|node| (table.shares.need(node, table.placed.of(node)), self.totals.of(node), node))
-            .filter(|(_, total, _)| *total < capacity)
+            .map(|node| {
+                (table.shares.need(node, table.placed.of(node)), rank(node), self.totals.of(node), node)
+            })
             .collect();
         ranked.sort_unstable();
-        let (need, total, node) = *ranked.first().ok_or(Refusal::NodeFull)?;
+        let (need, rank, total, node) = *ranked.first().ok_or(Refusal::NodeFull)?;
         let why = match ranked.get(1) {
+            _ if table.shares.endpoints(node) == 0 => "no node with a ready endpoint could take it",
             None => "the only node with a ready endpoint that could take it",
             Some((other, ..)) if other.0 != need.0 => BELOW_SHARE,
             Some((other, ..)) if *other != need => {
                 "of the nodes furthest below their share, it had the most endpoints"
             }
-            Some((_, other, _)) if *other != total => {
+            Some((_, other, ..)) if *other != rank => {
+                "of the nodes with equal shares, it was the first successor"
+            }
+            Some((_, _, other, _)) if *other != total => {
                 "of the nodes with equal shares, it had the fewest VIPs"
             }
             Some(_) => "the first by name of the nodes with equal shares and as many VIPs",
         };
-        Ok(Choice { node: node.clone(), why })
+        Ok(Choice { node: node.to_owned(), why })
     }
 
     /// Why no node can take an address of this network.

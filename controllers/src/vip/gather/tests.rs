@@ -134,6 +134,20 @@ fn what_an_endpoint_does_not_say_means_ready() {
 }
 
 #[test]
+fn an_endpoint_that_is_only_cut_off_counts_as_ready() {
+    let mut objects = service_with(json!({ "netwrangler.dev/ingress": "enabled" }), json!({}), json!({}));
+    let endpoints =
+        ["10.42.1.5", "10.42.1.50"].map(|ip| json!({ "addresses": [ip], "conditions": { "ready": false } }));
+    objects.slices = read(json!({
+        "metadata": { "namespace": "shop", "labels": { SERVICE_NAME: "web" },
+            "annotations": { ANNOTATION_CUT_OFF_ENDPOINTS: "nonsense,10.42.1.50" } },
+        "addressType": "IPv4", "endpoints": endpoints,
+    }));
+    let ready: Vec<bool> = gathered(&objects).services[0].endpoints.iter().map(|found| found.ready).collect();
+    assert_eq!(ready, [false, true]);
+}
+
+#[test]
 fn a_node_that_may_hold_no_vip_says_why() {
     let unfit = |extra: Value| -> Option<String> {
         let mut node = json!({ "metadata": { "name": "a" } });
@@ -166,9 +180,8 @@ fn a_node_with_an_agent_is_not_dead_because_its_kubelet_is_silent_or_says_that_i
         node: node.into(),
         heard: at(heard),
         unreachable: unreachable.iter().map(|&node| node.to_owned()).collect(),
-        absent: BTreeMap::new(),
-        unserved: BTreeMap::new(),
         passed: true,
+        ..LeaseFact::default()
     };
     let says = |why: &str| Some(why.to_owned());
     let not_ready = (says("is not ready"), says("is not ready"));
@@ -207,14 +220,7 @@ fn where_agents_run_a_node_without_one_takes_nothing_new() {
         gathered(objects).nodes.into_iter().map(|node| node.mute).collect()
     };
     assert_eq!(mute(&objects), [None, None], "no agent has a Lease");
-    objects.leases.push(LeaseFact {
-        node: "a".into(),
-        heard: at(0),
-        unreachable: BTreeSet::new(),
-        absent: BTreeMap::new(),
-        unserved: BTreeMap::new(),
-        passed: true,
-    });
+    objects.leases.push(LeaseFact { node: "a".into(), heard: at(0), passed: true, ..LeaseFact::default() });
     assert_eq!(mute(&objects), [None, Some("no agent runs there".into())]);
 }
 
@@ -228,14 +234,7 @@ fn a_node_is_freed_of_its_taint_when_its_agent_is_ready() {
     let mut objects = Objects { nodes: read(node), ..Objects::default() };
     let freed = |objects: &Objects| gathered(objects).nodes.remove(0).freed;
     assert_eq!(freed(&objects), None, "no agent is there");
-    let lease = |passed| LeaseFact {
-        node: "a".into(),
-        heard: at(0),
-        unreachable: BTreeSet::new(),
-        absent: BTreeMap::new(),
-        unserved: BTreeMap::new(),
-        passed,
-    };
+    let lease = |passed| LeaseFact { node: "a".into(), heard: at(0), passed, ..LeaseFact::default() };
     objects.leases = vec![lease(false)];
     assert_eq!(freed(&objects), None, "it has not looked at its node yet");
     objects.leases = vec![lease(true)];

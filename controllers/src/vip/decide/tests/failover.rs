@@ -1,0 +1,214 @@
+//! Successors, takeovers, nodes without an endpoint, and sites that are cut off.
+
+use super::*;
+use crate::vip::details::ServiceDetails;
+
+/// A controller and its cluster. The nodes `a` to `c` are on the VipNetwork, and `d` is in another site.
+struct World {
+    facts: Facts,
+    details: Details,
+    memory: Memory,
+}
+
+impl World {
+    fn new(policy: &str, last: &[u8], endpoints: &[(&str, u8)]) -> Self {
+        let (mut facts, mut details) = (web(last, endpoints, &[], 127), Details::default());
+        facts.nodes[3].unserved.insert("public".into(), "there is no interface eth1".into());
+        let service = ServiceDetails { is_proxied: policy == "Cluster", ..ServiceDetails::default() };
+        details.services.insert("uid-web".into(), service);
+        details.failover.capable = facts.nodes.iter().map(|node| node.name.clone()).collect();
+        Self { facts, details, memory: Memory::default() }
+    }
+
+    /// Decides and writes until nothing is left to do. Returns the placements and the reason of `VipsReady`.
+    fn after(&mut self, seconds: i64) -> String {
+        self.facts.now += SignedDuration::from_secs(seconds);
+        for _ in 0..8 {
+            let (decision, statuses) = decide_all(&self.facts, &self.details, &self.memory);
+            self.memory = decision.memory;
+            if decision.actions.is_empty() && statuses == StatusChanges::default() {
+                return format!("{} {}", placements(&self.facts), decision.services[0].verdict.reason);
+            }
+            execute(&mut self.facts, &decision.actions);
+            for address in &mut self.facts.addresses {
+                address.ready &= !statuses.outages.contains_key(&address.uid);
+            }
+            self.details.failover.recorded.extend(statuses.outages);
+            self.details.failover.successors.extend(statuses.successors);
+        }
+        panic!("never settled");
+    }
+
+    fn endpoints(&mut self, endpoints: &[(&str, u8)]) {
+        self.facts.services[0].endpoints = service("web", &[], endpoints).endpoints;
+    }
+
+    fn fail(&mut self, nodes: &[&str], outage: Outage) {
+        for node in self.facts.nodes.iter_mut().filter(|node| nodes.contains(&node.name.as_str())) {
+            node.silent = outage == Outage::Dead;
+            node.dead = node.silent.then(|| "does not answer".into());
+            node.unfit.clone_from(&node.dead);
+            node.mute = (!node.silent).then(|| "its agent is silent".into());
+            self.details.failover.outages.insert(node.name.clone(), outage);
+            self.details.failover.overdue.insert(node.name.clone());
+        }
+    }
+
+    fn reconnect(&mut self, name: &str) {
+        *self.facts.nodes.iter_mut().find(|node| node.name == name).unwrap() =
+            crate::vip::fixture::node(name);
+        self.details.failover.outages.remove(name);
+        self.details.failover.overdue.remove(name);
+        for address in self.facts.addresses.iter_mut().filter(|address| address.spec.node == name) {
+            address.ready = true;
+            self.details.failover.recorded.remove(&address.uid);
+        }
+    }
+
+    fn take_over(&mut self, node: &str) {
+        let address = &self.facts.addresses[0];
+        self.details.failover.takeovers =
+            [(address.ip().unwrap(), [(node.into(), address.uid.clone())].into())].into();
+    }
+
+    fn successors(&self) -> Vec<&str> {
+        let listed = self.details.failover.successors_of(&self.facts.addresses[0]);
+        listed.iter().map(|successor| successor.node.as_str()).collect()
+    }
+}
+
+#[test]
+fn successors_are_fit_nodes_and_those_with_an_endpoint_come_first() {
+    for (policy, expected) in [("Local", &["c"][..]), ("Cluster", &["c", "b"])] {
+        let mut world = World::new(policy, &[10], &[("a", 2), ("c", 1), ("d", 1)]);
+        world.after(0);
+        assert_eq!(world.successors(), expected);
+        world.endpoints(&[("a", 2), ("b", 1), ("c", 1)]);
+        world.fail(&["c"], Outage::Silent);
+        world.after(1);
+        assert_eq!(world.successors(), ["c", "b"], "a silent node acts on the list that it has");
+        world.fail(&["c"], Outage::Dead);
+        world.details.failover.capable.remove("b");
+        world.after(1);
+        assert!(world.successors().is_empty());
+    }
+}
+
+#[test]
+fn successors_give_their_slots_up_to_placed_vips() {
+    let mut world = World::new("Cluster", &[], &[("a", 1), ("b", 1), ("c", 1)]);
+    world.facts.config.as_mut().unwrap().spec.firewall_mark_mask = 0b11;
+    for count in 1..=9 {
+        world.facts.services[0].requested.push(format!("203.0.113.{}", 10 + count));
+        world.after(1);
+        assert_eq!(world.facts.addresses.len(), count);
+        let mut marks = BTreeSet::new();
+        for address in &world.facts.addresses {
+            assert!(marks.insert((&address.spec.node, address.spec.firewall_mark)));
+            let successors = world.details.failover.successors_of(address);
+            assert!(successors.iter().all(|next| marks.insert((&next.node, next.firewall_mark))));
+            assert!(count > 4 || !successors.is_empty(), "one of {count} has no successor");
+        }
+    }
+}
+
+#[test]
+fn a_successor_of_an_egress_vip_knows_its_pods() {
+    let mut world = World::new("Local", &[10], &[("a", 1), ("b", 1)]);
+    world.facts.services[0].egress = true;
+    world.after(0);
+    assert_eq!(world.details.failover.successors_of(&world.facts.addresses[0])[0].endpoints, ["10.42.1.2"]);
+}
+
+#[test]
+fn a_takeover_is_awaited_and_adopted_in_one_round() {
+    let mut world = World::new("Local", &[10], &[("a", 1), ("b", 1), ("c", 1)]);
+    world.after(0);
+    world.details.failover.successors.values_mut().next().unwrap()[1].firewall_mark = 77;
+    world.fail(&["a", "b", "c"], Outage::CutOff);
+    world.after(10);
+    world.reconnect("b");
+    world.fail(&["a"], Outage::Dead);
+    assert_eq!(world.after(600), "a: .10#1 NodeDead", "c may have it");
+    world.reconnect("c");
+    world.take_over("c");
+    let decision = decide_with(&world.facts, &world.details, &world.memory);
+    let [Action::Delete { finalizers: Some(_), next: None, .. }, Action::Create { address, .. }] =
+        &decision.actions[..]
+    else {
+        panic!("{decision}")
+    };
+    assert_eq!((address.spec.firewall_mark, decision.services[0].placed.len()), (77, 1));
+    assert_eq!(world.after(1), "c: .10#1 Ready");
+    world.reconnect("a");
+    for _ in 0..3 {
+        assert_eq!(world.after(600), "c: .10#1 Ready");
+    }
+    world.facts.addresses.clear();
+    world.memory = Memory::default();
+    assert_eq!(world.after(1), "c: .10#1 Ready", "a new controller completes it");
+}
+
+#[test]
+fn only_a_successor_takes_a_vip_from_a_live_node() {
+    let mut world = World::new("Local", &[10], &[("a", 1), ("b", 1)]);
+    world.after(0);
+    world.take_over("c");
+    assert_eq!(world.after(1), "a: .10#1 Ready");
+    world.take_over("b");
+    world.facts.addresses[0].uid = "newer".into();
+    assert_eq!(world.after(1), "a: .10#1 Ready", "the report is about an earlier VipAddress");
+}
+
+#[test]
+fn with_the_policy_cluster_a_node_without_an_endpoint_is_the_last_resort() {
+    assert_eq!(World::new("Local", &[10], &[("d", 1)]).after(0), " NotPlaced");
+    let mut world = World::new("Cluster", &[10, 11], &[("d", 1)]);
+    world.details.not_forwarding.insert("public".into(), ["a".to_owned()].into());
+    for seconds in [0, 600] {
+        assert_eq!(world.after(seconds), "b: .10#1; c: .11#2 Ready");
+    }
+    world.fail(&["b"], Outage::Dead);
+    assert_eq!(world.after(1), "c: .10#1 .11#2 Ready");
+    world.facts.services[0].egress = true;
+    assert_eq!(world.after(1), "c: .10#1 .11#2 NoLocalEndpoint");
+    world.endpoints(&[("a", 1), ("d", 1)]);
+    assert_eq!(world.after(1), "a: .10#1 .11#2 Ready");
+    world.endpoints(&[]);
+    world.after(1);
+    assert_eq!(world.after(30), " NotPlaced");
+}
+
+#[test]
+fn a_site_keeps_its_vips_while_it_is_cut_off_and_while_it_returns() {
+    for outage in [Outage::CutOff, Outage::Silent] {
+        let mut world = World::new("Local", &[10], &[("a", 1), ("b", 1), ("d", 1)]);
+        world.after(0);
+        world.fail(&["a", "b", "c"], outage);
+        world.facts.services[0].endpoints[..2].iter_mut().for_each(|pod| pod.ready = false);
+        world.after(10);
+        world.memory = Memory::default();
+        for _ in 0..2 {
+            assert_eq!(world.after(36_000), format!("a: .10#1 {}", outage.reason()));
+            assert_eq!(world.successors(), ["b"]);
+        }
+        world.reconnect("b");
+        world.facts.services[0].endpoints[1].ready = true;
+        world.fail(&["a", "c"], Outage::Silent);
+        assert_eq!(world.after(1), "a: .10#1 NodeSilent");
+        world.reconnect("a");
+        assert_eq!(world.after(20), "a: .10#1 Ready");
+        assert_eq!(world.after(10), "b: .10#1 Ready", "its pod has not become ready");
+    }
+}
+
+#[test]
+fn a_silent_node_among_live_ones_keeps_a_vip_as_long_as_its_endpoint() {
+    let mut world = World::new("Cluster", &[10], &[("a", 1), ("b", 1)]);
+    world.after(0);
+    world.fail(&["a"], Outage::Silent);
+    assert_eq!(world.after(10), "a: .10#1 NodeSilent");
+    assert!(!world.facts.addresses[0].ready);
+    world.facts.services[0].endpoints[0].ready = false;
+    assert_eq!(world.after(1), "b: .10#1 Ready");
+}

@@ -1,0 +1,74 @@
+//! What is known about failed nodes, successors and takeovers: a part of [`Details`](super::Details). Pure.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
+
+use jiff::Timestamp;
+use kube::ResourceExt;
+use litek8s_crds::{VipSuccessor, names};
+
+use super::facts::AddressFact;
+use super::gather::Objects;
+use crate::runtime::outage::{self, Outage, Outages};
+
+#[derive(Debug, Clone, Default)]
+pub(crate) struct Failover {
+    pub(crate) outages: Outages,
+    /// The nodes whose Leases are not current, so that they may have a takeover still to report.
+    pub(crate) overdue: BTreeSet<String>,
+    /// The outages that stand in place of a node's `Ready: True`, by UID of the VipAddress.
+    pub(crate) recorded: BTreeMap<String, Outage>,
+    /// `status.successors`, by UID of the VipAddress.
+    pub(crate) successors: BTreeMap<String, Vec<VipSuccessor>>,
+    /// The nodes whose agents can take VIPs over.
+    pub(crate) capable: BTreeSet<String>,
+    /// By VIP, the live nodes that have taken it over, each with the UID of the VipAddress that named it.
+    pub(crate) takeovers: BTreeMap<IpAddr, BTreeMap<String, String>>,
+}
+
+impl Failover {
+    pub(super) fn of(objects: &Objects, now: Timestamp) -> Self {
+        let outages = outage::judge(&objects.nodes, &objects.leases, now).0;
+        let mut this = Self { outages, ..Self::default() };
+        for lease in &objects.leases {
+            if !lease.is_current(now) {
+                this.overdue.insert(lease.node.clone());
+            }
+            let Some(takeovers) = &lease.takeovers else { continue };
+            this.capable.insert(lease.node.clone());
+            for (ip, uid) in takeovers.iter().filter(|_| !this.outages.contains_key(&lease.node)) {
+                this.takeovers.entry(ip).or_default().insert(lease.node.clone(), uid.to_owned());
+            }
+        }
+        for placement in &objects.addresses {
+            let uid = || placement.uid().unwrap_or_default();
+            let mut conditions = placement.status.iter().flat_map(|status| &status.conditions);
+            let ready = conditions.find(|condition| condition.type_ == names::CONDITION_READY);
+            if let Some(outage) = ready.and_then(|ready| Outage::from_reason(&ready.reason)) {
+                this.recorded.insert(uid(), outage);
+            }
+            if !placement.successors.is_empty() {
+                this.successors.insert(uid(), placement.successors.clone());
+            }
+        }
+        this
+    }
+
+    /// The outage of the node of a VipAddress. It lasts until that node has reported on the VIP again.
+    pub(super) fn outage(&self, address: &AddressFact) -> Option<Outage> {
+        self.outages.get(&address.spec.node).or_else(|| self.recorded.get(&address.uid)).copied()
+    }
+
+    /// Whether the node's last report was that the VIP is in place.
+    pub(super) fn was_ready(&self, address: &AddressFact) -> bool {
+        address.ready || self.recorded.contains_key(&address.uid)
+    }
+
+    pub(super) fn successors_of(&self, address: &AddressFact) -> &[VipSuccessor] {
+        self.successors.get(&address.uid).map_or(&[], Vec::as_slice)
+    }
+
+    pub(super) fn is_dead(&self, node: &str) -> bool {
+        self.outages.get(node) == Some(&Outage::Dead)
+    }
+}
