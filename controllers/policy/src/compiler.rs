@@ -88,7 +88,8 @@ impl Compiler {
         let mut conditions = node.status.iter().flat_map(|status| status.conditions.iter().flatten());
         let is_ready = conditions.any(|condition| condition.type_ == "Ready" && condition.status == "True");
         let labels = node.metadata.labels.clone().unwrap_or_default();
-        let endpoint = Endpoint { labels, addresses: objects::node_addresses(node), ..Endpoint::default() };
+        let endpoint =
+            Endpoint { labels, addresses: objects::node_peer_addresses(node), ..Endpoint::default() };
         self.put_node(objects::name(&node.metadata), Some(endpoint), is_ready);
     }
 

@@ -184,7 +184,8 @@ impl<'a> Model<'a> {
                 .contains(&address)
                 .then(|| workload(objects::DNS_NAMESPACE, objects::dns_labels(), objects::dns_ports())),
         };
-        let nodes = self.cluster.nodes.iter().filter(|node| objects::node_addresses(node).contains(&address));
+        let nodes =
+            self.cluster.nodes.iter().filter(|node| objects::node_peer_addresses(node).contains(&address));
         let nodes = nodes.map(|node| node.metadata.labels.clone().unwrap_or_default()).collect();
         End { address, is_pod: pod.is_some(), workload, nodes }
     }

@@ -3,8 +3,10 @@
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 
+use ipnet::IpNet;
 use k8s_openapi::api::core::v1::{Node, Pod, Service};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{ObjectMeta, Time};
+use litek8s_crds::names::ANNOTATION_WIREGUARD_PUBLIC_KEY;
 use litek8s_crds::policy::{ANNOTATION_AUDIT, PolicyRef, Port, Protocol};
 
 pub(crate) type Labels = BTreeMap<String, String>;
@@ -95,6 +97,24 @@ pub fn named_ports(pod: &Pod) -> Vec<(String, Port)> {
 pub fn node_addresses(node: &Node) -> Vec<IpAddr> {
     let all = node.status.iter().flat_map(|status| status.addresses.iter().flatten());
     addresses(all.map(|entry| &entry.address))
+}
+
+/// What a `nodes` peer matches, sorted: also the node's own address in each of its pod networks, which is the first.
+/// Services lead there for a pod with `hostNetwork` in another site.
+pub(crate) fn node_peer_addresses(node: &Node) -> Vec<IpAddr> {
+    // Another network plugin may give that address to a pod.
+    let in_mesh = node
+        .metadata
+        .annotations
+        .as_ref()
+        .is_some_and(|all| all.contains_key(ANNOTATION_WIREGUARD_PUBLIC_KEY));
+    let networks = node.spec.iter().filter(|_| in_mesh).flat_map(|spec| spec.pod_cidrs.iter().flatten());
+    let networks = networks.filter_map(|text| text.parse::<IpNet>().ok());
+    let mut all = node_addresses(node);
+    all.extend(networks.filter_map(|network| network.hosts().find(|host| *host != network.network())));
+    all.sort();
+    all.dedup();
+    all
 }
 
 /// The addresses at which the nodes answer DNS themselves. A Service with a selector has real pods, which policies
