@@ -1,6 +1,8 @@
 //! Cluster DNS as a component of the agent. The parent of the pods' supervisors holds its sockets, so queries wait in
 //! them while no agent runs.
 
+use std::collections::BTreeMap;
+use std::net::IpAddr;
 use std::os::fd::OwnedFd;
 use std::path::PathBuf;
 
@@ -8,6 +10,7 @@ use anyhow::Context as _;
 use futures::future::BoxFuture;
 use litek8s_dns::{Config, Dns};
 use litek8s_kubelet::{ClusterDns, fd_store};
+use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
 use crate::component::{Component, Context};
@@ -23,7 +26,10 @@ pub(crate) struct NodeDns {
 
 impl NodeDns {
     /// Also returns what the kubelet has to know.
-    pub(crate) fn open(context: &Context<'_>) -> anyhow::Result<(Self, ClusterDns)> {
+    pub(crate) fn open(
+        context: &Context<'_>,
+        own_pods: watch::Receiver<Option<BTreeMap<IpAddr, String>>>,
+    ) -> anyhow::Result<(Self, ClusterDns)> {
         let (options, state_dir) = (&context.components.dns, &context.options.state_dir);
         let dns = Dns::new(Config {
             options: options.clone(),
@@ -32,7 +38,9 @@ impl NodeDns {
             metrics: context.metrics.clone(),
             bridge: BRIDGE,
             inherited: fd_store::fetch(state_dir),
-        });
+        })
+        .reachability(context.reachability.clone())
+        .own_pods(own_pods);
         let for_pods = ClusterDns {
             domain: options.cluster_domain.clone(),
             name_servers: dns.name_servers(),

@@ -1,19 +1,29 @@
 //! The Service proxy as a component of the agent.
 
+use std::collections::BTreeMap;
+use std::net::IpAddr;
+
 use futures::future::BoxFuture;
 use litek8s_proxy::{Config, Proxy};
+use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
 use crate::Options;
 use crate::component::{Component, Context};
 
-pub(crate) fn new(context: &Context<'_>, mesh: bool) -> Proxy {
+pub(crate) fn new(
+    context: &Context<'_>,
+    mesh: bool,
+    own_pods: watch::Receiver<Option<BTreeMap<IpAddr, String>>>,
+) -> Proxy {
     Proxy::new(Config {
         options: context.components.proxy.clone(),
         client: context.client.clone(),
         metrics: context.metrics.clone(),
         mesh,
     })
+    .reachability(context.reachability.clone())
+    .checkpoint(&context.options.state_dir, context.addresses.clone(), own_pods)
 }
 
 /// The agent's readiness does not wait for it: a server of an earlier release refuses its watch of EndpointSlices.
@@ -26,7 +36,7 @@ impl Component for Proxy {
         Proxy::run(*self, shutdown)
     }
 
-    async fn cleanup(_: &Options) -> anyhow::Result<()> {
-        Proxy::cleanup().await
+    async fn cleanup(options: &Options) -> anyhow::Result<()> {
+        Proxy::cleanup().await.and(Proxy::remove_checkpoint(&options.state_dir))
     }
 }

@@ -44,13 +44,14 @@ fn components(context: &Context<'_>) -> anyhow::Result<Components> {
             let egress = vips.egress_gate(context);
             let gated = GatedNetwork { network: network.clone(), egress, policy: policy_gate.clone() };
             all.push(Box::new(Forwarding::open(context).context(NEEDS_CAPABILITIES)?));
-            let (dns, cluster_dns) = NodeDns::open(context)?;
+            let own_pods = watch::Sender::new(None);
+            let (dns, cluster_dns) = NodeDns::open(context, own_pods.subscribe())?;
             let kubelet = kubelet::new(context, Arc::new(gated), cluster_dns);
             all.push(Box::new(dns));
             all.push(Box::new(Cni::service(context, network, policy_gate)));
             all.push(Box::new(StreamServer::new(context, kubelet.containers())));
             all.push(Box::new(kubelet));
-            all.push(Box::new(proxy::new(context, mesh.is_some())));
+            all.push(Box::new(proxy::new(context, mesh.is_some(), own_pods.subscribe())));
         }
         // The container runtime connects the pods, and the kubelet serves their streams.
         Mode::BesideKubelet => {
@@ -85,7 +86,7 @@ async fn remove_all(options: &Options) -> anyhow::Result<()> {
     StreamServer::cleanup(options).await?;
     Kubelet::cleanup(options).await?;
     NodeDns::cleanup(options).await?;
-    Proxy::cleanup().await?;
+    <Proxy as Component>::cleanup(options).await?;
     Cni::cleanup(options).await?;
     Enforcer::cleanup(&options.state_dir).await?;
     Forwarding::cleanup(options).await?;

@@ -1,108 +1,78 @@
 //! The view on disk, from which an agent answers when it starts while the servers are away. It is only a cache: a file
 //! that cannot be read is ignored.
 
-use std::io;
-use std::path::{Path, PathBuf};
-use std::time::Duration;
+use std::path::Path;
 
-use litek8s_daemon::files;
-use tokio::sync::watch;
-use tokio_util::sync::CancellationToken;
+use litek8s_client::diagnostics::{Entry, Kind};
+use litek8s_daemon::checkpoint::Checkpoint;
 
-use crate::view::View;
+use crate::view::{Origin, View};
 
 const FILE: &str = "dns.json";
-/// The shortest and the longest pause between two writes. In between it grows with the file, to spare flash memory.
-const PAUSE: (Duration, Duration) = (Duration::from_secs(2), Duration::from_secs(60));
-const BYTES_PER_SECOND: u32 = 4096;
 
-#[derive(Debug, Clone)]
-pub(crate) struct Checkpoint(PathBuf);
+pub(crate) fn file(state_dir: &Path) -> Checkpoint {
+    Checkpoint::new(state_dir, FILE)
+}
 
-impl Checkpoint {
-    pub(crate) fn new(state_dir: &Path) -> Self {
-        Self(state_dir.join(FILE))
-    }
+pub(crate) fn load(checkpoint: &Checkpoint) -> View {
+    checkpoint.load().map(Option::unwrap_or_default).unwrap_or_else(|error| {
+        tracing::warn!(%error, "failed to restore the DNS records, ignoring them");
+        View { load_error: Some(error.to_string()), ..View::default() }
+    })
+}
 
-    pub(crate) fn load(&self) -> View {
-        let read =
-            || anyhow::Ok(files::read_if_exists(&self.0)?.as_deref().map(serde_json::from_str).transpose()?);
-        let view = read().unwrap_or_else(|error| {
-            tracing::warn!(path = %self.0.display(), %error, "failed to read the saved DNS records, ignoring them");
-            None
-        });
-        view.unwrap_or_default()
-    }
-
-    /// Saves the view after it has changed, and a last time at `shutdown`.
-    pub(crate) async fn keep(&self, mut view: watch::Receiver<View>, shutdown: &CancellationToken) {
-        let mut failing = false;
-        loop {
-            tokio::select! {
-                biased;
-                Ok(()) = view.changed() => {}
-                () = shutdown.cancelled() => return,
-            }
-            let json = serde_json::to_vec(&*view.borrow_and_update()).map_err(io::Error::other);
-            let bytes = json.as_ref().map_or(0, Vec::len);
-            let checkpoint = self.clone();
-            let saved = tokio::task::spawn_blocking(move || checkpoint.write(&json?)).await;
-            let saved = saved.unwrap_or_else(|error| Err(error.into()));
-            if let Err(error) = &saved {
-                if !failing {
-                    tracing::warn!(path = %self.0.display(), %error, "failed to save the DNS records, retrying");
-                }
-                if shutdown.is_cancelled() {
-                    return;
-                }
-                view.mark_changed();
-            }
-            failing = saved.is_err();
-            let pause = Duration::from_secs(bytes as u64) / BYTES_PER_SECOND;
-            shutdown.run_until_cancelled(tokio::time::sleep(pause.clamp(PAUSE.0, PAUSE.1))).await;
+/// What `litek8s doctor` says about DNS on this node.
+pub(crate) fn diagnose(checkpoint: &Checkpoint, view: &View) -> Vec<Entry> {
+    let from = |origin| {
+        Entry::ok(Kind::Dns, "", format!("{} Services, from the {origin}", view.services.index.len()))
+    };
+    match view.services.origin.min(view.slices.origin) {
+        Origin::Listed => vec![from("API")],
+        Origin::Checkpoint => vec![from("checkpoint")],
+        Origin::Nothing => {
+            let damage = view
+                .load_error
+                .iter()
+                .map(|error| Entry::failed(Kind::Checkpoint, checkpoint.path().display(), error));
+            damage
+                .chain([Entry::waiting(
+                    Kind::Dns,
+                    "",
+                    "no name of the cluster is known until a server answers",
+                )])
+                .collect()
         }
-    }
-
-    fn write(&self, json: &[u8]) -> io::Result<()> {
-        self.0.parent().map_or(Ok(()), files::private_directory)?;
-        self.remove_files(|name| name != FILE)?;
-        files::write_private(&self.0, json)
-    }
-
-    pub(crate) fn remove(&self) -> io::Result<()> {
-        self.remove_files(|_| true)
-    }
-
-    /// Removes the selected ones of the file and the drafts that killed agents have left of it.
-    fn remove_files(&self, selects: impl Fn(&str) -> bool) -> io::Result<()> {
-        let Some(Ok(entries)) = self.0.parent().map(std::fs::read_dir) else { return Ok(()) };
-        let is_ours = |name: &str| name == FILE || (name.starts_with(FILE) && name.ends_with(files::DRAFT));
-        let selected = |entry: &std::fs::DirEntry| {
-            entry.file_name().to_str().is_some_and(|name| is_ours(name) && selects(name))
-        };
-        entries.flatten().filter(selected).try_for_each(|entry| std::fs::remove_file(entry.path()))
     }
 }
 
 #[cfg(test)]
 mod tests {
+    use tokio::sync::watch;
+    use tokio_util::sync::CancellationToken;
+
     use super::*;
     use crate::fixtures::view;
-    use crate::view::Origin;
+
+    #[test]
+    fn endpoints_that_were_saved_without_their_node_open() {
+        let slice = r#"{"service":"db.ns","endpoints":[{"address":"10.42.0.2","hostname":null,"ready":true}],"ports":[]}"#;
+        let slice: crate::objects::Slice = serde_json::from_str(slice).unwrap();
+        assert!(slice.endpoints[0].ready && !slice.endpoints[0].cut_off);
+    }
 
     #[tokio::test]
     async fn the_last_view_is_saved_at_shutdown_and_comes_back_unconfirmed() {
         let directory = tempfile::tempdir().unwrap();
-        let checkpoint = Checkpoint::new(directory.path());
-        std::fs::write(&checkpoint.0, "{\"services\": [").unwrap();
+        let checkpoint = file(directory.path());
+        std::fs::write(checkpoint.path(), "{\"services\": [").unwrap();
         std::fs::write(directory.path().join("dns.json.7.tmp"), "").unwrap();
-        assert_eq!(checkpoint.load().services.origin, Origin::Nothing);
+        assert_eq!(load(&checkpoint).services.origin, Origin::Nothing);
 
         let ((sender, receiver), shutdown) = (watch::channel(View::default()), CancellationToken::new());
         sender.send_replace(view());
         shutdown.cancel();
-        checkpoint.keep(receiver, &shutdown).await;
-        let (loaded, saved) = (checkpoint.load(), view());
+        checkpoint.run(receiver, |_| (), &shutdown).await;
+        let (loaded, saved) = (load(&checkpoint), view());
         assert_eq!((loaded.services.origin, loaded.slices.origin), (Origin::Checkpoint, Origin::Checkpoint));
         assert_eq!((loaded.services.index, loaded.slices.index), (saved.services.index, saved.slices.index));
         assert_eq!((loaded.nodes.index, loaded.settings), (saved.nodes.index, saved.settings));

@@ -1,5 +1,6 @@
 //! Puts the parts together, and runs them.
 
+use std::collections::BTreeMap;
 use std::net::{IpAddr, TcpListener, UdpSocket};
 use std::os::fd::OwnedFd;
 use std::path::{Path, PathBuf};
@@ -8,18 +9,19 @@ use anyhow::Context;
 use futures::future::BoxFuture;
 use litek8s_client::Client;
 use litek8s_kernel::{DnsLink, Netns};
+use litek8s_reachability::Reachability;
 use tokio::sync::{oneshot, watch};
 use tokio_util::sync::CancellationToken;
 
-use crate::checkpoint::Checkpoint;
 use crate::forward::Forwarder;
 use crate::link::{self, Role};
 use crate::metrics::Metrics;
+use crate::observed::OwnPods;
 use crate::resolver::Resolver;
 use crate::sockets::Sockets;
 use crate::view::View;
 use crate::zone::Zone;
-use crate::{DnsOptions, follow, server};
+use crate::{DnsOptions, checkpoint, follow, server};
 
 /// What a node's DNS is built from.
 pub struct Config {
@@ -43,6 +45,8 @@ pub struct Dns {
     /// `None` if it is switched off.
     sockets: Option<anyhow::Result<Sockets>>,
     name_servers: watch::Sender<Option<Vec<IpAddr>>>,
+    reachability: watch::Receiver<Reachability>,
+    own_pods: watch::Receiver<Option<OwnPods>>,
 }
 
 impl Dns {
@@ -50,7 +54,26 @@ impl Dns {
     pub fn new(mut config: Config) -> Self {
         let inherited = std::mem::take(&mut config.inherited);
         let sockets = config.options.dns.then(|| Sockets::open(inherited));
-        Self { config, sockets, name_servers: watch::Sender::default() }
+        Self {
+            config,
+            sockets,
+            name_servers: watch::Sender::default(),
+            reachability: watch::Sender::default().subscribe(),
+            own_pods: watch::Sender::default().subscribe(),
+        }
+    }
+
+    /// Leaves endpoints on unreachable nodes out of the names of headless Services, unless no other is left.
+    #[must_use]
+    pub fn reachability(self, reachability: watch::Receiver<Reachability>) -> Self {
+        Self { reachability, ..self }
+    }
+
+    /// Compares saved endpoints with this node's pods: the UID of the pod that is attached with each address, or an
+    /// empty one.
+    #[must_use]
+    pub fn own_pods(self, own_pods: watch::Receiver<Option<BTreeMap<IpAddr, String>>>) -> Self {
+        Self { own_pods, ..self }
     }
 
     /// What to keep open so that queries wait while no agent runs.
@@ -85,15 +108,18 @@ impl Dns {
             config: Config { options, state_dir, client, metrics, bridge, .. },
             sockets,
             name_servers,
+            reachability,
+            own_pods,
         } = self;
         let metrics = metrics.register(Metrics::new);
-        let checkpoint = Checkpoint::new(&state_dir);
-        let mut saved = checkpoint.load();
+        let checkpoint = checkpoint::file(&state_dir);
+        let mut saved = checkpoint::load(&checkpoint);
         if !options.dns {
             // The records are not followed, and would be outdated when they are used again.
             saved =
                 View { kube_dns: saved.kube_dns, knows_kube_dns: saved.knows_kube_dns, ..View::default() };
         }
+        client.node_name().clone_into(&mut saved.observations.node);
         let (view, changes) = watch::channel(saved);
 
         let (role, thread) = match sockets {
@@ -106,12 +132,15 @@ impl Dns {
                 let forwarder = Forwarder::new(options.resolv_conf.clone(), metrics.clone());
                 let resolver = Resolver::new(zone, changes.clone(), forwarder, metrics.clone());
                 let link = DnsLink::open(&Netns::current()?, namespace, bridge)?;
+                let (file, view) = (checkpoint.clone(), changes.clone());
+                client.diagnostics().register(move || checkpoint::diagnose(&file, &view.borrow()));
                 (Role::Answers(Box::new(link)), Some(spawn_server(udp, tcp, resolver, shutdown.clone())?))
             }
         };
         let follow = async {
             if options.dns {
-                follow::records(&client, &options.cluster_domain, &view, &metrics).await;
+                let records = follow::records(&client, &options.cluster_domain, &view, &metrics);
+                tokio::join!(records, follow::observations(reachability, own_pods, &view));
             } else {
                 follow::kube_dns(&client, &view).await;
             }
@@ -119,7 +148,7 @@ impl Dns {
         let link = link::keep(role, &client, changes.clone(), &name_servers);
         let others = async {
             let follow_and_link = shutdown.run_until_cancelled(async { tokio::join!(follow, link) });
-            tokio::join!(follow_and_link, checkpoint.keep(changes.clone(), &shutdown));
+            tokio::join!(follow_and_link, checkpoint.run(changes.clone(), |_| (), &shutdown));
             anyhow::Ok(())
         };
         let server = async {
@@ -158,5 +187,5 @@ fn spawn_server(
 /// When something could not be removed.
 pub async fn cleanup(state_dir: &Path) -> anyhow::Result<()> {
     let link = DnsLink::remove(&Netns::current()?).await.context("failed to remove the DNS link");
-    link.and(Checkpoint::new(state_dir).remove().context("failed to remove the saved DNS records"))
+    link.and(checkpoint::file(state_dir).remove().context("failed to remove the saved DNS records"))
 }

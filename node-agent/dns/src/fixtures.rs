@@ -19,7 +19,7 @@ pub(crate) fn name(text: &str) -> Name {
     crate::name::join([text]).unwrap()
 }
 
-fn listed<K: DeserializeOwned>(objects: Value) -> Change<K> {
+pub(crate) fn listed<K: DeserializeOwned>(objects: Value) -> Change<K> {
     Change::Listed(serde_json::from_value::<Vec<K>>(objects).unwrap().into_iter().map(Arc::new).collect())
 }
 

@@ -4,9 +4,11 @@ use k8s_openapi::api::core::v1::{ConfigMap, Node, Service};
 use k8s_openapi::api::discovery::v1::EndpointSlice;
 use kube::Resource;
 use litek8s_client::{Change, Client, EventType, Selector};
+use litek8s_reachability::Reachability;
 use tokio::sync::watch;
 
 use crate::metrics::{Metrics, gauge};
+use crate::observed::OwnPods;
 use crate::settings::{self, Settings};
 use crate::view::View;
 
@@ -35,6 +37,27 @@ pub(crate) async fn records(client: &Client, domain: &str, view: &watch::Sender<
                 view.send_if_modified(|view| configure(client, domain, view, change))
             }
         };
+    }
+}
+
+/// Follows what the node observes, for as long as that can change.
+pub(crate) async fn observations(
+    mut reachability: watch::Receiver<Reachability>,
+    mut own_pods: watch::Receiver<Option<OwnPods>>,
+    view: &watch::Sender<View>,
+) {
+    loop {
+        view.send_if_modified(|view| {
+            view.observations.reachability.clone_from(&reachability.borrow_and_update());
+            view.observations.own_pods.clone_from(&own_pods.borrow_and_update());
+            // They are not saved, and nobody waits for them.
+            false
+        });
+        tokio::select! {
+            Ok(()) = reachability.changed() => {}
+            Ok(()) = own_pods.changed() => {}
+            else => return,
+        }
     }
 }
 

@@ -17,6 +17,7 @@ mod checkpoint;
 mod follow;
 mod index;
 mod objects;
+mod observed;
 mod settings;
 mod view;
 

@@ -1,12 +1,14 @@
 //! What DNS keeps of Services, EndpointSlices and Nodes.
 
 use std::borrow::Cow;
+use std::collections::BTreeSet;
 use std::net::IpAddr;
 
 use k8s_openapi::api::core::v1 as core;
 use k8s_openapi::api::discovery::v1::EndpointSlice;
 use kube::ResourceExt;
 use litek8s_client::Object;
+use litek8s_podspec::failover::ANNOTATION_CUT_OFF_ENDPOINTS;
 use serde::{Deserialize, Serialize};
 
 use crate::index::{Indexed, Key, Term};
@@ -69,6 +71,12 @@ pub(crate) struct Endpoint {
     pub(crate) address: IpAddr,
     pub(crate) hostname: Option<Box<str>>,
     pub(crate) ready: bool,
+    /// Whether it is not ready only because the servers do not hear from its node.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) cut_off: bool,
+    pub(crate) node: Option<Box<str>>,
+    /// The UID of its pod.
+    pub(crate) pod: Option<Box<str>>,
 }
 
 /// The addresses of a node or of a static host.
@@ -98,7 +106,8 @@ impl KubeDns {
 
 impl Service {
     pub(crate) fn publishes(&self, endpoint: &Endpoint) -> bool {
-        (endpoint.ready || self.publishes_unready) && !matches!(self.target, Target::ExternalName(_))
+        (endpoint.ready || endpoint.cut_off || self.publishes_unready)
+            && !matches!(self.target, Target::ExternalName(_))
     }
 }
 
@@ -147,6 +156,8 @@ impl Extract for Slice {
 
     fn extract(slice: &EndpointSlice) -> Option<Self> {
         let service = format!("{}.{}", slice.labels().get(SERVICE_NAME)?, slice.namespace()?).into();
+        let cut_off = slice.annotations().get(ANNOTATION_CUT_OFF_ENDPOINTS).map_or("", String::as_str);
+        let cut_off: BTreeSet<IpAddr> = cut_off.split(',').filter_map(|text| text.parse().ok()).collect();
         let mut endpoints = Vec::new();
         for endpoint in slice.endpoints.iter().flatten() {
             // An unknown readiness counts as ready.
@@ -157,6 +168,9 @@ impl Extract for Slice {
                 address,
                 hostname: hostname.map(Box::from),
                 ready,
+                cut_off: !ready && cut_off.contains(&address),
+                node: endpoint.node_name.as_deref().map(Box::from),
+                pod: endpoint.target_ref.as_ref().and_then(|pod| pod.uid.as_deref()).map(Box::from),
             }));
         }
         let ports = slice.ports.iter().flatten();

@@ -8,7 +8,8 @@ use litek8s_client::Change;
 use serde::{Deserialize, Serialize};
 
 use crate::index::{Index, Indexed};
-use crate::objects::{self, Extract, Host, KUBE_DNS, KubeDns, Service, Slice};
+use crate::objects::{self, Endpoint, Extract, Host, KUBE_DNS, KubeDns, Service, Slice};
+use crate::observed::Observations;
 use crate::settings::Settings;
 
 #[derive(Debug, Default, Serialize, Deserialize)]
@@ -25,6 +26,11 @@ pub(crate) struct View {
     /// Why the present ConfigMap is not in force.
     #[serde(skip)]
     pub(crate) invalid_settings: Option<String>,
+    /// Why the checkpoint was ignored.
+    #[serde(skip)]
+    pub(crate) load_error: Option<String>,
+    #[serde(skip)]
+    pub(crate) observations: Observations,
 }
 
 /// The objects of one kind.
@@ -72,6 +78,23 @@ impl<T: Extract> Table<T> {
 }
 
 impl View {
+    /// Whether an endpoint has records. A saved one has none if they would lead to another pod.
+    pub(crate) fn publishes(&self, service: &Service, endpoint: &Endpoint) -> bool {
+        service.publishes(endpoint)
+            && !(self.slices.origin == Origin::Checkpoint && self.observations.is_replaced(endpoint))
+    }
+
+    /// Whether an endpoint is known not to answer: its node is unreachable, or its pod has not started after a boot.
+    pub(crate) fn is_last_resort(&self, endpoint: &Endpoint) -> bool {
+        let has_host_network = || {
+            self.nodes.index.get(&self.observations.node).is_some_and(|own| own.0.contains(&endpoint.address))
+        };
+        self.observations.is_unreachable(endpoint)
+            || (self.slices.origin == Origin::Checkpoint
+                && self.observations.is_detached(endpoint)
+                && !has_host_network())
+    }
+
     pub(crate) fn own_addresses(&self) -> &[IpAddr] {
         self.kube_dns.as_ref().map(KubeDns::own_addresses).unwrap_or_default()
     }

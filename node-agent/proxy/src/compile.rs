@@ -1,8 +1,10 @@
 //! Computes the frontends of one Service from it and its EndpointSlices. Pure; no other Service has a say.
 
+mod endpoint;
 mod endpoints;
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::hash::{DefaultHasher, Hash, Hasher};
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
@@ -15,6 +17,7 @@ use litek8s_nft::Family;
 
 use crate::frontend::{Action, Address, Affinity, Claim, Compiled, Frontend, HealthCheck, Kind, Pool};
 use crate::inputs::{HostPorts, Protocol, ServiceKey};
+use crate::ranking::{Observations, Suspects};
 use crate::topology::Topology;
 use endpoints::Endpoints;
 
@@ -28,6 +31,7 @@ const LOCAL: Option<&str> = Some("Local");
 #[derive(Debug, Clone, Default)]
 pub(crate) struct NodeFacts {
     pub(crate) topology: Topology,
+    pub(crate) observations: Observations,
     pub(crate) host_ports: Arc<HostPorts>,
     /// Replace the endpoints of [`api_service`] in their families.
     pub(crate) api_servers: Vec<SocketAddr>,
@@ -39,7 +43,12 @@ pub(crate) fn api_service() -> ServiceKey {
 }
 
 /// What a Service amounts to on this node. A field that makes no sense is skipped, and the rest is served.
-pub(crate) fn compile(service: &Service, slices: &[&EndpointSlice], node: &NodeFacts) -> Compiled {
+pub(crate) fn compile(
+    service: &Service,
+    slices: &[&EndpointSlice],
+    suspects: &Suspects,
+    node: &NodeFacts,
+) -> Compiled {
     let Some(spec) = service.spec.as_ref().filter(|spec| spec.type_.as_deref() != Some("ExternalName"))
     else {
         return Compiled::default();
@@ -48,8 +57,12 @@ pub(crate) fn compile(service: &Service, slices: &[&EndpointSlice], node: &NodeF
     let mut cluster_ips = parse_ips(spec.cluster_ips.iter().flatten().chain(&spec.cluster_ip));
     cluster_ips.sort();
     cluster_ips.dedup_by_key(|ip| Family::of(*ip));
+    if cluster_ips.is_empty() {
+        return Compiled::default();
+    }
+    let compiled = Compiled { revision: revision(service, slices), ..Compiled::default() };
     if service.metadata.labels.as_ref().is_some_and(|labels| labels.contains_key(PROXY_NAME)) {
-        return Compiled { foreign_ips: cluster_ips, ..Compiled::default() };
+        return Compiled { foreign_ips: cluster_ips, ..compiled };
     }
     let key = Arc::new(ServiceKey::of(&service.metadata));
     let mut compiler = Compiler {
@@ -57,7 +70,9 @@ pub(crate) fn compile(service: &Service, slices: &[&EndpointSlice], node: &NodeF
         spec,
         key,
         slices,
+        suspects,
         node,
+        compiled,
         frontends: BTreeMap::new(),
         ready_here: BTreeSet::new(),
     };
@@ -72,7 +87,14 @@ pub(crate) fn compile(service: &Service, slices: &[&EndpointSlice], node: &NodeF
     }
     let health_check = compiler.health_check();
     let frontends = compiler.frontends.into_values().map(Arc::new).collect();
-    Compiled { frontends, cluster_ips, foreign_ips: Vec::new(), health_check }
+    Compiled { frontends, cluster_ips, health_check, ..compiler.compiled }
+}
+
+fn revision(service: &Service, slices: &[&EndpointSlice]) -> u32 {
+    let mut hasher = DefaultHasher::new();
+    service.metadata.resource_version.hash(&mut hasher);
+    slices.iter().for_each(|slice| slice.metadata.resource_version.hash(&mut hasher));
+    u32::try_from(hasher.finish() >> u32::BITS).unwrap_or_default()
 }
 
 struct Compiler<'a> {
@@ -80,7 +102,10 @@ struct Compiler<'a> {
     spec: &'a ServiceSpec,
     key: Arc<ServiceKey>,
     slices: &'a [&'a EndpointSlice],
+    /// Those of the previous compilation that have not passed a probe since.
+    suspects: &'a Suspects,
     node: &'a NodeFacts,
+    compiled: Compiled,
     frontends: BTreeMap<Address, Frontend>,
     ready_here: BTreeSet<IpAddr>,
 }
@@ -88,7 +113,9 @@ struct Compiler<'a> {
 impl<'a> Compiler<'a> {
     /// Adds the frontends of one port in the family of `internal`, which is that port at the cluster IP.
     fn port(&mut self, port: &ServicePort, internal: Address) {
-        let endpoints = self.endpoints(port, internal);
+        let mut endpoints = self.endpoints(port, internal);
+        endpoints.rank_suspects(internal.protocol, self.suspects, &mut self.compiled);
+        self.compiled.host_pods.extend(endpoints.host_pods().map(|address| (internal.protocol, address)));
         self.ready_here.extend(endpoints.ready_here());
         let balance = |endpoints: Vec<_>, local| {
             let pool = Pool { affinity: self.affinity(internal, local), endpoints };
@@ -121,25 +148,29 @@ impl<'a> Compiler<'a> {
                 action: action.cloned(),
                 outside: outside.cloned(),
                 serving: serving.clone(),
+                is_degraded: endpoints.is_degraded(),
             });
         }
     }
 
     fn endpoints(&self, port: &ServicePort, internal: Address) -> Endpoints<'a> {
-        let NodeFacts { topology, api_servers, .. } = self.node;
-        let servers =
-            api_servers.iter().copied().filter(|server| Family::of(server.ip()) == internal.family());
+        let servers = self
+            .node
+            .api_servers
+            .iter()
+            .copied()
+            .filter(|server| Family::of(server.ip()) == internal.family());
         if servers.clone().next().is_some() && *self.key == api_service() {
-            return Endpoints::given(servers, topology);
+            return Endpoints::given(servers, self.node);
         }
         let name = port.name.as_deref().unwrap_or_default();
-        Endpoints::merge(self.slices, (name, internal.protocol), internal.family(), topology)
+        Endpoints::merge(self.slices, (name, internal.protocol), internal.family(), self.node)
     }
 
     /// The addresses of a port in the family of `internal`, in the order of [`Kind`].
     fn addresses(&self, port: &ServicePort, internal: Address) -> Vec<(Kind, Address)> {
         let (family, protocol) = (internal.family(), internal.protocol);
-        let HostPorts { load_balancers, refused_node_ports } = &*self.node.host_ports;
+        let HostPorts { load_balancers, refused_node_ports, .. } = &*self.node.host_ports;
         let at = |kind, ips: Vec<IpAddr>| {
             let ips = ips.into_iter().filter(move |ip| Family::of(*ip) == family);
             ips.map(move |ip| (kind, Address { ip, ..internal }))

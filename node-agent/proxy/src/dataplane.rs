@@ -1,14 +1,18 @@
 //! Brings the kernel's table in line with the index. All calls block.
 
+use std::collections::BTreeSet;
+use std::net::IpAddr;
 use std::time::Instant;
 
 use litek8s_kernel::{KernelError, Netns, TableWriter};
+use litek8s_nft::{Datum, Nat, Statement, Table, Value};
 
 use crate::frontend::HealthCheck;
 use crate::index::Index;
 use crate::inputs::ServiceKey;
 use crate::metrics::ProxyMetrics;
-use crate::ruleset::{Conflict, Ruleset, TABLE};
+use crate::ranking::Target;
+use crate::ruleset::{Conflict, REVISION, Ruleset, TABLE};
 use crate::topology::Topology;
 
 /// Without it a segment outside the TCP window is not translated back, and the client's reset ends the connection
@@ -41,6 +45,8 @@ pub(crate) struct Dataplane {
 pub(crate) struct Outcome {
     /// The health check of each Service that was compiled.
     pub(crate) health_checks: Vec<(ServiceKey, Option<HealthCheck>)>,
+    /// The endpoints to probe of each.
+    pub(crate) probes: Vec<(ServiceKey, BTreeSet<Target>)>,
     pub(crate) conflicts: Vec<Conflict>,
     pub(crate) written: Result<(), KernelError>,
 }
@@ -50,6 +56,22 @@ impl Dataplane {
         let writer = TableWriter::open(&netns, TABLE)?;
         let (index, ruleset) = (Index::new(topology), Ruleset::default());
         Ok(Self { index, ruleset, netns, writer, state: State::Unknown, has_synced: false, metrics })
+    }
+
+    /// Tells the index which endpoints the previous agent has chosen, and returns whether it has left a table.
+    pub(crate) fn inherit(&mut self) -> bool {
+        let table = self.writer.read().unwrap_or_else(|error| {
+            tracing::warn!(%error, "failed to read the rules of Services, choosing all endpoints again");
+            None
+        });
+        self.index.start(table.as_ref().map(endpoints_in));
+        table.is_some()
+    }
+
+    /// Whether a checkpoint of this revision would undo nothing: there is no table, or one of the same objects.
+    pub(crate) fn may_restore(&mut self, revision: u32) -> Result<bool, KernelError> {
+        let is_same = self.writer.elements(REVISION)?.contains_key([Datum::Mark(revision)].as_slice());
+        Ok(is_same || self.writer.read()?.is_none())
     }
 
     /// Whether the kernel has the rules of everything that the index was told.
@@ -68,8 +90,9 @@ impl Dataplane {
     /// Compiles what has changed, and writes it in one transaction. The index must be complete.
     pub(crate) fn reconcile(&mut self) -> Outcome {
         let start = Instant::now();
-        let (mut health_checks, mut conflicts) = (Vec::new(), Vec::new());
-        for (key, compiled) in self.index.take_dirty() {
+        let (mut health_checks, mut probes, mut conflicts) = (Vec::new(), Vec::new(), Vec::new());
+        for (key, mut compiled) in self.index.take_dirty() {
+            probes.push((key.clone(), std::mem::take(&mut compiled.probes)));
             health_checks.push((key.clone(), compiled.health_check));
             conflicts.extend(self.ruleset.set(key, compiled));
         }
@@ -88,7 +111,7 @@ impl Dataplane {
                 tracing::warn!(%error, "failed to set nf_conntrack_tcp_be_liberal, continuing");
             }
         }
-        Outcome { health_checks, conflicts, written }
+        Outcome { health_checks, probes, conflicts, written }
     }
 
     fn write(&mut self) -> Result<(), KernelError> {
@@ -110,6 +133,25 @@ impl Dataplane {
         self.ruleset.suspect_all_flows(&changes);
         Ok(())
     }
+}
+
+/// The addresses to which a table translates: by its maps, and by the rules for session affinity.
+fn endpoints_in(table: &Table) -> BTreeSet<IpAddr> {
+    let mut endpoints = BTreeSet::new();
+    let maps = table.sets.iter().filter(|(name, _)| name.ends_with("-endpoints"));
+    for value in maps.flat_map(|(_, map)| map.elements.values()) {
+        if let Value::Data(data) = value
+            && let Some(Datum::Addresses(ip, _)) = data.first()
+        {
+            endpoints.insert(*ip);
+        }
+    }
+    for statement in table.chains.values().flat_map(|chain| &chain.rules).flat_map(|rule| &rule.statements) {
+        if let Statement::Dnat(Nat::Socket(endpoint)) = statement {
+            endpoints.insert(endpoint.ip());
+        }
+    }
+    endpoints
 }
 
 #[cfg(test)]

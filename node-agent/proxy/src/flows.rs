@@ -1,38 +1,49 @@
-//! Which UDP flows are stale. Pure.
+//! Which conntrack entries are stale. Pure.
 //!
 //! Conntrack keeps a flow's translation for as long as its client sends, and UDP has no reset that would end it: a
-//! client would go on talking to an endpoint that is gone. TCP and SCTP connections are never deleted.
+//! client would go on talking to an endpoint that is gone. Likewise every retransmission of a SYN would go to the dead
+//! node that got the first. A TCP or SCTP connection that has been answered is never deleted.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use litek8s_kernel::UdpFlow;
+use litek8s_kernel::{Connection, Review};
 
 use crate::frontend::{Address, Frontend};
 use crate::inputs::Protocol;
 
-/// The UDP frontends at one moment.
+/// The frontends at one moment.
 #[derive(Debug)]
-pub(crate) struct UdpFrontends {
+pub(crate) struct FlowFilter {
     pub(crate) present: BTreeMap<Address, Arc<Frontend>>,
     /// The addresses whose frontend came, changed or went. Only their flows are judged.
     pub(crate) changed: BTreeSet<Address>,
 }
 
-impl UdpFrontends {
+impl FlowFilter {
+    pub(crate) fn review(&self, flow: &Connection) -> Review {
+        let protocol = Protocol::ALL.into_iter().find(|protocol| protocol.number() == flow.protocol);
+        let movable = protocol.filter(|protocol| *protocol == Protocol::Udp || !flow.answered);
+        if movable.is_some_and(|protocol| self.is_stale(protocol, flow)) {
+            Review::Delete
+        } else {
+            Review::Keep
+        }
+    }
+
     /// Whether a flow leads where its next packet should not go.
-    pub(crate) fn is_stale(&self, flow: &UdpFlow) -> bool {
+    fn is_stale(&self, protocol: Protocol, flow: &Connection) -> bool {
         let (ip, port) = (flow.destination.ip(), flow.destination.port());
-        let exact = Address { ip, protocol: Protocol::Udp, port };
-        let of_node = Address::of_node(exact.family(), Protocol::Udp, port);
-        let candidates = [Some(exact), (flow.is_local && !ip.is_loopback()).then_some(of_node)];
+        let exact = Address { ip, protocol, port };
+        let of_node = Address::of_node(exact.family(), protocol, port);
+        let candidates = [Some(exact), (flow.to_node && !ip.is_loopback()).then_some(of_node)];
         let mut changed = false;
         for address in candidates.into_iter().flatten() {
             changed |= self.changed.contains(&address);
             if let Some(frontend) = self.present.get(&address).filter(|frontend| frontend.action.is_some()) {
-                return changed && frontend.serving.binary_search(&flow.replier).is_err();
+                return changed && !frontend.keeps_flows_to(flow.server);
             }
         }
-        changed && flow.replier != flow.destination
+        changed && flow.server != flow.destination
     }
 }

@@ -1,5 +1,6 @@
 //! What a Service amounts to on this node: frontends, and what happens to a new connection to each.
 
+use std::collections::BTreeSet;
 use std::fmt;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::sync::Arc;
@@ -10,6 +11,7 @@ use k8s_openapi::jiff::Timestamp;
 use litek8s_nft::Family;
 
 use crate::inputs::{Protocol, ServiceKey};
+use crate::ranking::{Suspects, Target};
 use crate::topology::Place;
 
 /// Where clients connect to.
@@ -76,6 +78,20 @@ pub(crate) struct Frontend {
     pub(crate) outside: Option<Action>,
     /// For UDP, the endpoints with which existing flows may stay; sorted.
     pub(crate) serving: Arc<[SocketAddr]>,
+    /// Whether an endpoint is known not to answer, so that connections may be waiting for it.
+    pub(crate) is_degraded: bool,
+}
+
+impl Frontend {
+    /// Whether a UDP flow or an unanswered connection may stay with this endpoint.
+    pub(crate) fn keeps_flows_to(&self, endpoint: SocketAddr) -> bool {
+        let leads_there = |action: &Action| match action {
+            Action::Balance(pool) => pool.endpoints.binary_search_by_key(&endpoint, |(one, _)| *one).is_ok(),
+            Action::Reject | Action::Drop => false,
+        };
+        self.serving.binary_search(&endpoint).is_ok()
+            || self.action.iter().chain(&self.outside).any(leads_there)
+    }
 }
 
 /// What happens to a new connection.
@@ -125,4 +141,11 @@ pub(crate) struct Compiled {
     /// The cluster IPs of a Service that another proxy implements. If this node has one, node ports keep off it.
     pub(crate) foreign_ips: Vec<IpAddr>,
     pub(crate) health_check: Option<HealthCheck>,
+    /// Its pods on this node's own network.
+    pub(crate) host_pods: BTreeSet<Target>,
+    pub(crate) suspects: Suspects,
+    /// The suspects that can be probed now.
+    pub(crate) probes: BTreeSet<Target>,
+    /// A hash of the versions of the Service and its slices.
+    pub(crate) revision: u32,
 }

@@ -12,76 +12,115 @@ mod sockets;
 mod tests;
 
 use std::collections::BTreeMap;
+use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use k8s_openapi::api::core::v1::{Pod, Service};
 use kube::ResourceExt;
 use litek8s_client::{Change, Client, Object, Selector, Subscription};
-use litek8s_crds::{PortReports, PortState};
-use tokio::sync::watch;
+use litek8s_crds::{Port, PortReports, PortState};
+use tokio::sync::{oneshot, watch};
 
-use crate::inputs::HostPorts;
-use decide::{Decision, MachinePorts};
+use crate::inputs::{HostPorts, PortOwners};
+use decide::{Claim, Decision, MachinePorts};
 pub(crate) use report::withdraw;
 
 /// How often the machine's sockets are read while a Service asks for a port. The kernel has no event for a new one.
 const INTERVAL: Duration = Duration::from_secs(2);
+
+/// The part of the checkpoint from which the ports are decided until a server answers.
+pub(crate) struct SavedClaims {
+    pub(crate) services: Vec<Arc<Service>>,
+    pub(crate) owners: PortOwners,
+}
 
 /// Sends the ports to the proxy by `wanted`, and reports them once they are `applied`; never returns. Without
 /// `load_balancers`, Services get only their NodePorts.
 pub(crate) async fn run(
     client: Client,
     load_balancers: bool,
+    saved: oneshot::Receiver<SavedClaims>,
     wanted: watch::Sender<Option<Arc<HostPorts>>>,
     applied: watch::Receiver<Option<Arc<HostPorts>>>,
 ) {
     let (decided_tx, decided) = watch::channel(None);
-    tokio::join!(
-        allocate(&client, load_balancers, &wanted, &decided_tx),
-        report::run(&client, load_balancers, decided, applied)
-    );
+    let allocator = Allocator { load_balancers, machine: None, wanted, decided: decided_tx };
+    tokio::join!(allocator.run(&client, saved), report::run(&client, load_balancers, decided, applied));
 }
 
-async fn allocate(
-    client: &Client,
+struct Allocator {
     load_balancers: bool,
-    wanted: &watch::Sender<Option<Arc<HostPorts>>>,
-    decided: &watch::Sender<Option<Decision>>,
-) {
-    let own_pods = Selector::all().fields(&format!("spec.nodeName={}", client.node_name()));
-    let mut pods = Selection::new(client.watch::<Pod>(own_pods), decide::has_host_ports);
-    let mut services = Selection::new(client.watch::<Service>(Selector::all()), decide::asks_for_ports);
-    let (mut earlier, (), ()) = tokio::join!(earlier_report(client), services.changed(), pods.changed());
-    let mut machine = MachinePorts::new([], Instant::now());
-    loop {
-        let claims = decide::claims(services.objects.values().map(AsRef::as_ref), load_balancers);
-        if let Some(reports) = earlier.take() {
-            machine = MachinePorts::resume(&reports, &claims, Instant::now());
+    /// `None` before the first decision.
+    machine: Option<MachinePorts>,
+    wanted: watch::Sender<Option<Arc<HostPorts>>>,
+    decided: watch::Sender<Option<Decision>>,
+}
+
+impl Allocator {
+    async fn run(mut self, client: &Client, saved: oneshot::Receiver<SavedClaims>) {
+        let own_pods = Selector::all().fields(&format!("spec.nodeName={}", client.node_name()));
+        let mut pods = Selection::new(client.watch::<Pod>(own_pods), decide::has_host_ports);
+        let mut services = Selection::new(client.watch::<Service>(Selector::all()), decide::asks_for_ports);
+        let (earlier, (), ()) = tokio::select! {
+            listed = futures::future::join3(earlier_report(client), services.changed(), pods.changed()) => listed,
+            never = self.run_from(saved) => match never {},
+        };
+        loop {
+            let claims = decide::claims(services.objects.values().map(AsRef::as_ref), self.load_balancers);
+            let with_ports: Vec<&Pod> = pods.objects.values().map(AsRef::as_ref).collect();
+            self.update(&claims, earlier.as_ref(), |machine| decide::decide(&claims, &with_ports, machine));
+            let poll = !claims.is_empty();
+            tokio::select! {
+                () = services.changed() => {}
+                () = pods.changed() => {}
+                () = tokio::time::sleep(INTERVAL), if poll => {}
+            }
         }
+    }
+
+    /// Saved Services too yield to a program of the machine that starts after the agent.
+    async fn run_from(&mut self, saved: oneshot::Receiver<SavedClaims>) -> Infallible {
+        if let Ok(SavedClaims { services, owners: PortOwners { reports, pods } }) = saved.await {
+            let claims = decide::claims(services.iter().map(AsRef::as_ref), self.load_balancers);
+            loop {
+                self.update(&claims, Some(&reports), |machine| {
+                    decide::assign(&claims, pods.clone(), machine)
+                });
+                if claims.is_empty() {
+                    break;
+                }
+                tokio::time::sleep(INTERVAL).await;
+            }
+        }
+        std::future::pending().await
+    }
+
+    /// Reads the machine's sockets, and publishes the decision. The first one continues from the `earlier` report.
+    fn update(
+        &mut self,
+        claims: &BTreeMap<Port, Claim<'_>>,
+        earlier: Option<&PortReports>,
+        decide: impl FnOnce(&MachinePorts) -> Decision,
+    ) {
+        let now = Instant::now();
+        let machine = self.machine.get_or_insert_with(|| match earlier {
+            Some(reports) => MachinePorts::resume(reports, claims, now),
+            None => MachinePorts::new([], now),
+        });
         let sockets = if claims.is_empty() { Ok(BTreeMap::new()) } else { sockets::read() };
         match sockets {
-            Ok(sockets) => {
-                machine.observe(&claims, &sockets, Instant::now());
-                let pods: Vec<&Pod> = pods.objects.values().map(AsRef::as_ref).collect();
-                let decision = decide::decide(&claims, &pods, &machine);
-                if wanted.borrow().as_ref() != Some(&decision.ports) {
-                    wanted.send_replace(Some(decision.ports.clone()));
-                }
-                if decided.borrow().as_ref() != Some(&decision) {
-                    log_changes(decided.borrow().as_ref(), &decision);
-                    decided.send_replace(Some(decision));
-                }
-            }
+            Ok(sockets) => machine.observe(claims, &sockets, now),
             Err(error) => {
-                tracing::warn!(%error, "failed to read the machine's sockets; Service ports stay as they are")
+                tracing::warn!(%error, "failed to read the machine's sockets; Service ports stay as they are");
+                return;
             }
         }
-        let poll = !claims.is_empty();
-        tokio::select! {
-            () = services.changed() => {}
-            () = pods.changed() => {}
-            () = tokio::time::sleep(INTERVAL), if poll => {}
+        let decision = decide(machine);
+        if self.decided.borrow().as_ref() != Some(&decision) {
+            log_changes(self.decided.borrow().as_ref(), &decision);
+            self.wanted.send_replace(Some(decision.ports.clone()));
+            self.decided.send_replace(Some(decision));
         }
     }
 }
@@ -93,8 +132,9 @@ async fn earlier_report(client: &Client) -> Option<PortReports> {
 }
 
 fn log_changes(before: Option<&Decision>, after: &Decision) {
-    for (port, report) in &after.reports.0 {
-        if report.state != PortState::Open && before.and_then(|old| old.reports.0.get(port)) != Some(report) {
+    for (port, report) in &after.reports().0 {
+        if report.state != PortState::Open && before.and_then(|old| old.reports().0.get(port)) != Some(report)
+        {
             tracing::warn!(%port, service = report.service, state = ?report.state, "failed to open a Service's port on this node; its other addresses work");
         }
     }

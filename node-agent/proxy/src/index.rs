@@ -1,16 +1,20 @@
 //! The objects as the watches have told them, and which Services have to be compiled again. Pure.
 
+mod observed;
+
 use std::collections::{BTreeMap, BTreeSet};
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 
 use k8s_openapi::api::core::v1::{Node, Service};
 use k8s_openapi::api::discovery::v1::EndpointSlice;
 use litek8s_client::Change;
+use litek8s_reachability::Reachability;
 
 use crate::compile::{NodeFacts, api_service, compile};
 use crate::frontend::Compiled;
-use crate::inputs::{HostPorts, ServiceKey};
+use crate::inputs::{HostPorts, OwnPods, ServiceKey};
+use crate::ranking::{Suspects, Target};
 use crate::topology::Topology;
 
 /// Ties an EndpointSlice to its Service.
@@ -24,6 +28,16 @@ pub(crate) enum Event {
     Nodes(Change<Node>),
     HostPorts(Arc<HostPorts>),
     ApiServers(Vec<SocketAddr>),
+    Reachability(Reachability),
+    /// The mesh has had its time to name its peers.
+    PeersTimeout,
+    OwnPods(Option<OwnPods>),
+    OwnAddresses(Vec<IpAddr>),
+    Probed {
+        service: ServiceKey,
+        target: Target,
+        passed: bool,
+    },
 }
 
 /// What has to be known before the rules of an earlier agent may be replaced.
@@ -43,7 +57,10 @@ pub(crate) struct Index {
     slices: BTreeMap<ServiceKey, Vec<Arc<EndpointSlice>>>,
     /// The Service of each slice, by the slice's own namespace and name: its label may change.
     owners: BTreeMap<ServiceKey, ServiceKey>,
+    suspects: BTreeMap<ServiceKey, Suspects>,
     missing: BTreeSet<Input>,
+    /// The inputs for which the checkpoint stands in.
+    restored: BTreeSet<Input>,
     dirty: BTreeSet<ServiceKey>,
 }
 
@@ -54,7 +71,9 @@ impl Index {
             services: BTreeMap::new(),
             slices: BTreeMap::new(),
             owners: BTreeMap::new(),
+            suspects: BTreeMap::new(),
             missing: [Input::Services, Input::EndpointSlices, Input::Nodes, Input::HostPorts].into(),
+            restored: BTreeSet::new(),
             dirty: BTreeSet::new(),
         }
     }
@@ -81,10 +100,17 @@ impl Index {
         let dirty = std::mem::take(&mut self.dirty);
         let compiled = dirty.into_iter().map(|key| {
             let slices: Vec<_> = self.slices.get(&key).into_iter().flatten().map(Arc::as_ref).collect();
-            let compiled = self.service(&key).map(|service| compile(service, &slices, &self.node));
-            (key, compiled.unwrap_or_default())
+            let suspects = self.suspects.remove(&key).unwrap_or_default();
+            let compiled = self.service(&key).map(|service| compile(service, &slices, &suspects, &self.node));
+            let mut compiled = compiled.unwrap_or_default();
+            if !compiled.suspects.is_empty() {
+                self.suspects.insert(key.clone(), std::mem::take(&mut compiled.suspects));
+            }
+            (key, compiled)
         });
-        compiled.collect()
+        let compiled = compiled.collect();
+        self.node.observations.suspects_all = false;
+        compiled
     }
 
     pub(crate) fn apply(&mut self, event: Event) {
@@ -97,6 +123,17 @@ impl Index {
                 self.node.api_servers = servers;
                 self.dirty.insert(api_service());
             }
+            Event::Reachability(view) => self.apply_reachability(view),
+            Event::PeersTimeout => self.stop_awaiting_peers(),
+            Event::OwnPods(pods) => {
+                self.node.observations.own_pods = pods;
+                self.touch_own_node();
+            }
+            Event::OwnAddresses(addresses) => {
+                self.node.observations.own_addresses = addresses;
+                self.touch_own_node();
+            }
+            Event::Probed { service, target, passed } => self.apply_probe(service, target, passed),
         }
     }
 
@@ -104,6 +141,7 @@ impl Index {
         match change {
             Change::Listed(all) => {
                 self.missing.remove(&Input::Services);
+                self.restored.remove(&Input::Services);
                 self.dirty.extend(std::mem::take(&mut self.services).into_keys());
                 all.into_iter().for_each(|service| self.apply_service(Change::Applied(service)));
             }
@@ -124,6 +162,8 @@ impl Index {
         match change {
             Change::Listed(all) => {
                 self.missing.remove(&Input::EndpointSlices);
+                self.restored.remove(&Input::EndpointSlices);
+                self.node.observations.slices_are_saved = false;
                 self.owners.clear();
                 self.dirty.extend(std::mem::take(&mut self.slices).into_keys());
                 all.into_iter().for_each(|slice| self.insert_slice(slice));
@@ -166,7 +206,8 @@ impl Index {
             Change::Listed(all) => {
                 self.missing.remove(&Input::Nodes);
                 let listed = topology.among(all.iter().map(Arc::as_ref));
-                std::mem::replace(topology, listed) != *topology
+                let was_restored = self.restored.remove(&Input::Nodes);
+                std::mem::replace(topology, listed) != *topology || was_restored
             }
             Change::Applied(node) => topology.update(&node, true),
             Change::Deleted(node) => topology.update(&node, false),

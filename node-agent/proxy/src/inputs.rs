@@ -2,9 +2,15 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
+use std::net::IpAddr;
 
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
+use litek8s_crds::{Port, PortReports, PortState};
 use litek8s_nft::protocol;
+use serde::{Deserialize, Serialize};
+
+/// The UID of the pod that is attached with each address; empty if it is not known.
+pub(crate) type OwnPods = BTreeMap<IpAddr, String>;
 
 /// The protocol of a Service's port.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -15,6 +21,8 @@ pub(crate) enum Protocol {
 }
 
 impl Protocol {
+    pub(crate) const ALL: [Self; 3] = [Self::Tcp, Self::Udp, Self::Sctp];
+
     /// The protocol that a field `protocol` names; TCP if it is not set.
     pub(crate) fn parse(name: Option<&str>) -> Option<Self> {
         match name {
@@ -76,4 +84,13 @@ pub(crate) struct HostPorts {
     pub(crate) load_balancers: BTreeMap<(Protocol, u16), ServiceKey>,
     /// The node ports that a program of the machine uses. All others are translated.
     pub(crate) refused_node_ports: BTreeSet<(Protocol, u16)>,
+    pub(crate) owners: PortOwners,
+}
+
+/// What an agent without a server needs to decide the ports again, besides the Services.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct PortOwners {
+    pub(crate) reports: PortReports,
+    /// The claimed ports that pods have: `Open` if the pod is the Service's own.
+    pub(crate) pods: BTreeMap<Port, PortState>,
 }

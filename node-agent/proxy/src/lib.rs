@@ -5,6 +5,8 @@
 //! watches ─► index ─► compile (one Service) ─► ruleset (all of them) ─► dataplane ─► kernel
 //!            └───────────────── pure ───────────────────────────────┘
 //! ```
+//!
+//! The index also hears what needs no server: reachability, probes of single endpoints, and at a start the checkpoint.
 
 mod inputs;
 mod options;
@@ -13,14 +15,17 @@ mod compile;
 mod flows;
 mod frontend;
 mod index;
+mod ranking;
 mod ruleset;
 mod topology;
 
 mod api_service;
+mod checkpoint;
 mod dataplane;
 mod health;
 mod host_ports;
 mod metrics;
+mod probes;
 mod run;
 
 #[cfg(test)]

@@ -48,7 +48,7 @@ impl ProxyMetrics {
             registry.register("repairs", "Changes by other programs that were undone", own.repairs.clone());
             registry.register(
                 "stale_flows",
-                "UDP flows that were deleted from conntrack",
+                "UDP flows and unanswered connections that were deleted from conntrack",
                 own.stale_flows.clone(),
             );
         });

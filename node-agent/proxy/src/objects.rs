@@ -1,8 +1,10 @@
 //! API objects for tests. This node is `here`, and the other one `there`.
 
 use std::sync::Arc;
+use std::time::Instant;
 
 use litek8s_client::Change;
+use litek8s_reachability::{Peer, PeerState};
 use serde_json::{Value, from_value, json};
 
 use crate::index::{Event, Index};
@@ -19,6 +21,13 @@ pub(crate) fn node(name: &str, number: u8) -> Event {
         "spec": {"podCIDRs": [format!("10.42.{number}.0/24"), format!("fd42:{number}::/64")]},
     });
     Event::Nodes(Change::Applied(Arc::new(from_value(node).unwrap())))
+}
+
+/// A view with these peers, none of them on a LAN of this node.
+pub(crate) fn peers(states: &[(&str, PeerState)]) -> Event {
+    let peer =
+        |(name, state): &(&str, PeerState)| ((*name).to_owned(), Peer::new(*state, Instant::now(), false));
+    Event::Reachability(states.iter().map(peer).collect())
 }
 
 /// Tells the index that there are two nodes and nothing else.

@@ -13,11 +13,11 @@ use std::sync::Arc;
 use ipnet::IpNet;
 use litek8s_nft::{Change, Family, Table, diff};
 
-use crate::flows::UdpFrontends;
+use crate::flows::FlowFilter;
 use crate::frontend::{Address, Compiled, Frontend};
 use crate::inputs::{Protocol, ServiceKey};
 use entry::Entry;
-pub(crate) use layout::TABLE;
+pub(crate) use layout::{REVISION, TABLE};
 
 /// A Service that does not get one of its addresses.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -32,13 +32,15 @@ pub(crate) struct Ruleset {
     services: BTreeMap<ServiceKey, Compiled>,
     /// The frontends at each address, sorted by their claims.
     claims: BTreeMap<Address, Vec<Arc<Frontend>>>,
-    /// The table as it was taken last: this node's pod networks, and how often each entry is needed.
+    /// The table as it was taken last: this node's pod networks, its revision, and how often each entry is needed.
     pod_networks: Vec<IpNet>,
+    taken_revision: u32,
     counts: BTreeMap<Entry, i32>,
     /// What has happened to the counts since.
     pending: BTreeMap<Entry, i32>,
-    /// The UDP addresses that have changed since their flows were last looked at.
-    changed_udp: BTreeSet<Address>,
+    revision: u32,
+    /// The addresses whose flows may have become stale since they were last looked at.
+    unswept: BTreeSet<Address>,
 }
 
 impl Ruleset {
@@ -47,11 +49,18 @@ impl Ruleset {
         (self.services.len(), self.claims.len())
     }
 
+    /// Identifies the objects from which the table is made: the sum of the Services' revisions. It is written with the
+    /// rules, so the next agent can tell whether its checkpoint is as new as they are.
+    pub(crate) fn revision(&self) -> u32 {
+        self.revision
+    }
+
     /// Replaces what a Service amounts to, and returns the conflicts that begin with that.
     pub(crate) fn set(&mut self, key: ServiceKey, new: Compiled) -> Vec<Conflict> {
         let old = self.services.remove(&key).unwrap_or_default();
         let mut conflicts = Vec::new();
         if old != new {
+            self.revision = self.revision.wrapping_sub(old.revision).wrapping_add(new.revision);
             self.count(entry::of_service(&old), -1);
             self.count(entry::of_service(&new), 1);
             let gone = old.frontends.iter().map(|frontend| (frontend.address, None));
@@ -83,8 +92,9 @@ impl Ruleset {
             for (winner, step) in [(before.first(), -1), (after.first(), 1)] {
                 self.count(winner.map(|winner| entry::of_frontend(winner)).unwrap_or_default(), step);
             }
-            if address.protocol == Protocol::Udp {
-                self.changed_udp.insert(address);
+            let is_degraded = before.iter().chain(&after).any(|frontend| frontend.is_degraded);
+            if address.protocol == Protocol::Udp || is_degraded {
+                self.unswept.insert(address);
             }
         }
         let known: BTreeSet<_> = before.iter().skip(1).map(|loser| &loser.claim.service).collect();
@@ -128,6 +138,7 @@ impl Ruleset {
     /// Makes the pending counts the present ones, and returns the entries that went and those that came.
     fn commit(&mut self, pod_networks: &[IpNet]) -> (Vec<Entry>, Vec<Entry>) {
         pod_networks.clone_into(&mut self.pod_networks);
+        self.taken_revision = self.revision;
         let (mut removed, mut added) = (Vec::new(), Vec::new());
         for (entry, step) in std::mem::take(&mut self.pending).into_iter().filter(|(_, step)| *step != 0) {
             match self.counts.get_mut(&entry) {
@@ -148,7 +159,7 @@ impl Ruleset {
     fn skeleton(&self) -> Table {
         let families =
             Family::ALL.into_iter().filter(|family| self.counts.contains_key(&Entry::Family(*family)));
-        layout::skeleton(families, &self.pod_networks)
+        layout::skeleton(families, &self.pod_networks, self.taken_revision)
     }
 
     /// Has the flows of all UDP frontends looked at again: while the table was not ours, any may have gone astray.
@@ -156,26 +167,27 @@ impl Ruleset {
     pub(crate) fn suspect_all_flows(&mut self, repairs: &[Change]) {
         for change in repairs {
             if let Change::DeleteElements(set, _, elements) = change {
-                self.changed_udp.extend(elements.keys().filter_map(|key| layout::udp_frontend(set, key)));
+                self.unswept.extend(elements.keys().filter_map(|key| layout::udp_frontend(set, key)));
             }
         }
-        self.changed_udp.extend(self.claims.keys().filter(|address| address.protocol == Protocol::Udp));
+        self.unswept.extend(self.claims.keys().filter(|address| address.protocol == Protocol::Udp));
     }
 
-    /// What tells stale UDP flows from others, if a UDP frontend has changed since the last call.
-    pub(crate) fn take_udp_frontends(&mut self) -> Option<UdpFrontends> {
-        if self.changed_udp.is_empty() {
+    /// What tells stale flows from others, if any may have become stale since the last call.
+    pub(crate) fn take_flow_filter(&mut self) -> Option<FlowFilter> {
+        if self.unswept.is_empty() {
             return None;
         }
-        let changed = std::mem::take(&mut self.changed_udp);
-        let winners = self.claims.iter().filter(|(address, _)| address.protocol == Protocol::Udp);
+        let changed = std::mem::take(&mut self.unswept);
+        let protocols: BTreeSet<Protocol> = changed.iter().map(|address| address.protocol).collect();
+        let winners = self.claims.iter().filter(|(address, _)| protocols.contains(&address.protocol));
         let winners = winners.filter_map(|(address, claims)| Some((*address, claims.first()?.clone())));
-        Some(UdpFrontends { present: winners.collect(), changed })
+        Some(FlowFilter { present: winners.collect(), changed })
     }
 
-    /// Takes back the result of [`Ruleset::take_udp_frontends`], whose flows could not be deleted.
-    pub(crate) fn return_udp_frontends(&mut self, frontends: UdpFrontends) {
-        self.changed_udp.extend(frontends.changed);
+    /// Takes back the result of [`Ruleset::take_flow_filter`], whose flows could not be deleted.
+    pub(crate) fn return_flow_filter(&mut self, filter: FlowFilter) {
+        self.unswept.extend(filter.changed);
     }
 }
 

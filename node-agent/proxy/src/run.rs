@@ -1,38 +1,34 @@
-//! The proxy's task: feeds the index, and writes each change at once. Changes are merged only if they arrive while the
-//! kernel is busy with an earlier one.
+//! Puts the parts of the proxy together, and runs them.
 
-use std::collections::BTreeSet;
-use std::net::SocketAddr;
-use std::sync::Arc;
-use std::time::Duration;
+mod events;
+mod saved_state;
+mod task;
 
-use futures::FutureExt;
-use futures::future::{BoxFuture, OptionFuture};
-use k8s_openapi::api::core::v1::{Node, Service};
-use k8s_openapi::api::discovery::v1::EndpointSlice;
-use kube::Resource;
-use litek8s_client::{Backoff, Client, EventType, Selector, Subscription};
+use std::collections::BTreeMap;
+use std::net::IpAddr;
+use std::path::Path;
+
+use anyhow::Context;
+use futures::future::BoxFuture;
+use litek8s_client::Client;
+use litek8s_daemon::checkpoint::Checkpoint;
 use litek8s_daemon::metrics::Metrics;
-use litek8s_kernel::{KernelError, Netns, TableWriter, forget_udp_flows_where};
-use tokio::sync::watch;
-use tokio::task::{JoinHandle, spawn_blocking};
-use tokio::time::{Instant, sleep_until};
+use litek8s_kernel::{Netns, TableWriter};
+use litek8s_reachability::Reachability;
+use tokio::sync::{mpsc, oneshot, watch};
+use tokio::task::spawn_blocking;
 use tokio_util::sync::CancellationToken;
 
-use crate::dataplane::{Dataplane, Outcome};
-use crate::flows::UdpFrontends;
-use crate::health::HealthChecks;
-use crate::index::{Event, Input};
-use crate::inputs::HostPorts;
+use crate::checkpoint::{self, Saved};
+use crate::dataplane::Dataplane;
 use crate::metrics::ProxyMetrics;
-use crate::ruleset::{Conflict, TABLE};
+use crate::probes::Probes;
+use crate::ruleset::TABLE;
 use crate::topology::Topology;
 use crate::{ProxyOptions, api_service, host_ports};
-
-/// The delays after the kernel has refused something.
-const BACKOFF: Backoff = Backoff::new(Duration::from_millis(100), Duration::from_secs(10));
-/// When the proxy says which lists it is still waiting for.
-const STARTUP_WARNING: Duration = Duration::from_secs(10);
+use events::NodeWatches;
+use saved_state::SavedState;
+use task::Task;
 
 /// What the proxy is built from.
 #[derive(Debug)]
@@ -51,12 +47,43 @@ pub struct Config {
 #[derive(Debug)]
 pub struct Proxy {
     config: Config,
+    node: NodeWatches,
+    checkpoint: Option<Checkpoint>,
+    synced: CancellationToken,
 }
 
 impl Proxy {
     /// A proxy that does nothing until it is run.
     pub fn new(config: Config) -> Self {
-        Self { config }
+        Self { config, node: NodeWatches::default(), checkpoint: None, synced: CancellationToken::new() }
+    }
+
+    /// Uses endpoints on unreachable nodes only if no other is left.
+    #[must_use]
+    pub fn reachability(mut self, reachability: watch::Receiver<Reachability>) -> Self {
+        self.node.reachability = reachability;
+        self
+    }
+
+    /// Saves the Services in `state_dir`, and serves them from there while no server answers after a start. Saved
+    /// endpoints of this node are compared with its present `addresses` and `pods`: the UID of the pod that is attached
+    /// with each address, or an empty one.
+    #[must_use]
+    pub fn checkpoint(
+        mut self,
+        state_dir: &Path,
+        addresses: watch::Receiver<Vec<IpAddr>>,
+        pods: watch::Receiver<Option<BTreeMap<IpAddr, String>>>,
+    ) -> Self {
+        self.checkpoint = Some(checkpoint::file(state_dir));
+        (self.node.own_addresses, self.node.own_pods) = (addresses, pods);
+        self
+    }
+
+    /// Cancelled once the kernel has rules for Services, or at once if the proxy is switched off. After a boot that takes
+    /// a server or a checkpoint.
+    pub fn synced(&self) -> CancellationToken {
+        self.synced.child_token()
     }
 
     /// Keeps the rules of all Services until `shutdown`, and leaves them in place. A proxy that is switched off removes
@@ -65,7 +92,25 @@ impl Proxy {
     /// # Errors
     /// When the kernel's sockets cannot be opened. What it refuses later is logged and tried again.
     pub fn run(self, shutdown: CancellationToken) -> BoxFuture<'static, anyhow::Result<()>> {
-        Box::pin(async move { shutdown.run_until_cancelled(serve(self.config)).await.unwrap_or(Ok(())) })
+        Box::pin(async move {
+            let (checkpoint, (to_save, saved)) = (self.checkpoint.clone(), watch::channel(Saved::default()));
+            let save = async {
+                if let Some(checkpoint) = checkpoint {
+                    checkpoint.run(saved, Saved::source_ranges, &shutdown).await;
+                }
+            };
+            let (served, ()) =
+                tokio::join!(shutdown.run_until_cancelled(Box::pin(serve(self, to_save))), save);
+            served.unwrap_or(Ok(()))
+        })
+    }
+
+    /// Removes the saved Services. A missing file is no error.
+    ///
+    /// # Errors
+    /// When the file cannot be removed.
+    pub fn remove_checkpoint(state_dir: &Path) -> anyhow::Result<()> {
+        checkpoint::file(state_dir).remove().context("failed to remove the saved Services")
     }
 
     /// Removes the proxy's table. A missing one is no error.
@@ -78,9 +123,14 @@ impl Proxy {
     }
 }
 
-async fn serve(config: Config) -> anyhow::Result<()> {
-    let Config { options, client, metrics, mesh } = config;
+async fn serve(proxy: Proxy, to_save: watch::Sender<Saved>) -> anyhow::Result<()> {
+    let Proxy { config: Config { options, client, metrics, mesh }, node, checkpoint, synced } = proxy;
     if !options.service_proxy {
+        synced.cancel();
+        // It would be outdated when the proxy is switched on again.
+        if let Some(Err(error)) = checkpoint.as_ref().map(Checkpoint::remove) {
+            tracing::warn!(%error, "failed to remove the saved Services, continuing");
+        }
         if let Err(error) = Proxy::cleanup().await {
             tracing::warn!(%error, "failed to remove the rules of Services; they stay in force");
         }
@@ -89,170 +139,19 @@ async fn serve(config: Config) -> anyhow::Result<()> {
     }
     let ((wanted_tx, wanted), (applied, applied_rx)) = (watch::channel(None), watch::channel(None));
     let (api_servers_tx, api_servers) = watch::channel(Vec::new());
-    let inputs = Inputs::new(&client, wanted, api_servers);
-    let ports = host_ports::run(client.clone(), !options.disable_loadbalancer_ports, wanted_tx, applied_rx);
+    let ((probed_tx, probed), (claims_tx, claims)) = (mpsc::unbounded_channel(), oneshot::channel());
+    let events = events::merge(&client, node, wanted, api_servers, probed);
+    let ports =
+        host_ports::run(client.clone(), !options.disable_loadbalancer_ports, claims, wanted_tx, applied_rx);
     let api = api_service::run(client.clone(), api_servers_tx);
 
-    let (netns, metrics) = (Arc::new(Netns::current()?), ProxyMetrics::new(&metrics));
-    let topology = Topology::new(client.node_name(), mesh);
+    let (topology, metrics) = (Topology::new(client.node_name(), mesh), ProxyMetrics::new(&metrics));
     let dataplane = Dataplane::open(Netns::current()?, topology, metrics.clone())?;
-    let health_checks = HealthChecks::default();
-    let task =
-        Task { client, netns, metrics, health_checks, applied, backoff: BACKOFF, retry: None, sweep: None };
+    let saved =
+        SavedState { checkpoint, to_save, claims: Some(claims_tx), diagnostics: client.diagnostics().slot() };
+    let task = Task::new(client, metrics, Probes::new(probed_tx), saved, synced, applied)?;
     tokio::select! {
-        ended = task.run(inputs, Box::new(dataplane)) => ended,
+        ended = task.run(events, Box::new(dataplane)) => ended,
         _ = futures::future::join(ports, api) => anyhow::bail!("the API client has stopped"),
-    }
-}
-
-fn report_missing(missing: &BTreeSet<Input>) {
-    let hint = missing
-        .contains(&Input::EndpointSlices)
-        .then_some("a server of an earlier release does not let nodes read EndpointSlices");
-    tracing::warn!(?missing, hint, "the rules of Services stay as they are until everything is listed");
-}
-
-/// Everything that the index is told.
-struct Inputs {
-    services: Subscription<Service>,
-    slices: Subscription<EndpointSlice>,
-    nodes: Subscription<Node>,
-    host_ports: watch::Receiver<Option<Arc<HostPorts>>>,
-    api_servers: watch::Receiver<Vec<SocketAddr>>,
-}
-
-impl Inputs {
-    fn new(
-        client: &Client,
-        mut host_ports: watch::Receiver<Option<Arc<HostPorts>>>,
-        mut api_servers: watch::Receiver<Vec<SocketAddr>>,
-    ) -> Self {
-        host_ports.mark_changed();
-        api_servers.mark_changed();
-        let (services, slices) = (client.watch(Selector::all()), client.watch(Selector::all()));
-        Self { services, slices, nodes: client.watch(Selector::all()), host_ports, api_servers }
-    }
-
-    /// Cancel-safe.
-    async fn next(&mut self) -> Event {
-        loop {
-            return tokio::select! {
-                change = self.services.next() => Event::Services(change),
-                change = self.slices.next() => Event::Slices(change),
-                change = self.nodes.next() => Event::Nodes(change),
-                Ok(()) = self.api_servers.changed() => Event::ApiServers(self.api_servers.borrow_and_update().clone()),
-                Ok(()) = self.host_ports.changed() => match self.host_ports.borrow_and_update().clone() {
-                    Some(ports) => Event::HostPorts(ports),
-                    None => continue,
-                },
-            };
-        }
-    }
-}
-
-/// The deletion of stale UDP flows. It reads the whole conntrack table, so the next transaction does not wait for it.
-type Sweep = JoinHandle<(UdpFrontends, Result<usize, KernelError>)>;
-
-struct Task {
-    client: Client,
-    netns: Arc<Netns>,
-    metrics: ProxyMetrics,
-    health_checks: HealthChecks,
-    /// The ports of the node that are in the kernel.
-    applied: watch::Sender<Option<Arc<HostPorts>>>,
-    backoff: Backoff,
-    /// Until when nothing is tried that has just failed.
-    retry: Option<Instant>,
-    sweep: Option<Sweep>,
-}
-
-impl Task {
-    async fn run(mut self, mut inputs: Inputs, mut dataplane: Box<Dataplane>) -> anyhow::Result<()> {
-        let mut warning = Some(Instant::now() + STARTUP_WARNING);
-        loop {
-            tokio::select! {
-                event = inputs.next() => dataplane.index.apply(event),
-                () = dataplane.touched() => {}
-                Some(()) = OptionFuture::from(self.retry.map(sleep_until)) => self.retry = None,
-                Some(swept) = OptionFuture::from(self.sweep.as_mut()) => self.swept(swept?, &mut dataplane),
-                Some(()) = OptionFuture::from(warning.map(sleep_until)) => {
-                    warning = None;
-                    report_missing(dataplane.index.missing());
-                }
-            }
-            while let Some(event) = inputs.next().now_or_never() {
-                dataplane.index.apply(event);
-            }
-            if !dataplane.index.missing().is_empty() {
-                continue;
-            }
-            warning = None;
-            if !dataplane.is_in_sync() && (self.retry.is_none() || dataplane.index.is_dirty()) {
-                let outcome;
-                (outcome, dataplane) = spawn_blocking(move || (dataplane.reconcile(), dataplane)).await?;
-                self.report(outcome, &dataplane);
-            }
-            if dataplane.is_in_sync() {
-                let ports = Some(dataplane.index.node().host_ports.clone());
-                self.applied.send_if_modified(|applied| std::mem::replace(applied, ports) != *applied);
-                self.start_sweep(&mut dataplane);
-            }
-        }
-    }
-
-    fn report(&mut self, outcome: Outcome, dataplane: &Dataplane) {
-        self.health_checks.set_in_sync(outcome.written.is_ok());
-        for (service, check) in outcome.health_checks {
-            self.health_checks.set(service, check);
-        }
-        for Conflict { address, loser, winner } in outcome.conflicts {
-            tracing::warn!(service = %loser, %address, holder = %winner, "failed to serve address: it is taken by another Service, skipping it");
-            if let Some(service) = dataplane.index.service(&loser) {
-                let message = format!("{address} leads to the Service {winner}; use another address or port");
-                self.client.recorder().record(
-                    service.object_ref(&()),
-                    EventType::Warning,
-                    "AddressTaken",
-                    message,
-                );
-            }
-        }
-        match outcome.written {
-            Ok(()) => self.backoff.reset(),
-            Err(error) => {
-                tracing::warn!(%error, "failed to write the rules of Services, retrying");
-                self.retry = Some(Instant::now() + self.backoff.next_delay());
-            }
-        }
-    }
-
-    /// Comes after the transaction: before it, a flow's next packet would get the old translation again.
-    fn start_sweep(&mut self, dataplane: &mut Dataplane) {
-        if self.sweep.is_none()
-            && self.retry.is_none()
-            && let Some(frontends) = dataplane.ruleset.take_udp_frontends()
-        {
-            let netns = self.netns.clone();
-            self.sweep = Some(spawn_blocking(move || {
-                let deleted = forget_udp_flows_where(&netns, |flow| frontends.is_stale(flow));
-                (frontends, deleted)
-            }));
-        }
-    }
-
-    fn swept(
-        &mut self,
-        (frontends, deleted): (UdpFrontends, Result<usize, KernelError>),
-        dataplane: &mut Dataplane,
-    ) {
-        self.sweep = None;
-        match deleted {
-            Ok(count) => drop(self.metrics.stale_flows.inc_by(count.try_into().unwrap_or(u64::MAX))),
-            Err(error) => {
-                tracing::warn!(%error, "failed to delete stale UDP flows, retrying");
-                dataplane.ruleset.return_udp_frontends(frontends);
-                self.retry = Some(Instant::now() + self.backoff.next_delay());
-            }
-        }
     }
 }

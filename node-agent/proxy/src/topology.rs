@@ -1,11 +1,13 @@
 //! Where this node is, and where an endpoint is as seen from it.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::net::IpAddr;
+use std::sync::Arc;
 
 use ipnet::IpNet;
 use k8s_openapi::api::core::v1::Node;
 use litek8s_plan::mesh::pod_side;
+use serde::{Deserialize, Serialize};
 
 const ZONE: &str = "topology.kubernetes.io/zone";
 
@@ -20,16 +22,48 @@ pub(crate) enum Place {
     Elsewhere,
 }
 
+/// What the proxy reads of a Node.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct NodeInfo {
+    pod_networks: Vec<IpNet>,
+    /// Its first `InternalIP` of each family, which its pods with `hostNetwork` have too.
+    addresses: Vec<IpAddr>,
+    zone: Option<String>,
+}
+
+/// By name.
+pub(crate) type Nodes = Arc<BTreeMap<String, NodeInfo>>;
+
+impl NodeInfo {
+    fn of(node: &Node) -> Self {
+        let networks = node.spec.iter().flat_map(|spec| spec.pod_cidrs.iter().flatten());
+        let addresses = node.status.iter().flat_map(|status| status.addresses.iter().flatten());
+        let internal = addresses.filter(|one| one.type_ == "InternalIP");
+        let mut addresses: Vec<IpAddr> = internal.filter_map(|one| one.address.parse().ok()).collect();
+        addresses.sort_by_key(IpAddr::is_ipv6);
+        addresses.dedup_by_key(|address| address.is_ipv6());
+        Self {
+            pod_networks: networks
+                .filter_map(|text| text.parse().ok())
+                .map(|net| IpNet::trunc(&net))
+                .collect(),
+            addresses,
+            zone: node.metadata.labels.as_ref().and_then(|labels| labels.get(ZONE)).cloned(),
+        }
+    }
+}
+
 /// What the Nodes say about places.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct Topology {
     pub(crate) node: String,
-    pub(crate) zone: Option<String>,
     /// Whether this node reaches the pods of others by the mesh.
-    mesh: bool,
-    pod_networks: BTreeMap<String, Vec<IpNet>>,
-    /// The values of `pod_networks`, for lookups by address.
-    sorted: BTreeSet<IpNet>,
+    pub(crate) mesh: bool,
+    nodes: Nodes,
+    by_pod_network: BTreeMap<IpNet, String>,
+    /// `None` for an address that nodes in several sites have.
+    by_address: BTreeMap<IpAddr, Option<String>>,
 }
 
 impl Topology {
@@ -39,47 +73,67 @@ impl Topology {
 
     /// The same node among exactly these Nodes.
     pub(crate) fn among<'a>(&self, nodes: impl IntoIterator<Item = &'a Node>) -> Self {
+        self.with(Arc::new(
+            nodes.into_iter().map(|node| (name(node).to_owned(), NodeInfo::of(node))).collect(),
+        ))
+    }
+
+    pub(crate) fn with(&self, nodes: Nodes) -> Self {
         let mut topology = Self::new(&self.node, self.mesh);
-        for node in nodes {
-            topology.note(name(node), Some(node));
+        for (name, node) in nodes.iter() {
+            topology.by_pod_network.extend(node.pod_networks.iter().map(|network| (*network, name.clone())));
+            for address in &node.addresses {
+                let entry = topology.by_address.entry(*address);
+                entry.and_modify(|owner| *owner = None).or_insert_with(|| Some(name.clone()));
+            }
         }
-        topology.sort();
-        topology
+        Self { nodes, ..topology }
+    }
+
+    pub(crate) fn nodes(&self) -> &Nodes {
+        &self.nodes
     }
 
     /// Takes in a change of a Node, and returns whether it matters.
     pub(crate) fn update(&mut self, node: &Node, exists: bool) -> bool {
-        let changed = self.note(name(node), exists.then_some(node));
-        if changed {
-            self.sort();
+        let info = exists.then(|| NodeInfo::of(node));
+        if self.nodes.get(name(node)) == info.as_ref() {
+            return false;
         }
-        changed
-    }
-
-    fn note(&mut self, name: &str, node: Option<&Node>) -> bool {
-        let listed = node.and_then(|node| node.spec.as_ref()?.pod_cidrs.as_ref()).into_iter().flatten();
-        let networks: Vec<IpNet> =
-            listed.filter_map(|text| text.parse().ok()).map(|net| IpNet::trunc(&net)).collect();
-        let before = if networks.is_empty() {
-            self.pod_networks.remove(name)
-        } else {
-            self.pod_networks.insert(name.to_owned(), networks.clone())
+        let mut nodes = std::mem::take(&mut self.nodes);
+        match info {
+            Some(info) => Arc::make_mut(&mut nodes).insert(name(node).to_owned(), info),
+            None => Arc::make_mut(&mut nodes).remove(name(node)),
         };
-        let mut changed = before.unwrap_or_default() != networks;
-        if name == self.node {
-            let zone = node.and_then(|node| node.metadata.labels.as_ref()?.get(ZONE)).cloned();
-            changed |= std::mem::replace(&mut self.zone, zone) != self.zone;
-        }
-        changed
-    }
-
-    fn sort(&mut self) {
-        self.sorted = self.pod_networks.values().flatten().copied().collect();
+        *self = self.with(nodes);
+        true
     }
 
     /// This node's pod networks.
     pub(crate) fn own_networks(&self) -> &[IpNet] {
-        self.pod_networks.get(&self.node).map_or(&[], Vec::as_slice)
+        self.nodes.get(&self.node).map_or(&[], |node| node.pod_networks.as_slice())
+    }
+
+    pub(crate) fn zone(&self, node: &str) -> Option<&str> {
+        self.nodes.get(node)?.zone.as_deref()
+    }
+
+    /// Whether `node` is in this node's zone, and the only one with its `address`.
+    pub(crate) fn shares_zone(&self, node: &str, address: IpAddr) -> bool {
+        self.zone(node).is_some_and(|zone| self.zone(&self.node) == Some(zone))
+            && self.node_of(address, None) == Some(node)
+    }
+
+    /// The node of an endpoint with this address and `nodeName`.
+    pub(crate) fn node_of<'a>(&'a self, address: IpAddr, node: Option<&'a str>) -> Option<&'a str> {
+        node.or_else(|| self.pod_network(address).map(|(_, node)| node))
+            .or_else(|| self.by_address.get(&address)?.as_deref())
+    }
+
+    /// Where the mesh reaches `node`, if `address` is that node's own.
+    pub(crate) fn mesh_address(&self, node: &str, address: IpAddr) -> Option<IpAddr> {
+        let node = self.nodes.get(node).filter(|node| self.mesh && node.addresses.contains(&address))?;
+        node.pod_networks.iter().copied().map(pod_side).find(|own| own.is_ipv4() == address.is_ipv4())
     }
 
     /// The place of an endpoint with this address and `nodeName`.
@@ -95,11 +149,12 @@ impl Topology {
 
     /// Whether an endpoint with this address and `nodeName` is that node itself, and not one of its pods.
     pub(crate) fn is_node(&self, address: IpAddr, node: Option<&str>) -> bool {
-        node.is_some() && self.pod_network(address).is_none_or(|network| pod_side(network) == address)
+        node.is_some() && self.pod_network(address).is_none_or(|(network, _)| pod_side(network) == address)
     }
 
-    fn pod_network(&self, address: IpAddr) -> Option<IpNet> {
-        self.sorted.range(..=IpNet::from(address)).next_back().copied().filter(|net| net.contains(&address))
+    fn pod_network(&self, address: IpAddr) -> Option<(IpNet, &str)> {
+        let (network, node) = self.by_pod_network.range(..=IpNet::from(address)).next_back()?;
+        network.contains(&address).then_some((*network, node.as_str()))
     }
 }
 

@@ -47,7 +47,7 @@ fn endpoints(lookup: Lookup<'_>, address: IpAddr, with_hostname: bool) -> BTreeS
         let found = slice.endpoints.iter().filter(|endpoint| {
             endpoint.address == address
                 && endpoint.hostname.is_some() == with_hostname
-                && service.publishes(endpoint)
+                && lookup.view.publishes(service, endpoint)
         });
         names.extend(
             found.filter_map(|endpoint| lookup.service_name(Some(&endpoint.label()), &slice.service)),

@@ -50,11 +50,19 @@ impl<'a> InService<'a> {
     fn endpoints(self) -> impl Iterator<Item = (&'a Slice, &'a Endpoint)> {
         let slices = self.lookup.view.slices.index.find(Term::Parent(self.key.into()));
         let all = slices.flat_map(|(_, slice)| slice.endpoints.iter().map(move |endpoint| (slice, endpoint)));
-        all.filter(move |(_, endpoint)| self.service.publishes(endpoint))
+        all.filter(move |(_, endpoint)| self.lookup.view.publishes(self.service, endpoint))
     }
 
-    fn addresses_of(self, selects: impl Fn(&Endpoint) -> bool) -> Option<Found> {
-        let selected = self.endpoints().filter(|(_, endpoint)| selects(endpoint));
+    /// The endpoints among which a client chooses: those that are known not to answer only if no other is left. With
+    /// `publishNotReadyAddresses` the name lists the members of a group, which a partition must not change.
+    fn preferred(self) -> impl Iterator<Item = (&'a Slice, &'a Endpoint)> {
+        let answers = move |endpoint: &Endpoint| !self.lookup.view.is_last_resort(endpoint);
+        let takes_all =
+            self.service.publishes_unready || !self.endpoints().any(|(_, endpoint)| answers(endpoint));
+        self.endpoints().filter(move |(_, endpoint)| takes_all || answers(endpoint))
+    }
+
+    fn addresses_of(self, selected: impl Iterator<Item = (&'a Slice, &'a Endpoint)>) -> Option<Found> {
         let addresses: BTreeSet<IpAddr> = selected.map(|(_, endpoint)| endpoint.address).collect();
         (!addresses.is_empty()).then(|| self.lookup.addresses(addresses))
     }
@@ -68,16 +76,16 @@ impl<'a> InService<'a> {
             }
             Target::Headless if self.lookup.type_ == RecordType::SRV => self.srv(|_| true),
             Target::ClusterIps { addresses, .. } => Some(self.lookup.addresses(addresses.iter().copied())),
-            Target::Headless => self.addresses_of(|_| true),
+            Target::Headless => self.addresses_of(self.preferred()),
         }
     }
 
     fn endpoint(self, label: &str) -> Option<Found> {
         let address = name::undashed(label);
-        self.addresses_of(|endpoint| match &endpoint.hostname {
+        self.addresses_of(self.endpoints().filter(|(_, endpoint)| match &endpoint.hostname {
             Some(hostname) => **hostname == *label,
             None => Some(endpoint.address) == address,
-        })
+        }))
     }
 
     /// `labels` is `PORT._PROTOCOL`, or `PROTOCOL`, which has no records but names below it.
@@ -109,7 +117,7 @@ impl<'a> InService<'a> {
                 addresses.iter().for_each(|address| add(None, *address, ports))
             }
             Target::Headless | Target::ExternalName(_) => {
-                self.endpoints().for_each(|(slice, endpoint)| {
+                self.preferred().for_each(|(slice, endpoint)| {
                     add(Some(endpoint.label()), endpoint.address, &slice.ports)
                 });
             }

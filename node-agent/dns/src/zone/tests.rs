@@ -1,7 +1,13 @@
 //! The specification as a table.
 
+use std::time::Instant;
+
+use litek8s_podspec::failover::ANNOTATION_CUT_OFF_ENDPOINTS;
+use litek8s_reachability::{Peer, PeerState};
+use serde_json::json;
+
 use super::*;
-use crate::fixtures::{name, view};
+use crate::fixtures::{listed, name, view};
 
 /// A name (`~` is `svc.cluster.local`), a type, and the outcome.
 const CASES: &str = "
@@ -38,10 +44,43 @@ nas.example MX forward nas.example.
 
 #[test]
 fn every_kind_of_name_has_its_records() {
-    let (zone, view) = (Zone::new("cluster.local").unwrap(), view());
-    for case in CASES.trim().replace('~', "svc.cluster.local").lines() {
+    check(&view(), CASES);
+}
+
+#[test]
+fn a_headless_name_leaves_out_what_does_not_answer() {
+    let slice = |service| {
+        let metadata = json!({"name": service, "namespace": "ns", "labels": {"kubernetes.io/service-name": service},
+            "annotations": {ANNOTATION_CUT_OFF_ENDPOINTS: "10.42.2.2"}});
+        json!({"metadata": metadata, "addressType": "IPv4", "endpoints": [
+            {"addresses": ["10.42.1.2"], "hostname": "db-0", "nodeName": "here", "targetRef": {"uid": "0"}},
+            {"addresses": ["10.42.2.2"], "hostname": "db-1", "nodeName": "there", "conditions": {"ready": false}},
+        ]})
+    };
+    let there = |state| [("there".to_owned(), Peer::new(state, Instant::now(), false))].into_iter().collect();
+    let mut view = view();
+    view.slices.apply(&listed(json!([slice("db"), slice("early")])));
+    view.observations.node = "here".to_owned();
+    check(&view, "db.ns.~ A 10.42.1.2");
+    view.observations.reachability = there(PeerState::Reachable);
+    check(&view, "db.ns.~ A 10.42.1.2 10.42.2.2");
+    view.observations.reachability = there(PeerState::Absent);
+    check(&view, "db.ns.~ A 10.42.1.2\ndb.ns.~ SRV 0 100 0 db-0.db.ns.~. 10.42.1.2");
+    check(&view, "db-1.db.ns.~ A 10.42.2.2\nearly.ns.~ A 10.42.1.2 10.42.2.2");
+
+    view.slices.origin = Origin::Checkpoint;
+    view.observations.own_pods = Some([([10, 42, 1, 2].into(), "other".to_owned())].into());
+    check(&view, "db.ns.~ A 10.42.2.2\ndb-0.db.ns.~ A NXDOMAIN");
+    view.observations.own_pods = Some([].into());
+    view.observations.reachability = there(PeerState::Reachable);
+    check(&view, "db.ns.~ A 10.42.2.2\ndb-0.db.ns.~ A 10.42.1.2");
+}
+
+fn check(view: &View, cases: &str) {
+    let zone = Zone::new("cluster.local").unwrap();
+    for case in cases.trim().replace('~', "svc.cluster.local").lines() {
         let words: Vec<&str> = case.splitn(3, ' ').collect();
-        let outcome = match zone.resolve(&view, &Query::query(name(words[0]), words[1].parse().unwrap())) {
+        let outcome = match zone.resolve(view, &Query::query(name(words[0]), words[1].parse().unwrap())) {
             Resolution::Forward { name, .. } => format!("forward {name}"),
             Resolution::Denied(..) => "NXDOMAIN".to_owned(),
             Resolution::Answered(answer) if answer.code == ResponseCode::ServFail => "SERVFAIL".to_owned(),

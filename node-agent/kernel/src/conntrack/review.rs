@@ -14,8 +14,9 @@ use crate::{KernelError, Netns};
 const STATUS: u16 = 3;
 const MARK: u16 = 8;
 const MARK_MASK: u16 = 21;
-/// `IPS_EXPECTED`
+/// `IPS_EXPECTED`, `IPS_SEEN_REPLY`
 const EXPECTED: u32 = 1;
+const SEEN_REPLY: u32 = 2;
 
 /// A tracked connection between its real ends: before source NAT, and after destination NAT.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -29,6 +30,12 @@ pub struct Connection {
     pub server: SocketAddr,
     /// Whether the client is an address of this node.
     pub from_node: bool,
+    /// Where the client sends to: the server before destination NAT.
+    pub destination: SocketAddr,
+    /// Whether that is an address of this node.
+    pub to_node: bool,
+    /// Whether the server has sent a packet.
+    pub answered: bool,
     /// Whether a conntrack helper expected it as part of another connection.
     pub related: bool,
     /// `ct mark`
@@ -128,15 +135,21 @@ pub fn review_connections(
 
 fn read(connection: Attributes<'_>, is_local: impl Fn(IpAddr) -> bool) -> Option<Connection> {
     let tuple = read_tuple(connection)?;
-    // `CTA_TUPLE_PROTO` is 2; in it `CTA_PROTO_NUM` is 1 and `CTA_PROTO_SRC_PORT` 2.
+    // `CTA_TUPLE_PROTO` is 2; in it `CTA_PROTO_NUM` is 1, `CTA_PROTO_SRC_PORT` 2 and `CTA_PROTO_DST_PORT` 3.
     let reply = connection.nest(REPLY)?.nest(2)?;
-    let port = reply.get(2).and_then(|port| port.try_into().ok()).map_or(0, u16::from_be_bytes);
+    let port =
+        |bytes: Option<&[u8]>| bytes.and_then(|port| port.try_into().ok()).map_or(0, u16::from_be_bytes);
+    let (original, status) =
+        (connection.nest(ORIGINAL)?.nest(2)?, connection.be32(STATUS).unwrap_or_default());
     Some(Connection {
         protocol: *reply.get(1)?.first()?,
         client: tuple.original_source,
-        server: SocketAddr::new(tuple.reply_source, port),
+        server: SocketAddr::new(tuple.reply_source, port(reply.get(2))),
         from_node: is_local(tuple.original_source),
-        related: connection.be32(STATUS).is_some_and(|status| status & EXPECTED != 0),
+        destination: SocketAddr::new(tuple.original_destination, port(original.get(3))),
+        to_node: is_local(tuple.original_destination),
+        answered: status & SEEN_REPLY != 0,
+        related: status & EXPECTED != 0,
         mark: connection.be32(MARK).unwrap_or_default(),
     })
 }

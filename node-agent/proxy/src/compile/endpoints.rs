@@ -1,37 +1,25 @@
 //! Merges the EndpointSlices of a Service's port, and chooses the endpoints for each traffic policy.
 
+use std::collections::BTreeSet;
 use std::net::{IpAddr, SocketAddr};
 
-use k8s_openapi::api::discovery::v1::{self, EndpointHints, EndpointSlice};
+use k8s_openapi::api::discovery::v1::{EndpointHints, EndpointSlice};
+use kube::ResourceExt;
 use litek8s_nft::Family;
+use litek8s_podspec::failover::ANNOTATION_CUT_OFF_ENDPOINTS;
 
-use super::{is_unicast, port_number};
+use super::endpoint::{Endpoint, Probing, State};
+use super::{NodeFacts, is_unicast, port_number};
+use crate::frontend::Compiled;
 use crate::inputs::Protocol;
-use crate::topology::{Place, Topology};
-
-/// Whether an endpoint takes connections; the best comes first.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-enum State {
-    Ready,
-    /// It still serves, and is used while none is ready.
-    Terminating,
-    Down,
-}
-
-#[derive(Debug)]
-struct Endpoint<'a> {
-    address: SocketAddr,
-    state: State,
-    place: Place,
-    is_node: bool,
-    hints: Option<&'a EndpointHints>,
-}
+use crate::ranking::{Rank, Suspects};
+use crate::topology::Place;
 
 /// The endpoints of one port of a Service in one family, sorted and without duplicates.
 #[derive(Debug)]
 pub(super) struct Endpoints<'a> {
     all: Vec<Endpoint<'a>>,
-    topology: &'a Topology,
+    facts: &'a NodeFacts,
 }
 
 impl<'a> Endpoints<'a> {
@@ -42,7 +30,7 @@ impl<'a> Endpoints<'a> {
         slices: &[&'a EndpointSlice],
         (name, protocol): (&str, Protocol),
         family: Family,
-        topology: &'a Topology,
+        facts: &'a NodeFacts,
     ) -> Self {
         let mut all = Vec::new();
         for slice in slices.iter().filter(|slice| slice.address_type != "FQDN") {
@@ -51,42 +39,56 @@ impl<'a> Endpoints<'a> {
                     && Protocol::parse(port.protocol.as_deref()) == Some(protocol)
             });
             let Some(port) = port.and_then(|port| port_number(port.port?)) else { continue };
+            let cut_off = slice.annotations().get(ANNOTATION_CUT_OFF_ENDPOINTS).map_or("", String::as_str);
+            let cut_off: BTreeSet<IpAddr> = cut_off.split(',').filter_map(|text| text.parse().ok()).collect();
             for endpoint in slice.endpoints.iter().flatten() {
                 // Further addresses have no defined meaning.
                 let ip = endpoint.addresses.first().and_then(|text| text.parse::<IpAddr>().ok());
                 let Some(ip) = ip.filter(|ip| Family::of(*ip) == family && is_unicast(*ip)) else { continue };
-                let node = endpoint.node_name.as_deref();
-                all.push(Endpoint {
-                    address: SocketAddr::new(ip, port),
-                    state: state(endpoint),
-                    place: topology.place(ip, node),
-                    is_node: topology.is_node(ip, node),
-                    hints: endpoint.hints.as_ref(),
-                });
+                all.push(Endpoint::of(endpoint, SocketAddr::new(ip, port), cut_off.contains(&ip), facts));
             }
         }
-        Self::sorted(all, topology)
+        Self::sorted(all, facts)
     }
 
     /// These addresses as ready endpoints.
-    pub(super) fn given(addresses: impl Iterator<Item = SocketAddr>, topology: &'a Topology) -> Self {
-        let endpoint = |address: SocketAddr| {
-            let place = topology.place(address.ip(), None);
-            Endpoint { address, state: State::Ready, place, is_node: false, hints: None }
-        };
-        Self::sorted(addresses.map(endpoint).collect(), topology)
+    pub(super) fn given(addresses: impl Iterator<Item = SocketAddr>, facts: &'a NodeFacts) -> Self {
+        Self::sorted(addresses.map(|address| Endpoint::ready(address, None, facts)).collect(), facts)
     }
 
-    fn sorted(mut all: Vec<Endpoint<'a>>, topology: &'a Topology) -> Self {
-        all.sort_by_key(|endpoint| (endpoint.address, endpoint.state, endpoint.place));
+    fn sorted(mut all: Vec<Endpoint<'a>>, facts: &'a NodeFacts) -> Self {
+        all.sort_by_key(|endpoint| (endpoint.address, endpoint.preference(), endpoint.place));
         all.dedup_by_key(|endpoint| endpoint.address);
-        Self { all, topology }
+        Self { all, facts }
     }
 
-    /// The endpoints of the traffic policy `Cluster`: the ready ones that are closest by their hints (KEP-4444,
-    /// KEP-3015), else the terminating ones.
+    /// Lowers the rank of the `earlier` suspects, and lists the present ones in `compiled`. An endpoint becomes one
+    /// while its node or pod is away. The only endpoint of a port is used anyway, and so is not probed.
+    pub(super) fn rank_suspects(&mut self, protocol: Protocol, earlier: &Suspects, compiled: &mut Compiled) {
+        let (has_choice, observations) = (self.up().nth(1).is_some(), &self.facts.observations);
+        for endpoint in
+            self.all.iter_mut().filter(|one| one.state != State::Down && one.probing != Probing::Never)
+        {
+            let target = (protocol, endpoint.address);
+            let rank = match earlier.get(&target) {
+                _ if endpoint.rank.is_last_resort() => Rank::Unproven,
+                Some(rank) if has_choice => *rank,
+                None if has_choice && observations.suspects_all => {
+                    observations.initial_rank(endpoint.address.ip())
+                }
+                Some(_) | None => continue,
+            };
+            endpoint.rank = endpoint.rank.max(rank);
+            compiled.suspects.insert(target, rank);
+            compiled.probes.extend((endpoint.probing == Probing::Now).then_some(target));
+        }
+    }
+
+    /// The endpoints of the traffic policy `Cluster`: of the preferred ones, those that are closest by their hints
+    /// (KEP-4444, KEP-3015).
     pub(super) fn cluster(&self) -> Vec<(SocketAddr, Place)> {
-        let Topology { node, zone, .. } = self.topology;
+        let node = &self.facts.topology.node;
+        let zone = self.facts.topology.zone(node);
         let for_node = self.hinted(|hints| {
             let nodes = hints.for_nodes.as_ref().filter(|nodes| !nodes.is_empty())?;
             Some(nodes.iter().any(|hint| hint.name == *node))
@@ -94,7 +96,7 @@ impl<'a> Endpoints<'a> {
         let for_zone = || {
             self.hinted(|hints| {
                 let zones = hints.for_zones.as_ref().filter(|zones| !zones.is_empty())?;
-                Some(zones.iter().any(|hint| Some(&hint.name) == zone.as_ref()))
+                Some(zones.iter().any(|hint| Some(hint.name.as_str()) == zone))
             })
         };
         for_node.or_else(for_zone).unwrap_or_else(|| self.best(|_| true))
@@ -107,49 +109,57 @@ impl<'a> Endpoints<'a> {
 
     /// The endpoints that answer, ready or not.
     pub(super) fn serving(&self) -> impl Iterator<Item = SocketAddr> {
-        self.all.iter().filter(|endpoint| endpoint.state != State::Down).map(|endpoint| endpoint.address)
+        self.up().filter(|one| !one.rank.is_last_resort()).map(|one| one.address)
+    }
+
+    /// Whether an endpoint does not answer although its slice says so.
+    pub(super) fn is_degraded(&self) -> bool {
+        self.up().any(|one| one.rank.is_last_resort())
     }
 
     /// The addresses of the ready endpoints on this node.
     pub(super) fn ready_here(&self) -> impl Iterator<Item = IpAddr> {
-        self.in_state(State::Ready).filter(|one| one.place == Place::Here).map(|one| one.address.ip())
+        let here = self.ready().filter(|one| one.place == Place::Here && !one.rank.is_last_resort());
+        here.map(|one| one.address.ip())
     }
 
-    /// Whether the endpoints are the nodes themselves, and listen on `port`.
+    /// The pods on this node's own network, in any state: another node may hear of a change first.
+    pub(super) fn host_pods(&self) -> impl Iterator<Item = SocketAddr> {
+        self.all.iter().filter(|one| one.is_host_pod).map(|one| one.address)
+    }
+
+    /// Whether the endpoints are the nodes themselves, listen on `port`, and are not only to be had in other sites.
     pub(super) fn are_nodes_at(&self, port: u16) -> bool {
-        !self.all.is_empty() && self.all.iter().all(|one| one.is_node && one.address.port() == port)
+        let is_remote = |chosen: Vec<(SocketAddr, Place)>| {
+            !chosen.is_empty() && chosen.iter().all(|(_, place)| *place == Place::Mesh)
+        };
+        !self.all.is_empty()
+            && self.all.iter().all(|one| one.is_node && one.address.port() == port)
+            && !is_remote(self.cluster())
     }
 
-    fn in_state(&self, state: State) -> impl Iterator<Item = &Endpoint<'a>> {
-        self.all.iter().filter(move |endpoint| endpoint.state == state)
+    fn up(&self) -> impl Iterator<Item = &Endpoint<'a>> {
+        self.all.iter().filter(|endpoint| endpoint.state != State::Down)
+    }
+
+    fn ready(&self) -> impl Iterator<Item = &Endpoint<'a>> {
+        self.all.iter().filter(|endpoint| endpoint.state == State::Ready)
     }
 
     fn best(&self, wanted: impl Fn(&Endpoint<'_>) -> bool) -> Vec<(SocketAddr, Place)> {
-        let select = |state| -> Vec<_> {
-            self.in_state(state).filter(|one| wanted(one)).map(|one| (one.address, one.place)).collect()
-        };
-        let ready = select(State::Ready);
-        if ready.is_empty() { select(State::Terminating) } else { ready }
+        let best = self.up().filter(|one| wanted(one)).map(Endpoint::preference).min();
+        let chosen = self.up().filter(|one| wanted(one) && Some(one.preference()) == best);
+        chosen.map(|one| (one.address, one.place)).collect()
     }
 
-    /// The ready endpoints whose hint is for us. Hints count only if all ready endpoints have one, and one is for us.
+    /// The preferred endpoints whose hint is for us. Hints count only if those are ready, all have one, and one is for us.
     fn hinted(&self, is_for_us: impl Fn(&EndpointHints) -> Option<bool>) -> Option<Vec<(SocketAddr, Place)>> {
-        let mut chosen = Vec::new();
-        for endpoint in self.in_state(State::Ready) {
+        let (best, mut chosen) = (self.up().map(Endpoint::preference).min()?, Vec::new());
+        for endpoint in self.ready().filter(|one| one.preference() == best) {
             if is_for_us(endpoint.hints?)? {
                 chosen.push((endpoint.address, endpoint.place));
             }
         }
         (!chosen.is_empty()).then_some(chosen)
-    }
-}
-
-fn state(endpoint: &v1::Endpoint) -> State {
-    match &endpoint.conditions {
-        Some(conditions) if conditions.ready == Some(false) => {
-            let draining = conditions.serving != Some(false) && conditions.terminating == Some(true);
-            if draining { State::Terminating } else { State::Down }
-        }
-        _ => State::Ready,
     }
 }

@@ -1,5 +1,7 @@
 //! Which endpoints a frontend gets.
 
+mod failures;
+
 use serde_json::{Value, json};
 
 use super::*;
@@ -103,6 +105,7 @@ fn a_load_balancer_has_its_addresses_and_the_ports_that_it_was_given() {
     let ports = HostPorts {
         load_balancers: [((Protocol::Tcp, 80), ServiceKey::new("default", "web"))].into(),
         refused_node_ports: [(Protocol::Tcp, 30001)].into(),
+        ..HostPorts::default()
     };
     let compiled = compiled([applied(&web), Event::HostPorts(Arc::new(ports))]);
     let found =

@@ -8,12 +8,13 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use litek8s_daemon::metrics::Metrics;
-use litek8s_kernel::forget_udp_flows_where;
+use litek8s_kernel::review_connections;
+use litek8s_reachability::PeerState;
 use serde_json::{Value, json};
 use socket2::{Domain, Socket, Type};
 
 use super::*;
-use crate::objects::{applied, deleted, list_all, service, slice, topology};
+use crate::objects::{applied, deleted, list_all, peers, service, slice, topology};
 use network::{Network, TIMEOUT};
 
 const A: &str = "10.42.1.5 here";
@@ -34,8 +35,8 @@ fn apply(dataplane: &mut Dataplane, objects: &[Value]) {
     objects.iter().for_each(|object| dataplane.index.apply(applied(object)));
     dataplane.reconcile().written.unwrap();
     assert_eq!(dataplane.metrics.sync_failures.get(), 0);
-    if let Some(frontends) = dataplane.ruleset.take_udp_frontends() {
-        forget_udp_flows_where(&dataplane.netns, |flow| frontends.is_stale(flow)).unwrap();
+    if let Some(filter) = dataplane.ruleset.take_flow_filter() {
+        review_connections(&dataplane.netns, |flow| filter.review(flow)).unwrap();
     }
     let table = dataplane.ruleset.take_table(dataplane.index.node().topology.own_networks());
     assert_eq!(dataplane.writer.sync(&table).unwrap(), [], "the kernel has another table");
@@ -148,6 +149,65 @@ async fn a_udp_flow_follows_the_endpoints() {
     assert_eq!(flows[1](), "b 198.51.100.2");
     apply(&mut start(&network), &[service("other", 2, &json!({}))]);
     assert_eq!(flows[1](), REFUSED);
+}
+
+#[tokio::test]
+async fn flows_and_unanswered_connections_leave_an_unreachable_node() {
+    let network = Network::new();
+    let mut dataplane = start(&network);
+    let web = service("web", 1, &json!({"sessionAffinity": "ClientIP"}));
+    apply(&mut dataplane, &[web, slice("web", "web", &[SERVER])]);
+    let flow = network.client.flow("10.43.0.1:80");
+    assert_eq!(flow(), "server 192.0.2.1");
+    let socket = || network.client.0.run(|| Socket::new(Domain::IPV4, Type::STREAM, None)).unwrap().unwrap();
+    let (answered, mut waiting, address) =
+        (socket(), socket(), SocketAddr::from(([10, 43, 0, 1], 80)).into());
+    answered.connect_timeout(&address, TIMEOUT).unwrap();
+    network
+        .server
+        .sh("nft 'table inet dead { chain input { type filter hook input priority 0; policy drop; }; }'");
+    waiting.connect_timeout(&address, SILENCE).unwrap_err();
+
+    dataplane.index.apply(peers(&[("there", PeerState::Absent)]));
+    apply(&mut dataplane, &[slice("web", "web", &[A, SERVER])]);
+    assert_eq!(flow(), "a 198.51.100.2");
+    let mut answer = String::new();
+    waiting.set_read_timeout(Some(TIMEOUT)).unwrap();
+    waiting.read_to_string(&mut answer).unwrap();
+    assert_eq!(answer, "a 198.51.100.2");
+    let mut kept = Vec::new();
+    let note = |connection: &litek8s_kernel::Connection| {
+        kept.extend((connection.server.to_string() == "192.0.2.2:8080").then_some(connection.answered));
+        litek8s_kernel::Review::Keep
+    };
+    review_connections(&dataplane.netns, note).unwrap();
+    assert_eq!(kept, [true]);
+}
+
+#[tokio::test]
+async fn the_next_agent_keeps_the_chosen_endpoints_and_refuses_an_older_checkpoint() {
+    let network = Network::new();
+    let mut dataplane = start(&network);
+    assert!(dataplane.may_restore(7).unwrap());
+    let mut objects = [
+        slice("web", "web", &[A, SERVER, "10.42.3.5 dead"]),
+        service("web", 1, &json!({})),
+        slice("sticky", "sticky", &[B, "10.42.2.6 there", "10.42.3.6 dead"]),
+        service("sticky", 2, &json!({"sessionAffinity": "ClientIP"})),
+    ];
+    dataplane.index.apply(peers(&[("there", PeerState::Reachable), ("dead", PeerState::Absent)]));
+    apply(&mut dataplane, &objects);
+    let older = dataplane.ruleset.revision();
+    objects[0]["metadata"]["resourceVersion"] = "2".into();
+    apply(&mut dataplane, &objects);
+    let table = dataplane.writer.read().unwrap();
+
+    let mut next = start(&network);
+    assert!(next.inherit());
+    assert!(!next.may_restore(older).unwrap());
+    assert!(next.may_restore(dataplane.ruleset.revision()).unwrap());
+    apply(&mut next, &objects);
+    assert_eq!(next.writer.read().unwrap(), table);
 }
 
 #[tokio::test]

@@ -11,7 +11,7 @@ use kube::ResourceExt;
 use litek8s_crds::{Port, PortProtocol, PortReport, PortReports, PortState, names};
 use litek8s_podspec::{HostPort, host_ports, is_terminal};
 
-use crate::inputs::{HostPorts, Protocol, ServiceKey};
+use crate::inputs::{HostPorts, PortOwners, Protocol, ServiceKey};
 
 /// How long a port stays the machine's after its socket is gone, so that a program keeps it through a restart.
 pub(super) const GRACE: Duration = Duration::from_secs(10);
@@ -30,9 +30,14 @@ pub(super) struct Claim<'a> {
 #[derive(Debug, Clone, PartialEq)]
 pub(super) struct Decision {
     pub(super) ports: Arc<HostPorts>,
-    pub(super) reports: PortReports,
     /// The number of LoadBalancer ports that stay closed because the report is full.
     pub(super) surplus: usize,
+}
+
+impl Decision {
+    pub(super) fn reports(&self) -> &PortReports {
+        &self.ports.owners.reports
+    }
 }
 
 /// Whose socket is on a port.
@@ -134,11 +139,23 @@ pub(super) fn decide(claims: &BTreeMap<Port, Claim<'_>>, pods: &[&Pod], machine:
             Some((Port { number: port.port, protocol: PortProtocol::parse(&port.protocol)? }, (pod, port)))
         })
         .collect();
+    let of_pods = of_pods.into_iter().filter_map(|(port, (pod, host_port))| {
+        let is_own = claims.get(&port)?.is_served_by(pod, &host_port);
+        Some((port, if is_own { PortState::Open } else { PortState::UsedByPod }))
+    });
+    assign(claims, of_pods.collect(), machine)
+}
+
+/// [`decide`], where it is known which of the claimed ports pods have.
+pub(super) fn assign(
+    claims: &BTreeMap<Port, Claim<'_>>,
+    of_pods: BTreeMap<Port, PortState>,
+    machine: &MachinePorts,
+) -> Decision {
     let (mut ports, mut reports, mut surplus) = (HostPorts::default(), PortReports::default(), 0);
     for (&port, claim) in claims {
         let (state, translate) = match of_pods.get(&port) {
-            Some((pod, host_port)) if claim.is_served_by(pod, host_port) => (PortState::Open, false),
-            Some(_) => (PortState::UsedByPod, false),
+            Some(state) => (*state, false),
             None if machine.used.contains_key(&port) => (PortState::UsedByMachine, false),
             None => (PortState::Open, true),
         };
@@ -158,7 +175,8 @@ pub(super) fn decide(claims: &BTreeMap<Port, Claim<'_>>, pods: &[&Pod], machine:
             ports.load_balancers.insert(key(port), ServiceKey { namespace, name });
         }
     }
-    Decision { ports: Arc::new(ports), reports, surplus }
+    ports.owners = PortOwners { reports, pods: of_pods };
+    Decision { ports: Arc::new(ports), surplus }
 }
 
 impl Claim<'_> {

@@ -28,10 +28,10 @@ pub(super) async fn run(
     loop {
         let (decision, ports) = (decided.borrow_and_update().clone(), applied.borrow_and_update().clone());
         let observed = node.borrow_and_update().clone();
-        if let Some(Decision { reports, .. }) =
-            decision.filter(|decision| ports.as_ref() == Some(&decision.ports))
+        if let Some(decision) = decision.filter(|decision| ports.as_ref() == Some(&decision.ports))
             && let Some(observed) = observed
         {
+            let reports = decision.reports();
             let text = (load_balancers || !reports.0.is_empty()).then(|| reports.to_annotation());
             if !write(client, &observed, text.as_ref(), &mut backoff).await {
                 continue;

@@ -11,8 +11,11 @@ use litek8s_nft::{
     Chain, Datum, Family, Field, Key, Match, Nat, Rule, Selector, Set, Statement, Table, Value, Verdict,
 };
 
-use super::layout::{CLUSTER_IPS, FOREIGN_IPS, HAIRPINS, Lookup, MASQUERADED, REFUSE, Stage, name};
+use super::layout::{
+    CLUSTER_IPS, FOREIGN_IPS, HAIRPINS, HOST_PODS, Lookup, MASQUERADED, REFUSE, Stage, name,
+};
 use crate::frontend::{Action, Address, Affinity, Compiled, Frontend, Pool};
+use crate::inputs::Protocol;
 use crate::topology::Place;
 
 /// How many clients an endpoint remembers: the kernel's default. Further ones are served without affinity.
@@ -29,6 +32,8 @@ pub(super) enum Entry {
     Hairpin(IpAddr),
     /// An endpoint whose answers come back only to this node's own address.
     Masqueraded(IpAddr),
+    /// A pod on this node's own network, to which its port at the node's address in the mesh leads.
+    HostPod(Protocol, SocketAddr),
     /// A frontend's element in the verdict map of a stage.
     Frontend(Stage, Address, Target),
     /// The endpoint with a number of a frontend.
@@ -57,7 +62,8 @@ pub(super) fn of_service(service: &Compiled) -> Vec<Entry> {
     let own = service.cluster_ips.iter().map(|ip| [Entry::Family(Family::of(*ip)), Entry::ClusterIp(*ip)]);
     let foreign =
         service.foreign_ips.iter().map(|ip| [Entry::Family(Family::of(*ip)), Entry::ForeignIp(*ip)]);
-    own.chain(foreign).flatten().collect()
+    let host_pods = service.host_pods.iter().map(|(protocol, address)| Entry::HostPod(*protocol, *address));
+    own.chain(foreign).flatten().chain(host_pods).collect()
 }
 
 /// What a frontend needs while it has its address.
@@ -142,6 +148,11 @@ impl Entry {
             Self::ForeignIp(ip) => add_address(table, FOREIGN_IPS, *ip, 1),
             Self::Hairpin(ip) => add_address(table, HAIRPINS, *ip, 2),
             Self::Masqueraded(ip) => add_address(table, MASQUERADED, *ip, 1),
+            Self::HostPod(protocol, pod) => {
+                let (family, port) = (Family::of(pod.ip()), Datum::port(pod.port()));
+                let key = vec![Datum::Protocol(protocol.number()), port];
+                put(table, &name(HOST_PODS, family), key, [pod.ip().into(), port].into());
+            }
             Self::Frontend(stage, address, target) => {
                 let lookup = Lookup::new(*stage, *address);
                 let verdict = match target {

@@ -18,10 +18,13 @@ use crate::inputs::Protocol;
 
 /// The table's name, in family `inet`.
 pub(crate) const TABLE: &str = "litek8s-services";
+/// The set whose only element is the revision of the table. No rule reads it.
+pub(crate) const REVISION: &str = "revision";
 pub(super) const REFUSE: &str = "refuse";
 pub(super) const CLUSTER_IPS: &str = "cluster-ips";
 pub(super) const FOREIGN_IPS: &str = "foreign-ips";
 pub(super) const HAIRPINS: &str = "hairpins";
+pub(super) const HOST_PODS: &str = "host-pods";
 pub(super) const MASQUERADED: &str = "masqueraded-endpoints";
 
 /// The first translation of a connection counts. Host ports of pods and of Docker (-100) match every local address: they
@@ -139,8 +142,13 @@ pub(super) fn name(stem: &str, family: Family) -> String {
 }
 
 /// The table without Services, on a node with these pod networks.
-pub(super) fn skeleton(families: impl Iterator<Item = Family>, pod_networks: &[IpNet]) -> Table {
+pub(super) fn skeleton(
+    families: impl Iterator<Item = Family>,
+    pod_networks: &[IpNet],
+    revision: u32,
+) -> Table {
     let mut table = Table::new(TABLE);
+    table.sets.entry(REVISION.to_owned()).or_insert(Set::new([Field::Mark])).insert([Datum::Mark(revision)]);
     let reset = Rule::new([Match::protocol(protocol::TCP)], [Statement::Reject(Reject::TcpReset)]);
     let unreachable = Rule::always(Statement::Reject(Reject::PortUnreachable));
     // A refused packet leaves no conntrack entry, so the next one of its flow is looked up again.
@@ -153,6 +161,7 @@ pub(super) fn skeleton(families: impl Iterator<Item = Family>, pod_networks: &[I
         }
         table.sets.insert(name(HAIRPINS, family), Set::new([address, address]));
         service_addresses(&mut table, family, pods);
+        host_pods(&mut table, family, pods);
         node_ports(&mut table, family, pods);
         source_nat(&mut table, family, pods);
     }
@@ -177,6 +186,19 @@ fn service_addresses(table: &mut Table, family: Family, pods: Option<IpNet>) {
     let arriving = [skip.clone()].into_iter().chain(arriving).chain([other_port.clone()]);
     hook(table, "prerouting-services", Hook::Prerouting, ADDRESS_PRIORITY).extend(arriving);
     hook(table, "output-services", Hook::Output, ADDRESS_PRIORITY).extend([skip, any.rule([]), other_port]);
+}
+
+/// Other sites reach a pod with `hostNetwork` at the node's address in the mesh. Its program may listen only on the
+/// node's own address, and a node port of the same number must not send the connection on again.
+fn host_pods(table: &mut Table, family: Family, pods: Option<IpNet>) {
+    let map = name(HOST_PODS, family);
+    table
+        .sets
+        .insert(map.clone(), Set::map([Field::Protocol, Field::Port], [Field::Address(family), Field::Port]));
+    let dnat =
+        Statement::Dnat(Nat::SocketMap(family, vec![Selector::Protocol, Selector::DestinationPort], map));
+    let rule = pods.map(|pods| Rule::new([Match::input(DEVICE), Match::destination(pod_side(pods))], [dnat]));
+    hook(table, "prerouting-services", Hook::Prerouting, ADDRESS_PRIORITY).extend(rule);
 }
 
 fn node_ports(table: &mut Table, family: Family, pods: Option<IpNet>) {

@@ -92,7 +92,7 @@ pub(super) struct Network {
     pub(super) client: Host,
     pub(super) a: Host,
     pub(super) b: Host,
-    pub(super) _server: Host,
+    pub(super) server: Host,
 }
 
 impl Network {
@@ -120,6 +120,6 @@ impl Network {
         let a = plug("a", [["10.42.1.1", "10.42.1.5"], ["fd42:1::1", "fd42:1::5"]]);
         let b = plug("b", [["10.42.1.1", "10.42.1.6"], ["fd42:1::1", "fd42:1::6"]]);
         node.sh("ip route add default via 198.51.100.2");
-        Self { node, client, a, b, _server: server }
+        Self { node, client, a, b, server }
     }
 }

@@ -1,0 +1,97 @@
+//! What the proxy saves for a start without a server. It saves its inputs and not its rules, so that the rules go on
+//! following reachability and the machine's sockets.
+
+use std::net::SocketAddr;
+use std::path::Path;
+use std::sync::Arc;
+
+use k8s_openapi::api::core::v1::Service;
+use k8s_openapi::api::discovery::v1::EndpointSlice;
+use kube::Resource;
+use litek8s_daemon::checkpoint::Checkpoint;
+use litek8s_podspec::failover::ANNOTATION_CUT_OFF_ENDPOINTS;
+use serde::{Deserialize, Serialize, Serializer};
+
+use crate::inputs::PortOwners;
+use crate::topology::Nodes;
+
+const FILE: &str = "services.json";
+pub(crate) const VERSION: u32 = 1;
+
+/// The file's content. The objects are shared with the watches.
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct Saved {
+    pub(crate) version: u32,
+    pub(crate) node: String,
+    /// The revision of the table that was made from these objects.
+    pub(crate) revision: u32,
+    /// Ordered by namespace and name.
+    #[serde(serialize_with = "trimmed")]
+    pub(crate) services: Vec<Arc<Service>>,
+    #[serde(serialize_with = "trimmed")]
+    pub(crate) slices: Vec<Arc<EndpointSlice>>,
+    pub(crate) nodes: Nodes,
+    pub(crate) ports: PortOwners,
+    pub(crate) api_servers: Vec<SocketAddr>,
+}
+
+pub(crate) fn file(state_dir: &Path) -> Checkpoint {
+    Checkpoint::new(state_dir, FILE)
+}
+
+impl Saved {
+    /// `None` without a file. Blocks.
+    pub(crate) fn load(checkpoint: &Checkpoint, node: &str) -> anyhow::Result<Option<Self>> {
+        let Some(saved) = checkpoint.load::<Self>()? else { return Ok(None) };
+        let path = checkpoint.path().display();
+        anyhow::ensure!(saved.version == VERSION, "{path} has the unknown version {}", saved.version);
+        anyhow::ensure!(saved.node == node, "{path} belongs to the node {}", saved.node);
+        Ok(Some(saved))
+    }
+
+    /// What keeps clients out. A change of it is saved at once, so that a power cut does not let them in again.
+    pub(crate) fn source_ranges(&self) -> Vec<(Option<String>, Vec<String>)> {
+        let specs = self.services.iter().filter_map(|service| service.spec.as_ref());
+        let restricted = specs.filter_map(|spec| Some((spec, spec.load_balancer_source_ranges.clone()?)));
+        restricted.map(|(spec, ranges)| (spec.cluster_ip.clone(), ranges)).collect()
+    }
+}
+
+/// Without the metadata that the proxy does not read, which is often the larger part.
+fn trimmed<K: Resource + Clone + Serialize, S: Serializer>(
+    objects: &[Arc<K>],
+    serializer: S,
+) -> Result<S::Ok, S::Error> {
+    serializer.collect_seq(objects.iter().map(|object| {
+        let mut object = K::clone(object);
+        let metadata = object.meta_mut();
+        metadata.owner_references = None;
+        if let Some(annotations) = &mut metadata.annotations {
+            annotations.retain(|key, _| key == ANNOTATION_CUT_OFF_ENDPOINTS);
+        }
+        object
+    }))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_damaged_or_foreign_file_is_an_error_and_a_missing_one_is_not() {
+        let directory = tempfile::tempdir().unwrap();
+        let checkpoint = file(directory.path());
+        assert!(Saved::load(&checkpoint, "here").unwrap().is_none());
+        for content in [&b""[..], &[0; 512], b"{}", b"{\"version\":1,"] {
+            std::fs::write(checkpoint.path(), content).unwrap();
+            assert!(Saved::load(&checkpoint, "here").is_err(), "{content:?}");
+        }
+        for (version, node, opens) in
+            [(VERSION, "here", true), (VERSION, "there", false), (VERSION + 1, "here", false)]
+        {
+            checkpoint.save(&Saved { version, node: node.to_owned(), ..Saved::default() }).unwrap();
+            assert_eq!(Saved::load(&checkpoint, "here").is_ok(), opens);
+        }
+    }
+}

@@ -1,0 +1,114 @@
+//! The inputs of the index that need no server: the node's own observations, and the checkpoint.
+
+use std::collections::BTreeSet;
+use std::net::IpAddr;
+
+use k8s_openapi::api::discovery::v1::Endpoint;
+use litek8s_client::Change;
+use litek8s_reachability::Reachability;
+
+use super::{Index, Input};
+use crate::checkpoint::{Saved, VERSION};
+use crate::compile::api_service;
+use crate::inputs::ServiceKey;
+use crate::ranking::{Rank, Target};
+use crate::topology::Place;
+
+impl Index {
+    /// Begins with the endpoints that the previous agent has left in the kernel, if it has left a table.
+    pub(crate) fn start(&mut self, inherited: Option<BTreeSet<IpAddr>>) {
+        self.node.observations.inherited = inherited;
+        self.node.observations.awaits_peers = self.node.topology.mesh;
+    }
+
+    /// Whether any list comes from the checkpoint.
+    pub(crate) fn is_restored(&self) -> bool {
+        !self.restored.is_empty()
+    }
+
+    /// Takes from the checkpoint what no server has listed yet.
+    pub(crate) fn restore(&mut self, saved: Saved) {
+        let mut restored = self.missing.clone();
+        restored.remove(&Input::HostPorts);
+        if restored.contains(&Input::Services) {
+            self.apply_service(Change::Listed(saved.services));
+        }
+        if restored.contains(&Input::EndpointSlices) {
+            self.apply_slice(Change::Listed(saved.slices));
+            self.node.observations.slices_are_saved = true;
+            self.node.observations.suspects_all = true;
+        }
+        if self.missing.remove(&Input::Nodes) {
+            self.node.topology = self.node.topology.with(saved.nodes);
+        }
+        if self.node.api_servers.is_empty() {
+            self.node.api_servers = saved.api_servers;
+        }
+        self.restored.extend(restored);
+    }
+
+    /// What to save with the table of this `revision`.
+    pub(crate) fn to_saved(&self, revision: u32) -> Saved {
+        let (topology, servers) = (&self.node.topology, self.node.api_servers.iter().copied());
+        Saved {
+            version: VERSION,
+            node: topology.node.clone(),
+            revision,
+            services: self.services.values().cloned().collect(),
+            slices: self.slices.values().flatten().cloned().collect(),
+            nodes: topology.nodes().clone(),
+            ports: self.node.host_ports.owners.clone(),
+            // The port of the relay is free for any program once this process has ended.
+            api_servers: servers.filter(|server| topology.place(server.ip(), None) != Place::Here).collect(),
+        }
+    }
+
+    pub(super) fn apply_reachability(&mut self, view: Reachability) {
+        if view.peers().next().is_some() {
+            self.stop_awaiting_peers();
+        }
+        let changed = self.node.observations.set_reachability(view);
+        if !changed.is_empty() {
+            self.touch_nodes(|node| changed.contains(node));
+        }
+    }
+
+    pub(super) fn stop_awaiting_peers(&mut self) {
+        if std::mem::take(&mut self.node.observations.awaits_peers) {
+            self.touch_nodes(|_| true);
+        }
+    }
+
+    pub(super) fn apply_probe(&mut self, service: ServiceKey, target: Target, passed: bool) {
+        let Some(suspects) = self.suspects.get_mut(&service) else { return };
+        if suspects.remove(&target).is_some() && !passed {
+            suspects.insert(target, Rank::Failing);
+        }
+        self.dirty.insert(service);
+    }
+
+    /// Only saved endpoints are compared with this node's pods and addresses.
+    pub(super) fn touch_own_node(&mut self) {
+        if self.node.observations.slices_are_saved {
+            let own = self.node.topology.node.clone();
+            self.touch_nodes(|node| node == own);
+        }
+    }
+
+    /// Has the Services compiled again that have an endpoint on a selected node.
+    fn touch_nodes(&mut self, selects: impl Fn(&str) -> bool) {
+        let is_selected = |ip, node: Option<&str>| self.node.topology.node_of(ip, node).is_some_and(&selects);
+        let is_affected = |endpoint: &Endpoint| {
+            let ip = endpoint.addresses.first().and_then(|text| text.parse().ok());
+            ip.is_some_and(|ip| is_selected(ip, endpoint.node_name.as_deref()))
+        };
+        for (service, slices) in &self.slices {
+            if slices.iter().flat_map(|slice| slice.endpoints.iter().flatten()).any(is_affected) {
+                self.dirty.insert(service.clone());
+            }
+        }
+        if self.node.api_servers.iter().any(|server| is_selected(server.ip(), None)) {
+            self.dirty.insert(api_service());
+        }
+    }
+}

@@ -1,0 +1,78 @@
+//! Merges everything that the index is told into one stream.
+
+use std::net::{IpAddr, SocketAddr};
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::StreamExt;
+use futures::stream::{self, BoxStream, SelectAll};
+use litek8s_client::{Change, Client, Object, Selector};
+use litek8s_reachability::Reachability;
+use tokio::sync::{mpsc, watch};
+
+use crate::index::Event;
+use crate::inputs::{HostPorts, OwnPods};
+
+/// How long the mesh may take to name its peers. After that, a node that it has not named counts as not probed.
+const PEERS_TIMEOUT: Duration = Duration::from_secs(5);
+
+pub(super) type Events = SelectAll<BoxStream<'static, Event>>;
+
+/// What other components of the agent observe.
+#[derive(Debug)]
+pub(super) struct NodeWatches {
+    pub(super) reachability: watch::Receiver<Reachability>,
+    pub(super) own_pods: watch::Receiver<Option<OwnPods>>,
+    pub(super) own_addresses: watch::Receiver<Vec<IpAddr>>,
+}
+
+impl Default for NodeWatches {
+    fn default() -> Self {
+        Self {
+            reachability: watch::Sender::default().subscribe(),
+            own_pods: watch::Sender::default().subscribe(),
+            own_addresses: watch::Sender::default().subscribe(),
+        }
+    }
+}
+
+pub(super) fn merge(
+    client: &Client,
+    node: NodeWatches,
+    host_ports: watch::Receiver<Option<Arc<HostPorts>>>,
+    api_servers: watch::Receiver<Vec<SocketAddr>>,
+    mut probes: mpsc::UnboundedReceiver<Event>,
+) -> Events {
+    stream::select_all([
+        changes(client).map(Event::Services).boxed(),
+        changes(client).map(Event::Slices).boxed(),
+        changes(client).map(Event::Nodes).boxed(),
+        values(host_ports).filter_map(std::future::ready).map(Event::HostPorts).boxed(),
+        values(api_servers).map(Event::ApiServers).boxed(),
+        values(node.reachability).map(Event::Reachability).boxed(),
+        values(node.own_pods).map(Event::OwnPods).boxed(),
+        values(node.own_addresses).map(Event::OwnAddresses).boxed(),
+        stream::poll_fn(move |context| probes.poll_recv(context)).boxed(),
+        stream::once(tokio::time::sleep(PEERS_TIMEOUT)).map(|()| Event::PeersTimeout).boxed(),
+    ])
+}
+
+fn changes<K: Object>(client: &Client) -> BoxStream<'static, Change<K>> {
+    let subscription = client.watch::<K>(Selector::all());
+    stream::unfold(
+        subscription,
+        |mut subscription| async move { Some((subscription.next().await, subscription)) },
+    )
+    .boxed()
+}
+
+/// The present value, and each later one.
+fn values<T: Clone + Send + Sync + 'static>(mut receiver: watch::Receiver<T>) -> BoxStream<'static, T> {
+    receiver.mark_changed();
+    let values = stream::unfold(receiver, |mut receiver| async move {
+        receiver.changed().await.ok()?;
+        let value = receiver.borrow_and_update().clone();
+        Some((value, receiver))
+    });
+    values.boxed()
+}
