@@ -77,4 +77,14 @@ show kubectl top pods
 echo
 say "up. Next:"
 echo "  export KUBECONFIG=$KUBECONFIG PATH=$PWD/.tools/bin:$(dirname "$binary"):\$PATH"
-echo "  litek8s dev down"
+read -r address _ <<<"$wanted"
+answer=$(ask "$address") # "POD on NODE"
+node=${answer##* }
+cat <<END
+  # Pull the plug of $node, which has $address, while a client keeps asking:
+  (sleep 2; litek8s dev power-off $node) &
+  for i in \$(seq 20); do litek8s dev exec outside -- litek8s dev request --timeout 500 http://$address/; sleep 0.5; done
+  kubectl get nodes,pods -o wide
+  litek8s dev start $node
+  litek8s dev down
+END
