@@ -83,7 +83,11 @@ impl Cluster {
         Self::of(Lab::builder(options).runtime(runtime).lossy_disks()).await?.load(images)
     }
 
-    fn load(self, images: &[&str]) -> Result<Self> {
+    /// Gives these images of `scripts/images.py` to the nodes.
+    ///
+    /// # Errors
+    /// When `make tools` has not made one, or a node does not import it.
+    pub fn load(self, images: &[&str]) -> Result<Self> {
         for image in images {
             self.lab.load(&crate::tool(&format!("images/{image}.tar"))?)?;
         }
@@ -119,7 +123,11 @@ impl Cluster {
         Self::of(Lab::builder(options).runtime(runtime)).await
     }
 
-    async fn of(builder: LabBuilder) -> Result<Self> {
+    /// Starts a cluster with any of the lab's settings.
+    ///
+    /// # Errors
+    /// As [`Cluster::up`].
+    pub async fn of(builder: LabBuilder) -> Result<Self> {
         // Another test of this process may have installed the provider already.
         let _ = rustls::crypto::aws_lc_rs::default_provider().install_default();
         let lab = builder.up().await?;

@@ -73,6 +73,7 @@ fn as_started(state: &State, program: &Path) -> Wanted {
         // Existing disks stay in use.
         disks: None,
         lossy_disks: state.lossy_disks,
+        agent_programs: state.agent_programs.clone(),
         progress: Progress::new(),
     }
 }

@@ -44,6 +44,7 @@ pub struct LabBuilder {
     options: LabOptions,
     runtime: Runtime,
     lossy_disks: bool,
+    agent_programs: BTreeMap<String, PathBuf>,
 }
 
 impl LabBuilder {
@@ -55,6 +56,12 @@ impl LabBuilder {
     /// As `dev up --lossy-disks`.
     pub fn lossy_disks(self) -> Self {
         Self { lossy_disks: true, ..self }
+    }
+
+    /// Runs the binary at this absolute path as a node's agent, until [`Lab::set_agent_program`].
+    pub fn agent_program(mut self, node: &Member, program: PathBuf) -> Self {
+        self.agent_programs.insert(node.to_string(), program);
+        self
     }
 
     /// Starts the cluster.
@@ -78,7 +85,7 @@ pub struct Lab {
 impl Lab {
     /// Prepares a cluster with further settings.
     pub fn builder(options: LabOptions) -> LabBuilder {
-        LabBuilder { options, runtime: Runtime::None, lossy_disks: false }
+        LabBuilder { options, runtime: Runtime::None, lossy_disks: false, agent_programs: BTreeMap::new() }
     }
 
     /// Starts a cluster like `dev up --runtime none`. No kubelet writes the status of its pods, so a test can.
@@ -97,7 +104,8 @@ impl Lab {
         Self::builder(options).runtime(runtime).up()
     }
 
-    async fn bring_up(LabBuilder { options, runtime, lossy_disks }: LabBuilder) -> Result<Self> {
+    async fn bring_up(builder: LabBuilder) -> Result<Self> {
+        let LabBuilder { options, runtime, lossy_disks, agent_programs } = builder;
         let name: crate::ClusterName = options.name.parse().map_err(anyhow::Error::msg)?;
         let wanted = Wanted {
             private_registry: None,
@@ -108,6 +116,7 @@ impl Lab {
             runtime,
             disks: options.disks,
             lossy_disks,
+            agent_programs,
             progress: Progress::quiet(),
         };
         // This value exists before the start, so that dropping it cleans up after a failure.

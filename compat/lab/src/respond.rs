@@ -41,23 +41,27 @@ pub(crate) async fn respond(name: &str, port: u16, stop: CancellationToken) -> R
     }
 }
 
-/// Serves a connection until the client closes it.
+/// Serves a connection until the client closes it, or a single request of HTTP/1.0.
 async fn serve(stream: TcpStream, client: SocketAddr, name: &str) -> Result<()> {
     let (read, mut write) = stream.into_split();
     let mut lines = BufReader::new(read);
     loop {
-        let Some(path) = tokio::time::timeout(IDLE, read_head(&mut lines)).await?? else { return Ok(()) };
+        let Some(request) = tokio::time::timeout(IDLE, read_head(&mut lines)).await?? else { return Ok(()) };
+        let path = request.split(' ').nth(1).unwrap_or_default();
         let body =
             if path == "/client" { format!("{}\n", client.ip().to_canonical()) } else { format!("{name}\n") };
         let head =
             format!("HTTP/1.1 200 OK\r\nContent-Type: text/plain\r\nContent-Length: {}\r\n\r\n", body.len());
         write.write_all(format!("{head}{body}").as_bytes()).await?;
+        if request.trim_end().ends_with("HTTP/1.0") {
+            return Ok(());
+        }
     }
 }
 
-/// Reads a request's head up to the empty line, and returns its path, or `None` at the end of the stream.
+/// Reads a request's head up to the empty line, and returns its first line, or `None` at the end of the stream.
 async fn read_head(lines: &mut BufReader<tokio::net::tcp::OwnedReadHalf>) -> Result<Option<String>> {
-    let mut path = None;
+    let mut first = None;
     let mut size = 0;
     loop {
         let mut line = String::new();
@@ -66,10 +70,8 @@ async fn read_head(lines: &mut BufReader<tokio::net::tcp::OwnedReadHalf>) -> Res
             return Ok(None);
         }
         if line.trim().is_empty() {
-            return Ok(path);
+            return Ok(first);
         }
-        if path.is_none() {
-            path = line.split(' ').nth(1).map(str::to_owned);
-        }
+        first.get_or_insert(line);
     }
 }

@@ -1,5 +1,6 @@
 //! Runs the subcommands of `litek8s dev`.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
@@ -44,6 +45,7 @@ async fn obey(options: Options, stop: CancellationToken) -> Result<()> {
                 runtime,
                 private_registry,
                 disks: None,
+                agent_programs: BTreeMap::new(),
                 lossy_disks,
                 topology: Topology::new(cluster.name.clone(), topology.layout(nodes, servers, witness)?),
                 program: program()?,

@@ -29,6 +29,8 @@ pub(crate) struct Wanted {
     pub(crate) disks: Option<u32>,
     /// Whether a power cut loses the writes that were not synced. Without it, a running cluster keeps what it has.
     pub(crate) lossy_disks: bool,
+    /// The nodes of a new cluster whose agent is another binary.
+    pub(crate) agent_programs: BTreeMap<String, PathBuf>,
     pub(crate) progress: Progress,
 }
 
@@ -143,7 +145,7 @@ async fn fresh(wanted: &Wanted, directory: &Directory) -> Result<State> {
         private_registry: None,
         lossy_disks: wanted.lossy_disks,
         off: BTreeSet::new(),
-        agent_programs: BTreeMap::new(),
+        agent_programs: wanted.agent_programs.clone(),
         proxy: None,
         publisher: None,
         phase: Phase::Starting,

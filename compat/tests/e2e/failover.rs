@@ -23,7 +23,10 @@ const GUARD: Duration = Duration::from_secs(120);
 
 /// A cluster whose VIP is on the first node, where its only endpoint is.
 async fn cluster(name: &str, layout: Layout) -> Result<Cluster> {
-    let cluster = Cluster::with(name, layout).await?;
+    with_vip(Cluster::with(name, layout).await?)
+}
+
+fn with_vip(cluster: Cluster) -> Result<Cluster> {
     let objects = list(&[config(), network(), service("web", &[VIP]), endpoints("web", &NODES[..1])]);
     within(GUARD, "the objects to be accepted", || cluster.kubectl.apply(&objects))?;
     await_holder(&cluster, |holder| holder == "node-1")?;
@@ -156,6 +159,7 @@ mod long {
     use std::time::Instant;
 
     use super::*;
+    use crate::failures::{self, pods_on, verdict, web_on_every_node};
 
     /// The number of threads that never sleep.
     const LOAD: usize = 10;
@@ -190,9 +194,18 @@ mod long {
 
     /// Lasts an hour, or `LITEK8S_LOAD_MINUTES`.
     #[tokio::test]
-    async fn neither_load_nor_a_stalled_process_moves_a_vip() -> Result<()> {
+    async fn neither_load_nor_a_stalled_process_moves_a_vip_or_a_pod() -> Result<()> {
         let minutes: u64 = std::env::var("LITEK8S_LOAD_MINUTES").map_or(Ok(60), |text| text.parse())?;
-        let cluster = cluster("failload", Layout::lan(3)).await?;
+        let cluster = with_vip(failures::start("failload", Layout::lan(3)).await?)?;
+        web_on_every_node(&cluster, "app")?;
+        let nodes = cluster.lab.topology().agents();
+        // A verdict that came and went between two checks has changed the readiness of the node's pod.
+        let pods = || {
+            eventually("the pods", || {
+                nodes.iter().map(|node| pods_on(&cluster, node)).collect::<Result<Vec<_>>>()
+            })
+        };
+        let first_pods = pods()?;
         add_endpoints(&cluster, 3)?;
         let before = uids(&cluster)?;
         let agents = || cluster.lab.topology().nodes().map(|node| (Role::Agent, node));
@@ -200,12 +213,23 @@ mod long {
 
         let (_load, begun) = (load(), Instant::now());
         let stalls = processes.iter().cycle().zip([1, 2, 8].into_iter().cycle());
-        for ((role, member), part) in stalls.take_while(|_| begun.elapsed().as_secs() < minutes * 60) {
+        let stalls = stalls.zip([true, false, true, false, false].into_iter().cycle());
+        for (((role, member), part), whole_machine) in
+            stalls.take_while(|_| begun.elapsed().as_secs() < minutes * 60)
+        {
+            let machine = whole_machine.then(|| cluster.lab.freeze(member)).transpose()?;
             cluster.lab.signal(*role, member, Signal::SIGSTOP)?;
             std::thread::sleep(STALL / part);
+            drop(machine);
             cluster.lab.signal(*role, member, Signal::SIGCONT)?;
             std::thread::sleep(STALL);
             ensure!(uids(&cluster)? == before, "the VIP moved after {:?}", begun.elapsed());
+            let now = pods()?;
+            ensure!(now == first_pods, "{first_pods:?} became {now:?} after {:?}", begun.elapsed());
+            for node in &nodes {
+                let verdict = eventually("the Node", || verdict(&cluster, node))?;
+                ensure!(verdict.is_none(), "{node} is {verdict:?} after {:?}", begun.elapsed());
+            }
         }
         for (role, node) in agents() {
             let log = std::fs::read_to_string(cluster.lab.log(role, &node))?;

@@ -3,7 +3,10 @@
 
 #[path = "failures/power.rs"]
 mod power;
+#[path = "failures/seeded.rs"]
+mod seeded;
 
+use std::collections::BTreeSet;
 use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpStream};
 use std::time::Duration;
@@ -88,6 +91,46 @@ pub(crate) fn workload(
     cluster.kubectl.apply(&object.to_string())?;
     let timeout = format!("--timeout={}s", START_TIMEOUT.as_secs());
     cluster.kubectl.ok(&["rollout", "status", kind, app, &timeout]).map(drop)
+}
+
+/// Applies a Deployment of web servers, with one replica on each node.
+pub(crate) fn web_on_every_node(cluster: &Cluster, app: &str) -> Result<()> {
+    let nodes = cluster.lab.topology().agents();
+    // A node that is still starting has a taint, and would be left out.
+    within(START_TIMEOUT, "nodes without taints", || {
+        let taints = cluster.kubectl.ok(&["get", "nodes", "-o", "jsonpath={..taints[*].key}"])?;
+        ensure!(taints.is_empty(), "{taints}");
+        Ok(())
+    })?;
+    let mut template = web_template(app);
+    template["spec"]["topologySpreadConstraints"] = json!([{
+        "maxSkew": 1, "topologyKey": "kubernetes.io/hostname", "whenUnsatisfiable": "DoNotSchedule",
+        "nodeTaintsPolicy": "Honor", "labelSelector": {"matchLabels": {"app": app}},
+    }]);
+    workload(cluster, "Deployment", app, u32::try_from(nodes.len())?, template)?;
+    for node in &nodes {
+        ensure!(!pods_on(cluster, node)?.is_empty(), "{node} got no pod");
+    }
+    Ok(())
+}
+
+/// A line for each pod of a node, which changes when the pod is evicted, restarted, or not ready for a moment.
+pub(crate) fn pods_on(cluster: &Cluster, node: &Member) -> Result<BTreeSet<String>> {
+    let lines = concat!(
+        "-ojsonpath={range .items[*]}{.metadata.name} {.metadata.deletionTimestamp} {..restartCount} ",
+        r#"{.status.conditions[?(@.type=="Ready")].lastTransitionTime}{"\n"}{end}"#,
+    );
+    let pods =
+        cluster.kubectl.ok(&["get", "pods", &format!("--field-selector=spec.nodeName={node}"), lines])?;
+    Ok(pods.lines().map(str::to_owned).collect())
+}
+
+/// `Dead` or `CutOff`, while the servers say so of a node.
+pub(crate) fn verdict(cluster: &Cluster, node: &Member) -> Result<Option<String>> {
+    let condition =
+        r#"-ojsonpath={.status.conditions[?(@.type=="litek8s.dev/Reachable")]['status','reason']}"#;
+    let condition = cluster.kubectl.ok(&["get", "node", &node.to_string(), condition])?;
+    Ok(condition.strip_prefix("False ").map(str::to_owned))
 }
 
 /// Applies a Service for the pods of `app`, by default on port 80, and returns its cluster IP. The `externalIPs` of

@@ -2,6 +2,9 @@
 //!
 //! It needs the release's binary in `LITEK8S_RELEASE_BIN`, which `make upgrade` builds; `make test` leaves it out.
 
+#[path = "upgrade/mixed.rs"]
+mod mixed;
+
 use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 
@@ -21,6 +24,10 @@ const MAX_WRITES: usize = 100_000;
 const ADMIN: &str = "--kubeconfig DIR/s1/admin.kubeconfig";
 /// When each node last became ready or stopped being so.
 const READINESS: &str = r#"get nodes -o jsonpath={.items[*].status.conditions[?(@.type=="Ready")]['status','lastTransitionTime']}"#;
+
+fn release() -> Result<String> {
+    std::env::var("LITEK8S_RELEASE_BIN").context("LITEK8S_RELEASE_BIN is not set: run `make upgrade`")
+}
 
 fn server(machines: &Machines, program: &str, n: u8) -> Result<Background> {
     // Only the first server has the ranges: the others must take them from it.
@@ -74,8 +81,7 @@ fn write(machines: &Machines, writer: usize, done: &AtomicBool, count: &AtomicUs
 
 #[tokio::test]
 async fn three_servers_and_their_agents_are_upgraded_under_writes() -> Result<()> {
-    let release =
-        std::env::var("LITEK8S_RELEASE_BIN").context("LITEK8S_RELEASE_BIN is not set: run `make upgrade`")?;
+    let release = release()?;
     let machines = &Machines::new("upgrade", CLIENT).await?;
     let mut servers = SERVERS.iter().map(|n| server(machines, &release, *n)).collect::<Result<Vec<_>>>()?;
     let old_agent = format!("{release} agent");

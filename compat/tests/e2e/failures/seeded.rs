@@ -1,0 +1,123 @@
+//! A whole cluster under random, overlapping faults of nodes, lines, relays and servers. At all times:
+//!
+//! - a response comes from the application that was asked;
+//! - no connection passes a NetworkPolicy that forbids it, or bypasses a gateway;
+//! - a single-writer pod has one writer, and a VIP at most one holder.
+//!
+//! After each round of faults, and while they last, every client that can reach a live replica has to be served.
+//!
+//! `LITEK8S_FAULTS_SEED=7` (or `random`) chooses other faults. A seed repeats the faults and the pauses between them,
+//! but not the cluster's own timing.
+
+#[path = "seeded/applications.rs"]
+mod applications;
+#[path = "seeded/checker.rs"]
+mod checker;
+#[path = "seeded/injector.rs"]
+mod injector;
+#[path = "seeded/model.rs"]
+mod model;
+#[path = "seeded/monitor.rs"]
+mod monitor;
+#[path = "seeded/schedule.rs"]
+mod schedule;
+
+use std::time::{Duration, Instant};
+
+use anyhow::{Context, Result};
+use litek8s_compat::{Cluster, eventually, seed, within};
+
+use injector::Injector;
+use model::Sites;
+use monitor::Monitor;
+use schedule::{Schedule, Step};
+
+const SEED: u64 = 1598;
+/// Two episodes have every kind of fault with [`SEED`].
+const MIN_EPISODES: usize = 2;
+/// The time limit for clients to be served. `bench/` measures how long it takes.
+const SETTLE_TIMEOUT: Duration = Duration::from_secs(90);
+
+#[test]
+fn applications_answer_under_overlapping_faults() -> Result<()> {
+    run("faults", Sites { servers: 1 }, Duration::ZERO)
+}
+
+fn run(name: &str, sites: Sites, duration: Duration) -> Result<()> {
+    let seed = seed("LITEK8S_FAULTS_SEED", SEED)?;
+    println!("LITEK8S_FAULTS_SEED={seed}");
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+    let shared = tempfile::tempdir()?;
+    let cluster = runtime.block_on(super::start(name, sites.layout()))?;
+    let _office = applications::office(&cluster)?;
+    let probes = runtime.block_on(applications::deploy(&cluster, sites, shared.path()))?;
+    for app in applications::WRITERS {
+        eventually("the first write", || Ok(shared.path().join(app).metadata()?))?;
+    }
+
+    let (mut schedule, begun) = (Schedule::new(seed, sites), Instant::now());
+    let episodes = (0..).take_while(|episode| *episode < MIN_EPISODES || begun.elapsed() < duration);
+    let mut steps = [Step::Settle].into_iter().chain(episodes.flat_map(|_| schedule.episode()));
+    let monitor = Monitor::new(&cluster.lab, sites, &probes, shared.path());
+    let mut injector = Injector::new(&cluster);
+    monitor
+        .during(|| steps.try_for_each(|step| runtime.block_on(take(&step, &mut injector, &monitor))))
+        .with_context(|| format!("LITEK8S_FAULTS_SEED={seed}\n{}", describe(&cluster, &monitor)))?;
+    cluster.passed()
+}
+
+async fn take(step: &Step, injector: &mut Injector<'_>, monitor: &Monitor<'_>) -> Result<()> {
+    let now = jiff::Timestamp::now();
+    match step {
+        Step::Begin(fault) | Step::End(fault) => {
+            println!("{now:.3} {step:?}");
+            // The checker counts a fault from before its injection until after its end.
+            let active = matches!(step, Step::Begin(_));
+            monitor.checker().set(fault, true);
+            injector.set(fault, active).await?;
+            monitor.checker().set(fault, active);
+        }
+        // A deletion that waited for a server could take effect when the node runs again.
+        Step::ReplaceWriters(_) if !monitor.checker().model.has_quorum() => {}
+        Step::ReplaceWriters(node) => injector.replace_writers(node)?,
+        Step::Pause(duration) => tokio::time::sleep(*duration).await,
+        Step::Settle => {
+            let begun = Instant::now();
+            let served = within(SETTLE_TIMEOUT, "the clients", || match monitor.no_violation() {
+                Ok(()) => monitor.checker().settle().map(Ok),
+                Err(violation) => Ok(Err(violation)),
+            })??;
+            println!("{now:.3} {served} clients have to be served, and are after {:.1?}", begun.elapsed());
+        }
+    }
+    monitor.no_violation()
+}
+
+/// The faults and the running pods, and what the API says if it answers.
+fn describe(cluster: &Cluster, monitor: &Monitor<'_>) -> String {
+    let get = ["get", "nodes,pods,vipaddresses,endpointslices", "-o", "wide", "--request-timeout=3s"];
+    let objects = cluster.kubectl.ok(&get).unwrap_or_default();
+    let checker = monitor.checker();
+    let pods: Vec<String> = checker.pods.keys().map(|pod| format!("{}/{}", pod.node, pod.name)).collect();
+    format!("faults: {:?}\nrunning: {}\n{objects}", checker.model.faults, pods.join(" "))
+}
+
+/// Together they last an hour, or `LITEK8S_FAULTS_MINUTES`.
+mod long {
+    use super::*;
+
+    fn duration() -> Result<Duration> {
+        let minutes: u64 = std::env::var("LITEK8S_FAULTS_MINUTES").map_or(Ok(60), |text| text.parse())?;
+        Ok(Duration::from_secs(minutes * 60 / 2))
+    }
+
+    #[test]
+    fn applications_answer_with_one_server() -> Result<()> {
+        run("faultsone", Sites { servers: 1 }, duration()?)
+    }
+
+    #[test]
+    fn applications_answer_with_three_servers_and_relays() -> Result<()> {
+        run("faultsthree", Sites { servers: 3 }, duration()?)
+    }
+}

@@ -1,0 +1,119 @@
+//! What runs in the cluster, and who requests what.
+//!
+//! | application | is | and |
+//! | --- | --- | --- |
+//! | `shop` | a DaemonSet | has a VIP and a LoadBalancer port; its pods are the clients inside |
+//! | `wiki` | a Deployment | has a VIP and a LoadBalancer port |
+//! | `vault` | a Deployment | admits only `shop`, by a NetworkPolicy |
+//! | `guest` | a DaemonSet | keeps trying `vault` |
+//! | `vpn` | a gateway in the cloud | leads to an office, which the default route would reach too |
+//! | `ledger`, `journal` | a StatefulSet, a Deployment | write to a directory that all nodes share |
+
+use std::path::Path;
+
+use anyhow::Result;
+use litek8s_compat::{Background, Cluster};
+use litek8s_lab::Member;
+use serde_json::{Value, json};
+
+use super::model::{Sites, home_of};
+use crate::failures::{HOME, NODE_1, NODE_2, gateway, home_vip_network, service, web_template, workload};
+
+pub(super) const VIPS: [&str; 2] = ["10.99.0.50", "10.99.0.51"];
+pub(super) const WRITERS: [&str; 2] = ["ledger", "journal"];
+pub(super) const GATEWAY: &str = "vpn";
+/// The first cloud machine, which has the gateway's pod.
+pub(super) const CLOUD_ADDRESS: &str = "192.0.2.250";
+const OFFICE: &str = "172.30.0.1";
+
+/// Keeps appending a line that names this run of the container to the file `$0`.
+const WRITER: &str = r#"
+    trap exit TERM; run="$(hostname) $(cat /proc/sys/kernel/random/uuid)"
+    while echo "$run" >>"/data/$0"; do sleep 0.3; done"#;
+const POLICY: &str = "
+apiVersion: networking.k8s.io/v1
+kind: NetworkPolicy
+metadata: {name: vault}
+spec:
+  podSelector: {matchLabels: {app: vault}}
+  ingress: [{from: [{podSelector: {matchLabels: {app: shop}}}]}]
+";
+
+/// Who sends a request, and by which way.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) enum Client {
+    /// The pod of `shop` on a node, to a cluster IP or through the gateway.
+    Pod(Member),
+    /// The same pod to itself, which shows that it runs.
+    Loopback(Member),
+    /// The pod of `guest` on a node, which must get no connection.
+    Guest(Member),
+    /// A machine in the first home, to a VIP.
+    Laptop(Member),
+    /// A machine on the internet, to a LoadBalancer port of the first cloud machine.
+    Internet,
+}
+
+/// A request that is repeated throughout the run.
+#[derive(Debug)]
+pub(super) struct Probe {
+    pub(super) client: Client,
+    pub(super) app: &'static str,
+    pub(super) target: String,
+}
+
+/// Starts the web server behind the gateway.
+pub(super) fn office(cluster: &Cluster) -> Result<Background> {
+    cluster.run(&Member::Outside, &["ip", "address", "add", OFFICE, "dev", "lo"])?;
+    cluster.responder(&Member::Outside, 80)
+}
+
+/// Starts all applications. The writers' files are in `shared`.
+pub(super) async fn deploy(cluster: &Cluster, sites: Sites, shared: &Path) -> Result<Vec<Probe>> {
+    let laptop = cluster.lab.add_host("laptop", &HOME, 200).await?;
+    home_vip_network(cluster)?;
+    cluster.kubectl.apply(POLICY)?;
+    gateway(cluster, "172.30.0.0/16", 1, json!({"kubernetes.io/hostname": "server"}))?;
+    for (kind, app) in
+        [("DaemonSet", "shop"), ("DaemonSet", "guest"), ("Deployment", "wiki"), ("Deployment", "vault")]
+    {
+        workload(cluster, kind, app, 2, web_template(app))?;
+    }
+    for (app, (kind, node)) in WRITERS.into_iter().zip([("StatefulSet", NODE_1), ("Deployment", NODE_2)]) {
+        workload(cluster, kind, app, 1, writer_template(app, &node, shared))?;
+    }
+
+    let mut probes = Vec::new();
+    let mut probe = |client, app, target: &str| probes.push(Probe { client, app, target: target.to_owned() });
+    for ((app, port), vip) in [("shop", 8080), ("wiki", 8081)].into_iter().zip(VIPS) {
+        let ports = json!([{"port": port, "targetPort": 80}]);
+        service(cluster, &format!("{app}-public"), app, json!({"type": "LoadBalancer", "ports": ports}))?;
+        probe(Client::Internet, app, &format!("{CLOUD_ADDRESS}:{port}"));
+        let address = service(cluster, app, app, json!({"externalIPs": [vip]}))?;
+        probe(Client::Laptop(laptop.clone()), app, vip);
+        sites.nodes().into_iter().for_each(|node| probe(Client::Pod(node), app, &address));
+    }
+    let vault = service(cluster, "vault", "vault", json!({}))?;
+    for node in sites.nodes() {
+        probe(Client::Pod(node.clone()), "vault", &vault);
+        probe(Client::Guest(node.clone()), "vault", &format!("{vault}:80"));
+        probe(Client::Loopback(node.clone()), "shop", "127.0.0.1");
+        if home_of(&node).is_some() {
+            probe(Client::Pod(node), GATEWAY, &format!("{OFFICE}/client"));
+        }
+    }
+    Ok(probes)
+}
+
+/// The pod prefers a node with a neighbour, because only such a node is ever found dead.
+fn writer_template(app: &str, node: &Member, shared: &Path) -> Value {
+    let mut template = web_template(app);
+    let spec = &mut template["spec"];
+    spec["volumes"] = json!([{"name": "data", "hostPath": {"path": shared}}]);
+    spec["containers"][0]["args"] = json!(["sh", "-c", WRITER, app]);
+    spec["containers"][0]["volumeMounts"] = json!([{"name": "data", "mountPath": "/data"}]);
+    let on_node = json!({"key": "kubernetes.io/hostname", "operator": "In", "values": [node.to_string()]});
+    spec["affinity"]["nodeAffinity"]["preferredDuringSchedulingIgnoredDuringExecution"] =
+        json!([{"weight": 100, "preference": {"matchExpressions": [on_node]}}]);
+    template
+}

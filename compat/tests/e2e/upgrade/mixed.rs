@@ -1,0 +1,63 @@
+//! A node dies while another still runs the agent of a release, which reports nothing about its peers. The release must
+//! be one that runs pods.
+
+use std::time::{Duration, Instant};
+
+use anyhow::{Result, ensure};
+use litek8s_compat::{Cluster, litek8s, within};
+use litek8s_lab::{Lab, LabOptions, Layout, Member, Role, Runtime};
+use serde_json::json;
+
+use crate::failures::{await_served, pods_on, service, verdict, web_on_every_node};
+
+const OLD: Member = Member::Node(1);
+const NEW: Member = Member::Node(2);
+const DYING: Member = Member::Node(3);
+/// Longer than the 40 s after which a silent node is no longer ready.
+const OBSERVATION: Duration = Duration::from_secs(50);
+
+#[tokio::test]
+async fn a_death_beside_a_released_agent_evicts_no_healthy_pod() -> Result<()> {
+    let (name, layout) = ("mixed".to_owned(), Layout::lan(3));
+    let options = LabOptions { name, layout, program: litek8s()?, suite: true, disks: None };
+    let lab = Lab::builder(options).runtime(Runtime::Auto).agent_program(&OLD, super::release()?.into());
+    let cluster = Cluster::of(lab).await?.load(&["busybox"])?;
+    let agent = cluster.lab.process(Role::Agent, &OLD)?.running.pid;
+    ensure!(std::fs::read_link(format!("/proc/{agent}/exe"))? == std::fs::canonicalize(super::release()?)?);
+    web_on_every_node(&cluster, "app")?;
+    let address = service(&cluster, "app", "app", json!({}))?;
+    let served =
+        || [OLD, NEW].iter().try_for_each(|node| await_served(&cluster.lab.namespace(node)?, &address));
+    served()?;
+    let before = [(OLD, pods_on(&cluster, &OLD)?), (NEW, pods_on(&cluster, &NEW)?)];
+    let undisturbed = |duration| {
+        let begun = Instant::now();
+        while begun.elapsed() < duration {
+            for (node, pods) in &before {
+                let (now, verdict) = (pods_on(&cluster, node)?, verdict(&cluster, node)?);
+                ensure!(now.is_superset(pods), "{node} had {pods:?}, and has {now:?}");
+                ensure!(verdict.is_none(), "{node} is said to be {verdict:?}");
+            }
+            std::thread::sleep(Duration::from_secs(1));
+        }
+        Ok(())
+    };
+    undisturbed(OBSERVATION / 5)?;
+
+    cluster.lab.power_off(&DYING).await?;
+    undisturbed(OBSERVATION)?;
+    within(OBSERVATION, "the dead node's pod to be replaced", || {
+        ensure!(verdict(&cluster, &DYING)?.as_deref() == Some("Dead"));
+        ensure!(cluster.lab.running_pods(&OLD)?.len() + cluster.lab.running_pods(&NEW)?.len() == 3);
+        Ok(())
+    })?;
+    served()?;
+
+    cluster.lab.kill(Role::Agent, &OLD)?;
+    cluster.lab.set_agent_program(&OLD, None)?;
+    cluster.lab.start(&OLD).await?;
+    cluster.await_agent(&OLD)?;
+    undisturbed(OBSERVATION / 2)?;
+    served()?;
+    cluster.passed()
+}
