@@ -1,6 +1,7 @@
 //! Runs one API server, from its flags to its end: opens keys, store and listeners, starts the leader's tasks and the
 //! background tasks, and stops everything in order.
 
+mod builder;
 mod data_dir;
 mod identities;
 mod leader;
@@ -32,6 +33,7 @@ use tokio::net::TcpListener;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
+pub use builder::ServerBuilder;
 pub use leader::{Access, OnLeader};
 
 use crate::admission::Admission;
@@ -83,10 +85,14 @@ pub struct Server {
 }
 
 impl Server {
-    /// Creates or reads the keys, recovers the store and opens the listeners. This may wait for the network or for
-    /// another server. To stop it meanwhile, drop the future; for the data that is the same as a crash.
+    /// A server with these flags, and defaults for all else.
+    pub fn builder(options: Options) -> ServerBuilder {
+        ServerBuilder::new(options)
+    }
+
+    /// [`ServerBuilder::open`] with the defaults.
     pub async fn open(options: Options) -> anyhow::Result<Self> {
-        Self::open_with(options, ControllerOptions::default()).await
+        Self::builder(options).open().await
     }
 
     /// Like `open`, with other than the default settings of the built-in controllers.
@@ -94,10 +100,7 @@ impl Server {
         options: Options,
         controllers: ControllerOptions,
     ) -> BoxFuture<'static, anyhow::Result<Self>> {
-        Box::pin(async move {
-            let inherited = server::inherited().context("cannot use an inherited socket")?;
-            Self::recover(options, controllers, inherited).await
-        })
+        Self::builder(options).controllers(controllers).open()
     }
 
     /// Like `open`, but also listens on the `inherited` sockets, which their owner can keep open from one server to the
@@ -106,7 +109,7 @@ impl Server {
         options: Options,
         inherited: Vec<TcpListener>,
     ) -> BoxFuture<'static, anyhow::Result<Self>> {
-        Box::pin(Self::recover(options, ControllerOptions::default(), inherited))
+        Self::builder(options).listeners(inherited).open()
     }
 
     async fn recover(

@@ -94,7 +94,9 @@ pub(crate) async fn run(arguments: Arguments, shutdown: CancellationToken) -> an
     let Arguments { given, mut options, mut built_in, node, .. } = arguments;
     arguments.in_cluster_port.add_to(&mut options.listen, !node.components.proxy.disable_loadbalancer_ports);
     (built_in.given, built_in.disable_suite) = (given, !arguments.controllers);
-    let Some(server) = shutdown.run_until_cancelled(Server::open_with(options, built_in)).await else {
+    let Some(server) =
+        shutdown.run_until_cancelled(Server::builder(options).controllers(built_in).open()).await
+    else {
         return Ok(());
     };
     let server = server?;
