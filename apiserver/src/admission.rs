@@ -234,7 +234,7 @@ fn built_in(attributes: &Attributes<'_>, object: &mut Value) -> Result<(), Failu
     let is_pod = cx.resource.group.is_empty() && *cx.resource.plural == *"pods" && cx.subresource.is_empty();
     let tolerate = |object: &mut Value| {
         counted(attributes, "DefaultTolerationSeconds", ADMIT, || {
-            tolerations::admit(object, attributes.old);
+            tolerations::admit(object, attributes.old, cx.toleration_seconds);
             Ok(())
         })
     };

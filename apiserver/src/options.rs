@@ -11,6 +11,7 @@ use ipnet::IpNet;
 use litek8s_cluster::options::server_name;
 use litek8s_daemon::join_token::TokenSource;
 use litek8s_daemon::serve;
+use litek8s_workloads::failover::DEFAULT_TOLERATION_SECONDS;
 
 pub use litek8s_cluster::options::Heartbeat;
 pub use settings::GivenFlags;
@@ -145,6 +146,15 @@ pub struct ControllerOptions {
     /// How long a node may go without reporting before it is marked unreachable. Nodes report every 10s.
     #[arg(long, value_name = "DURATION", default_value = "40s", value_parser = node_grace)]
     pub node_monitor_grace_period: Duration,
+    /// How long a new pod stays on a node that is not ready, unless it has a toleration of its own.
+    #[arg(long, value_name = "SECONDS", default_value_t = DEFAULT_TOLERATION_SECONDS)]
+    pub default_not_ready_toleration_seconds: u32,
+    /// How long a new pod stays on a node that is marked unreachable, unless it has a toleration of its own.
+    #[arg(long, value_name = "SECONDS", default_value_t = DEFAULT_TOLERATION_SECONDS)]
+    pub default_unreachable_toleration_seconds: u32,
+    /// Do not tell dead nodes from cut-off ones: only the grace period and tolerations count, as in Kubernetes.
+    #[arg(long)]
+    pub disable_node_reachability: bool,
     /// How often each HorizontalPodAutoscaler is compared with its metrics.
     #[arg(long, value_name = "DURATION", default_value = "15s", value_parser = sync_period)]
     pub horizontal_pod_autoscaler_sync_period: Duration,
@@ -166,6 +176,9 @@ impl Default for ControllerOptions {
             disable_local_storage: false,
             disable_network_policy: false,
             node_monitor_grace_period: Duration::from_secs(40),
+            default_not_ready_toleration_seconds: DEFAULT_TOLERATION_SECONDS,
+            default_unreachable_toleration_seconds: DEFAULT_TOLERATION_SECONDS,
+            disable_node_reachability: false,
             horizontal_pod_autoscaler_sync_period: Duration::from_secs(15),
             horizontal_pod_autoscaler_downscale_stabilization: Duration::from_secs(300),
             disable_suite: false,

@@ -28,6 +28,8 @@ pub(crate) struct Context<'a> {
     pub(crate) dry_run: bool,
     /// Whether network policy is switched on.
     pub(crate) network_policy: bool,
+    /// How long a pod tolerates by default a node that is not ready, and one that is unreachable.
+    pub(crate) toleration_seconds: [u32; 2],
     pub(crate) admission: &'a Admission,
     pub(crate) authorizer: &'a Authorizer,
     pub(crate) catalog: &'a dyn Catalog,

@@ -83,6 +83,10 @@ impl WriteContext<'_> {
             annotations,
             dry_run,
             network_policy: !api.controllers.disable_network_policy,
+            toleration_seconds: [
+                api.controllers.default_not_ready_toleration_seconds,
+                api.controllers.default_unreachable_toleration_seconds,
+            ],
             admission: &api.admission,
             authorizer: &api.authorizer,
             catalog: &api.registry,

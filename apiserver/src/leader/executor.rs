@@ -8,7 +8,7 @@ use std::time::Duration;
 use futures::FutureExt;
 use jiff::{SignedDuration, Timestamp};
 use litek8s_store::{ObjectKey, Revision, View};
-use litek8s_workloads::Index;
+use litek8s_workloads::{Index, failover};
 use nix::time::{ClockId, clock_gettime};
 use tokio::task::JoinSet;
 use tokio::time::Instant;
@@ -213,6 +213,11 @@ impl Executor {
 
     fn relist(&mut self, snapshot: &Snapshot) {
         self.shared.index = Index::new(&snapshot.view, snapshot.now);
+        let flags = &self.shared.api.controllers;
+        self.shared.index.set_failover(failover::Settings::new(
+            !flags.disable_node_reachability,
+            flags.default_unreachable_toleration_seconds,
+        ));
         self.shared.uids = Uids::new(&snapshot.view);
         for Entry { controller, queue, .. } in &mut self.entries {
             controller.list(&self.shared.context(snapshot), queue);

@@ -24,7 +24,7 @@ struct Setting {
     value: fn(&Options, &ControllerOptions) -> String,
 }
 
-const SETTINGS: [Setting; 11] = [
+const SETTINGS: [Setting; 14] = [
     Setting { flag: SERVICE_CIDR, default: "10.43.0.0/16", value: |o, _| list(&o.service_cidr) },
     Setting { flag: CLUSTER_CIDR, default: "10.42.0.0/16", value: |o, _| list(&o.cluster_cidr) },
     Setting { flag: "max-object-bytes", default: "1572864", value: |o, _| o.max_object_bytes.to_string() },
@@ -49,6 +49,21 @@ const SETTINGS: [Setting; 11] = [
         flag: "node-monitor-grace-period",
         default: "40s",
         value: |_, c| format!("{:?}", c.node_monitor_grace_period),
+    },
+    Setting {
+        flag: "default-not-ready-toleration-seconds",
+        default: "300",
+        value: |_, c| c.default_not_ready_toleration_seconds.to_string(),
+    },
+    Setting {
+        flag: "default-unreachable-toleration-seconds",
+        default: "300",
+        value: |_, c| c.default_unreachable_toleration_seconds.to_string(),
+    },
+    Setting {
+        flag: "disable-node-reachability",
+        default: "false",
+        value: |_, c| c.disable_node_reachability.to_string(),
     },
     Setting {
         flag: "horizontal-pod-autoscaler-sync-period",
@@ -142,6 +157,11 @@ pub(crate) fn apply(
     controllers.disable_local_storage = parsed.controllers.disable_local_storage;
     controllers.disable_network_policy = parsed.controllers.disable_network_policy;
     controllers.node_monitor_grace_period = parsed.controllers.node_monitor_grace_period;
+    controllers.default_not_ready_toleration_seconds =
+        parsed.controllers.default_not_ready_toleration_seconds;
+    controllers.default_unreachable_toleration_seconds =
+        parsed.controllers.default_unreachable_toleration_seconds;
+    controllers.disable_node_reachability = parsed.controllers.disable_node_reachability;
     controllers.horizontal_pod_autoscaler_sync_period =
         parsed.controllers.horizontal_pod_autoscaler_sync_period;
     controllers.horizontal_pod_autoscaler_downscale_stabilization =
@@ -205,6 +225,7 @@ mod tests {
         let (options, mut controllers) = parse(
             "--service-cidr 10.200.0.0/16,fd43::/112 --cluster-cidr 10.100.0.0/16 --max-object-bytes 70000 \
              --raft-heartbeat-ms 300 --disable-scheduler --disable-local-storage --disable-network-policy --node-monitor-grace-period 1m30s \
+             --default-not-ready-toleration-seconds 0 --default-unreachable-toleration-seconds 20 --disable-node-reachability \
              --horizontal-pod-autoscaler-sync-period 1500ms --horizontal-pod-autoscaler-downscale-stabilization 0s",
         );
         controllers.disable_suite = true;

@@ -66,6 +66,7 @@ pub const CONTROLLERS: &[Controller] = &[
     Controller {
         owns: &[Kind::Pod],
         adopts: true,
+        trigger: triggers::replica_sets,
         ..controller("replicaset", "replicaset-controller", Kind::ReplicaSet, |facts, set| {
             replica_set::decide(facts, Kind::ReplicaSet, set)
         })

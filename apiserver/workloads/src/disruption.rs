@@ -3,7 +3,7 @@
 
 mod expected;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use jiff::{SignedDuration, Timestamp};
@@ -53,8 +53,8 @@ fn settled(
         (end > facts.now).then(|| (pod.object.key.name.to_string(), (since.clone(), end)))
     };
     let leaving: BTreeMap<String, (String, Timestamp)> = staying().filter_map(leaves).collect();
-    let healthy =
-        staying().filter(|pod| pod.is_ready() && !leaving.contains_key(&*pod.object.key.name)).count();
+    let healthy = staying().filter(|pod| pod.is_ready() && !leaving.contains_key(&*pod.object.key.name));
+    let healthy = healthy.map(Pod::replica_name).collect::<BTreeSet<_>>().len();
     let healthy = i64::try_from(healthy).unwrap_or(i64::MAX);
     let allowed = if expected > 0 { (healthy - desired).max(0) } else { 0 };
     let mut status = json!({

@@ -6,6 +6,7 @@ use litek8s_store::{Object, View};
 
 use crate::action::Failure;
 use crate::index::Index;
+use crate::nodes::Evidence;
 
 /// The facts on which a decision is based.
 #[derive(Clone, Copy)]
@@ -26,6 +27,13 @@ pub struct Facts<'a> {
     pub now: Timestamp,
     /// The refused write of this sync, if there was one; then only the status is updated.
     pub failed: Option<&'a Failure>,
+}
+
+impl<'a> Facts<'a> {
+    /// What the agents' reports say about a node now; `None` if it does not exist.
+    pub(crate) fn evidence(&self, node: &'a str) -> Option<Evidence<'a>> {
+        Evidence::about(self.index.nodes(), node, self.now)
+    }
 }
 
 /// The resources that the API serves, custom ones included.

@@ -17,7 +17,7 @@ use crate::nodes::{self, NodeChange, Nodes};
 use crate::pod::{Pod, Summary};
 use crate::pod_garbage::{self, Ended};
 use crate::related::{self, Related, Relation};
-use crate::{job, quota};
+use crate::{failover, job, quota};
 
 /// A timer that fires this late shows that the machine was suspended, or that its clock was set.
 const LATE: SignedDuration = SignedDuration::from_secs(5);
@@ -36,6 +36,7 @@ pub struct Index {
     ended: Ended,
     jobs: job::History,
     pub(crate) quota_usage: quota::Counter,
+    pub(crate) failover: failover::Settings,
 }
 
 /// An event of the store, with what the index has learned from it.
@@ -47,6 +48,8 @@ pub struct Change<'a> {
     pub(crate) pod_before: Option<Arc<Summary>>,
     pub(crate) pod_after: Option<Arc<Summary>>,
     pub(crate) node: NodeChange,
+    /// The nodes about which an agent's Lease says something new.
+    pub(crate) reported_nodes: Vec<Arc<str>>,
 }
 
 impl Change<'_> {
@@ -73,11 +76,22 @@ impl Index {
         index
     }
 
+    /// Replaces the default settings for failed nodes. Call it before the first decision.
+    pub fn set_failover(&mut self, settings: failover::Settings) {
+        self.failover = settings;
+    }
+
     /// Takes the next event of the store's history.
     pub fn apply<'a>(&mut self, event: &'a Event, now: Timestamp) -> Change<'a> {
         let kind = Kind::of_resource(&event.object.key.resource);
-        let mut change =
-            Change { event, kind, pod_before: None, pod_after: None, node: NodeChange::default() };
+        let mut change = Change {
+            event,
+            kind,
+            pod_before: None,
+            pod_after: None,
+            node: NodeChange::default(),
+            reported_nodes: Vec::new(),
+        };
         let Some(kind) = kind else { return change };
         let key = &event.object.key;
         let before = event.previous.as_deref();
@@ -100,6 +114,9 @@ impl Index {
         }
         if let Some(lease) = after.filter(|_| kind == Kind::Lease && *key.namespace == *nodes::LEASES) {
             self.nodes.hear(lease, now);
+        }
+        if let Some(node) = nodes::node_of_lease(key).filter(|_| kind == Kind::Lease) {
+            change.reported_nodes = self.nodes.receive_report(node, after, now);
         }
         if kind == Kind::Job {
             self.jobs.apply_job(event);

@@ -44,6 +44,7 @@ mod stateful_set;
 mod taint_eviction;
 
 pub mod amount;
+pub mod failover;
 pub mod quota;
 
 pub use action::{Action, Decision, Event, Failure};

@@ -1,18 +1,22 @@
 //! The node lifecycle controller, as in kube-controller-manager: marks a node without heartbeats as `Unknown` and
-//! taints nodes according to their conditions. `NoExecute` taints lead to the eviction of pods.
+//! taints nodes according to their conditions. `NoExecute` taints lead to the eviction of pods. Unlike there, the
+//! reports of its peers can show sooner that a node is dead, and a node that is cut off gets no `NoExecute` taint.
+
+mod reachability;
 
 use std::sync::Arc;
 
 use jiff::{SignedDuration, Timestamp};
 use litek8s_machinery::object::condition;
 use litek8s_machinery::object::metadata;
+use litek8s_machinery::time::after;
 use litek8s_store::Object;
 use serde_json::{Value, json};
 
 use crate::action::{Action, Decision, Event};
 use crate::facts::Facts;
 use crate::kind::Kind;
-use crate::nodes::{NOT_READY, UNREACHABLE};
+use crate::nodes::{Health, NOT_READY, RETURN_GRACE, UNREACHABLE, Verdict};
 use crate::read::{self, list, text};
 
 /// How long a new node may take to report its readiness, before that counts as unknown.
@@ -38,14 +42,18 @@ const LABELS: [(&str, &str); 2] =
 pub(crate) fn decide(facts: &Facts<'_>, object: &Arc<Object>) -> Decision {
     let Some(value) = read::value(object) else { return Decision::nothing() };
     let name = &*object.key.name;
+    let mut decision = reachability::decide(facts, name, &value);
+    if !decision.actions.is_empty() {
+        return decision;
+    }
     let ready = condition::find(&value["status"], "Ready").map(|ready| text(&ready["status"]));
     let grace = if ready.is_some() { facts.node_grace } else { STARTUP_GRACE };
     let end = facts.index.nodes().heard(name).unwrap_or(facts.now) + grace;
-    if facts.now >= end && ready != Some("Unknown") {
+    let is_dead = || facts.evidence(name).is_some_and(|evidence| evidence.is_confirmed_dead());
+    if ready != Some("Unknown") && (facts.now >= end || is_dead()) {
         let note = Event::new("NodeNotReady", "Node {} status is now: NodeNotReady");
         return vec![Action::status(Kind::Node, silenced(value, facts.now)).with_event(note)].into();
     }
-    let mut decision = Decision::nothing();
     if facts.now < end {
         decision.requeue(end);
     }
@@ -113,6 +121,9 @@ fn taints(
     if value["spec"]["unschedulable"] == true {
         keeping.push(UNSCHEDULABLE);
     }
+    if facts.index.nodes().get(name).is_some_and(Health::is_unreachable) {
+        keeping.push(UNREACHABLE);
+    }
     let driving = driving(facts, held, name, ready, decision);
     let ours = |key: &str| key == UNSCHEDULABLE || KEEPING_AWAY.iter().any(|(_, _, known)| *known == key);
     let stays = |taint: &&Value| {
@@ -148,7 +159,8 @@ fn driving(
         _ => return None,
     };
     let nodes = facts.index.nodes();
-    if nodes.all_failed() {
+    let node = nodes.get(name)?;
+    if nodes.all_failed() || node.keeps_pods() {
         return None;
     }
     let marked = held.iter().any(|taint| {
@@ -157,7 +169,10 @@ fn driving(
     if marked {
         return Some(key);
     }
-    let turn = nodes.turn(name, facts.now)?;
+    // A node that has just returned renews its Lease before it reports that it is ready.
+    let earliest =
+        node.verdict_since(Verdict::Reachable).map_or(facts.now, |since| after(since, RETURN_GRACE));
+    let turn = nodes.turn(name, facts.now)?.max(earliest);
     if turn > facts.now {
         decision.requeue(turn);
         return None;
@@ -175,5 +190,7 @@ fn labels(object: &Object) -> Vec<(&'static str, String)> {
     LABELS.iter().filter_map(follows).collect()
 }
 
+#[cfg(test)]
+mod failure_tests;
 #[cfg(test)]
 mod tests;

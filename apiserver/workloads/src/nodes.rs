@@ -2,119 +2,48 @@
 //! `NoExecute` taints and the health of each zone. Times are taken from this server's clock, because the nodes' clocks
 //! may differ.
 
+mod evidence;
+mod health;
+mod reports;
+mod verdict;
+
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use jiff::{SignedDuration, Timestamp};
-use k8s_openapi::api::core::v1::Taint;
-use litek8s_machinery::object::condition;
 use litek8s_machinery::time;
 use litek8s_store::Object;
 
 use crate::placement;
-use crate::read::{self, list, text};
+use crate::read::{self, text};
 use crate::service::ZONE;
+pub(crate) use evidence::{Evidence, REPLACEMENT_DELAY, RETURN_GRACE};
+pub(crate) use health::{Health, NOT_READY, NoExecute, UNREACHABLE};
+use reports::Reporter;
+pub(crate) use reports::node_of_lease;
+pub(crate) use verdict::Verdict;
 
 /// The namespace of the nodes' heartbeat Leases.
 pub(crate) const LEASES: &str = "kube-node-lease";
-/// The taint of a node whose condition `Ready` is `False`.
-pub(crate) const NOT_READY: &str = "node.kubernetes.io/not-ready";
-/// The taint of a node that has stopped sending heartbeats (`Ready` is `Unknown`).
-pub(crate) const UNREACHABLE: &str = "node.kubernetes.io/unreachable";
-/// The taint with which an administrator declares that a node is shut down.
-const OUT_OF_SERVICE: &str = "node.kubernetes.io/out-of-service";
-/// The label that excludes a node from the health of its zone.
-const EXCLUDED: &str = "node.kubernetes.io/exclude-disruption";
 /// The interval between two nodes of a zone that are tainted, normally and when most nodes of a large zone have failed.
 const PACE: SignedDuration = SignedDuration::from_secs(10);
 const SLOW_PACE: SignedDuration = SignedDuration::from_secs(100);
 /// A zone with more nodes than this is a large one.
 const LARGE: usize = 50;
 
-/// A `NoExecute` taint.
-#[derive(Debug)]
-pub(crate) struct NoExecute {
-    pub(crate) taint: Taint,
-    /// When it was added: by its `timeAdded` or, without a valid one, when it was first seen.
-    pub(crate) since: Timestamp,
-}
-
 /// What a change of a Node has changed. All but the last hold for one that was created or deleted.
 #[derive(Debug, Default, Clone, Copy)]
 pub(crate) struct NodeChange {
     /// Its labels or its taints.
     pub(crate) placement: bool,
-    /// Its readiness or its taints.
+    /// Its readiness, its verdict or its taints.
     pub(crate) health: bool,
+    /// Its verdict.
+    pub(crate) verdict: bool,
     /// Its zone.
     pub(crate) zone: bool,
     /// The rate at which the nodes of a zone may be tainted.
     pub(crate) eviction_rate: bool,
-}
-
-/// The state of one node.
-#[derive(Debug)]
-pub(crate) struct Health {
-    /// The status of the condition `Ready`: `True`, `False`, `Unknown`, or empty before the first report.
-    pub(crate) ready: String,
-    /// When that status began.
-    pub(crate) since: Option<Timestamp>,
-    /// The node's `NoExecute` taints.
-    pub(crate) no_execute: Vec<NoExecute>,
-    pub(crate) placement: placement::Node,
-    /// Whether an administrator has declared it out of service.
-    pub(crate) out_of_service: bool,
-    /// Region and zone, separated by a slash.
-    zone: Arc<str>,
-    counts: bool,
-}
-
-impl Health {
-    /// The state and the latest heartbeat in a Node object.
-    fn read(object: &Object, before: Option<&Self>, now: Timestamp) -> (Self, String) {
-        let value = read::value(object).unwrap_or_default();
-        let ready = condition::find(&value["status"], "Ready").cloned().unwrap_or_default();
-        let label = |name: &str| object.meta.labels.get(name).cloned().unwrap_or_default();
-        let taints = list(&value["spec"]["taints"]);
-        let no_execute = taints.iter().filter(|taint| taint["effect"] == "NoExecute").map(|value| {
-            let taint = placement::taint(value);
-            let known = before.and_then(|before| before.no_execute.iter().find(|known| known.taint == taint));
-            // A time in the future is ignored.
-            let added = read::time(&value["timeAdded"]).filter(|added| *added <= now);
-            NoExecute { taint, since: added.or(known.map(|known| known.since)).unwrap_or(now) }
-        });
-        let health = Self {
-            ready: text(&ready["status"]).to_owned(),
-            since: read::time(&ready["lastTransitionTime"]),
-            no_execute: no_execute.collect(),
-            placement: placement::Node::new(object, taints),
-            out_of_service: taints.iter().any(|taint| taint["key"] == OUT_OF_SERVICE),
-            zone: format!("{}/{}", label("topology.kubernetes.io/region"), label(ZONE)).into(),
-            counts: !object.meta.labels.contains_key(EXCLUDED),
-        };
-        (health, text(&ready["lastHeartbeatTime"]).to_owned())
-    }
-
-    /// Whether the condition `Ready` is `True`.
-    pub(crate) fn is_ready(&self) -> bool {
-        self.ready == "True"
-    }
-
-    /// When the node got a `NoExecute` taint for not being ready; `None` if it has none.
-    fn marked(&self) -> Option<Timestamp> {
-        let marks =
-            self.no_execute.iter().filter(|it| it.taint.key == NOT_READY || it.taint.key == UNREACHABLE);
-        marks.map(|taint| taint.since).max()
-    }
-
-    /// What tells the eviction of its pods from that under another state.
-    fn eviction_inputs(&self) -> (&str, &[Taint], Vec<Timestamp>) {
-        (&self.ready, self.placement.taints(), self.no_execute.iter().map(|taint| taint.since).collect())
-    }
-
-    fn waits(&self) -> bool {
-        matches!(self.ready.as_str(), "False" | "Unknown") && self.marked().is_none()
-    }
 }
 
 /// The health of a zone, which determines how fast its nodes are tainted.
@@ -160,6 +89,7 @@ pub(crate) struct Nodes {
     nodes: BTreeMap<Arc<str>, Health>,
     zones: BTreeMap<Arc<str>, Census>,
     heard: BTreeMap<Arc<str>, Heard>,
+    reporters: BTreeMap<Arc<str>, Reporter>,
     /// Nodes that do not exist although pods are bound to them, and since when.
     missing: BTreeMap<Arc<str>, Timestamp>,
 }
@@ -176,6 +106,7 @@ impl Nodes {
                 self.heard.insert(name.clone(), Heard { at: now, beat, renewed: String::new() });
             }
         }
+        self.reporters.entry(name.clone()).or_insert_with(|| Reporter::new(now));
         self.missing.remove(name);
         self.put(name, Some(health))
     }
@@ -183,6 +114,7 @@ impl Nodes {
     /// Removes a deleted Node. `used` tells whether pods are still bound to it.
     pub(crate) fn remove(&mut self, name: &Arc<str>, used: bool, now: Timestamp) -> NodeChange {
         self.heard.remove(name);
+        self.reporters.remove(name);
         if used {
             self.missing.insert(name.clone(), now);
         }
@@ -192,9 +124,11 @@ impl Nodes {
     fn put(&mut self, name: &Arc<str>, health: Option<Health>) -> NodeChange {
         let states = self.states();
         let both = self.nodes.get(name).zip(health.as_ref());
+        let verdict = both.is_none_or(|(old, new)| old.verdict != new.verdict);
         let change = NodeChange {
+            verdict,
             placement: both.is_none_or(|(old, new)| old.placement != new.placement),
-            health: both.is_none_or(|(old, new)| old.eviction_inputs() != new.eviction_inputs()),
+            health: verdict || both.is_none_or(|(old, new)| old.eviction_inputs() != new.eviction_inputs()),
             zone: both.is_none_or(|(old, new)| old.placement.label(ZONE) != new.placement.label(ZONE)),
             eviction_rate: false,
         };
@@ -223,8 +157,31 @@ impl Nodes {
         let value = read::value(lease).unwrap_or_default();
         let renewed = text(&value["spec"]["renewTime"]);
         if heard.renewed != renewed {
+            if let Some(reporter) =
+                self.reporters.get_mut(&lease.key.name).filter(|_| !heard.renewed.is_empty())
+            {
+                reporter.record_kubelet_renewal(now);
+            }
             (heard.at, heard.renewed) = (now, renewed.to_owned());
         }
+    }
+
+    /// Processes a change of an agent's Lease. Returns the nodes whose verdict may follow: none for a mere renewal.
+    pub(crate) fn receive_report(
+        &mut self,
+        name: &str,
+        lease: Option<&Object>,
+        now: Timestamp,
+    ) -> Vec<Arc<str>> {
+        let is_awaited = self.verdict(name).is_some_and(|verdict| verdict != Verdict::Reachable);
+        let Some(reporter) = self.reporters.get_mut(name) else { return Vec::new() };
+        let had_report = reporter.has_reported();
+        let mut concerned = reporter.update(lease, now);
+        if is_awaited || had_report != reporter.has_reported() {
+            concerned.push(name.into());
+        }
+        concerned.retain(|name| self.nodes.contains_key(name));
+        concerned
     }
 
     /// Restarts the grace periods of all nodes, after this process missed heartbeats because it did not run.
@@ -232,6 +189,7 @@ impl Nodes {
         for heard in self.heard.values_mut() {
             heard.at = now;
         }
+        self.reporters.values_mut().for_each(|reporter| reporter.restart(now));
     }
 
     /// Records that a pod is bound to a node.
@@ -249,6 +207,19 @@ impl Nodes {
     /// The state of a node.
     pub(crate) fn get(&self, name: &str) -> Option<&Health> {
         self.nodes.get(name)
+    }
+
+    /// The stored verdict on a node.
+    pub(crate) fn verdict(&self, name: &str) -> Option<Verdict> {
+        Some(self.get(name)?.verdict?.0)
+    }
+
+    /// The names of the nodes that are cut off.
+    pub(crate) fn cut_off(&self) -> impl Iterator<Item = &Arc<str>> {
+        self.nodes
+            .iter()
+            .filter(|(_, node)| node.verdict_since(Verdict::CutOff).is_some())
+            .map(|(name, _)| name)
     }
 
     /// When the last heartbeat of a node arrived.

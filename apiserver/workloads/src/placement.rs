@@ -1,6 +1,8 @@
 //! Evaluates which nodes a pod may run on, by its node selector, required node affinity and tolerations. Pods are not
 //! scheduled here.
 
+use std::collections::BTreeSet;
+
 use k8s_openapi::api::core::v1::{self as core, PodSpec, Taint};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use litek8s_machinery::object::metadata;
@@ -8,7 +10,7 @@ use litek8s_podspec as podspec;
 use litek8s_store::Object;
 use serde_json::{Map, Value, json};
 
-use crate::read::{list, text};
+use crate::read::{list, same, text};
 
 /// The only field that `matchFields` of a node selector supports.
 const NAME: &str = "metadata.name";
@@ -87,11 +89,27 @@ pub(crate) fn tolerate(spec: &mut Value, key: &str, effect: &str) {
 
 /// Restricts a pod's required node affinity to one node.
 pub(crate) fn pin(spec: &mut Value, node: &str) {
-    let affinity = metadata::object(spec, "affinity");
-    let node_affinity = metadata::object(affinity, "nodeAffinity");
-    let required = metadata::object(node_affinity, "requiredDuringSchedulingIgnoredDuringExecution");
-    required["nodeSelectorTerms"] =
-        json!([{"matchFields": [{"key": NAME, "operator": "In", "values": [node]}]}]);
+    *required_terms(spec) = json!([{"matchFields": [{"key": NAME, "operator": "In", "values": [node]}]}]);
+}
+
+/// Narrows a pod's required node affinity, so that it matches none of these nodes.
+pub(crate) fn exclude(spec: &mut Value, nodes: &BTreeSet<&str>) {
+    // A requirement on a field takes only one value.
+    let excluded = || nodes.iter().map(|node| json!({"key": NAME, "operator": "NotIn", "values": [node]}));
+    let terms = required_terms(spec);
+    let Some(given) = terms.as_array_mut() else {
+        *terms = json!([{"matchFields": excluded().collect::<Value>()}]);
+        return;
+    };
+    // An empty term matches no node, and must not begin to.
+    for term in given.iter_mut().filter(|term| !same(term, &Value::Null)) {
+        term["matchFields"] = list(&term["matchFields"]).iter().cloned().chain(excluded()).collect();
+    }
+}
+
+fn required_terms(spec: &mut Value) -> &mut Value {
+    let node_affinity = metadata::object(metadata::object(spec, "affinity"), "nodeAffinity");
+    &mut metadata::object(node_affinity, "requiredDuringSchedulingIgnoredDuringExecution")["nodeSelectorTerms"]
 }
 
 /// The node to which [`pin`] has restricted an affinity.
@@ -162,6 +180,24 @@ mod tests {
             assert_eq!(node.repels(&tolerating(&tolerations), &effects), wanted, "{tolerations}");
         }
         assert!(!node.repels(&tolerating(&json!([])), &["NoExecute"]));
+    }
+
+    #[test]
+    fn excluding_nodes_only_narrows_an_affinity() {
+        let zone =
+            |zone: &str| json!({"matchExpressions": [{"key": "zone", "operator": "In", "values": [zone]}]});
+        for (terms, excluded, wanted) in [
+            (Value::Null, "n2", true),
+            (Value::Null, "n1", false),
+            (json!([zone("b"), zone("a")]), "n2", true),
+            (json!([zone("b"), zone("a")]), "n1", false),
+            (json!([zone("b"), {}]), "n2", false),
+        ] {
+            let mut spec = json!({});
+            *required_terms(&mut spec) = terms;
+            exclude(&mut spec, &["n0", excluded].into());
+            assert_eq!(node(json!([])).is_selected(&constraints(&spec).unwrap()), wanted, "{spec}");
+        }
     }
 
     #[test]

@@ -29,6 +29,12 @@ pub(crate) struct Summary {
     pub(crate) phase: Phase,
     /// The condition `Ready`, if its status is `True` or `False`, and when that began.
     readiness: Option<(bool, Option<Timestamp>)>,
+    /// Whether it was ready when its node was cut off, and the kubelet has not reported since.
+    pub(crate) was_ready_at_cut_off: bool,
+    /// Whether it is marked as a pod that never runs twice.
+    pub(crate) is_single_instance: bool,
+    /// The pod for which it was created as a stand-in.
+    pub(crate) stand_in_for: Option<Box<str>>,
     /// Whether the condition `DisruptionTarget` is `True`.
     pub(crate) is_disruption_target: bool,
     /// `controller.kubernetes.io/pod-deletion-cost`.
@@ -172,6 +178,11 @@ impl<'a> Pod<'a> {
     /// Whether it counts towards the wanted replicas: it has not ended and is not being deleted.
     pub(crate) fn is_active(&self) -> bool {
         !self.is_finished() && !self.object.meta.is_terminating()
+    }
+
+    /// The name that a pod has in common with its stand-ins, which count as one replica with it.
+    pub(crate) fn replica_name(&self) -> &str {
+        self.stand_in_for.as_deref().unwrap_or(&self.object.key.name)
     }
 
     /// When it was created.

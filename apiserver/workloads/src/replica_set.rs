@@ -1,7 +1,9 @@
 //! The controllers of ReplicaSets and ReplicationControllers: keep the wanted number of pods of one template, as
-//! kube-controller-manager does.
+//! kube-controller-manager does. Unlike there, a pod on a node that is cut off gets a stand-in.
 
 mod rank;
+mod replacement;
+mod replica;
 mod status;
 
 use std::sync::Arc;
@@ -16,6 +18,8 @@ use crate::index::selector;
 use crate::kind::Kind;
 use crate::pod::Pod;
 use crate::{read, template};
+pub(crate) use replacement::{recreates, replaceable_from};
+use replica::Replica;
 
 /// How many pods are created or deleted at most in one round.
 const BURST: usize = 500;
@@ -26,18 +30,33 @@ pub(crate) fn decide(facts: &Facts<'_>, kind: Kind, object: &Arc<Object>) -> Dec
     let selector = selector(kind, &value["spec"]["selector"]);
     let claimed = claim(facts, (kind, object), Kind::Pod, &selector);
     let pods: Vec<Pod<'_>> = claimed.owned.into_iter().map(|pod| facts.index.pod(pod)).collect();
+    let replicas = replica::group(&pods);
+    let mut decision = Decision::nothing();
     if facts.failed.is_none() {
-        let mut actions = claimed.actions;
+        decision.actions = claimed.actions;
         // If the selector did not match the pods of its own template, the controller would create pods forever.
         let knows_its_own = selector.matches(&read::texts(&value["spec"]["template"]["metadata"]["labels"]));
-        if actions.is_empty() && knows_its_own && !object.meta.is_terminating() {
-            actions = scale(facts, kind, object, &value, &pods);
+        if decision.actions.is_empty() && knows_its_own && !object.meta.is_terminating() {
+            let is_single_instance = replacement::is_single_instance(facts, object);
+            let mut new_pod = template::pod(&value["spec"]["template"], kind, object);
+            new_pod["metadata"]["generateName"] = Value::from(template::prefix(object));
+            if is_single_instance {
+                replacement::mark(&mut new_pod);
+            }
+            decision = scale(facts, object, new_pod, &replicas, read::size(wanted(&value)));
+            if is_single_instance && decision.actions.is_empty() {
+                decision.actions = replacement::mark_existing(&pods);
+            }
         }
-        if !actions.is_empty() {
-            return actions.into();
+        if !decision.actions.is_empty() {
+            return decision;
         }
     }
-    status::decide(facts, kind, &value, &pods)
+    let mut status = status::decide(facts, kind, &value, &pods, &replicas);
+    if let Some(at) = decision.requeue_at {
+        status.requeue(at);
+    }
+    status
 }
 
 /// The wanted number of pods.
@@ -45,31 +64,29 @@ fn wanted(value: &Value) -> i64 {
     value["spec"]["replicas"].as_i64().unwrap_or(1)
 }
 
-/// Creates missing pods or deletes surplus ones.
+/// Creates missing pods or deletes surplus ones. Deletions come first, because they may free a quota.
 fn scale(
     facts: &Facts<'_>,
-    kind: Kind,
-    object: &Arc<Object>,
-    value: &Value,
-    pods: &[Pod<'_>],
-) -> Vec<Action> {
-    let active: Vec<&Pod<'_>> = pods.iter().filter(|pod| pod.is_active()).collect();
-    let wanted = read::size(wanted(value));
-    if active.len() < wanted {
-        let mut pod = template::pod(&value["spec"]["template"], kind, object);
-        pod["metadata"]["generateName"] = Value::from(template::prefix(object));
-        let made =
-            Action::create(Kind::Pod, pod).with_event(Event::new("SuccessfulCreate", "Created pod: {}"));
-        return vec![made; (wanted - active.len()).min(BURST)];
+    set: &Object,
+    new_pod: Value,
+    replicas: &[Replica<'_>],
+    wanted: usize,
+) -> Decision {
+    if replicas.len() > wanted {
+        let surplus = rank::first_to_go(facts, set, replicas, (replicas.len() - wanted).min(BURST));
+        let delete = |pod: &Pod<'_>| {
+            Action::delete(Kind::Pod, pod.object)
+                .with_event(Event::new("SuccessfulDelete", "Deleted pod: {}"))
+        };
+        return surplus.into_iter().flat_map(Replica::pods).map(delete).collect::<Vec<_>>().into();
     }
-    let surplus = (active.len() - wanted).min(BURST);
-    rank::first_to_go(facts, object, active, surplus)
-        .into_iter()
-        .map(|pod| {
-            let note = Event::new("SuccessfulDelete", "Deleted pod: {}");
-            Action::delete(Kind::Pod, pod.object).with_event(note)
-        })
-        .collect()
+    let mut decision = Decision::nothing();
+    replicas.iter().for_each(|replica| replica.remove_stand_ins(facts, &mut decision));
+    replicas.iter().for_each(|replica| replica.add_stand_in(facts, &new_pod, &mut decision));
+    let create =
+        Action::create(Kind::Pod, new_pod).with_event(Event::new("SuccessfulCreate", "Created pod: {}"));
+    decision.actions.extend(std::iter::repeat_n(create, (wanted - replicas.len()).min(BURST)));
+    decision
 }
 
 #[cfg(test)]

@@ -14,6 +14,7 @@ pub(crate) use backend::Backend;
 use crate::facts::Facts;
 use crate::index::{Change, selector};
 use crate::kind::Kind;
+use crate::nodes::Verdict;
 use crate::read;
 use crate::related::Relation;
 
@@ -125,11 +126,18 @@ impl<'a> Service<'a> {
         resolved.collect()
     }
 
-    /// The selected pods that have an address and have not ended.
+    /// The selected pods that have an address and have not ended. Those of a dead node are left out, unless the Service
+    /// publishes pods whatever their state.
     pub(crate) fn pods(&self, facts: &Facts<'a>) -> Vec<Backend<'a>> {
         let selector = selector(Kind::Service, &self.spec()["selector"]);
         let pods = facts.index.selected_pods(facts.view, &self.object.key.namespace, &selector);
-        pods.into_iter().filter_map(Backend::new).collect()
+        let backends = pods.into_iter().filter_map(|pod| {
+            let verdict = facts.index.nodes().verdict(&pod.node_name);
+            Backend::new(pod, verdict).filter(|_| verdict != Some(Verdict::Dead) || self.publishes_unready())
+        });
+        let mut backends: Vec<_> = backends.collect();
+        backend::fall_back_to_cut_off(&mut backends);
+        backends
     }
 
     /// The labels of its endpoints: the Service's own and, if it is headless, [`HEADLESS`].
@@ -175,6 +183,7 @@ pub(crate) fn endpoint_changed(change: &Change<'_>) -> bool {
     let meta = &change.event.object.meta;
     before.addresses != after.addresses
         || before.is_ready() != after.is_ready()
+        || before.was_ready_at_cut_off != after.was_ready_at_cut_off
         || before.node_name != after.node_name
         || previous.meta.labels != meta.labels
         || previous.meta.is_terminating() != meta.is_terminating()

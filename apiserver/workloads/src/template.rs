@@ -5,6 +5,7 @@ use std::sync::Arc;
 use litek8s_store::Object;
 use serde_json::{Map, Value, json};
 
+use crate::failover::ANNOTATION_STAND_IN_FOR;
 use crate::kind::Kind;
 
 /// A pod according to `template`, controlled by `owner`. It has no name yet.
@@ -15,6 +16,10 @@ pub(crate) fn pod(template: &Value, kind: Kind, owner: &Arc<Object>) -> Value {
         if !given.is_null() {
             metadata.insert(field.to_owned(), given.clone());
         }
+    }
+    // In a template that was copied from a stand-in, it would make all pods count as one replica.
+    if let Some(Value::Object(annotations)) = metadata.get_mut("annotations") {
+        annotations.remove(ANNOTATION_STAND_IN_FOR);
     }
     metadata.insert("namespace".to_owned(), json!(&*owner.key.namespace));
     metadata.insert("ownerReferences".to_owned(), json!([kind.controls(owner)]));

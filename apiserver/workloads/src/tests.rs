@@ -11,7 +11,8 @@ use litek8s_store::{Command, Entry, Object, ObjectKey, Outcome, Precondition, Re
 use serde_json::{Value, json};
 
 use crate::{
-    Action, CONTROLLERS, Decision, Discovery, Facts, Failure, Index, Kind, TokenSigner, placement, read,
+    Action, CONTROLLERS, Decision, Discovery, Facts, Failure, Index, Kind, TokenSigner, failover, placement,
+    read,
 };
 
 /// The delay before a key whose write was refused is synced again.
@@ -54,6 +55,7 @@ pub(crate) struct World {
     timers: BTreeMap<Key, Timestamp>,
     pub(crate) now: Timestamp,
     made: usize,
+    failover: failover::Settings,
     /// If set, creating pods fails with this reason.
     pub(crate) refusal: Option<&'static str>,
     /// Whether the node controllers run. Without them, pods may be bound to nodes that do not exist.
@@ -74,11 +76,19 @@ impl World {
             timers: BTreeMap::new(),
             now: "2024-01-01T00:00:00Z".parse().unwrap(),
             made: 0,
+            failover: failover::Settings::default(),
             refusal: None,
             has_nodes: false,
             stalled: None,
             written: Vec::new(),
         }
+    }
+
+    /// Forgets all but the store, as a new leader with these settings does.
+    pub(crate) fn restart(&mut self, failover: failover::Settings) {
+        (self.cursor, self.failover) = (None, failover);
+        self.timers.clear();
+        self.settle();
     }
 
     fn propose(&mut self, command: Command) -> Outcome {
@@ -272,6 +282,7 @@ impl World {
             }
             None | Some(Err(_)) => {
                 self.index = Index::new(&view, self.now);
+                self.index.set_failover(self.failover);
                 for (at, controller) in controllers() {
                     self.due.extend(controller.list(&view).into_iter().map(|key| (at, key)));
                 }

@@ -8,7 +8,7 @@ use litek8s_store::{EventKind, Object, ObjectKey, View};
 use crate::index::{Change, Index};
 use crate::kind::Kind;
 use crate::related::Relation;
-use crate::{quota, service};
+use crate::{quota, replica_set, service};
 
 /// A change, with an index that includes it and a view that is at least as new.
 pub(crate) struct Trigger<'a> {
@@ -55,14 +55,37 @@ pub(crate) fn deployments(trigger: &Trigger<'_>, keys: &mut Vec<ObjectKey>) {
     }
 }
 
+/// The sets whose pods are to be marked as single instances, and those whose stand-ins depend on a node: it has their
+/// pod, or may now admit a stand-in.
+pub(crate) fn replica_sets(trigger: &Trigger<'_>, keys: &mut Vec<ObjectKey>) {
+    let (Trigger { view, index, change }, object) = (trigger, trigger.object());
+    let has_new_spec =
+        change.event.previous.as_ref().is_some_and(|old| old.meta.generation != object.meta.generation);
+    if trigger.is(Kind::Deployment) && has_new_spec && replica_set::recreates(object) {
+        let dependents = view.dependents(&object.meta.uid);
+        keys.extend(dependents.filter(|key| key.resource == *Kind::ReplicaSet.resource()).cloned());
+    }
+    if change.node.health || change.node.placement {
+        let cut_off = index.nodes().cut_off().filter(|_| is_usable(index, &object.key.name));
+        let pods =
+            cut_off.chain([&object.key.name]).flat_map(|node| index.related(Relation::PodOnNode, "", node));
+        let sets = pods.filter_map(|pod| owner(view, view.get(pod)?, Kind::ReplicaSet));
+        keys.extend(sets.map(|set| set.key.clone()));
+    }
+}
+
+fn is_usable(index: &Index, node: &str) -> bool {
+    index.nodes().get(node).is_some_and(|node| node.is_ready() && !node.is_unreachable())
+}
+
 /// The Services of a pod whose endpoint has changed. An endpoint has its node's zone, and does not exist before the
-/// node does.
+/// node does or while it is dead.
 pub(crate) fn services(trigger: &Trigger<'_>, keys: &mut Vec<ObjectKey>) {
     let Trigger { view, index, change } = trigger;
     if service::endpoint_changed(change) {
         keys.extend(change.states().flat_map(|pod| index.selecting(Kind::Service, pod)));
     }
-    if change.node.zone {
+    if change.node.zone || change.node.verdict {
         let pods = trigger.pods_on_node().filter_map(|pod| view.get(pod));
         keys.extend(pods.flat_map(|pod| index.selecting(Kind::Service, pod)));
     }
@@ -133,8 +156,9 @@ pub(crate) fn secrets(trigger: &Trigger<'_>, keys: &mut Vec<ObjectKey>) {
     }
 }
 
-/// All nodes, when the rate at which they may be tainted has changed.
+/// The nodes that an agent reports on; and all nodes, when the rate at which they may be tainted has changed.
 pub(crate) fn nodes(trigger: &Trigger<'_>, keys: &mut Vec<ObjectKey>) {
+    keys.extend(trigger.change.reported_nodes.iter().map(|name| Kind::Node.key("", name)));
     if trigger.change.node.eviction_rate {
         keys.extend(trigger.index.nodes().names().map(|name| Kind::Node.key("", name)));
     }

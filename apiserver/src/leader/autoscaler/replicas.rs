@@ -3,12 +3,15 @@
 //! A pod whose usage is unknown or not yet meaningful is assumed to be whatever speaks against the change, so doubt can
 //! only dampen it. All amounts are integers, in thousandths of a core or of a byte.
 
+use std::collections::BTreeSet;
+
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::autoscaling::v2::{HPAScalingRules, MetricTarget, MetricValueStatus};
 use k8s_openapi::api::core::v1::{Pod, ResourceRequirements};
 use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
 use litek8s_machinery::duration;
 use litek8s_podspec::{is_sidecar, quantity};
+use litek8s_workloads::failover::ANNOTATION_STAND_IN_FOR;
 
 use super::decide::Facts;
 use crate::resource_metrics::PodMetrics;
@@ -121,6 +124,8 @@ impl Metric<'_> {
             return Err(unavailable("no metrics returned from resource metrics API"));
         }
         let mut groups = Groups::default();
+        let annotations = facts.pods.iter().filter_map(|pod| pod.metadata.annotations.as_ref());
+        let replaced: BTreeSet<_> = annotations.filter_map(|all| all.get(ANNOTATION_STAND_IN_FOR)).collect();
         for pod in facts.pods {
             let phase = pod.status.as_ref().and_then(|status| status.phase.as_deref());
             if pod.metadata.deletion_timestamp.is_some() || phase == Some("Failed") {
@@ -128,6 +133,10 @@ impl Metric<'_> {
             }
             let request = if matches!(target, Target::Utilization(_)) { self.request(pod)? } else { 0 };
             let sample = pod.metadata.name.as_ref().and_then(|name| metrics.get(name));
+            // A pod that is cut off counts through its stand-in.
+            if sample.is_none() && pod.metadata.name.as_ref().is_some_and(|name| replaced.contains(name)) {
+                continue;
+            }
             let idle = Load { usage: 0, request };
             match sample.and_then(|sample| Some((sample, self.usage(sample)?))) {
                 _ if phase == Some("Pending") => groups.unready.push(idle),

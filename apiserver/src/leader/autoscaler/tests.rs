@@ -138,6 +138,15 @@ impl World {
 }
 
 #[test]
+fn a_cut_off_pod_and_its_stand_in_are_one_replica() {
+    let mut world = World::new(&[-1, 900]);
+    world.replicas = 1;
+    assert_eq!(world.sync(), 1, "a pod without metrics dampens the change");
+    world.pods[1]["metadata"]["annotations"] = json!({"litek8s.dev/stand-in-for": "web-0"});
+    assert_eq!(world.sync(), 2);
+}
+
+#[test]
 fn the_size_follows_usage_over_target_outside_of_the_tolerance() {
     for (millicores, size) in [
         ([1000; 4], 8),

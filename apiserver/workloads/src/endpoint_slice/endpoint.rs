@@ -27,6 +27,9 @@ pub(super) struct Endpoint {
     hostname: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
     hints: Option<Value>,
+    /// Published in an annotation of the slice.
+    #[serde(skip)]
+    is_cut_off: bool,
 }
 
 #[derive(Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -86,8 +89,9 @@ pub(super) fn endpoint(
         zone: zone.cloned(),
         hostname: pod.hostname(&service.object.key.name).map(str::to_owned),
         hints: None,
+        is_cut_off: pod.is_cut_off,
     };
-    if ready {
+    if ready || pod.is_cut_off {
         endpoint.hints = hints(service.distribution(), &endpoint);
     }
     Some(Wanted { endpoint, since: pod.since() })
@@ -106,6 +110,12 @@ fn hints(distribution: &str, endpoint: &Endpoint) -> Option<Value> {
         hints["forNodes"] = json!([{"name": node}]);
     }
     hints.as_object().is_some_and(|hints| !hints.is_empty()).then_some(hints)
+}
+
+/// The addresses of the endpoints that are cut off, separated by commas.
+pub(super) fn cut_off_addresses(endpoints: &[Endpoint]) -> String {
+    let cut_off = endpoints.iter().filter(|endpoint| endpoint.is_cut_off);
+    cut_off.flat_map(|endpoint| &endpoint.addresses).map(String::as_str).collect::<Vec<_>>().join(",")
 }
 
 impl Endpoint {

@@ -5,11 +5,12 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use jiff::Timestamp;
+use litek8s_podspec::failover::ANNOTATION_CUT_OFF_ENDPOINTS;
 use litek8s_store::Object;
 use serde::Deserialize;
 use serde_json::{Map, Value, json};
 
-use super::endpoint::Endpoint;
+use super::endpoint::{Endpoint, cut_off_addresses};
 use super::{Identity, MOST, Wanted};
 use crate::read;
 
@@ -121,6 +122,8 @@ pub(super) fn pack(
             endpoints.push(now.endpoint);
         }
         changed |= endpoints.len() != stored.len();
+        let cut_off = &slice.value["metadata"]["annotations"][ANNOTATION_CUT_OFF_ENDPOINTS];
+        changed |= cut_off_addresses(&endpoints) != read::text(cut_off);
         if endpoints.is_empty() && !stored.is_empty() {
             packed.delete.push(slice.object.clone());
             continue;
@@ -134,15 +137,25 @@ pub(super) fn pack(
         let mut slice = draft.value;
         slice["metadata"]["labels"] = json!(labels);
         slice["metadata"]["resourceVersion"] = json!(draft.object.revision.to_string());
-        slice["endpoints"] = json!(draft.endpoints);
+        set_endpoints(&mut slice, &draft.endpoints);
         packed.update.push(slice);
     }
     for endpoints in rest.chunks(MOST) {
         let mut slice = fresh.clone();
-        slice["endpoints"] = json!(endpoints);
+        set_endpoints(&mut slice, endpoints);
         packed.create.push(slice);
     }
     packed
+}
+
+fn set_endpoints(slice: &mut Value, endpoints: &[Endpoint]) {
+    let mut annotations = read::texts(&slice["metadata"]["annotations"]);
+    match cut_off_addresses(endpoints) {
+        none if none.is_empty() => annotations.remove(ANNOTATION_CUT_OFF_ENDPOINTS),
+        addresses => annotations.insert(ANNOTATION_CUT_OFF_ENDPOINTS.to_owned(), addresses),
+    };
+    slice["metadata"]["annotations"] = json!(annotations);
+    slice["endpoints"] = json!(endpoints);
 }
 
 /// Puts the remaining endpoints into slices that are written anyway, the fullest first, then into one more slice if

@@ -60,6 +60,25 @@ fn sizes(world: &World) -> Vec<usize> {
 }
 
 #[test]
+fn host_network_pods_of_two_homes_may_have_one_address() {
+    let mut world = world(http());
+    node(&mut world, "n2");
+    pod(&mut world, "a", &["192.168.1.2"], true);
+    pod(&mut world, "b", &["192.168.1.2"], true);
+    for (name, node) in [("a", "n1"), ("b", "n2")] {
+        world.edit(Kind::Pod, name, |pod| {
+            pod["spec"]["nodeName"] = json!(node);
+            pod["spec"]["subdomain"] = json!("");
+        });
+    }
+    world.settle();
+    let (slice, endpoints) = (&slices(&world)[0], world.get(Kind::Endpoints, "web"));
+    for list in [&slice["endpoints"], &endpoints["subsets"][0]["addresses"]] {
+        assert_eq!(json!([list[0]["nodeName"], list[1]["nodeName"]]), json!(["n1", "n2"]));
+    }
+}
+
+#[test]
 fn a_slice_says_everything_about_its_pod() {
     let mut world = world(http());
     pod(&mut world, "a", &["10.42.0.1"], true);

@@ -4,12 +4,14 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 
 use jiff::Timestamp;
+use litek8s_podspec::failover::ANNOTATION_SINGLE_INSTANCE;
 use litek8s_store::Object;
 use serde::Deserialize;
 use serde::de::IgnoredAny;
 use serde_json::{Map, Value};
 
 use super::{Container, JobDetails, NamedPort, Phase, PodCondition, Summary};
+use crate::failover::{ANNOTATION_STAND_IN_FOR, REASON_NODE_CUT_OFF};
 use crate::kind::Kind;
 use crate::placement;
 use crate::taint_eviction::TARGET;
@@ -102,6 +104,7 @@ struct Condition {
     #[serde(rename = "type")]
     ty: Option<String>,
     status: Option<String>,
+    reason: Option<String>,
     last_transition_time: Option<String>,
 }
 
@@ -142,7 +145,15 @@ impl Summary {
         let is_of_job =
             object.meta.controller().is_some_and(|owner| Kind::of_owner(owner) == Some(Kind::Job));
         let deletion_cost = annotations.get(DELETION_COST).and_then(|cost| cost.as_ref()?.parse().ok());
+        let annotation = |name: &str| annotations.get(name).and_then(Option::as_deref);
+        let is_cut_off = |it: &Condition| {
+            it.reason.as_deref() == Some(REASON_NODE_CUT_OFF) && it.status.as_deref() == Some("False")
+        };
+        let was_ready_at_cut_off = items(&status.conditions).any(is_cut_off);
         Self {
+            was_ready_at_cut_off,
+            is_single_instance: annotation(ANNOTATION_SINGLE_INSTANCE) == Some("true"),
+            stand_in_for: annotation(ANNOTATION_STAND_IN_FOR).map(Box::from),
             pinned_to: pinned_to.map(str::to_owned),
             node_name,
             phase: status.phase.unwrap_or_default(),

@@ -7,27 +7,27 @@ use std::collections::BTreeMap;
 use jiff::Timestamp;
 use litek8s_store::Object;
 
+use super::replica::{Replica, cut_off_since};
 use crate::claim::controlled;
 use crate::facts::Facts;
 use crate::kind::Kind;
 use crate::pod::Pod;
 
-/// The `count` pods to delete, in order.
+/// The `count` replicas to delete, in order.
 pub(super) fn first_to_go<'a, 'b>(
     facts: &Facts<'_>,
     set: &Object,
-    mut active: Vec<&'b Pod<'a>>,
+    replicas: &'b [Replica<'a>],
     count: usize,
-) -> Vec<&'b Pod<'a>> {
-    if count == 0 {
-        return Vec::new();
-    }
-    if count < active.len() {
+) -> Vec<&'b Replica<'a>> {
+    let mut ranked: Vec<_> = replicas.iter().collect();
+    if count < ranked.len() {
+        let active: Vec<_> = replicas.iter().flat_map(Replica::pods).collect();
         let neighbours = neighbours(facts, set, &active);
-        active.sort_by_cached_key(|pod| rank(facts.now, pod, &neighbours));
+        ranked.sort_by_cached_key(|replica| rank(facts, replica, &neighbours));
     }
-    active.truncate(count);
-    active
+    ranked.truncate(count);
+    ranked
 }
 
 /// The number of pods on each node that belong to the set, or to another set with the same owner.
@@ -48,12 +48,13 @@ fn neighbours(facts: &Facts<'_>, set: &Object, active: &[&Pod<'_>]) -> BTreeMap<
 }
 
 /// The sort key for scaling down: pods with smaller keys are deleted first.
-type Rank = (bool, u8, bool, i64, Reverse<usize>, Reverse<Magnitude>, Reverse<i64>, Magnitude, String);
+type Rank = (bool, u8, bool, bool, i64, Reverse<usize>, Reverse<Magnitude>, Reverse<i64>, Magnitude, String);
 
 /// An age on a logarithmic scale, so that pods of about the same age count as equally old.
 type Magnitude = u32;
 
-fn rank(now: Timestamp, pod: &Pod<'_>, neighbours: &BTreeMap<String, usize>) -> Rank {
+fn rank(facts: &Facts<'_>, replica: &Replica<'_>, neighbours: &BTreeMap<String, usize>) -> Rank {
+    let (now, pod) = (facts.now, replica.representative());
     let phase = pod.phase.rank();
     let created = pod.object.meta.creation_timestamp.as_deref().and_then(|text| text.parse().ok());
     let ready = pod.is_ready();
@@ -61,6 +62,8 @@ fn rank(now: Timestamp, pod: &Pod<'_>, neighbours: &BTreeMap<String, usize>) -> 
         !pod.node_name.is_empty(),
         phase,
         ready,
+        // It may be serving its own site as well.
+        cut_off_since(facts, replica.first).is_some(),
         pod.deletion_cost,
         Reverse(neighbours.get(&pod.node_name).copied().unwrap_or(0)),
         // Pods that have been ready for a shorter time are deleted first.

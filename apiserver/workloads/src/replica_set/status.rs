@@ -4,6 +4,7 @@ use jiff::Timestamp;
 use litek8s_machinery::object::condition::{self, Condition};
 use serde_json::{Value, json};
 
+use super::replica::Replica;
 use crate::action::{Action, Decision};
 use crate::facts::Facts;
 use crate::kind::Kind;
@@ -13,12 +14,18 @@ use crate::read;
 const FAILURE: &str = "ReplicaFailure";
 
 /// Writes the status if it has changed.
-pub(super) fn decide(facts: &Facts<'_>, kind: Kind, value: &Value, pods: &[Pod<'_>]) -> Decision {
+pub(super) fn decide(
+    facts: &Facts<'_>,
+    kind: Kind,
+    value: &Value,
+    pods: &[Pod<'_>],
+    replicas: &[Replica<'_>],
+) -> Decision {
     let mut decision = Decision::nothing();
     let spec = &value["spec"];
     let seconds = spec["minReadySeconds"].as_i64().unwrap_or(0);
     let labels = read::texts(&spec["template"]["metadata"]["labels"]);
-    let active: Vec<&Pod<'_>> = pods.iter().filter(|pod| pod.is_active()).collect();
+    let active: Vec<&Pod<'_>> = replicas.iter().map(Replica::representative).collect();
     let labelled = active
         .iter()
         .filter(|pod| labels.iter().all(|(key, value)| pod.object.meta.labels.get(key) == Some(value)));

@@ -8,6 +8,7 @@ use litek8s_store::Object;
 use serde_json::{Value, json};
 
 use super::Family;
+use crate::nodes::Verdict;
 use crate::pod::{Pod, Summary};
 
 /// A pod that has an address and has not ended.
@@ -15,6 +16,9 @@ use crate::pod::{Pod, Summary};
 pub(crate) struct Backend<'a> {
     pub(crate) object: &'a Arc<Object>,
     pod: Pod<'a>,
+    is_ready: bool,
+    /// Whether it was ready when its node was cut off, and nothing newer is known.
+    pub(crate) is_cut_off: bool,
 }
 
 /// Whether a pod has endpoints.
@@ -22,9 +26,25 @@ pub(super) fn is_backend(pod: &Summary) -> bool {
     !pod.is_finished() && !pod.addresses.is_empty()
 }
 
+/// Makes the cut-off backends of a Service ready if no other is. An ingress controller in their site reads the
+/// endpoints as soon as the line returns, which may be before the kubelet has reported.
+pub(super) fn fall_back_to_cut_off(backends: &mut [Backend<'_>]) {
+    if !backends.iter().any(|backend| backend.is_ready && backend.pod.is_active()) {
+        backends.iter_mut().for_each(|backend| backend.is_ready |= backend.is_cut_off);
+    }
+}
+
 impl<'a> Backend<'a> {
-    pub(crate) fn new(pod: Pod<'a>) -> Option<Self> {
-        is_backend(&pod).then_some(Self { object: pod.object, pod })
+    /// The `verdict` on the pod's node counts at once, before the status of each pod has been written.
+    pub(crate) fn new(pod: Pod<'a>, verdict: Option<Verdict>) -> Option<Self> {
+        let (is_ready, was_ready) = match verdict {
+            Some(Verdict::Dead) => (false, false),
+            Some(Verdict::CutOff) => (false, pod.is_ready() || pod.was_ready_at_cut_off),
+            Some(Verdict::Reachable) => (pod.is_ready(), pod.was_ready_at_cut_off),
+            Some(Verdict::Unknown) | None => (pod.is_ready(), false),
+        };
+        let is_cut_off = was_ready && pod.is_active();
+        is_backend(&pod).then_some(Self { object: pod.object, pod, is_ready, is_cut_off })
     }
 
     /// Its addresses of one family.
@@ -44,9 +64,9 @@ impl<'a> Backend<'a> {
         (subdomain == service).then_some(hostname.as_str())
     }
 
-    /// Whether the condition `Ready` is `True`.
+    /// Whether it is published as serving.
     pub(crate) fn is_ready(&self) -> bool {
-        self.pod.is_ready()
+        self.is_ready
     }
 
     /// When its present readiness began.
