@@ -1,0 +1,108 @@
+//! What becomes of the pods of a home that is cut off, and of a node that is dead.
+
+use anyhow::{Result, ensure};
+use litek8s_compat::{Cluster, within};
+use litek8s_lab::Role;
+use serde_json::json;
+
+use super::{
+    CLOUD, HOME, NODE_1, START_TIMEOUT, await_served, get, home_and_cloud, service, web_template, workload,
+};
+
+const VERDICTS: &str = r#"{.items[*].status.conditions[?(@.type=="litek8s.dev/Reachable")].reason}"#;
+const READY_ENDPOINTS: &str = "{.items[*].endpoints[?(@.conditions.ready==true)].nodeName}";
+const CUT_OFF_ENDPOINTS: &str = r"{.items[*].metadata.annotations.litek8s\.dev/cut-off-endpoints}";
+/// Differs after any eviction, replacement or restart.
+const CONTAINERS: &str = "{range .items[*]}{.metadata.name} {.metadata.deletionTimestamp} \
+    {.status.containerStatuses[*].containerID} {end}";
+const SLICES: &str = "endpointslices -l kubernetes.io/service-name=web";
+const HOME_NODES: &str = "nodes node-1 node-2";
+
+fn read(cluster: &Cluster, objects: &str, path: &str) -> Result<String> {
+    let output = format!("--output=jsonpath={path}");
+    let arguments: Vec<&str> = ["get", output.as_str()].into_iter().chain(objects.split(' ')).collect();
+    Ok(cluster.kubectl.ok(&arguments)?.trim().to_owned())
+}
+
+fn await_value(cluster: &Cluster, objects: &str, path: &str, expected: &str) -> Result<()> {
+    within(START_TIMEOUT, &format!("{objects} to have {expected:?}"), || {
+        let found = read(cluster, objects, path)?;
+        ensure!(found == expected, "{path} is {found:?}");
+        Ok(())
+    })
+}
+
+/// Runs the Deployment `web` and the StatefulSet `db` on node-1. `db` would not outlast a `NoExecute` taint.
+fn deploy(cluster: &Cluster) -> Result<()> {
+    cluster.kubectl.ok(&["cordon", "node-2", "server"])?;
+    workload(cluster, "Deployment", "web", 1, web_template("web"))?;
+    let mut db = web_template("db");
+    db["spec"]["tolerations"] =
+        json!([{"operator": "Exists", "effect": "NoExecute", "tolerationSeconds": 0}]);
+    workload(cluster, "StatefulSet", "db", 1, db)?;
+    cluster.kubectl.ok(&["uncordon", "server"])?;
+    let lease = "-n kube-system lease netwrangler-agent.node-1";
+    await_value(cluster, lease, r"{.metadata.annotations.litek8s\.dev/lan-peers}", "node-2")
+}
+
+/// Cuts the home's line, and checks that a stand-in serves and that the line's return restarts nothing.
+async fn outage(cluster: &Cluster, address: &str, meanwhile: impl Future<Output = Result<()>>) -> Result<()> {
+    let cloud = cluster.lab.namespace(&CLOUD)?;
+    await_served(&cloud, address)?;
+    let (original, containers) = (get(&cloud, address)?, read(cluster, "pods", CONTAINERS)?);
+    let original_address = read(cluster, &format!("pod {original}"), "{.status.podIP}")?;
+
+    cluster.lab.cut_line(&HOME).await?;
+    await_value(cluster, HOME_NODES, VERDICTS, "CutOff CutOff")?;
+    meanwhile.await?;
+    await_value(cluster, SLICES, READY_ENDPOINTS, "server")?;
+    await_value(cluster, SLICES, CUT_OFF_ENDPOINTS, &original_address)?;
+    await_value(cluster, "deployment web", "{.status.readyReplicas}/{.status.replicas}", "1/1")?;
+    await_served(&cloud, address)?;
+    ensure!(get(&cluster.lab.namespace(&NODE_1)?, address)? == original);
+
+    cluster.lab.restore_line(&HOME).await?;
+    await_value(cluster, "pods", CONTAINERS, &containers)?;
+    await_value(cluster, SLICES, READY_ENDPOINTS, "node-1")?;
+    await_value(cluster, SLICES, CUT_OFF_ENDPOINTS, "")?;
+    await_served(&cloud, address)
+}
+
+#[tokio::test]
+async fn a_cut_off_home_keeps_its_pods_and_a_dead_node_loses_them() -> Result<()> {
+    let cluster = home_and_cloud("verdicts").await?;
+    deploy(&cluster)?;
+    let address = service(&cluster, "web", "web", json!({}))?;
+    outage(&cluster, &address, async { Ok(()) }).await?;
+
+    cluster.lab.power_off(&NODE_1).await?;
+    await_value(&cluster, HOME_NODES, VERDICTS, "Dead LeaseRenewed")?;
+    await_value(&cluster, SLICES, "{.items[*].endpoints[*].nodeName}", "server")?;
+    await_served(&cluster.lab.namespace(&CLOUD)?, &address)?;
+    ensure!(read(&cluster, "events -A", "{.items[*].reason}")?.contains("NodeDead"));
+    ensure!(read(&cluster, "pod db-0", "{.spec.nodeName}")? == "node-1");
+    cluster.kubectl.ok(&["taint", "node", "node-1", "node.kubernetes.io/out-of-service:NoExecute"])?;
+    await_value(&cluster, "pod db-0", "{.spec.nodeName}", "server")?;
+    cluster.passed()
+}
+
+mod long {
+    use super::*;
+
+    #[tokio::test]
+    async fn a_home_keeps_its_pods_beyond_the_grace_period_and_a_restart_of_the_server() -> Result<()> {
+        let cluster = home_and_cloud("kepthome").await?;
+        deploy(&cluster)?;
+        let address = service(&cluster, "web", "web", json!({}))?;
+        let meanwhile = async {
+            let ready = r#"{.items[*].status.conditions[?(@.type=="Ready")].status}"#;
+            await_value(&cluster, HOME_NODES, ready, "Unknown Unknown")?;
+            cluster.lab.kill(Role::Apiserver, &CLOUD)?;
+            // Only the cloud's machine: the home's nodes cannot become ready now.
+            cluster.lab.start(&CLOUD).await?;
+            await_value(&cluster, HOME_NODES, VERDICTS, "CutOff CutOff")
+        };
+        outage(&cluster, &address, meanwhile).await?;
+        cluster.passed()
+    }
+}
