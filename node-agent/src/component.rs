@@ -16,6 +16,7 @@ use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::AbortOnDropHandle;
 
+use crate::probe_results::ProbeResults;
 use crate::{ComponentOptions, Options};
 
 /// The error if the sockets of the kernel cannot be opened.
@@ -40,6 +41,8 @@ pub(crate) struct Context<'a> {
     pub(crate) addresses: watch::Receiver<Vec<IpAddr>>,
     /// Which other nodes this one reaches.
     pub(crate) reachability: watch::Receiver<Reachability>,
+    /// What that view is made from.
+    pub(crate) probes: ProbeResults,
     pub(crate) client: Client,
     pub(crate) metrics: Metrics,
     /// The readiness of the whole agent. Components contribute through [`Component::readiness`].

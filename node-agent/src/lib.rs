@@ -15,6 +15,7 @@ mod mesh;
 mod pods;
 mod policy;
 mod proxy;
+mod reachability;
 pub mod streams;
 mod vip;
 
@@ -24,6 +25,8 @@ mod change;
 mod departure;
 mod gated_network;
 mod lock;
+mod probe_results;
+mod silence;
 
 pub use builder::{Builder, run, run_with, run_with_pods, run_with_readiness};
 pub use litek8s_dns::DnsOptions;

@@ -37,6 +37,7 @@ use litek8s_tunnel::{KeyPair, Settings};
 use tokio::sync::{mpsc, watch};
 use tokio_util::sync::CancellationToken;
 
+use crate::probe_results::MeshProbes;
 pub(crate) use component::Mesh;
 use members::Heard;
 use metrics::MeshMetrics;
@@ -64,6 +65,8 @@ pub(crate) struct Means {
     /// Whether to ask the node's router for a port mapping.
     pub(crate) maps: bool,
     pub(crate) state_dir: PathBuf,
+    /// Gets what the probes show about each peer.
+    pub(crate) results: watch::Sender<MeshProbes>,
 }
 
 /// Keeps the node in the mesh until `shutdown`. Failures are reported in the Node object, and the start is repeated. A

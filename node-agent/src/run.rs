@@ -25,6 +25,8 @@ use crate::forwarding::Forwarding;
 use crate::gated_network::GatedNetwork;
 use crate::mesh::Mesh;
 use crate::pods::{Cni, KubeletNetwork};
+use crate::probe_results::ProbeResults;
+use crate::reachability::FailureDetector;
 use crate::streams::StreamServer;
 use crate::vip::Vips;
 use crate::{ComponentOptions, Options, departure, kubelet, lock, policy, proxy};
@@ -90,6 +92,7 @@ async fn remove_all(options: &Options) -> anyhow::Result<()> {
     Cni::cleanup(options).await?;
     Enforcer::cleanup(&options.state_dir).await?;
     Forwarding::cleanup(options).await?;
+    FailureDetector::cleanup(options).await?;
     Mesh::cleanup(options).await?;
     Vips::cleanup(options).await
 }
@@ -128,6 +131,7 @@ async fn start(
         mode: options.mode(),
         addresses: addresses.subscribe(),
         reachability: reachability.subscribe(),
+        probes: ProbeResults::default(),
         client,
         metrics: Metrics::default(),
         readiness,
@@ -136,7 +140,9 @@ async fn start(
     let shutdown = CancellationToken::new();
     let _shutdown = shutdown.clone().drop_guard();
     serve(options.listen, context.metrics.clone(), &context.readiness, &shutdown).await?;
+    let detector = FailureDetector::open(&context, reachability);
     let mut components = components(&context)?;
+    components.push(Box::new(detector));
     components.push(Box::new(addresses));
 
     let (registration, drains) = match context.mode {

@@ -116,6 +116,7 @@ impl Vips {
         let api = Api {
             client: client.clone(),
             lease_namespace: options.agent_namespace.clone(),
+            probes: context.probes.clone(),
             prober: Arc::new(Prober::open(&Netns::current()?)?),
             events: events_tx.clone(),
             patches: patches_rx.into(),

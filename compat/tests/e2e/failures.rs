@@ -7,6 +7,8 @@ mod nodes;
 mod power;
 #[path = "failures/seeded.rs"]
 mod seeded;
+#[path = "failures/reachability.rs"]
+mod reachability;
 
 use std::collections::BTreeSet;
 use std::io::{Read, Write};

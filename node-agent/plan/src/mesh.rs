@@ -17,6 +17,8 @@ mod filter;
 mod diff;
 mod link;
 
+mod delivery;
+mod fallback;
 mod fit;
 mod path;
 mod pulse;
@@ -25,14 +27,14 @@ mod punch;
 mod navigator;
 
 pub use addresses::{pod_side, probe_address};
-pub use candidates::{Surroundings, aims, is_private};
+pub use candidates::{Locality, Surroundings, aims, is_private};
 pub use compile::{Rejected, compile};
 pub use desired::{Device, Mesh, MeshPeer, MeshRoute, Missing};
 pub use diff::{MeshOp, ObservedDevice, ObservedPeer, diff};
 pub use facts::{MeshFacts, MeshNode, Own};
 pub use filter::{FILTER_TABLE, OverlayChain, OverlayFilter, OverlayHook, OverlayRule};
 pub use link::{LinkOp, ObservedLink, link_diff};
-pub use navigator::{Member, MeshTask, Navigator, PeerPath, Rewritten};
+pub use navigator::{Member, MeshTask, Navigator, PeerPath, PeerReach, Rewritten};
 pub use path::{Path, PathEffect, PathEvent, ProbeWay, idle_interval};
 pub use punch::{PunchEffect, PunchFacts, Puncher};
 

@@ -21,6 +21,8 @@ mod world;
 
 #[path = "simulation/cases.rs"]
 mod cases;
+#[path = "simulation/outages.rs"]
+mod outages;
 
 /// How many seeds are run unless `SIM_SEEDS` is set.
 const SEEDS: u64 = 20;

@@ -51,6 +51,7 @@ impl Mesh {
             port: options.wireguard_port,
             maps: options.port_mapping && standalone,
             state_dir: options.state_dir.clone(),
+            results: context.probes.mesh.clone(),
         };
         let mesh = Self { means, metrics, client: client.clone(), servers: standalone.then_some(servers_tx) };
         options.mesh.unwrap_or(standalone).then_some(mesh)

@@ -2,22 +2,20 @@
 //! API is away, which may be reachable only through one of them. With the ports opened by hole punching, sessions with
 //! those peers continue.
 
-use std::path::{Path, PathBuf};
-use std::time::Duration;
+use std::path::Path;
 
 use k8s_openapi::api::core::v1::Node;
-use litek8s_daemon::files;
+use litek8s_daemon::checkpoint::Checkpoint;
 use litek8s_plan::mesh::{MeshNode, Rewritten};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use tokio::sync::watch;
-use tokio::task::spawn_blocking;
+use tokio_util::sync::CancellationToken;
 
 use super::members::Seen;
 
 const NODES: &str = "last-known-nodes.json";
 const PORTS: &str = "punched-ports.json";
-const RETRY_DELAY: Duration = Duration::from_secs(10);
 
 /// The saved Nodes and punched ports.
 pub(super) struct LastKnown {
@@ -30,8 +28,10 @@ pub(super) struct LastKnown {
 impl LastKnown {
     pub(super) fn at(state_dir: &Path) -> Self {
         Self {
-            nodes: Kept::at(state_dir.join(NODES)),
-            ports: Kept::at(state_dir.join(PORTS)),
+            nodes: Kept::open(Checkpoint::new(state_dir, NODES), |nodes: &Vec<Node>| {
+                nodes.iter().filter_map(|node| Some(Seen::of(node).member?.node)).collect::<Vec<_>>()
+            }),
+            ports: Kept::open(Checkpoint::new(state_dir, PORTS), Rewritten::clone),
             members: Vec::new(),
         }
     }
@@ -77,15 +77,15 @@ impl LastKnown {
 struct Kept<T>(watch::Sender<T>);
 
 impl<T: Default + PartialEq + Serialize + DeserializeOwned + Send + Sync + 'static> Kept<T> {
-    /// Reads the file. One that is missing or unreadable counts as empty.
-    fn at(path: PathBuf) -> Self {
-        let text = files::read_if_exists(&path).ok().flatten();
-        let read = text.and_then(|text| {
-            let read = serde_json::from_str(&text);
-            read.inspect_err(|error| tracing::warn!(path = %path.display(), %error, "failed to parse the saved mesh state, ignoring it")).ok()
+    /// Reads the file. One that is missing or damaged counts as empty. A change of `urgent_part` is written at once.
+    fn open<U: PartialEq + Send + Sync + 'static>(checkpoint: Checkpoint, urgent_part: fn(&T) -> U) -> Self {
+        let saved = checkpoint.load::<T>().unwrap_or_else(|error| {
+            tracing::warn!(%error, "failed to load the saved mesh state, ignoring it");
+            None
         });
-        let (sender, values) = watch::channel(read.unwrap_or_default());
-        tokio::spawn(write_changes(path, values));
+        let (sender, values) = watch::channel(saved.unwrap_or_default());
+        // The task ends with the sender.
+        tokio::spawn(async move { checkpoint.run(values, urgent_part, &CancellationToken::new()).await });
         Self(sender)
     }
 
@@ -94,23 +94,10 @@ impl<T: Default + PartialEq + Serialize + DeserializeOwned + Send + Sync + 'stat
     }
 }
 
-/// Writes the latest value after each change, until the sender is gone.
-async fn write_changes<T: Serialize>(path: PathBuf, mut values: watch::Receiver<T>) {
-    while values.changed().await.is_ok() {
-        let (file, text) = (path.clone(), serde_json::to_vec(&*values.borrow_and_update()));
-        let written = spawn_blocking(move || files::write_private(&file, &text?)).await;
-        if let Ok(Err(error)) = written {
-            tracing::warn!(path = %path.display(), %error, "failed to save the mesh state, retrying");
-            tokio::time::sleep(RETRY_DELAY).await;
-            if values.has_changed().is_ok() {
-                values.mark_changed();
-            }
-        }
-    }
-}
-
 #[cfg(test)]
 mod tests {
+    use std::time::Duration;
+
     use serde_json::json;
 
     use super::*;
@@ -160,6 +147,17 @@ mod tests {
 
         last.save_if_members_changed([seen("a", ""), seen("b", "other")].iter());
         assert_eq!(last.nodes(), both);
+    }
+
+    #[tokio::test]
+    async fn the_file_of_a_release_opens_and_a_damaged_one_is_empty() {
+        let directory = tempfile::tempdir().unwrap();
+        let released = include_str!("../../../compat/releases/8abd311/pod/last-known-nodes.json");
+        for (text, opens) in [(released, true), ("", false), ("\0\0\0\0", false)] {
+            std::fs::write(directory.path().join(NODES), text).unwrap();
+            let nodes = LastKnown::at(directory.path()).nodes();
+            assert_eq!(nodes.iter().any(|node| node.member.is_some()), opens);
+        }
     }
 
     async fn await_saved(directory: &Path, is_saved: impl Fn(&LastKnown) -> bool) {

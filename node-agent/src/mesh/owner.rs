@@ -22,6 +22,7 @@ use super::probes::{Answer, Probes};
 use super::resolver::Resolver;
 use super::scout::{Found, Scout};
 use super::{Means, MeshMetrics, Says};
+use crate::probe_results::{MeshProbe, send_if_changed};
 
 /// The interval of full passes. Each looks at the networks around the node and compares the complete desired state with
 /// the kernel, even if nothing seems to have changed.
@@ -309,6 +310,8 @@ impl<'a> Owner<'a> {
         let members = self.nodes.members(&self.means.node, &self.means.dialled.borrow());
         self.scout.know(&self.ground.key, &members);
         self.resolver.want(&members);
+        navigator
+            .set_relays(self.nodes.iter().filter(|node| node.relay).map(|node| node.name.clone()).collect());
         navigator.set_members(now, members, own.routes, &own.standbys);
         self.last.save_if_members_changed(self.nodes.iter());
         let reported = self.nodes.seen_at(&self.means.node);
@@ -447,6 +450,7 @@ impl<'a> Owner<'a> {
             self.found_at(seen);
         }
         self.settle().await;
+        self.publish_results();
         self.report();
     }
 
@@ -563,6 +567,13 @@ impl<'a> Owner<'a> {
                 self.retry = Some((Instant::now() + BACKOFF.delay(failures), failures.saturating_add(1)));
             }
         }
+    }
+
+    /// Passes on what the probes show, if that has changed.
+    fn publish_results(&self) {
+        let Some(navigator) = &self.navigator else { return };
+        let results = navigator.reach().map(|(peer, reach)| (peer.to_owned(), MeshProbe::from(reach)));
+        send_if_changed(&self.means.results, Some(results.collect()));
     }
 
     fn report(&self) {

@@ -311,6 +311,11 @@ impl Neighbours {
             && !self.is_only_candidate()
     }
 
+    /// The first `InternalIP` of a node.
+    pub(crate) fn address_of(&self, node: &str) -> Option<IpAddr> {
+        self.nodes.get(node)?.addresses.first().copied()
+    }
+
     /// The nodes that count as unreachable.
     pub(crate) fn unreachable(&self) -> BTreeSet<String> {
         self.unreachable.keys().cloned().collect()

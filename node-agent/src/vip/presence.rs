@@ -5,8 +5,7 @@
 //! - A VIP that falls silent is asked for in quick rounds, together with its node's own addresses and further VIPs,
 //!   so a node that merely lost the VIP is not absent. Its own addresses are not enough: on another interface they do
 //!   not answer by IPv6, or with `arp_ignore`.
-//! - Rounds are counted, not time, and only those in which the router answered. So neither a pause of this agent nor
-//!   the loss of its own link counts against others.
+//! - The witness of its [`Silence`] is the network's router.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -15,14 +14,8 @@ use std::time::Duration;
 use litek8s_plan::Mac;
 use tokio::time::Instant;
 
-/// How long after a node's last answer it is asked again.
-const QUIET: Duration = Duration::from_millis(300);
-/// The interval between the rounds of questions while it does not answer.
-const ROUND: Duration = Duration::from_millis(50);
-/// After how many missed rounds it is absent. A shorter interruption, 0.55 s, moves nothing.
-const MISSES: u32 = 11;
-/// After how many rounds in a row without an answer of the router the questions end without a result.
-const MOST_VOID: u32 = 8;
+use crate::silence::{Silence, Verdict};
+
 /// How long a node is reported as absent. Its Lease has expired by then.
 const REPORTED: Duration = Duration::from_secs(10);
 
@@ -41,30 +34,14 @@ pub(crate) struct Target {
     pub(crate) addresses: Vec<IpAddr>,
 }
 
-/// The questions since the last answer of a target.
-#[derive(Debug, Clone, Copy)]
-struct Silence {
-    /// The hardware address that answered for the VIP.
-    mac: Mac,
-    /// When the next round is due; `None` after the last one.
-    due: Option<Instant>,
-    rounds: u32,
-    missed: u32,
-    /// The rounds since the router last answered.
-    void: u32,
-}
-
-impl Silence {
-    fn after_answer(mac: Mac, now: Instant) -> Self {
-        Self { mac, due: Some(now + QUIET), rounds: 0, missed: 0, void: 0 }
-    }
-}
+/// The hardware address that last answered for a target, and the rounds since. They end with a verdict.
+type LastAnswer = (Mac, Silence);
 
 /// The presence of the monitored nodes.
 #[derive(Debug, Default)]
 pub(crate) struct Presence {
     /// A target has no silence until its VIP has answered once.
-    targets: BTreeMap<Key, (Target, Option<Silence>)>,
+    targets: BTreeMap<Key, (Target, Option<LastAnswer>)>,
     /// The absent nodes, with the time of that result and their hardware addresses.
     absent: BTreeMap<String, (Instant, Vec<Mac>)>,
 }
@@ -84,17 +61,27 @@ impl Presence {
     pub(crate) fn heard(&mut self, address: IpAddr, mac: Mac, now: Instant) {
         self.absent.retain(|_, (_, macs)| !macs.contains(&mac));
         for (target, silence) in self.targets.values_mut() {
-            if address == target.vip || silence.is_some_and(|silence| silence.mac == mac) {
-                *silence = Some(Silence::after_answer(mac, now));
-            } else if let Some(silence) = silence.as_mut().filter(|_| address == target.router) {
-                silence.void = 0;
+            if address == target.vip || silence.is_some_and(|(known, _)| known == mac) {
+                *silence = Some((mac, Silence::after_answer(now)));
+            } else if let Some((_, silence)) = silence.as_mut().filter(|_| address == target.router) {
+                silence.witness_answered();
             }
         }
     }
 
     /// When [`Presence::round`] has something to do.
     pub(crate) fn due(&self) -> Option<Instant> {
-        self.targets.values().filter_map(|(_, silence)| silence.as_ref()?.due).min()
+        self.undecided().map(|(_, silence)| silence.due).min()
+    }
+
+    /// The nodes that have answered within the last second or so.
+    pub(crate) fn present(&self) -> impl Iterator<Item = &String> {
+        self.undecided().map(|(node, _)| node)
+    }
+
+    fn undecided(&self) -> impl Iterator<Item = (&String, Silence)> {
+        let all = self.targets.iter().filter_map(|((node, _), (_, last))| Some((node, last.as_ref()?.1)));
+        all.filter(|(_, silence)| silence.verdict.is_none())
     }
 
     /// Ends the rounds that are due, and returns the addresses to ask for in the next ones, by interface. Routers come
@@ -103,24 +90,21 @@ impl Presence {
         let mut questions: BTreeMap<String, Vec<IpAddr>> = BTreeMap::new();
         let (mut routers, mut ended) = (BTreeSet::new(), BTreeSet::new());
         for ((node, _), (target, silence)) in &mut self.targets {
-            let is_due = |silence: &&mut Silence| silence.due.is_some_and(|due| due <= now);
-            let Some(silence) = silence.as_mut().filter(is_due) else { continue };
-            // The first question is for the VIP alone: it is nearly always answered.
-            silence.missed += u32::from(silence.rounds > 1 && silence.void == 0);
-            if silence.missed == MISSES || silence.void == MOST_VOID {
-                silence.due = None;
+            let Some((_, silence)) = silence else { continue };
+            if silence.verdict.is_some() || silence.due > now {
+                continue;
+            }
+            silence.next_round(now);
+            if silence.verdict.is_some() {
                 ended.insert(node.clone());
                 continue;
             }
             let asked = questions.entry(target.interface.clone()).or_default();
             asked.push(target.vip);
-            if silence.rounds > 0 {
+            if silence.is_suspect() {
                 asked.extend(&target.addresses);
                 routers.insert((target.interface.clone(), target.router));
             }
-            silence.rounds += 1;
-            silence.void += 1;
-            silence.due = Some(now + ROUND);
         }
         for (interface, router) in routers {
             questions.entry(interface).or_default().push(router);
@@ -136,8 +120,10 @@ impl Presence {
     /// The node's hardware addresses, if it has missed enough rounds on all of its networks.
     fn missed_everywhere(&self, node: &str) -> Option<Vec<Mac>> {
         let own = self.targets.iter().filter(|((name, _), _)| name == node);
-        own.map(|(_, (_, silence))| silence.filter(|silence| silence.missed == MISSES).map(|found| found.mac))
-            .collect()
+        own.map(|(_, (_, silence))| {
+            silence.filter(|(_, silence)| silence.verdict == Some(Verdict::Absent)).map(|(mac, _)| mac)
+        })
+        .collect()
     }
 
     /// The nodes to report as absent.

@@ -16,6 +16,7 @@ use tokio::sync::{Mutex, mpsc, watch};
 use super::fitness::Says;
 use super::metrics::AgentMetrics;
 use super::owner::Event;
+use crate::probe_results::ProbeResults;
 use watches::{News, Watches};
 
 /// The capacity of the channel to the task that watches the neighbours.
@@ -35,6 +36,7 @@ pub(super) struct Api {
     pub(super) client: Client,
     /// The namespace of the agents' own Leases.
     pub(super) lease_namespace: String,
+    pub(super) probes: ProbeResults,
     pub(super) prober: Arc<Prober>,
     pub(super) events: mpsc::Sender<Event>,
     /// Read by one session after the other.
@@ -58,8 +60,15 @@ impl Api {
         let (news, news_rx) = mpsc::channel(NEWS);
         let (sight_tx, sight) = watch::channel(vigil::Sight::default());
         let (node, prober) = (self.client.node_name().to_owned(), self.prober.clone());
-        let monitor =
-            vigil::watch_over(node, news_rx, prober, sight_tx, self.events.clone(), self.metrics.clone());
+        let monitor = vigil::watch_over(
+            node,
+            news_rx,
+            prober,
+            sight_tx,
+            self.probes.vips.clone(),
+            self.events.clone(),
+            self.metrics.clone(),
+        );
         let sessions =
             self.client.each_session(|session| self.session(session, &watches, &news, sight.clone()));
         tokio::join!(sessions, monitor, export);
@@ -91,13 +100,14 @@ impl Api {
             namespace: self.lease_namespace.clone(),
             sight,
             says: self.lease.clone(),
+            peers: self.probes.report.subscribe(),
         };
         let writer = writer::Writer { client: session.kube(), events: events.clone() };
         let mut patches = self.patches.lock().await;
         tokio::select! {
             () = learn_servers => {}
             () = watches.forward(events, news) => {}
-            () = lease.keep(events.clone()) => tracing::info!("the API answers again; relisting all objects"),
+            () = lease.keep(events.clone(), self.client.diagnostics()) => tracing::info!("the API answers again; relisting all objects"),
             () = writer.run(&mut patches) => {}
         }
     }

@@ -23,7 +23,32 @@ pub struct Surroundings {
     pub resolved: BTreeMap<String, BTreeSet<IpAddr>>,
 }
 
+/// Where the address is from which a peer's packets arrive.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Locality {
+    /// On a link of this node, and the peer's own.
+    OnLink,
+    /// On a link of this node, but not in the peer's Node: the peer or its NAT has a new address.
+    Unlisted,
+    /// Behind a router, or that of the peer's NAT.
+    Remote,
+}
+
 impl Surroundings {
+    /// Where a peer with these candidates is, given that it answers from `endpoint`.
+    pub(super) fn locality(&self, endpoint: SocketAddr, candidates: &Candidates) -> Locality {
+        let lists = |kind| candidates.addresses(kind).any(|at| at.ip() == endpoint.ip());
+        let public = lists(CandidateKind::External) || lists(CandidateKind::Announced);
+        // A node offers one own address of a family. If that is private, the public ones are those of its NAT.
+        let private = candidates.addresses(CandidateKind::Lan).any(|at| at.is_ipv4() == endpoint.is_ipv4());
+        match (self.on_a_link(endpoint), lists(CandidateKind::Lan) || public && !private) {
+            (true, true) => Locality::OnLink,
+            (true, false) if !public => Locality::Unlisted,
+            _ => Locality::Remote,
+        }
+    }
+
     /// Whether `endpoint` may be a peer's endpoint. Packets to an address inside the cluster would be routed into the
     /// tunnel that they carry, and those to an own address would return to this node.
     pub fn usable(&self, endpoint: SocketAddr) -> bool {
@@ -204,6 +229,18 @@ mod tests {
             (CandidateKind::External, "198.51.100.1:31337"),
         ];
         assert_eq!(tried(&all, &[]), ["192.168.1.6:51820", "203.0.113.9:51820", "198.51.100.1:31337"]);
+    }
+
+    #[test]
+    fn only_a_peers_own_address_is_on_the_link() {
+        let at = |endpoint: &str, lan, external| {
+            let all = candidates(&[(CandidateKind::Lan, lan), (CandidateKind::External, external)]);
+            around().locality(endpoint.parse().unwrap(), &all)
+        };
+        assert_eq!(at("192.168.1.6:1", "192.168.1.6:1", "198.51.100.1:1"), Locality::OnLink);
+        assert_eq!(at("192.168.1.7:1", "192.168.1.6:1", "198.51.100.1:1"), Locality::Unlisted);
+        assert_eq!(at("203.0.113.7:1", "192.168.1.6:1", "203.0.113.7:1"), Locality::Remote, "another home");
+        assert_eq!(at("192.168.1.6:1", "172.16.0.4:1", "192.168.1.6:1"), Locality::Remote, "its router");
     }
 
     #[test]

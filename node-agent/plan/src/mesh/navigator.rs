@@ -2,6 +2,8 @@
 //! and answers to probes. Its output are packets to send, the desired state of the device, and the annotations of the
 //! agent's own Node. The simulation runs the same code.
 
+mod routes;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr};
 
@@ -12,16 +14,21 @@ use litek8s_crds::{
 
 use super::candidates::{Surroundings, aims, is_private};
 use super::compile::{Rejected, compile};
+use super::delivery::Delivery;
 use super::desired::{Mesh, Missing};
 use super::diff::ObservedDevice;
 use super::facts::{MeshFacts, MeshNode, Own};
+use super::fallback::Fallback;
 use super::path::{Path, PathEffect, PathEvent, ProbeWay, idle_interval};
 use super::punch::{PunchEffect, PunchFacts, Puncher};
 use super::{LEAST_MTU, pod_side, probe_address};
 use crate::{Family, PeerKey};
+pub use routes::PeerReach;
 
 /// How often attempts at hole punching are polled while one is active, in milliseconds.
 const PUNCHING: u64 = 50;
+/// The longest time between two readings of the device's counters, in milliseconds.
+const SAMPLE_INTERVAL: u64 = 1000;
 
 /// Another node of the mesh, and what its agent reports.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -114,7 +121,10 @@ pub struct Navigator {
     punched: Rewritten,
     /// Whether the members come from the API. Before that they are those that an earlier agent saved.
     listed: bool,
-    routes: Routes,
+    /// Whether this agent has changed a route or a gateway by itself. From then on the device follows the plan, also
+    /// before the API has listed the Nodes.
+    rerouted: bool,
+    relays: BTreeSet<String>,
     members: BTreeMap<String, Member>,
     pairs: BTreeMap<String, Pair>,
     /// The peer that owns each probed address.
@@ -134,6 +144,10 @@ pub struct Navigator {
 #[derive(Debug, Clone)]
 struct Pair {
     path: Path,
+    delivery: Delivery,
+    fallback: Fallback,
+    /// Whether the device's state from before this agent has been read.
+    adopted: bool,
     puncher: Puncher,
     hushed: bool,
     /// The peer's endpoint, and the local port that replaces WireGuard's for packets to and from it.
@@ -152,7 +166,8 @@ impl Navigator {
             known,
             punched,
             listed: false,
-            routes: Routes::default(),
+            rerouted: false,
+            relays: BTreeSet::new(),
             members: BTreeMap::new(),
             pairs: BTreeMap::new(),
             addresses: BTreeMap::new(),
@@ -179,6 +194,7 @@ impl Navigator {
     pub fn set_gateways(&mut self, gateways: BTreeMap<IpNet, IpAddr>) {
         let gateways = Some(gateways);
         self.changed |= gateways != self.gateways;
+        self.rerouted |= self.gateways.is_some() && gateways != self.gateways;
         self.gateways = gateways;
     }
 
@@ -235,7 +251,7 @@ impl Navigator {
         if punches(&members) != punches(&self.members) {
             self.looked = None;
         }
-        self.changed |= routes != self.routes || mesh_nodes(&members) != mesh_nodes(&self.members);
+        self.changed |= mesh_nodes(&members) != mesh_nodes(&self.members);
         for (name, pair) in &mut self.pairs {
             if self.members.get(name).map(place) != members.get(name).map(place) {
                 pair.puncher.moved(now);
@@ -244,7 +260,7 @@ impl Navigator {
         // A peer without a pod network has no address to probe, so its path starts anew when it gets one.
         let bare = |member: Option<&Member>| member.is_some_and(|member| member.node.pod_cidrs.is_empty());
         self.pairs.retain(|name, _| !bare(self.members.get(name)) || bare(members.get(name)));
-        (self.members, self.routes) = (members, routes);
+        self.members = members;
         self.pairs.retain(|name, _| self.members.contains_key(name));
         let idle = idle_interval(self.members.len());
         self.addresses.clear();
@@ -253,15 +269,18 @@ impl Navigator {
                 let rewritten = self.punched.remove(name);
                 Pair {
                     path: Path::new(now, self.known.state(name), idle),
+                    delivery: Delivery::new(now),
+                    fallback: Fallback::NONE,
+                    adopted: false,
                     puncher: Puncher::new(now, self.epoch + now / 1000, rewritten.is_some()),
                     hushed: false,
                     rewritten,
                 }
             });
-            // Before that, `routes` may name a relay that is no longer in use, and it must not be reported as failed.
-            if self.listed {
+            // A saved route may be older than the one in the device.
+            if self.listed || !pair.adopted {
                 let before = pair.path.route().clone();
-                pair.path.on(now, PathEvent::Route(self.routes.to(name).cloned().unwrap_or_default()));
+                pair.assign(now, routes.to(name).cloned().unwrap_or_default());
                 let standby = standbys.to(name).and_then(Route::relay).map(Into::into);
                 pair.path.on(now, PathEvent::Standby(standby));
                 self.changed |= *pair.path.route() != before;
@@ -299,7 +318,7 @@ impl Navigator {
     pub fn answered(&mut self, now: u64, from: IpAddr, number: u64) {
         let pair = self.addresses.get(&from).and_then(|name| self.pairs.get_mut(name));
         if let Some(pair) = pair {
-            pair.path.on(now, PathEvent::Answer(number));
+            pair.answered(now, number);
         }
     }
 
@@ -328,6 +347,7 @@ impl Navigator {
         self.looked = Some(now);
         let names: Vec<String> = self.pairs.keys().cloned().collect();
         for name in names {
+            self.adopt(now, &name, device);
             if let Some(facts) = self.punch_facts(&name)
                 && let Some(pair) = self.pairs.get_mut(&name)
             {
@@ -340,18 +360,22 @@ impl Navigator {
             let (Some(pair), Some(member)) = (self.pairs.get_mut(&name), self.members.get(&name)) else {
                 continue;
             };
-            if pair.path.wake(now) > now {
+            let found = device.peers.get(&member.node.key);
+            if let Some(found) = found {
+                pair.path.sample(now, found.received, found.sent);
+            }
+            if pair.wake(now) > now {
                 continue;
             }
-            if let Some(found) = device.peers.get(&member.node.key) {
+            if let Some(found) = found {
                 let (endpoint, received, sent) = (found.endpoint, found.received, found.sent);
                 let anywhere = pair.rewritten.is_some_and(|(at, _)| at.port() == 0);
                 self.changed |= anywhere && endpoint != pair.path.endpoint();
                 pair.path.on(now, PathEvent::Counters { endpoint, received, sent });
             }
-            let before = (pair.path.mtu(), pair.path.route().clone());
-            let effects = pair.path.poll(now);
-            self.changed |= (pair.path.mtu(), pair.path.route()) != (before.0, &before.1);
+            let (mtu, route) = (pair.path.mtu(), pair.path.route().clone());
+            let effects = pair.poll(now);
+            self.changed |= pair.path.mtu() != mtu;
             for effect in effects {
                 match effect {
                     PathEffect::Aim(at) => {
@@ -370,6 +394,7 @@ impl Navigator {
                     }
                 }
             }
+            self.steer(now, &name, &route);
         }
         tasks
     }
@@ -443,10 +468,9 @@ impl Navigator {
 
     /// When to call [`poll`](Self::poll) next; `None` without peers.
     pub fn wake(&self, now: u64) -> Option<u64> {
-        let look = self.looked.map_or(now, |looked| looked + PUNCHING);
         let wake = |pair: &Pair| {
-            let punching = self.looked.is_none() || pair.puncher.said().is_some();
-            pair.path.wake(now).min(if punching { look } else { u64::MAX })
+            let pause = if pair.puncher.said().is_some() { PUNCHING } else { SAMPLE_INTERVAL };
+            pair.wake(now).min(self.looked.map_or(now, |looked| looked + pause))
         };
         self.pairs.values().map(wake).min()
     }
@@ -457,7 +481,7 @@ impl Navigator {
         if !std::mem::take(&mut self.changed) {
             return None;
         }
-        let routes = self.pairs.iter().map(|(name, pair)| (name.clone(), self.route(name, pair).clone()));
+        let routes = self.pairs.iter().map(|(name, pair)| (name.clone(), pair.path.route().clone()));
         let hushed = self.pairs.iter().filter(|(_, pair)| pair.hushed);
         Some(compile(&MeshFacts {
             own: self.own.clone(),
@@ -468,7 +492,7 @@ impl Navigator {
             rewritten: self.rewritten(),
             path_mtus: self.pairs.iter().map(|(name, pair)| (name.clone(), pair.path.mtu())).collect(),
             gateways: self.gateways.clone().unwrap_or_default(),
-            missing: match (self.listed, &self.gateways) {
+            missing: match (self.listed || self.rerouted, &self.gateways) {
                 (false, _) => Missing::Nodes,
                 (true, None) => Missing::Gateways,
                 (true, Some(_)) => Missing::Nothing,
@@ -500,11 +524,6 @@ impl Navigator {
     pub fn punches(&self) -> Punches {
         let said = |(name, pair): (&String, &Pair)| Some((name.clone(), pair.puncher.said()?));
         Punches::new(self.pairs.iter().filter_map(said).collect())
-    }
-
-    /// The route to a peer's pods. Until the API has listed the Nodes, it is the one that an earlier agent saved.
-    fn route<'a>(&'a self, name: &str, pair: &'a Pair) -> &'a Route {
-        if self.listed { pair.path.route() } else { self.routes.to(name).unwrap_or(&Route::Direct) }
     }
 
     /// The nodes that can report how they see this one, and where to ask them: those with a working direct path through
@@ -547,7 +566,7 @@ impl Navigator {
                 key: member.node.key,
                 nat: member.nat,
                 state: pair.path.state(),
-                route: self.route(name, pair),
+                route: pair.path.route(),
                 rtt: pair.path.rtt(),
             })
         })

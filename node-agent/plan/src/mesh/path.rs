@@ -25,6 +25,8 @@ const IDLE_MOST: u64 = 10_000;
 /// A path is idle if its byte counters grow by no more than this between two readings: the size of probes and
 /// keepalives.
 const IDLE_BYTES: u64 = 4096;
+/// The size of a keepalive, which gets no answer.
+const KEEPALIVE_BYTES: u64 = 32;
 /// The maximum number of probes per second that a node sends to all idle peers together.
 const IDLE_RATE: u64 = 50;
 /// The number of consecutive losses after which a path has failed.
@@ -139,6 +141,8 @@ pub struct Path {
     route: (Route, u64),
     /// The route and the standby relay that the controller determined.
     told: (Route, Option<Arc<str>>),
+    /// The route that this node has chosen instead.
+    fallback: Option<Route>,
     /// Failed relays, and until when each is reported.
     blamed: BTreeMap<Arc<str>, u64>,
 }
@@ -152,6 +156,10 @@ struct Counters {
     heard: Option<u64>,
     /// The time until which the path counts as busy.
     busy: u64,
+    /// The bytes received and sent at the last reading of the device, be it for another path.
+    sampled: (u64, u64),
+    /// Whether the direct path was answering when `endpoint` was read.
+    proven: bool,
 }
 
 /// The interval between probes of an idle path in milliseconds, for a node with this many peers.
@@ -188,6 +196,7 @@ impl Path {
             counters: Counters::default(),
             route: (Route::Direct, now),
             told: (Route::Direct, None),
+            fallback: None,
             blamed: BTreeMap::new(),
         }
     }
@@ -215,6 +224,67 @@ impl Path {
     /// The current route to the peer's pods.
     pub fn route(&self) -> &Route {
         &self.route.0
+    }
+
+    /// The controller's route.
+    pub(super) fn assigned(&self) -> &Route {
+        &self.told.0
+    }
+
+    /// Sets the controller's route, and the one that replaces it.
+    pub(super) fn set_route(&mut self, now: u64, assigned: Route, fallback: Option<Route>) {
+        self.fallback = fallback;
+        self.on(now, PathEvent::Route(assigned));
+    }
+
+    /// Whether the direct path works, and has answered its latest probe.
+    pub(super) fn is_proven(&self) -> bool {
+        self.state == PathState::Direct && self.direct.streak > 0
+    }
+
+    /// Whether the direct path has failed, and shows no sign of a recovery.
+    pub(super) fn is_down(&self) -> bool {
+        self.state == PathState::Unreachable && (self.hushed || self.direct.streak == 0)
+    }
+
+    /// The endpoint from which the peer answers, as opposed to one that is only tried.
+    pub(super) fn proven_endpoint(&self) -> Option<SocketAddr> {
+        self.counters.endpoint.filter(|_| self.counters.proven)
+    }
+
+    /// The consecutive losses on the current route.
+    pub(super) fn route_losses(&self) -> u32 {
+        self.route_pulse().losses
+    }
+
+    /// After how many milliseconds a probe on the current route is lost.
+    pub(super) fn route_timeout(&self) -> u64 {
+        self.route_pulse().patience()
+    }
+
+    fn route_pulse(&self) -> &Pulse {
+        if self.route.0.relay().is_some() { &self.pods } else { &self.direct }
+    }
+
+    /// Whether these probes stand for the route: they take it, or the other end has no reason to take another.
+    pub(super) fn covers_route(&self) -> bool {
+        self.route.0.relay().is_some() || self.state == PathState::Direct && self.fallback.is_none()
+    }
+
+    /// Discards an earlier agent's report that the path works, because the device has no session, as after a boot.
+    /// Endpoints are then tried at once.
+    pub(super) fn lost_session(&mut self) {
+        if self.inherited && self.state == PathState::Direct {
+            (self.state, self.inherited) = (PathState::Unknown, false);
+        }
+    }
+
+    /// Ends the long pause between the probes of an idle path if packets were sent to the peer and none came back.
+    pub(super) fn sample(&mut self, now: u64, received: u64, sent: u64) {
+        let before = std::mem::replace(&mut self.counters.sampled, (received, sent));
+        if received == before.0 && sent > before.1 + KEEPALIVE_BYTES && !self.direct.is_waiting() {
+            self.counters.busy = now + 2 * INTERVAL;
+        }
     }
 
     /// The largest packet that reaches the peer's pods, in bytes. [`u32::MAX`] means that only the device's MTU limits
@@ -368,6 +438,7 @@ impl Path {
     }
 
     fn counted(&mut self, now: u64, endpoint: Option<SocketAddr>, received: u64, sent: u64) {
+        self.counters.proven = self.is_proven();
         let before = &mut self.counters;
         before.endpoint = endpoint;
         // The counters of a recreated peer start at zero.
@@ -412,6 +483,7 @@ impl Path {
             }
             (told, _) => told.clone(),
         };
+        let way = self.fallback.clone().unwrap_or(way);
         if way != self.route.0 {
             self.route = (way, now);
             (self.pods, self.fits.1) = (Pulse::default(), Fit::default());
@@ -420,7 +492,7 @@ impl Path {
 
     fn poll_relay(&mut self, now: u64) -> Vec<PathEffect> {
         let Route::Via(relay) = &self.route.0 else { return Vec::new() };
-        let silent = self.pods.lost(now) && self.pods.losses >= RELAY_LOSSES;
+        let silent = self.pods.lost(now) && self.pods.losses >= RELAY_LOSSES && self.fallback.is_none();
         if silent && now >= self.route.1 + RELAY_GRACE && self.blamed.len() < MOST_BLAMED {
             self.blamed.insert(relay.clone(), now + BLAMED);
         }

@@ -53,6 +53,11 @@ impl Pulse {
         self.waiting.is_none() && now >= self.next(interval)
     }
 
+    /// Whether the latest probe is neither answered nor lost.
+    pub(super) fn is_waiting(&self) -> bool {
+        self.waiting.is_some()
+    }
+
     /// Whether a probe of full size was lost and none was answered since.
     pub(super) fn lacks_full(&self) -> bool {
         self.full_lost

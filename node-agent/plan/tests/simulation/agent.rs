@@ -145,7 +145,14 @@ impl Agent {
         let there = nodes.iter().enumerate().filter(|(id, node)| *id != own && !node.get("key").is_empty());
         let members = there.map(|(id, node)| (name(id), member(id, node))).collect();
         let said = |kind| nodes[own].get(kind).parse().unwrap_or_default();
+        self.navigator
+            .set_relays((0..nodes.len()).filter(|id| nodes[*id].get("relay") == "true").map(name).collect());
         self.navigator.set_members(now, members, said("routes"), &said("standby"));
+    }
+
+    /// Whether the agent thinks that it reaches the pods of another node.
+    pub(crate) fn reaches(&self, peer: usize) -> Option<bool> {
+        self.navigator.reach().find(|(found, _)| id(found) == peer)?.1.reachable
     }
 
     /// The largest packet that is sent to the pods of another node.

@@ -12,3 +12,5 @@ pub(crate) mod punched;
 pub(crate) mod silence;
 #[path = "invariants/undisturbed.rs"]
 pub(crate) mod undisturbed;
+#[path = "invariants/view.rs"]
+pub(crate) mod view;

@@ -3,6 +3,7 @@
 use std::net::Ipv4Addr;
 
 use crate::invariants::silence::Silence;
+use crate::invariants::view::View;
 use crate::invariants::{agreement, flapping, loops, punched};
 use crate::nat::{Router, Rules};
 use crate::world::{Fault, World};
@@ -15,8 +16,12 @@ const LASTS: u64 = 12_000;
 /// Runs the world of a seed. Returns the violated invariants, followed by the faults that occurred.
 pub(crate) fn run(seed: u64) -> Vec<String> {
     let mut world = build(seed);
-    let mut silence = Silence::default();
-    world.run(SETTLE, |world| silence.look(world));
+    let (mut silence, mut view) = (Silence::default(), View::default());
+    let mut look = |world: &World| {
+        silence.look(world);
+        view.look(world);
+    };
+    world.run(SETTLE, &mut look);
     let relayed = punched::broken(&world);
     let happened = 2 + usize::try_from(world.random.below(2)).unwrap();
     let mut events = Vec::new();
@@ -24,18 +29,19 @@ pub(crate) fn run(seed: u64) -> Vec<String> {
         let faults = happen(&mut world);
         events.push(format!("at {} ms: {:?}", world.now, world.faults));
         let end = world.now + LASTS;
-        world.run(end, |world| silence.look(world));
+        world.run(end, &mut look);
         for (a, b) in faults {
             world.fault(a, b, None);
         }
         let end = world.now + PAUSE;
-        world.run(end, |world| silence.look(world));
+        world.run(end, &mut look);
     }
     let end = world.now + 2 * PAUSE;
-    world.run(end, |world| silence.look(world));
+    world.run(end, &mut look);
     let found = [
         relayed,
         silence.broken(),
+        view.broken(),
         loops::broken(&world),
         flapping::broken(&world, happened),
         agreement::broken(&world),

@@ -12,14 +12,17 @@ use k8s_openapi::jiff::Timestamp;
 use kube::api::{Patch, PatchParams, PostParams};
 use kube::{Api, Client};
 use litek8s_client::FIELD_MANAGER;
+use litek8s_client::diagnostics::Diagnostics;
 use litek8s_crds::{VipAddress, names};
 use litek8s_kernel::{Asker, Prober};
+use litek8s_podspec::failover;
 use serde_json::{Value, json};
 use tokio::sync::{mpsc, watch};
 use tokio::time::{Instant, MissedTickBehavior};
 
 use super::watches::News;
 use crate::change::Change;
+use crate::probe_results::{LeaseReport, MonitoredNode, VipProbe, VipProbes, send_if_changed};
 use crate::vip::fitness::Says;
 use crate::vip::metrics::AgentMetrics;
 use crate::vip::neighbours::Neighbours;
@@ -57,17 +60,20 @@ pub(super) struct LeaseKeeper {
     pub(super) namespace: String,
     pub(super) sight: watch::Receiver<Sight>,
     pub(super) says: watch::Receiver<Says>,
+    /// The report on the mesh's peers.
+    pub(super) peers: watch::Receiver<LeaseReport>,
 }
 
 impl LeaseKeeper {
     /// Renews the Lease regularly, and at once when its annotations change. Returns when the API answers again after a
     /// silence, because all objects then have to be listed again.
-    pub(super) async fn keep(mut self, events: mpsc::Sender<Event>) {
+    pub(super) async fn keep(mut self, events: mpsc::Sender<Event>, diagnostics: &Diagnostics) {
         let mut failing = false;
         let (mut answered, mut silent, mut cut_off) = (Instant::now(), false, false);
         loop {
             let sees = self.sight.borrow_and_update().clone();
             let mut says = self.says.borrow_and_update().clone();
+            says.extend(self.peers.borrow_and_update().clone());
             let unreachable: Vec<&str> = sees.unreachable.iter().map(String::as_str).collect();
             says.insert(names::ANNOTATION_UNREACHABLE, unreachable.join(","));
             let absent: Vec<&str> = sees.absent.iter().map(String::as_str).collect();
@@ -89,6 +95,7 @@ impl LeaseKeeper {
             }
             failing = error.is_some();
             if !failing {
+                diagnostics.record_server_contact();
                 if silent || cut_off {
                     return;
                 }
@@ -111,6 +118,7 @@ impl LeaseKeeper {
             tokio::select! {
                 () = tokio::time::sleep(if is_urgent { RETRY } else { RENEW }) => {}
                 changed = self.sight.changed(), if !failing => if changed.is_err() { return },
+                changed = self.peers.changed(), if !failing => if changed.is_err() { return },
                 changed = self.says.changed(), if !failing => if changed.is_err() { return },
             }
         }
@@ -163,6 +171,7 @@ pub(super) async fn watch_over(
     mut news: mpsc::Receiver<News>,
     prober: Arc<Prober>,
     sight: watch::Sender<Sight>,
+    results: watch::Sender<VipProbes>,
     events: mpsc::Sender<Event>,
     metrics: AgentMetrics,
 ) {
@@ -208,7 +217,7 @@ pub(super) async fn watch_over(
                     // After a failure the router does not answer, so the round does not count.
                     let _ = prober.ask(&interface, &addresses, Asker::Ourselves).await;
                 }
-                publish(&neighbours, &mut presence, &sight, &metrics);
+                publish(&neighbours, &mut presence, &sight, &results, &metrics);
             }
             _ = ask.tick(), if !is_idle => {
                 metrics.missed_probes.inc_by(neighbours.missed());
@@ -218,7 +227,7 @@ pub(super) async fn watch_over(
                     }
                 }
                 presence.monitor(neighbours.targets());
-                publish(&neighbours, &mut presence, &sight, &metrics);
+                publish(&neighbours, &mut presence, &sight, &results, &metrics);
             }
         }
     }
@@ -229,6 +238,7 @@ fn publish(
     neighbours: &Neighbours,
     presence: &mut Presence,
     sight: &watch::Sender<Sight>,
+    results: &watch::Sender<VipProbes>,
     metrics: &AgentMetrics,
 ) {
     let alone = neighbours.alone();
@@ -236,6 +246,13 @@ fn publish(
     let absent = if alone { BTreeSet::new() } else { presence.absent(Instant::now()) };
     let unreachable = if alone { BTreeSet::new() } else { &neighbours.unreachable() | &absent };
     metrics.unreachable.set(i64::try_from(unreachable.len()).unwrap_or(i64::MAX));
+    // Of a node's entries the last one counts.
+    let probes = unreachable.iter().map(|node| (node, VipProbe::Silent));
+    let probes = probes.chain(presence.present().map(|node| (node, VipProbe::Answered)));
+    let probes = probes.chain(absent.iter().map(|node| (node, VipProbe::Absent)));
+    let nodes = probes
+        .map(|(node, probe)| (node.clone(), MonitoredNode { probe, address: neighbours.address_of(node) }));
+    send_if_changed(results, nodes.collect());
     let now = Sight { unreachable, absent, alone };
     sight.send_if_modified(|before| {
         if (&before.unreachable, before.alone) != (&now.unreachable, now.alone) {
@@ -261,12 +278,16 @@ fn leaves(own: &str, address: &VipAddress) -> Option<Event> {
     Some(Event::Leaves { address: cidr.addr(), mac, comes: comes.then(|| spec.network.clone()) })
 }
 
-/// The desired annotations. The readiness reported by the previous agent is removed, while its other annotations stay
-/// until this agent knows better.
+/// The desired annotations. What the previous agent reported about its readiness and its peers is removed, while its
+/// other annotations stay until this agent knows better.
 fn annotations(says: &Says) -> Value {
     let mut annotations = json!(says);
-    if !says.contains_key(names::ANNOTATION_AGENT_READY) {
-        annotations[names::ANNOTATION_AGENT_READY] = Value::Null;
+    for name in [
+        names::ANNOTATION_AGENT_READY,
+        failover::ANNOTATION_UNREACHABLE_PEERS,
+        failover::ANNOTATION_ABSENT_PEERS,
+    ] {
+        annotations[name] = json!(says.get(name));
     }
     annotations
 }
@@ -278,7 +299,12 @@ mod tests {
     #[test]
     fn an_agent_is_ready_when_it_says_so_itself() {
         let mut says = Says::from([(names::ANNOTATION_UNREACHABLE, String::new())]);
-        let wanted = json!({names::ANNOTATION_UNREACHABLE: "", names::ANNOTATION_AGENT_READY: null});
+        let wanted = json!({
+            names::ANNOTATION_UNREACHABLE: "",
+            names::ANNOTATION_AGENT_READY: null,
+            failover::ANNOTATION_UNREACHABLE_PEERS: null,
+            failover::ANNOTATION_ABSENT_PEERS: null,
+        });
         assert_eq!(annotations(&says), wanted);
         says.insert(names::ANNOTATION_AGENT_READY, "true".to_owned());
         assert_eq!(annotations(&says)[names::ANNOTATION_AGENT_READY], "true");

@@ -240,6 +240,17 @@ fn idle_paths_are_probed_the_less_the_more_there_are_and_busy_ones_are_not() {
 }
 
 #[test]
+fn an_idle_path_is_probed_at_once_when_packets_get_no_answer() {
+    for (received, sent, probes) in [(0, KEEPALIVE_BYTES, 1), (96, 96, 1), (0, 96, 2)] {
+        let mut link = Link::new(PathState::Unknown, 10_000, WORKS);
+        link.run(3000);
+        link.path.sample(3000, received, sent);
+        link.run(3100);
+        assert_eq!(link.probes.len(), probes, "{received} {sent}");
+    }
+}
+
+#[test]
 fn a_silent_peer_is_tried_at_one_candidate_after_the_other_until_something_comes() {
     let aims: Vec<SocketAddr> = ["192.0.2.1:1", "192.0.2.2:2"].map(|text| text.parse().unwrap()).into();
     let mut link = Link::new(PathState::Unknown, INTERVAL, CUT);

@@ -1,0 +1,93 @@
+//! When a node departs from the controller's route, which is outdated while the API is away and just after its return.
+//! Times are in milliseconds.
+//!
+//! WireGuard accepts a peer's pods only on the route that leads to them, so both ends must choose alike. They exchange
+//! no message for that: they lose the same probes. If the other end does not follow, as an older agent will not, the
+//! departure ends as soon as the controller's route may be the better one.
+
+use std::sync::Arc;
+
+use litek8s_crds::{PathState, Route};
+
+use super::delivery::{Delivery, SETTLE_TIME};
+use super::path::Path;
+
+/// How long the controller has to replace a failed direct path.
+const CONTROLLER_TIMEOUT: u64 = 1000;
+/// The losses on a relay after which a working direct path is tried.
+const RELAY_LOSSES: u32 = 2;
+/// How long that is tried, and the pause before the next trial. The pause is shorter, so the trials of both ends overlap.
+const TRIAL: u64 = 5000;
+const TRIAL_PAUSE: u64 = 4000;
+
+/// Whose choice the route to a peer is.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) enum Fallback {
+    /// The controller's.
+    None { next_trial: u64 },
+    /// The controller has just named a relay, but the direct route works. One lost probe ends this.
+    Kept { until: u64 },
+    /// The direct path instead of the controller's relay.
+    Direct { trial_ends: u64 },
+    /// A relay instead of a failed direct path.
+    Relay(Arc<str>),
+}
+
+impl Fallback {
+    pub(super) const NONE: Self = Self::None { next_trial: 0 };
+
+    /// The route that replaces the controller's.
+    pub(super) fn route(&self) -> Option<Route> {
+        match self {
+            Self::None { .. } => None,
+            Self::Kept { .. } | Self::Direct { .. } => Some(Route::Direct),
+            Self::Relay(relay) => Some(Route::Via(relay.clone())),
+        }
+    }
+
+    /// The state when the controller assigns another route.
+    pub(super) fn on_assignment(now: u64, assigned: &Route, path: &Path, delivery: &Delivery) -> Self {
+        let works = path.is_proven() && delivery.works == Some(true) && delivery.losses == 0;
+        if works && path.route().relay().is_none() && assigned.relay().is_some() {
+            Self::Kept { until: now + SETTLE_TIME }
+        } else {
+            Self::NONE
+        }
+    }
+
+    /// The state after the latest probes. `common_relay` finds a relay that both ends reach.
+    pub(super) fn next(
+        &self,
+        now: u64,
+        path: &Path,
+        delivery: &Delivery,
+        common_relay: impl FnOnce() -> Option<Arc<str>>,
+    ) -> Self {
+        let failing = delivery.works != Some(true) && delivery.losses > 0;
+        let direct = path.state() == PathState::Direct;
+        match *self {
+            Self::None { next_trial } if failing => match path.assigned() {
+                Route::Via(_)
+                    if path.is_proven() && path.route_losses() >= RELAY_LOSSES && now >= next_trial =>
+                {
+                    Self::Direct { trial_ends: now + TRIAL }
+                }
+                Route::Direct | Route::Unreachable
+                    if path.is_down() && now >= delivery.since + CONTROLLER_TIMEOUT =>
+                {
+                    common_relay().map_or(Self::NONE, Self::Relay)
+                }
+                Route::Via(_) | Route::Direct | Route::Unreachable => self.clone(),
+            },
+            Self::Kept { .. } if delivery.losses > 0 => Self::NONE,
+            Self::Kept { until } if now >= until => Self::Direct { trial_ends: now },
+            Self::Direct { .. } if !direct => Self::NONE,
+            Self::Direct { trial_ends } if failing && now >= trial_ends => {
+                Self::None { next_trial: now + TRIAL_PAUSE }
+            }
+            Self::Relay(_) if direct || failing && !path.is_down() => Self::NONE,
+            Self::Relay(_) if failing => common_relay().map_or(Self::NONE, Self::Relay),
+            Self::None { .. } | Self::Kept { .. } | Self::Direct { .. } | Self::Relay(_) => self.clone(),
+        }
+    }
+}

@@ -1,0 +1,122 @@
+//! The navigator's part that needs no API: which route each peer's pods take, and whether it works.
+
+use std::collections::BTreeSet;
+use std::net::IpAddr;
+use std::sync::Arc;
+
+use litek8s_crds::{PathState, Route};
+
+use super::{Navigator, Pair};
+use crate::mesh::candidates::Locality;
+use crate::mesh::diff::ObservedDevice;
+use crate::mesh::fallback::Fallback;
+use crate::mesh::path::{PathEffect, PathEvent, ProbeWay};
+
+/// What the probes of one peer show.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct PeerReach {
+    /// Whether packets reach its pods and return; `None` until a probe is answered or enough are lost.
+    pub reachable: Option<bool>,
+    /// The address from which it answers on the direct path, and where that is; `None` while it does not.
+    pub address: Option<(IpAddr, Locality)>,
+}
+
+impl Navigator {
+    /// Updates the names of the nodes that relay.
+    pub fn set_relays(&mut self, relays: BTreeSet<String>) {
+        self.relays = relays;
+    }
+
+    /// What the probes of each peer show, ordered by name.
+    pub fn reach(&self) -> impl Iterator<Item = (&str, PeerReach)> {
+        self.pairs.iter().zip(self.members.values()).map(|((name, pair), member)| {
+            let endpoint = pair.path.proven_endpoint();
+            let address = endpoint.map(|at| (at.ip(), self.around.locality(at, &member.node.candidates)));
+            (name.as_str(), PeerReach { reachable: pair.delivery.works, address })
+        })
+    }
+
+    /// Corrects what was saved about a peer by what an earlier agent has left in the device, once.
+    pub(super) fn adopt(&mut self, now: u64, peer: &str, device: &ObservedDevice) {
+        let (Some(pair), Some(member)) = (self.pairs.get_mut(peer), self.members.get(peer)) else { return };
+        if std::mem::replace(&mut pair.adopted, true) {
+            return;
+        }
+        if device.peers.get(&member.node.key).is_none_or(|found| found.endpoint.is_none()) {
+            pair.path.lost_session();
+        }
+        let Some(pods) = member.node.pod_cidrs.first().filter(|_| !self.listed) else { return };
+        let holder = device.peers.iter().find(|(_, found)| found.allowed_ips.contains(&pods.trunc()));
+        let holder =
+            holder.and_then(|(key, _)| self.members.iter().find(|(_, other)| other.node.key == *key));
+        match holder {
+            Some((name, _)) if name != peer => pair.assign(now, Route::Via(name.as_str().into())),
+            Some(_) if pair.path.route().relay().is_some() => pair.assign(now, Route::Direct),
+            Some(_) | None => {}
+        }
+    }
+
+    /// Leaves or rejoins the controller's route to a peer. `before` is the route before the latest probes were judged.
+    pub(super) fn steer(&mut self, now: u64, peer: &str, before: &Route) {
+        let Some(pair) = self.pairs.get(peer) else { return };
+        let fallback = pair.fallback.next(now, &pair.path, &pair.delivery, || self.common_relay(peer));
+        let Some(pair) = self.pairs.get_mut(peer) else { return };
+        pair.path.set_route(now, pair.path.assigned().clone(), fallback.route());
+        pair.fallback = fallback;
+        if pair.path.route() != before {
+            pair.delivery.route_changed(now);
+            (self.changed, self.rerouted) = (true, true);
+        }
+    }
+
+    /// The first relay by name that this node reaches, preferably one that reached the peer when it last reported.
+    fn common_relay(&self, peer: &str) -> Option<Arc<str>> {
+        let is_reached = |relay: &&String| {
+            self.pairs.get(*relay).is_some_and(|pair| pair.path.state() == PathState::Direct)
+        };
+        let misses_peer = |relay: &&String| {
+            self.members.get(*relay).is_none_or(|relay| relay.reports.state(peer) != PathState::Direct)
+        };
+        self.relays.iter().filter(is_reached).min_by_key(misses_peer).map(|relay| relay.as_str().into())
+    }
+}
+
+impl Pair {
+    /// Takes the controller's route.
+    pub(super) fn assign(&mut self, now: u64, route: Route) {
+        if route == *self.path.assigned() {
+            return;
+        }
+        if route.relay() != self.path.route().relay() {
+            self.delivery.route_changed(now);
+        }
+        self.fallback = Fallback::on_assignment(now, &route, &self.path, &self.delivery);
+        self.path.set_route(now, route, self.fallback.route());
+    }
+
+    pub(super) fn answered(&mut self, now: u64, sequence: u64) {
+        if !self.delivery.answered(now, sequence) {
+            self.path.on(now, PathEvent::Answer(sequence));
+        }
+    }
+
+    /// Judges the probes of path and route, and returns what has to be done now.
+    pub(super) fn poll(&mut self, now: u64) -> Vec<PathEffect> {
+        let losses = self.path.route_losses();
+        let effects = self.path.poll(now);
+        if self.path.route_losses() > losses {
+            self.delivery.lost(now);
+        }
+        if !effects.is_empty() {
+            self.delivery.path_probed();
+        }
+        let sequence = self.delivery.poll(now, self.path.route_timeout(), self.path.covers_route());
+        let probe = sequence.map(|sequence| PathEffect::Probe { way: ProbeWay::Pods, sequence, size: 0 });
+        probe.into_iter().chain(effects).collect()
+    }
+
+    pub(super) fn wake(&self, now: u64) -> u64 {
+        self.path.wake(now).min(self.delivery.wake(self.path.covers_route()))
+    }
+}

@@ -1,0 +1,135 @@
+//! The component that publishes the node's one view of which other nodes it reaches. It never uses the API.
+//!
+//! ```text
+//! the mesh's probes ─┐             ┌─► the view: proxy, DNS, gateways, VIPs
+//! the VIP monitors ──┼─► tracker ──┼─► annotations of the agent's Lease
+//! ARP and NDP (lan) ─┘             └─► checkpoint, metric
+//! ```
+
+mod lan;
+mod sockets;
+mod tracker;
+
+use futures::future::BoxFuture;
+use litek8s_daemon::checkpoint::Checkpoint;
+use litek8s_daemon::metrics::{GaugeFamily, Gauges};
+use litek8s_reachability::{PeerState, Reachability};
+use tokio::sync::watch;
+use tokio::time::Instant;
+use tokio_util::sync::CancellationToken;
+
+use crate::Options;
+use crate::component::{Component, Context, Mode};
+use crate::probe_results::{ProbeResults, send_if_changed};
+use sockets::Sockets;
+use tracker::{Saved, Tracker, VERSION};
+
+const FILE: &str = "reachability.json";
+
+/// The writer of [`Context::reachability`].
+pub(crate) struct FailureDetector {
+    tracker: Tracker,
+    probes: ProbeResults,
+    view: watch::Sender<Reachability>,
+    checkpoint: Checkpoint,
+    gauges: Gauges,
+}
+
+impl FailureDetector {
+    /// Publishes what the last agent knew, so that no component starts by sending traffic to a dead node.
+    pub(crate) fn open(context: &Context<'_>, view: watch::Sender<Reachability>) -> Self {
+        let checkpoint = Checkpoint::new(&context.options.state_dir, FILE);
+        let saved = checkpoint.load::<Saved>().unwrap_or_else(|error| {
+            tracing::warn!(%error, "failed to load the saved neighbours; none counts as absent before it has answered");
+            None
+        });
+        let saved = saved.filter(|saved| saved.version == VERSION).unwrap_or_default();
+        let in_mesh = context.options.mesh.unwrap_or(context.mode == Mode::Standalone);
+        let tracker = Tracker::new(context.client.node_name(), in_mesh, saved, Instant::now());
+        let gauges = Gauges::default();
+        gauges.register(&context.metrics);
+        let detector = Self { tracker, probes: context.probes.clone(), view, checkpoint, gauges };
+        detector.publish();
+        detector
+    }
+
+    /// Never returns.
+    async fn track(mut self, saved: watch::Sender<Saved>) {
+        let (mut mesh, mut vips) = (self.probes.mesh.subscribe(), self.probes.vips.subscribe());
+        let mut sockets = Sockets::default();
+        loop {
+            {
+                let mesh = mesh.borrow_and_update();
+                self.tracker.update(&mesh, &vips.borrow_and_update(), Instant::now());
+                if mesh.is_some() {
+                    send_if_changed(&self.probes.report, self.tracker.report());
+                }
+            }
+            if *self.view.borrow() != self.tracker.view {
+                self.publish();
+            }
+            send_if_changed(&saved, self.tracker.saved());
+            let lan = &mut self.tracker.lan;
+            let due = lan.due();
+            if due.is_none() {
+                sockets = Sockets::default();
+            }
+            let answer = async {
+                loop {
+                    let claim = sockets.receive().await;
+                    if lan.claimed(claim.address, claim.mac, Instant::now()) {
+                        return;
+                    }
+                }
+            };
+            tokio::select! {
+                // On a busy machine an answer may be waiting when its round ends.
+                biased;
+                () = answer => {}
+                _ = mesh.changed() => {}
+                _ = vips.changed() => {}
+                () = tokio::time::sleep_until(due.unwrap_or_else(Instant::now)), if due.is_some() => {
+                    sockets.probe(lan).await;
+                }
+            }
+        }
+    }
+
+    fn publish(&self) {
+        let before = self.view.send_replace(self.tracker.view.clone());
+        let mut series = Vec::new();
+        for (node, peer) in self.tracker.view.peers() {
+            let was = before.peer(node).map_or(PeerState::Unknown, |peer| peer.state);
+            if was != peer.state && (was, peer.state) != (PeerState::Unknown, PeerState::Reachable) {
+                tracing::info!(node, state = ?peer.state, "the reachability of a node has changed");
+            }
+            series.push((vec![node.to_owned(), format!("{:?}", peer.state).to_lowercase()], 1));
+        }
+        self.gauges.set(vec![GaugeFamily {
+            name: "litek8s_peer_reachability",
+            help: "1 for the state of each other node: unknown, reachable, unreachable or absent",
+            labels: &["peer", "state"],
+            series,
+        }]);
+    }
+}
+
+impl Component for FailureDetector {
+    fn name(&self) -> &'static str {
+        "reachability"
+    }
+
+    fn run(self: Box<Self>, shutdown: CancellationToken) -> BoxFuture<'static, anyhow::Result<()>> {
+        Box::pin(async move {
+            let checkpoint = self.checkpoint.clone();
+            let (saved_tx, saved_rx) = watch::channel(self.tracker.saved());
+            let save = checkpoint.run(saved_rx, |saved| saved.neighbours.clone(), &shutdown);
+            tokio::join!(shutdown.run_until_cancelled(self.track(saved_tx)), save);
+            Ok(())
+        })
+    }
+
+    async fn cleanup(options: &Options) -> anyhow::Result<()> {
+        Ok(Checkpoint::new(&options.state_dir, FILE).remove()?)
+    }
+}
