@@ -10,7 +10,11 @@
 mod cleanup;
 mod diff;
 
-mod company;
+mod candidates;
+mod connectivity;
+mod election;
+mod rounds;
+
 mod contest;
 mod detect;
 mod session;
@@ -27,6 +31,7 @@ mod standing;
 mod state;
 
 mod attachment;
+mod diagnostics;
 mod fitness;
 mod metrics;
 mod neighbours;
@@ -48,9 +53,10 @@ use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 
 use crate::Options;
-use crate::component::{Component, Context, Drain, NEEDS_CAPABILITIES, Startup};
+use crate::component::{Component, Context, Drain, Mode, NEEDS_CAPABILITIES, Startup};
 pub use diff::{diff, diff_as};
 pub(crate) use egress::EgressGate;
+use election::Election;
 use filters::FilterState;
 use index::Index;
 use ledger::Ledger;
@@ -89,16 +95,21 @@ impl Vips {
         let Context { options, client, .. } = context;
         let kernel = Kernel::open(Netns::current()?).context(NEEDS_CAPABILITIES)?;
         let monitor = kernel.monitor()?;
-        let mut state = State::new(&options.state_dir);
+        let mut state = State::new(&options.state_dir).reporting_to(client.diagnostics().slot());
         let known = state.load();
         let mut index = Index::new(client.node_name(), &context.addresses.borrow());
         if let Some(known) = &known {
-            index.remember(&known.facts);
+            index.remember(&known.saved.facts);
+            // After a boot, each pod passes the gate again.
+            if !known.rebooted {
+                index.restore_starting(known.saved.guards.starting.clone());
+            }
         }
-        let (last, guards) =
-            known.filter(|known| !known.rebooted).map(|known| (known.facts, known.guards)).unzip();
-        let guards = guards.unwrap_or_default();
-        index.restore_starting(guards.starting);
+        // Another pod network gives out new addresses at a boot, so the saved ones may be those of other pods.
+        let last = known
+            .filter(|known| !known.rebooted || context.mode == Mode::Standalone)
+            .map(|known| known.saved);
+        let filters = last.as_ref().map(|last| last.guards.filters.clone()).unwrap_or_default();
 
         let (metrics, synced) = (AgentMetrics::new(&context.metrics), CancellationToken::new());
         let (events_tx, events) = mpsc::channel(EVENTS);
@@ -110,9 +121,10 @@ impl Vips {
             vec![detect::run(kernel.prober()?, questions_rx, ours_rx, events_tx.clone()).boxed()];
         let (routers_tx, routers_rx) = watch::channel(routers::Routers::new());
         inputs.push(routers::run(kernel.prober()?, routers_rx, events_tx.clone()).boxed());
-        let (company_tx, company_rx) = watch::channel(None);
-        inputs.push(company::run(company_rx, events_tx.clone()).boxed());
-        inputs.push(forward_addresses(context.addresses.clone(), events_tx.clone()).boxed());
+        let (rounds_tx, rounds_rx) = watch::channel(None);
+        inputs.push(rounds::run(rounds_rx, events_tx.clone()).boxed());
+        inputs.push(forward(context.addresses.clone(), Event::OwnAddresses, events_tx.clone()).boxed());
+        inputs.push(forward(context.reachability.clone(), Event::Reachability, events_tx.clone()).boxed());
         let api = Api {
             client: client.clone(),
             lease_namespace: options.agent_namespace.clone(),
@@ -136,13 +148,16 @@ impl Vips {
             over_mesh,
             questions: questions_tx,
             ours: ours_tx,
-            company: company_tx,
+            rounds: rounds_tx,
+            election: Election::restore(last.iter().flat_map(|last| last.candidates.clone())),
+            gateway_source: watch::Sender::new(egress::GatewaySource::Unknown),
+            diagnostics: client.diagnostics().slot(),
             routers: routers_tx,
             client: client.clone(),
             holds: watch::Sender::new(false),
             stopping: context.stopping.clone(),
             last,
-            filters: FilterState::open(guards.filters)?,
+            filters: FilterState::open(filters)?,
             memory: Memory::default(),
         };
         Ok(Self { owner, monitor, events, events_tx, inputs })
@@ -150,18 +165,26 @@ impl Vips {
 
     /// The gate for the pods that this agent starts.
     pub(crate) fn egress_gate(&mut self, context: &Context<'_>) -> EgressGate {
-        let (gate, follow) =
-            EgressGate::new(context.client.clone(), &context.options.state_dir, self.events_tx.clone());
+        let (gate, follow) = EgressGate::new(
+            context.client.clone(),
+            &context.options.state_dir,
+            self.events_tx.clone(),
+            self.owner.gateway_source.subscribe(),
+        );
         self.inputs.push(follow.boxed());
         gate
     }
 }
 
-/// Tells the owner of each change of the node's own addresses.
-async fn forward_addresses(mut addresses: watch::Receiver<Vec<IpAddr>>, events: mpsc::Sender<Event>) {
-    while addresses.changed().await.is_ok() {
-        let own = addresses.borrow_and_update().clone();
-        let _ = events.send(Event::OwnAddresses(own)).await;
+/// Tells the owner of each change of a value.
+async fn forward<T: Clone>(
+    mut values: watch::Receiver<T>,
+    event: fn(T) -> Event,
+    events: mpsc::Sender<Event>,
+) {
+    while values.changed().await.is_ok() {
+        let value = values.borrow_and_update().clone();
+        let _ = events.send(event(value)).await;
     }
 }
 

@@ -3,12 +3,16 @@
 
 #[path = "failures/nodes.rs"]
 mod nodes;
+#[path = "failures/egress.rs"]
+mod egress;
 #[path = "failures/power.rs"]
 mod power;
 #[path = "failures/seeded.rs"]
 mod seeded;
 #[path = "failures/reachability.rs"]
 mod reachability;
+#[path = "failures/takeover.rs"]
+mod takeover;
 
 use std::collections::BTreeSet;
 use std::io::{Read, Write};

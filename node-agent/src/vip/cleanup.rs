@@ -41,7 +41,7 @@ async fn fall_silent(kernel: &Kernel, ledger: &Ledger, known: Option<Known>) -> 
     if observed.addresses.is_empty() {
         return Ok(());
     }
-    let known = known.map(|known| known.facts).unwrap_or_default();
+    let known = known.map(|known| known.saved.facts).unwrap_or_default();
     let facts = Facts {
         mask: known.mask,
         cluster_networks: known.cluster_networks,

@@ -128,11 +128,6 @@ impl Contests {
         self.asked.insert(place, now);
     }
 
-    /// Whether another host has claimed an address of ours since `then`.
-    pub(crate) fn claimed_since(&self, place: Place, then: Instant) -> bool {
-        self.claims.get(&place).is_some_and(|claim| claim.heard > then)
-    }
-
     /// Another node, with hardware address `mac`, is giving an address up. `comes` names the VipNetwork if the address
     /// moves to this node.
     pub(crate) fn leaves(

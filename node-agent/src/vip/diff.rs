@@ -1,12 +1,14 @@
 //! `litek8s vip diff`: prints what an agent would change on this machine now. It changes nothing.
 
 use std::net::IpAddr;
+use std::sync::Arc;
 
 use anyhow::{Context, bail, ensure};
 use futures::future::BoxFuture;
 use k8s_openapi::api::core::v1::Node;
 use kube::Client;
 use litek8s_client::{Object, Selector};
+use litek8s_crds::VipPlacement;
 use litek8s_daemon::output::{Format, print_json};
 use litek8s_kernel::{Kernel, Netns, TableWriter};
 use litek8s_plan::{Observed, PORTS_TABLE, compile_with};
@@ -136,7 +138,9 @@ async fn read(client: &Client, name: &str, observed: &Observed) -> anyhow::Resul
     }
     let mut index = Index::new(name, &found);
     index.node(Change::Reset(nodes));
-    index.address(Change::Reset(all(client).await?));
+    let placements: Vec<VipPlacement> = all(client).await?;
+    index.address(Change::Reset(placements.iter().map(|one| one.address.clone()).collect()));
+    index.placement(Change::Reset(placements.into_iter().map(Arc::new).collect()));
     index.network(Change::Reset(all(client).await?));
     index.config(Change::Reset(all(client).await?));
     index.gateway(Change::Reset(all(client).await?));

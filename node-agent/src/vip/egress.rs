@@ -1,4 +1,4 @@
-//! Makes `egress: required` hold from the first packet of a pod that this agent starts.
+//! Makes gateways and `egress: required` hold from the first packet of a pod that this agent starts.
 //!
 //! A VipGuard lists a pod only after its address has gone through its status and an EndpointSlice, and by then it runs.
 //! So the node matches the Services' selectors itself, and guards the pod before its first container starts.
@@ -6,32 +6,43 @@
 mod starting;
 
 use std::net::IpAddr;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::time::Duration;
 
 use k8s_openapi::api::core::v1::{Pod, Service};
+use litek8s_client::diagnostics::{Entry, Kind};
 use litek8s_client::{Client, Selector};
-use litek8s_crds::names;
-use litek8s_daemon::files;
+use litek8s_crds::{VipGateway, names};
+use litek8s_daemon::checkpoint::Checkpoint;
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::timeout;
+use tokio_util::sync::CancellationToken;
 
 use super::owner::Event;
 use starting::{Requirement, StartingPod};
 pub(crate) use starting::{StartingPods, Update};
 
-/// The requirements as last listed. With them, other pods start after a reboot while the API is away.
+/// The requirements as last listed. With them, pods start after a reboot while the API is away.
 const FILE: &str = "required-egress.json";
-/// How long a pod waits for the list of Services before the saved requirements are used.
+/// How long a pod waits for the lists of a server that answers before the saved state is used.
 const LIST_TIMEOUT: Duration = Duration::from_secs(3);
 /// How long a pod waits for its guard. The kubelet tries again after that.
 const GUARD_TIMEOUT: Duration = Duration::from_secs(20);
 
-/// Holds a pod back until it is guarded, if a Service requires that.
+/// Where the gateways in the kernel come from.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum GatewaySource {
+    Unknown,
+    Saved,
+    Listed,
+}
+
+/// Holds a pod back until the gateways are in the kernel, and until it is guarded if a Service requires that.
 #[derive(Clone)]
 pub(crate) struct EgressGate {
     client: Client,
     known: watch::Receiver<Known>,
+    gateways: watch::Receiver<GatewaySource>,
     owner: mpsc::Sender<Event>,
 }
 
@@ -48,10 +59,44 @@ impl EgressGate {
         client: Client,
         state_dir: &Path,
         owner: mpsc::Sender<Event>,
+        gateways: watch::Receiver<GatewaySource>,
     ) -> (Self, impl Future<Output = ()> + use<>) {
         let (known_tx, known) = watch::channel(Known::default());
-        let gate = Self { client: client.clone(), known, owner: owner.clone() };
-        (gate, follow(client, state_dir.join(FILE), owner, known_tx))
+        let gate = Self { client: client.clone(), known, gateways, owner: owner.clone() };
+        (gate, follow(client, Checkpoint::new(state_dir, FILE), owner, known_tx))
+    }
+
+    /// Returns once no packet to a gateway's destination can leave by another route.
+    ///
+    /// # Errors
+    /// When neither the saved state nor a server tells the gateways in time; the text is for the pod's status.
+    pub(crate) async fn restored(&self) -> Result<(), String> {
+        let applied = async {
+            let mut gateways = self.gateways.clone();
+            self.await_list(gateways.clone(), |source| *source == GatewaySource::Listed).await;
+            gateways.wait_for(|source| *source != GatewaySource::Unknown).await.is_ok()
+        };
+        // Without the controllers the kinds may not be defined, and then are never listed.
+        let has_none = async {
+            match litek8s_client::list::<VipGateway>(&self.client.kube(), Selector::all()).await {
+                Ok(gateways) => gateways.is_empty(),
+                Err(error) => matches!(error, kube::Error::Api(status) if status.code == 404),
+            }
+        };
+        tokio::select! {
+            biased;
+            true = applied => Ok(()),
+            true = has_none => Ok(()),
+            () = tokio::time::sleep(GUARD_TIMEOUT) => {
+                Err("the node has applied no VipGateways yet, neither saved ones nor a server's; see the agent's log".to_owned())
+            }
+        }
+    }
+
+    /// Gives a server that answers its time to replace what was saved.
+    async fn await_list<T>(&self, mut value: watch::Receiver<T>, is_listed: fn(&T) -> bool) {
+        let listed = async { drop(value.wait_for(is_listed).await) };
+        self.client.unless_offline(timeout(LIST_TIMEOUT, listed)).await;
     }
 
     /// Returns once the gate knows every requirement for a new pod that the API has now. Pods and Services come by two
@@ -84,13 +129,13 @@ impl EgressGate {
     /// Returns once the pod with these addresses may start.
     ///
     /// # Errors
-    /// When it has to be guarded and is not yet; the text is for the pod's status.
+    /// When the gateways or its guard are not in the kernel yet; the text is for the pod's status.
     pub(crate) async fn admit(&self, pod: &Pod, addresses: &[IpAddr]) -> Result<(), String> {
-        let mut known = self.known.clone();
-        let _ = timeout(LIST_TIMEOUT, known.wait_for(|known| known.listed)).await.map(drop);
+        self.restored().await?;
+        self.await_list(self.known.clone(), |known| known.listed).await;
         let pod = StartingPod::new(pod, addresses);
         let is_selected =
-            known.borrow().requirements.as_ref().map(|all| all.iter().any(|one| one.selects(&pod)));
+            self.known.borrow().requirements.as_ref().map(|all| all.iter().any(|one| one.selects(&pod)));
         if !is_selected.ok_or("the node has not listed the Services that require egress yet")? {
             return Ok(());
         }
@@ -117,47 +162,46 @@ fn requiring() -> Selector {
     Selector::all().labels(&format!("{}={}", names::LABEL_EGRESS, names::REQUIRED))
 }
 
-async fn follow(client: Client, file: PathBuf, owner: mpsc::Sender<Event>, known: watch::Sender<Known>) {
+async fn follow(client: Client, file: Checkpoint, owner: mpsc::Sender<Event>, known: watch::Sender<Known>) {
     // The owner gets them before any pod that the gate matches with them.
     let publish = async |requirements: Vec<Requirement>, listed| {
         let _ = owner.send(Event::Egress(Update::Required(requirements.clone()), None)).await;
         known.send_replace(Known { requirements: Some(requirements), listed });
     };
-    let text = files::read_if_exists(&file).ok().flatten();
-    let mut saved: Option<Vec<Requirement>> = text.and_then(|text| serde_json::from_str(&text).ok());
+    let failure = client.diagnostics().slot();
+    let saved: Option<Vec<Requirement>> = file.load().unwrap_or_else(|error| {
+        tracing::warn!(%error, "failed to load the Services that require egress, waiting for the API");
+        failure.set([Entry::failed(Kind::Checkpoint, file.path().display(), error)]);
+        None
+    });
     if let Some(saved) = saved.clone() {
         publish(saved, false).await;
     }
-    let mut services = client.watch::<Service>(requiring());
-    loop {
-        services.next().await;
-        let requirements: Vec<_> = services.objects().iter().filter_map(|one| Requirement::of(one)).collect();
-        let is_new = saved.as_ref() != Some(&requirements);
-        if is_new || !known.borrow().listed {
-            publish(requirements.clone(), true).await;
-        }
-        if is_new {
-            let (path, content) = (file.clone(), serde_json::to_vec(&requirements).unwrap_or_default());
-            let written = tokio::task::spawn_blocking(move || save(&path, &content)).await;
-            if let Ok(Err(error)) = written {
-                tracing::warn!(file = %file.display(), %error, "failed to save the Services that require egress, continuing");
+    let (newest, to_save) = watch::channel(saved);
+    let watch_services = async {
+        let mut services = client.watch::<Service>(requiring());
+        loop {
+            services.next().await;
+            let requirements: Vec<_> =
+                services.objects().iter().filter_map(|one| Requirement::of(one)).collect();
+            let is_new = newest.send_if_modified(|saved| saved.replace(requirements.clone()) != *saved);
+            if is_new || !known.borrow().listed {
+                publish(requirements, true).await;
+                failure.set([]);
             }
-            saved = Some(requirements);
         }
+    };
+    // Every change is urgent, so none is left to write at the shutdown.
+    let never = CancellationToken::new();
+    tokio::select! {
+        () = watch_services => {}
+        () = file.run(to_save, Clone::clone, &never) => {}
     }
-}
-
-fn save(file: &Path, content: &[u8]) -> std::io::Result<()> {
-    file.parent().map(files::private_directory).transpose()?;
-    files::write_private(file, content)
 }
 
 /// Removes the saved requirements.
 pub(super) fn forget(state_dir: &Path) -> std::io::Result<()> {
-    match std::fs::remove_file(state_dir.join(FILE)) {
-        Err(error) if error.kind() == std::io::ErrorKind::NotFound => Ok(()),
-        removed => removed,
-    }
+    Checkpoint::new(state_dir, FILE).remove()
 }
 
 #[cfg(test)]
@@ -165,7 +209,6 @@ mod tests {
     use serde_json::json;
     use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
     use tokio::net::{TcpListener, TcpStream};
-    use tokio_util::sync::CancellationToken;
 
     use super::*;
 
@@ -207,7 +250,8 @@ mod tests {
         });
         let (directory, (owner, _events)) = (tempfile::tempdir().unwrap(), mpsc::channel(8));
         let client = Client::from_kube(config.try_into().unwrap(), "n1");
-        let (gate, follow) = EgressGate::new(client, directory.path(), owner);
+        let (gate, follow) =
+            EgressGate::new(client, directory.path(), owner, watch::channel(GatewaySource::Listed).1);
         tokio::spawn(follow);
         timeout(GUARD_TIMEOUT, gate.known.clone().wait_for(|known| known.listed)).await.unwrap().unwrap();
 
@@ -220,15 +264,19 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn without_the_api_only_pods_that_no_saved_requirement_selects_start() {
+    async fn without_the_api_a_pod_waits_for_saved_gateways_requirements_and_its_guard() {
         let (directory, (client, _driver)) = (tempfile::tempdir().unwrap(), Client::new("n1"));
         let (owner, mut events) = mpsc::channel(8);
+        let gateways = watch::Sender::new(GatewaySource::Unknown);
         let open = || {
-            let (gate, follow) = EgressGate::new(client.clone(), directory.path(), owner.clone());
+            let (gate, follow) =
+                EgressGate::new(client.clone(), directory.path(), owner.clone(), gateways.subscribe());
             tokio::spawn(follow);
             gate
         };
         let address = [[10, 42, 0, 5].into()];
+        assert!(open().admit(&pod("other"), &address).await.unwrap_err().contains("no VipGateways"));
+        gateways.send_replace(GatewaySource::Saved);
         assert!(open().admit(&pod("other"), &address).await.unwrap_err().contains("has not listed"));
 
         let saved = json!([{"namespace": "shop", "selector": {"app": "web"}, "if_default_balancer": false}]);

@@ -9,6 +9,7 @@ use kube::ResourceExt;
 use litek8s_crds::{GatewayOnNode, VipGateway, VipRoute};
 use litek8s_plan::mesh::DEVICE;
 use litek8s_plan::{Facts, Gateway, GatewayPod, NextHop, Observed, Op, Plan, Route, free_mark};
+use litek8s_reachability::Reachability;
 
 /// How many unusable pods are named for each gateway, and the length of each reason in characters: all of it goes into
 /// one annotation.
@@ -98,6 +99,15 @@ pub(crate) fn over_mesh(facts: &Facts, plan: &Plan) -> BTreeMap<IpNet, IpAddr> {
 
 /// The next hop to each gateway pod, or the reason why there is none.
 pub(crate) type Ways = BTreeMap<IpAddr, Result<NextHop, String>>;
+
+/// Takes the next hops away from the pods on unreachable nodes. A gateway that has no other pod is closed.
+pub(crate) fn avoid_unreachable(hops: &mut Ways, nodes: &BTreeMap<IpAddr, String>, view: &Reachability) {
+    for (pod, hop) in hops {
+        if let Some(node) = nodes.get(pod).filter(|node| view.is_unreachable(node)) {
+            *hop = Err(format!("its node {node} is unreachable"));
+        }
+    }
+}
 
 /// The parameters of the kernel's route lookups. While they and the node's links, addresses, routes and rules stay the
 /// same, the result does too.

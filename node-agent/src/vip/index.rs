@@ -2,16 +2,19 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
+use std::sync::Arc;
 
 use ipnet::IpNet;
 use k8s_openapi::api::core::v1::Node;
 use kube::ResourceExt;
 use litek8s_crds::{
-    VipAddress, VipConfig, VipConfigSpec, VipGateway, VipGuard, VipNetwork, VipNetworkSpec, VipRoute, names,
+    VipAddress, VipConfig, VipConfigSpec, VipGateway, VipGuard, VipNetwork, VipNetworkSpec, VipPlacement,
+    VipRoute, names,
 };
-use litek8s_plan::{Facts, Filters, Gateway, merged};
+use litek8s_plan::{Facts, Filters, Gateway, Vip, merged};
 
 use crate::change::Change;
+use crate::vip::candidates::{Candidate, Placements};
 use crate::vip::egress::{StartingPods, Update};
 use crate::vip::vips::{self, Unusable};
 use crate::vip::{filters, fitness, gateways};
@@ -56,6 +59,7 @@ pub(crate) struct Index {
     addresses: Option<BTreeMap<String, VipAddress>>,
     /// This node's VipAddresses that are being deleted and wait for the node to release them.
     leaving: BTreeMap<String, VipAddress>,
+    placements: Placements,
     networks: Option<BTreeMap<String, VipNetworkSpec>>,
     config: Option<Option<VipConfigSpec>>,
     /// The mark mask and the cluster networks known to an earlier agent; used while there is no VipConfig.
@@ -115,6 +119,33 @@ impl Index {
                 self.addresses.get_or_insert_default().remove(&vips::key_of(&address));
             }
         }
+    }
+
+    /// Applies a change of any node's VipAddresses, and returns whether it concerns this node as a successor.
+    pub(crate) fn placement(&mut self, change: Change<Arc<VipPlacement>>) -> bool {
+        self.placements.apply(change, &self.node)
+    }
+
+    pub(crate) fn placements(&self) -> &Placements {
+        &self.placements
+    }
+
+    /// The VIPs that this node may hold without the API, given its `own`.
+    pub(crate) fn candidates(&self, own: &[Vip]) -> Vec<Candidate> {
+        let Some(nodes) = &self.nodes else { return Vec::new() };
+        let addresses_of =
+            |name: &str| nodes.get(name).map(|node| node.addresses.clone()).unwrap_or_default();
+        let is_shared = |network: &str| {
+            let selector = self.spec(network).and_then(|spec| spec.node_selector.as_ref());
+            let mut others = nodes.values().filter(|node| node.name != self.node);
+            others.any(|node| selector.is_none_or(|selector| selector.matches(&node.labels)))
+        };
+        self.placements.candidates(&self.node, own, addresses_of, is_shared)
+    }
+
+    /// The VipAddresses that name this node as a successor, and then its own.
+    fn standby_and_own(&self) -> impl Iterator<Item = &VipAddress> {
+        self.placements.of_successor(&self.node).chain(self.addresses().map(|(_, address)| address))
     }
 
     fn leave(&mut self, change: &Change<VipAddress>) {
@@ -228,13 +259,13 @@ impl Index {
 
     pub(crate) fn filters(&self) -> Filters {
         let guard = self.guards.as_ref().and_then(|guards| guards.get(&self.node));
-        filters::read(self.addresses().map(|(_, address)| address), guard)
+        filters::read(self.standby_and_own(), guard)
     }
 
     /// The networks of pods and of Services that the API knows of and that `configured` does not cover.
     fn other_cluster_networks(&self, configured: &[IpNet]) -> Vec<IpNet> {
         let pods = self.nodes.iter().flatten().flat_map(|(_, node)| node.pod_networks.iter().copied());
-        let services = self.addresses().flat_map(|(_, address)| {
+        let services = self.standby_and_own().flat_map(|address| {
             filters::listed::<IpNet>(address.annotations(), names::ANNOTATION_SERVICE_CIDRS)
         });
         merged(pods.chain(services).filter(|network| !configured.iter().any(|known| known.contains(network))))
@@ -258,6 +289,23 @@ impl Index {
         let none = BTreeMap::new();
         let routes = self.routes.as_ref().unwrap_or(&none);
         gateways::read(self.gateways.iter().flat_map(BTreeMap::values), routes, &self.node)
+    }
+
+    /// The node of each gateway pod.
+    pub(crate) fn gateway_nodes(&self) -> BTreeMap<IpAddr, String> {
+        let routes = self.routes.iter().flat_map(BTreeMap::values);
+        routes.filter_map(|route| Some((route.spec.pod_ip.parse().ok()?, route.spec.node.clone()))).collect()
+    }
+
+    pub(crate) fn is_default_balancer(&self) -> bool {
+        self.config.iter().flatten().any(|config| config.default_load_balancer)
+    }
+
+    /// The pods that may never leave with the node's address.
+    pub(crate) fn guarded(&self, is_default_balancer: bool) -> impl Iterator<Item = IpAddr> {
+        let guard = self.guards.as_ref().and_then(|guards| guards.get(&self.node));
+        let pods = guard.into_iter().flat_map(|guard| &guard.spec.pods);
+        pods.filter_map(|pod| pod.address.parse().ok()).chain(self.starting.addresses(is_default_balancer))
     }
 
     /// The VipNetworks that this node is connected to, each with its interface on this node.
@@ -313,11 +361,7 @@ impl Index {
         let nodes: BTreeSet<IpAddr> = others.chain(self.own.iter().copied()).collect();
         facts.node_addresses = nodes.into_iter().collect();
         facts.gateways = self.gateways().0;
-        let guard = self.guards.as_ref().and_then(|guards| guards.get(&self.node));
-        let pods = guard.into_iter().flat_map(|guard| &guard.spec.pods);
-        facts.guarded = pods.filter_map(|pod| pod.address.parse().ok()).collect();
-        let is_default_balancer = self.config.iter().flatten().any(|config| config.default_load_balancer);
-        facts.guarded.extend(self.starting.addresses(is_default_balancer));
+        facts.guarded = self.guarded(self.is_default_balancer()).collect();
         facts.api_servers.clone_from(&self.api_servers);
         for (key, address) in self.addresses() {
             let network = &address.spec.network;

@@ -2,9 +2,9 @@
 //! before it is added, and the record is valid for one boot. An allowed IP without a record is never removed.
 
 use std::io;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
-use litek8s_daemon::files;
+use litek8s_daemon::checkpoint::Checkpoint;
 use litek8s_plan::{Claims, Desired, Observed, Op};
 use serde::{Deserialize, Serialize};
 
@@ -24,7 +24,7 @@ struct Stored {
 /// The file and its contents.
 #[derive(Debug)]
 pub(crate) struct Ledger {
-    path: PathBuf,
+    checkpoint: Checkpoint,
     boot: String,
     claims: Claims,
 }
@@ -36,17 +36,17 @@ impl Ledger {
     }
 
     fn of_boot(directory: &Path, boot: &str) -> Self {
-        let path = directory.join(FILE);
-        let mut ledger = Self { path, boot: boot.to_owned(), claims: Claims::default() };
-        match files::read_if_exists(&ledger.path).map(|text| text.map(|text| serde_json::from_str(&text))) {
+        let checkpoint = Checkpoint::new(directory, FILE);
+        let mut ledger = Self { checkpoint, boot: boot.to_owned(), claims: Claims::default() };
+        match ledger.checkpoint.load() {
             Ok(None) => {}
-            Ok(Some(Ok(Stored { version: VERSION, boot, claims }))) => {
+            Ok(Some(Stored { version: VERSION, boot, claims })) => {
                 if boot::is_same(&boot, &ledger.boot) {
                     ledger.claims = claims;
                 }
             }
             Ok(Some(_)) | Err(_) => {
-                let path = ledger.path.display();
+                let path = ledger.checkpoint.path().display();
                 tracing::warn!(%path, "failed to read the record of added WireGuard allowed IPs; they will not be removed");
             }
         }
@@ -83,11 +83,8 @@ impl Ledger {
         if claims == self.claims {
             return Ok(());
         }
-        if let Some(directory) = self.path.parent() {
-            files::private_directory(directory)?;
-        }
         let stored = Stored { version: VERSION, boot: self.boot.clone(), claims: claims.clone() };
-        files::write_private(&self.path, &serde_json::to_vec(&stored)?)?;
+        self.checkpoint.save(&stored)?;
         self.claims = claims;
         Ok(())
     }
@@ -95,10 +92,7 @@ impl Ledger {
     /// Deletes the record.
     pub(crate) fn remove(&mut self) -> io::Result<()> {
         self.claims = Claims::default();
-        match std::fs::remove_file(&self.path) {
-            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
-            other => other,
-        }
+        self.checkpoint.remove()
     }
 }
 

@@ -1,11 +1,12 @@
 //! The single task that owns this node's VIP state: it receives all changes, compares the desired with the observed
 //! state, and applies the difference to the kernel.
 //!
-//! Nothing is removed before every kind of object was listed once, and nothing changes while the API is away.
+//! The saved state is in force until every kind of object was listed once. While the API is away, the election decides
+//! which VIPs the node holds.
 
 mod contested;
 mod forgetting;
-mod isolation;
+mod offline;
 mod pass;
 mod report;
 mod survey;
@@ -14,33 +15,38 @@ pub(crate) use pass::find_pods;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
+use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 use ipnet::IpNet;
 use litek8s_client::Client;
-use litek8s_crds::{VipAddress, VipConfig, VipGateway, VipGuard, VipNetwork, VipRoute};
+use litek8s_client::diagnostics::Slot;
+use litek8s_crds::{VipAddress, VipConfig, VipGateway, VipGuard, VipNetwork, VipPlacement, VipRoute};
 use litek8s_daemon::backoff::{Backoff, Exponential};
 use litek8s_kernel::{Kernel, Monitor, Notice};
-use litek8s_plan::{Desired, Facts, Mac, Overlap, Tunnel, parting};
+use litek8s_plan::{Desired, Mac, Overlap, Tunnel, parting};
+use litek8s_reachability::Reachability;
 use serde_json::Value;
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 use crate::change::Change;
-use crate::vip::company;
+use crate::vip::connectivity::Round;
 use crate::vip::contest::{Contests, Place};
 use crate::vip::detect::{Ours, Questions};
 use crate::vip::egress;
+use crate::vip::election::Election;
 use crate::vip::filters::FilterState;
 use crate::vip::fitness::Says;
 use crate::vip::gateways::{Question, Ways};
 use crate::vip::index::{Index, Seen};
 use crate::vip::ledger::Ledger;
 use crate::vip::metrics::AgentMetrics;
+use crate::vip::rounds;
 use crate::vip::routers::Routers;
 use crate::vip::session::StatusPatch;
-use crate::vip::state::State;
+use crate::vip::state::{Saved, State};
 use crate::vip::vips;
 use forgetting::Forgetting;
 
@@ -57,6 +63,8 @@ const LOOK_AT_TUNNELS: Duration = Duration::from_secs(1);
 const SETTLE_OBJECTS: Duration = Duration::from_millis(60);
 /// The same for a VipAddress that is new, or that another node waits for: the VIP is interrupted in the meantime.
 const SETTLE_MOVES: Duration = Duration::from_millis(5);
+/// The same for a change of the VIPs that this node may take over, which is only saved.
+const SETTLE_STANDBY: Duration = Duration::from_millis(250);
 /// How long to wait for further changes of the kernel. It doubles while another program keeps reverting ours.
 const SETTLE_KERNEL: Duration = Duration::from_millis(20);
 const SETTLE_KERNEL_MOST: Duration = Duration::from_secs(5);
@@ -72,7 +80,11 @@ const RETRY: Duration = Duration::from_millis(250);
 /// The events that the owner task receives.
 #[derive(Debug)]
 pub(crate) enum Event {
-    Address(Box<Change<VipAddress>>),
+    /// A change of any VipAddresses, and the part of it that concerns this node's own.
+    Address {
+        all: Change<Arc<VipPlacement>>,
+        own: Option<Box<Change<VipAddress>>>,
+    },
     Network(Change<VipNetwork>),
     Config(Change<VipConfig>),
     Node(Change<Seen>),
@@ -98,10 +110,9 @@ pub(crate) enum Event {
     Asked(BTreeSet<IpAddr>, Instant),
     /// Another host claims an address of this node.
     Claimed(Place, Mac),
-    /// Whether a router or another node answers, while nothing else shows that this node is connected.
-    Company(bool),
-    /// Another host answers for a VIP that this node has withdrawn.
-    Taken(IpAddr),
+    /// A round of the election's probes has ended.
+    Round(Round),
+    Reachability(Reachability),
     /// The node's own addresses have changed.
     OwnAddresses(Vec<IpAddr>),
     /// The routers of VipNetworks that do not answer.
@@ -130,8 +141,13 @@ pub(crate) struct Owner {
     pub(crate) ours: watch::Sender<Ours>,
     /// The routers to probe.
     pub(crate) routers: watch::Sender<Routers>,
-    /// Requests questions to routers and other nodes.
-    pub(crate) company: watch::Sender<Option<company::Questions>>,
+    /// Requests the next round of the election's probes.
+    pub(crate) rounds: watch::Sender<Option<rounds::Request>>,
+    pub(crate) election: Election,
+    /// Tells the gate for pods that the gateways are in the kernel.
+    pub(crate) gateway_source: watch::Sender<egress::GatewaySource>,
+    /// The entries for `litek8s doctor` on this node.
+    pub(crate) diagnostics: Slot,
     /// Records events, and makes the watches list all objects again.
     pub(crate) client: Client,
     /// Whether this node has VIPs, including those that it is releasing.
@@ -139,7 +155,7 @@ pub(crate) struct Owner {
     /// Whether the machine is shutting down.
     pub(crate) stopping: watch::Receiver<bool>,
     /// The last known state, in force until the API objects are known.
-    pub(crate) last: Option<Facts>,
+    pub(crate) last: Option<Saved>,
     pub(crate) filters: FilterState,
     pub(crate) memory: Memory,
 }
@@ -183,16 +199,16 @@ pub(crate) struct Memory {
     conflicts: Vec<litek8s_plan::ForeignRule>,
     /// Since when the API has been silent; reset when the VipAddresses are listed again.
     silent: Option<Instant>,
-    /// VIPs that were given up during the silence, because another host claims them.
-    yielded: BTreeSet<String>,
+    /// Which other nodes this one reaches.
+    reachability: Reachability,
     /// The last known state of each interface: whether it is up with a carrier, and how often it gained the carrier.
     links: BTreeMap<String, (bool, u32)>,
     /// Overlaps between VIPs' source networks and gateways' destinations, as last logged.
     overlaps: BTreeSet<Overlap>,
     /// Whether this node may be isolated, and the VipAddresses have not been listed since.
     suspect: bool,
-    /// Whether the VIPs are withdrawn, because no router or node answers either.
-    cut_off: bool,
+    /// Whether a host answers all the same, as last logged.
+    stays: bool,
     /// The time of the last pass, by the monotonic and by the system clock.
     looked: Option<(Instant, SystemTime)>,
     /// Whether this process was suspended, and the VipAddresses have not been listed since.
@@ -201,8 +217,6 @@ pub(crate) struct Memory {
     lingering: BTreeMap<String, (VipAddress, Instant)>,
     /// When each VIP's address was last present on this node.
     lately: BTreeMap<IpAddr, Instant>,
-    /// Whether a router or a node answered while the API objects are not known yet.
-    company: bool,
     /// Whether rules and routes without a protocol number, left by an older agent, were searched for.
     taken_over: bool,
     /// The running and waiting deletions of conntrack entries.
@@ -303,10 +317,9 @@ impl Owner {
         let before = self.memory.looked.replace(now);
         let suspended = before.is_some_and(|before| slept(before, now));
         if suspended {
-            tracing::warn!(
-                "agent was suspended; expired VIPs are not restored until VipAddresses are relisted"
-            );
+            tracing::warn!("agent was suspended; expired VIPs are restored only after a relist or probes");
             self.memory.asleep = true;
+            self.election.suspended();
             self.memory.announced.clear();
             self.client.reconnect();
         }
@@ -315,7 +328,7 @@ impl Owner {
 
     /// Whether the node is connected, as far as is known. Only then may its addresses be renewed.
     fn in_company(&self) -> bool {
-        if self.index.synced() { !self.memory.cut_off } else { self.memory.company }
+        self.index.synced() || self.election.is_connected()
     }
 
     /// Extends the addresses' lifetimes at exit, so that they last until the next agent runs.
@@ -339,7 +352,15 @@ impl Owner {
     /// Applies an event, and returns how long to wait for further ones before the next pass.
     fn hear(&mut self, event: Event) -> Duration {
         match event {
-            Event::Address(change) => {
+            Event::Address { all, own } => {
+                let is_successor = self.index.placement(all);
+                let Some(change) = own else {
+                    return match (self.election.takeovers().next(), is_successor) {
+                        (Some(_), _) => SETTLE_MOVES,
+                        (None, true) => SETTLE_STANDBY,
+                        (None, false) => FULL_PASS,
+                    };
+                };
                 let moves = match &*change {
                     Change::Apply(address) => {
                         vips::waits(address) || !self.index.knows(&vips::key_of(address))
@@ -347,8 +368,7 @@ impl Owner {
                     Change::Reset(_) | Change::Delete(_) => false,
                 };
                 if matches!(&*change, Change::Reset(_)) {
-                    (self.memory.suspect, self.memory.cut_off, self.memory.asleep) = (false, false, false);
-                    self.memory.yielded.clear();
+                    (self.memory.suspect, self.memory.asleep) = (false, false);
                     if self.memory.silent.take().is_some() {
                         // Other nodes may have held the VIPs during the silence, so they are announced again.
                         self.memory.announced.clear();
@@ -396,10 +416,13 @@ impl Owner {
             }
             Event::Claimed(place, mac) => {
                 self.memory.contests.claimed(place, mac, Instant::now());
+                self.yield_claimed(place.1, mac);
                 return SETTLE_MOVES;
             }
-            Event::Company(there) => self.hear_company(there),
-            Event::Taken(address) => self.hear_taken(address),
+            Event::Round(round) => {
+                return if self.receive_round(&round) { Duration::ZERO } else { FULL_PASS };
+            }
+            Event::Reachability(view) => self.receive_reachability(view),
             Event::OwnAddresses(own) => self.index.set_own(own),
             Event::SilentRouters(silent) => self.memory.survey.silent = silent,
             Event::Unpatched(vip) => {
@@ -482,7 +505,8 @@ impl Owner {
             Ok(()) => {
                 self.memory.failed = 0;
                 let now = Instant::now();
-                let deadlines = more.into_iter().chain(self.memory.deadline(started));
+                let deadlines =
+                    more.into_iter().chain(self.memory.deadline(started)).chain(self.election.deadline());
                 deadlines.map(|at| at.saturating_duration_since(now)).chain(self.silence(now)).min()
             }
             Err(error) => {

@@ -1,23 +1,26 @@
-//! Saves the last known facts on disk, so that a restarted agent keeps the right state in place while the API is away.
+//! Saves what the API last said, so that an agent continues from it after a restart or a boot while the API is away.
 //!
 //! A separate task writes the file: a busy disk may take seconds, and the owner has to release VIPs that other nodes
 //! wait for.
 
-use std::path::{Path, PathBuf};
+use std::collections::BTreeMap;
+use std::net::IpAddr;
+use std::path::Path;
 use std::time::Duration;
 
-use anyhow::Context;
-use litek8s_daemon::files;
+use litek8s_client::diagnostics::{Entry, Kind, Slot};
+use litek8s_daemon::checkpoint::Checkpoint;
 use litek8s_plan::{Facts, Filters};
 use serde::{Deserialize, Serialize};
 use tokio::sync::{oneshot, watch};
 use tokio::task::JoinHandle;
 
+use super::candidates::Candidate;
 use super::egress::StartingPods;
 use crate::boot;
 
 const FILE: &str = "last-known.json";
-/// The version of the file format. Files of another version are ignored.
+/// The version of the file format. Files of another version are ignored, so added fields have defaults instead.
 const VERSION: u32 = 1;
 /// The pause after a failed write.
 const RETRY: Duration = Duration::from_secs(5);
@@ -28,9 +31,25 @@ struct Stored {
     /// The ID of the boot in which the file was written; empty in files of older agents.
     #[serde(default)]
     boot: String,
-    facts: Facts,
+    #[serde(flatten)]
+    saved: Saved,
+}
+
+/// Everything that a pass takes from the API.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+pub(crate) struct Saved {
+    /// With the VIPs that are assigned to this node, whether or not it holds them.
+    pub(crate) facts: Facts,
     #[serde(default)]
-    guards: Guards,
+    pub(crate) guards: Guards,
+    #[serde(default)]
+    pub(crate) candidates: Vec<Candidate>,
+    /// The node of each gateway pod.
+    #[serde(default)]
+    pub(crate) gateway_nodes: BTreeMap<IpAddr, String>,
+    /// The VipConfig's `defaultLoadBalancer`; `None` in files of older agents.
+    #[serde(default)]
+    pub(crate) is_default_balancer: Option<bool>,
 }
 
 /// What the node keeps closed, as far as the facts do not say it.
@@ -47,8 +66,7 @@ type Numbered = (u64, Stored);
 /// What an earlier run knew.
 #[derive(Debug, Clone, PartialEq)]
 pub(crate) struct Known {
-    pub(crate) facts: Facts,
-    pub(crate) guards: Guards,
+    pub(crate) saved: Saved,
     /// Whether the machine has been rebooted since. Then the kernel holds none of this state, and other nodes may have
     /// the VIPs.
     pub(crate) rebooted: bool,
@@ -57,7 +75,9 @@ pub(crate) struct Known {
 /// The file, and the facts that were last passed to the writer.
 #[derive(Debug)]
 pub(crate) struct State {
-    path: PathBuf,
+    checkpoint: Checkpoint,
+    /// Tells `doctor` of a file that cannot be read or written.
+    failure: Slot,
     boot: String,
     given: Option<Stored>,
     /// How many versions were passed to the writer, and the number of the last one that it wrote.
@@ -72,9 +92,14 @@ impl State {
         Self::of_boot(directory, boot::id())
     }
 
+    pub(crate) fn reporting_to(self, failure: Slot) -> Self {
+        Self { failure, ..self }
+    }
+
     fn of_boot(directory: &Path, boot: String) -> Self {
         Self {
-            path: directory.join(FILE),
+            checkpoint: Checkpoint::new(directory, FILE),
+            failure: Slot::default(),
             boot,
             given: None,
             saves: 0,
@@ -85,41 +110,42 @@ impl State {
 
     /// Reads what an earlier run knew. Without a usable file, the agent changes nothing until the API answers.
     pub(crate) fn load(&mut self) -> Option<Known> {
-        let text = files::read_if_exists(&self.path).ok().flatten()?;
-        match serde_json::from_str::<Stored>(&text) {
-            Ok(stored) if stored.version == VERSION => {
+        let error = match self.checkpoint.load::<Stored>().transpose()? {
+            Ok(mut stored) if stored.version == VERSION => {
                 let rebooted = !boot::is_same(&stored.boot, &self.boot);
-                if !rebooted {
-                    self.given = Some(stored.clone());
+                self.given = Some(stored.clone());
+                if stored.saved.candidates.is_empty() {
+                    stored.saved.candidates =
+                        stored.saved.facts.vips.iter().cloned().map(Candidate::own).collect();
                 }
-                Some(Known { facts: stored.facts, guards: stored.guards, rebooted })
+                return Some(Known { saved: stored.saved, rebooted });
             }
-            Ok(_) | Err(_) => {
-                tracing::warn!(path = %self.path.display(), "failed to load the saved VIP state, waiting for the API");
-                None
-            }
-        }
+            Ok(stored) => format!("it has the unknown version {}", stored.version),
+            Err(error) => error.to_string(),
+        };
+        let path = self.checkpoint.path().display();
+        tracing::warn!(%path, error, "failed to load the saved VIP state, waiting for the API");
+        self.failure.set([Entry::failed(Kind::Checkpoint, path, error)]);
+        None
     }
 
-    /// Has the facts written if they changed. Needs a tokio runtime.
-    pub(crate) fn save(&mut self, facts: &Facts, guards: Guards) {
-        let mut facts = facts.clone();
-        facts.interfaces.clear();
-        facts.excluded.clear();
-        facts.closed.clear();
-        facts.hops.clear();
-        facts.hardware.clear();
-        facts.in_company = false;
-        facts.lately.clear();
-        facts.tunnels.clear();
-        facts.allowed_ips.clear();
-        let stored = Stored { version: VERSION, boot: self.boot.clone(), facts, guards };
+    /// Has the state written if it changed. Needs a tokio runtime.
+    pub(crate) fn save(&mut self, saved: Saved) {
+        let stored = Stored { version: VERSION, boot: self.boot.clone(), saved };
         if self.given.as_ref() == Some(&stored) {
             return;
         }
         let (newest, _) = self.writer.get_or_insert_with(|| {
             let (newest, heard) = watch::channel(Numbered::default());
-            (newest, tokio::spawn(write_newest(self.path.clone(), heard, self.written.clone())))
+            (
+                newest,
+                tokio::spawn(write_newest(
+                    self.checkpoint.clone(),
+                    heard,
+                    self.written.clone(),
+                    self.failure.clone(),
+                )),
+            )
         });
         self.saves += 1;
         newest.send_replace((self.saves, stored.clone()));
@@ -155,19 +181,17 @@ impl State {
     /// Deletes the file.
     pub(crate) fn remove(&mut self) -> std::io::Result<()> {
         self.given = None;
-        match std::fs::remove_file(&self.path) {
-            Err(error) if error.kind() == std::io::ErrorKind::NotFound => Ok(()),
-            other => other,
-        }
+        self.checkpoint.remove()
     }
 }
 
 /// Writes the newest facts until the sender is dropped. Failed writes are repeated, because a restart with outdated
-/// facts would remove VIPs that were added since.
+/// facts would remove VIPs that were added since. Unlike [`Checkpoint::run`] it tells which version is on the disk.
 async fn write_newest(
-    path: PathBuf,
+    checkpoint: Checkpoint,
     mut newest: watch::Receiver<Numbered>,
     last_written: watch::Sender<u64>,
+    failure: Slot,
 ) {
     let mut failed = false;
     loop {
@@ -178,14 +202,17 @@ async fn write_newest(
         if !more && !failed {
             return;
         }
-        let (path, (number, stored)) = (path.clone(), newest.borrow_and_update().clone());
-        let written = tokio::task::spawn_blocking(move || write(&path, &stored)).await;
+        let (file, (number, stored)) = (checkpoint.clone(), newest.borrow_and_update().clone());
+        let written = tokio::task::spawn_blocking(move || file.save(&stored)).await;
         failed = !matches!(written, Ok(Ok(())));
         if !failed {
             last_written.send_replace(number);
+            failure.set([]);
         }
         if let Ok(Err(error)) = written {
-            tracing::warn!(error = format!("{error:#}"), "failed to save the VIP state, continuing");
+            let path = checkpoint.path().display();
+            tracing::warn!(%path, %error, "failed to save the VIP state, continuing");
+            failure.set([Entry::failed(Kind::Checkpoint, path, error)]);
         }
         if !more {
             return;
@@ -193,60 +220,69 @@ async fn write_newest(
     }
 }
 
-fn write(path: &Path, stored: &Stored) -> anyhow::Result<()> {
-    if let Some(directory) = path.parent() {
-        files::private_directory(directory)?;
-    }
-    files::write_private(path, &serde_json::to_vec(stored)?).with_context(|| path.display().to_string())
-}
-
 #[cfg(test)]
 mod tests {
+    use litek8s_plan::VipPorts;
+
     use super::*;
 
-    async fn save(mut state: State, facts: &Facts) {
-        state.save(facts, Guards::default());
+    fn saved(mask: u32) -> Saved {
+        let mut saved = Saved { facts: Facts { mask, ..Facts::default() }, ..Saved::default() };
+        let ports = VipPorts { service: [(6, 80)].into(), others_open: None };
+        saved.guards.filters.ports.insert("203.0.113.10/24".parse().unwrap(), ports);
+        saved.gateway_nodes.insert([10, 42, 1, 5].into(), "n2".into());
+        saved
+    }
+
+    async fn save(mut state: State) {
+        state.save(saved(0x7f));
         state.close().await;
     }
 
     #[tokio::test]
     async fn what_was_saved_is_loaded_and_a_broken_file_is_none() {
         let directory = tempfile::tempdir().unwrap();
-        let facts = Facts { mask: 0x7f, node_addresses: vec![[192, 0, 2, 1].into()], ..Facts::default() };
-        save(State::new(directory.path()), &facts).await;
-        let known = |rebooted| Some(Known { facts: facts.clone(), guards: Guards::default(), rebooted });
+        save(State::new(directory.path())).await;
+        let known = |rebooted| Some(Known { saved: saved(0x7f), rebooted });
         assert_eq!(State::new(directory.path()).load(), known(false));
         let mut other = State::of_boot(directory.path(), "another".into());
         assert_eq!(other.load(), known(true));
-        save(other, &facts).await;
+        save(other).await;
         assert_eq!(State::of_boot(directory.path(), "another".into()).load(), known(false));
-        std::fs::write(directory.path().join(FILE), "{").unwrap();
-        assert_eq!(State::new(directory.path()).load(), None);
+        for broken in ["{", "", "\0\0\0\0", "{}", r#"{"version":1}"#] {
+            std::fs::write(directory.path().join(FILE), broken).unwrap();
+            assert_eq!(State::new(directory.path()).load(), None, "{broken:?}");
+        }
         let mut state = State::new(directory.path());
         state.remove().unwrap();
         state.remove().unwrap();
         assert_eq!(state.load(), None);
     }
 
-    #[tokio::test]
-    async fn a_busy_disk_holds_up_nobody_and_what_fails_is_written_again() {
+    #[test]
+    fn the_file_of_the_last_release_is_read() {
         let directory = tempfile::tempdir().unwrap();
-        // Opening a FIFO for writing blocks until there is a reader, and syncing it fails.
-        let busy = directory.path().join(format!("{FILE}.{}.tmp", std::process::id()));
-        assert!(std::process::Command::new("mkfifo").arg(&busy).status().unwrap().success());
-        let facts = |mask| Facts { mask, ..Facts::default() };
+        let released = include_str!("../../../compat/releases/8abd311/pod/last-known.json");
+        std::fs::write(directory.path().join(FILE), released).unwrap();
+        let Known { saved, rebooted } = State::new(directory.path()).load().unwrap();
+        assert!(rebooted && !saved.facts.node_addresses.is_empty());
+        assert!(saved.candidates.iter().map(|candidate| &candidate.vip).eq(&saved.facts.vips));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_failed_write_admits_no_pod_and_is_repeated() {
+        let directory = tempfile::tempdir().unwrap();
+        // No file can replace a directory.
+        let obstacle = directory.path().join(FILE);
+        std::fs::create_dir(&obstacle).unwrap();
         let mut state = State::new(directory.path());
-        state.save(&facts(1), Guards::default());
+        state.save(saved(1));
         let (admission, mut admitted) = oneshot::channel();
         state.when_saved(vec![admission]);
-        tokio::task::yield_now().await;
-        state.save(&facts(2), Guards::default());
-        assert!(admitted.try_recv().is_err(), "nothing is written yet");
-        let reading = tokio::task::spawn_blocking(move || std::fs::File::open(busy).map(drop));
-        reading.await.unwrap().unwrap();
-        state.close().await;
+        state.save(saved(2));
+        assert!(tokio::time::timeout(RETRY / 2, &mut admitted).await.is_err(), "nothing is written yet");
+        std::fs::remove_dir(&obstacle).unwrap();
         admitted.await.unwrap();
-        let known = Known { facts: facts(2), guards: Guards::default(), rebooted: false };
-        assert_eq!(State::new(directory.path()).load(), Some(known));
+        assert_eq!(State::new(directory.path()).load(), Some(Known { saved: saved(2), rebooted: false }));
     }
 }

@@ -47,15 +47,6 @@ fn one_in_place_that_is_asked_for_again_belongs_to_who_answers() {
 }
 
 #[test]
-fn only_what_was_claimed_since_then_counts_as_moved() {
-    let (mut contests, now) = (Contests::default(), Instant::now());
-    contests.claimed(PLACE, STRANGER, now);
-    assert!(!contests.claimed_since(PLACE, now));
-    contests.claimed(PLACE, STRANGER, after(now, 1));
-    assert!(contests.claimed_since(PLACE, now));
-}
-
-#[test]
 fn whoever_answers_while_the_rfc_waits_has_it_though_it_is_used_already() {
     let (mut contests, now) = (Contests::default(), Instant::now());
     contests.judge(PLACE, false, now);

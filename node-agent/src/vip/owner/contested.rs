@@ -4,13 +4,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
-use litek8s_plan::{AddressKey, Contest, Facts, Mac, Observed, Vip};
+use litek8s_plan::{AddressKey, Contest, Facts, Mac, Observed};
 use tokio::time::Instant;
 
 use super::Owner;
 use crate::vip::contest::Place;
 use crate::vip::detect::{Ours, Questions};
-use crate::vip::vips::Unusable;
 
 impl Owner {
     /// Determines the conflict on each VIP's address, and has the network asked about those that are unknown.
@@ -88,37 +87,6 @@ impl Owner {
         {
             tracing::warn!(%error, "failed to queue address conflict probes, skipping them");
         }
-    }
-
-    /// Gives up VIPs that another host has claimed since the API went silent: they may have moved there. They stay away
-    /// until the API lists them again.
-    pub(super) fn yield_claimed(
-        &mut self,
-        facts: &mut Facts,
-        unusable: &mut BTreeMap<String, Unusable>,
-        observed: &Observed,
-    ) {
-        for vip in &facts.vips {
-            let place = observed.interfaces.get(&vip.interface).map(|found| (found.index, vip.address()));
-            let claimed = self
-                .memory
-                .silent
-                .zip(place)
-                .is_some_and(|(since, place)| self.memory.contests.claimed_since(place, since));
-            if claimed && self.memory.yielded.insert(vip.name.clone()) {
-                tracing::warn!(
-                    vip = vip.name,
-                    "another node has the VIP and the API is unreachable, withdrawing it"
-                );
-                self.metrics.withdrawals.inc();
-            }
-        }
-        let yielded = &self.memory.yielded;
-        let (gone, stays) = facts.vips.drain(..).partition(|vip| yielded.contains(&vip.name));
-        facts.vips = stays;
-        let gone: Vec<Vip> = gone;
-        let why = || ("Yielded", "another host claimed it while the API was unreachable".to_owned());
-        unusable.extend(gone.into_iter().map(|vip| (vip.name, why())));
     }
 
     /// Announces addresses that other hosts claimed recently, if they still belong to this node (RFC 5227, section 2.4

@@ -9,16 +9,17 @@ use anyhow::Context;
 use litek8s_crds::names;
 use litek8s_kernel::{Kernel, KernelError};
 use litek8s_plan::{
-    Facts, GatewayPod, Observed, Op, Overlap, Plan, Vip, compile_with, diff, left, overlaps, recheck,
+    Facts, GatewayPod, Observed, Op, Overlap, Plan, compile_with, diff, left, overlaps, recheck,
 };
 use tokio::time::Instant;
 
 use super::{Owner, SILENT, Told};
+use crate::vip::egress::GatewaySource;
 use crate::vip::filters::Unclosed;
-use crate::vip::fitness;
 use crate::vip::gateways::{self, Question, Ways};
-use crate::vip::state::Guards;
+use crate::vip::state::{Guards, Saved};
 use crate::vip::vips::Unusable;
+use crate::vip::{diagnostics, fitness};
 
 /// How long a VIP or gateway is left out after the kernel refused it.
 const EXCLUSION: Duration = Duration::from_secs(20);
@@ -31,36 +32,30 @@ impl Owner {
     pub(super) async fn pass(&mut self) -> anyhow::Result<()> {
         let now = Instant::now();
         self.wake(now);
-        let Some((mut facts, mut unusable)) = self.in_force() else { return Ok(()) };
+        let Some((known, mut unusable)) = self.in_force() else { return Ok(()) };
+        let mut facts = known.facts.clone();
         self.memory.excluded.retain(|_, (_, until)| *until > now);
         self.memory.closed.retain(|_, (_, until)| *until > now);
         // If the desired state is the same as before, any difference at the first look was caused by another program.
         let mut before = self.memory.desired.take();
         let mut interruptions = 0;
-        if !facts.vips.is_empty() {
+        if !facts.vips.is_empty() || self.election.takeovers().next().is_some() {
             self.demote_vips().await;
         }
         let (plan, observed, announced, forgotten) = loop {
             let mut observed = self.kernel.observe().await.context("read the kernel")?;
-            self.ask_for_company(&observed);
+            facts.vips = self.select_vips(&known.facts, &observed);
             self.ledger.sort_out(&mut observed);
             facts.see(&observed);
             facts.in_company = self.in_company();
             self.remember_vips(&mut facts, &observed);
-            if self.memory.asleep || !self.index.synced() {
-                let there = |vip: &Vip| observed.addresses.keys().any(|key| key.address == vip.virtual_cidr);
-                let (there, ended): (Vec<Vip>, Vec<Vip>) = facts.vips.drain(..).partition(there);
-                facts.vips = there;
-                let why = || ("CutOff", "its address ended, and others may have it by now".to_owned());
-                unusable.extend(ended.into_iter().map(|vip| (vip.name, why())));
-            }
             self.judge_contests(&mut facts, &observed);
-            self.yield_claimed(&mut facts, &mut unusable, &observed);
             facts.excluded = errors(&self.memory.excluded);
             facts.closed = errors(&self.memory.closed);
             let remembered = self.find_pods(&mut facts, &observed).await?;
+            gateways::avoid_unreachable(&mut facts.hops, &known.gateway_nodes, &self.memory.reachability);
             if self.index.synced() {
-                self.filters.update(self.index.filters(), &facts.vips, &observed);
+                self.filters.update(self.index.filters(), &known.facts.vips, &observed);
             }
             let plan = compile_with(&facts, &self.filters.in_force);
             if let Some(unclosed) = self.filters.close_ports(&plan.desired, &observed).await?
@@ -133,19 +128,24 @@ impl Owner {
         self.defend(&facts, &observed).await;
         self.watch_conflicts(&observed, facts.mask);
         self.watch_overlaps(&facts, &plan);
+        self.report_takeovers(&facts, &plan);
+        self.diagnostics.set(diagnostics::entries(&self.election, &plan, self.is_online()));
         if self.index.synced() {
+            let not_held = known
+                .facts
+                .vips
+                .iter()
+                .filter_map(|vip| Some((vip.name.clone(), self.election.why_not_held(vip)?)));
+            unusable.extend(not_held);
             self.survey(&observed).await;
             self.report(&plan, &unusable);
             let holds = self.index.addresses().next().is_some() || self.index.leaving().next().is_some();
             self.holds.send_if_modified(|before| std::mem::replace(before, holds) != holds);
-            // On an isolated node the VIPs are left out of the saved state, so that a restart does not restore them.
-            let (filters, starting) = (self.filters.in_force.clone(), self.index.starting_pods().clone());
-            self.state.save(&facts, Guards { filters, starting });
             self.say(&facts, &plan, &observed);
             self.synced.cancel();
-            // Otherwise an agent that is restarted now would take the guards of these pods away.
-            self.state.when_saved(std::mem::take(&mut self.memory.admissions));
+            self.last = None;
         }
+        self.save_and_admit(known);
         self.forget(&forgotten);
         if !std::mem::replace(&mut self.memory.rechecked, true) {
             self.forget(&recheck(&plan.desired));
@@ -155,6 +155,17 @@ impl Owner {
         self.metrics.last_success.set(time.as_secs_f64());
         self.memory.desired = Some(plan.desired);
         Ok(())
+    }
+
+    /// Saves what a successful pass was based on, and lets the pods start that waited for it.
+    fn save_and_admit(&mut self, known: Saved) {
+        let (filters, starting) = (self.filters.in_force.clone(), self.index.starting_pods().clone());
+        let candidates = self.election.candidates().cloned().collect();
+        self.state.save(Saved { guards: Guards { filters, starting }, candidates, ..known });
+        // Otherwise an agent that is restarted now would take the guards of these pods away.
+        self.state.when_saved(std::mem::take(&mut self.memory.admissions));
+        let source = if self.index.synced() { GatewaySource::Listed } else { GatewaySource::Saved };
+        self.gateway_source.send_replace(source);
     }
 
     /// Leaves out the VIPs whose ports cannot be closed. Returns whether the plan has to be compiled again.
@@ -262,16 +273,16 @@ impl Owner {
 
     /// The facts in force: from the API objects, or until those are known from the last known state. `None` when there
     /// is neither.
-    fn in_force(&self) -> Option<(Facts, BTreeMap<String, Unusable>)> {
+    fn in_force(&self) -> Option<(Saved, BTreeMap<String, Unusable>)> {
         if self.index.synced() {
-            let (mut facts, mut unusable) = self.index.facts();
-            if self.memory.cut_off {
-                let why = || ("CutOff", "its node reaches nobody".to_owned());
-                unusable.extend(facts.vips.drain(..).map(|vip| (vip.name, why())));
-            }
-            return Some((facts, unusable));
+            let (facts, unusable) = self.index.facts();
+            let gateway_nodes = self.index.gateway_nodes();
+            let is_default_balancer = Some(self.index.is_default_balancer());
+            return Some((Saved { facts, gateway_nodes, is_default_balancer, ..Saved::default() }, unusable));
         }
-        self.last.clone().map(|facts| (facts, BTreeMap::new()))
+        let mut last = self.last.clone()?;
+        last.facts.guarded.extend(self.index.guarded(last.is_default_balancer.unwrap_or(true)));
+        Some((last, BTreeMap::new()))
     }
 
     /// Determines the next hops of gateway pods, and logs changes. The kernel is asked only when its answer may have
@@ -309,6 +320,7 @@ impl Owner {
         let applied = plan.gateways.values().filter(|standing| standing.refused.is_none()).count();
         self.metrics.gateways.set(i64::try_from(applied).unwrap_or(i64::MAX));
         self.says.send_if_modified(|before| {
+says.extend(before.get(names::ANNOTATION_TAKEN_OVER).map(|text| (names::ANNOTATION_TAKEN_OVER, text.clone())));
             let key = names::ANNOTATION_GATEWAYS;
             if before.get(key) != says.get(key) {
                 for (gateway, standing) in &plan.gateways {
@@ -368,9 +380,8 @@ impl Owner {
             .collect();
         let mut again: BTreeMap<&str, Vec<IpAddr>> = BTreeMap::new();
         let mut announced = BTreeMap::new();
-        // Until the API objects are known, other nodes may have the VIPs.
-        let vips = if self.index.synced() { facts.vips.as_slice() } else { &[] };
-        for vip in vips {
+        // Other nodes may have the VIPs that an earlier agent left.
+        for vip in facts.vips.iter().filter(|vip| self.index.synced() || self.election.is_confirmed(vip)) {
             let Some(interface) = observed.interfaces.get(&vip.interface).filter(|interface| interface.up)
             else {
                 continue;

@@ -1,10 +1,12 @@
 //! Forwards the watched objects to the owner task and to the monitoring of other nodes.
 
+use std::sync::Arc;
+
 use futures::FutureExt;
 use futures::future::{BoxFuture, select_all};
 use k8s_openapi::api::core::v1::Node;
 use litek8s_client::{Client, Object, Selector, Subscription};
-use litek8s_crds::{VipAddress, VipConfig, VipGateway, VipGuard, VipNetwork, VipRoute};
+use litek8s_crds::{VipAddress, VipConfig, VipGateway, VipGuard, VipNetwork, VipPlacement, VipRoute};
 use tokio::sync::mpsc;
 
 use crate::change::{Change, NodeProjection};
@@ -24,7 +26,7 @@ pub(super) enum News {
 /// version of each object.
 pub(super) struct Watches {
     node: String,
-    addresses: Subscription<VipAddress>,
+    addresses: Subscription<VipPlacement>,
     networks: Subscription<VipNetwork>,
     nodes: Subscription<Node>,
     configs: Subscription<VipConfig>,
@@ -53,9 +55,9 @@ impl Watches {
         let mut nodes = NodeProjection::new(Seen::of);
         let kinds = [
             to.forward(&self.addresses, |change| {
-                let change = change.into();
-                let own = mine(&self.node, &change).map(|mine| Event::Address(Box::new(mine)));
-                (own, Some(News::Address(change)))
+                let (all, addresses) = split(change);
+                let own = mine(&self.node, &addresses).map(Box::new);
+                (Some(Event::Address { all, own }), Some(News::Address(addresses)))
             }),
             to.forward(&self.networks, |change| {
                 (Some(Event::Network(change.clone().into())), Some(News::Network(change.into())))
@@ -105,6 +107,17 @@ impl<'a> Receivers<'a> {
     }
 }
 
+/// The change with the successors, and without them.
+fn split(change: litek8s_client::Change<VipPlacement>) -> (Change<Arc<VipPlacement>>, Change<VipAddress>) {
+    use litek8s_client::Change::{Applied, Deleted, Listed};
+    let address = |placement: &Arc<VipPlacement>| placement.address.clone();
+    match change {
+        Listed(all) => (Change::Reset(all.clone()), Change::Reset(all.iter().map(address).collect())),
+        Applied(one) => (Change::Apply(one.clone()), Change::Apply(address(&one))),
+        Deleted(one) => (Change::Delete(one.clone()), Change::Delete(address(&one))),
+    }
+}
+
 /// The part of the change that concerns this node. The node of a VipAddress never changes.
 fn mine(node: &str, change: &Change<VipAddress>) -> Option<Change<VipAddress>> {
     let mine = |address: &&VipAddress| address.spec.node == node;
@@ -124,7 +137,7 @@ mod tests {
 
     #[test]
     fn a_node_that_only_says_that_it_lives_is_no_news() {
-        let node = |beat: u32, address: &str| -> std::sync::Arc<Node> {
+        let node = |beat: u32, address: &str| -> Arc<Node> {
             let status = json!({"addresses": [{"type": "InternalIP", "address": address}],
                 "conditions": [{"type": "Ready", "status": "True", "message": beat.to_string()}]});
             serde_json::from_value(json!({"metadata": {"name": "n2"}, "status": status})).unwrap()

@@ -1,0 +1,128 @@
+//! The VIPs that this node may hold while no API server answers: its own, and those that name it as a successor. Pure.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
+use std::sync::Arc;
+
+use ipnet::IpNet;
+use litek8s_crds::{VipAddress, VipPlacement};
+use litek8s_plan::Vip;
+use serde::{Deserialize, Serialize};
+
+use crate::change::Change;
+use crate::vip::vips;
+
+/// A VIP as this node would configure it, and the other nodes that may hold it.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Candidate {
+    pub(crate) vip: Vip,
+    /// The UID of the VipAddress.
+    pub(crate) uid: String,
+    /// The node of the VipAddress and the successors before this node. Empty for the node's own VIP.
+    pub(crate) predecessors: Vec<OtherNode>,
+    /// The successors after this node.
+    pub(crate) successors: Vec<OtherNode>,
+    /// Whether any other node is on the VipNetwork, and so may have been given the VIP.
+    pub(crate) is_shared: bool,
+}
+
+/// A node with its `InternalIP`s.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct OtherNode {
+    pub(crate) name: String,
+    pub(crate) addresses: BTreeSet<IpAddr>,
+}
+
+impl Candidate {
+    /// A VIP of this node about which nothing more is known.
+    pub(crate) fn own(vip: Vip) -> Self {
+        Self { vip, uid: String::new(), predecessors: Vec::new(), successors: Vec::new(), is_shared: true }
+    }
+
+    /// The node that the VipAddress names, unless it is this one.
+    pub(crate) fn assigned_node(&self) -> Option<&OtherNode> {
+        self.predecessors.first()
+    }
+
+    pub(crate) fn other_nodes(&self) -> impl Iterator<Item = &OtherNode> {
+        self.predecessors.iter().chain(&self.successors)
+    }
+}
+
+/// The VipAddresses of all nodes that are not being deleted, by `namespace/name`. The objects are those of the client's
+/// cache.
+#[derive(Debug, Default)]
+pub(crate) struct Placements(BTreeMap<String, Arc<VipPlacement>>);
+
+impl Placements {
+    /// Applies a change, and returns whether it concerns `node` as a successor.
+    pub(crate) fn apply(&mut self, change: Change<Arc<VipPlacement>>, node: &str) -> bool {
+        let is_live = |placement: &Arc<VipPlacement>| placement.metadata.deletion_timestamp.is_none();
+        let (before, after) = match change {
+            Change::Reset(all) => {
+                self.0 = all.into_iter().filter(is_live).map(|one| (vips::key_of(&one), one)).collect();
+                return true;
+            }
+            Change::Apply(one) if is_live(&one) => {
+                (self.0.insert(vips::key_of(&one), one.clone()), Some(one))
+            }
+            Change::Apply(one) | Change::Delete(one) => (self.0.remove(&vips::key_of(&one)), None),
+        };
+        let [before, after] = [&before, &after].map(|placement| {
+            let one = placement.as_ref().filter(|one| rank(one, node).is_some())?;
+            Some((&one.metadata.uid, &one.metadata.annotations, &one.successors))
+        });
+        before != after
+    }
+
+    /// The VipAddresses that name `node` as a successor.
+    pub(crate) fn of_successor<'a>(&'a self, node: &'a str) -> impl Iterator<Item = &'a VipAddress> {
+        self.0.values().filter(move |one| rank(one, node).is_some()).map(|one| &one.address)
+    }
+
+    /// Whether the candidate's address has a newer VipAddress.
+    pub(crate) fn has_replaced(&self, candidate: &Candidate) -> bool {
+        self.0.values().any(|one| {
+            one.spec.virtual_cidr.parse().is_ok_and(|cidr: IpNet| cidr.addr() == candidate.vip.address())
+                && one.metadata.uid.as_ref() != Some(&candidate.uid)
+        })
+    }
+
+    /// The candidates of `node`, with its `own` VIPs last.
+    pub(crate) fn candidates(
+        &self,
+        node: &str,
+        own: &[Vip],
+        addresses_of: impl Fn(&str) -> BTreeSet<IpAddr>,
+        is_shared: impl Fn(&str) -> bool,
+    ) -> Vec<Candidate> {
+        let candidate = |vip: Vip, placement: &VipPlacement, rank: usize| {
+            let successors = placement.successors.iter().map(|successor| &successor.node);
+            let nodes = std::iter::once(&placement.spec.node).chain(successors);
+            let nodes = nodes.map(|name| OtherNode { name: name.clone(), addresses: addresses_of(name) });
+            Candidate {
+                vip,
+                uid: placement.metadata.uid.clone().unwrap_or_default(),
+                predecessors: nodes.clone().take(rank).collect(),
+                successors: nodes.skip(rank + 1).collect(),
+                is_shared: !placement.successors.is_empty() || is_shared(&placement.spec.network),
+            }
+        };
+        let standby = self.0.values().filter_map(|placement| {
+            let (rank, mut vip) = (rank(placement, node)?, vips::read(&placement.on_successor(node)?).ok()?);
+            // A takeover outlasts its VipAddress, whose name may go to another address of this node.
+            vip.name = format!("{}@{}", vip.name, placement.spec.node);
+            Some(candidate(vip, placement, rank))
+        });
+        let own = own.iter().map(|vip| match self.0.get(&vip.name) {
+            Some(placement) if placement.spec.node == node => candidate(vip.clone(), placement, 0),
+            Some(_) | None => Candidate::own(vip.clone()),
+        });
+        standby.chain(own).collect()
+    }
+}
+
+/// The place of `node` among the successors, from 1.
+fn rank(placement: &VipPlacement, node: &str) -> Option<usize> {
+    placement.successors.iter().position(|successor| successor.node == node).map(|index| index + 1)
+}
