@@ -6,14 +6,27 @@ use std::path::PathBuf;
 
 use anyhow::{Context, Result};
 
-use crate::Member;
 use crate::state::Directory;
+use crate::{Member, Process, Role, Running};
 
 /// The suffix of the clocks' files; the server's name precedes it.
 const FILE: &str = "clock";
 /// Debian's library directory, with a subdirectory for each architecture, and the library's path in there.
 const LIBRARIES: &str = "/usr/lib";
 const LIBRARY: &str = "faketime/libfaketimeMT.so.1";
+
+/// Removes the files that libfaketime leaves when a process with a clock of its own is killed.
+pub(crate) fn remove_shared_memory(directory: &Directory, process: &Process) {
+    let Ok(member) = process.member.parse() else { return };
+    let clock = if process.role == Role::Agent { ServerClock::of_agent } else { ServerClock::of };
+    let pid = process.running.pid;
+    if clock(directory, &member).0.exists() && !Running::of(pid).alive() {
+        for file in ["faketime_shm", "sem.faketime_sem"] {
+            // A process that ended by itself has removed it.
+            let _ = fs::remove_file(format!("/dev/shm/{file}_{pid}"));
+        }
+    }
+}
 
 /// The clock of one server.
 #[derive(Debug, Clone)]

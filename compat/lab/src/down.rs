@@ -13,7 +13,7 @@ use crate::machine::Machine;
 use crate::progress::Progress;
 use crate::state::{Directory, State};
 use crate::topology::namespace_prefix;
-use crate::{ClusterName, Disk, Running, process};
+use crate::{ClusterName, Disk, Running, clock, process};
 
 /// How long processes may take to end after SIGTERM.
 const GRACE: Duration = Duration::from_secs(5);
@@ -61,6 +61,7 @@ pub(crate) fn sweep(name: &ClusterName, directory: &Directory) -> Result<usize> 
         count += state.processes.iter().filter(|process| process.alive()).count();
         let on_host = state.proxy.into_iter().chain(state.publisher).collect();
         note(&mut failures, end_processes(&[state.running(), on_host].concat()));
+        state.processes.iter().for_each(|process| clock::remove_shared_memory(directory, process));
         note(&mut failures, remove_copy(state, directory));
     }
     let prefix = namespace_prefix(name);

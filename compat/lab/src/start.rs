@@ -13,7 +13,9 @@ use crate::machine::Machine;
 use crate::process::{Launch, launch};
 use crate::state::{Directory, State, write_private};
 use crate::up::Wanted;
-use crate::{Disk, Member, Process, Role, Runtime, ServerClock, host_port, logs, network, proxy, ready};
+use crate::{
+    Disk, Member, Process, Role, Runtime, ServerClock, clock, host_port, logs, network, proxy, ready,
+};
 
 /// The time limit for the server, and then for all agents together.
 const PATIENCE: Duration = Duration::from_secs(60);
@@ -303,6 +305,9 @@ fn start(
         }
         Role::Witness | Role::Lb => Vec::new(),
     };
+    if let Some(previous) = state.process(role, &member.to_string()) {
+        clock::remove_shared_memory(directory, previous);
+    }
     let how = Launch { program: &wanted.program, arguments, environment, log, listener };
     let running = launch(&namespace, how)?;
     // If this process crashes before it has saved the state, `down` finds the new one by its namespace.

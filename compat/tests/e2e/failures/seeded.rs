@@ -77,7 +77,6 @@ async fn take(step: &Step, injector: &mut Injector<'_>, monitor: &Monitor<'_>) -
             injector.set(fault, active).await?;
             monitor.checker().set(fault, active);
         }
-        // A deletion that waited for a server could take effect when the node runs again.
         Step::ReplaceWriters(_) if !monitor.checker().model.has_quorum() => {}
         Step::ReplaceWriters(node) => injector.replace_writers(node)?,
         Step::Pause(duration) => tokio::time::sleep(*duration).await,

@@ -2,8 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use anyhow::Result;
-use litek8s_compat::Cluster;
+use anyhow::{Result, ensure};
+use litek8s_compat::{Cluster, eventually};
 use litek8s_lab::{Member, Role, Stopped};
 
 use super::applications::WRITERS;
@@ -43,13 +43,22 @@ impl<'a> Injector<'a> {
         Ok(())
     }
 
-    /// Does what the documentation tells the owner of a dead node. The API may be between two leaders, and refuse.
+    /// Deletes the writers of a node that is off, and waits until other nodes are chosen for them, if any is ready.
     pub(super) fn replace_writers(&self, node: &Member) -> Result<()> {
+        let kubectl = |line: &[&str]| {
+            eventually("the API", || self.cluster.kubectl.ok(&[line, &["--request-timeout=10s"]].concat()))
+        };
         let apps = format!("--selector=app in ({})", WRITERS.join(","));
         let on_node = format!("--field-selector=spec.nodeName={node}");
-        let delete = ["delete", "pods", &apps, &on_node, "--force", "--wait=false", "--request-timeout=5s"];
-        print!("{}", self.cluster.kubectl.run(&delete, "")?.stdout);
-        Ok(())
+        // The scheduler may not know yet that the node is dead.
+        kubectl(&["cordon", &node.to_string()])?;
+        print!("{}", kubectl(&["delete", "pods", &apps, &on_node, "--force", "--wait=false"])?);
+        eventually("the scheduler", || {
+            let decisions = r#"-ojsonpath={..conditions[?(@.type=="PodScheduled")].status}"#;
+            ensure!(kubectl(&["get", "pods", &apps, decisions])?.split_whitespace().count() >= WRITERS.len());
+            Ok(())
+        })?;
+        kubectl(&["uncordon", &node.to_string()]).map(drop)
     }
 
     /// Drops packets in a table of its own on a home's router, which no node's boot resets.
