@@ -67,6 +67,10 @@ pub(super) async fn choose(
     {
         return Ok(passed.chosen);
     }
+    // No container of a boot runs before this point.
+    if let Err(error) = Sandbox::remove_stale_oci_state(node) {
+        tracing::warn!(%error, "failed to remove the OCI runtime's state of another boot, continuing");
+    }
     let mut failures = Vec::new();
     for (name, path) in candidates {
         match run(node, &path).await {

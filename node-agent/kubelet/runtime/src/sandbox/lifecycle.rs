@@ -98,6 +98,19 @@ impl Sandbox {
         Ok(Some(sandbox))
     }
 
+    /// Empties the OCI runtime's directory, unless a sandbox of this boot uses it. The runtime takes it for a tmpfs and
+    /// syncs nothing: after a power cut it would refuse the names of former containers, and load empty seccomp filters.
+    pub(crate) fn remove_stale_oci_state(node: &Node) -> Result<()> {
+        for uid in names(&node.state.sandboxes())? {
+            let record = read_json::<SandboxRecord>(&node.state.sandbox(&uid).record())?;
+            if record.is_some_and(|record| record.boot_id == node.boot_id) {
+                return Ok(());
+            }
+        }
+        let oci = node.state.oci();
+        names(&oci)?.iter().try_for_each(|name| remove_tree(&oci.join(name)))
+    }
+
     fn new(node: &Arc<Node>, dir: SandboxDir, record: SandboxRecord, state: Arc<State>) -> Self {
         let (sender, receiver) = tokio::sync::oneshot::channel::<Weak<Inner>>();
         let mut watcher = JoinSet::new();
