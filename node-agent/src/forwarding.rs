@@ -27,6 +27,8 @@ pub(crate) struct Forwarding {
     client: Client,
     /// Whether the node forwards even without pods, as it does for Services. Beside a kubelet it is only observed.
     enable: bool,
+    /// The pod networks until the Node is known.
+    saved_networks: Vec<IpNet>,
     netns: Netns,
     counters: TableWriter,
     /// Whether the table of counters may exist.
@@ -35,12 +37,13 @@ pub(crate) struct Forwarding {
 }
 
 impl Forwarding {
-    pub(crate) fn open(context: &Context<'_>) -> Result<Self, KernelError> {
+    pub(crate) fn open(context: &Context<'_>, saved_networks: Vec<IpNet>) -> Result<Self, KernelError> {
         let netns = Netns::current()?;
         Ok(Self {
             client: context.client.clone(),
             enable: context.mode == Mode::Standalone && context.components.proxy.service_proxy,
             counters: TableWriter::open(&netns, firewall::TABLE)?,
+            saved_networks,
             counting: true,
             netns,
             detector: DropDetector::default(),
@@ -51,9 +54,10 @@ impl Forwarding {
     fn enable(&self) -> Result<(), KernelError> {
         let node = self.client.node().borrow().clone();
         let networks = node.iter().filter_map(|node| node.spec.as_ref()?.pod_cidrs.as_ref()).flatten();
-        let ipv6 =
-            networks.filter_map(|network| network.parse::<IpNet>().ok()).any(|one| one.addr().is_ipv6())
-                && std::path::Path::new("/proc/sys/net/ipv6").exists();
+        let listed = networks.filter_map(|network| network.parse::<IpNet>().ok());
+        let saved = self.saved_networks.iter().copied().filter(|_| node.is_none());
+        let ipv6 = listed.chain(saved).any(|one| one.addr().is_ipv6())
+            && std::path::Path::new("/proc/sys/net/ipv6").exists();
         for family in [Family::V4].into_iter().chain(ipv6.then_some(Family::V6)) {
             if enable_forwarding(&self.netns, family)? {
                 tracing::info!(?family, "enabled packet forwarding");

@@ -1,21 +1,45 @@
 //! The pod network as the kubelet gets it: a pod counts as connected only once the VIPs' egress gate and network
-//! policy have admitted it.
+//! policy have admitted it. After a boot it also waits briefly for the Services.
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;
 use std::path::Path;
+use std::time::Duration;
 
 use futures::future::{BoxFuture, join};
 use k8s_openapi::api::core::v1::Pod;
 use litek8s_kubelet::PodNetwork;
+use tokio::time::{Instant, timeout_at};
+use tokio_util::sync::CancellationToken;
 
 use crate::vip::EgressGate;
 
+/// How long after the agent's start pods wait for the Services. Without them a pod fails requests, but opens nothing.
+const SERVICES_TIMEOUT: Duration = Duration::from_secs(3);
+
 /// A pod network behind both gates.
 pub(crate) struct GatedNetwork<N> {
-    pub(crate) network: N,
-    pub(crate) egress: EgressGate,
-    pub(crate) policy: litek8s_policy::Gate,
+    network: N,
+    egress: EgressGate,
+    policy: litek8s_policy::Gate,
+    /// Cancelled once the kernel has the Services.
+    services: CancellationToken,
+    services_deadline: Instant,
+}
+
+impl<N> GatedNetwork<N> {
+    pub(crate) fn new(
+        network: N,
+        egress: EgressGate,
+        policy: litek8s_policy::Gate,
+        services: CancellationToken,
+    ) -> Self {
+        Self { network, egress, policy, services, services_deadline: Instant::now() + SERVICES_TIMEOUT }
+    }
+
+    async fn wait_for_services(&self) {
+        let _ = timeout_at(self.services_deadline, self.services.cancelled()).await;
+    }
 }
 
 impl<N: PodNetwork> PodNetwork for GatedNetwork<N> {
@@ -26,7 +50,8 @@ impl<N: PodNetwork> PodNetwork for GatedNetwork<N> {
             let addresses = addresses?;
             caught_up?;
             self.egress.admit(pod, &addresses).await?;
-            // Last, because it may publish the addresses, and a failure releases them.
+            self.wait_for_services().await;
+            // Last, because it may publish the addresses.
             self.policy.admit(Some(pod), &addresses).await?;
             Ok(addresses)
         })
@@ -36,6 +61,24 @@ impl<N: PodNetwork> PodNetwork for GatedNetwork<N> {
         Box::pin(async move {
             self.egress.release(uid).await;
             self.network.tear_down(uid).await
+        })
+    }
+
+    fn disconnect<'a>(&'a self, uid: &'a str) -> BoxFuture<'a, Result<(), String>> {
+        Box::pin(async move {
+            self.egress.release(uid).await;
+            self.network.disconnect(uid).await
+        })
+    }
+
+    fn lost<'a>(&'a self, uid: &'a str, address: IpAddr) -> BoxFuture<'a, ()> {
+        self.network.lost(uid, address)
+    }
+
+    fn admit_to_host(&self) -> BoxFuture<'_, Result<(), String>> {
+        Box::pin(async move {
+            self.wait_for_services().await;
+            self.egress.restored().await
         })
     }
 

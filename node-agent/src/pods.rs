@@ -6,7 +6,7 @@
 //!                      CNI by environment and JSON                 └► cables: bridge, veth pairs, addresses
 //! ```
 //! The plugin process runs for one request. The service handles one request at a time, so a pod's network is either
-//! complete or absent. The book is a file, so a restarted agent still knows all pods. Network policy is told of every
+//! complete or absent. The book is a file, so a pod keeps its addresses over a boot. Network policy is told of every
 //! change, and admits a pod before the plugin answers.
 //!
 //! On a node with a kubelet, the container runtime connects the pods with plugins of the CNI project; `runtime` writes
@@ -19,12 +19,13 @@ mod host_ports;
 mod networks;
 mod plugin;
 mod protocol;
+mod reuse;
 mod runtime;
 mod service;
 
 pub(crate) use component::Cni;
 pub use plugin::{PLUGIN, plugin};
-pub(crate) use service::KubeletNetwork;
+pub(crate) use service::{KubeletNetwork, is_saved_by_earlier_release, saved_networks};
 
 /// The bridge of a node's pods.
 pub(crate) const BRIDGE: &str = "litek8s0";

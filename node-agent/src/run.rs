@@ -29,7 +29,7 @@ use crate::probe_results::ProbeResults;
 use crate::reachability::FailureDetector;
 use crate::streams::StreamServer;
 use crate::vip::Vips;
-use crate::{ComponentOptions, Options, departure, kubelet, lock, policy, proxy};
+use crate::{ComponentOptions, Options, departure, kubelet, lock, pods, policy, proxy, renaming};
 
 /// The components of this node.
 fn components(context: &Context<'_>) -> anyhow::Result<Components> {
@@ -39,27 +39,32 @@ fn components(context: &Context<'_>) -> anyhow::Result<Components> {
     let mut all = Components::new();
     let mesh = Mesh::new(context, gateways_rx);
     let (enforcer, policy_gate) = policy::new(context);
+    if pods::is_saved_by_earlier_release(&context.options.state_dir) {
+        enforcer.upgrade_checkpoint();
+    }
     all.push(Box::new(enforcer));
     match context.mode {
         Mode::Standalone => {
-            let network = KubeletNetwork::default();
-            let egress = vips.egress_gate(context);
-            let gated = GatedNetwork { network: network.clone(), egress, policy: policy_gate.clone() };
-            all.push(Box::new(Forwarding::open(context).context(NEEDS_CAPABILITIES)?));
             let own_pods = watch::Sender::new(None);
+            let network = KubeletNetwork::new(own_pods.clone());
+            let egress = vips.egress_gate(context);
+            let proxy = proxy::new(context, mesh.is_some(), own_pods.subscribe());
+            let gated = GatedNetwork::new(network.clone(), egress, policy_gate.clone(), proxy.synced());
+            let networks = pods::saved_networks(&context.options.state_dir);
+            all.push(Box::new(Forwarding::open(context, networks).context(NEEDS_CAPABILITIES)?));
             let (dns, cluster_dns) = NodeDns::open(context, own_pods.subscribe())?;
             let kubelet = kubelet::new(context, Arc::new(gated), cluster_dns);
             all.push(Box::new(dns));
             all.push(Box::new(Cni::service(context, network, policy_gate)));
             all.push(Box::new(StreamServer::new(context, kubelet.containers())));
             all.push(Box::new(kubelet));
-            all.push(Box::new(proxy::new(context, mesh.is_some(), own_pods.subscribe())));
+            all.push(Box::new(proxy));
         }
         // The container runtime connects the pods, and the kubelet serves their streams.
         Mode::BesideKubelet => {
             policy_gate.set_attachments(Vec::new());
             if mesh.is_some() {
-                all.push(Box::new(Forwarding::open(context).context(NEEDS_CAPABILITIES)?));
+                all.push(Box::new(Forwarding::open(context, Vec::new()).context(NEEDS_CAPABILITIES)?));
             }
             if let Some(directory) = &context.options.cni_config_dir {
                 all.push(Box::new(Cni::configuration(context, directory, mesh.is_some())));
@@ -121,6 +126,9 @@ async fn start(
     signal: CancellationToken,
 ) -> anyhow::Result<()> {
     let _lock = DirectoryLock::acquire(&options.state_dir).await?;
+    if matches!(source, Source::Joined(_)) {
+        renaming::remove_former_mesh_key(&options.state_dir, name)?;
+    }
     let (client, driver) = Client::new(name);
     let (stopping_tx, stopping) = watch::channel(false);
     let addresses = NodeAddresses::open(options, client.clone()).await?;

@@ -5,6 +5,8 @@
 mod nodes;
 #[path = "failures/egress.rs"]
 mod egress;
+#[path = "failures/boot.rs"]
+mod boot;
 #[path = "failures/power.rs"]
 mod power;
 #[path = "failures/seeded.rs"]

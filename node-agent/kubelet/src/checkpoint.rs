@@ -1,13 +1,14 @@
 //! A pod's checkpoint: what a restarted agent needs to go on with it, also while the API is away.
 //!
-//! It is a [`journal`] and not synced, since every step of a pod's start would wait for the disk. If a power cut has
-//! left no whole version, the pod's status in the API takes its place.
+//! If a power cut has left no whole version, the pod's status in the API takes its place.
 
 use std::io;
 use std::path::Path;
 
 use k8s_openapi::api::core::v1::Pod;
-use litek8s_daemon::{files, journal};
+use litek8s_client::diagnostics::{Entry, Kind};
+use litek8s_daemon::checkpoint::Checkpoint as File;
+use litek8s_daemon::files;
 use litek8s_pod_worker::PodState;
 use litek8s_volume::remove::{self, Mounts};
 use serde::{Deserialize, Serialize};
@@ -25,42 +26,56 @@ pub(crate) struct Checkpoint {
     /// With the resources that the node has allocated, and the status that it has computed.
     pub(crate) pod: Pod,
     pub(crate) state: PodState,
+    /// Whether the pod is known to have been created with its `nodeName`.
+    #[serde(default)]
+    pub(crate) preassigned: bool,
 }
 
 impl Checkpoint {
     /// Leaves out what changes with every write to the API, so that an equal checkpoint is not written again.
-    pub(crate) fn new(mut pod: Pod, state: PodState) -> Self {
+    pub(crate) fn new(mut pod: Pod, state: PodState, preassigned: bool) -> Self {
         pod.metadata.resource_version = None;
         pod.metadata.managed_fields = None;
-        Self { version: VERSION, pod, state }
+        Self { version: VERSION, pod, state, preassigned }
     }
 
-    pub(crate) fn decode(encoded: &[u8]) -> Result<Self, String> {
-        let checkpoint: Self = serde_json::from_slice(encoded).map_err(|error| error.to_string())?;
-        match checkpoint.version {
-            1..=VERSION => Ok(checkpoint),
-            other => Err(format!("it has format version {other}, and this release reads up to {VERSION}")),
+    /// Blocks, but does not wait for the disk.
+    pub(crate) fn append(&self, pod_dir: &Path) -> io::Result<()> {
+        files::private_directory(pod_dir)?;
+        File::new(pod_dir, FILE).append(self)
+    }
+
+    fn load(file: &File) -> Result<Option<Self>, String> {
+        match file.load::<Self>().map_err(|error| error.to_string())? {
+            Some(Self { version, .. }) if !(1..=VERSION).contains(&version) => {
+                Err(format!("it has format version {version}, and this release reads up to {VERSION}"))
+            }
+            loaded => Ok(loaded),
         }
     }
 }
 
-/// Blocks.
-pub(crate) fn write(pod_dir: &Path, encoded: &[u8]) -> io::Result<()> {
-    files::private_directory(pod_dir)?;
-    journal::append(&pod_dir.join(FILE), encoded)
+/// Blocks until the checkpoint and the pod's directory would survive a power cut.
+pub(crate) fn sync(pod_dir: &Path) -> io::Result<()> {
+    File::new(pod_dir, FILE).sync()?;
+    pod_dir.parent().map_or(Ok(()), |pods_dir| std::fs::File::open(pods_dir)?.sync_all())
 }
 
-/// The checkpoints in the directory of all pods. Blocks.
-pub(crate) fn read_all(pods_dir: &Path) -> io::Result<Vec<Checkpoint>> {
-    let read = |pod_dir: &std::path::PathBuf| {
-        let file = pod_dir.join(FILE);
-        let last = journal::read_last(&file).map_err(|error| error.to_string()).transpose()?;
-        let warn = |error: &String| {
-            tracing::warn!(file = %file.display(), error, "failed to read pod checkpoint, waiting for the API");
-        };
-        last.and_then(|last| Checkpoint::decode(&last)).inspect_err(warn).ok()
-    };
-    Ok(log_files::entries(pods_dir)?.iter().filter_map(read).collect())
+/// The checkpoints in the directory of all pods, and those that cannot be used. Blocks.
+pub(crate) fn read_all(pods_dir: &Path) -> io::Result<(Vec<Checkpoint>, Vec<Entry>)> {
+    let (mut checkpoints, mut failures) = (Vec::new(), Vec::new());
+    for pod_dir in log_files::entries(pods_dir)? {
+        let file = File::new(&pod_dir, FILE);
+        match Checkpoint::load(&file) {
+            Ok(loaded) => checkpoints.extend(loaded),
+            Err(error) => {
+                let file = file.path().display();
+                tracing::warn!(%file, error, "failed to read pod checkpoint, waiting for the API");
+                failures.push(Entry::failed(Kind::Checkpoint, file, error));
+            }
+        }
+    }
+    Ok((checkpoints, failures))
 }
 
 /// Removes all files of a pod. Its directory goes last: while that exists, a restarted agent finishes the job. Blocks.
@@ -83,10 +98,10 @@ mod tests {
         let directories: Vec<_> = all.filter(|directory| directory.is_dir()).collect();
         assert!(!directories.is_empty());
         for directory in directories {
-            let last = journal::read_last(&directory.join(FILE)).unwrap().unwrap();
-            let Checkpoint { pod, state, .. } = Checkpoint::decode(&last).unwrap();
+            let file = File::new(&directory, FILE);
+            let Checkpoint { pod, state, .. } = Checkpoint::load(&file).unwrap().unwrap();
             assert_eq!(pod.metadata.name.as_deref(), Some("running"));
-            let stored: serde_json::Value = serde_json::from_slice(&last).unwrap();
+            let stored: serde_json::Value = file.load().unwrap().unwrap();
             assert_kept(&stored["state"], &serde_json::to_value(state).unwrap());
         }
     }

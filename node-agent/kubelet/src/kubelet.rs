@@ -105,6 +105,8 @@ impl Kubelet {
             tracing::debug!(%error, "failed to lower the agent's OOM score, keeping it");
         }
         self.lookup.host.get_or_init(|| host.clone());
+        let table = host.table.clone();
+        host.client.diagnostics().register(move || table.diagnose());
         let (sampler, thresholds) = (self.lookup.sampler.clone(), self.config.options.eviction_hard.clone());
         let eviction = Eviction { host: host.clone(), sampler, thresholds, pressure };
         let report = async {

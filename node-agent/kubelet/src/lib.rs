@@ -15,6 +15,7 @@ mod admission;
 mod checkpoint;
 mod cluster_dns;
 mod host;
+mod offline;
 mod pods;
 mod table;
 mod worker;

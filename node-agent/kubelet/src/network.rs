@@ -15,6 +15,21 @@ pub trait PodNetwork: Send + Sync + 'static {
     /// Disconnects a pod and releases its addresses. An unknown pod is no error.
     fn tear_down<'a>(&'a self, uid: &'a str) -> BoxFuture<'a, Result<(), String>>;
 
+    /// Disconnects a pod that is going to be connected again, if possible with the same addresses.
+    fn disconnect<'a>(&'a self, uid: &'a str) -> BoxFuture<'a, Result<(), String>> {
+        self.tear_down(uid)
+    }
+
+    /// Completes when an address no longer leads to its pod, as on a node that has got another pod network.
+    fn lost<'a>(&'a self, _uid: &'a str, _address: IpAddr) -> BoxFuture<'a, ()> {
+        Box::pin(std::future::pending())
+    }
+
+    /// Returns once a pod on the host's network may start.
+    fn admit_to_host(&self) -> BoxFuture<'_, Result<(), String>> {
+        Box::pin(std::future::ready(Ok(())))
+    }
+
     /// The pods that are connected.
     fn pods(&self) -> BoxFuture<'_, Result<BTreeSet<String>, String>>;
 }

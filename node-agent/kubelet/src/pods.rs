@@ -1,6 +1,7 @@
 //! The pods of the node: follows those that are bound to it, admits them, and keeps one worker for each.
 //!
-//! Pods with a checkpoint go on before the API has answered. Nothing is removed until a complete list lacks it.
+//! Pods with a checkpoint go on before the API has answered, as far as `offline` allows. Nothing is removed until a
+//! complete list lacks it.
 
 mod orphans;
 
@@ -13,6 +14,7 @@ use k8s_openapi::api::core::v1::{Node, Pod};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use k8s_openapi::jiff::Timestamp;
 use kube::{Api, ResourceExt};
+use litek8s_client::diagnostics::Slot;
 use litek8s_client::{Change, Selector};
 use litek8s_pod_worker::{Event, Failure, Kill, Record};
 use litek8s_podspec::{Resources, is_terminal};
@@ -52,6 +54,8 @@ pub(crate) struct Pods {
     unclaimed: BTreeMap<String, Sandbox>,
     /// Each ends with the UID of its pod.
     workers: JoinSet<String>,
+    /// The checkpoints that could not be read, until the API has listed their pods.
+    damaged: Slot,
 }
 
 impl Pods {
@@ -66,14 +70,23 @@ impl Pods {
         let directory = host.state_dir.join(PODS);
         let checkpoints = spawn_blocking(move || checkpoint::read_all(&directory)).await?;
         let (admitted, waiting, workers) = Default::default();
-        let mut pods = Self { host, pressure, stopping, admitted, waiting, unclaimed, workers };
-        for checkpoint in checkpoints.context("failed to read pod checkpoints")? {
+        let (checkpoints, failures) = checkpoints.context("failed to read pod checkpoints")?;
+        let damaged = host.client.diagnostics().slot();
+        damaged.set(failures);
+        let mut pods = Self { host, pressure, stopping, admitted, waiting, unclaimed, workers, damaged };
+        for checkpoint in checkpoints {
             let sandbox = pods.unclaimed.remove(uid(&checkpoint.pod));
             let has_begun = checkpoint.state.has_sandbox() || checkpoint.state.is_terminating();
             let verdict = refusal(&checkpoint.pod).filter(|_| !has_begun);
             let desired =
                 Desired { pod: Arc::new(checkpoint.pod), resize_pending: None, source: Source::Checkpoint };
-            let mut worker = Worker::restore(pods.host.clone(), desired.clone(), checkpoint.state, sandbox);
+            let mut worker = Worker::restore(
+                pods.host.clone(),
+                desired.clone(),
+                checkpoint.state,
+                checkpoint.preassigned,
+                sandbox,
+            );
             verdict.into_iter().for_each(|verdict| worker.handle(verdict));
             pods.spawn(worker, desired);
         }
@@ -94,6 +107,7 @@ impl Pods {
                     Change::Listed(all) => {
                         self.relist(all, |uid| pods.is_unreadable(uid));
                         if !std::mem::replace(&mut swept, true) {
+                            self.damaged.set([]);
                             self.remove_orphans(|uid| pods.is_unreadable(uid)).await;
                         }
                     }

@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use k8s_openapi::api::core::v1::Pod;
 use k8s_openapi::jiff::Timestamp;
+use litek8s_client::diagnostics::{Entry, Kind};
 use litek8s_pod_worker::Event;
 use litek8s_runtime::{ContainerId, Sandbox};
 use tokio::sync::{mpsc, watch};
@@ -22,6 +23,8 @@ pub(crate) struct PodView {
     /// The newest run of each container that has had one, by name.
     pub(crate) containers: BTreeMap<String, ContainerView>,
     pub(crate) progress: Progress,
+    /// Why a container does not run that should.
+    pub(crate) waiting: Option<String>,
     /// To its worker.
     pub(crate) events: mpsc::UnboundedSender<Event>,
 }
@@ -76,6 +79,20 @@ impl PodTable {
 
     pub(crate) fn all(&self) -> Vec<Arc<PodView>> {
         self.0.borrow().values().cloned().collect()
+    }
+
+    /// The pods that are to run, for `litek8s doctor`.
+    pub(crate) fn diagnose(&self) -> Vec<Entry> {
+        let pods = self.0.borrow();
+        let entries = pods.values().filter(|view| !view.progress.terminating).map(|view| {
+            let name = format!("{}/{}", namespace(&view.pod), name(&view.pod));
+            match &view.waiting {
+                Some(why) => Entry::waiting(Kind::Pod, name, why),
+                None if view.progress.stopped => Entry::waiting(Kind::Pod, name, "starting"),
+                None => Entry::ok(Kind::Pod, name, "running"),
+            }
+        });
+        entries.collect()
     }
 
     /// The pod of this name. One that was deleted by force may still be ending beside its successor.

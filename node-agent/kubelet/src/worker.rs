@@ -6,14 +6,17 @@
 mod actions;
 mod observe;
 mod operations;
+mod resume;
 mod start_queue;
 mod status_patch;
 mod status_writer;
+mod store;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures::future::OptionFuture;
 use k8s_openapi::api::core::v1::{Pod, PodStatus};
 use k8s_openapi::jiff::Timestamp;
 use litek8s_image::Image;
@@ -22,14 +25,16 @@ use litek8s_runtime::{Sandbox, SandboxStatus};
 use tokio::sync::{Mutex, OwnedSemaphorePermit, mpsc, watch};
 use tokio::task::{AbortHandle, JoinSet, spawn_blocking};
 
-use crate::checkpoint::{self, Checkpoint};
+use crate::checkpoint;
 use crate::config::PodContext;
 use crate::host::{Host, name, namespace, uid};
+use crate::offline::{Hold, is_preassigned};
 use crate::table::{ContainerView, PodView, Progress};
 use crate::volumes::PodVolumes;
 use actions::{Done, TaskKey};
 pub(crate) use start_queue::StartQueue;
 use status_writer::Report;
+use store::Stored;
 
 /// What a pod is to be.
 #[derive(Debug, Clone, PartialEq)]
@@ -56,8 +61,10 @@ pub(crate) struct Worker {
     desired: Desired,
     state: PodState,
     status: Option<PodStatus>,
-    /// The checkpoint as it is on the disk.
-    stored: Vec<u8>,
+    stored: Stored,
+    /// Whether the pod was created with its `nodeName`.
+    preassigned: bool,
+    hold: Option<Hold>,
     /// The sandbox, also one that has died and is still to be destroyed.
     sandbox: Option<Sandbox>,
     sandbox_status: Option<watch::Receiver<SandboxStatus>>,
@@ -91,9 +98,10 @@ impl Worker {
         host: Arc<Host>,
         desired: Desired,
         state: PodState,
+        preassigned: bool,
         sandbox: Option<Sandbox>,
     ) -> Self {
-        let mut worker = Self::with(host, desired, state, sandbox);
+        let mut worker = Self { preassigned, ..Self::with(host, desired, state, sandbox) };
         worker.status = worker.desired.pod.status.clone();
         worker.adopt();
         // Eviction begins beside the workers, and must choose among all pods.
@@ -106,10 +114,12 @@ impl Worker {
             PodVolumes::new(host.client.clone(), host.objects.clone(), host.pod_dir(uid(&desired.pod)));
         Self {
             host,
+            preassigned: is_preassigned(&desired.pod),
+            hold: None,
             desired,
             state,
             status: None,
-            stored: Vec::new(),
+            stored: Stored::default(),
             sandbox_status: sandbox.as_ref().map(Sandbox::status),
             sandbox,
             removal: Arc::default(),
@@ -129,6 +139,8 @@ impl Worker {
     /// Runs until the pod is gone from the API and from the node.
     pub(crate) async fn run(mut self, mut desired: watch::Receiver<Desired>) {
         let slot = self.wait_for_turn(&mut desired).await;
+        Box::pin(self.wait_for_server(&mut desired)).await;
+        self.tasks.spawn(self.sync_in_background());
         let (reports, mut to_write) = watch::channel(None);
         let had_address = self.desired.pod.status.as_ref().is_some_and(|status| status.pod_ip.is_some());
         let client = self.host.client.clone();
@@ -141,12 +153,15 @@ impl Worker {
         let mut images = self.host.images.changed();
         let mut volumes = self.volumes.recovered();
         let mut host_ips = self.host.ips.clone();
+        let (network, uid) = (self.host.network.clone(), uid(&self.desired.pod).to_owned());
         loop {
             self.observe().await;
             let wake_in = self.sync(&reports).await;
             if self.desired.source == Source::Gone && self.state.is_finished() {
                 return self.remove().await;
             }
+            let address_lost =
+                OptionFuture::from(self.state.needed_address().map(|address| network.lost(&uid, address)));
             tokio::select! {
                 Ok(()) = desired.changed() => {
                     self.desired = desired.borrow_and_update().clone();
@@ -159,6 +174,7 @@ impl Worker {
                 },
                 Some(event) = self.events.1.recv() => self.state.handle(&self.desired.pod, event, Timestamp::now()),
                 () = changed(&mut self.sandbox_status) => {}
+                Some(()) = address_lost => self.state.replace_sandbox(&self.desired.pod, Timestamp::now()),
                 Ok(()) = host_ips.changed() => {}
                 Ok(()) = images.changed() => self.retry_pulls(),
                 Ok(()) = volumes.changed() => self.handle(Event::Retry),
@@ -196,7 +212,7 @@ impl Worker {
             previous: self.status.as_ref(),
         };
         let status = self.state.status(&pod, context, now);
-        self.store(&status).await;
+        self.store(&status, &plan.actions).await;
         for action in plan.actions {
             self.execute(action);
         }
@@ -208,24 +224,6 @@ impl Worker {
         reports.send_if_modified(|before| std::mem::replace(before, report) != *before);
         self.status = Some(status);
         plan.wake_at.map(|time| Timestamp::now().duration_until(time).try_into().unwrap_or_default())
-    }
-
-    /// A checkpoint that cannot be written stops nothing: on a full disk pods must still be able to end.
-    async fn store(&mut self, status: &PodStatus) {
-        let mut pod = Pod::clone(&self.desired.pod);
-        pod.status = Some(status_patch::merge(pod.status.as_ref(), status));
-        let Ok(encoded) = serde_json::to_vec(&Checkpoint::new(pod, self.state.clone())) else { return };
-        if encoded == self.stored {
-            return;
-        }
-        let directory = self.host.pod_dir(uid(&self.desired.pod));
-        match spawn_blocking(move || checkpoint::write(&directory, &encoded).map(|()| encoded)).await {
-            Ok(Ok(encoded)) => self.stored = encoded,
-            Ok(Err(error)) => {
-                tracing::warn!(pod = self.name(), %error, "failed to write pod checkpoint, continuing")
-            }
-            Err(_shutting_down) => {}
-        }
     }
 
     fn publish(&self, status: &PodStatus) {
@@ -243,6 +241,9 @@ impl Worker {
             };
             (name.to_owned(), view)
         });
+        let waiting = statuses()
+            .find_map(|status| status.state.as_ref()?.waiting.as_ref())
+            .map(|waiting| waiting.message.clone().or(waiting.reason.clone()).unwrap_or_default());
         self.host.table.publish(PodView {
             pod: self.desired.pod.clone(),
             start_time: status.start_time.as_ref().map(|time| time.0),
@@ -254,6 +255,7 @@ impl Worker {
                 terminating: self.state.is_terminating(),
                 finished: self.state.is_finished(),
             },
+            waiting: self.hold.as_ref().map(|hold| format!("waits for a server: {hold}")).or(waiting),
             events: self.events.0.clone(),
         });
     }

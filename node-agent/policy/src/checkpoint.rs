@@ -1,93 +1,99 @@
-//! The node's NodePolicy objects on disk. After a reboot with the servers away, pods start with these rules.
+//! The node's NodePolicy objects and gateway pods on disk. After a boot with the servers away, pods start with these.
+//!
+//! A node without policies saves an empty list: a missing file means that they are unknown.
 
+use std::collections::BTreeSet;
 use std::io;
-use std::path::{Path, PathBuf};
+use std::net::IpAddr;
+use std::path::Path;
 use std::sync::Arc;
-use std::time::Duration;
 
 use anyhow::Context;
 use litek8s_crds::policy::{Id, NodePolicy, NodePolicySpec, NodeRules};
-use litek8s_daemon::files;
+use litek8s_daemon::checkpoint::Checkpoint;
+use serde::{Deserialize, Serialize, Serializer};
 use tokio::sync::watch;
-use tokio::task::spawn_blocking;
-use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 
 const FILE: &str = "network-policy.json";
-/// How long a change of remote peers alone may stay unsaved, to spare flash memory. All else is saved at once.
-const PAUSE: Duration = Duration::from_secs(5);
+const GATEWAYS_FILE: &str = "gateway-pods.json";
+/// Of [`GATEWAYS_FILE`].
+const VERSION: u32 = 1;
 
-/// Objects that form one state.
-pub(crate) type Objects = Vec<Arc<NodePolicy>>;
+/// Objects that form one state. Only their specs are saved.
+#[derive(Default)]
+pub(crate) struct Objects(pub(crate) Vec<Arc<NodePolicy>>);
 
-#[derive(Debug, Clone)]
-pub(crate) struct Checkpoint(PathBuf);
+impl Serialize for Objects {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        serializer.collect_seq(self.0.iter().map(|object| &object.spec))
+    }
+}
 
-impl Checkpoint {
+/// The pods of this node that may send with the source addresses of others.
+#[derive(Clone, Default, PartialEq, Serialize, Deserialize)]
+pub(crate) struct GatewayPods {
+    version: u32,
+    addresses: BTreeSet<IpAddr>,
+}
+
+impl GatewayPods {
+    pub(crate) fn new(addresses: BTreeSet<IpAddr>) -> Self {
+        Self { version: VERSION, addresses }
+    }
+}
+
+pub(crate) struct Checkpoints {
+    pub(crate) rules: Checkpoint,
+    gateways: Checkpoint,
+}
+
+impl Checkpoints {
     pub(crate) fn new(state_dir: &Path) -> Self {
-        Self(state_dir.join(FILE))
+        Self { rules: Checkpoint::new(state_dir, FILE), gateways: Checkpoint::new(state_dir, GATEWAYS_FILE) }
     }
 
-    /// The saved rules. Without a file they are empty.
-    pub(crate) fn load(&self) -> anyhow::Result<NodeRules> {
-        let read = || {
-            let Some(text) = files::read_if_exists(&self.0)? else { return Ok(NodeRules::default()) };
-            let parts: Vec<NodePolicySpec> = serde_json::from_str(&text)?;
-            NodeRules::assemble(&parts).context("its parts do not fit together")
-        };
-        read().with_context(|| self.0.display().to_string())
+    /// The saved rules; `None` without a file.
+    pub(crate) fn load(&self) -> anyhow::Result<Option<NodeRules>> {
+        let Some(parts) = self.rules.load::<Vec<NodePolicySpec>>()? else { return Ok(None) };
+        let misfit = || format!("the parts of {} do not fit together", self.rules.path().display());
+        NodeRules::assemble(&parts).with_context(misfit).map(Some)
     }
 
-    /// Saves each state, and the last one at `shutdown`.
-    pub(crate) async fn keep(&self, mut states: watch::Receiver<Objects>, shutdown: &CancellationToken) {
-        let mut failing = false;
-        loop {
-            tokio::select! {
-                biased;
-                Ok(()) = states.changed() => {}
-                () = shutdown.cancelled() => return,
-            }
-            let (checkpoint, objects) = (self.clone(), states.borrow_and_update().clone());
-            let saved_part = local_part(&objects);
-            let saved = spawn_blocking(move || checkpoint.write(&objects)).await;
-            let saved = saved.unwrap_or_else(|error| Err(error.into()));
-            if let Err(error) = &saved {
-                if !failing {
-                    tracing::warn!(path = %self.0.display(), %error, "failed to save network policies, retrying");
-                }
-                if shutdown.is_cancelled() {
-                    return;
-                }
-                states.mark_changed();
-            }
-            failing = saved.is_err();
-            let mut ahead = states.clone();
-            let urgent = async { drop(ahead.wait_for(|objects| local_part(objects) != saved_part).await) };
-            shutdown.run_until_cancelled(timeout(PAUSE, urgent)).await;
-        }
+    /// The addresses of the saved gateway pods; none if the file cannot be used.
+    pub(crate) fn load_gateways(&self) -> BTreeSet<IpAddr> {
+        let saved = self.gateways.load::<GatewayPods>().inspect_err(|error| {
+            tracing::warn!(%error, "failed to load the gateway pods; after a boot they need a server");
+        });
+        saved.ok().flatten().filter(|saved| saved.version == VERSION).unwrap_or_default().addresses
     }
 
-    fn write(&self, objects: &Objects) -> io::Result<()> {
-        if objects.is_empty() {
-            return self.remove();
-        }
-        let parts: Vec<&NodePolicySpec> = objects.iter().map(|object| &object.spec).collect();
-        self.0.parent().map_or(Ok(()), files::private_directory)?;
-        files::write_private(&self.0, &serde_json::to_vec(&parts)?)
+    /// Saves each state, and the last one at `shutdown`. Only a change of remote peers may wait.
+    pub(crate) async fn run(
+        &self,
+        states: watch::Receiver<Objects>,
+        gateways: watch::Receiver<GatewayPods>,
+        shutdown: &CancellationToken,
+    ) {
+        tokio::join!(
+            self.rules.run(states, local_part, shutdown),
+            self.gateways.run(gateways, GatewayPods::clone, shutdown)
+        );
     }
 
-    /// Removes the file, and the drafts that killed agents have left of it.
+    /// Saves that the node has no policies, unless there is a file.
+    pub(crate) fn create_empty(&self) -> io::Result<()> {
+        if self.rules.path().try_exists()? { Ok(()) } else { self.rules.save(&Objects::default()) }
+    }
+
     pub(crate) fn remove(&self) -> io::Result<()> {
-        let Some(Ok(entries)) = self.0.parent().map(std::fs::read_dir) else { return Ok(()) };
-        let is_ours = |name: &str| name == FILE || (name.starts_with(FILE) && name.ends_with(files::DRAFT));
-        let mut ours = entries.flatten().filter(|entry| entry.file_name().to_str().is_some_and(is_ours));
-        ours.try_for_each(|entry| std::fs::remove_file(entry.path()))
+        self.rules.remove().and(self.gateways.remove())
     }
 }
 
 /// The digest of the policies and of the node's own pods.
 fn local_part(objects: &Objects) -> Id {
-    let parts = objects.iter().map(|object| &object.spec);
+    let parts = objects.0.iter().map(|object| &object.spec);
     parts.filter(|part| !(part.policies.is_empty() && part.pods.is_empty())).map(|part| part.digest).sum()
 }
 
@@ -103,28 +109,38 @@ mod tests {
         let directories: Vec<_> = all.filter(|directory| directory.is_dir()).collect();
         assert!(!directories.is_empty());
         for directory in directories {
-            let rules = Checkpoint::new(&directory).load().unwrap();
+            let rules = Checkpoints::new(&directory).load().unwrap().unwrap();
             assert_eq!(rules.policies.len(), 1);
             assert!(rules.pods.values().any(|pod| pod.name == "running"), "{rules:?}");
         }
     }
 
     #[tokio::test]
-    async fn the_last_state_comes_back_and_a_damaged_file_is_not_an_empty_one() {
+    async fn the_last_state_comes_back_and_a_missing_or_damaged_file_is_not_an_empty_one() {
         let directory = tempfile::tempdir().unwrap();
-        let checkpoint = Checkpoint::new(directory.path());
-        assert_eq!(checkpoint.load().unwrap(), NodeRules::default());
-        std::fs::write(&checkpoint.0, "[{").unwrap();
-        assert!(format!("{:#}", checkpoint.load().unwrap_err()).contains(FILE));
+        let checkpoints = Checkpoints::new(directory.path());
+        assert_eq!(checkpoints.load().unwrap(), None);
+        checkpoints.create_empty().unwrap();
+        assert_eq!(checkpoints.load().unwrap(), Some(NodeRules::default()));
+        for damaged in ["", "\0\0\0", "[{"] {
+            std::fs::write(checkpoints.rules.path(), damaged).unwrap();
+            checkpoints.create_empty().unwrap();
+            assert!(format!("{:#}", checkpoints.load().unwrap_err()).contains(FILE));
+        }
 
-        let ((sender, states), shutdown) = (watch::channel(Objects::new()), CancellationToken::new());
+        let (states, gateways) = (watch::Sender::default(), watch::Sender::default());
+        let shutdown = CancellationToken::new();
+        let saves = checkpoints.run(states.subscribe(), gateways.subscribe(), &shutdown);
         let spec = NodePolicySpec { digest: Id(7), state: Id(7), ..Default::default() };
-        sender.send_replace(vec![Arc::new(NodePolicy::new("part", spec))]);
+        let addresses = BTreeSet::from([IpAddr::from([10, 42, 0, 5])]);
+        states.send_replace(Objects(vec![Arc::new(NodePolicy::new("part", spec))]));
+        gateways.send_replace(GatewayPods::new(addresses.clone()));
         shutdown.cancel();
-        checkpoint.keep(states, &shutdown).await;
-        assert_eq!(checkpoint.load().unwrap().state, Id(7));
+        saves.await;
+        assert_eq!(checkpoints.load().unwrap().unwrap().state, Id(7));
+        assert_eq!(checkpoints.load_gateways(), addresses);
 
-        checkpoint.write(&Objects::new()).unwrap();
+        checkpoints.remove().unwrap();
         assert_eq!(std::fs::read_dir(directory.path()).unwrap().count(), 0);
     }
 }

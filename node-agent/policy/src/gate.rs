@@ -18,7 +18,7 @@ use tokio::time::{Instant, timeout, timeout_at};
 use crate::Attachment;
 use crate::compile::DropSites;
 
-/// How long after the agent's start pods wait for the list of NodePolicy objects. Then the saved ones count.
+/// How long after the agent's start pods wait for a server's NodePolicy objects. Then the saved ones count.
 const LIST_TIMEOUT: Duration = Duration::from_secs(3);
 /// How long a pod waits for its rules, or a runtime for the Pod. The kubelet tries again after that.
 const RULES_TIMEOUT: Duration = Duration::from_secs(20);
@@ -122,7 +122,8 @@ impl Shared {
         addresses: &[IpAddr],
     ) -> Result<Arc<NodeRules>, String> {
         let mut applied = self.applied.clone();
-        drop(timeout_at(self.list_deadline, applied.wait_for(|applied| applied.is_listed)).await);
+        let listed = async { drop(applied.wait_for(|applied| applied.is_listed).await) };
+        let _ = timeout_at(self.list_deadline, self.client.unless_offline(listed)).await;
         let uid = pod.and_then(|pod| pod.metadata.uid.as_deref());
         let fenced = uid.filter(|_| pod.is_some_and(|pod| pod.annotations().contains_key(ANNOTATION_FENCE)));
         let is_loaded = |applied: &Applied| {
@@ -134,6 +135,9 @@ impl Shared {
         };
         let loaded = timeout(RULES_TIMEOUT, applied.wait_for(is_loaded)).await;
         loaded.ok().and_then(|loaded| loaded.ok()?.rules.clone()).ok_or_else(|| {
+            if !self.applied.borrow().is_listed {
+                return "the node has not saved the pod's network policies, and no server has listed them".to_owned();
+            }
             "the node does not have the pod's network policies yet: does the policy controller run? See also the \
              agent's log"
                 .to_owned()

@@ -9,13 +9,14 @@ use std::sync::{Arc, Mutex};
 
 use futures::future::{BoxFuture, OptionFuture};
 use litek8s_client::Client;
+use litek8s_client::diagnostics::{Entry, Kind};
 use litek8s_daemon::metrics::Metrics;
 use litek8s_kernel::{Netns, PacketLog};
 use tokio::sync::{Notify, watch};
 use tokio::task::spawn_blocking;
 use tokio_util::sync::CancellationToken;
 
-use crate::checkpoint::Checkpoint;
+use crate::checkpoint::Checkpoints;
 use crate::dataplane::{Dataplane, LOG_GROUP};
 use crate::gate::{Applied, Attachments};
 use crate::metrics::{PacketCounters, PolicyMetrics};
@@ -56,6 +57,13 @@ impl Enforcer {
         (Self { config, attachments, applied }, gate)
     }
 
+    /// Takes over the state directory of a release before 0.2, in which a node without policies has no checkpoint.
+    pub fn upgrade_checkpoint(&self) {
+        if let Err(error) = Checkpoints::new(&self.config.state_dir).create_empty() {
+            tracing::warn!(%error, "failed to save that the node has no network policies; pods wait for a server");
+        }
+    }
+
     /// Keeps the rules until `shutdown`, and leaves them in place.
     ///
     /// # Errors
@@ -80,7 +88,7 @@ impl Enforcer {
     pub async fn cleanup(state_dir: &Path) -> anyhow::Result<()> {
         let netns = Netns::current()?;
         spawn_blocking(move || Dataplane::open(&netns)?.remove()).await??;
-        Ok(Checkpoint::new(state_dir).remove()?)
+        Ok(Checkpoints::new(state_dir).remove()?)
     }
 
     async fn enforce(self, shutdown: &CancellationToken) -> anyhow::Result<()> {
@@ -89,14 +97,15 @@ impl Enforcer {
         let dataplane = Arc::new(Mutex::new(Dataplane::open(&netns)?));
         let packets = PacketCounters { dataplane: dataplane.clone(), applied: applied.subscribe() };
         let metrics = PolicyMetrics::new(&metrics, packets);
-        let checkpoint = Checkpoint::new(&state_dir);
-        let saved = checkpoint.load().inspect_err(|error| {
-            let error = format!("{error:#}");
-            tracing::warn!(
-                error,
-                "failed to read the saved network policies; no pod starts until they are listed"
-            );
+        let checkpoints = Checkpoints::new(&state_dir);
+        let mut damage = None;
+        let saved = checkpoints.load().unwrap_or_else(|error| {
+            tracing::warn!(%error, "failed to read the saved network policies; no pod starts until they are listed");
+            damage = Some(Entry::failed(Kind::Checkpoint, checkpoints.rules.path().display(), error));
+            None
         });
+        let observed = applied.subscribe();
+        client.diagnostics().register(move || diagnose(&observed.borrow(), damage.as_ref()));
         let log = PacketLog::open(&netns, LOG_GROUP)
             .inspect_err(
                 |error| tracing::warn!(%error, "failed to open the packet log; drops are only counted"),
@@ -109,6 +118,7 @@ impl Enforcer {
             sweep: Arc::new(Notify::new()),
             acks: watch::Sender::new(None),
             states: watch::Sender::default(),
+            gateways: watch::Sender::default(),
         };
         let sweeps =
             sweep::run(netns, outputs.views.subscribe(), outputs.sweep.clone(), metrics.revoked.clone());
@@ -116,8 +126,8 @@ impl Enforcer {
         let logs = log.is_some();
         let drops = OptionFuture::from(log.map(|log| drop_log::run(log, outputs.applied.subscribe())));
         let stopped = shutdown.child_token();
-        let saves = checkpoint.keep(outputs.states.subscribe(), &stopped);
-        let task = Task::new(dataplane, saved.ok(), logs, metrics, outputs);
+        let saves = checkpoints.run(outputs.states.subscribe(), outputs.gateways.subscribe(), &stopped);
+        let task = Task::new(dataplane, saved, checkpoints.load_gateways(), logs, metrics, outputs);
         let work = async {
             let _stopped = stopped.clone().drop_guard();
             tokio::select! {
@@ -128,4 +138,18 @@ impl Enforcer {
         };
         tokio::join!(work, saves).0
     }
+}
+
+/// `damage` is that of the checkpoint at the start. The first list repairs it.
+fn diagnose(applied: &Applied, damage: Option<&Entry>) -> Vec<Entry> {
+    let source = if applied.is_listed { "API" } else { "checkpoint" };
+    let state = match &applied.rules {
+        Some(rules) => {
+            Entry::ok(Kind::Policy, "", format!("{} in force, from the {source}", rules.policies.len()))
+        }
+        None => {
+            Entry::waiting(Kind::Policy, "", "the node's policies are not loaded, so no pod is connected")
+        }
+    };
+    damage.filter(|_| !applied.is_listed).cloned().into_iter().chain([state]).collect()
 }

@@ -1,7 +1,8 @@
 //! Assigns addresses to pods, like a CNI IPAM plugin. Pure; the service stores the assignments on disk.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
+use std::time::Instant;
 
 use ipnet::IpNet;
 use litek8s_plan::mesh::{pod_side, probe_address};
@@ -9,6 +10,7 @@ use serde::{Deserialize, Serialize};
 
 use super::host_ports::HostPort;
 use super::protocol::{Given, Key};
+use super::reuse::ReuseOrder;
 
 /// The highest number of pods on a node. It limits IPv6 networks, which have far more addresses.
 const MOST: u32 = 1 << 16;
@@ -19,6 +21,11 @@ pub(super) struct Book {
     /// The number that was assigned last.
     last: u32,
     pods: Vec<Pod>,
+    /// The numbers of Pods that are between two sandboxes, by UID.
+    #[serde(default)]
+    reserved: BTreeMap<String, u32>,
+    #[serde(default)]
+    reuse: ReuseOrder,
 }
 
 /// A pod's interface and its addresses.
@@ -30,12 +37,26 @@ pub(super) struct Pod {
     pub(super) given: Vec<Given>,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(super) ports: Vec<HostPort>,
-    /// The UID of the Pod that a container runtime has named.
+    /// The UID of the Pod, unless a container runtime has named none.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) uid: Option<String>,
     /// Whether it is known to have only the node on-link. Entries of earlier releases do not say.
     #[serde(default)]
     pub(super) routed: bool,
+}
+
+impl Pod {
+    /// The UID of its Pod. Earlier releases have it only in the key.
+    pub(super) fn owner(&self) -> Option<&str> {
+        self.uid.as_deref().or(self.key.kubelet_uid())
+    }
+
+    /// Whether the node has got other networks than those of its addresses.
+    pub(super) fn is_outside(&self, networks: &[IpNet]) -> bool {
+        let is_inside =
+            |given: &Given| networks.iter().any(|network| network.contains(&given.address.addr()));
+        !networks.is_empty() && !self.given.iter().all(is_inside)
+    }
 }
 
 impl Book {
@@ -44,7 +65,7 @@ impl Book {
         self.pods.iter().find(|pod| pod.key == *key)
     }
 
-    /// Every pod.
+    /// Every pod that is connected.
     pub(super) fn pods(&self) -> &[Pod] {
         &self.pods
     }
@@ -64,8 +85,7 @@ impl Book {
 
     /// Assigns a pod one address in each network, all with the same host part; `None` when no number is free.
     ///
-    /// Numbers are assigned in a circle. A released address is thus reused as late as possible, because other hosts may
-    /// still send packets to its former pod.
+    /// A Pod gets the number that is reserved for it, and any other the next in the [`ReuseOrder`].
     pub(super) fn give(
         &mut self,
         key: Key,
@@ -73,31 +93,95 @@ impl Book {
         ports: Vec<HostPort>,
         uid: Option<String>,
     ) -> Option<Pod> {
-        let (number, given) = self.next(networks)?;
-        let pod = Pod { key, number, given, ports, uid, routed: true };
-        self.last = number;
+        let reserved = uid.as_ref().and_then(|uid| self.reserved.get(uid)).copied();
+        let number = match reserved.filter(|number| addresses(networks, *number).is_some()) {
+            Some(number) => number,
+            None => self.next(networks).inspect(|number| self.last = *number)?,
+        };
+        let pod = Pod { key, number, given: addresses(networks, number)?, ports, uid, routed: true };
+        if let Some(uid) = &pod.uid {
+            self.reserved.remove(uid);
+        }
         self.pods.push(pod.clone());
         Some(pod)
     }
 
-    /// Releases the addresses of a pod.
-    pub(super) fn free(&mut self, key: &Key) {
-        self.pods.retain(|pod| pod.key != *key);
+    /// Releases the addresses of a connected pod.
+    pub(super) fn free(&mut self, key: &Key, now: Instant) {
+        self.pods.extract_if(.., |pod| pod.key == *key).for_each(|pod| self.reuse.free(pod.number, now));
     }
 
-    fn next(&self, networks: &[IpNet]) -> Option<(u32, Vec<Given>)> {
-        let taken: BTreeSet<u32> = self.pods.iter().map(|pod| pod.number).collect();
+    /// Notes that a pod is no longer connected. Its number is reserved for its Pod, if that is known.
+    pub(super) fn disconnect(&mut self, key: &Key, now: Instant) {
+        let reservation = self.find(key).and_then(|pod| Some((pod.owner()?.to_owned(), pod.number)));
+        self.free(key, now);
+        self.reserved.extend(reservation);
+    }
+
+    /// The same for all pods, after a boot.
+    pub(super) fn disconnect_all(&mut self, now: Instant) {
+        let keys: Vec<Key> = self.pods.iter().map(|pod| pod.key.clone()).collect();
+        keys.iter().for_each(|key| self.disconnect(key, now));
+    }
+
+    pub(super) fn is_reserved(&self, uid: &str) -> bool {
+        self.reserved.contains_key(uid)
+    }
+
+    /// Reserves the address in a Pod's status, unless the book knows better of either. Returns its number.
+    pub(super) fn reserve(&mut self, uid: &str, address: IpAddr, networks: &[IpNet]) -> Option<u32> {
+        let number = networks.iter().find_map(|network| host_part(*network, address))?;
+        let is_known = self.is_reserved(uid) || self.pods.iter().any(|pod| pod.owner() == Some(uid));
+        if is_known || self.taken().contains(&number) {
+            return None;
+        }
+        self.reserved.insert(uid.to_owned(), number);
+        self.last = self.last.max(number);
+        Some(number)
+    }
+
+    /// Ends the reservations of the Pods that have ended. Returns whether they had any.
+    pub(super) fn release(&mut self, has_ended: impl Fn(&str) -> bool, now: Instant) -> bool {
+        let (ended, kept): (BTreeMap<_, _>, _) =
+            std::mem::take(&mut self.reserved).into_iter().partition(|(uid, _)| has_ended(uid));
+        self.reserved = kept;
+        ended.values().for_each(|number| self.reuse.free(*number, now));
+        !ended.is_empty()
+    }
+
+    /// Says which other nodes are out of contact. Returns whether that is news.
+    pub(super) fn set_silent(&mut self, nodes: &BTreeSet<String>, now: Instant) -> bool {
+        self.reuse.set_silent(nodes, self.taken(), now)
+    }
+
+    fn taken(&self) -> BTreeSet<u32> {
+        self.pods.iter().map(|pod| pod.number).chain(self.reserved.values().copied()).collect()
+    }
+
+    fn next(&self, networks: &[IpNet]) -> Option<u32> {
+        let taken = self.taken();
         let most = networks.iter().map(|network| hosts(*network)).min()?;
         let first = self.last.saturating_add(1).min(most);
-        let mut free = (first..most).chain(0..first).filter(|number| !taken.contains(number));
-        free.find_map(|number| {
-            let given = networks.iter().map(|network| {
-                let address = within(nth(*network, number)?, *network)?;
-                Some(Given { address, gateway: pod_side(*network) })
-            });
-            Some((number, given.collect::<Option<_>>()?))
-        })
+        let is_free = |number: &u32| !taken.contains(number) && addresses(networks, *number).is_some();
+        self.reuse.choose((first..most).chain(0..first).filter(is_free))
     }
+}
+
+/// The address with this host part in each network, if all have it for a pod.
+fn addresses(networks: &[IpNet], number: u32) -> Option<Vec<Given>> {
+    let given = networks.iter().map(|network| {
+        let address = nth(*network, number).filter(|address| network.contains(address))?;
+        Some(Given { address: within(address, *network)?, gateway: pod_side(*network) })
+    });
+    given.collect::<Option<Vec<_>>>().filter(|given| !given.is_empty())
+}
+
+fn host_part(network: IpNet, address: IpAddr) -> Option<u32> {
+    let bits = |address| match address {
+        IpAddr::V4(address) => u128::from(address.to_bits()),
+        IpAddr::V6(address) => address.to_bits(),
+    };
+    network.contains(&address).then(|| bits(address) - bits(network.network()))?.try_into().ok()
 }
 
 /// The number of usable host parts in a network.
@@ -135,7 +219,7 @@ mod tests {
     }
 
     fn give(book: &mut Book, container: &str, networks: &[IpNet]) -> Option<String> {
-        let given = book.give(key(container), networks, Vec::new(), None)?.given;
+        let given = book.give(key(container), networks, Vec::new(), Some(container.to_owned()))?.given;
         Some(given.iter().map(|given| given.address.to_string()).collect::<Vec<_>>().join(" "))
     }
 
@@ -158,11 +242,36 @@ mod tests {
             assert_eq!(give(&mut book, address, &networks).unwrap(), format!("10.42.1.{address}/29"));
         }
         assert!(!book.has_room(&networks) && give(&mut book, "more", &networks).is_none());
-        book.free(&key("4"));
-        book.free(&key("2"));
-        book.free(&key("none"));
-        assert_eq!(give(&mut book, "new", &networks).unwrap(), "10.42.1.2/29");
-        assert_eq!(give(&mut book, "newer", &networks).unwrap(), "10.42.1.4/29");
+        for container in ["4", "2", "none"] {
+            book.free(&key(container), Instant::now());
+        }
+        assert_eq!(give(&mut book, "new", &networks).unwrap(), "10.42.1.4/29");
+        assert_eq!(give(&mut book, "newer", &networks).unwrap(), "10.42.1.2/29");
+    }
+
+    #[test]
+    fn after_a_boot_each_address_is_for_its_pod_alone_until_that_ends() {
+        let networks = networks(&["10.42.1.0/29"]);
+        let mut book = Book::default();
+        let before = ["a", "b", "c", "d"].map(|pod| give(&mut book, pod, &networks));
+        book.disconnect_all(Instant::now());
+        assert_eq!(give(&mut book, "new", &networks), None);
+        assert_eq!(give(&mut book, "c", &networks), before[2]);
+        assert!(book.release(|uid| uid == "b", Instant::now()));
+        assert_eq!(give(&mut book, "new", &networks), before[1]);
+        assert_eq!(give(&mut book, "a", &networks), before[0]);
+    }
+
+    #[test]
+    fn a_status_restores_only_an_address_that_is_free_and_of_this_node() {
+        let wide = networks(&["10.42.1.0/24"]);
+        let mut book = Book::default();
+        give(&mut book, "a", &wide);
+        let statuses = [("a", "10.42.1.7"), ("b", "10.42.1.2"), ("c", "10.42.0.8"), ("d", "10.42.1.9")];
+        let reserved = statuses.map(|(uid, address)| book.reserve(uid, address.parse().unwrap(), &wide));
+        assert_eq!(reserved, [None, None, None, Some(9)]);
+        assert_eq!(give(&mut book.clone(), "d", &wide).unwrap(), "10.42.1.9/24");
+        assert_eq!(give(&mut book, "d", &networks(&["10.42.7.0/29"])).unwrap(), "10.42.7.3/29");
     }
 
     #[test]

@@ -16,6 +16,8 @@ use super::BRIDGE;
 use super::book::Pod;
 use super::protocol::{Connected, End, Failure};
 
+const MAC_PREFIX: [u8; 2] = [0x0a, 0x58];
+
 /// The name of the node's end of a pod's veth pair.
 pub(super) fn host_end(pod: &Pod) -> String {
     pod_link(pod.number)
@@ -53,8 +55,9 @@ impl Cables {
             other => other?,
         };
         // Without an address of its own, a bridge takes the lowest hardware address of its ports. When that changed,
-        // the pods' neighbour entries for the node would be outdated.
-        let own = addresses.first().map(|first| mac(first.addr()));
+        // the pods' neighbour entries for the node would be outdated. So it also keeps the one of a former network.
+        let kept = found.mac.filter(|mac| mac.starts_with(&MAC_PREFIX));
+        let own = kept.or(addresses.first().map(|first| mac(first.addr())));
         if let Some(own) = own
             && found.mac != Some(own)
         {
@@ -191,6 +194,11 @@ impl Cables {
         }
     }
 
+    /// The numbers of the pods that have a veth pair.
+    pub(super) async fn connected(&self) -> Result<BTreeSet<u32>, KernelError> {
+        Ok(self.links.list().await?.iter().filter_map(|link| pod_link_number(&link.name)).collect())
+    }
+
     /// Removes the veth pairs that belong to none of these pods.
     pub(super) async fn remove_strays(&self, pods: &[Pod]) -> Result<(), KernelError> {
         for link in self.links.list().await? {
@@ -250,7 +258,7 @@ pub(super) fn mac(address: IpAddr) -> [u8; 6] {
         IpAddr::V4(address) => address.octets(),
         IpAddr::V6(address) => address.to_bits().to_be_bytes().last_chunk().copied().unwrap_or_default(),
     };
-    [0x0a, 0x58, a, b, c, d]
+    [MAC_PREFIX[0], MAC_PREFIX[1], a, b, c, d]
 }
 
 fn text(mac: Option<[u8; 6]>) -> String {

@@ -30,9 +30,10 @@ impl Cni {
     /// Connects pods itself: those of `kubelet`, and those of CNI plugins.
     pub(crate) fn service(context: &Context<'_>, kubelet: KubeletNetwork, policy: Gate) -> Self {
         let (networks, networks_rx) = watch::channel(None);
-        let state_dir = context.options.state_dir.clone();
-        let work =
-            Box::new(|shutdown| service::serve(state_dir, networks_rx, kubelet, policy, shutdown).boxed());
+        let (state_dir, client) = (context.options.state_dir.clone(), context.client.clone());
+        let work = Box::new(|shutdown| {
+            service::serve(state_dir, client, networks_rx, kubelet, policy, shutdown).boxed()
+        });
         Self { client: Some(context.client.clone()), networks, work }
     }
 

@@ -34,6 +34,19 @@ pub(super) struct Key {
     pub(super) interface: String,
 }
 
+impl Key {
+    /// Before the UID in the key of a pod of the agent's own kubelet. No CNI container ID has a colon.
+    const KUBELET_PREFIX: &str = "pod:";
+
+    pub(super) fn of_kubelet(uid: &str) -> Self {
+        Self { container: format!("{}{uid}", Self::KUBELET_PREFIX), interface: "eth0".to_owned() }
+    }
+
+    pub(super) fn kubelet_uid(&self) -> Option<&str> {
+        self.container.strip_prefix(Self::KUBELET_PREFIX)
+    }
+}
+
 /// A container's interface and the path of its network namespace; `None` when the runtime no longer knows it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Attachment {

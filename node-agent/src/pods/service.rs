@@ -1,80 +1,95 @@
-//! The agent's side of the CNI socket: it handles one request after another, and stores the address assignments.
+//! Connects and disconnects pods, one request after another, and keeps the address book in line with that.
 
+mod cluster;
 mod kubelet;
 mod policy;
+mod socket;
+mod stored;
 
+use std::collections::BTreeMap;
 use std::io;
-use std::os::unix::fs::PermissionsExt;
+use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::Instant;
 
 use anyhow::Context;
+use futures::future::join;
 use ipnet::IpNet;
-use litek8s_daemon::{files, journal};
+use litek8s_client::Client;
+use litek8s_client::diagnostics::{Entry, Kind, Slot};
+use litek8s_daemon::files;
 use litek8s_kernel::{KernelError, Netns};
 use litek8s_plan::mesh;
 use litek8s_policy::Gate;
-use serde::{Deserialize, Serialize};
-use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
-use tokio::net::{UnixListener, UnixStream};
+use tokio::net::UnixListener;
 use tokio::sync::{Mutex, watch};
-use tokio::task::JoinSet;
-use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 use super::SOCKET;
 use super::book::Book;
 use super::cables::Cables;
 use super::host_ports::{self, HostPort};
-use super::protocol::{Answer, Attachment, Failure, Key, LONGEST, Question};
+use super::protocol::{Answer, Attachment, Failure, Key};
 use crate::boot;
 pub(crate) use kubelet::KubeletNetwork;
+use stored::{StateFile, Stored};
+pub(crate) use stored::{is_saved_by_earlier_release, saved_networks};
 
-const FILE: &str = "pods.json";
-/// How long a plugin may take to send its request.
-const PATIENCE: Duration = Duration::from_secs(10);
 /// The MTU of Ethernet in bytes.
 const ETHERNET: u32 = 1500;
-/// How soon a failed repair of the pods' nftables tables is tried again.
-const RETRY: Duration = Duration::from_secs(5);
-/// How many plugins may be connected at the same time.
-const MOST: usize = 64;
 
-/// The contents of the state file: the address assignments, and the pod networks, which are needed while the API is
-/// away.
-#[derive(Debug, Default, Serialize, Deserialize)]
-struct Stored {
-    /// The ID of the boot in which the file was written.
-    boot: String,
-    networks: Vec<IpNet>,
-    book: Book,
-}
+/// The addresses in the node's pod networks that are connected now, each with the UID of its Pod, which is empty if a
+/// container runtime has named none. `None` while they are unknown.
+type OwnPods = Option<BTreeMap<IpAddr, String>>;
 
 /// The pods of this node.
 struct Pods {
     cables: Cables,
-    file: PathBuf,
+    file: StateFile,
     networks: watch::Receiver<Option<Vec<IpNet>>>,
     stored: Stored,
-    /// The pod networks as this run has last synced them to the disk.
-    synced: Option<Vec<IpNet>>,
+    /// Whether pods are connected and the file that had them is lost. Nothing is changed until the API has named them.
+    has_unknown_pods: bool,
     policy: Gate,
+    own_pods: watch::Sender<OwnPods>,
+    diagnostics: Slot,
 }
 
 /// Handles the requests of plugins and of `kubelet` until `shutdown`. Pods stay connected after that.
 pub(crate) async fn serve(
     state_dir: PathBuf,
+    client: Client,
     networks: watch::Receiver<Option<Vec<IpNet>>>,
     kubelet: KubeletNetwork,
     policy: Gate,
     shutdown: CancellationToken,
 ) {
-    match open(&state_dir, networks, policy.clone()).await {
+    let file = StateFile::new(&state_dir);
+    let opened: anyhow::Result<(UnixListener, Pods)> = async {
+        files::private_directory(&state_dir)?;
+        let mut pods = Pods {
+            cables: Cables::open(Netns::current()?)?,
+            file: file.clone(),
+            networks,
+            stored: Stored::default(),
+            has_unknown_pods: false,
+            policy: policy.clone(),
+            own_pods: kubelet.own_pods.clone(),
+            diagnostics: client.diagnostics().slot(),
+        };
+        pods.begin().await.context("pods of an earlier run")?;
+        Ok((socket::listen(&state_dir.join(SOCKET))?, pods))
+    }
+    .await;
+    match opened {
         Ok((listener, pods)) => {
             let pods = Arc::new(Mutex::new(pods));
             kubelet.open(Ok(pods.clone()));
-            answer_all(&listener, pods, &shutdown).await;
+            tokio::select! {
+                () = socket::answer_all(&listener, pods.clone(), &shutdown) => {}
+                _ = join(cluster::follow(&client, &pods, &kubelet.listed), file.sync_changes()) => {}
+            }
         }
         Err(error) => {
             let error = format!("{error:#}");
@@ -85,118 +100,47 @@ pub(crate) async fn serve(
     }
 }
 
-async fn open(
-    state_dir: &Path,
-    networks: watch::Receiver<Option<Vec<IpNet>>>,
-    policy: Gate,
-) -> anyhow::Result<(UnixListener, Pods)> {
-    files::private_directory(state_dir)?;
-    let file = state_dir.join(FILE);
-    let cables = Cables::open(Netns::current()?)?;
-    let mut pods = Pods { cables, stored: load(&file)?, synced: None, file, networks, policy };
-    pods.begin().await.context("pods of an earlier run")?;
-    let socket = state_dir.join(SOCKET);
-    // A socket of an earlier run. A state directory belongs to a single agent.
-    let _ = std::fs::remove_file(&socket);
-    let listener = UnixListener::bind(&socket).with_context(|| socket.display().to_string())?;
-    std::fs::set_permissions(&socket, PermissionsExt::from_mode(files::PRIVATE_FILE))?;
-    Ok((listener, pods))
-}
-
-/// Reads the assignments of an earlier run. An unreadable file is an error, because pods may use the addresses in it.
-fn load(file: &Path) -> anyhow::Result<Stored> {
-    let Some(last) = journal::read_last(file)? else { return Ok(Stored::default()) };
-    serde_json::from_slice(&last)
-        .with_context(|| format!("{} does not read; remove it when no pod runs on this node", file.display()))
-}
-
-async fn answer_all(listener: &UnixListener, pods: Arc<Mutex<Pods>>, shutdown: &CancellationToken) {
-    let mut tasks = JoinSet::new();
-    let [mut masquerading, mut host_ports] = pods.lock().await.cables.tables.watches();
-    // The tables may have been changed while no agent ran.
-    let mut repair = Some(Instant::now());
-    loop {
-        tokio::select! {
-            () = shutdown.cancelled() => break,
-            () = masquerading.changed() => repair = Some(Instant::now()),
-            () = host_ports.changed() => repair = Some(Instant::now()),
-            () = tokio::time::sleep_until(repair.unwrap_or_else(Instant::now)), if repair.is_some() => {
-                repair = pods.lock().await.repair_tables().err().map(|error| {
-                    tracing::warn!(%error, "failed to repair the pods' nftables tables, retrying");
-                    Instant::now() + RETRY
-                });
-            }
-            Some(_) = tasks.join_next() => {}
-            accepted = listener.accept(), if tasks.len() < MOST => match accepted {
-                Ok((stream, _)) => {
-                    tasks.spawn(converse(stream, pods.clone()));
-                }
-                Err(error) => {
-                    tracing::warn!(%error, "failed to accept a CNI connection, retrying");
-                    tokio::time::sleep(Duration::from_millis(100)).await;
-                }
-            },
-        }
-    }
-    // Requests in progress are completed, so that no pod is left half connected.
-    while tasks.join_next().await.is_some() {}
-}
-
-async fn converse(stream: UnixStream, pods: Arc<Mutex<Pods>>) {
-    let (read, mut write) = stream.into_split();
-    let mut line = String::new();
-    let reading = async { BufReader::new(read.take(LONGEST)).read_line(&mut line).await };
-    if !matches!(tokio::time::timeout(PATIENCE, reading).await, Ok(Ok(length)) if length > 0) {
-        return;
-    }
-    let answer = match serde_json::from_str(&line) {
-        Ok(question) => answer(&pods, question).await,
-        Err(error) => {
-            Err(Failure::new(Failure::UNREADABLE, "the agent cannot read the question").because(error))
-        }
-    };
-    if let Err(failure) = &answer {
-        tracing::warn!(%failure, "failed to serve a CNI request, returning the error to the runtime");
-    }
-    let sending = async {
-        let mut text = serde_json::to_vec(&answer)?;
-        text.push(b'\n');
-        write.write_all(&text).await
-    };
-    // A plugin that is gone will be called again.
-    let _ = tokio::time::timeout(PATIENCE, sending).await;
-}
-
-async fn answer(pods: &Mutex<Pods>, question: Question) -> Answer {
-    pods.lock().await.follow_networks();
-    let done = match question {
-        Question::Add(attachment) => return policy::add(pods, attachment).await,
-        Question::Del(attachment) => pods.lock().await.remove(&attachment.key).await,
-        Question::Check(attachment, addresses) => pods.lock().await.check(&attachment, &addresses).await,
-        Question::Gc(valid) => pods.lock().await.collect(&valid).await,
-        Question::Status => pods.lock().await.status(),
-    };
-    done.map(|()| None)
-}
-
 impl Pods {
-    /// Continues with the existing pods. After a reboot there are none, and veth pairs without a pod are removed.
-    async fn begin(&mut self) -> anyhow::Result<()> {
+    /// Continues with the pods of the file. After a boot none is connected, and their addresses are reserved.
+    async fn begin(&mut self) -> Result<(), Failure> {
+        let saved = self.file.load().unwrap_or_else(|error| {
+            tracing::warn!(%error, "failed to load the pods' addresses; no pod is connected until a server answers");
+            self.diagnostics.set([Entry::failed(Kind::Checkpoint, self.file.checkpoint.path().display(), error)]);
+            None
+        });
+        self.has_unknown_pods = saved.is_none() && !self.cables.connected().await?.is_empty();
+        self.stored = Stored { version: stored::VERSION, ..saved.unwrap_or_default() };
         let boot = boot::id();
         if !boot::is_same(&self.stored.boot, &boot) {
-            self.stored.book = Book::default();
+            self.stored.book.disconnect_all(Instant::now());
             self.stored.boot = boot;
         }
+        if self.has_unknown_pods { Ok(()) } else { self.remove_strays().await }
+    }
+
+    /// Removes the veth pairs without a pod.
+    async fn remove_strays(&mut self) -> Result<(), Failure> {
         self.cables.remove_strays(self.stored.book.pods()).await?;
-        self.tidy().await?;
-        self.tell_policy();
-        Ok(())
+        self.publish();
+        self.tidy().await
     }
 
     fn follow_networks(&mut self) {
-        if let Some(known) = self.networks.borrow_and_update().clone() {
+        let known = self.networks.borrow_and_update().clone();
+        if let Some(known) = known.filter(|known| *known != self.stored.networks && !self.has_unknown_pods) {
             self.stored.networks = known;
+            self.publish();
         }
+    }
+
+    /// Reports the connected pods to the other components.
+    fn publish(&self) {
+        self.tell_policy();
+        let pods = self.stored.book.pods().iter().filter(|pod| !pod.is_outside(&self.stored.networks));
+        let addresses = pods.flat_map(|pod| {
+            pod.given.iter().map(|given| (given.address.addr(), pod.owner().unwrap_or_default().to_owned()))
+        });
+        self.own_pods.send_if_modified(|known| known.replace(addresses.collect()) != *known);
     }
 
     async fn add(&mut self, attachment: Attachment, ports: Vec<HostPort>, uid: Option<String>) -> Answer {
@@ -206,10 +150,11 @@ impl Pods {
             let msg = format!("{} of container {} is connected already", key.interface, key.container);
             return Err(Failure::new(Failure::ENVIRONMENT, msg));
         }
-        self.status()?;
+        self.check_networks()?;
+        let is_reserved = uid.as_ref().is_some_and(|uid| self.stored.book.is_reserved(uid));
         let pod = self.stored.book.give(key.clone(), &self.stored.networks, ports, uid);
-        let pod = pod.ok_or_else(|| Failure::new(Failure::LATER, "every pod address is taken"))?;
-        self.tell_policy();
+        let pod = pod.ok_or_else(|| Failure::new(Failure::UNAVAILABLE, "every pod address is taken"))?;
+        self.publish();
         let connected = async {
             self.save()?;
             let mtu = self.mtu().await?;
@@ -222,7 +167,8 @@ impl Pods {
         match connected.await {
             Ok(connected) => Ok(Some(connected)),
             Err(failure) => {
-                if let Err(left) = self.remove(&key).await {
+                let undo = if is_reserved { Book::disconnect } else { Book::free };
+                if let Err(left) = self.unplug(&key, undo).await {
                     tracing::warn!(container = %key.container, error = %left, "failed to roll back a pod's network setup, continuing");
                 }
                 Err(failure)
@@ -230,16 +176,26 @@ impl Pods {
         }
     }
 
-    /// Disconnects a pod. An unknown pod is already disconnected, and no error.
+    /// Disconnects a pod and releases its addresses.
     async fn remove(&mut self, key: &Key) -> Result<(), Failure> {
+        self.unplug(key, Book::free).await
+    }
+
+    /// Disconnects a pod, and has `record` note that in the book. An unknown pod is already disconnected, and no error.
+    async fn unplug(&mut self, key: &Key, record: fn(&mut Book, &Key, Instant)) -> Result<(), Failure> {
         let Some(pod) = self.stored.book.find(key) else { return Ok(()) };
         self.cables.unplug(pod).await?;
         // The book changes only when the kernel has, so that a repeated call finishes the job.
         let mut book = self.stored.book.clone();
-        book.free(key);
+        record(&mut book, key, Instant::now());
         self.map_ports(&book, &pod.ports)?;
+        if pod.is_outside(&self.stored.networks) {
+            // The bridge must not keep the route to a network that another node may get.
+            let mtu = self.mtu().await?;
+            self.cables.keep_bridge(book.gateways(&self.stored.networks), mtu).await?;
+        }
         self.stored.book = book;
-        self.tell_policy();
+        self.publish();
         self.save()?;
         self.tidy().await
     }
@@ -254,7 +210,7 @@ impl Pods {
 
     async fn collect(&mut self, valid: &[Key]) -> Result<(), Failure> {
         let keys = self.stored.book.pods().iter().map(|pod| pod.key.clone());
-        let gone: Vec<Key> = keys.filter(|key| !valid.contains(key) && kubelet::uid(key).is_none()).collect();
+        let gone: Vec<Key> = keys.filter(|key| !valid.contains(key) && key.kubelet_uid().is_none()).collect();
         let mut failed = None;
         for key in gone {
             failed = self.remove(&key).await.err().or(failed);
@@ -281,11 +237,16 @@ impl Pods {
         self.cables.check(pod, netns).await
     }
 
-    fn status(&self) -> Result<(), Failure> {
+    fn check_networks(&self) -> Result<(), Failure> {
         if self.stored.networks.is_empty() {
             let why = "its Node has no spec.podCIDRs: is it registered, and do the controllers run?";
             return Err(Failure::new(Failure::UNAVAILABLE, "this node has no pod network yet").because(why));
         }
+        Ok(())
+    }
+
+    fn status(&self) -> Result<(), Failure> {
+        self.check_networks()?;
         if !self.stored.book.has_room(&self.stored.networks) {
             return Err(Failure::new(Failure::UNAVAILABLE, "every pod address is taken"));
         }
@@ -309,15 +270,8 @@ impl Pods {
         Ok(())
     }
 
-    /// Only the networks have to outlast a power cut, so pods do not wait for the disk one after another.
-    fn save(&mut self) -> io::Result<()> {
-        let encoded = serde_json::to_vec(&self.stored)?;
-        if self.synced.as_ref() == Some(&self.stored.networks) {
-            return journal::append(&self.file, &encoded);
-        }
-        files::write_private(&self.file, &encoded)?;
-        self.synced = Some(self.stored.networks.clone());
-        Ok(())
+    fn save(&self) -> io::Result<()> {
+        self.file.append(&self.stored).inspect(|()| self.diagnostics.set([]))
     }
 
     /// The MTU for pods: that of the mesh's device, so that their packets fit into the tunnel.
@@ -334,30 +288,9 @@ pub(crate) async fn remove(state_dir: &Path) -> anyhow::Result<()> {
     let cables = Cables::open(Netns::current()?)?;
     cables.remove_strays(&[]).await?;
     cables.remove_bridge().await?;
-    for file in [FILE, SOCKET] {
-        match std::fs::remove_file(state_dir.join(file)) {
-            Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error.into()),
-            _ => {}
-        }
-    }
-    Ok(())
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn the_assignments_of_releases_are_read() {
-        let releases = std::fs::read_dir(concat!(env!("CARGO_MANIFEST_DIR"), "/../compat/releases")).unwrap();
-        let all = releases.map(|release| release.unwrap().path().join("pod"));
-        let directories: Vec<_> = all.filter(|directory| directory.is_dir()).collect();
-        assert!(!directories.is_empty());
-        for directory in directories {
-            let stored = load(&directory.join(FILE)).unwrap();
-            let pod = stored.book.pods().iter().find(|pod| !pod.ports.is_empty()).unwrap();
-            assert!(pod.routed && !pod.given.is_empty(), "{pod:?}");
-            assert_eq!(pod.given.len(), stored.networks.len());
-        }
+    StateFile::new(state_dir).checkpoint.remove()?;
+    match std::fs::remove_file(state_dir.join(SOCKET)) {
+        Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error.into()),
+        _ => Ok(()),
     }
 }

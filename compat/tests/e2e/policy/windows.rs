@@ -132,23 +132,16 @@ async fn restarts_change_nothing(network: &Network<'_>) -> Result<()> {
     Ok(())
 }
 
-/// Addresses are given in a circle, so the test turns the allocator back.
+/// A freed address is given last, so the test turns the allocator back.
 async fn a_reused_address_inherits_nothing(network: &Network<'_>) -> Result<()> {
     let cluster = network.cluster;
     let web = network.address("web")?;
     network.run_pods(&[pod("former", 1, "client")])?;
     let address = network.address("former")?;
     let host: u32 = address.rsplit('.').next().unwrap_or_default().parse()?;
-    cluster.lab.kill(Role::Agent, &NODE)?;
     let file = cluster.lab.state_dir(&NODE).join("pods.json");
     let current =
         || anyhow::Ok(std::fs::read_to_string(&file)?.lines().last().unwrap_or_default().to_owned());
-    let book = current()?;
-    let last = format!(r#""last":{host}"#);
-    ensure!(book.contains(&last), "{book}");
-    std::fs::write(&file, book.replace(&last, &format!(r#""last":{}"#, host - 1)))?;
-    cluster.lab.revive().await?;
-    cluster.await_agent(&NODE)?;
     network.expect(&[tcp("former", "web", 9000)], &[])?;
 
     cluster.kubectl.ok(&["delete", "pod", "former"])?;
@@ -156,6 +149,13 @@ async fn a_reused_address_inherits_nothing(network: &Network<'_>) -> Result<()> 
         ensure!(!current()?.contains(&format!("\"{address}/")), "it is in use");
         Ok(())
     })?;
+    cluster.lab.kill(Role::Agent, &NODE)?;
+    let mut stored: serde_json::Value = serde_json::from_str(&current()?)?;
+    let book = &mut stored["book"];
+    (book["last"], book["reuse"]) = (json!(host - 1), json!({}));
+    std::fs::write(&file, stored.to_string())?;
+    cluster.lab.revive().await?;
+    cluster.await_agent(&NODE)?;
     network.run_pods(&[first_request("heir", 1, "none", &web)])?;
     ensure!(network.address("heir")? == address, "it has another address than {address}");
     require_first(network, "heir", "failed")?;

@@ -15,6 +15,7 @@
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, PoisonError};
 
+use litek8s_daemon::checkpoint::Checkpoint;
 use litek8s_volume::remove::{self, Mounts};
 use litek8s_volume::{DiskError, mount};
 use tokio::sync::Mutex;
@@ -27,6 +28,7 @@ const SUB_PATHS: &str = "subpaths";
 const ETC: &str = "etc";
 const TERMINATION: &str = "termination";
 const OBJECTS: &str = "objects.json";
+/// The draft of an earlier release.
 const NEW_OBJECTS: &str = "objects.json.tmp";
 
 /// The paths in a pod's directory.
@@ -63,9 +65,8 @@ impl Layout {
         Ok(self.0.join(VOLUMES).join(label(name)?))
     }
 
-    /// The saved objects, and the name under which their next version is written.
-    pub(super) fn objects(&self) -> (PathBuf, PathBuf) {
-        (self.0.join(OBJECTS), self.0.join(NEW_OBJECTS))
+    pub(super) fn objects(&self) -> Checkpoint {
+        Checkpoint::new(&self.0, OBJECTS)
     }
 
     pub(crate) fn sub_path(&self, container: &str, index: usize) -> Result<PathBuf, String> {

@@ -153,16 +153,13 @@ impl Task {
         let saved = self.objects.saved().await;
         (self.inputs.sources, self.inputs.tokens) = (saved.mounted, saved.tokens);
         let mut events = self.subscribe().chain(stream::pending());
-        let start = Instant::now();
+        let (start, client) = (Instant::now(), self.client.clone());
         while !self.awaited.is_empty() {
-            let limit = if self.awaited.iter().all(|input| self.has(input)) {
-                FALLBACK_DELAY
-            } else {
-                REQUEST_TIMEOUT
-            };
+            let has_copy = self.awaited.iter().all(|input| self.has(input));
             tokio::select! {
                 Some(event) = events.next() => self.apply(event),
-                () = sleep_until(start + limit) => break,
+                _ = client.unless_offline(sleep_until(start + FALLBACK_DELAY)), if has_copy => break,
+                () = sleep_until(start + REQUEST_TIMEOUT) => break,
             }
         }
         loop {

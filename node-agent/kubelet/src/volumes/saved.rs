@@ -2,10 +2,9 @@
 //! away. It holds Secrets and tokens in the clear, in a file for root alone.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::fs::{self, File};
-use std::io::{self, Write};
-use std::os::unix::fs::OpenOptionsExt;
+use std::io;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use futures::future::join_all;
@@ -13,14 +12,17 @@ use k8s_openapi::api::core::v1::{PersistentVolume, Pod, Secret, Volume};
 use k8s_openapi::api::node::v1::RuntimeClass;
 use kube::Api;
 use litek8s_client::Client;
-use litek8s_daemon::files::{PRIVATE_FILE, private_directory};
+use litek8s_daemon::files::private_directory;
 use serde::{Deserialize, Serialize};
 use tokio::sync::{MappedMutexGuard, Mutex, MutexGuard};
 
+use super::pod_dir::blocking;
 use super::{Layout, PodDir, VolumeError, claim};
 use crate::config::{Variables, namespace, pod_spec};
 use crate::objects::{FetchError, Objects, Reference, Source, Sources, Token, get};
 
+/// A file without a version has a single line.
+const VERSION: u32 = 1;
 /// How long the API is waited for when there is a copy.
 pub(super) const FALLBACK_DELAY: Duration = Duration::from_secs(2);
 /// The RuntimeClass handlers that mean a plain OCI runtime. Any other promises an isolation that we do not have.
@@ -30,6 +32,7 @@ const HANDLERS: [&str; 2] = ["crun", "runc"];
 #[derive(Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 pub(super) struct Saved {
+    version: u32,
     /// The sources of volumes.
     pub(super) mounted: Sources,
     /// The sources of variables, and pull secrets.
@@ -49,11 +52,13 @@ pub(crate) struct PodObjects {
     dir: PodDir,
     /// `None` until the file was read.
     saved: Arc<Mutex<Option<Saved>>>,
+    /// Whether the pod has started, so that changes can wait for the disk.
+    is_synced: Arc<AtomicBool>,
 }
 
 impl PodObjects {
     pub(super) fn new(client: Client, api: Objects, dir: PodDir) -> Self {
-        Self { client, api, dir, saved: Arc::default() }
+        Self { client, api, dir, saved: Arc::default(), is_synced: Arc::default() }
     }
 
     pub(super) fn api(&self) -> &Objects {
@@ -68,7 +73,7 @@ impl PodObjects {
     ) -> Result<(Sources, Arc<Variables>), FetchError> {
         let saved = self.saved().await;
         let services = async { self.api.service_variables(pod).await.map(Arc::new) };
-        let services = or_saved(services, saved.service_variables.clone());
+        let services = or_saved(&self.client, services, saved.service_variables.clone());
         let ((sources, failure), services) = tokio::join!(self.sources(pod, references, &saved), services);
         let services = failure.map_or(services, Err)?;
         self.save(|saved| {
@@ -113,6 +118,11 @@ impl PodObjects {
         Ok(found)
     }
 
+    /// Those that were fetched, by the name of the pod's volume.
+    pub(crate) async fn persistent_volumes(&self) -> BTreeMap<String, Arc<PersistentVolume>> {
+        self.lock().await.persistent_volumes.clone()
+    }
+
     /// Fails if the pod asks for another runtime than ours, such as gVisor.
     pub(super) async fn check_runtime_class(&self, pod: &Pod) -> Result<(), VolumeError> {
         let class = pod_spec(pod).runtime_class_name.as_deref().unwrap_or_default();
@@ -146,6 +156,7 @@ impl PodObjects {
         let mut requests = Vec::new();
         for reference in references {
             requests.push(or_saved(
+                &self.client,
                 self.api.source(namespace(pod), reference),
                 saved.fetched.answer(reference).cloned(),
             ));
@@ -170,12 +181,24 @@ impl PodObjects {
         let mut changed = saved.clone();
         change(&mut changed);
         if changed != *saved {
-            let content = changed.clone();
-            if let Err(error) = self.dir.run(move |layout| write(layout, &content)).await {
-                tracing::warn!(path = %self.dir.layout().objects().0.display(), %error, "failed to save a pod's Secrets and ConfigMaps; a restart needs the API");
+            let content = Saved { version: VERSION, ..changed.clone() };
+            let is_synced = self.is_synced.load(Ordering::Relaxed);
+            if let Err(error) = self.dir.run(move |layout| write(layout, &content, is_synced)).await {
+                tracing::warn!(path = %self.dir.layout().objects().path().display(), %error, "failed to save a pod's Secrets and ConfigMaps; a restart needs the API");
             }
             *saved = changed;
         }
+    }
+
+    /// Makes the copy survive a power cut, with all its later changes.
+    pub(crate) async fn sync(&self) -> io::Result<()> {
+        let no_write = self.saved.lock().await;
+        if self.is_synced.swap(true, Ordering::Relaxed) {
+            return Ok(());
+        }
+        drop(no_write);
+        let file = self.dir.layout().objects();
+        blocking(move || file.sync()).await
     }
 
     /// Drops the copy in memory, after the file was removed.
@@ -194,12 +217,14 @@ impl PodObjects {
 
 /// The API's answer, or `saved` if there is one and the API fails or is slow.
 async fn or_saved<T>(
+    client: &Client,
     request: impl Future<Output = Result<T, FetchError>>,
     saved: Option<T>,
 ) -> Result<T, FetchError> {
     match saved {
         Some(saved) => {
-            Ok(tokio::time::timeout(FALLBACK_DELAY, request).await.ok().and_then(Result::ok).unwrap_or(saved))
+            let answer = tokio::time::timeout(FALLBACK_DELAY, client.unless_offline(request)).await;
+            Ok(answer.ok().flatten().and_then(Result::ok).unwrap_or(saved))
         }
         None => request.await,
     }
@@ -207,14 +232,11 @@ async fn or_saved<T>(
 
 /// A file that a power cut has damaged counts as none.
 fn read(layout: &Layout) -> Option<Saved> {
-    serde_json::from_slice(&fs::read(layout.objects().0).ok()?).ok()
+    layout.objects().load::<Saved>().ok()?.filter(|saved| saved.version <= VERSION)
 }
 
-/// Not synced: that would be most of a pod's start, and the kernel writes the file within half a minute.
-fn write(layout: &Layout, saved: &Saved) -> io::Result<()> {
-    let (path, draft) = layout.objects();
+/// A synced write also removes the earlier versions, with their Secrets.
+fn write(layout: &Layout, saved: &Saved, is_synced: bool) -> io::Result<()> {
     private_directory(&layout.0)?;
-    let mut file = File::options().write(true).create(true).truncate(true).mode(PRIVATE_FILE).open(&draft)?;
-    file.write_all(&serde_json::to_vec(saved)?)?;
-    fs::rename(draft, path)
+    if is_synced { layout.objects().save(saved) } else { layout.objects().append(saved) }
 }

@@ -61,8 +61,12 @@ impl Worker {
                 let key = TaskKey::Pull(container.clone());
                 self.cancel(|other| *other == key);
                 let container = self.container(&container);
+                let last = self.last_image(&container);
                 self.spawn(Some(key), async move {
-                    let image = node.pull(&container).await;
+                    let image = match last {
+                        Some(image) => Ok(image),
+                        None => node.pull(&container).await,
+                    };
                     Done::Pulled(Box::new((container, image)))
                 });
             }

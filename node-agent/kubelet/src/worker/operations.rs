@@ -68,7 +68,7 @@ impl Operations {
         let sandbox = self.host.runtime.create_sandbox(spec).await.map_err(|error| error.to_string())?;
         let connected = async {
             let Some(held) = sandbox.open_netns().map_err(|error| error.to_string())? else {
-                return Ok(Vec::new());
+                return self.host.network.admit_to_host().await.map(|()| Vec::new());
             };
             let path = PathBuf::from(format!("/proc/self/fd/{}", held.as_raw_fd()));
             self.host.network.set_up(&self.pod, &path).await
@@ -88,17 +88,18 @@ impl Operations {
         }
     }
 
-    /// The processes end before the addresses are released, so that no other pod meets them.
+    /// The pod keeps its addresses for its next sandbox.
     async fn destroy_sandbox(&self, sandbox: Option<&Sandbox>) -> Result<(), String> {
         let _one_at_a_time = self.removal.lock().await;
         if let Some(sandbox) = sandbox {
             sandbox.destroy().await.map_err(|error| error.to_string())?;
         }
-        self.host.network.tear_down(uid(&self.pod)).await
+        self.host.network.disconnect(uid(&self.pod)).await
     }
 
     pub(super) async fn tear_down(&self) -> Result<(), String> {
         self.destroy_sandbox(self.sandbox.as_ref()).await?;
+        self.host.network.tear_down(uid(&self.pod)).await?;
         self.volumes.teardown().await.map_err(|error| error.message)
     }
 

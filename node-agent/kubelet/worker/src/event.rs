@@ -186,18 +186,33 @@ impl PodState {
             Some(Termination { deadline, failure: Some(failure), disruption, torn_down: false });
     }
 
-    /// A container that exits with 0 on its stop signal has not completed its work. If it may not run again, its pod
-    /// fails.
+    /// Stops the containers with their grace period, and runs them again in a new sandbox: this one has lost its network.
+    pub fn replace_sandbox(&mut self, pod: &Pod, now: Timestamp) {
+        let seconds = grace_period(pod);
+        self.transient.replacement_deadline.get_or_insert(after(now, seconds));
+        self.interrupt(
+            pod,
+            "Pod was terminated because its address is no longer valid on the node.",
+            seconds,
+            now,
+        );
+    }
+
     fn shutdown(&mut self, pod: &Pod, seconds: i64, now: Timestamp) {
         self.transient.shutdown_deadline.get_or_insert(after(now, grace_period(pod).min(seconds)));
+        self.interrupt(pod, "Pod was terminated in response to imminent node shutdown.", seconds, now);
+    }
+
+    /// A container that exits with 0 on its stop signal has not completed its work. If it may not run again, its pod
+    /// fails.
+    fn interrupt(&mut self, pod: &Pod, message: &str, seconds: i64, now: Timestamp) {
         let is_lost = |member: &Member| {
             member.role != Role::Ephemeral
                 && !member.restarts_after(1)
                 && self.running(member.name()).is_some()
         };
         if members(pod).iter().any(is_lost) {
-            let failure =
-                Failure::new("Terminated", "Pod was terminated in response to imminent node shutdown.");
+            let failure = Failure::new("Terminated", message);
             self.kill(pod, Kill { failure, max_grace_period: Some(seconds), disruption: true }, now);
         }
     }
@@ -228,7 +243,7 @@ impl PodState {
         self.transient.sandbox.finish(result, now);
     }
 
-    fn sandbox_lost(&mut self, now: Timestamp) {
+    pub(crate) fn sandbox_lost(&mut self, now: Timestamp) {
         // A pod that is being torn down loses nothing, and its last status keeps its addresses.
         if self.sandbox.take().is_none() || (self.is_terminating() && self.is_stopped()) {
             return;

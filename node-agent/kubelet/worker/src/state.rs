@@ -40,6 +40,8 @@ pub(crate) struct Transient {
     pub(crate) refusal: Option<Failure>,
     /// By when the containers have to stop, because the machine does.
     pub(crate) shutdown_deadline: Option<Timestamp>,
+    /// By when they have to stop, because the pod gets another sandbox.
+    pub(crate) replacement_deadline: Option<Timestamp>,
     /// Events that the next sync hands out.
     pub(crate) records: Vec<Record>,
 }
@@ -175,6 +177,13 @@ impl PodState {
     /// The addresses of the pod; none on the host's network.
     pub fn ips(&self) -> &[IpAddr] {
         &self.ips
+    }
+
+    /// The first address of a sandbox that is meant to stay.
+    pub fn needed_address(&self) -> Option<IpAddr> {
+        let stays =
+            self.has_sandbox() && !self.is_terminating() && self.transient.replacement_deadline.is_none();
+        self.ips.first().copied().filter(|_| stays)
     }
 
     /// Whether the pod had a sandbox when it was last observed.

@@ -126,7 +126,8 @@ impl PodState {
                 Role::Init => current.and_then(|run| run.exit.as_ref()).is_some_and(|exit| exit.code == 0),
                 Role::Ephemeral => false,
                 Role::Sidecar | Role::Main => {
-                    self.transient.shutdown_deadline.is_none() && current.is_some_and(|run| run.ready)
+                    self.transient.shutdown_deadline.or(self.transient.replacement_deadline).is_none()
+                        && current.is_some_and(|run| run.ready)
                 }
             },
             started: Some(current.is_some_and(|run| run.started)),

@@ -18,9 +18,15 @@ impl PodState {
                 self.containers.insert(member.name().to_owned(), Default::default());
             }
         }
+        if self.is_stopped() && self.transient.replacement_deadline.take().is_some() {
+            self.sandbox_lost(now);
+        }
         self.decide_termination(pod, &members, &mut plan, now);
         let of_pod = self.termination.as_ref().map(|termination| termination.deadline);
-        let deadline = of_pod.into_iter().chain(self.transient.shutdown_deadline).min();
+        let deadline = [of_pod, self.transient.shutdown_deadline, self.transient.replacement_deadline]
+            .into_iter()
+            .flatten()
+            .min();
         match deadline {
             Some(deadline) => self.stop_all(deadline, &mut plan),
             None => self.replace_outdated(pod, &members, now),

@@ -24,6 +24,8 @@ pub(super) struct Inputs {
     pub(super) attachments: Attachments,
     /// The addresses of this node's gateway pods; `None` until they are listed.
     pub(super) gateways: Option<BTreeSet<IpAddr>>,
+    /// The same as an earlier agent has saved them.
+    pub(super) saved_gateways: BTreeSet<IpAddr>,
     /// Whether the table is one that an earlier agent left, and may be newer than the saved rules. It is not written
     /// until the rules are listed or it has to change.
     pub(super) is_adopted: bool,
@@ -58,12 +60,12 @@ pub(super) fn reconcile(
     Outcome { guarded, written, sites: ruleset.sites }
 }
 
-/// Until the gateways are listed, the routers stay those that the kernel has.
+/// Until the gateways are listed, the routers stay those that the kernel or the checkpoint has.
 fn guard_ports(dataplane: &mut Dataplane, inputs: &Inputs) -> Result<bool, KernelError> {
     let former = if inputs.gateways.is_none() { dataplane.guard.routers()? } else { Vec::new() };
-    let is_router = |pod: &Attachment| match &inputs.gateways {
-        Some(gateways) => pod.addresses.iter().any(|address| gateways.contains(address)),
-        None => former.contains(&pod.link),
+    let gateways = inputs.gateways.as_ref().unwrap_or(&inputs.saved_gateways);
+    let is_router = |pod: &Attachment| {
+        former.contains(&pod.link) || pod.addresses.iter().any(|address| gateways.contains(address))
     };
     Ok(!dataplane.guard.guard(&ports(&inputs.attachments, is_router))?.is_empty())
 }

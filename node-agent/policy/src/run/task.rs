@@ -2,6 +2,7 @@
 //! is busy with an earlier one.
 
 use std::collections::BTreeSet;
+use std::net::IpAddr;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
@@ -17,7 +18,7 @@ use tokio::time::{Instant, sleep_until};
 use super::own_pods::OwnPods;
 use super::pass::{Inputs, Outcome, reconcile};
 use crate::ack::Ack;
-use crate::checkpoint::Objects;
+use crate::checkpoint::{GatewayPods, Objects};
 use crate::dataplane::Dataplane;
 use crate::gate::{Applied, Attachments};
 use crate::metrics::PolicyMetrics;
@@ -34,6 +35,7 @@ pub(super) struct Outputs {
     pub(super) sweep: Arc<Notify>,
     pub(super) acks: watch::Sender<Option<Ack>>,
     pub(super) states: watch::Sender<Objects>,
+    pub(super) gateways: watch::Sender<GatewayPods>,
 }
 
 pub(super) struct Task {
@@ -54,12 +56,14 @@ impl Task {
     pub(super) fn new(
         dataplane: Arc<Mutex<Dataplane>>,
         saved: Option<NodeRules>,
+        saved_gateways: BTreeSet<IpAddr>,
         logs: bool,
         metrics: PolicyMetrics,
         outputs: Outputs,
     ) -> Self {
         let is_adopted = lock(&dataplane).counters().is_ok_and(|chains| !chains.is_empty());
-        let inputs = Inputs { rules: saved.map(Arc::new), is_adopted, logs, ..Inputs::default() };
+        let inputs =
+            Inputs { rules: saved.map(Arc::new), saved_gateways, is_adopted, logs, ..Inputs::default() };
         Self {
             dataplane,
             inputs,
@@ -142,7 +146,7 @@ impl Task {
             self.former.follow(before, &rules);
         }
         self.inputs.rules = Some(Arc::new(rules));
-        self.outputs.states.send_replace(objects);
+        self.outputs.states.send_replace(Objects(objects));
         true
     }
 
@@ -163,7 +167,9 @@ impl Task {
         while routes.try_next().is_some() {}
         let routes = routes.objects();
         let own = routes.iter().filter(|route| route.spec.node == node);
-        let gateways = own.filter_map(|route| route.spec.pod_ip.parse().ok()).collect();
+        let gateways: BTreeSet<IpAddr> = own.filter_map(|route| route.spec.pod_ip.parse().ok()).collect();
+        let to_save = GatewayPods::new(gateways.clone());
+        self.outputs.gateways.send_if_modified(|saved| std::mem::replace(saved, to_save) != *saved);
         self.inputs.gateways.replace(gateways) != self.inputs.gateways
     }
 

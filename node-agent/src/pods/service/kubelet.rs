@@ -5,46 +5,64 @@ use std::collections::BTreeSet;
 use std::net::IpAddr;
 use std::path::Path;
 use std::sync::Arc;
+use std::time::{Duration, Instant};
 
 use futures::future::BoxFuture;
 use k8s_openapi::api::core::v1::Pod;
 use litek8s_kubelet::PodNetwork;
 use tokio::sync::{Mutex, OwnedMutexGuard, watch};
+use tokio_util::sync::CancellationToken;
 
-use super::Pods;
+use super::{OwnPods, Pods};
+use crate::pods::book::Book;
 use crate::pods::host_ports::HostPort;
 use crate::pods::protocol::{Attachment, Failure, Key};
 
-/// Before a pod's UID in its key. No CNI container ID has a colon.
-const PREFIX: &str = "pod:";
-const INTERFACE: &str = "eth0";
+/// How long a pod without a reserved address waits for the list of Pods. The kubelet tries again after that.
+const LIST_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The pods of the node once the service has started, or why it could not.
 type Opened = Option<Result<Arc<Mutex<Pods>>, String>>;
 
 /// The kubelet's end of the service. Clones share it.
-#[derive(Clone, Default)]
-pub(crate) struct KubeletNetwork(watch::Sender<Opened>);
+#[derive(Clone)]
+pub(crate) struct KubeletNetwork {
+    opened: watch::Sender<Opened>,
+    pub(super) own_pods: watch::Sender<OwnPods>,
+    /// Cancelled once the book has been compared with the API. Until then an address that it has as free may be in use
+    /// for all that other nodes know.
+    pub(super) listed: CancellationToken,
+}
 
 impl KubeletNetwork {
+    /// The service will keep `own_pods` current.
+    pub(crate) fn new(own_pods: watch::Sender<OwnPods>) -> Self {
+        Self { opened: watch::Sender::default(), own_pods, listed: CancellationToken::new() }
+    }
+
     pub(super) fn open(&self, pods: Result<Arc<Mutex<Pods>>, String>) {
-        self.0.send_replace(Some(pods));
+        self.opened.send_replace(Some(pods));
     }
 
     async fn lock(&self) -> Result<OwnedMutexGuard<Pods>, String> {
         let opened =
-            self.0.subscribe().wait_for(Option::is_some).await.ok().and_then(|opened| opened.clone());
+            self.opened.subscribe().wait_for(Option::is_some).await.ok().and_then(|opened| opened.clone());
         Ok(opened.ok_or("the pod network has ended")??.lock_owned().await)
     }
-}
 
-fn key(uid: &str) -> Key {
-    Key { container: format!("{PREFIX}{uid}"), interface: INTERFACE.to_owned() }
-}
-
-/// The UID in the key of one of the kubelet's pods.
-pub(super) fn uid(key: &Key) -> Option<&str> {
-    key.container.strip_prefix(PREFIX)
+    async fn wait_for_address(&self, uid: &str) -> Result<(), String> {
+        if self.listed.is_cancelled()
+            || self.lock().await?.stored.book.is_reserved(uid)
+            || tokio::time::timeout(LIST_TIMEOUT, self.listed.cancelled()).await.is_ok()
+        {
+            return Ok(());
+        }
+        let pods = self.lock().await?;
+        if pods.networks.borrow().is_some() {
+            pods.check_networks().map_err(sentence)?;
+        }
+        Err("the node has saved no address for this pod, and assigns none until a server answers".to_owned())
+    }
 }
 
 fn sentence(failure: Failure) -> String {
@@ -54,11 +72,14 @@ fn sentence(failure: Failure) -> String {
 impl PodNetwork for KubeletNetwork {
     fn set_up<'a>(&'a self, pod: &'a Pod, netns: &'a Path) -> BoxFuture<'a, Result<Vec<IpAddr>, String>> {
         Box::pin(async move {
-            let key = key(pod.metadata.uid.as_deref().unwrap_or_default());
+            let uid = pod.metadata.uid.as_deref().unwrap_or_default();
+            self.wait_for_address(uid).await?;
+            let key = Key::of_kubelet(uid);
             let attachment = Attachment { key, netns: Some(netns.to_string_lossy().into_owned()), pod: None };
             let mut pods = self.lock().await?;
             pods.follow_networks();
-            let connected = pods.add(attachment, HostPort::of(pod), None).await.map_err(sentence)?;
+            let connected =
+                pods.add(attachment, HostPort::of(pod), Some(uid.to_owned())).await.map_err(sentence)?;
             Ok(connected.iter().flat_map(|pod| &pod.addresses).map(|given| given.address.addr()).collect())
         })
     }
@@ -67,14 +88,41 @@ impl PodNetwork for KubeletNetwork {
         Box::pin(async move {
             // A service that could not start has connected nothing, and pods on the host's network must still run.
             let Ok(mut pods) = self.lock().await else { return Ok(()) };
-            pods.remove(&key(uid)).await.map_err(sentence)
+            if pods.stored.book.release(|reserved| reserved == uid, Instant::now()) {
+                pods.save().map_err(|error| sentence(error.into()))?;
+            }
+            pods.remove(&Key::of_kubelet(uid)).await.map_err(sentence)
+        })
+    }
+
+    fn disconnect<'a>(&'a self, uid: &'a str) -> BoxFuture<'a, Result<(), String>> {
+        Box::pin(async move {
+            let Ok(mut pods) = self.lock().await else { return Ok(()) };
+            pods.unplug(&Key::of_kubelet(uid), Book::disconnect).await.map_err(sentence)
+        })
+    }
+
+    fn lost<'a>(&'a self, uid: &'a str, address: IpAddr) -> BoxFuture<'a, ()> {
+        Box::pin(async move {
+            let is_lost = |own: &OwnPods| {
+                own.as_ref().is_some_and(|own| own.get(&address).is_none_or(|owner| owner != uid))
+            };
+            // `self` is a sender, so the channel is open.
+            let _ = self.own_pods.subscribe().wait_for(is_lost).await;
         })
     }
 
     fn pods(&self) -> BoxFuture<'_, Result<BTreeSet<String>, String>> {
         Box::pin(async move {
             let pods = self.lock().await?;
-            Ok(pods.stored.book.pods().iter().filter_map(|pod| uid(&pod.key)).map(str::to_owned).collect())
+            Ok(pods
+                .stored
+                .book
+                .pods()
+                .iter()
+                .filter_map(|pod| pod.key.kubelet_uid())
+                .map(str::to_owned)
+                .collect())
         })
     }
 }

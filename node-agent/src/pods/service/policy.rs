@@ -4,18 +4,17 @@ use std::net::IpAddr;
 
 use tokio::sync::Mutex;
 
-use super::{Pods, kubelet};
+use super::Pods;
 use crate::pods::cables::{host_end, mac};
 use crate::pods::protocol::{Answer, Attachment, Failure};
 
 impl Pods {
     pub(super) fn tell_policy(&self) {
         let attachments = self.stored.book.pods().iter().filter_map(|pod| {
-            let own_uid = kubelet::uid(&pod.key).map(str::to_owned);
             Some(litek8s_policy::Attachment {
                 // The agent's own kubelet never had pods with their neighbours on-link.
-                is_routed: pod.routed || own_uid.is_some(),
-                uid: own_uid.or_else(|| pod.uid.clone()),
+                is_routed: pod.routed || pod.key.kubelet_uid().is_some(),
+                uid: pod.owner().map(str::to_owned),
                 link: host_end(pod),
                 mac: mac(pod.given.first()?.address.addr()),
                 addresses: pod.given.iter().map(|given| given.address.addr()).collect(),

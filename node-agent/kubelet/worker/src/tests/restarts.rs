@@ -179,3 +179,21 @@ fn a_resize_is_in_place_unless_the_policy_of_a_changed_resource_says_otherwise()
     node.edit("/spec/containers/0/resources/limits/memory", json!("2Gi"));
     assert_eq!(node.journal(), ["1 stop app", "1 resize []", "1 start app"]);
 }
+
+#[test]
+fn a_pod_that_loses_its_address_is_stopped_gracefully_and_initialized_again_if_it_may_restart() {
+    for (policy, phase, starts) in [("Always", "Running", &["0 start a"][..]), ("Never", "Failed", &[])] {
+        let spec =
+            json!({"restartPolicy": policy, "initContainers": [plain("a")], "containers": [plain("app")]});
+        let mut node = Node::started(spec);
+        node.exit("a", 0);
+        node.journal();
+        node.state.replace_sandbox(&node.pod, node.now);
+        assert_eq!(node.state.needed_address(), None);
+        node.sync();
+        let mut journal = node.journal();
+        assert_eq!((journal[0].as_str(), node.phase()), ("0 stop app", phase));
+        journal.retain(|line| line.contains("start"));
+        assert_eq!(journal, starts);
+    }
+}

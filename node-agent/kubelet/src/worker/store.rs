@@ -1,0 +1,81 @@
+//! When a pod's checkpoint reaches the disk. Each step is appended, and survives the agent. A sync at each step would be
+//! most of a pod's start, so a worker waits for one only where a power cut would run something that must not run again.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use k8s_openapi::api::core::v1::{Pod, PodStatus};
+use litek8s_pod_worker::Action;
+use tokio::sync::Notify;
+use tokio::task::spawn_blocking;
+
+use super::actions::Done;
+use super::{Worker, status_patch};
+use crate::checkpoint::{self, Checkpoint};
+use crate::config::pod_spec;
+use crate::host::uid;
+
+/// The least time between two syncs that nothing waits for.
+const SYNC_INTERVAL: Duration = Duration::from_secs(1);
+
+/// What the disk has of a pod.
+#[derive(Default)]
+pub(super) struct Stored {
+    /// The last version of its checkpoint.
+    encoded: Vec<u8>,
+    /// Whether the pod's termination was synced.
+    is_terminating: bool,
+    sync_due: Arc<Notify>,
+}
+
+impl Worker {
+    /// Stores the state that leads to `actions`. A failure stops nothing: on a full disk pods must still be able to end.
+    pub(super) async fn store(&mut self, status: &PodStatus, actions: &[Action]) {
+        let mut pod = Pod::clone(&self.desired.pod);
+        pod.status = Some(status_patch::merge(pod.status.as_ref(), status));
+        let saved = Box::new(Checkpoint::new(pod, self.state.clone(), self.preassigned));
+        let Ok(encoded) = serde_json::to_vec(&saved) else { return };
+        if encoded == self.stored.encoded {
+            return;
+        }
+        let ends = self.state.is_terminating() && !self.stored.is_terminating;
+        let starts_only_run = pod_spec(&self.desired.pod).restart_policy.as_deref() == Some("Never")
+            && actions.iter().any(|action| matches!(action, Action::Start { .. }));
+        let directory = self.host.pod_dir(uid(&self.desired.pod));
+        let write = move || {
+            saved.append(&directory)?;
+            if ends || starts_only_run { checkpoint::sync(&directory) } else { Ok(()) }
+        };
+        match spawn_blocking(write).await {
+            Ok(Ok(())) => {
+                (self.stored.encoded, self.stored.is_terminating) = (encoded, self.state.is_terminating())
+            }
+            Ok(Err(error)) => {
+                tracing::warn!(pod = self.name(), %error, "failed to write pod checkpoint, continuing")
+            }
+            Err(_shutting_down) => {}
+        }
+        let is_starting = self.state.starting().next().is_some() || self.state.instances().next().is_none();
+        if !is_starting && !self.state.is_terminating() {
+            self.stored.sync_due.notify_one();
+        }
+    }
+
+    /// The task that syncs the files of a pod whose containers have started.
+    pub(super) fn sync_in_background(&self) -> impl Future<Output = Done> + use<> {
+        let (due, objects) = (self.stored.sync_due.clone(), self.volumes.objects().clone());
+        let (pod, directory) = (self.name(), self.host.pod_dir(uid(&self.desired.pod)));
+        async move {
+            loop {
+                due.notified().await;
+                let directory = directory.clone();
+                let own = spawn_blocking(move || checkpoint::sync(&directory));
+                let synced = objects.sync().await.and(own.await.unwrap_or(Ok(())));
+                if let Err(error) = crate::log_files::absent(synced) {
+                    tracing::warn!(pod, %error, "failed to sync pod checkpoint; after a power cut the pod may need a server");
+                }
+                tokio::time::sleep(SYNC_INTERVAL).await;
+            }
+        }
+    }
+}
