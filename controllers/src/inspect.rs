@@ -8,6 +8,8 @@ mod drain;
 mod embed;
 mod explain;
 mod finding;
+mod links;
+mod node_state;
 mod paths;
 mod policy;
 mod snapshot;
@@ -20,6 +22,7 @@ use std::sync::Arc;
 use anyhow::{Context, bail, ensure};
 use clap::{Args, ValueEnum};
 use futures::future::BoxFuture;
+use k8s_openapi::api::coordination::v1::Lease;
 use k8s_openapi::api::core::v1::Node;
 use kube::Client;
 use litek8s_client::{Object, Selector, list};
@@ -32,6 +35,8 @@ use crate::vip::Details;
 pub use doctor::{MeshDiagnosis, VipDiagnosis, diagnose_mesh, diagnose_vips};
 pub use embed::{client, policy_reason, vip_explanation};
 pub use finding::{Area, Finding, Severity, printable};
+pub use links::{MeshLink, mesh_links};
+pub use node_state::{NodeHealth, NodeState, NodeStates, out_of_service_fix, stand_in_for};
 pub use policy::{ExplainPolicy, explain_policy};
 use snapshot::Snapshot;
 
@@ -178,6 +183,8 @@ async fn print_tree(options: Tree) -> anyhow::Result<()> {
         .map(Arc::new)
         .collect();
     let mut forbidden = Vec::new();
+    let leases: Vec<Lease> = permitted(&client, &mut forbidden).await?;
+    let states = NodeStates::new(&nodes, &leases, jiff::Timestamp::now());
     let workloads = tree::Workloads {
         deployments: permitted(&client, &mut forbidden).await?,
         stateful_sets: permitted(&client, &mut forbidden).await?,
@@ -187,7 +194,7 @@ async fn print_tree(options: Tree) -> anyhow::Result<()> {
         jobs: permitted(&client, &mut forbidden).await?,
         pods: list(&client, Selector::all()).await.context("failed to list pods")?,
     };
-    print(options.output, &tree::tree(&nodes, &workloads, forbidden))
+    print(options.output, &tree::tree(&nodes, &states, &workloads, forbidden))
 }
 
 /// All objects of a kind. If the user may not list it there are none, and the kind is added to `forbidden`.

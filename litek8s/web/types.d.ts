@@ -6,7 +6,7 @@ interface Routes {
   details: Details;
   policy: Matrix;
   placements: { services: { addresses: { address: string; node: string | null; explanation: string }[] }[] };
-  findings: { areas: { area: string; summary: string }[]; findings: Finding[] };
+  findings: { areas: { area: string; summary: string; severity?: Finding["severity"] }[]; findings: Finding[] };
   logs: string;
   servers: { servers: Server[] };
   query: { data: { result: { metric: Labels; value: [number, string] }[] } };
@@ -48,6 +48,8 @@ interface Cluster {
 interface ClusterNode {
   name: string;
   ready: boolean;
+  /** In words. */
+  state: string;
   cordoned: boolean;
   server: boolean;
   inMesh: boolean;
@@ -163,6 +165,7 @@ interface Finding {
   reason: string;
   message: string;
   cure: string;
+  effects?: Finding[];
 }
 
 interface Server {

@@ -16,6 +16,7 @@ mod pods;
 mod policy;
 mod proxy;
 mod reachability;
+mod status;
 pub mod streams;
 mod vip;
 

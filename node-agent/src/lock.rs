@@ -7,10 +7,10 @@ use std::io::ErrorKind;
 use std::time::Duration;
 
 use anyhow::{Context, bail};
+use litek8s_client::diagnostics::LOCK_SOCKET;
 use tokio::net::{UnixListener, UnixStream};
 use tokio::time::{Instant, sleep};
 
-const NAME: &str = "\0litek8s-agent";
 /// How long to wait for the lock: an agent that was just killed may still be exiting.
 const TIMEOUT: Duration = Duration::from_secs(5);
 const RETRY: Duration = Duration::from_millis(50);
@@ -32,7 +32,7 @@ pub(crate) async fn exclusively(work: impl Future<Output = anyhow::Result<()>>) 
 async fn acquire() -> anyhow::Result<Option<UnixListener>> {
     let deadline = Instant::now() + TIMEOUT;
     loop {
-        match UnixListener::bind(NAME) {
+        match UnixListener::bind(LOCK_SOCKET) {
             Err(error) if error.kind() == ErrorKind::AddrInUse => {}
             bound => return bound.map(Some).context("failed to bind the socket @litek8s-agent"),
         }
@@ -41,7 +41,7 @@ async fn acquire() -> anyhow::Result<Option<UnixListener>> {
         }
         sleep(RETRY).await;
     }
-    let holder = UnixStream::connect(NAME).await.and_then(|stream| stream.peer_cred());
+    let holder = UnixStream::connect(LOCK_SOCKET).await.and_then(|stream| stream.peer_cred());
     if holder.is_ok_and(|holder| holder.uid() == 0) {
         bail!(
             "another litek8s agent runs on this node (`ss -xlp src @litek8s-agent` names it): stop it first. \

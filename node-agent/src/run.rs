@@ -27,6 +27,7 @@ use crate::mesh::Mesh;
 use crate::pods::{Cni, KubeletNetwork};
 use crate::probe_results::ProbeResults;
 use crate::reachability::FailureDetector;
+use crate::status::StatusServer;
 use crate::streams::StreamServer;
 use crate::vip::Vips;
 use crate::{ComponentOptions, Options, departure, kubelet, lock, pods, policy, proxy, renaming};
@@ -75,6 +76,7 @@ fn components(context: &Context<'_>) -> anyhow::Result<Components> {
     if let Some(mesh) = mesh {
         all.push(Box::new(mesh));
     }
+    all.push(Box::new(StatusServer::new(context)));
     Ok(all)
 }
 

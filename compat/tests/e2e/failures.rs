@@ -7,6 +7,8 @@ mod nodes;
 mod egress;
 #[path = "failures/boot.rs"]
 mod boot;
+#[path = "failures/diagnosis.rs"]
+mod diagnosis;
 #[path = "failures/power.rs"]
 mod power;
 #[path = "failures/seeded.rs"]

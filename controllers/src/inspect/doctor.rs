@@ -16,6 +16,7 @@ use litek8s_crds::names;
 use serde::Serialize;
 
 use super::finding::{Area, Finding, Severity};
+use super::node_state::NodeState;
 use super::snapshot::Snapshot;
 use crate::cidr;
 use crate::definitions;
@@ -34,9 +35,9 @@ pub struct VipDiagnosis {
     pub in_use: bool,
     /// The VIPs that Services ask for.
     pub requested: usize,
-    /// Those of them that their nodes report as ready.
+    /// Those of them that a ready node reports as ready.
     pub ready: usize,
-    /// The findings of the area VIPs, and those of the area nodes about agents.
+    /// The findings of the area VIPs, and those of the area nodes about silent agents and lost nodes.
     pub findings: Vec<Finding>,
 }
 
@@ -73,12 +74,13 @@ pub(super) fn doctor(snapshot: &Snapshot) -> Diagnosis {
     let findings = VipDiagnosis::of(snapshot)
         .findings
         .into_iter()
-        .chain(diagnose_mesh(&snapshot.objects.nodes).findings);
+        .chain(MeshDiagnosis::of(&snapshot.objects.nodes, &snapshot.states).findings);
     Diagnosis {
         nodes: snapshot.facts.nodes.len(),
         services: snapshot.facts.services.len(),
         addresses: snapshot.facts.addresses.len(),
-        findings: findings
+        findings: Finding::group(findings.collect())
+            .into_iter()
             .map(|finding| Found { wrong: finding.severity == Severity::Error, finding })
             .collect(),
     }
@@ -173,12 +175,28 @@ impl VipDiagnosis {
             }
         }
         for service in &decision.services {
-            let states = service.addresses.iter().map(|address| address.state);
+            let object = format!("Service {}/{}", service.key.namespace, service.key.name);
+            let mut states = Vec::new();
+            for address in &service.addresses {
+                let Some(node) = snapshot.failed_node(&service.key, address) else {
+                    states.push(address.state);
+                    continue;
+                };
+                let (is_down, message) = match address.node {
+                    Some(_) => (node.state == NodeState::Dead, node.effect_on_vip()),
+                    None => (true, format!("it has no node, because {node}")),
+                };
+                let severity = if is_down { Severity::Error } else { Severity::Unchecked };
+                let message = format!("{}: {message}", address.text);
+                let finding = Finding::new(severity, Area::Vips, &object, "VipOnFailedNode", message);
+                self.findings.push(finding.caused_by(&node.name));
+            }
+            let ready = states.iter().filter(|state| **state == AddressState::Ready).count();
             self.requested += service.addresses.len();
-            self.ready += states.clone().filter(|state| *state == AddressState::Ready).count();
-            if !service.verdict.good {
-                let object = format!("Service {}/{}", service.key.namespace, service.key.name);
-                let refusals = states.filter_map(|state| match state {
+            self.ready += ready;
+            let is_explained = ready == states.len() && ready < service.addresses.len();
+            if !service.verdict.good && !is_explained {
+                let refusals = states.into_iter().filter_map(|state| match state {
                     AddressState::Unplaced(reason) => Some(reason),
                     AddressState::Ready | AddressState::Pending => None,
                 });
@@ -189,16 +207,21 @@ impl VipDiagnosis {
 
     /// Reports the agents' own findings, and nodes whose agent is silent or missing.
     fn agents(&mut self, snapshot: &Snapshot) {
+        let nodes = snapshot.states.findings();
+        // A Node that is only not ready may have nothing to do with VIPs.
+        let is_about_agent = |finding: &Finding| {
+            finding.reason != "NotReady"
+                || snapshot
+                    .agents
+                    .iter()
+                    .any(|agent| finding.explains(&agent.node) && snapshot.states.of(&agent.node).is_lost())
+        };
+        self.findings.extend(nodes.into_iter().filter(is_about_agent));
         let mut heard = BTreeSet::new();
         for agent in &snapshot.agents {
             heard.insert(agent.node.as_str());
             let object = format!("Node {}", agent.node);
-            if let Some(since) = agent.silent {
-                let message = format!("its agent was last heard at {since:.0}");
-                let cure =
-                    "see whether it runs and reaches the API, and whether its clock and this machine's agree";
-                let finding = Finding::new(Severity::Error, Area::Nodes, object, "AgentSilent", message);
-                self.findings.push(finding.with_cure(cure));
+            if snapshot.states.failed(&agent.node).is_some_and(|node| node.state != NodeState::NotReady) {
                 // What it found last may no longer hold.
                 continue;
             }
@@ -232,7 +255,10 @@ impl VipDiagnosis {
                 self.find(true, "VipConfig default", "NoController", message);
             }
         }
-        for address in &snapshot.objects.addresses {
+        // What a failed node does to an address is reported with its Service.
+        for address in
+            snapshot.objects.addresses.iter().filter(|one| snapshot.states.failed(&one.spec.node).is_none())
+        {
             let conditions = address.status.as_ref().map(|status| status.conditions.as_slice());
             let object = || {
                 format!(

@@ -44,13 +44,14 @@ struct Address {
 
 pub(super) fn explain(snapshot: &Snapshot) -> Explanation {
     let decision = snapshot.decide();
-    let services = decision.services.into_iter().map(|report| Service {
-        addresses: report.addresses.iter().map(|one| address(snapshot, &report.key, one)).collect(),
-        namespace: report.key.namespace,
-        name: report.key.name,
-        ready: report.verdict.good,
-        reason: report.verdict.reason,
-        message: report.verdict.message,
+    let services = decision.services.into_iter().map(|report| {
+        let addresses = report.addresses.iter().map(|one| address(snapshot, &report.key, one)).collect();
+        let failed = report.addresses.iter().find_map(|one| snapshot.failed_node(&report.key, one));
+        let (ready, reason, message) = match failed.filter(|_| report.verdict.good) {
+            Some(node) => (false, "VipOnFailedNode".to_owned(), node.effect_on_vip()),
+            None => (report.verdict.good, report.verdict.reason, report.verdict.message),
+        };
+        Service { namespace: report.key.namespace, name: report.key.name, ready, reason, message, addresses }
     });
     Explanation { services: services.collect() }
 }
@@ -116,15 +117,20 @@ fn address(snapshot: &Snapshot, service: &VipService, report: &AddressReport) ->
         node: report.node.clone(),
         explanation: report.explanation.clone(),
         vip_address: fact.map(|fact| format!("{}/{}", fact.namespace, fact.name)),
-        problems: problems
-            .map(|condition| {
-                format!(
-                    "{}={}, {}: {}",
-                    condition.type_, condition.status, condition.reason, condition.message
-                )
-            })
-            .chain(on_node)
-            .collect(),
+        problems: match snapshot.failed_node(service, report) {
+            // Its last reports are outdated.
+            Some(node) if report.node.is_some() => vec![node.effect_on_vip(), node.evidence.clone()],
+            Some(node) => vec![format!("{node}: {}", node.evidence)],
+            None => problems
+                .map(|condition| {
+                    format!(
+                        "{}={}, {}: {}",
+                        condition.type_, condition.status, condition.reason, condition.message
+                    )
+                })
+                .chain(on_node)
+                .collect(),
+        },
     }
 }
 

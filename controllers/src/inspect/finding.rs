@@ -5,6 +5,9 @@ use std::fmt;
 
 use serde::Serialize;
 
+/// The most effects that are printed below one finding.
+const MAX_EFFECTS: usize = 10;
+
 /// The part of a cluster that a finding is about.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[serde(rename_all = "lowercase")]
@@ -81,6 +84,15 @@ pub struct Finding {
     pub message: String,
     /// What to do; empty if the message says it.
     pub cure: String,
+    /// What follows from it, and ends with it.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub effects: Vec<Finding>,
+    /// The node whose failure it follows from.
+    #[serde(skip)]
+    pub(super) caused_by: Option<String>,
+    /// The nodes whose failure it is about.
+    #[serde(skip)]
+    pub(super) explains: Vec<String>,
 }
 
 impl Finding {
@@ -93,7 +105,17 @@ impl Finding {
         message: impl Into<String>,
     ) -> Self {
         let (object, reason, message) = (object.into(), reason.to_owned(), message.into());
-        Self { severity, area, object, reason, message, cure: String::new() }
+        Self {
+            severity,
+            area,
+            object,
+            reason,
+            message,
+            cure: String::new(),
+            effects: Vec::new(),
+            caused_by: None,
+            explains: Vec::new(),
+        }
     }
 
     /// The same with this cure.
@@ -101,13 +123,52 @@ impl Finding {
     pub fn with_cure(self, cure: impl Into<String>) -> Self {
         Self { cure: cure.into(), ..self }
     }
+
+    /// The same as an effect of what is wrong with `node`.
+    #[must_use]
+    pub fn caused_by(self, node: &str) -> Self {
+        Self { caused_by: Some(node.to_owned()), ..self }
+    }
+
+    /// The node that was given to [`Self::caused_by`].
+    pub fn cause(&self) -> Option<&str> {
+        self.caused_by.as_deref()
+    }
+
+    pub(super) fn explaining(self, nodes: impl IntoIterator<Item = String>) -> Self {
+        Self { explains: nodes.into_iter().collect(), ..self }
+    }
+
+    pub(super) fn explains(&self, node: &str) -> bool {
+        self.explains.iter().any(|own| own == node)
+    }
+
+    /// Moves each effect into the finding about its cause. One whose cause is not among them stays.
+    pub fn group(findings: Vec<Self>) -> Vec<Self> {
+        let (mut effects, mut causes): (Vec<Self>, Vec<Self>) =
+            findings.into_iter().partition(|finding| finding.caused_by.is_some());
+        effects.sort_by_key(|effect| effect.severity);
+        for effect in effects {
+            match causes.iter_mut().find(|cause| effect.caused_by.iter().any(|node| cause.explains(node))) {
+                Some(cause) => cause.effects.push(effect),
+                None => causes.push(effect),
+            }
+        }
+        causes
+    }
 }
 
-/// One line, and one more for the cure.
+/// One line, one for each effect, and one for the cure.
 impl fmt::Display for Finding {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self { severity, object, reason, message, cure, .. } = self;
         writeln!(formatter, "{severity:5}  {}", printable(&format!("{object}: {reason}: {message}")))?;
+        for Self { object, message, .. } in self.effects.iter().take(MAX_EFFECTS) {
+            writeln!(formatter, "       effect: {}", printable(&format!("{object}: {message}")))?;
+        }
+        if let more @ 1.. = self.effects.len().saturating_sub(MAX_EFFECTS) {
+            writeln!(formatter, "       effect: {more} more (see -o json)")?;
+        }
         if cure.is_empty() { Ok(()) } else { writeln!(formatter, "       cure: {}", printable(cure)) }
     }
 }

@@ -1,12 +1,14 @@
 //! Why two nodes are not connected directly, from what their agents probed and wrote into their Nodes. Pure.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::fmt;
 use std::sync::Arc;
 
 use k8s_openapi::api::core::v1::{Node, NodeCondition};
 use kube::ResourceExt;
 use litek8s_crds::{NatClass, PathState, Route, names};
 
+use super::node_state::{NodeState, NodeStates};
 use crate::mesh::{NodeFact, gather};
 
 /// All nodes, by name.
@@ -15,7 +17,14 @@ pub(super) struct Mesh<'a>(BTreeMap<String, Member<'a>>);
 /// One node, whether or not it is in the mesh.
 pub(super) struct Member<'a> {
     pub(super) fact: NodeFact,
+    pub(super) state: NodeState,
     node: &'a Node,
+}
+
+impl fmt::Display for Member<'_> {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(formatter, "{} is {}", self.name(), self.state)
+    }
 }
 
 /// A path that is not direct.
@@ -53,7 +62,7 @@ impl<'a> Member<'a> {
     }
 
     pub(super) fn is_ready(&self) -> bool {
-        self.holds("Ready").is_some()
+        self.state == NodeState::Ready
     }
 
     pub(super) fn nat(&self) -> NatClass {
@@ -82,9 +91,9 @@ impl<'a> Member<'a> {
         self.fact.key.is_some() && self.excluded().is_none()
     }
 
-    /// What this node's probes say of its direct path to `other`.
+    /// What this node's probes say of its direct path to `other`. The last report of a lost node is outdated.
     pub(super) fn sees(&self, other: &Self) -> PathState {
-        self.fact.reports.state(other.name())
+        if self.state.is_lost() { PathState::Unknown } else { self.fact.reports.state(other.name()) }
     }
 
     /// Whether one of the two reports that the direct path does not work.
@@ -94,11 +103,15 @@ impl<'a> Member<'a> {
 }
 
 impl<'a> Mesh<'a> {
-    pub(super) fn new(nodes: &'a [Arc<Node>]) -> Self {
+    pub(super) fn new(nodes: &'a [Arc<Node>], states: &NodeStates) -> Self {
         let by_name: BTreeMap<String, &'a Node> =
             nodes.iter().map(|node| (node.name_any(), &**node)).collect();
-        let member =
-            |fact: NodeFact| Some((fact.name.clone(), Member { node: *by_name.get(&fact.name)?, fact }));
+        let member = |fact: NodeFact| {
+            Some((
+                fact.name.clone(),
+                Member { node: *by_name.get(&fact.name)?, state: states.of(&fact.name), fact },
+            ))
+        };
         Self(gather::facts(nodes).into_iter().filter_map(member).collect())
     }
 
@@ -116,12 +129,24 @@ impl<'a> Mesh<'a> {
         let failed: BTreeSet<&String> =
             reports.into_iter().flatten().flat_map(|report| &report.failed).collect();
         let relays = failed.into_iter().filter_map(|name| self.get(name));
-        relays.filter(|relay| !relay.is_cut_from(from) && !relay.is_cut_from(to)).collect()
+        relays
+            .filter(|relay| !relay.state.is_lost() && !relay.is_cut_from(from) && !relay.is_cut_from(to))
+            .collect()
     }
 
-    /// The path from one node to another; `None` if it is direct, or if the mesh does not connect them.
+    /// The lost relay of a pair: that of its route, or any if no other is left.
+    pub(super) fn lost_relay(&self, from: &Member<'a>, to: &Member<'a>) -> Option<&Member<'a>> {
+        if let Some(relay) = from.fact.routes.to(to.name()).and_then(Route::relay) {
+            return self.get(relay).filter(|relay| relay.state.is_unreachable());
+        }
+        let relays =
+            || self.members().filter(|one| one.fact.relay && ![from.name(), to.name()].contains(&one.name()));
+        relays().next().filter(|_| relays().all(|relay| relay.state.is_lost()))
+    }
+
+    /// The path from one node to another; `None` if it is direct, if both are lost, or if the mesh does not connect them.
     pub(super) fn path<'m>(&self, from: &'m Member<'a>, to: &Member<'a>) -> Option<Path<'m>> {
-        if from.name() == to.name() {
+        if from.name() == to.name() || (from.state.is_lost() && to.state.is_lost()) {
             return None;
         }
         let broken = |cause: String, cure: String| Some(Path { relay: None, broken: true, cause, cure });
@@ -131,11 +156,20 @@ impl<'a> Mesh<'a> {
             let meshed = [from, to].iter().any(|end| end.fact.key.is_some());
             return broken(format!("{name} is not in the mesh ({reason})"), String::new()).filter(|_| meshed);
         }
-        match from.fact.routes.to(to.name())? {
+        let route = from.fact.routes.to(to.name())?;
+        if let Some(end) = [from, to].iter().find(|end| end.state.is_unreachable()) {
+            return broken(end.to_string(), String::new());
+        }
+        if *route == Route::Direct && !from.is_cut_from(to) {
+            return None;
+        }
+        if let Some(relay) = self.lost_relay(from, to) {
+            return broken(format!("there is no direct path, and the relay {relay}"), String::new());
+        }
+        match route {
             Route::Via(relay) => Some(self.relayed(from, to, relay)),
-            Route::Direct if !from.is_cut_from(to) => None,
             Route::Direct | Route::Unreachable => match [from, to].iter().find(|end| !end.is_ready()) {
-                Some(end) => broken(format!("{} is not ready", end.name()), String::new()),
+                Some(end) => broken(end.to_string(), String::new()),
                 None => {
                     let (cause, cure) = indirect(from, to);
                     let cure =
@@ -227,6 +261,14 @@ pub(super) mod tests {
         json!({"type": kind, "status": "True", "reason": reason, "message": "m"})
     }
 
+    /// Gives a node the server's verdict, and leaves all reports as they were.
+    pub(in crate::inspect) fn lose(node: &mut Arc<Node>, reason: &str) {
+        let verdict = json!({"type": litek8s_podspec::failover::CONDITION_REACHABLE, "status": "False", "reason": reason});
+        let conditions =
+            Arc::make_mut(node).status.get_or_insert_default().conditions.get_or_insert_default();
+        conditions.push(serde_json::from_value(verdict).unwrap());
+    }
+
     /// The homes `a` and `b`, behind hard NATs and with this route to each other, and the relay `cloud`.
     pub(in crate::inspect) fn homes(route: &str, failed: &[&str]) -> Vec<Arc<Node>> {
         let home = |name: &str, other: &str| {
@@ -240,7 +282,7 @@ pub(super) mod tests {
     }
 
     fn why(nodes: &[Arc<Node>], to: &str) -> Option<(bool, String)> {
-        let mesh = Mesh::new(nodes);
+        let mesh = Mesh::new(nodes, &NodeStates::without_leases(nodes));
         mesh.path(mesh.get("a").unwrap(), mesh.get(to).unwrap()).map(|path| (path.broken, path.why()))
     }
 
@@ -261,7 +303,7 @@ pub(super) mod tests {
         assert!(why(&nodes, "b").unwrap().1.contains("and no other node is a relay"));
         assert!(why(&homes("direct", &[]), "b").unwrap().0, "probes count, not an outdated route");
         nodes[1] = node("b", &json!({}), &json!({}), &[json!({"type": "Ready", "status": "Unknown"})]);
-        assert_eq!(why(&nodes, "b"), Some((true, "b is not ready".to_owned())));
+        assert_eq!(why(&nodes, "b"), Some((true, "b is silent".to_owned())));
         nodes[1] =
             node("b", &json!({}), &json!({}), &[condition(names::CONDITION_MESH_CONFLICT, "SamePodNetwork")]);
         assert_eq!(why(&nodes, "b"), Some((true, "b is not in the mesh (MeshConflict)".to_owned())));

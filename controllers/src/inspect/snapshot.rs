@@ -4,26 +4,23 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use anyhow::Context;
-use jiff::{SignedDuration, Timestamp};
+use jiff::Timestamp;
 use k8s_openapi::api::coordination::v1::Lease;
 use k8s_openapi::apiextensions_apiserver::pkg::apis::apiextensions::v1::CustomResourceDefinition;
 use kube::{Api, Client, ResourceExt};
 use litek8s_client::{Object, Selector};
-use litek8s_crds::{Finding, names};
+use litek8s_crds::{Finding, VipService, names};
 
+use super::node_state::{NodeHealth, NodeStates, renewed};
 use crate::runtime::liveness::LeaseFact;
-use crate::vip::{Decision, Details, Facts, Memory, Objects, decide_with, facts};
-
-/// An agent counts as silent when its Lease was not renewed for this long. Agents renew every 2 s; the rest allows for
-/// differing clocks, because here the Lease's time is compared with the local clock.
-const SILENT: SignedDuration = SignedDuration::from_secs(10);
+use crate::vip::{
+    AddressReport, AddressState, Decision, Details, Facts, Memory, Objects, decide_with, facts,
+};
 
 /// What one agent reports in its Lease.
 #[derive(Debug, Clone)]
 pub(super) struct Agent {
     pub(super) node: String,
-    /// When it last renewed its Lease, if that is longer ago than [`SILENT`].
-    pub(super) silent: Option<Timestamp>,
     pub(super) findings: Vec<Finding>,
     /// The VipNetworks that its node cannot serve, by name.
     pub(super) unserved: BTreeMap<String, Finding>,
@@ -35,6 +32,7 @@ pub(super) struct Snapshot {
     pub(super) facts: Facts,
     pub(super) objects: Objects,
     pub(super) agents: Vec<Agent>,
+    pub(super) states: NodeStates,
     /// The suite's CustomResourceDefinitions by name, `None` for one that does not exist. Those that may not be read
     /// are left out.
     pub(super) definitions: BTreeMap<String, Option<CustomResourceDefinition>>,
@@ -47,7 +45,6 @@ impl Snapshot {
             Some(namespace) => list(client, Selector::namespace(namespace)).await?,
             None => all(client).await?,
         };
-        let leases = newest(leases);
         let now = Timestamp::now();
         let objects = Objects {
             services: all(client).await?,
@@ -61,15 +58,35 @@ impl Snapshot {
             guards: all(client).await?,
             // Pods only matter to VipGuards, which none of these commands asks about.
             pods: None,
-            leases: leases.iter().filter_map(|lease| LeaseFact::read(lease, renewed(lease)?)).collect(),
+            leases: newest(leases.clone())
+                .iter()
+                .filter_map(|lease| LeaseFact::read(lease, renewed(lease)?))
+                .collect(),
         };
         Ok(Self { definitions: definitions(client).await?, ..Self::new(objects, &leases, now) })
     }
 
     pub(super) fn new(objects: Objects, leases: &[Arc<Lease>], now: Timestamp) -> Self {
         let facts = facts(&objects, &manager(&objects), now);
-        let agents = leases.iter().filter_map(|lease| agent(lease, now)).collect();
-        Self { facts, objects, agents, definitions: BTreeMap::new() }
+        let agents = newest(leases.to_vec()).iter().filter_map(|lease| agent(lease)).collect();
+        let states = NodeStates::new(&objects.nodes, leases, now);
+        Self { facts, objects, agents, states, definitions: BTreeMap::new() }
+    }
+
+    /// The node that is not ready and has this address, or has the endpoints for lack of which it is not placed.
+    pub(super) fn failed_node(&self, service: &VipService, address: &AddressReport) -> Option<&NodeHealth> {
+        if let Some(holder) = &address.node {
+            return self.states.failed(holder);
+        }
+        if !matches!(address.state, AddressState::Unplaced("NoReadyEndpoint" | "NoNodeForNetwork")) {
+            return None;
+        }
+        let slices = self.objects.slices.iter().filter(|slice| {
+            slice.metadata.namespace.as_ref() == Some(&service.namespace)
+                && slice.labels().get("kubernetes.io/service-name") == Some(&service.name)
+        });
+        let mut endpoints = slices.flat_map(|slice| slice.endpoints.iter().flatten());
+        endpoints.find_map(|endpoint| self.states.failed(endpoint.node_name.as_deref()?))
     }
 
     /// What a controller that started now would decide.
@@ -100,10 +117,6 @@ fn manager(objects: &Objects) -> String {
     found.cloned().unwrap_or_else(|| names::DEFAULT_MANAGER.to_owned())
 }
 
-fn renewed(lease: &Lease) -> Option<Timestamp> {
-    Some(lease.spec.as_ref()?.renew_time.as_ref()?.0)
-}
-
 /// The agents' Leases, the most recently renewed one per node: an agent that moved to another namespace left its old
 /// Lease behind.
 fn newest(mut leases: Vec<Arc<Lease>>) -> Vec<Arc<Lease>> {
@@ -114,14 +127,13 @@ fn newest(mut leases: Vec<Arc<Lease>>) -> Vec<Arc<Lease>> {
     by_name.into_values().collect()
 }
 
-fn agent(lease: &Lease, now: Timestamp) -> Option<Agent> {
+fn agent(lease: &Lease) -> Option<Agent> {
     let node = lease.name_any().strip_prefix(names::AGENT_LEASE_PREFIX)?.to_owned();
     let findings = lease.annotations().get(names::ANNOTATION_FINDINGS);
     let findings = findings.and_then(|text| serde_json::from_str(text).ok()).unwrap_or_default();
-    let silent = renewed(lease).filter(|&renewed| now.duration_since(renewed) > SILENT);
     let unserved = lease.annotations().get(names::ANNOTATION_NETWORKS);
     let unserved = unserved.and_then(|text| serde_json::from_str(text).ok()).unwrap_or_default();
-    Some(Agent { node, silent, findings, unserved })
+    Some(Agent { node, findings, unserved })
 }
 
 async fn all<K: Object>(client: &Client) -> anyhow::Result<Vec<Arc<K>>> {

@@ -13,6 +13,7 @@ use litek8s_crds::NatClass;
 use serde::Serialize;
 
 use super::finding::printable;
+use super::node_state::{NodeState, NodeStates};
 use super::paths::{Member, Mesh};
 pub(super) use workloads::Workloads;
 use workloads::{Workload, by_namespace};
@@ -26,7 +27,7 @@ pub(super) struct Tree {
     nodes: Vec<Branch>,
     /// The workloads of each namespace.
     namespaces: BTreeMap<String, Vec<Workload>>,
-    /// The kinds of workload that the user may not list.
+    /// The kinds that the user may not list.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     forbidden: Vec<String>,
 }
@@ -37,6 +38,10 @@ pub(super) struct Tree {
 struct Branch {
     name: String,
     ready: bool,
+    state: NodeState,
+    /// What was observed of a node that is not ready.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    evidence: Option<String>,
     relay: bool,
     pod_networks: Vec<String>,
     /// The kind of NAT in front of the node, in the words of the node's condition.
@@ -75,13 +80,18 @@ struct Leaf {
     ip: Option<String>,
 }
 
-pub(super) fn tree(nodes: &[Arc<Node>], workloads: &Workloads, forbidden: Vec<String>) -> Tree {
-    let mesh = Mesh::new(nodes);
-    let nodes = mesh.members().map(|member| branch(&mesh, member, &workloads.pods)).collect();
-    Tree { nodes, namespaces: by_namespace(workloads), forbidden }
+pub(super) fn tree(
+    nodes: &[Arc<Node>],
+    states: &NodeStates,
+    workloads: &Workloads,
+    forbidden: Vec<String>,
+) -> Tree {
+    let mesh = Mesh::new(nodes, states);
+    let nodes = mesh.members().map(|member| branch(&mesh, member, states, &workloads.pods)).collect();
+    Tree { nodes, namespaces: by_namespace(workloads, states), forbidden }
 }
 
-fn branch<'a>(mesh: &Mesh<'a>, member: &Member<'a>, pods: &[Pod]) -> Branch {
+fn branch<'a>(mesh: &Mesh<'a>, member: &Member<'a>, states: &NodeStates, pods: &[Pod]) -> Branch {
     let way = |other: &Member<'a>| {
         let path = mesh.path(member, other)?;
         let route = path.relay.map_or_else(|| "unreachable".to_owned(), |relay| format!("via {relay}"));
@@ -93,11 +103,17 @@ fn branch<'a>(mesh: &Mesh<'a>, member: &Member<'a>, pods: &[Pod]) -> Branch {
     Branch {
         name: member.name().to_owned(),
         ready: member.is_ready(),
+        state: member.state,
+        evidence: states.failed(member.name()).map(|node| node.evidence.clone()),
         relay: member.fact.relay,
         pod_networks: member.fact.pod_cidrs.iter().map(ToString::to_string).collect(),
         nat: member.nat().reason(),
         firewall: member.firewall_drops().map(str::to_owned),
-        ways: if excluded.is_some() { Vec::new() } else { mesh.members().filter_map(way).collect() },
+        ways: if excluded.is_some() || member.state.is_unreachable() {
+            Vec::new()
+        } else {
+            mesh.members().filter_map(way).collect()
+        },
         excluded,
         low_path_mtu: member.low_path_mtu().map(str::to_owned),
         pods: pods.iter().filter(is_here).map(leaf).collect(),
@@ -124,7 +140,11 @@ impl Line {
     fn of_node(node: &Branch) -> Self {
         let count = node.pods.len();
         let mut parts = vec![
-            format!("Node {} {}", node.name, if node.ready { "Ready" } else { "not ready" }),
+            format!(
+                "Node {} {}",
+                node.name,
+                if node.ready { "Ready".to_owned() } else { node.state.to_string() }
+            ),
             format!("{count} {}", if count == 1 { "pod" } else { "pods" }),
         ];
         parts
@@ -149,7 +169,14 @@ impl Line {
         }
         parts.extend((omitted > 0).then(|| format!("and {omitted} more (see -o json)")));
         let ways = ways.iter().map(|way| format!("to {} {}: {}", way.to, way.route, way.why));
-        let below = node.excluded.iter().chain(&node.firewall).chain(&node.low_path_mtu).cloned().chain(ways);
+        let below = node
+            .evidence
+            .iter()
+            .chain(&node.excluded)
+            .chain(&node.firewall)
+            .chain(&node.low_path_mtu)
+            .cloned()
+            .chain(ways);
         Self(parts.join(", "), below.map(Self::leaf).collect())
     }
 
@@ -192,6 +219,10 @@ mod tests {
 
     use super::*;
     use crate::inspect::paths::tests::{condition, homes, node};
+
+    fn tree(nodes: &[Arc<Node>], workloads: &Workloads, forbidden: Vec<String>) -> Tree {
+        super::tree(nodes, &NodeStates::without_leases(nodes), workloads, forbidden)
+    }
 
     /// An object whose UID is its name.
     fn object<K: DeserializeOwned>(name: &str, owner: Option<&str>, spec: &Value, status: &Value) -> K {

@@ -7,7 +7,9 @@ use std::time::Instant;
 use serde::{Deserialize, Serialize};
 
 /// The agent's abstract Unix socket (unix(7)). To a client of root it writes one [`AgentStatus`] as JSON, and closes.
-pub const SOCKET: &str = "\0litek8s-agent";
+pub const SOCKET: &str = "\0litek8s-status";
+/// The abstract socket that an agent of any release holds while it runs.
+pub const LOCK_SOCKET: &str = "\0litek8s-agent";
 
 /// What one agent knows.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

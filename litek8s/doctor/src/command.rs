@@ -2,13 +2,17 @@
 
 use std::io::{ErrorKind, Write};
 use std::path::PathBuf;
+use std::time::Duration;
 
 use anyhow::bail;
 use clap::Args;
 use futures::future::BoxFuture;
 use litek8s_daemon::output::{Format, Output, print_json};
 
-use crate::{Mode, Severity, examine};
+use crate::{Mode, Report, Severity, api, examine, local};
+
+/// How long the API may take to say that it is ready before this machine's agent is asked.
+const READY_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Flags of `litek8s doctor`.
 #[derive(Debug, Clone, Args)]
@@ -26,24 +30,22 @@ pub struct Options {
     /// Also connect from this machine to the TCP ports of all VIPs, as a client does
     #[arg(long, conflicts_with = "no_probes")]
     pub connect: bool,
+    /// Ask only the agent on this machine what it knows, as is done when there is no kubeconfig or no server
+    #[arg(long, conflicts_with_all = ["kubeconfig", "agent_namespace", "connect"])]
+    pub local: bool,
     /// How to print
     #[command(flatten)]
     pub output: Output,
 }
 
-/// Prints the diagnosis of the kubeconfig's cluster.
+/// Prints the diagnosis of the kubeconfig's cluster, or else what this machine's agent knows.
 ///
 /// # Errors
-/// When there is no kubeconfig, or something is wrong. Warnings and checks that could not be made are no error.
+/// When there is neither a kubeconfig nor an agent, or something is wrong. Warnings and checks that could not be made
+/// are no error.
 pub fn run(options: Options) -> BoxFuture<'static, anyhow::Result<()>> {
     Box::pin(async move {
-        let mode = match (options.no_probes, options.connect) {
-            (true, _) => Mode::ReadOnly,
-            (false, false) => Mode::Probe,
-            (false, true) => Mode::Connect,
-        };
-        let client = litek8s_controllers::inspect::client(options.kubeconfig).await?;
-        let report = examine(client, mode, options.agent_namespace).await;
+        let report = diagnose(&options).await?;
         let printed = match options.output.format {
             Format::Text => write!(std::io::stdout(), "{report}"),
             Format::Json => print_json(&report),
@@ -55,4 +57,44 @@ pub fn run(options: Options) -> BoxFuture<'static, anyhow::Result<()>> {
             count => bail!("{count} things are wrong"),
         }
     })
+}
+
+async fn diagnose(options: &Options) -> anyhow::Result<Report> {
+    let of_agent = |asked| {
+        let mut report = Report::default();
+        local::check(asked, Severity::Error, &mut report);
+        report
+    };
+    if options.local {
+        return Ok(of_agent(local::ask().await));
+    }
+    let client = match litek8s_controllers::inspect::client(options.kubeconfig.clone()).await {
+        Ok(client) => client,
+        Err(error) if options.kubeconfig.is_some() => return Err(error),
+        Err(error) => match local::ask().await {
+            Ok(None) => bail!("{}, and there is {error:#}", local::NO_AGENT),
+            asked => return Ok(of_agent(asked)),
+        },
+    };
+    let ready = tokio::time::timeout(READY_TIMEOUT, api::text(&client, "/readyz")).await;
+    let answers = ready.is_ok_and(|ready| ready.err().is_none_or(|failure| failure.is_forbidden()));
+    let asked = if answers { None } else { Some(local::ask().await) };
+    // A slow API is waited for, unless the agent has no server either.
+    if let Some(Ok(Some(status))) = &asked
+        && local::lacks_server(status)
+    {
+        return Ok(of_agent(Ok(Some(status.clone()))));
+    }
+    let mode = match (options.no_probes, options.connect) {
+        (true, _) => Mode::ReadOnly,
+        (false, false) => Mode::Probe,
+        (false, true) => Mode::Connect,
+    };
+    let mut report = examine(client, mode, options.agent_namespace.clone()).await;
+    if let Some(asked) =
+        asked.filter(|_| report.findings.iter().any(|found| found.reason == "ApiUnreachable"))
+    {
+        local::check(asked, Severity::Unchecked, &mut report);
+    }
+    Ok(report)
 }

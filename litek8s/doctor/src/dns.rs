@@ -1,7 +1,7 @@
 //! The cluster's DNS: the nodes' own, or the pods behind `kube-system/kube-dns` where the nodes do not answer. Pure.
 
 use crate::api::key;
-use crate::nodes::{condition, is_ready, of_condition};
+use crate::nodes::{condition, of_condition};
 use crate::services::served;
 use crate::{Area, Cluster, Finding, Report, Severity};
 
@@ -10,7 +10,7 @@ const KUBE_DNS: &str = "kube-system/kube-dns";
 pub(crate) fn check(cluster: &Cluster, report: &mut Report) {
     let Some(nodes) = report.need(&cluster.nodes, Area::Dns, "the nodes' DNS") else { return };
     let (mut answering, mut by_pods) = (0, false);
-    for node in nodes.iter().filter(|node| is_ready(node)) {
+    for node in cluster.ready_nodes() {
         let Some(found) = condition(node, "DNSReady") else {
             by_pods = true;
             continue;

@@ -8,8 +8,10 @@
 //! judged by the controllers' own code, in [`litek8s_controllers::inspect`].
 
 mod api;
+mod cluster;
 mod command;
 mod dns;
+mod local;
 mod network;
 mod nodes;
 mod probes;
@@ -17,20 +19,20 @@ mod report;
 mod runtime;
 mod servers;
 mod services;
+mod stranded;
 
-use std::sync::Arc;
+use std::time::Duration;
 
 use futures::future::BoxFuture;
-use jiff::Timestamp;
-use k8s_openapi::api::coordination::v1::Lease;
-use k8s_openapi::api::core::v1::{Node, Pod, Service};
-use k8s_openapi::api::discovery::v1::EndpointSlice;
 use kube::Client;
 
-use api::Listed;
+use cluster::{Cluster, Nodes};
 pub use command::{Options, run};
 pub use litek8s_controllers::inspect::{Area, Finding, Severity};
 pub use report::{AreaSummary, Report};
+
+/// The time in which the Leases show whether a node that its peers have just lost is silent too.
+const SETTLE_TIME: Duration = Duration::from_secs(5);
 
 /// How far a diagnosis goes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -49,29 +51,17 @@ pub fn diagnose(client: Client, mode: Mode) -> BoxFuture<'static, Report> {
     Box::pin(examine(client, mode, None))
 }
 
-/// The objects that several checks share.
-struct Cluster {
-    nodes: Listed<Arc<Node>>,
-    pods: Listed<Pod>,
-    services: Listed<Service>,
-    slices: Listed<EndpointSlice>,
-    leases: Listed<Lease>,
-    /// A time after the lists were made.
-    now: Timestamp,
-}
-
-impl Cluster {
-    async fn read(client: &Client) -> Self {
-        let (nodes, pods, services, slices, leases) = tokio::join!(
-            api::list::<Node>(client),
-            api::list(client),
-            api::list(client),
-            api::list(client),
-            api::list(client)
-        );
-        let nodes = nodes.map(|nodes| nodes.into_iter().map(Arc::new).collect());
-        Self { nodes, pods, services, slices, leases, now: Timestamp::now() }
+/// Reads the objects and has the nodes probe. A node that has just failed looks like a closed port or a broken agent,
+/// so after such signs the objects are read again.
+async fn observe(client: &Client, mode: Mode) -> (Cluster, Vec<probes::Answer>) {
+    let cluster = Cluster::read(client).await;
+    let settled = tokio::time::Instant::now() + SETTLE_TIME;
+    let answers = if mode >= Mode::Probe { probes::ask_all(client, &cluster).await } else { Vec::new() };
+    if cluster.mesh.unreachable.is_empty() && !answers.iter().any(probes::is_unanswered) {
+        return (cluster, answers);
     }
+    tokio::time::sleep_until(settled).await;
+    (Cluster::read(client).await, answers)
 }
 
 async fn examine(client: Client, mode: Mode, agent_namespace: Option<String>) -> Report {
@@ -83,11 +73,9 @@ async fn examine(client: Client, mode: Mode, agent_namespace: Option<String>) ->
             return report.finish();
         }
     };
-    let (servers, cluster, vips) = tokio::join!(
-        servers::observe(&client, version, mode),
-        Cluster::read(&client),
-        network::observe_vips(client.clone(), agent_namespace)
-    );
+    let (servers, (cluster, answers)) =
+        tokio::join!(servers::observe(&client, version, mode), observe(&client, mode));
+    let vips = network::observe_vips(client.clone(), agent_namespace).await;
     servers::check(&servers, &mut report);
     nodes::check(&cluster, &mut report);
     runtime::check(&cluster, &mut report);
@@ -95,16 +83,21 @@ async fn examine(client: Client, mode: Mode, agent_namespace: Option<String>) ->
     services::check(&cluster, &mut report);
     dns::check(&cluster, &mut report);
     network::check_vips(vips, &cluster, servers.is_litek8s(), &mut report);
-    probes::run(&client, &cluster, mode, &mut report).await;
+    probes::run(&client, &cluster, answers, mode, &mut report).await;
     report.finish()
 }
 
 #[cfg(test)]
 mod fixture {
+    use std::sync::Arc;
+
+    use k8s_openapi::api::core::v1::Node;
+    use litek8s_controllers::inspect::{MeshDiagnosis, NodeStates};
     use serde::de::DeserializeOwned;
     use serde_json::{Value, json};
 
     use super::*;
+    use crate::api::Listed;
 
     pub(crate) fn all<K: DeserializeOwned>(objects: Value) -> Listed<K> {
         Ok(serde_json::from_value(objects).unwrap())
@@ -118,8 +111,12 @@ mod fixture {
             let node = json!({"metadata": {"name": name}, "status": {"conditions": conditions}});
             Arc::new(serde_json::from_value::<Node>(node).unwrap())
         };
+        let nodes: Vec<Arc<Node>> = nodes.iter().map(node).collect();
         Cluster {
-            nodes: Ok(nodes.iter().map(node).collect()),
+            states: NodeStates::without_leases(&nodes),
+            mesh: MeshDiagnosis::default(),
+            nodes: Ok(nodes),
+            volumes: Ok(Vec::new()),
             pods: Ok(Vec::new()),
             services: Ok(Vec::new()),
             slices: Ok(Vec::new()),

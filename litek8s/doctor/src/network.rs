@@ -2,7 +2,7 @@
 
 use jiff::SignedDuration;
 use kube::{Client, ResourceExt};
-use litek8s_controllers::inspect::{MeshDiagnosis, VipDiagnosis, diagnose_mesh, diagnose_vips};
+use litek8s_controllers::inspect::{MeshDiagnosis, VipDiagnosis, diagnose_vips};
 
 use crate::api::{self, Failure};
 use crate::{Area, Cluster, Finding, Report, Severity};
@@ -21,16 +21,22 @@ pub(crate) async fn observe_vips(
 
 pub(crate) fn check_mesh(cluster: &Cluster, report: &mut Report) {
     let Some(nodes) = report.need(&cluster.nodes, Area::Mesh, "the mesh and its relays") else { return };
-    let MeshDiagnosis { members, relays, direct, relayed, broken, findings, .. } = diagnose_mesh(nodes);
+    let MeshDiagnosis { members, relays, direct, relayed, broken, unknown, .. } = cluster.mesh;
     if members == 0 {
         report.summarize(Area::Mesh, "no node is in it");
         report.summarize(Area::Relays, "not in use");
     } else {
-        let pairs = format!("{direct} direct, {relayed} relayed, {broken} broken");
+        let unknown = if unknown > 0 { format!(", {unknown} unknown") } else { String::new() };
+        let pairs = format!("{direct} direct, {relayed} relayed, {broken} broken{unknown}");
         report.summarize(Area::Mesh, format!("{members} of {} nodes; pairs: {pairs}", nodes.len()));
         report.summarize(Area::Relays, format!("{relays} of {members} nodes may relay"));
     }
-    report.findings.extend(findings);
+    if broken > 0 {
+        report.degrade(Area::Mesh, Severity::Error);
+    } else if unknown > 0 {
+        report.degrade(Area::Mesh, Severity::Unchecked);
+    }
+    report.findings.extend_from_slice(&cluster.mesh.findings);
 }
 
 /// `built_in` says that the controllers run in the API servers.
@@ -44,6 +50,10 @@ pub(crate) fn check_vips(
         Ok(vips) => vips,
         Err(failure) => return report.add(failure.unchecked(Area::Vips, "VIPs, gateways and agents")),
     };
+    // The nodes are judged already, but maybe without the Leases, if only those of the agents' namespace may be read.
+    let is_new =
+        |new: &Finding| cluster.leases.is_err() && report.findings.iter().all(|old| old.object != new.object);
+    findings.retain(|finding| finding.area != Area::Nodes || is_new(finding));
     if in_use {
         report.summarize(Area::Vips, format!("{ready} of {requested} ready"));
     } else {
@@ -53,7 +63,18 @@ pub(crate) fn check_vips(
             finding.area != Area::Vips || ["NotAsked", "UnknownLabelValue"].contains(&&*finding.reason)
         });
     }
-    report.findings.extend(findings);
+    for finding in findings {
+        // A VIP that lacks an endpoint has the cause that was found for its Service.
+        let of_service = report
+            .findings
+            .iter()
+            .find(|known| known.area == Area::Services && known.object == finding.object);
+        let finding = match of_service.and_then(Finding::cause) {
+            Some(node) if finding.reason == "NoReadyEndpoint" => finding.with_cure("").caused_by(node),
+            _ => finding,
+        };
+        report.add(finding);
+    }
     if in_use && !built_in {
         check_controller(cluster, report);
     }

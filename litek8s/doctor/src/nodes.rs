@@ -1,8 +1,11 @@
-//! The nodes: readiness, pressure and clocks. Pure.
+//! The nodes: their states, pressure and clocks. Pure.
+
+use std::collections::BTreeMap;
 
 use jiff::SignedDuration;
 use k8s_openapi::api::core::v1::{Node, NodeCondition};
 use kube::ResourceExt;
+use litek8s_controllers::inspect::NodeState;
 
 use crate::{Area, Cluster, Finding, Report, Severity};
 
@@ -12,6 +15,7 @@ const PRESSURES: [(&str, &str); 3] = [
     ("DiskPressure", "pods are evicted: free space on the disk that holds its images and logs"),
     ("PIDPressure", "pods are evicted: find the pod that makes the processes"),
 ];
+const OUT_OF_SERVICE: &str = "node.kubernetes.io/out-of-service";
 /// How far a node's clock may be ahead of this machine's.
 const MAX_SKEW: SignedDuration = SignedDuration::from_secs(30);
 
@@ -19,8 +23,8 @@ pub(crate) fn condition<'a>(node: &'a Node, kind: &str) -> Option<&'a NodeCondit
     node.status.as_ref()?.conditions.as_ref()?.iter().find(|condition| condition.type_ == kind)
 }
 
-pub(crate) fn is_ready(node: &Node) -> bool {
-    condition(node, "Ready").is_some_and(|ready| ready.status == "True")
+pub(crate) fn is_out_of_service(node: &Node) -> bool {
+    node.spec.iter().flat_map(|spec| spec.taints.iter().flatten()).any(|taint| taint.key == OUT_OF_SERVICE)
 }
 
 /// A finding with the reason and the message of a node's condition.
@@ -37,8 +41,11 @@ pub(crate) fn of_condition(
 
 pub(crate) fn check(cluster: &Cluster, report: &mut Report) {
     let Some(nodes) = report.need(&cluster.nodes, Area::Nodes, "nodes") else { return };
-    let ready = nodes.iter().filter(|node| is_ready(node)).count();
+    let mut counts: BTreeMap<NodeState, usize> = BTreeMap::new();
+    cluster.states.iter().for_each(|node| *counts.entry(node.state).or_default() += 1);
+    let ready = counts.remove(&NodeState::Ready).unwrap_or(0);
     report.summarize(Area::Nodes, format!("{ready} of {} ready", nodes.len()));
+    counts.iter().for_each(|(state, count)| report.summarize(Area::Nodes, format!("{count} {state}")));
     let cordoned =
         nodes.iter().filter(|node| node.spec.as_ref().is_some_and(|spec| spec.unschedulable == Some(true)));
     if let count @ 1.. = cordoned.count() {
@@ -49,10 +56,13 @@ pub(crate) fn check(cluster: &Cluster, report: &mut Report) {
             Finding::new(Severity::Warning, Area::Nodes, "the cluster", "NoNodes", "no node has joined");
         report.add(finding.with_cure("start an agent; if one runs, its log says why it cannot join"));
     }
-    for node in nodes {
-        if !is_ready(node) {
-            report.add(not_ready(node));
-            continue;
+    for node in cluster.ready_nodes() {
+        if is_out_of_service(node) {
+            let (name, message) =
+                (node.name_any(), "it is ready again, and its taint still keeps pods off it");
+            let finding =
+                Finding::new(Severity::Warning, Area::Nodes, format!("Node {name}"), "OutOfService", message);
+            report.add(finding.with_cure(format!("`kubectl taint node {name} {OUT_OF_SERVICE}-`")));
         }
         for (kind, cure) in PRESSURES {
             if let Some(pressure) = condition(node, kind).filter(|found| found.status == "True") {
@@ -60,24 +70,8 @@ pub(crate) fn check(cluster: &Cluster, report: &mut Report) {
             }
         }
     }
+    report.findings.extend(cluster.states.findings());
     check_clocks(cluster, report);
-}
-
-fn not_ready(node: &Node) -> Finding {
-    let ready = condition(node, "Ready");
-    let message =
-        ready.and_then(|ready| ready.message.as_deref()).unwrap_or("it has never reported its state");
-    let since = ready.and_then(|ready| ready.last_transition_time.as_ref());
-    let since = since.map(|time| format!(" (since {:.0})", time.0)).unwrap_or_default();
-    let cure = match ready.is_some_and(|ready| ready.status == "False") {
-        true => "see the log of its agent or kubelet",
-        false => {
-            "see whether the machine and its agent or kubelet run and reach the API; delete a Node that is gone"
-        }
-    };
-    let object = format!("Node {}", node.name_any());
-    Finding::new(Severity::Error, Area::Nodes, object, "NotReady", format!("{message}{since}"))
-        .with_cure(cure)
 }
 
 /// A Lease that was renewed in the future shows a clock that is ahead. One that is behind looks like a silent node.

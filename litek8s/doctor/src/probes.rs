@@ -1,49 +1,41 @@
 //! Has each node probe the API's Service, its DNS and its VIPs, and turns the results into findings.
 
+mod ask;
 mod connect;
 
-use futures::StreamExt;
-use kube::{Client, ResourceExt};
-use litek8s_crds::{PROBES_PATH, Probe, ProbeFailure, ProbeKind};
+use kube::Client;
+use litek8s_crds::{Probe, ProbeFailure, ProbeKind};
 
-use crate::api::{self, Failure};
-use crate::nodes::is_ready;
-use crate::servers::is_litek8s;
 use crate::{Area, Cluster, Finding, Mode, Report, Severity};
+pub(crate) use ask::{Answer, ask_all};
 
-/// How many nodes are asked at a time.
-const CONCURRENCY: usize = 32;
 /// The kinds of probe, each with its area.
-const KINDS: [(ProbeKind, Area); 5] = [
+const KINDS: [(ProbeKind, Area); 6] = [
     (ProbeKind::Api, Area::Services),
     (ProbeKind::ClusterDns, Area::Dns),
     (ProbeKind::ForwardedDns, Area::Dns),
     (ProbeKind::Vip, Area::Vips),
     (ProbeKind::Gateway, Area::Vips),
+    (ProbeKind::HostNetwork, Area::Services),
 ];
 
-/// What a node has answered, by its name.
-type Answer = (String, Result<Vec<Probe>, Failure>);
-
-pub(crate) async fn run(client: &Client, cluster: &Cluster, mode: Mode, report: &mut Report) {
-    let mut asked = Vec::new();
-    for node in cluster.nodes.iter().flatten().filter(|node| mode >= Mode::Probe && is_ready(node)) {
-        let info = node.status.as_ref().and_then(|status| status.node_info.as_ref());
-        // A kubelet has no probes, and the agent beside it no connection on which it could be asked.
-        if info.is_some_and(|info| is_litek8s(&info.kubelet_version)) {
-            asked.push(ask(client, node.name_any()));
-        }
-    }
-    let answers: Vec<Answer> = futures::stream::iter(asked).buffered(CONCURRENCY).collect().await;
+pub(crate) async fn run(
+    client: &Client,
+    cluster: &Cluster,
+    mut answers: Vec<Answer>,
+    mode: Mode,
+    report: &mut Report,
+) {
+    answers.retain(|(node, _)| cluster.states.failed(node).is_none());
     check(&answers, report);
     if mode >= Mode::Connect {
         connect::run(client, cluster, report).await;
     }
 }
 
-async fn ask(client: &Client, node: String) -> Answer {
-    let answer = api::json(client, &format!("/api/v1/nodes/{node}/proxy{PROBES_PATH}")).await;
-    (node, answer)
+/// Whether a node that has probes and may be asked gave no answer.
+pub(crate) fn is_unanswered((_, answer): &Answer) -> bool {
+    answer.as_ref().is_err_and(|failure| !failure.is_forbidden() && failure.code != Some(404))
 }
 
 fn check(answers: &[Answer], report: &mut Report) {
@@ -56,7 +48,7 @@ fn check(answers: &[Answer], report: &mut Report) {
                 let dns_failed =
                     probes.iter().any(|one| one.kind == ProbeKind::ClusterDns && one.failure.is_some());
                 let judged = probes.iter().filter(|one| !(dns_failed && one.kind == ProbeKind::ForwardedDns));
-                report.findings.extend(judged.filter_map(|probe| finding(node, probe)));
+                judged.filter_map(|probe| finding(node, probe)).for_each(|finding| add(finding, report));
             }
             Err(failure) if failure.is_forbidden() => forbidden = Some(failure),
             Err(failure) if failure.code == Some(404) => {
@@ -84,6 +76,19 @@ fn check(answers: &[Answer], report: &mut Report) {
         } else if report.areas.iter().any(|known| known.area == area) {
             report.summarize(area, "not probed by the nodes");
         }
+    }
+}
+
+/// A Service whose endpoints are known to be unreachable needs no second finding.
+fn add(finding: Finding, report: &mut Report) {
+    let explains = |known: &Finding| {
+        known.object == finding.object
+            && ["EndpointsUnreachable", "HostNetworkUnreachable"].contains(&&*known.reason)
+    };
+    if report.findings.iter().any(explains) {
+        report.degrade(finding.area, finding.severity);
+    } else {
+        report.add(finding);
     }
 }
 
@@ -116,6 +121,12 @@ fn finding(node: &str, probe: &Probe) -> Option<Finding> {
             "check the node's /etc/resolv.conf, or the forwarders in the ConfigMap kube-system/litek8s-dns";
         let message = format!("pods do not resolve names outside the cluster: {failure}");
         (Severity::Warning, on_node, "ForwardedDNSFails", message, cure)
+    } else if kind == ProbeKind::HostNetwork {
+        let cure = "let the pods listen on all addresses and not only on their node's, and let that node's firewall \
+                    accept the port on litek8s-wg";
+        let message =
+            format!("its pods use the host network in another site; {target} from Node {node}: {failure}");
+        (Severity::Warning, format!("Service {}", probe.service), "HostNetworkUnreachable", message, cure)
     } else if kind == ProbeKind::Gateway {
         let cure = "unless the router ignores pings, the VIP is on the wrong link: correct the VipNetwork's interface";
         let message = format!("the gateway {} of Service {}: {failure}", target.ip(), probe.service);
@@ -138,12 +149,14 @@ fn finding(node: &str, probe: &Probe) -> Option<Finding> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::api::Failure;
     use crate::fixture::found;
 
     #[test]
     fn each_failed_probe_and_each_node_that_was_not_asked_is_a_finding() {
         let probe = |kind, failure| {
-            let mut probe = Probe::new(kind, "shop/web", ([203, 0, 113, 10], 80).into());
+            let service = if kind == ProbeKind::HostNetwork { "shop/host" } else { "shop/web" };
+            let mut probe = Probe::new(kind, service, ([203, 0, 113, 10], 80).into());
             probe.failure = failure;
             probe
         };
@@ -169,6 +182,7 @@ mod tests {
             "WRONG Node b: ClusterDNSFails",
             "look Service shop/web: VipSilent",
             "look Node b: GatewayDoesNotReply",
+            "look Service shop/host: HostNetworkUnreachable",
             "look Node c: ForwardedDNSFails",
             "WRONG Service shop/web: VipRefuses",
             "? Node f: NoProbes",

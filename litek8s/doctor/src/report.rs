@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::fmt;
 
+use litek8s_client::diagnostics::{AgentStatus, Entry, State};
 use litek8s_controllers::inspect::printable;
 use serde::Serialize;
 
@@ -27,10 +28,13 @@ const NOT_CHECKED: &str = "not checked";
 #[derive(Debug, Clone, Default, Serialize)]
 #[non_exhaustive]
 pub struct Report {
-    /// Every area, with what was seen of it.
+    /// Every area, with what was seen of it. None if only the agent was asked.
     pub areas: Vec<AreaSummary>,
     /// Errors, then warnings, then what could not be checked.
     pub findings: Vec<Finding>,
+    /// What the agent on this machine knows, if it was asked in place of a server.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub agent: Option<AgentStatus>,
 }
 
 /// What was seen of one area.
@@ -41,6 +45,9 @@ pub struct AreaSummary {
     pub area: Area,
     /// In words, such as `3 of 3 ready`.
     pub summary: String,
+    /// The worst that was seen of it, also if the cause is a finding of another area. `None` if all is well.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub severity: Option<Severity>,
 }
 
 impl Report {
@@ -57,7 +64,14 @@ impl Report {
     pub(crate) fn summarize(&mut self, area: Area, part: impl Into<String>) {
         match self.areas.iter_mut().find(|known| known.area == area) {
             Some(known) => known.summary = format!("{}; {}", known.summary, part.into()),
-            None => self.areas.push(AreaSummary { area, summary: part.into() }),
+            None => self.areas.push(AreaSummary { area, summary: part.into(), severity: None }),
+        }
+    }
+
+    /// Marks an area that has a summary as at least this bad.
+    pub(crate) fn degrade(&mut self, area: Area, severity: Severity) {
+        if let Some(known) = self.areas.iter_mut().find(|known| known.area == area) {
+            known.severity = Some(known.severity.map_or(severity, |before| before.min(severity)));
         }
     }
 
@@ -66,16 +80,19 @@ impl Report {
         listed.as_deref().map_err(|failure| self.add(failure.unchecked(area, what))).ok()
     }
 
-    /// Sorts, and limits the number of findings.
+    /// Groups effects with their causes, sorts, and limits the number of findings.
     pub(crate) fn finish(mut self) -> Self {
         for area in AREAS {
             if self.areas.iter().all(|known| known.area != area) {
                 self.summarize(area, NOT_CHECKED);
+                self.degrade(area, Severity::Unchecked);
             }
         }
         self.areas.sort_by_key(|known| known.area);
         let mut alike: BTreeMap<(Severity, Area, String), Vec<Finding>> = BTreeMap::new();
-        for finding in std::mem::take(&mut self.findings) {
+        let findings = std::mem::take(&mut self.findings);
+        findings.iter().for_each(|finding| self.degrade(finding.area, finding.severity));
+        for finding in Finding::group(findings) {
             alike.entry((finding.severity, finding.area, finding.reason.clone())).or_default().push(finding);
         }
         for ((severity, area, reason), mut findings) in alike {
@@ -92,18 +109,37 @@ impl Report {
 
 impl fmt::Display for Report {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        for AreaSummary { area, summary } in &self.areas {
-            let severities =
-                self.findings.iter().filter(|finding| finding.area == *area).map(|one| one.severity);
-            let worst = severities.chain((summary == NOT_CHECKED).then_some(Severity::Unchecked)).min();
-            let state = worst.map_or_else(|| "ok".to_owned(), |severity| severity.to_string());
+        for AreaSummary { area, summary, severity } in &self.areas {
+            let state = severity.map_or_else(|| "ok".to_owned(), |severity| severity.to_string());
             writeln!(formatter, "{area:8}  {state:5}  {}", printable(summary))?;
         }
-        if !self.findings.is_empty() {
+        if let Some(status) = &self.agent {
+            print_agent(status, formatter)?;
+        }
+        if !self.findings.is_empty() && (self.agent.is_some() || !self.areas.is_empty()) {
             writeln!(formatter)?;
         }
         self.findings.iter().try_for_each(|finding| write!(formatter, "{finding}"))
     }
+}
+
+pub(crate) fn describe(entry: &Entry) -> String {
+    if entry.name.is_empty() { entry.message.clone() } else { format!("{}: {}", entry.name, entry.message) }
+}
+
+/// One line for each entry.
+fn print_agent(status: &AgentStatus, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+    writeln!(formatter, "What the agent of {} knows:", printable(&status.node))?;
+    for entry in &status.entries {
+        let state = match entry.state {
+            State::Ok => "ok",
+            State::Failed => "WRONG",
+            State::Waiting | _ => "waits",
+        };
+        let kind = format!("{:?}", entry.kind).to_lowercase();
+        writeln!(formatter, "{kind:10}  {state:5}  {}", printable(&describe(entry)))?;
+    }
+    Ok(())
 }
 
 #[cfg(test)]

@@ -6,8 +6,8 @@ use k8s_openapi::api::core::v1::Pod;
 use kube::ResourceExt;
 
 use crate::api::key;
-use crate::nodes::{condition, is_ready, of_condition};
-use crate::{Area, Cluster, Finding, Report, Severity};
+use crate::nodes::{condition, of_condition};
+use crate::{Area, Cluster, Finding, Report, Severity, stranded};
 
 /// How long a pod may take to start, to become ready or to end before that is reported.
 const GRACE: SignedDuration = SignedDuration::from_mins(2);
@@ -18,7 +18,7 @@ pub(crate) fn check(cluster: &Cluster, report: &mut Report) {
     let nodes = report.need(&cluster.nodes, Area::Runtime, "the nodes' runtimes");
     if let Some(nodes) = nodes {
         let mut running = 0;
-        for node in nodes.iter().filter(|node| is_ready(node)) {
+        for node in cluster.ready_nodes() {
             // A kubelet is ready only if its runtime is.
             match condition(node, "ContainerRuntimeReady").filter(|found| found.status != "True") {
                 None => running += 1,
@@ -33,9 +33,13 @@ pub(crate) fn check(cluster: &Cluster, report: &mut Report) {
     }
     let Some(pods) = report.need(&cluster.pods, Area::Runtime, "pods") else { return };
     let active: Vec<&Pod> = pods.iter().filter(|pod| !has_ended(pod)).collect();
-    let ready = active.iter().filter(|pod| is_pod_ready(pod)).count();
+    let ready =
+        active.iter().filter(|pod| is_pod_ready(pod) && cluster.states.failed_host(pod).is_none()).count();
     report.summarize(Area::Runtime, format!("{ready} of {} pods ready", active.len()));
-    active.into_iter().filter_map(|pod| problem(pod, cluster.now)).for_each(|finding| report.add(finding));
+    report.need(&cluster.volumes, Area::Runtime, "the volumes on failed nodes");
+    for pod in active {
+        report.findings.extend(stranded::problem(cluster, pod).or_else(|| problem(pod, cluster.now)));
+    }
 }
 
 pub(crate) fn has_ended(pod: &Pod) -> bool {

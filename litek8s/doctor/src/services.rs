@@ -1,5 +1,7 @@
 //! Services: ports that nodes cannot give them, and why one has no endpoint. Pure.
 
+mod reachability;
+
 use std::collections::BTreeSet;
 
 use k8s_openapi::api::core::v1::{Pod, Service};
@@ -14,28 +16,40 @@ use crate::{Area, Cluster, Finding, Report, Severity};
 
 /// The Services with a ready endpoint, as `namespace/name`.
 pub(crate) fn served(slices: &[EndpointSlice]) -> BTreeSet<String> {
-    let is_ready =
-        |endpoint: &Endpoint| endpoint.conditions.as_ref().and_then(|all| all.ready) != Some(false);
-    let ready = slices.iter().filter(|slice| slice.endpoints.iter().flatten().any(is_ready));
-    let service = |slice: &EndpointSlice| {
-        Some(format!("{}/{}", slice.namespace()?, slice.labels().get("kubernetes.io/service-name")?))
-    };
-    ready.filter_map(service).collect()
+    slices
+        .iter()
+        .filter(|slice| slice.endpoints.iter().flatten().any(is_ready))
+        .filter_map(service_of)
+        .collect()
+}
+
+fn is_ready(endpoint: &Endpoint) -> bool {
+    endpoint.conditions.as_ref().and_then(|all| all.ready) != Some(false)
+}
+
+fn service_of(slice: &EndpointSlice) -> Option<String> {
+    Some(format!("{}/{}", slice.namespace()?, slice.labels().get("kubernetes.io/service-name")?))
 }
 
 pub(crate) fn check(cluster: &Cluster, report: &mut Report) {
     let Some(services) = report.need(&cluster.services, Area::Services, "Services") else { return };
     report.summarize(Area::Services, format!("{} in all", services.len()));
-    services.iter().flat_map(port_conflicts).for_each(|finding| report.add(finding));
+    let mut unreachable = reachability::findings(cluster);
+    for service in services {
+        let is_explained =
+            |found: &Finding| found.reason == "NoEndpoints" && unreachable.contains_key(&key(service));
+        report.findings.extend(port_conflicts(service).filter(|found| !is_explained(found)));
+    }
     let Some(slices) = report.need(&cluster.slices, Area::Services, "the Services' endpoints") else {
         return;
     };
     let Some(pods) = report.need(&cluster.pods, Area::Services, "the Services' pods") else { return };
     let served = served(slices);
     for service in services {
-        if let Some(finding) = backends(service, pods, served.contains(&key(service))) {
-            report.add(finding);
-        }
+        let key = key(service);
+        report
+            .findings
+            .extend(unreachable.remove(&key).or_else(|| backends(service, pods, served.contains(&key))));
     }
 }
 
@@ -58,16 +72,23 @@ fn port_conflicts(service: &Service) -> impl Iterator<Item = Finding> {
     )
 }
 
-/// What keeps the pods that a Service selects from serving it. The endpoints of one without a selector are its owner's.
-fn backends(service: &Service, pods: &[Pod], served: bool) -> Option<Finding> {
-    let spec = service.spec.as_ref().filter(|spec| spec.type_.as_deref() != Some("ExternalName"))?;
-    let selector = spec.selector.as_ref().filter(|selector| !selector.is_empty())?;
+/// The unfinished pods that a Service selects.
+fn selected<'a>(service: &Service, pods: &'a [Pod]) -> Vec<&'a Pod> {
+    let selector = service.spec.as_ref().and_then(|spec| spec.selector.as_ref());
+    let Some(selector) = selector.filter(|selector| !selector.is_empty()) else { return Vec::new() };
     let selects = |pod: &&Pod| {
         pod.metadata.namespace == service.metadata.namespace
             && !has_ended(pod)
             && selector.iter().all(|(label, value)| pod.labels().get(label) == Some(value))
     };
-    let selected: Vec<&Pod> = pods.iter().filter(selects).collect();
+    pods.iter().filter(selects).collect()
+}
+
+/// What keeps the pods that a Service selects from serving it. The endpoints of one without a selector are its owner's.
+fn backends(service: &Service, pods: &[Pod], served: bool) -> Option<Finding> {
+    let spec = service.spec.as_ref().filter(|spec| spec.type_.as_deref() != Some("ExternalName"))?;
+    let selector = spec.selector.as_ref().filter(|selector| !selector.is_empty())?;
+    let selected = selected(service, pods);
     let warning = |reason, message: String, cure: &str| {
         Some(finding(Severity::Warning, service, reason, message).with_cure(cure))
     };

@@ -3,9 +3,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
+use jiff::Timestamp;
+use k8s_openapi::api::coordination::v1::Lease;
 use k8s_openapi::api::core::v1::{Event, Namespace, Node, Pod, Service};
 use k8s_openapi::api::networking::v1::NetworkPolicy;
 use kube::api::{DynamicObject, ObjectMeta};
+use litek8s_controllers::inspect::NodeStates;
 use litek8s_crds::VipAddress;
 use litek8s_crds::policy::ClusterNetworkPolicy;
 use serde::de::DeserializeOwned;
@@ -58,11 +61,19 @@ pub(crate) struct Listing<K> {
     unreadable: BTreeSet<Key>,
     /// Counts the updates.
     pub(crate) version: u64,
+    /// When the objects were last known to be current.
+    updated: Timestamp,
 }
 
 impl<K> Default for Listing<K> {
     fn default() -> Self {
-        Self { access: Access::Loading, items: BTreeMap::new(), unreadable: BTreeSet::new(), version: 0 }
+        Self {
+            access: Access::Loading,
+            items: BTreeMap::new(),
+            unreadable: BTreeSet::new(),
+            version: 0,
+            updated: Timestamp::now(),
+        }
     }
 }
 
@@ -111,7 +122,10 @@ impl<K: DeserializeOwned> Store for Listing<K> {
                 *self = Self { access, version: self.version, ..Self::default() };
                 objects.into_iter().for_each(|object| self.insert(object));
             }
-            Update::Applied(object) => self.insert(*object),
+            Update::Applied(object) => {
+                self.updated = Timestamp::now();
+                self.insert(*object);
+            }
             Update::Deleted(key) => self.remove(&key),
             Update::Failed(error) => {
                 let listed =
@@ -150,7 +164,8 @@ pub(crate) struct ControllerStatus {
 /// Everything that is watched.
 #[derive(Debug, Default)]
 pub(crate) struct Objects {
-    pub(crate) nodes: Listing<Node>,
+    pub(crate) nodes: Listing<Arc<Node>>,
+    pub(crate) leases: Listing<Lease>,
     pub(crate) namespaces: Listing<Namespace>,
     pub(crate) pods: Listing<Pod>,
     pub(crate) services: Listing<Service>,
@@ -166,6 +181,12 @@ pub(crate) struct Objects {
 }
 
 impl Objects {
+    /// The Leases are judged as of their last update: one that ages only because the watch has stalled shows nothing.
+    pub(crate) fn node_states(&self) -> NodeStates {
+        let nodes: Vec<&Node> = self.nodes.iter().map(Arc::as_ref).collect();
+        NodeStates::new(&nodes, &Vec::from_iter(self.leases.iter()), self.leases.updated)
+    }
+
     /// The kinds of workloads by name.
     pub(crate) fn controllers(&self) -> [(&'static str, &Listing<Controller>); 5] {
         [

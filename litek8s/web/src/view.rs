@@ -2,12 +2,12 @@
 
 pub(crate) mod details;
 mod events;
-mod links;
 mod nodes;
 pub(crate) mod policy;
 mod vips;
 pub(crate) mod workloads;
 
+use litek8s_controllers::inspect::{MeshLink, mesh_links};
 use serde::Serialize;
 
 use crate::connect::Target;
@@ -33,7 +33,7 @@ pub(crate) struct ClusterView {
     target: Target,
     nodes: Vec<nodes::NodeView>,
     /// The pairs of nodes in the mesh that are not known to be direct.
-    links: Vec<links::Link>,
+    links: Vec<MeshLink>,
     vips: Vec<vips::Vip>,
     waiting: Vec<vips::Waiting>,
     vip_events: Vec<events::EventView>,
@@ -41,11 +41,12 @@ pub(crate) struct ClusterView {
 }
 
 pub(crate) fn cluster(objects: &Objects, target: &Target) -> ClusterView {
+    let states = objects.node_states();
     ClusterView {
         target: target.clone(),
-        nodes: nodes::nodes(objects),
-        links: links::links(objects),
-        vips: vips::vips(objects),
+        nodes: nodes::nodes(objects, &states),
+        links: mesh_links(&Vec::from_iter(objects.nodes.iter().cloned()), &states),
+        vips: vips::vips(objects, &states),
         waiting: vips::waiting(objects),
         vip_events: events::newest(objects, |event| {
             event.reason.as_deref().is_some_and(|reason| reason.starts_with("Vip"))

@@ -5,6 +5,7 @@ use std::time::{Duration, Instant};
 use futures::StreamExt;
 use k8s_openapi::api::apps::v1::{DaemonSet, Deployment, StatefulSet};
 use k8s_openapi::api::batch::v1::{CronJob, Job};
+use k8s_openapi::api::coordination::v1::Lease;
 use k8s_openapi::api::core::v1::{Event, Namespace, Node, Pod, Service};
 use k8s_openapi::api::networking::v1::NetworkPolicy;
 use kube::api::{ApiResource, DynamicObject};
@@ -45,6 +46,7 @@ pub(crate) fn start(client: &Client, namespace: &str, objects: &Shared) -> JoinS
         global::<Node>(|all| &mut all.nodes),
         global::<Namespace>(|all| &mut all.namespaces),
         global::<ClusterNetworkPolicy>(|all| &mut all.cluster_policies),
+        namespaced::<Lease>(|all| &mut all.leases),
         namespaced::<Pod>(|all| &mut all.pods),
         namespaced::<Service>(|all| &mut all.services),
         namespaced::<Event>(|all| &mut all.events),

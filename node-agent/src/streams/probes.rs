@@ -1,8 +1,10 @@
-//! Answers `GET /probes` for `litek8s doctor`: this node tries the API's cluster IP, its DNS, and the TCP ports and
-//! gateways of its VIPs. The targets come from the API's objects, never from the request, and TCP probes send no data.
+//! Answers `GET /probes` for `litek8s doctor`: this node tries the API's cluster IP, its DNS, the TCP ports and gateways
+//! of its VIPs, and `hostNetwork` Services of other sites. The targets come from the API's objects, never from the
+//! request, and TCP probes send no data.
 
 mod dns;
 mod gateway;
+mod host_network;
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
@@ -12,11 +14,13 @@ use std::time::Duration;
 use futures::future::{BoxFuture, join_all};
 use http::StatusCode;
 use ipnet::IpNet;
-use k8s_openapi::api::core::v1::Service;
+use k8s_openapi::api::core::v1::{Node, Service};
+use k8s_openapi::api::discovery::v1::EndpointSlice;
 use litek8s_client::{Client, Selector, list};
 use litek8s_crds::{PROBES_PATH, Probe, ProbeFailure, ProbeKind, VipAddress, names};
+use litek8s_reachability::Reachability;
 use tokio::net::TcpStream;
-use tokio::sync::Mutex;
+use tokio::sync::{Mutex, watch};
 use tokio::time::timeout;
 
 use super::{
@@ -38,6 +42,7 @@ pub(super) struct WithProbes {
     /// The cluster's domain, if this node answers DNS.
     domain: Option<String>,
     service_proxy: bool,
+    reachability: watch::Receiver<Reachability>,
     /// Held while probes are under way, so that many requests do not multiply them.
     running: Mutex<()>,
 }
@@ -50,6 +55,7 @@ impl WithProbes {
             client: context.client.clone(),
             domain: dns.dns.then(|| dns.cluster_domain.clone()),
             service_proxy: context.components.proxy.service_proxy,
+            reachability: context.reachability.clone(),
             running: Mutex::new(()),
         }
     }
@@ -80,6 +86,12 @@ impl WithProbes {
             listed => listed?,
         };
         let mut all = targets(&services, &addresses, self.client.node_name());
+        let peers = self.reachability.borrow().clone();
+        if self.service_proxy && peers.peers().any(|(_, peer)| !peer.on_link) {
+            let slices: Vec<EndpointSlice> = list(&kube, Selector::all()).await?;
+            let nodes: Vec<Node> = list(&kube, Selector::all()).await?;
+            all.extend(host_network::targets(&services, &slices, &nodes, &peers));
+        }
         if !self.service_proxy {
             all.retain(|probe| probe.kind != ProbeKind::Api);
         }

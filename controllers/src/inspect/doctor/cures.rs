@@ -44,6 +44,7 @@ pub(super) fn cure(reason: &str) -> &'static str {
             "`kubectl get endpointslices -o yaml`: an endpoint must be ready, and its nodeName that of a ready Node \
              that is not drained"
         }
+        "NodeCutOff" | "NodeDead" | "NodeSilent" => "see the finding about that node",
         "NodeFull" => "give the VipConfig a wider firewallMarkMask",
         "NodeLimit" => "raise the VipConfig's maxAddressCount, or run endpoints on more nodes",
         "Overlaps" => "delete one of the two VipNetworks, or narrow its networkCIDR",

@@ -1,12 +1,13 @@
 //! Findings about the mesh and its relays, from the probes that agents report in their Nodes. Pure.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use k8s_openapi::api::core::v1::Node;
 use litek8s_crds::PathState;
 
 use crate::inspect::finding::{Area, Finding, Severity};
+use crate::inspect::node_state::NodeStates;
 use crate::inspect::paths::{Member, Mesh, Path};
 use crate::runtime::few;
 
@@ -24,40 +25,61 @@ pub struct MeshDiagnosis {
     pub relayed: usize,
     /// The pairs whose packets do not arrive.
     pub broken: usize,
+    /// The pairs of which both nodes are lost, so that nobody reports on them.
+    pub unknown: usize,
+    /// For each ready node, the ready nodes to which it has no path.
+    pub unreachable: BTreeMap<String, BTreeSet<String>>,
     /// The findings of the areas mesh and relays.
     pub findings: Vec<Finding>,
 }
 
-/// Judges every pair of nodes. A node that is not ready is not a finding here: its reports are outdated.
+/// Judges every pair of nodes from the Nodes alone.
 pub fn diagnose_mesh(nodes: &[Arc<Node>]) -> MeshDiagnosis {
-    let mesh = Mesh::new(nodes);
-    let members: Vec<&Member<'_>> = mesh.members().filter(|member| member.is_in_mesh()).collect();
-    let mut diagnosis = MeshDiagnosis {
-        members: members.len(),
-        relays: members.iter().filter(|member| member.fact.relay).count(),
-        findings: mesh.members().flat_map(conditions).collect(),
-        ..MeshDiagnosis::default()
-    };
-    let mut pairs = Pairs::default();
-    for (place, &from) in members.iter().enumerate() {
-        for &to in &members[place + 1..] {
-            let path = mesh.path(from, to);
-            let proven = [from.sees(to), to.sees(from)].contains(&PathState::Direct);
-            match &path {
-                Some(path) if path.broken => diagnosis.broken += 1,
-                Some(_) => diagnosis.relayed += 1,
-                None => diagnosis.direct += usize::from(proven),
-            }
-            if from.is_ready() && to.is_ready() {
-                if path.is_none() && !proven {
-                    pairs.unproven.push(format!("{} and {}", from.name(), to.name()));
+    MeshDiagnosis::of(nodes, &NodeStates::without_leases(nodes))
+}
+
+impl MeshDiagnosis {
+    /// Judges every pair of nodes. A node that is not ready is not a finding here: its reports are outdated.
+    pub fn of(nodes: &[Arc<Node>], states: &NodeStates) -> Self {
+        let mesh = Mesh::new(nodes, states);
+        let members: Vec<&Member<'_>> = mesh.members().filter(|member| member.is_in_mesh()).collect();
+        let mut diagnosis = Self {
+            members: members.len(),
+            relays: members.iter().filter(|member| member.fact.relay && !member.state.is_lost()).count(),
+            findings: mesh.members().filter(|member| !member.state.is_lost()).flat_map(conditions).collect(),
+            ..Self::default()
+        };
+        let mut pairs = Pairs::default();
+        for (place, &from) in members.iter().enumerate() {
+            for &to in &members[place + 1..] {
+                let path = mesh.path(from, to);
+                let proven = [from.sees(to), to.sees(from)].contains(&PathState::Direct);
+                match &path {
+                    Some(path) if path.broken => diagnosis.broken += 1,
+                    Some(_) => diagnosis.relayed += 1,
+                    None if from.state.is_lost() && to.state.is_lost() => diagnosis.unknown += 1,
+                    None => diagnosis.direct += usize::from(proven),
                 }
-                pairs.note(&mesh, from, to, path);
+                if from.is_ready() && to.is_ready() {
+                    if path.is_none() && !proven {
+                        pairs.unproven.push(format!("{} and {}", from.name(), to.name()));
+                    }
+                    if path.as_ref().is_some_and(|path| path.broken) {
+                        for (one, other) in [(from, to), (to, from)] {
+                            diagnosis
+                                .unreachable
+                                .entry(one.name().to_owned())
+                                .or_default()
+                                .insert(other.name().to_owned());
+                        }
+                    }
+                    pairs.note(&mesh, from, to, path);
+                }
             }
         }
+        diagnosis.findings.extend(pairs.findings(&mesh));
+        diagnosis
     }
-    diagnosis.findings.extend(pairs.findings(&mesh));
-    diagnosis
 }
 
 fn conditions(member: &Member<'_>) -> Vec<Finding> {
@@ -77,19 +99,25 @@ fn conditions(member: &Member<'_>) -> Vec<Finding> {
 struct Pairs {
     /// For each node: the peers without a path, and cause and cure for each.
     cut: BTreeMap<String, BTreeMap<String, (String, String)>>,
-    /// For each relay that does not forward: the pairs, and whether one of them has no other path.
-    failed: BTreeMap<String, (Vec<String>, bool)>,
+    /// For each relay that does not forward: the pairs, and the ends of those that have no other path.
+    failed: BTreeMap<String, (Vec<String>, BTreeSet<String>)>,
+    /// For each relay that is lost: the pairs that have no path without it.
+    lost: BTreeMap<String, Vec<String>>,
     unproven: Vec<String>,
 }
 
 impl Pairs {
     fn note<'a>(&mut self, mesh: &Mesh<'a>, from: &Member<'a>, to: &Member<'a>, path: Option<Path<'_>>) {
         let Some(path) = path else { return };
+        let pair = format!("{} and {}", from.name(), to.name());
+        if let Some(relay) = mesh.lost_relay(from, to) {
+            return self.lost.entry(relay.name().to_owned()).or_default().push(pair);
+        }
         let failed = mesh.failed_relays(from, to);
         for relay in &failed {
             let (pairs, broken) = self.failed.entry(relay.name().to_owned()).or_default();
-            pairs.push(format!("{} and {}", from.name(), to.name()));
-            *broken |= path.broken;
+            pairs.push(pair.clone());
+            broken.extend([from, to].iter().filter(|_| path.broken).map(|end| end.name().to_owned()));
         }
         if path.broken && failed.is_empty() {
             for (one, other) in [(from, to), (to, from)] {
@@ -112,17 +140,24 @@ impl Pairs {
             let message = format!("it has no path to {}: {cause}", few(&peers));
             let finding =
                 Finding::new(Severity::Error, Area::Mesh, format!("Node {name}"), "Unreachable", message);
-            found.push(finding.with_cure(cure));
+            found.push(finding.with_cure(cure).explaining(peers.into_iter().chain([name])));
         }
         for (relay, (pairs, broken)) in self.failed {
-            let (severity, effect) = match broken {
-                true => (Severity::Error, "there is no other path"),
-                false => (Severity::Warning, "another relay is used"),
+            let (severity, effect) = match broken.is_empty() {
+                false => (Severity::Error, "there is no other path"),
+                true => (Severity::Warning, "another relay is used"),
             };
             let message = format!("it does not forward between {}; {effect}", few(&pairs));
             let finding =
                 Finding::new(severity, Area::Relays, format!("Node {relay}"), "RelayFailed", message);
-            found.push(finding.with_cure(mesh.relay_cure(&relay)));
+            found.push(finding.with_cure(mesh.relay_cure(&relay)).explaining(broken));
+        }
+        for (relay, pairs) in self.lost {
+            let message = format!("without the relay {relay} there is no path between {}", few(&pairs));
+            found.push(
+                Finding::new(Severity::Error, Area::Relays, "the mesh", "RelayLost", message)
+                    .caused_by(&relay),
+            );
         }
         if !self.unproven.is_empty() {
             let message = format!("no probe has been answered yet between {}", few(&self.unproven));
@@ -139,7 +174,7 @@ mod tests {
     use serde_json::json;
 
     use super::*;
-    use crate::inspect::paths::tests::{condition, homes, node};
+    use crate::inspect::paths::tests::{condition, homes, lose, node};
 
     fn found(nodes: &[Arc<Node>]) -> Vec<String> {
         let line = |one: Finding| format!("{} {} {} {}", one.severity, one.area, one.object, one.reason);
@@ -153,6 +188,19 @@ mod tests {
         assert_eq!(found(&homes("via cloud", &["cloud"])), ["WRONG relays Node cloud RelayFailed"]);
         assert_eq!(found(&homes("via other", &["cloud"])), ["look relays Node cloud RelayFailed"]);
         assert_eq!(found(&homes("unreachable", &[])), ["WRONG mesh Node a Unreachable"]);
+    }
+
+    #[test]
+    fn a_lost_node_is_the_cause_whatever_the_last_reports_say() {
+        for route in ["via cloud", "unreachable"] {
+            let mut nodes = homes(route, &["cloud"]);
+            lose(&mut nodes[2], "Dead");
+            assert_eq!(found(&nodes), ["WRONG relays the mesh RelayLost"]);
+        }
+        let mut nodes = homes("via cloud", &[]);
+        nodes[..2].iter_mut().for_each(|node| lose(node, "CutOff"));
+        let cut = diagnose_mesh(&nodes);
+        assert_eq!((cut.direct, cut.relayed, cut.broken, cut.unknown, cut.findings.len()), (0, 0, 2, 1, 0));
     }
 
     #[test]

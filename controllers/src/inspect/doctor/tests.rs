@@ -41,9 +41,9 @@ fn what_is_missing_and_what_agents_report_is_told() {
     let told = found(Objects { nodes, ..Objects::default() }, &leases);
     let expected = [
         (true, "VipConfig default", "NoConfig"),
-        (true, "Node d", "WrongInterface"),
-        (false, "Node a", "RpFilterStrict"),
         (true, "Node b", "AgentSilent"),
+        (false, "Node a", "RpFilterStrict"),
+        (true, "Node d", "WrongInterface"),
         (false, "Node c", "NoAgent"),
     ];
     assert_eq!(told, expected.map(|(wrong, object, reason)| (wrong, object.to_owned(), reason.to_owned())));

@@ -13,6 +13,7 @@ use serde::Serialize;
 
 use super::Objects;
 use super::resolve::{Flow, name};
+use crate::inspect::node_state::NodeStates;
 use crate::inspect::paths::Mesh;
 
 #[derive(Debug, Serialize)]
@@ -182,7 +183,7 @@ fn path(nodes: &[Arc<Node>], from: &End, to: &End) -> String {
         (None, Some(destination)) => return format!("from outside to {destination}"),
         (None, None) => return "outside the cluster".to_owned(),
     };
-    let mesh = Mesh::new(nodes);
+    let mesh = Mesh::new(nodes, &NodeStates::without_leases(nodes));
     // The mesh carries what is addressed to pods.
     let ends = mesh.get(source).zip(mesh.get(destination)).filter(|_| to.name.starts_with("pod "));
     let Some(path) = ends.and_then(|(from, to)| mesh.path(from, to)) else {

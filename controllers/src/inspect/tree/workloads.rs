@@ -8,6 +8,8 @@ use k8s_openapi::api::core::v1::Pod;
 use kube::{Resource, ResourceExt};
 use serde::Serialize;
 
+use crate::inspect::node_state::{NodeStates, stand_in_for};
+
 /// The objects that own pods, and the pods.
 #[derive(Debug, Default)]
 pub(in crate::inspect) struct Workloads {
@@ -58,12 +60,12 @@ impl Unclaimed {
 }
 
 /// By namespace. An object whose owner is of another kind, or is gone, stands at the top.
-pub(super) fn by_namespace(all: &Workloads) -> BTreeMap<String, Vec<Workload>> {
+pub(super) fn by_namespace(all: &Workloads, states: &NodeStates) -> BTreeMap<String, Vec<Workload>> {
     let ready = |ready: Option<i32>, wanted: Option<i32>| {
         Some(format!("{}/{} ready", ready.unwrap_or(0), wanted.unwrap_or(1)))
     };
     let mut unclaimed = Unclaimed::default();
-    unclaimed.add(&all.pods, |pod| Some(pod_status(pod)));
+    unclaimed.add(&all.pods, |pod| Some(pod_status(pod, states)));
     unclaimed.add(&all.replica_sets, |set| {
         let wanted = set.spec.replicas;
         let owned = !set.owner_references().is_empty();
@@ -112,7 +114,7 @@ fn cron_job_status(cron_job: &CronJob) -> String {
 }
 
 /// The state as `kubectl get pods` has it, the node and the address.
-fn pod_status(pod: &Pod) -> String {
+fn pod_status(pod: &Pod, states: &NodeStates) -> String {
     let status = pod.status.clone().unwrap_or_default();
     let containers = status.init_container_statuses.iter().chain(&status.container_statuses).flatten();
     let mut waiting =
@@ -125,13 +127,22 @@ fn pod_status(pod: &Pod) -> String {
             .find(|condition| condition.type_ == kind && condition.status != "True")
     };
     let unscheduled = false_condition("PodScheduled").and_then(|condition| condition.reason.as_deref());
+    let failed_host = states.failed_host(pod);
     let state = match status.phase.as_deref().unwrap_or("Pending") {
         _ if pod.metadata.deletion_timestamp.is_some() => "Terminating",
+        _ if failed_host.is_some() => "Unknown",
         phase => status.reason.as_deref().or(waiting.next()).or(unscheduled).unwrap_or(phase),
     };
     let unready = (state == "Running" && false_condition("Ready").is_some()).then(|| "not ready".to_owned());
-    let node = pod.spec.as_ref().and_then(|spec| spec.node_name.as_ref()).map(|node| format!("on {node}"));
-    let parts: Vec<String> =
-        [Some(state.to_owned()), unready, node, status.pod_ip.clone()].into_iter().flatten().collect();
+    let node = pod.spec.as_ref().and_then(|spec| spec.node_name.as_ref());
+    let node = node.map(|node| match failed_host {
+        Some(host) => format!("on {node} ({})", host.state),
+        None => format!("on {node}"),
+    });
+    let stand_in = stand_in_for(pod).map(|pod| format!("stand-in for {pod}"));
+    let parts: Vec<String> = [Some(state.to_owned()), unready, node, status.pod_ip.clone(), stand_in]
+        .into_iter()
+        .flatten()
+        .collect();
     parts.join(", ")
 }

@@ -43,7 +43,7 @@ pub(super) async fn run(client: &Client, cluster: &Cluster, report: &mut Report)
         all.truncate(MAX_TARGETS);
     }
     let count = all.len();
-    let attempts: Vec<_> = all.into_iter().map(attempt).collect();
+    let attempts: Vec<_> = all.into_iter().map(|target| attempt(target, cluster)).collect();
     let results: Vec<Option<Finding>> = futures::stream::iter(attempts).buffered(CONCURRENCY).collect().await;
     let answered = results.iter().filter(|result| result.is_none()).count();
     report.summarize(Area::Vips, format!("{answered} of {count} TCP ports answer this machine"));
@@ -71,7 +71,7 @@ fn targets(address: &VipAddress, services: &[Service]) -> Vec<Target> {
     tcp.filter_map(|port| target(port.port)).collect()
 }
 
-async fn attempt(Target { address, service, node, network }: Target) -> Option<Finding> {
+async fn attempt(Target { address, service, node, network }: Target, cluster: &Cluster) -> Option<Finding> {
     let failure = match tokio::time::timeout(TIMEOUT, TcpStream::connect(address)).await {
         Ok(connected) => ProbeFailure::from(connected.err()?),
         Err(_) => ProbeFailure::Timeout,
@@ -86,8 +86,8 @@ async fn attempt(Target { address, service, node, network }: Target) -> Option<F
         ),
     };
     let message = format!("{address} on Node {node}, tried from this machine: {failure}");
-    Some(
-        Finding::new(Severity::Error, Area::Vips, format!("Service {service}"), "VipUnreachable", message)
-            .with_cure(cure),
-    )
+    let finding =
+        Finding::new(Severity::Error, Area::Vips, format!("Service {service}"), "VipUnreachable", message);
+    let is_lost = cluster.states.failed(&node).is_some_and(|node| node.state.is_lost());
+    Some(if is_lost { finding.caused_by(&node) } else { finding.with_cure(cure) })
 }

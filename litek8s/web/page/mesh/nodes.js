@@ -25,7 +25,7 @@ function isBehindNat(node) {
 
 /** @param {ClusterNode} node */
 function caption(node) {
-  if (!node.ready) return "not ready";
+  if (!node.ready) return node.state;
   const words = [...roles(node), isBehindNat(node) && nat(node)].filter(Boolean);
   return [...words, words.length < 2 && node.pods !== null && counted(node.pods, "pod")].filter(Boolean).join(" · ");
 }

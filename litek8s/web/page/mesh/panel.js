@@ -61,11 +61,11 @@ export function summaryPanel({ nodes, links, vips, waiting, notices }, pairs) {
   const grouped = new Set(groups.flatMap((group) => group.pairs));
   // A node that is down explains all of its pairs.
   const others = links.filter((pair) => !grouped.has(pair) && !down.some(({ name }) => endsAt(pair, name)));
-  const nodeItem = (/** @type {ClusterNode} */ { name, ready, problems }) =>
+  const nodeItem = (/** @type {ClusterNode} */ { name, ready, state, problems }) =>
     h(
       "li",
       { key: name },
-      h("div.line", {}, h("span.grow", {}, nodeLink(name)), ready ? pill("warn", "problem") : pill("bad", "not ready")),
+      h("div.line", {}, h("span.grow", {}, nodeLink(name)), ready ? pill("warn", "problem") : pill("bad", state)),
       h("p", {}, problems[0]),
     );
   const pairItem = (/** @type {Link} */ pair) =>
@@ -139,7 +139,7 @@ export function nodePanel(node, cluster, pairs, metrics) {
   );
   return card(
     name,
-    [node.ready ? pill("good", "ready") : pill("bad", "not ready"), closeLink({ node: "" })],
+    [node.ready ? pill("good", "ready") : pill("bad", node.state), closeLink({ node: "" })],
     node.problems.map((problem) => banner(node.ready ? "warn" : "bad", problem)),
     facts([
       ["Roles", roles(node).join(", ")],

@@ -11,16 +11,13 @@ const TITLES = { dns: "DNS", vips: "VIPs" };
 
 export function doctorView() {
   return when(use("findings", 15), ({ areas, findings }) => {
-    const tile = (/** @type {Routes["findings"]["areas"][0]} */ { area, summary }) => {
-      // Findings come sorted by severity.
-      const worst = findings.find((finding) => finding.area === area);
-      return h(
+    const tile = (/** @type {Routes["findings"]["areas"][0]} */ { area, summary, severity }) =>
+      h(
         "div.tile",
-        { key: area, class: worst ? TONES[worst.severity] : "good" },
+        { key: area, class: severity ? TONES[severity] : "good" },
         h("span.title", {}, TITLES[area] ?? area),
         h("span.summary", {}, summary),
       );
-    };
     return [
       h("div.tiles.areas", {}, areas.map(tile)),
       card(
@@ -33,12 +30,13 @@ export function doctorView() {
 }
 
 /** @param {Finding} finding */
-function item({ severity, object, reason, message, cure }) {
+function item({ severity, object, reason, message, cure, effects = [] }) {
   return h(
     "li",
     {},
     h("div.line", {}, pill(TONES[severity], severity), h("strong", {}, object), h("span.muted.grow", {}, reason)),
     h("p", {}, message),
+    effects.map((effect) => h("p", {}, "→ ", h("strong", {}, effect.object), `: ${effect.message}`)),
     cure && h("p.cure", {}, withCode(cure)),
   );
 }

@@ -55,7 +55,7 @@ function nodeTable({ nodes, vips, notices }) {
       h(
         "td",
         { title: node.problems.join("\n") },
-        !node.ready ? pill("bad", "not ready") : node.problems.length ? pill("warn", "problem") : pill("good", "ready"),
+        !node.ready ? pill("bad", node.state) : node.problems.length ? pill("warn", "problem") : pill("good", "ready"),
       ),
       h("td", {}, roles(node).join(", ")),
       h("td", {}, h("code", {}, node.addresses[0])),

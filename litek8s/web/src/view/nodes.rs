@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use k8s_openapi::api::core::v1::{Node, NodeCondition};
 use kube::ResourceExt;
+use litek8s_controllers::inspect::{NodeState, NodeStates};
 use litek8s_crds::{NatClass, names, relays};
 use litek8s_policy_compiler::node_addresses;
 use serde::Serialize;
@@ -26,6 +27,8 @@ const PROBLEMS: [&str; 6] = [
 pub(super) struct NodeView {
     name: String,
     ready: bool,
+    /// In words.
+    state: String,
     cordoned: bool,
     server: bool,
     in_mesh: bool,
@@ -41,7 +44,7 @@ pub(super) struct NodeView {
     problems: Vec<String>,
 }
 
-pub(super) fn nodes(objects: &Objects) -> Vec<NodeView> {
+pub(super) fn nodes(objects: &Objects, states: &NodeStates) -> Vec<NodeView> {
     let mut pods: BTreeMap<&str, usize> = BTreeMap::new();
     let running = objects.pods.iter().filter(|pod| !is_finished(pod));
     for node in running.filter_map(|pod| pod.spec.as_ref()?.node_name.as_deref()) {
@@ -49,15 +52,16 @@ pub(super) fn nodes(objects: &Objects) -> Vec<NodeView> {
     }
     let counted = objects.pods.access() == Access::Complete;
     let count = |node: &Node| pods.get(node.name_any().as_str()).copied().unwrap_or(0);
-    objects.nodes.iter().map(|node| view(node, counted.then(|| count(node)))).collect()
+    objects.nodes.iter().map(|node| view(node, states, counted.then(|| count(node)))).collect()
 }
 
-fn view(node: &Node, pods: Option<usize>) -> NodeView {
+fn view(node: &Node, states: &NodeStates, pods: Option<usize>) -> NodeView {
+    let name = node.name_any();
+    let (state, evidence) = (states.of(&name), states.failed(&name).map(|node| node.evidence.clone()));
     let nat = conditions(node).find(|condition| condition.type_ == names::CONDITION_BEHIND_NAT);
     let nat = NatClass::of_reason(nat.and_then(|condition| condition.reason.as_deref()).unwrap_or_default());
-    let is_problem = |condition: &&NodeCondition| match condition.type_.as_str() {
-        "Ready" => condition.status != "True",
-        other => condition.status == "True" && PROBLEMS.contains(&other),
+    let is_problem = |condition: &&NodeCondition| {
+        condition.status == "True" && PROBLEMS.contains(&condition.type_.as_str())
     };
     let describe = |condition: &NodeCondition| {
         format!(
@@ -70,8 +74,9 @@ fn view(node: &Node, pods: Option<usize>) -> NodeView {
     let (spec, info) =
         (node.spec.as_ref(), node.status.as_ref().and_then(|status| status.node_info.as_ref()));
     NodeView {
-        name: node.name_any(),
-        ready: is_ready(node),
+        name,
+        ready: state == NodeState::Ready,
+        state: state.to_string(),
         cordoned: spec.and_then(|spec| spec.unschedulable) == Some(true),
         server: node.labels().contains_key(names::LABEL_CONTROL_PLANE),
         in_mesh: is_in_mesh(node),
@@ -82,7 +87,7 @@ fn view(node: &Node, pods: Option<usize>) -> NodeView {
         pod_networks: spec.and_then(|spec| spec.pod_cidrs.clone()).unwrap_or_default(),
         version: info.map(|info| info.kubelet_version.clone()).unwrap_or_default(),
         pods,
-        problems: conditions(node).filter(is_problem).map(describe).collect(),
+        problems: evidence.into_iter().chain(conditions(node).filter(is_problem).map(describe)).collect(),
     }
 }
 
@@ -90,11 +95,7 @@ fn conditions(node: &Node) -> impl Iterator<Item = &NodeCondition> {
     node.status.iter().flat_map(|status| status.conditions.iter().flatten())
 }
 
-pub(super) fn is_ready(node: &Node) -> bool {
-    conditions(node).any(|condition| condition.type_ == "Ready" && condition.status == "True")
-}
-
-pub(super) fn is_in_mesh(node: &Node) -> bool {
+fn is_in_mesh(node: &Node) -> bool {
     node.annotations().get(names::ANNOTATION_WIREGUARD_PUBLIC_KEY).is_some_and(|key| !key.is_empty())
 }
 
@@ -114,14 +115,14 @@ mod tests {
         ]);
         let all = listing(json!([{"metadata": {"name": "a"}, "status": {"conditions": conditions}}]));
         let mut objects = Objects { nodes: all, ..Objects::default() };
-        let node = nodes(&objects).remove(0);
+        let node = nodes(&objects, &objects.node_states()).remove(0);
         assert_eq!(
             (node.ready, node.in_mesh, node.nat, node.pods),
             (false, false, "EndpointDependent", None)
         );
-        assert_eq!(node.problems, ["Ready=Unknown: silent"]);
+        assert_eq!(node.problems, ["silent"]);
         let pod = |phase: &str| json!({"metadata": {"name": phase}, "spec": {"nodeName": "a", "containers": []}, "status": {"phase": phase}});
         objects.pods = listing(json!([pod("Running"), pod("Succeeded")]));
-        assert_eq!(nodes(&objects)[0].pods, Some(1));
+        assert_eq!(nodes(&objects, &objects.node_states())[0].pods, Some(1));
     }
 }

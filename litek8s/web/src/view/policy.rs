@@ -99,7 +99,7 @@ impl Input {
         let mut selection = if known { endpoints::select(objects, question) } else { Selection::default() };
         let cluster = Cluster {
             namespaces: objects.namespaces.iter().cloned().collect(),
-            nodes: objects.nodes.iter().cloned().collect(),
+            nodes: objects.nodes.iter().map(|node| (**node).clone()).collect(),
             pods: std::mem::take(&mut selection.pods),
             policies: objects.policies.iter().cloned().collect(),
             cluster_policies: objects.cluster_policies.iter().cloned().collect(),

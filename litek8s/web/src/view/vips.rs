@@ -5,6 +5,7 @@ use std::net::IpAddr;
 
 use k8s_openapi::api::core::v1::Service;
 use kube::ResourceExt;
+use litek8s_controllers::inspect::{NodeHealth, NodeStates};
 use litek8s_crds::{VipAddress, names};
 use serde::Serialize;
 
@@ -52,15 +53,18 @@ pub(super) fn waiting(objects: &Objects) -> Vec<Waiting> {
 }
 
 /// One entry per address, in their numerical order. During a move, that of the new node.
-pub(super) fn vips(objects: &Objects) -> Vec<Vip> {
+pub(super) fn vips(objects: &Objects, states: &NodeStates) -> Vec<Vip> {
     let mut all: Vec<&VipAddress> = objects.vips.iter().collect();
     all.sort_by_key(|object| object.metadata.deletion_timestamp.is_none());
-    let by_address: BTreeMap<(Option<IpAddr>, String), Vip> =
-        all.into_iter().map(vip).map(|vip| ((vip.address.parse().ok(), vip.address.clone()), vip)).collect();
+    let by_address: BTreeMap<(Option<IpAddr>, String), Vip> = all
+        .into_iter()
+        .map(|object| vip(object, states))
+        .map(|vip| ((vip.address.parse().ok(), vip.address.clone()), vip))
+        .collect();
     by_address.into_values().collect()
 }
 
-fn vip(object: &VipAddress) -> Vip {
+fn vip(object: &VipAddress, states: &NodeStates) -> Vip {
     let spec = &object.spec;
     let mut conditions = object.status.iter().flat_map(|status| &status.conditions);
     let problem = match conditions.find(|condition| condition.type_ == names::CONDITION_READY) {
@@ -69,6 +73,7 @@ fn vip(object: &VipAddress) -> Vip {
         Some(ready) => Some(format!("{}: {}", ready.reason, ready.message)),
         None => Some("the node has not reported it yet".to_owned()),
     };
+    let problem = states.failed(&spec.node).map(NodeHealth::effect_on_vip).or(problem);
     Vip {
         address: spec.virtual_cidr.split('/').next().unwrap_or_default().to_owned(),
         namespace: spec.service.namespace.clone(),
@@ -115,12 +120,24 @@ mod tests {
     }
 
     #[test]
+    fn the_last_report_of_a_dead_node_does_not_count() {
+        let dead = json!({"type": "litek8s.dev/Reachable", "status": "False", "reason": "Dead"});
+        let objects = Objects {
+            nodes: listing(json!([{"metadata": {"name": "n"}, "status": {"conditions": [dead]}}])),
+            vips: listing(json!([object("a", "203.0.113.10", "n")])),
+            ..Objects::default()
+        };
+        let vip = vips(&objects, &objects.node_states()).remove(0);
+        assert_eq!((vip.ready, vip.problem.as_deref()), (false, Some("n is dead: the VIP does not answer")));
+    }
+
+    #[test]
     fn a_moving_address_is_shown_once_on_its_new_node_and_not_ready() {
         let (mut new, mut old) = (object("a", "203.0.113.10", "new"), object("b", "203.0.113.10", "old"));
         old["metadata"]["deletionTimestamp"] = json!("2026-01-01T00:00:00Z");
         new["status"] = json!({});
         let all = listing(json!([new, old, object("c", "203.0.113.9", "old")]));
-        let found = vips(&Objects { vips: all, ..Objects::default() });
+        let found = vips(&Objects { vips: all, ..Objects::default() }, &NodeStates::default());
         let found: Vec<_> =
             found.iter().map(|vip| (vip.address.as_str(), vip.node.as_str(), vip.ready)).collect();
         assert_eq!(found, [("203.0.113.9", "old", true), ("203.0.113.10", "new", false)]);

@@ -6,6 +6,7 @@ use k8s_openapi::api::core::v1::{ContainerStatus, Pod};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::OwnerReference;
 use kube::ResourceExt;
 use kube::api::ObjectMeta;
+use litek8s_controllers::inspect::{NodeState, NodeStates, stand_in_for};
 use serde::Serialize;
 
 use super::{Notice, notices};
@@ -50,7 +51,7 @@ struct PodView {
     node: Option<String>,
     address: Option<String>,
     health: Health,
-    /// In the words of `kubectl get pods`.
+    /// In the words of `kubectl get pods`, unless its node has failed.
     status: String,
     restarts: i32,
     /// In Unix seconds.
@@ -75,12 +76,13 @@ pub(crate) fn workloads(objects: &Objects) -> WorkloadsView {
             all.insert(owner.clone(), Workload { owner, desired, schedule, pods: Vec::new() });
         }
     }
+    let states = objects.node_states();
     for pod in objects.pods.iter() {
         let entry = all.entry(owner(objects, pod));
         entry
             .or_insert_with_key(|owner| Workload { owner: owner.clone(), ..Workload::default() })
             .pods
-            .push(view(pod));
+            .push(view(pod, &states));
     }
     let kinds = objects.controllers().map(|(kind, listing)| (kind, listing.access()));
     let notices = notices([("Pod", objects.pods.access())].into_iter().chain(kinds));
@@ -161,8 +163,13 @@ fn health(pod: &Pod) -> (Health, &str) {
     }
 }
 
-fn view(pod: &Pod) -> PodView {
-    let (health, status) = health(pod);
+fn view(pod: &Pod, states: &NodeStates) -> PodView {
+    let (health, status) = match (states.failed_host(pod).map(|host| host.state), health(pod)) {
+        (Some(state @ NodeState::Dead), _) => (Health::Failing, format!("node {state}")),
+        (Some(state), _) => (Health::Waiting, format!("node {state}")),
+        (None, (health, status)) if stand_in_for(pod).is_some() => (health, format!("{status}, stand-in")),
+        (None, (health, status)) => (health, status.to_owned()),
+    };
     let containers =
         pod.spec.iter().flat_map(|spec| spec.containers.iter().chain(spec.init_containers.iter().flatten()));
     PodView {
@@ -170,7 +177,7 @@ fn view(pod: &Pod) -> PodView {
         node: pod.spec.as_ref().and_then(|spec| spec.node_name.clone()),
         address: pod.status.as_ref().and_then(|status| status.pod_ip.clone()),
         health,
-        status: status.to_owned(),
+        status,
         restarts: container_statuses(pod).map(|status| status.restart_count).fold(0, i32::saturating_add),
         created: pod.metadata.creation_timestamp.as_ref().map(|time| time.0.as_second()),
         containers: containers
@@ -227,7 +234,10 @@ mod tests {
         let with = |phase: &str, ready: &str, state: Value| {
             let container = json!({"name": "c", "image": "", "imageID": "", "ready": false, "restartCount": 0, "state": state});
             let status = json!({"phase": phase, "conditions": [{"type": "Ready", "status": ready}], "containerStatuses": [container]});
-            let pod = view(&serde_json::from_value(json!({"metadata": {}, "status": status})).unwrap());
+            let pod = view(
+                &serde_json::from_value(json!({"metadata": {}, "status": status})).unwrap(),
+                &NodeStates::default(),
+            );
             (pod.health, pod.status)
         };
         let waiting = |reason: &str| json!({"waiting": {"reason": reason}});

@@ -1,0 +1,128 @@
+//! What the agent on this machine knows. It needs neither a server nor a kubeconfig.
+
+use std::io::ErrorKind;
+use std::time::Duration;
+
+use anyhow::{Context, bail, ensure};
+use litek8s_client::diagnostics::{AgentStatus, Entry, Kind, LOCK_SOCKET, SOCKET, State};
+use tokio::io::AsyncReadExt;
+use tokio::net::UnixStream;
+
+use crate::report::describe;
+use crate::{Area, Finding, Report, Severity};
+
+/// The agent itself waits up to 2 s for its server.
+const TIMEOUT: Duration = Duration::from_secs(10);
+const MAX_BYTES: u64 = 16 << 20;
+const SEE_LOG: &str = "see the agent's log (`journalctl -u litek8s-agent`)";
+pub(crate) const NO_AGENT: &str = "no agent runs on this machine";
+
+/// The status of the agent in this network namespace; `None` if none runs.
+pub(crate) async fn ask() -> anyhow::Result<Option<AgentStatus>> {
+    let Some(stream) = connect(SOCKET).await? else {
+        ensure!(
+            connect(LOCK_SOCKET).await?.is_none(),
+            "the agent is starting, or of a release that cannot be asked"
+        );
+        return Ok(None);
+    };
+    let (mut stream, mut json) = (stream.take(MAX_BYTES), Vec::new());
+    let Ok(read) = tokio::time::timeout(TIMEOUT, stream.read_to_end(&mut json)).await else {
+        bail!("the agent does not answer within {} s: it is stopped or starved", TIMEOUT.as_secs());
+    };
+    ensure!(read.context("failed to read the agent's status")? > 0, "the agent answers only root: use sudo");
+    serde_json::from_slice(&json).map(Some).context("the agent's status is unreadable")
+}
+
+async fn connect(socket: &str) -> anyhow::Result<Option<UnixStream>> {
+    let stream = match UnixStream::connect(socket).await {
+        Err(error) if error.kind() == ErrorKind::ConnectionRefused => return Ok(None),
+        connected => connected.context("failed to connect to the agent")?,
+    };
+    // Any user can bind an abstract name.
+    let user = stream.peer_cred()?.uid();
+    ensure!(user == 0, "the socket {} belongs to user {user}, not to an agent", socket.replace('\0', "@"));
+    Ok(Some(stream))
+}
+
+pub(crate) fn lacks_server(status: &AgentStatus) -> bool {
+    status.entries.iter().any(|entry| entry.kind == Kind::Server && entry.state != State::Ok)
+}
+
+/// Adds the result of [`ask`]. `missing` is how much it matters if there is no status.
+pub(crate) fn check(asked: anyhow::Result<Option<AgentStatus>>, missing: Severity, report: &mut Report) {
+    let finding = |reason, message| Finding::new(missing, Area::Nodes, "this machine", reason, message);
+    match asked {
+        Ok(Some(status)) => {
+            let kinds = status.entries.chunk_by(|a, b| a.kind == b.kind);
+            report.findings.extend(kinds.filter_map(|entries| failure(&status.node, entries)));
+            report.agent = Some(status);
+        }
+        Ok(None) => report.add(finding("NoAgent", NO_AGENT.to_owned()).with_cure(
+            "if it is a node, `systemctl status litek8s-agent`; pods keep running without the agent",
+        )),
+        Err(error) => report.add(finding("AgentUnreachable", format!("{error:#}"))),
+    }
+}
+
+/// One finding for all failed entries of a kind.
+fn failure(node: &str, entries: &[Entry]) -> Option<Finding> {
+    let failed: Vec<&Entry> = entries.iter().filter(|entry| entry.state == State::Failed).collect();
+    let first = failed.first()?;
+    let (area, reason, cure) = match first.kind {
+        Kind::Server => (
+            Area::Servers,
+            "NoServer",
+            "check this site's line, and that a majority of the servers runs; the node carries on as listed above",
+        ),
+        Kind::Peer => {
+            (Area::Mesh, "PeerUnreachable", "check its power and the lines between; traffic avoids it")
+        }
+        Kind::Checkpoint => (
+            Area::Nodes,
+            "CheckpointDamaged",
+            "the agent writes it again once it reaches a server, and what depends on it waits; check the disk",
+        ),
+        Kind::Pod => (Area::Runtime, "PodFailed", SEE_LOG),
+        Kind::Vip | Kind::Gateway => (Area::Vips, "ComponentFailed", SEE_LOG),
+        Kind::Services | Kind::Dns | Kind::Policy | Kind::Other | _ => {
+            (Area::Nodes, "ComponentFailed", SEE_LOG)
+        }
+    };
+    let more = if failed.len() > 1 { format!("; and {} more", failed.len() - 1) } else { String::new() };
+    let message = format!("{}{more}", describe(first));
+    Some(Finding::new(Severity::Error, area, format!("Node {node}"), reason, message).with_cure(cure))
+}
+
+#[cfg(test)]
+mod tests {
+    use litek8s_client::diagnostics::Diagnostics;
+
+    use super::*;
+    use crate::fixture::found;
+
+    #[test]
+    fn the_failed_entries_of_a_kind_are_one_finding_while_they_last() {
+        let diagnostics = Diagnostics::default();
+        diagnostics.register(|| ["b", "c"].map(|peer| Entry::failed(Kind::Peer, peer, "lost")).to_vec());
+        let slot = diagnostics.slot();
+        slot.set([
+            Entry::failed(Kind::Checkpoint, "/a", "empty"),
+            Entry::waiting(Kind::Pod, "n/db", "a server"),
+        ]);
+        let findings = || {
+            let status = AgentStatus::new("a", diagnostics.collect());
+            found(|report| check(Ok(Some(status)), Severity::Error, report))
+        };
+        assert_eq!(findings(), ["WRONG Node a: PeerUnreachable", "WRONG Node a: CheckpointDamaged"]);
+        drop(slot);
+        assert_eq!(findings(), ["WRONG Node a: PeerUnreachable"]);
+    }
+
+    #[test]
+    fn an_entry_of_a_later_release_is_printed_and_not_called_ok() {
+        let json = r#"{"node":"a","entries":[{"kind":"disk","name":"","state":"slow","message":"a\nb"}]}"#;
+        let report = Report { agent: serde_json::from_str(json).unwrap(), ..Report::default() };
+        assert_eq!(report.to_string(), "What the agent of a knows:\nother       waits  a\\nb\n");
+    }
+}

@@ -1,0 +1,53 @@
+//! Asks the ready nodes for their probes, and stops waiting for one that turns out to have failed.
+
+use std::time::Duration;
+
+use futures::StreamExt;
+use kube::{Client, ResourceExt};
+use litek8s_controllers::inspect::NodeStates;
+use litek8s_crds::{PROBES_PATH, Probe};
+use tokio::sync::watch;
+
+use crate::api::{self, Failure};
+use crate::servers::is_litek8s;
+use crate::{Cluster, Nodes};
+
+/// How many nodes are asked at a time.
+const CONCURRENCY: usize = 32;
+/// How often the nodes' states are read while an answer is outstanding.
+const RECHECK_INTERVAL: Duration = Duration::from_secs(2);
+
+/// What a node has answered, by its name.
+pub(crate) type Answer = (String, Result<Vec<Probe>, Failure>);
+
+pub(crate) async fn ask_all(client: &Client, cluster: &Cluster) -> Vec<Answer> {
+    let states = watch::Sender::new(cluster.states.clone());
+    let mut asked = Vec::new();
+    for node in cluster.ready_nodes() {
+        let info = node.status.as_ref().and_then(|status| status.node_info.as_ref());
+        // A kubelet has no probes, and the agent beside it no connection on which it could be asked.
+        if info.is_some_and(|info| is_litek8s(&info.kubelet_version)) {
+            asked.push(ask(client, node.name_any(), states.subscribe()));
+        }
+    }
+    let recheck = async {
+        loop {
+            tokio::time::sleep(RECHECK_INTERVAL).await;
+            states.send_replace(Nodes::read(client).await.states);
+        }
+    };
+    tokio::select! {
+        answers = futures::stream::iter(asked).buffered(CONCURRENCY).collect::<Vec<Answer>>() => answers,
+        never = recheck => never,
+    }
+}
+
+async fn ask(client: &Client, node: String, mut states: watch::Receiver<NodeStates>) -> Answer {
+    let path = format!("/api/v1/nodes/{node}/proxy{PROBES_PATH}");
+    let failed = async { drop(states.wait_for(|states| states.failed(&node).is_some()).await) };
+    let answer = tokio::select! {
+        answer = api::json(client, &path) => answer,
+        () = failed => Err(Failure { code: None, message: "it fell silent".to_owned() }),
+    };
+    (node, answer)
+}

@@ -1,0 +1,177 @@
+//! The pods that a failed node keeps from running, and which of them wait for a person. Pure.
+
+use k8s_openapi::api::core::v1::{Node, PersistentVolume, Pod};
+use kube::ResourceExt;
+use litek8s_controllers::inspect::{NodeHealth, NodeState, out_of_service_fix, stand_in_for};
+use litek8s_podspec::failover::{ANNOTATION_SINGLE_INSTANCE, may_run_twice};
+use litek8s_podspec::{claim_name, matches_node, matches_node_selector};
+
+use crate::api::key;
+use crate::nodes::is_out_of_service;
+use crate::{Area, Cluster, Finding, Severity};
+
+/// The finding about a pod that is on a failed node, or fits no other.
+pub(crate) fn problem(cluster: &Cluster, pod: &Pod) -> Option<Finding> {
+    let spec = pod.spec.as_ref()?;
+    let tied_to = || only_failed(cluster, |node| matches_node(spec, node));
+    if spec.node_name.is_none() {
+        let waits = |node: &NodeHealth| effect(pod, node, "it fits no other node");
+        return local_volume(cluster, pod).or_else(|| tied_to().map(waits));
+    }
+    let host = cluster.states.failed_host(pod)?;
+    if host.state == NodeState::CutOff || !host.state.is_lost() {
+        let stands_in = |other: &&Pod| {
+            other.metadata.namespace == pod.metadata.namespace
+                && stand_in_for(other) == pod.metadata.name.as_deref()
+        };
+        let stand_in = cluster.pods.iter().flatten().find(stands_in);
+        let stand_in =
+            stand_in.map(|other| format!("; its stand-in is {}", other.name_any())).unwrap_or_default();
+        return Some(effect(pod, host, &format!("it may still be running there{stand_in}")));
+    }
+    let is_released =
+        cluster.nodes.iter().flatten().any(|node| node.name_any() == host.name && is_out_of_service(node));
+    Some(if let Some(finding) = local_volume(cluster, pod) {
+        finding
+    } else if tied_to().is_some() {
+        effect(pod, host, "it fits no other node")
+    } else if may_run_twice(pod) {
+        effect(pod, host, "its ReplicaSet replaces it, unless it tolerates that")
+    } else if is_released {
+        effect(pod, host, "the node is out of service, so it is being removed")
+    } else {
+        single(pod, host)
+    })
+}
+
+/// The failed node on which a pod is, or for which it waits.
+pub(crate) fn failed_node<'a>(cluster: &'a Cluster, pod: &Pod) -> Option<&'a NodeHealth> {
+    let spec = pod.spec.as_ref()?;
+    match spec.node_name {
+        Some(_) => cluster.states.failed_host(pod),
+        None => only_failed(cluster, |node| matches_node(spec, node)),
+    }
+}
+
+/// A node that `fits`, if all that do have failed.
+fn only_failed(cluster: &Cluster, fits: impl Fn(&Node) -> bool) -> Option<&NodeHealth> {
+    let fitting = cluster.nodes.iter().flatten().filter(|node| fits(node));
+    let failed: Option<Vec<_>> = fitting.map(|node| cluster.states.failed(&node.name_any())).collect();
+    failed?.first().copied()
+}
+
+fn effect(pod: &Pod, node: &NodeHealth, outlook: &str) -> Finding {
+    let message = format!("{node}; {outlook}");
+    Finding::new(Severity::Warning, Area::Runtime, format!("Pod {}", key(pod)), "NodeFailed", message)
+        .caused_by(&node.name)
+}
+
+/// An error only if the pod is known not to run.
+fn waits(pod: &Pod, node: &NodeHealth, reason: &str, message: String) -> Finding {
+    let severity = if node.state == NodeState::Dead { Severity::Error } else { Severity::Warning };
+    Finding::new(severity, Area::Runtime, format!("Pod {}", key(pod)), reason, message)
+}
+
+/// A pod that must not run twice.
+fn single(pod: &Pod, host: &NodeHealth) -> Finding {
+    let owner = pod.owner_references().iter().find(|owner| owner.controller == Some(true));
+    let is_exclusive = pod.annotations().get(ANNOTATION_SINGLE_INSTANCE).is_some_and(|value| value == "true");
+    let outlook = match owner {
+        None => "it has no controller: nothing replaces it".to_owned(),
+        Some(owner) if owner.kind == "Node" => return effect(pod, host, "it fits no other node"),
+        Some(owner) if owner.kind == "StatefulSet" || is_exclusive => {
+            format!(
+                "it must not run twice: {} {} waits until it is known to have ended",
+                owner.kind, owner.name
+            )
+        }
+        Some(_) if pod.metadata.deletion_timestamp.is_some() => return effect(pod, host, "it was evicted"),
+        Some(owner) => {
+            format!(
+                "it may have state: {} {} replaces it only when its toleration ends",
+                owner.kind, owner.name
+            )
+        }
+    };
+    let mut cure = format!("bring {} back; or {}", host.name, out_of_service_fix(&host.name));
+    if owner.is_none() {
+        cure.push_str(", and create the pod again");
+    }
+    if pod.spec.iter().flat_map(|spec| spec.volumes.iter().flatten()).any(|volume| volume.host_path.is_some())
+    {
+        cure.push_str("; what it wrote to a hostPath stays on that node");
+    }
+    waits(pod, host, "NotReplaced", format!("{host}, and {outlook}")).with_cure(cure)
+}
+
+/// A claim of the pod whose volume only failed nodes can mount.
+fn local_volume(cluster: &Cluster, pod: &Pod) -> Option<Finding> {
+    let (namespace, name) = (pod.namespace()?, pod.name_any());
+    let volumes = pod.spec.as_ref()?.volumes.iter().flatten();
+    let claims: Vec<String> = volumes.filter_map(|volume| claim_name(&name, volume)).collect();
+    let stranded = |volume: &PersistentVolume| {
+        // A released volume still names the claim, which may have another one by now.
+        volume.status.as_ref().filter(|status| status.phase.as_deref() == Some("Bound"))?;
+        let spec = volume.spec.as_ref()?;
+        let bound = spec.claim_ref.as_ref().filter(|claim| claim.namespace.as_ref() == Some(&namespace))?;
+        let claim = bound.name.as_ref().filter(|claim| claims.contains(claim))?;
+        let selector = spec.node_affinity.as_ref()?.required.as_ref()?;
+        let node = only_failed(cluster, |node| matches_node_selector(selector, node))?;
+        let message = format!("{node}, and has the data of its claim {claim}, so it can run nowhere else");
+        let cure = format!(
+            "bring {0} back. To give up that data and start with an empty volume, `kubectl delete pvc -n {namespace} \
+             {claim} --wait=false`, `kubectl delete node {0}` and delete the pod; then restore a backup",
+            node.name
+        );
+        Some(match node.state.is_lost() {
+            true => waits(pod, node, "VolumeOnLostNode", message).with_cure(cure),
+            false => effect(pod, node, "its volume is there"),
+        })
+    };
+    cluster.volumes.iter().flatten().find_map(stranded)
+}
+
+#[cfg(test)]
+mod tests {
+    use litek8s_podspec::failover::CONDITION_REACHABLE;
+    use serde_json::{Value, from_value, json};
+
+    use super::*;
+    use crate::fixture::{all, cluster};
+
+    #[test]
+    fn the_taint_is_advised_only_where_it_helps() {
+        let lost = |reason| [[CONDITION_REACHABLE, "False", reason]];
+        let mut cluster =
+            cluster(&[("up", &[["Ready", "True", "R"]]), ("dead", &lost("Dead")), ("home", &lost("CutOff"))]);
+        let on_dead = json!({"nodeSelectorTerms": [{"matchFields": [
+            {"key": "metadata.name", "operator": "In", "values": ["dead"]}]}]});
+        cluster.volumes = all(json!([{"metadata": {}, "status": {"phase": "Bound"},
+            "spec": {"claimRef": {"namespace": "n", "name": "local"}, "nodeAffinity": {"required": on_dead}}}]));
+        let claim =
+            |name: &str| json!({"volumes": [{"name": "v", "persistentVolumeClaim": {"claimName": name}}]});
+        let pinned = json!({"affinity": {"nodeAffinity": {"requiredDuringSchedulingIgnoredDuringExecution": on_dead}}});
+        for (owner, node, mut spec, expected) in [
+            (Some("StatefulSet"), Some("up"), json!({}), None),
+            (Some("StatefulSet"), Some("dead"), claim("nfs"), Some("NotReplaced")),
+            (None, Some("dead"), json!({}), Some("NotReplaced")),
+            (Some("ReplicaSet"), Some("dead"), claim("nfs"), Some("NotReplaced")),
+            (Some("StatefulSet"), Some("dead"), claim("local"), Some("VolumeOnLostNode")),
+            (Some("StatefulSet"), None, claim("local"), Some("VolumeOnLostNode")),
+            (Some("StatefulSet"), None, claim("nfs"), None),
+            (Some("StatefulSet"), Some("home"), json!({}), Some("NodeFailed")),
+            (Some("ReplicaSet"), Some("dead"), json!({}), Some("NodeFailed")),
+            (Some("DaemonSet"), Some("dead"), pinned, Some("NodeFailed")),
+        ] {
+            (spec["nodeName"], spec["containers"]) = (json!(node), json!([]));
+            let owners: Option<Value> = owner
+                .map(|kind| json!([{"apiVersion": "apps/v1", "kind": kind, "name": "o", "uid": "u", "controller": true}]));
+            let pod =
+                json!({"metadata": {"namespace": "n", "name": "p", "ownerReferences": owners}, "spec": spec});
+            let found = problem(&cluster, &from_value(pod.clone()).unwrap());
+            assert_eq!(found.as_ref().map(|found| found.reason.as_str()), expected, "{pod}");
+            let advises_taint = found.is_some_and(|found| found.cure.contains("kubectl taint node dead"));
+            assert_eq!(advises_taint, expected == Some("NotReplaced"), "{pod}");
+        }
+    }
+}
