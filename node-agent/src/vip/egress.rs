@@ -51,6 +51,8 @@ struct Known {
     requirements: Option<Vec<Requirement>>,
     /// Whether they are from the API and not from the file.
     listed: bool,
+    /// Whether the file has been looked for.
+    loaded: bool,
 }
 
 impl EgressGate {
@@ -132,6 +134,7 @@ impl EgressGate {
     /// When the gateways or its guard are not in the kernel yet; the text is for the pod's status.
     pub(crate) async fn admit(&self, pod: &Pod, addresses: &[IpAddr]) -> Result<(), String> {
         self.restored().await?;
+        let _ = self.known.clone().wait_for(|known| known.loaded).await.map(drop);
         self.await_list(self.known.clone(), |known| known.listed).await;
         let pod = StartingPod::new(pod, addresses);
         let is_selected =
@@ -166,7 +169,7 @@ async fn follow(client: Client, file: Checkpoint, owner: mpsc::Sender<Event>, kn
     // The owner gets them before any pod that the gate matches with them.
     let publish = async |requirements: Vec<Requirement>, listed| {
         let _ = owner.send(Event::Egress(Update::Required(requirements.clone()), None)).await;
-        known.send_replace(Known { requirements: Some(requirements), listed });
+        known.send_replace(Known { requirements: Some(requirements), listed, loaded: true });
     };
     let failure = client.diagnostics().slot();
     let saved: Option<Vec<Requirement>> = file.load().unwrap_or_else(|error| {
@@ -177,6 +180,7 @@ async fn follow(client: Client, file: Checkpoint, owner: mpsc::Sender<Event>, kn
     if let Some(saved) = saved.clone() {
         publish(saved, false).await;
     }
+    known.send_modify(|known| known.loaded = true);
     let (newest, to_save) = watch::channel(saved);
     let watch_services = async {
         let mut services = client.watch::<Service>(requiring());

@@ -263,9 +263,11 @@ mod tests {
     fn the_file_of_the_last_release_is_read() {
         let directory = tempfile::tempdir().unwrap();
         let released = include_str!("../../../compat/releases/8abd311/pod/last-known.json");
-        std::fs::write(directory.path().join(FILE), released).unwrap();
+        let vip = r#""vips":[{"name":"shop/web-1","index":1,"interface":"eth1","virtual_cidr":"203.0.113.10/24",
+            "gateway":null,"source_cidrs":[],"mark":1,"table":20001,"priority":20001,"endpoints":[]}]"#;
+        std::fs::write(directory.path().join(FILE), released.replace(r#""vips":[]"#, vip)).unwrap();
         let Known { saved, rebooted } = State::new(directory.path()).load().unwrap();
-        assert!(rebooted && !saved.facts.node_addresses.is_empty());
+        assert!(rebooted && saved.facts.vips.len() == 1);
         assert!(saved.candidates.iter().map(|candidate| &candidate.vip).eq(&saved.facts.vips));
     }
 

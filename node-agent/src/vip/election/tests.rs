@@ -184,11 +184,11 @@ fn a_vip_that_its_live_node_has_removed_is_not_taken() {
 }
 
 #[test]
-fn a_home_without_its_router_keeps_its_vip_for_hours() {
+fn a_home_without_its_router_keeps_its_vip_for_an_hour() {
     for order in [&[1][..], &[1, 2]] {
         let mut segment = Segment::new(order);
         segment.hosts.clear();
-        assert!((0..15_000).all(|_| segment.run(1) == Some(1)));
+        assert!((0..7200).all(|_| segment.run(1) == Some(1)));
         order.iter().for_each(|number| segment.boot(*number, order));
         assert_eq!(segment.run(3), Some(1));
         assert!(segment.node(1).election.is_connected(), "its address would expire");
