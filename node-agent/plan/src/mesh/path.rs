@@ -271,12 +271,11 @@ impl Path {
         self.route.0.relay().is_some() || self.state == PathState::Direct && self.fallback.is_none()
     }
 
-    /// Discards an earlier agent's report that the path works, because the device has no session, as after a boot.
-    /// Endpoints are then tried at once.
+    /// Discards an earlier agent's report, because the device has no session, as after a boot. Endpoints are then
+    /// tried at once, and one answer proves the path.
     pub(super) fn lost_session(&mut self) {
-        if self.inherited && self.state == PathState::Direct {
-            (self.state, self.inherited) = (PathState::Unknown, false);
-        }
+        (self.state, self.inherited) = (PathState::Unknown, false);
+        self.proof = first_proof(self.state);
     }
 
     /// Ends the long pause between the probes of an idle path if packets were sent to the peer and none came back.

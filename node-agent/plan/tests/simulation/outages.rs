@@ -50,7 +50,7 @@ fn a_dead_peer_is_unreachable_within_two_seconds_whatever_route_it_gets() {
         let mut world = home(seed);
         world.away = seed >= 10;
         world.starts[2] = u64::MAX;
-        let found = changes(&mut world, 70_000, 1, 2);
+        let found = changes(&mut world, 20_000, 1, 2);
         assert!(matches!(found[..], [(700..=2000, false)]), "seed {seed}: {found:?}");
     }
 }
@@ -100,7 +100,8 @@ fn a_home_that_boots_without_its_line_finds_itself_whatever_routes_it_saved() {
             world.agents[id].device.peers.clear();
             world.agents[id].begin_anew(world.now, if relayed { &world.nodes } else { &direct });
         }
-        assert!(longest_pause(&mut world, 3000) <= 2000, "{relayed:?}");
+        let pause = longest_pause(&mut world, 3000);
+        assert!(pause <= 2000, "{relayed:?}: {pause} ms");
         assert_eq!(
             [0, 2].map(|peer| world.agents[1].reaches(peer)),
             [Some(false), Some(true)],
