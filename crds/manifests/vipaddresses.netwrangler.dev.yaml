@@ -180,7 +180,9 @@ spec:
             nullable: true
             properties:
               conditions:
-                description: "`Programmed`, `Announced`, `AddressConflict`, and `Ready`, which summarises them. Written by the agent."
+                description: |-
+                  `Programmed`, `Announced`, `AddressConflict`, and `Ready`, which summarises them. Written by the agent, and by the
+                  controller while the node is dead or silent.
                 items:
                   properties:
                     lastTransitionTime:
@@ -269,6 +271,57 @@ spec:
                 format: int64
                 nullable: true
                 type: integer
+              successors:
+                description: |-
+                  The nodes that take the VIP, in this order, if its node is absent while no API server answers. Written by the
+                  controller.
+                items:
+                  description: A node that takes a VIP whose holder is absent while no API server answers.
+                  properties:
+                    endpoints:
+                      description: The addresses of the pods on that node that would use the VIP as source address.
+                      items:
+                        maxLength: 45
+                        type: string
+                      maxItems: 10000
+                      type: array
+                    firewallMark:
+                      description: The packet mark. No other VIP that the node holds or may take has it.
+                      format: int64
+                      maximum: 4294967295.0
+                      minimum: 1.0
+                      type: integer
+                    interface:
+                      description: The interface on that node.
+                      maxLength: 15
+                      minLength: 1
+                      type: string
+                    node:
+                      description: The Node.
+                      maxLength: 253
+                      minLength: 1
+                      type: string
+                    routeTable:
+                      description: The route table, unique like the mark.
+                      format: int64
+                      maximum: 4294967295.0
+                      minimum: 1.0
+                      type: integer
+                    routingPriority:
+                      description: The priority of the policy rule, unique like the mark.
+                      format: int64
+                      maximum: 32765.0
+                      minimum: 1.0
+                      type: integer
+                  required:
+                  - firewallMark
+                  - interface
+                  - node
+                  - routeTable
+                  - routingPriority
+                  type: object
+                maxItems: 8
+                type: array
               wantedMove:
                 description: A pending rebalancing move, if any. Written by the controller.
                 nullable: true
