@@ -258,6 +258,7 @@ fn report(
         .filter_map(|(agent, says)| Some(format!("{}: {}", agent.node, says.refused.as_ref()?)))
         .collect();
     let unusable: Vec<String> = says()
+        .filter(|(agent, _)| !agent.silent)
         .flat_map(|(agent, says)| says.unusable.iter().map(move |why| format!("{}: {why}", agent.node)))
         .collect();
     let accepted = match judged {

@@ -19,8 +19,10 @@ pub(super) struct Failover {
 impl Failover {
     pub(super) fn next(&self, outages: Outages, leases: &[LeaseFact], now: Timestamp) -> Self {
         let live = || leases.iter().filter(|lease| !outages.contains_key(&lease.node));
-        // An agent of an earlier release, or one without the mesh, uses every VipRoute.
-        if live().any(|lease| lease.unreachable_peers.is_none()) {
+        // An agent of an earlier release, or one without the mesh, uses every VipRoute. One that is starting does not
+        // report its peers yet, and its release shows by the report on takeovers.
+        let has_mesh = leases.iter().any(|lease| lease.unreachable_peers.is_some());
+        if !has_mesh || live().any(|lease| lease.takeovers.is_none()) {
             return Self { outages, retained: BTreeMap::new() };
         }
         let retained = leases.iter().filter_map(|LeaseFact { node, .. }| {

@@ -334,7 +334,8 @@ fn a_cut_off_node_keeps_its_route_if_the_others_can_avoid_it() {
         facts.agents[0].silent = outage.is_some();
         let leases = ["node-1", "cloud"].map(|node| LeaseFact {
             node: node.into(),
-            unreachable_peers: has_mesh.then(BTreeSet::new),
+            unreachable_peers: (has_mesh && node == "node-1").then(BTreeSet::new),
+takeovers: Some(litek8s_crds::Takeovers::default()),
             ..LeaseFact::default()
         });
         let outages = outage.map(|outage| ("node-1".to_owned(), outage)).into_iter().collect();
