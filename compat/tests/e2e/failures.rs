@@ -17,6 +17,8 @@ mod seeded;
 mod reachability;
 #[path = "failures/takeover.rs"]
 mod takeover;
+#[path = "failures/vip_placement.rs"]
+mod vip_placement;
 
 use std::collections::BTreeSet;
 use std::io::{Read, Write};

@@ -109,8 +109,35 @@ fn another_pass(cluster: &Cluster) -> Result<Asked> {
     Asked::read(cluster)
 }
 
+/// Lets the agents take VIPs over, one after the other as in an upgrade.
+fn successors_settle(cluster: &Cluster, before: &Asked) -> Result<()> {
+    cluster.kubectl.ok(&[
+        "-n",
+        "kube-system",
+        "annotate",
+        "leases",
+        "--all",
+        "netwrangler.dev/taken-over=",
+    ])?;
+    eventually("every VIP to have three successors with endpoints", || {
+        let template = r#"jsonpath={range .items[*]}{.spec.node} {.status.successors[*].node}{"\n"}{end}"#;
+        for line in cluster.kubectl.ok(&["get", "vipaddresses", "-o", template])?.lines() {
+            // The endpoints of a Service are on one group of consecutive nodes.
+            let group = |node: &str| Ok((node.trim_start_matches("hollow-").parse::<usize>()? - 1) / EACH);
+            let groups: Vec<usize> = line.split_whitespace().map(group).collect::<Result<_>>()?;
+            ensure!(groups == [groups[0]; 4], "{line}");
+        }
+        Ok(())
+    })?;
+    // At worst, three nodes without an endpoint are named one by one, and then replaced one by one.
+    let writes = another_pass(cluster)?.since(before, "patch", "vipaddresses/status");
+    println!("{writes} writes of the successors of {VIPS} VIPs");
+    ensure!(writes <= (6 * VIPS) as f64, "{writes} writes");
+    Ok(())
+}
+
 #[tokio::test(flavor = "multi_thread")]
-async fn every_vip_costs_a_create_and_then_nothing() -> Result<()> {
+async fn every_vip_costs_a_create_and_its_successors_and_then_nothing() -> Result<()> {
     let cluster = Cluster::up("scale", 0).await?;
     let hollow = HollowNodes::start(&cluster.lab.kubeconfig(), NODES).await?;
     let served: Vec<Value> = (0..SERVICES).flat_map(|number| served(number, hollow.names())).collect();
@@ -153,6 +180,8 @@ async fn every_vip_costs_a_create_and_then_nothing() -> Result<()> {
         let count = drained.since(&idle, verb, resource);
         ensure!(count == had as f64, "{count} times {verb} for {had} VIPs");
     }
+
+    successors_settle(&cluster, &drained)?;
 
     // Restarted controllers accept the existing state.
     cluster.lab.kill(litek8s_lab::Role::Apiserver, &litek8s_lab::Member::Server)?;

@@ -335,7 +335,7 @@ fn a_cut_off_node_keeps_its_route_if_the_others_can_avoid_it() {
         let leases = ["node-1", "cloud"].map(|node| LeaseFact {
             node: node.into(),
             unreachable_peers: (has_mesh && node == "node-1").then(BTreeSet::new),
-takeovers: Some(litek8s_crds::Takeovers::default()),
+            takeovers: Some(litek8s_crds::Takeovers::default()),
             ..LeaseFact::default()
         });
         let outages = outage.map(|outage| ("node-1".to_owned(), outage)).into_iter().collect();
