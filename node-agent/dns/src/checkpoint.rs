@@ -54,10 +54,11 @@ mod tests {
     use crate::fixtures::view;
 
     #[test]
-    fn endpoints_that_were_saved_without_their_node_open() {
-        let slice = r#"{"service":"db.ns","endpoints":[{"address":"10.42.0.2","hostname":null,"ready":true}],"ports":[]}"#;
-        let slice: crate::objects::Slice = serde_json::from_str(slice).unwrap();
-        assert!(slice.endpoints[0].ready && !slice.endpoints[0].cut_off);
+    fn the_file_of_an_earlier_release_opens() {
+        let view =
+            load(&file(&Path::new(env!("CARGO_MANIFEST_DIR")).join("../../compat/releases/8abd311/pod")));
+        assert_eq!((view.services.index.len(), view.own_addresses().len()), (2, 2));
+        assert!(view.slices.index.get("kubernetes.default").unwrap().endpoints[0].ready);
     }
 
     #[tokio::test]

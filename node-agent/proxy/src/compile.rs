@@ -116,6 +116,7 @@ impl<'a> Compiler<'a> {
         let mut endpoints = self.endpoints(port, internal);
         endpoints.rank_suspects(internal.protocol, self.suspects, &mut self.compiled);
         self.compiled.host_pods.extend(endpoints.host_pods().map(|address| (internal.protocol, address)));
+        self.compiled.detached_pods.extend(endpoints.detached_pods());
         self.ready_here.extend(endpoints.ready_here());
         let balance = |endpoints: Vec<_>, local| {
             let pool = Pool { affinity: self.affinity(internal, local), endpoints };

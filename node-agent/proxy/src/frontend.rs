@@ -143,6 +143,8 @@ pub(crate) struct Compiled {
     pub(crate) health_check: Option<HealthCheck>,
     /// Its pods on this node's own network.
     pub(crate) host_pods: BTreeSet<Target>,
+    /// Its saved endpoints on this node whose address no pod has.
+    pub(crate) detached_pods: BTreeSet<IpAddr>,
     pub(crate) suspects: Suspects,
     /// The suspects that can be probed now.
     pub(crate) probes: BTreeSet<Target>,

@@ -128,6 +128,14 @@ impl<'a> Endpoints<'a> {
         self.all.iter().filter(|one| one.is_host_pod).map(|one| one.address)
     }
 
+    /// The saved endpoints on this node whose pods are known not to be attached.
+    pub(super) fn detached_pods(&self) -> impl Iterator<Item = IpAddr> {
+        let detached = self.all.iter().filter(|one| {
+            one.place == Place::Here && one.rank == Rank::Failing && one.probing == Probing::Later
+        });
+        detached.filter(|_| self.facts.observations.own_pods.is_some()).map(|one| one.address.ip())
+    }
+
     /// Whether the endpoints are the nodes themselves, listen on `port`, and are not only to be had in other sites.
     pub(super) fn are_nodes_at(&self, port: u16) -> bool {
         let is_remote = |chosen: Vec<(SocketAddr, Place)>| {

@@ -12,7 +12,7 @@ use litek8s_nft::{
 };
 
 use super::layout::{
-    CLUSTER_IPS, FOREIGN_IPS, HAIRPINS, HOST_PODS, Lookup, MASQUERADED, REFUSE, Stage, name,
+    CLUSTER_IPS, DETACHED_PODS, FOREIGN_IPS, HAIRPINS, HOST_PODS, Lookup, MASQUERADED, REFUSE, Stage, name,
 };
 use crate::frontend::{Action, Address, Affinity, Compiled, Frontend, Pool};
 use crate::inputs::Protocol;
@@ -34,6 +34,8 @@ pub(super) enum Entry {
     Masqueraded(IpAddr),
     /// A pod on this node's own network, to which its port at the node's address in the mesh leads.
     HostPod(Protocol, SocketAddr),
+    /// A saved endpoint on this node whose pod has not started.
+    DetachedPod(IpAddr),
     /// A frontend's element in the verdict map of a stage.
     Frontend(Stage, Address, Target),
     /// The endpoint with a number of a frontend.
@@ -63,7 +65,8 @@ pub(super) fn of_service(service: &Compiled) -> Vec<Entry> {
     let foreign =
         service.foreign_ips.iter().map(|ip| [Entry::Family(Family::of(*ip)), Entry::ForeignIp(*ip)]);
     let host_pods = service.host_pods.iter().map(|(protocol, address)| Entry::HostPod(*protocol, *address));
-    own.chain(foreign).flatten().chain(host_pods).collect()
+    let detached_pods = service.detached_pods.iter().copied().map(Entry::DetachedPod);
+    own.chain(foreign).flatten().chain(host_pods).chain(detached_pods).collect()
 }
 
 /// What a frontend needs while it has its address.
@@ -148,6 +151,7 @@ impl Entry {
             Self::ForeignIp(ip) => add_address(table, FOREIGN_IPS, *ip, 1),
             Self::Hairpin(ip) => add_address(table, HAIRPINS, *ip, 2),
             Self::Masqueraded(ip) => add_address(table, MASQUERADED, *ip, 1),
+            Self::DetachedPod(ip) => add_address(table, DETACHED_PODS, *ip, 1),
             Self::HostPod(protocol, pod) => {
                 let (family, port) = (Family::of(pod.ip()), Datum::port(pod.port()));
                 let key = vec![Datum::Protocol(protocol.number()), port];

@@ -22,6 +22,7 @@ pub(crate) const TABLE: &str = "litek8s-services";
 pub(crate) const REVISION: &str = "revision";
 pub(super) const REFUSE: &str = "refuse";
 pub(super) const CLUSTER_IPS: &str = "cluster-ips";
+pub(super) const DETACHED_PODS: &str = "detached-pods";
 pub(super) const FOREIGN_IPS: &str = "foreign-ips";
 pub(super) const HAIRPINS: &str = "hairpins";
 pub(super) const HOST_PODS: &str = "host-pods";
@@ -156,12 +157,13 @@ pub(super) fn skeleton(
     for family in families {
         let pods = pod_networks.iter().copied().find(|network| Family::of(network.addr()) == family);
         let address = Field::Address(family);
-        for stem in [CLUSTER_IPS, FOREIGN_IPS, MASQUERADED] {
+        for stem in [CLUSTER_IPS, DETACHED_PODS, FOREIGN_IPS, MASQUERADED] {
             table.sets.insert(name(stem, family), Set::new([address]));
         }
         table.sets.insert(name(HAIRPINS, family), Set::new([address, address]));
         service_addresses(&mut table, family, pods);
         host_pods(&mut table, family, pods);
+        detached_pods(&mut table, family);
         node_ports(&mut table, family, pods);
         source_nat(&mut table, family, pods);
     }
@@ -199,6 +201,14 @@ fn host_pods(table: &mut Table, family: Family, pods: Option<IpNet>) {
         Statement::Dnat(Nat::SocketMap(family, vec![Selector::Protocol, Selector::DestinationPort], map));
     let rule = pods.map(|pods| Rule::new([Match::input(DEVICE), Match::destination(pod_side(pods))], [dnat]));
     hook(table, "prerouting-services", Hook::Prerouting, ADDRESS_PRIORITY).extend(rule);
+}
+
+/// Tells the probes of other nodes at once that a pod has not started. A node without any pod has no bridge, and would
+/// send them down its default route.
+fn detached_pods(table: &mut Table, family: Family) {
+    let is_detached = Match::member([Selector::Destination(family)], name(DETACHED_PODS, family));
+    let rule = Rule::new([Match::input(DEVICE), is_detached], [Statement::Reject(Reject::HostUnreachable)]);
+    hook(table, "prerouting-services", Hook::Prerouting, ADDRESS_PRIORITY).push(rule);
 }
 
 fn node_ports(table: &mut Table, family: Family, pods: Option<IpNet>) {

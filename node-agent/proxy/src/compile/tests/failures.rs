@@ -117,6 +117,17 @@ fn after_a_boot_saved_endpoints_count_as_they_prove_themselves() {
 }
 
 #[test]
+fn other_nodes_are_refused_only_while_a_saved_pod_is_known_to_be_missing() {
+    let mut index = restored(&index(slice("web", "web", &[HERE, THERE])), None);
+    for (pods, refused) in
+        [(Event::OwnPods(None), 0), (Event::OwnPods(Some([].into())), 1), (attached("0"), 0)]
+    {
+        index.apply(pods);
+        assert_eq!(index.take_dirty()[0].1.detached_pods.len(), refused);
+    }
+}
+
+#[test]
 fn a_saved_endpoint_never_leads_to_another_pod() {
     for (endpoint, inherited, uid, expected) in [
         (HERE, None, "0", "10.42.1.5"),
