@@ -18,10 +18,10 @@ fn frame(mac: [u8; 6], address: Ipv4Addr, operation: u16) -> [u8; 42] {
     build(mac, address, operation, target, address)
 }
 
-/// An ARP probe for `address`: its sender address is zero (RFC 5227, section 1.1), so that no neighbour's ARP cache
-/// changes.
-pub(crate) fn question(mac: [u8; 6], address: Ipv4Addr) -> [u8; 42] {
-    build(mac, Ipv4Addr::UNSPECIFIED, REQUEST, [0; 6], address)
+/// An ARP request for `address`. Without a `sender` it is a probe (RFC 5227, section 1.1), which changes no
+/// neighbour's ARP cache.
+pub(crate) fn question(mac: [u8; 6], sender: Option<Ipv4Addr>, address: Ipv4Addr) -> [u8; 42] {
+    build(mac, sender.unwrap_or(Ipv4Addr::UNSPECIFIED), REQUEST, [0; 6], address)
 }
 
 /// The sender address of an ARP frame and the hardware address that claims it.
@@ -70,7 +70,7 @@ mod tests {
 
     #[test]
     fn a_question_claims_nothing() {
-        let frame = question([2, 0, 0, 0, 0, 1], [203, 0, 113, 10].into());
+        let frame = question([2, 0, 0, 0, 0, 1], None, [203, 0, 113, 10].into());
         assert_eq!((&frame[28..32], &frame[38..42]), (&[0; 4][..], &[203, 0, 113, 10][..]));
         assert_eq!((claim(&frame), claim(&frame[..30])), (None, None));
     }

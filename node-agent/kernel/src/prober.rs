@@ -2,7 +2,7 @@
 //! changes no state of this node.
 
 use std::io::IoSliceMut;
-use std::net::IpAddr;
+use std::net::{IpAddr, Ipv4Addr};
 use std::os::fd::{AsRawFd, OwnedFd};
 
 use nix::sys::socket::sockopt::{Ipv6RecvHopLimit, Ipv6RecvPacketInfo};
@@ -84,6 +84,30 @@ impl Prober {
     /// # Errors
     /// When the interface does not exist or is down.
     pub async fn ask(&self, interface: &str, addresses: &[IpAddr], asker: Asker) -> Result<(), KernelError> {
+        self.send(interface, addresses, asker, None).await
+    }
+
+    /// Like [`ask`](Self::ask), with an own IPv4 address as the sender. This suits the addresses of hosts that may be
+    /// booting: they take an ARP probe for their address as a conflict (RFC 5227, section 2.1.1).
+    ///
+    /// # Errors
+    /// When the interface does not exist or is down.
+    pub async fn ask_from(
+        &self,
+        interface: &str,
+        addresses: &[IpAddr],
+        sender: Option<Ipv4Addr>,
+    ) -> Result<(), KernelError> {
+        self.send(interface, addresses, Asker::Ourselves, sender).await
+    }
+
+    async fn send(
+        &self,
+        interface: &str,
+        addresses: &[IpAddr],
+        asker: Asker,
+        sender: Option<Ipv4Addr>,
+    ) -> Result<(), KernelError> {
         let link = link_named(&self.rtnl, interface).await?;
         let Some(mac) = link.mac else { return Ok(()) };
         let source = match asker {
@@ -94,7 +118,9 @@ impl Prober {
         };
         for address in addresses {
             let sent = match address {
-                IpAddr::V4(four) => send_frame(self.arp.get_ref(), link.index, &arp::question(mac, *four)),
+                IpAddr::V4(four) => {
+                    send_frame(self.arp.get_ref(), link.index, &arp::question(mac, sender, *four))
+                }
                 IpAddr::V6(six) => {
                     send_frame(self.arp.get_ref(), link.index, &ndp::question(mac, source, *six))
                 }

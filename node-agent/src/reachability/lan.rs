@@ -21,6 +21,7 @@ const WITNESSES: usize = 2;
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Link {
     pub(super) interface: String,
+    /// The own address, with its prefix length.
     pub(super) network: IpNet,
     /// The default routers on the interface.
     pub(super) routers: Vec<IpAddr>,

@@ -4,7 +4,7 @@
 use std::net::{IpAddr, Ipv6Addr};
 use std::time::Duration;
 
-use litek8s_kernel::{Asker, Claim, HostAddress, HostAddresses, KernelError, Netns, Overlay, Prober};
+use litek8s_kernel::{Claim, HostAddress, HostAddresses, KernelError, Netns, Overlay, Prober};
 use tokio::time::Instant;
 
 use super::lan::{Lan, Link};
@@ -30,8 +30,13 @@ impl Sockets {
             }
         }
         for (interface, addresses) in lan.round(&self.links, Instant::now()) {
+            let mut there = self.links.iter().filter(|link| link.interface == interface);
+            let sender = there.find_map(|link| match link.network.addr() {
+                IpAddr::V4(own) => Some(own),
+                IpAddr::V6(_) => None,
+            });
             if let Some(prober) = &self.prober
-                && let Err(error) = prober.ask(interface, &addresses, Asker::Ourselves).await
+                && let Err(error) = prober.ask_from(interface, &addresses, sender).await
             {
                 tracing::debug!(interface, %error, "failed to probe neighbours");
             }
@@ -70,7 +75,7 @@ impl Sockets {
                 .into_iter()
                 .chain(ipv6_router(&ipv6_routes, &interface))
                 .collect();
-            Link { interface, network: found.address.trunc(), routers }
+            Link { interface, network: found.address, routers }
         };
         self.links = own.iter().map(link).collect();
         Ok(())

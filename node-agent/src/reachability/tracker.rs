@@ -4,6 +4,7 @@
 //! Without a mesh they decide both, for the nodes whose VIPs this one monitors.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
 use litek8s_plan::mesh::Locality;
 use litek8s_podspec::failover::{
@@ -21,6 +22,8 @@ use crate::silence::Verdict;
 pub(super) const VERSION: u32 = 1;
 /// A longer list is left out of the Lease. A part of it would claim that the other peers are reached.
 const MAX_REPORTED: usize = 256;
+/// For how long a lost node is probed without a mesh. Its Node may have been deleted.
+const LOST_TIMEOUT: Duration = Duration::from_secs(600);
 
 /// What the next agent starts with. Absence is not saved: it has to be observed.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -106,7 +109,12 @@ impl Tracker {
     /// The monitors forget a node when its VIPs have moved, so its own address is probed until it answers.
     fn without_mesh(&mut self, vips: &VipProbes, now: Instant) -> Vec<(String, PeerState)> {
         let vip = |node: &str| vips.get(node).map(|monitored| monitored.probe);
-        let is_lost = |node: &&String| self.view.is_unreachable(node) && self.lan.has_answered(node);
+        let is_recent = |peer: &Peer| now.into_std() < peer.since + LOST_TIMEOUT;
+        let is_lost = |node: &&String| {
+            self.view.is_unreachable(node)
+                && self.view.peer(node).is_some_and(is_recent)
+                && self.lan.has_answered(node)
+        };
         let lost: BTreeSet<String> = self.lan.neighbours().keys().filter(is_lost).cloned().collect();
         self.lan.retain(|node| vips.contains_key(node) || lost.contains(node));
         let mut suspects = lost.clone();

@@ -10,6 +10,13 @@ use super::{CLOUD, HOME, NODE_1, NODE_2, START_TIMEOUT};
 
 /// The node of a second home. It has the address of `NODE_1`.
 const ELSEWHERE: Member = Member::Node(3);
+/// Prints the senders of the next ARP requests for that address.
+const NEXT_ARP_SENDERS: &str = "
+import itertools, socket
+arp = socket.socket(socket.AF_PACKET, socket.SOCK_DGRAM, socket.htons(0x0806))
+packets = (arp.recv(64) for _ in range(1000))
+for packet in itertools.islice((p for p in packets if p[24:28] == socket.inet_aton('10.99.0.2')), 6):
+    print(socket.inet_ntoa(packet[14:18]))";
 
 /// The unreachable, the absent and the LAN peers in a node's Lease, separated by slashes.
 fn report(cluster: &Cluster, node: &Member) -> Result<String> {
@@ -59,6 +66,9 @@ async fn only_a_dead_neighbour_is_absent_and_routes_need_no_server() -> Result<(
     cluster.lab.power_off(&NODE_1).await?;
     await_report(&cluster, &NODE_2, "node-1/node-1/node-1")?;
     await_report(&cluster, &ELSEWHERE, "node-1//")?;
+    // A booting host takes a request without a sender as a conflict (RFC 5227, section 2.1.1).
+    let senders = cluster.run(&HOME, &["timeout", "60", "python3", "-c", NEXT_ARP_SENDERS])?;
+    ensure!(!senders.contains("0.0.0.0"), "{senders}");
     cluster.lab.reboot(&NODE_2).await?;
     within(START_TIMEOUT, "the absence after a boot", || {
         let metrics = cluster.kubectl.ok(&["get", "--raw", "/api/v1/nodes/node-2/proxy/metrics"])?;
