@@ -95,6 +95,11 @@ impl LeaseFact {
         self.was_renewed && now.duration_since(self.heard) < OVERDUE
     }
 
+    /// Whether the agent was seen to renew the Lease, and it has not expired since.
+    pub(crate) fn is_valid(&self, now: Timestamp) -> bool {
+        self.was_renewed && now.duration_since(self.heard) < EXPIRY
+    }
+
     /// Whether the agent's reports differ; a mere renewal makes no difference.
     fn differs(&self, other: &Self) -> bool {
         (&self.unreachable, &self.absent, &self.unserved, self.passed)

@@ -85,7 +85,11 @@ pub(crate) fn judge(
             Life::Mute => Outage::Silent,
             Life::Dead => Outage::Dead,
         });
-        let recorded = recorded.get(&lease.node).copied().filter(|_| !lease.is_current(now));
+        let recorded = recorded.get(&lease.node).copied().filter(|outage| match outage {
+            // A kubelet may be silent beside a live agent.
+            Outage::Silent => !lease.is_valid(now),
+            Outage::CutOff | Outage::Dead => !lease.is_current(now),
+        });
         observed.max(recorded).map(|outage| (lease.node.clone(), outage))
     });
     (outages.collect(), wake)

@@ -69,7 +69,7 @@ pub struct ServiceReport {
     pub uid: String,
     /// `netwrangler.dev/VipsReady`.
     pub verdict: Verdict,
-    /// The addresses for the Service's status: those that have a VipAddress or are moving, or all that it got from a pool.
+    /// The addresses for the Service's status: those that have a VipAddress or are moving, or all from a pool.
     pub placed: Vec<IpAddr>,
     /// The state of each address that it lists.
     pub addresses: Vec<AddressReport>,

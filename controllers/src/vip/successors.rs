@@ -25,7 +25,7 @@ struct Vip<'a> {
     network: &'a Network<'a>,
     object: &'a AddressFact,
     listed: &'a [VipSuccessor],
-    /// Whether its site is cut off or just back. Its nodes act on the list that they have, and its endpoints are unknown.
+    /// Whether its site is cut off or just back. Its nodes act on the list that they have.
     is_cut_off: bool,
     chosen: Vec<(&'a str, Option<Slot>)>,
 }

@@ -76,8 +76,8 @@ impl<'a> Allocator<'a> {
     }
 
     /// Of the nodes with capacity left, the one that is furthest below its share; among equals the one with more
-    /// endpoints, then the first successor of a dead holder, then the one with fewer VIPs of all Services, then the first
-    /// by name. Nodes without an endpoint count only if there is no other.
+    /// endpoints, then the first successor of a dead holder, then the one with fewer VIPs of all Services, then the
+    /// first by name. Nodes without an endpoint count only if there is no other.
     fn best(
         &self,
         table: &Table<'a>,
