@@ -249,15 +249,7 @@ impl Lab {
         cut::cut(self.topology(), &Between::both(one, other), only)
     }
 
-    /// Drops the packets from one member to another, like `dev cut --one-way`.
-    ///
-    /// # Errors
-    /// As [`Lab::lose`].
-    pub fn lose_one_way(&self, from: &Member, to: &Member) -> Result<()> {
-        cut::cut(self.topology(), &Between { one_way: true, ..Between::both(from, to) }, None)
-    }
-
-    /// Undoes [`Lab::lose`] and [`Lab::lose_one_way`].
+    /// Undoes [`Lab::lose`].
     ///
     /// # Errors
     /// As [`Lab::lose`].

@@ -4,7 +4,7 @@ use std::process::Stdio;
 
 use anyhow::{Context, Result, ensure};
 use litek8s_compat::{Cluster, eventually};
-use litek8s_lab::{Member, Role, Runtime};
+use litek8s_lab::{Layout, Member, Role, Runtime};
 
 const NODE: Member = Member::Node(1);
 const DNS: &str = "10.43.0.10";
@@ -27,7 +27,7 @@ spec:
 
 #[tokio::test]
 async fn names_resolve_for_the_cluster_through_restarts_and_without_the_server() -> Result<()> {
-    let cluster = Cluster::with_pods("resolve", 1, Runtime::Auto, &["busybox"]).await?;
+    let cluster = Cluster::with_lossy_disks("resolve", Layout::lan(1), Runtime::Auto, &["busybox"]).await?;
     cluster.kubectl.apply(MANIFEST)?;
     let pod = cluster.pod("db-0");
     pod.await_ready()?;
@@ -133,6 +133,8 @@ async fn a_rebooted_node_answers_without_the_server(cluster: &Cluster, address: 
         ensure!(std::fs::read_to_string(&saved)?.contains(r#""hostname":"db-0","ready":true"#));
         Ok(())
     })?;
+    // The file has its name a moment before the agent has synced the directory.
+    std::fs::File::open(cluster.lab.state_dir(&NODE))?.sync_all()?;
     cluster.lab.kill(Role::Apiserver, &Member::Server)?;
     cluster.lab.reboot(&NODE).await?;
     // Before that, the query would take the default route.

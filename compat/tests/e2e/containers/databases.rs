@@ -2,7 +2,7 @@
 
 use anyhow::{Result, ensure};
 use litek8s_compat::{Cluster, eventually};
-use litek8s_lab::Runtime;
+use litek8s_lab::{Layout, Runtime};
 
 use super::NODE;
 
@@ -43,7 +43,8 @@ const ROWS: &str = "psql -Atc 'select word from words order by word'";
 
 #[tokio::test]
 async fn postgres_keeps_its_rows_over_a_deletion_and_a_reboot_and_redis_serves_a_neighbour() -> Result<()> {
-    let cluster = Cluster::with_pods("databases", 1, Runtime::Auto, &["redis", "postgres"]).await?;
+    let cluster =
+        Cluster::with_lossy_disks("databases", Layout::lan(1), Runtime::Auto, &["redis", "postgres"]).await?;
     let (kubectl, postgres) = (&cluster.kubectl, cluster.pod("postgres-0"));
     kubectl.apply(MANIFEST)?;
 

@@ -5,7 +5,7 @@ use std::fs::File;
 
 use anyhow::{Context, Result, ensure};
 use litek8s_compat::{Background, Cluster, eventually};
-use litek8s_lab::{Member, Role, Runtime};
+use litek8s_lab::{Layout, Member, Role, Runtime};
 
 use super::{NODE, on_node};
 
@@ -17,7 +17,7 @@ const STATE: &str = r#"{.metadata.name} {.status.podIP} {..containerID} {..resta
 
 #[tokio::test]
 async fn pods_survive_a_killed_agent_and_come_back_after_reboots() -> Result<()> {
-    let cluster = Cluster::with_pods("recovery", 1, Runtime::Auto, &["busybox"]).await?;
+    let cluster = Cluster::with_lossy_disks("recovery", Layout::lan(1), Runtime::Auto, &["busybox"]).await?;
     cluster.kubectl.apply(include_str!("recovery.yaml"))?;
     for name in ["ordered", "ready", "exits"] {
         cluster.pod(name).await_ready()?;
@@ -87,16 +87,22 @@ fn only_the_machines_shutdown_stops_pods(cluster: &Cluster) -> Result<()> {
     await_starts(cluster, 1)
 }
 
+/// The pods do not sync their reports, which have to outlast the power cut.
+async fn reboot(cluster: &Cluster) -> Result<()> {
+    on_node(cluster, "sync /var/log/out/* /var/log/out")?;
+    cluster.lab.reboot(&NODE).await
+}
+
 /// kubernetes/kubernetes#127793
 async fn a_reboot_starts_pods_again_in_order(cluster: &Cluster) -> Result<()> {
-    cluster.lab.reboot(&NODE).await?;
+    reboot(cluster).await?;
     await_starts(cluster, 2)?;
     await_restarts(cluster, 1)
 }
 
 async fn pods_come_back_without_the_server(cluster: &Cluster) -> Result<()> {
     cluster.lab.kill(Role::Apiserver, &Member::Server)?;
-    cluster.lab.reboot(&NODE).await?;
+    reboot(cluster).await?;
     await_starts(cluster, 3)?;
     cluster.lab.revive_server().await?;
     await_restarts(cluster, 2)?;

@@ -2,7 +2,7 @@
 
 use anyhow::{Context, Result, ensure};
 use litek8s_compat::{Cluster, eventually, within};
-use litek8s_lab::{Member, Role, Runtime};
+use litek8s_lab::{Layout, Member, Role, Runtime};
 use serde_json::{Value, json};
 
 use super::network::{Network, TIMEOUT, pod, policy, tcp};
@@ -18,7 +18,8 @@ const STARTS: usize = 3;
 
 #[tokio::test]
 async fn there_is_no_window() -> Result<()> {
-    let cluster = Cluster::with_pods("policywindow", 2, Runtime::Auto, &["busybox"]).await?;
+    let cluster =
+        Cluster::with_lossy_disks("policywindow", Layout::lan(2), Runtime::Auto, &["busybox"]).await?;
     let network = Network::new(&cluster)?;
     network.run_pods(&[pod("open", 1, "none"), pod("far", 2, "client"), pod("alien", 2, "none")])?;
     a_pod_is_isolated_before_its_first_process(&network).context("start")?;
@@ -224,7 +225,6 @@ async fn a_stored_policy_that_is_too_large_fails_closed(network: &Network<'_>) -
 }
 
 mod long {
-    use litek8s_lab::Layout;
 
     use super::*;
 
