@@ -13,6 +13,8 @@ mod diagnosis;
 mod power;
 #[path = "failures/seeded.rs"]
 mod seeded;
+#[path = "failures/services.rs"]
+mod services;
 #[path = "failures/reachability.rs"]
 mod reachability;
 #[path = "failures/takeover.rs"]
