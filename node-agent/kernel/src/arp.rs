@@ -32,6 +32,10 @@ pub(crate) fn claim(frame: &[u8]) -> Option<(Ipv4Addr, [u8; 6])> {
     (ethernet && sender != [0; 4]).then(|| (sender.into(), mac))
 }
 
+pub(crate) fn is_reply(frame: &[u8]) -> bool {
+    frame.get(20..22) == Some(&REPLY.to_be_bytes()[..])
+}
+
 fn build(mac: [u8; 6], sender: Ipv4Addr, operation: u16, target_mac: [u8; 6], target: Ipv4Addr) -> [u8; 42] {
     let mut frame = [0; 42];
     let mut at = 0;

@@ -138,25 +138,35 @@ impl Prober {
     /// # Errors
     /// When a socket can no longer be used.
     pub async fn heard(&self) -> Result<Claim, KernelError> {
+        Ok(self.receive().await?.0)
+    }
+
+    /// Like [`heard`](Self::heard), and tells whether the claim is an ARP reply or an advertisement. A neighbour's own
+    /// request also arrives over a link that works one way.
+    ///
+    /// # Errors
+    /// When a socket can no longer be used.
+    pub async fn receive(&self) -> Result<(Claim, bool), KernelError> {
         let four = hear(&self.arp, read_arp);
         let Some(ndp) = &self.ndp else { return four.await };
         tokio::select! {
             claim = four => claim,
-            claim = hear(ndp, read_ndp) => claim,
+            claim = hear(ndp, read_ndp) => Ok((claim?, true)),
         }
     }
 }
 
-/// Reads one frame; `None` if it claims no address.
-fn read_arp(socket: &OwnedFd) -> nix::Result<Option<Claim>> {
+/// Reads one frame, and whether it is a reply; `None` if it claims no address.
+fn read_arp(socket: &OwnedFd) -> nix::Result<Option<(Claim, bool)>> {
     let mut frame = [0; FRAME];
     let (length, from) = recvfrom::<LinkAddr>(socket.as_raw_fd(), &mut frame)?;
     let claim = frame.get(..length).and_then(arp::claim).zip(from);
-    Ok(claim.map(|((address, mac), from)| Claim {
+    let claim = claim.map(|((address, mac), from)| Claim {
         address: address.into(),
         mac,
         interface: u32::try_from(from.ifindex()).unwrap_or_default(),
-    }))
+    });
+    Ok(claim.map(|claim| (claim, arp::is_reply(&frame))))
 }
 
 /// Reads one message. A message that passed a router does not come from a neighbour and is ignored (RFC 4861, section
@@ -179,10 +189,10 @@ fn read_ndp(socket: &OwnedFd) -> nix::Result<Option<Claim>> {
     Ok(claim.map(|(address, mac)| Claim { address: address.into(), mac, interface }))
 }
 
-async fn hear(
+async fn hear<T>(
     socket: &AsyncFd<OwnedFd>,
-    read: fn(&OwnedFd) -> nix::Result<Option<Claim>>,
-) -> Result<Claim, KernelError> {
+    read: fn(&OwnedFd) -> nix::Result<Option<T>>,
+) -> Result<T, KernelError> {
     loop {
         let mut ready = socket.readable().await.map_err(KernelError::Socket)?;
         match ready.try_io(|socket| read(socket.get_ref()).map_err(Into::into)) {

@@ -20,15 +20,17 @@ pub(crate) type ByInterface = BTreeMap<String, BTreeSet<IpAddr>>;
 #[derive(Debug, Default)]
 pub(crate) struct Round {
     pub(crate) probed: ByInterface,
-    /// The addresses that other hosts claimed, whether they were probed or not.
+    /// Those of them that answered.
     pub(crate) heard: ByInterface,
+    /// Other addresses that hosts claimed. They do not show that this node is heard.
+    pub(crate) overheard: ByInterface,
 }
 
 impl Round {
     /// Whether another host has the address; `None` if the round does not tell.
     pub(super) fn answer(&self, interface: &str, address: IpAddr) -> Option<bool> {
         let has = |all: &ByInterface| all.get(interface).is_some_and(|there| there.contains(&address));
-        (has(&self.heard) || has(&self.probed)).then(|| has(&self.heard))
+        has(&self.probed).then(|| has(&self.heard))
     }
 }
 
@@ -51,14 +53,14 @@ impl Connectivity {
     pub(super) fn record(&mut self, round: &Round, witnesses: &ByInterface) {
         self.0.retain(|interface, _| witnesses.contains_key(interface));
         let nobody = BTreeSet::new();
-        for (interface, probed) in &round.probed {
+        for interface in round.probed.keys() {
             let Some(witnesses) = witnesses.get(interface) else { continue };
             let heard = round.heard.get(interface).unwrap_or(&nobody);
             let link = self.0.entry(interface.clone()).or_default();
             link.has_answered |= !heard.is_empty();
             link.silent_rounds = if heard.is_empty() { link.silent_rounds.saturating_add(1) } else { 0 };
             link.has_witness = !heard.is_disjoint(witnesses);
-            for host in heard.difference(probed) {
+            for host in round.overheard.get(interface).unwrap_or(&nobody) {
                 link.overheard.retain(|known| known != host);
                 link.overheard.push_front(*host);
             }

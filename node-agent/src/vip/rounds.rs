@@ -2,11 +2,12 @@
 //! judges nothing, and has no socket while the API answers.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::net::IpAddr;
+use std::net::{IpAddr, Ipv4Addr};
 use std::time::Duration;
 
-use litek8s_kernel::{Asker, KernelError, Netns, Prober};
-use litek8s_plan::Mac;
+use ipnet::IpNet;
+use litek8s_kernel::{KernelError, Netns, Prober};
+use litek8s_plan::Interface;
 use tokio::sync::{mpsc, watch};
 
 use crate::vip::connectivity::{ByInterface, Round};
@@ -21,10 +22,20 @@ const MAX_UNSOLICITED: usize = 16;
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Request {
     pub(crate) probes: ByInterface,
-    /// The names of the node's interfaces, by index.
-    pub(crate) interfaces: BTreeMap<u32, String>,
-    /// Their hardware addresses. A second interface on the same segment answers for the node's own addresses.
-    pub(crate) own: BTreeSet<Mac>,
+    /// Which of them are VIPs.
+    pub(crate) vips: BTreeSet<IpAddr>,
+    pub(crate) interfaces: BTreeMap<String, Interface>,
+}
+
+impl Request {
+    /// The sender of the ARP request for a host. One that boots takes a probe without a sender as a conflict on its
+    /// address (RFC 5227, section 2.1.1).
+    fn sender(&self, interface: &str, target: IpAddr) -> Option<Ipv4Addr> {
+        match self.interfaces.get(interface)?.foreign.iter().find(|own| own.contains(&target))? {
+            IpNet::V4(own) if !self.vips.contains(&target) => Some(own.addr()),
+            IpNet::V4(_) | IpNet::V6(_) => None,
+        }
+    }
 }
 
 /// Answers each request with an [`Event::Round`].
@@ -44,38 +55,49 @@ pub(crate) async fn run(mut requests: watch::Receiver<Option<Request>>, events: 
             tokio::time::sleep(ROUND).await;
         }
         failing = heard.is_err();
-        let round = Round { probed: request.probes, heard: heard.unwrap_or_default() };
+        let round = Round { probed: request.probes, ..heard.unwrap_or_default() };
         if events.send(Event::Round(round)).await.is_err() {
             return;
         }
     }
 }
 
-async fn probe(prober: &mut Option<Prober>, request: &Request) -> Result<ByInterface, KernelError> {
+async fn probe(prober: &mut Option<Prober>, request: &Request) -> Result<Round, KernelError> {
     let prober = match prober {
         Some(prober) => prober,
         None => prober.insert(Prober::open(&Netns::current()?)?),
     };
     for (interface, addresses) in &request.probes {
-        let addresses: Vec<IpAddr> = addresses.iter().copied().collect();
-        // An error means that the interface is down or missing, which counts as no answer.
-        let _ = prober.ask(interface, &addresses, Asker::Ourselves).await;
+        let mut by_sender: BTreeMap<_, Vec<IpAddr>> = BTreeMap::new();
+        for &address in addresses {
+            by_sender.entry(request.sender(interface, address)).or_default().push(address);
+        }
+        for (sender, addresses) in by_sender {
+            // An error means that the interface is down or missing, which counts as no answer.
+            let _ = prober.ask_from(interface, &addresses, sender).await;
+        }
     }
-    let (mut heard, mut end) = (ByInterface::new(), std::pin::pin!(tokio::time::sleep(ROUND)));
+    let (mut round, mut end) = (Round::default(), std::pin::pin!(tokio::time::sleep(ROUND)));
     loop {
-        let claim = tokio::select! {
+        let (claim, is_reply) = tokio::select! {
             // On a busy machine an answer may be waiting when its round ends.
             biased;
-            claim = prober.heard() => claim?,
-            () = &mut end => return Ok(heard),
+            claim = prober.receive() => claim?,
+            () = &mut end => return Ok(round),
         };
-        if !request.own.contains(&claim.mac)
-            && let Some(interface) = request.interfaces.get(&claim.interface)
+        // A second interface on the same segment answers for the node's own addresses.
+        if request.interfaces.values().all(|own| own.mac != Some(claim.mac))
+            && let Some((interface, _)) =
+                request.interfaces.iter().find(|(_, own)| own.index == claim.interface)
             && let Some(probed) = request.probes.get(interface)
         {
-            let there = heard.entry(interface.clone()).or_default();
-            if probed.contains(&claim.address) || there.len() < probed.len() + MAX_UNSOLICITED {
-                there.insert(claim.address);
+            if !probed.contains(&claim.address) {
+                let there = round.overheard.entry(interface.clone()).or_default();
+                if there.len() < MAX_UNSOLICITED {
+                    there.insert(claim.address);
+                }
+            } else if is_reply {
+                round.heard.entry(interface.clone()).or_default().insert(claim.address);
             }
         }
     }

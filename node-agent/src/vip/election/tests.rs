@@ -109,11 +109,12 @@ impl Segment {
         let view: Reachability = (1..=3).filter(|_| self.has_mesh).map(peer).collect();
         for (&number, node) in &mut self.nodes {
             node.election.choose_witnesses(&[]);
-            let mut round = Round { probed: node.election.probes(), heard: ByInterface::new() };
+            let mut round = Round { probed: node.election.probes(), ..Round::default() };
             if let Some(probed) = round.probed.get("eth0").filter(|_| !node.is_cut) {
                 let holder = holders.iter().find(|other| **other != number && connected.contains(other));
                 let hosts = connected.iter().chain(&self.hosts).chain(holder.map(|_| &VIP)).copied().map(ip);
-                let heard = hosts.filter(|host| probed.contains(host)).chain(talker.map(ip));
+                let heard = hosts.filter(|host| probed.contains(host));
+                round.overheard.insert("eth0".into(), talker.map(ip).into_iter().collect());
                 round.heard.insert("eth0".into(), heard.collect());
                 if let Some(&other) = holder {
                     node.election.claimed(ip(VIP), [other; 6], &[("eth0".into(), [number; 6])].into(), false);
@@ -201,7 +202,7 @@ fn a_node_that_hears_nobody_waits_until_a_client_shows_up() {
     segment.boot(1, &[1, 2]);
     assert_eq!(segment.run(100), None);
     segment.talker = Some(LAPTOP);
-    assert_eq!((segment.run(3), segment.run(100)), (Some(1), Some(1)));
+    assert_eq!((segment.run(4), segment.run(100)), (Some(1), Some(1)));
 }
 
 #[test]

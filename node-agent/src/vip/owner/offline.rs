@@ -47,8 +47,8 @@ impl Owner {
         self.election.choose_witnesses(&others);
         Request {
             probes: self.election.probes(),
-            interfaces: links.iter().map(|(name, link)| (link.index, name.clone())).collect(),
-            own: links.values().filter_map(|link| link.mac).collect(),
+            vips: self.election.candidates().map(|one| one.vip.address()).collect(),
+            interfaces: links.clone(),
         }
     }
 
