@@ -131,11 +131,14 @@ mod long {
 
         let frozen = cluster.lab.freeze(&NODE_1)?;
         reads(&cluster, Some(&NODE_1), "doctor", &["the agent does not answer"])?;
+        drop(frozen);
+        admin("doctor --no-probes", &["nodes     ok     3 of 3", "3 direct"])?;
+        cluster.lab.kill(litek8s_lab::Role::Agent, &NODE_1)?;
+        reads(&cluster, Some(&NODE_1), "doctor --local", &["WRONG  this machine: NoAgent"])?;
         admin(
             "doctor",
             &["Node node-1: AgentSilent", "still reaches the machine", "0 broken", "one thing is wrong"],
         )?;
-        drop(frozen);
 
         cluster.lab.power_off(&NODE_1).await?;
         let text = admin("doctor --no-probes", &["WRONG  Pod default/db-0: VolumeOnLostNode"])?;
