@@ -11,6 +11,7 @@ shift
 declare -A programs=(
     [cluster]=bench/cluster/cluster.py
     [first-pod]=bench/pods/first_pod.py
+    [outages]=bench/outages/outages.py
     [pods]=bench/pods/run.py
     [policy]=bench/pods/policy.py
     [policy-connections]=bench/pods/policy_connections.py
@@ -33,5 +34,5 @@ if [ ${#parts[@]} != 0 ] || [ ${#own[@]} = 0 ]; then
     [ ${#parts[@]} != 0 ] || own=("${!programs[@]}")
 fi
 for part in "${own[@]}"; do
-    python3 "${programs[$part]}" "$built/litek8s"
+    PYTHONPATH=bench/pods:compat/upstream python3 "${programs[$part]}" "$built/litek8s"
 done

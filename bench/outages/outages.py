@@ -1,0 +1,183 @@
+"""What a client sees when a node dies, a home loses its line, or a home boots without it. See bench/README.md."""
+
+import contextlib
+import os
+import random
+import statistics
+import sys
+import time
+from collections.abc import Callable, Iterator
+from concurrent.futures import ProcessPoolExecutor
+from pathlib import Path
+
+import pod_report
+from outage_client import Target, asking
+from outage_clusters import TRAEFIK, Cluster, Litek8s, Upstream
+from upstream_cluster import condition, eventually, expect
+
+ROUNDS = int(os.environ.get("ROUNDS", 20))
+UPSTREAM_ROUNDS = min(ROUNDS, 3)
+HOME = "{serversAreNodes: true, homes: [{nodes: 2}]}"
+WEB_PORT, TRAEFIK_PORT = 30080, 30081
+
+Round = dict[str, float]
+Scenario = Callable[[Path, contextlib.ExitStack], Iterator[Round]]
+
+
+def await_pods(cluster: Cluster, app: str, count: int) -> list[str]:
+    """Waits until the application has so many pods, all ready. Returns their nodes."""
+
+    def attempt() -> list[str]:
+        time.sleep(0.8)
+        pods = cluster.get(f"pods --selector=app={app}")["items"]
+        ready = [pod for pod in pods if condition(pod, "Ready").get("status") == "True"]
+        ready = [pod for pod in ready if "deletionTimestamp" not in pod["metadata"]]
+        expect(len(ready) == len(pods) == count, f"{len(ready)} of {len(pods)} are ready")
+        return [pod["spec"]["nodeName"] for pod in pods]
+
+    return eventually(f"{count} pods of {app}", attempt)
+
+
+def deploy(cluster: Cluster, client_node: str) -> Target:
+    """Starts `web` on every node. Returns its cluster IP, as the pod `client` asks it."""
+    cluster.apply("web.yaml", NODE=client_node)
+    await_pods(cluster, "web", 3)
+    await_pods(cluster, "client", 1)
+    return Target(cluster.client_network(), cluster.get("service web")["spec"]["clusterIP"])
+
+
+def deaths(cluster: Cluster, rounds: int, vip: dict[str, Target]) -> Iterator[Round]:
+    """The node that dies has a replica of `web`, the only one of `single`, and the VIP."""
+    cluster_ip = deploy(cluster, "node-3")
+    cluster.apply("single.yaml")
+    cluster.apply("traefik.yaml", TRAEFIK=str(TRAEFIK))
+    node_ip = cluster.get("pod client")["status"]["hostIP"]
+    services = vip | {"cluster IP": cluster_ip, "node port": Target(cluster.outside, node_ip, WEB_PORT)}
+    targets = services | {
+        "Traefik": Target(cluster.outside, node_ip, TRAEFIK_PORT),
+        "single": Target(
+            cluster_ip.network, cluster.get("service single")["spec"]["clusterIP"], app="single", replicas=1
+        ),
+    }
+    for _ in range(rounds):
+        await_pods(cluster, "web", 3)
+        [victim] = await_pods(cluster, "single", 1)
+        if vip and cluster.get("vipaddresses")["items"][0]["spec"]["node"] != victim:
+            cluster.kubectl(f"cordon {victim}")
+            cluster.kubectl("delete pods --selector=app=single")
+            other, [victim] = victim, await_pods(cluster, "single", 1)
+            cluster.kubectl(f"uncordon {other}")
+        with asking(targets) as requests:
+            requests.await_all_replicas()
+            # The random part spreads the deaths over the periods of probes and Leases.
+            requests.await_served(5 + random.uniform(0, 2))
+            died = time.monotonic()
+            cluster.power_off(victim)
+            requests.await_served(5)
+        last = {name: requests.last_failure(name, died) for name in targets}
+        yield last | {"any": max(last[name] for name in services)}
+        cluster.power_on(victim)
+
+
+def node_dies(binary: Path, cleanup: contextlib.ExitStack) -> Iterator[Round]:
+    cluster = Litek8s(binary, "{nodes: 3}", cleanup)
+    cluster.apply("vip.yaml", INTERFACE="eth1", PREFIX="203.0.113", ROUTER="254")
+    return deaths(cluster, ROUNDS, {"VIP": Target(cluster.outside, "203.0.113.50")})
+
+
+def upstream_node_dies(_: Path, cleanup: contextlib.ExitStack) -> Iterator[Round]:
+    return deaths(Upstream(cleanup), UPSTREAM_ROUNDS, {})
+
+
+def home(binary: Path, cleanup: contextlib.ExitStack) -> tuple[Litek8s, dict[str, Target]]:
+    cluster = Litek8s(binary, HOME, cleanup)
+    cluster.apply("vip.yaml", INTERFACE="eth0", PREFIX="10.99.0", ROUTER="1")
+    return cluster, {"cluster IP": deploy(cluster, "node-2"), "VIP": Target(cluster.add_laptop(), "10.99.0.50")}
+
+
+def line_is_cut(binary: Path, cleanup: contextlib.ExitStack) -> Iterator[Round]:
+    cluster, targets = home(binary, cleanup)
+    for number in range(ROUNDS):
+        with asking(targets) as requests:
+            requests.await_all_replicas()
+            requests.await_served(2 + random.uniform(0, 2))
+            cut = time.monotonic()
+            cluster.dev("disconnect", "home-1")
+            # Some outages outlast the grace period of a Node.
+            time.sleep(15 if number % 5 else 60)
+            last, returned = max(requests.last_failure(name, cut) for name in targets), time.monotonic()
+            cluster.dev("reconnect", "home-1")
+            await_pods(cluster, "web", 3)
+            requests.await_all_replicas()
+            requests.await_served(5)
+        yield {"cut": last, "return": requests.failures(returned)}
+
+
+def home_boots(binary: Path, cleanup: contextlib.ExitStack) -> Iterator[Round]:
+    cluster, targets = home(binary, cleanup)
+    for _ in range(ROUNDS):
+        with asking({"VIP": targets["VIP"]}) as requests:
+            requests.await_all_replicas()
+            requests.await_served(5)
+            cluster.dev("disconnect", "home-1")
+            for node in ("node-1", "node-2"):
+                cluster.power_off(node)
+            booted = time.monotonic()
+            for node in ("node-1", "node-2"):
+                cluster.power_on(node)
+            requests.await_served(5)
+        yield {"boot": requests.last_failure("VIP", booted)}
+        cluster.dev("reconnect", "home-1")
+        await_pods(cluster, "web", 3)
+
+
+def measure(scenario: Scenario, binary: Path) -> dict[str, list[float]]:
+    figures: dict[str, list[float]] = {}
+    with contextlib.ExitStack() as cleanup:
+        for number, result in enumerate(scenario(binary, cleanup), 1):
+            shown = ", ".join(f"{name} {value:.1f}" for name, value in result.items())
+            print(f"{scenario.__name__} {number}: {shown}", file=sys.stderr)
+            for name, value in result.items():
+                figures.setdefault(name, []).append(value)
+    return figures
+
+
+def compare(binary: Path) -> list[str]:
+    scenarios = [upstream_node_dies, node_dies, line_is_cut, home_boots]
+    # The clusters mostly wait. Each has a process, because upstream's takes over the network namespace of its own.
+    with ProcessPoolExecutor(len(scenarios)) as pool:
+        theirs, *parts = pool.map(measure, scenarios, [binary] * len(scenarios))
+    ours = {name: values for part in parts for name, values in part.items()}
+
+    def row(
+        what: str, name: str, worst: float, p50: float | None = None, factor: float | None = None, unit: str = " s"
+    ) -> str:
+        median, peer, ratio = statistics.median(ours[name]), "–", "–"
+        targets = {f"p50 ≤ {p50}{unit}": median <= p50} if p50 else {}
+        targets[f"worst ≤ {worst}{unit}"] = max(ours[name]) <= worst
+        if name in theirs:
+            upstream = statistics.median(theirs[name])
+            peer, ratio = f"{upstream:.0f}{unit}", f"{upstream / median:.0f}×"
+            targets |= {f"≥ {factor}×": upstream >= factor * median} if factor else {}
+        figures = [f"{value:.1f}{unit}" if unit else f"{value:g}" for value in (median, max(ours[name]))]
+        met = "yes" if all(targets.values()) else "no"
+        return f"| {' | '.join([what, *figures, peer, ratio, ', '.join(targets), met])} |"
+
+    return [
+        f"{ROUNDS} rounds of each event, and {UPSTREAM_ROUNDS} upstream. [The method](../README.md#outages).",
+        "",
+        "| event | p50 | worst | upstream, p50 | ratio | target | met |",
+        "| --- | --- | --- | --- | --- | --- | --- |",
+        row("a node dies: the last failed request", "any", 4, p50=2, factor=15),
+        *(row(f"… by {way}", way, 4, p50=2) for way in ("cluster IP", "node port", "VIP")),
+        row("the same through Traefik", "Traefik", 6),
+        row("a single stateless replica answers again", "single", 15, factor=20),
+        row("the home's line is cut: the last failed request in the home", "cut", 4),
+        row("… failed requests at its return", "return", 0, unit=""),
+        row("a home boots without its line: the VIP answers", "boot", 5),
+        "",
+    ]
+
+
+if __name__ == "__main__":
+    pod_report.main("outages", compare, (TRAEFIK,))

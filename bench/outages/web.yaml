@@ -1,0 +1,31 @@
+# One replica on each of three nodes, and a pod from whose network the client asks.
+apiVersion: apps/v1
+kind: Deployment
+metadata: {name: web}
+spec:
+  replicas: 3
+  selector: {matchLabels: {app: web}}
+  template:
+    metadata: {labels: {app: web}}
+    spec:
+      affinity:
+        podAntiAffinity:
+          requiredDuringSchedulingIgnoredDuringExecution:
+          - {topologyKey: kubernetes.io/hostname, labelSelector: {matchLabels: {app: web}}}
+      containers:
+      - name: httpd
+        image: localhost/busybox:debian
+        args: [sh, -c, 'hostname >/tmp/index.html; trap exit TERM; httpd -f -p 80 -h /tmp & wait']
+---
+apiVersion: v1
+kind: Service
+metadata: {name: web}
+spec: {type: NodePort, selector: {app: web}, ports: [{port: 80, nodePort: 30080}]}
+---
+apiVersion: v1
+kind: Pod
+metadata: {name: client, labels: {app: client}}
+spec:
+  nodeName: $NODE
+  containers:
+  - {name: sleep, image: localhost/busybox:debian, args: [sleep, 1d], env: [{name: CLIENT_OF, value: $CLUSTER}]}
