@@ -50,6 +50,7 @@ ARROWS = {
     "daemon": {"reconcile"},
     "lab": {"kubeconfig", "kernel", "crds", "daemon"},
     "checker": set(),
+    "integration": set(),
     "features": set(),
     "compat": {"lab", "checker", "crds"},
     "bench": {"lab", "crds", "controllers", "policy-compiler"},

@@ -14,6 +14,7 @@ mod backend;
 #[path = "server/certificates.rs"]
 mod certificates;
 #[path = "server/client.rs"]
+#[allow(dead_code, reason = "shared with compat/integration")]
 mod client;
 #[path = "server/conformance.rs"]
 mod conformance;
@@ -25,6 +26,8 @@ mod definitions;
 mod encryption;
 #[path = "server/flow_control.rs"]
 mod flow_control;
+#[path = "server/joining.rs"]
+mod joining;
 #[path = "server/kubelet.rs"]
 mod kubelet;
 #[path = "server/limits.rs"]
@@ -47,8 +50,6 @@ mod scheduling;
 mod servers;
 #[path = "server/storage.rs"]
 mod storage;
-#[path = "server/streams.rs"]
-mod streams;
 #[path = "server/tokens.rs"]
 mod tokens;
 

@@ -116,6 +116,8 @@ mod repair;
 mod scale;
 #[path = "e2e/services.rs"]
 mod services;
+#[path = "e2e/shared_cluster.rs"]
+mod shared_cluster;
 #[path = "e2e/soak.rs"]
 mod soak;
 #[path = "e2e/strangers.rs"]

@@ -1,6 +1,17 @@
 //! `kubectl logs`, `exec` and `attach` with the real kubectl: client → server → the agent's connection → simulated
 //! containers.
 
+#![allow(clippy::unwrap_used, clippy::panic, reason = "a test that cannot go on has failed")]
+
+#[path = "../../../apiserver/tests/server/backend.rs"]
+#[allow(dead_code, reason = "shared with the tests of the server")]
+mod backend;
+#[path = "../../../apiserver/tests/server/client.rs"]
+#[allow(dead_code, reason = "shared with the tests of the server")]
+mod client;
+#[path = "../../../apiserver/tests/server/joining.rs"]
+mod joining;
+
 #[path = "streams/containers.rs"]
 mod containers;
 #[path = "streams/forward.rs"]

@@ -10,8 +10,23 @@ use litek8s_compat::{Cluster, PATIENCE, eventually};
 use super::manifests::{config, config_map, list, network, service};
 
 #[tokio::test]
-async fn get_prints_every_format() -> Result<()> {
-    let cluster = Cluster::up("kget", 0).await?;
+async fn the_commands_for_reading_work() -> Result<()> {
+    crate::shared_cluster::run(
+        Cluster::up("kread", 0).await?,
+        &[
+            &get_prints_every_format,
+            &a_list_in_chunks_is_the_whole_list,
+            &a_watch_shows_what_happens_after_it_began,
+            &describe_shows_an_object_and_its_events,
+            &explain_knows_fields_of_built_in_and_custom_kinds,
+            &wait_ends_when_the_condition_holds,
+            &auth_can_i_answers_for_others_too,
+            &api_resources_lists_built_in_and_custom_kinds,
+        ],
+    )
+}
+
+fn get_prints_every_format(cluster: &Cluster) -> Result<()> {
     let kubectl = &cluster.kubectl;
     kubectl.apply(&list(&[
         config_map("one", "1"),
@@ -46,24 +61,20 @@ async fn get_prints_every_format() -> Result<()> {
     ensure!(missing.stderr.contains(r#"configmaps "three" not found"#), "{missing:?}");
     let unknown = kubectl.run(&["get", "gadgets"], "")?;
     ensure!(unknown.stderr.contains(r#"the server doesn't have a resource type "gadgets""#), "{unknown:?}");
-    cluster.passed()
+    Ok(())
 }
 
-#[tokio::test]
-async fn a_list_in_chunks_is_the_whole_list() -> Result<()> {
-    let cluster = Cluster::up("kchunk", 0).await?;
+fn a_list_in_chunks_is_the_whole_list(cluster: &Cluster) -> Result<()> {
     let maps: Vec<_> = (0..25).map(|number| config_map(&format!("map-{number:02}"), "x")).collect();
     cluster.kubectl.apply(&list(&maps))?;
     let whole = cluster.kubectl.ok(&["get", "cm", "-o", "name", "--chunk-size=0"])?;
     let chunks = cluster.kubectl.ok(&["get", "cm", "-o", "name", "--chunk-size=7"])?;
     ensure!(whole == chunks, "{chunks}");
     ensure!(whole.lines().filter(|line| line.contains("map-")).count() == 25, "{whole}");
-    cluster.passed()
+    Ok(())
 }
 
-#[tokio::test]
-async fn a_watch_shows_what_happens_after_it_began() -> Result<()> {
-    let cluster = Cluster::up("kwatch", 0).await?;
+fn a_watch_shows_what_happens_after_it_began(cluster: &Cluster) -> Result<()> {
     cluster.kubectl.apply(&config_map("seen", "1").to_string())?;
     let arguments = ["get", "cm", "-w", "-o", "jsonpath={.metadata.name}={.data.key}{\"\\n\"}"];
     let mut watching =
@@ -93,13 +104,10 @@ async fn a_watch_shows_what_happens_after_it_began() -> Result<()> {
     let outcome = shown();
     watching.kill()?;
     watching.wait()?;
-    outcome?;
-    cluster.passed()
+    outcome
 }
 
-#[tokio::test]
-async fn describe_shows_an_object_and_its_events() -> Result<()> {
-    let cluster = Cluster::up("kdescribe", 0).await?;
+fn describe_shows_an_object_and_its_events(cluster: &Cluster) -> Result<()> {
     let kubectl = &cluster.kubectl;
     kubectl.apply(&list(&[
         config(),
@@ -113,12 +121,10 @@ async fn describe_shows_an_object_and_its_events() -> Result<()> {
     ensure!(web.contains("203.0.113.10") && web.contains("Events:"), "{web}");
     let vip_network = kubectl.ok(&["describe", "vipnetwork", "public"])?;
     ensure!(vip_network.contains("203.0.113.254"), "{vip_network}");
-    cluster.passed()
+    Ok(())
 }
 
-#[tokio::test]
-async fn explain_knows_fields_of_built_in_and_custom_kinds() -> Result<()> {
-    let cluster = Cluster::up("kexplain", 0).await?;
+fn explain_knows_fields_of_built_in_and_custom_kinds(cluster: &Cluster) -> Result<()> {
     for (path, wanted) in [
         ("service.spec.externalIPs", "[]string"),
         ("endpointslice.endpoints", "[]Endpoint"),
@@ -134,12 +140,10 @@ async fn explain_knows_fields_of_built_in_and_custom_kinds() -> Result<()> {
     ensure!(tree.contains("gatewayIP") && tree.contains("networkCIDR"), "{tree}");
     let wrong = cluster.kubectl.run(&["explain", "service.spec.nonsense"], "")?;
     ensure!(wrong.code != 0 && wrong.stderr.contains("does not exist"), "{wrong:?}");
-    cluster.passed()
+    Ok(())
 }
 
-#[tokio::test]
-async fn wait_ends_when_the_condition_holds() -> Result<()> {
-    let cluster = Cluster::up("kwait", 0).await?;
+fn wait_ends_when_the_condition_holds(cluster: &Cluster) -> Result<()> {
     let kubectl = &cluster.kubectl;
     let established = "--for=condition=Established";
     kubectl.ok(&["wait", established, "crd/vipaddresses.netwrangler.dev", "--timeout=30s"])?;
@@ -162,18 +166,16 @@ async fn wait_ends_when_the_condition_holds() -> Result<()> {
     kubectl.apply(&config_map("late", "1").to_string())?;
     let output = late.wait_with_output()?;
     ensure!(output.status.success(), "{output:?}");
-    cluster.passed()
+    Ok(())
 }
 
-#[tokio::test]
-async fn auth_can_i_answers_for_others_too() -> Result<()> {
-    let cluster = Cluster::up("kauth", 0).await?;
+fn auth_can_i_answers_for_others_too(cluster: &Cluster) -> Result<()> {
     let kubectl = &cluster.kubectl;
     ensure!(kubectl.ok(&["auth", "can-i", "*", "*"])?.trim() == "yes");
-    kubectl.ok(&["create", "serviceaccount", "reader"])?;
+    kubectl.ok(&["create", "serviceaccount", "reader", "--namespace=kube-public"])?;
     kubectl.ok(&["create", "role", "read", "--verb=get,list,watch", "--resource=configmaps"])?;
-    kubectl.ok(&["create", "rolebinding", "read", "--role=read", "--serviceaccount=default:reader"])?;
-    let reader = "--as=system:serviceaccount:default:reader";
+    kubectl.ok(&["create", "rolebinding", "read", "--role=read", "--serviceaccount=kube-public:reader"])?;
+    let reader = "--as=system:serviceaccount:kube-public:reader";
     eventually("the binding to count", || {
         let answer = kubectl.run(&["auth", "can-i", "get", "configmaps", reader], "")?;
         if answer.stdout.trim() == "yes" { Ok(()) } else { bail!("{answer:?}") }
@@ -186,12 +188,10 @@ async fn auth_can_i_answers_for_others_too() -> Result<()> {
     ensure!(!me.is_empty());
     let denied = kubectl.run(&["get", "secrets", reader], "")?;
     ensure!(denied.stderr.contains("secrets is forbidden"), "{denied:?}");
-    cluster.passed()
+    Ok(())
 }
 
-#[tokio::test]
-async fn api_resources_lists_built_in_and_custom_kinds() -> Result<()> {
-    let cluster = Cluster::up("kresources", 0).await?;
+fn api_resources_lists_built_in_and_custom_kinds(cluster: &Cluster) -> Result<()> {
     let kubectl = &cluster.kubectl;
     let resources = kubectl.ok(&["api-resources"])?;
     for name in [
@@ -232,5 +232,5 @@ async fn api_resources_lists_built_in_and_custom_kinds() -> Result<()> {
     }
     let version = kubectl.json(&["version"])?;
     ensure!(version["serverVersion"]["gitVersion"].as_str().is_some_and(|v| v.starts_with('v')), "{version}");
-    cluster.passed()
+    Ok(())
 }

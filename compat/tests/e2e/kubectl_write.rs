@@ -9,8 +9,24 @@ use serde_json::json;
 use super::manifests::{config, config_map, list, service};
 
 #[tokio::test]
-async fn apply_creates_configures_and_leaves_alone() -> Result<()> {
-    let cluster = Cluster::up("kapply", 0).await?;
+async fn the_commands_for_writing_work() -> Result<()> {
+    crate::shared_cluster::run(
+        Cluster::up("kwrite", 0).await?,
+        &[
+            &apply_creates_configures_and_leaves_alone,
+            &a_list_is_applied_item_by_item,
+            &server_side_apply_names_the_manager_it_conflicts_with,
+            &edit_saves_what_the_editor_left,
+            &labels_and_annotations_come_change_and_go,
+            &patch_works_in_its_three_kinds,
+            &diff_shows_a_change_and_makes_none,
+            &delete_follows_finalizers_selectors_and_owners,
+            &a_stale_replace_is_a_conflict,
+        ],
+    )
+}
+
+fn apply_creates_configures_and_leaves_alone(cluster: &Cluster) -> Result<()> {
     let kubectl = &cluster.kubectl;
     let one = config_map("one", "1").to_string();
     ensure!(kubectl.apply(&one)? == "configmap/one created\n");
@@ -41,22 +57,18 @@ async fn apply_creates_configures_and_leaves_alone() -> Result<()> {
     let unknown = json!({"apiVersion": "v1", "kind": "ConfigMap", "metadata": {"name": "bad"}, "dada": {}});
     let refusal = kubectl.refused(&unknown.to_string())?;
     ensure!(refusal.contains(r#"unknown field "dada""#), "{refusal}");
-    cluster.passed()
+    Ok(())
 }
 
-#[tokio::test]
-async fn a_list_is_applied_item_by_item() -> Result<()> {
-    let cluster = Cluster::up("klist", 0).await?;
+fn a_list_is_applied_item_by_item(cluster: &Cluster) -> Result<()> {
     let items = [config_map("one", "1"), config_map("two", "2")];
     let printed =
         cluster.kubectl.apply(&json!({"apiVersion": "v1", "kind": "List", "items": items}).to_string())?;
     ensure!(printed == "configmap/one created\nconfigmap/two created\n", "{printed}");
-    cluster.passed()
+    Ok(())
 }
 
-#[tokio::test]
-async fn server_side_apply_names_the_manager_it_conflicts_with() -> Result<()> {
-    let cluster = Cluster::up("kssa", 0).await?;
+fn server_side_apply_names_the_manager_it_conflicts_with(cluster: &Cluster) -> Result<()> {
     let kubectl = &cluster.kubectl;
     let apply = |value: &str, manager: &str, force: bool| {
         let manager = format!("--field-manager={manager}");
@@ -73,12 +85,10 @@ async fn server_side_apply_names_the_manager_it_conflicts_with() -> Result<()> {
     ensure!(apply("2", "second", true)?.code == 0);
     let managers = kubectl.ok(&["get", "cm", "shared", "--show-managed-fields", "-o", "yaml"])?;
     ensure!(managers.contains("manager: second") && managers.contains("operation: Apply"), "{managers}");
-    cluster.passed()
+    Ok(())
 }
 
-#[tokio::test]
-async fn edit_saves_what_the_editor_left() -> Result<()> {
-    let cluster = Cluster::up("kedit", 0).await?;
+fn edit_saves_what_the_editor_left(cluster: &Cluster) -> Result<()> {
     let kubectl = &cluster.kubectl;
     kubectl.apply(&list(&[config_map("one", "before"), config()]))?;
     let directory = tempfile::tempdir()?;
@@ -98,12 +108,10 @@ async fn edit_saves_what_the_editor_left() -> Result<()> {
     ensure!(kubectl.json(&["get", "vipconfig", "default"])?["spec"]["maxAddressCount"] == 9);
     let untouched = edit("exit 0", &["cm", "one"])?;
     ensure!(String::from_utf8_lossy(&untouched.stderr).contains("no changes made"), "{untouched:?}");
-    cluster.passed()
+    Ok(())
 }
 
-#[tokio::test]
-async fn labels_and_annotations_come_change_and_go() -> Result<()> {
-    let cluster = Cluster::up("klabel", 0).await?;
+fn labels_and_annotations_come_change_and_go(cluster: &Cluster) -> Result<()> {
     let kubectl = &cluster.kubectl;
     kubectl.apply(&list(&[config_map("one", "1"), config_map("two", "2")]))?;
     kubectl.ok(&["label", "cm", "one", "tier=front"])?;
@@ -121,12 +129,10 @@ async fn labels_and_annotations_come_change_and_go() -> Result<()> {
     ensure!(kubectl.json(&["get", "cm", "one"])?["metadata"]["annotations"]["note"] == "hello there");
     kubectl.ok(&["annotate", "cm", "one", "note-"])?;
     ensure!(kubectl.json(&["get", "cm", "one"])?["metadata"]["annotations"]["note"].is_null());
-    cluster.passed()
+    Ok(())
 }
 
-#[tokio::test]
-async fn patch_works_in_its_three_kinds() -> Result<()> {
-    let cluster = Cluster::up("kpatch", 0).await?;
+fn patch_works_in_its_three_kinds(cluster: &Cluster) -> Result<()> {
     let kubectl = &cluster.kubectl;
     let mut web = service("web", &["203.0.113.10"]);
     web["spec"]["ports"] = json!([{"name": "a", "port": 80}, {"name": "b", "port": 443}]);
@@ -158,12 +164,10 @@ async fn patch_works_in_its_three_kinds() -> Result<()> {
     let unsupported = patch("strategic", "vipconfig/default", r#"{"spec":{"maxAddressCount":6}}"#)?;
     ensure!(unsupported.code != 0, "{unsupported:?}");
     ensure!(kubectl.json(&["get", "vipconfig", "default"])?["spec"]["maxAddressCount"] == 5);
-    cluster.passed()
+    Ok(())
 }
 
-#[tokio::test]
-async fn diff_shows_a_change_and_makes_none() -> Result<()> {
-    let cluster = Cluster::up("kdiff", 0).await?;
+fn diff_shows_a_change_and_makes_none(cluster: &Cluster) -> Result<()> {
     let kubectl = &cluster.kubectl;
     kubectl.apply(&list(&[config_map("one", "before"), config()]))?;
     let same = kubectl.run(&["diff", "-f", "-"], &config_map("one", "before").to_string())?;
@@ -177,12 +181,10 @@ async fn diff_shows_a_change_and_makes_none() -> Result<()> {
         let custom = kubectl.run(arguments, &changed.to_string())?;
         ensure!(custom.code == 1 && custom.stdout.contains("+  maxAddressCount: 5"), "{custom:?}");
     }
-    cluster.passed()
+    Ok(())
 }
 
-#[tokio::test]
-async fn delete_follows_finalizers_selectors_and_owners() -> Result<()> {
-    let cluster = Cluster::up("kdelete", 0).await?;
+fn delete_follows_finalizers_selectors_and_owners(cluster: &Cluster) -> Result<()> {
     let kubectl = &cluster.kubectl;
     let mut held = config_map("held", "1");
     held["metadata"]["finalizers"] = json!(["example.com/hold"]);
@@ -217,17 +219,15 @@ async fn delete_follows_finalizers_selectors_and_owners() -> Result<()> {
     kubectl.ok(&["create", "configmap", "inside", "-n", "short", "--from-literal=a=b"])?;
     kubectl.ok(&["delete", "namespace", "short", "--timeout=30s"])?;
     ensure!(kubectl.run(&["get", "cm", "inside", "-n", "short"], "")?.code != 0);
-    cluster.passed()
+    Ok(())
 }
 
-#[tokio::test]
-async fn a_stale_replace_is_a_conflict() -> Result<()> {
-    let cluster = Cluster::up("kreplace", 0).await?;
+fn a_stale_replace_is_a_conflict(cluster: &Cluster) -> Result<()> {
     let kubectl = &cluster.kubectl;
     kubectl.apply(&config_map("one", "1").to_string())?;
     let stale = kubectl.ok(&["get", "cm", "one", "-o", "json"])?;
     kubectl.ok(&["label", "cm", "one", "changed=yes"])?;
     let refused = kubectl.run(&["replace", "-f", "-"], &stale)?;
     ensure!(refused.code != 0 && refused.stderr.contains("the object has been modified"), "{refused:?}");
-    cluster.passed()
+    Ok(())
 }

@@ -262,7 +262,7 @@ fn text(path: &Path) -> &str {
 }
 
 fn tool(name: &str) -> PathBuf {
-    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../.tools/bin").join(name);
+    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../.tools/bin").join(name);
     assert!(path.exists(), "{} is missing: run `scripts/tools.sh test`", path.display());
     path
 }

@@ -6,7 +6,7 @@ use serde_json::json;
 use super::both;
 use super::forward::{echo, local_port, through};
 use super::place::{Place, eventually, until};
-use crate::servers::{first, join};
+use crate::joining::{first, join};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_pods_streams_are_reached_by_every_server() {

@@ -6,7 +6,7 @@ use serde_json::{Value, json};
 use super::place::{Place, until};
 use crate::backend::{API_SERVICES, Backend, NAME};
 use crate::client::{Client, Running};
-use crate::servers::{first, join};
+use crate::joining::{first, join};
 
 const METRICS: &str = "/apis/metrics.k8s.io/v1beta1";
 const PODS: &str = "/api/v1/namespaces/default/pods";
