@@ -1,4 +1,4 @@
-"""Records what later versions owe to a release: its command line, its public Rust items, and a cluster as it stored it.
+"""Records what later versions owe to a release: its command line, and a cluster as it stored it.
 
     release_fixture.py record NAME BINARY   as root, in a checkout of the release: writes compat/releases/NAME
     release_fixture.py check                fails if the source has a format version that no fixture has
@@ -19,8 +19,6 @@ from collections.abc import Callable, Iterator
 from pathlib import Path
 from typing import Any
 
-import public_items
-
 ROOT = Path(__file__).resolve().parent.parent
 RELEASES = ROOT / "compat/releases"
 # The files whose `const VERSION` is written to a disk or sent to another server.
@@ -36,6 +34,11 @@ FORMATS = {
     "encryption": "apiserver/cluster/src/encryption/keys.rs",
     "agent-state": "node-agent/src/vip/state.rs",
     "pod-checkpoint": "node-agent/kubelet/src/checkpoint.rs",
+    "pod-objects": "node-agent/kubelet/src/volumes/saved.rs",
+    "pod-addresses": "node-agent/src/pods/service/stored.rs",
+    "gateway-pods": "node-agent/policy/src/checkpoint.rs",
+    "services": "node-agent/proxy/src/checkpoint.rs",
+    "reachability": "node-agent/src/reachability/tracker.rs",
     "raft-messages": "apiserver/raft/src/message.rs",
 }
 CLUSTER = Path("/run/litek8s/dev/default")
@@ -181,8 +184,9 @@ def store_cluster(binary: Path, out: Path) -> list[bytes]:
 
 def store_pod(binary: Path, out: Path) -> None:
     """Runs a pod in a new dev cluster, and copies the files with which a restarted agent goes on with it."""
-    run(binary, "dev", "up", "--nodes", "1")
+    run(binary, "dev", "up", "--nodes", "2")
     try:
+        kubectl("cordon node-2")
         run(binary, "dev", "load", ROOT / ".tools/images/busybox.tar")
         kubectl("apply --server-side --filename -", (RELEASES / "pod.yaml").read_text())
         kubectl("wait --for condition=Ready --timeout 120s pod/running")
@@ -191,9 +195,10 @@ def store_pod(binary: Path, out: Path) -> None:
         policy = node / "network-policy.json"
         wait_for("the policy", lambda: policy.exists() and uid in policy.read_text())
         out.mkdir()
-        wait_for("the DNS records", (node / "dns.json").exists)
+        for name in ("dns.json", "services.json", "reachability.json"):
+            wait_for(name, (node / name).exists)
         run(binary, "dev", "kill", "node-1")
-        for path in (node / "pods" / uid / "checkpoint.json", *node.glob("*.json")):
+        for path in (*node.glob(f"pods/{uid}/*.json"), *node.glob("*.json")):
             (out / path.name).write_text(path.read_text() + "\n")
     finally:
         run(binary, "dev", "down")
@@ -233,7 +238,6 @@ def record(name: str, binary: Path) -> None:
         run("tar", "--numeric-owner", "--sort=name", "-C", out, "-czf", fixture / "stored.tar.gz", ".")
     (fixture / "cli.txt").write_text("".join(f"{line}\n" for line in command_line(binary)))
     (fixture / "formats.txt").write_text("".join(f"{line}\n" for line in format_versions()))
-    public_items.record(fixture, ROOT)
 
 
 def check() -> None:

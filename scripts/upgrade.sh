@@ -12,4 +12,7 @@ say "building"
 scripts/build.sh
 export LITEK8S_BIN="${LITEK8S_BIN:-$target/debug/litek8s}"
 say "upgrading from $1"
-cargo test --quiet --locked --workspace --test e2e -- --nocapture upgrade::
+# The first release runs no pods.
+skip=()
+[[ $1 != eb5fb55* ]] || skip=(--skip upgrade::mixed)
+cargo test --quiet --locked --workspace --test e2e -- --nocapture --test-threads 1 upgrade:: "${skip[@]}"
