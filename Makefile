@@ -90,7 +90,7 @@ policy-vectors: ## Run the network policy cases in the file LITEK8S_POLICY_VECTO
 
 .PHONY: sim-mesh
 sim-mesh: ## Simulate the mesh with SIM_SEEDS seeds (5000), or the one of SIM_SEED
-	@SIM_SEEDS=$${SIM_SEEDS:-5000} cargo test --release -q --locked -p litek8s-plan --test simulation -- every_seed
+	@SIM_SEEDS=$${SIM_SEEDS:-5000} cargo test --release -q --locked -p litek8s-integration --test simulation -- every_seed
 
 .PHONY: check
 check: tools ## The checks that need no compiler: format, crate arrows, licences, words, links, chart, Python

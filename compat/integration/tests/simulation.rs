@@ -28,7 +28,6 @@ mod outages;
 const SEEDS: u64 = 20;
 
 #[test]
-#[allow(clippy::disallowed_methods, reason = "a person chooses the seeds")]
 fn every_seed_keeps_the_invariants() {
     let number = |name: &str| std::env::var(name).ok().map(|text| text.parse::<u64>().unwrap());
     let seeds = match number("SIM_SEED") {
