@@ -1,5 +1,6 @@
 //! The controllers of built-in kinds, such as Deployments, Jobs and EndpointSlices, as pure code. They create, count and
-//! delete objects as kube-controller-manager does; running the pods is up to the nodes.
+//! delete objects as kube-controller-manager does, except on nodes that are dead or cut off; running the pods is up to
+//! the nodes.
 //!
 //! The caller passes every change of the store to the [`Index`] and then to each of [`CONTROLLERS`], which names the keys
 //! to sync. [`Controller::decide`] examines one key in one view and returns the writes that it needs. No record of pending

@@ -1,6 +1,6 @@
 //! The state of all nodes, kept between decisions of the node lifecycle controller: last heartbeat, readiness,
-//! `NoExecute` taints and the health of each zone. Times are taken from this server's clock, because the nodes' clocks
-//! may differ.
+//! `NoExecute` taints, the agents' reports and the health of each zone. Times are taken from this server's clock,
+//! because the nodes' clocks may differ.
 
 mod evidence;
 mod health;

@@ -90,7 +90,7 @@ mod long {
     use super::*;
 
     #[tokio::test]
-    async fn a_home_keeps_its_pods_beyond_the_grace_period_and_a_restart_of_the_server() -> Result<()> {
+    async fn a_restarted_server_keeps_the_pods_of_a_home_and_applies_new_settings() -> Result<()> {
         let cluster = home_and_cloud("kepthome").await?;
         deploy(&cluster)?;
         let address = service(&cluster, "web", "web", json!({}))?;
@@ -103,6 +103,30 @@ mod long {
             await_value(&cluster, HOME_NODES, VERDICTS, "CutOff CutOff")
         };
         outage(&cluster, &address, meanwhile).await?;
+
+        let settings = json!({"data": {
+            "disable-node-reachability": "true",
+            "default-not-ready-toleration-seconds": "11", "default-unreachable-toleration-seconds": "12",
+        }});
+        cluster.kubectl.ok(&[
+            "-n",
+            "kube-system",
+            "patch",
+            "configmap",
+            "litek8s-settings",
+            "-p",
+            &settings.to_string(),
+        ])?;
+        cluster.lab.kill(Role::Apiserver, &CLOUD)?;
+        cluster.lab.start(&CLOUD).await?;
+        await_value(&cluster, HOME_NODES, VERDICTS, "")?;
+        workload(&cluster, "Deployment", "new", 1, web_template("new"))?;
+        await_value(
+            &cluster,
+            "pods -l app=new",
+            "{.items[*].spec.tolerations[*].tolerationSeconds}",
+            "11 12",
+        )?;
         cluster.passed()
     }
 }
