@@ -177,7 +177,7 @@ mod long {
 
     #[tokio::test]
     async fn pods_wait_for_a_server_whichever_of_their_files_is_lost() -> Result<()> {
-        let node = Fixture::start("boot-files").await?;
+        let node = Fixture::start("bootfiles").await?;
         for (damage, diagnosis) in [
             ("rm pods.json", "saved no address"),
             (": >network-policy.json", "network-policy.json"),
