@@ -50,7 +50,10 @@ fn run(name: &str, sites: Sites, duration: Duration) -> Result<()> {
     let shared = tempfile::tempdir()?;
     let cluster = runtime.block_on(super::start(name, sites.layout()))?;
     let _office = applications::office(&cluster)?;
-    let probes = runtime.block_on(applications::deploy(&cluster, sites, shared.path()))?;
+    let laptop = runtime.block_on(cluster.lab.add_host("laptop", &super::HOME, 200))?;
+    // On a busy machine the load balancer may give a server up, and end the requests to it.
+    let deploy = || applications::deploy(&cluster, sites, &laptop, shared.path());
+    let probes = within(SETTLE_TIMEOUT * 3, "the applications", deploy)?;
     for app in applications::WRITERS {
         eventually("the first write", || Ok(shared.path().join(app).metadata()?))?;
     }

@@ -17,7 +17,7 @@ use litek8s_lab::Member;
 use serde_json::{Value, json};
 
 use super::model::{Sites, home_of};
-use crate::failures::{HOME, NODE_1, NODE_2, gateway, home_vip_network, service, web_template, workload};
+use crate::failures::{NODE_1, NODE_2, gateway, home_vip_network, service, web_template, workload};
 
 pub(super) const VIPS: [&str; 2] = ["10.99.0.50", "10.99.0.51"];
 pub(super) const WRITERS: [&str; 2] = ["ledger", "journal"];
@@ -68,9 +68,8 @@ pub(super) fn office(cluster: &Cluster) -> Result<Background> {
     cluster.responder(&Member::Outside, 80)
 }
 
-/// Starts all applications. The writers' files are in `shared`.
-pub(super) async fn deploy(cluster: &Cluster, sites: Sites, shared: &Path) -> Result<Vec<Probe>> {
-    let laptop = cluster.lab.add_host("laptop", &HOME, 200).await?;
+/// Starts the applications that do not run yet. The writers' files are in `shared`.
+pub(super) fn deploy(cluster: &Cluster, sites: Sites, laptop: &Member, shared: &Path) -> Result<Vec<Probe>> {
     home_vip_network(cluster)?;
     cluster.kubectl.apply(POLICY)?;
     gateway(cluster, "172.30.0.0/16", 1, json!({"kubernetes.io/hostname": "server"}))?;
