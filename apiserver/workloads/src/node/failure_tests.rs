@@ -187,6 +187,18 @@ fn a_site_is_cut_off_whatever_its_size_and_without_witnesses() {
 }
 
 #[test]
+fn a_dead_node_whose_site_goes_silent_keeps_its_remaining_pods() {
+    let mut sites = home_and_cloud();
+    sites.deploy("single", recreate);
+    sites.set(&["h1"], Off, 20);
+    assert_eq!(sites.verdict("h1"), "Dead");
+    sites.set(HOME, Unreachable, 400);
+    assert_eq!(sites.verdict("h1"), "CutOff");
+    sites.set(HOME, Up, 20);
+    assert_eq!(sites.placed("single"), ["h1"]);
+}
+
+#[test]
 fn zones_define_sites_before_lans_do() {
     for (zones, verdict) in [(["a", "a", "b"], "Dead"), (["a", "b", "b"], "CutOff"), (["a", "b", "a"], "")] {
         let mut sites = home_and_cloud();

@@ -6,7 +6,7 @@
 //! | cut off | no node of its site renews a Lease or is reached by a witness |
 //!
 //! A *witness* is another node whose agent reports and is renewing its Lease. A verdict ends with the node's next
-//! renewal, or when witnesses have contradicted it for a while, but never for a lack of witnesses.
+//! renewal, or when witnesses have contradicted it for a while. A dead node is cut off with its site.
 
 use std::collections::BTreeSet;
 
@@ -65,6 +65,8 @@ impl<'a> Evidence<'a> {
         let has_renewed = self.own.renewed().is_some_and(|at| at >= since) || self.renewing_until().is_some();
         Some(match stored {
             Verdict::Dead | Verdict::CutOff | Verdict::Unknown if has_renewed => Verdict::Reachable,
+            // Nobody would see it boot and serve its site again.
+            Verdict::Dead if self.is_cut_off(grace) => Verdict::CutOff,
             Verdict::Dead if !self.is_reached_for(PROBE_GRACE) => stored,
             Verdict::CutOff if !self.is_reached_for(RETURN_GRACE) && !self.has_site_returned() => stored,
             Verdict::Reachable if self.silence() < grace => found().unwrap_or(stored),
