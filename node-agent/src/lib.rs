@@ -27,8 +27,8 @@ mod departure;
 mod gated_network;
 mod lock;
 mod probe_results;
-mod silence;
 mod renaming;
+mod silence;
 
 pub use builder::{Builder, run, run_with, run_with_pods, run_with_readiness};
 pub use litek8s_dns::DnsOptions;

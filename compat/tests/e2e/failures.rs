@@ -1,22 +1,22 @@
 //! What a client sees when a node, a line or the servers fail: real pods, default settings, and power cuts that lose
 //! unsynced writes. This file has the cluster, the applications and the client that the tests share.
 
-#[path = "failures/nodes.rs"]
-mod nodes;
-#[path = "failures/egress.rs"]
-mod egress;
 #[path = "failures/boot.rs"]
 mod boot;
 #[path = "failures/diagnosis.rs"]
 mod diagnosis;
+#[path = "failures/egress.rs"]
+mod egress;
+#[path = "failures/nodes.rs"]
+mod nodes;
 #[path = "failures/power.rs"]
 mod power;
+#[path = "failures/reachability.rs"]
+mod reachability;
 #[path = "failures/seeded.rs"]
 mod seeded;
 #[path = "failures/services.rs"]
 mod services;
-#[path = "failures/reachability.rs"]
-mod reachability;
 #[path = "failures/takeover.rs"]
 mod takeover;
 #[path = "failures/vip_placement.rs"]

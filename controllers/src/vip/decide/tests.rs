@@ -615,7 +615,8 @@ fn a_change_of_the_network_makes_its_vip_addresses_anew_in_place() {
     facts.networks[0].spec.source_cidrs = vec!["10.1.0.0/16".into(), "10.0.0.0/8".into()];
     facts.networks[0].spec.node_interfaces =
         vec![litek8s_crds::NodeInterface { node_name: "b".into(), interface: "enp1s0".into() }];
-    let slots = |facts: &Facts| -> Vec<Slot> { facts.addresses.iter().map(|one| Slot::from(&one.spec)).collect() };
+    let slots =
+        |facts: &Facts| -> Vec<Slot> { facts.addresses.iter().map(|one| Slot::from(&one.spec)).collect() };
     let before = slots(&facts);
     let decision = settle(&mut facts, &mut Memory::default());
     assert_eq!((placements(&facts).as_str(), slots(&facts)), ("a: .11#2; b: .10#1", before));
