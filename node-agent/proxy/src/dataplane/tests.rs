@@ -208,6 +208,11 @@ async fn the_next_agent_keeps_the_chosen_endpoints_and_refuses_an_older_checkpoi
     assert!(next.may_restore(dataplane.ruleset.revision()).unwrap());
     apply(&mut next, &objects);
     assert_eq!(next.writer.read().unwrap(), table);
+
+    let saved = dataplane.index.to_saved(older);
+    assert!(!next.index.inherits_unreachable(&saved));
+    next.index.apply(peers(&[("there", PeerState::Unreachable)]));
+    assert!(next.index.inherits_unreachable(&saved));
 }
 
 #[tokio::test]

@@ -26,6 +26,13 @@ impl Index {
         !self.restored.is_empty()
     }
 
+    /// Whether the previous agent's table has an endpoint on a node that is unreachable now.
+    pub(crate) fn inherits_unreachable(&self, saved: &Saved) -> bool {
+        let (topology, observed) = (self.node.topology.with(saved.nodes.clone()), &self.node.observations);
+        let mut nodes = observed.inherited.iter().flatten().filter_map(|ip| topology.node_of(*ip, None));
+        nodes.any(|node| observed.reachability.is_unreachable(node))
+    }
+
     /// Takes from the checkpoint what no server has listed yet.
     pub(crate) fn restore(&mut self, saved: Saved) {
         let mut restored = self.missing.clone();

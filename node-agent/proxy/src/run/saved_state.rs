@@ -19,7 +19,7 @@ pub(super) struct SavedState {
 }
 
 impl SavedState {
-    /// Completes the index from the checkpoint, unless the kernel has the rules of newer objects.
+    /// Completes the index from the checkpoint, unless the kernel has working rules of newer objects.
     pub(super) async fn restore(&mut self, mut dataplane: Box<Dataplane>) -> anyhow::Result<Box<Dataplane>> {
         let Some(checkpoint) = self.checkpoint.clone().filter(|_| self.claims.is_some()) else {
             return Ok(dataplane);
@@ -64,6 +64,11 @@ fn load(checkpoint: &Checkpoint, dataplane: &mut Dataplane) -> anyhow::Result<Op
         return Ok(None);
     };
     let path = checkpoint.path().display();
-    anyhow::ensure!(dataplane.may_restore(saved.revision)?, "{path} is older than the rules in the kernel");
+    // The last changes are then lost, as after a boot. The newer rules would fail requests until a server answers.
+    let is_needed = dataplane.index.inherits_unreachable(&saved);
+    anyhow::ensure!(
+        is_needed || dataplane.may_restore(saved.revision)?,
+        "{path} is older than the rules in the kernel"
+    );
     Ok(Some(saved))
 }

@@ -21,7 +21,7 @@ use super::saved_state::SavedState;
 use crate::dataplane::{Dataplane, Outcome};
 use crate::flows::FlowFilter;
 use crate::health::HealthChecks;
-use crate::index::Input;
+use crate::index::{Event, Input};
 use crate::inputs::HostPorts;
 use crate::metrics::ProxyMetrics;
 use crate::probes::Probes;
@@ -87,8 +87,13 @@ impl Task {
         let mut restore = Some(Instant::now() + RESTORE_DELAY);
         let mut dataplane = self.inherit(dataplane).await?;
         loop {
+            let mut peers_changed = false;
+            let mut apply = |event: Event, dataplane: &mut Dataplane| {
+                peers_changed |= matches!(event, Event::Reachability(_));
+                dataplane.index.apply(event);
+            };
             tokio::select! {
-                Some(event) = events.next() => dataplane.index.apply(event),
+                Some(event) = events.next() => apply(event, &mut dataplane),
                 // A checkpoint that was older than the table is better than no table.
                 () = dataplane.touched() => restore = Some(Instant::now() + RESTORE_DELAY),
                 Some(()) = OptionFuture::from(restore.map(sleep_until)) => {}
@@ -100,7 +105,10 @@ impl Task {
                 }
             }
             while let Some(Some(event)) = events.next().now_or_never() {
-                dataplane.index.apply(event);
+                apply(event, &mut dataplane);
+            }
+            if peers_changed {
+                restore.get_or_insert_with(Instant::now);
             }
             if !dataplane.index.missing().is_empty() {
                 if restore.take_if(|time| *time <= Instant::now()).is_some() {
