@@ -102,6 +102,13 @@ mod tests {
     use super::*;
 
     #[test]
+    fn gateway_pods_of_version_1_are_read() {
+        let directory = concat!(env!("CARGO_MANIFEST_DIR"), "/../../compat/releases/4e8b520/pod");
+        let saved = Checkpoints::new(Path::new(directory)).gateways.load::<GatewayPods>().unwrap();
+        assert!(saved == Some(GatewayPods::new(BTreeSet::new())));
+    }
+
+    #[test]
     fn the_policies_of_releases_are_read() {
         let releases =
             std::fs::read_dir(concat!(env!("CARGO_MANIFEST_DIR"), "/../../compat/releases")).unwrap();

@@ -79,6 +79,14 @@ mod tests {
     use super::*;
 
     #[test]
+    fn a_file_of_version_1_is_read() {
+        let directory = concat!(env!("CARGO_MANIFEST_DIR"), "/../../compat/releases/4e8b520/pod");
+        let saved = Saved::load(&file(Path::new(directory)), "node-1").unwrap().unwrap();
+        assert!(saved.services.iter().any(|service| service.metadata.name.as_deref() == Some("kubernetes")));
+        assert!(!saved.slices.is_empty() && saved.nodes.contains_key("node-1"));
+    }
+
+    #[test]
     fn a_damaged_or_foreign_file_is_an_error_and_a_missing_one_is_not() {
         let directory = tempfile::tempdir().unwrap();
         let checkpoint = file(directory.path());

@@ -240,3 +240,14 @@ fn write(layout: &Layout, saved: &Saved, is_synced: bool) -> io::Result<()> {
     private_directory(&layout.0)?;
     if is_synced { layout.objects().save(saved) } else { layout.objects().append(saved) }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_file_of_version_1_is_read() {
+        let directory = concat!(env!("CARGO_MANIFEST_DIR"), "/../../compat/releases/4e8b520/pod");
+        assert!(read(&Layout(directory.into())).unwrap().service_variables.is_some());
+    }
+}

@@ -182,3 +182,10 @@ fn the_report_on_500_nodes_is_bounded() {
     assert_eq!(report[ANNOTATION_ABSENT_PEERS].split(',').count(), 32);
     assert!(!report.contains_key(ANNOTATION_UNREACHABLE_PEERS));
 }
+
+#[test]
+fn a_file_of_version_1_is_read() {
+    let text = include_str!("../../../../compat/releases/4e8b520/pod/reachability.json");
+    let tracker = Tracker::new("node-1", true, serde_json::from_str(text).unwrap(), Instant::now());
+    assert!(tracker.view.peer("node-2").unwrap().on_link && tracker.lan.has_answered("node-2"));
+}
