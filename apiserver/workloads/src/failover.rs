@@ -1,7 +1,5 @@
 //! The settings and names of what the controllers do about dead and cut-off nodes.
 
-/// Annotation of a stand-in: the name of the pod on a cut-off node for which it was created.
-pub const ANNOTATION_STAND_IN_FOR: &str = "litek8s.dev/stand-in-for";
 /// The reason of `Ready=False` on a pod that was ready when its node was cut off. The kubelet's next report replaces it.
 pub(crate) const REASON_NODE_CUT_OFF: &str = "NodeCutOff";
 /// For how long kube-apiserver lets a pod tolerate a node that is not ready or unreachable.

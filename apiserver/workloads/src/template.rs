@@ -2,10 +2,10 @@
 
 use std::sync::Arc;
 
+use litek8s_podspec::failover::ANNOTATION_STAND_IN_FOR;
 use litek8s_store::Object;
 use serde_json::{Map, Value, json};
 
-use crate::failover::ANNOTATION_STAND_IN_FOR;
 use crate::kind::Kind;
 
 /// A pod according to `template`, controlled by `owner`. It has no name yet.

@@ -170,7 +170,7 @@ impl NodeStates {
 
 /// The name of the pod on a node that is cut off in whose place `pod` runs.
 pub fn stand_in_for(pod: &Pod) -> Option<&str> {
-    pod.annotations().get("litek8s.dev/stand-in-for").map(String::as_str)
+    pod.annotations().get(failover::ANNOTATION_STAND_IN_FOR).map(String::as_str)
 }
 
 /// What an agent's Lease says.

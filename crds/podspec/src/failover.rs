@@ -23,6 +23,8 @@ pub const ANNOTATION_CUT_OFF_ENDPOINTS: &str = "litek8s.dev/cut-off-endpoints";
 /// Annotation of a Pod: with `true` it never runs twice. The server sets it on the pods of a `Recreate` Deployment,
 /// because a node cannot read Deployments.
 pub const ANNOTATION_SINGLE_INSTANCE: &str = "litek8s.dev/single-instance";
+/// Annotation of a stand-in: the name of the pod on a cut-off node for which it was created.
+pub const ANNOTATION_STAND_IN_FOR: &str = "litek8s.dev/stand-in-for";
 
 /// Whether a replacement of `pod` may start while `pod` may still be running: it belongs to a ReplicaSet, is not marked
 /// with [`ANNOTATION_SINGLE_INSTANCE`], and writes to no volume that outlives it.

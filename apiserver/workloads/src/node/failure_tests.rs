@@ -5,9 +5,10 @@ mod sites;
 use jiff::SignedDuration;
 use litek8s_machinery::object::{condition, metadata};
 use litek8s_podspec::failover::ANNOTATION_SINGLE_INSTANCE;
+use litek8s_podspec::failover::ANNOTATION_STAND_IN_FOR;
 use serde_json::{Value, json};
 
-use crate::failover::{ANNOTATION_STAND_IN_FOR, Settings};
+use crate::failover::Settings;
 use crate::kind::Kind;
 use sites::State::{Hidden, Off, Returning, Stopped, Unreachable, Up};
 use sites::{Sites, tolerations};

@@ -5,13 +5,14 @@ use std::net::IpAddr;
 
 use jiff::Timestamp;
 use litek8s_podspec::failover::ANNOTATION_SINGLE_INSTANCE;
+use litek8s_podspec::failover::ANNOTATION_STAND_IN_FOR;
 use litek8s_store::Object;
 use serde::Deserialize;
 use serde::de::IgnoredAny;
 use serde_json::{Map, Value};
 
 use super::{Container, JobDetails, NamedPort, Phase, PodCondition, Summary};
-use crate::failover::{ANNOTATION_STAND_IN_FOR, REASON_NODE_CUT_OFF};
+use crate::failover::REASON_NODE_CUT_OFF;
 use crate::kind::Kind;
 use crate::placement;
 use crate::taint_eviction::TARGET;

@@ -6,12 +6,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use jiff::{SignedDuration, Timestamp};
 use litek8s_machinery::object::metadata;
 use litek8s_machinery::time::after;
+use litek8s_podspec::failover::ANNOTATION_STAND_IN_FOR;
 use serde_json::Value;
 
 use super::replacement::replaceable_from;
 use crate::action::{Action, Decision, Event};
 use crate::facts::Facts;
-use crate::failover::ANNOTATION_STAND_IN_FOR;
 use crate::kind::Kind;
 use crate::nodes::{RETURN_GRACE, Verdict};
 use crate::placement;
