@@ -14,7 +14,7 @@ use crate::dev_cluster::{Started, left_of};
 const GUARD: Duration = Duration::from_secs(30);
 
 /// The maximum memory of a witness in KiB: it has to fit on a home router.
-const WITNESS: u64 = 12 << 10;
+const WITNESS: u64 = 8 << 10;
 
 fn dev(started: &Started, arguments: &[&str]) -> Result<String> {
     let output = started.dev(arguments)?;
