@@ -60,7 +60,8 @@ class Litek8s(Cluster):
         self.binary, self.name, self.kubeconfig = binary, f"bench{os.getpid()}", self.directory / "admin.conf"
         (self.directory / "topology.yaml").write_text(topology)
         cleanup.callback(self.dev, "down")
-        self.dev("up", "--topology", self.directory / "topology.yaml", "--kubeconfig", self.kubeconfig)
+        topology_flag = f"--topology={self.directory}/topology.yaml"
+        self.dev("up", topology_flag, "--kubeconfig", self.kubeconfig, "--lossy-disks")
         self.dev("load", BUSYBOX)
         self.outside = self.network("outside")
 
