@@ -101,7 +101,7 @@ fn a_user_keeps_a_port_that_it_had_first_and_takes_none_from_a_service() {
     assert_eq!(reported(&first), ["8080/TCP shop/a UsedByMachine", "8443/TCP shop/a Open"]);
 
     let all = ["8080/TCP", "8443/TCP", "30001/TCP"];
-    for mut machine in [machine, MachinePorts::resume(&first.reports(), &claims, now)] {
+    for mut machine in [machine, MachinePorts::resume(first.reports(), &claims, now)] {
         machine.observe(&claims, &sockets(&all, Owner::User), now + GRACE * 2);
         assert_eq!(decide(&claims, &[], &machine), first);
         machine.observe(&claims, &sockets(&all, Owner::System), now + GRACE * 2);
