@@ -39,6 +39,8 @@ impl FieldSelector {
             };
             terms.push(FieldTerm { field: field.to_owned(), value: unescape(value)?, negated });
         }
+        // `=` and `==` sort differently as text.
+        terms.sort_by(|a, b| (&a.field, !a.negated, &a.value).cmp(&(&b.field, !b.negated, &b.value)));
         Ok(FieldSelector { terms })
     }
 
@@ -55,7 +57,7 @@ impl FieldSelector {
         self.terms.is_empty()
     }
 
-    /// The comparisons, sorted by their text.
+    /// The comparisons, sorted by field, operator and value.
     pub fn terms(&self) -> &[FieldTerm] {
         &self.terms
     }

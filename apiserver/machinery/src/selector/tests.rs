@@ -107,6 +107,7 @@ fn field_selectors_compare_texts_and_unescape_values() {
     assert!(selects("metadata.name=a\\,b\\=c\\\\d,status.phase==Running"));
     assert!(selects("status.phase!=Pending,spec.nodeName="));
     assert!(!selects("status.phase=Pending"));
+    assert_eq!(FieldSelector::parse("a==1,a=2").unwrap(), FieldSelector::parse("a=1,a==2").unwrap());
     assert_eq!(FieldSelector::parse("metadata.name=a\\,b").unwrap().exact("metadata.name"), Some("a,b"));
     assert_eq!(FieldSelector::parse("metadata.name=a\\,b").unwrap().to_string(), "metadata.name=a\\,b");
 }
