@@ -130,7 +130,8 @@ pub(crate) fn judge(leases: &[LeaseFact], now: Timestamp) -> (BTreeMap<String, L
             |other: &&&LeaseFact| other.unreachable.contains(&lease.node) && other.node != lease.node;
         let witnesses: Vec<&LeaseFact> = fresh.iter().filter(reports).copied().collect();
         let absences = || witnesses.iter().filter_map(|other| other.absent.get(&lease.node));
-        let is_absent = absences().filter(|since| lease.heard <= **since).count() >= WITNESSES;
+        let monitors = absences().filter(|since| lease.heard <= **since).count();
+        let is_absent = monitors >= WITNESSES || (monitors > 0 && is_lost_to_mesh(&fresh, &lease.node));
         let is_suspect = witnesses.len() >= WITNESSES || absences().next().is_some();
         let others = fresh.iter().any(|other| other.node != lease.node);
         let (overdue, over) = (age(lease) >= OVERDUE, age(lease) >= EXPIRY);
@@ -148,6 +149,14 @@ pub(crate) fn judge(leases: &[LeaseFact], now: Timestamp) -> (BTreeMap<String, L
         }
     }
     (lives, wake)
+}
+
+/// Whether several peers probe the node in the mesh, and none reaches it. That stands in for a second monitor, which a
+/// VipNetwork of two nodes lacks.
+fn is_lost_to_mesh(fresh: &[&LeaseFact], node: &str) -> bool {
+    let others = fresh.iter().filter(|other| other.node != node);
+    let mut reports = others.filter_map(|other| other.unreachable_peers.as_ref());
+    reports.clone().count() >= WITNESSES && reports.all(|peers| peers.contains(node))
 }
 
 /// The agents' Leases seen so far.
@@ -231,6 +240,21 @@ mod tests {
 
     fn lives(leases: &[LeaseFact], now: i64) -> Vec<(String, Life)> {
         judge(leases, at(now)).0.into_iter().collect()
+    }
+
+    #[test]
+    fn the_mesh_stands_in_for_a_second_monitor() {
+        let lost = || Some(BTreeSet::from(["a".to_owned()]));
+        let is_dead = |renewed, absent: bool, unreachable_peers| {
+            let absent = absent.then(|| ("a".to_owned(), at(1))).into_iter().collect();
+            let monitor = LeaseFact { absent, unreachable_peers: lost(), ..lease("b", 1, &["a"]) };
+            let peer = LeaseFact { unreachable_peers, ..lease("c", 1, &[]) };
+            lives(&[lease("a", renewed, &[]), monitor, peer], 2) == [("a".to_owned(), Life::Dead)]
+        };
+        assert!(is_dead(0, true, lost()));
+        assert!(!is_dead(2, true, lost()), "it has renewed its Lease since");
+        assert!(!is_dead(0, false, lost()), "it may be too busy for WireGuard");
+        assert!(!is_dead(0, true, Some(BTreeSet::new())) && !is_dead(0, true, None));
     }
 
     #[test]
