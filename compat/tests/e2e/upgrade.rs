@@ -104,6 +104,7 @@ async fn three_servers_and_their_agents_are_upgraded_under_writes() -> Result<()
             })
         })
     };
+    let lacks_rotation = machines.run(1, &format!("{release} token rotate --help")).is_err();
     let mut upgrade = || {
         // The server with the flag is neither first nor last.
         for n in [2, 1, 3] {
@@ -112,7 +113,7 @@ async fn three_servers_and_their_agents_are_upgraded_under_writes() -> Result<()
             servers.remove(at).terminate()?;
             more_writes()?;
             servers.insert(at, server(machines, "litek8s", n)?);
-            if n == 1 {
+            if n == 1 && lacks_rotation {
                 let refused = machines.run(1, &format!("litek8s token rotate {ADMIN}")).err();
                 let refused = format!("{:#}", refused.context("a token was rotated without the old server")?);
                 ensure!(refused.contains("upgrade and start s3"), "{refused}");
