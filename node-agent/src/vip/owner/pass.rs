@@ -320,7 +320,9 @@ impl Owner {
         let applied = plan.gateways.values().filter(|standing| standing.refused.is_none()).count();
         self.metrics.gateways.set(i64::try_from(applied).unwrap_or(i64::MAX));
         self.says.send_if_modified(|before| {
-says.extend(before.get(names::ANNOTATION_TAKEN_OVER).map(|text| (names::ANNOTATION_TAKEN_OVER, text.clone())));
+            if let Some(takeovers) = before.get(names::ANNOTATION_TAKEN_OVER) {
+                says.insert(names::ANNOTATION_TAKEN_OVER, takeovers.clone());
+            }
             let key = names::ANNOTATION_GATEWAYS;
             if before.get(key) != says.get(key) {
                 for (gateway, standing) in &plan.gateways {

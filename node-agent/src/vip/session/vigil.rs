@@ -78,7 +78,12 @@ impl LeaseKeeper {
             says.insert(names::ANNOTATION_UNREACHABLE, unreachable.join(","));
             let absent: Vec<&str> = sees.absent.iter().map(String::as_str).collect();
             says.insert(names::ANNOTATION_ABSENT, absent.join(","));
-            let renewed = tokio::time::timeout(PATIENCE, self.renew(&says)).await;
+            let renewed = tokio::select! {
+                biased;
+                // The first renewal after an outage must have every takeover, or the controller places those VIPs again.
+                true = self.takeovers_changed(&says), if failing => continue,
+                renewed = tokio::time::timeout(PATIENCE, self.renew(&says)) => renewed,
+            };
             let mut there = true;
             let error = match renewed {
                 Ok(Ok(found)) => {
@@ -122,6 +127,12 @@ impl LeaseKeeper {
                 changed = self.says.changed(), if !failing => if changed.is_err() { return },
             }
         }
+    }
+
+    /// Waits until the takeovers are no longer those of `sent`. Returns false if the owner has ended.
+    async fn takeovers_changed(&self, sent: &Says) -> bool {
+        let key = names::ANNOTATION_TAKEN_OVER;
+        self.says.clone().wait_for(|says| says.get(key) != sent.get(key)).await.is_ok()
     }
 
     /// Renews or creates the Lease. Returns false if the Node does not exist yet: the Lease belongs to the Node, which
@@ -294,7 +305,47 @@ fn annotations(says: &Says) -> Value {
 
 #[cfg(test)]
 mod tests {
+    use kube::client::Body;
+    use tokio::sync::oneshot;
+
     use super::*;
+
+    #[tokio::test]
+    async fn a_renewal_that_waits_for_a_server_is_replaced_after_a_takeover() {
+        let (sent, mut requests) = mpsc::unbounded_channel();
+        let api = tower::service_fn(move |request: http::Request<Body>| {
+            let (respond, response) = oneshot::channel::<http::Response<Body>>();
+            sent.send((request, respond)).unwrap();
+            response
+        });
+        let (sight, says, peers) =
+            (watch::Sender::default(), watch::Sender::default(), watch::Sender::default());
+        let keeper = LeaseKeeper {
+            client: Client::new(api, "default"),
+            node: "node-2".to_owned(),
+            namespace: "default".to_owned(),
+            sight: sight.subscribe(),
+            says: says.subscribe(),
+            peers: peers.subscribe(),
+        };
+        let ((events, _owner), diagnostics) = (mpsc::channel(4), Diagnostics::default());
+        let outage = async {
+            drop(requests.recv().await);
+            let (_, waiting) = requests.recv().await.unwrap();
+            says.send_replace(Says::from([(names::ANNOTATION_TAKEN_OVER, "taken".to_owned())]));
+            tokio::task::yield_now().await;
+            assert!(waiting.is_closed(), "the renewal without the takeover may still reach a server");
+            let (request, _) = requests.recv().await.unwrap();
+            let body: Value =
+                serde_json::from_slice(&request.into_body().collect_bytes().await.unwrap()).unwrap();
+            assert_eq!(body["metadata"]["annotations"][names::ANNOTATION_TAKEN_OVER], "taken");
+        };
+        tokio::select! {
+            biased;
+            () = keeper.keep(events, &diagnostics) => panic!("no server has answered"),
+            () = outage => {}
+        }
+    }
 
     #[test]
     fn an_agent_is_ready_when_it_says_so_itself() {
