@@ -52,6 +52,8 @@ async fn what_others_remove_comes_back() -> Result<()> {
         ensure!(picture(&cluster, &node)? == before, "it changes");
         Ok(before)
     })?;
+    // As the controller does if it sees the link down.
+    cluster.kubectl.ok(&["annotate", "service/web", "written=again"])?;
     for damage in [
         "nft flush ruleset",
         "ip rule del priority 20001",
@@ -112,15 +114,12 @@ async fn every_table_comes_back_whatever_is_removed_from_it() -> Result<()> {
     eventually("the address to be in place", || cluster.holder(VIP))?;
     let host_port = || eventually("the host port", || cluster.ask_from_outside("http://192.0.2.1:8080/"));
     host_port()?;
-    // Without `--stateless` the counters would differ; `sort` hides the order in which chains were created.
-    let listing = |table: &str| {
-        let script =
-            format!("set -e; listed=$(nft --stateless list table inet {table}); echo \"$listed\" | sort");
-        cluster.run(&node, &["sh", "-c", &script])
-    };
-    let all = || TABLES.iter().map(|(table, _)| listing(table)).collect::<Result<String>>();
+    let all = || ruleset(&cluster, &node);
     let whole = eventually("tables that stay as they are", || {
         let before = all()?;
+        for (table, _) in TABLES {
+            ensure!(before.contains(&format!(r#""table":"{table}""#)), "{table} is missing");
+        }
         std::thread::sleep(Duration::from_secs(3));
         ensure!(all()? == before, "they change");
         Ok(before)
@@ -175,12 +174,18 @@ fn ruleset(cluster: &Cluster, node: &Member) -> Result<String> {
         for (_, content) in object.as_object_mut().into_iter().flatten() {
             content.as_object_mut().map(|fields| fields.remove("handle"));
         }
-        let chain = &object["rule"]["chain"];
-        let place = rules.entry(chain.to_string()).and_modify(|count| *count += 1).or_default();
-        lines.push(format!("{chain} {place:3} {object}\n"));
-        if chain.is_null() {
-            rules.remove("null");
+        // The proxy's revision must be there, but its value follows every write of a Service.
+        if object["set"]["name"] == "revision" {
+            object["set"]["elem"] = object["set"]["elem"].as_array().map(Vec::len).into();
         }
+        lines.push(match object.get("rule") {
+            Some(rule) => {
+                let chain = format!("{} {}", rule["table"], rule["chain"]);
+                let place = rules.entry(chain.clone()).and_modify(|count| *count += 1).or_default();
+                format!("{chain} {place:3} {object}\n")
+            }
+            None => format!("{object}\n"),
+        });
     }
     lines.sort();
     Ok(lines.concat())
