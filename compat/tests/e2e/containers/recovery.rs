@@ -96,18 +96,22 @@ async fn reboot(cluster: &Cluster) -> Result<()> {
 /// kubernetes/kubernetes#127793
 async fn a_reboot_starts_pods_again_in_order(cluster: &Cluster) -> Result<()> {
     reboot(cluster).await?;
+    await_lines(cluster, "/var/log/out/probes", 1)?;
     await_starts(cluster, 2)?;
-    await_restarts(cluster, 1)
+    // A run is counted however soon the next power cut comes.
+    reboot(cluster).await?;
+    await_starts(cluster, 3)?;
+    await_restarts(cluster, 2)
 }
 
 async fn pods_come_back_without_the_server(cluster: &Cluster) -> Result<()> {
     cluster.lab.kill(Role::Apiserver, &Member::Server)?;
     reboot(cluster).await?;
-    await_starts(cluster, 3)?;
+    await_starts(cluster, 4)?;
     cluster.lab.revive_server().await?;
-    await_restarts(cluster, 2)?;
+    await_restarts(cluster, 3)?;
     // The server's return has restarted nothing, and no reboot has run a finished pod again.
-    await_starts(cluster, 3)?;
+    await_starts(cluster, 4)?;
     cluster.pod("exits").await_value("{.status.phase} {..state.terminated.exitCode}", "Failed 42")?;
     ensure!(on_node(cluster, "cat /var/log/out/exits")? == "ran\n");
     Ok(())

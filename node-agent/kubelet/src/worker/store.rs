@@ -1,5 +1,6 @@
 //! When a pod's checkpoint reaches the disk. Each step is appended, and survives the agent. A sync at each step would be
-//! most of a pod's start, so a worker waits for one only where a power cut would run something that must not run again.
+//! most of a pod's start, so a worker waits for one only where a power cut would run something that must not run again,
+//! or give two runs the same restart count, and with it the same ID and log file.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -39,12 +40,13 @@ impl Worker {
             return;
         }
         let ends = self.state.is_terminating() && !self.stored.is_terminating;
-        let starts_only_run = pod_spec(&self.desired.pod).restart_policy.as_deref() == Some("Never")
-            && actions.iter().any(|action| matches!(action, Action::Start { .. }));
+        let runs_once = pod_spec(&self.desired.pod).restart_policy.as_deref() == Some("Never");
+        let must_be_counted = |action: &Action| matches!(action, Action::Start { restart_count, .. } if runs_once || *restart_count > 0);
+        let needs_sync = ends || actions.iter().any(must_be_counted);
         let directory = self.host.pod_dir(uid(&self.desired.pod));
         let write = move || {
             saved.append(&directory)?;
-            if ends || starts_only_run { checkpoint::sync(&directory) } else { Ok(()) }
+            if needs_sync { checkpoint::sync(&directory) } else { Ok(()) }
         };
         match spawn_blocking(write).await {
             Ok(Ok(())) => {
