@@ -1,11 +1,13 @@
 //! State that a daemon saves for its next start: one JSON value in one private file, written only when it changes.
 //!
-//! A missing file and a damaged one are different results, because the caller must fail closed on the latter. No clock
-//! is read, so a machine that boots in 1970 loads the same state.
+//! A missing file and a damaged one are different results, because the caller must fail closed on the latter.
+
+mod expiry;
 
 use std::hash::{DefaultHasher, Hasher};
 use std::io;
 use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
@@ -36,12 +38,22 @@ pub struct Checkpoint {
     path: PathBuf,
     /// The hash of the content that this process has made durable.
     synced: Arc<Mutex<Option<u64>>>,
+    expires: bool,
+    /// Whether this process has loaded or written the file.
+    in_use: Arc<AtomicBool>,
 }
 
 impl Checkpoint {
     /// The file `name` in `directory`. Both are created by the first [`save`](Self::save).
     pub fn new(directory: &Path, name: &str) -> Self {
-        Self { path: directory.join(name), synced: Arc::default() }
+        Self { path: directory.join(name), synced: Arc::default(), expires: false, in_use: Arc::default() }
+    }
+
+    /// Makes [`load`](Self::load) fail after the machine was off for days. That is for state that permits something,
+    /// which the cluster may have forbidden since. [`run`](Self::run) renews a file that is in use.
+    #[must_use]
+    pub fn expiring(self) -> Self {
+        Self { expires: true, ..self }
     }
 
     /// Where the file is.
@@ -52,10 +64,18 @@ impl Checkpoint {
     /// The last value that was written whole; `None` without a file.
     ///
     /// # Errors
-    /// When the file is unreadable, empty, zeroed or holds no `T`.
+    /// When the file is unreadable, empty, zeroed, expired or holds no `T`.
     pub fn load<T: DeserializeOwned>(&self) -> Result<Option<T>, LoadError> {
-        let read =
-            || Ok(journal::read_last(&self.path)?.as_deref().map(serde_json::from_slice).transpose()?);
+        let read = || {
+            let Some(json) = journal::read_last(&self.path)? else { return Ok(None) };
+            let value = serde_json::from_slice(&json)?;
+            if self.expires {
+                expiry::check(&self.path)?;
+            }
+            self.in_use.store(true, Ordering::Relaxed);
+            self.renew();
+            Ok(Some(value))
+        };
         read().map_err(|cause| LoadError { path: self.path.clone(), cause })
     }
 
@@ -93,14 +113,31 @@ impl Checkpoint {
     /// repeated. There is a pause after each write, which ends at once when `urgent_part` of the value changes.
     pub async fn run<T: Serialize, U: PartialEq>(
         &self,
-        mut values: watch::Receiver<T>,
+        values: watch::Receiver<T>,
         urgent_part: impl Fn(&T) -> U,
         shutdown: &CancellationToken,
     ) {
+        self.run_observed(values, urgent_part, |_| {}, shutdown).await;
+    }
+
+    /// As [`run`](Self::run). After each write, `observe` gets the urgent part that is on the disk, or the error.
+    pub async fn run_observed<T: Serialize, U: PartialEq>(
+        &self,
+        mut values: watch::Receiver<T>,
+        urgent_part: impl Fn(&T) -> U,
+        observe: impl Fn(Result<&U, &io::Error>),
+        shutdown: &CancellationToken,
+    ) {
         let mut failing = false;
+        let mut renewals = tokio::time::interval(expiry::RENEW_INTERVAL);
         loop {
             tokio::select! {
                 biased;
+                _ = renewals.tick(), if self.expires => {
+                    let checkpoint = self.clone();
+                    drop(spawn_blocking(move || checkpoint.renew()).await);
+                    continue;
+                }
                 changed = values.changed() => if changed.is_err() { return },
                 () = shutdown.cancelled() => return,
             }
@@ -112,6 +149,7 @@ impl Checkpoint {
             let checkpoint = self.clone();
             let saved = spawn_blocking(move || checkpoint.write(&json?)).await;
             let saved = saved.unwrap_or_else(|error| Err(error.into()));
+            observe(saved.as_ref().map(|()| &saved_part));
             if let Err(error) = &saved {
                 if !failing {
                     tracing::warn!(path = %self.path.display(), %error, "failed to save a checkpoint, retrying");
@@ -143,7 +181,17 @@ impl Checkpoint {
         }
         files::write_private(&self.path, json)?;
         *synced = Some(hasher.finish());
+        self.in_use.store(true, Ordering::Relaxed);
         Ok(())
+    }
+
+    fn renew(&self) {
+        if self.expires
+            && self.in_use.load(Ordering::Relaxed)
+            && let Err(error) = expiry::renew(&self.path)
+        {
+            tracing::warn!(path = %self.path.display(), %error, "failed to renew a checkpoint, retrying");
+        }
     }
 
     fn remove_drafts(&self) -> io::Result<()> {

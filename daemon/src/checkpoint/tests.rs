@@ -60,3 +60,27 @@ async fn a_failed_write_is_repeated_and_only_urgent_changes_and_shutdown_end_a_p
     tokio::join!(checkpoint.run(values, |value| value.0, &shutdown), changes);
     assert_eq!(saved(), Some(json!([2, 2])));
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_file_from_long_before_the_boot_is_expired_until_it_is_written_and_then_renewed() {
+    let directory = tempfile::tempdir().unwrap();
+    let lasting = Checkpoint::new(directory.path(), "state.json");
+    let checkpoint = Checkpoint::new(directory.path(), "state.json").expiring();
+    let load_an_hour_after_backdating = async || {
+        let in_2020 = std::time::UNIX_EPOCH + Duration::from_secs(1_600_000_000);
+        std::fs::File::open(checkpoint.path()).unwrap().set_modified(in_2020).unwrap();
+        tokio::time::sleep(expiry::RENEW_INTERVAL + MIN_PAUSE).await;
+        checkpoint.load::<[u8; 1]>()
+    };
+    lasting.save(&[1]).unwrap();
+    let ((sender, values), shutdown) = (watch::channel([1]), CancellationToken::new());
+    let changes = async {
+        assert!(load_an_hour_after_backdating().await.unwrap_err().to_string().contains("expired"));
+        assert_eq!(lasting.load().unwrap(), Some([1]));
+        sender.send_replace([1]);
+        tokio::time::sleep(MIN_PAUSE).await;
+        assert_eq!(load_an_hour_after_backdating().await.unwrap(), Some([1]));
+        shutdown.cancel();
+    };
+    tokio::join!(checkpoint.run(values, |_| (), &shutdown), changes);
+}

@@ -81,7 +81,7 @@ fn failure(node: &str, entries: &[Entry]) -> Option<Finding> {
         Kind::Checkpoint => (
             Area::Nodes,
             "CheckpointDamaged",
-            "the agent writes it again once it reaches a server, and what depends on it waits; check the disk",
+            "the agent writes it again once it reaches a server, and what depends on it waits; unless it expired, check the disk",
         ),
         Kind::Pod => (Area::Runtime, "PodFailed", SEE_LOG),
         Kind::Vip | Kind::Gateway => (Area::Vips, "ComponentFailed", SEE_LOG),

@@ -50,7 +50,10 @@ pub(crate) struct Checkpoints {
 
 impl Checkpoints {
     pub(crate) fn new(state_dir: &Path) -> Self {
-        Self { rules: Checkpoint::new(state_dir, FILE), gateways: Checkpoint::new(state_dir, GATEWAYS_FILE) }
+        Self {
+            rules: Checkpoint::new(state_dir, FILE).expiring(),
+            gateways: Checkpoint::new(state_dir, GATEWAYS_FILE),
+        }
     }
 
     /// The saved rules; `None` without a file.
@@ -116,7 +119,9 @@ mod tests {
         let directories: Vec<_> = all.filter(|directory| directory.is_dir()).collect();
         assert!(!directories.is_empty());
         for directory in directories {
-            let rules = Checkpoints::new(&directory).load().unwrap().unwrap();
+            let copy = tempfile::tempdir().unwrap();
+            std::fs::copy(directory.join(FILE), copy.path().join(FILE)).unwrap();
+            let rules = Checkpoints::new(copy.path()).load().unwrap().unwrap();
             assert_eq!(rules.policies.len(), 1);
             assert!(rules.pods.values().any(|pod| pod.name == "running"), "{rules:?}");
         }

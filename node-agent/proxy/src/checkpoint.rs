@@ -37,7 +37,7 @@ pub(crate) struct Saved {
 }
 
 pub(crate) fn file(state_dir: &Path) -> Checkpoint {
-    Checkpoint::new(state_dir, FILE)
+    Checkpoint::new(state_dir, FILE).expiring()
 }
 
 impl Saved {
@@ -81,7 +81,7 @@ mod tests {
     #[test]
     fn a_file_of_version_1_is_read() {
         let directory = concat!(env!("CARGO_MANIFEST_DIR"), "/../../compat/releases/4e8b520/pod");
-        let saved = Saved::load(&file(Path::new(directory)), "node-1").unwrap().unwrap();
+        let saved = Saved::load(&Checkpoint::new(Path::new(directory), FILE), "node-1").unwrap().unwrap();
         assert!(saved.services.iter().any(|service| service.metadata.name.as_deref() == Some("kubernetes")));
         assert!(!saved.slices.is_empty() && saved.nodes.contains_key("node-1"));
     }

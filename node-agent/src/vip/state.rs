@@ -6,7 +6,6 @@
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::path::Path;
-use std::time::Duration;
 
 use litek8s_client::diagnostics::{Entry, Kind, Slot};
 use litek8s_daemon::checkpoint::Checkpoint;
@@ -14,6 +13,7 @@ use litek8s_plan::{Facts, Filters};
 use serde::{Deserialize, Serialize};
 use tokio::sync::{oneshot, watch};
 use tokio::task::JoinHandle;
+use tokio_util::sync::CancellationToken;
 
 use super::candidates::Candidate;
 use super::egress::StartingPods;
@@ -22,8 +22,6 @@ use crate::boot;
 const FILE: &str = "last-known.json";
 /// The version of the file format. Files of another version are ignored, so added fields have defaults instead.
 const VERSION: u32 = 1;
-/// The pause after a failed write.
-const RETRY: Duration = Duration::from_secs(5);
 
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 struct Stored {
@@ -61,7 +59,13 @@ pub(crate) struct Guards {
 }
 
 /// A version of the file with its number.
-type Numbered = (u64, Stored);
+#[derive(Debug, Default, Serialize)]
+#[serde(transparent)]
+struct Numbered {
+    #[serde(skip)]
+    number: u64,
+    stored: Stored,
+}
 
 /// What an earlier run knew.
 #[derive(Debug, Clone, PartialEq)]
@@ -98,7 +102,7 @@ impl State {
 
     fn of_boot(directory: &Path, boot: String) -> Self {
         Self {
-            checkpoint: Checkpoint::new(directory, FILE),
+            checkpoint: Checkpoint::new(directory, FILE).expiring(),
             failure: Slot::default(),
             boot,
             given: None,
@@ -132,24 +136,36 @@ impl State {
     /// Has the state written if it changed. Needs a tokio runtime.
     pub(crate) fn save(&mut self, saved: Saved) {
         let stored = Stored { version: VERSION, boot: self.boot.clone(), saved };
-        if self.given.as_ref() == Some(&stored) {
-            return;
+        let writer = self.writer.take().unwrap_or_else(|| self.spawn_writer());
+        let (newest, _) = self.writer.insert(writer);
+        if self.given.as_ref() != Some(&stored) {
+            self.saves += 1;
+            newest.send_replace(Numbered { number: self.saves, stored: stored.clone() });
+            self.given = Some(stored);
         }
-        let (newest, _) = self.writer.get_or_insert_with(|| {
-            let (newest, heard) = watch::channel(Numbered::default());
-            (
-                newest,
-                tokio::spawn(write_newest(
-                    self.checkpoint.clone(),
-                    heard,
-                    self.written.clone(),
-                    self.failure.clone(),
-                )),
-            )
+    }
+
+    /// The task ends with the sender. Every version is urgent: a restart with outdated facts would remove VIPs that were
+    /// added since.
+    fn spawn_writer(&self) -> (watch::Sender<Numbered>, JoinHandle<()>) {
+        let (newest, versions) = watch::channel(Numbered::default());
+        let (checkpoint, written, failure) =
+            (self.checkpoint.clone(), self.written.clone(), self.failure.clone());
+        let task = tokio::spawn(async move {
+            let observe = |result: Result<&u64, &std::io::Error>| match result {
+                Ok(number) => {
+                    written.send_replace(*number);
+                    failure.set([]);
+                }
+                Err(error) => {
+                    failure.set([Entry::failed(Kind::Checkpoint, checkpoint.path().display(), error)])
+                }
+            };
+            checkpoint
+                .run_observed(versions, |version| version.number, observe, &CancellationToken::new())
+                .await;
         });
-        self.saves += 1;
-        newest.send_replace((self.saves, stored.clone()));
-        self.given = Some(stored);
+        (newest, task)
     }
 
     /// Tells all of `waiting` once the file has what was saved last, or something newer. Needs a tokio runtime.
@@ -185,43 +201,10 @@ impl State {
     }
 }
 
-/// Writes the newest facts until the sender is dropped. Failed writes are repeated, because a restart with outdated
-/// facts would remove VIPs that were added since. Unlike [`Checkpoint::run`] it tells which version is on the disk.
-async fn write_newest(
-    checkpoint: Checkpoint,
-    mut newest: watch::Receiver<Numbered>,
-    last_written: watch::Sender<u64>,
-    failure: Slot,
-) {
-    let mut failed = false;
-    loop {
-        let more = match failed {
-            true => tokio::time::timeout(RETRY, newest.changed()).await.unwrap_or(Ok(())).is_ok(),
-            false => newest.changed().await.is_ok(),
-        };
-        if !more && !failed {
-            return;
-        }
-        let (file, (number, stored)) = (checkpoint.clone(), newest.borrow_and_update().clone());
-        let written = tokio::task::spawn_blocking(move || file.save(&stored)).await;
-        failed = !matches!(written, Ok(Ok(())));
-        if !failed {
-            last_written.send_replace(number);
-            failure.set([]);
-        }
-        if let Ok(Err(error)) = written {
-            let path = checkpoint.path().display();
-            tracing::warn!(%path, %error, "failed to save the VIP state, continuing");
-            failure.set([Entry::failed(Kind::Checkpoint, path, error)]);
-        }
-        if !more {
-            return;
-        }
-    }
-}
-
 #[cfg(test)]
 mod tests {
+    use std::time::Duration;
+
     use litek8s_plan::VipPorts;
 
     use super::*;
@@ -282,7 +265,10 @@ mod tests {
         let (admission, mut admitted) = oneshot::channel();
         state.when_saved(vec![admission]);
         state.save(saved(2));
-        assert!(tokio::time::timeout(RETRY / 2, &mut admitted).await.is_err(), "nothing is written yet");
+        assert!(
+            tokio::time::timeout(Duration::from_secs(3), &mut admitted).await.is_err(),
+            "nothing is written yet"
+        );
         std::fs::remove_dir(&obstacle).unwrap();
         admitted.await.unwrap();
         assert_eq!(State::new(directory.path()).load(), Some(Known { saved: saved(2), rebooted: false }));

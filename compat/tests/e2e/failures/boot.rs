@@ -34,6 +34,7 @@ async fn a_boot_continues_from_the_disk_and_fails_closed() -> Result<()> {
     node.only_pods_that_are_safe_start_without_a_server().await.context("power cut")?;
     node.pods_wait_after("rm network-policy.json", "policies are not loaded").await.context("no policies")?;
     node.pods_wait_after("shred -n0 -z pods.json", "pods.json").await.context("zeroed addresses")?;
+    node.pods_wait_after("touch -d 2021-01-01 *.json", "has expired").await.context("old files")?;
     node.cluster.passed()
 }
 
