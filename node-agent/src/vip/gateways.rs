@@ -9,7 +9,7 @@ use kube::ResourceExt;
 use litek8s_crds::{GatewayOnNode, VipGateway, VipRoute};
 use litek8s_plan::mesh::DEVICE;
 use litek8s_plan::{Facts, Gateway, GatewayPod, NextHop, Observed, Op, Plan, Route, free_mark};
-use litek8s_reachability::Reachability;
+use litek8s_reachability::{PeerState, Reachability};
 
 /// How many unusable pods are named for each gateway, and the length of each reason in characters: all of it goes into
 /// one annotation.
@@ -103,7 +103,10 @@ pub(crate) type Ways = BTreeMap<IpAddr, Result<NextHop, String>>;
 /// Takes the next hops away from the pods on unreachable nodes. A gateway that has no other pod is closed.
 pub(crate) fn avoid_unreachable(hops: &mut Ways, nodes: &BTreeMap<IpAddr, String>, view: &Reachability) {
     for (pod, hop) in hops {
-        if let Some(node) = nodes.get(pod).filter(|node| view.is_unreachable(node)) {
+        let Some(node) = nodes.get(pod).filter(|node| view.is_unreachable(node)) else { continue };
+        // A neighbour that is too busy to run WireGuard still forwards on the LAN.
+        let is_on_lan = view.peer(node).is_some_and(|peer| peer.on_link && peer.state != PeerState::Absent);
+        if !(is_on_lan && hop.as_ref().is_ok_and(|hop| hop.interface != DEVICE)) {
             *hop = Err(format!("its node {node} is unreachable"));
         }
     }

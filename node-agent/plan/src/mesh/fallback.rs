@@ -73,7 +73,9 @@ impl Fallback {
                     Self::Direct { trial_ends: now + TRIAL }
                 }
                 Route::Direct | Route::Unreachable
-                    if path.is_down() && now >= delivery.since + CONTROLLER_TIMEOUT =>
+                    if delivery.works == Some(false)
+                        && path.is_down()
+                        && now >= delivery.since + CONTROLLER_TIMEOUT =>
                 {
                     common_relay().map_or(Self::NONE, Self::Relay)
                 }

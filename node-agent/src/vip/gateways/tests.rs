@@ -120,3 +120,20 @@ fn of_many_pods_a_log_names_those_with_another_way() {
     let all = news(&Ways::new(), &before).unwrap();
     assert!(all.len() < 300 && all.ends_with(" and 4996 more"), "{all}");
 }
+
+#[test]
+fn a_hop_on_the_lan_ends_only_when_its_node_is_absent() {
+    let pod = IpAddr::from([10, 42, 1, 5]);
+    for (interface, state, is_used) in [
+        (DEVICE, PeerState::Unreachable, false),
+        ("eth0", PeerState::Unreachable, true),
+        ("eth0", PeerState::Absent, false),
+    ] {
+        let mut hops =
+            Ways::from([(pod, Ok(NextHop { gateway: pod, interface: interface.into(), source: pod }))]);
+        let peer = litek8s_reachability::Peer::new(state, std::time::Instant::now(), true);
+        let view = [("n2".to_owned(), peer)].into_iter().collect();
+        avoid_unreachable(&mut hops, &[(pod, "n2".to_owned())].into(), &view);
+        assert_eq!(hops[&pod].is_ok(), is_used, "{interface} {state:?}");
+    }
+}
