@@ -155,29 +155,28 @@ async fn a_node_whose_own_address_is_silent_is_present_by_another_vip() -> Resul
 }
 
 mod long {
-    use std::sync::Arc;
+    use std::process::Command;
     use std::time::Instant;
+
+    use litek8s_compat::Background;
 
     use super::*;
     use crate::failures::{self, pods_on, verdict, web_on_every_node};
 
-    /// The number of threads that never sleep.
+    /// The number of processes that never sleep.
     const LOAD: usize = 10;
     /// The interval between two stalls of a process, and the length of the longest.
     const STALL: Duration = Duration::from_secs(8);
 
-    /// Keeps [`LOAD`] threads busy until the result is dropped.
-    fn load() -> Arc<()> {
-        let running = Arc::new(());
-        for _ in 0..LOAD {
-            let running = Arc::downgrade(&running);
-            std::thread::spawn(move || {
-                while running.strong_count() > 0 {
-                    std::hint::spin_loop();
-                }
-            });
-        }
-        running
+    /// Keeps [`LOAD`] processes busy until the result is dropped. In one session they would count as one against the
+    /// nodes' cgroups (sched(7), "The autogroup feature").
+    fn load() -> Result<Vec<Background>> {
+        let spin = |_| {
+            let mut command = Command::new("setsid");
+            command.args(["sh", "-c", "while kill -0 $PPID; do :; done"]);
+            Background::start(command)
+        };
+        (0..LOAD).map(spin).collect()
     }
 
     #[tokio::test]
@@ -211,7 +210,7 @@ mod long {
         let agents = || cluster.lab.topology().nodes().map(|node| (Role::Agent, node));
         let processes: Vec<(Role, Member)> = agents().chain([(Role::Apiserver, Member::Server)]).collect();
 
-        let (_load, begun) = (load(), Instant::now());
+        let (_load, begun) = (load()?, Instant::now());
         let stalls = processes.iter().cycle().zip([1, 2, 8].into_iter().cycle());
         let stalls = stalls.zip([true, false, true, false, false].into_iter().cycle());
         for (((role, member), part), whole_machine) in

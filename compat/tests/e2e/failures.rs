@@ -211,6 +211,23 @@ fn gateway(cluster: &Cluster, destination: &str, replicas: u32, node_selector: V
     workload(cluster, "Deployment", "vpn", replicas, template)
 }
 
+/// Waits until a node has saved the objects of its present rules.
+fn await_checkpoint(cluster: &Cluster, node: &Member) -> Result<()> {
+    within(START_TIMEOUT, "a current checkpoint", || {
+        let saved = std::fs::read(cluster.lab.state_dir(node).join("services.json"))?;
+        let revision = serde_json::from_slice::<serde_json::Value>(&saved)?["revision"].as_u64();
+        let set = cluster.run(node, &["nft", "list", "set", "inet", "litek8s-services", "revision"])?;
+        ensure!(revision.is_some_and(|revision| set.contains(&format!("{revision:#010x}"))), "{set}");
+        Ok(())
+    })?;
+    sync_state_dir(cluster, node)
+}
+
+/// A new checkpoint has its name a moment before the agent has synced the directory.
+fn sync_state_dir(cluster: &Cluster, node: &Member) -> Result<()> {
+    Ok(std::fs::File::open(cluster.lab.state_dir(node))?.sync_all()?)
+}
+
 /// Requests `ADDRESS[:PORT][/PATH]` from a network namespace on a new connection, and returns the trimmed body.
 pub(crate) fn get(from: &Netns, target: &str) -> Result<String> {
     let (host, path) = target.split_once('/').unwrap_or((target, ""));

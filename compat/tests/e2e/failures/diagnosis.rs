@@ -89,6 +89,8 @@ async fn a_cut_line_and_a_dead_node_are_each_one_finding_with_a_fix_that_works()
     reads(&cluster, Some(&NODE_1), "doctor", &known)?;
     cluster.lab.restore_line(&HOME).await?;
     admin("doctor --no-probes", &["nodes     ok     3 of 3", "3 direct", "vips      ok"])?;
+    // The connection for probes returns later than the Lease.
+    cluster.await_agent(&NODE_1)?;
 
     cluster.lab.power_off(&NODE_1).await?;
     let at_once = admin("doctor", &[])?;

@@ -89,6 +89,7 @@ async fn gateways_and_required_egress_hold_without_a_server() -> Result<()> {
         ensure!(pods.iter().all(|pod| saved.pointer(pod).is_some()), "{saved}");
         Ok(())
     })?;
+    super::sync_state_dir(&cluster, &NODE_1)?;
 
     lab.kill(Role::Apiserver, &Member::Server)?;
     lab.reboot(&NODE_1).await?;

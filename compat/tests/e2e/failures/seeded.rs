@@ -64,12 +64,19 @@ fn run(name: &str, sites: Sites, duration: Duration) -> Result<()> {
     let monitor = Monitor::new(&cluster.lab, sites, &probes, shared.path());
     let mut injector = Injector::new(&cluster);
     monitor
-        .during(|| steps.try_for_each(|step| runtime.block_on(take(&step, &mut injector, &monitor))))
+        .during(|| {
+            steps.try_for_each(|step| runtime.block_on(take(&step, &cluster, &mut injector, &monitor)))
+        })
         .with_context(|| format!("LITEK8S_FAULTS_SEED={seed}\n{}", describe(&cluster, &monitor)))?;
     cluster.passed()
 }
 
-async fn take(step: &Step, injector: &mut Injector<'_>, monitor: &Monitor<'_>) -> Result<()> {
+async fn take(
+    step: &Step,
+    cluster: &Cluster,
+    injector: &mut Injector<'_>,
+    monitor: &Monitor<'_>,
+) -> Result<()> {
     let now = jiff::Timestamp::now();
     match step {
         Step::Begin(fault) | Step::End(fault) => {
@@ -90,6 +97,9 @@ async fn take(step: &Step, injector: &mut Injector<'_>, monitor: &Monitor<'_>) -
                 Err(violation) => Ok(Err(violation)),
             })??;
             println!("{now:.3} {served} clients have to be served, and are after {:.1?}", begun.elapsed());
+            // The model expects these nodes to remember the endpoints that they have just used.
+            let online = monitor.checker().model.nodes_with_api();
+            online.iter().try_for_each(|node| super::await_checkpoint(cluster, node))?;
         }
     }
     monitor.no_violation()

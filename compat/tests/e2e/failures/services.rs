@@ -8,7 +8,10 @@ use litek8s_compat::{Cluster, within};
 use litek8s_lab::{Home, Layout, Member, Netns, Role};
 use serde_json::json;
 
-use super::{CLOUD, HOME, NODE_1, NODE_2, START_TIMEOUT, get, service, start, web, web_template, workload};
+use super::{
+    CLOUD, HOME, NODE_1, NODE_2, START_TIMEOUT, await_checkpoint, get, service, start, web, web_template,
+    workload,
+};
 
 /// The node of the second home. It has the address of [`NODE_1`].
 const NODE_3: Member = Member::Node(3);
@@ -104,17 +107,6 @@ async fn endpoints_follow_failures_without_a_server(cluster: &Cluster) -> Result
 
     lab.restore_line(&HOME).await?;
     expect(&all)
-}
-
-/// Waits until a node has saved the objects of its present rules.
-fn await_checkpoint(cluster: &Cluster, node: &Member) -> Result<()> {
-    within(START_TIMEOUT, "a current checkpoint", || {
-        let saved = std::fs::read(cluster.lab.state_dir(node).join("services.json"))?;
-        let revision = serde_json::from_slice::<serde_json::Value>(&saved)?["revision"].as_u64();
-        let set = cluster.run(node, &["nft", "list", "set", "inet", "litek8s-services", "revision"])?;
-        ensure!(revision.is_some_and(|revision| set.contains(&format!("{revision:#010x}"))), "{set}");
-        Ok(())
-    })
 }
 
 fn await_headless_addresses(pod: &Netns, count: usize) -> Result<()> {

@@ -145,11 +145,15 @@ async fn a_reused_address_inherits_nothing(network: &Network<'_>) -> Result<()> 
         || anyhow::Ok(std::fs::read_to_string(&file)?.lines().last().unwrap_or_default().to_owned());
     network.expect(&[tcp("former", "web", 9000)], &[])?;
 
-    cluster.kubectl.ok(&["delete", "pod", "former"])?;
-    eventually("the address to be free", || {
-        ensure!(!current()?.contains(&format!("\"{address}/")), "it is in use");
-        Ok(())
-    })?;
+    // The API deletes such a pod at once. The node frees its address after it has synced the pod's end.
+    let delete = |pod: &str| {
+        cluster.kubectl.ok(&["delete", "pod", pod])?;
+        eventually("the address to be free", || {
+            ensure!(!current()?.contains(&format!("\"{address}/")), "it is in use");
+            Ok(())
+        })
+    };
+    delete("former")?;
     cluster.lab.kill(Role::Agent, &NODE)?;
     let mut stored: serde_json::Value = serde_json::from_str(&current()?)?;
     let book = &mut stored["book"];
@@ -161,7 +165,7 @@ async fn a_reused_address_inherits_nothing(network: &Network<'_>) -> Result<()> 
     ensure!(network.address("heir")? == address, "it has another address than {address}");
     require_first(network, "heir", "failed")?;
     network.require(&[tcp("alien", "heir", 9000)], &[tcp("heir", "web", 9000)])?;
-    cluster.kubectl.ok(&["delete", "pod", "heir"]).map(drop)
+    delete("heir")
 }
 
 async fn a_reboot_without_the_server_opens_nothing(network: &Network<'_>) -> Result<()> {

@@ -141,6 +141,10 @@ impl Model {
         })
     }
 
+    pub(super) fn nodes_with_api(&self) -> Vec<Member> {
+        self.sites.nodes().into_iter().filter(|node| self.has_api(node)).collect()
+    }
+
     fn has_api(&self, node: &Member) -> bool {
         self.is_healthy(node) && self.has_line(node) && self.has_quorum()
     }
