@@ -119,6 +119,7 @@ impl Server {
     ) -> anyhow::Result<Self> {
         check(&options)?;
         let schedule = Schedule::of(&options)?;
+        litek8s_daemon::mounts::wait(&options.data_dir).await;
         litek8s_daemon::files::private_directory(&options.data_dir)
             .with_context(|| format!("cannot make {}", options.data_dir.display()))?;
         let lock = DirectoryLock::acquire(&options.data_dir).await?;

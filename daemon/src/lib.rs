@@ -13,6 +13,7 @@ pub mod lock;
 pub mod logging;
 pub mod message;
 pub mod metrics;
+pub mod mounts;
 pub mod open_files;
 pub mod output;
 pub mod pki;

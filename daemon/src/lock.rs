@@ -8,7 +8,10 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError, Weak};
 use std::time::Duration;
 
-use crate::files;
+use tokio::io::Interest;
+use tokio::io::unix::AsyncFd;
+
+use crate::{files, mounts};
 
 /// The file that is locked. It is private, because whoever can open it can take the lock.
 const FILE: &str = "litek8s.lock";
@@ -37,7 +40,19 @@ pub struct DirectoryLock {
 #[derive(Debug)]
 struct Held {
     path: PathBuf,
-    _file: File,
+    file: File,
+}
+
+impl Held {
+    /// Whether the file still exists, and its path no longer leads to it.
+    fn is_hidden(&self) -> bool {
+        let named = match self.path.metadata() {
+            Ok(named) => Some((named.dev(), named.ino())),
+            Err(error) if error.kind() == io::ErrorKind::NotFound => None,
+            Err(_) => return false,
+        };
+        self.file.metadata().is_ok_and(|own| own.nlink() > 0 && named != Some((own.dev(), own.ino())))
+    }
 }
 
 impl Drop for Held {
@@ -76,6 +91,25 @@ impl DirectoryLock {
     }
 }
 
+/// Waits until a mount or an unmount has replaced a directory that this process has locked, and returns that directory.
+/// The process must then end without a further write, which would mix the files of two disks.
+///
+/// # Errors
+/// When the table of mounts cannot be watched.
+pub async fn replaced() -> io::Result<PathBuf> {
+    let table = File::open(mounts::MOUNTS)?;
+    #[allow(unsafe_code, reason = "tokio cannot know that a `File` keeps its descriptor open")]
+    // SAFETY: the descriptor is owned, and stays open and the same until the `AsyncFd` is dropped.
+    let table = unsafe { AsyncFd::register_with_interest(table, Interest::PRIORITY) }?;
+    loop {
+        table.ready(Interest::PRIORITY).await?.clear_ready();
+        let own = HELD.lock().unwrap_or_else(PoisonError::into_inner);
+        if let Some(held) = own.values().filter_map(Weak::upgrade).find(|held| held.is_hidden()) {
+            return Ok(held.path.with_file_name(""));
+        }
+    }
+}
+
 /// `None` if another process holds the lock.
 fn try_lock(directory: &Path) -> io::Result<Option<Arc<Held>>> {
     files::private_directory(directory)?;
@@ -95,7 +129,7 @@ fn try_lock(directory: &Path) -> io::Result<Option<Arc<Held>>> {
     if path.metadata().map(|named| named.ino()).ok() != Some(file.metadata()?.ino()) {
         return Ok(None);
     }
-    let held = Arc::new(Held { path: path.clone(), _file: file });
+    let held = Arc::new(Held { path: path.clone(), file });
     own.insert(path, Arc::downgrade(&held));
     Ok(Some(held))
 }

@@ -127,6 +127,9 @@ async fn start(
     readiness: Readiness,
     signal: CancellationToken,
 ) -> anyhow::Result<()> {
+    if signal.run_until_cancelled(litek8s_daemon::mounts::wait(&options.state_dir)).await.is_none() {
+        return Ok(());
+    }
     let _lock = DirectoryLock::acquire(&options.state_dir).await?;
     if matches!(source, Source::Joined(_)) {
         renaming::remove_former_mesh_key(&options.state_dir, name)?;

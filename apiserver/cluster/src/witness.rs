@@ -79,6 +79,9 @@ pub fn run(options: Options, shutdown: CancellationToken) -> BoxFuture<'static, 
 
 async fn serve_votes(options: Options, shutdown: CancellationToken) -> anyhow::Result<()> {
     let directory = &options.data_dir;
+    if shutdown.run_until_cancelled(litek8s_daemon::mounts::wait(directory)).await.is_none() {
+        return Ok(());
+    }
     files::private_directory(directory).with_context(|| format!("make {}", directory.display()))?;
     let _lock = DirectoryLock::acquire(directory).await?;
     // A witness keeps its name when its machine gets another.

@@ -117,13 +117,9 @@ impl Machine {
 
     /// The mounts, a later one over an earlier one (`proc_pid_mounts(5)`).
     pub(crate) fn mounts(&self) -> Vec<Mount> {
-        let mount = |line: &str| {
-            let mut fields = line.split(' ').skip(1);
-            let escapes = [("\\040", " "), ("\\011", "\t"), ("\\012", "\n"), ("\\134", "\\")];
-            let point =
-                escapes.iter().fold(fields.next()?.to_owned(), |text, (from, to)| text.replace(from, to));
-            Some(Mount { point: point.into(), file_system: fields.next()?.to_owned() })
-        };
-        self.read("/proc/self/mounts").unwrap_or_default().lines().filter_map(mount).collect()
+        let table = self.read("/proc/self/mounts").unwrap_or_default();
+        litek8s_daemon::mounts::parse(&table)
+            .map(|(point, kind)| Mount { point, file_system: kind.to_owned() })
+            .collect()
     }
 }

@@ -35,13 +35,15 @@ pub(crate) fn daemon(service: &Service, binary: &str, flags: &Flags) -> String {
     let pods = if service.runtime.is_some() { format!(" {PODS}") } else { String::new() };
     let arguments = flags.words().iter().fold(String::new(), |all, word| all + " \\\n    " + &quote(word));
     let (subcommand, environment) = (service.role.subcommand(), service.role.file(".env"));
+    let mounts: String =
+        service.data_dir.iter().chain(&service.state_dir).map(|path| requires_mount(path)).collect();
     format!(
         "{HEADER}
 [Unit]
 Description=litek8s {description}
 Wants=network-online.target{pods}
 After=basic.target network-online.target{pods}
-# The default dependencies, except that the boot does not wait for a cluster that is away.
+{mounts}# The default dependencies, except that the boot does not wait for a cluster that is away.
 DefaultDependencies=no
 Requires=sysinit.target
 Conflicts=shutdown.target
@@ -73,13 +75,13 @@ WantedBy=multi-user.target
 
 /// The unit whose delegated cgroup holds all pods.
 pub(crate) fn pods(binary: &str, state_dir: &Path) -> String {
-    let state_dir = quote(&state_dir.to_string_lossy());
+    let (mount, state_dir) = (requires_mount(state_dir), quote(&state_dir.to_string_lossy()));
     format!(
         "{HEADER}
 [Unit]
 Description=litek8s pods
 After=network-online.target
-# Stopping this unit stops every pod, and an upgrade never needs it.
+{mount}# Stopping this unit stops every pod, and an upgrade never needs it.
 RefuseManualStop=yes
 
 [Service]
@@ -92,6 +94,14 @@ LimitNOFILE=1048576
 TasksMax=infinity
 "
     )
+}
+
+/// The line that makes a unit wait for a directory's disk. The directive knows no escapes, so it names the nearest
+/// ancestor that needs none.
+fn requires_mount(directory: &Path) -> String {
+    let mut ancestors = directory.ancestors().filter_map(Path::to_str);
+    let path = ancestors.find(|path| !quote(path).contains(['\\', '$'])).unwrap_or("/");
+    format!("RequiresMountsFor={}\n", quote(path))
 }
 
 /// The text of [`POSTPONEMENT`].
