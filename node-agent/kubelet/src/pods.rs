@@ -160,7 +160,7 @@ impl Pods {
         }
     }
 
-    /// Ends a pod that the API no longer has. Nobody waits for it, so it gets only the shortest grace period.
+    /// Ends a pod that the API no longer has. If no deletion was seen, as after a restore, it gets its own grace period.
     fn forget(&mut self, gone: &str, grace_period: Option<i64>) {
         self.waiting.retain(|pod| uid(pod) != gone);
         let Some(admitted) = self.admitted.get_mut(gone) else { return };
@@ -168,7 +168,7 @@ impl Pods {
         admitted.desired.send_modify(|desired| {
             let metadata = &mut Arc::make_mut(&mut desired.pod).metadata;
             metadata.deletion_timestamp.get_or_insert(Time(Timestamp::now()));
-            metadata.deletion_grace_period_seconds = Some(grace_period.unwrap_or(0));
+            metadata.deletion_grace_period_seconds = grace_period.or(metadata.deletion_grace_period_seconds);
             desired.source = Source::Gone;
         });
     }
@@ -220,6 +220,7 @@ impl Pods {
         for pod in std::mem::take(&mut self.waiting) {
             let admit = |pods: &Self, node: &Node| match is_ending(&pod) {
                 true => Verdict::Admit,
+                false if pods.shares_claim_with_gone_pod(&pod) => Verdict::Wait,
                 false => pods.with_room(node, "", |room| room.admit(&pod)),
             };
             let mut verdict = admit(self, &node);
@@ -248,6 +249,24 @@ impl Pods {
                 admitted.demand = Demand::default();
             }
         }
+    }
+
+    /// Whether a pod that the API no longer has may still write to a claim of this one. No controller waits for its end.
+    fn shares_claim_with_gone_pod(&self, pod: &Pod) -> bool {
+        let claims = |pod: &Pod| -> BTreeSet<_> {
+            let volumes = config::pod_spec(pod).volumes.iter().flatten();
+            volumes
+                .filter_map(|volume| {
+                    Some((pod.namespace(), volume.persistent_volume_claim.as_ref()?.claim_name.clone()))
+                })
+                .collect()
+        };
+        self.admitted.iter().any(|(uid, other)| {
+            let other = other.desired.borrow();
+            other.source == Source::Gone
+                && !self.host.table.progress(uid).stopped
+                && !claims(&other.pod).is_disjoint(&claims(pod))
+        })
     }
 
     fn spawn(&mut self, worker: Worker, desired: Desired) -> &mut Admitted {
