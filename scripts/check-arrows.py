@@ -7,10 +7,11 @@ import sys
 # Crate → the crates of ours it may use. `daemon` (logs, health, shutdown, PKI) is what every daemon shares.
 ARROWS = {
     "litek8s": {"apiserver", "runtime", "controllers", "node-agent", "lab", "lb", "daemon"}
-    | {"doctor", "install", "kubeconfig", "manifests", "monitoring", "web"},
+    | {"doctor", "install", "kubeconfig", "manifests", "monitoring", "storage", "web"},
     "kubeconfig": {"daemon"},
     "manifests": {"machinery", "daemon"},
     "doctor": {"podspec", "client", "controllers", "crds", "daemon"},
+    "storage": {"podspec", "client", "controllers", "daemon"},
     "install": {"daemon"},
     "monitoring": {"promql", "client", "daemon"},
     "promql": set(),

@@ -49,7 +49,7 @@ pub(crate) enum Command {
         #[command(flatten)]
         options: litek8s_node_agent::Options,
         #[command(flatten)]
-        components: litek8s_node_agent::ComponentOptions,
+        components: Box<litek8s_node_agent::ComponentOptions>,
     },
     /// Set this machine up as a server or a node under systemd; without a subcommand, upgrade what is installed
     Install(litek8s_install::Install),
@@ -58,6 +58,8 @@ pub(crate) enum Command {
     Uninstall(litek8s_install::Uninstall),
     /// Import, list and remove the container images of this machine
     Image(litek8s_node_agent::ImageCommand),
+    /// List, restore and import the local-path volumes of all nodes
+    Volume(litek8s_storage::Command),
     /// The CNI plugin, for container runtimes; the same as this program under the name litek8s-cni
     Cni,
     /// Carry the packets of a node's WireGuard device; agents start it where the kernel cannot
@@ -205,6 +207,7 @@ mod tests {
             "vip doctor",
             "vip drain node --dry-run",
             "vip explain",
+            "volume list",
         ] {
             for format in ["text", "json"] {
                 let line = format!("litek8s {command} -o {format}");

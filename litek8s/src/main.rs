@@ -80,6 +80,9 @@ fn start(cli: Cli) -> anyhow::Result<()> {
         .enable_all()
         .build()?;
     drop(runtime.spawn(memory::forget_start()));
+    if is_daemon(&cli.command) {
+        drop(runtime.spawn(exit_when_replaced()));
+    }
     runtime.block_on(async {
         let shutdown = litek8s_daemon::shutdown::on_signals()?;
         match cli.command {
@@ -89,7 +92,7 @@ fn start(cli: Cli) -> anyhow::Result<()> {
                 let reported = readiness.clone();
                 drop(tokio::spawn(litek8s_install::report_readiness(move || reported.result())));
                 litek8s_node_agent::Builder::new(options)
-                    .components(components)
+                    .components(*components)
                     .readiness(readiness)
                     .run(shutdown)
                     .await
@@ -97,6 +100,10 @@ fn start(cli: Cli) -> anyhow::Result<()> {
             Command::Install(install) => install.run(&parse::program(), &shutdown),
             Command::Uninstall(uninstall) => uninstall.run(&parse::program()),
             Command::Image(command) => command.run(shutdown).await,
+            Command::Volume(command) => shutdown
+                .run_until_cancelled(command.run())
+                .await
+                .unwrap_or_else(|| anyhow::bail!("interrupted")),
             Command::Cni => litek8s_node_agent::plugin(),
             Command::Tunnel(options) => litek8s_node_agent::tunnel::run(options, shutdown).await,
             Command::Witness(options) => servers::witness::run(options, shutdown).await,
@@ -136,6 +143,17 @@ fn start(cli: Cli) -> anyhow::Result<()> {
             Command::Version(output) => print_version(output.format),
         }
     })
+}
+
+/// A clean shutdown would write this process' state over that of the other disk.
+async fn exit_when_replaced() {
+    match litek8s_daemon::lock::replaced().await {
+        Ok(directory) => {
+            fail(&anyhow::anyhow!("a mount has replaced {}; start again to use it", directory.display()));
+            std::process::exit(1);
+        }
+        Err(error) => tracing::warn!(%error, "failed to watch the mounts, continuing"),
+    }
 }
 
 fn print_version(format: Format) -> anyhow::Result<()> {

@@ -11,6 +11,7 @@ use http::Method;
 use kube::config::{KubeConfigOptions, Kubeconfig};
 use kube::{Client, Config};
 use litek8s_daemon::join_token::TokenSource;
+pub use litek8s_daemon::output::columns;
 use litek8s_daemon::output::{Format, print_json};
 use litek8s_daemon::pki;
 use serde_json::Value;
@@ -172,19 +173,6 @@ fn table(members: &Value) -> String {
         [text(row, "name"), text(row, "role"), live.to_owned(), text(row, "raftAddress"), text(row, "url")]
     });
     columns(["NAME", "ROLE", "LIVE", "RAFT", "URL"], rows)
-}
-
-/// A table as kubectl prints one.
-pub fn columns<const N: usize>(head: [&str; N], rows: impl Iterator<Item = [String; N]>) -> String {
-    let rows: Vec<[String; N]> = std::iter::once(head.map(str::to_owned)).chain(rows).collect();
-    let width = |column: usize| rows.iter().map(|row| row[column].chars().count()).max().unwrap_or(0);
-    let widths: [usize; N] = std::array::from_fn(width);
-    let line = |row: &[String; N]| {
-        let cells: Vec<String> =
-            row.iter().zip(widths).map(|(cell, width)| format!("{cell:width$}")).collect();
-        format!("{}\n", cells.join("   ").trim_end())
-    };
-    rows.iter().map(line).collect()
 }
 
 #[cfg(test)]

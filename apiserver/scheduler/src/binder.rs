@@ -32,7 +32,7 @@ pub enum Item {
     Volume(Arc<str>),
     /// The ephemeral volumes of a pod.
     Pod(Key),
-    /// The directories that a node is to delete.
+    /// The directories that a node is to delete or restore.
     Node(Arc<str>),
     /// The class `local-path`.
     DefaultClass,
@@ -49,6 +49,8 @@ pub struct Binder {
     has_seen_default_class: bool,
     /// Claims that exist, but cannot be read. Taking one for deleted would destroy its data.
     unreadable_claims: BTreeSet<Key>,
+    /// The volumes that this binder has created, until they are bound. They hold no data.
+    provisioned: BTreeSet<String>,
     queue: WorkQueue<Item>,
     /// The last message about each item that waits, so that it is recorded once.
     messages: BTreeMap<Item, String>,
@@ -68,7 +70,7 @@ impl Binder {
             Object::Volume(volume) => self.apply_volume(name, volume.as_ref()),
             Object::Node(node) => self.apply_node(name, node.as_ref()),
             Object::Class(class) => {
-                self.has_seen_default_class |= *name == *local_path::CLASS;
+                self.has_seen_default_class |= *name == *litek8s_podspec::local_path::CLASS;
                 replace(&mut self.storage.classes, name, class.as_ref());
                 self.queue_claims(|claim| claim.volume.is_none());
             }
@@ -97,6 +99,9 @@ impl Binder {
 
     fn apply_volume(&mut self, name: Arc<str>, volume: Option<&Arc<Volume>>) {
         let old = replace(&mut self.storage.volumes, name.clone(), volume);
+        if volume.is_none_or(|volume| volume.phase == "Bound") {
+            self.provisioned.remove(&*name);
+        }
         let is_free = volume.is_some_and(|volume| volume.claim.is_none());
         self.queue_claims(|claim| claim.volume.as_deref().map_or(is_free, |named| *named == *name));
         for volume in old.iter().chain(volume) {
@@ -135,6 +140,9 @@ impl Binder {
     pub fn next_task(&mut self, now: Duration) -> Option<Task<Item>> {
         let id = self.queue.pop(now)?;
         let (actions, on_failure) = self.decide(&id).unwrap_or_default();
+        if let Some(Action::Create(Kind::PersistentVolume, volume)) = actions.first() {
+            self.provisioned.extend(volume["metadata"]["name"].as_str().map(str::to_owned));
+        }
         let is_repeated = match actions.as_slice() {
             [Action::Record(event)] => {
                 self.messages.insert(id.clone(), event.message.clone()).as_ref() == Some(&event.message)
@@ -173,7 +181,7 @@ impl Binder {
                     failure(&pod.reference, "FailedBinding", "failed to create an ephemeral volume's claim");
                 (ephemeral::decide(&self.storage, pod), failure)
             }
-            Item::Node(name) => (local_path::request_deletions(self, self.nodes.get(name)?), None),
+            Item::Node(name) => (local_path::update_requests(self, self.nodes.get(name)?), None),
             Item::DefaultClass => (local_path::create_class(self), None),
         })
     }

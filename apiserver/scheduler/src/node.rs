@@ -35,6 +35,10 @@ pub(crate) struct LocalPathState {
     pub(crate) requests: BTreeMap<String, String>,
     /// The node's answers, by volume.
     pub(crate) answers: BTreeMap<String, String>,
+    /// The volumes in its trash, separated by commas.
+    pub(crate) trash: String,
+    /// Paths to take out of the trash, by volume.
+    pub(crate) restores: BTreeMap<String, String>,
 }
 
 impl NodeInfo {
@@ -94,6 +98,8 @@ impl LocalPathState {
             directory: annotations.get(local_path::DIRECTORY).filter(is_usable).cloned(),
             requests: under(local_path::DELETE_PREFIX),
             answers: under(local_path::DELETED_PREFIX),
+            trash: annotations.get(local_path::TRASH).cloned().unwrap_or_default(),
+            restores: under(local_path::RESTORE_PREFIX),
         }
     }
 }

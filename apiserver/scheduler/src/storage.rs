@@ -157,15 +157,28 @@ impl Volume {
             && self.claim_uid.as_ref().is_none_or(|uid| *uid == claim.reference.uid)
     }
 
+    /// Whether it is a `local-path` volume that is reserved for this claim. It then takes the claim's size and access modes:
+    /// a directory has neither, and the claim would otherwise get an empty volume.
+    fn adapts_to(&self, claim: &Claim) -> bool {
+        self.annotations.contains_key(local_path::NODE) && self.claim_uid.is_none() && self.refers_to(claim)
+    }
+
     /// Why it cannot serve a claim. Its class does not matter if it is reserved for the claim.
     pub(crate) fn mismatch(&self, claim: &Claim) -> Option<&'static str> {
+        let is_fixed = !self.adapts_to(claim);
         let objections = [
             (self.terminating, "the volume is marked for deletion"),
-            (quantity::units(&self.size) < quantity::units(&claim.size), "requested PV is too small"),
+            (
+                is_fixed && quantity::units(&self.size) < quantity::units(&claim.size),
+                "requested PV is too small",
+            ),
             (self.class != claim.class_name() && !self.refers_to(claim), "storageClassName does not match"),
             (self.attributes_class != claim.attributes_class, "volumeAttributesClassName does not match"),
             (self.block != claim.block, "incompatible volumeMode"),
-            (claim.access_modes.iter().any(|it| !self.access_modes.contains(it)), "incompatible accessMode"),
+            (
+                is_fixed && claim.access_modes.iter().any(|it| !self.access_modes.contains(it)),
+                "incompatible accessMode",
+            ),
         ];
         objections.into_iter().find_map(|(applies, reason)| applies.then_some(reason))
     }
@@ -175,6 +188,10 @@ impl Volume {
         let mut patch = json!({"spec": {"claimRef": claim.as_claim_ref()}});
         if self.claim.is_none() {
             patch["metadata"] = json!({"annotations": {BOUND_BY_CONTROLLER: "yes"}});
+        }
+        if self.adapts_to(claim) {
+            patch["spec"]["capacity"] = json!({"storage": claim.size});
+            patch["spec"]["accessModes"] = json!(claim.access_modes);
         }
         Action::patch(&self.reference, patch)
     }
@@ -187,6 +204,8 @@ pub(crate) struct Class {
     pub(crate) reclaim_policy: String,
     pub(crate) waits_for_consumer: bool,
     pub(crate) mount_options: Option<Vec<String>>,
+    /// The parameter `nodePath`: the folder of its `local-path` volumes on every node.
+    pub(crate) node_path: Option<String>,
     allowed_topologies: Vec<TopologySelectorTerm>,
     is_default: bool,
     creation_time: i64,
@@ -200,6 +219,7 @@ impl Class {
             reclaim_policy: class.reclaim_policy.unwrap_or_else(|| "Delete".to_owned()),
             waits_for_consumer: class.volume_binding_mode.as_deref() == Some("WaitForFirstConsumer"),
             mount_options: class.mount_options,
+            node_path: non_empty(class.parameters.and_then(|mut parameters| parameters.remove("nodePath"))),
             allowed_topologies: class.allowed_topologies.unwrap_or_default(),
             is_default: IS_DEFAULT.iter().any(|key| annotations.get(*key).is_some_and(|it| it == "true")),
             creation_time: class.metadata.creation_timestamp.map_or(0, |time| time.0.as_second()),
@@ -247,8 +267,16 @@ impl Storage {
         self.local_path == LocalPath::BuiltIn && class.provisioner == local_path::PROVISIONER
     }
 
-    /// The volume that is reserved for a claim and can serve it.
+    /// The `local-path` volumes that are reserved for a claim's name.
+    pub(crate) fn directories_for<'a>(&'a self, claim: &'a Claim) -> impl Iterator<Item = &'a Volume> {
+        self.volumes.values().map(|volume| &**volume).filter(|volume| volume.adapts_to(claim))
+    }
+
+    /// The volume that is reserved for a claim and can serve it. Of several directories, only a person knows the right one.
     pub(crate) fn reserved_for(&self, claim: &Claim) -> Option<&Volume> {
+        if self.directories_for(claim).nth(1).is_some() {
+            return None;
+        }
         let is_assumed =
             |it: &Volume| self.assumed.get(it.name()).is_some_and(|to| to.0 == claim.reference.key);
         let mut volumes = self.volumes.values().map(|volume| &**volume);

@@ -2,6 +2,7 @@
 
 mod binding;
 mod large;
+mod local_path;
 mod placement;
 mod preemption;
 mod properties;

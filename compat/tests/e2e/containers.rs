@@ -25,6 +25,8 @@ mod jobs;
 mod label_keys;
 #[path = "containers/lifecycle.rs"]
 mod lifecycle;
+#[path = "containers/local_path.rs"]
+mod local_path;
 #[path = "containers/members.rs"]
 mod members;
 #[path = "containers/network.rs"]

@@ -23,6 +23,7 @@ pub mod transport;
 
 pub mod diagnostics;
 mod events;
+pub mod local_volumes;
 mod node_status;
 mod watch;
 

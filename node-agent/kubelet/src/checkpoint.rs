@@ -13,8 +13,8 @@ use litek8s_pod_worker::PodState;
 use litek8s_volume::remove::{self, Mounts};
 use serde::{Deserialize, Serialize};
 
-use crate::log_files;
 use crate::volumes::Layout;
+use crate::{disk, log_files};
 
 const FILE: &str = "checkpoint.json";
 /// A file of version 1 has a single line.
@@ -64,7 +64,7 @@ pub(crate) fn sync(pod_dir: &Path) -> io::Result<()> {
 /// The checkpoints in the directory of all pods, and those that cannot be used. Blocks.
 pub(crate) fn read_all(pods_dir: &Path) -> io::Result<(Vec<Checkpoint>, Vec<Entry>)> {
     let (mut checkpoints, mut failures) = (Vec::new(), Vec::new());
-    for pod_dir in log_files::entries(pods_dir)? {
+    for pod_dir in disk::entries(pods_dir)? {
         let file = File::new(&pod_dir, FILE);
         match Checkpoint::load(&file) {
             Ok(loaded) => checkpoints.extend(loaded),

@@ -1,6 +1,6 @@
 //! Keeps the node alive when memory, disk or process IDs run out, and holds pods to their limits of local storage.
 //!
-//! Unused images go before any pod does. One pod is evicted at a time, and the next only after a new measurement.
+//! Unused images and deleted volumes go before any pod does. One pod is evicted at a time, and the next only after a new measurement.
 
 mod message;
 mod ranking;
@@ -8,10 +8,13 @@ mod storage;
 mod thresholds;
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::os::unix::fs::MetadataExt;
+use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
 use k8s_openapi::api::core::v1::Node;
+use k8s_openapi::jiff::Timestamp;
 use kube::Resource;
 use litek8s_client::{Condition, EventType};
 use litek8s_pod_worker::{Event, Failure, Kill};
@@ -118,8 +121,27 @@ impl Eviction {
         }
         if first.1.iter().any(|(signal, _)| matches!(signal, Signal::Disk | Signal::Inodes)) {
             self.host.images.reclaim().await;
+            self.reclaim_trash().await;
         }
         self.sample(Sampler::sample).await
+    }
+
+    /// Erases deleted volumes on the node's file system while that is below a threshold.
+    async fn reclaim_trash(&self) {
+        let (host, thresholds) = (self.host.clone(), self.thresholds.clone());
+        let reclaim = tokio::task::spawn_blocking(move || {
+            let device = |path: &Path| path.metadata().ok().map(|found| found.dev());
+            let is_low =
+                |signal, supply: Supply| supply.available < thresholds.minimum(signal, supply.capacity);
+            host.local_volumes.collect_garbage(Timestamp::now(), |folder| {
+                device(folder) == device(&host.state_dir)
+                    && machine::file_system(folder).is_ok_and(|disk| {
+                        is_low(Signal::Disk, disk.bytes) || is_low(Signal::Inodes, disk.inodes)
+                    })
+            })
+        });
+        // The disk of another folder may hang.
+        drop(tokio::time::timeout(EVICTION_TIMEOUT, reclaim).await);
     }
 
     async fn sample(

@@ -15,6 +15,7 @@ use crate::config::PodContext;
 use crate::images::Images;
 use crate::objects::Objects;
 use crate::table::PodTable;
+use crate::volumes::local_path::Store;
 use crate::worker::StartQueue;
 use crate::{ClusterDns, PodNetwork};
 
@@ -26,6 +27,7 @@ pub(crate) struct Host {
     pub(crate) client: Client,
     pub(crate) runtime: Runtime,
     pub(crate) images: Images,
+    pub(crate) local_volumes: Store,
     pub(crate) objects: Objects,
     pub(crate) network: Arc<dyn PodNetwork>,
     pub(crate) dns: ClusterDns,

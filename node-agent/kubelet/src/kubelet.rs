@@ -27,8 +27,9 @@ use crate::pods::Pods;
 use crate::streams::{Containers, PodStreams};
 use crate::table::PodTable;
 use crate::volumes::PROJECTED;
+use crate::volumes::local_path::Store;
 use crate::worker::StartQueue;
-use crate::{ClusterDns, Options, PodNetwork, RuntimeOption, checkpoint, log_files, shutdown, volumes};
+use crate::{ClusterDns, Options, PodNetwork, RuntimeOption, checkpoint, disk, shutdown, volumes};
 
 /// The name of the kubelet's part of the Node's status.
 const COMPONENT: &str = "kubelet";
@@ -117,11 +118,7 @@ impl Kubelet {
                 }
             }
         };
-        let local_path = volumes::local_path::run(
-            self.config.client.clone(),
-            self.config.state_dir.clone(),
-            shutdown.clone(),
-        );
+        let local_path = volumes::local_path::serve(host.client.clone(), host.local_volumes.clone());
         let (images, drain) = (
             host.images.run(shutdown.clone()),
             shutdown::run(&host, self.config.stopping.clone(), &self.has_containers),
@@ -203,6 +200,7 @@ impl Kubelet {
             network,
             table,
             starts: StartQueue::new(std::thread::available_parallelism().unwrap_or(NonZeroUsize::MIN)),
+            local_volumes: Store::new(&state_dir, self.config.options.default_local_storage_path.clone()),
             state_dir,
             context,
         })
@@ -253,10 +251,10 @@ pub fn cleanup(state_dir: &Path) -> anyhow::Result<()> {
     let state_dir = std::path::absolute(state_dir)?;
     litek8s_runtime::cleanup(&state_dir).context("failed to end the pods")?;
     let pods = state_dir.join(PODS);
-    for directory in log_files::entries(&pods)? {
+    for directory in disk::entries(&pods)? {
         checkpoint::remove_pod_files(&directory)
             .with_context(|| format!("failed to remove {}", directory.display()))?;
     }
     remove::tree(&state_dir.join(PROJECTED), Mounts::Unmount)?;
-    Ok(log_files::absent(std::fs::remove_dir(pods))?)
+    Ok(disk::absent(std::fs::remove_dir(pods))?)
 }

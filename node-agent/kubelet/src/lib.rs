@@ -21,6 +21,7 @@ mod table;
 mod worker;
 
 pub mod config;
+mod disk;
 pub mod images;
 mod log_files;
 mod network;

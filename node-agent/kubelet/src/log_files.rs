@@ -8,6 +8,7 @@ use std::path::{Path, PathBuf};
 use k8s_openapi::api::core::v1::Pod;
 use litek8s_pod_worker::container_id;
 
+use crate::disk::{absent, entries};
 use crate::host::{name, namespace, uid};
 
 const PODS: &str = "/var/log/pods";
@@ -59,19 +60,6 @@ pub(crate) fn remove(uid: &str) -> io::Result<()> {
         .iter()
         .filter(|path| is_ours(path))
         .try_for_each(|path| absent(std::fs::remove_dir_all(path)))
-}
-
-/// The entries of a directory; none if it does not exist.
-pub(crate) fn entries(directory: impl AsRef<Path>) -> io::Result<Vec<PathBuf>> {
-    match std::fs::read_dir(directory) {
-        Ok(entries) => entries.map(|entry| Ok(entry?.path())).collect(),
-        Err(error) => absent(Err(error)).map(|()| Vec::new()),
-    }
-}
-
-/// The result of a removal, for which a missing file is success.
-pub(crate) fn absent(result: io::Result<()>) -> io::Result<()> {
-    result.or_else(|error| if error.kind() == io::ErrorKind::NotFound { Ok(()) } else { Err(error) })
 }
 
 #[cfg(test)]

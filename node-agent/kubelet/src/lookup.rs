@@ -4,6 +4,7 @@ use std::sync::{Arc, OnceLock};
 
 use futures::future::BoxFuture;
 use http::StatusCode;
+use litek8s_client::local_volumes;
 use litek8s_runtime::Sandbox;
 use serde_json::json;
 
@@ -12,6 +13,7 @@ use crate::log_files;
 use crate::stats::{self, Sample, Sampler};
 use crate::streams::{ContainerHandle, Document, PodLookup, Refusal};
 use crate::table::PodView;
+use crate::volumes::local_path::report;
 
 const JSON: &str = "application/json";
 const PROMETHEUS: &str = "text/plain; version=0.0.4";
@@ -34,6 +36,13 @@ impl Lookup {
         let missing =
             || Refusal::new(StatusCode::NOT_FOUND, format!("pod \"{namespace}/{pod}\" is not on this node"));
         self.host()?.table.named(namespace, pod).ok_or_else(missing)
+    }
+
+    async fn volumes(&self, measure: bool) -> Result<String, Refusal> {
+        let store = self.host()?.local_volumes.clone();
+        let listed = if measure { report::measured(store).await } else { report::unmeasured(store).await };
+        let encode = || anyhow::Ok(serde_json::to_string(&listed?)?);
+        encode().map_err(|error| Refusal::new(StatusCode::INTERNAL_SERVER_ERROR, error.to_string()))
     }
 
     async fn sample(&self) -> Result<Sample, Refusal> {
@@ -85,6 +94,8 @@ impl PodLookup for Lookup {
                 }
                 "metrics/resource" => (PROMETHEUS, stats::resource(&self.sample().await?)),
                 "metrics/cadvisor" => (PROMETHEUS, stats::cadvisor(&self.sample().await?)),
+                local_volumes::PATH => (JSON, self.volumes(true).await?),
+                local_volumes::UNMEASURED_PATH => (JSON, self.volumes(false).await?),
                 _ => return Err(Refusal::new(StatusCode::NOT_FOUND, format!("the agent has no {path}"))),
             };
             Ok(Document { content_type, body: body.into() })

@@ -1,5 +1,7 @@
 //! The agent's flags that concern pods.
 
+use std::path::PathBuf;
+
 use crate::Thresholds;
 use crate::images::ImageArgs;
 
@@ -37,6 +39,9 @@ pub struct Options {
     /// Evict pods when less than this is left; if a signal has two thresholds, the lower one applies
     #[arg(long, value_name = "SIGNAL<AMOUNT,...", default_value = EVICTION_HARD)]
     pub eviction_hard: Thresholds,
+    /// The folder for this node's new local-path volumes; `storage` in its state directory by default
+    #[arg(long, value_name = "DIR", value_parser = absolute)]
+    pub default_local_storage_path: Option<PathBuf>,
     /// Where images come from
     #[command(flatten)]
     pub images: ImageArgs,
@@ -46,6 +51,17 @@ impl Options {
     /// The defaults of all flags but `--runtime`.
     pub fn new(runtime: RuntimeOption) -> Self {
         let eviction_hard = EVICTION_HARD.parse().unwrap_or_default();
-        Self { runtime, max_pods: MAX_PODS, eviction_hard, images: ImageArgs::default() }
+        Self {
+            runtime,
+            max_pods: MAX_PODS,
+            eviction_hard,
+            default_local_storage_path: None,
+            images: ImageArgs::default(),
+        }
     }
+}
+
+fn absolute(text: &str) -> Result<PathBuf, &'static str> {
+    let is_plain = text.starts_with('/') && text.split('/').all(|part| part != "..");
+    is_plain.then(|| text.into()).ok_or("expected an absolute path without ..")
 }

@@ -19,6 +19,7 @@ use std::collections::BTreeMap;
 use std::fmt::Display;
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
 
 use futures::future::try_join_all;
 use k8s_openapi::api::core::v1::{ImageVolumeSource, Pod, Secret, Volume};
@@ -37,6 +38,9 @@ pub(crate) use source::{VolumeSource, used_volumes};
 
 use crate::config::{PodContext, fs_group};
 use crate::objects::Objects;
+
+/// After how long a volume's setup is reported. It is not repeated: each attempt would block another thread.
+const SLOW_SETUP: Duration = Duration::from_secs(15);
 
 /// Why a pod's volumes are not ready, for a Warning event. Trying again may succeed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -235,10 +239,20 @@ impl PodVolumes {
             }
             VolumeSource::Claim { read_only } => {
                 let persistent = self.objects.persistent_volume(pod, volume).await?;
-                claim::backing(&persistent, read_only, &context.node_name, &self.dir.layout().storage())?
+                claim::backing(&persistent, read_only, &context.node_name)?
             }
         };
-        backing.set_up(&self.dir, name, fs_group(pod)).await
+        let mut setup = std::pin::pin!(backing.set_up(&self.dir, name, fs_group(pod)));
+        if let Ok(result) = tokio::time::timeout(SLOW_SETUP, &mut setup).await {
+            return result;
+        }
+        let message = format!(
+            "volume {:?} is not ready after {} s, waiting: its file system does not answer, or fsGroup has many files to change",
+            volume.name,
+            SLOW_SETUP.as_secs()
+        );
+        self.client.recorder().record(pod.object_ref(&()), EventType::Warning, "FailedMount", message);
+        setup.await
     }
 
     fn state(&self) -> MutexGuard<'_, State> {

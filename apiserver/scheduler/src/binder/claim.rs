@@ -2,6 +2,7 @@
 
 use serde_json::json;
 
+use super::volume::{Binding, binding};
 use super::{Binder, local_path};
 use crate::storage::{BOUND_BY_CONTROLLER, Claim, Volume};
 use crate::{Action, Event};
@@ -13,6 +14,12 @@ const PROVISIONER: [&str; 2] =
     ["volume.kubernetes.io/storage-provisioner", "volume.beta.kubernetes.io/storage-provisioner"];
 
 pub(super) fn decide(binder: &Binder, claim: &Claim) -> Vec<Action> {
+    // Such a volume is about to be reserved for this claim, which must neither be lost nor get an empty one meanwhile.
+    let mut naming =
+        binder.storage.volumes.values().filter(|volume| volume.claim.as_ref() == Some(&claim.reference.key));
+    if naming.any(|volume| binding(binder, volume) == Binding::Foreign) {
+        return Vec::new();
+    }
     match &claim.volume {
         Some(name) => with_volume(claim, name, binder.storage.volumes.get(name.as_str()).map(|it| &**it)),
         None if claim.terminating => Vec::new(),

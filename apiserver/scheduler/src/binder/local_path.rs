@@ -5,7 +5,10 @@
 
 use std::collections::BTreeMap;
 
-use litek8s_podspec::local_path::{DELETE_PREFIX, DELETED, DELETED_PREFIX, NODE, PROVISIONER};
+use litek8s_podspec::local_path::{
+    CLASS, DELETE_PREFIX, DELETED, DELETED_PREFIX, FINALIZER, NODE, PROVISIONER, RESTORE_PREFIX,
+    node_selector,
+};
 use serde_json::{Map, Value, json};
 
 use super::volume::{Binding, PROVISIONED_BY, binding};
@@ -14,11 +17,6 @@ use crate::node::NodeInfo;
 use crate::storage::{Claim, Class, IS_DEFAULT, SELECTED_NODE, Volume};
 use crate::{Action, Event, Kind, LocalPath};
 
-/// The name of the class that every cluster with nodes gets.
-pub(super) const CLASS: &str = "local-path";
-/// Keeps a volume until its directory is deleted, even if the volume was deleted before its claim.
-const FINALIZER: &str = "litek8s.dev/local-path";
-const HOSTNAME: &str = "kubernetes.io/hostname";
 /// `NAME_MAX` of Linux.
 const MAX_FILE_NAME: usize = 255;
 /// How many deletions a node is asked for at a time. A Node's annotations hold 256 KiB.
@@ -56,6 +54,13 @@ pub(crate) fn refusal(claim: &Claim) -> Option<&'static str> {
 pub(super) fn provision(binder: &Binder, claim: &Claim, class: &Class) -> Vec<Action> {
     let reference = &claim.reference;
     let failed = |message: &str| Action::Record(Event::warning(reference, "ProvisioningFailed", message));
+    let reserved: Vec<&str> = binder.storage.directories_for(claim).map(Volume::name).collect();
+    if reserved.len() > 1 {
+        let names = reserved.join(", ");
+        return vec![failed(&format!(
+            "the volumes {names} are all reserved for this claim: delete all but one; their data stays"
+        ))];
+    }
     let selected = match (refusal(claim), claim.selected_node()) {
         (Some(reason), _) => return vec![failed(reason)],
         (None, None) if class.waits_for_consumer => {
@@ -76,6 +81,12 @@ pub(super) fn provision(binder: &Binder, claim: &Claim, class: &Class) -> Vec<Ac
             failed(&format!("node {selected:?} keeps no local-path volumes")),
         ];
     };
+    let directory = class.node_path.as_ref().unwrap_or(directory);
+    if !directory.starts_with('/') || directory.split('/').any(|part| part == "..") {
+        return vec![failed(&format!(
+            "the class' nodePath {directory:?} must be an absolute path without .."
+        ))];
+    }
     let name = format!("pvc-{}", reference.uid);
     if binder.storage.volumes.contains_key(name.as_str()) {
         return vec![failed(&format!("volume {name:?} exists, but does not suit this claim"))];
@@ -91,7 +102,7 @@ pub(super) fn provision(binder: &Binder, claim: &Claim, class: &Class) -> Vec<Ac
             "mountOptions": class.mount_options, "accessModes": claim.access_modes,
             "capacity": {"storage": claim.size}, "claimRef": claim.as_claim_ref(),
             "local": {"path": format!("{}/{file_name}", directory.trim_end_matches('/'))},
-            "nodeAffinity": {"required": {"nodeSelectorTerms": [only(node)]}},
+            "nodeAffinity": {"required": node_selector(&node.identity)},
         },
     });
     let event =
@@ -99,25 +110,29 @@ pub(super) fn provision(binder: &Binder, claim: &Claim, class: &Class) -> Vec<Ac
     vec![Action::Create(Kind::PersistentVolume, volume), Action::Record(event)]
 }
 
-/// The term that matches one node. It has the name, since another node can give itself the same label, and the label,
-/// since kube-scheduler matches volumes by labels alone.
-fn only(node: &NodeInfo) -> Value {
-    let is = |key: &str, value: &str| json!([{"key": key, "operator": "In", "values": [value]}]);
-    let mut term = json!({"matchFields": is("metadata.name", node.name())});
-    if let Some(hostname) = node.label(HOSTNAME) {
-        term["matchExpressions"] = is(HOSTNAME, hostname);
-    }
-    term
-}
-
 /// The node of a volume that this provisioner made.
 pub(super) fn node_of(volume: &Volume) -> Option<&str> {
     volume.annotations.get(NODE).filter(|_| volume.path.is_some()).map(String::as_str)
 }
 
+/// Whether the UID in the `claimRef` of one of our volumes is no proof that its claim was deleted, although no claim has it.
+/// It may come from an export of another cluster, applied for the first time or once more.
+pub(super) fn has_foreign_claim_ref(binder: &Binder, volume: &Volume) -> bool {
+    let claim = volume.claim.as_ref().and_then(|key| binder.storage.claims.get(key));
+    node_of(volume).is_some()
+        && match volume.phase.as_str() {
+            // Its node may be deleting it already.
+            "Released" | "Failed" => false,
+            "Bound" => claim.is_some_and(|claim| claim.volume.as_deref() == Some(volume.name())),
+            _ => !binder.provisioned.contains(volume.name()),
+        }
+}
+
 /// Whether the directory of one of our volumes is to be deleted.
 fn is_condemned(binder: &Binder, volume: &Volume) -> bool {
-    volume.reclaim_policy == "Delete" && binding(binder, volume) == Binding::Released
+    volume.reclaim_policy == "Delete"
+        && matches!(volume.phase.as_str(), "Released" | "Failed")
+        && binding(binder, volume) == Binding::Released
 }
 
 /// Deletes one of our volumes when its node has deleted the directory, and lets go of one that a user deletes.
@@ -153,8 +168,8 @@ fn remove_finalizer(volume: &Volume) -> Vec<Action> {
     vec![Action::patch(&volume.reference, json!({"metadata": {"finalizers": others}}))]
 }
 
-/// Makes the requests on a Node those for its condemned volumes, and removes answers to other requests.
-pub(super) fn request_deletions(binder: &Binder, node: &NodeInfo) -> Vec<Action> {
+/// Makes the requests on a Node those for its condemned and its returned volumes, and removes answers to other requests.
+pub(super) fn update_requests(binder: &Binder, node: &NodeInfo) -> Vec<Action> {
     let state = &node.local_path;
     let volumes = binder.storage.volumes.values().filter(|volume| node_of(volume) == Some(node.name()));
     let mut condemned: Vec<_> = volumes.filter(|volume| is_condemned(binder, volume)).collect();
@@ -162,7 +177,7 @@ pub(super) fn request_deletions(binder: &Binder, node: &NodeInfo) -> Vec<Action>
     let desired: BTreeMap<&str, &String> =
         condemned.iter().take(MAX_REQUESTS).filter_map(|it| Some((it.name(), it.path.as_ref()?))).collect();
     let stands = |name: &str| state.requests.get(name).is_some_and(|path| desired.get(name) == Some(&path));
-    let mut annotations = Map::new();
+    let mut annotations = restore_requests(binder, node);
     for name in state.requests.keys().chain(state.answers.keys()).filter(|name| !stands(name)) {
         annotations.insert(format!("{DELETE_PREFIX}{name}"), Value::Null);
         annotations.insert(format!("{DELETED_PREFIX}{name}"), Value::Null);
@@ -174,4 +189,17 @@ pub(super) fn request_deletions(binder: &Binder, node: &NodeInfo) -> Vec<Action>
         return Vec::new();
     }
     vec![Action::patch(&node.reference, json!({"metadata": {"annotations": annotations}}))]
+}
+
+/// The changes of a Node's annotations that take those volumes out of its trash that exist again.
+fn restore_requests(binder: &Binder, node: &NodeInfo) -> Map<String, Value> {
+    let state = &node.local_path;
+    let returned = state.trash.split(',').filter_map(|name| binder.storage.volumes.get(name));
+    let returned = returned
+        .filter(|it| node_of(it) == Some(node.name()) && matches!(it.phase.as_str(), "Available" | "Bound"));
+    let desired: BTreeMap<&str, &String> =
+        returned.take(MAX_REQUESTS).filter_map(|it| Some((it.name(), it.path.as_ref()?))).collect();
+    let names = state.restores.keys().map(String::as_str).chain(desired.keys().copied());
+    let changed = names.filter(|name| state.restores.get(*name) != desired.get(name).copied());
+    changed.map(|name| (format!("{RESTORE_PREFIX}{name}"), json!(desired.get(name)))).collect()
 }

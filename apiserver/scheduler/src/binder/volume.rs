@@ -21,6 +21,8 @@ pub(super) enum Binding {
     Superseded,
     /// The claim is gone, or took another volume although this one was made for it.
     Released,
+    /// It names a claim of another cluster.
+    Foreign,
 }
 
 pub(super) fn binding(binder: &Binder, volume: &Volume) -> Binding {
@@ -28,14 +30,18 @@ pub(super) fn binding(binder: &Binder, volume: &Volume) -> Binding {
     if binder.unreadable_claims.contains(key) {
         return Binding::Undecided;
     }
+    let released = || match local_path::has_foreign_claim_ref(binder, volume) {
+        true => Binding::Foreign,
+        false => Binding::Released,
+    };
     let Some(claim) = binder.storage.claims.get(key).filter(|claim| volume.refers_to(claim)) else {
-        return Binding::Released;
+        return released();
     };
     let is_disposable = volume.annotations.contains_key(PROVISIONED_BY) && volume.reclaim_policy == "Delete";
     match claim.volume.as_deref() {
         None => Binding::Undecided,
         Some(name) if name == volume.name() => Binding::Complete,
-        Some(_) if is_disposable => Binding::Released,
+        Some(_) if is_disposable => released(),
         Some(_) => Binding::Superseded,
     }
 }
@@ -47,6 +53,10 @@ pub(super) fn decide(binder: &Binder, volume: &Volume) -> Vec<Action> {
         Binding::Undecided => &volume.phase,
         Binding::Complete => "Bound",
         Binding::Superseded => return vec![unbind(volume)],
+        // It stays reserved for the claim's name.
+        Binding::Foreign => {
+            return vec![Action::patch(&volume.reference, json!({"spec": {"claimRef": {"uid": null}}}))];
+        }
         Binding::Released if volume.phase == "Failed" => "Failed",
         Binding::Released => "Released",
     };

@@ -5,8 +5,8 @@ use litek8s_podspec::local_path::{DELETE_PREFIX, DELETED, DELETED_PREFIX, DIRECT
 use super::*;
 use crate::storage::{IS_DEFAULT, SELECTED_NODE};
 
-const CLAIM: Kind = Kind::PersistentVolumeClaim;
-const VOLUME: Kind = Kind::PersistentVolume;
+pub(super) const CLAIM: Kind = Kind::PersistentVolumeClaim;
+pub(super) const VOLUME: Kind = Kind::PersistentVolume;
 
 fn claim_spec() -> Value {
     json!({"accessModes": ["ReadWriteOnce"], "resources": {"requests": {"storage": "2Gi"}}})
@@ -33,17 +33,17 @@ impl World {
         self.put(VOLUME, name, json!({"spec": merged(base, &spec), "status": {"phase": "Pending"}}));
     }
 
-    fn add_late_class(&mut self, provisioner: &str, more: &Value) {
+    pub(super) fn add_late_class(&mut self, provisioner: &str, more: &Value) {
         let class = json!({"provisioner": provisioner, "volumeBindingMode": "WaitForFirstConsumer"});
         self.put(Kind::StorageClass, "late", merged(class, more));
     }
 
-    fn annotate(&mut self, node: &str, key: &str, value: &str) {
+    pub(super) fn annotate(&mut self, node: &str, key: &str, value: &str) {
         self.put(Kind::Node, node, json!({"metadata": {"annotations": {key: value}}}));
         self.settle();
     }
 
-    fn phase(&self, kind: Kind, name: &str) -> &str {
+    pub(super) fn phase(&self, kind: Kind, name: &str) -> &str {
         self.get(kind, name)["status"]["phase"].as_str().unwrap_or("gone")
     }
 
@@ -58,7 +58,7 @@ impl World {
 }
 
 /// A world in which the claim `data` has a local-path volume on `n2`, and the name of that volume.
-fn provisioned() -> (World, String) {
+pub(super) fn provisioned() -> (World, String) {
     let mut world = World::with_nodes(&["n1", "n2"]);
     world.annotate("n2", DIRECTORY, "/storage/");
     world.add_claim("data", json!({}));
@@ -68,7 +68,7 @@ fn provisioned() -> (World, String) {
     (world, volume)
 }
 
-fn request<'a>(world: &'a World, volume: &str) -> &'a Value {
+pub(super) fn request<'a>(world: &'a World, volume: &str) -> &'a Value {
     &world.get(Kind::Node, "n2")["metadata"]["annotations"][format!("{DELETE_PREFIX}{volume}")]
 }
 

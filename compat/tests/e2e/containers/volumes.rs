@@ -2,9 +2,11 @@
 
 use anyhow::{Result, ensure};
 use litek8s_compat::{Cluster, eventually};
-use litek8s_lab::Runtime;
+use litek8s_lab::{Role, Runtime};
+use serde_json::json;
 
-use super::{on_node, run_all};
+use super::eviction::{pod, start};
+use super::{NODE, on_node, run_all};
 
 #[tokio::test]
 async fn containers_get_their_volumes_and_leave_nothing() -> Result<()> {
@@ -20,6 +22,26 @@ async fn containers_get_their_volumes_and_leave_nothing() -> Result<()> {
             ("removal", nothing_of_the_pods_stays),
         ],
     )?;
+    cluster.passed()
+}
+
+#[tokio::test]
+async fn a_hung_mount_is_reported_and_blocks_no_deletion() -> Result<()> {
+    let cluster = Cluster::with_pods("hungmount", 1, Runtime::Auto, &["busybox"]).await?;
+    let on_host = |name| {
+        let mut pod = pod(name, "true");
+        pod["spec"]["volumes"] = json!([{"name": "data", "hostPath": {"path": "/run/hung/data"}}]);
+        pod
+    };
+    start(&cluster, &[on_host("adopted")])?;
+    // Nobody reads the requests of this FUSE mount. It ends with the node's processes.
+    let mount = "mount -ic -t fuse -o fd=3,rootmode=40000,user_id=0,group_id=0 hung /run/hung";
+    on_node(&cluster, &format!("set -e; exec 3<>/dev/fuse; {mount}; sleep 600 >/dev/null 2>&1 &"))?;
+    cluster.lab.kill(Role::Agent, &NODE)?;
+    cluster.lab.revive().await?;
+    cluster.kubectl.apply(&on_host("new").to_string())?;
+    cluster.pod("new").await_event("FailedMount", "its file system does not answer")?;
+    cluster.kubectl.ok(&["delete", "pods", "--all", "--timeout=90s"])?;
     cluster.passed()
 }
 

@@ -12,6 +12,10 @@ use crate::service::CONFIG_DIR;
 /// The directory of `local-path` volumes in a state directory, and how their names begin.
 const STORAGE: &str = "storage";
 const VOLUME_PREFIX: &str = "pvc-";
+/// Deleted volumes, in that directory.
+const TRASH: &str = ".trash";
+/// Beside it: a link to each volume, wherever that is.
+const RECORDS: &str = "volumes";
 
 /// Returns what stays, and why.
 pub(super) fn delete(
@@ -36,17 +40,32 @@ pub(super) fn delete(
         }
     }
     let mounts: Vec<PathBuf> = machine.mounts().into_iter().map(|mount| mount.point).collect();
-    let mut kept = Vec::new();
+    let (mut kept, mut elsewhere) = (Vec::new(), Vec::new());
     for storage in &storages {
+        if machine.entries(storage) == [storage.join(TRASH)] {
+            machine.remove_if_empty(storage.join(TRASH));
+        }
         if asked.delete_volumes {
             let is_volume = |path: &PathBuf| {
-                path.file_name().is_some_and(|name| name.to_string_lossy().starts_with(VOLUME_PREFIX))
+                path.file_name()
+                    .is_some_and(|name| name == TRASH || name.to_string_lossy().starts_with(VOLUME_PREFIX))
             };
             let mounts = below(machine, storage, &mounts);
             for volume in machine.entries(storage).into_iter().filter(is_volume) {
                 remove_except(machine, &volume, &mounts)?;
             }
             machine.remove_if_empty(storage);
+        }
+        let records = storage.with_file_name(RECORDS);
+        for record in machine.entries(&records) {
+            let Ok(volume) = machine.path(&record).read_link() else { continue };
+            let trash = volume.with_file_name(TRASH);
+            if volume.parent() != Some(storage) && (machine.exists(&volume) || machine.exists(&trash)) {
+                kept.push(format!("{}: a volume in a folder of yours; delete it yourself", volume.display()));
+                elsewhere.extend([records.clone(), volume, trash]);
+            } else if asked.delete_volumes && volume.parent() == Some(storage) {
+                machine.remove(record)?;
+            }
         }
         if !machine.entries(storage).is_empty() {
             let why = if asked.delete_volumes {
@@ -63,6 +82,7 @@ pub(super) fn delete(
         );
         return Ok(kept);
     }
+    storages.append(&mut elsewhere);
     storages.retain(|storage| !machine.entries(storage).is_empty());
     let resolved: Vec<PathBuf> = storages.iter().map(|storage| machine.resolve(storage)).collect();
     for owned in &directories.owned {

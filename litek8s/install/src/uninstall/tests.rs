@@ -34,6 +34,23 @@ fn data_and_volumes_go_only_when_asked() {
 }
 
 #[test]
+fn the_trash_counts_as_volumes_and_a_volume_in_another_folder_always_stays() {
+    let (trash, other) =
+        ("/var/lib/litek8s/agent/storage/.trash/1/pvc-1/file", "/var/lib/litek8s/fast/pvc-2/file");
+    let fixture = server("", &[], &[OBJECTS, trash, other]);
+    let records = fixture.machine.path("/var/lib/litek8s/agent/volumes");
+    std::fs::create_dir(&records).unwrap();
+    std::os::unix::fs::symlink("/var/lib/litek8s/fast/pvc-2", records.join("pvc-2")).unwrap();
+    for delete_volumes in [false, true] {
+        left(&fixture, true, delete_volumes);
+        assert_eq!(
+            [OBJECTS, trash, other].map(|file| fixture.machine.exists(file)),
+            [false, !delete_volumes, true]
+        );
+    }
+}
+
+#[test]
 fn a_directory_with_other_files_and_a_mount_are_spared() {
     let (mine, mounted) = ("/srv/all/photo", "/srv/node/disk/file");
     let volume = "/srv/node/storage/pvc-1/file";

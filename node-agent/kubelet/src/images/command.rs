@@ -9,6 +9,7 @@ use std::time::{Duration, Instant, SystemTime};
 
 use anyhow::{Context, bail};
 use k8s_openapi::jiff::Timestamp;
+use litek8s_daemon::output::describe_size;
 use litek8s_image::{ImageSummary, ImportOptions, Limits, Progress, Reference, Removal, Store, StoreError};
 use serde::Serialize;
 use tokio_util::sync::CancellationToken;
@@ -245,12 +246,6 @@ pub(super) fn describe_progress(progress: Progress) -> String {
     };
     let unpacking = (total_layers > 0).then(|| format!("{layers} of {total_layers} layers unpacked"));
     transfer.into_iter().chain(unpacking).collect::<Vec<_>>().join(", ")
-}
-
-fn describe_size(bytes: u64) -> String {
-    let units = [(30, "GiB"), (20, "MiB")];
-    let (shift, unit) = units.into_iter().find(|(shift, _)| bytes >> shift > 0).unwrap_or((10, "KiB"));
-    format!("{:.1} {unit}", bytes as f64 / f64::from(1_u32 << shift))
 }
 
 fn describe_age(time: SystemTime) -> String {

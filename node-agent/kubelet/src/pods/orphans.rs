@@ -7,12 +7,12 @@ use tokio::task::spawn_blocking;
 use super::Pods;
 use crate::host::{PODS, uid};
 use crate::volumes::PROJECTED;
-use crate::{checkpoint, log_files};
+use crate::{checkpoint, disk};
 
 impl Pods {
     /// To be called after a complete list. A failure stops no other removal.
     pub(super) async fn remove_orphans(&mut self, unreadable: impl Fn(&str) -> bool) {
-        let list = |name| log_files::entries(self.host.state_dir.join(name)).unwrap_or_default();
+        let list = |name| disk::entries(self.host.state_dir.join(name)).unwrap_or_default();
         let directories = [PODS, PROJECTED].map(list).concat();
         let names = directories.iter().filter_map(|directory| directory.file_name()?.to_str());
         let mut orphans: BTreeSet<String> = names.map(str::to_owned).collect();

@@ -8,6 +8,8 @@ use litek8s_volume::fs_group::{ChangePolicy, FsGroup};
 use litek8s_volume::host_path::HostPathType;
 use litek8s_volume::{DiskError, directory, mount, sub_path};
 
+use super::local_path::Store;
+use super::pod_dir::blocking;
 use super::{PodDir, nfs};
 use crate::config::{PodContext, pod_resources};
 
@@ -19,6 +21,14 @@ pub(crate) struct MountedVolume {
     pub(crate) read_only: bool,
     /// Whether the agent writes its files.
     pub(crate) projected: bool,
+}
+
+/// A PersistentVolume of the class `local-path` on this node.
+#[derive(Debug, PartialEq, Eq)]
+pub(super) struct LocalPath {
+    pub(super) name: String,
+    /// Whether it has the claim that it was provisioned for. Any other claim expects data in it.
+    pub(super) is_new: bool,
 }
 
 #[derive(Debug, PartialEq, Eq)]
@@ -37,10 +47,10 @@ pub(super) enum Backing {
         kind: HostPathType,
         read_only: bool,
     },
-    /// A `local` PersistentVolume. Only one of `local-path` is `provisioned`, and so ours to create.
+    /// A `local` PersistentVolume.
     Local {
         path: PathBuf,
-        provisioned: bool,
+        local_path: Option<LocalPath>,
         read_only: bool,
     },
     Nfs(nfs::Export),
@@ -83,9 +93,35 @@ impl Backing {
         if let Self::Nfs(export) = &self {
             export.mount(dir, own.clone()).await?;
         }
+        // A mount of the host may hang. Under the lock of the pod's directory, that would block the pod's removal.
+        let state_dir = dir.layout().state_dir().to_owned();
+        let backing = match self {
+            Self::HostPath { .. } | Self::Local { .. } => {
+                blocking(move || self.open_on_host(&state_dir).map(|()| self))
+                    .await
+                    .map_err(|e| format!("{e:#}"))?
+            }
+            Self::Directory { .. } | Self::Tmpfs { .. } | Self::Image(_) | Self::Nfs(_) => self,
+        };
         let (path, read_only) =
-            dir.run(move |_| self.prepare(own, fs_group)).await.map_err(|e| e.to_string())?;
+            dir.run(move |_| backing.prepare(own, fs_group)).await.map_err(|e| e.to_string())?;
         Ok(MountedVolume { path, read_only, projected: false })
+    }
+
+    /// Checks or creates what is outside of the pod's directory. Blocks.
+    fn open_on_host(&self, state_dir: &Path) -> anyhow::Result<()> {
+        match self {
+            Self::HostPath { path, kind, .. } => Ok(kind.ensure(path)?),
+            Self::Local { path, local_path, .. } => {
+                if let Some(point) = litek8s_daemon::mounts::missing(path) {
+                    anyhow::bail!("/etc/fstab has a disk for {} that is not mounted", point.display());
+                }
+                let open =
+                    |volume: &LocalPath| Store::new(state_dir, None).open(&volume.name, path, volume.is_new);
+                local_path.as_ref().map_or(Ok(()), open)
+            }
+            Self::Directory { .. } | Self::Tmpfs { .. } | Self::Image(_) | Self::Nfs(_) => Ok(()),
+        }
     }
 
     /// Returns the volume's path, and whether it is read-only. `own` is its place in the pod's directory.
@@ -105,12 +141,9 @@ impl Backing {
                 path: own,
                 cause: std::io::ErrorKind::NotFound.into(),
             }),
-            Self::HostPath { path, kind, read_only } => kind.ensure(&path).map(|()| (path, read_only)),
+            Self::HostPath { path, read_only, .. } => Ok((path, read_only)),
             Self::Nfs(export) => Ok((own, export.read_only)),
-            Self::Local { path, provisioned, read_only } => {
-                if provisioned {
-                    directory::volume(&path, 0o777, None)?;
-                }
+            Self::Local { path, read_only, .. } => {
                 if !path.is_dir() {
                     let cause = std::io::Error::other("it is not a directory of this node");
                     return Err(DiskError::Io { action: "use the local volume", path, cause });

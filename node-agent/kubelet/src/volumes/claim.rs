@@ -1,6 +1,5 @@
 //! From a pod's claim to the files of its PersistentVolume.
 
-use std::path::Path;
 use std::sync::Arc;
 
 use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim, Pod, Volume};
@@ -8,7 +7,7 @@ use kube::{Api, ResourceExt};
 use litek8s_client::Client;
 use litek8s_podspec::{claim_name, local_path, matches_node_selector};
 
-use super::backing::{Backing, absolute};
+use super::backing::{Backing, LocalPath, absolute};
 use super::nfs::Export;
 use super::source::unsupported_type;
 use crate::config::namespace;
@@ -59,13 +58,8 @@ fn bound_volume<'a>(pod: &Pod, claim: &'a PersistentVolumeClaim, ephemeral: bool
     volume.filter(|_| phase == Some("Bound")).ok_or_else(|| format!("PVC {namespace}/{name} is not bound"))
 }
 
-/// Where the files of `volume` are. `storage` is the directory of this node's `local-path` volumes.
-pub(super) fn backing(
-    volume: &PersistentVolume,
-    read_only: bool,
-    node: &str,
-    storage: &Path,
-) -> Result<Backing, String> {
+/// Where the files of `volume` are.
+pub(super) fn backing(volume: &PersistentVolume, read_only: bool, node: &str) -> Result<Backing, String> {
     let spec = volume.spec.as_ref().ok_or("the PersistentVolume has no spec")?;
     let options = spec.mount_options.as_deref().unwrap_or_default();
     if spec.volume_mode.as_deref() == Some("Block") {
@@ -81,7 +75,10 @@ pub(super) fn backing(
     } else {
         let path = absolute(spec.local.as_ref().map_or("", |source| &source.path))?;
         let ours = volume.annotations().get(local_path::NODE).is_some_and(|name| name == node);
-        Ok(Backing::Local { provisioned: ours && path.parent() == Some(storage), path, read_only })
+        let (name, claim) =
+            (volume.name_any(), spec.claim_ref.as_ref().and_then(|claim| claim.uid.as_deref()));
+        let is_new = claim.is_some() && name.strip_prefix("pvc-") == claim;
+        Ok(Backing::Local { local_path: ours.then_some(LocalPath { name, is_new }), path, read_only })
     }
 }
 
@@ -93,20 +90,22 @@ mod tests {
     use crate::config::fixtures::{parse, pod};
 
     fn resolve(node: &str, spec: Value) -> Result<Backing, String> {
-        let volume = json!({"metadata": {"annotations": {local_path::NODE: node}}, "spec": spec});
-        backing(&parse(volume), false, "node-1", Path::new("/state/storage"))
+        let volume =
+            json!({"metadata": {"name": "pvc-1", "annotations": {local_path::NODE: node}}, "spec": spec});
+        backing(&parse(volume), false, "node-1")
     }
 
     #[test]
-    fn only_a_local_path_volume_of_this_node_is_created() {
-        let cases = [
-            ("node-1", "/state/storage/a", true),
-            ("node-2", "/state/storage/a", false),
-            ("node-1", "/etc/a", false),
-        ];
-        for (node, path, provisioned) in cases {
-            let expected = Backing::Local { path: path.into(), provisioned, read_only: false };
-            assert_eq!(resolve(node, json!({"local": {"path": path}})), Ok(expected));
+    fn only_a_local_path_volume_of_this_node_with_its_first_claim_is_new() {
+        for (node, claim, is_new) in
+            [("node-1", "1", Some(true)), ("node-1", "2", Some(false)), ("node-2", "1", None)]
+        {
+            let local_path = is_new.map(|is_new| LocalPath { name: "pvc-1".to_owned(), is_new });
+            let expected = Backing::Local { path: "/a".into(), local_path, read_only: false };
+            assert_eq!(
+                resolve(node, json!({"claimRef": {"uid": claim}, "local": {"path": "/a"}})),
+                Ok(expected)
+            );
         }
         assert!(resolve("node-1", json!({"local": {"path": "/state/storage/.."}})).is_err());
     }

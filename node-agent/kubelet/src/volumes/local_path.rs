@@ -2,42 +2,89 @@
 //! Both go through annotations of its own Node ([`litek8s_podspec::local_path`]). A volume's directory is made by the
 //! first pod that mounts it.
 
+pub(crate) mod report;
+mod store;
+mod trash;
+
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use k8s_openapi::api::core::v1::Node;
+use k8s_openapi::jiff::Timestamp;
 use kube::api::{Patch, PatchParams};
 use kube::{Api, ResourceExt};
 use litek8s_client::{Backoff, Client};
-use litek8s_podspec::local_path::{DELETE_PREFIX, DELETED, DELETED_PREFIX, DIRECTORY};
-use litek8s_volume::remove::{self, Mounts};
+use litek8s_podspec::local_path::{DELETE_PREFIX, DELETED, DELETED_PREFIX, DIRECTORY, RESTORE_PREFIX, TRASH};
 use serde_json::json;
+use tokio::sync::Notify;
 use tokio_util::sync::CancellationToken;
 
 use super::pod_dir::blocking;
+use crate::machine::{self, FileSystem};
 use crate::objects::REQUEST_TIMEOUT;
+pub(crate) use store::Store;
+
+/// How often the folders are examined, with and without trash: a late disk may bring some.
+const TRASH_INTERVAL: Duration = Duration::from_secs(10);
+const EMPTY_TRASH_INTERVAL: Duration = Duration::from_secs(3600);
+/// How many deleted volumes the Node names. Older ones come back only for a pod.
+const MAX_ANNOUNCED: usize = 256;
+/// The free bytes above which no trash is erased early.
+const MAX_RESERVE: u64 = 4 << 30;
 
 type Annotations = BTreeMap<String, String>;
 
-/// The directory of a node's `local-path` volumes. It holds users' data, so no cleanup removes it.
+/// The default directory of a node's `local-path` volumes. It holds users' data, so no cleanup removes it.
 pub fn directory(state_dir: &Path) -> PathBuf {
-    state_dir.join("storage")
+    Store::new(state_dir, None).folder
 }
 
-/// Serves the class until `shutdown`. `state_dir` is absolute.
+/// Serves the class in that directory until `shutdown`. `state_dir` is absolute.
 pub async fn run(client: Client, state_dir: PathBuf, shutdown: CancellationToken) {
-    shutdown.run_until_cancelled(serve(client, directory(&state_dir))).await;
+    shutdown.run_until_cancelled(serve(client, Store::new(&state_dir, None))).await;
 }
 
-async fn serve(client: Client, storage: PathBuf) {
+/// Runs until it is dropped.
+pub(crate) async fn serve(client: Client, store: Store) {
+    let deleted = Notify::new();
+    tokio::join!(follow_node(client, &store, &deleted), collect_garbage(&store, &deleted));
+}
+
+async fn collect_garbage(store: &Store, deleted: &Notify) {
+    loop {
+        let store = store.clone();
+        let is_left = blocking(move || {
+            if let Err(error) = store.adopt() {
+                tracing::warn!(%error, "failed to record the existing volumes, retrying");
+            }
+            store.collect_garbage(Timestamp::now(), is_short)
+        })
+        .await;
+        let interval = if is_left { TRASH_INTERVAL } else { EMPTY_TRASH_INTERVAL };
+        drop(tokio::time::timeout(interval, deleted.notified()).await);
+    }
+}
+
+/// Whether a folder's disk has less than twice the reserve that eviction keeps by default.
+fn is_short(folder: &Path) -> bool {
+    machine::file_system(folder).is_ok_and(|FileSystem { bytes, inodes }| {
+        bytes.available < (bytes.capacity / 10).min(MAX_RESERVE) || inodes.available < inodes.capacity / 10
+    })
+}
+
+async fn follow_node(client: Client, store: &Store, deleted: &Notify) {
     let mut nodes = client.node();
     let mut backoff = Backoff::new(Duration::from_secs(1), Duration::from_secs(60));
     let mut settled = None;
     loop {
         let node = nodes.borrow_and_update().clone();
         if let Some(node) = node.filter(|node| settled.as_ref() != Some(node.annotations())) {
-            if !reconcile(&client, &node, &storage).await {
+            let is_complete = reconcile(&client, &node, store).await;
+            if node.annotations().keys().any(|key| key.starts_with(DELETE_PREFIX)) {
+                deleted.notify_one();
+            }
+            if !is_complete {
                 // Not cut short by a change of the Node, which our own answer is.
                 tokio::time::sleep(backoff.next_delay()).await;
                 continue;
@@ -52,9 +99,9 @@ async fn serve(client: Client, storage: PathBuf) {
 }
 
 /// Does what the annotations ask, and says whether all of it succeeded.
-async fn reconcile(client: &Client, node: &Node, storage: &Path) -> bool {
-    let (observed, storage) = (node.annotations().clone(), storage.to_owned());
-    let (changes, complete) = blocking(move || answer(&observed, &storage)).await;
+async fn reconcile(client: &Client, node: &Node, store: &Store) -> bool {
+    let (observed, store) = (node.annotations().clone(), store.clone());
+    let (changes, complete) = blocking(move || answer(&observed, &store)).await;
     if changes.is_empty() {
         return complete;
     }
@@ -70,33 +117,36 @@ async fn reconcile(client: &Client, node: &Node, storage: &Path) -> bool {
     false
 }
 
-/// Deletes the requested volumes. Returns the annotations to set or remove, and whether no deletion failed.
-fn answer(observed: &Annotations, storage: &Path) -> (BTreeMap<String, Option<String>>, bool) {
-    let mut desired = BTreeMap::from([(DIRECTORY.to_owned(), Some(storage.display().to_string()))]);
+/// Deletes and restores the requested volumes. Returns the annotations to set or remove, and whether nothing failed.
+fn answer(observed: &Annotations, store: &Store) -> (BTreeMap<String, Option<String>>, bool) {
+    let mut desired = BTreeMap::from([(DIRECTORY.to_owned(), Some(store.folder.display().to_string()))]);
     let mut complete = true;
     for (key, value) in observed {
         if let Some(volume) = key.strip_prefix(DELETE_PREFIX) {
-            let result = delete(storage, volume, Path::new(value));
+            // Once only: it may have been restored before the server has withdrawn the request.
+            let answer = format!("{DELETED_PREFIX}{volume}");
+            let result = match observed.get(&answer) {
+                Some(answered) if answered == DELETED => Ok(()),
+                Some(_) | None => {
+                    store.delete(volume, Path::new(value)).map_err(|error| format!("{error:#}"))
+                }
+            };
             complete &= result.is_ok();
-            desired.insert(
-                format!("{DELETED_PREFIX}{volume}"),
-                Some(result.err().unwrap_or(DELETED.to_owned())),
-            );
+            desired.insert(answer, Some(result.err().unwrap_or(DELETED.to_owned())));
+        } else if let Some(volume) = key.strip_prefix(RESTORE_PREFIX) {
+            if let Err(error) = store.restore(Path::new(value)) {
+                tracing::warn!(volume, error = format!("{error:#}"), "failed to restore a volume, retrying");
+                complete = false;
+            }
         } else if key.starts_with(DELETED_PREFIX) {
             // An answer that has outlived its request.
             desired.entry(key.clone()).or_insert(None);
         }
     }
+    let trash: Vec<String> = store.deleted().into_iter().rev().take(MAX_ANNOUNCED).collect();
+    desired.insert(TRASH.to_owned(), (!trash.is_empty()).then(|| trash.join(",")));
     desired.retain(|key, value| observed.get(key) != value.as_ref());
     (desired, complete)
-}
-
-fn delete(storage: &Path, volume: &str, path: &Path) -> Result<(), String> {
-    let name = path.file_name().and_then(|name| name.to_str()).unwrap_or_default();
-    if path.parent() != Some(storage) || name.split('_').next() != Some(volume) {
-        return Err(format!("{} is not the directory of {volume} in {}", path.display(), storage.display()));
-    }
-    remove::tree(path, Mounts::Refuse).map_err(|error| error.to_string())
 }
 
 #[cfg(test)]
@@ -107,7 +157,7 @@ mod tests {
     fn a_node_announces_its_directory_once_and_withdraws_old_answers() {
         let announced = (DIRECTORY.to_owned(), "/state/storage".to_owned());
         let changes = |observed: &[(String, String)]| {
-            answer(&observed.iter().cloned().collect(), Path::new("/state/storage")).0
+            answer(&observed.iter().cloned().collect(), &Store::new(Path::new("/state"), None)).0
         };
         assert_eq!(changes(&[]), [(announced.0.clone(), Some(announced.1.clone()))].into());
         let old = format!("{DELETED_PREFIX}pvc-1");
@@ -128,7 +178,7 @@ mod tests {
         let request = |path: &Path| {
             std::fs::create_dir_all(path.join("rows")).unwrap();
             let observed = [(format!("{DELETE_PREFIX}pvc-1"), path.display().to_string())].into();
-            let (changes, complete) = answer(&observed, &storage);
+            let (changes, complete) = answer(&observed, &Store::new(state.path(), None));
             assert_eq!(changes[&format!("{DELETED_PREFIX}pvc-1")].as_deref() == Some(DELETED), complete);
             (complete, path.join("rows").exists())
         };

@@ -86,12 +86,7 @@ impl Layout {
         self.state_dir().join("seccomp")
     }
 
-    /// The node's `local-path` volumes.
-    pub(super) fn storage(&self) -> PathBuf {
-        super::local_path::directory(self.state_dir())
-    }
-
-    fn state_dir(&self) -> &Path {
+    pub(super) fn state_dir(&self) -> &Path {
         self.0.ancestors().nth(2).unwrap_or(&self.0)
     }
 

@@ -284,7 +284,7 @@ fn after_a_reboot_a_pod_gets_all_it_had_without_the_api() {
         let claim =
             json!({"metadata": {"uid": "1"}, "spec": {"volumeName": "pvc-1"}, "status": {"phase": "Bound"}});
         server.put("persistentvolumeclaims", "data", claim);
-        let metadata = json!({"annotations": {litek8s_podspec::local_path::NODE: "node-1"}});
+        let metadata = json!({"name": "pvc-1", "annotations": {litek8s_podspec::local_path::NODE: "node-1"}});
         let spec = json!({"claimRef": {"uid": "1"}, "local": {"path": data}});
         server.put("persistentvolumes", "pvc-1", json!({"metadata": metadata, "spec": spec}));
         let sources = json!([{"secret": {"name": "login"}}, {"serviceAccountToken": {"path": "token"}}]);

@@ -73,7 +73,7 @@ impl Worker {
                 let directory = directory.clone();
                 let own = spawn_blocking(move || checkpoint::sync(&directory));
                 let synced = objects.sync().await.and(own.await.unwrap_or(Ok(())));
-                if let Err(error) = crate::log_files::absent(synced) {
+                if let Err(error) = crate::disk::absent(synced) {
                     tracing::warn!(pod, %error, "failed to sync pod checkpoint; after a power cut the pod may need a server");
                 }
                 tokio::time::sleep(SYNC_INTERVAL).await;

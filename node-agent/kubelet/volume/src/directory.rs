@@ -28,6 +28,8 @@ pub fn volume(path: &Path, mode: u32, group: Option<FsGroup>) -> Result<(), Disk
     let draft = parent.join(format!(".new-{}", jiff::Timestamp::now().as_nanosecond()));
     create(&draft, mode, group).context("create", path)?;
     renameat_with(CWD, &draft, CWD, path, RenameFlags::NOREPLACE)
+        // NFS lacks the flag. A directory replaces only an empty one.
+        .or_else(|errno| if errno == Errno::INVAL { rustix::fs::rename(&draft, path) } else { Err(errno) })
         .or_else(|errno| {
             let _ = fs::remove_dir(&draft);
             if errno == Errno::EXIST && path.is_dir() { Ok(()) } else { Err(errno) }

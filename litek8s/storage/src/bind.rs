@@ -1,0 +1,233 @@
+//! `litek8s volume restore` and `import`: both reserve a directory for a claim's name.
+//!
+//! They create no claim. Most of a claim's fields are immutable, so one made here would conflict with the application's
+//! manifest or chart.
+
+use std::path::{Component, Path, PathBuf};
+use std::time::Duration;
+
+use anyhow::{Context, Result, bail, ensure};
+use k8s_openapi::api::core::v1::{Node, PersistentVolume, PersistentVolumeClaim};
+use kube::api::{Patch, PatchParams, PostParams};
+use kube::{Api, Client, ResourceExt};
+use litek8s_client::local_volumes::UNMEASURED_PATH;
+use litek8s_podspec::local_path;
+use serde_json::{Value, json};
+
+use crate::inventory::{self, Data, Volume};
+
+const K3S_DIRECTORY: &str = "/var/lib/rancher/k3s";
+/// How often, and how far apart, a node is asked whether it has taken a directory out of the trash.
+const ATTEMPTS: u32 = 150;
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
+
+#[derive(Debug, clap::Args)]
+pub(crate) struct Restore {
+    /// A volume of `litek8s volume list`, or NAMESPACE/NAME of its last claim
+    volume: String,
+    /// The claim that gets it, instead of its last one
+    #[arg(long, value_name = "NAMESPACE/NAME", value_parser = Claim::parse)]
+    claim: Option<Claim>,
+    /// Its node, if several have it
+    #[arg(long, value_name = "NAME")]
+    node: Option<String>,
+}
+
+#[derive(Debug, clap::Args)]
+pub(crate) struct Import {
+    /// The absolute path of the directory on its node
+    directory: PathBuf,
+    /// The node that has the directory
+    #[arg(long, value_name = "NAME")]
+    node: String,
+    /// The claim that gets it
+    #[arg(long, value_name = "NAMESPACE/NAME", value_parser = Claim::parse)]
+    claim: Claim,
+}
+
+#[derive(Debug, Clone)]
+struct Claim {
+    namespace: String,
+    name: String,
+}
+
+impl Restore {
+    pub(crate) async fn run(self, client: &Client) -> Result<()> {
+        let all = inventory::read(client, UNMEASURED_PATH).await?;
+        let volume = self.choose(&all)?;
+        let last = || Claim::parse(volume.claim.as_deref()?).ok();
+        let claim = self.claim.or_else(last).context("its last claim is not known: give --claim")?;
+        claim.check_free(client, &all, Some(&volume.name)).await?;
+        if volume.phase.is_some() {
+            reserve_again(client, &volume.name, &claim).await?;
+        } else {
+            create(client, json!({"name": volume.name}), &volume.node, &volume.path, &claim).await?;
+        }
+        if volume.data == Data::Trash {
+            wait_until_restored(client, volume).await?;
+        }
+        claim.announce(&volume.name);
+        Ok(())
+    }
+
+    fn choose<'a>(&self, all: &'a [Volume]) -> Result<&'a Volume> {
+        let wanted = &self.volume;
+        let named =
+            all.iter().filter(|volume| volume.name == *wanted || volume.claim.as_ref() == Some(wanted));
+        let (bound, free): (Vec<_>, Vec<_>) = named
+            .filter(|volume| self.node.as_ref().is_none_or(|node| *node == volume.node))
+            .partition(|volume| volume.phase.as_deref() == Some("Bound") && volume.data != Data::Trash);
+        match free[..] {
+            [] if bound.is_empty() => bail!("no node has a volume {wanted:?}: see `litek8s volume list`"),
+            [] => bail!("{wanted} is bound, and no node has an earlier volume of it"),
+            [volume] if matches!(volume.data, Data::Present | Data::Trash) => Ok(volume),
+            [volume] => bail!("{} does not report the directory {:?}", volume.node, volume.path),
+            _ => {
+                let names: Vec<_> =
+                    free.iter().map(|volume| format!("{} --node {}", volume.name, volume.node)).collect();
+                bail!("{wanted} has several volumes; name one of: {}", names.join(", "))
+            }
+        }
+    }
+}
+
+impl Import {
+    pub(crate) async fn run(self, client: &Client) -> Result<()> {
+        let Self { directory, node, claim } = self;
+        let is_plain =
+            directory.is_absolute() && !directory.components().any(|part| part == Component::ParentDir);
+        ensure!(
+            is_plain && directory.parent().is_some(),
+            "{directory:?} must be an absolute path below /, without .."
+        );
+        let all = inventory::read(client, UNMEASURED_PATH).await?;
+        let overlaps =
+            |volume: &&Volume| volume.path.starts_with(&directory) || directory.starts_with(&volume.path);
+        if let Some(other) = all.iter().filter(|volume| volume.node == node).find(overlaps) {
+            bail!("{directory:?} has files of the volume {0}: use `litek8s volume restore {0}`", other.name);
+        }
+        ensure!(
+            !directory.iter().any(|part| part == ".trash"),
+            "the trash is erased: use `litek8s volume restore`"
+        );
+        claim.check_free(client, &all, None).await?;
+        claim.announce(
+            &create(client, json!({"generateName": "imported-"}), &node, &directory, &claim).await?,
+        );
+        if directory.starts_with(K3S_DIRECTORY) {
+            eprintln!("warning: k3s' uninstall script deletes {K3S_DIRECTORY}, and this volume with it");
+        }
+        Ok(())
+    }
+}
+
+impl Claim {
+    fn parse(text: &str) -> Result<Self, String> {
+        match text.split_once('/') {
+            Some((namespace, name)) if is_name(namespace) && is_name(name) => {
+                Ok(Self { namespace: namespace.to_owned(), name: name.to_owned() })
+            }
+            Some(_) | None => Err("expected NAMESPACE/NAME, as in default/data".to_owned()),
+        }
+    }
+
+    /// Fails if the claim has, or is going to get, another volume than `own`.
+    async fn check_free(&self, client: &Client, all: &[Volume], own: Option<&String>) -> Result<()> {
+        let key = format!("{}/{}", self.namespace, self.name);
+        let claims = Api::<PersistentVolumeClaim>::namespaced(client.clone(), &self.namespace);
+        let bound = claims.get_opt(&self.name).await?.and_then(|claim| claim.spec?.volume_name);
+        if let Some(other) = bound.filter(|other| !other.is_empty() && Some(other) != own) {
+            bail!(
+                "the claim {key} has the volume {other}: stop its pods and delete it first, or give another --claim"
+            );
+        }
+        let mut reserved =
+            all.iter().filter(|volume| matches!(volume.phase.as_deref(), Some("Pending" | "Available")));
+        if let Some(other) =
+            reserved.find(|other| other.claim.as_ref() == Some(&key) && Some(&other.name) != own)
+        {
+            bail!(
+                "the volume {0} is reserved for {key}: `kubectl delete pv {0}` first, which keeps its data",
+                other.name
+            );
+        }
+        Ok(())
+    }
+
+    fn reference(&self) -> Value {
+        json!({"namespace": self.namespace, "name": self.name, "uid": null, "resourceVersion": null})
+    }
+
+    fn announce(&self, volume: &str) {
+        println!(
+            "{volume} is reserved for the claim {}/{}; apply that claim if it does not exist",
+            self.namespace, self.name
+        );
+    }
+}
+
+/// Whether it has only the characters of an object's name, and so can be part of a URL.
+fn is_name(text: &str) -> bool {
+    text.starts_with(char::is_alphanumeric)
+        && text.bytes().all(|byte| matches!(byte, b'a'..=b'z' | b'0'..=b'9' | b'-' | b'.'))
+}
+
+/// Creates a volume that outlasts its claim, and returns its name. The server gives it the size that the claim asks for.
+async fn create(
+    client: &Client,
+    mut metadata: Value,
+    node: &str,
+    path: &Path,
+    claim: &Claim,
+) -> Result<String> {
+    let found = if is_name(node) { Api::<Node>::all(client.clone()).get_opt(node).await? } else { None };
+    let found = found.with_context(|| format!("there is no node {node:?}: see `kubectl get nodes`"))?;
+    metadata["annotations"] = json!({local_path::NODE: node});
+    metadata["finalizers"] = json!([local_path::FINALIZER]);
+    let volume: PersistentVolume = serde_json::from_value(json!({
+        "metadata": metadata,
+        "spec": {
+            "storageClassName": local_path::CLASS, "persistentVolumeReclaimPolicy": "Retain",
+            "accessModes": ["ReadWriteOnce"], "capacity": {"storage": "1Pi"}, "claimRef": claim.reference(),
+            "local": {"path": path.to_str().context("the path is not UTF-8")?},
+            "nodeAffinity": {"required": local_path::node_selector(&found)},
+        },
+    }))?;
+    let created = Api::all(client.clone()).create(&PostParams::default(), &volume).await;
+    Ok(created.context("failed to create the volume")?.name_any())
+}
+
+async fn reserve_again(client: &Client, name: &str, claim: &Claim) -> Result<()> {
+    let volumes = Api::<PersistentVolume>::all(client.clone());
+    let volume = volumes.get(name).await?;
+    let (spec, phase) = (volume.spec.unwrap_or_default(), volume.status.and_then(|status| status.phase));
+    let is_reclaimed = phase.as_deref() == Some("Released")
+        && spec.persistent_volume_reclaim_policy.as_deref() == Some("Delete");
+    ensure!(
+        !is_reclaimed && volume.metadata.deletion_timestamp.is_none(),
+        "{name} is being deleted: run this again when `kubectl get pv` no longer has it"
+    );
+    if phase.as_deref() == Some("Bound") {
+        let bound = spec.claim_ref.and_then(|bound| bound.namespace.zip(bound.name));
+        ensure!(
+            bound == Some((claim.namespace.clone(), claim.name.clone())),
+            "{name} is bound to another claim"
+        );
+        return Ok(());
+    }
+    let patch = json!({"metadata": {"resourceVersion": volume.metadata.resource_version}, "spec": {"claimRef": claim.reference()}});
+    let patched = volumes.patch(name, &PatchParams::default(), &Patch::Merge(patch)).await;
+    patched.map(drop).context("failed to reserve the volume")
+}
+
+/// The server asks the node for that once the volume exists.
+async fn wait_until_restored(client: &Client, Volume { node, path, .. }: &Volume) -> Result<()> {
+    for _ in 0..ATTEMPTS {
+        let directories = inventory::directories(client, node, UNMEASURED_PATH).await?;
+        if directories.iter().any(|directory| directory.location.as_ref() == Some(path)) {
+            return Ok(());
+        }
+        tokio::time::sleep(POLL_INTERVAL).await;
+    }
+    bail!("{node} has not taken {path:?} out of the trash: start a pod with the claim, and see its events")
+}

@@ -1,0 +1,109 @@
+//! The store on a real file system.
+
+use k8s_openapi::jiff::SignedDuration;
+use tempfile::TempDir;
+
+use super::*;
+
+/// A store with the volume `pvc-1` in a folder of its class, and that volume's path.
+fn with_volume() -> (TempDir, Store, PathBuf) {
+    let state = tempfile::tempdir().unwrap();
+    let (store, path) = (Store::new(state.path(), None), state.path().join("disk/pvc-1_ns_data"));
+    store.open("pvc-1", &path, true).unwrap();
+    fs::write(path.join("rows"), "precious").unwrap();
+    (state, store, path)
+}
+
+#[test]
+fn without_its_disk_a_folder_gets_no_volume_and_loses_none() {
+    let (state, store, path) = with_volume();
+    let (disk, away) = (state.path().join("disk"), state.path().join("away"));
+    let other = disk.join("pvc-2_ns_other");
+    fs::rename(&disk, &away).unwrap();
+    for result in
+        [store.open("pvc-1", &path, true), store.open("pvc-2", &other, true), store.delete("pvc-1", &path)]
+    {
+        assert!(result.unwrap_err().to_string().contains("is missing"));
+    }
+    assert!(!disk.exists() && store.list()[0].location.is_none());
+    fs::rename(&away, &disk).unwrap();
+    store.open("pvc-1", &path, true).unwrap();
+    store.open("pvc-2", &other, true).unwrap();
+    assert!(path.join("rows").exists() && other.is_dir());
+}
+
+#[test]
+fn only_a_new_volume_under_its_own_name_is_created() {
+    let state = tempfile::tempdir().unwrap();
+    let store = Store::new(state.path(), None);
+    // An earlier release keeps no records.
+    let old = store.folder.join("pvc-0_ns_data");
+    fs::create_dir_all(&old).unwrap();
+    store.adopt().unwrap();
+    fs::remove_dir(old).unwrap();
+    for (volume, name, is_new) in
+        [("pvc-0", "pvc-0_ns_data", true), ("pvc-1", "pvc-1_ns_data", false), ("pvc-1", "etc", true)]
+    {
+        let path = store.folder.join(name);
+        assert!(store.open(volume, &path, is_new).is_err() && !path.exists(), "{name}");
+    }
+}
+
+#[test]
+fn a_deleted_volume_comes_back_for_a_pod_until_a_day_has_passed() {
+    let (_state, store, path) = with_volume();
+    let after = |hours| Timestamp::now() + SignedDuration::from_hours(hours);
+    (0..2).for_each(|_| store.delete("pvc-1", &path).unwrap());
+    assert!(store.collect_garbage(after(23), |_| false));
+    assert!(!path.exists() && store.list()[0].expires.is_some());
+    store.open("pvc-1", &path, false).unwrap();
+    assert!(!store.collect_garbage(after(25), |_| true) && path.join("rows").exists());
+
+    store.delete("pvc-1", &path).unwrap();
+    assert!(!store.collect_garbage(after(25), |_| false));
+    assert!(store.open("pvc-1", &path, true).is_err());
+    assert!(store.list().is_empty() && entries(trash::directory(folder_of(&path))).unwrap().is_empty());
+}
+
+#[test]
+fn a_short_disk_loses_only_the_oldest_trash() {
+    let (_state, store, path) = with_volume();
+    let newer = path.with_file_name("pvc-0_ns_data");
+    store.open("pvc-0", &newer, true).unwrap();
+    store.delete("pvc-1", &path).unwrap();
+    store.delete("pvc-0", &newer).unwrap();
+    assert!(store.collect_garbage(Timestamp::now(), |folder| trash::list(folder).len() > 1));
+    assert_eq!([&path, &newer].map(|path| store.restore(path).unwrap()), [false, true]);
+}
+
+#[test]
+fn an_interrupted_erasure_is_finished_and_never_restored() {
+    let (_state, store, path) = with_volume();
+    store.delete("pvc-1", &path).unwrap();
+    in_trash(&path).unwrap().give_up().unwrap();
+    assert!(store.open("pvc-1", &path, true).is_err());
+    store.collect_garbage(Timestamp::now(), |_| false);
+    assert!(entries(trash::directory(folder_of(&path))).unwrap().is_empty());
+}
+
+#[test]
+fn an_imported_directory_is_never_deleted_and_its_folder_is_left_alone() {
+    let state = tempfile::tempdir().unwrap();
+    let (store, path) = (Store::new(state.path(), None), state.path().join("k3s/pvc-1_ns_data"));
+    fs::create_dir_all(&path).unwrap();
+    store.open("imported-a", &path, false).unwrap();
+    assert!(store.delete("imported-a", &path).is_err() && store.delete("pvc-1", &path).is_err());
+    assert_eq!(entries(folder_of(&path)).unwrap(), [path]);
+}
+
+#[test]
+fn the_records_and_the_trash_of_0_2_0_are_read() {
+    let state = tempfile::tempdir().unwrap();
+    let path = state.path().join("disk/pvc-1_ns_data");
+    for directory in ["volumes", "disk/.trash/1800000000000000000/pvc-1_ns_data"] {
+        fs::create_dir_all(state.path().join(directory)).unwrap();
+    }
+    std::os::unix::fs::symlink(&path, state.path().join("volumes/pvc-1")).unwrap();
+    let listed = Store::new(state.path(), None).list().remove(0);
+    assert_eq!((listed.path, listed.expires.unwrap().0.as_second()), (path, 1_800_086_400));
+}
