@@ -6,7 +6,8 @@ use k8s_openapi::api::core::v1::{Container, Node, Pod, PodSpec, Taint};
 use litek8s_pod_worker::{Failure, ResizePending};
 use litek8s_podspec::{HostPort, PODS, QosClass, Resources};
 
-use crate::eviction::{Pressure, is_critical};
+use crate::eviction::Pressure;
+use crate::pod::is_critical;
 
 /// What pods take of a node.
 #[derive(Debug, Clone, Default)]

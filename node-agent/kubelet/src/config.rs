@@ -2,7 +2,6 @@
 //! each container. The rules are pure functions, with upstream's messages; no message holds a Secret's value.
 
 mod dns;
-pub(crate) mod downward;
 mod env;
 mod env_file;
 mod expansion;
@@ -11,60 +10,33 @@ pub(crate) mod fixtures;
 mod hosts;
 mod mounts;
 mod process;
-mod qos;
 mod sandbox;
 mod security;
 mod unsupported;
 mod user;
 
 use std::collections::BTreeMap;
-use std::net::IpAddr;
 use std::path::{Path, PathBuf};
-use std::sync::LazyLock;
 use std::time::Duration;
 
-use k8s_openapi::api::core::v1::{Container, FileKeySelector, Pod, PodSpec};
+use k8s_openapi::api::core::v1::{Container, FileKeySelector, Pod};
 use kube::Resource;
 use litek8s_client::EventType;
 use litek8s_image::Image;
-use litek8s_podspec::Resources;
 use litek8s_runtime::{ContainerId, ContainerSpec};
 use litek8s_volume::sub_path;
 
 pub(crate) use dns::uses_cluster_dns;
 pub use process::probe_command;
 pub(crate) use process::stop_signal;
-pub use qos::{pod_resources, resources};
 pub use sandbox::sandbox;
-pub(crate) use security::fs_group;
 pub use unsupported::unsupported;
 
 use crate::objects::Sources;
+pub use crate::pod::PodContext;
+pub use crate::pod::qos::{pod_resources, resources};
+use crate::pod::{Variables, downward, namespace, pod_spec, qos};
 use crate::volumes::{Layout, MountedVolume, PodVolumes};
-
-/// Environment variables by name.
-pub(crate) type Variables = BTreeMap<String, String>;
-
-/// What a pod's configuration needs to know of its node and its network.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct PodContext {
-    /// The node's name.
-    pub node_name: String,
-    /// The node's addresses, the primary first.
-    pub host_ips: Vec<IpAddr>,
-    /// The pod's addresses, the primary first; with `hostNetwork`, the node's.
-    pub pod_ips: Vec<IpAddr>,
-    /// What the node has for pods.
-    pub allocatable: Resources,
-    /// What the node has in all.
-    pub capacity: Resources,
-    /// The cluster's name servers. Without any, `ClusterFirst` means `Default`.
-    pub cluster_dns: Vec<IpAddr>,
-    /// The cluster's zone, such as `cluster.local`.
-    pub cluster_domain: String,
-    /// The host's `resolv.conf`.
-    pub resolv_conf: PathBuf,
-}
 
 /// Why a sandbox or a container cannot be configured. Trying again may succeed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -194,14 +166,4 @@ impl Subject<'_> {
             ..security::privileges(pod, container, &layout.seccomp_profiles()).map_err(ConfigError::config)?
         })
     }
-}
-
-/// The spec of a pod. The API stores none without it.
-pub(crate) fn pod_spec(pod: &Pod) -> &PodSpec {
-    static EMPTY: LazyLock<PodSpec> = LazyLock::new(PodSpec::default);
-    pod.spec.as_ref().unwrap_or_else(|| &EMPTY)
-}
-
-pub(crate) fn namespace(pod: &Pod) -> &str {
-    pod.metadata.namespace.as_deref().unwrap_or_default()
 }

@@ -21,11 +21,11 @@ use litek8s_pod_worker::{Event, Failure, Kill};
 use tokio::sync::watch;
 use tokio::time::Instant;
 
-use crate::host::{Host, name, uid};
+use crate::host::Host;
 use crate::machine::{self, Supply};
+use crate::pod::{name, uid};
 use crate::stats::{PodSample, Sample, Sampler};
 use crate::table::PodView;
-pub(crate) use ranking::is_critical;
 use ranking::{Candidate, victim};
 pub(crate) use thresholds::Signal;
 pub use thresholds::Thresholds;

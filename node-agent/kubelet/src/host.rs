@@ -11,12 +11,12 @@ use litek8s_pod_worker::Record;
 use litek8s_runtime::Runtime;
 use tokio::sync::watch;
 
-use crate::config::PodContext;
 use crate::images::Images;
 use crate::objects::Objects;
+use crate::pod::{PodContext, field_path};
+use crate::start_queue::StartQueue;
 use crate::table::PodTable;
 use crate::volumes::local_path::Store;
-use crate::worker::StartQueue;
 use crate::{ClusterDns, PodNetwork};
 
 /// The directory in the agent's state directory that has one directory for each pod, named by its UID.
@@ -57,28 +57,4 @@ impl Host {
         let kind = if record.warning { EventType::Warning } else { EventType::Normal };
         self.client.recorder().record(about, kind, &record.reason, record.message);
     }
-}
-
-pub(crate) fn uid(pod: &Pod) -> &str {
-    pod.metadata.uid.as_deref().unwrap_or_default()
-}
-
-pub(crate) fn name(pod: &Pod) -> &str {
-    pod.metadata.name.as_deref().unwrap_or_default()
-}
-
-pub(crate) fn namespace(pod: &Pod) -> &str {
-    pod.metadata.namespace.as_deref().unwrap_or_default()
-}
-
-/// How an Event refers to a container: `spec.containers{app}`.
-pub(crate) fn field_path(pod: &Pod, container: &str) -> String {
-    let list = match &pod.spec {
-        Some(spec) if spec.init_containers.iter().flatten().any(|one| one.name == container) => {
-            "initContainers"
-        }
-        Some(spec) if spec.containers.iter().all(|one| one.name != container) => "ephemeralContainers",
-        Some(_) | None => "containers",
-    };
-    format!("spec.{list}{{{container}}}")
 }

@@ -16,19 +16,19 @@ use litek8s_volume::remove::{self, Mounts};
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
-use crate::config::PodContext;
 use crate::eviction::{Eviction, Pressure, Signal};
 use crate::host::{Host, PODS};
 use crate::images::Images;
 use crate::lookup::Lookup;
 use crate::machine::{self, signed, unsigned};
 use crate::objects::Objects;
+use crate::pod::PodContext;
 use crate::pods::Pods;
+use crate::start_queue::StartQueue;
 use crate::streams::{Containers, PodStreams};
 use crate::table::PodTable;
 use crate::volumes::PROJECTED;
 use crate::volumes::local_path::Store;
-use crate::worker::StartQueue;
 use crate::{ClusterDns, Options, PodNetwork, RuntimeOption, checkpoint, disk, shutdown, volumes};
 
 /// The name of the kubelet's part of the Node's status.

@@ -16,7 +16,9 @@ mod checkpoint;
 mod cluster_dns;
 mod host;
 mod offline;
+mod pod;
 mod pods;
+mod start_queue;
 mod table;
 mod worker;
 

@@ -9,7 +9,7 @@ use k8s_openapi::api::core::v1::Pod;
 use litek8s_pod_worker::container_id;
 
 use crate::disk::{absent, entries};
-use crate::host::{name, namespace, uid};
+use crate::pod::{name, namespace, uid};
 
 const PODS: &str = "/var/log/pods";
 const LINKS: &str = "/var/log/containers";

@@ -21,7 +21,7 @@ use serde::de::DeserializeOwned;
 pub(crate) use source::{Kind, Reference, Source, Sources};
 pub(crate) use token::{Token, TokenSpec};
 
-use crate::config::Variables;
+use crate::pod::Variables;
 
 /// How long a request may take.
 pub(crate) const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use k8s_openapi::api::core::v1::{NodeSelector, NodeSelectorTerm, PersistentVolume, Pod, PodSpec, Volume};
 use litek8s_podspec::failover::may_run_twice;
 
-use crate::config::pod_spec;
+use crate::pod::pod_spec;
 
 const LABEL_HOSTNAME: &str = "kubernetes.io/hostname";
 /// The controllers that give each of their pods the same constraints. An operator may choose a node for each.

@@ -17,14 +17,15 @@ use kube::{Api, ResourceExt};
 use litek8s_client::diagnostics::Slot;
 use litek8s_client::{Change, Selector};
 use litek8s_pod_worker::{Event, Failure, Kill, Record};
-use litek8s_podspec::{Resources, is_terminal};
+use litek8s_podspec::Resources;
 use litek8s_runtime::Sandbox;
 use tokio::sync::watch;
 use tokio::task::{JoinSet, spawn_blocking};
 
 use crate::admission::{Demand, Room, Verdict, has_started, is_resized, with_resources_of};
 use crate::eviction::Pressure;
-use crate::host::{Host, PODS, uid};
+use crate::host::{Host, PODS};
+use crate::pod::{is_ending, pod_spec, uid};
 use crate::worker::{Desired, Source, Worker};
 use crate::{checkpoint, config};
 
@@ -254,7 +255,7 @@ impl Pods {
     /// Whether a pod that the API no longer has may still write to a claim of this one. No controller waits for its end.
     fn shares_claim_with_gone_pod(&self, pod: &Pod) -> bool {
         let claims = |pod: &Pod| -> BTreeSet<_> {
-            let volumes = config::pod_spec(pod).volumes.iter().flatten();
+            let volumes = pod_spec(pod).volumes.iter().flatten();
             volumes
                 .filter_map(|volume| {
                     Some((pod.namespace(), volume.persistent_volume_claim.as_ref()?.claim_name.clone()))
@@ -285,10 +286,6 @@ impl Admitted {
     fn tell(&self, pod: Arc<Pod>, resize_pending: Option<Failure>) {
         self.desired.send_replace(Desired { pod, resize_pending, source: Source::Api });
     }
-}
-
-pub(crate) fn is_ending(pod: &Pod) -> bool {
-    pod.metadata.deletion_timestamp.is_some() || is_terminal(pod)
 }
 
 fn reject(failure: Failure) -> Event {

@@ -6,9 +6,9 @@ use std::time::Duration;
 use litek8s_pod_worker::Event;
 use tokio::sync::watch;
 
-use crate::eviction::is_critical;
 use crate::host::Host;
 use crate::machine::signed;
+use crate::pod::is_critical;
 
 /// The seconds that ordinary pods, and then critical ones, get when the machine stops. systemd gives the agent 90.
 const SHUTDOWN_GRACE_PERIODS: [(bool, u64); 2] = [(false, 45), (true, 15)];

@@ -11,8 +11,9 @@ use k8s_openapi::jiff::{SignedDuration, Timestamp};
 use litek8s_podspec::MEMORY;
 use litek8s_runtime::Usage;
 
-use crate::host::{Host, uid};
+use crate::host::Host;
 use crate::machine::{self, FileSystem, Supply, unsigned};
+use crate::pod::uid;
 use crate::table::PodView;
 pub(crate) use prometheus::{cadvisor, resource};
 pub(crate) use summary::summary;

@@ -10,7 +10,7 @@ use litek8s_pod_worker::Event;
 use litek8s_runtime::{ContainerId, Sandbox};
 use tokio::sync::{mpsc, watch};
 
-use crate::host::{name, namespace, uid};
+use crate::pod::{name, namespace, uid};
 use crate::volumes::PodVolumes;
 
 /// One pod.

@@ -36,8 +36,8 @@ use projector::Projector;
 pub(crate) use saved::PodObjects;
 pub(crate) use source::{VolumeSource, used_volumes};
 
-use crate::config::{PodContext, fs_group};
 use crate::objects::Objects;
+use crate::pod::{PodContext, fs_group};
 
 /// After how long a volume's setup is reported. It is not repeated: each attempt would block another thread.
 const SLOW_SETUP: Duration = Duration::from_secs(15);

@@ -7,7 +7,6 @@ mod actions;
 mod observe;
 mod operations;
 mod resume;
-mod start_queue;
 mod status_patch;
 mod status_writer;
 mod store;
@@ -26,13 +25,12 @@ use tokio::sync::{Mutex, OwnedSemaphorePermit, mpsc, watch};
 use tokio::task::{AbortHandle, JoinSet, spawn_blocking};
 
 use crate::checkpoint;
-use crate::config::PodContext;
-use crate::host::{Host, name, namespace, uid};
+use crate::host::Host;
 use crate::offline::{Hold, is_preassigned};
+use crate::pod::{PodContext, name, namespace, uid};
 use crate::table::{ContainerView, PodView, Progress};
 use crate::volumes::PodVolumes;
 use actions::{Done, TaskKey};
-pub(crate) use start_queue::StartQueue;
 use status_writer::Report;
 use store::Stored;
 
@@ -192,7 +190,7 @@ impl Worker {
             return None;
         }
         self.publish(&PodStatus::default());
-        let slot = self.host.starts.enter(desired.clone()).await;
+        let slot = self.host.starts.enter(desired.clone(), |desired| &desired.pod).await;
         self.desired = desired.borrow_and_update().clone();
         slot
     }

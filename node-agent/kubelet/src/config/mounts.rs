@@ -177,7 +177,7 @@ mod tests {
 
     #[test]
     fn a_read_only_volume_stays_so_whatever_its_mount_says() {
-        let volume = MountedVolume { path: "/source".into(), read_only: true, projected: true };
+        let volume = MountedVolume { path: "/source".into(), read_only: true, projected: true, block: false };
         let wanted = json!({"name": "v", "mountPath": "etc//app/", "readOnly": false, "mountPropagation": "HostToContainer"});
         let mount = volume_mount(&parse(wanted), &volume).unwrap();
         assert_eq!((mount.destination.as_str(), mount.read_only), ("/etc/app", true));

@@ -4,7 +4,6 @@ use std::path::Path;
 
 use k8s_openapi::api::core::v1::{Container, Pod, SeccompProfile};
 use litek8s_runtime::{Capabilities, ContainerSpec, Seccomp};
-use litek8s_volume::fs_group::ChangePolicy;
 use litek8s_volume::sub_path;
 
 use super::pod_spec;
@@ -44,16 +43,6 @@ fn seccomp(profile: &SeccompProfile, profiles: &Path) -> Result<Seccomp, String>
         }
         (other, _) => Err(format!("the seccompProfile type {other:?} is not supported")),
     }
-}
-
-/// The pod's `fsGroup` with its `fsGroupChangePolicy`.
-pub(crate) fn fs_group(pod: &Pod) -> Option<(u32, ChangePolicy)> {
-    let context = pod_spec(pod).security_context.as_ref()?;
-    let policy = match context.fs_group_change_policy.as_deref() {
-        Some("OnRootMismatch") => ChangePolicy::OnRootMismatch,
-        _ => ChangePolicy::Always,
-    };
-    Some((u32::try_from(context.fs_group?).ok()?, policy))
 }
 
 #[cfg(test)]

@@ -6,18 +6,7 @@ use k8s_openapi::api::core::v1::Pod;
 
 use super::Signal;
 use crate::machine::signed;
-
-/// The priority of `system-cluster-critical`.
-const CRITICAL_PRIORITY: i32 = 2_000_000_000;
-
-/// Whether a pod is never evicted for pressure, and admitted despite it.
-pub(crate) fn is_critical(pod: &Pod) -> bool {
-    priority(pod) >= CRITICAL_PRIORITY
-}
-
-fn priority(pod: &Pod) -> i32 {
-    pod.spec.as_ref().and_then(|spec| spec.priority).unwrap_or(0)
-}
+use crate::pod::{CRITICAL_PRIORITY, priority};
 
 /// A pod's standing with regard to one resource.
 #[derive(Debug, Clone, Copy)]

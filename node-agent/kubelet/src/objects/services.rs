@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use k8s_openapi::api::core::v1::{Pod, Service, ServicePort};
 
-use crate::config::{Variables, namespace, pod_spec};
+use crate::pod::{Variables, namespace, pod_spec};
 
 /// The variables of `default/kubernetes`, and with `enableServiceLinks` those of the pod's namespace.
 pub(super) fn variables(pod: &Pod, services: &[Arc<Service>]) -> Variables {

@@ -13,7 +13,7 @@ use litek8s_client::Backoff;
 use serde::{Deserialize, Serialize};
 
 use super::{FetchError, Objects, request};
-use crate::config::{namespace, pod_spec};
+use crate::pod::{namespace, pod_spec};
 
 /// The least and the greatest age in seconds at which a token is renewed. The least is for a node whose clock is ahead.
 const RENEWAL_AGE: (i64, i64) = (60, 24 * 3600);

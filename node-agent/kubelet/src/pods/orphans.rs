@@ -5,7 +5,8 @@ use std::collections::BTreeSet;
 use tokio::task::spawn_blocking;
 
 use super::Pods;
-use crate::host::{PODS, uid};
+use crate::host::PODS;
+use crate::pod::uid;
 use crate::volumes::PROJECTED;
 use crate::{checkpoint, disk};
 

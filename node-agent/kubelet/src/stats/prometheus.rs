@@ -6,7 +6,7 @@ use std::fmt::Write;
 use litek8s_runtime::Usage;
 
 use super::Sample;
-use crate::host::{name, namespace};
+use crate::pod::{name, namespace};
 
 /// A metric's name after its prefix, its type, and its value.
 type Metric = (&'static str, &'static str, fn(&Usage) -> String);

@@ -3,7 +3,7 @@
 use serde_json::{Value, json};
 
 use super::{Reading, Sample};
-use crate::host::{name, namespace, uid};
+use crate::pod::{name, namespace, uid};
 
 pub(crate) fn summary(node_name: &str, sample: &Sample) -> Value {
     let time = sample.time.to_string();

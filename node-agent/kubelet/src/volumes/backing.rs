@@ -11,7 +11,8 @@ use litek8s_volume::{DiskError, directory, mount, sub_path};
 use super::local_path::Store;
 use super::pod_dir::blocking;
 use super::{PodDir, nfs};
-use crate::config::{PodContext, pod_resources};
+use crate::pod::PodContext;
+use crate::pod::qos::pod_resources;
 
 /// A volume that containers can mount.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -21,6 +22,8 @@ pub(crate) struct MountedVolume {
     pub(crate) read_only: bool,
     /// Whether the agent writes its files.
     pub(crate) projected: bool,
+    /// Whether `path` is a block device, for `volumeDevices`.
+    pub(crate) block: bool,
 }
 
 /// A PersistentVolume of the class `local-path` on this node.
@@ -105,7 +108,7 @@ impl Backing {
         };
         let (path, read_only) =
             dir.run(move |_| backing.prepare(own, fs_group)).await.map_err(|e| e.to_string())?;
-        Ok(MountedVolume { path, read_only, projected: false })
+        Ok(MountedVolume { path, read_only, projected: false, block: false })
     }
 
     /// Checks or creates what is outside of the pod's directory. Blocks.

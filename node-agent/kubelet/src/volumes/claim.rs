@@ -10,8 +10,8 @@ use litek8s_podspec::{claim_name, local_path, matches_node_selector};
 use super::backing::{Backing, LocalPath, absolute};
 use super::nfs::Export;
 use super::source::unsupported_type;
-use crate::config::namespace;
 use crate::objects::get;
+use crate::pod::namespace;
 
 /// Fetches the PersistentVolume behind `volume`, and checks that `pod` may use it on this node.
 pub(super) async fn fetch(

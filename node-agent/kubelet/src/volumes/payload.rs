@@ -5,8 +5,8 @@ use std::collections::BTreeMap;
 use k8s_openapi::api::core::v1::{KeyToPath, Pod, ProjectedVolumeSource, VolumeProjection};
 use litek8s_volume::atomic::{Payload, ProjectedFile};
 
-use crate::config::{PodContext, downward, fs_group, pod_spec};
 use crate::objects::{FetchError, Kind, Reference, Sources, Token, TokenSpec};
+use crate::pod::{PodContext, downward, fs_group, pod_spec};
 
 /// The most bytes in one volume. A source has at most 1 MiB, but `items` can repeat it without end.
 const MAX_SIZE: usize = 32 << 20;

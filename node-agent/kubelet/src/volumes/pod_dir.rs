@@ -53,7 +53,7 @@ impl Layout {
     /// Blocks.
     pub(super) fn projected_volume(&self, name: &str) -> Result<MountedVolume, String> {
         let path = self.projected().map_err(|error| error.to_string())?.join(label(name)?);
-        Ok(MountedVolume { path, read_only: true, projected: true })
+        Ok(MountedVolume { path, read_only: true, projected: true, block: false })
     }
 
     /// The pod's directory on the node's tmpfs.

@@ -23,8 +23,8 @@ use tokio_util::task::AbortOnDropHandle;
 use super::payload::{Inputs, key_source, payload};
 use super::saved::FALLBACK_DELAY;
 use super::{Layout, PodDir, PodObjects, PodVolumes, VolumeError, VolumeSource, used_volumes};
-use crate::config::{PodContext, fs_group, namespace};
 use crate::objects::{FetchError, REQUEST_TIMEOUT, Reference, Source, Token, TokenSpec};
+use crate::pod::{PodContext, fs_group, namespace};
 
 /// The most bytes in all projected volumes of a pod.
 const POD_QUOTA: u64 = 128 << 20;

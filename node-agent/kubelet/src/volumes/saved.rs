@@ -18,8 +18,8 @@ use tokio::sync::{MappedMutexGuard, Mutex, MutexGuard};
 
 use super::pod_dir::blocking;
 use super::{Layout, PodDir, VolumeError, claim};
-use crate::config::{Variables, namespace, pod_spec};
 use crate::objects::{FetchError, Objects, Reference, Source, Sources, Token, get};
+use crate::pod::{Variables, namespace, pod_spec};
 
 /// A file without a version has a single line.
 const VERSION: u32 = 1;

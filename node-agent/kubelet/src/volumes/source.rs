@@ -5,7 +5,7 @@ use k8s_openapi::api::core::v1::{
     NFSVolumeSource, Pod, ProjectedVolumeSource, SecretProjection, Volume, VolumeMount, VolumeProjection,
 };
 
-use crate::config::pod_spec;
+use crate::pod::pod_spec;
 
 /// A volume of a supported type.
 pub(crate) enum VolumeSource<'a> {

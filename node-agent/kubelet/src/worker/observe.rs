@@ -9,7 +9,7 @@ use litek8s_pod_worker::{Event, Exit};
 use litek8s_runtime::{ContainerId, SandboxStatus};
 
 use super::Worker;
-use crate::host::uid;
+use crate::pod::uid;
 use crate::volumes::image_volumes;
 use crate::{config, log_files};
 

@@ -14,10 +14,11 @@ use tokio::sync::Mutex;
 use tokio::task::spawn_blocking;
 
 use super::actions::Done;
-use crate::config::{self, PodContext};
-use crate::host::{Host, field_path, name, uid};
+use crate::config;
+use crate::host::Host;
 use crate::images::note_volume_images;
 use crate::log_files;
+use crate::pod::{PodContext, field_path, name, uid};
 use crate::probe::Target;
 use crate::volumes::{self, PodVolumes};
 

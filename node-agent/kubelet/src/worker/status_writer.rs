@@ -14,7 +14,7 @@ use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 
 use super::status_patch;
-use crate::host::{name, namespace, uid};
+use crate::pod::{name, namespace, uid};
 
 const FIELD_MANAGER: &str = "litek8s-agent";
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);

@@ -13,8 +13,7 @@ use tokio::task::spawn_blocking;
 use super::actions::Done;
 use super::{Worker, status_patch};
 use crate::checkpoint::{self, Checkpoint};
-use crate::config::pod_spec;
-use crate::host::uid;
+use crate::pod::{pod_spec, uid};
 
 /// The least time between two syncs that nothing waits for.
 const SYNC_INTERVAL: Duration = Duration::from_secs(1);

@@ -6,11 +6,10 @@
 use std::num::NonZeroUsize;
 use std::sync::Arc;
 
+use k8s_openapi::api::core::v1::Pod;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
 
-use super::Desired;
-use crate::eviction::is_critical;
-use crate::pods::is_ending;
+use crate::pod::{is_critical, is_ending};
 
 /// A start also waits for the API and the disk, so one for each processor would leave them idle.
 const SLOTS_PER_PROCESSOR: usize = 4;
@@ -24,10 +23,14 @@ impl StartQueue {
     }
 
     /// Waits for a slot. A critical pod needs none, nor does one that is deleted before its turn.
-    pub(super) async fn enter(&self, mut desired: watch::Receiver<Desired>) -> Option<OwnedSemaphorePermit> {
+    pub(crate) async fn enter<T>(
+        &self,
+        mut desired: watch::Receiver<T>,
+        pod: fn(&T) -> &Pod,
+    ) -> Option<OwnedSemaphorePermit> {
         tokio::select! {
             biased;
-            _ = desired.wait_for(|desired| is_critical(&desired.pod) || is_ending(&desired.pod)) => None,
+            _ = desired.wait_for(|desired| is_critical(pod(desired)) || is_ending(pod(desired))) => None,
             slot = self.0.clone().acquire_owned() => slot.ok(),
         }
     }
@@ -41,10 +44,9 @@ mod tests {
     use serde_json::{Value, from_value, json};
 
     use super::*;
-    use crate::worker::Source;
 
-    fn desired(pod: Value) -> Desired {
-        Desired { pod: Arc::new(from_value(pod).unwrap()), resize_pending: None, source: Source::Api }
+    fn desired(pod: Value) -> Pod {
+        from_value(pod).unwrap()
     }
 
     #[tokio::test]
@@ -53,16 +55,17 @@ mod tests {
         let [plain, deleted] = [(); 2].map(|()| watch::Sender::new(desired(json!({}))));
         let mut slots = Vec::new();
         for _ in 0..SLOTS_PER_PROCESSOR {
-            slots.push(queue.enter(plain.subscribe()).await.unwrap());
+            slots.push(queue.enter(plain.subscribe(), |pod| pod).await.unwrap());
         }
-        let mut waiting = [&deleted, &plain, &plain].map(|pod| Box::pin(queue.enter(pod.subscribe())));
+        let mut waiting =
+            [&deleted, &plain, &plain].map(|pod| Box::pin(queue.enter(pod.subscribe(), |pod| pod)));
         for pod in &mut waiting {
             assert!(poll!(pod).is_pending());
         }
 
         let critical = json!({"spec": {"containers": [], "priority": 2_000_001_000}});
         let critical = watch::Sender::new(desired(critical));
-        assert!(matches!(poll!(Box::pin(queue.enter(critical.subscribe()))), Poll::Ready(None)));
+        assert!(matches!(poll!(Box::pin(queue.enter(critical.subscribe(), |pod| pod))), Poll::Ready(None)));
         deleted.send_replace(desired(json!({"metadata": {"deletionTimestamp": "2026-01-01T00:00:00Z"}})));
         assert!(matches!(poll!(&mut waiting[0]), Poll::Ready(None)));
 

@@ -44,7 +44,7 @@ pub fn pod_resources(pod: &Pod) -> Resources {
 }
 
 /// A Burstable container is the safer the larger its share of the node's memory, `capacity` in bytes.
-pub(super) fn oom_score_adj(pod: &Pod, container: &Container, capacity: i64) -> i32 {
+pub(crate) fn oom_score_adj(pod: &Pod, container: &Container, capacity: i64) -> i32 {
     let spec = pod_spec(pod);
     match qos_class(spec) {
         _ if spec.priority_class_name.as_deref() == Some("system-node-critical") => PROTECTED,
