@@ -9,6 +9,7 @@
 //! Supervisors outlive the agent and its upgrades, so they do only what needs a process that stays. Everything else is
 //! the agent's, and can be found again from the state directory.
 
+mod container_config;
 mod error;
 mod spec;
 mod status;
@@ -27,6 +28,7 @@ mod oci;
 mod protocol;
 mod sysctl;
 
+pub use container_config::{ContainerConfig, Device};
 pub use error::{RuntimeError, StartError, Unavailable};
 pub use logs::Rotation;
 pub use runtime::{Choice, Config, Runtime, cleanup};

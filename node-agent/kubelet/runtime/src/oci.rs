@@ -1,6 +1,7 @@
 //! A container's `config.json`, after the OCI runtime specification. `config` is pure; `host` gathers what it needs.
 
 mod capabilities;
+mod devices;
 mod host;
 mod mounts;
 mod seccomp;
@@ -60,11 +61,10 @@ pub(crate) fn config(spec: &ContainerSpec, placement: &Placement, host: &Host) -
     let mut linux = json!({
         "namespaces": namespaces(spec, placement),
         "cgroupsPath": placement.cgroup,
-        "resources": {"devices": [{"allow": spec.privileged, "access": "rwm"}]},
+        "resources": {"devices": devices::rules(&host.devices, spec.privileged)},
+        "devices": host.devices,
     });
-    if spec.privileged {
-        linux["devices"] = json!(host.devices);
-    } else {
+    if !spec.privileged {
         linux["maskedPaths"] = json!(MASKED);
         linux["readonlyPaths"] = json!(READ_ONLY);
         match &spec.seccomp {

@@ -2,88 +2,37 @@
 
 use std::fs::{self, File};
 use std::io::Read;
-use std::os::unix::fs::{FileTypeExt, MetadataExt};
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
 use rustix::fs::{Mode, OFlags};
-use serde::Serialize;
 use serde_json::Value;
 
-use super::mounts::normalize;
+use super::devices::{self, DeviceNode};
 use crate::error::{Context, Result, RuntimeError};
-use crate::{ContainerSpec, Mount, Propagation, Seccomp};
+use crate::{ContainerConfig, Mount, Propagation, Seccomp};
 
 const MAX_PROFILE_BYTES: u64 = 1 << 20;
-/// The entries of `/dev` of which a container has its own.
-const OWN_DEVICES: [&str; 5] = ["console", "mqueue", "ptmx", "pts", "shm"];
 
 /// What was read for one container.
 #[derive(Debug, Default)]
 pub(crate) struct Host {
-    /// For a privileged container.
-    pub(super) devices: Vec<Device>,
+    pub(super) devices: Vec<DeviceNode>,
     /// For [`Seccomp::Localhost`].
     pub(super) seccomp_profile: Value,
 }
 
-#[derive(Debug, Serialize)]
-#[serde(rename_all = "camelCase")]
-pub(super) struct Device {
-    path: String,
-    r#type: char,
-    major: u32,
-    minor: u32,
-    file_mode: u32,
-    uid: u32,
-    gid: u32,
-}
-
 impl Host {
-    pub(crate) fn read(spec: &ContainerSpec) -> Result<Self> {
+    pub(crate) fn read(container: &ContainerConfig) -> Result<Self> {
+        let spec = &container.spec;
         spec.mounts.iter().try_for_each(check_propagation)?;
-        let mut host = Self::default();
-        if spec.privileged {
-            let mounted: Vec<PathBuf> =
-                spec.mounts.iter().map(|mount| normalize(&mount.destination)).collect();
-            host.devices = devices();
-            host.devices
-                .retain(|device| !mounted.iter().any(|path| Path::new(&device.path).starts_with(path)));
-        } else if let Seccomp::Localhost(path) = &spec.seccomp {
+        let mut host = Self { devices: devices::read(container)?, ..Self::default() };
+        if !spec.privileged
+            && let Seccomp::Localhost(path) = &spec.seccomp
+        {
             host.seccomp_profile = read_profile(path)?;
         }
         Ok(host)
     }
-}
-
-fn devices() -> Vec<Device> {
-    let (mut devices, mut pending) = (Vec::new(), vec![PathBuf::from("/dev")]);
-    while let Some(dir) = pending.pop() {
-        // Devices come and go during the walk.
-        for entry in fs::read_dir(dir).into_iter().flatten().flatten() {
-            let (Ok(metadata), Ok(path)) = (entry.metadata(), entry.path().into_os_string().into_string())
-            else {
-                continue;
-            };
-            let (kind, name) = (metadata.file_type(), path.trim_start_matches("/dev/"));
-            if OWN_DEVICES.contains(&name) || name.starts_with('.') {
-                continue;
-            }
-            if kind.is_dir() {
-                pending.push(path.into());
-            } else if kind.is_block_device() || kind.is_char_device() {
-                devices.push(Device {
-                    path,
-                    r#type: if kind.is_block_device() { 'b' } else { 'c' },
-                    major: rustix::fs::major(metadata.rdev()),
-                    minor: rustix::fs::minor(metadata.rdev()),
-                    file_mode: metadata.mode() & 0o777,
-                    uid: metadata.uid(),
-                    gid: metadata.gid(),
-                });
-            }
-        }
-    }
-    devices
 }
 
 fn read_profile(path: &Path) -> Result<Value> {

@@ -5,23 +5,31 @@ use crate::error::{Result, RuntimeError, blocking, uninterrupted};
 use crate::oci::{self, Host, PidNamespace, Placement};
 use crate::protocol::{Request, Start};
 use crate::spec::is_valid_name;
-use crate::{ContainerId, ContainerSpec, DiskUsage, Resources, Signal, StartError};
+use crate::{ContainerConfig, ContainerId, ContainerSpec, DiskUsage, Resources, Signal, StartError};
 
 /// Kubernetes' default.
 const GRACE_SECONDS: u32 = 30;
 
 impl Sandbox {
-    /// Starts a container, unless one with its id has started already. On success, [`Sandbox::status`] has it.
+    /// [`Sandbox::start_container`] with the defaults of [`ContainerConfig`].
     ///
     /// # Errors
     /// When it did not start.
     pub async fn start(&self, spec: ContainerSpec) -> Result<(), StartError> {
-        check(&spec.id)?;
+        self.start_container(spec.into()).await
+    }
+
+    /// Starts a container, unless one with its id has started already. On success, [`Sandbox::status`] has it.
+    ///
+    /// # Errors
+    /// When it did not start.
+    pub async fn start_container(&self, container: ContainerConfig) -> Result<(), StartError> {
+        check(&container.spec.id)?;
         let this = self.clone();
         uninterrupted(async move {
             let _changing = this.0.changing.lock().await;
             this.ensure_alive()?;
-            let id = spec.id.clone();
+            let id = container.spec.id.clone();
             let has_started = || this.0.state.snapshot().containers.contains_key(&id);
             if this.0.dir.bundle(&id).exists() {
                 // The last agent may have died while it started this container.
@@ -31,7 +39,7 @@ impl Sandbox {
                 }
                 this.remove_bundle(&id).await?;
             }
-            let result = this.create_and_run(spec).await;
+            let result = this.create_and_run(container).await;
             if result.is_err() && !has_started() && let Err(error) = this.remove_bundle(&id).await {
                 tracing::warn!(uid = this.uid(), container = %id, %error, "failed to remove a container that did not start, continuing");
             }
@@ -40,7 +48,8 @@ impl Sandbox {
         .await
     }
 
-    async fn create_and_run(&self, spec: ContainerSpec) -> Result<(), StartError> {
+    async fn create_and_run(&self, container: ContainerConfig) -> Result<(), StartError> {
+        let spec = &container.spec;
         let start = Start {
             id: spec.id.clone(),
             tty: spec.tty,
@@ -57,11 +66,12 @@ impl Sandbox {
             parent: self.0.node.parent(),
             cgroup: cgroup.path().to_owned(),
             cgroup_v2: cgroup.is_v2(),
-            pid_namespace: self.pid_namespace(&spec)?,
+            pid_namespace: self.pid_namespace(spec)?,
             shm: if self.spec().host_ipc { "/dev/shm".into() } else { dir.shm() },
         };
         blocking(move || {
-            let config = oci::config(&spec, &placement, &Host::read(&spec)?)?;
+            let spec = &container.spec;
+            let config = oci::config(spec, &placement, &Host::read(&container)?)?;
             bundle::create(&dir, &spec.id, &spec.layers, &config)?;
             cgroup.create()?;
             cgroup.set_oom_group()?;

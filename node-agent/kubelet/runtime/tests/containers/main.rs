@@ -3,6 +3,7 @@
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 mod confinement;
+mod devices;
 mod failures;
 mod harness;
 mod limits;
@@ -20,6 +21,7 @@ fn main() -> ExitCode {
         harness::on_both!(running::a_shared_pid_namespace_has_a_harmless_first_process),
         harness::on_both!(confinement::a_container_has_the_rights_it_was_given),
         harness::on_both!(confinement::mounts_propagate_as_asked),
+        harness::on_both!(devices::a_container_opens_only_the_devices_it_was_given),
         harness::on_both!(limits::limits_hold_and_change_in_place),
         harness::on_both!(limits::a_fork_bomb_harms_no_other_pod),
         harness::on_both!(streams::exec_has_streams_a_terminal_and_an_exit_code),

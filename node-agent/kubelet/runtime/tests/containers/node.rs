@@ -5,12 +5,13 @@ use std::os::unix::fs::symlink;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use litek8s_runtime::{Choice, Config, ContainerSpec, Exit, Runtime, Sandbox, SandboxSpec, logs};
+use litek8s_runtime::{
+    Choice, Config, ContainerConfig, ContainerSpec, Exit, Runtime, Sandbox, SandboxSpec, logs,
+};
 
 /// The time for anything that must happen.
 pub(crate) const TIMEOUT: Duration = Duration::from_secs(60);
-const APPLETS: &str =
-    "awk cat dd echo grep head hostname id ls mkdir mount nc ps seq sh sleep stty touch tr unshare wc yes";
+const APPLETS: &str = "awk cat dd echo grep head hostname id ls mkdir mknod mount nc ps seq sh sleep stty touch tr unshare wc yes";
 
 pub(crate) struct Node {
     pub(crate) dir: PathBuf,
@@ -59,9 +60,10 @@ impl Node {
     }
 
     /// Runs a container to its successful end, and returns its log.
-    pub(crate) async fn output(&self, sandbox: &Sandbox, spec: ContainerSpec) -> String {
-        let id = spec.id.to_string();
-        sandbox.start(spec).await.unwrap();
+    pub(crate) async fn output(&self, sandbox: &Sandbox, container: impl Into<ContainerConfig>) -> String {
+        let container = container.into();
+        let id = container.spec.id.to_string();
+        sandbox.start_container(container).await.unwrap();
         let (code, log) = (exit(sandbox, &id).await.code, self.log(&id).await);
         assert_eq!(code, 0, "{id}: {log}");
         log

@@ -1,0 +1,43 @@
+//! All that a container is started with. New settings go here, because [`ContainerSpec`] is exhaustive.
+//!
+//! They reach the OCI runtime in `config.json`, which the agent writes, so a supervisor of any release can start them.
+
+use std::path::PathBuf;
+
+use crate::ContainerSpec;
+
+/// A container. Make it from its [`ContainerSpec`], and then set the other fields.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct ContainerConfig {
+    /// Its process, files, privileges and limits.
+    pub spec: ContainerSpec,
+    /// The devices that it gets beside the default ones.
+    pub devices: Vec<Device>,
+}
+
+impl From<ContainerSpec> for ContainerConfig {
+    fn from(spec: ContainerSpec) -> Self {
+        Self { spec, ..Self::default() }
+    }
+}
+
+/// A device of the host, for which a container gets a node and a rule in its cgroup. The node has the mode and the
+/// owner that it has on the host.
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Device {
+    /// A block or character device, or a link to one.
+    pub source: PathBuf,
+    /// The path in the container.
+    pub destination: String,
+    /// Whether the cgroup refuses to open it for writing. A privileged container can all the same.
+    pub read_only: bool,
+}
+
+impl Device {
+    /// A device that can be read and written.
+    pub fn new(source: impl Into<PathBuf>, destination: impl Into<String>) -> Self {
+        Self { source: source.into(), destination: destination.into(), read_only: false }
+    }
+}
