@@ -1,6 +1,7 @@
 //! Turns a Pod into what the runtime starts: a [`SandboxSpec`](litek8s_runtime::SandboxSpec) and a [`ContainerSpec`] for
 //! each container. The rules are pure functions, with upstream's messages; no message holds a Secret's value.
 
+mod devices;
 mod dns;
 mod env;
 mod env_file;
@@ -23,7 +24,7 @@ use k8s_openapi::api::core::v1::{Container, FileKeySelector, Pod};
 use kube::Resource;
 use litek8s_client::EventType;
 use litek8s_image::Image;
-use litek8s_runtime::{ContainerId, ContainerSpec};
+use litek8s_runtime::{ContainerConfig, ContainerId, ContainerSpec};
 use litek8s_volume::sub_path;
 
 pub(crate) use dns::uses_cluster_dns;
@@ -76,6 +77,19 @@ pub async fn container(
     id: ContainerId,
     log_path: PathBuf,
 ) -> Result<ContainerSpec, ConfigError> {
+    Ok(container_config(pod, container, image, context, volumes, id, log_path).await?.spec)
+}
+
+/// [`container`], with the settings for which a [`ContainerSpec`] has no field.
+pub(crate) async fn container_config(
+    pod: &Pod,
+    container: &Container,
+    image: &Image,
+    context: &PodContext,
+    volumes: &PodVolumes,
+    id: ContainerId,
+    log_path: PathBuf,
+) -> Result<ContainerConfig, ConfigError> {
     // An ephemeral container has not passed admission.
     if let Some((_, message)) = unsupported::container(pod, container) {
         return Err(ConfigError::config(message));
@@ -96,7 +110,10 @@ pub async fn container(
         }
         spec.mounts = mounts::prepare(subject, &variables, &mounted, layout, &id, resolv_conf)
             .map_err(ConfigError::config)?;
-        Ok(ContainerSpec { id, log_path, layers: image.layers.clone(), ..spec })
+        let mut config =
+            ContainerConfig::from(ContainerSpec { id, log_path, layers: image.layers.clone(), ..spec });
+        config.devices = devices::of(&container, &mounted).map_err(ConfigError::config)?;
+        Ok(config)
     };
     volumes.dir().run(configure).await
 }

@@ -26,7 +26,8 @@ pub(super) fn prepare(
         subject.container.volume_mounts.iter().flatten().enumerate()
     {
         let missing = || format!("cannot find volume {name:?} to mount into container {container:?}");
-        let mut mount = volume_mount(wanted, volumes.get(name).ok_or_else(missing)?)?;
+        let volume = volumes.get(name).filter(|volume| !volume.block).ok_or_else(missing)?;
+        let mut mount = volume_mount(wanted, volume)?;
         if let Some(path) = sub_path_of(wanted, variables)? {
             let target = layout.sub_path(container, index)?;
             // The cause is kept from the pod's owner: with links, it would tell which files the host has.

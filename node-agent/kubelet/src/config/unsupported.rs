@@ -71,7 +71,6 @@ pub(super) fn container(pod: &Pod, container: &Container) -> Option<Refusal> {
         ),
         // Without a user namespace, the container's root could write the host's /proc/sys.
         (own.is_some_and(|own| own.proc_mount.as_deref() == Some("Unmasked")), "procMount: Unmasked"),
-        (is_set(container.volume_devices.as_ref()), "block devices (volumeDevices)"),
         (is_set(container.resources.as_ref().and_then(|all| all.claims.as_ref())), "resource claims"),
         (has_huge_pages(container.resources.as_ref()), "huge pages"),
         (mounts.any(|mount| is_set(mount.bind_mount_options.as_ref())), "bindMountOptions"),
@@ -122,7 +121,11 @@ mod tests {
     fn what_is_lacking_is_refused_by_name() {
         let bundle = json!({"sources": [{"clusterTrustBundle": {"path": "p"}}]});
         let cases = [
-            (mounting(json!({"csi": {"driver": "d"}})), UNSUPPORTED, r#"volume "v": the volume type csi is"#),
+            (
+                mounting(json!({"flexVolume": {"driver": "d"}})),
+                UNSUPPORTED,
+                r#"volume "v": the volume type flexVolume is"#,
+            ),
             (mounting(json!({"emptyDir": {"medium": "HugePages"}})), UNSUPPORTED, "HugePages"),
             (mounting(json!({"projected": bundle})), UNSUPPORTED, "clusterTrustBundle"),
             (pod(json!({"hostUsers": false})), UNSUPPORTED, "user namespaces"),
@@ -136,11 +139,6 @@ mod tests {
                 "RuntimeDefault",
             ),
             (pod_with(json!({"resources": {"limits": {"hugepages-2Mi": "4Mi"}}})), UNSUPPORTED, "huge pages"),
-            (
-                pod_with(json!({"volumeDevices": [{"name": "v", "devicePath": "/dev/v"}]})),
-                UNSUPPORTED,
-                "volumeDevices",
-            ),
             (
                 pod(json!({"securityContext": {"sysctls": [{"name": "kernel.msgmax", "value": "1"}]}})),
                 "SysctlForbidden",
@@ -156,8 +154,9 @@ mod tests {
     #[test]
     fn what_asks_for_nothing_is_admitted() {
         let context = json!({"seLinuxOptions": {}, "appArmorProfile": {"type": "Unconfined"}});
-        let unused =
-            pod(json!({"securityContext": context, "volumes": [{"name": "v", "csi": {"driver": "d"}}]}));
+        let unused = pod(
+            json!({"securityContext": context, "volumes": [{"name": "v", "flexVolume": {"driver": "d"}}]}),
+        );
         assert_eq!([unsupported(&unused), unsupported(&mounting(json!({"emptyDir": {}})))], [None, None]);
         let level = parse(json!({"level": "s0"}));
         assert!(!needs_selinux(&level, false) && needs_selinux(&level, true));

@@ -9,7 +9,7 @@ use k8s_openapi::api::core::v1::{Container, Pod};
 use k8s_openapi::jiff::Timestamp;
 use litek8s_image::Image;
 use litek8s_pod_worker::{Event, Exit, Failure, Record};
-use litek8s_runtime::{ContainerId, ContainerSpec, Sandbox, Signal, StartError};
+use litek8s_runtime::{ContainerConfig, ContainerId, Sandbox, Signal, StartError};
 use tokio::sync::Mutex;
 use tokio::task::spawn_blocking;
 
@@ -147,7 +147,7 @@ impl Operations {
             };
             self.host.record(&self.pod, record);
         };
-        let started = sandbox.start(spec).await;
+        let started = sandbox.start_container(spec).await;
         let now = Timestamp::now();
         match started {
             Ok(()) => {
@@ -183,7 +183,7 @@ impl Operations {
         id: &str,
         restart_count: i32,
         target: Option<Result<String, String>>,
-    ) -> Result<ContainerSpec, Failure> {
+    ) -> Result<ContainerConfig, Failure> {
         let mut ephemeral = self.pod.spec.iter().flat_map(|spec| spec.ephemeral_containers.iter().flatten());
         if ephemeral.any(|one| one.name == container.name) {
             // It was added after the pod's admission, and may be the first to mount a volume.
@@ -196,9 +196,11 @@ impl Operations {
         let log = log_files::path(&self.pod, &container.name, restart_count);
         let context = PodContext { cluster_dns: self.name_servers().await?, ..self.context.clone() };
         let spec =
-            config::container(&self.pod, container, image, &context, &self.volumes, id.into(), log).await;
-        let spec = spec.map_err(|error| Failure::new(error.reason, error.message))?;
-        Ok(ContainerSpec { pid_namespace_of: target.map(ContainerId), ..spec })
+            config::container_config(&self.pod, container, image, &context, &self.volumes, id.into(), log)
+                .await;
+        let mut config = spec.map_err(|error| Failure::new(error.reason, error.message))?;
+        config.spec.pid_namespace_of = target.map(ContainerId);
+        Ok(config)
     }
 
     /// The cluster's name servers, if the pod uses them.

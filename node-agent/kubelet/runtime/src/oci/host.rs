@@ -3,15 +3,18 @@
 use std::fs::{self, File};
 use std::io::Read;
 use std::path::Path;
+use std::sync::Arc;
+use std::time::Duration;
 
 use rustix::fs::{Mode, OFlags};
 use serde_json::Value;
 
 use super::devices::{self, DeviceNode};
-use crate::error::{Context, Result, RuntimeError};
+use crate::error::{Context, Result, RuntimeError, blocking};
 use crate::{ContainerConfig, Mount, Propagation, Seccomp};
 
 const MAX_PROFILE_BYTES: u64 = 1 << 20;
+const READ_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// What was read for one container.
 #[derive(Debug, Default)]
@@ -22,7 +25,12 @@ pub(crate) struct Host {
 }
 
 impl Host {
-    pub(crate) fn read(container: &ContainerConfig) -> Result<Self> {
+    pub(crate) async fn read(container: Arc<ContainerConfig>) -> Result<Self> {
+        let read = blocking(move || Self::read_blocking(&container));
+        tokio::time::timeout(READ_TIMEOUT, read).await.context("read the container's volumes and devices")?
+    }
+
+    fn read_blocking(container: &ContainerConfig) -> Result<Self> {
         let spec = &container.spec;
         spec.mounts.iter().try_for_each(check_propagation)?;
         let mut host = Self { devices: devices::read(container)?, ..Self::default() };

@@ -1,5 +1,7 @@
 //! Starts, signals, resizes and removes the containers of a sandbox.
 
+use std::sync::Arc;
+
 use super::{Sandbox, bundle};
 use crate::error::{Result, RuntimeError, blocking, uninterrupted};
 use crate::oci::{self, Host, PidNamespace, Placement};
@@ -25,6 +27,9 @@ impl Sandbox {
     /// When it did not start.
     pub async fn start_container(&self, container: ContainerConfig) -> Result<(), StartError> {
         check(&container.spec.id)?;
+        let container = Arc::new(container);
+        // Without the lock, so that a file system that hangs does not keep the sandbox from being destroyed.
+        let host = Host::read(Arc::clone(&container)).await;
         let this = self.clone();
         uninterrupted(async move {
             let _changing = this.0.changing.lock().await;
@@ -39,7 +44,7 @@ impl Sandbox {
                 }
                 this.remove_bundle(&id).await?;
             }
-            let result = this.create_and_run(container).await;
+            let result = this.create_and_run(container, host?).await;
             if result.is_err() && !has_started() && let Err(error) = this.remove_bundle(&id).await {
                 tracing::warn!(uid = this.uid(), container = %id, %error, "failed to remove a container that did not start, continuing");
             }
@@ -48,7 +53,7 @@ impl Sandbox {
         .await
     }
 
-    async fn create_and_run(&self, container: ContainerConfig) -> Result<(), StartError> {
+    async fn create_and_run(&self, container: Arc<ContainerConfig>, host: Host) -> Result<(), StartError> {
         let spec = &container.spec;
         let start = Start {
             id: spec.id.clone(),
@@ -71,7 +76,7 @@ impl Sandbox {
         };
         blocking(move || {
             let spec = &container.spec;
-            let config = oci::config(spec, &placement, &Host::read(&container)?)?;
+            let config = oci::config(spec, &placement, &host)?;
             bundle::create(&dir, &spec.id, &spec.layers, &config)?;
             cgroup.create()?;
             cgroup.set_oom_group()?;
