@@ -177,6 +177,7 @@ impl Machine {
         builder.create(&state).or_else(|_| builder.create(&state))?;
         builder.create(self.files())?;
         builder.mode(0o755).create(self.disk().join("log"))?;
+        builder.create(self.disk().join("lib"))?;
         if link.symlink_metadata().is_err() {
             symlink(&state, link)?;
         }

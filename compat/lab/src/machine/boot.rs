@@ -2,6 +2,7 @@
 
 use std::fs::{self, File};
 use std::os::fd::AsRawFd;
+use std::os::unix::fs::symlink;
 use std::os::unix::process::CommandExt;
 use std::path::Path;
 use std::process::{Command, Stdio};
@@ -11,10 +12,15 @@ use nix::mount::{MntFlags, MsFlags, mount, umount2};
 use nix::sched::unshare;
 use nix::unistd::sethostname;
 
-use super::{BOOT_ID, Machine, NAMESPACES};
+use super::{BOOT_ID, DISKS, Machine, NAMESPACES};
 
 /// The host's named network namespaces, where the agent finds those of `dev pod run`.
 const NETNS: &str = "/run/netns";
+const VAR_LIB: &str = "/var/lib";
+/// Where a node has the host's `/var/lib`.
+const HOST_VAR_LIB: &str = "/run/host/var/lib";
+/// What a Kubernetes on the host keeps in `/var/lib`. A node never gets the host's.
+const PRIVATE: [&str; 5] = ["kubelet", "litek8s", "longhorn", "rancher", "rook"];
 
 impl Machine {
     /// Replaces this process by the machine's init. Returns only with an error.
@@ -35,11 +41,31 @@ impl Machine {
         bind(&self.boot_id(), Path::new(BOOT_ID), MsFlags::empty())?;
         bind(&self.disk().join("log"), Path::new("/var/log"), MsFlags::empty())?;
         self.mount_run()?;
+        self.mount_var_lib().context("mount the node's /var/lib")?;
         // As under systemd. The mounts remain slaves of the host's, so nothing propagates out of the node.
         propagate(MsFlags::MS_SHARED)?;
 
         let error = Command::new("sleep").arg("infinity").stderr(Stdio::null()).exec();
         Err(error).context("run sleep")
+    }
+
+    /// Mounts a `/var/lib` from the node's disk, for the kubelet's root and the data of storage drivers. What the host
+    /// has there is reached through links.
+    fn mount_var_lib(&self) -> Result<()> {
+        let (own, of_host, disks) = (Path::new(VAR_LIB), Path::new(HOST_VAR_LIB), Path::new(DISKS));
+        fs::create_dir_all(of_host)?;
+        bind(own, of_host, MsFlags::MS_REC)?;
+        bind(&self.disk().join("lib"), own, MsFlags::empty())?;
+        // Not a link: the agent's state directory has the same path as on the host.
+        fs::create_dir_all(disks)?;
+        bind(&of_host.join(disks.strip_prefix(own)?), disks, MsFlags::MS_REC)?;
+        for entry in fs::read_dir(of_host)? {
+            let name = entry?.file_name();
+            if PRIVATE.iter().all(|private| name != *private) && own.join(&name).symlink_metadata().is_err() {
+                symlink(of_host.join(&name), own.join(&name))?;
+            }
+        }
+        Ok(())
     }
 
     /// Mounts an empty `/run`, and keeps what the node needs of the host's.
