@@ -146,6 +146,9 @@ pub(crate) struct Stop {
     pub(crate) pre_stop_done: bool,
     /// When SIGKILL is due; `None` until the stop signal was sent.
     pub(crate) kill_at: Option<Timestamp>,
+    /// How often this agent has sent SIGKILL.
+    #[serde(skip)]
+    pub(crate) kills: u32,
 }
 
 /// The ID of one run of a container: 64 hexadecimal digits, as log shippers expect.

@@ -11,6 +11,8 @@ use crate::{Action, Hook, Instance, Plan, PodState, Record};
 /// The seconds between the stop signal and SIGKILL when the hook has used up the grace period, and between one SIGKILL
 /// and the next.
 const MINIMUM_GRACE_PERIOD: i64 = 2;
+/// After how many SIGKILLs a container that is still there is reported.
+const KILLS_PER_WARNING: u32 = 15;
 
 impl PodState {
     /// Begins to stop a container if it runs. If it is being stopped, the deadline can only come closer.
@@ -23,7 +25,7 @@ impl PodState {
             return;
         }
         instance.hook_in_flight = false;
-        instance.stop = Some(Stop { deadline, replace, pre_stop_done: false, kill_at: None });
+        instance.stop = Some(Stop { deadline, replace, pre_stop_done: false, kill_at: None, kills: 0 });
         self.transient.records.push(Record::normal(Some(name), "Killing", message));
     }
 
@@ -77,6 +79,13 @@ impl Instance {
                 *kill_at = minimum;
                 plan.is_due(minimum, now);
                 plan.push(Action::Kill { id });
+                stop.kills += 1;
+                if stop.kills.is_multiple_of(KILLS_PER_WARNING) {
+                    let message = format!(
+                        "container {container} does not end on SIGKILL: a process waits in the kernel, as for a volume that does not answer"
+                    );
+                    plan.record(Record::warning(Some(member.name()), "FailedKillPod", message));
+                }
             }
             return;
         }
