@@ -42,15 +42,25 @@ impl FsGroup {
     }
 
     /// Gives the directory `path` and everything in it to the group. Links are not followed, mounts not entered.
-    pub fn apply(mut self, path: &Path, policy: ChangePolicy) -> Result<(), DiskError> {
+    pub fn apply(self, path: &Path, policy: ChangePolicy) -> Result<(), DiskError> {
+        self.apply_until(path, policy, &|| false)
+    }
+
+    /// The same, but it fails at the first file for which `is_cancelled` is true.
+    pub fn apply_until(
+        self,
+        path: &Path,
+        policy: ChangePolicy,
+        is_cancelled: &dyn Fn() -> bool,
+    ) -> Result<(), DiskError> {
         let root = open_directory(path).context("open", path)?;
-        let mut apply = || {
+        let apply = || {
             let stat = fstat(&root)?;
             if policy == ChangePolicy::OnRootMismatch && self.owns(&stat) {
                 return Ok(());
             }
             // The root comes last, so that `OnRootMismatch` does not take an interrupted walk for a finished one.
-            walk(root.as_fd(), &mut self)?;
+            walk(root.as_fd(), &mut Changer { group: self, is_cancelled })?;
             self.change(root.as_fd(), &stat)
         };
         apply().context("apply fsGroup to", path)
@@ -77,8 +87,16 @@ impl FsGroup {
     }
 }
 
-impl Visitor for FsGroup {
+struct Changer<'a> {
+    group: FsGroup,
+    is_cancelled: &'a dyn Fn() -> bool,
+}
+
+impl Visitor for Changer<'_> {
     fn visit(&mut self, entry: &Entry<'_>) -> io::Result<()> {
-        self.change(entry.fd, entry.stat)
+        if (self.is_cancelled)() {
+            return Err(io::ErrorKind::Interrupted.into());
+        }
+        self.group.change(entry.fd, entry.stat)
     }
 }

@@ -3,12 +3,14 @@
 
 use std::ffi::CString;
 use std::io;
-use std::os::fd::AsFd;
+use std::os::fd::{AsFd, AsRawFd};
 use std::path::{Path, PathBuf};
 
 use rustix::fs::OFlags;
 use rustix::io::Errno;
-use rustix::mount::{MountFlags, MountPropagationFlags, UnmountFlags, mount, mount_change};
+use rustix::mount::{
+    MountFlags, MountPropagationFlags, UnmountFlags, mount, mount_bind, mount_bind_recursive, mount_change,
+};
 
 use crate::directory;
 use crate::error::{Context, DiskError};
@@ -67,6 +69,49 @@ pub fn image(path: &Path, layers: &[PathBuf]) -> Result<(), DiskError> {
     let flags = MountFlags::RDONLY | MountFlags::NODEV | MountFlags::NOSUID;
     mount_with("overlay", path, flags, format!("lowerdir={}", names.join(":")))
         .context("mount an image at", path)
+}
+
+/// Mounts the directory `source` at `path` too.
+pub fn bind(source: &Path, path: &Path) -> Result<(), DiskError> {
+    if is_mount_point(path)? {
+        return Ok(());
+    }
+    directory::private(path)?;
+    mount_bind(source, path).context("bind a volume at", path)
+}
+
+/// Unmounts whatever is mounted at `path`. The mount point stays.
+pub fn unmount_all(path: &Path) -> Result<(), DiskError> {
+    while is_mount_point(path)? {
+        unmount(path).context("unmount", path)?;
+    }
+    Ok(())
+}
+
+/// Lets mounts below the directory `path` propagate to and from containers (mount_namespaces(7)). Returns whether it had
+/// to become a mount point for that: the mount that holds it is not ours to change.
+pub fn make_shared(path: &Path) -> Result<bool, DiskError> {
+    let path = &path.canonicalize().context("resolve", path)?;
+    if is_shared(path).context("read the propagation of", path)? {
+        return Ok(false);
+    }
+    let binds = !is_mount_point(path)?;
+    if binds {
+        mount_bind_recursive(path, path).context("bind", path)?;
+    }
+    mount_change(path, MountPropagationFlags::SHARED).context("share", path)?;
+    Ok(binds)
+}
+
+fn is_shared(path: &Path) -> io::Result<bool> {
+    let directory = open_directory(path)?;
+    let info = std::fs::read_to_string(format!("/proc/thread-self/fdinfo/{}", directory.as_raw_fd()))?;
+    let id = info.lines().find_map(|line| line.strip_prefix("mnt_id:")).map(str::trim);
+    let table = std::fs::read("/proc/thread-self/mountinfo")?;
+    // proc_pid_mountinfo(5): the ID, five more fields, and optional ones up to a hyphen.
+    Ok(String::from_utf8_lossy(&table).lines().filter(|line| line.split(' ').next() == id).any(|line| {
+        line.split(' ').skip(6).take_while(|field| *field != "-").any(|field| field.starts_with("shared:"))
+    }))
 }
 
 fn mount_with(file_system: &str, path: &Path, flags: MountFlags, options: String) -> io::Result<()> {

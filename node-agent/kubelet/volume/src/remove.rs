@@ -7,12 +7,12 @@ use std::os::fd::{AsFd, BorrowedFd};
 use std::os::unix::ffi::OsStrExt;
 use std::path::Path;
 
-use rustix::fs::{AtFlags, fstat, unlinkat};
+use rustix::fs::{AtFlags, FileType, fstat, unlinkat};
 use rustix::io::Errno;
 
 use crate::error::{Context, DiskError};
 use crate::mount::unmount;
-use crate::walk::{Entry, Visitor, is_directory, open_entry, open_parent, proc_path, walk};
+use crate::walk::{Entry, Visitor, is_directory, open_directory, open_entry, open_parent, proc_path, walk};
 
 /// What becomes of a mount in a tree that is removed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -30,6 +30,31 @@ pub fn tree(path: &Path, mounts: Mounts) -> Result<(), DiskError> {
     match remover.refused {
         Some(name) => Err(DiskError::MountPoint { root: path.to_owned(), name }),
         None => result.context("remove", path),
+    }
+}
+
+/// Removes the sockets and the empty directories below `path`. Files and mounts stay.
+pub fn sockets(path: &Path) -> Result<(), DiskError> {
+    match open_directory(path) {
+        Err(Errno::NOENT) => Ok(()),
+        root => walk(root.context("open", path)?.as_fd(), &mut SocketRemover)
+            .context("remove the sockets in", path),
+    }
+}
+
+struct SocketRemover;
+
+impl Visitor for SocketRemover {
+    fn visit(&mut self, entry: &Entry<'_>) -> io::Result<()> {
+        let is_socket = FileType::from_raw_mode(entry.stat.st_mode) == FileType::Socket;
+        if is_socket { unlink(entry.parent, entry.name, AtFlags::empty()) } else { Ok(()) }
+    }
+
+    fn leave(&mut self, parent: BorrowedFd<'_>, name: &CStr) -> io::Result<()> {
+        match unlink(parent, name, AtFlags::REMOVEDIR) {
+            Err(error) if error.kind() == io::ErrorKind::DirectoryNotEmpty => Ok(()),
+            result => result,
+        }
     }
 }
 
