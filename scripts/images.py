@@ -64,6 +64,8 @@ class Recipe:
     command: list[str]
     # Patterns of the packages to unpack besides libraries: the first is asked for, the others are its dependencies.
     packages: list[str] = field(default_factory=list)
+    # Further packages to ask for, on which the first does not depend.
+    extra_packages: list[str] = field(default_factory=list)
     # Globs of programs and of modules that they load. Programs are linked from /usr/local/bin.
     programs: list[str] = field(default_factory=list)
     data: list[str] = field(default_factory=list)
@@ -110,6 +112,16 @@ RECIPES = {
         env=["PGDATA=/var/lib/postgresql/data"],
         stop_signal="SIGINT",
     ),
+    # What the driver of compat/csi runs on. Its source comes from a ConfigMap.
+    "csi": Recipe(
+        command=["python3"],
+        packages=["python3-grpcio", "python3-protobuf", r"python3[.\d]*-minimal"],
+        extra_packages=["python3-six", "e2fsprogs", "xfsprogs"],
+        programs=["usr/bin/python3", "**/sbin/mkfs.ext4", "**/sbin/mkfs.xfs", "**/sbin/xfs_growfs"]
+        + [f"usr/lib/python3.*/lib-dynload/_{name}.*.so" for name in ("contextvars", "ctypes", "json", "ssl")]
+        + ["usr/lib/python3/dist-packages/**/*.so"],
+        data=["usr/lib/python3*/**/*.py", "etc/mke2fs.conf"],
+    ),
 }
 
 
@@ -153,14 +165,14 @@ def run(*command: str | Path, cwd: Path | None = None) -> str:
     return done.stdout
 
 
-def unpack(patterns: list[str], scratch: Path) -> Path:
+def unpack(patterns: list[str], scratch: Path, *extra: str) -> Path:
     """Downloads and unpacks packages with the libraries that they depend on. Returns the root of their files."""
     # With an empty status file apt lists all dependencies, whatever this machine has installed.
     simulate = ["apt-get", "-s", "-o", "Dir::State::status=/dev/null", "--no-install-recommends", "install"]
-    closure = re.findall(r"^Inst (\S+)", run(*simulate, patterns[0]), re.MULTILINE)
+    closure = re.findall(r"^Inst (\S+)", run(*simulate, patterns[0], *extra), re.MULTILINE)
     wanted = [name for name in closure if LIBRARY_PACKAGE.match(name) or re.fullmatch("|".join(patterns), name)]
     downloads = Path(tempfile.mkdtemp(dir=scratch))
-    run("apt-get", "download", "-qq", "-o", "APT::Sandbox::User=root", *wanted, cwd=downloads)
+    run("apt-get", "download", "-qq", "-o", "APT::Sandbox::User=root", *wanted, *extra, cwd=downloads)
     for package in sorted(downloads.glob("*.deb")):
         run("dpkg-deb", "-x", package, downloads / "root")
     return downloads / "root"
@@ -204,7 +216,7 @@ def base_layer(scratch: Path) -> bytes:
 
 
 def program_layer(recipe: Recipe, scratch: Path) -> bytes:
-    root, layer = unpack(recipe.packages, scratch), Layer()
+    root, layer = unpack(recipe.packages, scratch, *recipe.extra_packages), Layer()
     for path in find(root, recipe.programs + recipe.data):
         layer.file(str(path.relative_to(root)), path.read_bytes())
     for program in find(root, recipe.programs):
