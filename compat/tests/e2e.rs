@@ -30,6 +30,8 @@ mod containers;
 mod corpus;
 #[path = "e2e/crash.rs"]
 mod crash;
+#[path = "e2e/csi.rs"]
+mod csi;
 #[path = "e2e/dev_cluster.rs"]
 mod dev_cluster;
 #[path = "e2e/dev_images.rs"]
