@@ -16,6 +16,7 @@ declare -A programs=(
     [policy]=bench/pods/policy.py
     [policy-connections]=bench/pods/policy_connections.py
     [services]=bench/pods/services.py
+    [volumes]=bench/volumes/volumes.py
 )
 
 own=() parts=() flags=()

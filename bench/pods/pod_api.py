@@ -47,13 +47,17 @@ class PodApi:
 
     def start(self, names: list[str], command: list[str] = COMMAND, app: str = "sleep") -> float:
         """Creates pods with the label `app`. Returns the seconds from the first request until all are Running."""
+        spec = {"containers": [{"name": "c", "image": IMAGE, "command": command}]}
+        return self.start_specs(dict.fromkeys(names, spec), app)
+
+    def start_specs(self, specs: dict[str, Any], app: str = "sleep") -> float:
+        """The same, with the spec of each pod by its name."""
         connection = self.connect()
         began = time.monotonic()
-        for name in names:
-            spec = {"containers": [{"name": "c", "image": IMAGE, "command": command}]}
+        for name, spec in specs.items():
             pod = {"apiVersion": "v1", "kind": "Pod", "metadata": {"name": name, "labels": {"app": app}}, "spec": spec}
             send(connection, "POST", PODS, json.dumps(pod))
-        return max(self.when(name, "Running") for name in names) - began
+        return max(self.when(name, "Running") for name in specs) - began
 
     def delete(self, names: list[str]) -> None:
         """Returns when the node has removed the pods."""

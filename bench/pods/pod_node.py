@@ -51,8 +51,8 @@ class Node:
     def kubectl(self, *arguments: str) -> str:
         return output("kubectl", f"--kubeconfig={self.kubeconfig}", f"--cache-dir={self.directory}/cache", *arguments)
 
-    def up(self) -> None:
-        output(*self.dev("up", "--nodes=1", "--kubeconfig", self.kubeconfig))
+    def up(self, nodes: int = 1) -> None:
+        output(*self.dev("up", f"--nodes={nodes}", "--kubeconfig", self.kubeconfig))
         output(*self.dev("load", BUSYBOX))
         # The node's cgroups are read through the mounts of one of its processes.
         process = Path(f"/proc/{self.spawn('sleep', 'infinity').pid}")
@@ -136,13 +136,13 @@ def proportional_kib(pid: str, field: str = "Pss") -> int:
 
 
 @contextmanager
-def running(binary: Path, prefix: str = "bench") -> Iterator[Node]:
+def running(binary: Path, prefix: str = "bench", nodes: int = 1) -> Iterator[Node]:
     """Clusters that run at the same time need different prefixes for their names."""
     # /tmp may be a tmpfs, and both nodes are to write to a disk.
     with tempfile.TemporaryDirectory(prefix="litek8s-bench-", dir="/var/tmp") as directory:
         node = Node(binary, Path(directory), prefix)
         try:
-            node.up()
+            node.up(nodes)
             yield node
         except Exception:
             print(node.log_end(), file=sys.stderr)
