@@ -16,7 +16,9 @@ ARROWS = {
     "monitoring": {"promql", "client", "daemon"},
     "promql": set(),
     "web": {"podspec", "doctor", "controllers", "client", "policy-compiler", "crds", "daemon"},
-    "apiserver": {"workloads", "cel", "cluster", "raft", "store", "machinery", "scheduler", "podspec", "daemon", "crds"},
+    "apiserver": {"workloads", "cel", "cluster", "raft", "store", "machinery", "scheduler", "podspec", "daemon", "crds"}
+    | {"attach"},
+    "attach": {"store", "podspec"},
     "cel": {"machinery", "quantity"},
     "cluster": {"raft", "store", "machinery", "daemon"},
     "workloads": {"store", "machinery", "podspec", "reconcile"},
@@ -58,7 +60,7 @@ ARROWS = {
 }
 # What would bring a clock, a file, a socket or an executor into code that only decides.
 PURE = {"store", "machinery", "nft", "plan", "checker", "podspec", "quantity", "scheduler", "pod-worker"}
-PURE |= {"workloads", "policy-compiler", "promql", "reachability", "reconcile"}
+PURE |= {"attach", "workloads", "policy-compiler", "promql", "reachability", "reconcile"}
 IMPURE = {"tokio", "hyper", "hyper-util", "kube", "reqwest", "rtnetlink", "nix", "libc", "rand", "getrandom", "openraft"}
 # Crates only one of ours may name.
 OWNERS = {

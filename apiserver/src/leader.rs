@@ -7,6 +7,8 @@ mod executor;
 mod throttle;
 mod work_queue;
 
+mod attach_detach;
+mod attributes_class;
 mod autoscaler;
 mod certificates;
 mod flow_control;
@@ -29,6 +31,8 @@ pub(crate) async fn run(api: Arc<Api>, term: u64, over: CancellationToken) {
 
 fn controllers(api: &Arc<Api>, term: u64) -> Vec<Box<dyn Controller>> {
     let mut all: Vec<Box<dyn Controller>> = vec![
+        Box::<attach_detach::Attachments>::default(),
+        Box::new(attributes_class::Protection),
         Box::new(autoscaler::Autoscalers::new(api.clone(), term)),
         Box::new(certificates::Certificates),
         Box::new(flow_control::FlowControl::new()),

@@ -6,7 +6,7 @@ mod execute;
 use std::sync::Arc;
 use std::time::Duration;
 
-use litek8s_scheduler::{Attempt, Binder, Change, Item, Key, Kind, LocalPath, Outcome, Scheduler};
+use litek8s_scheduler::{Attempt, Binder, Change, CsiKind, Item, Key, Kind, LocalPath, Outcome, Scheduler};
 use litek8s_store::{Event, EventKind, Expired, GroupResource, Object, Revision, View};
 use tokio::task::JoinSet;
 use tokio::time::Instant;
@@ -82,6 +82,12 @@ impl Session {
                 session.apply(kind, object, Some(&object.json));
             }
         }
+        for &kind in CsiKind::ALL {
+            let (group, plural) = kind.resource();
+            for object in view.list(&GroupResource::new(group, plural), None) {
+                session.apply_csi(kind, object, true);
+            }
+        }
         session
     }
 
@@ -130,6 +136,8 @@ impl Session {
                 if let Some(kind) = Kind::of_resource(group, resource).filter(|kind| matters(*kind, event)) {
                     let json = (event.kind != EventKind::Deleted).then_some(&*event.object.json);
                     self.apply(kind, &event.object, json);
+                } else if let Some(kind) = CsiKind::of_resource(group, resource) {
+                    self.apply_csi(kind, &event.object, event.kind != EventKind::Deleted);
                 }
             }
         }
@@ -147,6 +155,17 @@ impl Session {
             scheduler.apply(&change);
         }
         self.binder.apply(&change);
+    }
+
+    fn apply_csi(&mut self, kind: CsiKind, object: &Object, exists: bool) {
+        let Some(scheduler) = &mut self.scheduler else { return };
+        let key = Key { namespace: object.key.namespace.clone(), name: object.key.name.clone() };
+        match Change::parse_csi(kind, key, exists.then(|| decoding::stored_json(object)).as_deref()) {
+            Ok(change) => scheduler.apply(&change),
+            Err(error) => {
+                tracing::warn!(key = %object.key, %error, "failed to read an object for scheduling, ignoring its content");
+            }
+        }
     }
 
     fn start_tasks(&mut self, now: Duration) {

@@ -83,7 +83,11 @@ impl Binder {
             Object::Unreadable(Kind::PersistentVolumeClaim) => {
                 self.unreadable_claims.insert(key.clone());
             }
-            Object::Unreadable(_) | Object::Namespace(_) | Object::Budget(_) | Object::Selector(..) => {}
+            Object::Unreadable(_)
+            | Object::Namespace(_)
+            | Object::Budget(_)
+            | Object::Selector(..)
+            | Object::Csi(_) => {}
         }
     }
 

@@ -55,7 +55,14 @@ pub(crate) struct Delta<'a> {
     removed: &'a [&'a PodInfo],
 }
 
-impl Delta<'_> {
+impl<'a> Delta<'a> {
+    /// The node's pods after the change.
+    pub(crate) fn pods(self, host: Host<'a>) -> impl Iterator<Item = &'a PodInfo> {
+        let left =
+            host.pods().filter(move |pod| self.removed.iter().all(|removed| removed.key() != pod.key()));
+        left.chain(self.added.iter().copied())
+    }
+
     /// What a sum over the node's pods would be after the change.
     pub(crate) fn sum(self, present: i64, amount: impl Fn(&PodInfo) -> i64) -> i64 {
         let left = self.removed.iter().fold(present, |sum, pod| sum.saturating_sub(amount(pod)));
@@ -155,7 +162,7 @@ impl<'a> Filter<'a> {
     fn check_among_pods(&self, host: Host<'_>, delta: Delta<'_>) -> Result<(), Rejection> {
         self.check_ports(host, delta)?;
         self.check_resources(host, delta)?;
-        self.volumes.check(host.node, delta)?;
+        self.volumes.check(host, delta)?;
         self.spread.check(host.node, delta)?;
         self.affinity.check(host.node, delta)
     }

@@ -8,6 +8,7 @@
 //! messages are those of kube-scheduler's default profile.
 
 mod action;
+mod csi;
 mod object;
 
 mod cluster;
@@ -30,6 +31,7 @@ mod scheduler;
 
 pub use action::{Action, Event, EventType, Outcome, Task};
 pub use binder::{Binder, Item};
+pub use csi::CsiKind;
 pub use object::{Change, Key, Kind, Reference};
 pub use queue::Attempt;
 pub use scheduler::{SCHEDULER_NAME, Scheduler};

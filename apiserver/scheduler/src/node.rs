@@ -71,8 +71,13 @@ impl NodeInfo {
         &self.reference.key.name
     }
 
+    pub(crate) fn labels(&self) -> &Labels {
+        static NONE: Labels = Labels::new();
+        self.identity.metadata.labels.as_ref().unwrap_or(&NONE)
+    }
+
     pub(crate) fn label(&self, key: &str) -> Option<&str> {
-        self.identity.metadata.labels.as_ref()?.get(key).map(String::as_str)
+        self.labels().get(key).map(String::as_str)
     }
 
     /// Whether every filter gives the same answer for both. It does after a heartbeat.

@@ -9,6 +9,7 @@ use litek8s_podspec::Labels;
 use serde::Deserialize;
 use serde_json::from_slice;
 
+use crate::csi::{CsiKind, CsiObject};
 use crate::node::NodeInfo;
 use crate::pod::PodInfo;
 use crate::storage::{Claim, Class, Volume};
@@ -140,6 +141,7 @@ pub(crate) enum Object {
     /// The selector of a Service or a controller, by which its pods are spread.
     Selector(Kind, Option<LabelSelector>),
     Pod(Option<Arc<PodInfo>>),
+    Csi(CsiObject),
     /// An object that exists, but could not be parsed.
     Unreadable(Kind),
 }
@@ -175,6 +177,14 @@ impl Change {
             Kind::Pod => Object::Pod(read(json)?.map(|it| Arc::new(PodInfo::new(&key, it)))),
         };
         Ok(Self { key, object })
+    }
+
+    /// Like [`Change::parse`], for what CSI drivers publish.
+    ///
+    /// # Errors
+    /// If the JSON is not an object of this kind.
+    pub fn parse_csi(kind: CsiKind, key: Key, json: Option<&[u8]>) -> Result<Self, serde_json::Error> {
+        Ok(Self { key, object: Object::Csi(CsiObject::parse(kind, json)?) })
     }
 
     /// The change to apply if [`Change::parse`] fails. The last state that could be read stays in force, and the

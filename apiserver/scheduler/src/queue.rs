@@ -25,7 +25,7 @@ pub(crate) enum Cause {
     RoomFreed,
     /// A pod came to a node, or selectors match it differently now.
     PodsChanged,
-    /// A claim, a volume or a class changed.
+    /// A claim, a volume, a class or an object of a CSI driver changed.
     StorageChanged,
 }
 
@@ -174,6 +174,14 @@ impl Queue {
     pub(crate) fn notify(&mut self, cause: Cause) {
         for key in self.subscribers.remove(&cause).unwrap_or_default() {
             self.wake(&key);
+        }
+    }
+
+    /// Has a pod that is in flight tried again at a time, and not before.
+    pub(crate) fn retry_at(&mut self, key: &Key, at: Duration) {
+        if let Some(entry) = self.entries.get_mut(key) {
+            entry.not_before = at;
+            self.wake(key);
         }
     }
 

@@ -4,7 +4,9 @@
 //! flight without overcommitting a node. A pod that waits for its volumes stays assumed.
 
 mod cycle;
+mod reschedule;
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -23,6 +25,8 @@ pub const SCHEDULER_NAME: &str = "default-scheduler";
 pub struct Scheduler {
     cluster: Cluster,
     queue: Queue,
+    /// The assumed pods that have to give up their node, each with the claim whose provisioner has failed there.
+    to_reschedule: BTreeMap<Key, Key>,
 }
 
 impl Scheduler {
@@ -30,7 +34,7 @@ impl Scheduler {
     pub fn new(local_path: LocalPath) -> Self {
         let mut cluster = Cluster::default();
         cluster.storage.local_path = local_path;
-        Self { cluster, queue: Queue::default() }
+        Self { cluster, queue: Queue::default(), to_reschedule: BTreeMap::new() }
     }
 
     /// Takes note of a change, and wakes the pods that it could help.
@@ -58,8 +62,14 @@ impl Scheduler {
                 self.queue.notify(Cause::StorageChanged);
             }
             Object::Claim(claim) => {
-                replace(&mut cluster.storage.claims, key.clone(), claim.as_ref());
+                let old = replace(&mut cluster.storage.claims, key.clone(), claim.as_ref());
+                self.track_provisioning(key, old.as_deref(), claim.as_deref());
                 self.queue.notify(Cause::StorageChanged);
+            }
+            Object::Csi(object) => {
+                if cluster.storage.csi.apply(&key.namespace, name, object) {
+                    self.queue.notify(Cause::StorageChanged);
+                }
             }
             Object::Budget(budget) => {
                 replace(&mut cluster.budgets, key.clone(), budget.as_ref());
@@ -79,6 +89,7 @@ impl Scheduler {
             return self.enqueue(pod, pending);
         }
         self.queue.remove(key);
+        self.to_reschedule.remove(key);
         self.cluster.storage.assumed.retain(|_, (_, assumed_for)| assumed_for != key);
         self.withdraw_nomination(key);
         match pod.filter(|pod| !pod.terminal).and_then(|pod| Some((pod, pod.node.as_ref()?))) {
@@ -150,6 +161,9 @@ impl Scheduler {
     pub fn next_task(&mut self, now: Duration) -> Option<Task<Attempt>> {
         let (id, pod) = self.queue.pop(now)?;
         let pending = pod.pending.as_ref()?;
+        if let Some(claim) = self.to_reschedule.remove(pod.key()) {
+            return Some(Task { id, actions: vec![self.reschedule(&pod, &claim, now)], on_failure: None });
+        }
         let assumed_on = self.cluster.remove(pod.key());
         let nominated_on = self.cluster.nominated.get(pod.key()).map(|(node, _)| node);
         let preferred = assumed_on.as_ref().or(nominated_on).map(String::as_str);

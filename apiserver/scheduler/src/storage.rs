@@ -13,6 +13,7 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::LabelSelector;
 use litek8s_podspec::{self as podspec, Labels, local_path, quantity};
 use serde_json::{Value, json};
 
+use crate::csi::Csi;
 use crate::node::NodeInfo;
 use crate::object::non_empty;
 use crate::{Action, Key, Kind, LocalPath, Reference};
@@ -44,6 +45,10 @@ pub(crate) struct Claim {
     pub(crate) selector: Option<LabelSelector>,
     pub(crate) has_data_source: bool,
     pub(crate) phase: String,
+    /// `status.accessModes`.
+    pub(crate) bound_access_modes: Vec<String>,
+    /// Whether it asks for more than `status.capacity`.
+    pub(crate) is_expanding: bool,
 }
 
 impl Claim {
@@ -52,6 +57,9 @@ impl Claim {
         let (metadata, spec) = (claim.metadata, claim.spec.unwrap_or_default());
         let annotations = metadata.annotations.unwrap_or_default();
         let mut owners = metadata.owner_references.into_iter().flatten();
+        let status = claim.status.unwrap_or_default();
+        let size = spec.resources.and_then(|it| it.requests?.remove("storage")).unwrap_or_default();
+        let capacity = status.capacity.and_then(|mut capacity| capacity.remove("storage"));
         Self {
             reference,
             controller_uid: owners.find(|owner| owner.controller == Some(true)).map(|owner| owner.uid),
@@ -59,12 +67,14 @@ impl Claim {
             class: annotations.get(LEGACY_CLASS).cloned().or(spec.storage_class_name),
             attributes_class: non_empty(spec.volume_attributes_class_name),
             volume: non_empty(spec.volume_name),
-            size: spec.resources.and_then(|it| it.requests?.remove("storage")).unwrap_or_default(),
+            is_expanding: capacity.is_some_and(|it| quantity::units(&it) < quantity::units(&size)),
+            size,
             access_modes: spec.access_modes.unwrap_or_default(),
             block: spec.volume_mode.as_deref() == Some("Block"),
             selector: spec.selector,
             has_data_source: spec.data_source.is_some() || spec.data_source_ref.is_some(),
-            phase: claim.status.and_then(|status| status.phase).unwrap_or_default(),
+            phase: status.phase.unwrap_or_default(),
+            bound_access_modes: status.access_modes.unwrap_or_default(),
             annotations,
         }
     }
@@ -91,7 +101,7 @@ impl Claim {
 #[derive(Debug)]
 pub(crate) struct Volume {
     pub(crate) reference: Reference,
-    labels: Labels,
+    pub(crate) labels: Labels,
     pub(crate) annotations: Labels,
     pub(crate) finalizers: Vec<String>,
     pub(crate) terminating: bool,
@@ -107,7 +117,10 @@ pub(crate) struct Volume {
     pub(crate) reclaim_policy: String,
     /// `spec.local.path`.
     pub(crate) path: Option<String>,
-    pub(crate) is_csi: bool,
+    /// The driver and the handle.
+    pub(crate) csi: Option<(String, String)>,
+    /// Whether kubectl is one of its field managers.
+    pub(crate) is_written_by_kubectl: bool,
     pub(crate) phase: String,
 }
 
@@ -116,6 +129,7 @@ impl Volume {
         let reference = Reference::new(Kind::PersistentVolume, key, &volume.metadata);
         let (metadata, spec) = (volume.metadata, volume.spec.unwrap_or_default());
         let annotations = metadata.annotations.unwrap_or_default();
+        let mut managers = metadata.managed_fields.into_iter().flatten().filter_map(|entry| entry.manager);
         let claim = spec.claim_ref.as_ref().map(|claim| {
             Key::new(
                 claim.namespace.as_deref().unwrap_or_default(),
@@ -137,7 +151,8 @@ impl Volume {
             node_affinity: spec.node_affinity.and_then(|affinity| affinity.required),
             reclaim_policy: spec.persistent_volume_reclaim_policy.unwrap_or_default(),
             path: spec.local.map(|local| local.path),
-            is_csi: spec.csi.is_some(),
+            csi: spec.csi.map(|csi| (csi.driver, csi.volume_handle)),
+            is_written_by_kubectl: managers.any(|manager| manager.starts_with("kubectl")),
             phase: volume.status.and_then(|status| status.phase).unwrap_or_default(),
             annotations,
         }
@@ -249,6 +264,9 @@ pub(crate) struct Storage {
     pub(crate) classes: BTreeMap<Arc<str>, Arc<Class>>,
     /// Volumes whose `claimRef` the scheduler is writing, with the claim and the pod for which it does.
     pub(crate) assumed: BTreeMap<Arc<str>, (Key, Key)>,
+    pub(crate) csi: Csi,
+    /// For each claim without a volume, how often its provisioner has given up on each node.
+    pub(crate) provisioning_failures: BTreeMap<Key, BTreeMap<String, u32>>,
 }
 
 impl Storage {

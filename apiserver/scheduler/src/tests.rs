@@ -1,6 +1,7 @@
 //! Tests of the scheduler and the binder together, against an API in memory.
 
 mod binding;
+mod csi;
 mod large;
 mod local_path;
 mod placement;

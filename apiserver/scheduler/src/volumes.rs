@@ -1,19 +1,24 @@
 //! The claims of a pod as a filter: the node must reach their volumes, or be one for which volumes can be found or made
 //! (`WaitForFirstConsumer`).
 
+mod limits;
+mod zone;
+
 use litek8s_podspec::quantity;
 use serde_json::json;
 
 use crate::binder::local_path;
-use crate::cluster::Cluster;
+use crate::cluster::{Cluster, Host};
 use crate::filter::{Delta, Rejection};
 use crate::node::NodeInfo;
 use crate::pod::{ClaimUse, PodInfo};
 use crate::queue::Cause;
 use crate::storage::{Claim, Class, SELECTED_NODE, Storage, Volume};
 use crate::{Action, Key};
+use limits::LimitFilter;
 
 const UNBOUND_IMMEDIATE: &str = "pod has unbound immediate PersistentVolumeClaims";
+const NO_VOLUME: &str = "node(s) didn't find available persistent volumes to bind";
 const IN_USE: &str = "node(s) unavailable due to PersistentVolumeClaim with ReadWriteOncePod access mode already in-use by another pod";
 
 /// The claims of one pod.
@@ -28,6 +33,7 @@ pub(crate) struct VolumeFilter<'a> {
     /// The claims with `ReadWriteOncePod`, and the number of other pods that use one of them.
     exclusive: Vec<&'a Key>,
     exclusive_users: i64,
+    limits: LimitFilter<'a>,
 }
 
 struct Unbound<'a> {
@@ -66,6 +72,7 @@ impl<'a> VolumeFilter<'a> {
             is_ready: true,
             exclusive: Vec::new(),
             exclusive_users: 0,
+            limits: LimitFilter::new(&cluster.storage, pod),
         };
         for (index, used) in pod.claims.iter().enumerate() {
             if pod.claims[..index].iter().all(|earlier| earlier.key != used.key) {
@@ -111,22 +118,26 @@ impl<'a> VolumeFilter<'a> {
         other.claims.iter().any(|used| self.exclusive.contains(&&used.key))
     }
 
-    pub(crate) fn check(&self, node: &NodeInfo, delta: Delta<'_>) -> Result<(), Rejection> {
+    pub(crate) fn check(&self, host: Host<'_>, delta: Delta<'_>) -> Result<(), Rejection> {
         if delta.count(self.exclusive_users, |other| self.is_rival(other)) > 0 {
             return Err(Rejection::resolvable(IN_USE, &[Cause::RoomFreed, Cause::StorageChanged]));
         }
+        self.limits.check(host, delta)?;
+        let node = host.node;
         let reason = if !self.volumes.iter().all(|volume| volume.is_reachable_from(node)) {
             "node(s) didn't match PersistentVolume's node affinity"
-        } else if self.choose(node).is_none() {
-            "node(s) didn't find available persistent volumes to bind"
+        } else if let Err(reason) = self.choose(node) {
+            reason
+        } else if !self.volumes.iter().all(|volume| zone::matches(&volume.labels, node.labels())) {
+            "node(s) had no available volume zone"
         } else {
             return Ok(());
         };
         Err(Rejection::unresolvable(reason, &[Cause::StorageChanged]))
     }
 
-    /// A choice for each claim without a volume; `None` if one of them can get none on this node.
-    pub(crate) fn choose(&self, node: &NodeInfo) -> Option<Vec<Choice<'a>>> {
+    /// A choice for each claim without a volume, or why one of them can get none on this node.
+    pub(crate) fn choose(&self, node: &NodeInfo) -> Result<Vec<Choice<'a>>, &'static str> {
         let mut choices = Vec::new();
         for Unbound { claim, class, available } in &self.unbound {
             let is_taken = |volume: &Volume| {
@@ -137,14 +148,29 @@ impl<'a> VolumeFilter<'a> {
             let existing =
                 available.iter().find(|volume| volume.is_reachable_from(node) && !is_taken(volume));
             let choice = match (claim.selected_node(), existing) {
-                (Some(selected), _) if selected != node.name() => return None,
+                (Some(selected), _) if selected != node.name() => return Err(NO_VOLUME),
                 (None, Some(volume)) => Choice::Existing(claim, volume),
-                _ if self.can_provision(claim, class, node) => Choice::Provision(claim),
-                _ => return None,
+                _ if !self.can_provision(claim, class, node) => return Err(NO_VOLUME),
+                // Once the node is selected, the volume itself may be what has used up the capacity.
+                (None, None) if !self.has_capacity(claim, class, node) => {
+                    return Err("node(s) did not have enough free storage");
+                }
+                _ => Choice::Provision(claim),
             };
             choices.push(choice);
         }
-        Some(choices)
+        Ok(choices)
+    }
+
+    /// How often provisioners have given up on making the pod's volumes for a node.
+    pub(crate) fn provisioning_failures(&self, node: &NodeInfo) -> u32 {
+        let failures = &self.storage.provisioning_failures;
+        self.unbound.iter().filter_map(|it| failures.get(&it.claim.reference.key)?.get(node.name())).sum()
+    }
+
+    fn has_capacity(&self, claim: &Claim, class: &Class, node: &NodeInfo) -> bool {
+        let size = quantity::units(&claim.size);
+        self.storage.csi.has_capacity(&class.provisioner, claim.class_name(), size, node.labels())
     }
 
     fn can_provision(&self, claim: &Claim, class: &Class, node: &NodeInfo) -> bool {

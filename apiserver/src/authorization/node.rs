@@ -109,14 +109,10 @@ pub(super) fn authorize(graph: &Graph<'_>, wanted: &Attributes<'_>, fields: &Fie
         ("", "pods", "status") if write => allow(),
         ("", "configmaps", "") if read && (wanted.namespace, wanted.name) == DNS_CONFIG => allow(),
         ("", "secrets" | "configmaps" | "persistentvolumeclaims", "") => referred(graph, wanted),
-        ("", "persistentvolumes", "") if read => related(graph, wanted),
+        ("", "persistentvolumes", "") | (STORAGE, "volumeattachments", "") if read => related(graph, wanted),
         ("", "persistentvolumeclaims", "status") if write || wanted.verb == "get" => related(graph, wanted),
         ("", "serviceaccounts", "token") if wanted.verb == "create" => related(graph, wanted),
-        ("", "serviceaccounts", "")
-        | (STORAGE, "volumeattachments", "")
-        | (DEVICES, "resourceclaims", "")
-            if wanted.verb == "get" =>
-        {
+        ("", "serviceaccounts", "") | (DEVICES, "resourceclaims", "") if wanted.verb == "get" => {
             related(graph, wanted)
         }
         (STORAGE, "csinodes", "") => csi_node(node, wanted),

@@ -235,6 +235,17 @@ const ROLES: &[Role] = &[
         ..PLAIN
     },
     Role {
+        name: "system:persistent-volume-provisioner",
+        rules: &[
+            On("create delete get list watch", "core", "persistentvolumes"),
+            On("get list update watch", "core", "persistentvolumeclaims"),
+            On(READ, "storage.k8s.io", "storageclasses"),
+            On("watch", "core", "events"),
+            On(NODE_WRITE, "core events.k8s.io", "events"),
+        ],
+        ..PLAIN
+    },
+    Role {
         name: "system:node-bootstrapper",
         rules: &[On("create get list watch", "certificates.k8s.io", "certificatesigningrequests")],
         groups: &["system:bootstrappers", "system:nodes"],

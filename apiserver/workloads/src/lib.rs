@@ -54,7 +54,7 @@ pub use daemon_set::TEMPLATE_GENERATION;
 pub use facts::{Discovery, Facts, TokenSigner};
 pub use index::{Change, Index};
 pub use kind::Kind;
-pub use protection::{CLAIM_PROTECTION, VOLUME_PROTECTION};
+pub use protection::{ATTRIBUTES_CLASS_PROTECTION, CLAIM_PROTECTION, VOLUME_PROTECTION};
 
 #[cfg(test)]
 mod tests;

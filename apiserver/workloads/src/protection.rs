@@ -17,6 +17,8 @@ use crate::related::Relation;
 pub const CLAIM_PROTECTION: &str = "kubernetes.io/pvc-protection";
 /// The finalizer of a PersistentVolume.
 pub const VOLUME_PROTECTION: &str = "kubernetes.io/pv-protection";
+/// The finalizer of a VolumeAttributesClass.
+pub const ATTRIBUTES_CLASS_PROTECTION: &str = "kubernetes.io/vac-protection";
 
 /// The writes that a claim needs. It is in use while a scheduled pod of its namespace refers to it.
 pub(crate) fn of_claim(facts: &Facts<'_>, object: &Arc<Object>) -> Decision {

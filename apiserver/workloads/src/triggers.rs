@@ -178,9 +178,10 @@ pub(crate) fn pod_garbage(trigger: &Trigger<'_>, keys: &mut Vec<ObjectKey>) {
     }
 }
 
-/// The claims of a deleted pod, which may have waited for it.
+/// The claims that a pod no longer uses, which may have waited for it.
 pub(crate) fn claims(trigger: &Trigger<'_>, keys: &mut Vec<ObjectKey>) {
-    if let Some(pod) = trigger.change.pod_before.as_ref().filter(|_| trigger.is_deleted(Kind::Pod)) {
+    let after = trigger.change.pod_after.as_ref().map(|pod| &pod.claims);
+    if let Some(pod) = trigger.change.pod_before.as_ref().filter(|pod| Some(&pod.claims) != after) {
         let namespace = &trigger.object().key.namespace;
         keys.extend(pod.claims.iter().map(|claim| Kind::PersistentVolumeClaim.key(namespace, claim)));
     }

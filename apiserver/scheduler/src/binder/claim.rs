@@ -1,5 +1,7 @@
 //! The next step of a claim towards `Bound`, as kube-controller-manager's PersistentVolume controller takes it.
 
+use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
+use litek8s_podspec::quantity;
 use serde_json::json;
 
 use super::volume::{Binding, binding};
@@ -12,6 +14,8 @@ const BIND_COMPLETED: &str = "pv.kubernetes.io/bind-completed";
 /// On a claim: the provisioner that is asked for a volume. The second is the older name.
 const PROVISIONER: [&str; 2] =
     ["volume.kubernetes.io/storage-provisioner", "volume.beta.kubernetes.io/storage-provisioner"];
+/// On a volume, by the external-resizer: the size of its file system, which a node has yet to expand.
+const PRE_RESIZE_CAPACITY: &str = "volume.alpha.kubernetes.io/pre-resize-capacity";
 
 pub(super) fn decide(binder: &Binder, claim: &Claim) -> Vec<Action> {
     // Such a volume is about to be reserved for this claim, which must neither be lost nor get an empty one meanwhile.
@@ -108,11 +112,18 @@ fn with_volume(claim: &Claim, name: &str, volume: Option<&Volume>) -> Vec<Action
     } else if !was_bound {
         vec![Action::patch(reference, json!({"metadata": {"annotations": {BIND_COMPLETED: "yes"}}}))]
     } else if volume.phase == "Bound" && claim.phase != "Bound" {
+        let unexpanded = volume.annotations.get(PRE_RESIZE_CAPACITY).cloned().map(Quantity);
+        let size = unexpanded.as_ref().filter(|size| quantity::units(size) > 0).unwrap_or(&volume.size);
         let status = json!({
-            "phase": "Bound", "accessModes": volume.access_modes, "capacity": {"storage": volume.size},
+            "phase": "Bound", "accessModes": volume.access_modes, "capacity": {"storage": size},
             "currentVolumeAttributesClassName": volume.attributes_class,
         });
         vec![Action::patch_status(reference, status)]
+    } else if claim.phase == "Bound" && claim.bound_access_modes != volume.access_modes {
+        vec![Action::patch_status(reference, json!({"accessModes": volume.access_modes}))]
+    } else if claim.is_expanding {
+        let message = "waiting for an external controller to expand this PVC";
+        vec![Action::Record(Event::normal(reference, "ExternalExpanding", message))]
     } else {
         Vec::new()
     }
@@ -122,7 +133,7 @@ fn lose(claim: &Claim, reason: &'static str, message: &str) -> Vec<Action> {
     if claim.phase == "Lost" {
         return Vec::new();
     }
-    let status = json!({"phase": "Lost", "accessModes": null, "capacity": null});
+    let status = json!({"phase": "Lost", "accessModes": null, "capacity": null, "currentVolumeAttributesClassName": null});
     vec![
         Action::patch_status(&claim.reference, status),
         Action::Record(Event::warning(&claim.reference, reason, message)),

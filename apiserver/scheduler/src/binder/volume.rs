@@ -30,7 +30,7 @@ pub(super) fn binding(binder: &Binder, volume: &Volume) -> Binding {
     if binder.unreadable_claims.contains(key) {
         return Binding::Undecided;
     }
-    let released = || match local_path::has_foreign_claim_ref(binder, volume) {
+    let released = || match local_path::has_foreign_claim_ref(binder, volume) || is_exported(binder, volume) {
         true => Binding::Foreign,
         false => Binding::Released,
     };
@@ -44,6 +44,21 @@ pub(super) fn binding(binder: &Binder, volume: &Volume) -> Binding {
         Some(_) if is_disposable => released(),
         Some(_) => Binding::Superseded,
     }
+}
+
+/// Whether a CSI volume whose claim's UID is unknown comes from an export of another cluster. If it were released, its
+/// provisioner would delete the data. One that the provisioner made for a claim that has gone meanwhile must be released.
+fn is_exported(binder: &Binder, volume: &Volume) -> bool {
+    let claim = volume.claim.as_ref().and_then(|key| binder.storage.claims.get(key));
+    let is_at_risk =
+        volume.csi.is_some() && volume.reclaim_policy == "Delete" && volume.is_written_by_kubectl;
+    is_at_risk
+        && match volume.phase.as_str() {
+            "Released" | "Failed" => false,
+            // The export was applied a second time.
+            "Bound" => claim.is_some_and(|claim| claim.volume.as_deref() == Some(volume.name())),
+            _ => true,
+        }
 }
 
 pub(super) fn decide(binder: &Binder, volume: &Volume) -> Vec<Action> {
@@ -84,7 +99,7 @@ fn unbind(volume: &Volume) -> Action {
 /// A released volume that is not ours stays: either by its policy, or until its provisioner deletes it. If nobody is
 /// going to carry out its policy, it fails.
 fn reclaim(volume: &Volume) -> Vec<Action> {
-    let has_deleter = volume.is_csi || volume.annotations.contains_key(PROVISIONED_BY);
+    let has_deleter = volume.csi.is_some() || volume.annotations.contains_key(PROVISIONED_BY);
     let (reason, message) = match volume.reclaim_policy.as_str() {
         "Delete" if !has_deleter => (
             "VolumeFailedDelete",

@@ -85,6 +85,9 @@ pub(super) fn decide(cluster: &Cluster, pod: &PodInfo, spec: &PodSpec, preferred
             break;
         }
     }
+    // The scores would choose the same node again.
+    let fewest = feasible.iter().map(|host| filter.volumes.provisioning_failures(host.node)).min();
+    feasible.retain(|host| Some(filter.volumes.provisioning_failures(host.node)) == fewest);
     match score::best(&filter, &feasible) {
         Some(host) => place(&filter, host),
         None => {

@@ -165,7 +165,7 @@ impl Summary {
             containers_ended: ends.and_then(|ends| ends.into_iter().max()),
             addresses: status.addresses(),
             ports: spec.named_ports(),
-            claims: items(&spec.volumes).filter_map(|volume| volume.claim(&object.key.name)).collect(),
+            claims: items(&spec.volumes).filter_map(|volume| volume.claim(object)).collect(),
             dns_name: spec.hostname.filter(|name| !name.is_empty()).zip(spec.subdomain),
             job: is_of_job.then(|| Box::new(job_details(annotations, &status))),
         }
@@ -202,11 +202,13 @@ impl Spec {
 }
 
 impl Volume {
-    /// The claim that it names, or that of a generic ephemeral volume.
-    fn claim(&self, pod: &str) -> Option<String> {
+    /// The claim that it names, or that of a generic ephemeral volume. The latter is let go when the node is done with
+    /// the pod: a deletion in the foreground keeps the pod until that claim is gone.
+    fn claim(&self, pod: &Object) -> Option<String> {
         match &self.persistent_volume_claim {
             Some(source) => source.claim_name.clone(),
-            None => self.ephemeral.map(|_| format!("{pod}-{}", text(&self.name))),
+            None if pod.meta.deletion_grace_period_seconds == Some(0) => None,
+            None => self.ephemeral.map(|_| format!("{}-{}", pod.key.name, text(&self.name))),
         }
     }
 }
