@@ -41,6 +41,8 @@ ARROWS = {
     "runtime": {"volume", "daemon"},
     "volume": {"podspec"},
     "pod-worker": {"podspec", "reconcile"},
+    "csi": {"plugins", "client", "volume", "podspec", "daemon"},
+    "plugins": {"daemon"},
     "tunnel": {"plan", "kernel", "daemon"},
     "proxy": {"reachability", "podspec", "client", "kernel", "nft", "plan", "crds", "daemon"},
     "policy": {"client", "kernel", "nft", "crds", "daemon"},

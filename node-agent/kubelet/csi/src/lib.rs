@@ -1,0 +1,33 @@
+//! The node's side of the Container Storage Interface. Drivers do all mounting: this crate mounts nothing, unmounts
+//! nothing, and removes only empty directories and its own files.
+//!
+//! ```text
+//! plugins_registry ─► registry ─► node::drivers (CSINode, topology labels)
+//!                        │
+//! Manager ─► table ─► worker, one a volume ─► driver (gRPC)
+//!   (what pods want)     ├─ plan, expansion, request: what to do next, and with which arguments. Pure
+//!                        ├─ record, store: what may be mounted, stored before each call
+//!                        └─ node::in_use: no mount before the attach controller is bound to wait for us
+//! ```
+
+mod api;
+mod disk;
+mod driver;
+mod error;
+mod expansion;
+mod manager;
+mod messages;
+mod names;
+mod node;
+mod plan;
+mod record;
+mod registry;
+mod request;
+mod stats;
+mod store;
+mod table;
+mod worker;
+
+pub use error::Error;
+pub use manager::{Manager, Mounted};
+pub use stats::{Usage, VolumeStats};

@@ -1,0 +1,80 @@
+//! Waits until a volume is attached to this node and will stay so. The node never attaches or detaches anything itself.
+
+use std::time::Duration;
+
+use k8s_openapi::api::storage::v1::{VolumeAttachment, VolumeAttachmentStatus};
+use kube::Api;
+use litek8s_plugins::Code;
+use tokio::time::Instant;
+
+use super::{Failure, Worker};
+use crate::api::send;
+use crate::error::{Error, Operation};
+use crate::messages::Map;
+use crate::node::in_use::attached;
+use crate::request::Request;
+
+/// After how long a pod is told why it waits.
+const REPORT_INTERVAL: Duration = Duration::from_secs(15);
+
+impl Worker {
+    /// Returns the publish context. The CSIDriver must have been listed. Cancel-safe.
+    pub(super) async fn wait_for_attachment(&mut self, request: &Request) -> Result<Map, Failure> {
+        let (name, mut nodes) = (request.id.unique_name(), self.shared.client.node());
+        let deadline = Instant::now() + REPORT_INTERVAL;
+        loop {
+            if request.inline
+                || self.csi_driver.get().is_some_and(|driver| driver.spec.attach_required == Some(false))
+            {
+                return Ok(Map::new());
+            }
+            if nodes.borrow_and_update().as_ref().is_some_and(|node| attached(node).any(|one| one == name)) {
+                break;
+            }
+            tokio::select! {
+                _ = nodes.changed() => {}
+                () = self.csi_driver.changed() => {}
+                () = tokio::time::sleep_until(deadline) => return Err(Failure::Unattached(self.explain(request).await)),
+            }
+        }
+        let failed = |cause: String| request.failed(Operation::Attach, cause);
+        self.record.attached = true;
+        self.shared.in_use.acquire(&name).await.map_err(failed)?;
+        let status = self.attachment_status().await.map_err(failed)?;
+        if !status.attached {
+            return Err(failed("its VolumeAttachment is not attached".to_owned()).into());
+        }
+        Ok(status.attachment_metadata.unwrap_or_default())
+    }
+
+    async fn attachment_status(&self) -> Result<VolumeAttachmentStatus, String> {
+        let name = self.record.id.attachment(self.shared.client.node_name());
+        let attachments = Api::<VolumeAttachment>::all(self.shared.client.kube());
+        let attachment = send("get the VolumeAttachment", attachments.get(&name)).await?;
+        match attachment.metadata.deletion_timestamp {
+            Some(_) => Err("volume attachment is being deleted".to_owned()),
+            None => Ok(attachment.status.unwrap_or_default()),
+        }
+    }
+
+    async fn explain(&self, request: &Request) -> Error {
+        let Some(error) = self.attachment_status().await.ok().and_then(|status| status.attach_error) else {
+            return request.failed(Operation::Attach, "the volume is not attached to this node yet");
+        };
+        let cause = error.message.unwrap_or_default();
+        let updates_limit = self
+            .csi_driver
+            .get()
+            .is_some_and(|driver| driver.spec.node_allocatable_update_period_seconds.is_some());
+        if !updates_limit || error.error_code != Some(Code::ResourceExhausted as i32) {
+            return request.failed(Operation::Attach, cause);
+        }
+        // First, or the scheduler would send the pod's replacement here again.
+        self.shared.registry.update_limit(&request.id.driver).await;
+        let message = format!(
+            "Node has reached its volume attachment limit, rejecting pod. Volume {:?}: {cause}",
+            request.name
+        );
+        Error { reason: Error::ATTACHMENT_LIMIT, message }
+    }
+}

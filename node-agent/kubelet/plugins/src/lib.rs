@@ -1,0 +1,16 @@
+//! A node's plugins: programs, mostly in pods, that serve gRPC on Unix sockets. This crate finds them, registers them and
+//! carries calls to them. It knows no kind of plugin and never talks to the API.
+//!
+//! ```text
+//! sockets (inotify on plugins_registry) ─► registration (one task a socket) ─► Handler
+//! ```
+
+mod grpc;
+mod registration;
+mod sockets;
+#[cfg(test)]
+mod tests;
+
+pub use grpc::{CallError, Endpoint};
+pub use registration::{Handler, Plugin, run};
+pub use tonic::Code;
