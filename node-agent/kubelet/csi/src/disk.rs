@@ -6,15 +6,12 @@ use std::io::{self, ErrorKind};
 use std::os::unix::fs::{DirBuilderExt, FileTypeExt, MetadataExt, symlink};
 use std::path::Path;
 
-use litek8s_volume::{directory, mount};
-use serde_json::json;
+use litek8s_volume::mount;
 
 use crate::names::Root;
 use crate::record::{Mount, State};
 use crate::request::Request;
-
-/// Upstream's record beside a mount. Some drivers read it to find their volumes after a restart; we never do.
-const VOLUME_DATA: &str = "vol_data.json";
+use crate::volume_data;
 
 pub(crate) async fn blocking<T: Send + 'static>(
     work: impl FnOnce() -> io::Result<T> + Send + 'static,
@@ -45,19 +42,7 @@ pub(crate) fn prepare(path: &Path, request: &Request, node: &str) -> io::Result<
     if path != request.target && !is_mount_point(path)? {
         create(path)?;
     }
-    if request.block {
-        return Ok(());
-    }
-    let data = json!({
-        "driverName": request.id.driver,
-        "volumeHandle": request.id.handle,
-        "specVolID": request.name,
-        "nodeName": node,
-        "attachmentID": request.id.attachment(node),
-        "volumeLifecycleMode": request.lifecycle_mode(),
-    });
-    directory::write_file(&path.with_file_name(VOLUME_DATA), data.to_string().as_bytes(), 0o600)
-        .map_err(io::Error::other)
+    if request.block { Ok(()) } else { volume_data::write(path, request, node) }
 }
 
 /// The state of `path` after a call that has succeeded.
@@ -135,7 +120,7 @@ pub(crate) fn remove(root: &Root, path: &Path, mount: &Mount) -> io::Result<()> 
         Ok(()) | Err(_) => {}
     }
     let file = match (mount.block, &mount.pod_uid) {
-        (false, _) => path.with_file_name(VOLUME_DATA),
+        (false, _) => path.with_file_name(volume_data::FILE),
         (true, Some(pod_uid)) => root.device_link(pod_uid, &mount.name),
         // All block volumes are staged in the same parent.
         (true, None) => return Ok(()),
@@ -164,7 +149,7 @@ mod tests {
         let mount =
             Mount { pod_uid: Some("uid".into()), name: "pv".into(), block: false, state: State::Uncertain };
         create(&target).unwrap();
-        fs::write(target.with_file_name(VOLUME_DATA), "{}").unwrap();
+        fs::write(target.with_file_name(volume_data::FILE), "{}").unwrap();
         fs::write(target.join("rows"), "data").unwrap();
         let clean = || {
             remove(&root, &target, &mount).unwrap();

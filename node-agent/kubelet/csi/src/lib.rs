@@ -1,5 +1,5 @@
-//! The node's side of the Container Storage Interface. Drivers do all mounting: this crate mounts nothing, unmounts
-//! nothing, and removes only empty directories and its own files.
+//! The node's side of the Container Storage Interface. Drivers do all mounting and, except in [`cleanup()`], all
+//! unmounting. This crate removes only empty directories and its own files.
 //!
 //! ```text
 //! plugins_registry ─► registry ─► node::drivers (CSINode, topology labels)
@@ -11,6 +11,7 @@
 //! ```
 
 mod api;
+mod cleanup;
 mod disk;
 mod driver;
 mod error;
@@ -26,8 +27,10 @@ mod request;
 mod stats;
 mod store;
 mod table;
+mod volume_data;
 mod worker;
 
+pub use cleanup::{cleanup, has_volumes};
 pub use error::Error;
 pub use manager::{Manager, Mounted};
 pub use stats::{Usage, VolumeStats};

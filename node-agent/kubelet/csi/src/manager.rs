@@ -9,6 +9,7 @@ use std::time::Duration;
 use futures::future::join_all;
 use k8s_openapi::api::core::v1::{PersistentVolume, Pod, Volume};
 use litek8s_client::Client;
+use litek8s_volume::mount::is_mount_point;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
@@ -17,15 +18,14 @@ use crate::messages::Capability;
 use crate::names::Root;
 use crate::node::in_use::InUse;
 use crate::plan::Goal;
-use crate::record::Record;
+use crate::record::{Record, State};
 use crate::registry::Registry;
 use crate::request::{Request, is_read_only};
 use crate::stats::VolumeStats;
 use crate::store::Store;
 use crate::table::{Shared, Table, Target};
-use crate::{node, worker};
+use crate::{node, volume_data, worker};
 
-const BOOT_ID: &str = "/proc/sys/kernel/random/boot_id";
 /// After how long a caller is told that the work is still going on.
 const TIMEOUT: Duration = Duration::from_secs(20);
 
@@ -49,14 +49,14 @@ impl Manager {
     /// Takes over the volumes that are recorded in `state_dir`. What is published stays so until
     /// [`unmount_pod`](Self::unmount_pod). `root` is the kubelet's root directory, on a shared mount. Needs a Tokio runtime.
     pub fn new(client: Client, root: &Path, state_dir: &Path) -> Self {
-        let boot_id = std::fs::read_to_string(BOOT_ID).ok().map(|id| id.trim().to_owned());
-        let store = Store { directory: state_dir.join("csi"), boot_id };
-        let (records, damaged) = store.load();
+        let (root, store) = (Root(root.to_owned()), Store::new(state_dir));
+        let (mut records, damaged) = store.load();
+        records.extend(volume_data::reconstruct(&root, &damaged));
         let in_use = records.iter().filter(|record| record.attached).map(|record| record.id.unique_name());
         let shared = Arc::new(Shared {
             registry: Registry::new(client.clone()),
             client,
-            root: Root(root.to_owned()),
+            root,
             store,
             in_use: InUse::new(in_use.collect(), damaged),
             table: Table::default(),
@@ -104,6 +104,12 @@ impl Manager {
             entry.want(&request.target, Target::new(&request.pod_uid, goal, Some(request.clone())));
             entry.clone()
         };
+        // An idle worker does not notice that somebody has unmounted the target.
+        let state = entry.record.borrow().mounts.get(&request.target).map(|mount| mount.state);
+        if state == Some(State::Mounted) && !is_mount_point(&request.target).unwrap_or(true) {
+            entry.report(&request.target, goal, None);
+            entry.goal_changed.notify_one();
+        }
         let _ = tokio::time::timeout(TIMEOUT, entry.attempted(&request.target)).await;
         entry.result(&request.target, recovered).unwrap_or_else(|| {
             let cause = format!(
@@ -136,6 +142,22 @@ impl Manager {
         })
     }
 
+    /// Waits until the volumes that no pod wants are unstaged, and the Node's status says so. It has no time limit.
+    pub async fn unstaged(&self) {
+        let entries: Vec<_> = self.0.table.lock().values().cloned().collect();
+        for entry in entries {
+            let mut targets = entry.targets.subscribe();
+            // The channel closes when the worker has ended.
+            drop(entry);
+            drop(
+                targets
+                    .wait_for(|targets| targets.values().any(|target| target.goal != Goal::Unpublished))
+                    .await,
+            );
+        }
+        self.0.in_use.flushed().await;
+    }
+
     /// The UIDs of the pods for which [`unmount_pod`](Self::unmount_pod) has anything to do.
     pub fn pods(&self) -> BTreeSet<String> {
         let mut pods = BTreeSet::new();
@@ -153,7 +175,7 @@ impl Manager {
                 && let Some(driver) = self.0.registry.get(&request.id.driver)
                 && driver.capabilities.has(Capability::GetVolumeStats)
             {
-                let staging = entry.staging.borrow().clone();
+                let staging = entry.record.borrow().staging().map(PathBuf::from);
                 calls.push(target.stats.get(self.0.client.clone(), driver, request, staging));
             }
         }
@@ -171,6 +193,7 @@ mod tests {
         fn send(_: impl Send) {}
         send((
             manager.run(),
+            manager.unstaged(),
             manager.mount(pod, volume, None, recovered),
             manager.unmount_pod(""),
             manager.stats(""),

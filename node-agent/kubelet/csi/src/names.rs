@@ -5,8 +5,8 @@ use std::path::{Path, PathBuf};
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 
-const PLUGIN: &str = "plugins/kubernetes.io/csi";
-const POD_MOUNTS: &str = "volumes/kubernetes.io~csi";
+pub(crate) const PLUGIN: &str = "plugins/kubernetes.io/csi";
+pub(crate) const POD_MOUNTS: &str = "volumes/kubernetes.io~csi";
 const POD_DEVICES: &str = "volumeDevices/kubernetes.io~csi";
 
 /// A volume as its driver knows it. Several PersistentVolumes may name the same.

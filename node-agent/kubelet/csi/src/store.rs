@@ -3,7 +3,7 @@
 
 use std::collections::BTreeSet;
 use std::io;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use litek8s_daemon::checkpoint::Checkpoint;
 use serde::{Deserialize, Serialize};
@@ -12,6 +12,7 @@ use crate::names::sha256;
 use crate::record::Record;
 
 const VERSION: u32 = 1;
+const BOOT_ID: &str = "/proc/sys/kernel/random/boot_id";
 
 #[derive(Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
@@ -25,10 +26,15 @@ struct Stored {
 pub(crate) struct Store {
     pub(crate) directory: PathBuf,
     /// Without one, every start is taken for a boot.
-    pub(crate) boot_id: Option<String>,
+    boot_id: Option<String>,
 }
 
 impl Store {
+    pub(crate) fn new(state_dir: &Path) -> Self {
+        let boot_id = std::fs::read_to_string(BOOT_ID).ok().map(|id| id.trim().to_owned());
+        Self { directory: state_dir.join("csi"), boot_id }
+    }
+
     /// The records, and the SHA-256 of the unique name of each that cannot be read.
     pub(crate) fn load(&self) -> (Vec<Record>, BTreeSet<String>) {
         let (mut records, mut damaged) = (Vec::new(), BTreeSet::new());

@@ -12,6 +12,7 @@ use crate::error::Error;
 use crate::names::{Root, VolumeId};
 use crate::node::in_use::InUse;
 use crate::plan::Goal;
+use crate::record::Record;
 use crate::registry::Registry;
 use crate::request::Request;
 use crate::stats::StatsCache;
@@ -53,8 +54,8 @@ impl Table {
 pub(crate) struct Entry {
     /// By path. One that is unpublished as wanted is removed.
     pub(crate) targets: watch::Sender<BTreeMap<PathBuf, Target>>,
-    /// The record's staging path.
-    pub(crate) staging: watch::Sender<Option<PathBuf>>,
+    /// The worker's record after its last step.
+    pub(crate) record: watch::Sender<Record>,
     /// Wakes the worker.
     pub(crate) goal_changed: Notify,
 }
@@ -124,6 +125,16 @@ impl Entry {
             }
             true
         });
+    }
+
+    /// Waits until `path` is to be unpublished.
+    pub(crate) async fn unwanted(&self, path: &Path) {
+        let mut targets = self.targets.subscribe();
+        drop(
+            targets
+                .wait_for(|targets| targets.get(path).is_none_or(|target| target.goal == Goal::Unpublished))
+                .await,
+        );
     }
 
     /// Waits until `path` has a result or is gone.

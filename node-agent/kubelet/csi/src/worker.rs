@@ -117,7 +117,7 @@ impl Worker {
 
     /// Gives the results that follow from the record.
     fn report(&mut self, targets: &Targets) {
-        self.entry.staging.send_replace(self.record.staging().map(PathBuf::from));
+        self.entry.record.send_replace(self.record.clone());
         self.published.retain(|path, _| self.record.is_ready(path));
         for (path, target) in targets {
             let result = match &target.request {

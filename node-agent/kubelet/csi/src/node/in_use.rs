@@ -80,6 +80,12 @@ impl InUse {
         });
     }
 
+    /// Waits until all changes so far are written.
+    pub(crate) async fn flushed(&self) {
+        let (generation, mut written) = (self.wanted.borrow().generation, self.written.subscribe());
+        drop(written.wait_for(|written| written.generation >= generation).await);
+    }
+
     /// Never returns. It also restores the list in a Node that was replaced.
     pub(crate) async fn run(&self, client: &Client) {
         let (mut nodes, mut changes, mut backoff) = (client.node(), self.wanted.subscribe(), BACKOFF);

@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use k8s_openapi::api::storage::v1::CSIDriverSpec;
 use litek8s_client::EventType;
+use tokio_util::sync::CancellationToken;
 
 use super::{Failure, Worker};
 use crate::api;
@@ -123,7 +124,7 @@ impl Worker {
         let (target, is_first) = (request.target.clone(), !self.record.is_ready(&request.target));
         if is_first
             && let Some(staging) = staging.clone()
-            && blocking(move || disk::shows_empty_staging(&target, &staging)).await?
+            && self.while_wanted(request, move |_| disk::shows_empty_staging(&target, &staging)).await?
         {
             // In this order: once the volume is staged, a target that is left would no longer be recognised.
             self.undo(&request.target).await.map_err(|error| error.message)?;
@@ -132,14 +133,17 @@ impl Worker {
         }
         let (shared, owned) = (self.shared.clone(), request.clone());
         let ownership = request.ownership(&given.spec, &given.driver.capabilities);
-        let state = blocking(move || {
-            let state = disk::accept_target(&shared.root, &owned, staging.as_deref())?;
-            if let Some((group, policy)) = ownership {
-                group.apply(&owned.target.canonicalize()?, policy).map_err(std::io::Error::other)?;
-            }
-            Ok(state)
-        })
-        .await?;
+        let state = self
+            .while_wanted(request, move |cancelled| {
+                let state = disk::accept_target(&shared.root, &owned, staging.as_deref())?;
+                if let Some((group, policy)) = ownership {
+                    group
+                        .apply_until(&owned.target.canonicalize()?, policy, &|| cancelled.is_cancelled())
+                        .map_err(std::io::Error::other)?;
+                }
+                Ok(state)
+            })
+            .await?;
         if is_first
             && state == State::Provided
             && !request.inline
@@ -159,5 +163,19 @@ impl Worker {
         }
         self.set_state(&request.target, state).await;
         Ok(())
+    }
+
+    /// Runs blocking work inside the volume, whose file system may hang. The pod's deletion does not wait for it.
+    async fn while_wanted<T: Send + 'static>(
+        &self,
+        request: &Request,
+        work: impl FnOnce(CancellationToken) -> std::io::Result<T> + Send + 'static,
+    ) -> Result<T, String> {
+        let cancelled = CancellationToken::new();
+        let _guard = cancelled.clone().drop_guard();
+        tokio::select! {
+        result = blocking(move || work(cancelled)) => result,
+        () = self.entry.unwanted(&request.target) => Err("the pod has ended".to_owned()),
+        }
     }
 }
