@@ -15,6 +15,7 @@ use std::path::{Path, PathBuf};
 use std::process::Stdio;
 
 use anyhow::{Context, Result, bail, ensure};
+use litek8s_daemon::mounts;
 use litek8s_kernel::Netns;
 use nix::sched::{CloneFlags, setns, unshare};
 use serde::{Deserialize, Serialize};
@@ -71,6 +72,10 @@ impl Machine {
         let disks = Path::new(DISKS).join(cluster.as_str());
         if disks.exists() {
             Disk::remove_all(&disks)?;
+            let table = String::from_utf8_lossy(&fs::read("/proc/thread-self/mounts")?).into_owned();
+            if let Some((point, _)) = mounts::parse(&table).find(|(point, _)| point.starts_with(&disks)) {
+                bail!("{} is a mount point, whose files would be erased: unmount it first", point.display());
+            }
             fs::remove_dir_all(&disks).with_context(|| format!("remove {}", disks.display()))?;
             // Fails while another cluster has disks.
             let _ = fs::remove_dir(DISKS);

@@ -17,8 +17,8 @@ use super::{BOOT_ID, DISKS, Machine, NAMESPACES};
 /// The host's named network namespaces, where the agent finds those of `dev pod run`.
 const NETNS: &str = "/run/netns";
 const VAR_LIB: &str = "/var/lib";
-/// Where a node has the host's `/var/lib`.
-const HOST_VAR_LIB: &str = "/run/host/var/lib";
+/// The entry of a node's `/var/lib` that is the host's.
+const HOST: &str = ".host";
 /// What a Kubernetes on the host keeps in `/var/lib`. A node never gets the host's.
 const PRIVATE: [&str; 5] = ["kubelet", "litek8s", "longhorn", "rancher", "rook"];
 
@@ -52,20 +52,25 @@ impl Machine {
     /// Mounts a `/var/lib` from the node's disk, for the kubelet's root and the data of storage drivers. What the host
     /// has there is reached through links.
     fn mount_var_lib(&self) -> Result<()> {
-        let (own, of_host, disks) = (Path::new(VAR_LIB), Path::new(HOST_VAR_LIB), Path::new(DISKS));
-        fs::create_dir_all(of_host)?;
-        bind(own, of_host, MsFlags::MS_REC)?;
-        bind(&self.disk().join("lib"), own, MsFlags::empty())?;
-        // Not a link: the agent's state directory has the same path as on the host.
-        fs::create_dir_all(disks)?;
-        bind(&of_host.join(disks.strip_prefix(own)?), disks, MsFlags::MS_REC)?;
-        for entry in fs::read_dir(of_host)? {
+        let (target, draft) = (Path::new(VAR_LIB), Path::new("/run/lib"));
+        fs::create_dir(draft)?;
+        bind(&self.disk().join("lib"), draft, MsFlags::empty())?;
+        // The disks are no link: the agent's state directory has the same path as on the host.
+        for (source, name) in
+            [(target, Path::new(HOST)), (Path::new(DISKS), Path::new(DISKS).strip_prefix(target)?)]
+        {
+            fs::create_dir_all(draft.join(name))?;
+            bind(source, &draft.join(name), MsFlags::MS_REC)?;
+        }
+        for entry in fs::read_dir(target)? {
             let name = entry?.file_name();
-            if PRIVATE.iter().all(|private| name != *private) && own.join(&name).symlink_metadata().is_err() {
-                symlink(of_host.join(&name), own.join(&name))?;
+            if PRIVATE.iter().all(|private| name != *private) && draft.join(&name).symlink_metadata().is_err()
+            {
+                symlink(Path::new(HOST).join(&name), draft.join(&name))?;
             }
         }
-        Ok(())
+        mount(Some(draft), target, None::<&str>, MsFlags::MS_MOVE, None::<&str>)?;
+        Ok(fs::remove_dir(draft)?)
     }
 
     /// Mounts an empty `/run`, and keeps what the node needs of the host's.
