@@ -36,7 +36,7 @@ ARROWS = {
     | {"reachability", "reconcile"},
     "reachability": set(),
     "client": {"daemon", "reconcile"},
-    "kubelet": {"client", "image", "runtime", "volume", "pod-worker", "podspec", "kernel", "crds", "daemon"},
+    "kubelet": {"client", "csi", "image", "runtime", "volume", "pod-worker", "podspec", "kernel", "crds", "daemon"},
     "image": {"daemon"},
     "runtime": {"volume", "daemon"},
     "volume": {"podspec"},

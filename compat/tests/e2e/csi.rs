@@ -14,6 +14,8 @@ mod interruptions;
 mod objects;
 #[path = "csi/seeded.rs"]
 mod seeded;
+#[path = "csi/shutdown.rs"]
+mod shutdown;
 
 use std::time::Duration;
 

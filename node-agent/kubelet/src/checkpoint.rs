@@ -3,7 +3,7 @@
 //! If a power cut has left no whole version, the pod's status in the API takes its place.
 
 use std::io;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use k8s_openapi::api::core::v1::Pod;
 use litek8s_client::diagnostics::{Entry, Kind};
@@ -76,6 +76,19 @@ pub(crate) fn read_all(pods_dir: &Path) -> io::Result<(Vec<Checkpoint>, Vec<Entr
         }
     }
     Ok((checkpoints, failures))
+}
+
+/// The entries of the directory of all pods that are ours to remove. A user may have chosen a state directory that had a
+/// folder of this name. Blocks.
+pub(crate) fn pod_dirs(pods_dir: &Path) -> io::Result<Vec<PathBuf>> {
+    let is_uuid = |name: &str| name.split('-').map(str::len).eq([8, 4, 4, 4, 12]);
+    let mut entries = disk::entries(pods_dir)?;
+    entries.retain(|path| {
+        let is_ours =
+            is_uuid(&path.file_name().unwrap_or_default().to_string_lossy()) || path.join(FILE).exists();
+        is_ours && path.symlink_metadata().is_ok_and(|found| found.is_dir())
+    });
+    Ok(entries)
 }
 
 /// Removes all files of a pod. Its directory goes last: while that exists, a restarted agent finishes the job. Blocks.

@@ -37,7 +37,7 @@ use crate::objects::Sources;
 pub use crate::pod::PodContext;
 pub use crate::pod::qos::{pod_resources, resources};
 use crate::pod::{Variables, downward, namespace, pod_spec, qos};
-use crate::volumes::{Layout, MountedVolume, PodVolumes};
+use crate::volumes::{Layout, MountedVolume, PodVolumes, SlowWarning};
 
 /// Why a sandbox or a container cannot be configured. Trying again may succeed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -97,6 +97,8 @@ pub(crate) async fn container_config(
     let references = env::references(container);
     let (sources, services) =
         volumes.objects().environment(pod, &references).await.map_err(ConfigError::config)?;
+    let what = format!("a volume of container {:?} is not mounted", container.name);
+    let warning = SlowWarning::new(volumes.client(), pod, "FailedMount", &what);
     let (pod, container, image, context) = (pod.clone(), container.clone(), image.clone(), context.clone());
     let (mounted, recorder) = (volumes.mounted(), volumes.client().recorder().clone());
     let configure = move |layout: &Layout| {
@@ -115,7 +117,7 @@ pub(crate) async fn container_config(
         config.devices = devices::of(&container, &mounted).map_err(ConfigError::config)?;
         Ok(config)
     };
-    volumes.dir().run(configure).await
+    warning.during(volumes.dir().access(configure)).await
 }
 
 /// A container in its pod on its node.

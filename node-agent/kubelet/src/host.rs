@@ -1,5 +1,6 @@
 //! What all pods of a node share.
 
+use std::collections::BTreeSet;
 use std::net::IpAddr;
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -13,9 +14,11 @@ use tokio::sync::watch;
 
 use crate::images::Images;
 use crate::objects::Objects;
+use crate::plugins::Plugins;
 use crate::pod::{PodContext, field_path};
 use crate::start_queue::StartQueue;
 use crate::table::PodTable;
+use crate::volumes::PodVolumes;
 use crate::volumes::local_path::Store;
 use crate::{ClusterDns, PodNetwork};
 
@@ -28,6 +31,7 @@ pub(crate) struct Host {
     pub(crate) runtime: Runtime,
     pub(crate) images: Images,
     pub(crate) local_volumes: Store,
+    pub(crate) plugins: Option<Plugins>,
     pub(crate) objects: Objects,
     pub(crate) network: Arc<dyn PodNetwork>,
     pub(crate) dns: ClusterDns,
@@ -43,6 +47,20 @@ pub(crate) struct Host {
 impl Host {
     pub(crate) fn pod_dir(&self, uid: &str) -> PathBuf {
         self.state_dir.join(PODS).join(uid)
+    }
+
+    pub(crate) fn pod_volumes(&self, uid: &str) -> PodVolumes {
+        PodVolumes::on_node(
+            self.client.clone(),
+            self.objects.clone(),
+            self.pod_dir(uid),
+            self.plugins.as_ref(),
+        )
+    }
+
+    /// The UIDs of the pods that have CSI volumes.
+    pub(crate) fn csi_pods(&self) -> BTreeSet<String> {
+        self.plugins.as_ref().map(|plugins| plugins.csi.pods()).unwrap_or_default()
     }
 
     /// `crun` or `runc`.

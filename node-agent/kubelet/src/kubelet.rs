@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::Context;
-use futures::future::BoxFuture;
+use futures::future::{BoxFuture, OptionFuture};
 use litek8s_client::{Client, Condition, NodeStatusPart};
 use litek8s_daemon::files;
 use litek8s_podspec::Resources;
@@ -22,8 +22,10 @@ use crate::images::Images;
 use crate::lookup::Lookup;
 use crate::machine::{self, signed, unsigned};
 use crate::objects::Objects;
+use crate::plugins::Plugins;
 use crate::pod::PodContext;
 use crate::pods::Pods;
+use crate::root::Root;
 use crate::start_queue::StartQueue;
 use crate::streams::{Containers, PodStreams};
 use crate::table::PodTable;
@@ -123,7 +125,8 @@ impl Kubelet {
             host.images.run(shutdown.clone()),
             shutdown::run(&host, self.config.stopping.clone(), &self.has_containers),
         );
-        let others = async { tokio::join!(report, eviction.run(), images, local_path, drain) };
+        let plugins = OptionFuture::from(host.plugins.as_ref().map(|plugins| plugins.csi.run()));
+        let others = async { tokio::join!(report, eviction.run(), images, local_path, plugins, drain) };
         tokio::select! {
             result = pods.run() => result,
             _ = others => Ok(()),
@@ -166,6 +169,8 @@ impl Kubelet {
     async fn open(&self, choice: Choice) -> anyhow::Result<Host> {
         let (client, state_dir) = (self.config.client.clone(), self.config.state_dir.clone());
         files::private_directory(&state_dir).with_context(|| state_dir.display().to_string())?;
+        let root = &self.config.options.kubelet_root_dir;
+        litek8s_daemon::mounts::wait(root).await;
         let config = litek8s_runtime::Config { choice, ..litek8s_runtime::Config::new(state_dir.clone()) };
         let runtime = Runtime::open(config).await?;
         let images = Images::open(&state_dir, client.clone(), &self.config.options.images)
@@ -191,6 +196,7 @@ impl Kubelet {
         let (objects, network, table) =
             (Objects::new(client.clone()), self.config.network.clone(), PodTable::default());
         Ok(Host {
+            plugins: Plugins::open(&client, &state_dir, root),
             dns: self.config.dns.clone(),
             ips: self.host_ips.clone(),
             client,
@@ -250,11 +256,17 @@ impl Kubelet {
 pub fn cleanup(state_dir: &Path) -> anyhow::Result<()> {
     let state_dir = std::path::absolute(state_dir)?;
     litek8s_runtime::cleanup(&state_dir).context("failed to end the pods")?;
+    if let Some(root) = Root::load(&state_dir)? {
+        root.remove(&state_dir)?;
+    }
     let pods = state_dir.join(PODS);
-    for directory in disk::entries(&pods)? {
+    for directory in checkpoint::pod_dirs(&pods)? {
         checkpoint::remove_pod_files(&directory)
             .with_context(|| format!("failed to remove {}", directory.display()))?;
     }
     remove::tree(&state_dir.join(PROJECTED), Mounts::Unmount)?;
-    Ok(disk::absent(std::fs::remove_dir(pods))?)
+    if disk::entries(&pods)?.is_empty() {
+        disk::absent(std::fs::remove_dir(pods))?;
+    }
+    Ok(())
 }

@@ -28,7 +28,9 @@ pub mod images;
 mod log_files;
 mod network;
 pub mod objects;
+mod plugins;
 mod probe;
+mod root;
 pub mod volumes;
 
 mod eviction;

@@ -10,7 +10,7 @@ use serde_json::json;
 
 use crate::host::Host;
 use crate::log_files;
-use crate::stats::{self, Sample, Sampler};
+use crate::stats::{self, Sample, Sampler, VolumeSample};
 use crate::streams::{ContainerHandle, Document, PodLookup, Refusal};
 use crate::table::PodView;
 use crate::volumes::local_path::report;
@@ -90,8 +90,11 @@ impl PodLookup for Lookup {
                     )
                 }
                 "stats/summary" => {
-                    (JSON, stats::summary(self.host()?.client.node_name(), &self.sample().await?).to_string())
+                    let host = self.host()?;
+                    let (sample, volumes) = tokio::join!(self.sample(), VolumeSample::take(&host.table));
+                    (JSON, stats::summary(host.client.node_name(), &sample?, &volumes).to_string())
                 }
+                "metrics" => (PROMETHEUS, VolumeSample::take(&self.host()?.table).await.metrics()),
                 "metrics/resource" => (PROMETHEUS, stats::resource(&self.sample().await?)),
                 "metrics/cadvisor" => (PROMETHEUS, stats::cadvisor(&self.sample().await?)),
                 local_volumes::PATH => (JSON, self.volumes(true).await?),

@@ -24,6 +24,8 @@ pub(crate) enum Hold {
     RunsOnce,
     #[error("a replacement on another node may be writing to its volume {0:?}")]
     SharedVolume(String),
+    #[error("its CSI volume {0:?} may have been given to another node")]
+    CsiVolume(String),
     #[error("its {0} may have replaced it on another node, and it must not run twice")]
     Replaceable(String),
 }
@@ -49,10 +51,13 @@ impl SavedPod<'_> {
         if spec.restart_policy.as_deref() == Some("Never") {
             return Some(Hold::RunsOnce);
         }
+        let volumes = || spec.volumes.iter().flatten();
+        if let Some(volume) = volumes().find(|volume| self.is_csi_claim(volume)) {
+            return Some(Hold::CsiVolume(volume.name.clone()));
+        }
         if may_run_twice(self.pod) || controller == Some("DaemonSet") {
             return None;
         }
-        let volumes = || spec.volumes.iter().flatten();
         if volumes().any(|volume| self.is_local_claim(volume)) {
             return None;
         }
@@ -63,6 +68,11 @@ impl SavedPod<'_> {
         let is_pinned =
             |kind: &&str| TEMPLATED.contains(kind) && (self.preassigned || selects_one_node(spec));
         controller.filter(|kind| !is_pinned(kind)).map(|kind| Hold::Replaceable(kind.to_owned()))
+    }
+
+    fn is_csi_claim(&self, volume: &Volume) -> bool {
+        let spec = self.persistent_volumes.get(&volume.name).and_then(|found| found.spec.as_ref());
+        spec.is_some_and(|spec| spec.csi.is_some())
     }
 
     /// Whether a replacement would need this node for the volume. An ephemeral claim is replaced with its pod.
@@ -129,7 +139,7 @@ mod tests {
         json!({"nodeSelectorTerms": [{"matchExpressions": [requirement]}]})
     }
 
-    /// The claims `local` and `nfs` have such volumes.
+    /// The claims `local`, `nfs` and `csi` have such volumes.
     fn hold(kind: &str, mut spec: Value, preassigned: bool) -> Option<Hold> {
         let mount =
             json!({"name": spec["volumes"][0]["name"].as_str().unwrap_or("none"), "mountPath": "/data"});
@@ -140,6 +150,7 @@ mod tests {
         pod.metadata.owner_references = (!kind.is_empty()).then(|| vec![parse(owner)]);
         let volumes = parse(json!({
             "local": {"spec": {"local": {"path": "/a"}, "nodeAffinity": {"required": nodes(&["a"])}}},
+            "csi": {"spec": {"csi": {"driver": "d"}, "nodeAffinity": {"required": nodes(&["a"])}}},
             "nfs": {"spec": {"nfs": {"server": "nas", "path": "/"}}},
         }));
         SavedPod { pod: &pod, preassigned, persistent_volumes: &volumes }.hold("a")
@@ -160,6 +171,7 @@ mod tests {
             ("", claim("unsaved"), shared("unsaved")),
             ("", json!({"volumes": [{"name": "v", "nfs": {"readOnly": true}}]}), None),
             ("DaemonSet", claim("nfs"), None),
+            ("DaemonSet", claim("csi"), Some(Hold::CsiVolume("csi".to_owned()))),
             ("ReplicaSet", json!({}), None),
             ("ReplicaSet", json!({"volumes": [{"name": "v", "hostPath": {}}]}), replaceable("ReplicaSet")),
             ("Job", json!({"restartPolicy": "OnFailure"}), replaceable("Job")),

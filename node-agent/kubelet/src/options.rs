@@ -2,8 +2,8 @@
 
 use std::path::PathBuf;
 
-use crate::Thresholds;
 use crate::images::ImageArgs;
+use crate::{Thresholds, root};
 
 /// k3s' 5 % of the disk, but no more than a small machine needs to keep working.
 const EVICTION_HARD: &str =
@@ -42,6 +42,9 @@ pub struct Options {
     /// The folder for this node's new local-path volumes; `storage` in its state directory by default
     #[arg(long, value_name = "DIR", value_parser = absolute)]
     pub default_local_storage_path: Option<PathBuf>,
+    /// Where CSI drivers and backup programs find the node's volumes and put their sockets
+    #[arg(long, value_name = "DIR", default_value = root::DEFAULT, value_parser = absolute)]
+    pub kubelet_root_dir: PathBuf,
     /// Where images come from
     #[command(flatten)]
     pub images: ImageArgs,
@@ -56,6 +59,7 @@ impl Options {
             max_pods: MAX_PODS,
             eviction_hard,
             default_local_storage_path: None,
+            kubelet_root_dir: root::DEFAULT.into(),
             images: ImageArgs::default(),
         }
     }

@@ -91,3 +91,8 @@ pub(crate) fn fs_group(pod: &Pod) -> Option<(u32, ChangePolicy)> {
     };
     Some((u32::try_from(context.fs_group?).ok()?, policy))
 }
+
+pub(crate) fn has_claim_or_csi_volume(pod: &Pod) -> bool {
+    let mut volumes = pod_spec(pod).volumes.iter().flatten();
+    volumes.any(|one| one.persistent_volume_claim.is_some() || one.ephemeral.is_some() || one.csi.is_some())
+}

@@ -53,6 +53,8 @@ pub(crate) struct Pods {
     waiting: Vec<Arc<Pod>>,
     /// Sandboxes of an earlier agent whose pods have no checkpoint.
     unclaimed: BTreeMap<String, Sandbox>,
+    /// The orphans whose volumes are being removed.
+    orphans: BTreeSet<String>,
     /// Each ends with the UID of its pod.
     workers: JoinSet<String>,
     /// The checkpoints that could not be read, until the API has listed their pods.
@@ -70,11 +72,12 @@ impl Pods {
         let unclaimed = sandboxes.into_iter().map(|sandbox| (sandbox.uid().to_owned(), sandbox)).collect();
         let directory = host.state_dir.join(PODS);
         let checkpoints = spawn_blocking(move || checkpoint::read_all(&directory)).await?;
-        let (admitted, waiting, workers) = Default::default();
+        let (admitted, waiting, orphans, workers) = Default::default();
         let (checkpoints, failures) = checkpoints.context("failed to read pod checkpoints")?;
         let damaged = host.client.diagnostics().slot();
         damaged.set(failures);
-        let mut pods = Self { host, pressure, stopping, admitted, waiting, unclaimed, workers, damaged };
+        let mut pods =
+            Self { host, pressure, stopping, admitted, waiting, unclaimed, orphans, workers, damaged };
         for checkpoint in checkpoints {
             let sandbox = pods.unclaimed.remove(uid(&checkpoint.pod));
             let has_begun = checkpoint.state.has_sandbox() || checkpoint.state.is_terminating();
@@ -115,7 +118,11 @@ impl Pods {
                     Change::Applied(pod) => self.apply(pod),
                     Change::Deleted(pod) => self.forget(uid(&pod), pod.metadata.deletion_grace_period_seconds),
                 },
-                Some(ended) = self.workers.join_next() => drop(self.admitted.remove(&ended.context("a pod worker died")?)),
+                Some(ended) = self.workers.join_next() => {
+                    let uid = ended.context("a pod worker died")?;
+                    self.admitted.remove(&uid);
+                    self.orphans.remove(&uid);
+                }
                 Ok(()) = node.changed() => {}
                 Ok(()) = table.changed() => {}
             }
@@ -220,6 +227,8 @@ impl Pods {
         let mut is_fresh = false;
         for pod in std::mem::take(&mut self.waiting) {
             let admit = |pods: &Self, node: &Node| match is_ending(&pod) {
+                // A restore may bring an orphan back.
+                _ if pods.orphans.contains(uid(&pod)) => Verdict::Wait,
                 true => Verdict::Admit,
                 false if pods.shares_claim_with_gone_pod(&pod) => Verdict::Wait,
                 false => pods.with_room(node, "", |room| room.admit(&pod)),

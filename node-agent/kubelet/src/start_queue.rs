@@ -9,7 +9,7 @@ use std::sync::Arc;
 use k8s_openapi::api::core::v1::Pod;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
 
-use crate::pod::{is_critical, is_ending};
+use crate::pod::{has_claim_or_csi_volume, is_critical, is_ending};
 
 /// A start also waits for the API and the disk, so one for each processor would leave them idle.
 const SLOTS_PER_PROCESSOR: usize = 4;
@@ -22,15 +22,17 @@ impl StartQueue {
         Self(Arc::new(Semaphore::new(SLOTS_PER_PROCESSOR * processors.get())))
     }
 
-    /// Waits for a slot. A critical pod needs none, nor does one that is deleted before its turn.
+    /// Waits for a slot. A critical pod needs none, nor does one that is deleted before its turn, or one
+    /// that may wait for a CSI driver.
     pub(crate) async fn enter<T>(
         &self,
         mut desired: watch::Receiver<T>,
         pod: fn(&T) -> &Pod,
     ) -> Option<OwnedSemaphorePermit> {
+        let needs_none = |pod: &Pod| is_critical(pod) || is_ending(pod) || has_claim_or_csi_volume(pod);
         tokio::select! {
             biased;
-            _ = desired.wait_for(|desired| is_critical(pod(desired)) || is_ending(pod(desired))) => None,
+            _ = desired.wait_for(|desired| needs_none(pod(desired))) => None,
             slot = self.0.clone().acquire_owned() => slot.ok(),
         }
     }

@@ -2,6 +2,7 @@
 
 mod prometheus;
 mod summary;
+mod volumes;
 
 use std::collections::BTreeMap;
 use std::io;
@@ -17,6 +18,7 @@ use crate::pod::uid;
 use crate::table::PodView;
 pub(crate) use prometheus::{cadvisor, resource};
 pub(crate) use summary::summary;
+pub(crate) use volumes::VolumeSample;
 
 /// The shortest time over which a rate of CPU use is computed, where counters that old exist.
 const WINDOW: SignedDuration = SignedDuration::from_secs(5);

@@ -23,6 +23,7 @@ use litek8s_pod_worker::{Event, PodState, ResizePending, StatusContext};
 use litek8s_runtime::{Sandbox, SandboxStatus};
 use tokio::sync::{Mutex, OwnedSemaphorePermit, mpsc, watch};
 use tokio::task::{AbortHandle, JoinSet, spawn_blocking};
+use tokio_util::sync::CancellationToken;
 
 use crate::checkpoint;
 use crate::host::Host;
@@ -53,6 +54,14 @@ pub(crate) enum Source {
     Gone,
 }
 
+/// The unpublishing of CSI volumes. As upstream, a pod's deletion waits for it, and its last phase does not.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Release {
+    NotDue,
+    InFlight,
+    Done,
+}
+
 /// The worker of one pod.
 pub(crate) struct Worker {
     host: Arc<Host>,
@@ -69,6 +78,9 @@ pub(crate) struct Worker {
     /// Held while something of the sandbox is removed, so that removals happen one after another.
     removal: Arc<Mutex<()>>,
     volumes: PodVolumes,
+    release: Release,
+    /// Cancelled once no container is to start any more.
+    terminating: CancellationToken,
     /// The image of each container, which is kept from garbage collection while it is held here.
     images: BTreeMap<String, Image>,
     tasks: JoinSet<Done>,
@@ -108,8 +120,7 @@ impl Worker {
     }
 
     fn with(host: Arc<Host>, desired: Desired, state: PodState, sandbox: Option<Sandbox>) -> Self {
-        let volumes =
-            PodVolumes::new(host.client.clone(), host.objects.clone(), host.pod_dir(uid(&desired.pod)));
+        let volumes = host.pod_volumes(uid(&desired.pod));
         Self {
             host,
             preassigned: is_preassigned(&desired.pod),
@@ -122,6 +133,8 @@ impl Worker {
             sandbox,
             removal: Arc::default(),
             volumes,
+            release: Release::NotDue,
+            terminating: CancellationToken::new(),
             images: BTreeMap::new(),
             tasks: JoinSet::new(),
             cancellable: Vec::new(),
@@ -155,7 +168,7 @@ impl Worker {
         loop {
             self.observe().await;
             let wake_in = self.sync(&reports).await;
-            if self.desired.source == Source::Gone && self.state.is_finished() {
+            if self.desired.source == Source::Gone && self.release == Release::Done {
                 return self.remove().await;
             }
             let address_lost =
@@ -214,11 +227,17 @@ impl Worker {
         for action in plan.actions {
             self.execute(action);
         }
+        if self.state.is_terminating() {
+            self.terminating.cancel();
+        }
         if self.state.is_finished() {
             self.images.clear();
+            self.release_volumes();
         }
         self.publish(&status);
-        let report = (self.desired.source == Source::Api).then(|| Report { pod, status: status.clone() });
+        let is_released = self.release == Release::Done;
+        let report =
+            (self.desired.source == Source::Api).then(|| Report { pod, status: status.clone(), is_released });
         reports.send_if_modified(|before| std::mem::replace(before, report) != *before);
         self.status = Some(status);
         plan.wake_at.map(|time| Timestamp::now().duration_until(time).try_into().unwrap_or_default())

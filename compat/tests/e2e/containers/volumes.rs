@@ -3,7 +3,7 @@
 use anyhow::{Result, ensure};
 use litek8s_compat::{Cluster, eventually};
 use litek8s_lab::{Role, Runtime};
-use serde_json::json;
+use serde_json::{Value, json};
 
 use super::eviction::{pod, start};
 use super::{NODE, on_node, run_all};
@@ -18,7 +18,10 @@ async fn containers_get_their_volumes_and_leave_nothing() -> Result<()> {
             ("projected", projected_files_follow_the_api),
             ("link", a_sub_path_does_not_follow_a_link_to_the_host),
             ("propagation", a_mount_passes_between_containers),
+            ("backup", a_backup_program_finds_the_volumes_in_the_kubelets_root),
+            ("statistics", a_claim_has_statistics),
             ("claim", a_claim_is_writable_by_the_fs_group_and_goes_with_its_pod),
+            ("block", a_local_block_volume_is_a_device),
             ("removal", nothing_of_the_pods_stays),
         ],
     )?;
@@ -28,21 +31,70 @@ async fn containers_get_their_volumes_and_leave_nothing() -> Result<()> {
 #[tokio::test]
 async fn a_hung_mount_is_reported_and_blocks_no_deletion() -> Result<()> {
     let cluster = Cluster::with_pods("hungmount", 1, Runtime::Auto, &["busybox"]).await?;
-    let on_host = |name| {
-        let mut pod = pod(name, "true");
-        pod["spec"]["volumes"] = json!([{"name": "data", "hostPath": {"path": "/run/hung/data"}}]);
-        pod
-    };
-    start(&cluster, &[on_host("adopted")])?;
-    // Nobody reads the requests of this FUSE mount. It ends with the node's processes.
-    let mount = "mount -ic -t fuse -o fd=3,rootmode=40000,user_id=0,group_id=0 hung /run/hung";
-    on_node(&cluster, &format!("set -e; exec 3<>/dev/fuse; {mount}; sleep 600 >/dev/null 2>&1 &"))?;
+    let on_host = |name: &str, path: &str| with_volume(name, json!({"hostPath": {"path": path}}));
+    start(&cluster, &[on_host("adopted", "/run/early/data")])?;
+    hang(&cluster, "/run/early")?;
     cluster.lab.kill(Role::Agent, &NODE)?;
     cluster.lab.revive().await?;
-    cluster.kubectl.apply(&on_host("new").to_string())?;
-    cluster.pod("new").await_event("FailedMount", "its file system does not answer")?;
+
+    on_node(&cluster, "mkdir -p /run/late/data")?;
+    let measured = with_local_volume(&cluster, "measured", "/run/late/data", "Filesystem")?;
+    start(
+        &cluster,
+        &[on_host("restarted", "/run/late/data"), measured, pod("removed", "mkdir /data/inner")],
+    )?;
+    hang(&cluster, "/run/late")?;
+    hang(&cluster, &format!("{}/pods/*/volumes/data/inner", cluster.lab.state_dir(&NODE).display()))?;
+    let mut sub_path = on_host("sub-path", "/run");
+    sub_path["spec"]["containers"][0]["volumeMounts"][0]["subPath"] = json!("late/data");
+    let mut group = with_local_volume(&cluster, "group", "/run/late", "Filesystem")?;
+    group["spec"]["securityContext"] = json!({"fsGroup": 2000});
+    let items = [on_host("new", "/run/late/data"), sub_path, group];
+    cluster.kubectl.apply(&json!({"apiVersion": "v1", "kind": "List", "items": items}).to_string())?;
+    // The command may end with its container.
+    let _ = cluster.pod("restarted").shell("kill 1");
+    ensure!(from_node(&cluster, "stats/summary")?.contains("measured"));
+
+    let cause = "its file system does not answer";
+    for name in ["adopted", "new", "sub-path", "group", "restarted"] {
+        cluster.pod(name).await_event("FailedMount", cause)?;
+    }
+    cluster.pod("measured").await_event("VolumeConditionAbnormal", cause)?;
     cluster.kubectl.ok(&["delete", "pods", "--all", "--timeout=90s"])?;
+    on_node(&cluster, "! grep /pods/ /proc/mounts")?;
     cluster.passed()
+}
+
+/// Mounts a FUSE file system whose requests nobody reads. It ends with the node's processes.
+fn hang(cluster: &Cluster, path: &str) -> Result<()> {
+    let mount = format!("mount -ic -t fuse -o fd=3,rootmode=40000,user_id=0,group_id=0 hung {path}");
+    on_node(cluster, &format!("set -e; exec 3<>/dev/fuse; {mount}; sleep 600 >/dev/null 2>&1 &")).map(drop)
+}
+
+fn with_volume(name: &str, mut volume: Value) -> Value {
+    let mut pod = pod(name, "true");
+    volume["name"] = json!("data");
+    pod["spec"]["volumes"] = json!([volume]);
+    pod
+}
+
+/// Creates a `local` PersistentVolume and its claim, and returns a pod that mounts it.
+fn with_local_volume(cluster: &Cluster, name: &str, path: &str, mode: &str) -> Result<Value> {
+    let node = json!({"matchExpressions": [{"key": "kubernetes.io/hostname", "operator": "In", "values": ["node-1"]}]});
+    let size = json!({"storage": "1Mi"});
+    let object = |kind: &str, mut spec: Value| {
+        (spec["accessModes"], spec["volumeMode"]) = (json!(["ReadWriteOnce"]), json!(mode));
+        json!({"apiVersion": "v1", "kind": kind, "metadata": {"name": name}, "spec": spec})
+    };
+    let volume = json!({"capacity": size, "local": {"path": path}, "nodeAffinity": {"required": {"nodeSelectorTerms": [node]}}});
+    let claim = json!({"resources": {"requests": size}, "storageClassName": "", "volumeName": name});
+    let items = [object("PersistentVolume", volume), object("PersistentVolumeClaim", claim)];
+    cluster.kubectl.apply(&json!({"apiVersion": "v1", "kind": "List", "items": items}).to_string())?;
+    Ok(with_volume(name, json!({"persistentVolumeClaim": {"claimName": name}})))
+}
+
+fn from_node(cluster: &Cluster, path: &str) -> Result<String> {
+    cluster.kubectl.ok(&["get", "--raw", &format!("/api/v1/nodes/node-1/proxy/{path}")])
 }
 
 fn projected_files_follow_the_api(cluster: &Cluster) -> Result<()> {
@@ -77,6 +129,63 @@ fn a_mount_passes_between_containers(cluster: &Cluster) -> Result<()> {
     Ok(())
 }
 
+/// As Velero's node agent looks for them, also those of a pod that starts after it.
+fn a_backup_program_finds_the_volumes_in_the_kubelets_root(cluster: &Cluster) -> Result<()> {
+    let mut backup =
+        with_volume("backup", json!({"hostPath": {"path": "/var/lib/kubelet/pods", "type": "Directory"}}));
+    backup["spec"]["containers"][0]["volumeMounts"][0]["mountPropagation"] = json!("HostToContainer");
+    start(cluster, &[backup])?;
+    start(cluster, &[pod("later", "echo -n scratch > /data/file")])?;
+    cluster.pod("claim").await_output("echo -n rows > /data/saved", "")?;
+    let uid = |name| cluster.kubectl.ok(&["get", "pod", name, "-o", "jsonpath={.metadata.uid}"]);
+    let volume =
+        cluster.kubectl.ok(&["get", "persistentvolumes", "-o", "jsonpath={.items[0].metadata.name}"])?;
+    let (own, later, claim) = (uid("backup")?, uid("later")?, uid("claim")?);
+    let script = format!(
+        "cd /data && test -d {own} && cat {later}/volumes/*/data/file {claim}/volumes/*/{volume}/of/claim/saved"
+    );
+    cluster.pod("backup").await_output(&script, "scratchrows")
+}
+
+fn a_claim_has_statistics(cluster: &Cluster) -> Result<()> {
+    let capacity: u64 = cluster.pod("claim").shell("echo -n $(($(stat -f -c '%b * %S' /data)))")?.parse()?;
+    let claim =
+        cluster.kubectl.ok(&["get", "persistentvolumeclaims", "-o", "jsonpath={.items[0].metadata.name}"])?;
+    let series = format!(
+        r#"kubelet_volume_stats_capacity_bytes{{namespace="default",persistentvolumeclaim="{claim}"}} {capacity}"#
+    );
+    eventually("the claim's statistics", || {
+        let metrics = from_node(cluster, "metrics")?;
+        ensure!(metrics.lines().any(|line| line == series) && metrics.ends_with("# EOF\n"), "{metrics}");
+        let summary: Value = serde_json::from_str(&from_node(cluster, "stats/summary")?)?;
+        let mut volumes = summary["pods"].as_array().into_iter().flatten().map(|pod| &pod["volume"][0]);
+        ensure!(
+            volumes.any(|one| one["pvcRef"]["name"] == claim && one["capacityBytes"] == capacity),
+            "{summary}"
+        );
+        Ok(())
+    })
+}
+
+fn a_local_block_volume_is_a_device(cluster: &Cluster) -> Result<()> {
+    // A device that is detached while it is open goes with its last user, here with the node.
+    let script =
+        "set -e; truncate -s 1M /run/disk; device=$(losetup -f --show /run/disk); ln -s $device /run/device
+        exec 3<$device; losetup -d $device; sleep 600 >/dev/null 2>&1 &";
+    on_node(cluster, script)?;
+    let mistaken = with_local_volume(cluster, "mistaken", "/run/device", "Block")?;
+    let mut raw = pod("raw", "echo rows | dd of=/dev/data conv=fsync");
+    raw["spec"]["volumes"] = mistaken["spec"]["volumes"].clone();
+    raw["spec"]["containers"][0]["volumeMounts"] = json!([]);
+    raw["spec"]["containers"][0]["volumeDevices"] = json!([{"name": "data", "devicePath": "/dev/data"}]);
+    cluster.kubectl.apply(&mistaken.to_string())?;
+    start(cluster, &[raw])?;
+    ensure!(on_node(cluster, "head -c 4 /run/disk")? == "rows");
+    cluster
+        .pod("mistaken")
+        .await_event("FailedMount", "has volumeMode Block, but is specified in volumeMounts")
+}
+
 /// k3s-io/k3s#6401.
 fn a_claim_is_writable_by_the_fs_group_and_goes_with_its_pod(cluster: &Cluster) -> Result<()> {
     let pod = cluster.pod("claim");
@@ -99,8 +208,10 @@ fn nothing_of_the_pods_stays(cluster: &Cluster) -> Result<()> {
     let annotation = r"jsonpath={.metadata.annotations.litek8s\.dev/local-path}";
     let storage = cluster.kubectl.ok(&["get", "node", "node-1", "-o", annotation])?;
     let pods = std::path::Path::new(&storage).with_file_name("pods");
-    let script =
-        format!("find {0} {0}/../projected -mindepth 1; grep -F {0} /proc/mounts; true", pods.display());
+    let script = format!(
+        "find {0} {0}/../projected /var/lib/kubelet/pods -mindepth 1; grep -F {0} /proc/mounts; true",
+        pods.display()
+    );
     let list = || on_node(cluster, &script);
     ensure!(list()?.contains("/projected/") && list()?.contains("/checkpoint.json"), "{}", list()?);
     cluster.kubectl.ok(&["delete", "pods", "--all", "--timeout=90s"])?;

@@ -45,6 +45,8 @@ pub(super) fn prepare(
             })?;
             mount.source = target;
         }
+        // A file system that does not answer is waited for here, where the pod's deletion can overtake the start.
+        let _ = mount.source.metadata();
         mounts.push(mount);
     }
     for file in own_files(subject, layout, id, resolv_conf)? {

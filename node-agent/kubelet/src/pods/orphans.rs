@@ -5,20 +5,21 @@ use std::collections::BTreeSet;
 use tokio::task::spawn_blocking;
 
 use super::Pods;
+use crate::checkpoint;
 use crate::host::PODS;
 use crate::pod::uid;
 use crate::volumes::PROJECTED;
-use crate::{checkpoint, disk};
 
 impl Pods {
     /// To be called after a complete list. A failure stops no other removal.
     pub(super) async fn remove_orphans(&mut self, unreadable: impl Fn(&str) -> bool) {
-        let list = |name| disk::entries(self.host.state_dir.join(name)).unwrap_or_default();
+        let list = |name| checkpoint::pod_dirs(&self.host.state_dir.join(name)).unwrap_or_default();
         let directories = [PODS, PROJECTED].map(list).concat();
         let names = directories.iter().filter_map(|directory| directory.file_name()?.to_str());
         let mut orphans: BTreeSet<String> = names.map(str::to_owned).collect();
         orphans.extend(self.unclaimed.keys().cloned());
         orphans.extend(self.host.network.pods().await.unwrap_or_default());
+        orphans.extend(self.host.csi_pods());
         orphans.retain(|one| {
             !self.admitted.contains_key(one)
                 && !unreadable(one)
@@ -40,7 +41,20 @@ impl Pods {
             sandbox.destroy().await?;
         }
         self.host.network.tear_down(uid).await.map_err(anyhow::Error::msg)?;
-        let directory = self.host.pod_dir(uid);
-        Ok(spawn_blocking(move || checkpoint::remove_pod_files(&directory)).await??)
+        // A driver may be absent and a mount may hang, so no other pod waits for the rest.
+        let (volumes, directory, uid) = (self.host.pod_volumes(uid), self.host.pod_dir(uid), uid.to_owned());
+        self.orphans.insert(uid.clone());
+        self.workers.spawn(async move {
+            volumes
+                .release(
+                    |error| tracing::warn!(uid, %error, "failed to remove an orphan's volumes, retrying"),
+                )
+                .await;
+            if let Ok(Err(error)) = spawn_blocking(move || checkpoint::remove_pod_files(&directory)).await {
+                tracing::warn!(uid, %error, "failed to remove an orphan's files, retrying at the next start");
+            }
+            uid
+        });
+        Ok(())
     }
 }

@@ -76,7 +76,7 @@ fn start_times(text: &mut String, containers: &[Series]) {
     }
 }
 
-fn labels(all: &[(&str, &str)]) -> String {
+pub(super) fn labels(all: &[(&str, &str)]) -> String {
     let escaped = |value: &str| value.replace('\\', r"\\").replace('"', "\\\"").replace('\n', r"\n");
     let all: Vec<String> = all.iter().map(|(name, value)| format!("{name}=\"{}\"", escaped(value))).collect();
     format!("{{{}}}", all.join(","))

@@ -1,11 +1,11 @@
-//! `/stats/summary`, in the kubelet's format (`stats/v1alpha1`), with CPU, memory and the node's file system.
+//! `/stats/summary`, in the kubelet's format (`stats/v1alpha1`), with CPU, memory, volumes and the node's file system.
 
 use serde_json::{Value, json};
 
-use super::{Reading, Sample};
+use super::{Reading, Sample, VolumeSample};
 use crate::pod::{name, namespace, uid};
 
-pub(crate) fn summary(node_name: &str, sample: &Sample) -> Value {
+pub(crate) fn summary(node_name: &str, sample: &Sample, volumes: &VolumeSample) -> Value {
     let time = sample.time.to_string();
     let usage = |mut of: Value, Reading { usage, nano_cores }: Reading| {
         of["cpu"] = json!({"time": time, "usageCoreNanoSeconds": usage.cpu_nanos});
@@ -26,12 +26,15 @@ pub(crate) fn summary(node_name: &str, sample: &Sample) -> Value {
             usage(json!({"name": name, "startTime": started}), *reading)
         });
         let pod = &of.view.pod;
-        let head = json!({
+        let mut head = json!({
             "podRef": {"name": name(pod), "namespace": namespace(pod), "uid": uid(pod)},
             "startTime": of.view.start_time.map(|time| time.to_string()),
             "containers": containers.collect::<Vec<_>>(),
             "process_stats": {"process_count": of.pod.usage.pids},
         });
+        if let Some(volumes) = volumes.of_pod(uid(pod), &time) {
+            head["volume"] = volumes;
+        }
         usage(head, of.pod)
     });
     let (bytes, inodes) = (sample.disk.bytes, sample.disk.inodes);

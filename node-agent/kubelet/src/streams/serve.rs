@@ -60,6 +60,15 @@ async fn answer(services: &Services, request: Request<Incoming>) -> Response<Bod
                 Err(refusal) => return refused(refusal).map(whole),
             }
         }
+        if own.path() == "/metrics"
+            && answer.status().is_success()
+            && let Ok(of_pods) = services.containers.get(own.path()).await
+        {
+            // The agent's own series come last, because they end with `# EOF`.
+            let (head, body) = answer.into_parts();
+            let Ok(own) = body.collect().await;
+            return Response::from_parts(head, whole([of_pods.body, own.to_bytes()].concat().into()));
+        }
         return answer.map(whole);
     }
     let containers = &*services.containers;

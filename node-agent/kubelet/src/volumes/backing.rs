@@ -1,5 +1,6 @@
 //! What holds the files of a volume that is not projected, and how it is made ready.
 
+use std::os::unix::fs::FileTypeExt;
 use std::path::{Path, PathBuf};
 
 use k8s_openapi::api::core::v1::{EmptyDirVolumeSource, HostPathVolumeSource, Pod};
@@ -9,10 +10,10 @@ use litek8s_volume::host_path::HostPathType;
 use litek8s_volume::{DiskError, directory, mount, sub_path};
 
 use super::local_path::Store;
-use super::pod_dir::blocking;
-use super::{PodDir, nfs};
+use super::{Layout, PodDir, nfs};
 use crate::pod::PodContext;
 use crate::pod::qos::pod_resources;
+use crate::root::Plugin;
 
 /// A volume that containers can mount.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -56,6 +57,11 @@ pub(super) enum Backing {
         local_path: Option<LocalPath>,
         read_only: bool,
     },
+    /// A `local` PersistentVolume with `volumeMode: Block`.
+    LocalDevice {
+        path: PathBuf,
+        read_only: bool,
+    },
     Nfs(nfs::Export),
 }
 
@@ -96,25 +102,36 @@ impl Backing {
         if let Self::Nfs(export) = &self {
             export.mount(dir, own.clone()).await?;
         }
-        // A mount of the host may hang. Under the lock of the pod's directory, that would block the pod's removal.
-        let state_dir = dir.layout().state_dir().to_owned();
-        let backing = match self {
-            Self::HostPath { .. } | Self::Local { .. } => {
-                blocking(move || self.open_on_host(&state_dir).map(|()| self))
-                    .await
-                    .map_err(|e| format!("{e:#}"))?
-            }
-            Self::Directory { .. } | Self::Tmpfs { .. } | Self::Image(_) | Self::Nfs(_) => self,
+        let (block, pod_dir) = (matches!(self, Self::LocalDevice { .. }), dir.clone());
+        let is_own = matches!(self, Self::Directory { .. } | Self::Tmpfs { .. } | Self::Image(_));
+        let prepare = move |layout: &Layout| {
+            self.open_on_host(layout.state_dir())?;
+            anyhow::Ok(self.prepare(own, fs_group, &|| pod_dir.is_removed())?)
         };
-        let (path, read_only) =
-            dir.run(move |_| backing.prepare(own, fs_group)).await.map_err(|e| e.to_string())?;
-        Ok(MountedVolume { path, read_only, projected: false, block: false })
+        let prepared = if is_own { dir.run(prepare).await } else { dir.access(prepare).await };
+        let (path, read_only) = prepared.map_err(|error| format!("{error:#}"))?;
+        Ok(MountedVolume { path, read_only, projected: false, block })
+    }
+
+    /// The plugin under which backup programs look for it.
+    pub(super) fn plugin(&self) -> Option<Plugin> {
+        match self {
+            Self::Directory { .. } | Self::Tmpfs { .. } => Some(Plugin::EmptyDir),
+            Self::Local { .. } => Some(Plugin::Local),
+            Self::Nfs(_) => Some(Plugin::Nfs),
+            Self::Image(_) | Self::HostPath { .. } | Self::LocalDevice { .. } => None,
+        }
     }
 
     /// Checks or creates what is outside of the pod's directory. Blocks.
     fn open_on_host(&self, state_dir: &Path) -> anyhow::Result<()> {
         match self {
             Self::HostPath { path, kind, .. } => Ok(kind.ensure(path)?),
+            Self::LocalDevice { path, .. } => {
+                let is_device = path.metadata().is_ok_and(|found| found.file_type().is_block_device());
+                anyhow::ensure!(is_device, "{} is not a block device of this node", path.display());
+                Ok(())
+            }
             Self::Local { path, local_path, .. } => {
                 if let Some(point) = litek8s_daemon::mounts::missing(path) {
                     anyhow::bail!("/etc/fstab has a disk for {} that is not mounted", point.display());
@@ -132,6 +149,7 @@ impl Backing {
         self,
         own: PathBuf,
         fs_group: Option<(u32, ChangePolicy)>,
+        is_cancelled: &dyn Fn() -> bool,
     ) -> Result<(PathBuf, bool), DiskError> {
         let group = fs_group.map(|(gid, _)| FsGroup { gid, read_only: false });
         match self {
@@ -144,7 +162,9 @@ impl Backing {
                 path: own,
                 cause: std::io::ErrorKind::NotFound.into(),
             }),
-            Self::HostPath { path, read_only, .. } => Ok((path, read_only)),
+            Self::HostPath { path, read_only, .. } | Self::LocalDevice { path, read_only } => {
+                Ok((path, read_only))
+            }
             Self::Nfs(export) => Ok((own, export.read_only)),
             Self::Local { path, read_only, .. } => {
                 if !path.is_dir() {
@@ -156,7 +176,7 @@ impl Backing {
                 if let Some((group, (_, policy))) =
                     group.zip(fs_group).filter(|_| !read_only && !done.exists())
                 {
-                    group.apply(&path, policy)?;
+                    group.apply_until(&path, policy, is_cancelled)?;
                     directory::write_file(&done, b"", 0o600)?;
                 }
                 Ok((path, read_only))

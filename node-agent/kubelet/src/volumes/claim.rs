@@ -58,18 +58,23 @@ fn bound_volume<'a>(pod: &Pod, claim: &'a PersistentVolumeClaim, ephemeral: bool
     volume.filter(|_| phase == Some("Bound")).ok_or_else(|| format!("PVC {namespace}/{name} is not bound"))
 }
 
-/// Where the files of `volume` are.
+pub(super) fn is_block(volume: &PersistentVolume) -> bool {
+    volume.spec.as_ref().is_some_and(|spec| spec.volume_mode.as_deref() == Some("Block"))
+}
+
+/// Where the files of `volume` are, unless a CSI driver has them.
 pub(super) fn backing(volume: &PersistentVolume, read_only: bool, node: &str) -> Result<Backing, String> {
     let spec = volume.spec.as_ref().ok_or("the PersistentVolume has no spec")?;
     let options = spec.mount_options.as_deref().unwrap_or_default();
-    if spec.volume_mode.as_deref() == Some("Block") {
-        Err("volumeMode Block is not supported".to_owned())
+    if is_block(volume) {
+        let source = spec.local.as_ref().ok_or("volumeMode Block needs a volume of the type csi or local")?;
+        Ok(Backing::LocalDevice { path: absolute(&source.path)?, read_only })
     } else if let Some(source) = &spec.nfs {
         Export::new(source, options, read_only).map(Backing::Nfs)
     } else if spec.host_path.is_none() && spec.local.is_none() {
         Err(unsupported_type(spec))
     } else if !options.is_empty() {
-        Err("mountOptions are supported only for NFS".to_owned())
+        Err("mountOptions are supported only for NFS and CSI".to_owned())
     } else if let Some(source) = &spec.host_path {
         Backing::host_path(source, read_only)
     } else {
@@ -112,10 +117,11 @@ mod tests {
 
     #[test]
     fn what_a_node_lacks_is_named() {
-        let csi = json!({"capacity": {"storage": "1Gi"}, "csi": {"driver": "d", "volumeHandle": "h"}});
-        assert_eq!(resolve("", csi).unwrap_err(), "the volume type csi is not supported");
-        let block = json!({"volumeMode": "Block", "local": {"path": "/dev/sdb"}});
-        assert_eq!(resolve("", block).unwrap_err(), "volumeMode Block is not supported");
+        let fc = json!({"capacity": {"storage": "1Gi"}, "fc": {"lun": 0}});
+        assert_eq!(resolve("", fc).unwrap_err(), "the volume type fc is not supported");
+        let block = |kind: &str| resolve("", json!({"volumeMode": "Block", kind: {"path": "/dev/sdb"}}));
+        assert_eq!(block("local"), Ok(Backing::LocalDevice { path: "/dev/sdb".into(), read_only: false }));
+        assert!(block("hostPath").unwrap_err().starts_with("volumeMode Block needs"));
     }
 
     #[test]

@@ -13,14 +13,19 @@
 //! ```
 
 use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, PoisonError};
+use std::time::Duration;
 
 use litek8s_daemon::checkpoint::Checkpoint;
 use litek8s_volume::remove::{self, Mounts};
 use litek8s_volume::{DiskError, mount};
-use tokio::sync::Mutex;
+use tokio::sync::{Mutex, RwLock, Semaphore};
+use tokio::time::timeout;
 
 use super::MountedVolume;
+use super::slow::SLOW;
+use crate::root::PublicPodDir;
 
 pub(crate) const PROJECTED: &str = "projected";
 const VOLUMES: &str = "volumes";
@@ -30,6 +35,10 @@ const TERMINATION: &str = "termination";
 const OBJECTS: &str = "objects.json";
 /// The draft of an earlier release.
 const NEW_OBJECTS: &str = "objects.json.tmp";
+/// How long a removal waits for work in the pod's volumes.
+const ACCESS_TIMEOUT: Duration = Duration::from_secs(2);
+/// How many threads may hang in the removal of one pod.
+const MAX_REMOVALS: usize = 16;
 
 /// The paths in a pod's directory.
 #[derive(Clone, Debug)]
@@ -90,8 +99,13 @@ impl Layout {
         self.0.ancestors().nth(2).unwrap_or(&self.0)
     }
 
+    /// Unmounts the `subPath`s, which keep their volumes busy.
+    pub(super) fn remove_sub_paths(&self) -> Result<(), DiskError> {
+        remove::tree(&self.0.join(SUB_PATHS), Mounts::Unmount)
+    }
+
     /// Removes what is listed above, going on after a failure. The pod worker's checkpoint is not ours.
-    pub(super) fn remove(&self) -> Result<(), String> {
+    fn remove(&self) -> Result<(), String> {
         let names = [SUB_PATHS, PROJECTED, VOLUMES, ETC, TERMINATION, OBJECTS, NEW_OBJECTS];
         let trees = names.iter().map(|name| self.0.join(name)).chain([self.on_node_tmpfs()]);
         let failures = trees.filter_map(|tree| remove::tree(&tree, Mounts::Unmount).err());
@@ -109,16 +123,57 @@ fn label(name: &str) -> Result<&str, String> {
     Ok(name)
 }
 
-/// A pod's directory, in which one thing is done at a time.
+/// A pod's directory, in which one thing is done at a time, unless it may hang.
 #[derive(Clone, Debug)]
 pub(crate) struct PodDir {
     layout: Arc<Layout>,
+    shared: Arc<Shared>,
     busy: Arc<Mutex<()>>,
+    /// Each [`access`](Self::access) holds it for reading.
+    accesses: Arc<RwLock<()>>,
+    removals: Arc<Semaphore>,
+}
+
+#[derive(Debug)]
+struct Shared {
+    public: Option<PublicPodDir>,
+    is_removed: AtomicBool,
 }
 
 impl PodDir {
-    pub(super) fn new(path: PathBuf) -> Self {
-        Self { layout: Arc::new(Layout(path)), busy: Arc::default() }
+    pub(super) fn new(path: PathBuf, public: Option<PublicPodDir>) -> Self {
+        Self {
+            layout: Arc::new(Layout(path)),
+            shared: Arc::new(Shared { public, is_removed: AtomicBool::new(false) }),
+            busy: Arc::default(),
+            accesses: Arc::default(),
+            removals: Arc::new(Semaphore::new(MAX_REMOVALS)),
+        }
+    }
+
+    pub(super) fn uid(&self) -> &str {
+        self.layout.0.file_name().and_then(|name| name.to_str()).unwrap_or_default()
+    }
+
+    /// Whether its removal has begun.
+    pub(super) fn is_removed(&self) -> bool {
+        self.shared.is_removed.load(Ordering::SeqCst)
+    }
+
+    /// Begins its use, also after a removal.
+    pub(super) fn open(&self) {
+        self.shared.is_removed.store(false, Ordering::SeqCst);
+    }
+
+    /// Changes the pod's directory in the kubelet's root. Its containers do not depend on that.
+    pub(super) async fn publish(
+        &self,
+        change: impl FnOnce(&PublicPodDir) -> anyhow::Result<()> + Send + 'static,
+    ) {
+        let Some(public) = self.shared.public.clone() else { return };
+        if let Err(error) = self.access(move |_| change(&public)).await {
+            tracing::warn!(uid = self.uid(), %error, "failed to show a pod's volumes in the kubelet's root; backups lack them");
+        }
     }
 
     pub(super) fn layout(&self) -> &Layout {
@@ -133,6 +188,57 @@ impl PodDir {
             work(&layout)
         })
         .await
+    }
+
+    /// Runs blocking work that enters a volume, whose file system may never answer. A removal overtakes it, so work
+    /// that ends late removes what it has made.
+    pub(crate) async fn access<T: Send + 'static>(
+        &self,
+        work: impl FnOnce(&Layout) -> T + Send + 'static,
+    ) -> T {
+        let (dir, guard) = (self.clone(), self.accesses.clone().read_owned().await);
+        blocking(move || {
+            let (_guard, result) = (guard, work(&dir.layout));
+            if dir.is_removed()
+                && let Err(error) = dir.remove_now()
+            {
+                tracing::warn!(
+                    uid = dir.uid(),
+                    error,
+                    "failed to remove a pod's volumes, retrying at the next start"
+                );
+            }
+            result
+        })
+        .await
+    }
+
+    /// Removes all but CSI volumes. An unmount that waits for a server has already left the mount table, so the next
+    /// attempt gets past it.
+    pub(super) async fn remove(&self) -> Result<(), String> {
+        self.shared.is_removed.store(true, Ordering::SeqCst);
+        drop(timeout(ACCESS_TIMEOUT, self.accesses.write()).await);
+        let attempt = async {
+            drop(self.busy.lock().await);
+            let (dir, permit) = (self.clone(), self.removals.clone().acquire_owned().await);
+            blocking(move || {
+                let _permit = permit;
+                dir.remove_now()
+            })
+            .await
+        };
+        timeout(SLOW, attempt).await.unwrap_or_else(|_| {
+            Err(format!(
+                "the volumes are not removed after {} s: a file system does not answer, or an emptyDir has many files",
+                SLOW.as_secs()
+            ))
+        })
+    }
+
+    /// The public directory goes first: only the other one tells a restarted agent of it. Blocks.
+    fn remove_now(&self) -> Result<(), String> {
+        self.shared.public.iter().try_for_each(PublicPodDir::remove).map_err(|error| error.to_string())?;
+        self.layout.remove()
     }
 }
 

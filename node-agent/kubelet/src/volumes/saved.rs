@@ -3,8 +3,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, PoisonError};
 use std::time::Duration;
 
 use futures::future::join_all;
@@ -52,13 +52,22 @@ pub(crate) struct PodObjects {
     dir: PodDir,
     /// `None` until the file was read.
     saved: Arc<Mutex<Option<Saved>>>,
+    /// PersistentVolumes that have come during a write. The next one takes them all.
+    unsaved_volumes: Arc<std::sync::Mutex<BTreeMap<String, Arc<PersistentVolume>>>>,
     /// Whether the pod has started, so that changes can wait for the disk.
     is_synced: Arc<AtomicBool>,
 }
 
 impl PodObjects {
     pub(super) fn new(client: Client, api: Objects, dir: PodDir) -> Self {
-        Self { client, api, dir, saved: Arc::default(), is_synced: Arc::default() }
+        Self {
+            client,
+            api,
+            dir,
+            saved: Arc::default(),
+            unsaved_volumes: Arc::default(),
+            is_synced: Arc::default(),
+        }
     }
 
     pub(super) fn api(&self) -> &Objects {
@@ -110,12 +119,23 @@ impl PodObjects {
         pod: &Pod,
         volume: &Volume,
     ) -> Result<Arc<PersistentVolume>, String> {
-        if let Some(known) = self.saved().await.persistent_volumes.remove(&volume.name) {
-            return Ok(known);
+        if let Some(known) = self.lock().await.persistent_volumes.get(&volume.name) {
+            return Ok(known.clone());
         }
         let found = claim::fetch(&self.client, pod, volume).await?;
-        self.save(|saved| drop(saved.persistent_volumes.insert(volume.name.clone(), found.clone()))).await;
+        let unsaved = || self.unsaved_volumes.lock().unwrap_or_else(PoisonError::into_inner);
+        unsaved().insert(volume.name.clone(), found.clone());
+        self.save(|saved| saved.persistent_volumes.append(&mut unsaved())).await;
         Ok(found)
+    }
+
+    /// Replaces a saved PersistentVolume, if the API answers soon.
+    pub(super) async fn refresh_persistent_volume(&self, pod: &Pod, volume: &Volume) {
+        let is_saved = self.lock().await.persistent_volumes.contains_key(&volume.name);
+        let request = self.client.unless_offline(claim::fetch(&self.client, pod, volume));
+        if is_saved && let Ok(Some(Ok(found))) = tokio::time::timeout(FALLBACK_DELAY, request).await {
+            self.save(|saved| drop(saved.persistent_volumes.insert(volume.name.clone(), found))).await;
+        }
     }
 
     /// Those that were fetched, by the name of the pod's volume.

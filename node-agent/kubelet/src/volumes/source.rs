@@ -2,7 +2,8 @@
 
 use k8s_openapi::api::core::v1::{
     ConfigMapProjection, DownwardAPIProjection, EmptyDirVolumeSource, EnvVar, HostPathVolumeSource,
-    NFSVolumeSource, Pod, ProjectedVolumeSource, SecretProjection, Volume, VolumeMount, VolumeProjection,
+    NFSVolumeSource, Pod, ProjectedVolumeSource, SecretProjection, Volume, VolumeDevice, VolumeMount,
+    VolumeProjection,
 };
 
 use crate::pod::pod_spec;
@@ -18,6 +19,8 @@ pub(crate) enum VolumeSource<'a> {
     HostPath(&'a HostPathVolumeSource),
     Nfs(&'a NFSVolumeSource),
     Image,
+    /// An inline volume of a CSI driver.
+    Csi,
     /// A PersistentVolumeClaim, named by the pod or made for it.
     Claim {
         read_only: bool,
@@ -45,6 +48,8 @@ impl<'a> VolumeSource<'a> {
             Ok(Self::HostPath(source))
         } else if let Some(source) = &volume.nfs {
             Ok(Self::Nfs(source))
+        } else if volume.csi.is_some() {
+            Ok(Self::Csi)
         } else if volume.image.is_some() {
             Ok(Self::Image)
         } else if let Some(source) = &volume.persistent_volume_claim {
@@ -87,21 +92,74 @@ fn as_projected(volume: &Volume) -> Option<ProjectedVolumeSource> {
     Some(ProjectedVolumeSource { default_mode, default_user, sources: Some(vec![projection]) })
 }
 
-/// The volumes that some container mounts or reads a variable from. Like upstream, we pass over the others: charts
-/// declare volumes for Secrets that exist only with some values.
+/// The volumes that some container mounts, has as a device or reads a variable from. Like upstream, we pass over the
+/// others: charts declare volumes for Secrets that exist only with some values.
 pub(crate) fn used_volumes(pod: &Pod) -> impl Iterator<Item = &Volume> {
-    let spec = pod_spec(pod);
-    spec.volumes.iter().flatten().filter(|volume| {
-        let mut containers = spec.containers.iter().chain(spec.init_containers.iter().flatten());
-        let mut ephemeral = spec.ephemeral_containers.iter().flatten();
-        containers.any(|one| uses(one.volume_mounts.as_deref(), one.env.as_deref(), &volume.name))
-            || ephemeral.any(|one| uses(one.volume_mounts.as_deref(), one.env.as_deref(), &volume.name))
-    })
+    let is_used = |name: &str| uses(pod).any(|one| one.has_files_of(name) || one.has_device(name));
+    pod_spec(pod).volumes.iter().flatten().filter(move |volume| is_used(&volume.name))
 }
 
-fn uses(mounts: Option<&[VolumeMount]>, env: Option<&[EnvVar]>, volume: &str) -> bool {
-    let mut files =
-        env.into_iter().flatten().filter_map(|var| var.value_from.as_ref()?.file_key_ref.as_ref());
-    mounts.into_iter().flatten().any(|mount| mount.name == volume)
-        || files.any(|file| file.volume_name == volume)
+/// Fails if a container uses a block volume as files, or the reverse.
+pub(super) fn check_volume_mode(pod: &Pod, name: &str, is_block: bool) -> Result<(), String> {
+    let (mode, field) = if is_block { ("Block", "volumeMounts") } else { ("Filesystem", "volumeDevices") };
+    if uses(pod).any(|one| if is_block { one.has_files_of(name) } else { one.has_device(name) }) {
+        return Err(format!("volume {name} has volumeMode {mode}, but is specified in {field}"));
+    }
+    Ok(())
+}
+
+/// Where one container names volumes.
+struct Uses<'a> {
+    mounts: &'a Option<Vec<VolumeMount>>,
+    devices: &'a Option<Vec<VolumeDevice>>,
+    env: &'a Option<Vec<EnvVar>>,
+}
+
+fn uses(pod: &Pod) -> impl Iterator<Item = Uses<'_>> {
+    let spec = pod_spec(pod);
+    let containers = spec.containers.iter().chain(spec.init_containers.iter().flatten());
+    let ephemeral = spec.ephemeral_containers.iter().flatten();
+    containers
+        .map(|one| Uses { mounts: &one.volume_mounts, devices: &one.volume_devices, env: &one.env })
+        .chain(ephemeral.map(|one| Uses {
+            mounts: &one.volume_mounts,
+            devices: &one.volume_devices,
+            env: &one.env,
+        }))
+}
+
+impl Uses<'_> {
+    fn has_files_of(&self, volume: &str) -> bool {
+        let mut files =
+            self.env.iter().flatten().filter_map(|var| var.value_from.as_ref()?.file_key_ref.as_ref());
+        self.mounts.iter().flatten().any(|mount| mount.name == volume)
+            || files.any(|file| file.volume_name == volume)
+    }
+
+    fn has_device(&self, volume: &str) -> bool {
+        self.devices.iter().flatten().any(|device| device.name == volume)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+    use crate::config::fixtures::pod_with;
+
+    #[test]
+    fn a_volume_is_used_in_its_own_mode() {
+        let pod = pod_with(json!({"volumeMounts": [{"name": "files"}], "volumeDevices": [{"name": "disk"}]}));
+        let check = |name, is_block| check_volume_mode(&pod, name, is_block).err().unwrap_or_default();
+        assert_eq!([check("files", false), check("disk", true)], ["", ""]);
+        assert_eq!(
+            check("files", true),
+            "volume files has volumeMode Block, but is specified in volumeMounts"
+        );
+        assert_eq!(
+            check("disk", false),
+            "volume disk has volumeMode Filesystem, but is specified in volumeDevices"
+        );
+    }
 }

@@ -23,8 +23,10 @@ use tokio::sync::watch;
 use super::{PodVolumes, VolumeError};
 use crate::config::fixtures::{context, first, pod};
 use crate::objects::Objects;
+use crate::plugins::Plugins;
 
 const STATE_DIR: &str = "LITEK8S_TEST_STATE_DIR";
+const UID: &str = "00000000-0000-4000-8000-000000000000";
 const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Runs the calling test again in a new mount namespace, where `test` gets an empty state directory.
@@ -234,7 +236,7 @@ fn all_pods_share_one_tmpfs_and_take_only_their_files_with_them() {
     isolated(async |state| {
         let server = Server::default();
         server.put("secrets", "login", json!({"data": {"password": "aHVudGVyMg=="}}));
-        let uids = (0..8).map(|number| format!("uid-{number}"));
+        let uids = (0..8).map(|number| format!("{number}{}", &UID[1..]));
         let pods: Vec<_> =
             uids.map(|uid| Fixture::with_uid(&uid, state, server.client(), pod_with_secret())).collect();
         futures::future::try_join_all(pods.iter().map(Fixture::setup)).await.unwrap();
@@ -339,5 +341,77 @@ fn a_pod_does_not_run_without_the_runtime_it_asks_for() {
         let error = with("gvisor").setup().await.unwrap_err();
         assert!(error.reason == "FailedCreatePodSandBox" && error.message.contains("runsc"), "{error:?}");
         with("plain").setup().await.unwrap();
+    });
+}
+
+/// Sets up a pod with an `emptyDir` under this root, and returns the volume's path there.
+async fn scratch_in_root(state: &Path, root: &Path) -> PathBuf {
+    let client = Server::default().client();
+    let plugins = Plugins::open(&client, state, root).unwrap();
+    let volumes = PodVolumes::on_node(
+        client.clone(),
+        Objects::new(client),
+        state.join("pods").join(UID),
+        Some(&plugins),
+    );
+    let pod = pod(json!({
+        "volumes": [{"name": "scratch", "emptyDir": {}}],
+        "containers": [{"name": "c", "volumeMounts": [{"name": "scratch", "mountPath": "/scratch"}]}],
+    }));
+    volumes.setup(&pod, &context(), &BTreeMap::new()).await.unwrap();
+    root.join(format!("pods/{UID}/volumes/kubernetes.io~empty-dir/scratch"))
+}
+
+#[test]
+fn the_root_is_shared_can_be_changed_and_goes_with_the_cleanup() {
+    isolated(async |state| {
+        let (old, new) = (state.join("old"), state.join("new"));
+        fs::write(scratch_in_root(state, &old).await.join("file"), "kept").unwrap();
+        for _restart in 0..2 {
+            assert_eq!(text(scratch_in_root(state, &new).await.join("file")), "kept");
+            assert!(!old.exists() && mounts(state).len() == 2, "{:?}", mounts(state));
+        }
+        let table = text("/proc/self/mountinfo".into());
+        assert!(table.lines().any(|line| line.contains("/new rw") && line.contains(" shared:")), "{table}");
+
+        fs::create_dir(new.join("plugins/driver")).unwrap();
+        drop(std::os::unix::net::UnixListener::bind(new.join("plugins/driver/csi.sock")).unwrap());
+        crate::cleanup(state).unwrap();
+        assert!(mounts(state).is_empty() && fs::read_dir(state).unwrap().next().is_none());
+    });
+}
+
+#[test]
+fn the_files_of_another_kubelet_and_of_the_user_stay() {
+    isolated(async |state| {
+        let root = state.join("root");
+        let theirs =
+            [UID, "uid-2"].map(|uid| root.join(format!("pods/{uid}/volumes/kubernetes.io~empty-dir/theirs")));
+        fs::create_dir_all(&theirs[0]).unwrap();
+        litek8s_volume::mount::tmpfs(&theirs[1], None, 0o700, None).unwrap();
+        theirs.iter().for_each(|volume| fs::write(volume.join("file"), "theirs").unwrap());
+        let ours = scratch_in_root(state, &root).await;
+        fs::create_dir(state.join("pods/manifests")).unwrap();
+        crate::cleanup(state).unwrap();
+        assert!(!ours.exists() && state.join("pods/manifests").exists());
+        assert_eq!(theirs.map(|volume| text(volume.join("file"))), ["theirs", "theirs"]);
+    });
+}
+
+#[test]
+fn work_that_a_teardown_has_overtaken_removes_its_mount() {
+    isolated(async |state| {
+        let node = Fixture::new(state, Server::default().client(), Pod::default());
+        let (answer, answered) = std::sync::mpsc::channel();
+        let source = state.to_owned();
+        let hung = node.volumes.dir().access(move |layout| {
+            answered.recv_timeout(TIMEOUT).unwrap();
+            litek8s_volume::sub_path::bind(&source, "data", &layout.sub_path("c", 0).unwrap()).unwrap();
+        });
+        tokio::join!(hung, async {
+            node.volumes.teardown().await.unwrap();
+            answer.send(()).unwrap();
+        });
+        assert!(mounts(state).is_empty() && !node.dir.exists() && state.join("data").exists());
     });
 }

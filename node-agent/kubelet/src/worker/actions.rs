@@ -4,16 +4,18 @@ use std::net::IpAddr;
 
 use k8s_openapi::api::core::v1::Container;
 use litek8s_image::Image;
-use litek8s_pod_worker::{Action, Event, Failure, PulledImage, Record};
+use litek8s_pod_worker::{Action, Event, Failure, Kill, PulledImage, Record};
 use litek8s_runtime::{Sandbox, Signal};
 
-use super::Worker;
 use super::operations::Operations;
+use super::{Release, Worker};
 use crate::config::stop_signal;
+use crate::pod::uid;
 
 /// The result of a task.
 pub(super) enum Done {
     Nothing,
+    Released,
     Events(Vec<Event>),
     Sandbox(Result<(Sandbox, Vec<IpAddr>), String>),
     /// The container as the spec had it, and its image.
@@ -48,11 +50,17 @@ impl Worker {
             sandbox: self.sandbox.clone(),
             volumes: self.volumes.clone(),
             removal: self.removal.clone(),
+            terminating: self.terminating.clone(),
         };
         match action {
             Action::Record(_) => {}
             Action::SetUpVolumes => self.spawn(Some(TaskKey::Volumes), async move {
-                Event::VolumesReady(node.set_up_volumes().await).into()
+                Done::from(match node.set_up_volumes().await {
+                    Err(failure) if failure.reason == litek8s_csi::Error::ATTACHMENT_LIMIT => {
+                        Event::Kill(Kill { failure, max_grace_period: None, disruption: false })
+                    }
+                    result => Event::VolumesReady(result),
+                })
             }),
             Action::CreateSandbox => {
                 self.spawn(None, async move { Done::Sandbox(node.create_sandbox().await) })
@@ -117,10 +125,28 @@ impl Worker {
         }
     }
 
+    /// For a pod that has finished, also before the agent's restart: the table of CSI volumes says what is left to do.
+    pub(super) fn release_volumes(&mut self) {
+        if self.release != Release::NotDue {
+            return;
+        }
+        let (pod, volumes) = (self.desired.pod.clone(), self.volumes.clone());
+        if !self.host.csi_pods().contains(uid(&pod)) {
+            self.release = Release::Done;
+            return;
+        }
+        self.release = Release::InFlight;
+        self.spawn(None, async move {
+            volumes.release(|error| volumes.warn(&pod, error)).await;
+            Done::Released
+        });
+    }
+
     pub(super) fn finish(&mut self, done: Done) {
         self.cancellable.retain(|(_, task)| !task.is_finished());
         match done {
             Done::Nothing => {}
+            Done::Released => self.release = Release::Done,
             Done::Events(events) => events.into_iter().for_each(|event| self.handle(event)),
             Done::Sandbox(result) => {
                 let result = result.map(|(sandbox, ips)| {

@@ -4,6 +4,7 @@ use std::net::IpAddr;
 use std::os::fd::AsRawFd;
 use std::path::PathBuf;
 use std::sync::Arc;
+use std::time::Duration;
 
 use k8s_openapi::api::core::v1::{Container, Pod};
 use k8s_openapi::jiff::Timestamp;
@@ -12,6 +13,7 @@ use litek8s_pod_worker::{Event, Exit, Failure, Record};
 use litek8s_runtime::{ContainerConfig, ContainerId, Sandbox, Signal, StartError};
 use tokio::sync::Mutex;
 use tokio::task::spawn_blocking;
+use tokio_util::sync::CancellationToken;
 
 use super::actions::Done;
 use crate::config;
@@ -27,6 +29,8 @@ const START_ERROR: i32 = 128;
 const CREATE_ERROR: &str = "CreateContainerError";
 const MOUNT_ERROR: &str = "FailedMount";
 const NO_SANDBOX: &str = "the pod's sandbox is gone";
+/// How long a pod that is ending waits for the configuration of a container, which may hang in a volume.
+const CONFIG_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// A pod as it was when an operation began.
 pub(super) struct Operations {
@@ -36,6 +40,7 @@ pub(super) struct Operations {
     pub(super) sandbox: Option<Sandbox>,
     pub(super) volumes: PodVolumes,
     pub(super) removal: Arc<Mutex<()>>,
+    pub(super) terminating: CancellationToken,
 }
 
 impl Operations {
@@ -134,7 +139,15 @@ impl Operations {
         let (Some(sandbox), Some(image)) = (&self.sandbox, &image) else {
             return refused(Failure::new(CREATE_ERROR, NO_SANDBOX));
         };
-        let spec = match self.container_spec(container, image, &id, restart_count, target).await {
+        let abandoned = async {
+            self.terminating.cancelled().await;
+            tokio::time::sleep(CONFIG_TIMEOUT).await;
+        };
+        let spec = tokio::select! {
+            spec = self.container_spec(container, image, &id, restart_count, target) => spec,
+            () = abandoned => Err(Failure::new(CREATE_ERROR, "the pod ended before the container was created")),
+        };
+        let spec = match spec {
             Ok(spec) => spec,
             Err(failure) => return refused(failure),
         };
@@ -192,6 +205,8 @@ impl Operations {
             }
             self.set_up_volumes().await.map_err(|error| Failure::new(CREATE_ERROR, error.message))?;
         }
+        let verified = self.volumes.verify_csi_volumes(&self.pod).await;
+        verified.map_err(|error| Failure::new(CREATE_ERROR, error.message))?;
         let target = target.transpose().map_err(|error| Failure::new(CREATE_ERROR, error))?;
         let log = log_files::path(&self.pod, &container.name, restart_count);
         let context = PodContext { cluster_dns: self.name_servers().await?, ..self.context.clone() };

@@ -30,6 +30,8 @@ const REPLACEMENT_DEBOUNCE: Duration = Duration::from_secs(1);
 pub(super) struct Report {
     pub(super) pod: Arc<Pod>,
     pub(super) status: PodStatus,
+    /// Whether the pod has ended and has no volume left on the node.
+    pub(super) is_released: bool,
 }
 
 /// Returns when the pod is no longer pending, or when its start is slow enough to be reported step by step.
@@ -127,10 +129,9 @@ impl Writer {
             let mut answered = api.patch_status(name(&newest), &params, &Patch::Strategic(patch)).await?;
             answered.metadata.managed_fields = None;
             newest = Arc::new(answered);
-            self.written = Some(Report { pod: newest.clone(), status: report.status.clone() });
+            self.written = Some(Report { pod: newest.clone(), ..report.clone() });
         }
-        let ended = matches!(report.status.phase.as_deref(), Some("Succeeded" | "Failed"));
-        if ended && newest.metadata.deletion_timestamp.is_some() && !self.deleted {
+        if report.is_released && newest.metadata.deletion_timestamp.is_some() && !self.deleted {
             let preconditions =
                 Some(Preconditions { uid: newest.metadata.uid.clone(), resource_version: None });
             let params =
@@ -160,7 +161,7 @@ mod tests {
         };
         let statuses = json!([{"name": "a", "ready": true}, {"name": "b", "ready": false}]);
         let status = from_value(json!({"containerStatuses": statuses})).unwrap();
-        let before = Report { pod: Arc::new(pod("a:1", "b:1")), status };
+        let before = Report { pod: Arc::new(pod("a:1", "b:1")), status, is_released: false };
         assert!(replaces_ready_container(&before, &pod("a:2", "b:1")));
         assert!(!replaces_ready_container(&before, &pod("a:1", "b:2")));
         assert!(!replaces_ready_container(&before, &pod("a:1", "b:1")));

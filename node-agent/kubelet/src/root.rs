@@ -1,0 +1,192 @@
+//! The kubelet's root directory, `/var/lib/kubelet`, where CSI drivers and backup programs expect a node's volumes.
+//!
+//! ```text
+//! plugins_registry/, plugins/       the sockets of drivers, and staged volumes
+//! pods/UID/volumes/PLUGIN/NAME      a CSI volume, or a bind mount of a volume whose files are elsewhere
+//! ```
+//!
+//! Another kubelet may have files there. So the state directory says what is ours, and no tree is removed: only mounts,
+//! sockets and empty directories. Everything here blocks.
+
+use std::fs::{self, DirBuilder};
+use std::os::unix::fs::DirBuilderExt;
+use std::path::{Path, PathBuf};
+
+use anyhow::{Context, bail, ensure};
+use litek8s_daemon::checkpoint::Checkpoint;
+use litek8s_volume::{directory, mount, remove};
+use serde::{Deserialize, Serialize};
+
+use crate::disk;
+
+pub(crate) const DEFAULT: &str = "/var/lib/kubelet";
+const FILE: &str = "kubelet-root.json";
+const VERSION: u32 = 1;
+const PODS: &str = "pods";
+const VOLUMES: &str = "volumes";
+const SOCKET_DIRS: [&str; 2] = ["plugins", "plugins_registry"];
+const BOOT_ID: &str = "/proc/sys/kernel/random/boot_id";
+
+/// Upstream's volume plugins whose volumes are bound into the root.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Plugin {
+    EmptyDir,
+    Local,
+    Nfs,
+}
+
+impl Plugin {
+    const ALL: [Self; 3] = [Self::EmptyDir, Self::Local, Self::Nfs];
+
+    fn directory(self) -> &'static str {
+        match self {
+            Self::EmptyDir => "kubernetes.io~empty-dir",
+            Self::Local => "kubernetes.io~local-volume",
+            Self::Nfs => "kubernetes.io~nfs",
+        }
+    }
+}
+
+/// A root directory, and what the agent has done to it: the content of `kubelet-root.json`.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct Root {
+    version: u32,
+    pub(crate) path: PathBuf,
+    /// The directories that did not exist, parents first.
+    created: Vec<PathBuf>,
+    /// The boot in which it was mounted on itself.
+    bound_in: Option<String>,
+}
+
+impl Root {
+    /// The root that was last used with this state directory.
+    pub(crate) fn load(state_dir: &Path) -> anyhow::Result<Option<Self>> {
+        let file = Checkpoint::new(state_dir, FILE);
+        match file.load::<Self>().with_context(|| format!("failed to read {}", file.path().display()))? {
+            Some(Self { version, .. }) if version > VERSION => {
+                bail!(
+                    "{} has format version {version}, and this release reads up to {VERSION}",
+                    file.path().display()
+                )
+            }
+            loaded => Ok(loaded),
+        }
+    }
+
+    /// Makes `path` a shared mount that has the directories which drivers mount.
+    pub(crate) fn open(state_dir: &Path, path: &Path) -> anyhow::Result<Self> {
+        ensure!(
+            path.canonicalize().ok() != Some(state_dir.canonicalize()?),
+            "it is the agent's state directory"
+        );
+        let mut saved = Self::load(state_dir)?;
+        if let Some(former) = saved.take_if(|saved| saved.path != path) {
+            if litek8s_csi::has_volumes(state_dir) {
+                tracing::warn!(
+                    root = %former.path.display(),
+                    "failed to change the kubelet's root directory, which has CSI volumes: drain the node and restart the agent"
+                );
+                return Self::open(state_dir, &former.path);
+            }
+            former.remove(state_dir)?;
+        }
+        let new = || Self { version: VERSION, path: path.to_owned(), ..Self::default() };
+        let mut root = saved.clone().unwrap_or_else(new);
+        let directories = SOCKET_DIRS.iter().chain(&[PODS]).map(|name| path.join(name));
+        for missing in [path.to_owned()].into_iter().chain(directories).filter(|one| !one.exists()) {
+            let created = DirBuilder::new().recursive(true).mode(0o750).create(&missing);
+            created.with_context(|| format!("failed to create {}", missing.display()))?;
+            if !root.created.contains(&missing) {
+                root.created.push(missing);
+            }
+        }
+        if mount::make_shared(path)? {
+            root.bound_in = Some(boot_id()?);
+        }
+        if saved.as_ref() != Some(&root) {
+            Checkpoint::new(state_dir, FILE)
+                .save(&root)
+                .with_context(|| format!("failed to write {FILE}"))?;
+        }
+        Ok(root)
+    }
+
+    pub(crate) fn pod(&self, uid: impl AsRef<Path>) -> PublicPodDir {
+        PublicPodDir(self.path.join(PODS).join(uid))
+    }
+
+    /// Removes what this agent has put there. No pod may use a CSI volume any more.
+    pub(crate) fn remove(self, state_dir: &Path) -> anyhow::Result<()> {
+        litek8s_csi::cleanup(&self.path, state_dir).context("failed to unmount the CSI volumes")?;
+        for pod_dir in disk::entries(state_dir.join(PODS))? {
+            self.pod(pod_dir.file_name().unwrap_or_default()).remove()?;
+        }
+        // Other pods mean another kubelet, which needs the directories and may have drivers.
+        if disk::entries(self.path.join(PODS))?.is_empty() {
+            let directories = SOCKET_DIRS.iter().map(|name| self.path.join(name));
+            directories.filter(|one| self.created.contains(one)).try_for_each(|one| remove::sockets(&one))?;
+            if self.bound_in == Some(boot_id()?) {
+                // It stays if something is mounted below it.
+                let _ = rustix::mount::unmount(&self.path, rustix::mount::UnmountFlags::empty());
+            }
+            self.created.iter().rev().for_each(|directory| remove_if_empty(directory));
+        }
+        Ok(disk::absent(Checkpoint::new(state_dir, FILE).remove())?)
+    }
+}
+
+/// `ROOT/pods/UID`. Velero's node agent exits unless each running pod has one.
+#[derive(Clone, Debug)]
+pub(crate) struct PublicPodDir(PathBuf);
+
+impl PublicPodDir {
+    pub(crate) fn create(&self) -> anyhow::Result<()> {
+        Ok(directory::private(&self.0)?)
+    }
+
+    /// Shows the volume at `source` under `name`: that of its PersistentVolume, or else its name in the pod. A link would
+    /// not do, because a container that mounts `pods` lacks its target.
+    pub(crate) fn bind(&self, plugin: Plugin, name: &str, source: &Path) -> anyhow::Result<()> {
+        ensure!(Path::new(name).file_name() == Some(name.as_ref()), "{name:?} is not a file name");
+        Ok(mount::bind(source, &self.0.join(VOLUMES).join(plugin.directory()).join(name))?)
+    }
+
+    /// Undoes the two. The directory stays while it has CSI volumes.
+    pub(crate) fn remove(&self) -> anyhow::Result<()> {
+        let volumes = self.0.join(VOLUMES);
+        for directory in Plugin::ALL.map(|plugin| volumes.join(plugin.directory())) {
+            for mount_point in disk::entries(&directory)? {
+                mount::unmount_all(&mount_point)?;
+                remove_if_empty(&mount_point);
+            }
+            remove_if_empty(&directory);
+        }
+        remove_if_empty(&volumes);
+        remove_if_empty(&self.0);
+        Ok(())
+    }
+}
+
+fn remove_if_empty(directory: &Path) {
+    let _ = fs::remove_dir(directory);
+}
+
+fn boot_id() -> anyhow::Result<String> {
+    Ok(fs::read_to_string(BOOT_ID).context(BOOT_ID)?.trim().to_owned())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_file_of_version_1_is_read() {
+        let releases = concat!(env!("CARGO_MANIFEST_DIR"), "/../../compat/releases");
+        let root = Root::load(releases.as_ref()).unwrap().unwrap();
+        assert_eq!(
+            (root.path.to_str(), root.created.len(), root.bound_in.is_some()),
+            (Some(DEFAULT), 4, true)
+        );
+    }
+}

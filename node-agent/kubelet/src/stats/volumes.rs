@@ -1,0 +1,109 @@
+//! The statistics of volumes, as entries of the summary and as the kubelet's `kubelet_volume_stats_*`.
+
+use std::collections::BTreeMap;
+use std::fmt::Write;
+
+use futures::future::join_all;
+use serde_json::{Value, json};
+
+use super::prometheus::labels;
+use crate::pod::{has_claim_or_csi_volume, namespace, uid};
+use crate::table::PodTable;
+use crate::volumes::{Amounts, VolumeStats};
+
+/// A metric's name after its prefix, and its value.
+type Metric = (&'static str, fn(&VolumeStats) -> Option<u64>);
+
+const METRICS: [Metric; 7] = [
+    ("capacity_bytes", |volume| Some(volume.bytes?.total)),
+    ("available_bytes", |volume| Some(volume.bytes?.available)),
+    ("used_bytes", |volume| Some(volume.bytes?.used)),
+    ("inodes", |volume| Some(volume.inodes?.total)),
+    ("inodes_free", |volume| Some(volume.inodes?.available)),
+    ("inodes_used", |volume| Some(volume.inodes?.used)),
+    ("health_status_abnormal", |volume| volume.abnormal.map(u64::from)),
+];
+
+/// The namespace and the volumes of each pod, by its UID.
+pub(crate) struct VolumeSample(BTreeMap<String, (String, Vec<VolumeStats>)>);
+
+impl VolumeSample {
+    pub(crate) async fn take(table: &PodTable) -> Self {
+        let mut views = table.all();
+        views.retain(|view| view.sandbox.is_some() && has_claim_or_csi_volume(&view.pod));
+        let pods = views.into_iter().map(|view| async move {
+            let volumes = view.volumes.stats(&view.pod).await;
+            (uid(&view.pod).to_owned(), (namespace(&view.pod).to_owned(), volumes))
+        });
+        Self(join_all(pods).await.into_iter().collect())
+    }
+
+    /// The list `volume` of a pod in the summary.
+    pub(super) fn of_pod(&self, uid: &str, time: &str) -> Option<Value> {
+        let (namespace, volumes) = self.0.get(uid)?;
+        let entries = volumes.iter().map(|volume| {
+            let mut entry = json!({"time": time, "name": volume.name});
+            for (amounts, keys) in [
+                (volume.bytes, ["capacityBytes", "usedBytes", "availableBytes"]),
+                (volume.inodes, ["inodes", "inodesUsed", "inodesFree"]),
+            ] {
+                let Some(Amounts { total, used, available }) = amounts else { continue };
+                keys.into_iter()
+                    .zip([total, used, available])
+                    .for_each(|(key, amount)| entry[key] = json!(amount));
+            }
+            if let Some(claim) = &volume.claim {
+                entry["pvcRef"] = json!({"name": claim, "namespace": namespace});
+            }
+            if let Some(abnormal) = volume.abnormal {
+                entry["volumeHealthStats"] = json!({"abnormal": abnormal});
+            }
+            entry
+        });
+        Some(entries.collect())
+    }
+
+    /// One series for each claim, however many pods have it.
+    pub(crate) fn metrics(&self) -> String {
+        let claims = self.0.values().flat_map(|(namespace, volumes)| {
+            volumes.iter().filter_map(move |volume| {
+                let claim = volume.claim.as_deref()?;
+                Some((labels(&[("namespace", namespace.as_str()), ("persistentvolumeclaim", claim)]), volume))
+            })
+        });
+        let (claims, mut text) = (claims.collect::<BTreeMap<_, _>>(), String::new());
+        for (metric, value) in METRICS {
+            let series = claims.iter().filter_map(|(labels, volume)| Some((labels, value(volume)?)));
+            for (index, (labels, value)) in series.enumerate() {
+                if index == 0 {
+                    let _ = writeln!(text, "# TYPE kubelet_volume_stats_{metric} gauge");
+                }
+                let _ = writeln!(text, "kubelet_volume_stats_{metric}{labels} {value}");
+            }
+        }
+        text
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_claim_of_two_pods_has_one_series_and_only_what_was_measured() {
+        let bytes = Some(Amounts { total: 9, used: 3, available: 5 });
+        let inline = VolumeStats { name: "v".into(), bytes, ..VolumeStats::default() };
+        let volumes = vec![VolumeStats { claim: Some("data".into()), ..inline.clone() }, inline];
+        let sample =
+            VolumeSample(["a", "b"].map(|uid| (uid.to_owned(), ("ns".to_owned(), volumes.clone()))).into());
+        let text = sample.metrics();
+        assert_eq!(text.lines().count(), 6, "{text}");
+        assert!(
+            text.ends_with("stats_used_bytes{namespace=\"ns\",persistentvolumeclaim=\"data\"} 3\n"),
+            "{text}"
+        );
+        let expected = json!({"time": "t", "name": "v", "capacityBytes": 9, "usedBytes": 3, "availableBytes": 5,
+            "pvcRef": {"name": "data", "namespace": "ns"}});
+        assert_eq!(sample.of_pod("a", "t").unwrap()[0], expected);
+    }
+}
