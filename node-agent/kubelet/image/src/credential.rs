@@ -75,8 +75,8 @@ impl Credential {
         struct Config {
             auths: Option<BTreeMap<String, LoginFields>>,
         }
-        let auths = serde_json::from_slice::<Config>(json)
-            .and_then(|config| config.auths.map_or_else(|| serde_json::from_slice(json), Ok))
+        let auths = crate::json::from_slice::<Config>(json)
+            .and_then(|config| config.auths.map_or_else(|| crate::json::from_slice(json), Ok))
             .map_err(|_| r#"it must be JSON of the form {"auths": {"REGISTRY": {"auth": "..."}}}"#)?;
         let mut credentials = Vec::new();
         for (key, fields) in auths {
@@ -97,10 +97,12 @@ impl Credential {
         Ok(credentials)
     }
 
-    /// Those of `all` that are for `repository` on `host`, most specific first.
-    pub(crate) fn matching<'a>(all: &'a [Self], host: &str, repository: &str) -> Vec<&'a Self> {
-        let host = canonical_host(host);
-        let is_match = |it: &&Self| repository.starts_with(&it.path) && host_matches(&it.host, host);
+    /// Those of `all` that are for `repository` on a host with these names, most specific first.
+    pub(crate) fn matching<'a>(all: &'a [Self], hosts: &[&str], repository: &str) -> Vec<&'a Self> {
+        let is_match = |it: &&Self| {
+            repository.starts_with(&it.path)
+                && hosts.iter().any(|host| host_matches(&it.host, canonical_host(host)))
+        };
         let mut matching: Vec<_> = all.iter().filter(is_match).collect();
         matching.sort_by_key(|it| (std::cmp::Reverse(it.path.len()), it.host.contains('*')));
         matching
@@ -174,7 +176,7 @@ mod tests {
         ] {
             let all = parse(&format!(r#"{{"auths": {{"{key}": {{"auth": "dTpw"}}}}}}"#)).unwrap();
             assert_eq!(
-                Credential::matching(&all, host, repository).len(),
+                Credential::matching(&all, &[host], repository).len(),
                 usize::from(expected),
                 "{key} {host}"
             );
@@ -188,7 +190,7 @@ mod tests {
         );
         let all = all.unwrap();
         let logins: Vec<_> =
-            Credential::matching(&all, "a.io", "x/z").iter().map(|it| it.login.clone()).collect();
+            Credential::matching(&all, &["a.io"], "x/z").iter().map(|it| it.login.clone()).collect();
         let login = |username: &str, password: &str| Login::Password {
             username: username.into(),
             password: password.into(),

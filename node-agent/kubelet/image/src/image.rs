@@ -20,6 +20,8 @@ pub struct Image {
     pub size: u64,
     /// What to run by default.
     pub config: ImageConfig,
+    /// The paths of its `VOLUME`, as it spells them.
+    pub volumes: Vec<String>,
     /// Folders for overlayfs' `lowerdir`, lowest first: 1 to 128, all distinct.
     pub layers: Vec<PathBuf>,
     pub(crate) _lease: Option<Arc<ImageLease>>,
@@ -46,7 +48,15 @@ pub struct ImageConfig {
 impl Image {
     /// An image made of folders that belong to no store. It has no ID.
     pub fn from_layers(config: ImageConfig, layers: Vec<PathBuf>) -> Self {
-        Self { id: String::new(), repo_digest: None, size: 0, config, layers, _lease: None }
+        Self {
+            id: String::new(),
+            repo_digest: None,
+            size: 0,
+            config,
+            volumes: Vec::new(),
+            layers,
+            _lease: None,
+        }
     }
 
     /// The `imageID` of a container's status.

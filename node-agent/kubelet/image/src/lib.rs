@@ -12,6 +12,7 @@
 mod digest;
 mod error;
 mod image;
+mod json;
 mod manifest;
 mod platform;
 mod reference;
@@ -19,6 +20,7 @@ mod reference;
 mod quota;
 mod rootfs;
 mod stream;
+mod tar;
 mod unpack;
 
 mod credential;

@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 
 use serde::Deserialize;
-use serde::de::DeserializeOwned;
+use serde::de::{DeserializeOwned, IgnoredAny};
 
 use crate::error::{Result, StoreError, excerpt};
 use crate::platform::Platform;
@@ -44,7 +44,7 @@ pub(crate) struct Manifest {
 }
 
 pub(crate) fn parse_json<T: DeserializeOwned>(what: &str, bytes: &[u8]) -> Result<T> {
-    serde_json::from_slice(bytes)
+    crate::json::from_slice(bytes)
         .map_err(|error| StoreError::Invalid(format!("invalid {what}: {}", excerpt(error))))
 }
 
@@ -53,16 +53,15 @@ impl Document {
         #[derive(Deserialize)]
         #[serde(rename_all = "camelCase")]
         struct Fields {
-            schema_version: u32,
+            schema_version: Option<u32>,
             manifests: Option<Vec<Descriptor>>,
             config: Option<Descriptor>,
             layers: Option<Vec<Descriptor>>,
         }
         let fields: Fields = parse_json("manifest", bytes)?;
-        if fields.schema_version != 2 {
+        if let Some(version) = fields.schema_version.filter(|version| *version != 2) {
             return Err(StoreError::Invalid(format!(
-                "manifests of schema version {} are not supported: push the image again with a current tool",
-                fields.schema_version
+                "manifests of schema version {version} are not supported: push the image again with a current tool"
             )));
         }
         match (fields.manifests, fields.config, fields.layers) {
@@ -105,11 +104,12 @@ pub(crate) fn select<'a>(index: &'a [Descriptor], host: &Platform) -> Result<&'a
 }
 
 /// An image's configuration blob.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(crate) struct Configuration {
     /// The digest of the blob, which is the image's ID.
     pub(crate) id: Digest,
     pub(crate) config: ImageConfig,
+    pub(crate) volumes: Vec<String>,
     /// The digests of the uncompressed layers, lowest first.
     pub(crate) diff_ids: Vec<Digest>,
 }
@@ -137,6 +137,7 @@ struct ExecutionFields {
     working_dir: Option<String>,
     user: Option<String>,
     stop_signal: Option<String>,
+    volumes: Option<BTreeMap<String, IgnoredAny>>,
 }
 
 impl Configuration {
@@ -155,8 +156,15 @@ impl Configuration {
             variant: host.variant.clone(),
         };
         if !is_selected && host.rank(&platform).is_none() {
-            let platform = excerpt(platform);
-            return Err(StoreError::Invalid(format!("the image is for {platform}, and this node is {host}")));
+            let problem = format!("the image is for {}, and this node is {host}", excerpt(&platform));
+            if !host.has_os_of(&platform) {
+                return Err(StoreError::Invalid(problem));
+            }
+            // The label may be wrong, or binfmt_misc may have an emulator.
+            tracing::warn!(
+                problem,
+                "failed to match an image's architecture; its programs may end with `exec format error`"
+            );
         }
         let diff_ids = fields.rootfs.diff_ids.unwrap_or_default();
         if diff_ids.len() != layers {
@@ -179,7 +187,8 @@ impl Configuration {
             user: execution.user.unwrap_or_default(),
             stop_signal: execution.stop_signal.unwrap_or_default(),
         };
-        Ok(Self { id: Digest::of(bytes), config, diff_ids })
+        let volumes = execution.volumes.unwrap_or_default().into_keys().collect();
+        Ok(Self { id: Digest::of(bytes), config, volumes, diff_ids })
     }
 }
 
@@ -190,6 +199,33 @@ mod tests {
     fn platform(text: &str) -> Platform {
         let mut parts = text.split('/').map(str::to_owned);
         Platform { os: parts.next().unwrap(), architecture: parts.next().unwrap(), variant: parts.next() }
+    }
+
+    #[test]
+    fn code_of_32_bits_is_the_second_choice() {
+        for (host, best_first) in
+            [("amd64", &["x86_64", "i386"][..]), ("arm64", &["AArch64", "armhf", "armel", "arm/v5"][..])]
+        {
+            let linux = |name: &str| platform(&format!("linux/{name}"));
+            let ranks: Vec<_> =
+                best_first.iter().map(|name| linux(host).rank(&linux(name)).unwrap()).collect();
+            assert!(ranks.is_sorted_by(|a, b| a > b), "{host}: {ranks:?}");
+            assert_eq!(linux(best_first[1]).rank(&linux(host)), None);
+        }
+    }
+
+    #[test]
+    fn a_configuration_loses_no_setting_that_go_would_read() {
+        let rootfs = format!(r#""]}}, "RootFS": {{"diff_ids": ["{}"]}}}}"#, Digest::of(b""));
+        let start =
+            br#"{"architecture": "s390x", "config": {"user": "7", "Cmd": ["a"], "Volumes": {"/v": null}},
+            "Config": {"User": null, "CMD": ["b", null], "env": ["A=\ud800\\ud800\ud83d\ude00"#;
+        let parsed =
+            Configuration::parse(&[&start[..], &[0xff], rootfs.as_bytes()].concat(), 1, false).unwrap();
+        assert_eq!(parsed.config.user, "7");
+        assert_eq!(parsed.config.cmd, ["b", ""]);
+        assert_eq!(parsed.config.env, ["A=\u{fffd}\\ud800\u{1f600}\u{fffd}"]);
+        assert_eq!(parsed.volumes, ["/v"]);
     }
 
     #[test]

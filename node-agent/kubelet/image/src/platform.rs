@@ -27,16 +27,28 @@ impl Platform {
 
     /// How well an image for `image` suits this platform, higher being better; `None` if it does not run here.
     pub(crate) fn rank(&self, image: &Self) -> Option<u32> {
-        let is_same = self.os == image.os && canonical(&self.architecture) == canonical(&image.architecture);
-        let level = image.level()?;
-        (is_same && level <= self.level()?).then_some(level)
+        /// Above every level.
+        const NATIVE: u32 = 100_000;
+        let level = image.level().filter(|_| self.has_os_of(image))?;
+        let base = match (canonical(&self.architecture), canonical(&image.architecture.to_ascii_lowercase()))
+        {
+            (own, other) if own == other => NATIVE,
+            ("amd64", "386") | ("arm64", "arm") => 0,
+            _ => return None,
+        };
+        (level <= self.level()?).then_some(base + level)
+    }
+
+    pub(crate) fn has_os_of(&self, image: &Self) -> bool {
+        image.os.is_empty() || self.os.eq_ignore_ascii_case(&image.os)
     }
 
     /// The variant as a number: `v8.2` is 802. A processor runs the code of lower levels.
     fn level(&self) -> Option<u32> {
-        let default = match canonical(&self.architecture) {
-            "arm" => "v7",
-            "arm64" => "v8",
+        let default = match self.architecture.to_ascii_lowercase().as_str() {
+            "armel" => "v6",
+            "arm" | "armhf" => "v7",
+            "arm64" | "aarch64" => "v8",
             _ => "v1",
         };
         let variant = self.variant.as_deref().filter(|variant| !variant.is_empty()).unwrap_or(default);
@@ -50,6 +62,8 @@ fn canonical(architecture: &str) -> &str {
     match architecture {
         "x86_64" | "x86-64" => "amd64",
         "aarch64" => "arm64",
+        "armel" | "armhf" => "arm",
+        "i386" => "386",
         other => other,
     }
 }

@@ -1,11 +1,13 @@
 //! Pulls an image: tries each endpoint of its registry with each credential, until one has it.
 //!
-//! Pulls wait for each other only where they need the same layer, so a slow one delays no other image.
+//! Pulls wait for each other only where they need the same manifest or layer, so a slow one delays no other image.
 
 mod auth;
 mod download;
 mod registries;
+mod resolve;
 mod session;
+mod tls;
 
 use std::path::PathBuf;
 use std::pin::pin;
@@ -16,14 +18,15 @@ use std::time::Duration;
 use futures::{FutureExt, StreamExt};
 use tokio_util::sync::CancellationToken;
 
-use crate::error::{StoreError, verify};
-use crate::manifest::{Configuration, Descriptor, Document, MAX_NESTING, Manifest, select};
-use crate::platform::Platform;
+use crate::error::StoreError;
+use crate::manifest::Descriptor;
 use crate::store::{Layer, Origin};
 use crate::{Credential, Digest, Image, Progress, Reference, Store};
 use download::Download;
 pub(crate) use download::Transfers;
 use registries::Registries;
+pub(crate) use resolve::Resolver;
+use resolve::current_digest;
 use session::Session;
 
 /// Of one image, as in containerd.
@@ -97,7 +100,15 @@ impl Store {
             .and_then(|registries| registries.endpoints(reference, options.default_endpoint))
             .map_err(PullError::Config)?;
         let mut failures = Vec::new();
-        for endpoint in endpoints.into_iter().map(Arc::new) {
+        for problem in endpoints.iter().filter_map(|endpoint| endpoint.as_ref().err()) {
+            tracing::warn!(%problem, "failed to use a registry endpoint, skipping it");
+            failures.push(problem.clone());
+        }
+        let endpoints: Vec<_> = endpoints.into_iter().flatten().map(Arc::new).collect();
+        if endpoints.is_empty() {
+            return Err(PullError::Config(failures.join("; ")));
+        }
+        for endpoint in endpoints {
             let client = match session::client(&endpoint, options).await {
                 Ok(client) => client,
                 Err(failure) => {
@@ -105,7 +116,11 @@ impl Store {
                     continue;
                 }
             };
-            let matching = Credential::matching(credentials, &endpoint.host, &endpoint.repository);
+            let matching = Credential::matching(
+                credentials,
+                &[endpoint.host.as_str(), endpoint.host_and_port.as_str()],
+                &endpoint.repository,
+            );
             for credential in matching.into_iter().map(Some).chain([None]) {
                 let login = credential.map(|it| it.login.clone()).or_else(|| endpoint.login.clone());
                 let session = Arc::new(Session::new(client.clone(), Arc::clone(&endpoint), login, options));
@@ -140,15 +155,16 @@ impl Store {
         credential: Option<&Credential>,
         progress: &(dyn Fn(Progress) + Sync),
     ) -> Result<Image, Failure> {
+        // Held until the image has its name, so that a pull that starts meanwhile finds the one or the other.
+        let resolved;
         let (digest, image) = match self.unchanged(session, reference).await? {
             Some(found) => found,
             None => {
-                let (digest, manifest, is_selected) = resolve(session, reference).await?;
-                let bytes = session.config(&manifest.config).await?;
-                let configuration = Configuration::parse(&bytes, manifest.layers.len(), is_selected)?;
+                resolved = self.resolver.resolve(session, reference, credential).await?;
+                let configuration = resolved.configuration.clone();
                 let layers =
-                    self.pull_layers(session, &manifest.layers, &configuration.diff_ids, progress).await?;
-                (digest, self.blocking(move |store| store.add_record(configuration, &layers)).await?)
+                    self.pull_layers(session, &resolved.layers, &configuration.diff_ids, progress).await?;
+                (resolved.digest, self.blocking(move |store| store.add_record(configuration, &layers)).await?)
             }
         };
         let (reference, credential) =
@@ -169,12 +185,7 @@ impl Store {
         if self.get(reference).is_none() {
             return Ok(None);
         }
-        let digest = match session.head_manifest(&reference.version()).await {
-            Ok(digest) => reference.digest().or(digest),
-            // The GET that follows has a body that says why.
-            Err(Failure::Refused(_)) => None,
-            Err(failure) => return Err(failure),
-        };
+        let digest = current_digest(session, reference).await?;
         Ok(digest.and_then(|digest| Some((digest, self.get(&reference.with_digest(digest))?))))
     }
 
@@ -261,23 +272,4 @@ impl Store {
         let store = self.clone();
         tokio::task::spawn_blocking(move || work(&store)).await.map_err(StoreError::invalid)?
     }
-}
-
-/// Returns the digest that `reference` stands for, the manifest for this machine, and whether an index named its platform.
-async fn resolve(session: &Session, reference: &Reference) -> Result<(Digest, Manifest, bool), Failure> {
-    let mut bytes = session.manifest(&reference.version()).await?;
-    let top = Digest::of(&bytes);
-    let (mut expected, mut is_selected) = (reference.digest().unwrap_or(top), false);
-    for _ in 0..=MAX_NESTING {
-        verify(Digest::of(&bytes), expected).map_err(|error| error.within("manifest"))?;
-        match Document::parse(&bytes)? {
-            Document::Manifest(manifest) => return Ok((top, manifest, is_selected)),
-            Document::Index(index) => {
-                let entry = select(&index, &Platform::host())?;
-                (expected, is_selected) = (entry.digest, entry.platform.is_some());
-                bytes = session.manifest(&expected.to_string()).await?;
-            }
-        }
-    }
-    Err(StoreError::Invalid(format!("more than {MAX_NESTING} nested indexes")).into())
 }

@@ -24,7 +24,7 @@ use std::sync::Arc;
 use std::time::SystemTime;
 
 use crate::error::{Result, StoreError};
-use crate::pull::Transfers;
+use crate::pull::{Resolver, Transfers};
 use crate::{Credential, Digest, Image, Limits, Reference};
 pub use collect::{Collected, GcPolicy};
 pub(crate) use layers::Layer;
@@ -44,6 +44,7 @@ const TEMPORARY: &str = "tmp";
 pub struct Store {
     dir: Arc<Path>,
     pub(crate) limits: Limits,
+    pub(crate) resolver: Arc<Resolver>,
     pub(crate) transfers: Arc<Transfers>,
 }
 
@@ -75,7 +76,7 @@ impl Store {
                 .map_err(|e| StoreError::io("create", folder, e))?;
         }
         let dir = dir.canonicalize().map_err(|error| StoreError::io("open", dir, error))?;
-        let store = Self { dir: dir.into(), limits, transfers: Arc::default() };
+        let store = Self { dir: dir.into(), limits, resolver: Arc::default(), transfers: Arc::default() };
         // Creates the lock file while there is room for it.
         drop(store.lock()?);
         Ok(store)
@@ -121,12 +122,20 @@ impl Store {
 
     fn lease_image(&self, id: Digest, repo_digest: Option<String>) -> Result<Option<Image>> {
         let Some(lease) = ImageLease::acquire(&self.record_path(id))? else { return Ok(None) };
-        let Some(Record { config, layers }) = self.record(id)? else { return Ok(None) };
+        let Some(Record { config, volumes, layers }) = self.record(id)? else { return Ok(None) };
         let size = layers.iter().map(|layer| layer.size).sum();
         let layers: Vec<_> = layers.iter().map(|layer| self.layer_fs(layer.chain_id)).collect();
         let is_whole = layers.iter().all(|layer| layer.is_dir());
         let lease = Some(Arc::new(lease));
-        Ok(is_whole.then(|| Image { id: id.to_string(), repo_digest, size, config, layers, _lease: lease }))
+        Ok(is_whole.then(|| Image {
+            id: id.to_string(),
+            repo_digest,
+            size,
+            config,
+            volumes,
+            layers,
+            _lease: lease,
+        }))
     }
 
     fn summaries(&self, _store: &Lock) -> Result<Vec<ImageSummary>> {

@@ -1,8 +1,8 @@
-//! Readers: parts of files, decompression, digests and byte budgets.
+//! Readers: parts of files, decompression, digests and counts.
 
 use std::cell::Cell;
 use std::fs::File;
-use std::io::{self, BufRead, BufReader, Read, Seek, SeekFrom};
+use std::io::{self, BufRead, BufReader, Read};
 use std::os::unix::fs::FileExt;
 use std::sync::Arc;
 
@@ -14,17 +14,10 @@ use crate::digest::Hasher;
 use crate::error::{StoreError, excerpt};
 
 pub(crate) const BUFFER: usize = 128 << 10;
-/// The most bytes of one tar entry's headers. `tar` holds long names and PAX records in memory, whatever their size.
-pub(crate) const MAX_HEADERS: u64 = 1 << 20;
 
 /// A failure to read an archive or a layer.
 pub(crate) fn unreadable(error: io::Error) -> StoreError {
-    // Of a file that is no archive at all, `tar` would quote the first bytes.
-    let cause = if error.to_string().starts_with("numeric field") {
-        "a header is damaged".into()
-    } else {
-        excerpt(error)
-    };
+    let cause = excerpt(error);
     StoreError::Invalid(format!("not a complete tar archive (plain, gzip or zstd): {cause}"))
 }
 
@@ -121,23 +114,16 @@ impl<R: Read> Read for Hashing<'_, R> {
     }
 }
 
-/// Counts down a budget that its owner can read and refill while another value owns the reader.
-pub(crate) struct Metered<'a, R> {
+/// Counts what passes through, for an owner who has given the reader away.
+pub(crate) struct Counting<'a, R> {
     pub(crate) inner: R,
-    pub(crate) budget: &'a Cell<u64>,
+    pub(crate) count: &'a Cell<u64>,
 }
 
-impl<R: Read> Read for Metered<'_, R> {
+impl<R: Read> Read for Counting<'_, R> {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         let read = self.inner.read(buffer)?;
-        let left = self.budget.get().checked_sub(read as u64);
-        self.budget.set(left.ok_or_else(|| io::Error::other("the headers of an entry exceed 1 MiB"))?);
+        self.count.set(self.count.get() + read as u64);
         Ok(read)
-    }
-}
-
-impl<R: Seek> Seek for Metered<'_, R> {
-    fn seek(&mut self, position: SeekFrom) -> io::Result<u64> {
-        self.inner.seek(position)
     }
 }

@@ -1,11 +1,9 @@
 //! Unpacks a layer into a folder that overlayfs takes as a `lowerdir`. Nothing outside that folder changes, whatever the
-//! layer holds. The `tar` crate only reads the entries.
+//! layer holds.
 
 mod entry;
-mod headers;
 mod tree;
 
-use std::cell::RefCell;
 use std::io::{self, Read, Write};
 use std::path::{Path, PathBuf};
 
@@ -14,8 +12,8 @@ use crate::digest::Hasher;
 use crate::error::{Result, StoreError, excerpt, verify};
 use crate::quota::Quota;
 use crate::stream::{BUFFER, Hashing, decompress, unreadable};
+use crate::tar::Reader;
 use entry::Entry;
-use headers::{Recorder, pax_records};
 use tree::Tree;
 
 /// Why an entry was not written.
@@ -65,26 +63,21 @@ pub(crate) fn unpack(
     let mut hasher = Hasher::default();
     let mut stream = Hashing { inner: decompress(blob).map_err(unreadable)?, hasher: &mut hasher };
     let mut tree = Tree::new(target, lower, quota).map_err(|error| error.at(b"/", target))?;
-    let recording = RefCell::new(Some(Vec::new()));
-    let mut archive = tar::Archive::new(Recorder { inner: &mut stream, headers: &recording });
+    let mut archive = Reader::new(&mut stream);
     let mut buffer = vec![0; BUFFER];
-    for raw in archive.entries().map_err(unreadable)? {
-        let mut raw = raw.map_err(unreadable)?;
-        let headers = recording.take().unwrap_or_default();
-        let name = raw.path_bytes().into_owned();
+    while let Some(header) = archive.next_entry().map_err(unreadable)? {
         let mut write = || -> Result<(), EntryError> {
             tree.quota.charge_entry()?;
             // Ordinary headers are part of what any entry is charged.
-            tree.quota.charge(headers.len().saturating_sub(2048) as u64)?;
-            tree.quota.expect(raw.size())?;
-            if let Some(entry) = Entry::parse(&raw, &pax_records(&headers)?)? {
-                tree.apply(&entry, &mut raw, &mut buffer)?;
+            tree.quota.charge(archive.header_bytes().saturating_sub(2048))?;
+            tree.quota.expect(header.size)?;
+            if let Some(entry) = Entry::parse(&header)? {
+                tree.apply(&entry, &mut archive, &mut buffer)?;
             }
-            // Content where none belongs must not be skipped for free, nor count as the next entry's headers.
-            copy(&mut raw, &mut io::sink(), tree.quota, &mut buffer).map(drop)
+            // Content where none belongs must not be skipped for free.
+            copy(&mut archive, &mut io::sink(), tree.quota, &mut buffer).map(drop)
         };
-        write().map_err(|error| error.at(&name, target))?;
-        recording.replace(Some(Vec::new()));
+        write().map_err(|error| error.at(&header.path, target))?;
     }
     tree.finish().map_err(|error| error.at(b"/", target))?;
     // The digest covers the padding after the last entry.

@@ -12,7 +12,8 @@ use tokio_util::sync::CancellationToken;
 use crate::error::{Result, StoreError, excerpt};
 use crate::manifest::MAX_DOCUMENT;
 use crate::quota::Quota;
-use crate::stream::{BUFFER, Compression, MAX_HEADERS, Metered, Section, decompress, unreadable};
+use crate::stream::{BUFFER, Compression, Counting, Section, decompress, unreadable};
+use crate::tar::Reader;
 use crate::{Progress, Store};
 
 const MAX_MEMBERS: usize = 100_000;
@@ -100,8 +101,8 @@ fn spool(
     cancel: &CancellationToken,
     progress: &mut dyn FnMut(Progress),
 ) -> Result<File> {
-    let budget = Cell::new(u64::MAX);
-    let mut input = decompress(Metered { inner: input, budget: &budget }).map_err(unreadable)?;
+    let count = Cell::new(0);
+    let mut input = decompress(Counting { inner: input, count: &count }).map_err(unreadable)?;
     let mut quota = Quota::new(store.dir(), store.limits, 0, cancel.clone());
     let (mut spool, mut buffer) = (store.spool_file()?, vec![0; BUFFER]);
     loop {
@@ -109,7 +110,7 @@ fn spool(
         if read == 0 {
             return Ok(spool);
         }
-        let bytes = u64::MAX - budget.get();
+        let bytes = count.get();
         quota.set_compressed(bytes);
         quota.charge(read as u64)?;
         spool.write_all(&buffer[..read]).map_err(|error| StoreError::io("write to", store.dir(), error))?;
@@ -119,25 +120,23 @@ fn spool(
 
 fn index(file: &File) -> Result<BTreeMap<String, Member>> {
     let size = file.metadata().map_err(unreadable)?.len();
-    let budget = Cell::new(MAX_HEADERS);
-    let mut archive = tar::Archive::new(Metered { inner: file, budget: &budget });
+    let mut archive = Reader::new(file);
     let mut members = BTreeMap::new();
-    for (count, entry) in archive.entries_with_seek().map_err(unreadable)?.enumerate() {
-        let entry = entry.map_err(unreadable)?;
-        budget.set(MAX_HEADERS);
+    for count in 0..=MAX_MEMBERS {
+        let Some(header) = archive.next_entry().map_err(unreadable)? else { break };
         if count == MAX_MEMBERS {
             return Err(StoreError::Invalid(format!("the archive has more than {MAX_MEMBERS} files")));
         }
-        let path = normalize(&String::from_utf8_lossy(&entry.path_bytes()));
-        let link = String::from_utf8_lossy(&entry.link_name_bytes().unwrap_or_default()).into_owned();
-        let (kind, offset, len) = (entry.header().entry_type(), entry.raw_file_position(), entry.size());
+        let path = normalize(&String::from_utf8_lossy(&header.path));
+        let link = String::from_utf8_lossy(&header.link).into_owned();
+        let (kind, offset, len) = (header.kind, archive.skip_content().map_err(unreadable)?, header.size);
         let member = if path.len() > MAX_PATH || link.len() > MAX_PATH {
             continue;
-        } else if kind.is_symlink() {
+        } else if kind == b'2' {
             Member::Link(normalize(&format!("{path}/../{link}")))
-        } else if kind.is_hard_link() {
+        } else if kind == b'1' {
             Member::Link(normalize(&link))
-        } else if !kind.is_file() {
+        } else if kind != b'0' || header.is_sparse {
             continue;
         } else if offset.saturating_add(len) > size {
             return Err(StoreError::Invalid(format!("the archive is cut off within {}", excerpt(path))));

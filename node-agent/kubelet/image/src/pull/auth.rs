@@ -78,7 +78,7 @@ impl Session {
         if !response.status().is_success() {
             return Err(refusal("get a token", response).await);
         }
-        let answer = serde_json::from_slice::<Answer>(&read_body(response, MAX_TOKEN_RESPONSE).await?).ok();
+        let answer = crate::json::from_slice::<Answer>(&read_body(response, MAX_TOKEN_RESPONSE).await?).ok();
         let token = answer.and_then(|it| it.token.filter(|token| !token.is_empty()).or(it.access_token));
         let token =
             token.ok_or_else(|| Failure::Protocol("the token server's answer has no token".into()))?;

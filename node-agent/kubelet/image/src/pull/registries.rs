@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::fmt;
+use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 
 use reqwest::Url;
@@ -53,6 +54,7 @@ pub(super) struct Endpoint {
     pub(super) base: Url,
     /// With its port, unless that is the scheme's.
     pub(super) host: String,
+    pub(super) host_and_port: String,
     pub(super) repository: String,
     /// The registry that a mirror stands in for.
     namespace: Option<String>,
@@ -62,6 +64,11 @@ pub(super) struct Endpoint {
 }
 
 impl Endpoint {
+    pub(super) fn is_loopback(&self) -> bool {
+        let host = self.base.host_str().unwrap_or_default().trim_matches(['[', ']']);
+        host == "localhost" || host.parse().is_ok_and(|address: IpAddr| address.is_loopback())
+    }
+
     /// The URL of a manifest or a blob.
     pub(super) fn url(&self, kind: &str, name: &str) -> Url {
         let mut url = self.base.clone();
@@ -94,35 +101,46 @@ impl Registries {
         Ok(Self { path: path.to_owned(), ..parsed.unwrap_or_default() })
     }
 
-    /// The mirrors of the image's registry in their order, then the registry itself.
+    /// The mirrors of the image's registry in their order, then the registry itself. A mistake in one spoils no other.
     pub(super) fn endpoints(
         &self,
         reference: &Reference,
         default_endpoint: bool,
-    ) -> Result<Vec<Endpoint>, String> {
+    ) -> Result<Vec<Result<Endpoint, String>>, String> {
         let in_file = |problem| format!("{}: {problem}", self.path.display());
         let (registry, repository) = (reference.registry(), reference.repository());
-        let mirror = entry(self.mirrors.as_ref(), registry);
+        let mirror = entry(self.mirrors.as_ref(), &[registry]);
         let rewritten = rewrite(repository, &mirror.rewrite.unwrap_or_default()).map_err(in_file)?;
-        let mut endpoints = Vec::new();
-        for address in mirror.endpoint.iter().flatten() {
-            endpoints.push(self.endpoint(address, registry, &rewritten).map_err(in_file)?);
-        }
-        if default_endpoint || endpoints.is_empty() {
-            let own = self.endpoint(registry, registry, repository)?;
-            // Whoever lists the registry itself as http:// has said all about it.
-            if !endpoints.iter().any(|listed| listed.host == own.host && listed.repository == own.repository)
-            {
-                endpoints.push(own);
-            }
+        let listed = mirror
+            .endpoint
+            .iter()
+            .flatten()
+            .flat_map(|address| self.endpoints_at(address, registry, &rewritten));
+        let mut endpoints: Vec<_> = listed.map(|endpoint| endpoint.map_err(in_file)).collect();
+        // Whoever lists the registry itself as http:// has said all about it.
+        let is_own = |listed: &Endpoint| listed.namespace.is_none() && listed.repository == repository;
+        if (default_endpoint || endpoints.is_empty()) && !endpoints.iter().flatten().any(is_own) {
+            endpoints.extend(self.endpoints_at(registry, registry, repository));
         }
         Ok(endpoints)
     }
 
+    /// An address without a scheme has TLS. On loopback plain HTTP is tried next, unless TLS is configured.
+    fn endpoints_at(&self, address: &str, registry: &str, repository: &str) -> Vec<Result<Endpoint, String>> {
+        let at = |scheme: &str| self.endpoint(&format!("{scheme}{address}"), registry, repository);
+        if address.contains("://") {
+            return vec![at("")];
+        }
+        let secure = at("https://");
+        let may_be_plain = secure
+            .as_ref()
+            .is_ok_and(|it| it.is_loopback() && it.tls.ca_file.is_none() && it.tls.cert_file.is_none());
+        if may_be_plain { vec![secure, at("http://")] } else { vec![secure] }
+    }
+
     fn endpoint(&self, address: &str, registry: &str, repository: &str) -> Result<Endpoint, String> {
-        let address = if address.contains("://") { address.to_owned() } else { format!("https://{address}") };
         let invalid = || format!("an endpoint of {registry} is not of the form http[s]://HOST[:PORT][/PATH]");
-        let mut base = Url::parse(&address).map_err(|_| invalid())?;
+        let mut base = Url::parse(address).map_err(|_| invalid())?;
         let has_extras = !base.username().is_empty() || base.password().is_some() || base.query().is_some();
         if !matches!(base.scheme(), "http" | "https") || has_extras {
             return Err(invalid());
@@ -133,24 +151,33 @@ impl Registries {
         let path = base.path().trim_end_matches('/').to_owned();
         base.set_path(if path.is_empty() { "/v2" } else { &path });
         let host = base.authority().to_owned();
-        let config = entry(self.configs.as_ref(), &host);
+        let host_and_port =
+            format!("{}:{}", base.host_str().unwrap_or_default(), base.port_or_known_default().unwrap_or(0));
+        let names = [host_and_port.as_str(), host.as_str()];
+        let config = entry(self.configs.as_ref(), &names);
         Ok(Endpoint {
             repository: repository.to_owned(),
-            namespace: (canonical_host(&host) != registry).then(|| registry.to_owned()),
+            namespace: names.iter().all(|name| !is_same_host(name, registry)).then(|| registry.to_owned()),
             tls: config.tls.unwrap_or_default(),
             login: config.auth.unwrap_or_default().login().map_err(|problem| format!("{host}: {problem}"))?,
             base,
             host,
+            host_and_port,
         })
     }
 }
 
-/// The entry for `host`, else the wildcard's.
-fn entry<T: Clone + Default>(map: Option<&BTreeMap<String, Option<T>>>, host: &str) -> T {
-    let same = |a: &str, b: &str| {
-        canonical_host(a.trim_end_matches(":443")) == canonical_host(b.trim_end_matches(":443"))
-    };
-    let own = map.and_then(|map| map.iter().find(|(key, _)| same(key, host))).map(|(_, entry)| entry);
+fn is_same_host(a: &str, b: &str) -> bool {
+    canonical_host(a.trim_end_matches(":443"))
+        .eq_ignore_ascii_case(canonical_host(b.trim_end_matches(":443")))
+}
+
+/// The entry for the first of a host's `names` that has one, else the wildcard's.
+fn entry<T: Clone + Default>(map: Option<&BTreeMap<String, Option<T>>>, names: &[&str]) -> T {
+    let own = names
+        .iter()
+        .find_map(|name| map?.iter().find(|(key, _)| is_same_host(key, name)))
+        .map(|(_, entry)| entry);
     own.or_else(|| map?.get(WILDCARD)).cloned().flatten().unwrap_or_default()
 }
 
@@ -193,7 +220,10 @@ configs:
     fn urls(text: &str, image: &str, default_endpoint: bool) -> Result<Vec<String>, String> {
         let endpoints = Registries::parse(text, Path::new("r.yaml"))?
             .endpoints(&image.parse().unwrap(), default_endpoint)?;
-        Ok(endpoints.iter().map(|endpoint| endpoint.url("manifests", "1").to_string()).collect())
+        endpoints
+            .into_iter()
+            .map(|endpoint| endpoint.map(|it| it.url("manifests", "1").to_string()))
+            .collect()
     }
 
     #[test]
@@ -217,10 +247,28 @@ configs:
     fn the_nodes_login_goes_only_to_its_host() {
         let registries = Registries::parse(FILE, Path::new("r.yaml")).unwrap();
         let endpoints = registries.endpoints(&"nginx".parse().unwrap(), true).unwrap();
-        let logins: Vec<_> = endpoints.into_iter().map(|endpoint| endpoint.login).collect();
+        let logins: Vec<_> = endpoints.into_iter().map(|endpoint| endpoint.unwrap().login).collect();
         assert!(
             logins == [None, None, Some(Login::Password { username: "u".into(), password: "1234".into() })]
         );
+    }
+
+    #[test]
+    fn a_port_counts_although_it_is_the_schemes() {
+        let text = "mirrors: {'a.io:80': {endpoint: ['http://a.io:80']}}\nconfigs: {'A.io:80': {auth: {username: u}}}";
+        assert_eq!(urls(text, "a.io:80/b", true).unwrap(), ["http://a.io/v2/b/manifests/1"]);
+        let endpoints = Registries::parse(text, Path::new("r.yaml"))
+            .unwrap()
+            .endpoints(&"a.io:80/b".parse().unwrap(), true);
+        assert!(endpoints.unwrap().remove(0).unwrap().login.is_some());
+    }
+
+    #[test]
+    fn plain_http_is_tried_unasked_only_on_loopback_without_certificates() {
+        let is_tried =
+            |text, image| urls(text, image, true).unwrap().iter().any(|url| url.starts_with("http:"));
+        assert!(is_tried("", "localhost:5000/a") && !is_tried("", "a.lan:5000/a"));
+        assert!(!is_tried("configs: {'localhost:5000': {tls: {ca_file: /ca}}}", "localhost:5000/a"));
     }
 
     #[test]

@@ -4,18 +4,16 @@
 //! connection and no root certificates.
 
 use std::error::Error;
-use std::net::IpAddr;
-use std::path::Path;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use litek8s_daemon::backoff::Exponential;
 use reqwest::header::{ACCEPT, AUTHORIZATION, HeaderValue, LOCATION, RANGE, RETRY_AFTER};
-use reqwest::{Certificate, Client, Identity, Method, Request, Response, StatusCode, redirect};
+use reqwest::{Client, Method, Request, Response, StatusCode, redirect};
 use serde::Deserialize;
 
 use super::registries::Endpoint;
-use super::{Failure, RegistryOptions};
+use super::{Failure, RegistryOptions, tls};
 use crate::Digest;
 use crate::credential::Login;
 use crate::error::{excerpt, verify};
@@ -50,43 +48,14 @@ pub(super) async fn client(endpoint: &Arc<Endpoint>, options: &RegistryOptions) 
 }
 
 fn build_client(endpoint: &Endpoint, stall_timeout: Duration) -> Result<Client, String> {
-    let read =
-        |path: &Path| std::fs::read(path).map_err(|e| format!("failed to read {}: {e}", path.display()));
-    let given = |path: &Option<std::path::PathBuf>| path.clone().filter(|path| !path.as_os_str().is_empty());
-    let roots = match given(&endpoint.tls.ca_file) {
-        None => Vec::new(),
-        Some(path) => Certificate::from_pem_bundle(&read(&path)?)
-            .ok()
-            .filter(|roots| !roots.is_empty())
-            .ok_or_else(|| format!("{} holds no certificate in PEM format", path.display()))?,
-    };
-    let identity = match (given(&endpoint.tls.cert_file), given(&endpoint.tls.key_file)) {
-        (None, None) => None,
-        (Some(cert), Some(key)) => {
-            Some(Identity::from_pem(&[read(&cert)?, read(&key)?].join(&b'\n')).map_err(|_| {
-                format!("{} and {} are no certificate and key in PEM format", cert.display(), key.display())
-            })?)
-        }
-        _ => return Err("cert_file and key_file must be given together".into()),
-    };
-    let host = endpoint.base.host_str().unwrap_or_default().trim_matches(['[', ']']);
-    let is_loopback = host == "localhost" || host.parse().is_ok_and(|address: IpAddr| address.is_loopback());
-    let builder = || {
-        let mut builder = Client::builder()
-            .user_agent(concat!("litek8s/", env!("CARGO_PKG_VERSION")))
-            .redirect(redirect::Policy::none())
-            .connect_timeout(CONNECT_TIMEOUT)
-            .read_timeout(stall_timeout)
-            .tls_danger_accept_invalid_certs(endpoint.tls.insecure_skip_verify);
-        if let Some(identity) = &identity {
-            builder = builder.identity(identity.clone());
-        }
-        if is_loopback { builder.no_proxy() } else { builder }
-    };
-    // The first fails on a machine without root certificates, which can still use its own registry.
-    let built =
-        builder().tls_certs_merge(roots.clone()).build().or_else(|_| builder().tls_certs_only(roots).build());
-    built.map_err(|error| network(error).to_string())
+    let builder = Client::builder()
+        .user_agent(concat!("litek8s/", env!("CARGO_PKG_VERSION")))
+        .redirect(redirect::Policy::none())
+        .connect_timeout(CONNECT_TIMEOUT)
+        .read_timeout(stall_timeout)
+        .tls_backend_preconfigured(tls::config(&endpoint.tls)?);
+    let builder = if endpoint.is_loopback() { builder.no_proxy() } else { builder };
+    builder.build().map_err(|error| network(error).to_string())
 }
 
 impl Session {
@@ -187,7 +156,7 @@ impl Session {
             let wanted =
                 response.headers().get(RETRY_AFTER).and_then(|value| value.to_str().ok()?.parse().ok());
             let delay = wanted.map_or(backoff.delay(retry), Duration::from_secs);
-            if !matches!(response.status().as_u16(), 429 | 502..=504) || delay > MAX_RETRY_AFTER {
+            if !matches!(response.status().as_u16(), 408 | 429 | 500 | 502..=504) || delay > MAX_RETRY_AFTER {
                 return Ok(response);
             }
             drop(response);
@@ -276,7 +245,7 @@ pub(super) fn network(error: reqwest::Error) -> Failure {
     let cause = causes.last().map(excerpt).unwrap_or_default();
     let hint = if cause.contains("InvalidContentType") {
         ": if it speaks plain HTTP, list it with http:// in registries.yaml"
-    } else if cause.contains("UnknownIssuer") {
+    } else if cause.contains("UnknownIssuer") || cause.contains("CaUsedAsEndEntity") {
         ": name its authority as ca_file in registries.yaml"
     } else {
         ""

@@ -18,6 +18,9 @@ const MAX_FINGERPRINTS: usize = 200;
 #[derive(PartialEq, Serialize, Deserialize)]
 pub(super) struct Record {
     pub(super) config: ImageConfig,
+    /// Earlier releases neither write nor read it.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(super) volumes: Vec<String>,
     pub(super) layers: Vec<LayerRecord>,
 }
 
@@ -73,12 +76,12 @@ impl Name {
 impl Store {
     /// Writes the record of an image whose layers are all there. The image is held, so that it can be named.
     pub(crate) fn add_record(&self, configuration: Configuration, layers: &[Layer]) -> Result<Image> {
-        let Configuration { id, config, .. } = configuration;
+        let Configuration { id, config, volumes, .. } = configuration;
         let layers = layers.iter().map(|layer| LayerRecord { chain_id: layer.chain_id, size: layer.size });
         let _store = self.lock()?;
         // Replacing the file would void the locks of those who use the image.
         if self.record(id)?.is_none() {
-            write(&self.record_path(id), &Record { config, layers: layers.collect() })?;
+            write(&self.record_path(id), &Record { config, volumes, layers: layers.collect() })?;
         }
         self.lease_image(id, None)?.ok_or_else(|| StoreError::NotFound(id.to_string()))
     }

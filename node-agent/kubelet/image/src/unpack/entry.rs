@@ -2,16 +2,14 @@
 
 use std::ffi::{OsStr, OsString};
 use std::fs::Metadata;
-use std::io::{self, Read};
 use std::os::unix::ffi::OsStrExt;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Component, Path, PathBuf};
 
 use rustix::fs::{Dev, FileType};
 
-use super::headers::Records;
 use crate::error::{Result, StoreError};
-use crate::stream::unreadable;
+use crate::tar::Header;
 
 const WHITEOUT_PREFIX: &[u8] = b".wh.";
 const OPAQUE_WHITEOUT: &[u8] = b".wh..wh..opq";
@@ -66,30 +64,20 @@ impl Attributes {
         Self { uid, gid, mode: mode & 0o7777, mtime, xattrs: Vec::new() }
     }
 
-    fn parse(header: &tar::Header, records: &Records<'_>) -> Result<Self> {
+    fn parse(header: &Header) -> Result<Self> {
         let mut xattrs = Vec::new();
-        for (key, value) in records {
-            if key.starts_with(b"GNU.sparse.") {
-                return Err(StoreError::invalid("sparse files in PAX format are not supported"));
-            }
+        for (key, value) in &header.records {
             if let Some(name) = key.strip_prefix(b"SCHILY.xattr.")
                 && !IGNORED_XATTRS.iter().any(|prefix| name.starts_with(prefix))
             {
-                xattrs.push((OsStr::from_bytes(name).to_owned(), value.to_vec()));
+                xattrs.push((OsStr::from_bytes(name).to_owned(), value.clone()));
             }
         }
-        let fields = header.as_old();
-        let number = |key, field| match record(records, key) {
-            Some(text) => {
-                String::from_utf8_lossy(text).parse().map_err(|_| StoreError::invalid("malformed PAX header"))
-            }
-            None => field,
-        };
         Ok(Self {
-            uid: id(number("uid", or_zero(header.uid(), &fields.uid))?)?,
-            gid: id(number("gid", or_zero(header.gid(), &fields.gid))?)?,
-            mode: or_zero(header.mode(), &fields.mode)? & 0o7777,
-            mtime: header.mtime().ok().and_then(|mtime| mtime.try_into().ok()).unwrap_or(0),
+            uid: id(header.uid)?,
+            gid: id(header.gid)?,
+            mode: (header.mode & 0o7777) as u32,
+            mtime: header.mtime.cast_signed(),
             xattrs,
         })
     }
@@ -97,12 +85,13 @@ impl Attributes {
 
 impl Entry {
     /// `None` for an entry that stands for no file.
-    pub(super) fn parse(raw: &tar::Entry<'_, impl Read>, records: &Records<'_>) -> Result<Option<Self>> {
-        if raw.header().entry_type().is_pax_global_extensions() {
+    pub(super) fn parse(header: &Header) -> Result<Option<Self>> {
+        // Global PAX records, which Go applies to nothing.
+        if header.kind == b'g' {
             return Ok(None);
         }
-        let attributes = Attributes::parse(raw.header(), records)?;
-        let mut path = clean(record(records, "path").unwrap_or(&raw.path_bytes()))?;
+        let attributes = Attributes::parse(header)?;
+        let mut path = clean(&header.path)?;
         let name = path.file_name().unwrap_or_default().as_bytes().to_vec();
         let kind = if name == OPAQUE_WHITEOUT {
             path.pop();
@@ -116,25 +105,20 @@ impl Entry {
             path.set_file_name(OsStr::from_bytes(deleted));
             Kind::Whiteout
         } else {
-            Kind::parse(raw, records)?
+            Kind::parse(header)?
         };
         Ok(Some(Self { path, kind, attributes }))
     }
 }
 
 impl Kind {
-    fn parse(raw: &tar::Entry<'_, impl Read>, records: &Records<'_>) -> Result<Self> {
-        let link = raw.link_name_bytes().unwrap_or_default();
-        let link = record(records, "linkpath").unwrap_or(&link);
-        let special = |file_type| {
-            let number = |number: io::Result<Option<u32>>| number.ok().flatten().unwrap_or(0);
-            let (major, minor) = (number(raw.header().device_major()), number(raw.header().device_minor()));
-            Self::Special { file_type, device: rustix::fs::makedev(major, minor) }
-        };
-        Ok(match raw.header().entry_type().as_byte() {
-            // Before POSIX a folder was a file with a slash.
-            b'0' if raw.path_bytes().ends_with(b"/") => Self::Dir,
-            b'0' | b'7' | b'S' => Self::File { size: raw.size() },
+    fn parse(header: &Header) -> Result<Self> {
+        let link = &header.link;
+        let [major, minor] = header.device.map(|number| u32::try_from(number).unwrap_or(u32::MAX));
+        let special = |file_type| Self::Special { file_type, device: rustix::fs::makedev(major, minor) };
+        Ok(match header.kind {
+            b'0' if header.path.ends_with(b"/") && header.size == 0 => Self::Dir,
+            b'0' => Self::File { size: header.size },
             b'1' => Self::HardLink { target: clean(link)? },
             b'2' => Self::Symlink { target: OsStr::from_bytes(link).to_owned() },
             b'3' => special(FileType::CharacterDevice),
@@ -144,10 +128,6 @@ impl Kind {
             other => return Err(StoreError::Invalid(format!("unknown type {:?}", char::from(other)))),
         })
     }
-}
-
-fn record<'a>(records: &Records<'a>, key: &str) -> Option<&'a [u8]> {
-    records.iter().rev().find(|(other, _)| *other == key.as_bytes()).map(|(_, value)| *value)
 }
 
 /// Drops a leading slash, and `.` and `..` by their spelling alone, as Docker does.
@@ -166,12 +146,6 @@ fn clean(path: &[u8]) -> Result<PathBuf> {
         }
     }
     Ok(cleaned)
-}
-
-/// A blank number is 0 to Go's reader, which is the one that images are made for.
-fn or_zero<T: Default>(number: io::Result<T>, field: &[u8]) -> Result<T> {
-    let is_blank = field.iter().all(|byte| matches!(byte, 0 | b' '));
-    if is_blank { Ok(T::default()) } else { number.map_err(unreadable) }
 }
 
 /// A user or group ID. To `chown`, the highest means "leave as it is".

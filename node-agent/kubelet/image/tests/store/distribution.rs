@@ -8,7 +8,7 @@ use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, DnType, IsCa, 
 use serde_json::{Value, json};
 
 use crate::archives::*;
-use crate::node::{Node, content, credential, eventually};
+use crate::node::{Node, content, credential, eventually, run};
 
 /// `user:secret`, by bcrypt.
 const HTPASSWD: &str = "user:$2b$04$Mtr6DV2e8xIvs4OF1zj8f..EImOFSv60rn4RFlnUkRuxd9UPkD6i2\n";
@@ -169,4 +169,35 @@ async fn a_registry_may_ask_for_its_own_authority_a_client_certificate_and_a_pas
     let tls = json!({"insecure_skip_verify": true, "cert_file": cert, "key_file": key});
     configure(json!({"tls": tls, "auth": {"username": "user", "password": "secret"}}));
     assert_eq!(content(&node.pull(&name).await.unwrap()), b"private");
+}
+
+#[tokio::test]
+async fn certificates_as_openssl_makes_them_are_verified() {
+    let node = Node::new();
+    let script = r#"cd "$0"
+        new="openssl req -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes"
+        for name in own twin; do $new -x509 -subj /CN=own -addext subjectAltName=IP:127.0.0.1 -keyout $name.key -out $name; done
+        $new -x509 -subj /CN=misnamed -addext subjectAltName=IP:127.0.0.2 -keyout misnamed.key -out misnamed
+        $new -x509 -subj /CN=signed -addext subjectAltName=IP:127.0.0.1 -CA own -CAkey own.key -keyout signed.key -out signed
+        faketime 2020-01-01 $new -x509 -subj /CN=expired -addext subjectAltName=IP:127.0.0.1 -keyout expired.key -out expired
+        $new -subj /CN=client -keyout client.key | openssl x509 -req -CA own -CAkey own.key -out client"#;
+    run("sh", &["-ec", script, node.path("").to_str().unwrap()]);
+    // The registry is empty, so this answer shows a handshake.
+    let connected = "manifest unknown";
+    for (server, trusted, expected) in [
+        ("own", "own", connected),
+        ("signed", "own", connected),
+        ("signed", "signed", connected),
+        ("own", "twin", "name its authority"),
+        ("signed", "twin", "name its authority"),
+        ("misnamed", "misnamed", "not valid for name"),
+        ("expired", "expired", "certificate expired"),
+    ] {
+        let tls = json!({"certificate": node.path(server), "key": node.path(&format!("{server}.key")), "clientcas": [node.path("own")]});
+        let registry = Distribution::start(&node, json!({"http": {"tls": tls}})).await;
+        let tls = json!({"ca_file": node.path(trusted), "cert_file": node.path("client"), "key_file": node.path("client.key")});
+        node.configure(&json!({"configs": {"*": {"tls": tls}}}).to_string());
+        let error = node.pull(&format!("{}/app:1", registry.host)).await.unwrap_err().to_string();
+        assert!(error.contains(expected), "{server} with {trusted}: {error}");
+    }
 }

@@ -113,7 +113,7 @@ fn a_damaged_archive_is_refused_with_the_reason_and_leaves_nothing() {
         (edited(&|it| it.blobs[1] = tar().file("b", "c").finish()), "layer 2: wrong digest"),
         (edited(&|it| it.blobs[0].truncate(2000)), "ends within this file"),
         (edited(&|it| drop(it.blobs.pop())), "the manifest has 1 layers, the configuration 2"),
-        (edited(&|it| it.config["architecture"] = json!("s390x")), "the image is for linux/s390x"),
+        (edited(&|it| it.config["os"] = json!("windows")), "the image is for windows/"),
         (edited(&|it| it.config["comment"] = json!("x".repeat(5 << 20))), "larger than 4194304 bytes"),
         (Parts::new(vec![tar(); 129], plain).oci_archive("a:1"), "1 to 128 are allowed"),
         (good.docker_archive(&["UPPER\u{1b}:1"]), "image name \"UPPER :1\""),

@@ -9,6 +9,7 @@ mod registry;
 
 mod collect;
 mod distribution;
+mod formats;
 mod fuzz;
 mod import;
 mod pull;

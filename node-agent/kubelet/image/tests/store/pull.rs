@@ -391,3 +391,30 @@ async fn the_proxy_variables_apply_except_to_loopback() {
         [&b"far"[..], b"near"]
     );
 }
+
+#[tokio::test]
+async fn replicas_fetch_a_manifest_once_and_each_shows_its_access() {
+    let (node, registry) = serving(&Parts::holding("a"));
+    require_tokens(&registry, true, usize::MAX);
+    let secret = credential(&registry.host, "secret", "s");
+    let replicas = futures::future::try_join_all((0..10).map(|_| node.pull_as(APP, &secret)));
+    let (images, stranger) = tokio::join!(replicas, node.pull(APP));
+    assert!(images.unwrap().iter().all(|image| content(image) == b"a") && stranger.is_err());
+    let mut requests = registry.take_requests();
+    requests.retain(|it| it.target.contains("/manifests/") && it.header("authorization").contains("good"));
+    assert_eq!(methods(&requests), [vec!["GET"], vec!["HEAD"; 9]].concat());
+    assert!(node.store.get_as(&APP.parse().unwrap(), &[]).is_none());
+}
+
+#[tokio::test]
+async fn loopback_needs_no_listing_and_an_invalid_mirror_is_skipped() {
+    let (node, registry) = serving(&Parts::holding("a"));
+    node.use_mirrors(&["https://<your mirror>", &registry.url]);
+    node.pull(APP).await.unwrap();
+    node.use_mirrors(&["https://<your mirror>"]);
+    assert!(
+        matches!(node.pull(APP).await, Err(PullError::Config(message)) if message.contains("an endpoint of"))
+    );
+    node.configure("");
+    node.pull(&format!("{}/app:1", registry.host)).await.unwrap();
+}
