@@ -73,7 +73,7 @@ debian_packages() {
 		setpriv util-linux
 	END
     # Containers of the tests are made of it. Debian's other busybox has the same path, and needs libraries.
-    [[ $1 != test && $1 != vm && $1 != install ]] || is_static /bin/busybox || missing+=(busybox-static)
+    [[ $1 != test && $1 != vm && $1 != install && $1 != upstream ]] || is_static /bin/busybox || missing+=(busybox-static)
     # And boot a kernel of their own, and run containers there too.
     [[ $1 != test && $1 != vm ]] || while read -r program package; do
         have "$program" || missing+=("$package")
@@ -228,6 +228,15 @@ nfs_programs() {
     mv "$scratch/nfs" .tools/nfs
 }
 
+# For the virtual machine: unpacked, not installed, for its service would load profiles into this machine's kernel.
+apparmor_parser() {
+    [ -x .tools/apparmor/apparmor_parser ] && return 0
+    say "downloading apparmor"
+    (cd "$scratch" && apt-get download -qq -o APT::Sandbox::User=root apparmor)
+    dpkg-deb -x "$scratch"/apparmor_*.deb "$scratch/apparmor"
+    find "$scratch/apparmor" -type f -path '*/sbin/apparmor_parser' -exec install -D -t .tools/apparmor {} +
+}
+
 # A real registry: unpacked, not installed, for its service would start.
 registry() {
     [ -x .tools/bin/docker-registry ] && return 0
@@ -355,6 +364,7 @@ install)
     ;;
 test | vm)
     debian_kernel
+    apparmor_parser
     port_mapper
     [ "$1" != vm ] || { nfs_programs; python3 scripts/images.py busybox; }
     ;;

@@ -16,6 +16,7 @@ mount -o X-mount.mkdir -t tmpfs shm /dev/shm
 ip link set lo up
 # Elsewhere udev makes the node of a module that nobody has used yet.
 modprobe tun
+modprobe -q loop
 
 read -r arguments </arguments
 failed=0

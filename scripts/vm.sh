@@ -21,7 +21,8 @@ processors=1
 if [ "${1:-}" = --containers ]; then
     shift
     target=containers patience=3600
-    programs+=(sleep)
+    programs+=(losetup sleep)
+    modules+=(loop)
 elif [ "${1:-}" = --clusters ]; then
     shift
     [ $# != 0 ] || set -- homes:: machines:: underlays:: mesh::nodes mesh_gateways:: containers::vm::
@@ -64,6 +65,7 @@ for program in "${programs[@]}"; do
     path=$(type -P "$program") || die "no $program: scripts/tools.sh vm"
     bring "$path"
 done
+bring .tools/apparmor/apparmor_parser /usr/sbin/apparmor_parser
 while read -r test; do bring "$test" "/tests/$(basename "$test")"; done <"$scratch/tests"
 if [ "$target" = e2e ]; then
     bring "$binary" /usr/bin/litek8s

@@ -4,7 +4,7 @@
 
 use std::path::PathBuf;
 
-use crate::ContainerSpec;
+use crate::{AppArmor, ContainerSpec};
 
 /// A container. Make it from its [`ContainerSpec`], and then set the other fields.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -14,6 +14,10 @@ pub struct ContainerConfig {
     pub spec: ContainerSpec,
     /// The devices that it gets beside the default ones.
     pub devices: Vec<Device>,
+    /// The paths of the image's `VOLUME`. Each that no mount covers gets a writable copy, which ends with the container.
+    pub anonymous_volumes: Vec<String>,
+    /// The AppArmor profile.
+    pub apparmor: AppArmor,
 }
 
 impl From<ContainerSpec> for ContainerConfig {

@@ -8,7 +8,7 @@
 //! sandboxes/UID/supervisor.sock
 //! sandboxes/UID/netns                 a link to the supervisor's network namespace; earlier supervisors mount it
 //! sandboxes/UID/shm                   a mount point
-//! sandboxes/UID/containers/ID/        the bundle: config.json, rootfs (a mount point), upper, work, status.json
+//! sandboxes/UID/containers/ID/        the bundle: config.json, rootfs (a mount point), upper, work, volumes, status.json
 //! ```
 
 use std::fs::{self, DirBuilder, OpenOptions};
@@ -59,6 +59,17 @@ impl StateDir {
     /// One for all pods, because crun caches compiled seccomp filters in it.
     pub(crate) fn oci(&self) -> PathBuf {
         self.runtime().join("oci")
+    }
+
+    /// Makes the OCI runtime's directory a mount of its own.
+    pub(crate) fn mount_oci(&self) -> Result<()> {
+        let oci = self.oci();
+        if litek8s_volume::mount::is_mount_point(&oci)
+            .map_err(|error| RuntimeError::Failed(error.to_string()))?
+        {
+            return Ok(());
+        }
+        rustix::mount::mount_bind(&oci, &oci).at("mount", &oci)
     }
 
     pub(crate) fn sandboxes(&self) -> PathBuf {
@@ -123,6 +134,10 @@ impl SandboxDir {
 
     pub(crate) fn rootfs(&self, id: &ContainerId) -> PathBuf {
         self.bundle(id).join("rootfs")
+    }
+
+    pub(crate) fn anonymous_volumes(&self, id: &ContainerId) -> PathBuf {
+        self.bundle(id).join("volumes")
     }
 
     pub(crate) fn container_record(&self, id: &ContainerId) -> PathBuf {

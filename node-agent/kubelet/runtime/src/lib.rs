@@ -21,6 +21,7 @@ pub mod fd_store;
 pub mod logs;
 pub mod supervisor;
 
+mod apparmor;
 mod cgroup;
 mod channel;
 mod layout;
@@ -28,6 +29,7 @@ mod oci;
 mod protocol;
 mod sysctl;
 
+pub use apparmor::AppArmor;
 pub use container_config::{ContainerConfig, Device};
 pub use error::{RuntimeError, StartError, Unavailable};
 pub use logs::Rotation;

@@ -2,7 +2,9 @@
 
 mod capabilities;
 mod devices;
+mod features;
 mod host;
+mod mount_table;
 mod mounts;
 mod seccomp;
 
@@ -10,11 +12,12 @@ use std::path::PathBuf;
 
 use serde_json::{Value, json};
 
+pub(crate) use features::Features;
 pub(crate) use host::Host;
 
 use crate::error::{Result, RuntimeError};
 use crate::protocol::ParentInfo;
-use crate::{ContainerSpec, Propagation, Seccomp};
+use crate::{ContainerSpec, Mount, Propagation, Seccomp};
 
 /// Files that reveal the host's memory, keys, timing or hardware.
 const MASKED: [&str; 12] = [
@@ -55,9 +58,14 @@ pub(crate) struct Placement {
 }
 
 /// The configuration. It has no limits: they are in the cgroup before the OCI runtime starts.
-pub(crate) fn config(spec: &ContainerSpec, placement: &Placement, host: &Host) -> Result<Value> {
+pub(crate) fn config(
+    spec: &ContainerSpec,
+    anonymous_volumes: &[Mount],
+    placement: &Placement,
+    host: &Host,
+) -> Result<Value> {
     check(spec)?;
-    let capabilities = capabilities::resolve(spec, placement.parent.capabilities)?;
+    let capabilities = capabilities::resolve(spec, placement.parent.capabilities);
     let mut linux = json!({
         "namespaces": namespaces(spec, placement),
         "cgroupsPath": placement.cgroup,
@@ -65,11 +73,14 @@ pub(crate) fn config(spec: &ContainerSpec, placement: &Placement, host: &Host) -
         "devices": host.devices,
     });
     if !spec.privileged {
-        linux["maskedPaths"] = json!(MASKED);
+        linux["maskedPaths"] =
+            MASKED.into_iter().chain(host.thermal_throttles.iter().map(String::as_str)).collect();
         linux["readonlyPaths"] = json!(READ_ONLY);
         match &spec.seccomp {
             Seccomp::Unconfined => {}
-            Seccomp::RuntimeDefault => linux["seccomp"] = seccomp::default_profile(&capabilities),
+            Seccomp::RuntimeDefault => {
+                linux["seccomp"] = seccomp::default_profile(&capabilities, host.features)
+            }
             Seccomp::Localhost(_) => linux["seccomp"] = host.seccomp_profile.clone(),
         }
     }
@@ -80,7 +91,7 @@ pub(crate) fn config(spec: &ContainerSpec, placement: &Placement, host: &Host) -
         linux["rootfsPropagation"] = json!("rslave");
     }
     let capabilities: Vec<String> = capabilities.iter().map(|name| format!("CAP_{name}")).collect();
-    Ok(json!({
+    let mut config = json!({
         // crun 1.8 refuses later versions.
         "ociVersion": "1.0.2",
         "root": {"path": "rootfs", "readonly": spec.read_only_root},
@@ -94,9 +105,13 @@ pub(crate) fn config(spec: &ContainerSpec, placement: &Placement, host: &Host) -
             "noNewPrivileges": spec.no_new_privileges,
             "oomScoreAdj": oom_score_adj(spec.oom_score_adj, placement.parent.min_oom_score_adj),
         },
-        "mounts": mounts::all(spec, &placement.shm)?,
+        "mounts": mounts::all(spec, anonymous_volumes, &placement.shm, host)?,
         "linux": linux,
-    }))
+    });
+    if let Some(profile) = &host.apparmor_profile {
+        config["process"]["apparmorProfile"] = json!(profile);
+    }
+    Ok(config)
 }
 
 /// The score nearest to `wanted` that a child of a process with the score `inherited` can get.
@@ -182,7 +197,7 @@ mod tests {
             pid_namespace: PidNamespace::Own,
             shm: "/s".into(),
         };
-        config(&ContainerSpec { args: vec!["sh".to_owned()], ..spec }, &placement, &Host::default())
+        config(&ContainerSpec { args: vec!["sh".to_owned()], ..spec }, &[], &placement, &Host::default())
     }
 
     #[test]

@@ -15,6 +15,7 @@ pub(crate) use node::{Node, lock};
 use crate::cgroup::machine_usage;
 use crate::error::{Result, RuntimeError, Unavailable, uninterrupted};
 use crate::layout::names;
+use crate::oci::Features;
 use crate::spec::is_valid_name;
 use crate::{NodeStats, Qos, Resources, Rotation, Sandbox, SandboxSpec};
 
@@ -88,6 +89,11 @@ impl Runtime {
         let candidates = self_test::candidates(&config)?;
         let node = Arc::new(Node::open(config).await?);
         let oci_runtime = Arc::new(self_test::choose(&node, candidates).await?);
+        let system = rustix::system::uname();
+        let features = Features::of(&oci_runtime.version, &system.release().to_string_lossy());
+        if !node.features.get_or_init(|| features).propagates_beside_state {
+            node.state.mount_oci()?;
+        }
         Ok(Self { node, oci_runtime, slots: Arc::default() })
     }
 

@@ -4,7 +4,9 @@
 mod bundle;
 mod containers;
 mod lifecycle;
+mod rootfs;
 mod streams;
+mod sysctls;
 mod watch;
 
 use std::os::fd::OwnedFd;

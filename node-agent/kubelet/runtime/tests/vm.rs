@@ -1,8 +1,10 @@
-//! The tests that depend on the version of cgroups, for the virtual machine, which has version 2.
+//! The tests that depend on the kernel, for the virtual machine, which has AppArmor and version 2 of cgroups.
 
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 #![expect(dead_code, unused_macros, unused_imports, reason = "the modules are shared with more tests")]
 
+#[path = "containers/apparmor.rs"]
+mod apparmor;
 #[path = "containers/harness.rs"]
 mod harness;
 #[path = "containers/limits.rs"]
@@ -13,5 +15,8 @@ mod node;
 use std::process::ExitCode;
 
 fn main() -> ExitCode {
-    harness::main(&[harness::on_both!(limits::limits_hold_and_change_in_place)])
+    harness::main(&[
+        harness::on_both!(limits::limits_hold_and_change_in_place),
+        harness::on_both!(apparmor::containers_have_the_default_profile_or_their_own),
+    ])
 }

@@ -27,7 +27,8 @@ fn files(resources: Resources, v2: bool) -> Vec<(&'static str, String)> {
             ("cpu.weight", weight.to_string()),
             ("cpu.max", format!("{} {PERIOD}", or(quota, "max"))),
             ("memory.max", or(memory, "max")),
-            ("memory.swap.max", or(memory.map(|_| 0), "max")),
+            // The kubelet's `NoSwap`. Version 1 has no limit of swap alone.
+            ("memory.swap.max", "0".to_owned()),
         ]
     } else {
         vec![
@@ -106,7 +107,7 @@ mod tests {
     fn the_numbers_are_the_kubelets() {
         assert_eq!(values(Some(1000), Some(500), Some(4096), true), ["39", "50000 100000", "4096", "0"]);
         assert_eq!(values(Some(1000), Some(500), Some(4096), false), ["1024", "50000", "-1", "4096", "4096"]);
-        assert_eq!(values(None, None, None, true), ["1", "max 100000", "max", "max"]);
+        assert_eq!(values(None, None, None, true), ["1", "max 100000", "max", "0"]);
     }
 
     #[test]

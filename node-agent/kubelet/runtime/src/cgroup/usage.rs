@@ -51,12 +51,29 @@ impl Cgroup {
 pub(crate) fn machine_usage() -> Result<Usage> {
     let read = |path: &str| std::fs::read_to_string(path).at("read", Path::new(path));
     let ticks_per_second = rustix::param::clock_ticks_per_second();
-    Ok(parse_machine(
+    let mut usage = parse_machine(
         &read("/proc/stat")?,
         &read("/proc/meminfo")?,
         &read("/proc/loadavg")?,
         ticks_per_second,
-    ))
+    );
+    // In LXC, lxcfs replaces /proc/meminfo, and the cache is the host's.
+    if let Ok(arcstats) = read("/proc/spl/kstat/zfs/arcstats")
+        && rustix::fs::statfs("/proc/meminfo").is_ok_and(|fs| fs.f_type == rustix::fs::PROC_SUPER_MAGIC)
+    {
+        usage.working_set_bytes =
+            usage.working_set_bytes.saturating_sub(reclaimable_arc(&arcstats)).max(usage.rss_bytes);
+    }
+    Ok(usage)
+}
+
+/// The bytes that ZFS's cache gives up under pressure. `MemAvailable` leaves them out. A line is `NAME TYPE VALUE`.
+fn reclaimable_arc(arcstats: &str) -> u64 {
+    let value = |name: &str| -> Option<u64> {
+        let line = arcstats.lines().find(|line| line.split(' ').next() == Some(name))?;
+        line.split_whitespace().nth(2)?.parse().ok()
+    };
+    value("size").zip(value("c_min")).map_or(0, |(size, least)| size.saturating_sub(least))
 }
 
 fn parse_machine(stat: &str, meminfo: &str, loadavg: &str, ticks_per_second: u64) -> Usage {
@@ -78,6 +95,13 @@ fn parse_machine(stat: &str, meminfo: &str, loadavg: &str, ticks_per_second: u64
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_cache_of_zfs_is_available_down_to_its_minimum() {
+        let arcstats =
+            |size: u64| format!("name  type data\nc_min   4    100\ndata_size  4  7\nsize    4    {size}\n");
+        assert_eq!([900, 50].map(|size| reclaimable_arc(&arcstats(size))), [800, 0]);
+    }
 
     #[test]
     fn a_key_is_not_mistaken_for_a_longer_one() {

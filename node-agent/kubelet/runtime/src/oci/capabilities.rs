@@ -1,7 +1,6 @@
 //! The capabilities of a container, by their names without `CAP_`.
 
 use crate::ContainerSpec;
-use crate::error::{Result, RuntimeError};
 
 /// In the order of their numbers in capability.h.
 const NAMES: &str = "CHOWN DAC_OVERRIDE DAC_READ_SEARCH FOWNER FSETID KILL SETGID SETUID SETPCAP LINUX_IMMUTABLE \
@@ -12,7 +11,7 @@ const NAMES: &str = "CHOWN DAC_OVERRIDE DAC_READ_SEARCH FOWNER FSETID KILL SETGI
 const DEFAULT: u64 = 0xa804_25fb;
 
 /// The container's capabilities, as far as they are in the mask `available`.
-pub(super) fn resolve(spec: &ContainerSpec, available: u64) -> Result<Vec<&'static str>> {
+pub(super) fn resolve(spec: &ContainerSpec, available: u64) -> Vec<&'static str> {
     let ((add_all, add), (drop_all, drop)) = (parse(&spec.capabilities.add), parse(&spec.capabilities.drop));
     let base = if drop_all {
         0
@@ -21,26 +20,21 @@ pub(super) fn resolve(spec: &ContainerSpec, available: u64) -> Result<Vec<&'stat
     } else {
         DEFAULT
     };
-    if let Some(Err(name)) = add.iter().find(|bit| bit.is_err()) {
-        return Err(RuntimeError::Invalid(format!("there is no capability {name:?} to add")));
-    }
-    // One that does not exist is as good as dropped.
-    let mask = |bits: Vec<Result<u64, &str>>| bits.into_iter().flatten().fold(0, |mask, bit| mask | bit);
-    let wanted = if spec.privileged { u64::MAX } else { (base | mask(add)) & !mask(drop) };
+    let wanted = if spec.privileged { u64::MAX } else { (base | add) & !drop };
     let granted = NAMES.split(' ').enumerate().filter(|(number, _)| wanted & available & (1 << number) != 0);
-    Ok(granted.map(|(_, name)| name).collect())
+    granted.map(|(_, name)| name).collect()
 }
 
-/// Whether `ALL` is among the names, and the bit of each other one.
-fn parse(names: &[String]) -> (bool, Vec<Result<u64, &str>>) {
+/// Whether `ALL` is among the names, and the mask of the others. An unknown name is ignored, as by runc.
+fn parse(names: &[String]) -> (bool, u64) {
     let (all, others): (Vec<&String>, Vec<&String>) =
         names.iter().partition(|name| name.eq_ignore_ascii_case("ALL"));
-    let bits = others.into_iter().map(|name| {
+    let bits = others.into_iter().filter_map(|name| {
         let upper = name.to_ascii_uppercase();
         let plain = upper.strip_prefix("CAP_").unwrap_or(&upper);
-        NAMES.split(' ').position(|known| known == plain).map(|number| 1 << number).ok_or(name.as_str())
+        NAMES.split(' ').position(|known| known == plain).map(|number| 1_u64 << number)
     });
-    (!all.is_empty(), bits.collect())
+    (!all.is_empty(), bits.fold(0, |mask, bit| mask | bit))
 }
 
 #[cfg(test)]
@@ -48,7 +42,7 @@ mod tests {
     use super::*;
     use crate::Capabilities;
 
-    fn resolved(add: &[&str], drop: &[&str], available: u64) -> Result<Vec<&'static str>> {
+    fn resolved(add: &[&str], drop: &[&str], available: u64) -> Vec<&'static str> {
         let owned = |names: &[&str]| names.iter().map(|name| (*name).to_owned()).collect();
         let capabilities = Capabilities { add: owned(add), drop: owned(drop) };
         resolve(&ContainerSpec { capabilities, ..Default::default() }, available)
@@ -56,14 +50,14 @@ mod tests {
 
     #[test]
     fn all_is_dropped_before_others_are_added() {
-        assert_eq!(resolved(&["net_admin", "CAP_BPF"], &["all"], u64::MAX).unwrap(), ["NET_ADMIN", "BPF"]);
-        assert_eq!(resolved(&[], &["NET_RAW", "FLYING"], u64::MAX).unwrap().len(), 13);
-        assert!(resolved(&["FLYING"], &[], u64::MAX).is_err());
+        assert_eq!(resolved(&["net_admin", "CAP_BPF"], &["all"], u64::MAX), ["NET_ADMIN", "BPF"]);
+        assert_eq!(resolved(&[], &["NET_RAW", "FLYING"], u64::MAX).len(), 13);
+        assert_eq!(resolved(&["FLYING"], &[], u64::MAX).len(), 14);
     }
 
     #[test]
     fn what_the_node_lacks_is_left_out() {
-        let all = resolved(&["ALL"], &[], 0x1ff_feff_ffff).unwrap();
+        let all = resolved(&["ALL"], &[], 0x1ff_feff_ffff);
         assert_eq!((all.len(), all.contains(&"SYS_RESOURCE")), (40, false));
     }
 }

@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 
 use serde::Serialize;
 
-use super::mounts::normalize;
+use super::mount_table::normalize;
 use crate::error::{Context, Result, RuntimeError};
 use crate::{ContainerConfig, Device};
 

@@ -1,20 +1,30 @@
-//! Reads from the host what a container's configuration depends on: devices, a seccomp profile, and mount propagation.
+//! Reads from the host what a container's configuration depends on: devices, profiles and mounts.
 
 use std::fs::{self, File};
 use std::io::Read;
 use std::path::Path;
-use std::sync::Arc;
+use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 
 use rustix::fs::{Mode, OFlags};
 use serde_json::Value;
 
 use super::devices::{self, DeviceNode};
+use super::features::Features;
+use super::mount_table::{check_propagation, read_only_submounts};
+use crate::apparmor::Profiles;
 use crate::error::{Context, Result, RuntimeError, blocking};
-use crate::{ContainerConfig, Mount, Propagation, Seccomp};
+use crate::{ContainerConfig, Mount, Seccomp};
 
 const MAX_PROFILE_BYTES: u64 = 1 << 20;
 const READ_TIMEOUT: Duration = Duration::from_secs(30);
+
+/// The counters of overheating, by which containers could signal to each other.
+static THERMAL_THROTTLES: LazyLock<Vec<String>> = LazyLock::new(|| {
+    let processors = fs::read_dir("/sys/devices/system/cpu").into_iter().flatten().flatten();
+    let paths = processors.map(|processor| processor.path().join("thermal_throttle"));
+    paths.filter(|path| path.exists()).map(|path| path.display().to_string()).collect()
+});
 
 /// What was read for one container.
 #[derive(Debug, Default)]
@@ -22,18 +32,36 @@ pub(crate) struct Host {
     pub(super) devices: Vec<DeviceNode>,
     /// For [`Seccomp::Localhost`].
     pub(super) seccomp_profile: Value,
+    pub(super) apparmor_profile: Option<String>,
+    pub(super) features: Features,
+    /// Mounts that stand in for `rro`.
+    pub(super) submounts: Vec<Mount>,
+    pub(super) thermal_throttles: &'static [String],
 }
 
 impl Host {
-    pub(crate) async fn read(container: Arc<ContainerConfig>) -> Result<Self> {
-        let read = blocking(move || Self::read_blocking(&container));
+    pub(crate) async fn read(
+        container: Arc<ContainerConfig>,
+        features: Features,
+        apparmor: Arc<Profiles>,
+    ) -> Result<Self> {
+        let read = blocking(move || Self::read_blocking(&container, features, &apparmor));
         tokio::time::timeout(READ_TIMEOUT, read).await.context("read the container's volumes and devices")?
     }
 
-    fn read_blocking(container: &ContainerConfig) -> Result<Self> {
+    fn read_blocking(container: &ContainerConfig, features: Features, apparmor: &Profiles) -> Result<Self> {
         let spec = &container.spec;
         spec.mounts.iter().try_for_each(check_propagation)?;
-        let mut host = Self { devices: devices::read(container)?, ..Self::default() };
+        let mut host = Self {
+            devices: devices::read(container)?,
+            apparmor_profile: apparmor.resolve(&container.apparmor, spec.privileged)?,
+            features,
+            thermal_throttles: THERMAL_THROTTLES.as_slice(),
+            ..Self::default()
+        };
+        if !features.recursive_read_only {
+            host.submounts = read_only_submounts(&spec.mounts)?;
+        }
         if !spec.privileged
             && let Seccomp::Localhost(path) = &spec.seccomp
         {
@@ -57,46 +85,9 @@ fn read_profile(path: &Path) -> Result<Value> {
     if profile["defaultAction"].is_string() { Ok(profile) } else { Err(invalid("has no defaultAction")) }
 }
 
-/// The kernel would accept a mount that cannot propagate, and nothing would ever arrive.
-fn check_propagation(mount: &Mount) -> Result<()> {
-    let tags: &[&str] = match mount.propagation {
-        Propagation::None => return Ok(()),
-        Propagation::HostToContainer => &["shared:", "master:"],
-        Propagation::Bidirectional => &["shared:"],
-    };
-    let source = mount.source.canonicalize().at("resolve", &mount.source)?;
-    let table = fs::read("/proc/self/mountinfo").context("read the mount table")?;
-    if has_tag(&String::from_utf8_lossy(&table), &source, tags) {
-        return Ok(());
-    }
-    Err(RuntimeError::Invalid(format!(
-        "mounts cannot propagate from {}, which is not on a shared mount: run `mount --make-rshared /` on the node",
-        source.display()
-    )))
-}
-
-/// Whether the mount that contains `path` has an optional field (proc_pid_mountinfo(5)) that starts with one of `tags`.
-fn has_tag(mountinfo: &str, path: &Path, tags: &[&str]) -> bool {
-    let mounts = mountinfo.lines().filter_map(|line| {
-        let mut fields = line.split(' ').skip(4).take_while(|field| *field != "-");
-        let point = fields.next()?.replace("\\040", " ");
-        path.starts_with(&point)
-            .then(|| (point.len(), fields.any(|field| tags.iter().any(|tag| field.starts_with(tag)))))
-    });
-    mounts.max_by_key(|(length, _)| *length).is_some_and(|(_, tagged)| tagged)
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn the_nearest_mount_decides_about_propagation() {
-        let table =
-            "1 0 8:1 / / rw shared:1 - ext4 /dev/a rw\n2 1 8:2 / /my\\040data rw - ext4 shared:x rw\n";
-        assert!(has_tag(table, Path::new("/my database"), &["shared:"]));
-        assert!(!has_tag(table, Path::new("/my data/x"), &["shared:"]));
-    }
 
     #[test]
     fn a_bad_profile_is_refused_by_its_path() {

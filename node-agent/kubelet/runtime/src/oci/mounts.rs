@@ -1,13 +1,20 @@
 //! The mounts of a container: the kernel's file systems, and then the caller's, parents first.
 
-use std::path::{Component, Path, PathBuf};
+use std::path::{Path, PathBuf};
 
 use serde_json::{Value, json};
 
+use super::host::Host;
+use super::mount_table::normalize;
 use crate::error::{Result, RuntimeError};
 use crate::{ContainerSpec, Mount, Propagation};
 
-pub(super) fn all(spec: &ContainerSpec, shm: &Path) -> Result<Vec<Value>> {
+pub(super) fn all(
+    spec: &ContainerSpec,
+    anonymous_volumes: &[Mount],
+    shm: &Path,
+    host: &Host,
+) -> Result<Vec<Value>> {
     let sys = if spec.privileged { "nosuid,noexec,nodev,rw" } else { "nosuid,noexec,nodev,ro" };
     let defaults = [
         ("/proc", "proc", "proc", "nosuid,noexec,nodev"),
@@ -18,8 +25,12 @@ pub(super) fn all(spec: &ContainerSpec, shm: &Path) -> Result<Vec<Value>> {
         ("/sys", "sysfs", "sysfs", sys),
         ("/sys/fs/cgroup", "cgroup", "cgroup", sys),
     ];
-    let mut given: Vec<(PathBuf, &Mount)> =
-        spec.mounts.iter().map(|mount| (normalize(&mount.destination), mount)).collect();
+    let mut given: Vec<(PathBuf, &Mount)> = spec
+        .mounts
+        .iter()
+        .chain(&host.submounts)
+        .map(|mount| (normalize(&mount.destination), mount))
+        .collect();
     given.sort_by_key(|(destination, _)| destination.components().count());
 
     let mut mounts = Vec::new();
@@ -29,15 +40,18 @@ pub(super) fn all(spec: &ContainerSpec, shm: &Path) -> Result<Vec<Value>> {
             mounts.push(entry(destination, kind, source, options.split(',').collect()));
         }
     }
-    for (destination, mount) in &given {
+    // First, so that they hide nothing, wherever the image's links lead the others.
+    let anonymous = anonymous_volumes.iter().map(|mount| (normalize(&mount.destination), mount));
+    for (destination, mount) in anonymous.chain(given) {
         let propagation = match mount.propagation {
             Propagation::None => "rprivate",
             Propagation::HostToContainer => "rslave",
             Propagation::Bidirectional => "rshared",
         };
         let mut options = vec!["rbind", propagation, if mount.read_only { "ro" } else { "rw" }];
-        options.extend((mount.read_only && mount.recursive_read_only).then_some("rro"));
-        mounts.push(entry(text(destination)?, "bind", text(&mount.source)?, options));
+        let recursive = mount.read_only && mount.recursive_read_only && host.features.recursive_read_only;
+        options.extend(recursive.then_some("rro"));
+        mounts.push(entry(text(&destination)?, "bind", text(&mount.source)?, options));
     }
     Ok(mounts)
 }
@@ -51,19 +65,6 @@ fn text(path: &Path) -> Result<&str> {
     text.ok_or_else(|| {
         RuntimeError::Invalid(format!("{path:?} cannot be mounted: it is not UTF-8 or has a null byte"))
     })
-}
-
-/// An absolute path without `.` and `..`.
-pub(super) fn normalize(destination: &str) -> PathBuf {
-    let mut path = PathBuf::from("/");
-    for component in Path::new(destination).components() {
-        match component {
-            Component::Normal(name) => path.push(name),
-            Component::ParentDir => drop(path.pop()),
-            Component::Prefix(_) | Component::RootDir | Component::CurDir => {}
-        }
-    }
-    path
 }
 
 #[cfg(test)]
@@ -81,7 +82,7 @@ mod tests {
             mounts: ["data/a/../b", "/dev/", "/data"].map(mount).into(),
             ..Default::default()
         };
-        let mounts = all(&spec, Path::new("/shm")).unwrap();
+        let mounts = all(&spec, &[], Path::new("/shm"), &Host::default()).unwrap();
         let destinations: Vec<&str> =
             mounts.iter().filter_map(|mount| mount["destination"].as_str()).collect();
         assert_eq!(destinations, ["/proc", "/sys", "/sys/fs/cgroup", "/dev", "/data", "/data/b"]);

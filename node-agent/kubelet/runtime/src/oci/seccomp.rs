@@ -4,6 +4,8 @@
 
 use serde_json::{Value, json};
 
+use super::features::Features;
+
 /// Allowed for all, by subject.
 const ORDINARY: [&str; 9] = [
     // Paths and metadata.
@@ -25,8 +27,7 @@ const ORDINARY: [&str; 9] = [
      fanotify_mark futex futex_time64 futex_wait futex_waitv futex_wake futex_requeue get_robust_list set_robust_list",
     // Memory.
     "brk mmap mmap2 munmap mremap mprotect mseal msync madvise mincore mlock mlock2 mlockall munlock munlockall \
-     remap_file_pages memfd_create memfd_secret membarrier map_shadow_stack pkey_alloc pkey_free pkey_mprotect \
-     get_mempolicy set_mempolicy mbind",
+     remap_file_pages memfd_create memfd_secret membarrier map_shadow_stack pkey_alloc pkey_free pkey_mprotect",
     // Processes and their scheduling.
     "fork vfork execve execveat exit exit_group wait4 waitid waitpid getpid getppid gettid getpgid getpgrp setpgid getsid \
      setsid pidfd_open process_mrelease process_vm_readv process_vm_writev ptrace prctl arch_prctl set_tid_address \
@@ -39,7 +40,7 @@ const ORDINARY: [&str; 9] = [
     "getuid getuid32 geteuid geteuid32 getresuid getresuid32 getgid getgid32 getegid getegid32 getresgid getresgid32 \
      getgroups getgroups32 setuid setuid32 setreuid setreuid32 setresuid setresuid32 setfsuid setfsuid32 setgid setgid32 \
      setregid setregid32 setresgid setresgid32 setfsgid setfsgid32 setgroups setgroups32 capget capset seccomp \
-     landlock_create_ruleset landlock_add_rule landlock_restrict_self",
+     landlock_create_ruleset landlock_add_rule landlock_restrict_self lsm_get_self_attr lsm_set_self_attr lsm_list_modules",
     // Signals.
     "kill tkill tgkill pidfd_send_signal pause alarm signal sigaction sigaltstack sigprocmask sigreturn signalfd signalfd4 \
      rt_sigaction rt_sigpending rt_sigprocmask rt_sigqueueinfo rt_tgsigqueueinfo rt_sigreturn rt_sigsuspend \
@@ -57,7 +58,7 @@ const ORDINARY: [&str; 9] = [
 ];
 
 /// Allowed with one of these capabilities, and otherwise `EPERM`.
-const PRIVILEGED: [(&[&str], &str); 14] = [
+const PRIVILEGED: [(&[&str], &str); 15] = [
     (
         &["SYS_ADMIN"],
         "mount umount umount2 fsopen fsconfig fsmount fspick move_mount open_tree mount_setattr setns unshare sethostname \
@@ -70,6 +71,7 @@ const PRIVILEGED: [(&[&str], &str); 14] = [
     (&["SYS_BOOT"], "reboot"),
     (&["SYS_CHROOT"], "chroot"),
     (&["SYS_MODULE"], "init_module finit_module delete_module"),
+    (&["SYS_NICE"], "get_mempolicy set_mempolicy set_mempolicy_home_node mbind"),
     (&["SYS_PACCT"], "acct"),
     (&["SYS_PTRACE"], "kcmp pidfd_getfd process_madvise"),
     (&["SYS_RAWIO"], "iopl ioperm"),
@@ -87,8 +89,12 @@ const NEW_NAMESPACES: u64 = 0x7e02_0000;
 /// The arguments of `personality` that are allowed: Linux, 32 bits, version 2.6, both, and the query.
 const PERSONALITIES: [u64; 5] = [0, 0x8, 0x2_0000, 0x2_0008, 0xffff_ffff];
 
+/// The address families above `AF_ALG`, which opens the kernel's ciphers, but for `AF_VSOCK`, which leads to the
+/// hypervisor. A range without an end would let both pass: a filter compares 64 bits, and the kernel takes the lower 32.
+const LATER_FAMILIES: [u64; 6] = [39, 41, 42, 43, 44, 45];
+
 /// The profile for a container with these capabilities.
-pub(super) fn default_profile(capabilities: &[&str]) -> Value {
+pub(super) fn default_profile(capabilities: &[&str], features: Features) -> Value {
     let mut allowed: Vec<&str> = ORDINARY.iter().flat_map(|names| names.split(' ')).collect();
     let mut refused = Vec::new();
     for (any_of, names) in PRIVILEGED {
@@ -96,31 +102,33 @@ pub(super) fn default_profile(capabilities: &[&str]) -> Value {
         if granted { &mut allowed } else { &mut refused }.extend(names.split(' '));
     }
     let allow_if = |name: &str, condition: Value| json!({"names": [name], "action": "SCMP_ACT_ALLOW", "args": [condition]});
-    // AF_VSOCK has no namespaces, and leads to the hypervisor.
-    let mut rules =
-        vec![allow_if("socket", json!({"index": 0, "op": "SCMP_CMP_NE", "value": libc::AF_VSOCK}))];
-    rules.extend(
-        PERSONALITIES
-            .map(|value| allow_if("personality", json!({"index": 0, "op": "SCMP_CMP_EQ", "value": value}))),
-    );
+    let equals = |value: u64| json!({"index": 0, "op": "SCMP_CMP_EQ", "value": value});
+    let masked = |mask: u64, value: u64| json!({"index": 0, "op": "SCMP_CMP_MASKED_EQ", "value": mask, "valueTwo": value});
+    let mut rules = vec![allow_if("socket", json!({"index": 0, "op": "SCMP_CMP_LT", "value": libc::AF_ALG}))];
+    rules.extend(LATER_FAMILIES.map(|family| allow_if("socket", equals(family))));
+    rules.extend(PERSONALITIES.map(|value| allow_if("personality", equals(value))));
+    let refuse = |names: &[&str], errno: i32, conditions: &[Value]| json!({"names": names, "action": "SCMP_ACT_ERRNO", "errnoRet": errno, "args": conditions});
     if capabilities.contains(&"SYS_ADMIN") {
         allowed.extend(["clone", "clone3"]);
     } else {
+        rules.push(allow_if("clone", masked(NEW_NAMESPACES, 0)));
+        let flags = (0..u64::BITS).map(|bit| 1_u64 << bit).filter(|flag| flag & NEW_NAMESPACES != 0);
+        rules.extend(flags.map(|flag| refuse(&["clone"], libc::EPERM, &[masked(flag, flag)])));
         // A filter cannot read the flags of clone3. On ENOSYS the C library falls back to clone.
-        rules.push(allow_if(
-            "clone",
-            json!({"index": 0, "op": "SCMP_CMP_MASKED_EQ", "value": NEW_NAMESPACES, "valueTwo": 0}),
-        ));
+        rules.push(refuse(&["clone3"], libc::ENOSYS, &[]));
     }
     rules.push(json!({"names": allowed, "action": "SCMP_ACT_ALLOW"}));
-    rules.push(json!({"names": refused, "action": "SCMP_ACT_ERRNO", "errnoRet": libc::EPERM}));
+    rules.push(refuse(&refused, libc::EPERM, &[]));
+    // A call that is newer than this list looks like one that the kernel lacks, for which programs have a fallback.
+    let default_errno = if features.default_errno { libc::ENOSYS } else { libc::EPERM };
+    // libseccomp refuses a rule that repeats the default.
+    rules.retain(|rule| rule["errnoRet"] != default_errno);
     let architectures: &[&str] = match std::env::consts::ARCH {
         "x86_64" => &["SCMP_ARCH_X86_64", "SCMP_ARCH_X86"],
         "aarch64" => &["SCMP_ARCH_AARCH64", "SCMP_ARCH_ARM"],
         _ => &[],
     };
-    // A call that is newer than this list looks like one that the kernel lacks, for which programs have a fallback.
-    json!({"defaultAction": "SCMP_ACT_ERRNO", "defaultErrnoRet": libc::ENOSYS, "architectures": architectures, "syscalls": rules})
+    json!({"defaultAction": "SCMP_ACT_ERRNO", "defaultErrnoRet": default_errno, "architectures": architectures, "syscalls": rules})
 }
 
 #[cfg(test)]

@@ -27,11 +27,14 @@ pub fn cleanup(state_dir: &Path) -> Result<()> {
         names(&state.sandboxes())?.iter().map(|uid| remove_sandbox(&state.sandbox(uid), &cgroups)).collect();
     results.push(stop_parent(&state.parent_socket()));
     results.push(cgroups.at(&state.default_cgroup()).destroy());
+    results.push(crate::apparmor::unload_default());
     let failures: Vec<String> =
         results.into_iter().filter_map(Result::err).map(|error| error.to_string()).collect();
     if !failures.is_empty() {
         return Err(RuntimeError::Failed(failures.join("; ")));
     }
+    // It is a mount only under an old crun. One that stays is reported by the removal.
+    let _ = rustix::mount::unmount(state.oci(), rustix::mount::UnmountFlags::DETACH);
     remove_tree(&state.sandboxes()).and_then(|()| remove_tree(&state.runtime()))
 }
 

@@ -5,7 +5,7 @@ use std::fs;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::Duration;
 
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
@@ -13,10 +13,12 @@ use tokio::time::{Instant, sleep, timeout};
 
 use super::Config;
 use super::exec_dir::ExecDir;
+use crate::apparmor::Profiles;
 use crate::cgroup::Cgroup;
 use crate::channel::Call;
 use crate::error::{Context, Result, RuntimeError};
 use crate::layout::StateDir;
+use crate::oci::Features;
 use crate::protocol::{ParentInfo, ParentRequest, Reply};
 use crate::supervisor::SUBCOMMAND;
 use crate::{Qos, Resources, Rotation};
@@ -42,6 +44,9 @@ pub(crate) struct Node {
     pub(crate) program: PathBuf,
     pub(crate) rotation: Rotation,
     pub(crate) pod_pids_limit: u64,
+    pub(crate) apparmor: Arc<Profiles>,
+    /// Set when the OCI runtime is chosen.
+    pub(crate) features: OnceLock<Features>,
     /// The root of the cgroup namespace.
     pub(crate) cgroups: Cgroup,
     /// The most threads of the machine.
@@ -68,6 +73,8 @@ impl Node {
         let node = Self {
             state,
             exec_dir: ExecDir::new(),
+            apparmor: Arc::new(Profiles::new(&config.search_path)),
+            features: OnceLock::new(),
             boot_id: sysctl("random/boot_id")?,
             program,
             rotation: config.rotation,

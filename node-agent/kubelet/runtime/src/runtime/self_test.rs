@@ -12,7 +12,7 @@ use super::{Choice, Config, Node};
 use crate::error::{Context, Result, RuntimeError, Unavailable};
 use crate::layout::{read_json, write_json};
 use crate::supervisor::SUBCOMMAND;
-use crate::{ContainerSpec, Mount, Sandbox, SandboxSpec, logs};
+use crate::{AppArmor, ContainerConfig, ContainerSpec, Mount, Sandbox, SandboxSpec, logs};
 
 const UID: &str = "self-test";
 const TIMEOUT: Duration = Duration::from_secs(60);
@@ -126,7 +126,8 @@ async fn run_container(node: &Node, sandbox: &Sandbox) -> Result<()> {
         log_path: log_path.clone(),
         ..ContainerSpec::default()
     };
-    sandbox.start(spec).await.map_err(|error| RuntimeError::Failed(error.to_string()))?;
+    let container = ContainerConfig { apparmor: AppArmor::Unconfined, ..ContainerConfig::from(spec) };
+    sandbox.start_container(container).await.map_err(|error| RuntimeError::Failed(error.to_string()))?;
     let mut status = sandbox.status();
     let ended =
         status.wait_for(|status| status.containers.values().all(|container| container.exit.is_some())).await;

@@ -10,22 +10,20 @@ use std::path::{Path, PathBuf};
 use rustix::fs::{Mode, OFlags};
 use rustix::io::Errno;
 use rustix::mount::MountFlags;
-use serde_json::Value;
 
 use crate::error::{Context, Result, RuntimeError};
-use crate::layout::{SandboxDir, create_private_dir, remove_mount_point, remove_tree, write_json};
+use crate::layout::{SandboxDir, create_private_dir, remove_mount_point, remove_tree};
 use crate::{ContainerId, DiskUsage};
 
 /// So many names of descriptors fit in the 4 KiB of mount options. Docker builds at most 127 layers.
 const MAX_LAYERS: usize = 160;
 
-pub(super) fn create(dir: &SandboxDir, id: &ContainerId, layers: &[PathBuf], config: &Value) -> Result<()> {
+pub(super) fn create(dir: &SandboxDir, id: &ContainerId, layers: &[PathBuf]) -> Result<()> {
     let bundle = dir.bundle(id);
     let (rootfs, upper, work) = (dir.rootfs(id), bundle.join("upper"), bundle.join("work"));
     [&rootfs, &upper, &work].into_iter().try_for_each(|dir| create_private_dir(dir))?;
     // This is the mode of the container's `/`.
     fs::set_permissions(&upper, Permissions::from_mode(0o755)).at("set the mode of", &upper)?;
-    write_json(&bundle.join("config.json"), config)?;
 
     // Topmost first. The kernel refuses a directory twice, and only its upper occurrence has any effect.
     let mut seen = HashSet::new();
@@ -81,11 +79,12 @@ pub(super) fn remove(dir: &SandboxDir, id: &ContainerId) -> Result<()> {
     remove_tree(&bundle)
 }
 
-/// The size of the writable layer, as `du` counts it. Blocks.
+/// The size of the writable layer and the anonymous volumes, as `du` counts it. Blocks.
 pub(super) fn writable_layer(dir: &SandboxDir, id: &ContainerId) -> Result<DiskUsage> {
     let upper = dir.bundle(id).join("upper");
     fs::metadata(&upper).at("read", &upper)?;
-    let (mut usage, mut linked, mut pending) = (DiskUsage::default(), HashSet::new(), vec![upper]);
+    let (mut usage, mut linked, mut pending) =
+        (DiskUsage::default(), HashSet::new(), vec![upper, dir.anonymous_volumes(id)]);
     while let Some(dir) = pending.pop() {
         // The container adds and removes files meanwhile.
         for entry in fs::read_dir(dir).into_iter().flatten().flatten() {

@@ -2,8 +2,9 @@
 
 use std::sync::Arc;
 
-use super::{Sandbox, bundle};
+use super::{Sandbox, bundle, rootfs};
 use crate::error::{Result, RuntimeError, blocking, uninterrupted};
+use crate::layout::write_json;
 use crate::oci::{self, Host, PidNamespace, Placement};
 use crate::protocol::{Request, Start};
 use crate::spec::is_valid_name;
@@ -28,8 +29,9 @@ impl Sandbox {
     pub async fn start_container(&self, container: ContainerConfig) -> Result<(), StartError> {
         check(&container.spec.id)?;
         let container = Arc::new(container);
+        let features = self.0.node.features.get().copied().unwrap_or_default();
         // Without the lock, so that a file system that hangs does not keep the sandbox from being destroyed.
-        let host = Host::read(Arc::clone(&container)).await;
+        let host = Host::read(Arc::clone(&container), features, Arc::clone(&self.0.node.apparmor)).await;
         let this = self.clone();
         uninterrupted(async move {
             let _changing = this.0.changing.lock().await;
@@ -76,8 +78,10 @@ impl Sandbox {
         };
         blocking(move || {
             let spec = &container.spec;
-            let config = oci::config(spec, &placement, &host)?;
-            bundle::create(&dir, &spec.id, &spec.layers, &config)?;
+            bundle::create(&dir, &spec.id, &spec.layers)?;
+            let volumes = rootfs::prepare(&dir, &container)?;
+            let config = oci::config(spec, &volumes, &placement, &host)?;
+            write_json(&dir.bundle(&spec.id).join("config.json"), &config)?;
             cgroup.create()?;
             cgroup.set_oom_group()?;
             cgroup.set_first(spec.resources)

@@ -115,6 +115,8 @@ impl Launch {
         // Always pipes. /dev/stdout cannot be opened on a socket, and a runtime may give a file to the container's user.
         let pipe = || pipe_with(PipeFlags::CLOEXEC);
         let ((its_in, our_in), (our_out, its_out), (our_err, its_err)) = (pipe()?, pipe()?, pipe()?);
+        // Old crun leaves them to root, and another user could not open /dev/stdout. A pipe has no path but in /proc.
+        [&its_in, &its_out, &its_err].into_iter().try_for_each(|fd| rustix::fs::fchmod(fd, 0o666.into()))?;
         let stdio = [our_in, our_out, our_err];
         stdio.iter().try_for_each(|fd| rustix::io::ioctl_fionbio(fd, true))?;
         let pid = spawn(setup, sealed.path(&setup.oci_runtime), arguments, &[its_in, its_out, its_err])?;

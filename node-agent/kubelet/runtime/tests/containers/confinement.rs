@@ -79,3 +79,20 @@ pub(crate) async fn mounts_propagate_as_asked(node: Node) {
     assert!(["early", "late", "out"].iter().all(|name| volume.join(name).join("file").exists()));
     assert_eq!(node.remains(), [""; 0]);
 }
+
+pub(crate) async fn submounts_are_read_only_on_old_runtimes_too(node: Node) {
+    let state = node.config.state_dir.clone();
+    mounts_propagate_as_asked(node.with_old_crun()).await;
+    litek8s_runtime::cleanup(&state).unwrap();
+    assert!(!state.join("runtime").exists());
+}
+
+pub(crate) async fn a_later_sysctl_changes_only_the_pods_network(node: Node) {
+    const FILE: &str = "/proc/sys/net/ipv4/conf/lo/tag";
+    let sandbox = node.open().await.create_sandbox(pod("a")).await.unwrap();
+    let set = |name: &str| sandbox.set_network_sysctls([(name.to_owned(), "77".to_owned())].into());
+    set("net.ipv4.conf.lo.tag").await.unwrap();
+    assert!(set("kernel.msgmax").await.is_err() && set("net.ipv4.conf.absent.tag").await.is_err());
+    assert_eq!(node.output(&sandbox, node.shell("c", &format!("cat {FILE}"))).await, "77\n");
+    assert_eq!(fs::read_to_string(FILE).unwrap(), "0\n");
+}

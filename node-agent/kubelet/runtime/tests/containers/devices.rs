@@ -5,9 +5,10 @@ use std::os::unix::fs::{MetadataExt, symlink};
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use litek8s_runtime::{ContainerConfig, Device};
+use litek8s_runtime::{ContainerConfig, ContainerSpec, Device, Mount, Propagation, SandboxSpec};
+use rustix::fs::{CWD, FileType, Mode, mknodat};
 
-use crate::node::{Node, pod};
+use crate::node::{Node, eventually, exec, pod};
 
 /// A loop device, which the kernel detaches when the returned file is closed.
 fn loop_device(backing: &Path) -> (PathBuf, File) {
@@ -51,4 +52,51 @@ pub(crate) async fn a_container_opens_only_the_devices_it_was_given(node: Node) 
     file.devices[0].source = node.dir.join("disk");
     let error = sandbox.start_container(file).await.unwrap_err().to_string();
     assert!(error.ends_with("/disk is not a device node"), "{error}");
+}
+
+/// The node plugin of a CSI driver. Its `/dev` stands in for the host's.
+pub(crate) async fn a_storage_driver_sees_new_devices_and_leaves_no_mount_of_its_own(node: Node) {
+    let spec = SandboxSpec { host_network: true, host_ipc: true, host_pid: true, ..pod("a") };
+    let sandbox = node.open().await.create_sandbox(spec).await.unwrap();
+    let [dev, pods, message] = ["dev", "pods", "message"].map(|name| node.dir.join(name));
+    [&dev, &pods].iter().for_each(|dir| fs::create_dir(dir).unwrap());
+    fs::write(&message, "").unwrap();
+    let add_device = |name: &str, kind, like: &Path| {
+        mknodat(CWD, dev.join(name), kind, Mode::RWXU, like.metadata().unwrap().rdev()).unwrap();
+    };
+    add_device("null", FileType::CharacterDevice, Path::new("/dev/null"));
+    add_device("ptmx", FileType::CharacterDevice, Path::new("/dev/ptmx"));
+    let mount_points = || {
+        let table = fs::read_to_string("/proc/self/mounts").unwrap();
+        let all = table.lines().map(|line| line.split(' ').nth(1).unwrap().to_owned());
+        all.filter(|point| !point.ends_with("/shm")).collect::<Vec<_>>()
+    };
+    let before = mount_points();
+    let mounts = [
+        (dev.as_path(), "/dev", Propagation::None),
+        (&message, "/dev/termination-log", Propagation::None),
+        (Path::new("/sys"), "/sys", Propagation::None),
+        (Path::new("/proc"), "/host/proc", Propagation::None),
+        (Path::new("/"), "/rootfs", Propagation::HostToContainer),
+        (&pods, "/pods", Propagation::Bidirectional),
+    ];
+    let mounts = mounts.map(|(source, destination, propagation)| Mount {
+        source: source.to_owned(),
+        destination: destination.to_owned(),
+        read_only: destination == "/rootfs",
+        propagation,
+        ..Mount::default()
+    });
+    let driver =
+        ContainerSpec { mounts: mounts.into(), privileged: true, ..node.shell("driver", "sleep 600") };
+    sandbox.start(driver).await.unwrap();
+    eventually("the host has no mount of the container", async || mount_points() == before).await;
+    assert!(!dev.join("ptmx").is_symlink());
+
+    let (path, _held) = loop_device(&node.dir.join("disk"));
+    add_device("late", FileType::BlockDevice, &path);
+    let script = "head -c 3 /dev/late && mkdir /pods/v && mount -t tmpfs tmpfs /pods/v && ls -d /host/proc/1";
+    assert_eq!(exec(&sandbox, "driver", script).await, ".../host/proc/1\n");
+    sandbox.destroy().await.unwrap();
+    assert_eq!(mount_points(), [before, vec![pods.join("v").display().to_string()]].concat());
 }

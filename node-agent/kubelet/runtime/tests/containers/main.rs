@@ -9,11 +9,16 @@ mod harness;
 mod limits;
 mod node;
 mod running;
+mod seccomp;
 mod streams;
+mod volumes;
 
 use std::process::ExitCode;
 
 fn main() -> ExitCode {
+    if std::env::args().nth(1).as_deref() == Some(seccomp::CALLS) {
+        return seccomp::calls();
+    }
     harness::main(&[
         harness::on_both!(running::a_container_runs_and_leaves_nothing),
         harness::on_both!(running::a_running_pod_has_no_mount_on_the_host),
@@ -21,7 +26,14 @@ fn main() -> ExitCode {
         harness::on_both!(running::a_shared_pid_namespace_has_a_harmless_first_process),
         harness::on_both!(confinement::a_container_has_the_rights_it_was_given),
         harness::on_both!(confinement::mounts_propagate_as_asked),
+        harness::on_crun!(confinement::submounts_are_read_only_on_old_runtimes_too),
+        harness::on_crun!(confinement::a_later_sysctl_changes_only_the_pods_network),
+        harness::on_both!(seccomp::threads_start_and_some_sockets_are_refused),
+        harness::on_crun!(seccomp::the_profile_for_old_runtimes_does_the_same),
+        harness::on_both!(volumes::a_volume_of_the_image_is_a_writable_copy_that_hides_no_mount),
+        harness::on_both!(volumes::a_mount_point_may_lie_behind_a_dangling_link),
         harness::on_both!(devices::a_container_opens_only_the_devices_it_was_given),
+        harness::on_both!(devices::a_storage_driver_sees_new_devices_and_leaves_no_mount_of_its_own),
         harness::on_both!(limits::limits_hold_and_change_in_place),
         harness::on_both!(limits::a_fork_bomb_harms_no_other_pod),
         harness::on_both!(streams::exec_has_streams_a_terminal_and_an_exit_code),

@@ -1,7 +1,7 @@
 //! A node for one test: a state directory, a busybox image, and short ways to run and observe containers.
 
-use std::fs;
-use std::os::unix::fs::symlink;
+use std::fs::{self, Permissions};
+use std::os::unix::fs::{PermissionsExt, symlink};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -11,7 +11,7 @@ use litek8s_runtime::{
 
 /// The time for anything that must happen.
 pub(crate) const TIMEOUT: Duration = Duration::from_secs(60);
-const APPLETS: &str = "awk cat dd echo grep head hostname id ls mkdir mknod mount nc ps seq sh sleep stty touch tr unshare wc yes";
+const APPLETS: &str = "awk cat dd echo grep head hostname id ls mkdir mknod mount nc ps seq sh sleep stat stty touch tr unshare wc yes";
 
 pub(crate) struct Node {
     pub(crate) dir: PathBuf,
@@ -29,6 +29,16 @@ impl Node {
         // Too long for a socket's address, and with the separators of an overlay's options.
         let state = dir.join(format!("state,with:{}", "x".repeat(110)));
         Self { config: Config { choice, ..Config::new(state) }, dir }
+    }
+
+    /// A crun that gives its version as 0.17 gets neither `defaultErrnoRet` nor `rro`.
+    pub(crate) fn with_old_crun(mut self) -> Self {
+        let crun = self.dir.join("crun");
+        fs::write(&crun, "#!/bin/sh\n[ \"$1\" = --version ] || exec crun \"$@\"\necho crun version 0.17\n")
+            .unwrap();
+        fs::set_permissions(&crun, Permissions::from_mode(0o755)).unwrap();
+        self.config.search_path.insert(0, self.dir.clone());
+        self
     }
 
     pub(crate) async fn open(&self) -> Runtime {
@@ -73,8 +83,11 @@ impl Node {
     pub(crate) fn remains(&self) -> Vec<String> {
         let state = &self.config.state_dir;
         let mounts = fs::read_to_string("/proc/self/mounts").unwrap();
-        let mut remains: Vec<String> =
-            mounts.lines().filter(|line| line.contains("/state,")).map(str::to_owned).collect();
+        let mut remains: Vec<String> = mounts
+            .lines()
+            .filter(|line| line.contains("/state,") && !line.contains("/runtime/oci "))
+            .map(str::to_owned)
+            .collect();
         remains.extend(
             cgroups().into_iter().filter(|path| path.contains("/pods/") && path.matches("/pod").count() > 1),
         );

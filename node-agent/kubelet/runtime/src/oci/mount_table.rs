@@ -1,0 +1,96 @@
+//! What the host's mount table (proc_pid_mountinfo(5)) says about the sources of a container's mounts.
+
+use std::path::{Component, Path, PathBuf};
+
+use crate::error::{Context, Result, RuntimeError};
+use crate::{Mount, Propagation};
+
+/// The kernel would accept a mount that cannot propagate, and nothing would ever arrive.
+pub(super) fn check_propagation(mount: &Mount) -> Result<()> {
+    let tags: &[&str] = match mount.propagation {
+        Propagation::None => return Ok(()),
+        Propagation::HostToContainer => &["shared:", "master:"],
+        Propagation::Bidirectional => &["shared:"],
+    };
+    let source = mount.source.canonicalize().at("resolve", &mount.source)?;
+    if has_tag(&read()?, &source, tags) {
+        return Ok(());
+    }
+    Err(RuntimeError::Invalid(format!(
+        "mounts cannot propagate from {}, which is not on a shared mount: run `mount --make-rshared /` on the node",
+        source.display()
+    )))
+}
+
+/// A read-only mount for each one below a source that is recursively read-only: what `rro` does, for hosts without it.
+pub(super) fn read_only_submounts(mounts: &[Mount]) -> Result<Vec<Mount>> {
+    let mut submounts = Vec::new();
+    for mount in mounts.iter().filter(|mount| mount.read_only && mount.recursive_read_only) {
+        let (source, top) =
+            (mount.source.canonicalize().at("resolve", &mount.source)?, normalize(&mount.destination));
+        let nested = mounts.iter().map(|other| normalize(&other.destination));
+        let nested: Vec<PathBuf> = nested.filter(|other| other.starts_with(&top) && *other != top).collect();
+        for (point, _) in entries(&read()?) {
+            let Ok(destination) = point.strip_prefix(&source).map(|relative| top.join(relative)) else {
+                continue;
+            };
+            // A later mount may hide it, and have nothing or a link at its path.
+            let is_visible = || point.canonicalize().is_ok_and(|resolved| resolved == point);
+            if point != source && !nested.iter().any(|other| destination.starts_with(other)) && is_visible() {
+                submounts.push(Mount {
+                    source: point,
+                    destination: destination.display().to_string(),
+                    ..mount.clone()
+                });
+            }
+        }
+    }
+    Ok(submounts)
+}
+
+fn read() -> Result<String> {
+    let table = std::fs::read("/proc/self/mountinfo").context("read the mount table")?;
+    Ok(String::from_utf8_lossy(&table).into_owned())
+}
+
+/// The mount points, with their options and optional fields.
+fn entries(table: &str) -> impl Iterator<Item = (PathBuf, Vec<&str>)> {
+    table.lines().filter_map(|line| {
+        let mut fields = line.split(' ').skip(4).take_while(|field| *field != "-");
+        let point = fields.next()?.replace("\\040", " ").replace("\\011", "\t").replace("\\012", "\n");
+        Some((point.replace("\\134", "\\").into(), fields.collect()))
+    })
+}
+
+/// Whether the mount that contains `path` has an optional field that starts with one of `tags`.
+fn has_tag(table: &str, path: &Path, tags: &[&str]) -> bool {
+    let around = entries(table).filter(|(point, _)| path.starts_with(point));
+    let (_, fields) = around.max_by_key(|(point, _)| point.as_os_str().len()).unwrap_or_default();
+    fields.iter().any(|field| tags.iter().any(|tag| field.starts_with(tag)))
+}
+
+/// An absolute path without `.` and `..`.
+pub(super) fn normalize(destination: &str) -> PathBuf {
+    let mut path = PathBuf::from("/");
+    for component in Path::new(destination).components() {
+        match component {
+            Component::Normal(name) => path.push(name),
+            Component::ParentDir => drop(path.pop()),
+            Component::Prefix(_) | Component::RootDir | Component::CurDir => {}
+        }
+    }
+    path
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_nearest_mount_decides_about_propagation() {
+        let table =
+            "1 0 8:1 / / rw shared:1 - ext4 /dev/a rw\n2 1 8:2 / /my\\040data rw - ext4 shared:x rw\n";
+        assert!(has_tag(table, Path::new("/my database"), &["shared:"]));
+        assert!(!has_tag(table, Path::new("/my data/x"), &["shared:"]));
+    }
+}
