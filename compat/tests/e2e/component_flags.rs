@@ -1,4 +1,4 @@
-//! The agent's flags for the Service proxy and DNS, given to a node that ran with the defaults.
+//! The agent's flags for the Service proxy, DNS and sysctls, given to a node that ran with the defaults.
 
 use anyhow::{Context, Result, ensure};
 use litek8s_compat::{Background, Cluster, eventually};
@@ -26,6 +26,20 @@ fn resolv_conf_of_new_pod(cluster: &Cluster, name: &str) -> Result<String> {
     eventually("the pod's resolv.conf", || pod.shell("cat /etc/resolv.conf"))
 }
 
+fn unsafe_sysctls_are_set(cluster: &Cluster) -> Result<()> {
+    cluster.kubectl.apply(
+        "{apiVersion: v1, kind: Pod, metadata: {name: vpn}, spec: {securityContext: {sysctls: [\
+         {name: net.ipv4.tcp_retries2, value: '7'}, {name: net.ipv4.conf.eth0.src_valid_mark, value: '1'}]}, \
+         containers: [{name: main, image: 'localhost/busybox:debian', command: [sleep, '3600']}]}}",
+    )?;
+    let pod = cluster.pod("vpn");
+    pod.await_ready()?;
+    let script = "cd /proc/sys/net/ipv4 && cat tcp_retries2 conf/eth0/src_valid_mark";
+    let values = eventually("the pod's sysctls", || pod.shell(script))?;
+    ensure!(values.lines().eq(["7", "1"]), "{values}");
+    Ok(())
+}
+
 fn has_services_table(cluster: &Cluster) -> Result<bool> {
     Ok(cluster.run(&NODE, &["nft", "list", "tables"])?.contains("litek8s-services"))
 }
@@ -38,7 +52,11 @@ async fn the_zone_can_be_renamed_and_proxy_and_dns_switched_off() -> Result<()> 
     let first = cluster.lab.process(Role::Agent, &NODE)?;
     eventually("the agent to end", || (!first.alive()).then_some(()).context("it runs"))?;
 
-    let agent = agent_with(&cluster, "--cluster-domain home.test")?;
+    let agent = agent_with(
+        &cluster,
+        "--cluster-domain home.test --allowed-unsafe-sysctls net.ipv4.tcp_retries2,net.ipv4.conf.*",
+    )?;
+    unsafe_sysctls_are_set(&cluster)?;
     let resolv_conf = resolv_conf_of_new_pod(&cluster, "renamed")?;
     ensure!(resolv_conf.contains("search default.svc.home.test svc.home.test home.test"), "{resolv_conf}");
     let pod = cluster.pod("renamed");

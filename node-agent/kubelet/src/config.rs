@@ -13,6 +13,7 @@ mod mounts;
 mod process;
 mod sandbox;
 mod security;
+pub(crate) mod sysctls;
 mod unsupported;
 mod user;
 
@@ -28,9 +29,12 @@ use litek8s_runtime::{ContainerConfig, ContainerId, ContainerSpec};
 use litek8s_volume::sub_path;
 
 pub(crate) use dns::uses_cluster_dns;
+pub(crate) use mounts::remove_sandbox_files;
 pub use process::probe_command;
 pub(crate) use process::stop_signal;
 pub use sandbox::sandbox;
+pub(crate) use sandbox::sandbox_spec;
+pub(crate) use unsupported::refusal;
 pub use unsupported::unsupported;
 
 use crate::objects::Sources;
@@ -114,6 +118,8 @@ pub(crate) async fn container_config(
             .map_err(ConfigError::config)?;
         let mut config =
             ContainerConfig::from(ContainerSpec { id, log_path, layers: image.layers.clone(), ..spec });
+        config.anonymous_volumes.clone_from(&image.volumes);
+        config.apparmor = security::apparmor(&pod, &container).map_err(ConfigError::config)?;
         config.devices = devices::of(&container, &mounted).map_err(ConfigError::config)?;
         Ok(config)
     };

@@ -40,6 +40,8 @@ pub(crate) struct Host {
     pub(crate) state_dir: PathBuf,
     /// The node's internal addresses.
     pub(crate) ips: watch::Receiver<Vec<IpAddr>>,
+    /// The patterns of `--allowed-unsafe-sysctls`.
+    pub(crate) unsafe_sysctls: Vec<String>,
     /// The node's part of every pod's context, without its addresses.
     pub(crate) context: PodContext,
 }

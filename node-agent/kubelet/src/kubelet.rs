@@ -198,6 +198,7 @@ impl Kubelet {
         Ok(Host {
             plugins: Plugins::open(&client, &state_dir, root),
             dns: self.config.dns.clone(),
+            unsafe_sysctls: self.config.options.allowed_unsafe_sysctls.clone(),
             ips: self.host_ips.clone(),
             client,
             runtime,

@@ -34,13 +34,20 @@ pub(crate) fn file_system(directory: &Path) -> io::Result<FileSystem> {
 /// The node's `capacity`.
 pub(crate) fn capacity(state_dir: &Path, max_pods: u16) -> io::Result<Resources> {
     let cores = rustix::thread::sched_getaffinity(None)?.count();
-    let machine = rustix::system::sysinfo();
+    // Not sysinfo(2), which in LXC has the host's memory.
+    let memory = total_memory(&std::fs::read_to_string("/proc/meminfo")?)
+        .ok_or_else(|| io::Error::other("/proc/meminfo has no MemTotal"))?;
     let mut capacity = Resources::default();
     capacity.set(CPU, i64::from(cores) * 1000);
-    capacity.set(MEMORY, signed(machine.totalram.saturating_mul(machine.mem_unit.into())));
+    capacity.set(MEMORY, signed(memory));
     capacity.set(EPHEMERAL_STORAGE, signed(file_system(state_dir)?.bytes.capacity));
     capacity.set(PODS, max_pods.into());
     Ok(capacity)
+}
+
+fn total_memory(meminfo: &str) -> Option<u64> {
+    let amount = meminfo.lines().find_map(|line| line.strip_prefix("MemTotal:"))?;
+    amount.split_whitespace().next()?.parse::<u64>().ok()?.checked_mul(1024)
 }
 
 /// Process IDs; every thread takes one.
@@ -69,6 +76,11 @@ pub(crate) fn unsigned(amount: i64) -> u64 {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_memory_is_that_of_meminfo() {
+        assert_eq!(total_memory("MemTotal:        2097152 kB\nMemFree:  1 kB\n"), Some(2 << 30));
+    }
 
     #[test]
     fn the_oom_score_is_lowered_unless_one_was_chosen() {

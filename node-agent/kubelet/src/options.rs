@@ -36,6 +36,9 @@ pub struct Options {
     /// The maximum number of pods on this node
     #[arg(long, value_name = "COUNT", default_value_t = MAX_PODS, value_parser = clap::value_parser!(u16).range(1..))]
     pub max_pods: u16,
+    /// Sysctls that pods may set beside the safe ones: names, or patterns such as `net.ipv4.conf.*`
+    #[arg(long, value_name = "NAME,...", value_delimiter = ',', value_parser = crate::config::sysctls::parse_pattern)]
+    pub allowed_unsafe_sysctls: Vec<String>,
     /// Evict pods when less than this is left; if a signal has two thresholds, the lower one applies
     #[arg(long, value_name = "SIGNAL<AMOUNT,...", default_value = EVICTION_HARD)]
     pub eviction_hard: Thresholds,
@@ -57,6 +60,7 @@ impl Options {
         Self {
             runtime,
             max_pods: MAX_PODS,
+            allowed_unsafe_sysctls: Vec::new(),
             eviction_hard,
             default_local_storage_path: None,
             kubelet_root_dir: root::DEFAULT.into(),

@@ -81,7 +81,7 @@ impl Pods {
         for checkpoint in checkpoints {
             let sandbox = pods.unclaimed.remove(uid(&checkpoint.pod));
             let has_begun = checkpoint.state.has_sandbox() || checkpoint.state.is_terminating();
-            let verdict = refusal(&checkpoint.pod).filter(|_| !has_begun);
+            let verdict = refusal(&pods.host, &checkpoint.pod).filter(|_| !has_begun);
             let desired =
                 Desired { pod: Arc::new(checkpoint.pod), resize_pending: None, source: Source::Checkpoint };
             let mut worker = Worker::restore(
@@ -247,7 +247,7 @@ impl Pods {
                     self.waiting.push(pod);
                     continue;
                 }
-                Verdict::Admit => refusal(&pod).filter(|_| !is_ending(&pod)),
+                Verdict::Admit => refusal(&self.host, &pod).filter(|_| !is_ending(&pod)),
                 Verdict::Reject(failure) => Some(reject(failure)),
             };
             let sandbox = self.unclaimed.remove(uid(&pod));
@@ -303,8 +303,8 @@ fn reject(failure: Failure) -> Event {
 
 /// What to do with a pod that asks for something the node lacks. It stays pending: a controller would replace a failed
 /// pod by the same pod without end. Only a forbidden sysctl fails it, as clients of upstream expect.
-fn refusal(pod: &Pod) -> Option<Event> {
-    let (reason, message) = config::unsupported(pod)?;
+fn refusal(host: &Host, pod: &Pod) -> Option<Event> {
+    let (reason, message) = config::refusal(pod, &host.unsafe_sysctls)?;
     let failure = Failure::new(reason, message);
     Some(if reason == "SysctlForbidden" { reject(failure) } else { Event::Refused(failure) })
 }

@@ -51,8 +51,7 @@ pub(super) fn prepare(
     }
     for file in own_files(subject, layout, id, resolv_conf)? {
         if !mounts.iter().any(|mount| Path::new(&mount.destination) == Path::new(&file.mount.destination)) {
-            directory::write_file(&file.mount.source, file.content.as_bytes(), file.mode)
-                .map_err(|e| e.to_string())?;
+            file.write()?;
             mounts.push(file.mount);
         }
     }
@@ -110,6 +109,37 @@ struct OwnFile {
     mount: Mount,
     content: String,
     mode: u32,
+    /// Whether it is written once for a sandbox, so that a container such as a VPN's can change it for the others.
+    per_sandbox: bool,
+}
+
+impl OwnFile {
+    fn write(&self) -> Result<(), String> {
+        let path = &self.mount.source;
+        let write = |path: &Path| {
+            directory::write_file(path, self.content.as_bytes(), self.mode).map_err(|e| e.to_string())
+        };
+        if !self.per_sandbox {
+            return write(path);
+        }
+        if path.exists() {
+            return Ok(());
+        }
+        let draft = path.with_extension("new");
+        write(&draft)?;
+        std::fs::rename(draft, path).map_err(|error| format!("failed to write {}: {error}", path.display()))
+    }
+}
+
+/// Removes the `/etc` files of a pod that has no sandbox. The first container of the next one gets new ones.
+pub(crate) async fn remove_sandbox_files(pod_dir: PathBuf) -> Result<(), String> {
+    let etc = Layout(pod_dir).etc();
+    match tokio::fs::remove_dir_all(&etc).await {
+        Err(error) if error.kind() != std::io::ErrorKind::NotFound => {
+            Err(format!("failed to remove {}: {error}", etc.display()))
+        }
+        Ok(()) | Err(_) => Ok(()),
+    }
 }
 
 fn own_files(
@@ -123,7 +153,15 @@ fn own_files(
         container.security_context.as_ref().and_then(|own| own.read_only_root_filesystem) == Some(true);
     let etc = |name: &str, content| {
         let (source, destination) = (layout.etc().join(name), format!("/etc/{name}"));
-        OwnFile { mount: Mount { source, destination, read_only, ..Mount::default() }, content, mode: 0o644 }
+        // As upstream, where `hosts` is the kubelet's and the others are containerd's.
+        let per_sandbox = name != "hosts";
+        let read_only = read_only && per_sandbox;
+        OwnFile {
+            mount: Mount { source, destination, read_only, ..Mount::default() },
+            content,
+            mode: 0o644,
+            per_sandbox,
+        }
     };
     let of_host = std::fs::read("/etc/hosts").unwrap_or_default();
     let mut files = vec![
@@ -134,7 +172,7 @@ fn own_files(
     if let Some(path) = container.termination_message_path.as_deref().filter(|path| !path.is_empty()) {
         let (source, destination) = (termination_message_path(&layout.0, id), in_container(path));
         let mount = Mount { source, destination, ..Mount::default() };
-        files.push(OwnFile { mount, content: String::new(), mode: 0o666 });
+        files.push(OwnFile { mount, content: String::new(), mode: 0o666, per_sandbox: false });
     }
     Ok(files)
 }
@@ -164,6 +202,20 @@ mod tests {
 
     use super::*;
     use crate::config::fixtures::parse;
+
+    #[tokio::test]
+    async fn a_containers_resolver_lasts_as_long_as_its_sandbox() {
+        let dir = tempfile::tempdir().unwrap();
+        let source = Layout(dir.path().to_owned()).etc().join("resolv.conf");
+        let mount = Mount { source: source.clone(), ..Mount::default() };
+        let file = OwnFile { mount, content: "cluster".to_owned(), mode: 0o644, per_sandbox: true };
+        let at_next_start = || file.write().map(|()| std::fs::read_to_string(&source).unwrap()).unwrap();
+        assert_eq!(at_next_start(), "cluster");
+        std::fs::write(&source, "vpn").unwrap();
+        assert_eq!(at_next_start(), "vpn");
+        remove_sandbox_files(dir.path().to_owned()).await.unwrap();
+        assert_eq!(at_next_start(), "cluster");
+    }
 
     #[test]
     fn a_sub_path_expression_must_expand_to_a_path_inside_the_volume() {

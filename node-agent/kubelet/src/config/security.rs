@@ -2,11 +2,15 @@
 
 use std::path::Path;
 
-use k8s_openapi::api::core::v1::{Container, Pod, SeccompProfile};
-use litek8s_runtime::{Capabilities, ContainerSpec, Seccomp};
+use k8s_openapi::api::core::v1::{AppArmorProfile, Container, Pod, SeccompProfile};
+use kube::ResourceExt;
+use litek8s_runtime::{AppArmor, Capabilities, ContainerSpec, Seccomp};
 use litek8s_volume::sub_path;
 
 use super::pod_spec;
+
+/// Followed by a container's name. It is older than the field `appArmorProfile`.
+const APPARMOR_ANNOTATION: &str = "container.apparmor.security.beta.kubernetes.io/";
 
 /// A spec that has only its privileges set. `profiles` is the directory of `Localhost` seccomp profiles.
 pub(super) fn privileges(pod: &Pod, container: &Container, profiles: &Path) -> Result<ContainerSpec, String> {
@@ -45,6 +49,31 @@ fn seccomp(profile: &SeccompProfile, profiles: &Path) -> Result<Seccomp, String>
     }
 }
 
+/// The profile of the container's field, else of its annotation, else of the pod's field.
+pub(super) fn apparmor(pod: &Pod, container: &Container) -> Result<AppArmor, String> {
+    fn field(profile: &AppArmorProfile) -> (&str, &str) {
+        (&profile.type_, profile.localhost_profile.as_deref().unwrap_or_default())
+    }
+    let own = container.security_context.as_ref().and_then(|own| own.app_armor_profile.as_ref());
+    let shared = pod_spec(pod).security_context.as_ref().and_then(|shared| shared.app_armor_profile.as_ref());
+    let annotation = pod.annotations().get(&format!("{APPARMOR_ANNOTATION}{}", container.name));
+    let annotation = annotation
+        .filter(|text| !text.is_empty())
+        .map(|text| text.split_once('/').unwrap_or((text.as_str(), "")));
+    match own.map(field).or(annotation).or(shared.map(field)) {
+        None => Ok(AppArmor::IfAvailable),
+        Some(("Unconfined" | "unconfined", _)) => Ok(AppArmor::Unconfined),
+        Some(("RuntimeDefault", _) | ("runtime", "default")) => Ok(AppArmor::RuntimeDefault),
+        Some(("Localhost" | "localhost", name)) if !name.trim().is_empty() => {
+            Ok(AppArmor::Localhost(name.to_owned()))
+        }
+        Some((kind, name)) => Err(format!(
+            "container {:?} has an invalid profile: type {kind:?}, name {name:?}",
+            container.name
+        )),
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use serde_json::{Value, json};
@@ -57,6 +86,24 @@ mod tests {
         let pod =
             pod(json!({"securityContext": shared, "containers": [{"name": "c", "securityContext": own}]}));
         privileges(&pod, first(&pod), Path::new("/state/seccomp"))
+    }
+
+    #[test]
+    fn the_nearest_apparmor_profile_counts() {
+        let context = |kind: &str| json!({"appArmorProfile": {"type": kind}});
+        let containers =
+            json!([{"name": "a", "securityContext": context("Unconfined")}, {"name": "b"}, {"name": "c"}]);
+        let mut pod = pod(json!({"securityContext": context("RuntimeDefault"), "containers": containers}));
+        for name in ["a", "b"] {
+            pod.annotations_mut()
+                .insert(format!("{APPARMOR_ANNOTATION}{name}"), "localhost//bin/x".to_owned());
+        }
+        let profiles: Vec<_> =
+            pod_spec(&pod).containers.iter().map(|one| apparmor(&pod, one).unwrap()).collect();
+        assert_eq!(
+            profiles,
+            [AppArmor::Unconfined, AppArmor::Localhost("/bin/x".to_owned()), AppArmor::RuntimeDefault]
+        );
     }
 
     #[test]

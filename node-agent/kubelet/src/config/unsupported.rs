@@ -4,23 +4,26 @@ use std::path::Path;
 use std::sync::LazyLock;
 
 use k8s_openapi::api::core::v1::{Container, Pod, ResourceRequirements, SELinuxOptions};
-use kube::ResourceExt;
+use litek8s_runtime::AppArmor;
 
-use super::{pod_spec, sandbox};
+use super::{pod_spec, security, sysctls};
 use crate::volumes::{VolumeSource, used_volumes};
 
 /// A reason and a message for the pod's status.
 type Refusal = (&'static str, String);
 
 const UNSUPPORTED: &str = "UnsupportedFeature";
-/// Followed by a container's name. It is older than the field `appArmorProfile`.
-const APPARMOR_ANNOTATION: &str = "container.apparmor.security.beta.kubernetes.io/";
 
 static HOST_HAS_SELINUX: LazyLock<bool> = LazyLock::new(|| Path::new("/sys/fs/selinux/enforce").exists());
 
 /// The reason and the message with which a new pod is refused, if it is. What is behind a claim is checked when its
 /// volume is set up.
 pub fn unsupported(pod: &Pod) -> Option<(&'static str, String)> {
+    refusal(pod, &[])
+}
+
+/// [`unsupported`], on a node that allows these unsafe sysctls.
+pub(crate) fn refusal(pod: &Pod, unsafe_sysctls: &[String]) -> Option<Refusal> {
     let spec = pod_spec(pod);
     if spec.os.as_ref().is_some_and(|os| os.name != "linux") {
         return Some((
@@ -28,7 +31,7 @@ pub fn unsupported(pod: &Pod) -> Option<(&'static str, String)> {
             "Failed to admit pod as the OS field doesn't match node OS".to_owned(),
         ));
     }
-    if let Err(message) = sandbox::sysctls(spec) {
+    if let Err(message) = sysctls::of(spec, unsafe_sysctls) {
         return Some(("SysctlForbidden", message));
     }
     let features = [
@@ -47,28 +50,22 @@ pub fn unsupported(pod: &Pod) -> Option<(&'static str, String)> {
 /// The same for one container, with what it inherits from its pod.
 pub(super) fn container(pod: &Pod, container: &Container) -> Option<Refusal> {
     let (own, shared) = (container.security_context.as_ref(), pod_spec(pod).security_context.as_ref());
-    let annotation = pod.annotations().get(&format!("{APPARMOR_ANNOTATION}{}", container.name));
-    let apparmor = (own.and_then(|own| Some(&own.app_armor_profile.as_ref()?.type_)).or(annotation))
-        .or_else(|| Some(&shared?.app_armor_profile.as_ref()?.type_));
-    if let Some(profile) =
-        apparmor.filter(|profile| !matches!(profile.as_str(), "" | "Unconfined" | "unconfined"))
-    {
-        let message = format!(
-            "Cannot enforce AppArmor: container {:?} asks for {profile}, and litek8s supports only Unconfined",
-            container.name
-        );
-        return Some(("AppArmor", message));
+    let fault = match security::apparmor(pod, container) {
+        Ok(AppArmor::IfAvailable | AppArmor::Unconfined) => None,
+        Ok(_) => (!AppArmor::is_enabled()).then(|| "AppArmor is not enabled on the host".to_owned()),
+        Err(fault) => Some(fault),
+    };
+    if let Some(fault) = fault {
+        return Some(("AppArmor", format!("Cannot enforce AppArmor: {fault}")));
     }
+    let privileged = own.is_some_and(|own| own.privileged == Some(true));
     let selinux =
         own.and_then(|own| own.se_linux_options.as_ref()).or_else(|| shared?.se_linux_options.as_ref());
     let mut mounts = container.volume_mounts.iter().flatten();
     let mut rules = container.restart_policy_rules.iter().flatten();
     let features = [
         (rules.any(|rule| rule.action != "Restart"), "a restart rule with another action than Restart"),
-        (
-            selinux.is_some_and(|options| needs_selinux(options, *HOST_HAS_SELINUX)),
-            "SELinux (seLinuxOptions)",
-        ),
+        (selinux.is_some_and(confines) && !privileged && *HOST_HAS_SELINUX, "SELinux (seLinuxOptions)"),
         // Without a user namespace, the container's root could write the host's /proc/sys.
         (own.is_some_and(|own| own.proc_mount.as_deref() == Some("Unmasked")), "procMount: Unmasked"),
         (is_set(container.resources.as_ref().and_then(|all| all.claims.as_ref())), "resource claims"),
@@ -93,14 +90,11 @@ fn has_huge_pages(resources: Option<&ResourceRequirements>) -> bool {
         .any(|(name, amount)| name.starts_with("hugepages-") && litek8s_podspec::quantity::units(amount) > 0)
 }
 
-/// A `level` alone lets a pod share files with others of that level. On a host without SELinux it can anyway, and
-/// upstream's conformance tests give one to their `emptyDir` pods.
-fn needs_selinux(options: &SELinuxOptions, host_has_selinux: bool) -> bool {
-    let given = |field: &Option<String>| field.as_ref().is_some_and(|value| !value.is_empty());
-    given(&options.user)
-        || given(&options.role)
-        || given(&options.type_)
-        || (host_has_selinux && given(&options.level))
+/// Containers get no label of their own, which is as good as the unconfined type `spc_t`.
+fn confines(options: &SELinuxOptions) -> bool {
+    let SELinuxOptions { user, role, type_, level } = options;
+    type_.as_deref() != Some("spc_t")
+        && [user, role, type_, level].into_iter().flatten().any(|value| !value.is_empty())
 }
 
 #[cfg(test)]
@@ -132,11 +126,10 @@ mod tests {
             (pod_with(json!({"securityContext": {"procMount": "Unmasked"}})), UNSUPPORTED, "procMount"),
             (pod(json!({"resourceClaims": [{"name": "gpu"}]})), UNSUPPORTED, "resource claims"),
             (pod(json!({"os": {"name": "windows"}})), "PodOSNotSupported", "OS field"),
-            (pod(json!({"securityContext": {"seLinuxOptions": {"type": "t"}}})), UNSUPPORTED, "SELinux"),
             (
-                pod(json!({"securityContext": {"appArmorProfile": {"type": "RuntimeDefault"}}})),
+                pod(json!({"securityContext": {"appArmorProfile": {"type": "Localhost"}}})),
                 "AppArmor",
-                "RuntimeDefault",
+                "Cannot enforce AppArmor",
             ),
             (pod_with(json!({"resources": {"limits": {"hugepages-2Mi": "4Mi"}}})), UNSUPPORTED, "huge pages"),
             (
@@ -158,7 +151,13 @@ mod tests {
             json!({"securityContext": context, "volumes": [{"name": "v", "flexVolume": {"driver": "d"}}]}),
         );
         assert_eq!([unsupported(&unused), unsupported(&mounting(json!({"emptyDir": {}})))], [None, None]);
-        let level = parse(json!({"level": "s0"}));
-        assert!(!needs_selinux(&level, false) && needs_selinux(&level, true));
+        let typed = pod(json!({"securityContext": {"seLinuxOptions": {"type": "container_t"}}}));
+        assert_eq!(unsupported(&typed).is_some(), *HOST_HAS_SELINUX);
+        assert!(
+            confines(&parse(json!({"level": "s0"})))
+                && !confines(&parse(json!({"type": "spc_t", "level": "s0"})))
+        );
+        let confined = pod(json!({"securityContext": {"appArmorProfile": {"type": "RuntimeDefault"}}}));
+        assert_eq!(unsupported(&confined).is_none(), AppArmor::is_enabled());
     }
 }

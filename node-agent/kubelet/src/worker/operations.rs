@@ -70,14 +70,19 @@ impl Operations {
 
     pub(super) async fn create_sandbox(&self) -> Result<(Sandbox, Vec<IpAddr>), String> {
         self.destroy_sandbox(self.sandbox.as_ref()).await?;
-        let spec = config::sandbox(&self.pod, &self.context).map_err(|error| error.message)?;
+        config::remove_sandbox_files(self.host.pod_dir(uid(&self.pod))).await?;
+        let mut spec = config::sandbox_spec(&self.pod, &self.context, &self.host.unsafe_sysctls)
+            .map_err(|error| error.message)?;
+        let sysctls = config::sysctls::take_of_interfaces(&mut spec.sysctls);
         let sandbox = self.host.runtime.create_sandbox(spec).await.map_err(|error| error.to_string())?;
         let connected = async {
             let Some(held) = sandbox.open_netns().map_err(|error| error.to_string())? else {
                 return self.host.network.admit_to_host().await.map(|()| Vec::new());
             };
             let path = PathBuf::from(format!("/proc/self/fd/{}", held.as_raw_fd()));
-            self.host.network.set_up(&self.pod, &path).await
+            let ips = self.host.network.set_up(&self.pod, &path).await?;
+            sandbox.set_network_sysctls(sysctls).await.map_err(|error| error.to_string())?;
+            Ok(ips)
         };
         match connected.await {
             Ok(ips) => Ok((sandbox, ips)),
@@ -200,7 +205,7 @@ impl Operations {
         let mut ephemeral = self.pod.spec.iter().flat_map(|spec| spec.ephemeral_containers.iter().flatten());
         if ephemeral.any(|one| one.name == container.name) {
             // It was added after the pod's admission, and may be the first to mount a volume.
-            if let Some((reason, message)) = config::unsupported(&self.pod) {
+            if let Some((reason, message)) = config::refusal(&self.pod, &self.host.unsafe_sysctls) {
                 return Err(Failure::new(reason, message));
             }
             self.set_up_volumes().await.map_err(|error| Failure::new(CREATE_ERROR, error.message))?;
