@@ -2,10 +2,8 @@
 
 use std::collections::BTreeSet;
 
-use serde_json::Value;
-
-use super::seen::{Seen, security, texts};
-use super::{Violation, annotations, by_containers, containers, is_windows, plural, text};
+use super::pod::Pod;
+use super::violation::{Offenders, Violation, named, plural, quoted, uses};
 
 /// The capabilities that may be added: container runtimes grant them by default.
 const CAPABILITIES: [&str; 13] = [
@@ -23,170 +21,194 @@ const CAPABILITIES: [&str; 13] = [
     "SETUID",
     "SYS_CHROOT",
 ];
-/// The sysctls that are namespaced and therefore cannot affect the node or other pods.
-const SYSCTLS: [&str; 10] = [
-    "kernel.shm_rmid_forced",
-    "net.ipv4.ip_local_port_range",
-    "net.ipv4.ip_local_reserved_ports",
-    "net.ipv4.ip_unprivileged_port_start",
-    "net.ipv4.ping_group_range",
-    "net.ipv4.tcp_fin_timeout",
-    "net.ipv4.tcp_keepalive_intvl",
-    "net.ipv4.tcp_keepalive_probes",
-    "net.ipv4.tcp_keepalive_time",
-    "net.ipv4.tcp_syncookies",
+/// The sysctls that cannot affect the node or other pods, by the minor version that allowed them.
+const SYSCTLS: [(u32, &str); 14] = [
+    (0, "kernel.shm_rmid_forced"),
+    (0, "net.ipv4.ip_local_port_range"),
+    (0, "net.ipv4.ip_unprivileged_port_start"),
+    (0, "net.ipv4.ping_group_range"),
+    (0, "net.ipv4.tcp_syncookies"),
+    (27, "net.ipv4.ip_local_reserved_ports"),
+    (29, "net.ipv4.tcp_fin_timeout"),
+    (29, "net.ipv4.tcp_keepalive_intvl"),
+    (29, "net.ipv4.tcp_keepalive_probes"),
+    (29, "net.ipv4.tcp_keepalive_time"),
+    (32, "net.ipv4.tcp_rmem"),
+    (32, "net.ipv4.tcp_wmem"),
+    (37, "net.ipv4.tcp_notsent_lowat"),
+    (37, "net.ipv4.tcp_slow_start_after_idle"),
 ];
-const SELINUX_TYPES: [&str; 5] =
-    ["", "container_t", "container_init_t", "container_kvm_t", "container_engine_t"];
+const SELINUX_TYPES: [(u32, &str); 5] = [
+    (0, ""),
+    (0, "container_t"),
+    (0, "container_init_t"),
+    (0, "container_kvm_t"),
+    (31, "container_engine_t"),
+];
 const APPARMOR: &str = "container.apparmor.security.beta.kubernetes.io/";
 
-/// The violations of the baseline level. `restricted` leaves out the capability and seccomp checks, which the
-/// restricted level replaces with stricter ones.
-pub(super) fn check(seen: &Seen<'_>, restricted: bool) -> Vec<Violation> {
-    let host_ports = host_ports(seen);
-    let privileged = seen.that(|container| security(container, "privileged") == true);
-    let always = [
-        app_armor(seen),
-        host_namespaces(seen),
-        host_ports,
-        by_containers("privileged", &privileged, "must not set securityContext.privileged=true"),
-        proc_mount(seen),
-        selinux(seen),
-        sysctls(seen),
-        host_process(seen),
-        volumes(seen),
+fn allows(list: &[(u32, &str)], minor: u32, name: &str) -> bool {
+    list.iter().any(|(since, allowed)| *since <= minor && *allowed == name)
+}
+
+/// The violations of version 1.`minor`, in upstream's order. `restricted` leaves out the checks that this level replaces.
+pub(super) fn check(pod: &Pod, minor: u32, restricted: bool) -> Vec<Violation> {
+    let replaced_since = |since: u32| restricted && minor >= since;
+    let found = [
+        app_armor(pod),
+        added_capabilities(pod, &CAPABILITIES).filter(|_| !replaced_since(22)),
+        host_namespaces(pod),
+        host_paths(pod).filter(|_| !restricted),
+        host_ports(pod),
+        probe_hosts(pod).filter(|_| minor >= 34),
+        Offenders::lacking(pod, |own| !own.privileged)
+            .violation("privileged", "must not set securityContext.privileged=true"),
+        proc_mount(pod).filter(|_| !replaced_since(35) && !pod.has_user_namespace(minor)),
+        selinux(pod, minor),
+        if minor < 19 { seccomp_annotations(pod) } else { seccomp(pod).filter(|_| !restricted) },
+        sysctls(pod, minor),
+        Offenders::in_contexts(pod, |own| own.windows_options.host_process.then_some(true))
+            .violation("hostProcess", "must not set securityContext.windowsOptions.hostProcess=true"),
     ];
-    let loose = [capabilities(seen), seccomp(seen)];
-    let keep_loose = !restricted || is_windows(seen);
-    always.into_iter().chain(loose.into_iter().filter(|_| keep_loose)).flatten().collect()
+    found.into_iter().flatten().collect()
 }
 
-fn app_armor(seen: &Seen<'_>) -> Option<Violation> {
-    let mut bad = BTreeSet::new();
-    for (name, value) in annotations(seen.object).into_iter().flatten() {
-        let profile = value.as_str().unwrap_or_default();
-        let fine = profile.is_empty() || profile == "runtime/default" || profile.starts_with("localhost/");
-        if name.starts_with(APPARMOR) && !fine {
-            bad.insert(format!("{name}={profile:?}"));
-        }
-    }
-    let forbidden = |profile: &Value| {
-        text(profile, "type").is_some_and(|ty| !matches!(ty, "RuntimeDefault" | "Localhost"))
+/// The forbidden ones, as `NAME="VALUE"`.
+pub(super) fn app_armor_annotations(pod: &Pod) -> BTreeSet<String> {
+    let confines =
+        |profile: &str| matches!(profile, "" | "runtime/default") || profile.starts_with("localhost/");
+    let found = pod
+        .metadata
+        .annotations
+        .iter()
+        .filter(|(name, profile)| name.starts_with(APPARMOR) && !confines(profile));
+    found.map(|(name, profile)| format!("{name}={profile:?}")).collect()
+}
+
+fn app_armor(pod: &Pod) -> Option<Violation> {
+    let fields = Offenders::in_contexts(pod, |own| own.app_armor_profile.as_ref()?.forbidden_type());
+    let annotations = app_armor_annotations(pod);
+    let who = match (fields.any(), annotations.len()) {
+        (false, 0) => return None,
+        (true, 0) => fields.to_string(),
+        (false, count) => plural("annotation", count),
+        (true, count) => format!("{fields} and {}", plural("annotation", count)),
     };
-    if forbidden(seen.security("appArmorProfile")) {
-        bad.insert("pod must not set AppArmor profile type to \"Unconfined\"".to_owned());
-    }
-    let names = seen.that(|container| forbidden(security(container, "appArmorProfile")));
-    if !names.is_empty() {
-        bad.insert(format!("{} must not set AppArmor profile type to \"Unconfined\"", containers(&names)));
-    }
-    let what = if bad.len() > 1 { "forbidden AppArmor profiles" } else { "forbidden AppArmor profile" };
-    (!bad.is_empty()).then(|| Violation { what, detail: bad.into_iter().collect::<Vec<_>>().join(", ") })
+    let values: Vec<_> = fields.values.iter().chain(&annotations).collect();
+    let reason = if values.len() == 1 { "forbidden AppArmor profile" } else { "forbidden AppArmor profiles" };
+    Some(Violation {
+        reason,
+        detail: format!("{who} must not set AppArmor profile type to {}", quoted(values)),
+    })
 }
 
-fn host_namespaces(seen: &Seen<'_>) -> Option<Violation> {
-    let fields = ["hostNetwork", "hostPID", "hostIPC"];
-    let used: Vec<String> =
-        fields.iter().filter(|f| seen.spec[**f] == true).map(|field| format!("{field}=true")).collect();
-    (!used.is_empty()).then(|| Violation { what: "host namespaces", detail: used.join(", ") })
+pub(super) fn added_capabilities(pod: &Pod, allowed: &[&str]) -> Option<Violation> {
+    let found = Offenders::in_contexts(pod, |own| {
+        own.capabilities.add.iter().filter(move |name| !allowed.contains(&name.as_str()))
+    });
+    let predicate = format!("must not include {} in securityContext.capabilities.add", quoted(&found.values));
+    found.violation("non-default capabilities", &predicate)
 }
 
-fn host_ports(seen: &Seen<'_>) -> Option<Violation> {
-    let used = |container: &Value| {
-        let ports = container["ports"].as_array().into_iter().flatten();
-        ports.filter_map(|port| port["hostPort"].as_i64().filter(|port| *port != 0)).collect::<BTreeSet<_>>()
-    };
-    let names = seen.that(|container| !used(container).is_empty());
-    let ports: BTreeSet<i64> = seen.containers().flat_map(|(_, container)| used(container)).collect();
-    let list = ports.iter().map(i64::to_string).collect::<Vec<_>>().join(", ");
-    let word = if ports.len() == 1 { "hostPort" } else { "hostPorts" };
-    let verb = if names.len() == 1 { "uses" } else { "use" };
-    by_containers("hostPort", &names, &format!("{verb} {word} {list}"))
+fn host_namespaces(Pod { spec, .. }: &Pod) -> Option<Violation> {
+    let fields = [
+        (spec.host_network, "hostNetwork=true"),
+        (spec.host_pid, "hostPID=true"),
+        (spec.host_ipc, "hostIPC=true"),
+    ];
+    let used: Vec<_> = fields.into_iter().filter_map(|(is_set, text)| is_set.then_some(text)).collect();
+    (!used.is_empty()).then(|| Violation { reason: "host namespaces", detail: used.join(", ") })
 }
 
-fn proc_mount(seen: &Seen<'_>) -> Option<Violation> {
-    let other =
-        |container: &Value| security(container, "procMount").as_str().is_some_and(|mount| mount != "Default");
-    // In a user namespace an unmasked /proc does no harm.
-    if seen.spec["hostUsers"] == false {
-        return None;
-    }
-    by_containers("procMount", &seen.that(other), "must not set securityContext.procMount to \"Unmasked\"")
+fn host_paths(pod: &Pod) -> Option<Violation> {
+    let volumes = pod.spec.volumes.iter().filter(|volume| volume.sources.contains_key("hostPath"));
+    let names: Vec<_> = volumes.map(|volume| &volume.name).collect();
+    (!names.is_empty()).then(|| Violation { reason: "hostPath volumes", detail: named("volume", &names) })
 }
 
-fn selinux(seen: &Seen<'_>) -> Option<Violation> {
-    let mut details = Vec::new();
-    let bad = |options: &Value| {
-        let ty = text(options, "type").unwrap_or_default();
-        let named = |field: &str| text(options, field).is_some_and(|name| !name.is_empty());
-        !SELINUX_TYPES.contains(&ty) || named("user") || named("role")
-    };
-    if bad(seen.security("seLinuxOptions")) {
-        details.push("pod set forbidden securityContext.seLinuxOptions".to_owned());
-    }
-    let names = seen.that(|container| bad(security(container, "seLinuxOptions")));
-    if !names.is_empty() {
-        details.push(format!("{} set forbidden securityContext.seLinuxOptions", containers(&names)));
-    }
-    (!details.is_empty()).then(|| Violation { what: "seLinuxOptions", detail: details.join("; ") })
+fn host_ports(pod: &Pod) -> Option<Violation> {
+    let found = Offenders::in_containers(pod, |one| {
+        one.ports.iter().map(|port| port.host_port).filter(|port| *port != 0)
+    });
+    let ports: Vec<_> = found.values.iter().map(String::as_str).collect();
+    let (verb, noun) = (uses(found.containers.len()), plural("hostPort", ports.len()));
+    found.violation("hostPort", &format!("{verb} {noun} {}", ports.join(", ")))
 }
 
-fn sysctls(seen: &Seen<'_>) -> Option<Violation> {
-    let set = seen.security("sysctls").as_array().into_iter().flatten();
-    let bad: Vec<&str> =
-        set.filter_map(|sysctl| text(sysctl, "name")).filter(|name| !SYSCTLS.contains(name)).collect();
-    (!bad.is_empty()).then(|| Violation { what: "forbidden sysctls", detail: bad.join(", ") })
+/// The node would call these hosts from its own network.
+fn probe_hosts(pod: &Pod) -> Option<Violation> {
+    const REASON: &str = "probe or lifecycle host";
+    let mut found = Offenders::in_containers(pod, |one| {
+        let hooks = [&one.lifecycle.post_start, &one.lifecycle.pre_stop];
+        let handlers =
+            [&one.liveness_probe, &one.readiness_probe, &one.startup_probe].into_iter().chain(hooks);
+        handlers
+            .flat_map(|handler| [&handler.http_get.host, &handler.tcp_socket.host])
+            .filter(|host| !host.is_empty())
+    });
+    found.containers.sort_unstable();
+    found.violation(REASON, &format!("{} {}", uses(found.containers.len()), named(REASON, &found.values)))
 }
 
-fn host_process(seen: &Seen<'_>) -> Option<Violation> {
-    let mut details = Vec::new();
-    if seen.security("windowsOptions.hostProcess") == true {
-        details.push("pod must not set securityContext.windowsOptions.hostProcess=true".to_owned());
-    }
-    let names = seen.that(|container| security(container, "windowsOptions.hostProcess") == true);
-    if !names.is_empty() {
-        details.push(format!(
-            "{} must not set securityContext.windowsOptions.hostProcess=true",
-            containers(&names)
-        ));
-    }
-    (!details.is_empty()).then(|| Violation { what: "hostProcess", detail: details.join(" and ") })
-}
-
-fn volumes(seen: &Seen<'_>) -> Option<Violation> {
-    let volumes = seen.spec["volumes"].as_array().into_iter().flatten();
-    let names: Vec<&str> = volumes
-        .filter(|volume| volume["hostPath"].is_object())
-        .filter_map(|volume| text(volume, "name"))
-        .collect();
-    (!names.is_empty()).then(|| Violation { what: "hostPath volumes", detail: plural("volume", &names) })
-}
-
-fn capabilities(seen: &Seen<'_>) -> Option<Violation> {
-    let extra = |container: &Value| {
-        let added =
-            texts(security(container, "capabilities.add")).filter(|name| !CAPABILITIES.contains(name));
-        added.map(str::to_owned).collect::<BTreeSet<_>>()
-    };
-    let names = seen.that(|container| !extra(container).is_empty());
-    let all: BTreeSet<String> = seen.containers().flat_map(|(_, container)| extra(container)).collect();
-    let list = all.iter().map(|name| format!("{name:?}")).collect::<Vec<_>>().join(", ");
-    by_containers(
-        "non-default capabilities",
-        &names,
-        &format!("must not include {list} in securityContext.capabilities.add"),
+pub(super) fn proc_mount(pod: &Pod) -> Option<Violation> {
+    let found =
+        Offenders::in_contexts(pod, |own| own.proc_mount.as_deref().filter(|kind| *kind != "Default"));
+    found.violation(
+        "procMount",
+        &format!("must not set securityContext.procMount to {}", quoted(&found.values)),
     )
 }
 
-fn seccomp(seen: &Seen<'_>) -> Option<Violation> {
-    const MUST: &str = "must not set securityContext.seccompProfile.type to \"Unconfined\"";
-    let mut details = Vec::new();
-    if seen.security("seccompProfile.type") == "Unconfined" {
-        details.push(format!("pod {MUST}"));
-    }
-    let names = seen.that(|container| security(container, "seccompProfile.type") == "Unconfined");
-    if !names.is_empty() {
-        details.push(format!("{} {MUST}", containers(&names)));
-    }
-    (!details.is_empty()).then(|| Violation { what: "seccompProfile", detail: details.join(" and ") })
+fn selinux(pod: &Pod, minor: u32) -> Option<Violation> {
+    let is_forbidden = |kind: &str| !allows(&SELINUX_TYPES, minor, kind);
+    let fields = Offenders::in_contexts(pod, |own| {
+        let options = &own.se_linux_options;
+        let set = [
+            (is_forbidden(&options.r#type), "type"),
+            (!options.user.is_empty(), "user"),
+            (!options.role.is_empty(), "role"),
+        ];
+        set.into_iter().filter_map(|(is_set, field)| is_set.then_some(field))
+    });
+    let types = Offenders::in_contexts(pod, |own| {
+        Some(&own.se_linux_options.r#type).filter(|kind| is_forbidden(kind))
+    });
+    let mut details = Vec::from_iter(types.any().then(|| named("type", &types.values)));
+    let others = ["user", "role"].into_iter().filter(|field| fields.values.contains(*field));
+    details.extend(others.map(|field| format!("{field} may not be set")));
+    fields.violation(
+        "seLinuxOptions",
+        &format!("set forbidden securityContext.seLinuxOptions: {}", details.join("; ")),
+    )
+}
+
+pub(super) fn seccomp(pod: &Pod) -> Option<Violation> {
+    let found = Offenders::in_contexts(pod, |own| own.seccomp_profile.as_ref()?.forbidden_type());
+    let predicate = format!("must not set securityContext.seccompProfile.type to {}", quoted(&found.values));
+    found.violation("seccompProfile", &predicate)
+}
+
+fn seccomp_annotations(pod: &Pod) -> Option<Violation> {
+    const DOMAIN: &str = "seccomp.security.alpha.kubernetes.io";
+    let confines = |profile: &str| {
+        matches!(profile, "runtime/default" | "docker/default") || profile.starts_with("localhost/")
+    };
+    let names = pod
+        .containers()
+        .map(|one| format!("container.{DOMAIN}/{}", one.name))
+        .chain([format!("{DOMAIN}/pod")]);
+    let set = names.filter_map(|name| pod.metadata.annotations.get_key_value(&name));
+    let mut found: Vec<_> = set
+        .filter(|(_, profile)| !confines(profile))
+        .map(|(name, profile)| format!("{name}={profile:?}"))
+        .collect();
+    found.sort_unstable();
+    let detail = format!("forbidden {} {}", plural("annotation", found.len()), found.join(", "));
+    (!found.is_empty()).then_some(Violation { reason: "seccompProfile", detail })
+}
+
+fn sysctls(pod: &Pod, minor: u32) -> Option<Violation> {
+    let names = pod.spec.security_context.sysctls.iter().map(|sysctl| sysctl.name.as_str());
+    let found: Vec<_> = names.filter(|name| !allows(&SYSCTLS, minor, name)).collect();
+    (!found.is_empty()).then(|| Violation { reason: "forbidden sysctls", detail: found.join(", ") })
 }

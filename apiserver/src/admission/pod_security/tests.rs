@@ -64,7 +64,7 @@ async fn baseline_keeps_pods_off_the_node() {
 
 #[tokio::test]
 async fn workloads_are_warned_about_and_never_refused() {
-    let labels = json!({"pod-security.kubernetes.io/enforce": "restricted", "pod-security.kubernetes.io/warn": "restricted"});
+    let labels = json!({"pod-security.kubernetes.io/enforce": "restricted"});
     let server = labelled(labels).await;
     let labels = json!({"app": "a"});
     let mut template = pod("", json!({}));
@@ -88,7 +88,13 @@ async fn a_pod_that_was_let_in_before_may_be_labelled_and_finished() {
     assert_eq!(made.code, 201, "{}", made.text);
     let merge = "application/merge-patch+json";
     let labels = json!({"metadata": {"labels": {"pod-security.kubernetes.io/enforce": "restricted"}}});
-    assert_eq!(server.patch("/api/v1/namespaces/default", merge, labels).await.code, 200);
+    let tightened = server.patch("/api/v1/namespaces/default", merge, labels).await;
+    assert_eq!(tightened.code, 200);
+    assert!(
+        tightened.warnings.iter().any(|w| w.starts_with("p: host namespaces, ")),
+        "{:?}",
+        tightened.warnings
+    );
     let path = format!("{PODS}/p");
     for metadata in [json!({"labels": {"a": "b"}}), json!({"finalizers": null})] {
         let patched = server.patch(&path, merge, json!({"metadata": metadata})).await;
@@ -96,4 +102,17 @@ async fn a_pod_that_was_let_in_before_may_be_labelled_and_finished() {
     }
     let image = json!([{"op": "replace", "path": "/spec/containers/0/image", "value": "other"}]);
     assert_eq!(server.patch(&path, "application/json-patch+json", image).await.code, 403);
+}
+
+#[tokio::test]
+async fn a_check_applies_from_its_version_on() {
+    let probe = json!({"containers": [{"name": "c", "image": "i", "readinessProbe": {"tcpSocket": {"host": "h", "port": 1}}}]});
+    let sysctl = json!({"securityContext": {"sysctls": [{"name": "net.ipv4.tcp_rmem", "value": "1 2 3"}]}});
+    for (version, codes) in [("v1.31", [201, 403]), ("v1.33", [201, 201]), ("latest", [403, 201])] {
+        let labels = json!({"pod-security.kubernetes.io/enforce": "baseline", "pod-security.kubernetes.io/enforce-version": version});
+        let server = labelled(labels).await;
+        let probing = server.post(PODS, pod("probe", probe.clone())).await;
+        let tuning = server.post(PODS, pod("sysctl", sysctl.clone())).await;
+        assert_eq!([probing.code, tuning.code], codes, "{version}");
+    }
 }
