@@ -30,7 +30,7 @@ e2e: ## Build the binary and run the end-to-end tests whose name contains T (roo
 		cargo nextest run --locked -p litek8s-features -p litek8s-compat --test e2e $(T)
 
 .PHONY: test-upstream
-test-upstream: ## Compare with kube-apiserver (only KIND=Service), and run the chart under real kubelets (only SCENARIO=one_node)
+test-upstream: ## Compare with kube-apiserver (only KIND=Service) and a kubelet, and run the chart under real kubelets (only SCENARIO=one_node)
 	@scripts/upstream.sh $(if $(KIND),api --only '$(KIND)',$(if $(SCENARIO),chart --only '$(SCENARIO)'))
 
 .PHONY: test-long

@@ -1,15 +1,16 @@
 #!/usr/bin/env bash
-# Runs the tests that need upstream's programs. Without arguments: the comparison of the API servers, beside the chart.
+# Runs the tests that need upstream's programs. Without arguments: the comparison of the API servers and of the nodes, beside the chart.
 #   upstream.sh api [ARGUMENT...]     only compat/upstream/differential.py
 #   upstream.sh chart [ARGUMENT...]   only compat/upstream/chart.py, which needs root
+#   upstream.sh node                  only compat/upstream/node.py, which needs root
 set -euo pipefail
 cd "$(dirname "$0")/.."
 . scripts/say.sh
 export PATH="$PWD/.tools/bin:$PATH:/usr/sbin:/sbin" PYTHONDONTWRITEBYTECODE=1
 part=${1:-all}
-[[ $part =~ ^(all|api|chart)$ ]] || die "usage: upstream.sh [api|chart [ARGUMENT...]]"
+[[ $part =~ ^(all|api|chart|node)$ ]] || die "usage: upstream.sh [api|chart|node [ARGUMENT...]]"
 [ $# = 0 ] || shift
-[ "$part" = api ] || [ "$(id -u)" = 0 ] || die "the cluster for the chart is made of namespaces: run this as root"
+[ "$part" = api ] || [ "$(id -u)" = 0 ] || die "the clusters are made of namespaces: run this as root"
 
 scripts/tools.sh upstream
 for program in upstream/bin/{etcd,kube-apiserver,kube-controller-manager,kube-scheduler} kubelet/bin/{kubelet,kube-proxy}; do
@@ -22,6 +23,8 @@ if [ -z "${LITEK8S_BIN:-}" ]; then
 fi
 api=(python3 compat/upstream/differential.py "$LITEK8S_BIN" .tools/upstream/bin)
 chart=(python3 compat/upstream/chart.py "$LITEK8S_BIN")
+node=(python3 compat/upstream/node.py "$LITEK8S_BIN")
+[ "$part" != node ] || exec "${node[@]}" "$@"
 [ "$part" != api ] || exec "${api[@]}" "$@"
 [ "$part" != chart ] || exec "${chart[@]}" "$@"
 
@@ -32,6 +35,7 @@ comparison=$!
 trap 'jobs -pr | xargs -r kill; rm -f "$log"' EXIT
 failed=()
 "${chart[@]}" || failed+=(chart)
+"${node[@]}" || failed+=(node)
 wait "$comparison" || failed+=(api)
 cat "$log"
 [ ${#failed[@]} = 0 ] || die "failed: ${failed[*]}"

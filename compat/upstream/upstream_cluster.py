@@ -58,6 +58,7 @@ class Settings:
     proxy_mode: str = "nftables"
     # After how long Kubernetes takes a silent node for lost. By default never, so that nothing can rely on it.
     node_grace_period: str = "1h"
+    kubelet_flags: tuple[str, ...] = ()
 
 
 class Cluster:
@@ -157,7 +158,8 @@ class Cluster:
         self._write_kubeconfig(f"system:node:{node.name}", node.directory / "kubelet.conf")
         (node.directory / "images").mkdir()
         (node.directory / "images/litek8s.tar").symlink_to(self.image)
-        node.start("kubelet", HERE / "kubelet.sh", TOOLS, node.directory, f"--node-ip={address_of(node.name)}")
+        flags = [f"--node-ip={address_of(node.name)}", *self.settings.kubelet_flags]
+        node.start("kubelet", HERE / "kubelet.sh", TOOLS, node.directory, *flags)
         return node
 
     def _await_registration(self, node: Host) -> None:

@@ -1,0 +1,112 @@
+"""Runs the same images and pods on a litek8s node and under upstream's kubelet with containerd, and compares what the
+containers see and the pods' statuses. A difference needs a line in node/differences.txt."""
+
+import argparse
+import contextlib
+import functools
+import json
+import os
+import re
+import signal
+import sys
+import tempfile
+from collections.abc import Callable
+from pathlib import Path
+
+from client import Json
+from hosts import leave_network, run
+from node_cases import FILES, PODS, write_images
+from upstream_cluster import Cluster, Settings, condition, eventually, expect
+
+# Values by `POD KEY`.
+Observations = dict[str, str]
+
+
+def kubectl(kubeconfig: Path, *words: str, stdin: str = "") -> str:
+    return run("kubectl", f"--kubeconfig={kubeconfig}", f"--cache-dir={kubeconfig.parent}/cache", *words, stdin=stdin)
+
+
+def final_status(pod: Json) -> Observations:
+    """Raises while the pod is on its way."""
+    status, ready = pod["status"], condition(pod, "Ready").get("status")
+    fields = {key: status.get(key) for key in ("phase", "reason", "qosClass")}
+    if not status.get("reason"):
+        [(state, details)] = status["containerStatuses"][0]["state"].items()
+        serves = ready == "True" and "readinessProbe" in pod["spec"]["containers"][0]
+        is_stuck = state == "waiting" and details["reason"].endswith("Error")
+        expect(status["phase"] in ("Succeeded", "Failed") or serves or is_stuck, (pod["metadata"]["name"], status))
+        fields |= {"ready": ready, "state": (state, details.get("reason"), details.get("exitCode"))}
+        if details.get("reason") == "Error":
+            fields["message"] = details.get("message")
+    return {key: json.dumps(value) for key, value in fields.items()}
+
+
+def observe(kubeconfig: Path, log: Callable[[str], str]) -> Observations:
+    def statuses() -> dict[str, Observations]:
+        pods = json.loads(kubectl(kubeconfig, "get", "--raw=/api/v1/namespaces/default/pods"))["items"]
+        return {pod["metadata"]["name"]: final_status(pod) for pod in pods}
+
+    def printed(name: str) -> Observations:
+        found = {key: value for key, _, value in (line.partition(": ") for line in log(name).splitlines())}
+        expect("complete" in found, found)
+        return found
+
+    pods = [
+        {"apiVersion": "v1", "kind": "Pod", "metadata": {"name": name}, "spec": spec} for name, spec in PODS.items()
+    ]
+    kubectl(kubeconfig, "create", "--validate=false", "--filename=-", stdin="\n".join(map(json.dumps, pods)))
+    observations = {}
+    for name, status in eventually("the pods' results", statuses).items():
+        if status["phase"] == '"Succeeded"':
+            status |= eventually(f"the log of {name}", functools.partial(printed, name))
+        observations |= {f"{name} {key}": value for key, value in status.items()}
+    expect("image-plain complete" in observations, observations)
+    return observations
+
+
+def on_litek8s(binary: Path, images: Path) -> Observations:
+    leave_network()
+    name, kubeconfig = f"--name=node{os.getpid()}", images.parent / "litek8s.conf"
+    try:
+        run(binary, "dev", "up", name, "--nodes=1", f"--kubeconfig={kubeconfig}")
+        run(binary, "dev", "load", name, images)
+        return observe(kubeconfig, lambda pod: kubectl(kubeconfig, "logs", pod, "--container=c"))
+    finally:
+        run(binary, "dev", "down", name)
+
+
+def on_upstream(images: Path) -> Observations:
+    def log(pod: str) -> str:
+        files = images.parent.glob(f"node-1/log/pods/default_{pod}_*/c/0.log")
+        # Each line begins with its time, its stream and a tag.
+        return re.sub(r"(?m)^(\S+ ){3}", "", "".join(file.read_text() for file in files))
+
+    with contextlib.ExitStack() as cleanup:
+        cluster = Cluster(Settings(kubelet_flags=("--cluster-domain=cluster.local",)), images, images.parent, cleanup)
+        try:
+            cluster.add_nodes(1)
+            return observe(cluster.kubeconfig, log)
+        except Exception:
+            cluster.describe()
+            raise
+
+
+def main() -> None:
+    parser = argparse.ArgumentParser(description=__doc__)
+    parser.add_argument("binary", type=Path, help="litek8s")
+    binary = parser.parse_args().binary.resolve()
+    signal.signal(signal.SIGTERM, lambda *_: sys.exit("terminated"))
+    with tempfile.TemporaryDirectory(prefix="litek8s-node-", dir="/var/tmp") as directory:
+        images = write_images(Path(directory))
+        ours, theirs = on_litek8s(binary, images), on_upstream(images)
+    keys = sorted(ours | theirs)
+    differences = [f"{x}: {ours.get(x)} here, {theirs.get(x)} upstream" for x in keys if ours.get(x) != theirs.get(x)]
+    known = [line for line in (FILES / "differences.txt").read_text().splitlines() if line and line[0] != "#"]
+    unexplained = [line for line in differences if not any(re.search(pattern, line) for pattern in known)]
+    summary = f"{len(PODS)} pods, {len(keys)} values, {len(differences)} differ, {len(unexplained)} without a reason"
+    print(*unexplained, f"node: {summary}", sep="\n")
+    sys.exit(bool(unexplained))
+
+
+if __name__ == "__main__":
+    main()
