@@ -3,6 +3,7 @@
 use std::path::PathBuf;
 use std::sync::Arc;
 
+use futures::FutureExt;
 use k8s_openapi::api::storage::v1::CSIDriverSpec;
 use litek8s_client::EventType;
 use tokio_util::sync::CancellationToken;
@@ -33,6 +34,10 @@ impl Worker {
         };
         let staging =
             self.stage(request, &given).await.map_err(|cause| request.failed(Operation::Stage, cause))?;
+        // Staging can take minutes.
+        if entry.unwanted(&request.target).now_or_never().is_some() {
+            return Err(Failure::Interrupted);
+        }
         Ok(self
             .publish(request, &given, staging)
             .await
