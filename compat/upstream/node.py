@@ -55,7 +55,7 @@ def observe(kubeconfig: Path, log: Callable[[str], str]) -> Observations:
         {"apiVersion": "v1", "kind": "Pod", "metadata": {"name": name}, "spec": spec} for name, spec in PODS.items()
     ]
     kubectl(kubeconfig, "create", "--validate=false", "--filename=-", stdin="\n".join(map(json.dumps, pods)))
-    observations = {}
+    observations: Observations = {}
     for name, status in eventually("the pods' results", statuses).items():
         if status["phase"] == '"Succeeded"':
             status |= eventually(f"the log of {name}", functools.partial(printed, name))
