@@ -11,6 +11,7 @@ from pathlib import Path
 from pod_node import BUSYBOX, CONTAINERD, HERE, KUBELET, PAUSE, TOOLS
 
 HEADER = ["| what | litek8s | upstream | ratio | target | met |", "| --- | --- | --- | --- | --- | --- |"]
+RATIO_HEADER = ["| what | litek8s | against | ratio | target | met |", HEADER[1]]
 
 
 def number(value: float) -> str:
@@ -27,6 +28,12 @@ def row(what: str, unit: str, pair: list[float], factor: float | None = None, li
         target, met = f"≤ {limit:g}{unit}", "yes" if ours <= limit else "no"
     ratio = f"{number(theirs / ours)}×" if ours > 0 else "–"
     return f"| {what} | {number(ours)}{unit} | {number(theirs)}{unit} | {ratio} | {target} | {met} |"
+
+
+def ratio_row(what: str, unit: str, ours: float, base: float, limit: float) -> str:
+    """Our figure may be at most `limit` times `base`."""
+    met = "yes" if ours <= limit * base else "no"
+    return f"| {what} | {number(ours)} {unit} | {number(base)} {unit} | {ours / base:.2f}× | ≤ {limit}× | {met} |"
 
 
 def machine() -> str:

@@ -10,7 +10,7 @@ from statistics import median
 
 from pod_api import PodApi
 from pod_node import Node, running
-from pod_report import number
+from pod_report import RATIO_HEADER, ratio_row
 from volume_objects import create_claims, pod_spec
 
 ROUNDS = 3
@@ -109,13 +109,8 @@ def anonymous_kib(pid: int) -> int:
     return int(rest.split()[0]) if found else 0
 
 
-def row(what: str, unit: str, ours: float, base: float, limit: float) -> str:
-    met = "yes" if ours <= limit * base else "no"
-    return f"| {what} | {number(ours)} {unit} | {number(base)} {unit} | {ours / base:.2f}× | ≤ {limit}× | {met} |"
-
-
 def table(binary: Path) -> list[str]:
-    lines = ["| what | move | against | ratio | target | met |", "| --- | --- | --- | --- | --- | --- |"]
+    lines = RATIO_HEADER.copy()
     with running(binary, nodes=2) as node:
         nodes = TwoNodes(node)
         for name, (files, more) in CASES.items():
@@ -126,7 +121,7 @@ def table(binary: Path) -> list[str]:
             nodes.create_volume(f"more-{name}", more)
             memory = nodes.move(f"more-{name}", 0).mib, median(move.mib for move, _ in turns)
             lines += [
-                row(f"{files}: time, against tar", "s", ours, theirs, 1.5),
-                row(f"{more}: peak memory, against {files}", "MiB", *memory, 1.25),
+                ratio_row(f"move of {files}: time, against tar", "s", ours, theirs, 1.5),
+                ratio_row(f"move of {more}: peak memory, against {files}", "MiB", *memory, 1.25),
             ]
     return lines

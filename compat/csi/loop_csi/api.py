@@ -79,7 +79,9 @@ class Controller(threading.Thread):
             try:
                 with closing(connect()) as connection:
                     # Such a watch begins with all objects.
-                    for event in map(json.loads, send(connection, "GET", f"{self._collection}?watch=1&resourceVersion=0")):
+                    for event in map(
+                        json.loads, send(connection, "GET", f"{self._collection}?watch=1&resourceVersion=0")
+                    ):
                         if event["type"] == "ERROR":
                             raise ApiError(event["object"]["code"], event["object"]["message"])
                         self._enqueue(event["object"], is_gone=event["type"] == "DELETED")

@@ -17,6 +17,7 @@ const DATABASE: &str = "data-postgres-0";
 async fn postgres_keeps_its_rows_and_every_kind_of_volume_works() -> Result<()> {
     let csi = CsiCluster::start("csifeatures", &["postgres"]).await?;
     csi.finish(scenarios(&csi))?;
+    driver_notices_violations(&csi)?;
 
     // The cluster ends with mounted volumes. A loop device holds a lock on its image.
     let images = csi.driver.volumes()?.iter().map(File::open).collect::<Result<Vec<_>, _>>()?;
@@ -185,6 +186,26 @@ fn read_write_once_pod(csi: &CsiCluster) -> Result<()> {
     csi.delete(&["single-3", "single-1"])?;
     csi.await_running(&["single-2"])?;
     csi.cluster.pod("single-2").await_output("cat /single/pods/*", "single-1\n")
+}
+
+/// Breaks two rules by hand, to show that the record on which all tests rely does not stay empty.
+fn driver_notices_violations(csi: &CsiCluster) -> Result<()> {
+    csi.cluster.pod("third").shell("rm /third/.marker")?;
+    csi.delete(&["third"])?;
+    let volume = csi.get(&["pvc/first"], "{.spec.volumeName}")?;
+    let attachment = csi.get(
+        &["volumeattachments"],
+        &format!(r#"{{.items[?(@.spec.source.persistentVolumeName=="{volume}")].metadata.name}}"#),
+    )?;
+    csi.kubectl(&["delete", "volumeattachment", &attachment, "--wait=false"])?;
+    within(TIMEOUT, "both violations", || {
+        let found = csi.driver.check().err().context("there is none")?.to_string();
+        ensure!(
+            found.contains("files of third were deleted") && found.contains("first is detached"),
+            "{found}"
+        );
+        Ok(())
+    })
 }
 
 /// Leaves a file system and a block device in use.

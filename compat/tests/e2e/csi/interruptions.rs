@@ -95,9 +95,9 @@ async fn lost_node(csi: &CsiCluster) -> Result<()> {
     csi.await_value(&["node/node-2"], r#"{.status.conditions[?(@.type=="Ready")].status}"#, "Unknown")?;
     tokio::time::sleep(OBSERVATION).await;
     ensure!(csi.driver.calls("moving", DETACH)?.is_empty(), "it was detached on a guess");
-    csi.kubectl(&["taint", "node/node-2", OUT_OF_SERVICE])?;
+    csi.kubectl(&["taint", "node", "node-2", OUT_OF_SERVICE])?;
     csi.await_running(&["successor"])?;
-    csi.kubectl(&["taint", "node/node-2", &format!("{OUT_OF_SERVICE}-")])?;
+    csi.kubectl(&["taint", "node", "node-2", &format!("{OUT_OF_SERVICE}-")])?;
 
     let registrations = csi.driver.calls("node-2", "NodeGetInfo")?.len();
     lab.kill(Role::Apiserver, &Member::Server)?;
