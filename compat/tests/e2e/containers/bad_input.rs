@@ -50,10 +50,10 @@ items:
       restartPolicy: Never
   - apiVersion: v1
     kind: Pod
-    metadata: {name: csi}
+    metadata: {name: fc}
     spec:
       containers: [{name: main, image: "localhost/busybox:debian", volumeMounts: [{name: disk, mountPath: /disk}]}]
-      volumes: [{name: disk, csi: {driver: disks.example.com}}]
+      volumes: [{name: disk, fc: {wwids: [disk]}}]
   - apiVersion: v1
     kind: Pod
     metadata: {name: apparmor}
@@ -137,7 +137,7 @@ fn a_missing_program_is_a_start_error(cluster: &Cluster) -> Result<()> {
 
 fn a_missing_feature_is_refused_by_name(cluster: &Cluster) -> Result<()> {
     for (name, reason, feature) in [
-        ("csi", "UnsupportedFeature", "the volume type csi"),
+        ("fc", "UnsupportedFeature", "the volume type fc"),
         ("block-device", "UnsupportedFeature", "block devices (volumeDevices)"),
         ("apparmor", "AppArmor", "Cannot enforce AppArmor"),
     ] {

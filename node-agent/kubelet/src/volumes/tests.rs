@@ -415,3 +415,19 @@ fn work_that_a_teardown_has_overtaken_removes_its_mount() {
         assert!(mounts(state).is_empty() && !node.dir.exists() && state.join("data").exists());
     });
 }
+
+#[test]
+fn a_teardown_that_hangs_fails_and_can_be_repeated() {
+    isolated(async |state| {
+        let node = Fixture::new(state, Server::default().client(), Pod::default());
+        litek8s_volume::mount::tmpfs(&node.dir.join("volumes/v"), None, 0o700, None).unwrap();
+        let (answer, answered) = std::sync::mpsc::channel();
+        tokio::join!(node.volumes.dir().run(move |_| answered.recv_timeout(TIMEOUT).unwrap()), async {
+            let error = node.volumes.teardown().await.unwrap_err();
+            assert!(error.message.contains("does not answer"), "{error}");
+            answer.send(()).unwrap();
+        });
+        node.volumes.teardown().await.unwrap();
+        assert!(mounts(state).is_empty() && !node.dir.exists());
+    });
+}

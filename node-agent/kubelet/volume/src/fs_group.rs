@@ -60,7 +60,7 @@ impl FsGroup {
                 return Ok(());
             }
             // The root comes last, so that `OnRootMismatch` does not take an interrupted walk for a finished one.
-            walk(root.as_fd(), &mut Changer { group: self, is_cancelled })?;
+            walk(root.as_fd(), &mut Cancellable { group: self, is_cancelled })?;
             self.change(root.as_fd(), &stat)
         };
         apply().context("apply fsGroup to", path)
@@ -87,16 +87,22 @@ impl FsGroup {
     }
 }
 
-struct Changer<'a> {
+impl Visitor for FsGroup {
+    fn visit(&mut self, entry: &Entry<'_>) -> io::Result<()> {
+        self.change(entry.fd, entry.stat)
+    }
+}
+
+struct Cancellable<'a> {
     group: FsGroup,
     is_cancelled: &'a dyn Fn() -> bool,
 }
 
-impl Visitor for Changer<'_> {
+impl Visitor for Cancellable<'_> {
     fn visit(&mut self, entry: &Entry<'_>) -> io::Result<()> {
         if (self.is_cancelled)() {
             return Err(io::ErrorKind::Interrupted.into());
         }
-        self.group.change(entry.fd, entry.stat)
+        self.group.visit(entry)
     }
 }
