@@ -18,7 +18,7 @@ pub(crate) const VARIABLE: &str = "@variable";
 pub const REQUEST_RESOURCE: &str = "@requestResource";
 
 /// Variables that can be null, each with a second name under which its fields are read. The second name is undefined
-/// if the value is null, so that reading a field fails; the interpreter would evaluate a field of null to false.
+/// if the value is null, so that testing for a field fails as reading it does.
 const NULLABLE: [(&str, &str); 4] = [
     ("object", "@object"),
     ("oldObject", "@oldObject"),

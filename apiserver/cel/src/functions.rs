@@ -18,8 +18,20 @@ pub(crate) const STEP: &str = "@step";
 pub(crate) const CHARGE: &str = "@charge";
 
 /// The names of types.
-pub(crate) const TYPES: [&str; 11] =
-    ["int", "uint", "double", "bool", "string", "bytes", "list", "map", "null_type", "timestamp", "duration"];
+pub(crate) const TYPES: [&str; 12] = [
+    "int",
+    "uint",
+    "double",
+    "bool",
+    "string",
+    "bytes",
+    "list",
+    "map",
+    "null_type",
+    "timestamp",
+    "duration",
+    "optional_type",
+];
 
 /// A type as a value, which can only be compared.
 fn type_value(name: &str) -> Value {
@@ -83,6 +95,8 @@ thread_local! {
         crate::parsers::register(&mut base);
         sizes::register(&mut base);
         macros::register(&mut base);
+        crate::evaluation::register(&mut base);
+        crate::standard::register(&mut base);
         base.add_function("dyn", anything);
         base.add_function("bool", to_bool);
         for name in TYPES {

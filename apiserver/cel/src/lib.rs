@@ -12,6 +12,7 @@ pub mod authorizer;
 mod budget;
 mod cost;
 pub mod dynamic;
+mod evaluation;
 mod functions;
 mod literal;
 mod macros;
@@ -22,6 +23,8 @@ mod program;
 mod rules;
 mod sizes;
 mod stack;
+mod standard;
+mod syntax;
 mod value;
 
 pub use budget::OUT_OF_BUDGET;
@@ -30,3 +33,6 @@ pub use program::Program;
 pub use rules::{Rules, definition, has_rules};
 pub use stack::on_large_stack;
 pub use value::{to_cel, to_json};
+
+#[cfg(test)]
+mod tests;

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use kube_cel::cel::common::ast::{
     CallExpr, ComprehensionExpr, EntryExpr, Expr, IdedEntryExpr, IdedExpr, ListExpr, LiteralValue, MapExpr,
-    operators,
+    SelectExpr, operators,
 };
 use kube_cel::cel::objects::{Key, Map, OptionalValue};
 use kube_cel::cel::{ExecutionError, Value};
@@ -13,7 +13,7 @@ use kube_cel::cel::{ExecutionError, Value};
 use crate::budget::reserve;
 
 /// The accumulator variable of comprehensions, as the parser names it.
-const RESULT: &str = "@result";
+pub(crate) const RESULT: &str = "@result";
 /// The function that inserts an entry, or all entries of a map, into a map.
 pub(crate) const INSERT: &str = "@insert";
 /// The function that sorts a list by a list of keys.
@@ -63,11 +63,22 @@ pub(crate) fn expanded(expression: IdedExpr) -> Result<IdedExpr, String> {
         }
         Expr::Select(mut select) => {
             select.operand = boxed(select.operand)?;
-            Expr::Select(select)
+            well_known_type(&select).map_or(Expr::Select(select), |name| ident(name).expr)
         }
         leaf @ (Expr::Unspecified | Expr::Ident(_) | Expr::Literal(_)) => leaf,
     };
     Ok(IdedExpr { id, expr })
+}
+
+/// The short name of the type `google.protobuf.Timestamp` or `google.protobuf.Duration`.
+fn well_known_type(select: &SelectExpr) -> Option<&'static str> {
+    let Expr::Select(package) = &select.operand.expr else { return None };
+    let Expr::Ident(root) = &package.operand.expr else { return None };
+    match (root.as_str(), package.field.as_str(), select.field.as_str()) {
+        ("google", "protobuf", "Timestamp") => Some("timestamp"),
+        ("google", "protobuf", "Duration") => Some("duration"),
+        _ => None,
+    }
 }
 
 fn entries(mut entries: Vec<IdedEntryExpr>) -> Result<Vec<IdedEntryExpr>, String> {
@@ -128,24 +139,32 @@ fn called(mut call: CallExpr) -> Result<Expr, String> {
 
 /// The number of syntax tree nodes of an expression.
 fn parts(expression: &IdedExpr) -> usize {
-    let of_entry = |entry: &IdedEntryExpr| match &entry.expr {
-        EntryExpr::StructField(field) => parts(&field.value),
-        EntryExpr::MapEntry(entry) => parts(&entry.key) + parts(&entry.value),
-    };
-    let inner: usize = match &expression.expr {
-        Expr::Call(call) => call.target.as_deref().into_iter().chain(&call.args).map(parts).sum(),
-        Expr::Comprehension(inner) => {
-            let all =
-                [&inner.iter_range, &inner.accu_init, &inner.loop_cond, &inner.loop_step, &inner.result];
-            all.into_iter().map(parts).sum()
+    1 + children(expression).into_iter().map(parts).sum::<usize>()
+}
+
+/// The number of levels below the root of an expression.
+pub(crate) fn height(expression: &IdedExpr) -> usize {
+    children(expression).into_iter().map(|child| 1 + height(child)).max().unwrap_or(0)
+}
+
+fn children(expression: &IdedExpr) -> Vec<&IdedExpr> {
+    fn of_entry(entry: &IdedEntryExpr) -> Vec<&IdedExpr> {
+        match &entry.expr {
+            EntryExpr::StructField(field) => vec![&field.value],
+            EntryExpr::MapEntry(entry) => vec![&entry.key, &entry.value],
         }
-        Expr::List(list) => list.elements.iter().map(parts).sum(),
-        Expr::Map(map) => map.entries.iter().map(of_entry).sum(),
-        Expr::Struct(literal) => literal.entries.iter().map(of_entry).sum(),
-        Expr::Select(select) => parts(&select.operand),
-        Expr::Unspecified | Expr::Ident(_) | Expr::Literal(_) => 0,
-    };
-    inner + 1
+    }
+    match &expression.expr {
+        Expr::Call(call) => call.target.as_deref().into_iter().chain(&call.args).collect(),
+        Expr::Comprehension(inner) => {
+            vec![&inner.iter_range, &inner.accu_init, &inner.loop_cond, &inner.loop_step, &inner.result]
+        }
+        Expr::List(list) => list.elements.iter().collect(),
+        Expr::Map(map) => map.entries.iter().flat_map(of_entry).collect(),
+        Expr::Struct(literal) => literal.entries.iter().flat_map(of_entry).collect(),
+        Expr::Select(select) => vec![&*select.operand],
+        Expr::Unspecified | Expr::Ident(_) | Expr::Literal(_) => Vec::new(),
+    }
 }
 
 fn simple_name(expression: Option<IdedExpr>) -> Result<String, String> {

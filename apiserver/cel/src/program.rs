@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
-use kube_cel::cel::common::ast::{CallExpr, EntryExpr, Expr, IdedEntryExpr, IdedExpr, operators};
+use kube_cel::cel::common::ast::{CallExpr, EntryExpr, Expr, IdedEntryExpr, IdedExpr};
 use kube_cel::cel::parser::Parser;
 use kube_cel::cel::{Context, ExecutionError, Value};
 use litek8s_machinery::schema::{Schema, Type};
@@ -16,6 +16,7 @@ use crate::literal::{self, Returns};
 use crate::macros;
 use crate::operands;
 use crate::value::escaped;
+use crate::{evaluation, standard, syntax};
 
 /// The longest expression in bytes.
 const MAX_LENGTH: usize = 16 * 1024;
@@ -37,18 +38,18 @@ impl Program {
             root: is_root.then_some(schema),
             bound: Vec::new(),
             uses_old_self: false,
-            depth: 0,
             variables: None,
             literals: false,
         };
         check.bound.push(("self".to_owned(), Some(schema)));
         check.bound.push(("oldSelf".to_owned(), None));
         check.expression(&expression, 0)?;
-        Ok(Program {
-            uses_old_self: check.uses_old_self,
-            depth: check.depth,
-            expression: guarded(expression),
-        })
+        Ok(Self::new(expression, check.uses_old_self))
+    }
+
+    fn new(checked: IdedExpr, uses_old_self: bool) -> Self {
+        let expression = guarded(checked);
+        Self { depth: macros::height(&expression), expression, uses_old_self }
     }
 
     /// Compiles an expression over the values `names`, which have no schema. It can refer to `variables` as
@@ -72,7 +73,6 @@ impl Program {
             root: names.iter().find_map(|(_, schema)| *schema),
             bound: names.iter().map(|(name, schema)| ((*name).to_owned(), *schema)).collect(),
             uses_old_self: false,
-            depth: 0,
             variables: Some(variables),
             literals: false,
         };
@@ -100,10 +100,10 @@ impl Program {
     ) -> Result<Self, String> {
         let bound = names.iter().map(|name| ((*name).to_owned(), None)).collect();
         let mut check =
-            Check { root: None, bound, uses_old_self: false, depth: 0, variables: Some(variables), literals };
+            Check { root: None, bound, uses_old_self: false, variables: Some(variables), literals };
         check.expression(&expression, 0)?;
         dynamic::lower(&mut expression, &mut Vec::new());
-        Ok(Program { uses_old_self: false, depth: check.depth, expression: guarded(expression) })
+        Ok(Self::new(expression, false))
     }
 
     /// Whether the expression uses `oldSelf`, so that it applies to updates only.
@@ -111,7 +111,7 @@ impl Program {
         self.uses_old_self
     }
 
-    /// The depth of the expression.
+    /// The depth of the expression as it is evaluated, which decides how much stack it needs.
     pub fn depth(&self) -> usize {
         self.depth
     }
@@ -129,9 +129,14 @@ pub(crate) fn parse(text: &str) -> Result<IdedExpr, String> {
     if text.len() > MAX_LENGTH {
         return Err(format!("the expression is longer than {MAX_LENGTH} bytes"));
     }
-    let parsed = catch_unwind(|| Parser::new().enable_optional_syntax(true).parse(text));
-    let parsed = parsed.map_err(|_| "the expression cannot be parsed".to_owned())?;
-    parsed.map_err(|errors| errors.to_string()).and_then(macros::expanded)
+    let read = |text: &str| {
+        let parsed = catch_unwind(|| Parser::new().enable_optional_syntax(true).parse(text));
+        parsed.map_err(|_| "the expression cannot be parsed".to_owned())?.map_err(|errors| errors.to_string())
+    };
+    // An error quotes the expression as its author wrote it.
+    read(&syntax::normalized(text))
+        .map_err(|error| read(text).err().unwrap_or(error))
+        .and_then(macros::expanded)
 }
 
 /// Checks an expression for unknown names, as far as the schema tells.
@@ -139,7 +144,6 @@ struct Check<'a> {
     root: Option<&'a Schema>,
     bound: Vec<(String, Option<&'a Schema>)>,
     uses_old_self: bool,
-    depth: usize,
     /// The variables of a policy; `None` for the rules of a schema.
     variables: Option<&'a BTreeMap<String, Program>>,
     /// Whether the expression may construct objects.
@@ -152,7 +156,6 @@ impl<'a> Check<'a> {
         if depth > MAX_DEPTH {
             return Err(format!("the expression is nested deeper than {MAX_DEPTH} levels"));
         }
-        self.depth = self.depth.max(depth);
         let depth = depth + 1;
         match &expression.expr {
             Expr::Unspecified | Expr::Literal(_) => Ok(None),
@@ -282,7 +285,7 @@ impl<'a> Check<'a> {
 }
 
 /// Rewrites an expression so that every step of a loop, and every operation that creates strings or lists, is charged
-/// to the budget.
+/// to the budget, and so that it means what it does in cel-go.
 fn guarded(expression: IdedExpr) -> IdedExpr {
     let id = expression.id;
     let all = |list: Vec<IdedExpr>| list.into_iter().map(guarded).collect();
@@ -290,10 +293,8 @@ fn guarded(expression: IdedExpr) -> IdedExpr {
         Expr::Call(mut call) => {
             call.target = call.target.map(|target| Box::new(guarded(*target)));
             call.args = all(call.args);
-            if call.func_name == operators::OPT_SELECT {
-                // The interpreter's operator fails if the field does not exist; this one returns `optional.none()`.
-                call.func_name = operators::OPT_INDEX.to_owned();
-            }
+            evaluation::replace_operator(&mut call);
+            standard::convert_operand(&mut call);
             let makes =
                 call.func_name == "_+_" || call.func_name.starts_with(|c: char| c.is_ascii_alphabetic());
             let call = Expr::Call(call);
@@ -309,6 +310,10 @@ fn guarded(expression: IdedExpr) -> IdedExpr {
                 &mut comprehension.result,
             ] {
                 *part = guarded(std::mem::take(part));
+            }
+            if evaluation::is_quantifier(&comprehension) {
+                let inner = IdedExpr { id, expr: Expr::Comprehension(comprehension) };
+                return IdedExpr { id, expr: wrapped(evaluation::QUANTIFIER, inner) };
             }
             let condition = std::mem::take(&mut comprehension.loop_cond);
             comprehension.loop_cond = IdedExpr { id, expr: wrapped(STEP, condition) };
@@ -329,7 +334,7 @@ fn guarded(expression: IdedExpr) -> IdedExpr {
         }
         Expr::Select(mut select) => {
             select.operand = Box::new(guarded(*select.operand));
-            Expr::Select(select)
+            evaluation::selection(select)
         }
         leaf @ (Expr::Unspecified | Expr::Ident(_) | Expr::Literal(_) | Expr::Struct(_)) => leaf,
     };

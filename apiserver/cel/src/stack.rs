@@ -4,7 +4,7 @@
 const LARGE_STACK: usize = 64 * 1024 * 1024;
 
 /// Expressions up to this depth are evaluated on the stack of the request's thread.
-pub(crate) const SMALL_DEPTH: usize = 20;
+pub(crate) const SMALL_DEPTH: usize = 24;
 
 /// Runs `act` on a thread with a large stack, for recursion that is too deep for the threads of the runtime.
 pub fn on_large_stack<T: Send>(act: impl FnOnce() -> T + Send) -> Option<T> {

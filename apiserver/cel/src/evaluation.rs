@@ -1,0 +1,151 @@
+//! The operators that the interpreter evaluates differently from cel-go, as functions: selection, equality, `in`, `all`
+//! and `exists`. They evaluate their own operands, so that a large object is not copied to be looked into.
+
+use std::sync::Arc;
+
+use kube_cel::cel::common::ast::{
+    CallExpr, ComprehensionExpr, Expr, IdedExpr, LiteralValue, SelectExpr, operators,
+};
+use kube_cel::cel::common::types::{CelOptional, CelString};
+use kube_cel::cel::common::value::Val;
+use kube_cel::cel::objects::OptionalValue;
+use kube_cel::cel::{Context, ExecutionError, FunctionContext, Value};
+
+use crate::budget::step;
+use crate::macros::RESULT;
+
+const HAS: &str = "@has";
+const OPTIONAL_INDEX: &str = "@optionalIndex";
+const EQUALS: &str = "@equals";
+const NOT_EQUALS: &str = "@notEquals";
+const IS_IN: &str = "@isIn";
+/// Its argument is a comprehension for which [`is_quantifier`] holds.
+pub(crate) const QUANTIFIER: &str = "@quantifier";
+
+type Evaluated = Result<Value, ExecutionError>;
+
+pub(crate) fn register(base: &mut Context<'_>) {
+    base.add_function(HAS, has);
+    base.add_function(OPTIONAL_INDEX, optional_index);
+    base.add_function(EQUALS, equals);
+    base.add_function(NOT_EQUALS, not_equals);
+    base.add_function(IS_IN, is_in);
+    base.add_function(QUANTIFIER, quantifier);
+}
+
+/// `a.b` as `a['b']`, which passes through an optional value. The interpreter's own selection gives `false` for
+/// anything but a map.
+pub(crate) fn selection(select: SelectExpr) -> Expr {
+    let field = IdedExpr { id: 0, expr: Expr::Literal(LiteralValue::String(select.field.as_str().into())) };
+    let func_name = if select.test { HAS } else { operators::INDEX }.to_owned();
+    Expr::Call(CallExpr { func_name, target: None, args: vec![*select.operand, field] })
+}
+
+/// Replaces the operator of a call, if it is one of these.
+pub(crate) fn replace_operator(call: &mut CallExpr) {
+    // The interpreter compares these correctly, and faster.
+    let has_plain_operand = call.args.iter().any(|it| {
+        matches!(
+            it.expr,
+            Expr::Literal(LiteralValue::String(_) | LiteralValue::Boolean(_) | LiteralValue::Null)
+        )
+    });
+    let function = match call.func_name.as_str() {
+        operators::OPT_SELECT | operators::OPT_INDEX => OPTIONAL_INDEX,
+        operators::EQUALS if !has_plain_operand => EQUALS,
+        operators::NOT_EQUALS if !has_plain_operand => NOT_EQUALS,
+        operators::IN if !has_plain_operand => IS_IN,
+        _ => return,
+    };
+    function.clone_into(&mut call.func_name);
+}
+
+/// Whether a comprehension is the expansion of `all` or `exists`.
+pub(crate) fn is_quantifier(inner: &ComprehensionExpr) -> bool {
+    inner.accu_var == RESULT && matches!(inner.accu_init.expr, Expr::Literal(LiteralValue::Boolean(_)))
+}
+
+fn binary<T>(
+    call: &FunctionContext<'_, '_>,
+    operate: impl FnOnce(&dyn Val, &dyn Val) -> Result<T, ExecutionError>,
+) -> Result<T, ExecutionError> {
+    let [left, right] = call.args else { return Err(ExecutionError::NoSuchOverload) };
+    let (left, right) = (Value::resolve_val(left, call.ptx)?, Value::resolve_val(right, call.ptx)?);
+    operate(&*left, &*right)
+}
+
+/// Reads the element of a map or a list, which may be optional. Other values, such as `null`, have none.
+fn element<T>(of: &dyn Val, key: &dyn Val, read: impl FnOnce(&dyn Val) -> T) -> Option<T> {
+    let of = of.downcast_ref::<CelOptional>().map_or(Some(of), CelOptional::inner)?;
+    let found = of.as_indexer()?.get(key).ok()?;
+    Some(read(&*found))
+}
+
+fn has(call: &FunctionContext<'_, '_>) -> Evaluated {
+    binary(call, |of, key| Ok(Value::Bool(element(of, key, |_| ()).is_some())))
+}
+
+fn optional_index(call: &FunctionContext<'_, '_>) -> Evaluated {
+    let found = binary(call, |of, key| element(of, key, to_value).transpose())?;
+    Ok(Value::Opaque(Arc::new(found.map_or_else(OptionalValue::none, OptionalValue::of))))
+}
+
+fn to_value(value: &dyn Val) -> Evaluated {
+    Value::try_from(value)
+}
+
+/// Only as [`Value`]s are optional values compared, and numbers of different types.
+fn are_equal(left: &dyn Val, right: &dyn Val) -> Result<bool, ExecutionError> {
+    let is_text = left.downcast_ref::<CelString>().is_some();
+    Ok(left.equals(right) || (!is_text && to_value(left)? == to_value(right)?))
+}
+
+fn equals(call: &FunctionContext<'_, '_>) -> Evaluated {
+    binary(call, are_equal).map(Value::Bool)
+}
+
+fn not_equals(call: &FunctionContext<'_, '_>) -> Evaluated {
+    binary(call, are_equal).map(|is_equal| Value::Bool(!is_equal))
+}
+
+fn is_in(call: &FunctionContext<'_, '_>) -> Evaluated {
+    binary(call, |wanted, among| {
+        if wanted.downcast_ref::<CelString>().is_some() {
+            return among
+                .as_container()
+                .ok_or(ExecutionError::NoSuchOverload)?
+                .contains(wanted)
+                .map(Value::Bool);
+        }
+        let wanted = to_value(wanted)?;
+        let mut items = among.as_iterable().ok_or(ExecutionError::NoSuchOverload)?.iter();
+        while let Some(item) = items.next() {
+            if to_value(item)? == wanted {
+                return Ok(Value::Bool(true));
+            }
+        }
+        Ok(Value::Bool(false))
+    })
+}
+
+/// An element that decides the result does so even after others have failed. The interpreter stops at the first error.
+fn quantifier(call: &FunctionContext<'_, '_>) -> Evaluated {
+    let [IdedExpr { expr: Expr::Comprehension(inner), .. }] = call.args else {
+        return Err(ExecutionError::NoSuchOverload);
+    };
+    let undecided = Value::resolve(&inner.accu_init, call.ptx)?;
+    let range = Value::resolve_val(&inner.iter_range, call.ptx)?;
+    let mut items = range.as_iterable().ok_or(ExecutionError::NoSuchOverload)?.iter();
+    let (mut scope, mut first_error) = (call.ptx.new_inner_scope(), None);
+    scope.add_variable_from_value(RESULT, undecided.clone());
+    while let Some(item) = items.next() {
+        step(Value::Null)?;
+        scope.add_variable_from_value(inner.iter_var.as_str(), to_value(item)?);
+        match Value::resolve(&inner.loop_step, &scope) {
+            Ok(result) if result == undecided => {}
+            Ok(result) => return Ok(result),
+            Err(error) => first_error = first_error.or(Some(error)),
+        }
+    }
+    first_error.map_or(Ok(undecided), Err)
+}
