@@ -12,6 +12,9 @@ use litek8s_machinery::time::seconds_after;
 use litek8s_store::Object;
 use serde::Deserialize;
 
+/// The age at which a DaemonSet or a StatefulSet replaces a failed pod.
+const MIN_FAILED_AGE: SignedDuration = SignedDuration::from_secs(10);
+
 /// A stored pod with its summary.
 #[derive(Debug, Clone)]
 pub(crate) struct Pod<'a> {
@@ -27,6 +30,8 @@ pub(crate) struct Summary {
     /// Before it is scheduled, the only node that its affinity allows.
     pub(crate) pinned_to: Option<String>,
     pub(crate) phase: Phase,
+    /// Whether its node has failed it for a reason of its own, at admission or by eviction.
+    pub(crate) is_rejected: bool,
     /// The condition `Ready`, if its status is `True` or `False`, and when that began.
     readiness: Option<(bool, Option<Timestamp>)>,
     /// Whether it was ready when its node was cut off, and the kubelet has not reported since.
@@ -188,6 +193,11 @@ impl<'a> Pod<'a> {
     /// When it was created.
     pub(crate) fn created(&self) -> Option<Timestamp> {
         self.object.meta.creation_timestamp.as_deref()?.parse().ok()
+    }
+
+    /// Until when it stays after it has failed, so that a node that rejects pods does not get a new one at once.
+    pub(crate) fn kept_until(&self, now: Timestamp) -> Option<Timestamp> {
+        self.created()?.checked_add(MIN_FAILED_AGE).ok().filter(|at| *at > now)
     }
 
     /// When it ended: when its last container terminated or, if that is unknown, when it stopped being ready or was

@@ -81,6 +81,27 @@ mod tests {
     }
 
     #[test]
+    fn an_ephemeral_claim_does_not_wait_for_a_pod_that_waits_for_it() {
+        let mut world = World::new();
+        world.add(Kind::PersistentVolumeClaim, "p-v", claim());
+        world.add(
+            Kind::Pod,
+            "p",
+            pod("n", json!({"name": "v", "ephemeral": {"volumeClaimTemplate": {"spec": {}}}})),
+        );
+        world.delete(Kind::Pod, "p");
+        world.delete(Kind::PersistentVolumeClaim, "p-v");
+        world.settle();
+        assert_eq!(world.names(Kind::PersistentVolumeClaim), ["p-v"]);
+        world.edit(Kind::Pod, "p", |pod| {
+            pod["metadata"]["finalizers"] = json!(["foregroundDeletion"]);
+            pod["metadata"]["deletionGracePeriodSeconds"] = json!(0);
+        });
+        world.settle();
+        assert!(world.names(Kind::PersistentVolumeClaim).is_empty());
+    }
+
+    #[test]
     fn a_claim_that_nobody_uses_goes_at_once() {
         let mut world = World::new();
         world.add(Kind::PersistentVolumeClaim, "c", claim());

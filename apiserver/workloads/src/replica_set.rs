@@ -2,6 +2,7 @@
 //! kube-controller-manager does. Unlike there, a pod on a node that is cut off gets a stand-in.
 
 mod rank;
+mod rejected;
 mod replacement;
 mod replica;
 mod status;
@@ -43,7 +44,7 @@ pub(crate) fn decide(facts: &Facts<'_>, kind: Kind, object: &Arc<Object>) -> Dec
             if is_single_instance {
                 replacement::mark(&mut new_pod);
             }
-            decision = scale(facts, object, new_pod, &replicas, read::size(wanted(&value)));
+            decision = scale(facts, object, new_pod, &pods, &replicas, read::size(wanted(&value)));
             if is_single_instance && decision.actions.is_empty() {
                 decision.actions = replacement::mark_existing(&pods);
             }
@@ -69,6 +70,7 @@ fn scale(
     facts: &Facts<'_>,
     set: &Object,
     new_pod: Value,
+    pods: &[Pod<'_>],
     replicas: &[Replica<'_>],
     wanted: usize,
 ) -> Decision {
@@ -81,11 +83,13 @@ fn scale(
         return surplus.into_iter().flat_map(Replica::pods).map(delete).collect::<Vec<_>>().into();
     }
     let mut decision = Decision::nothing();
+    let missing =
+        (wanted - replicas.len()).saturating_sub(rejected::back_off(pods, facts.now, &mut decision));
     replicas.iter().for_each(|replica| replica.remove_stand_ins(facts, &mut decision));
     replicas.iter().for_each(|replica| replica.add_stand_in(facts, &new_pod, &mut decision));
     let create =
         Action::create(Kind::Pod, new_pod).with_event(Event::new("SuccessfulCreate", "Created pod: {}"));
-    decision.actions.extend(std::iter::repeat_n(create, (wanted - replicas.len()).min(BURST)));
+    decision.actions.extend(std::iter::repeat_n(create, missing.min(BURST)));
     decision
 }
 

@@ -119,7 +119,10 @@ pub(crate) fn decide(facts: &Facts<'_>, object: &Arc<Object>) -> Decision {
             return actions.into();
         }
     }
-    status::decide(facts, &set)
+    let mut decision = status::decide(facts, &set);
+    let rejected = set.members.iter().filter(|member| member.pod.is_rejected);
+    rejected.filter_map(|member| member.pod.kept_until(facts.now)).for_each(|at| decision.requeue(at));
+    decision
 }
 
 /// Deletes revisions that no pod uses, beyond the history limit.

@@ -1,15 +1,9 @@
 //! Makes sure that each eligible node has a pod of the DaemonSet and no other node has one.
 
-use jiff::SignedDuration;
-use litek8s_machinery::time::after;
-
 use super::{BURST, Daemons, delete};
 use crate::action::{Action, Decision};
 use crate::facts::Facts;
 use crate::pod::{Phase, Pod};
-
-/// The age at which a failed pod is replaced. It limits how often a node that rejects pods gets a new one.
-const PATIENCE: SignedDuration = SignedDuration::from_secs(10);
 
 /// The creations and deletions that give every node its pods.
 pub(super) fn settle(facts: &Facts<'_>, daemons: &Daemons<'_>) -> Decision {
@@ -53,7 +47,7 @@ fn running<'p, 'a>(
     let mut running = Vec::new();
     for pod in pods.iter().filter(|pod| !pod.object.meta.is_terminating()) {
         match pod.phase {
-            Phase::Failed => match pod.created().map(|at| after(at, PATIENCE)).filter(|at| *at > facts.now) {
+            Phase::Failed => match pod.kept_until(facts.now) {
                 Some(at) => decision.requeue(at),
                 None => surplus.push(pod),
             },

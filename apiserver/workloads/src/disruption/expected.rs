@@ -66,9 +66,9 @@ fn scale_of<'a>(facts: &Facts<'a>, pod: &Object, owner: &OwnerReference) -> Resu
         && let Some(above) = set.meta.controller().filter(|o| Kind::of_owner(o) == Some(Kind::Deployment))
         && let Ok((served, Some(deployment))) = find(facts, set, above)
     {
-        return Ok((&deployment.meta.uid, replicas(served, deployment)?));
+        return Ok((&deployment.meta.uid, replicas(facts, served, deployment)?));
     }
-    Ok((&set.meta.uid, replicas(served, set)?))
+    Ok((&set.meta.uid, replicas(facts, served, set)?))
 }
 
 /// The resource and the object that an owner reference names; no object if its UID differs.
@@ -90,8 +90,12 @@ fn find<'a>(
 }
 
 /// The replicas that the object's `scale` subresource shows.
-fn replicas(resource: &Resource, object: &Arc<Object>) -> Result<i64, String> {
-    let path = match &resource.scale {
+fn replicas(facts: &Facts<'_>, resource: &Resource, object: &Arc<Object>) -> Result<i64, String> {
+    let value = read::value(object).unwrap_or_default();
+    // A custom resource may be stored in another version than the reference names, with the field elsewhere.
+    let version = read::text(&value["apiVersion"]).rsplit('/').next().unwrap_or_default();
+    let stored = facts.discovery.resource(&resource.group, version, &resource.kind);
+    let path = match stored.and_then(|stored| stored.scale.as_ref()).or(resource.scale.as_ref()) {
         Some(paths) => &*paths.spec_replicas,
         None if resource.subresource("scale").is_some() => ".spec.replicas",
         None => {
@@ -100,6 +104,5 @@ fn replicas(resource: &Resource, object: &Arc<Object>) -> Result<i64, String> {
             return Err(format!("{plural}{dot}{group} does not implement the scale subresource"));
         }
     };
-    let value = read::value(object).unwrap_or_default();
     Ok(path.split('.').skip(1).fold(&value, |value, field| &value[field]).as_i64().unwrap_or(0))
 }

@@ -90,6 +90,7 @@ struct ClaimSource {
 #[serde(rename_all = "camelCase")]
 struct Status {
     phase: Option<Phase>,
+    reason: Option<IgnoredAny>,
     conditions: List<Condition>,
     #[serde(rename = "podIP")]
     pod_ip: Option<String>,
@@ -158,6 +159,7 @@ impl Summary {
             pinned_to: pinned_to.map(str::to_owned),
             node_name,
             phase: status.phase.unwrap_or_default(),
+            is_rejected: status.phase == Some(Phase::Failed) && status.reason.is_some(),
             readiness: status.condition("Ready"),
             is_disruption_target: matches!(status.condition(TARGET), Some((true, _))),
             deletion_cost: deletion_cost.unwrap_or(0),

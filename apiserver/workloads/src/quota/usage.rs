@@ -35,7 +35,7 @@ pub fn of(resource: &GroupResource, object: &Value) -> Amounts {
     match plural {
         "pods" => pod(object, &mut used),
         "services" => service(spec, &mut used),
-        "persistentvolumeclaims" => claim(spec, &mut used),
+        "persistentvolumeclaims" => claim(object, &mut used),
         _ => {}
     }
     used
@@ -74,8 +74,11 @@ fn service(spec: &Value, used: &mut Amounts) {
     used.insert("services.nodeports".to_owned(), count(node_ports));
 }
 
-fn claim(spec: &Value, used: &mut Amounts) {
-    let storage = amount::of(&spec["resources"]["requests"]["storage"]).unwrap_or(0);
+/// An expansion counts even after its request was taken back: the volume may have grown (KEP-1790).
+fn claim(object: &Value, used: &mut Amounts) {
+    let spec = &object["spec"];
+    let allocated = amount::of(&object["status"]["allocatedResources"]["storage"]);
+    let storage = amount::of(&spec["resources"]["requests"]["storage"]).max(allocated).unwrap_or(0);
     used.insert("requests.storage".to_owned(), storage);
     if let Some(class) = spec["storageClassName"].as_str().filter(|class| !class.is_empty()) {
         let of_class = |what: &str| format!("{class}.storageclass.storage.k8s.io/{what}");

@@ -172,3 +172,21 @@ fn a_set_that_does_not_select_its_own_pods_makes_none() {
     world.settle();
     assert!(world.names(Kind::Pod).is_empty());
 }
+
+#[test]
+fn rejected_pods_are_replaced_ever_more_slowly_and_do_not_pile_up() {
+    let mut world = world(1);
+    let active = |world: &World| {
+        let mut names = world.names(Kind::Pod).into_iter();
+        names.find(|name| world.get(Kind::Pod, name)["status"]["phase"] != "Failed")
+    };
+    for seconds in [1, 2, 4, 8, 16, 32, 64, 128, 256, 300, 300, 300, 300] {
+        let name = active(&world).unwrap();
+        world.edit(Kind::Pod, &name, |pod| pod["status"] = json!({"phase": "Failed", "reason": "OutOfcpu"}));
+        world.settle();
+        world.pass(seconds - 1);
+        assert_eq!(active(&world), None, "before {seconds} s");
+        world.pass(1);
+    }
+    assert_eq!(world.names(Kind::Pod).len(), 11);
+}

@@ -74,7 +74,8 @@ fn create(facts: &Facts<'_>, set: &Set<'_>, ordinal: i64, actions: &mut Vec<Acti
 /// Checks a pod that exists and is wanted.
 fn keep(facts: &Facts<'_>, set: &Set<'_>, member: &Member<'_>, actions: &mut Vec<Action>) -> Then {
     if member.pod.is_finished() {
-        if !member.is_terminating() {
+        let is_kept = member.pod.is_rejected && member.pod.kept_until(facts.now).is_some();
+        if !member.is_terminating() && !is_kept {
             actions.push(delete(set, member));
         }
         return Then::Stop;

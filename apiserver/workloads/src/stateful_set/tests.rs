@@ -277,3 +277,15 @@ fn a_parallel_set_replaces_a_broken_pod_of_an_old_revision_and_no_working_one_me
     world.live();
     assert_eq!(images(&world), ["mended"; 3]);
 }
+
+#[test]
+fn a_rejected_pod_is_replaced_when_it_is_ten_seconds_old() {
+    let mut world = world(1, json!({}));
+    world.settle();
+    world.edit(Kind::Pod, "db-0", |pod| pod["status"] = json!({"phase": "Failed", "reason": "OutOfcpu"}));
+    world.settle();
+    world.pass(9);
+    assert_eq!(world.get(Kind::Pod, "db-0")["status"]["phase"], "Failed");
+    world.pass(1);
+    assert_ne!(world.get(Kind::Pod, "db-0")["status"]["phase"], "Failed");
+}
