@@ -143,7 +143,10 @@ impl Application<'_> {
                 self.address
             )
         })?;
-        std::fs::remove_file(self.note()).with_context(|| format!("remove {}", self.note().display()))?;
+        let note = self.note();
+        std::fs::remove_file(&note)
+            .and_then(|()| note.parent().map_or(Ok(()), |parent| std::fs::File::open(parent)?.sync_all()))
+            .with_context(|| format!("remove {}", note.display()))?;
         tracing::info!("this server is a member of the cluster");
         Ok(())
     }

@@ -151,6 +151,7 @@ pub fn restore(restore: Restore) -> BoxFuture<'static, anyhow::Result<()>> {
 async fn unpack(restore: Restore) -> anyhow::Result<()> {
     let backup = Passphrase::read(&restore.passphrase_file)?.open(&restore.file)?;
     let directory = &restore.data_dir;
+    litek8s_daemon::mounts::wait(directory).await;
     let _lock = DirectoryLock::acquire(directory).await?;
     for name in SHARED {
         let path = directory.join(name);
@@ -174,7 +175,9 @@ async fn unpack(restore: Restore) -> anyhow::Result<()> {
         let text = backup.files.get(name).map(String::as_str).unwrap_or_default();
         files::write_private(&path, text.as_bytes()).with_context(|| format!("write {}", path.display()))?;
     }
-    std::fs::remove_file(&note).with_context(|| format!("remove {}", note.display()))?;
+    std::fs::remove_file(&note)
+        .and_then(|()| std::fs::File::open(directory)?.sync_all())
+        .with_context(|| format!("remove {}", note.display()))?;
     report(directory, summary);
     println!(
         "start it: litek8s apiserver --data-dir {} --listen 0.0.0.0:6443 --cluster-init",

@@ -107,7 +107,9 @@ impl Schedule {
         let written = copied.and_then(|_| file.finish(sound));
         written.with_context(|| format!("write {}", path.display()))?;
         let mut found = self.found()?;
-        found.truncate(found.len().saturating_sub(self.keep));
+        // With a clock that is behind, the new one looks like the oldest.
+        found.retain(|(_, other)| other != path);
+        found.truncate((found.len() + 1).saturating_sub(self.keep));
         for (_, old) in found {
             std::fs::remove_file(&old).with_context(|| format!("remove {}", old.display()))?;
         }
