@@ -106,7 +106,7 @@ impl Call<'_> {
 
     /// The selectors of the request.
     fn selection(&self) -> Result<Selection, Failure> {
-        Selection::parse(&self.served.resource, self.served.selectable(), &self.ctx.info)
+        Selection::parse(&self.served, &self.ctx.info)
     }
 
     /// The resource, for error messages.

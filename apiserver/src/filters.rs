@@ -110,7 +110,7 @@ impl Handler for Stack {
         let (parts, body) = request.into_parts();
         let (body, unread) = crate::request::body::watched(body);
         let mut response = pass.guarded(http::Request::from_parts(parts, body)).await;
-        unread.read().await;
+        unread.read(response.status()).await;
         let took = started.elapsed();
         let code = response.status().as_u16();
         tracing::debug!(%method, path, code, ?took, audit_id, "answered");

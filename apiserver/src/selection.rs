@@ -1,15 +1,16 @@
-//! The label and field selectors of a request, matched against stored objects without parsing them.
+//! The label and field selectors of a request. They apply to objects as they are served; most are served as they are
+//! stored, and are not parsed.
 
 use std::sync::Arc;
 
-use litek8s_machinery::resource::Resource;
 use litek8s_machinery::selector::{FieldSelector, LabelSelector, Operator, SelectorError};
 use litek8s_machinery::status::Status;
-use litek8s_store::{GroupResource, Object, ObjectKey, View};
+use litek8s_store::{GroupResource, Meta, Object, ObjectKey, View};
 
+use crate::api::registry::Served;
 use crate::node_index::{self, NODE_NAME, NodeIndex};
 use crate::request::RequestInfo;
-use crate::response::Failure;
+use crate::response::{Failure, Form, Media};
 use crate::watch_cache::{SelectableFields, Term, Trigger};
 
 const NAME: &str = "metadata.name";
@@ -23,6 +24,8 @@ pub(crate) struct Selection {
     sources: Vec<Source>,
     selectable: Arc<SelectableFields>,
     namespaced: bool,
+    /// The resource, if a conversion or a default can change what the selectors read.
+    served: Option<Arc<Served>>,
 }
 
 #[derive(Clone, Copy)]
@@ -35,11 +38,8 @@ enum Source {
 
 impl Selection {
     /// Parses the selectors of a request; 400 for fields that the resource cannot be selected by.
-    pub(crate) fn parse(
-        resource: &Resource,
-        selectable: &Arc<SelectableFields>,
-        info: &RequestInfo,
-    ) -> Result<Self, Failure> {
+    pub(crate) fn parse(served: &Arc<Served>, info: &RequestInfo) -> Result<Self, Failure> {
+        let (resource, selectable) = (&served.resource, served.selectable());
         let bad = |error: SelectorError| Status::bad_request(error.to_string());
         let given = |name: &str| info.query.get(name).unwrap_or_default();
         let labels = LabelSelector::parse(given("labelSelector")).map_err(bad)?;
@@ -64,8 +64,20 @@ impl Selection {
             _ => selectable.index(label).map(Source::Field),
         };
         let sources = fields.terms().iter().map(|term| source(&term.field)).collect::<Option<_>>();
-        let sources = sources.ok_or_else(|| Status::internal("a selectable field has no index"))?;
-        Ok(Self { labels, fields, sources, selectable: selectable.clone(), namespaced: resource.namespaced })
+        let sources: Vec<Source> =
+            sources.ok_or_else(|| Status::internal("a selectable field has no index"))?;
+        let has_fields = sources.iter().any(|source| matches!(source, Source::Field(_)));
+        let may_differ = (has_fields && served.strategy.rewrites_reads())
+            || (served.strategy.converts() && (has_fields || !labels.is_everything()));
+        let served = may_differ.then(|| served.clone());
+        Ok(Self {
+            served,
+            labels,
+            fields,
+            sources,
+            selectable: selectable.clone(),
+            namespaced: resource.namespaced,
+        })
     }
 
     /// Whether all objects are selected.
@@ -106,26 +118,56 @@ impl Selection {
             is_equality.then_some(Term::Label(&requirement.key, value))
         });
         let namespace = namespace.or_else(|| self.fields.exact(NAMESPACE));
-        let term = (self.fields.exact(NAME).map(Term::Name))
-            .or_else(|| field(NODE_NAME))
+        let of_content = field(NODE_NAME)
             .or(label)
-            .or_else(|| self.fields.terms().iter().find_map(|term| field(&term.field)))
+            .or_else(|| self.fields.terms().iter().find_map(|term| field(&term.field)));
+        // Subscriptions read the stored object.
+        let term = (self.fields.exact(NAME).map(Term::Name))
+            .or(of_content.filter(|_| self.served.is_none()))
             .or(namespace.map(|_| Term::Any));
         term.map(|term| Trigger::new(namespace, term))
     }
 
-    /// Whether the object is selected.
-    pub(crate) fn matches(&self, object: &Arc<Object>) -> bool {
-        self.labels.matches(&object.meta.labels)
-            && self.fields.terms().iter().zip(&self.sources).all(|(term, source)| {
-                let is_equal = match *source {
-                    Source::Name => *object.key.name == *term.value,
-                    Source::Namespace => *object.key.namespace == *term.value,
-                    Source::Field(index) => {
-                        self.selectable.read(object, |values| values.get(index) == term.value.as_bytes())
-                    }
+    /// Converts together the objects that [`Self::matches`] would send to a webhook one by one.
+    pub(crate) fn prefetch<'a>(
+        &self,
+        objects: impl IntoIterator<Item = &'a Arc<Object>>,
+    ) -> Result<(), Failure> {
+        if let Some(served) = self.served.as_ref().filter(|served| served.strategy.converts()) {
+            let objects: Vec<_> =
+                objects.into_iter().filter(|object| self.matches_key(&object.key)).cloned().collect();
+            served.encoders(&objects)?;
+        }
+        Ok(())
+    }
+
+    /// Whether the object is selected. Fails if that depends on a conversion that fails.
+    pub(crate) fn matches(&self, object: &Arc<Object>) -> Result<bool, Failure> {
+        if !self.matches_key(&object.key) {
+            return Ok(false);
+        }
+        let json = self.served.as_ref().map(|served| served.encoder(object).body(Media::Json, Form::Object));
+        let json = json.transpose()?.filter(|json| json.as_ptr() != object.json.as_ptr());
+        let meta = json.as_deref().and_then(Meta::of);
+        let fields_match = || {
+            self.fields.terms().iter().zip(&self.sources).all(|(term, source)| {
+                let Source::Field(index) = *source else { return true };
+                let wanted = term.value.as_bytes();
+                let is_equal = match &json {
+                    Some(json) => self.selectable.read_json(json, |values| values.get(index) == wanted),
+                    None => self.selectable.read(object, |values| values.get(index) == wanted),
                 };
                 is_equal != term.negated
             })
+        };
+        Ok(self.labels.matches(&meta.as_ref().unwrap_or(&object.meta).labels) && fields_match())
+    }
+
+    fn matches_key(&self, key: &ObjectKey) -> bool {
+        self.fields.terms().iter().zip(&self.sources).all(|(term, source)| match source {
+            Source::Name => (*key.name == *term.value) != term.negated,
+            Source::Namespace => (*key.namespace == *term.value) != term.negated,
+            Source::Field(_) => true,
+        })
     }
 }

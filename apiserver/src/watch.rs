@@ -135,8 +135,14 @@ impl Watch {
     fn write_existing(&mut self, out: &mut BytesMut) {
         let Some(existing) = self.existing.as_mut() else { return };
         for object in existing.by_ref() {
-            if self.selection.matches(&object) {
-                self.writer.write("ADDED", &object, out);
+            match self.selection.matches(&object) {
+                Ok(true) => self.writer.write("ADDED", &object, out),
+                Ok(false) => {}
+                Err(status) => self.writer.error(&status, out),
+            }
+            if self.writer.failed {
+                (self.existing, self.ended) = (None, true);
+                return;
             }
             if out.len() >= FRAME {
                 return;

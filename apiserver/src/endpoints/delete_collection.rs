@@ -26,12 +26,13 @@ pub(crate) async fn delete_collection(call: &Call<'_>, body: &Bytes) -> Result<R
     let view = storage::newest(&call.api.replica).await?;
     let namespace = Some(call.namespace()).filter(|n| !n.is_empty());
     let limit = if list.limit == 0 { usize::MAX } else { list.limit };
-    let selected: Vec<Arc<Object>> = view
-        .list(&call.served.key, namespace)
-        .filter(|o| selection.matches(o))
-        .take(limit)
-        .cloned()
-        .collect();
+    selection.prefetch(view.list(&call.served.key, namespace))?;
+    let mut selected: Vec<Arc<Object>> = Vec::new();
+    for object in view.list(&call.served.key, namespace) {
+        if selected.len() < limit && selection.matches(object)? {
+            selected.push(object.clone());
+        }
+    }
     let writing = writing(call, &options);
     let mut deleted = Vec::with_capacity(selected.len());
     for object in selected {

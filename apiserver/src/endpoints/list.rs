@@ -28,7 +28,7 @@ pub(crate) async fn list(call: &Call<'_>) -> Result<Response, Failure> {
         Some(view) => (Start { view, after: None, since: 0 }, 0),
         None => (Start::find(call, &options).await?, options.limit),
     };
-    let page = start.page(call, &selection, limit);
+    let page = start.page(call, &selection, limit)?;
     answer::list(call, &page.objects, page.metadata(&start, &selection))
 }
 
@@ -81,15 +81,18 @@ impl Start {
         }
     }
 
-    fn page(&self, call: &Call<'_>, selection: &Selection, limit: usize) -> Page {
+    fn page(&self, call: &Call<'_>, selection: &Selection, limit: usize) -> Result<Page, Failure> {
         let resource = &call.served.key;
         let namespace = Some(call.namespace()).filter(|n| !n.is_empty());
         let mut page = Page::default();
         let everything = selection.is_everything();
         let indexed = selection.indexed(&call.api.authorizer.node_index, &self.view, resource, namespace);
-        let mut take = |objects: &mut dyn Iterator<Item = &Arc<Object>>| {
+        if indexed.is_none() && self.after.is_none() {
+            selection.prefetch(self.view.list(resource, namespace))?;
+        }
+        let mut take = |objects: &mut dyn Iterator<Item = &Arc<Object>>| -> Result<(), Failure> {
             for object in objects {
-                if !everything && !selection.matches(object) {
+                if !everything && !selection.matches(object)? {
                     continue;
                 }
                 if limit == 0 || page.objects.len() < limit {
@@ -103,16 +106,17 @@ impl Start {
                     break;
                 }
             }
+            Ok(())
         };
         let after = self.after.as_ref().map(|(namespace, name)| (namespace.as_str(), name.as_str()));
         match (indexed, after) {
             (Some(objects), _) => {
-                take(&mut objects.into_iter().filter(|o| Some((&*o.key.namespace, &*o.key.name)) > after));
+                take(&mut objects.into_iter().filter(|o| Some((&*o.key.namespace, &*o.key.name)) > after))?;
             }
-            (None, Some(after)) => take(&mut self.view.list_from(resource, namespace, after)),
-            (None, None) => take(&mut self.view.list(resource, namespace)),
+            (None, Some(after)) => take(&mut self.view.list_from(resource, namespace, after))?,
+            (None, None) => take(&mut self.view.list(resource, namespace))?,
         }
-        page
+        Ok(page)
     }
 }
 

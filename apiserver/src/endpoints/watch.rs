@@ -40,6 +40,7 @@ pub(crate) async fn watch(call: &Call<'_>) -> Result<Response, Failure> {
         Some(from) if from > 0 => (from, Vec::new()),
         _ => (storage::newest(replica).await?.revision(), Vec::new()),
     };
+    selection.prefetch(&existing)?;
     let timeout = options.timeout.and_then(|t| Duration::try_from(t).ok());
     let timeout = timeout.map_or_else(random_timeout, |timeout| timeout.min(MAX_TIMEOUT));
     let plan = WatchPlan {

@@ -9,6 +9,7 @@ use std::task::{Context, Poll};
 use std::time::Duration;
 
 use bytes::Bytes;
+use http::StatusCode;
 use http_body_util::BodyExt;
 use hyper::body::{Body, Frame, Incoming, SizeHint};
 use tokio::sync::oneshot;
@@ -19,6 +20,9 @@ use crate::request::MAX_BODY;
 const MOST: usize = 256 << 10;
 /// How long the response waits for the rest of the body.
 const LONGEST: Duration = Duration::from_secs(1);
+/// Both limits for a body that was refused as too large. Many clients read nothing until they have sent all of it, and
+/// would see only a closed connection.
+const TOO_LARGE: (usize, Duration) = (64 << 20, Duration::from_secs(30));
 
 /// A request's body. When it is dropped, it hands its unread rest to [`Unread`].
 pub(crate) struct RequestBody {
@@ -45,18 +49,20 @@ impl RequestBody {
 
 impl Unread {
     /// Reads the rest of the body, if the handler has dropped the body.
-    pub(crate) async fn read(mut self) {
+    pub(crate) async fn read(mut self, status: StatusCode) {
         let Ok(mut body) = self.0.try_recv() else { return };
+        let (max_bytes, timeout) =
+            if status == StatusCode::PAYLOAD_TOO_LARGE { TOO_LARGE } else { (MOST, LONGEST) };
         let reading = async {
             let mut read = 0;
-            while read < MOST
+            while read < max_bytes
                 && let Some(Ok(frame)) = body.frame().await
             {
                 read += frame.data_ref().map_or(0, Bytes::len);
             }
         };
         // After this time the stream is reset, as it is for a body that is too long.
-        let _ = tokio::time::timeout(LONGEST, reading).await;
+        let _ = tokio::time::timeout(timeout, reading).await;
     }
 }
 

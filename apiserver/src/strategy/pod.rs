@@ -140,11 +140,18 @@ fn keep_if_absent(object: &mut Value, old: &Value, part: &str, fields: &[&str]) 
 
 /// Reverts all changes to the pod except those of one field of its spec.
 fn keep_all_but(object: &mut Value, old: &Value, field: &str) {
-    let changed = object["spec"][field].clone();
-    let managed = metadata::field(object, "managedFields").cloned();
-    *object = old.clone();
-    metadata::object(object, "spec")[field] = changed;
-    metadata::set(object, "managedFields", managed);
+    let given = std::mem::replace(object, old.clone());
+    copy_field(metadata::object(object, "spec"), &given["spec"], field);
+    metadata::set(object, "managedFields", metadata::field(&given, "managedFields").cloned());
+}
+
+/// Gives a field its value in `from`, or removes it. An assignment by index would store `null` for an absent one.
+fn copy_field(to: &mut Value, from: &Value, field: &str) {
+    let Some(fields) = to.as_object_mut() else { return };
+    match &from[field] {
+        Value::Null => fields.remove(field),
+        value => fields.insert(field.to_owned(), value.clone()),
+    };
 }
 
 /// `Guaranteed` when every container limits CPU and memory to what it requests, `BestEffort` when no container has

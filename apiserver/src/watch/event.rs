@@ -47,10 +47,14 @@ impl Writer {
         if namespace.is_some_and(|only| *event.object.key.namespace != *only) {
             return;
         }
-        let is = event.kind != EventKind::Deleted && selection.matches(&event.object);
+        let matches = |state: Option<&Arc<Object>>| state.map_or(Ok(false), |state| selection.matches(state));
+        let is = matches(Some(&event.object).filter(|_| event.kind != EventKind::Deleted));
         let before =
             if event.kind == EventKind::Deleted { Some(&event.object) } else { event.previous.as_ref() };
-        let was = event.kind != EventKind::Added && before.is_some_and(|o| selection.matches(o));
+        let (was, is) = match (matches(before.filter(|_| event.kind != EventKind::Added)), is) {
+            (Ok(was), Ok(is)) => (was, is),
+            (Err(status), _) | (_, Err(status)) => return self.error(&status, out),
+        };
         match (was, is) {
             (false, false) => {}
             (false, true) => self.write("ADDED", &event.object, out),

@@ -27,7 +27,7 @@ struct Field {
     label: Arc<str>,
     /// Where the field is found in the stored object: the first of these paths with a non-empty value.
     paths: Vec<Vec<String>>,
-    /// The value that an absent field is compared as: the zero value of its Go type.
+    /// The value that an absent field is compared as: the zero value of its Go type. Custom resources have none.
     absent: &'static str,
 }
 
@@ -55,7 +55,10 @@ impl SelectableFields {
             let split =
                 |path: &Arc<str>| path.trim_start_matches('.').split('.').map(str::to_owned).collect();
             let paths: Vec<Vec<String>> = selector.paths.iter().map(split).collect();
-            let absent = paths.first().map_or("", |path| zero_value(resource.schema.get(), path));
+            let absent = paths
+                .first()
+                .filter(|_| !resource.custom)
+                .map_or("", |path| zero_value(resource.schema.get(), path));
             let paths = paths.into_iter().map(|path| as_stored(resource, path)).collect();
             fields.push(Field { label: selector.label.clone(), paths, absent });
         }
@@ -77,14 +80,19 @@ impl SelectableFields {
     /// Calls `read` with the values of an object.
     pub(crate) fn read<T>(&self, object: &Arc<Object>, mut read: impl FnMut(Values<'_>) -> T) -> T {
         object.derived.read(self.tag, |values| read(Values(values))).unwrap_or_else(|| {
-            let values = self.extract(object);
+            let values = self.extract(&object.json);
             super::insert(object, self.tag, &values);
             read(Values(&values))
         })
     }
 
-    fn extract(&self, object: &Object) -> Bytes {
-        let object = self.projection.parse(&object.json).unwrap_or_default();
+    /// Calls `read` with the values in the JSON of an object as it is served.
+    pub(crate) fn read_json<T>(&self, json: &[u8], read: impl FnOnce(Values<'_>) -> T) -> T {
+        read(Values(&self.extract(json)))
+    }
+
+    fn extract(&self, json: &[u8]) -> Bytes {
+        let object = self.projection.parse(json).unwrap_or_default();
         let mut values = Vec::new();
         for field in &self.fields {
             let found = field.paths.iter().filter_map(|path| text_at(&object, path)).find(|t| !t.is_empty());

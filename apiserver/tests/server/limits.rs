@@ -43,3 +43,13 @@ async fn a_write_ends_at_its_timeout_and_nobody_is_told_to_repeat_it() {
     assert!(late.json()["details"]["retryAfterSeconds"].is_null());
     server.stop().await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_body_far_over_the_limit_gets_its_answer_and_keeps_the_connection() {
+    let server = Running::start().await;
+    let admin = server.admin(false).await;
+    let answer = admin.post(SECRETS, &json!({"data": {"a": "eHh4".repeat(3 << 20)}})).await;
+    assert_eq!(answer.code, StatusCode::PAYLOAD_TOO_LARGE);
+    assert_eq!(admin.post(SECRETS, &json!({"metadata": {"name": "next"}})).await.code, StatusCode::CREATED);
+    server.stop().await;
+}

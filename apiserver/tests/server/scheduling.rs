@@ -217,3 +217,48 @@ async fn without_the_scheduler_and_local_storage_volumes_are_still_bound() {
     assert_eq!(admin.get(CLASSES).await.json()["items"], json!([]));
     server.stop().await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_csi_volume_is_attached_for_its_node_alone_and_keeps_its_attributes_class() {
+    const ATTACHMENTS: &str = "/apis/storage.k8s.io/v1/volumeattachments";
+    const ATTRIBUTES: &str = "/apis/storage.k8s.io/v1/volumeattributesclasses";
+    let (server, admin) = start(&["--node-monitor-grace-period", "1h"]).await;
+    let (own, other) = (server.node_identity("n1").await, server.node_identity("n2").await);
+    add_node(&admin, "n1").await;
+    let class = json!({"metadata": {"name": "gold"}, "driverName": "d.example", "parameters": {"a": "b"}});
+    create(&admin, ATTRIBUTES, class).await;
+    let spec = json!({
+        "accessModes": ["ReadWriteOnce"], "capacity": {"storage": "1Gi"}, "volumeAttributesClassName": "gold",
+        "csi": {"driver": "d.example", "volumeHandle": "h"},
+    });
+    create(&admin, VOLUMES, json!({"metadata": {"name": "v"}, "spec": spec})).await;
+    delete(&admin, &format!("{ATTRIBUTES}/gold")).await;
+    let mut spec = claim_spec();
+    spec["storageClassName"] = json!("");
+    spec["volumeAttributesClassName"] = json!("gold");
+    let volumes = json!([{"name": "v", "ephemeral": {"volumeClaimTemplate": {"spec": spec}}}]);
+    create(&admin, PODS, pod("p", "0", json!({"volumes": volumes}))).await;
+
+    let list = admin.until(ATTACHMENTS, |list| list["items"][0]["spec"]["nodeName"] == "n1").await;
+    let name = list["items"][0]["metadata"]["name"].as_str().unwrap();
+    for (identity, code) in [(own, StatusCode::OK), (other, StatusCode::FORBIDDEN)] {
+        let node = server.client(Some((&identity.certificate, &identity.key)), true).await;
+        assert_eq!(node.get(&format!("{ATTACHMENTS}?fieldSelector=metadata.name%3D{name}")).await.code, code);
+        assert_eq!(node.get(ATTACHMENTS).await.code, StatusCode::FORBIDDEN);
+    }
+    patch(&admin, &format!("{ATTACHMENTS}/{name}/status"), json!({"status": {"attached": true}})).await;
+    let is_attached =
+        |node: &Value| node["status"]["volumesAttached"][0]["name"] == "kubernetes.io/csi/d.example^h";
+    admin.until("/api/v1/nodes/n1", is_attached).await;
+
+    let foreground = format!("{PODS}/p?gracePeriodSeconds=0&propagationPolicy=Foreground");
+    assert!(admin.send(Method::DELETE, &foreground, None).await.code.is_success());
+    for path in [PODS, CLAIMS, ATTACHMENTS] {
+        admin.until(path, |list| list["items"] == json!([])).await;
+    }
+    assert!(!is_attached(&admin.get("/api/v1/nodes/n1").await.json()));
+    assert_eq!(admin.get(&format!("{ATTRIBUTES}/gold")).await.code, StatusCode::OK);
+    delete(&admin, &format!("{VOLUMES}/v")).await;
+    admin.until(ATTRIBUTES, |list| list["items"] == json!([])).await;
+    server.stop().await;
+}

@@ -123,3 +123,15 @@ async fn a_status_keeps_the_qos_class_and_cannot_change_it() {
     let changed = server.patch(path, merge, json!({"status": {"qosClass": "Guaranteed"}})).await;
     assert_eq!(changed.body["details"]["causes"][0]["field"], "status.qosClass", "{}", changed.text);
 }
+
+#[tokio::test]
+async fn no_subresource_stores_null_in_a_pod() {
+    let server = Server::start().await;
+    server.post("/api/v1/namespaces/default/serviceaccounts", json!({"metadata": {"name": "default"}})).await;
+    let pod = json!({"metadata": {"name": "p"}, "spec": {"containers": [{"name": "c", "image": "i"}]}});
+    let made = server.post(PODS, pod).await;
+    for subresource in ["resize", "ephemeralcontainers", "status"] {
+        let patched = server.patch(&format!("{PODS}/p/{subresource}"), MERGE, json!({})).await;
+        assert_eq!((patched.code, &patched.body["spec"]), (200, &made.body["spec"]), "{subresource}");
+    }
+}

@@ -125,3 +125,31 @@ async fn a_webhook_that_never_answers_does_not_stop_the_server() {
         assert_eq!(code.unwrap(), 500);
     }
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn selectors_see_the_version_that_is_asked_for() {
+    let server = Server::start().await;
+    let hooks = Hooks::start(|_, request| convert(request)).await;
+    let mut definition = definition(&hooks);
+    definition["spec"]["versions"][0]["selectableFields"] = json!([{"jsonPath": ".spec.old"}]);
+    let made = server.post("/apis/apiextensions.k8s.io/v1/customresourcedefinitions", definition).await;
+    assert_eq!(made.code, 201, "{}", made.text);
+    for name in ["a", "b", "c"] {
+        assert_eq!(
+            server.post(V2, json!({"metadata": {"name": name}, "spec": {"new": name}})).await.code,
+            201
+        );
+    }
+    let names = |list: &Value| -> String {
+        list["items"]
+            .as_array()
+            .unwrap()
+            .iter()
+            .filter_map(|item| item["metadata"]["name"].as_str())
+            .collect()
+    };
+    assert_eq!(names(&server.get(&format!("{V1}?fieldSelector=spec.old%3Db")).await.body), "b");
+    assert_eq!(hooks.calls().len(), 1, "they are converted together");
+    server.delete(&format!("{V1}?fieldSelector=spec.old!%3Db"), json!({})).await;
+    assert_eq!(names(&server.get(V2).await.body), "b");
+}

@@ -6,7 +6,7 @@ use litek8s_machinery::validate::same;
 use serde_json::Value;
 
 use super::change::LISTS;
-use super::{list, qos_class};
+use super::{copy_field, list, qos_class};
 
 /// Reverts all changes to the pod except those of its containers' resources. Added, removed or renamed containers are
 /// left for [`validate`] to refuse.
@@ -16,12 +16,13 @@ pub(super) fn prepare(object: &mut Value, old: &Value) {
     for name in LISTS {
         let containers = list(&given["spec"], name);
         if !same_names(containers, list(&old["spec"], name)) {
-            object["spec"][name] = given["spec"][name].clone();
+            copy_field(&mut object["spec"], &given["spec"], name);
             continue;
         }
-        for (kept, given) in object["spec"][name].as_array_mut().into_iter().flatten().zip(containers) {
+        let kept = object["spec"].get_mut(name).and_then(Value::as_array_mut);
+        for (kept, given) in kept.into_iter().flatten().zip(containers) {
             for field in ["resources", "resizePolicy"] {
-                kept[field] = given[field].clone();
+                copy_field(kept, given, field);
             }
         }
     }
