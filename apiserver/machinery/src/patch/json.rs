@@ -18,8 +18,9 @@ pub(super) fn apply(current: &Value, patch: &Value) -> Result<Value, PatchError>
     let mut next = current.clone();
     let mut cost = Cost::default();
     for operation in listed {
+        let operation = standardize(&next, operation.clone());
         let operation: PatchOperation =
-            serde_json::from_value(operation.clone()).map_err(|e| PatchError::Malformed(e.to_string()))?;
+            serde_json::from_value(operation).map_err(|e| PatchError::Malformed(e.to_string()))?;
         cost.add(&next, &operation)?;
         if tests_absence(&next, &operation) {
             continue;
@@ -28,6 +29,38 @@ pub(super) fn apply(current: &Value, patch: &Value) -> Result<Value, PatchError>
             .map_err(|e| PatchError::DoesNotApply(e.to_string()))?;
     }
     Ok(next)
+}
+
+/// Rewrites two things that kube-apiserver accepts beyond the RFC: negative list indices, and `replace` of a member that
+/// an object lacks. The CSI snapshotter sets its first annotation in that way.
+fn standardize(document: &Value, mut operation: Value) -> Value {
+    let inserts = matches!(operation["op"].as_str(), Some("add" | "copy" | "move"));
+    for (field, inserts) in [("from", false), ("path", inserts)] {
+        if let Some(Value::String(pointer)) = operation.get_mut(field) {
+            *pointer = resolve_indices(document, pointer, inserts);
+        }
+    }
+    let parent = operation["path"].as_str().and_then(|path| document.pointer(path.rsplit_once('/')?.0));
+    if operation["op"] == "replace" && parent.is_some_and(Value::is_object) {
+        operation["op"] = "add".into();
+    }
+    operation
+}
+
+/// `pointer` with its list indices counted from the start. -1 is the last element, or for an insertion the place after it.
+fn resolve_indices(document: &Value, pointer: &str, inserts: bool) -> String {
+    let mut tokens = pointer.split('/').peekable();
+    let mut resolved = tokens.next().unwrap_or_default().to_owned();
+    let mut parent = Some(document);
+    while let Some(token) = tokens.next() {
+        let appended = usize::from(inserts && tokens.peek().is_none());
+        let from_end = token.strip_prefix('-').and_then(|digits| digits.parse::<usize>().ok());
+        let index = from_end.and_then(|back| (parent?.as_array()?.len() + appended).checked_sub(back));
+        let step = index.map_or_else(|| format!("/{token}"), |index| format!("/{index}"));
+        parent = parent.and_then(|parent| parent.pointer(&step));
+        resolved.push_str(&step);
+    }
+    resolved
 }
 
 /// What the operations of a patch have cost so far.

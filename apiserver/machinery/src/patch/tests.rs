@@ -103,6 +103,24 @@ fn a_json_patch_applies_all_of_its_operations_or_none() {
 }
 
 #[test]
+fn a_json_patch_may_replace_an_absent_member_and_count_from_the_end() {
+    for (op, path, expected) in [
+        ("replace", "/b", Some(json!({"a": [1, {}], "b": 9}))),
+        ("replace", "/b/c", None),
+        ("replace", "/a/2", None),
+        ("replace", "/a/-2", Some(json!({"a": [9, {}]}))),
+        ("replace", "/a/-3", None),
+        ("add", "/a/-1", Some(json!({"a": [1, {}, 9]}))),
+        ("add", "/a/-1/-1", Some(json!({"a": [1, {"-1": 9}]}))),
+        ("remove", "/a/-1", Some(json!({"a": [1]}))),
+        ("remove", "/b", None),
+    ] {
+        let patch = json!([{"op": op, "path": path, "value": 9}]);
+        assert_eq!(json_patch(&json!({"a": [1, {}]}), &patch).ok(), expected, "{patch}");
+    }
+}
+
+#[test]
 fn a_json_patch_is_bounded_in_operations_copies_and_depth() {
     let many: Vec<Value> =
         (0..=MAX_OPERATIONS).map(|_| json!({"op": "add", "path": "/a", "value": 1})).collect();
