@@ -3,9 +3,16 @@
 //! The server makes and deletes the PersistentVolumes, the node their directories. They talk through the node's own
 //! Node object, so a node needs no right to write volumes and cannot speak for another node.
 
+pub mod config;
+pub mod transfer;
+
+use std::path::Path;
+
 use k8s_openapi::api::core::v1::{Node, NodeSelector, NodeSelectorRequirement, NodeSelectorTerm};
 
 const HOSTNAME: &str = "kubernetes.io/hostname";
+/// `NAME_MAX` of Linux.
+const MAX_FILE_NAME: usize = 255;
 
 /// The name of the class that every cluster with nodes gets.
 pub const CLASS: &str = "local-path";
@@ -22,6 +29,16 @@ pub const DIRECTORY: &str = "litek8s.dev/local-path";
 /// On a PersistentVolume, by the server: the node that makes the directory `spec.local.path` at the first mount.
 pub const NODE: &str = "litek8s.dev/local-path-node";
 
+/// On a PersistentVolume, by the server: `false` until a container has mounted it, then `true`. From then on no node
+/// creates its directory.
+pub const CREATED: &str = "litek8s.dev/local-path-created";
+
+/// On a PersistentVolume whose path comes from a `pathPattern`, by the server: its [`entry`], a link to that path.
+pub const LINK: &str = "litek8s.dev/local-path-link";
+
+/// How the names of the volumes of `litek8s volume import` begin.
+pub const IMPORTED_PREFIX: &str = "imported-";
+
 /// On a Node, by the server, followed by a volume's name: the path of a directory to delete.
 pub const DELETE_PREFIX: &str = "delete.local-path.litek8s.dev/";
 
@@ -36,6 +53,24 @@ pub const TRASH: &str = "litek8s.dev/local-path-trash";
 
 /// On a Node, by the server, followed by a volume's name: the path of a directory to take out of the trash.
 pub const RESTORE_PREFIX: &str = "restore.local-path.litek8s.dev/";
+
+/// Whether a path is absolute and has no `..`.
+pub fn is_absolute(path: &str) -> bool {
+    path.starts_with('/') && path.split('/').all(|part| part != "..")
+}
+
+/// A volume's entry in a folder, `FOLDER/VOLUME_NAMESPACE_CLAIM`: its directory, or a link to it. Server and node name a
+/// directory by it, and a node that has nothing but the disk finds its volumes by it.
+pub fn entry(folder: &str, volume: &str, namespace: &str, claim: &str) -> String {
+    let name = format!("{volume}_{namespace}_{claim}");
+    format!("{}/{}", folder.trim_end_matches('/'), &name[..name.floor_char_boundary(MAX_FILE_NAME)])
+}
+
+/// The volume whose [`entry`] a path is.
+pub fn provisioned_for(path: &Path) -> Option<&str> {
+    let (volume, _) = path.file_name()?.to_str()?.split_once('_')?;
+    (volume.starts_with("pvc-") || volume.starts_with(IMPORTED_PREFIX)).then_some(volume)
+}
 
 /// The selector that matches one node. It has the name, since another node can give itself the same label, and the label,
 /// since kube-scheduler matches volumes by labels alone.

@@ -27,14 +27,21 @@ pub fn volume(path: &Path, mode: u32, group: Option<FsGroup>) -> Result<(), Disk
     // It gets its name last: an agent killed in between must not leave a volume with the wrong mode.
     let draft = parent.join(format!(".new-{}", jiff::Timestamp::now().as_nanosecond()));
     create(&draft, mode, group).context("create", path)?;
-    renameat_with(CWD, &draft, CWD, path, RenameFlags::NOREPLACE)
-        // NFS lacks the flag. A directory replaces only an empty one.
-        .or_else(|errno| if errno == Errno::INVAL { rustix::fs::rename(&draft, path) } else { Err(errno) })
-        .or_else(|errno| {
+    rename(&draft, path)
+        .or_else(|error| {
             let _ = fs::remove_dir(&draft);
-            if errno == Errno::EXIST && path.is_dir() { Ok(()) } else { Err(errno) }
+            if error.kind() == io::ErrorKind::AlreadyExists && path.is_dir() { Ok(()) } else { Err(error) }
         })
         .context("create", path)
+}
+
+/// Renames a directory without replacing any data.
+pub fn rename(from: &Path, to: &Path) -> io::Result<()> {
+    match renameat_with(CWD, from, CWD, to, RenameFlags::NOREPLACE) {
+        // NFS lacks the flag. A directory replaces only an empty one.
+        Err(Errno::INVAL) => fs::rename(from, to),
+        result => Ok(result?),
+    }
 }
 
 pub(crate) fn create(path: &Path, mode: u32, group: Option<FsGroup>) -> io::Result<()> {

@@ -8,6 +8,7 @@
 mod error;
 mod walk;
 
+pub mod archive;
 pub mod atomic;
 pub mod directory;
 pub mod fs_group;

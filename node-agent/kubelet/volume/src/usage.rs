@@ -11,7 +11,7 @@ use crate::error::{Context, DiskError};
 use crate::walk::{Entry, Visitor, is_directory, open_directory, walk};
 
 /// The unit of `st_blocks`, on every file system.
-const BLOCK: u64 = 512;
+pub(crate) const BLOCK: u64 = 512;
 
 /// The space that a tree takes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

@@ -29,6 +29,11 @@ pub(crate) trait Visitor {
     /// Called for everything below the root; for a directory, before its content.
     fn visit(&mut self, entry: &Entry<'_>) -> io::Result<()>;
 
+    /// Called for a directory below the root just before its content.
+    fn enter(&mut self, _name: &CStr) -> io::Result<()> {
+        Ok(())
+    }
+
     /// Called for a directory below the root after its content.
     fn leave(&mut self, _parent: BorrowedFd<'_>, _name: &CStr) -> io::Result<()> {
         Ok(())
@@ -60,6 +65,7 @@ pub(crate) fn walk(root: BorrowedFd<'_>, visitor: &mut impl Visitor) -> io::Resu
                 Err(Errno::NOENT | Errno::NOTDIR | Errno::LOOP | Errno::XDEV) => continue,
                 result => result?,
             };
+            visitor.enter(&name)?;
             let below = scan(child.as_fd(), visitor)?;
             let stat = fstat(&current)?;
             let fd = (above.len() < OPEN_LEVELS).then_some(current);

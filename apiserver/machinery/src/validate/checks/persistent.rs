@@ -21,6 +21,8 @@ pub(super) const CHECKS: Checks = &[
 ];
 
 const CLASS_ANNOTATION: &str = "volume.beta.kubernetes.io/storage-class";
+/// While a `local` volume has it, its path and its node can change: `litek8s volume move` commits with one write.
+const MOVE_ANNOTATION: &str = "litek8s.dev/local-path-move";
 const REQUIRED_TERMS: &str = "required.nodeSelectorTerms";
 
 fn access_modes(modes: Field) {
@@ -61,12 +63,16 @@ fn capacity(spec: Field) {
     capacity.entries().for_each(|(_, size)| positive(size));
 }
 
-fn volume_update(spec: Field) {
+fn volume_update(volume: Field) {
+    let spec = volume.get("spec");
+    let is_moving = spec.get("local").is_set()
+        && volume.old().is_some_and(|old| old["metadata"]["annotations"][MOVE_ANNOTATION].is_string());
     let Some(sources) = TypeName::find("core/v1.PersistentVolumeSource") else { return };
     let changed = |name: &str| {
         let source = spec.get(name);
         let Some(old) = source.old() else { return false };
         source.keys().chain(source.with(old).keys()).any(|field| match field {
+            "path" if is_moving && name == "local" => false,
             "controllerExpandSecretRef" => source.get(field).changed_once_set(),
             _ => source.get(field).changed(),
         })
@@ -78,7 +84,7 @@ fn volume_update(spec: Field) {
     // kube-apiserver names these fields without `spec`.
     spec.get("volumeMode").at(Path::new("volumeMode")).immutable();
     let affinity = spec.get("nodeAffinity");
-    if affinity.changed_once_set() && !only_labels_graduate(affinity.get(REQUIRED_TERMS)) {
+    if !is_moving && affinity.changed_once_set() && !only_labels_graduate(affinity.get(REQUIRED_TERMS)) {
         affinity.at(Path::new("nodeAffinity")).immutable();
     }
     let class = spec.get("volumeAttributesClassName");

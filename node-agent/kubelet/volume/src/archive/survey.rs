@@ -1,0 +1,63 @@
+//! A walk that reads no content: how large a tree is, and whether it has changed since another such walk.
+
+use std::ffi::CStr;
+use std::hash::{DefaultHasher, Hash, Hasher};
+use std::io;
+use std::os::fd::{AsFd, BorrowedFd};
+use std::path::Path;
+
+use rustix::fs::{Stat, fstat};
+
+use super::format::{Size, Writer};
+use crate::usage::BLOCK;
+use crate::walk::{Entry, Visitor, is_directory, open_directory, walk};
+
+#[derive(Default)]
+pub(super) struct Survey {
+    pub(super) size: Size,
+    /// Of the change times, which every write advances and no program can set.
+    pub(super) fingerprint: u64,
+}
+
+pub(super) fn run(root: &Path, writer: &mut Writer<'_>) -> io::Result<Survey> {
+    let root = open_directory(root)?;
+    let mut surveyor = Surveyor { survey: Survey::default(), writer };
+    surveyor.survey.add(&fstat(&root)?);
+    walk(root.as_fd(), &mut surveyor)?;
+    Ok(surveyor.survey)
+}
+
+impl Survey {
+    fn add(&mut self, stat: &Stat) {
+        let mut hasher = DefaultHasher::new();
+        (stat.st_size, stat.st_ctime, stat.st_ctime_nsec).hash(&mut hasher);
+        self.fingerprint = self.fingerprint.wrapping_add(hasher.finish());
+        let allocated = u64::try_from(stat.st_blocks).unwrap_or(0) * BLOCK;
+        if is_directory(stat) {
+            self.size.allocated += allocated;
+            self.size.inodes += 1;
+        } else {
+            // Each name counts for its share, which needs no table of hard links. So the size is a lower bound.
+            let names = u64::from(u16::try_from(stat.st_nlink).unwrap_or(u16::MAX)).max(1);
+            self.size.allocated += allocated / names;
+            self.size.content += allocated.min(stat.st_size.cast_unsigned()) / names;
+            self.size.inodes += 1 / names;
+        }
+    }
+}
+
+struct Surveyor<'a, 'w> {
+    survey: Survey,
+    writer: &'a mut Writer<'w>,
+}
+
+impl Visitor for Surveyor<'_, '_> {
+    fn visit(&mut self, entry: &Entry<'_>) -> io::Result<()> {
+        self.survey.add(entry.stat);
+        self.writer.keep_alive()
+    }
+
+    fn mount_point(&mut self, _: BorrowedFd<'_>, name: &CStr) -> io::Result<bool> {
+        Err(io::Error::other(format!("{name:?} in the volume is a mount point: unmount it first")))
+    }
+}
