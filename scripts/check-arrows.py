@@ -11,7 +11,7 @@ ARROWS = {
     "kubeconfig": {"daemon"},
     "manifests": {"machinery", "daemon"},
     "doctor": {"podspec", "client", "controllers", "crds", "daemon"},
-    "storage": {"podspec", "client", "controllers", "daemon"},
+    "storage": {"podspec", "client", "daemon"},
     "install": {"daemon"},
     "monitoring": {"promql", "client", "daemon"},
     "promql": set(),

@@ -76,6 +76,11 @@ impl Session {
             attempts: JoinSet::new(),
             items: JoinSet::new(),
         };
+        for namespace in litek8s_podspec::local_path::config::NAMESPACES {
+            for object in view.list(&GroupResource::new("", "configmaps"), Some(namespace)) {
+                session.apply_local_path_config(object, true);
+            }
+        }
         for kind in Kind::ALL {
             let (group, plural) = kind.resource();
             for object in view.list(&GroupResource::new(group, plural), None) {
@@ -132,6 +137,7 @@ impl Session {
             let Some(last) = events.last() else { return Ok(()) };
             self.cursor = last.revision;
             for event in &events {
+                self.apply_local_path_config(&event.object, event.kind != EventKind::Deleted);
                 let GroupResource { group, resource } = &event.object.key.resource;
                 if let Some(kind) = Kind::of_resource(group, resource).filter(|kind| matters(*kind, event)) {
                     let json = (event.kind != EventKind::Deleted).then_some(&*event.object.json);
@@ -140,6 +146,21 @@ impl Session {
                     self.apply_csi(kind, &event.object, event.kind != EventKind::Deleted);
                 }
             }
+        }
+    }
+
+    /// Ignores any other object.
+    fn apply_local_path_config(&mut self, object: &Object, exists: bool) {
+        use litek8s_podspec::local_path::config::{NAME, NAMESPACES};
+        let (namespace, name) = (&*object.key.namespace, &*object.key.name);
+        if name == NAME
+            && NAMESPACES.contains(&namespace)
+            && object.key.resource == GroupResource::new("", "configmaps")
+        {
+            let change =
+                Change::local_path_config(Key::new(namespace, name), exists.then_some(&*object.json));
+            self.scheduler.iter_mut().for_each(|scheduler| scheduler.apply(&change));
+            self.binder.apply(&change);
         }
     }
 

@@ -51,6 +51,8 @@ pub struct Binder {
     unreadable_claims: BTreeSet<Key>,
     /// The volumes that this binder has created, until they are bound. They hold no data.
     provisioned: BTreeSet<String>,
+    /// The `local-path` volumes that a container has mounted, until they say so.
+    mounted: BTreeSet<String>,
     queue: WorkQueue<Item>,
     /// The last message about each item that waits, so that it is recorded once.
     messages: BTreeMap<Item, String>,
@@ -74,7 +76,15 @@ impl Binder {
                 replace(&mut self.storage.classes, name, class.as_ref());
                 self.queue_claims(|claim| claim.volume.is_none());
             }
+            Object::LocalPathConfig(config) => {
+                replace(&mut self.storage.local_path_configs, key.namespace.clone(), config.as_ref());
+                self.queue_claims(|claim| claim.volume.is_none());
+            }
             Object::Pod(pod) => {
+                for volume in pod.as_ref().map(|pod| local_path::mounted_by(self, pod)).unwrap_or_default() {
+                    self.queue.add(Item::Volume(volume.as_str().into()));
+                    self.mounted.insert(volume);
+                }
                 let pod = pod.as_ref().filter(|pod| ephemeral::is_needed(pod));
                 if replace(&mut self.pods, key.clone(), pod).is_some() || pod.is_some() {
                     self.queue.add(Item::Pod(key.clone()));
@@ -95,22 +105,26 @@ impl Binder {
         replace(&mut self.storage.claims, key.clone(), claim);
         self.unreadable_claims.remove(key);
         self.queue.add(Item::Claim(key.clone()));
-        self.queue_volumes(|volume| volume.claim.as_ref() == Some(key));
+        self.queue.extend(self.storage.naming(key).map(|volume| Item::Volume(volume.name().into())));
         for pod in self.pods.values().filter(|pod| pod.claims.iter().any(|used| used.key == *key)) {
             self.queue.add(Item::Pod(pod.key().clone()));
         }
     }
 
     fn apply_volume(&mut self, name: Arc<str>, volume: Option<&Arc<Volume>>) {
-        let old = replace(&mut self.storage.volumes, name.clone(), volume);
+        let old = self.storage.set_volume(name.clone(), volume);
+        if !volume.is_some_and(|volume| local_path::is_new(volume)) {
+            self.mounted.remove(&*name);
+        }
         if volume.is_none_or(|volume| volume.phase == "Bound") {
             self.provisioned.remove(&*name);
         }
-        let is_free = volume.is_some_and(|volume| volume.claim.is_none());
+        // The path of a volume that is gone is free too.
+        let is_free = volume.is_none_or(|volume| volume.claim.is_none());
         self.queue_claims(|claim| claim.volume.as_deref().map_or(is_free, |named| *named == *name));
         for volume in old.iter().chain(volume) {
             self.queue.extend(volume.claim.clone().map(Item::Claim));
-            self.queue.extend(local_path::node_of(volume).map(|node| Item::Node(node.into())));
+            self.queue.extend(local_path::nodes_of(volume).map(|node| Item::Node(node.into())));
         }
         self.queue.add(Item::Volume(name));
     }
@@ -121,7 +135,7 @@ impl Binder {
             return;
         }
         self.queue_claims(|claim| claim.volume.is_none() && claim.selected_node() == Some(&name));
-        self.queue_volumes(|volume| local_path::node_of(volume) == Some(&name));
+        self.queue_volumes(|volume| local_path::nodes_of(volume).any(|node| *node == *name));
         self.queue.extend([Item::Node(name), Item::DefaultClass]);
     }
 

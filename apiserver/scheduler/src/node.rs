@@ -98,7 +98,7 @@ impl LocalPathState {
             all.filter_map(|(key, value)| Some((key.strip_prefix(prefix)?.to_owned(), value.clone())))
                 .collect()
         };
-        let is_usable = |path: &&String| path.starts_with('/') && path.split('/').all(|part| part != "..");
+        let is_usable = |path: &&String| local_path::is_absolute(path);
         Self {
             directory: annotations.get(local_path::DIRECTORY).filter(is_usable).cloned(),
             requests: under(local_path::DELETE_PREFIX),

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use k8s_openapi::api::policy::v1::PodDisruptionBudget;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{LabelSelector, ObjectMeta};
 use litek8s_podspec::Labels;
+use litek8s_podspec::local_path::config::Config;
 use serde::Deserialize;
 use serde_json::from_slice;
 
@@ -135,6 +136,7 @@ pub(crate) enum Object {
     Namespace(Option<Labels>),
     Node(Option<Arc<NodeInfo>>),
     Class(Option<Arc<Class>>),
+    LocalPathConfig(Option<Arc<Config>>),
     Volume(Option<Arc<Volume>>),
     Claim(Option<Arc<Claim>>),
     Budget(Option<Arc<Budget>>),
@@ -191,6 +193,12 @@ impl Change {
     /// object is not taken for deleted.
     pub fn unreadable(kind: Kind, key: Key) -> Self {
         Self { key, object: Object::Unreadable(kind) }
+    }
+
+    /// Like [`Change::parse`], for a ConfigMap of [`litek8s_podspec::local_path::config`].
+    pub fn local_path_config(key: Key, json: Option<&[u8]>) -> Self {
+        let config = json.and_then(|json| from_slice(json).ok()).map(|map| Arc::new(Config::new(map)));
+        Self { key, object: Object::LocalPathConfig(config) }
     }
 }
 

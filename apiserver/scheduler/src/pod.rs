@@ -36,6 +36,8 @@ pub(crate) struct PodInfo {
 #[derive(Debug)]
 pub(crate) struct ClaimUse {
     pub(crate) key: Key,
+    /// Whether a container has been created with it.
+    pub(crate) was_mounted: bool,
     /// Present for a generic ephemeral volume.
     pub(crate) template: Option<Box<PersistentVolumeClaimTemplate>>,
 }
@@ -60,7 +62,11 @@ impl PodInfo {
         let claims = spec.volumes.iter().flatten().filter_map(|volume| {
             let name = podspec::claim_name(&key.name, volume)?;
             let template = volume.ephemeral.as_ref().and_then(|it| it.volume_claim_template.clone());
-            Some(ClaimUse { key: Key::new(&key.namespace, &name), template: template.map(Box::new) })
+            Some(ClaimUse {
+                key: Key::new(&key.namespace, &name),
+                was_mounted: was_mounted(&volume.name, &spec, &status),
+                template: template.map(Box::new),
+            })
         });
         let mut info = Self {
             reference: Reference::new(Kind::Pod, key, &metadata),
@@ -99,6 +105,14 @@ impl PodInfo {
     pub(crate) fn namespace(&self) -> &str {
         &self.reference.key.namespace
     }
+}
+
+fn was_mounted(volume: &str, spec: &PodSpec, status: &PodStatus) -> bool {
+    let mut statuses = status.container_statuses.iter().chain(&status.init_container_statuses).flatten();
+    let containers = spec.containers.iter().chain(spec.init_containers.iter().flatten());
+    // A node sets up all volumes that have a mount before the first container.
+    statuses.any(|it| it.container_id.is_some())
+        && containers.flat_map(|it| it.volume_mounts.iter().flatten()).any(|mount| mount.name == volume)
 }
 
 /// What a container holds of its node. During a resize that is the larger of the old and the new request, unless the

@@ -57,8 +57,12 @@ impl Scheduler {
                 replace(&mut cluster.storage.classes, name, class.as_ref());
                 self.queue.notify(Cause::StorageChanged);
             }
+            Object::LocalPathConfig(config) => {
+                replace(&mut cluster.storage.local_path_configs, key.namespace.clone(), config.as_ref());
+                self.queue.notify(Cause::StorageChanged);
+            }
             Object::Volume(volume) => {
-                replace(&mut cluster.storage.volumes, name, volume.as_ref());
+                cluster.storage.set_volume(name, volume.as_ref());
                 self.queue.notify(Cause::StorageChanged);
             }
             Object::Claim(claim) => {

@@ -1,8 +1,8 @@
 //! Claims, volumes and classes, and which volume suits which claim. The scheduler and the binder both match by this.
 
 use std::cmp::Reverse;
-use std::collections::BTreeMap;
-use std::sync::Arc;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::{Arc, LazyLock};
 
 use k8s_openapi::api::core::v1::{
     NodeSelector, PersistentVolume, PersistentVolumeClaim, TopologySelectorTerm,
@@ -10,6 +10,7 @@ use k8s_openapi::api::core::v1::{
 use k8s_openapi::api::storage::v1::StorageClass;
 use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::LabelSelector;
+use litek8s_podspec::local_path::config::{self, Config};
 use litek8s_podspec::{self as podspec, Labels, local_path, quantity};
 use serde_json::{Value, json};
 
@@ -32,6 +33,7 @@ const LEGACY_CLASS: &str = "volume.beta.kubernetes.io/storage-class";
 #[derive(Debug)]
 pub(crate) struct Claim {
     pub(crate) reference: Reference,
+    pub(crate) labels: Labels,
     pub(crate) annotations: Labels,
     pub(crate) controller_uid: Option<String>,
     pub(crate) terminating: bool,
@@ -62,6 +64,7 @@ impl Claim {
         let capacity = status.capacity.and_then(|mut capacity| capacity.remove("storage"));
         Self {
             reference,
+            labels: metadata.labels.unwrap_or_default(),
             controller_uid: owners.find(|owner| owner.controller == Some(true)).map(|owner| owner.uid),
             terminating: metadata.deletion_timestamp.is_some(),
             class: annotations.get(LEGACY_CLASS).cloned().or(spec.storage_class_name),
@@ -221,6 +224,8 @@ pub(crate) struct Class {
     pub(crate) mount_options: Option<Vec<String>>,
     /// The parameter `nodePath`: the folder of its `local-path` volumes on every node.
     pub(crate) node_path: Option<String>,
+    /// The parameter `pathPattern`: where in that folder.
+    pub(crate) path_pattern: Option<String>,
     allowed_topologies: Vec<TopologySelectorTerm>,
     is_default: bool,
     creation_time: i64,
@@ -234,6 +239,7 @@ impl Class {
             reclaim_policy: class.reclaim_policy.unwrap_or_else(|| "Delete".to_owned()),
             waits_for_consumer: class.volume_binding_mode.as_deref() == Some("WaitForFirstConsumer"),
             mount_options: class.mount_options,
+            path_pattern: non_empty(class.parameters.as_ref().and_then(|it| it.get("pathPattern").cloned())),
             node_path: non_empty(class.parameters.and_then(|mut parameters| parameters.remove("nodePath"))),
             allowed_topologies: class.allowed_topologies.unwrap_or_default(),
             is_default: IS_DEFAULT.iter().any(|key| annotations.get(*key).is_some_and(|it| it == "true")),
@@ -259,8 +265,12 @@ impl Class {
 #[derive(Debug, Default)]
 pub(crate) struct Storage {
     pub(crate) local_path: LocalPath,
+    /// By namespace.
+    pub(crate) local_path_configs: BTreeMap<Arc<str>, Arc<Config>>,
     pub(crate) claims: BTreeMap<Key, Arc<Claim>>,
     pub(crate) volumes: BTreeMap<Arc<str>, Arc<Volume>>,
+    /// The claim that each volume names, with the volume.
+    pub(crate) claim_refs: BTreeSet<(Key, Arc<str>)>,
     pub(crate) classes: BTreeMap<Arc<str>, Arc<Class>>,
     /// Volumes whose `claimRef` the scheduler is writing, with the claim and the pod for which it does.
     pub(crate) assumed: BTreeMap<Arc<str>, (Key, Key)>,
@@ -272,6 +282,32 @@ pub(crate) struct Storage {
 impl Storage {
     pub(crate) fn class_of(&self, claim: &Claim) -> Option<&Class> {
         self.classes.get(claim.class_name()).map(|class| &**class)
+    }
+
+    /// Adds, replaces or removes a volume, and returns the earlier one.
+    pub(crate) fn set_volume(&mut self, name: Arc<str>, volume: Option<&Arc<Volume>>) -> Option<Arc<Volume>> {
+        let old = self.volumes.remove(&name);
+        if let Some(claim) = old.as_ref().and_then(|old| old.claim.clone()) {
+            self.claim_refs.remove(&(claim, name.clone()));
+        }
+        if let Some(volume) = volume {
+            self.claim_refs.extend(volume.claim.clone().map(|claim| (claim, name.clone())));
+            self.volumes.insert(name, volume.clone());
+        }
+        old
+    }
+
+    /// The volumes whose `claimRef` has a claim's name.
+    pub(crate) fn naming<'a>(&'a self, claim: &Key) -> impl Iterator<Item = &'a Volume> + use<'a> {
+        let claim = claim.clone();
+        let from = self.claim_refs.range((claim.clone(), Arc::<str>::default())..);
+        from.take_while(move |(key, _)| *key == claim)
+            .filter_map(|(_, name)| self.volumes.get(name).map(|it| &**it))
+    }
+
+    pub(crate) fn local_path_config(&self) -> &Config {
+        static NONE: LazyLock<Config> = LazyLock::new(Config::default);
+        config::NAMESPACES.iter().find_map(|it| self.local_path_configs.get(*it)).map_or(&*NONE, |it| &**it)
     }
 
     /// The default class; of several the newest, then the first by name.
@@ -287,7 +323,7 @@ impl Storage {
 
     /// The `local-path` volumes that are reserved for a claim's name.
     pub(crate) fn directories_for<'a>(&'a self, claim: &'a Claim) -> impl Iterator<Item = &'a Volume> {
-        self.volumes.values().map(|volume| &**volume).filter(|volume| volume.adapts_to(claim))
+        self.naming(&claim.reference.key).filter(|volume| volume.adapts_to(claim))
     }
 
     /// The volume that is reserved for a claim and can serve it. Of several directories, only a person knows the right one.
@@ -295,10 +331,11 @@ impl Storage {
         if self.directories_for(claim).nth(1).is_some() {
             return None;
         }
-        let is_assumed =
-            |it: &Volume| self.assumed.get(it.name()).is_some_and(|to| to.0 == claim.reference.key);
-        let mut volumes = self.volumes.values().map(|volume| &**volume);
-        volumes.find(|it| (it.refers_to(claim) || is_assumed(it)) && it.mismatch(claim).is_none())
+        let key = &claim.reference.key;
+        let assumed =
+            self.assumed.iter().filter(|(_, to)| to.0 == *key).filter_map(|(name, _)| self.volumes.get(name));
+        let mut volumes = self.naming(key).filter(|it| it.refers_to(claim)).chain(assumed.map(|it| &**it));
+        volumes.find(|it| it.mismatch(claim).is_none())
     }
 
     /// The free volumes that can serve a claim: those with the fewest access modes first, then the smallest.

@@ -96,7 +96,11 @@ impl<'a> VolumeFilter<'a> {
         let class = storage.class_of(claim).filter(|class| class.waits_for_consumer);
         match (&claim.volume, class) {
             (Some(name), _) => match storage.volumes.get(name.as_str()) {
-                Some(volume) if is_bound || volume.refers_to(claim) => self.volumes.push(volume),
+                Some(volume) if is_bound || volume.refers_to(claim) => {
+                    litek8s_podspec::local_path::transfer::refusal(name, &volume.annotations)
+                        .map_or(Ok(()), Err)?;
+                    self.volumes.push(volume);
+                }
                 None if is_bound || claim.phase == "Lost" => {
                     let claim = &claim.reference.key.name;
                     return Err(format!(
@@ -174,7 +178,10 @@ impl<'a> VolumeFilter<'a> {
     }
 
     fn can_provision(&self, claim: &Claim, class: &Class, node: &NodeInfo) -> bool {
-        let built_in_can = || node.local_path.directory.is_some() && local_path::refusal(claim).is_none();
+        let built_in_can = || {
+            local_path::folder(self.storage, claim, class, node).is_ok()
+                && local_path::refusal(claim).is_none()
+        };
         class.provisions() && class.allows(node) && (!self.storage.is_built_in(class) || built_in_can())
     }
 }

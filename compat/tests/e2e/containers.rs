@@ -41,6 +41,8 @@ mod streams;
 mod usage;
 #[path = "containers/vm.rs"]
 mod vm;
+#[path = "containers/volume_move.rs"]
+mod volume_move;
 #[path = "containers/volumes.rs"]
 mod volumes;
 

@@ -13,7 +13,16 @@ use crate::unit;
 use crate::unit::syntax::{self, Directive};
 
 /// Settings whose assignments add up. Of the others the last one counts.
-const LISTS: [&str; 6] = ["Wants", "Requires", "After", "Before", "Conflicts", "EnvironmentFile"];
+const LISTS: [&str; 8] = [
+    "Wants",
+    "RequiresMountsFor",
+    "OnFailure",
+    "Requires",
+    "After",
+    "Before",
+    "Conflicts",
+    "EnvironmentFile",
+];
 
 pub(crate) struct Installed {
     /// The program that the unit runs.

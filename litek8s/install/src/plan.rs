@@ -117,6 +117,7 @@ impl Plan {
         if let Some(state_dir) = service.state_dir.as_ref().filter(|_| service.runtime.is_some()) {
             files.extend(replace_unit(machine, unit::PODS, unit::pods(binary, state_dir))?);
         }
+        files.extend(replace_unit(machine, unit::RETRY, unit::retry())?);
         files.extend(replace_unit(machine, &role.unit(), unit::daemon(&service, binary, &flags))?);
         Ok(Self { service, earlier, files })
     }

@@ -156,7 +156,7 @@ fn remove_cgroup(machine: &Machine, cgroup: &Path) {
 }
 
 fn remove_units(machine: &Machine) -> anyhow::Result<()> {
-    for name in [Role::Server.unit(), Role::Agent.unit(), unit::PODS.to_owned()] {
+    for name in [Role::Server.unit(), Role::Agent.unit(), unit::PODS.to_owned(), unit::RETRY.to_owned()] {
         // It fails for a unit that is not loaded, which has nothing to reset.
         let _ = machine.run("systemctl", &["reset-failed", &name]);
         for path in [unit::path(&name), unit::drop_ins(&name), unit::path(&name) + ".wants"] {

@@ -10,6 +10,8 @@ use syntax::quote;
 
 pub(crate) const DIRECTORY: &str = "/etc/systemd/system";
 pub(crate) const PODS: &str = "litek8s-pods.service";
+/// The template whose instances are named after the daemons' units.
+pub(crate) const RETRY: &str = "litek8s-retry@.service";
 /// A drop-in that keeps the pods' unit from starting until `/run` is emptied by the next boot.
 pub(crate) const POSTPONEMENT: &str = "/run/systemd/system/litek8s-pods.service.d/until-next-boot.conf";
 /// The first line of every unit that is written here.
@@ -33,6 +35,9 @@ pub(crate) fn daemon(service: &Service, binary: &str, flags: &Flags) -> String {
         Role::Agent => ("node agent", -999),
     };
     let pods = if service.runtime.is_some() { format!(" {PODS}") } else { String::new() };
+    // At shutdown, the sessions of CSI volumes must outlast the pods' grace periods.
+    let iscsi =
+        if pods.is_empty() { "" } else { "After=iscsid.service open-iscsi.service iscsi-shutdown.service\n" };
     let arguments = flags.words().iter().fold(String::new(), |all, word| all + " \\\n    " + &quote(word));
     let (subcommand, environment) = (service.role.subcommand(), service.role.file(".env"));
     let mounts: String =
@@ -43,7 +48,8 @@ pub(crate) fn daemon(service: &Service, binary: &str, flags: &Flags) -> String {
 Description=litek8s {description}
 Wants=network-online.target{pods}
 After=basic.target network-online.target{pods}
-{mounts}# The default dependencies, except that the boot does not wait for a cluster that is away.
+{iscsi}{mounts}OnFailure=litek8s-retry@%N.service
+# The default dependencies, except that the boot does not wait for a cluster that is away.
 DefaultDependencies=no
 Requires=sysinit.target
 Conflicts=shutdown.target
@@ -92,6 +98,26 @@ KillMode=process
 OOMPolicy=continue
 LimitNOFILE=1048576
 TasksMax=infinity
+"
+    )
+}
+
+/// The text of [`RETRY`]. `Restart=` does not cover a start that fails for a dependency, and `WantsMountsFor=` (systemd 256)
+/// would not try the mount again.
+pub(crate) fn retry() -> String {
+    format!(
+        "{HEADER}
+[Unit]
+Description=Start of %i after its disk was given up
+PartOf=%i.service
+StartLimitIntervalSec=0
+
+[Service]
+# A unit whose dependency failed is inactive. One that failed while it was stopped must stay so.
+ExecCondition=/bin/sh -c 'systemctl is-active %i.service | grep -qx inactive'
+ExecStart=systemctl start %i.service
+Restart=on-failure
+RestartSec=5
 "
     )
 }

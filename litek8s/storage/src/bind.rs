@@ -3,7 +3,7 @@
 //! They create no claim. Most of a claim's fields are immutable, so one made here would conflict with the application's
 //! manifest or chart.
 
-use std::path::{Component, Path, PathBuf};
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use anyhow::{Context, Result, bail, ensure};
@@ -46,9 +46,15 @@ pub(crate) struct Import {
 }
 
 #[derive(Debug, Clone)]
-struct Claim {
-    namespace: String,
-    name: String,
+pub(crate) struct Claim {
+    pub(crate) namespace: String,
+    pub(crate) name: String,
+}
+
+impl std::fmt::Display for Claim {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(f, "{}/{}", self.namespace, self.name)
+    }
 }
 
 impl Restore {
@@ -60,6 +66,15 @@ impl Restore {
         claim.check_free(client, &all, Some(&volume.name)).await?;
         if volume.phase.is_some() {
             reserve_again(client, &volume.name, &claim).await?;
+        } else if let Some(other) =
+            all.iter().find(|other| other.name == volume.name && other.phase.is_some())
+        {
+            bail!(
+                "{} is on {}: to use its copy on {}, delete its claim and its PersistentVolume first, and give --node",
+                volume.name,
+                other.node,
+                volume.node
+            );
         } else {
             create(client, json!({"name": volume.name}), &volume.node, &volume.path, &claim).await?;
         }
@@ -94,15 +109,18 @@ impl Restore {
 impl Import {
     pub(crate) async fn run(self, client: &Client) -> Result<()> {
         let Self { directory, node, claim } = self;
-        let is_plain =
-            directory.is_absolute() && !directory.components().any(|part| part == Component::ParentDir);
         ensure!(
-            is_plain && directory.parent().is_some(),
+            directory.to_str().is_some_and(local_path::is_absolute) && directory.parent().is_some(),
             "{directory:?} must be an absolute path below /, without .."
         );
         let all = inventory::read(client, UNMEASURED_PATH).await?;
-        let overlaps =
-            |volume: &&Volume| volume.path.starts_with(&directory) || directory.starts_with(&volume.path);
+        let overlaps = |volume: &&Volume| {
+            volume
+                .directory
+                .iter()
+                .chain([&volume.path])
+                .any(|path| path.starts_with(&directory) || directory.starts_with(path))
+        };
         if let Some(other) = all.iter().filter(|volume| volume.node == node).find(overlaps) {
             bail!("{directory:?} has files of the volume {0}: use `litek8s volume restore {0}`", other.name);
         }
@@ -112,7 +130,8 @@ impl Import {
         );
         claim.check_free(client, &all, None).await?;
         claim.announce(
-            &create(client, json!({"generateName": "imported-"}), &node, &directory, &claim).await?,
+            &create(client, json!({"generateName": local_path::IMPORTED_PREFIX}), &node, &directory, &claim)
+                .await?,
         );
         if directory.starts_with(K3S_DIRECTORY) {
             eprintln!("warning: k3s' uninstall script deletes {K3S_DIRECTORY}, and this volume with it");
@@ -122,7 +141,7 @@ impl Import {
 }
 
 impl Claim {
-    fn parse(text: &str) -> Result<Self, String> {
+    pub(crate) fn parse(text: &str) -> Result<Self, String> {
         match text.split_once('/') {
             Some((namespace, name)) if is_name(namespace) && is_name(name) => {
                 Ok(Self { namespace: namespace.to_owned(), name: name.to_owned() })
@@ -133,7 +152,7 @@ impl Claim {
 
     /// Fails if the claim has, or is going to get, another volume than `own`.
     async fn check_free(&self, client: &Client, all: &[Volume], own: Option<&String>) -> Result<()> {
-        let key = format!("{}/{}", self.namespace, self.name);
+        let key = self.to_string();
         let claims = Api::<PersistentVolumeClaim>::namespaced(client.clone(), &self.namespace);
         let bound = claims.get_opt(&self.name).await?.and_then(|claim| claim.spec?.volume_name);
         if let Some(other) = bound.filter(|other| !other.is_empty() && Some(other) != own) {
@@ -172,6 +191,11 @@ fn is_name(text: &str) -> bool {
         && text.bytes().all(|byte| matches!(byte, b'a'..=b'z' | b'0'..=b'9' | b'-' | b'.'))
 }
 
+pub(crate) async fn node(client: &Client, name: &str) -> Result<Node> {
+    let found = if is_name(name) { Api::<Node>::all(client.clone()).get_opt(name).await? } else { None };
+    found.with_context(|| format!("there is no node {name:?}: see `kubectl get nodes`"))
+}
+
 /// Creates a volume that outlasts its claim, and returns its name. The server gives it the size that the claim asks for.
 async fn create(
     client: &Client,
@@ -180,8 +204,7 @@ async fn create(
     path: &Path,
     claim: &Claim,
 ) -> Result<String> {
-    let found = if is_name(node) { Api::<Node>::all(client.clone()).get_opt(node).await? } else { None };
-    let found = found.with_context(|| format!("there is no node {node:?}: see `kubectl get nodes`"))?;
+    let found = self::node(client, node).await?;
     metadata["annotations"] = json!({local_path::NODE: node});
     metadata["finalizers"] = json!([local_path::FINALIZER]);
     let volume: PersistentVolume = serde_json::from_value(json!({

@@ -2,20 +2,18 @@
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
-use std::time::Duration;
 
-use anyhow::{Context, Result, anyhow};
+use anyhow::{Context, Result};
 use futures::future::join_all;
 use k8s_openapi::api::core::v1::{Node, PersistentVolume};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use kube::{Client, ResourceExt};
 use litek8s_client::Selector;
 use litek8s_client::local_volumes::Directory;
-use litek8s_podspec::local_path;
+use litek8s_podspec::local_path::{self, transfer};
 use serde::Serialize;
 
-/// Longer than a node takes to measure its volumes.
-const TIMEOUT: Duration = Duration::from_secs(30);
+use crate::agent;
 
 /// What a node has of a volume.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
@@ -37,6 +35,10 @@ pub(crate) struct Volume {
     pub(crate) name: String,
     pub(crate) node: String,
     pub(crate) path: PathBuf,
+    /// Where `path` leads, for a volume of a `pathPattern`.
+    pub(crate) directory: Option<PathBuf>,
+    /// The node of an unfinished move.
+    pub(crate) moving_to: Option<String>,
     /// `NAMESPACE/NAME` of its present or last claim.
     pub(crate) claim: Option<String>,
     /// `None` without a PersistentVolume.
@@ -71,18 +73,13 @@ pub(crate) async fn read(client: &Client, report: &str) -> Result<Vec<Volume>> {
 }
 
 pub(crate) async fn directories(client: &Client, node: &str, report: &str) -> Result<Vec<Directory>> {
-    let request = http::Request::get(format!("/api/v1/nodes/{node}/proxy/{report}")).body(Vec::new())?;
-    let answer = match tokio::time::timeout(TIMEOUT, client.request(request)).await {
-        Ok(Err(kube::Error::Api(status))) if status.code == 404 => {
-            Err(anyhow!("its agent is older than 0.2.0"))
-        }
-        Ok(answer) => answer.map_err(Into::into),
-        Err(_) => Err(anyhow!("no answer within {} s", TIMEOUT.as_secs())),
-    };
-    answer.map_err(|error| {
-        let cause = format!("{error:#}");
-        anyhow!("failed to list the volumes of {node}: {}", litek8s_daemon::message::readable(&cause))
-    })
+    agent::get(client, node, report).await.with_context(|| format!("failed to list the volumes of {node}"))
+}
+
+/// `NAMESPACE/NAME` of a volume's present or last claim.
+pub(crate) fn claim_of(volume: &PersistentVolume) -> Option<String> {
+    let claim = volume.spec.as_ref()?.claim_ref.as_ref()?;
+    Some(format!("{}/{}", claim.namespace.as_ref()?, claim.name.as_ref()?))
 }
 
 fn join(objects: &[PersistentVolume], reports: BTreeMap<String, Vec<Directory>>) -> Vec<Volume> {
@@ -109,6 +106,8 @@ impl Volume {
             node,
             path,
             claim,
+            directory: None,
+            moving_to: None,
             phase: None,
             data,
             expires: None,
@@ -119,14 +118,15 @@ impl Volume {
 
     fn of_object(object: &PersistentVolume) -> Option<Self> {
         let (spec, node) = (object.spec.as_ref()?, object.annotations().get(local_path::NODE)?);
-        let claim = spec.claim_ref.as_ref();
-        let claim =
-            claim.and_then(|claim| Some(format!("{}/{}", claim.namespace.as_ref()?, claim.name.as_ref()?)));
+        let (path, link) = (&spec.local.as_ref()?.path, object.annotations().get(local_path::LINK));
+        let target = object.annotations().get(transfer::TARGET).and_then(|it| transfer::Location::parse(it));
         let phase =
             object.status.as_ref().and_then(|status| status.phase.clone()).or(Some("Pending".to_owned()));
         Some(Self {
             phase,
-            ..Self::new(object.name_any(), node, spec.local.as_ref()?.path.clone().into(), claim)
+            directory: link.map(|_| path.into()),
+            moving_to: target.map(|it| it.node.to_owned()),
+            ..Self::new(object.name_any(), node, link.unwrap_or(path).into(), claim_of(object))
         })
     }
 

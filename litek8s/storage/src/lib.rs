@@ -1,12 +1,17 @@
 //! `litek8s volume`: the `local-path` volumes of all nodes. It needs only the API, so nodes may be behind NAT.
 
+mod agent;
 mod bind;
 mod inventory;
 mod list;
+mod other;
+mod transfer;
 
 use std::path::PathBuf;
 
+use anyhow::Context;
 use futures::future::BoxFuture;
+use litek8s_client::transport;
 use litek8s_daemon::output::Output;
 
 /// The arguments of `litek8s volume`.
@@ -28,6 +33,8 @@ enum Action {
     Restore(bind::Restore),
     /// Make a directory of a node the volume of a claim; it stays where it is, and is never deleted
     Import(bind::Import),
+    /// Move a claim's volume to another node; after an interruption, run it again or cancel it
+    Move(transfer::Move),
 }
 
 impl Command {
@@ -37,11 +44,20 @@ impl Command {
     /// When a request fails, or the volume or the claim is in use.
     pub fn run(self) -> BoxFuture<'static, anyhow::Result<()>> {
         Box::pin(async move {
-            let client = litek8s_controllers::inspect::client(self.kubeconfig).await?;
+            let mut config = match &self.kubeconfig {
+                Some(file) => transport::read_kubeconfig(file).await?,
+                None => transport::infer_config()
+                    .await
+                    .context("no usable kubeconfig: give --kubeconfig FILE or set KUBECONFIG")?,
+            };
+            // It would repeat for minutes what a stopped agent or a disruption budget refuses.
+            config.default_retry = false;
+            let client = transport::client(config)?;
             match self.action {
                 Action::List(output) => list::print(&client, output.format).await,
                 Action::Restore(restore) => restore.run(&client).await,
                 Action::Import(import) => import.run(&client).await,
+                Action::Move(transfer) => transfer.run(&client).await,
             }
         })
     }

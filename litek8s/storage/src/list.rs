@@ -7,9 +7,19 @@ use litek8s_client::local_volumes;
 use litek8s_daemon::output::{Format, columns, describe_size, print_json};
 
 use crate::inventory::{self, Volume};
+use crate::other::{self, Other};
+
+#[derive(serde::Serialize)]
+#[serde(untagged)]
+enum Row {
+    LocalPath(Volume),
+    Other(Other),
+}
 
 pub(crate) async fn print(client: &Client, format: Format) -> anyhow::Result<()> {
-    let volumes = inventory::read(client, local_volumes::PATH).await?;
+    let (own, others) = tokio::try_join!(inventory::read(client, local_volumes::PATH), other::read(client))?;
+    let volumes: Vec<Row> =
+        own.into_iter().map(Row::LocalPath).chain(others.into_iter().map(Row::Other)).collect();
     let head = ["CLAIM", "NODE", "STATUS", "DATA", "USED", "FREE", "VOLUME", "FOLDER"];
     let printed = match format {
         Format::Json => print_json(&volumes),
@@ -18,18 +28,39 @@ pub(crate) async fn print(client: &Client, format: Format) -> anyhow::Result<()>
     printed.or_else(|error| if error.kind() == ErrorKind::BrokenPipe { Ok(()) } else { Err(error.into()) })
 }
 
-fn row(volume: &Volume) -> [String; 8] {
+fn row(row: &Row) -> [String; 8] {
+    let cells = match row {
+        Row::LocalPath(volume) => local_path_cells(volume),
+        Row::Other(other) => [
+            other.claim.clone(),
+            (!other.nodes.is_empty()).then(|| other.nodes.join(",")),
+            other.phase.clone(),
+            None,
+            other.used_bytes.map(describe_size),
+            other.available_bytes.map(describe_size),
+            other.name.clone(),
+            other.source.clone(),
+        ],
+    };
+    cells.map(|cell| cell.as_deref().unwrap_or("-").replace(char::is_control, "?"))
+}
+
+fn local_path_cells(volume: &Volume) -> [Option<String>; 8] {
     let without_object = if volume.expires.is_some() { "Deleted" } else { "Orphan" };
     let until = volume.expires.as_ref().map(|time| format!(" until {:.0}", time.0)).unwrap_or_default();
-    let cells = [
+    [
         volume.claim.clone(),
         Some(volume.node.clone()),
-        volume.phase.clone().or(Some(without_object.to_owned())),
+        volume
+            .moving_to
+            .as_ref()
+            .map(|node| format!("Moving to {node}"))
+            .or(volume.phase.clone())
+            .or(Some(without_object.to_owned())),
         Some(format!("{:?}{until}", volume.data)),
         volume.used_bytes.map(describe_size),
         volume.available_bytes.map(describe_size),
         Some(volume.name.clone()),
         volume.path.parent().map(|folder| folder.display().to_string()),
-    ];
-    cells.map(|cell| cell.as_deref().unwrap_or("-").replace(char::is_control, "?"))
+    ]
 }

@@ -3,17 +3,20 @@
 use std::sync::{Arc, OnceLock};
 
 use futures::future::BoxFuture;
-use http::StatusCode;
+use http::{StatusCode, Uri};
 use litek8s_client::local_volumes;
+use litek8s_podspec::claim_name;
+use litek8s_podspec::local_path::transfer::{CHECK_PATH, RECEIVE_PATH, SEND_PATH};
 use litek8s_runtime::Sandbox;
 use serde_json::json;
 
 use crate::host::Host;
 use crate::log_files;
+use crate::pod::{name, namespace, pod_spec};
 use crate::stats::{self, Sample, Sampler, VolumeSample};
-use crate::streams::{ContainerHandle, Document, PodLookup, Refusal};
+use crate::streams::{ByteStream, ContainerHandle, Document, PodLookup, Refusal};
 use crate::table::PodView;
-use crate::volumes::local_path::report;
+use crate::volumes::local_path::{report, transfer};
 
 const JSON: &str = "application/json";
 const PROMETHEUS: &str = "text/plain; version=0.0.4";
@@ -43,6 +46,19 @@ impl Lookup {
         let listed = if measure { report::measured(store).await } else { report::unmeasured(store).await };
         let encode = || anyhow::Ok(serde_json::to_string(&listed?)?);
         encode().map_err(|error| Refusal::new(StatusCode::INTERNAL_SERVER_ERROR, error.to_string()))
+    }
+
+    /// Fails while a pod may write to the claim `NAMESPACE/NAME`, also one that the API no longer has.
+    fn check_unused(&self, claim: &str) -> Result<(), Refusal> {
+        for view in self.host()?.table.all().iter().filter(|view| !view.progress.finished) {
+            let (namespace, pod) = (namespace(&view.pod), name(&view.pod));
+            let mut claims =
+                pod_spec(&view.pod).volumes.iter().flatten().filter_map(|it| claim_name(pod, it));
+            if claims.any(|name| format!("{namespace}/{name}") == claim) {
+                return Err(Refusal::new(StatusCode::CONFLICT, format!("the pod {pod} has not ended")));
+            }
+        }
+        Ok(())
     }
 
     async fn sample(&self) -> Result<Sample, Refusal> {
@@ -75,6 +91,21 @@ impl PodLookup for Lookup {
     fn sandbox(&self, namespace: &str, pod: &str) -> Result<Sandbox, Refusal> {
         let missing = || Refusal::new(StatusCode::BAD_REQUEST, format!("pod {pod:?} is not running"));
         self.pod(namespace, pod)?.sandbox.clone().ok_or_else(missing)
+    }
+
+    fn post<'a>(&'a self, uri: &'a Uri, body: ByteStream) -> BoxFuture<'a, Result<ByteStream, Refusal>> {
+        Box::pin(async move {
+            let (request, store) = (transfer::Request::of(uri), self.host()?.local_volumes.clone());
+            match uri.path().trim_matches('/') {
+                CHECK_PATH => request.check(store).await,
+                SEND_PATH => {
+                    self.check_unused(&request.claim)?;
+                    request.send(store).await
+                }
+                RECEIVE_PATH => request.receive(&store, body),
+                path => Err(Refusal::no_such_path(path)),
+            }
+        })
     }
 
     fn get<'a>(&'a self, path: &'a str) -> BoxFuture<'a, Result<Document, Refusal>> {

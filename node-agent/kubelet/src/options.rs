@@ -70,6 +70,7 @@ impl Options {
 }
 
 fn absolute(text: &str) -> Result<PathBuf, &'static str> {
-    let is_plain = text.starts_with('/') && text.split('/').all(|part| part != "..");
-    is_plain.then(|| text.into()).ok_or("expected an absolute path without ..")
+    litek8s_podspec::local_path::is_absolute(text)
+        .then(|| text.into())
+        .ok_or("expected an absolute path without ..")
 }

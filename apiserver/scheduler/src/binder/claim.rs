@@ -19,9 +19,7 @@ const PRE_RESIZE_CAPACITY: &str = "volume.alpha.kubernetes.io/pre-resize-capacit
 
 pub(super) fn decide(binder: &Binder, claim: &Claim) -> Vec<Action> {
     // Such a volume is about to be reserved for this claim, which must neither be lost nor get an empty one meanwhile.
-    let mut naming =
-        binder.storage.volumes.values().filter(|volume| volume.claim.as_ref() == Some(&claim.reference.key));
-    if naming.any(|volume| binding(binder, volume) == Binding::Foreign) {
+    if binder.storage.naming(&claim.reference.key).any(|volume| binding(binder, volume) == Binding::Foreign) {
         return Vec::new();
     }
     match &claim.volume {

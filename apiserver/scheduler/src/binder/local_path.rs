@@ -3,24 +3,23 @@
 //! The node makes the directory when it first mounts the volume, and deletes it on request. See
 //! [`litek8s_podspec::local_path`] for the annotations by which it is asked.
 
-use std::collections::BTreeMap;
+mod pattern;
+mod place;
+mod reclaim;
 
 use litek8s_podspec::local_path::{
-    CLASS, DELETE_PREFIX, DELETED, DELETED_PREFIX, FINALIZER, NODE, PROVISIONER, RESTORE_PREFIX,
-    node_selector,
+    CLASS, CREATED, FINALIZER, LINK, NODE, PROVISIONER, config, node_selector,
 };
-use serde_json::{Map, Value, json};
+use serde_json::json;
 
-use super::volume::{Binding, PROVISIONED_BY, binding};
+use super::volume::PROVISIONED_BY;
 use super::{Binder, claim};
 use crate::node::NodeInfo;
+use crate::pod::PodInfo;
 use crate::storage::{Claim, Class, IS_DEFAULT, SELECTED_NODE, Volume};
 use crate::{Action, Event, Kind, LocalPath};
-
-/// `NAME_MAX` of Linux.
-const MAX_FILE_NAME: usize = 255;
-/// How many deletions a node is asked for at a time. A Node's annotations hold 256 KiB.
-const MAX_REQUESTS: usize = 32;
+pub(crate) use place::folder;
+pub(super) use reclaim::{nodes_of, reclaim, update_requests};
 
 /// Creates the class as soon as a node can hold its volumes. It becomes the default unless there is one.
 pub(super) fn create_class(binder: &Binder) -> Vec<Action> {
@@ -64,50 +63,93 @@ pub(super) fn provision(binder: &Binder, claim: &Claim, class: &Class) -> Vec<Ac
     let selected = match (refusal(claim), claim.selected_node()) {
         (Some(reason), _) => return vec![failed(reason)],
         (None, None) if class.waits_for_consumer => {
-            return vec![Action::Record(claim::waiting_for_consumer(claim))];
+            let nodes = binder.nodes.values().filter(|node| node.local_path.directory.is_some());
+            let causes: Option<Vec<String>> =
+                nodes.map(|node| folder(&binder.storage, claim, class, node).err()).collect();
+            return match causes.iter().flatten().next() {
+                Some(cause) => vec![failed(cause)],
+                None => vec![Action::Record(claim::waiting_for_consumer(claim))],
+            };
         }
         (None, None) => {
             return vec![failed("local-path needs a class with volumeBindingMode WaitForFirstConsumer")];
         }
         (None, Some(selected)) => selected,
     };
-    let node = binder.nodes.get(selected);
-    let Some((node, directory)) = node.and_then(|node| Some((node, node.local_path.directory.as_ref()?)))
-    else {
+    let node =
+        binder.nodes.get(selected).ok_or_else(|| format!("node {selected:?} keeps no local-path volumes"));
+    match node.and_then(|node| Ok((node, folder(&binder.storage, claim, class, node)?))) {
+        Ok((node, folder)) => {
+            create(binder, claim, class, node, folder).unwrap_or_else(|cause| vec![failed(&cause)])
+        }
         // Without the annotation a scheduler chooses again.
-        let patch = json!({"metadata": {"annotations": {SELECTED_NODE: null}}});
-        return vec![
-            Action::patch(reference, patch),
-            failed(&format!("node {selected:?} keeps no local-path volumes")),
-        ];
-    };
-    let directory = class.node_path.as_ref().unwrap_or(directory);
-    if !directory.starts_with('/') || directory.split('/').any(|part| part == "..") {
-        return vec![failed(&format!(
-            "the class' nodePath {directory:?} must be an absolute path without .."
-        ))];
+        Err(cause) => vec![
+            Action::patch(reference, json!({"metadata": {"annotations": {SELECTED_NODE: null}}})),
+            failed(&cause),
+        ],
     }
+}
+
+fn create(
+    binder: &Binder,
+    claim: &Claim,
+    class: &Class,
+    node: &NodeInfo,
+    folder: &str,
+) -> Result<Vec<Action>, String> {
+    let (storage, reference) = (&binder.storage, &claim.reference);
     let name = format!("pvc-{}", reference.uid);
-    if binder.storage.volumes.contains_key(name.as_str()) {
-        return vec![failed(&format!("volume {name:?} exists, but does not suit this claim"))];
+    if storage.volumes.contains_key(name.as_str()) {
+        return Err(format!("volume {name:?} exists, but does not suit this claim"));
     }
-    let file_name = format!("{name}_{}_{}", reference.key.namespace, reference.key.name);
-    let file_name = &file_name[..file_name.floor_char_boundary(MAX_FILE_NAME)];
+    let (path, link) = place::directory(folder, &name, claim, class)?;
+    let mut annotations = json!({PROVISIONED_BY: PROVISIONER, NODE: node.name(), CREATED: "false"});
+    if let Some(link) = link {
+        if let Some(other) = place::occupant(storage, claim, node.name(), &path) {
+            return Err(format!(
+                "the class' pathPattern gives {path}, which has files of the volume {}",
+                other.name()
+            ));
+        }
+        annotations[LINK] = json!(link);
+    }
     let volume = json!({
-        "metadata": {
-            "name": name, "finalizers": [FINALIZER], "annotations": {PROVISIONED_BY: PROVISIONER, NODE: selected},
-        },
+        "metadata": {"name": name, "finalizers": [FINALIZER], "annotations": annotations},
         "spec": {
             "storageClassName": claim.class_name(), "persistentVolumeReclaimPolicy": class.reclaim_policy,
             "mountOptions": class.mount_options, "accessModes": claim.access_modes,
             "capacity": {"storage": claim.size}, "claimRef": claim.as_claim_ref(),
-            "local": {"path": format!("{}/{file_name}", directory.trim_end_matches('/'))},
+            "local": {"path": path},
             "nodeAffinity": {"required": node_selector(&node.identity)},
         },
     });
     let event =
         Event::normal(reference, "ProvisioningSucceeded", format!("Successfully provisioned volume {name}"));
-    vec![Action::Create(Kind::PersistentVolume, volume), Action::Record(event)]
+    let mut actions = vec![Action::Create(Kind::PersistentVolume, volume), Action::Record(event)];
+    let ignored: Vec<&str> = storage.local_path_config().ignored(claim.class_name()).collect();
+    if !ignored.is_empty() {
+        let message =
+            format!("of the ConfigMap {}, this has no effect: {}", config::NAME, ignored.join(", "));
+        actions.push(Action::Record(Event::warning(reference, "ConfigurationIgnored", message)));
+    }
+    Ok(actions)
+}
+
+/// Whether its node may still create its directory.
+pub(super) fn is_new(volume: &Volume) -> bool {
+    volume.annotations.get(CREATED).is_some_and(|created| created == "false")
+}
+
+/// The new volumes whose directories a pod proves to exist.
+pub(super) fn mounted_by(binder: &Binder, pod: &PodInfo) -> Vec<String> {
+    let storage = &binder.storage;
+    let claims =
+        pod.claims.iter().filter(|used| used.was_mounted).filter_map(|used| storage.claims.get(&used.key));
+    let volumes = claims.filter_map(|claim| storage.volumes.get(claim.volume.as_deref()?));
+    volumes
+        .filter(|it| is_new(it) && node_of(it) == pod.node.as_deref())
+        .map(|it| it.name().to_owned())
+        .collect()
 }
 
 /// The node of a volume that this provisioner made.
@@ -126,80 +168,4 @@ pub(super) fn has_foreign_claim_ref(binder: &Binder, volume: &Volume) -> bool {
             "Bound" => claim.is_some_and(|claim| claim.volume.as_deref() == Some(volume.name())),
             _ => !binder.provisioned.contains(volume.name()),
         }
-}
-
-/// Whether the directory of one of our volumes is to be deleted.
-fn is_condemned(binder: &Binder, volume: &Volume) -> bool {
-    volume.reclaim_policy == "Delete"
-        && matches!(volume.phase.as_str(), "Released" | "Failed")
-        && binding(binder, volume) == Binding::Released
-}
-
-/// Deletes one of our volumes when its node has deleted the directory, and lets go of one that a user deletes.
-pub(super) fn reclaim(binder: &Binder, volume: &Volume) -> Vec<Action> {
-    let reference = &volume.reference;
-    if !is_condemned(binder, volume) {
-        return if volume.terminating && volume.phase != "Bound" {
-            remove_finalizer(volume)
-        } else {
-            Vec::new()
-        };
-    }
-    // The directory of a node that has left the cluster is out of reach.
-    if let Some(node) = node_of(volume).and_then(|name| binder.nodes.get(name)) {
-        let state = &node.local_path;
-        match state.answers.get(volume.name()).filter(|_| state.requests.contains_key(volume.name())) {
-            None => return Vec::new(),
-            Some(answer) if answer == DELETED => {}
-            Some(error) => {
-                let message = format!("node {} failed to delete the directory: {error}", node.name());
-                return vec![Action::Record(Event::warning(reference, "VolumeFailedDelete", message))];
-            }
-        }
-    }
-    if volume.terminating { remove_finalizer(volume) } else { vec![Action::Delete(reference.clone())] }
-}
-
-fn remove_finalizer(volume: &Volume) -> Vec<Action> {
-    let others: Vec<&String> = volume.finalizers.iter().filter(|it| *it != FINALIZER).collect();
-    if others.len() == volume.finalizers.len() {
-        return Vec::new();
-    }
-    vec![Action::patch(&volume.reference, json!({"metadata": {"finalizers": others}}))]
-}
-
-/// Makes the requests on a Node those for its condemned and its returned volumes, and removes answers to other requests.
-pub(super) fn update_requests(binder: &Binder, node: &NodeInfo) -> Vec<Action> {
-    let state = &node.local_path;
-    let volumes = binder.storage.volumes.values().filter(|volume| node_of(volume) == Some(node.name()));
-    let mut condemned: Vec<_> = volumes.filter(|volume| is_condemned(binder, volume)).collect();
-    condemned.sort_by_key(|volume| !state.requests.contains_key(volume.name()));
-    let desired: BTreeMap<&str, &String> =
-        condemned.iter().take(MAX_REQUESTS).filter_map(|it| Some((it.name(), it.path.as_ref()?))).collect();
-    let stands = |name: &str| state.requests.get(name).is_some_and(|path| desired.get(name) == Some(&path));
-    let mut annotations = restore_requests(binder, node);
-    for name in state.requests.keys().chain(state.answers.keys()).filter(|name| !stands(name)) {
-        annotations.insert(format!("{DELETE_PREFIX}{name}"), Value::Null);
-        annotations.insert(format!("{DELETED_PREFIX}{name}"), Value::Null);
-    }
-    for (name, path) in desired.iter().filter(|(name, _)| !stands(name)) {
-        annotations.insert(format!("{DELETE_PREFIX}{name}"), json!(path));
-    }
-    if annotations.is_empty() {
-        return Vec::new();
-    }
-    vec![Action::patch(&node.reference, json!({"metadata": {"annotations": annotations}}))]
-}
-
-/// The changes of a Node's annotations that take those volumes out of its trash that exist again.
-fn restore_requests(binder: &Binder, node: &NodeInfo) -> Map<String, Value> {
-    let state = &node.local_path;
-    let returned = state.trash.split(',').filter_map(|name| binder.storage.volumes.get(name));
-    let returned = returned
-        .filter(|it| node_of(it) == Some(node.name()) && matches!(it.phase.as_str(), "Available" | "Bound"));
-    let desired: BTreeMap<&str, &String> =
-        returned.take(MAX_REQUESTS).filter_map(|it| Some((it.name(), it.path.as_ref()?))).collect();
-    let names = state.restores.keys().map(String::as_str).chain(desired.keys().copied());
-    let changed = names.filter(|name| state.restores.get(*name) != desired.get(name).copied());
-    changed.map(|name| (format!("{RESTORE_PREFIX}{name}"), json!(desired.get(name)))).collect()
 }

@@ -1,6 +1,9 @@
 //! `local-path` volumes that come from another cluster, and their folders.
 
-use litek8s_podspec::local_path::{DIRECTORY, PROVISIONER, RESTORE_PREFIX, TRASH};
+use litek8s_podspec::local_path::transfer::{OBSOLETE, TARGET};
+use litek8s_podspec::local_path::{
+    CREATED, DELETE_PREFIX, DELETED, DELETED_PREFIX, DIRECTORY, LINK, PROVISIONER, RESTORE_PREFIX, TRASH,
+};
 
 use super::binding::{CLAIM, VOLUME, provisioned, request, using};
 use super::*;
@@ -99,9 +102,118 @@ fn a_class_names_the_folder() {
     world.add_late_class(PROVISIONER, &json!({"parameters": {"nodePath": "fast"}}));
     world.add_claim("data", json!({"storageClassName": "late"}));
     world.schedule("p", using("data"));
-    assert!(world.events.iter().any(|event| event.message.contains(r#"nodePath "fast""#)));
+    assert!(world.events.iter().any(|event| event.message.contains(r#"folder "fast""#)));
     world.add_late_class(PROVISIONER, &json!({"parameters": {"nodePath": "/fast/"}}));
     world.settle();
     let volume = world.volume_of("data").unwrap();
     assert_eq!(world.get(VOLUME, volume)["spec"]["local"]["path"], format!("/fast/{volume}_default_data"));
+}
+
+fn configure(world: &mut World, text: &str) {
+    let map = json!({"data": {"config.json": text, "setup": "#!/bin/sh"}}).to_string();
+    let change =
+        Change::local_path_config(Key::new("kube-system", "local-path-config"), Some(map.as_bytes()));
+    world.scheduler.apply(&change);
+    world.binder.apply(&change);
+    world.settle();
+}
+
+/// The path of a claim's volume, or else its last event.
+fn outcome<'a>(world: &'a World, claim: &str) -> &'a str {
+    match world.volume_of(claim) {
+        Some(volume) => world.get(VOLUME, volume)["spec"]["local"]["path"].as_str().unwrap(),
+        None => &world.events.iter().rfind(|it| &*it.regarding.key.name == claim).unwrap().message,
+    }
+}
+
+#[test]
+fn the_config_map_of_k3s_chooses_nodes_and_folders() {
+    let mut world = new_cluster();
+    configure(&mut world, "{");
+    world.add_late_class(PROVISIONER, &json!({"parameters": {"nodePath": "/b"}}));
+    for (claim, class, pod) in [("data", "local-path", "p"), ("other", "late", "q")] {
+        world.add_claim(claim, json!({"storageClassName": class}));
+        world.schedule(pod, using(claim));
+        assert!(outcome(&world, claim).contains("is invalid"));
+    }
+    let config = json!({
+        "nodePathMap": [{"node": "DEFAULT_PATH_FOR_NON_LISTED_NODES", "paths": ["/disk"]}, {"node": "n1", "paths": []}],
+        "storageClassConfigs": {"late": {"nodePathMap": [{"node": "n1", "paths": ["/a", "/b/"]}]}},
+    });
+    configure(&mut world, &config.to_string());
+    assert_eq!([world.result("p"), world.result("q")], ["n2", "n1"]);
+    assert!(
+        outcome(&world, "data").starts_with("/disk/pvc-") && outcome(&world, "other").starts_with("/b/pvc-")
+    );
+    assert!(world.reasons("data").contains(&"ConfigurationIgnored"));
+}
+
+#[test]
+fn a_pattern_stays_in_its_folder_and_out_of_other_volumes() {
+    let (mut world, _) = provisioned();
+    for (claim, pattern, expected) in [
+        ("a", "{{ .PVC.Namespace }}/ {{- .PVC.Name -}} /", "/storage/default/a"),
+        ("b", "{{ index .PVC.Labels \"app\" }}-{{.PVName}}", "/storage/web-pvc-uid"),
+        ("c", "default/a/inner", "has files of the volume"),
+        ("d", "x/../..", "no place"),
+        ("e", ".trash/1", "no place"),
+        ("f", "{{ .PVC.Annotations.none }}", "the claim lacks"),
+        ("g", "{{ .PVC.Name | lower }}", "not supported"),
+    ] {
+        world.add_late_class(PROVISIONER, &json!({"parameters": {"pathPattern": pattern}}));
+        world.add_claim(claim, json!({"storageClassName": "late"}));
+        world.put(
+            CLAIM,
+            claim,
+            json!({"metadata": {"labels": {"app": "web"}, "annotations": {SELECTED_NODE: "n2"}}}),
+        );
+        world.settle();
+        assert!(outcome(&world, claim).contains(expected), "{}", outcome(&world, claim));
+    }
+    let volume = world.volume_of("a").unwrap().to_owned();
+    world.remove(CLAIM, "a");
+    world.settle();
+    assert_eq!(*request(&world, &volume), format!("/storage/{volume}_default_a"));
+    assert_eq!(*request(&world, &volume), world.get(VOLUME, &volume)["metadata"]["annotations"][LINK]);
+}
+
+#[test]
+fn a_volume_is_marked_once_a_container_has_mounted_it() {
+    let (mut world, volume) = provisioned();
+    world.schedule("p", using("data"));
+    let mount = json!([{"name": "v", "mountPath": "/v"}]);
+    for (mounts, id, created) in
+        [(&mount, None, "false"), (&json!([]), Some("1"), "false"), (&mount, Some("1"), "true")]
+    {
+        let spec = json!({"containers": [{"name": "c", "volumeMounts": mounts}]});
+        world.put(
+            Kind::Pod,
+            "p",
+            json!({"spec": spec, "status": {"containerStatuses": [{"containerID": id}]}}),
+        );
+        world.settle();
+        assert_eq!(world.get(VOLUME, &volume)["metadata"]["annotations"][CREATED], created);
+    }
+}
+
+#[test]
+fn a_move_holds_pods_and_ends_with_its_claim() {
+    let (mut world, volume) = provisioned();
+    world.put(
+        VOLUME,
+        &volume,
+        json!({"metadata": {"annotations": {TARGET: "n1:/copy", OBSOLETE: "n2:/storage"}}}),
+    );
+    assert!(world.schedule("p", using("data")).contains("is being moved to n1"));
+    assert!(request(&world, &volume).is_null());
+    world.remove(CLAIM, "data");
+    world.settle();
+    assert_eq!(
+        world.get(Kind::Node, "n1")["metadata"]["annotations"][format!("{DELETE_PREFIX}{volume}")],
+        "/copy"
+    );
+    for (node, left) in [("n2", 1), ("n1", 0)] {
+        world.annotate(node, &format!("{DELETED_PREFIX}{volume}"), DELETED);
+        assert_eq!(world.all(VOLUME).count(), left);
+    }
 }

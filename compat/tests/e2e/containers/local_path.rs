@@ -26,6 +26,12 @@ async fn no_accident_loses_a_volume() -> Result<()> {
     cluster.lab.reboot(&NODE).await?;
     cluster.pod("db").await_event("FailedMount", "is missing: mount its disk")?;
     await_listed(&cluster, "default/data node-1 Bound Missing")?;
+    // A node that is installed anew has no records.
+    cluster.kubectl.ok(&["delete", "pod", "db", "--timeout=90s"])?;
+    cluster.kubectl.ok(&["delete", "events", "--all"])?;
+    on_node(&cluster, &format!("rm -r {state}/volumes"))?;
+    apply_pod(&cluster)?;
+    cluster.pod("db").await_event("FailedMount", "is missing: mount its disk")?;
     ensure!(on_node(&cluster, &format!("ls -A {state}/storage"))?.is_empty());
     on_node(&cluster, &mount)?;
     await_rows(&cluster).context("a late disk")?;
@@ -161,7 +167,7 @@ fn await_rows(cluster: &Cluster) -> Result<()> {
     cluster.pod("db").await_output("cat /data/rows", "precious")
 }
 
-fn await_listed(cluster: &Cluster, cells: &str) -> Result<()> {
+pub(super) fn await_listed(cluster: &Cluster, cells: &str) -> Result<()> {
     eventually(cells, || {
         let table = volume(cluster, "list")?;
         ensure!(table.split_whitespace().collect::<Vec<_>>().join(" ").contains(cells), "{table}");
@@ -169,7 +175,7 @@ fn await_listed(cluster: &Cluster, cells: &str) -> Result<()> {
     })
 }
 
-fn volume(cluster: &Cluster, arguments: &str) -> Result<String> {
+pub(super) fn volume(cluster: &Cluster, arguments: &str) -> Result<String> {
     let mut command = Command::new(cluster.program());
     command.arg("volume").args(arguments.split(' ')).env("KUBECONFIG", cluster.lab.kubeconfig());
     let output = command.output()?;

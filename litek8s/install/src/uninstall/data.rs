@@ -1,6 +1,6 @@
 //! Deletes cluster data and volumes, each only when asked to. It never enters a mount or follows a link to delete data.
 
-use std::path::{Path, PathBuf};
+use std::path::{Component, Path, PathBuf};
 
 use anyhow::ensure;
 
@@ -11,7 +11,7 @@ use crate::service::CONFIG_DIR;
 
 /// The directory of `local-path` volumes in a state directory, and how their names begin.
 const STORAGE: &str = "storage";
-const VOLUME_PREFIX: &str = "pvc-";
+const VOLUME_PREFIXES: [&str; 2] = ["pvc-", "imported-"];
 /// Deleted volumes, in that directory.
 const TRASH: &str = ".trash";
 /// Beside it: a link to each volume, wherever that is.
@@ -47,11 +47,22 @@ pub(super) fn delete(
         }
         if asked.delete_volumes {
             let is_volume = |path: &PathBuf| {
-                path.file_name()
-                    .is_some_and(|name| name == TRASH || name.to_string_lossy().starts_with(VOLUME_PREFIX))
+                path.file_name().is_some_and(|name| {
+                    name == TRASH || VOLUME_PREFIXES.iter().any(|it| name.to_string_lossy().starts_with(it))
+                })
             };
             let mounts = below(machine, storage, &mounts);
             for volume in machine.entries(storage).into_iter().filter(is_volume) {
+                // The directory of a `pathPattern`.
+                let is_below =
+                    |path: &PathBuf| path.components().all(|part| matches!(part, Component::Normal(_)));
+                if let Some(path) = machine.path(&volume).read_link().ok().filter(is_below)
+                    && machine.resolve(&volume) == machine.resolve(storage).join(&path)
+                    && !mounts.iter().any(|mount| mount != storage && storage.join(&path).starts_with(mount))
+                {
+                    remove_except(machine, &storage.join(&path), &mounts)?;
+                    path.ancestors().for_each(|parent| machine.remove_if_empty(storage.join(parent)));
+                }
                 remove_except(machine, &volume, &mounts)?;
             }
             machine.remove_if_empty(storage);

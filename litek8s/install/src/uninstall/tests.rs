@@ -51,6 +51,18 @@ fn the_trash_counts_as_volumes_and_a_volume_in_another_folder_always_stays() {
 }
 
 #[test]
+fn a_directory_of_a_pattern_goes_only_if_it_was_made_for_its_volume() {
+    let files =
+        ["/var/lib/litek8s/agent/storage/ns/made/file", "/var/lib/litek8s/agent/storage/ns/found/file"];
+    let fixture = server("", &[], &files);
+    let storage = fixture.machine.path("/var/lib/litek8s/agent/storage");
+    std::os::unix::fs::symlink("ns/made", storage.join("pvc-1_ns_made")).unwrap();
+    std::os::unix::fs::symlink(storage.join("ns/found"), storage.join("pvc-2_ns_found")).unwrap();
+    left(&fixture, true, true);
+    assert_eq!(files.map(|file| fixture.machine.exists(file)), [false, true]);
+}
+
+#[test]
 fn a_directory_with_other_files_and_a_mount_are_spared() {
     let (mine, mounted) = ("/srv/all/photo", "/srv/node/disk/file");
     let volume = "/srv/node/storage/pvc-1/file";

@@ -5,7 +5,7 @@ use std::net::SocketAddr;
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use futures::stream::BoxStream;
-use http::StatusCode;
+use http::{StatusCode, Uri};
 use k8s_openapi::jiff::Timestamp;
 use tokio::io::{AsyncRead, AsyncWrite, DuplexStream};
 use tokio::sync::watch;
@@ -171,6 +171,11 @@ pub trait Containers: Send + Sync + 'static {
     /// The path has no query and no trailing slash.
     fn get<'a>(&'a self, path: &'a str) -> BoxFuture<'a, Result<Document, Refusal>> {
         Box::pin(async { Err(Refusal::no_such_path(path)) })
+    }
+
+    /// Answers a `POST` below `nodes/NAME/proxy`, which takes the right to `create` that.
+    fn post<'a>(&'a self, uri: &'a Uri, _body: ByteStream) -> BoxFuture<'a, Result<ByteStream, Refusal>> {
+        Box::pin(async { Err(Refusal::no_such_path(uri.path())) })
     }
 }
 

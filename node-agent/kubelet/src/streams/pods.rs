@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use futures::future::BoxFuture;
 use futures::{FutureExt, StreamExt};
-use http::StatusCode;
+use http::{StatusCode, Uri};
 use litek8s_runtime::{ContainerId, ExecSpec, Io, RuntimeError, Sandbox, SandboxStatus, logs};
 
 use super::containers::{
@@ -50,6 +50,11 @@ pub trait PodLookup: Send + Sync + 'static {
     /// As [`Containers::get`].
     fn get<'a>(&'a self, path: &'a str) -> BoxFuture<'a, Result<Document, Refusal>> {
         Box::pin(async { Err(Refusal::no_such_path(path)) })
+    }
+
+    /// As [`Containers::post`].
+    fn post<'a>(&'a self, uri: &'a Uri, _body: ByteStream) -> BoxFuture<'a, Result<ByteStream, Refusal>> {
+        Box::pin(async { Err(Refusal::no_such_path(uri.path())) })
     }
 }
 
@@ -159,6 +164,10 @@ impl Containers for PodStreams {
 
     fn get<'a>(&'a self, path: &'a str) -> BoxFuture<'a, Result<Document, Refusal>> {
         self.pods.get(path)
+    }
+
+    fn post<'a>(&'a self, uri: &'a Uri, body: ByteStream) -> BoxFuture<'a, Result<ByteStream, Refusal>> {
+        self.pods.post(uri, body)
     }
 }
 

@@ -48,6 +48,13 @@ pub(super) async fn connection(upgraded: Upgraded, services: Services) {
 
 async fn answer(services: &Services, request: Request<Incoming>) -> Response<Body> {
     if let Some(own) = own(request.uri()) {
+        if request.method() == Method::POST && own.path().starts_with("/volumes/") {
+            let body = request.into_body().into_data_stream().map(|data| data.map_err(std::io::Error::other));
+            return match services.containers.post(&own, StreamExt::boxed(body)).await {
+                Ok(bytes) => response(StatusCode::OK, streamed(bytes)),
+                Err(refusal) => refused(refusal).map(whole),
+            };
+        }
         let answer = match *request.method() {
             Method::GET | Method::HEAD => serve::answer(&own, &services.metrics, &services.ready),
             _ => refused(Refusal::new(StatusCode::METHOD_NOT_ALLOWED, "the agent is only looked at")),

@@ -9,7 +9,7 @@ use litek8s_volume::fs_group::{ChangePolicy, FsGroup};
 use litek8s_volume::host_path::HostPathType;
 use litek8s_volume::{DiskError, directory, mount, sub_path};
 
-use super::local_path::Store;
+use super::local_path::{LocalPath, check_mounted};
 use super::{Layout, PodDir, nfs};
 use crate::pod::PodContext;
 use crate::pod::qos::pod_resources;
@@ -25,14 +25,6 @@ pub(crate) struct MountedVolume {
     pub(crate) projected: bool,
     /// Whether `path` is a block device, for `volumeDevices`.
     pub(crate) block: bool,
-}
-
-/// A PersistentVolume of the class `local-path` on this node.
-#[derive(Debug, PartialEq, Eq)]
-pub(super) struct LocalPath {
-    pub(super) name: String,
-    /// Whether it has the claim that it was provisioned for. Any other claim expects data in it.
-    pub(super) is_new: bool,
 }
 
 #[derive(Debug, PartialEq, Eq)]
@@ -126,19 +118,18 @@ impl Backing {
     /// Checks or creates what is outside of the pod's directory. Blocks.
     fn open_on_host(&self, state_dir: &Path) -> anyhow::Result<()> {
         match self {
-            Self::HostPath { path, kind, .. } => Ok(kind.ensure(path)?),
+            Self::HostPath { path, kind, .. } => {
+                check_mounted(path)?;
+                Ok(kind.ensure(path)?)
+            }
             Self::LocalDevice { path, .. } => {
                 let is_device = path.metadata().is_ok_and(|found| found.file_type().is_block_device());
                 anyhow::ensure!(is_device, "{} is not a block device of this node", path.display());
                 Ok(())
             }
             Self::Local { path, local_path, .. } => {
-                if let Some(point) = litek8s_daemon::mounts::missing(path) {
-                    anyhow::bail!("/etc/fstab has a disk for {} that is not mounted", point.display());
-                }
-                let open =
-                    |volume: &LocalPath| Store::new(state_dir, None).open(&volume.name, path, volume.is_new);
-                local_path.as_ref().map_or(Ok(()), open)
+                check_mounted(path)?;
+                local_path.as_ref().map_or(Ok(()), |volume| volume.open(state_dir, path))
             }
             Self::Directory { .. } | Self::Tmpfs { .. } | Self::Image(_) | Self::Nfs(_) => Ok(()),
         }

@@ -7,7 +7,8 @@ use kube::{Api, ResourceExt};
 use litek8s_client::Client;
 use litek8s_podspec::{claim_name, local_path, matches_node_selector};
 
-use super::backing::{Backing, LocalPath, absolute};
+use super::backing::{Backing, absolute};
+use super::local_path::LocalPath;
 use super::nfs::Export;
 use super::source::unsupported_type;
 use crate::objects::get;
@@ -32,6 +33,7 @@ pub(super) async fn fetch(
         return Err(format!("persistentvolume {name:?} is not bound to the claim {:?}", claim.name_any()));
     }
     // A pod with `nodeName` has not passed the scheduler.
+    local_path::transfer::refusal(name, found.annotations()).map_or(Ok(()), Err)?;
     if let Some(required) = spec.and_then(|spec| spec.node_affinity.as_ref()?.required.as_ref()) {
         let node = client.node().borrow().clone().ok_or("this node's Node has not been read yet")?;
         if !matches_node_selector(required, &node) {
@@ -79,11 +81,7 @@ pub(super) fn backing(volume: &PersistentVolume, read_only: bool, node: &str) ->
         Backing::host_path(source, read_only)
     } else {
         let path = absolute(spec.local.as_ref().map_or("", |source| &source.path))?;
-        let ours = volume.annotations().get(local_path::NODE).is_some_and(|name| name == node);
-        let (name, claim) =
-            (volume.name_any(), spec.claim_ref.as_ref().and_then(|claim| claim.uid.as_deref()));
-        let is_new = claim.is_some() && name.strip_prefix("pvc-") == claim;
-        Ok(Backing::Local { local_path: ours.then_some(LocalPath { name, is_new }), path, read_only })
+        Ok(Backing::Local { local_path: LocalPath::of(volume, node), path, read_only })
     }
 }
 
@@ -101,17 +99,7 @@ mod tests {
     }
 
     #[test]
-    fn only_a_local_path_volume_of_this_node_with_its_first_claim_is_new() {
-        for (node, claim, is_new) in
-            [("node-1", "1", Some(true)), ("node-1", "2", Some(false)), ("node-2", "1", None)]
-        {
-            let local_path = is_new.map(|is_new| LocalPath { name: "pvc-1".to_owned(), is_new });
-            let expected = Backing::Local { path: "/a".into(), local_path, read_only: false };
-            assert_eq!(
-                resolve(node, json!({"claimRef": {"uid": claim}, "local": {"path": "/a"}})),
-                Ok(expected)
-            );
-        }
+    fn a_path_has_no_parent_component() {
         assert!(resolve("node-1", json!({"local": {"path": "/state/storage/.."}})).is_err());
     }
 

@@ -3,24 +3,30 @@
 //! A directory is made once. Its record, the link `STATE_DIR/volumes/VOLUME`, is outside of its folder.
 //! So a missing disk is told from a new volume, and the node knows all folders without a server.
 
+mod incoming;
+mod linked;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, File};
 use std::io::{self, ErrorKind};
+use std::os::unix::fs::{MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
+use std::sync::{Arc, Mutex};
 
 use anyhow::{Context, bail, ensure};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use k8s_openapi::jiff::Timestamp;
 use litek8s_client::local_volumes::Directory;
 use litek8s_daemon::{files, mounts};
+use litek8s_podspec::local_path::provisioned_for;
 use litek8s_volume::remove::{self, Mounts};
 
 use super::trash;
 use crate::disk::{absent, entries};
 
 const RECORDS: &str = "volumes";
-/// In it, the records of erased volumes: a server that is restored from a snapshot may have them again.
-const ERASED: &str = ".erased";
+/// In it, an empty file that is as old as the records.
+const SINCE: &str = ".since";
 const DEFAULT_FOLDER: &str = "storage";
 
 #[derive(Debug, Clone)]
@@ -29,26 +35,22 @@ pub(crate) struct Store {
     default_folder: PathBuf,
     /// Where new volumes go, unless their class says otherwise.
     pub(super) folder: PathBuf,
+    /// The volumes that are being received or deleted.
+    locked: Arc<Mutex<BTreeSet<String>>>,
 }
 
 impl Store {
     pub(crate) fn new(state_dir: &Path, folder: Option<PathBuf>) -> Self {
         let default_folder = state_dir.join(DEFAULT_FOLDER);
         let folder = folder.unwrap_or_else(|| default_folder.clone());
-        Self { records: state_dir.join(RECORDS), default_folder, folder }
+        Self { records: state_dir.join(RECORDS), default_folder, folder, locked: Arc::default() }
     }
 
     /// Makes a volume's directory ready for a pod. It is created only if the volume `is_new`, and has no record.
     pub(crate) fn open(&self, volume: &str, path: &Path, is_new: bool) -> anyhow::Result<()> {
-        let is_recorded =
-            [&self.records, &self.records.join(ERASED)].iter().any(|it| it.join(volume).is_symlink());
+        let is_recorded = self.records.join(volume).is_symlink();
         if !path.is_dir() && !self.restore(path)? {
-            ensure!(
-                is_new && !is_recorded && provisioned_for(path) == Some(volume),
-                "the directory {0} is missing: mount its disk or put its data there; to start without the data, \
-                 `mkdir -p -m 777 {0}`",
-                path.display()
-            );
+            ensure!(is_new && !is_recorded && provisioned_for(path) == Some(volume), missing(path));
             self.check_disk(folder_of(path))?;
             litek8s_volume::directory::volume(path, 0o777, None)?;
         }
@@ -67,24 +69,30 @@ impl Store {
             "{} was not made for {volume}: delete it by hand, and give the volume the policy Retain",
             path.display()
         );
+        let lock = self.lock(volume)?;
+        lock.discard_partial(path)?;
         if exists {
-            match trash::put(path) {
+            let owned = linked::owned(path);
+            match trash::put(&owned, path) {
                 Err(error) if matches!(error.kind(), ErrorKind::StorageFull | ErrorKind::QuotaExceeded) => {
-                    remove::tree(path, Mounts::Refuse)?;
+                    remove::tree(&owned, Mounts::Refuse)?;
                 }
                 result => {
-                    return result.with_context(|| format!("failed to move {} to the trash", path.display()));
+                    result.with_context(|| format!("failed to move {} to the trash", owned.display()))?
                 }
             }
         } else {
             self.check_disk(folder)?;
+        }
+        if path.is_symlink() {
+            fs::remove_file(path)?;
         }
         Ok(self.forget_if_gone(path)?)
     }
 
     /// Brings a directory back from the trash. Returns whether it was there.
     pub(super) fn restore(&self, path: &Path) -> anyhow::Result<bool> {
-        let Some(entry) = in_trash(path) else { return Ok(false) };
+        let Some(entry) = in_trash(path).filter(|_| !path.exists()) else { return Ok(false) };
         entry.restore().with_context(|| format!("failed to restore {}", entry.location.display()))?;
         tracing::info!(path = %path.display(), "restored a volume from the trash");
         Ok(true)
@@ -114,18 +122,35 @@ impl Store {
         is_left
     }
 
+    /// The second since which every directory that this node has made has a record.
+    pub(super) fn recording_since(&self) -> io::Result<i64> {
+        files::private_directory(&self.records)?;
+        Ok(File::options()
+            .append(true)
+            .create(true)
+            .mode(files::PRIVATE_FILE)
+            .open(self.records.join(SINCE))?
+            .metadata()?
+            .mtime())
+    }
+
     /// Records the volumes that an earlier release has made, or that came with a disk.
     pub(super) fn adopt(&self) -> io::Result<()> {
+        self.recording_since()?;
         let recorded = self.recorded();
         let mut found = self.found().into_iter().filter(|(volume, _)| !recorded.contains_key(volume));
         found.try_for_each(|(volume, path)| self.record(&volume, &path))
     }
 
-    /// The volumes in the trash, the oldest first.
+    /// The volumes in the trash, the oldest first, without those that a move has brought back.
     pub(super) fn deleted(&self) -> Vec<String> {
         let all: BTreeSet<trash::Entry> =
             self.folders().iter().flat_map(|folder| trash::list(folder)).collect();
-        all.iter().filter_map(|entry| provisioned_for(&entry.origin)).map(str::to_owned).collect()
+        all.iter()
+            .filter(|entry| !entry.origin.exists())
+            .filter_map(|entry| provisioned_for(&entry.origin))
+            .map(str::to_owned)
+            .collect()
     }
 
     /// All directories, also the missing and the deleted ones, without their sizes.
@@ -151,9 +176,7 @@ impl Store {
 
     /// Fails if a folder's disk is missing. A folder that has held a volume has a trash directory.
     fn check_disk(&self, folder: &Path) -> anyhow::Result<()> {
-        if let Some(point) = mounts::missing(folder) {
-            bail!("/etc/fstab has a disk for {} that is not mounted", point.display());
-        }
+        check_mounted(folder)?;
         let trash = trash::directory(folder);
         ensure!(
             trash.is_dir()
@@ -189,8 +212,7 @@ impl Store {
         };
         let link = self.records.join(volume);
         if link.read_link().is_ok_and(|target| target == path) {
-            files::private_directory(&self.records.join(ERASED))?;
-            absent(fs::rename(link, self.records.join(ERASED).join(volume)))
+            absent(fs::remove_file(link))
         } else {
             Ok(())
         }
@@ -224,10 +246,20 @@ impl Store {
     }
 }
 
-/// The volume for which a provisioner has named a directory `pvc-UID_NAMESPACE_CLAIM`.
-fn provisioned_for(path: &Path) -> Option<&str> {
-    let (volume, _) = path.file_name()?.to_str()?.split_once('_')?;
-    volume.starts_with("pvc-").then_some(volume)
+/// Fails if `/etc/fstab` has a disk for an empty directory that is not mounted.
+pub(crate) fn check_mounted(directory: &Path) -> anyhow::Result<()> {
+    match mounts::missing(directory) {
+        Some(point) => bail!("/etc/fstab has a disk for {} that is not mounted", point.display()),
+        None => Ok(()),
+    }
+}
+
+fn missing(directory: &Path) -> String {
+    format!(
+        "the directory {0} is missing: mount its disk or put its data there; to start without the data, \
+         `mkdir -p -m 777 {0}`",
+        directory.display()
+    )
 }
 
 fn folder_of(path: &Path) -> &Path {

@@ -8,15 +8,13 @@ use std::path::{Path, PathBuf};
 use k8s_openapi::jiff::{SignedDuration, Timestamp};
 use litek8s_daemon::files;
 use litek8s_volume::remove::{self, Mounts};
-use rustix::fs::{CWD, RenameFlags, renameat_with};
-use rustix::io::Errno;
 
 use crate::disk::entries;
 
 const TRASH: &str = ".trash";
 /// The extension of an entry whose files are being removed.
 const ERASING: &str = "erasing";
-const RETENTION: SignedDuration = SignedDuration::from_hours(24);
+pub(super) const RETENTION: SignedDuration = SignedDuration::from_hours(24);
 
 /// A deleted volume. Entries sort by age.
 #[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -44,11 +42,11 @@ pub(super) fn list(folder: &Path) -> Vec<Entry> {
     all
 }
 
-/// Moves a directory into the trash of its folder.
-pub(super) fn put(path: &Path) -> io::Result<()> {
-    let slot = path.with_file_name(TRASH).join(Timestamp::now().as_nanosecond().to_string());
+/// Moves a directory into the trash, from which it returns as `origin`.
+pub(super) fn put(path: &Path, origin: &Path) -> io::Result<()> {
+    let slot = origin.with_file_name(TRASH).join(Timestamp::now().as_nanosecond().to_string());
     files::private_directory(&slot)?;
-    rename(path, &slot.join(path.file_name().unwrap_or_default()))
+    rename(path, &slot.join(origin.file_name().unwrap_or_default()))
         .inspect_err(|_| drop(fs::remove_dir(&slot)))
 }
 
@@ -77,11 +75,7 @@ impl Entry {
 }
 
 /// Replaces no data, and survives a power cut.
-fn rename(from: &Path, to: &Path) -> io::Result<()> {
-    match renameat_with(CWD, from, CWD, to, RenameFlags::NOREPLACE) {
-        // NFS lacks the flag. A directory replaces only an empty one.
-        Err(Errno::INVAL) => fs::rename(from, to)?,
-        result => result?,
-    }
+pub(super) fn rename(from: &Path, to: &Path) -> io::Result<()> {
+    litek8s_volume::directory::rename(from, to)?;
     File::open(to.parent().unwrap_or(to))?.sync_all()
 }

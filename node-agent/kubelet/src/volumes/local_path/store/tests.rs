@@ -61,7 +61,7 @@ fn a_deleted_volume_comes_back_for_a_pod_until_a_day_has_passed() {
 
     store.delete("pvc-1", &path).unwrap();
     assert!(!store.collect_garbage(after(25), |_| false));
-    assert!(store.open("pvc-1", &path, true).is_err());
+    assert!(store.open("pvc-1", &path, false).is_err());
     assert!(store.list().is_empty() && entries(trash::directory(folder_of(&path))).unwrap().is_empty());
 }
 
@@ -106,4 +106,46 @@ fn the_records_and_the_trash_of_0_2_0_are_read() {
     std::os::unix::fs::symlink(&path, state.path().join("volumes/pvc-1")).unwrap();
     let listed = Store::new(state.path(), None).list().remove(0);
     assert_eq!((listed.path, listed.expires.unwrap().0.as_second()), (path, 1_800_086_400));
+}
+
+#[test]
+fn a_pattern_names_the_directory_and_only_one_made_for_the_volume_is_deleted() {
+    let state = tempfile::tempdir().unwrap();
+    let store = Store::new(state.path(), None);
+    let entry = |volume: &str| store.folder.join(format!("{volume}_ns_data"));
+    let open =
+        |volume, path, is_new| store.open_linked(volume, &entry(volume), &store.folder.join(path), is_new);
+    let rows = store.folder.join("ns/data/rows");
+    open("pvc-1", "ns/data", true).unwrap();
+    fs::write(&rows, "precious").unwrap();
+    for path in ["ns", "ns/data/inner", "../beside"] {
+        assert!(open("pvc-2", path, true).is_err(), "{path}");
+    }
+    store.delete("pvc-1", &entry("pvc-1")).unwrap();
+    assert!(!rows.exists() && store.deleted() == ["pvc-1"]);
+    open("pvc-1", "ns/data", false).unwrap();
+
+    open("pvc-2", "ns/data", true).unwrap();
+    ["pvc-1", "pvc-2"].into_iter().for_each(|volume| store.delete(volume, &entry(volume)).unwrap());
+    assert!(!store.collect_garbage(Timestamp::now(), |_| true) && rows.exists());
+}
+
+#[test]
+fn a_received_volume_is_whole_or_absent_and_is_never_replaced() {
+    let (_source, _, path) = with_volume();
+    let mut stream = Vec::new();
+    litek8s_volume::archive::send(&path, &mut stream).unwrap();
+    let state = tempfile::tempdir().unwrap();
+    let store = Store::new(state.path(), None);
+    let (entry, lock) = (store.folder.join("pvc-1_ns_data"), store.lock("pvc-1").unwrap());
+    let receive = |entry: &Path, mut stream: &[u8]| lock.receive(entry, &mut stream, &Default::default());
+    assert!(receive(&store.folder.join("etc"), &stream).is_err());
+    assert!(receive(&entry, &stream[..stream.len() - 1]).is_err());
+    assert!(!entry.exists() && entries(trash::directory(&store.folder)).unwrap().is_empty());
+
+    (0..2).for_each(|_| receive(&entry, &stream).unwrap());
+    assert!(store.check_vacant("pvc-1", &entry, &entry).is_err() && store.delete("pvc-1", &entry).is_err());
+    fs::write(entry.join("rows"), "newer").unwrap();
+    assert!(receive(&entry, &stream).is_err());
+    assert_eq!(fs::read_to_string(entry.join("rows")).unwrap(), "newer");
 }

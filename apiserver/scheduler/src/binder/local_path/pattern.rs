@@ -1,0 +1,49 @@
+//! A class' `pathPattern`: those actions of a Go template that insert one field.
+
+use std::path::Path;
+
+use litek8s_podspec::local_path::provisioned_for;
+
+use crate::storage::Claim;
+
+/// The path below the folder that a pattern gives to a claim's volume.
+pub(super) fn expand(pattern: &str, volume: &str, claim: &Claim) -> Result<String, String> {
+    let (mut path, mut rest) = (String::new(), pattern);
+    while let Some((text, after)) = rest.split_once("{{") {
+        let (action, after) = after.split_once("}}").ok_or("the class' pathPattern lacks a }}")?;
+        path += if action.starts_with('-') { text.trim_end() } else { text };
+        path += field(action.trim_matches('-').trim(), volume, claim)?;
+        rest = if action.ends_with('-') { after.trim_start() } else { after };
+    }
+    path += rest;
+    let parts: Vec<&str> = path.split('/').filter(|part| !matches!(*part, "" | ".")).collect();
+    // The folder's own names: the trash, and the entries of volumes.
+    let is_reserved = |first: &&str| {
+        first.starts_with('.')
+            || provisioned_for(Path::new(first)).is_some_and(|it| it != volume || parts.len() > 1)
+    };
+    if parts.first().is_none_or(is_reserved) || parts.contains(&"..") || path.contains(char::is_control) {
+        return Err(format!("the class' pathPattern gives {path:?}, which is no place for a volume"));
+    }
+    Ok(parts.join("/"))
+}
+
+fn field<'a>(action: &str, volume: &'a str, claim: &'a Claim) -> Result<&'a str, String> {
+    let (object, key) = match action.split_whitespace().collect::<Vec<_>>()[..] {
+        ["index", object, key] => (object, key.trim_matches(['"', '`'])),
+        _ => action.rsplit_once('.').unwrap_or_default(),
+    };
+    let reference = &claim.reference;
+    let value = match (object, key) {
+        ("", "PVName") => Some(volume),
+        (".PVC", "Name") => Some(&*reference.key.name),
+        (".PVC", "Namespace") => Some(&*reference.key.namespace),
+        (".PVC", "UID") => Some(reference.uid.as_str()),
+        (".PVC.Labels", key) => claim.labels.get(key).map(String::as_str),
+        (".PVC.Annotations", key) => claim.annotations.get(key).map(String::as_str),
+        _ => return Err(format!("the class' pathPattern has {action:?}, which is not supported")),
+    };
+    value
+        .filter(|it| !it.is_empty())
+        .ok_or_else(|| format!("the claim lacks {action} for the class' pathPattern"))
+}

@@ -1,0 +1,159 @@
+//! `litek8s volume move`. All of its state is on the PersistentVolume ([`litek8s_podspec::local_path::transfer`]), so it can
+//! end at any point, and be run again or cancelled from any machine.
+
+mod copy;
+mod pods;
+mod target;
+mod volume;
+
+use std::time::Duration;
+
+use anyhow::{Context, Result, bail, ensure};
+use kube::Client;
+use litek8s_client::local_volumes::UNMEASURED_PATH;
+use litek8s_podspec::local_path::transfer::Location;
+
+use crate::agent::Busy;
+use crate::bind::Claim;
+use crate::inventory;
+use volume::Volume;
+
+/// How far apart a busy node is asked.
+const RETRY_INTERVAL: Duration = Duration::from_millis(500);
+/// How soon a copy ends after another command has cancelled it.
+const CANCEL_INTERVAL: Duration = Duration::from_secs(2);
+/// How often, and how far apart, the volume is read until its obsolete copy is gone.
+const CLEANUP_ATTEMPTS: u32 = 200;
+const CLEANUP_INTERVAL: Duration = Duration::from_millis(50);
+
+#[derive(Debug, clap::Args)]
+pub(crate) struct Move {
+    /// The claim whose volume moves
+    #[arg(value_name = "NAMESPACE/NAME", value_parser = Claim::parse)]
+    claim: Claim,
+    /// The node that gets it
+    #[arg(long, value_name = "NODE", required_unless_present = "cancel")]
+    to: Option<String>,
+    /// The folder on that node, instead of the one that a new volume would get
+    #[arg(long, value_name = "DIR")]
+    folder: Option<String>,
+    /// Evict the claim's pods; their replacements wait until the move has ended
+    #[arg(long)]
+    evict: bool,
+    /// Give up an unfinished move; the volume stays where it was
+    #[arg(long, conflicts_with_all = ["to", "folder", "evict"])]
+    cancel: bool,
+}
+
+impl Move {
+    pub(crate) async fn run(self, client: &Client) -> Result<()> {
+        let (claim, mut volume) = (&self.claim, Volume::of_claim(client, &self.claim).await?);
+        match (self.to.as_deref().filter(|_| !self.cancel), volume.target()) {
+            (None, None) => {}
+            (None, Some(_)) => volume.cancel().await?,
+            (Some(node), None) if node == volume.location().node => {
+                ensure!(
+                    self.is_asked_for(volume.location()),
+                    "{claim} is on {node}, and moves only to another node"
+                );
+            }
+            (Some(node), None) => {
+                self.begin(client, &mut volume, node).await?;
+                self.finish(client, &mut volume).await?;
+            }
+            (Some(_), Some(target)) if self.is_asked_for(target) => self.finish(client, &mut volume).await?,
+            (Some(_), Some(target)) => {
+                bail!("{claim} is being moved to {target}: finish that, or give --cancel")
+            }
+        }
+        println!("{claim} is on {}", volume.location().node);
+        if let Err(error) = wait_for_cleanup(&mut volume).await {
+            eprintln!("warning: {error:#}");
+        }
+        Ok(())
+    }
+
+    fn is_asked_for(&self, location: Location<'_>) -> bool {
+        self.to.as_deref() == Some(location.node)
+            && self
+                .folder
+                .as_ref()
+                .is_none_or(|it| it.trim_end_matches('/') == volume::folder_of(location.path))
+    }
+
+    /// Checks all that it can before it keeps pods from the volume.
+    async fn begin(&self, client: &Client, volume: &mut Volume, node: &str) -> Result<()> {
+        wait_for_cleanup(volume).await.context("an earlier move has not ended")?;
+        let source = volume.location();
+        let directories = inventory::directories(client, source.node, UNMEASURED_PATH).await?;
+        ensure!(
+            directories.iter().any(|it| it.location.as_deref() == Some(std::path::Path::new(source.path))),
+            "{source} is missing, or no pod has mounted it yet: see `litek8s volume list`"
+        );
+        let entry = target::choose(client, volume, &self.claim, node, self.folder.as_deref()).await?;
+        pods::check(client, &self.claim, self.evict).await?;
+        volume.begin(Location::new(node, &entry)).await
+    }
+
+    async fn finish(&self, client: &Client, volume: &mut Volume) -> Result<()> {
+        let (claim, observed) = (&self.claim, volume.clone());
+        let copied = tokio::select! {
+            copied = self.copy(client, &observed) => copied,
+            _ = tokio::signal::ctrl_c() => Err(anyhow::anyhow!("interrupted")),
+            () = cancellation(observed.clone()) => bail!("another command has ended this move"),
+        };
+        if let Err(error) = copied {
+            bail!(
+                "{error:#}\nThe data is still on {}, and the claim's pods wait. Run this again, or \
+                 `litek8s volume move {claim} --cancel`",
+                volume.location().node
+            );
+        }
+        volume.commit().await.context("failed to switch the volume; run this again")?;
+        if !observed.is_provisioned() {
+            println!("the imported directory {} stays; delete it yourself", observed.location());
+        }
+        Ok(())
+    }
+
+    async fn copy(&self, client: &Client, volume: &Volume) -> Result<()> {
+        if self.evict {
+            pods::evict(client, &self.claim).await?;
+        }
+        let mut reported = String::new();
+        loop {
+            match copy::run(client, volume, &self.claim).await {
+                Err(error) if error.is::<Busy>() => {
+                    let cause = error.root_cause().to_string();
+                    if cause != reported {
+                        eprintln!("waiting: {cause}");
+                    }
+                    reported = cause;
+                }
+                result => return result,
+            }
+            tokio::time::sleep(RETRY_INTERVAL).await;
+        }
+    }
+}
+
+/// Returns when the volume is no longer in its present move.
+async fn cancellation(mut volume: Volume) {
+    while volume.is_still_moving().await.unwrap_or(true) {
+        tokio::time::sleep(CANCEL_INTERVAL).await;
+    }
+}
+
+async fn wait_for_cleanup(volume: &mut Volume) -> Result<()> {
+    for _ in 0..CLEANUP_ATTEMPTS {
+        if volume.obsolete().is_none() {
+            break;
+        }
+        tokio::time::sleep(CLEANUP_INTERVAL).await;
+        volume.refresh().await?;
+    }
+    let Some(Location { node, .. }) = volume.obsolete() else { return Ok(()) };
+    bail!(
+        "{node} has not removed its copy yet, and does so when it can; if it is lost, `kubectl delete node {node}`"
+    )
+}

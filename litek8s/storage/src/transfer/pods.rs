@@ -1,0 +1,57 @@
+//! The pods that have a claim. Only their node knows when they have ended, so nothing here waits.
+
+use anyhow::{Result, bail, ensure};
+use k8s_openapi::api::core::v1::Pod;
+use kube::api::{EvictParams, ListParams, PostParams};
+use kube::{Api, Client, ResourceExt};
+use litek8s_podspec::{claim_name, is_terminal};
+
+use crate::bind::Claim;
+
+/// Fails if a pod is in the way of a move. Changes nothing.
+pub(super) async fn check(client: &Client, claim: &Claim, may_evict: bool) -> Result<()> {
+    let api = Api::namespaced(client.clone(), &claim.namespace);
+    for pod in users(&api, claim).await? {
+        ensure!(may_evict, "the pod {} uses {claim}: stop it, or give --evict", pod.name_any());
+        evict_one(&api, &pod, true).await?;
+    }
+    Ok(())
+}
+
+pub(super) async fn evict(client: &Client, claim: &Claim) -> Result<()> {
+    let api = Api::namespaced(client.clone(), &claim.namespace);
+    for pod in users(&api, claim).await? {
+        evict_one(&api, &pod, false).await?;
+        eprintln!("evicted the pod {}", pod.name_any());
+    }
+    Ok(())
+}
+
+async fn evict_one(api: &Api<Pod>, pod: &Pod, dry_run: bool) -> Result<()> {
+    let name = pod.name_any();
+    ensure!(
+        pod.owner_references().iter().any(|owner| owner.controller == Some(true)),
+        "no controller would replace the pod {name}: delete it yourself"
+    );
+    let parameters = EvictParams {
+        post_options: PostParams { dry_run, ..PostParams::default() },
+        ..EvictParams::default()
+    };
+    match api.evict(&name, &parameters).await {
+        Err(kube::Error::Api(status)) if status.code == 404 => Ok(()),
+        Err(kube::Error::Api(status)) => bail!("failed to evict the pod {name}: {}", status.message),
+        result => Ok(result.map(drop)?),
+    }
+}
+
+/// Those on a node that are not ending.
+async fn users(api: &Api<Pod>, claim: &Claim) -> Result<Vec<Pod>> {
+    let mut pods = api.list(&ListParams::default().fields("spec.nodeName!=")).await?.items;
+    pods.retain(|pod| {
+        let mut volumes = pod.spec.iter().flat_map(|spec| spec.volumes.iter().flatten());
+        !is_terminal(pod)
+            && pod.metadata.deletion_timestamp.is_none()
+            && volumes.any(|volume| claim_name(&pod.name_any(), volume).as_ref() == Some(&claim.name))
+    });
+    Ok(pods)
+}

@@ -1,0 +1,129 @@
+//! The PersistentVolume of a move, and its three writes. Each holds only if the volume is as it was read.
+
+use std::path::Path;
+
+use anyhow::{Context, Result, ensure};
+use k8s_openapi::api::core::v1::{Node, PersistentVolume, PersistentVolumeClaim};
+use k8s_openapi::jiff::Timestamp;
+use kube::api::{Patch, PatchParams};
+use kube::{Api, Client, ResourceExt};
+use litek8s_podspec::local_path::transfer::{Location, OBSOLETE, STARTED, TARGET};
+use litek8s_podspec::local_path::{self, CREATED, LINK, NODE};
+use serde_json::{Value, json};
+
+use crate::bind::Claim;
+
+#[derive(Clone)]
+pub(super) struct Volume {
+    client: Client,
+    pub(super) name: String,
+    object: PersistentVolume,
+}
+
+impl Volume {
+    pub(super) async fn of_claim(client: &Client, key: &Claim) -> Result<Self> {
+        let claims = Api::<PersistentVolumeClaim>::namespaced(client.clone(), &key.namespace);
+        let claim = claims.get_opt(&key.name).await?.with_context(|| format!("there is no claim {key}"))?;
+        ensure!(
+            claim.owner_references().iter().all(|owner| owner.kind != "Pod"),
+            "{key} is deleted with its pod"
+        );
+        ensure!(claim.metadata.deletion_timestamp.is_none(), "{key} is being deleted");
+        let is_bound = claim.status.and_then(|status| status.phase).as_deref() == Some("Bound");
+        let name = claim.spec.and_then(|spec| spec.volume_name).filter(|_| is_bound);
+        let name = name.with_context(|| format!("{key} is not bound"))?;
+        let object = Api::<PersistentVolume>::all(client.clone()).get(&name).await?;
+        let volume = Self { client: client.clone(), name, object };
+        ensure!(
+            volume.annotation(NODE).is_some() && volume.directory().is_some(),
+            "{key} has no local-path volume"
+        );
+        Ok(volume)
+    }
+
+    pub(super) fn class(&self) -> Option<&str> {
+        self.object.spec.as_ref()?.storage_class_name.as_deref().filter(|name| !name.is_empty())
+    }
+
+    pub(super) fn location(&self) -> Location<'_> {
+        let entry = self.annotation(LINK).or(self.directory());
+        Location::new(self.annotation(NODE).unwrap_or_default(), entry.unwrap_or_default())
+    }
+
+    pub(super) fn target(&self) -> Option<Location<'_>> {
+        Location::parse(self.annotation(TARGET)?)
+    }
+
+    pub(super) fn obsolete(&self) -> Option<Location<'_>> {
+        Location::parse(self.annotation(OBSOLETE)?)
+    }
+
+    /// Whether its directory was made for it, and not imported.
+    pub(super) fn is_provisioned(&self) -> bool {
+        local_path::provisioned_for(Path::new(self.location().path)) == Some(self.name.as_str())
+    }
+
+    /// Its `spec.local.path` if it had another entry. The path of a `pathPattern` stays the same below the folder.
+    pub(super) fn directory_at(&self, entry: &str) -> String {
+        let below = self.annotation(LINK).and_then(|link| self.directory()?.strip_prefix(folder_of(link)));
+        below.map_or(entry.to_owned(), |below| format!("{}{below}", folder_of(entry)))
+    }
+
+    pub(super) async fn begin(&mut self, target: Location<'_>) -> Result<()> {
+        self.patch(json!({TARGET: target.to_string(), STARTED: Timestamp::now().to_string()}), json!({}))
+            .await
+    }
+
+    pub(super) async fn cancel(&mut self) -> Result<()> {
+        let annotations = json!({TARGET: null, STARTED: null, OBSOLETE: self.annotation(TARGET)});
+        self.patch(annotations, json!({})).await
+    }
+
+    pub(super) async fn commit(&mut self) -> Result<()> {
+        let is_current = self.is_still_moving().await?;
+        let target = self.target().filter(|_| is_current).context("another command has ended this move")?;
+        let node = Api::<Node>::all(self.client.clone()).get(target.node).await?;
+        let annotations = json!({
+            NODE: target.node, LINK: self.annotation(LINK).and(Some(target.path)), CREATED: "true",
+            TARGET: null, STARTED: null, OBSOLETE: self.is_provisioned().then(|| self.location().to_string()),
+        });
+        let spec = json!({
+            "local": {"path": self.directory_at(target.path)},
+            "nodeAffinity": {"required": local_path::node_selector(&node)},
+        });
+        self.patch(annotations, spec).await
+    }
+
+    /// Reads it again, and returns whether it is in the same move: then no pod has had it meanwhile.
+    pub(super) async fn is_still_moving(&mut self) -> Result<bool> {
+        let identity = |volume: &Self| [TARGET, STARTED].map(|key| volume.annotation(key).map(str::to_owned));
+        let before = identity(self);
+        self.refresh().await?;
+        Ok(identity(self) == before)
+    }
+
+    pub(super) async fn refresh(&mut self) -> Result<()> {
+        self.object = Api::all(self.client.clone()).get(&self.name).await?;
+        Ok(())
+    }
+
+    async fn patch(&mut self, annotations: Value, spec: Value) -> Result<()> {
+        let metadata = json!({"resourceVersion": self.object.resource_version(), "annotations": annotations});
+        let patch = Patch::Merge(json!({"metadata": metadata, "spec": spec}));
+        let patched = Api::all(self.client.clone()).patch(&self.name, &PatchParams::default(), &patch).await;
+        self.object = patched.with_context(|| format!("failed to update the volume {}", self.name))?;
+        Ok(())
+    }
+
+    fn directory(&self) -> Option<&str> {
+        Some(&self.object.spec.as_ref()?.local.as_ref()?.path)
+    }
+
+    fn annotation(&self, key: &str) -> Option<&str> {
+        self.object.annotations().get(key).map(String::as_str)
+    }
+}
+
+pub(super) fn folder_of(entry: &str) -> &str {
+    entry.rsplit_once('/').unwrap_or_default().0
+}

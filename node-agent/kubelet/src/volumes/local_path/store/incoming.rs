@@ -1,0 +1,139 @@
+//! A volume that comes from another node. It is written in `FOLDER/.trash/VOLUME.incoming`, and gets its name only when
+//! it is synced and verified. Nothing here replaces or changes a directory that has that name.
+
+use std::io::{self, Read};
+use std::path::{Path, PathBuf};
+use std::sync::PoisonError;
+
+use anyhow::{bail, ensure};
+use k8s_openapi::jiff::Timestamp;
+use litek8s_daemon::files;
+use litek8s_daemon::output::describe_size;
+use litek8s_podspec::local_path::{is_absolute, provisioned_for};
+use litek8s_volume::archive::{self, Counters};
+use litek8s_volume::remove::{self, Mounts};
+use litek8s_volume::usage::{self, Usage};
+
+use super::{Store, folder_of, in_trash, linked, trash};
+use crate::machine::{self, FileSystem};
+
+/// A copy leaves 5 % of the disk free, or this much. With less, pods are evicted by default.
+const MAX_RESERVE: u64 = 2 << 30;
+
+/// The exclusive right to receive or delete a volume.
+pub(crate) struct Lock {
+    store: Store,
+    volume: String,
+}
+
+impl Store {
+    pub(crate) fn lock(&self, volume: &str) -> anyhow::Result<Lock> {
+        let is_free = self.locked.lock().unwrap_or_else(PoisonError::into_inner).insert(volume.to_owned());
+        ensure!(is_free, "an earlier copy of {volume} has not ended");
+        Ok(Lock { store: self.clone(), volume: volume.to_owned() })
+    }
+
+    /// Fails unless a move to this place may begin. Whatever is there later is that move's.
+    pub(crate) fn check_vacant(&self, volume: &str, entry: &Path, directory: &Path) -> anyhow::Result<()> {
+        self.check_target(volume, entry)?;
+        if directory != entry {
+            linked::check(entry, directory)?;
+        }
+        match [directory, entry].into_iter().find(|path| path.symlink_metadata().is_ok()) {
+            Some(path) => bail!("{} exists: rename or remove it", path.display()),
+            None => Ok(()),
+        }
+    }
+
+    fn check_target(&self, volume: &str, entry: &Path) -> anyhow::Result<()> {
+        ensure!(
+            entry.to_str().is_some_and(is_absolute) && provisioned_for(entry) == Some(volume),
+            "{} is no place for {volume}",
+            entry.display()
+        );
+        let recorded = self.recorded();
+        if let Some(other) = recorded.values().find(|other| folder_of(entry).starts_with(other)) {
+            bail!("the folder is in the volume at {}", other.display());
+        }
+        let own = recorded.get(volume).filter(|own| provisioned_for(own) == Some(volume));
+        if let Some(own) = own.filter(|own| *own != entry && own.exists()) {
+            bail!("this node has the volume at {}: rename or remove that", own.display());
+        }
+        self.check_disk(folder_of(entry))
+    }
+
+    /// Fails if a folder has no room for a tree. Its trash is erased only if that makes enough.
+    fn make_room(&self, folder: &Path, needed: Usage) -> io::Result<()> {
+        let lack = |freed: Usage| -> io::Result<Option<String>> {
+            let FileSystem { bytes, inodes } = machine::file_system(folder)?;
+            let spare =
+                (bytes.available + freed.bytes).saturating_sub((bytes.capacity / 20).min(MAX_RESERVE));
+            let spare_inodes = (inodes.available + freed.inodes).saturating_sub(inodes.capacity / 20);
+            Ok(if spare < needed.bytes {
+                Some(format!("{} for {}", describe_size(spare), describe_size(needed.bytes)))
+            } else {
+                // Btrfs reports none.
+                (inodes.capacity > 0 && spare_inodes < needed.inodes)
+                    .then(|| format!("{spare_inodes} inodes for {} files", needed.inodes))
+            })
+        };
+        if lack(Usage::default())?.is_none() {
+            return Ok(());
+        }
+        if let Some(lack) = lack(usage::measure(&trash::directory(folder)).unwrap_or_default())? {
+            return Err(io::Error::other(format!(
+                "the disk of {} is too full: it has {lack}",
+                folder.display()
+            )));
+        }
+        self.collect_garbage(Timestamp::now(), |it| {
+            it == folder && matches!(lack(Usage::default()), Ok(Some(_)))
+        });
+        Ok(())
+    }
+}
+
+impl Lock {
+    /// Makes `entry` the tree of an archive. If an earlier attempt has done so, it is only compared.
+    pub(crate) fn receive(
+        &self,
+        entry: &Path,
+        input: &mut dyn Read,
+        counters: &Counters,
+    ) -> anyhow::Result<()> {
+        let Self { store, volume } = self;
+        store.check_target(volume, entry)?;
+        // The record is what makes a folder's trash expire, and is about to name another folder.
+        let earlier = store.recorded().remove(volume).filter(|earlier| earlier != entry);
+        if let Some(earlier) = earlier.as_deref().and_then(in_trash) {
+            earlier.give_up().and_then(|()| trash::erase(folder_of(&earlier.origin)))?;
+        }
+        store.record(volume, entry)?;
+        self.discard_partial(entry)?;
+        if entry.try_exists()? {
+            return Ok(archive::compare(input, entry, counters)?);
+        }
+        let data = self.partial(entry).join("data");
+        let received = files::private_directory(folder_of(&data))
+            .and_then(|()| {
+                archive::receive(input, &data, &|size| store.make_room(folder_of(entry), size), counters)
+            })
+            .and_then(|()| trash::rename(&data, entry));
+        Ok(received.and(self.discard_partial(entry))?)
+    }
+
+    /// Removes what an attempt has left.
+    pub(super) fn discard_partial(&self, entry: &Path) -> io::Result<()> {
+        remove::tree(&self.partial(entry), Mounts::Refuse).map_err(io::Error::other)
+    }
+
+    fn partial(&self, entry: &Path) -> PathBuf {
+        trash::directory(folder_of(entry)).join(format!("{}.incoming", self.volume))
+    }
+}
+
+impl Drop for Lock {
+    fn drop(&mut self) {
+        self.store.locked.lock().unwrap_or_else(PoisonError::into_inner).remove(&self.volume);
+    }
+}
