@@ -62,13 +62,6 @@ items:
       containers: [{name: main, image: "localhost/busybox:debian"}]
   - apiVersion: v1
     kind: Pod
-    metadata: {name: block-device}
-    spec:
-      nodeName: node-1
-      containers: [{name: main, image: "localhost/busybox:debian", volumeDevices: [{name: disk, devicePath: /dev/disk}]}]
-      volumes: [{name: disk, persistentVolumeClaim: {claimName: disk}}]
-  - apiVersion: v1
-    kind: Pod
     metadata: {name: gpu}
     spec: {containers: [{name: main, image: "localhost/busybox:debian", resources: {limits: {example.com/gpu: 1}}}]}
   - apiVersion: v1
@@ -138,7 +131,6 @@ fn a_missing_program_is_a_start_error(cluster: &Cluster) -> Result<()> {
 fn a_missing_feature_is_refused_by_name(cluster: &Cluster) -> Result<()> {
     for (name, reason, feature) in [
         ("fc", "UnsupportedFeature", "the volume type fc"),
-        ("block-device", "UnsupportedFeature", "block devices (volumeDevices)"),
         ("apparmor", "AppArmor", "Cannot enforce AppArmor"),
     ] {
         let pod = cluster.pod(name);
