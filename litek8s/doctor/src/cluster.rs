@@ -39,7 +39,6 @@ pub(crate) struct Cluster {
     pub(crate) services: Listed<Service>,
     pub(crate) slices: Listed<EndpointSlice>,
     pub(crate) leases: Listed<Lease>,
-    /// Listed only while a node is not ready.
     pub(crate) volumes: Listed<PersistentVolume>,
     pub(crate) states: NodeStates,
     pub(crate) mesh: MeshDiagnosis,
@@ -49,11 +48,10 @@ pub(crate) struct Cluster {
 
 impl Cluster {
     pub(crate) async fn read(client: &Client) -> Self {
-        let (pods, services, slices) = tokio::join!(api::list(client), api::list(client), api::list(client));
+        let (pods, services, slices, volumes) =
+            tokio::join!(api::list(client), api::list(client), api::list(client), api::list(client));
         // Last, so that the failure of a node is known if its effects are.
         let Nodes { nodes, leases, states } = Nodes::read(client).await;
-        let all_ready = states.iter().all(|node| node.state == NodeState::Ready);
-        let volumes = if all_ready { Ok(Vec::new()) } else { api::list(client).await };
         let mesh = MeshDiagnosis::of(nodes.as_deref().unwrap_or_default(), &states);
         Self { nodes, pods, services, slices, leases, volumes, states, mesh, now: Timestamp::now() }
     }

@@ -19,6 +19,7 @@ mod report;
 mod runtime;
 mod servers;
 mod services;
+mod storage;
 mod stranded;
 
 use std::time::Duration;
@@ -73,12 +74,16 @@ async fn examine(client: Client, mode: Mode, agent_namespace: Option<String>) ->
             return report.finish();
         }
     };
-    let (servers, (cluster, answers)) =
-        tokio::join!(servers::observe(&client, version, mode), observe(&client, mode));
+    let (servers, storage, (cluster, answers)) = tokio::join!(
+        servers::observe(&client, version, mode),
+        storage::observe(&client),
+        observe(&client, mode)
+    );
     let vips = network::observe_vips(client.clone(), agent_namespace).await;
     servers::check(&servers, &mut report);
     nodes::check(&cluster, &mut report);
     runtime::check(&cluster, &mut report);
+    storage::check(&storage, &cluster, &mut report);
     network::check_mesh(&cluster, &mut report);
     services::check(&cluster, &mut report);
     dns::check(&cluster, &mut report);

@@ -36,7 +36,7 @@ pub(crate) fn check(cluster: &Cluster, report: &mut Report) {
     let ready =
         active.iter().filter(|pod| is_pod_ready(pod) && cluster.states.failed_host(pod).is_none()).count();
     report.summarize(Area::Runtime, format!("{ready} of {} pods ready", active.len()));
-    report.need(&cluster.volumes, Area::Runtime, "the volumes on failed nodes");
+    report.need(&cluster.volumes, Area::Runtime, "the pods' volumes");
     for pod in active {
         report.findings.extend(stranded::problem(cluster, pod).or_else(|| problem(pod, cluster.now)));
     }
