@@ -148,9 +148,9 @@ fn keep_all_but(object: &mut Value, old: &Value, field: &str) {
 /// Gives a field its value in `from`, or removes it. An assignment by index would store `null` for an absent one.
 fn copy_field(to: &mut Value, from: &Value, field: &str) {
     let Some(fields) = to.as_object_mut() else { return };
-    match &from[field] {
-        Value::Null => fields.remove(field),
-        value => fields.insert(field.to_owned(), value.clone()),
+    match from.get(field).filter(|value| !value.is_null()) {
+        None => fields.remove(field),
+        Some(value) => fields.insert(field.to_owned(), value.clone()),
     };
 }
 
