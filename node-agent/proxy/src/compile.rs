@@ -142,9 +142,16 @@ impl<'a> Compiler<'a> {
                 (Some(&cluster), (self.spec.external_traffic_policy.as_deref() == LOCAL).then_some(&local))
             };
             let created = self.service.metadata.creation_timestamp.as_ref().map(|time| time.0);
+            let bound = self.node.host_ports.bound_addresses.get(&(address.protocol, address.port));
+            let except = bound
+                .into_iter()
+                .flatten()
+                .copied()
+                .filter(|ip| address.is_of_node() && Family::of(*ip) == address.family());
             self.frontends.entry(address).or_insert_with(|| Frontend {
                 address,
                 claim: Claim { kind, created, service: self.key.clone() },
+                except: except.collect(),
                 sources: sources.clone().filter(|_| kind == Kind::LoadBalancer),
                 action: action.cloned(),
                 outside: outside.cloned(),

@@ -40,7 +40,11 @@ impl FlowFilter {
         let mut changed = false;
         for address in candidates.into_iter().flatten() {
             changed |= self.changed.contains(&address);
-            if let Some(frontend) = self.present.get(&address).filter(|frontend| frontend.action.is_some()) {
+            if let Some(frontend) = self
+                .present
+                .get(&address)
+                .filter(|frontend| frontend.action.is_some() && !frontend.except.contains(&ip))
+            {
                 return changed && !frontend.keeps_flows_to(flow.server);
             }
         }

@@ -70,6 +70,8 @@ pub(crate) struct Claim {
 pub(crate) struct Frontend {
     pub(crate) address: Address,
     pub(crate) claim: Claim,
+    /// For a port of the node, the addresses at which a program of the machine has it.
+    pub(crate) except: Box<[IpAddr]>,
     /// The only networks that may connect, if there is such a limit.
     pub(crate) sources: Option<Arc<[IpNet]>>,
     /// `None` if connections are left as they are.

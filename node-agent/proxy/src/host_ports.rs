@@ -45,11 +45,13 @@ pub(crate) async fn run(
     applied: watch::Receiver<Option<Arc<HostPorts>>>,
 ) {
     let (decided_tx, decided) = watch::channel(None);
-    let allocator = Allocator { load_balancers, machine: None, wanted, decided: decided_tx };
-    tokio::join!(allocator.run(&client, saved), report::run(&client, load_balancers, decided, applied));
+    let allocator =
+        Allocator { client: client.clone(), load_balancers, machine: None, wanted, decided: decided_tx };
+    tokio::join!(allocator.run(saved), report::run(&client, load_balancers, decided, applied));
 }
 
 struct Allocator {
+    client: Client,
     load_balancers: bool,
     /// `None` before the first decision.
     machine: Option<MachinePorts>,
@@ -58,7 +60,8 @@ struct Allocator {
 }
 
 impl Allocator {
-    async fn run(mut self, client: &Client, saved: oneshot::Receiver<SavedClaims>) {
+    async fn run(mut self, saved: oneshot::Receiver<SavedClaims>) {
+        let client = &self.client.clone();
         let own_pods = Selector::all().fields(&format!("spec.nodeName={}", client.node_name()));
         let mut pods = Selection::new(client.watch::<Pod>(own_pods), decide::has_host_ports);
         let mut services = Selection::new(client.watch::<Service>(Selector::all()), decide::asks_for_ports);
@@ -108,7 +111,7 @@ impl Allocator {
             Some(reports) => MachinePorts::resume(reports, claims, now),
             None => MachinePorts::new([], now),
         });
-        let sockets = if claims.is_empty() { Ok(BTreeMap::new()) } else { sockets::read() };
+        let sockets = if claims.is_empty() { Ok(Vec::new()) } else { sockets::read() };
         match sockets {
             Ok(sockets) => machine.observe(claims, &sockets, now),
             Err(error) => {
@@ -116,6 +119,9 @@ impl Allocator {
                 return;
             }
         }
+        let node = self.client.node().borrow().clone();
+        let addresses = node.iter().filter_map(|node| node.status.as_ref()?.addresses.as_ref()).flatten();
+        machine.node_addresses = addresses.filter_map(|one| one.address.parse().ok()).collect();
         let decision = decide(machine);
         if self.decided.borrow().as_ref() != Some(&decision) {
             log_changes(self.decided.borrow().as_ref(), &decision);

@@ -220,7 +220,9 @@ impl Index {
     fn apply_host_ports(&mut self, ports: Arc<HostPorts>) {
         self.missing.remove(&Input::HostPorts);
         let before = std::mem::replace(&mut self.node.host_ports, ports.clone());
-        if before.refused_node_ports != ports.refused_node_ports {
+        if before.refused_node_ports != ports.refused_node_ports
+            || before.bound_addresses != ports.bound_addresses
+        {
             self.touch_all();
         }
         for (one, other) in [(&before, &ports), (&ports, &before)] {

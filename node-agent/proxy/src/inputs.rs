@@ -84,6 +84,8 @@ pub(crate) struct HostPorts {
     pub(crate) load_balancers: BTreeMap<(Protocol, u16), ServiceKey>,
     /// The node ports that a program of the machine uses. All others are translated.
     pub(crate) refused_node_ports: BTreeSet<(Protocol, u16)>,
+    /// The single addresses at which programs of the machine have a port that is translated at all others.
+    pub(crate) bound_addresses: BTreeMap<(Protocol, u16), Vec<IpAddr>>,
     pub(crate) owners: PortOwners,
 }
 

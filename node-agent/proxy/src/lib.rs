@@ -32,4 +32,5 @@ mod run;
 mod objects;
 
 pub use options::ProxyOptions;
+pub use ruleset::DNAT_PRIORITIES;
 pub use run::{Config, Proxy};

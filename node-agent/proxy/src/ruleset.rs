@@ -17,6 +17,7 @@ use crate::flows::FlowFilter;
 use crate::frontend::{Address, Compiled, Frontend};
 use crate::inputs::{Protocol, ServiceKey};
 use entry::Entry;
+pub use layout::DNAT_PRIORITIES;
 pub(crate) use layout::{REVISION, TABLE};
 
 /// A Service that does not get one of its addresses.

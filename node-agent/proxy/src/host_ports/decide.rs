@@ -2,6 +2,7 @@
 //! LoadBalancer Service by namespace and name. Pure.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -49,18 +50,35 @@ pub(super) enum Owner {
     User,
 }
 
+/// Where a program of the machine waits for clients.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Socket {
+    pub(super) address: IpAddr,
+    pub(super) port: Port,
+    pub(super) owner: Owner,
+}
+
 /// The ports that the machine's programs use.
 #[derive(Debug)]
 pub(super) struct MachinePorts {
     /// Each with the time when it was last seen.
     used: BTreeMap<Port, Instant>,
+    /// The same for ports that the system uses at single addresses.
+    bound: BTreeMap<(Port, IpAddr), Instant>,
+    /// The addresses by which a Service's status lists this node.
+    pub(super) node_addresses: Vec<IpAddr>,
     /// The claimed ports that were not the machine's at the last look.
     served: BTreeSet<Port>,
 }
 
 impl MachinePorts {
     pub(super) fn new(used: impl IntoIterator<Item = Port>, now: Instant) -> Self {
-        Self { used: used.into_iter().map(|port| (port, now)).collect(), served: BTreeSet::new() }
+        Self {
+            used: used.into_iter().map(|port| (port, now)).collect(),
+            bound: BTreeMap::new(),
+            node_addresses: Vec::new(),
+            served: BTreeSet::new(),
+        }
     }
 
     /// Continues from the report of the agent's previous run, which lists a NodePort only if it is not open. After a
@@ -76,17 +94,18 @@ impl MachinePorts {
         }
     }
 
-    pub(super) fn observe(
-        &mut self,
-        claims: &BTreeMap<Port, Claim<'_>>,
-        sockets: &BTreeMap<Port, Owner>,
-        now: Instant,
-    ) {
-        for (port, owner) in sockets {
-            if claims.contains_key(port) && (*owner == Owner::System || !self.served.contains(port)) {
-                self.used.insert(*port, now);
+    pub(super) fn observe(&mut self, claims: &BTreeMap<Port, Claim<'_>>, sockets: &[Socket], now: Instant) {
+        for &Socket { address, port, owner } in
+            sockets.iter().filter(|socket| claims.contains_key(&socket.port))
+        {
+            // A user has a port whole or not at all, because only that is known to the agent's next run.
+            if owner == Owner::System && !address.is_unspecified() {
+                self.bound.insert((port, address), now);
+            } else if owner == Owner::System || !self.served.contains(&port) {
+                self.used.insert(port, now);
             }
         }
+        self.bound.retain(|_, seen| now.duration_since(*seen) < GRACE);
         self.used.retain(|_, seen| now.duration_since(*seen) < GRACE);
         self.served = claims.keys().copied().filter(|port| !self.used.contains_key(port)).collect();
     }
@@ -154,11 +173,19 @@ pub(super) fn assign(
 ) -> Decision {
     let (mut ports, mut reports, mut surplus) = (HostPorts::default(), PortReports::default(), 0);
     for (&port, claim) in claims {
+        let bound: Vec<IpAddr> =
+            machine.bound.keys().filter(|(used, _)| *used == port).map(|(_, address)| *address).collect();
         let (state, translate) = match of_pods.get(&port) {
             Some(state) => (*state, false),
             None if machine.used.contains_key(&port) => (PortState::UsedByMachine, false),
+            None if bound.iter().any(|address| machine.node_addresses.contains(address)) => {
+                (PortState::UsedByMachine, true)
+            }
             None => (PortState::Open, true),
         };
+        if translate && !bound.is_empty() {
+            ports.bound_addresses.insert(key(port), bound);
+        }
         if claim.is_node_port && !translate {
             ports.refused_node_ports.insert(key(port));
         }

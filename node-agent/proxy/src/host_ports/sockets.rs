@@ -1,14 +1,13 @@
 //! The ports on which programs of this network namespace wait for clients, from `/proc/net` (proc_net(5)). Nothing is
 //! bound to find out, so no program can fail because it starts at that moment.
 
-use std::collections::BTreeMap;
 use std::fs::File;
 use std::io::{self, BufRead, BufReader, ErrorKind};
 use std::net::IpAddr;
 
 use litek8s_crds::{Port, PortProtocol};
 
-use super::decide::Owner;
+use super::decide::{Owner, Socket};
 
 /// `TCP_LISTEN`, and `TCP_CLOSE`, which is the state of a UDP socket that is not connected.
 const LISTEN: &str = "0A";
@@ -20,11 +19,11 @@ const FIRST_USER: u32 = 1000;
 /// The lowest port that can be bound without a privilege, and its default.
 const FIRST_OPEN_PORT: (&str, u16) = ("/proc/sys/net/ipv4/ip_unprivileged_port_start", 1024);
 
-/// The ports in use, except those on loopback addresses.
-pub(super) fn read() -> io::Result<BTreeMap<Port, Owner>> {
+/// The sockets, except those on loopback addresses.
+pub(super) fn read() -> io::Result<Vec<Socket>> {
     let setting = std::fs::read_to_string(FIRST_OPEN_PORT.0).unwrap_or_default();
     let first_open_port = setting.trim().parse::<u16>().unwrap_or(FIRST_OPEN_PORT.1);
-    let mut ports = BTreeMap::<Port, Owner>::new();
+    let mut sockets = Vec::new();
     for (table, protocol) in [
         ("tcp", PortProtocol::Tcp),
         ("tcp6", PortProtocol::Tcp),
@@ -39,14 +38,13 @@ pub(super) fn read() -> io::Result<BTreeMap<Port, Owner>> {
         };
         for ((address, number), uid) in parse(BufReader::with_capacity(BUFFER, file), protocol)? {
             if !address.is_loopback() {
-                let owner = ports.entry(Port { number, protocol }).or_insert(Owner::User);
-                if uid < FIRST_USER || number < first_open_port {
-                    *owner = Owner::System;
-                }
+                let owner =
+                    if uid < FIRST_USER || number < first_open_port { Owner::System } else { Owner::User };
+                sockets.push(Socket { address, port: Port { number, protocol }, owner });
             }
         }
     }
-    Ok(ports)
+    Ok(sockets)
 }
 
 /// The address and port of each server's socket, with the UID that opened it.

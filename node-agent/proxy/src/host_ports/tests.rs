@@ -1,13 +1,12 @@
 //! Who gets a port that several want.
 
-use std::collections::BTreeMap;
 use std::time::Instant;
 
 use k8s_openapi::api::core::v1::{Pod, Service};
 use litek8s_crds::{Port, PortReports, names};
 use serde_json::{Value, json};
 
-use super::decide::{Decision, GRACE, MachinePorts, Owner, claims, decide};
+use super::decide::{Decision, GRACE, MachinePorts, Owner, Socket, claims, decide};
 
 fn service(name: &str, ports: &Value) -> Service {
     let condition = json!({"type": names::CONDITION_LOAD_BALANCER_PORTS, "status": "False", "reason": "NoNodes",
@@ -21,8 +20,15 @@ fn machine(ports: &[&str]) -> MachinePorts {
     MachinePorts::new(ports.iter().map(|&port| Port::try_from(port.to_owned()).unwrap()), Instant::now())
 }
 
-fn sockets(ports: &[&str], owner: Owner) -> BTreeMap<Port, Owner> {
-    ports.iter().map(|&port| (Port::try_from(port.to_owned()).unwrap(), owner)).collect()
+fn sockets(ports: &[&str], owner: Owner) -> Vec<Socket> {
+    ports
+        .iter()
+        .map(|&port| Socket {
+            address: [0_u8; 4].into(),
+            port: Port::try_from(port.to_owned()).unwrap(),
+            owner,
+        })
+        .collect()
 }
 
 fn reported(decision: &Decision) -> Vec<String> {
@@ -83,9 +89,9 @@ fn a_program_keeps_its_port_through_a_restart_and_no_longer() {
     let services = [service("a", &json!([{"port": 22}]))];
     let (claims, start) = (claims(services.iter(), true), Instant::now());
     let mut machine = MachinePorts::new(claims.keys().copied(), start);
-    machine.observe(&claims, &BTreeMap::new(), start + GRACE / 2);
+    machine.observe(&claims, &[], start + GRACE / 2);
     assert!(translated(&decide(&claims, &[], &machine)).is_empty());
-    machine.observe(&claims, &BTreeMap::new(), start + GRACE);
+    machine.observe(&claims, &[], start + GRACE);
     assert_eq!(translated(&decide(&claims, &[], &machine)), [22]);
     machine.observe(&claims, &sockets(&["22/TCP"], Owner::System), start + GRACE * 2);
     assert!(translated(&decide(&claims, &[], &machine)).is_empty());
@@ -116,4 +122,24 @@ fn no_port_is_opened_that_the_report_has_no_room_for() {
     let services = [service("a", &ports)];
     let decision = decide(&claims(services.iter(), true), &[], &machine(&[]));
     assert_eq!((translated(&decision).len(), decision.surplus), (PortReports::MAX, 2));
+}
+
+#[test]
+fn a_program_on_one_address_has_the_port_only_there() {
+    let services = [service("a", &json!([{"port": 53}]))];
+    let (claims, now) = (claims(services.iter(), true), Instant::now());
+    for (address, state) in [("192.168.122.1", "Open"), ("192.0.2.1", "UsedByMachine")] {
+        let mut machine = machine(&[]);
+        machine.node_addresses = vec!["192.0.2.1".parse().unwrap()];
+        let socket = Socket { address: address.parse().unwrap(), ..sockets(&["53/TCP"], Owner::System)[0] };
+        machine.observe(&claims, &[socket], now);
+        let decision = decide(&claims, &[], &machine);
+        assert_eq!(
+            (reported(&decision), translated(&decision)),
+            (vec![format!("53/TCP shop/a {state}")], vec![53])
+        );
+        assert!(decision.ports.bound_addresses.values().flatten().eq([&socket.address]));
+        machine.observe(&claims, &[], now + GRACE);
+        assert!(decide(&claims, &[], &machine).ports.bound_addresses.is_empty());
+    }
 }

@@ -12,7 +12,8 @@ use litek8s_nft::{
 };
 
 use super::layout::{
-    CLUSTER_IPS, DETACHED_PODS, FOREIGN_IPS, HAIRPINS, HOST_PODS, Lookup, MASQUERADED, REFUSE, Stage, name,
+    CLUSTER_IPS, DETACHED_PODS, FOREIGN_IPS, HAIRPINS, HOST_PODS, Lookup, MACHINE_SOCKETS, MASQUERADED,
+    REFUSE, Stage, name,
 };
 use crate::frontend::{Action, Address, Affinity, Compiled, Frontend, Pool};
 use crate::inputs::Protocol;
@@ -36,6 +37,8 @@ pub(super) enum Entry {
     HostPod(Protocol, SocketAddr),
     /// A saved endpoint on this node whose pod has not started.
     DetachedPod(IpAddr),
+    /// One address at which a port of the node is left to a program of the machine.
+    MachineSocket(Address),
     /// A frontend's element in the verdict map of a stage.
     Frontend(Stage, Address, Target),
     /// The endpoint with a number of a frontend.
@@ -72,6 +75,7 @@ pub(super) fn of_service(service: &Compiled) -> Vec<Entry> {
 /// What a frontend needs while it has its address.
 pub(super) fn of_frontend(frontend: &Frontend) -> Vec<Entry> {
     let (address, mut entries) = (frontend.address, Vec::new());
+    entries.extend(frontend.except.iter().map(|&ip| Entry::MachineSocket(Address { ip, ..address })));
     if let Some(sources) = &frontend.sources {
         let chain: Arc<str> = name(&format!("sources/{}", frontend.claim.service), address.family()).into();
         entries.push(Entry::Sources(chain.clone(), sources.clone()));
@@ -152,6 +156,9 @@ impl Entry {
             Self::Hairpin(ip) => add_address(table, HAIRPINS, *ip, 2),
             Self::Masqueraded(ip) => add_address(table, MASQUERADED, *ip, 1),
             Self::DetachedPod(ip) => add_address(table, DETACHED_PODS, *ip, 1),
+            Self::MachineSocket(address) => {
+                put(table, &name(MACHINE_SOCKETS, address.family()), Lookup::key(*address), Value::None);
+            }
             Self::HostPod(protocol, pod) => {
                 let (family, port) = (Family::of(pod.ip()), Datum::port(pod.port()));
                 let key = vec![Datum::Protocol(protocol.number()), port];

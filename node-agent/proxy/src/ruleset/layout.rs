@@ -26,12 +26,15 @@ pub(super) const DETACHED_PODS: &str = "detached-pods";
 pub(super) const FOREIGN_IPS: &str = "foreign-ips";
 pub(super) const HAIRPINS: &str = "hairpins";
 pub(super) const HOST_PODS: &str = "host-pods";
+pub(super) const MACHINE_SOCKETS: &str = "machine-sockets";
 pub(super) const MASQUERADED: &str = "masqueraded-endpoints";
 
 /// The first translation of a connection counts. Host ports of pods and of Docker (-100) match every local address: they
 /// must not capture a Service's own address, but keep their port against a node port.
 const ADDRESS_PRIORITY: i32 = -110;
 const NODE_PORT_PRIORITY: i32 = -90;
+/// The priorities of the chains in which Services translate destinations, at the hooks prerouting and output.
+pub const DNAT_PRIORITIES: [i32; 2] = [ADDRESS_PRIORITY, NODE_PORT_PRIORITY];
 /// After the SNAT to a VIP (90), before the masquerading of pods that leave the cluster (110).
 const SNAT_PRIORITY: i32 = 100;
 
@@ -218,10 +221,13 @@ fn node_ports(table: &mut Table, family: Family, pods: Option<IpNet>) {
         Family::V4 => IpNet::V4(Ipv4Net::new_assert(Ipv4Addr::new(127, 0, 0, 0), 8)),
         Family::V6 => IpAddr::V6(Ipv6Addr::LOCALHOST).into(),
     };
+    let socket = [Selector::Destination(family), Selector::Protocol, Selector::DestinationPort];
+    table.sets.insert(name(MACHINE_SOCKETS, family), Set::new(socket.map(Selector::field)));
     let to_node = [
         !Match::destination(loopback),
         Test::LocalDestination.into(),
         !Match::member([Selector::Destination(family)], name(FOREIGN_IPS, family)),
+        !Match::member(socket, name(MACHINE_SOCKETS, family)),
     ];
     let chain = name("to-node", family);
     let enter = Rule::new(to_node.clone(), [goto(&chain)]);
