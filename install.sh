@@ -3,7 +3,8 @@
 #
 #   sh install.sh server [FLAGS]       sh install.sh agent --server URL --token TOKEN       sh install.sh
 #
-# It checks the archive's SHA-256, and passes its arguments to `litek8s install` of the binary in it.
+# It checks the archive's SHA-256, and passes its arguments to `litek8s install` of the binary in it. If the machine
+# lacks only a container runtime, it installs the distribution's.
 #
 #   LITEK8S_SOURCE   the archive, or the directory with it and SHA256SUMS, as a path or a URL; by default this
 #                    script's directory
@@ -27,6 +28,43 @@ fetch() { # NAME: copies a file of the source into the scratch directory
     command -v curl >/dev/null || die "curl is needed to download: install it, or copy the files to this machine"
     curl --fail --silent --show-error --location --retry 3 --proto "$protocols" --proto-redir "$protocols" \
         --output "$scratch/$1" "$source/$1" || die "failed to download $1 from LITEK8S_SOURCE"
+}
+
+install_package() { # NAME
+    if command -v apt-get >/dev/null; then
+        # One source that is away fails the update, and need not be the package's.
+        apt-get update -qq || true
+        DEBIAN_FRONTEND=noninteractive apt-get install -qq -y --no-install-recommends --no-remove -o DPkg::Lock::Timeout=120 "$1"
+    elif command -v dnf >/dev/null; then
+        dnf install -y "$1"
+    elif command -v zypper >/dev/null; then
+        zypper --non-interactive install "$1"
+    elif command -v pacman >/dev/null; then
+        pacman -S --noconfirm "$1"
+    else
+        return 1
+    fi
+}
+
+bring_runtime() { # ARGUMENTS of `litek8s install`
+    if command -v crun >/dev/null || command -v runc >/dev/null; then return 0; fi
+    # A token in a pipe can be read only once.
+    case " $* " in *' --dry-run '* | *[\ =]/dev/*) return 0 ;; esac
+    # Nothing is installed while any other check fails.
+    case $("$scratch/litek8s" install "$@" --dry-run 2>/dev/null | awk '/^failed: /') in
+    'failed: runtime: pods need crun or runc')
+        # crun refuses hybrid cgroups.
+        if [ -e /sys/fs/cgroup/unified ]; then packages=runc; else packages='crun runc'; fi
+        ;;
+    'failed: runtime: pods need crun') packages=crun ;;
+    'failed: runtime: pods need runc') packages=runc ;;
+    *) return 0 ;;
+    esac
+    for package in $packages; do
+        echo "installing the package $package"
+        if install_package "$package"; then return 0; fi
+    done
+    die "failed to install a container runtime: install crun or runc, and run this again"
 }
 
 # Everything is in this function, so a download of this script that breaks off runs nothing.
@@ -74,6 +112,7 @@ main() {
     tar -xzf "$scratch/$archive" -C "$scratch" --no-same-owner litek8s
     "$scratch/litek8s" --version ||
         die "the binary does not run here: it needs $architecture, a C library as new as its builder's, and a TMPDIR without noexec"
+    bring_runtime "$@" </dev/null
     # The program takes this shell's place, and removes a token from what `ps` shows. It reads itself from the descriptor.
     exec 9<"$scratch/litek8s"
     rm -rf "$scratch"

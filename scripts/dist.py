@@ -42,7 +42,7 @@ Description: Small, highly available Kubernetes cluster in one binary
  The package starts nothing. "litek8s install server" or "litek8s install agent"
  sets the machine up.
 """
-# Both scripts act only on services that run the package's binary.
+# The scripts act only on services that run the package's binary.
 IS_IN_USE = (
     "[ -d /run/systemd/system ] && grep -qs '^ExecStart=/usr/bin/litek8s '"
     " /etc/systemd/system/litek8s-server.service /etc/systemd/system/litek8s-agent.service"
@@ -53,11 +53,32 @@ if [ "$1" = configure ] && {IS_IN_USE}; then
     /usr/bin/litek8s install || echo "litek8s: failed to upgrade the services: run 'litek8s install'" >&2
 fi
 """
+# dpkg removes the binary before a purge, and only the binary can tell data from volumes and mounts.
+KEPT = "/usr/lib/litek8s"
 PRERM = f"""#!/bin/sh
 set -e
 if [ "$1" = remove ] && {IS_IN_USE}; then
     /usr/bin/litek8s uninstall
 fi
+if [ "$1" = remove ] && [ -d /var/lib/litek8s -o -d /etc/litek8s ]; then
+    mkdir -p {KEPT}
+    ln -f /usr/bin/litek8s {KEPT} 2>/dev/null || cp --remove-destination /usr/bin/litek8s {KEPT}
+    echo "litek8s: 'dpkg --purge litek8s' deletes the data and keys, and keeps the volumes."
+    echo "litek8s: Until then, '{KEPT}/litek8s uninstall --delete-volumes' deletes those."
+fi
+"""
+POSTRM = f"""#!/bin/sh
+set -e
+[ "$1" = purge ] && [ -e {KEPT}/litek8s ] || exit 0
+units=/etc/systemd/system
+if [ -e /usr/local/bin/litek8s ] || [ -e $units/litek8s-server.service ] || [ -e $units/litek8s-agent.service ]; then
+    echo "litek8s: the data stays, because another installation uses it"
+elif [ -d /run/systemd/system ]; then
+    {KEPT}/litek8s uninstall --delete-data
+else
+    echo "litek8s: systemd does not run, so /var/lib/litek8s and /etc/litek8s stay"
+fi
+rm -r {KEPT}
 """
 
 # A file's content and mode by its path.
@@ -160,6 +181,7 @@ def debian_package(binary: Binary, directory: Path) -> None:
         "DEBIAN/control": (control.encode(), 0o644),
         "DEBIAN/postinst": (POSTINST.encode(), 0o755),
         "DEBIAN/prerm": (PRERM.encode(), 0o755),
+        "DEBIAN/postrm": (POSTRM.encode(), 0o755),
     }
     with tempfile.TemporaryDirectory() as scratch:
         tree = Path(scratch, "tree")

@@ -1,10 +1,11 @@
-"""Packages a program that only prints its arguments, and has install.sh run it. Nothing is installed."""
+"""Packages a program that only prints its arguments, and has install.sh run it. This machine gets no package."""
 
 import functools
 import hashlib
 import http.server
 import json
 import os
+import shutil
 import subprocess
 import sys
 import tarfile
@@ -14,6 +15,9 @@ import unittest
 from pathlib import Path
 
 HERE = Path(__file__).absolute().parent
+PROGRAM = b"""#include <stdio.h>
+#include <stdlib.h>
+int main(int n, char **v) { if (getenv("SAYS")) puts(getenv("SAYS")); while (*++v) printf("[%s]", *v); }"""
 
 
 class Dist(unittest.TestCase):
@@ -26,8 +30,7 @@ class Dist(unittest.TestCase):
         cls.scratch = Path(cls.enterClassContext(tempfile.TemporaryDirectory()))
         cls.dist = cls.scratch / "a dist"
         (cls.scratch / "tmp").mkdir()
-        source = b'#include <stdio.h>\nint main(int n, char **v) { while (*++v) printf("[%s]", *v); }'
-        subprocess.run(["cc", "-xc", "-", "-o", cls.scratch / "program"], input=source, check=True)
+        subprocess.run(["cc", "-xc", "-", "-o", cls.scratch / "program"], input=PROGRAM, check=True)
         command = [sys.executable, HERE / "dist.py", cls.dist, cls.scratch / "program"]
         subprocess.run(command, check=True, stdout=subprocess.DEVNULL)
         cls.archive = next(cls.dist.glob("*.tar.gz"))
@@ -67,6 +70,57 @@ class Dist(unittest.TestCase):
             url, digest = f"http://127.0.0.1:{server.server_port}", hashlib.sha256(self.archive.read_bytes())
             self.assertIn("set LITEK8S_SHA256", self.install(LITEK8S_SOURCE=url))
             self.assertIn("[install]", self.install(LITEK8S_SOURCE=url, LITEK8S_SHA256=digest.hexdigest()))
+
+    def programs(self, **scripts: str) -> str:
+        """A PATH with what install.sh needs, and these scripts. It has no runtime and no package manager."""
+        directory = Path(tempfile.mkdtemp(dir=self.scratch))
+        for name in set("sh awk cp cut dirname gzip mktemp rm sha256sum tar tr uname".split()) - scripts.keys():
+            (directory / name).symlink_to(shutil.which(name))
+        for name, script in scripts.items():
+            (directory / name).write_text(f"#!/bin/sh\n{script}\n")
+            (directory / name).chmod(0o755)
+        return str(directory)
+
+    def test_the_archive_is_that_of_the_machines_architecture(self) -> None:
+        both = Path(tempfile.mkdtemp(dir=self.scratch))
+        names = {"x86_64": "litek8s-1-linux-amd64.tar.gz", "aarch64": "litek8s-1-linux-arm64.tar.gz"}
+        for name in names.values():
+            shutil.copy(self.archive, both / name)
+        (both / "SHA256SUMS").write_bytes(subprocess.check_output(["sha256sum", *names.values()], cwd=both))
+        for machine, name in names.items():
+            path = self.programs(uname=f"echo Linux {machine}")
+            self.assertIn(f"verified {name}", self.install(PATH=path, LITEK8S_SOURCE=str(both)))
+
+    def test_a_runtime_is_installed_only_if_nothing_else_is_missing(self) -> None:
+        path, lacking = self.programs(**{"apt-get": 'echo apt-get "$@"'}), "failed: runtime: pods need crun or runc"
+        self.assertRegex(self.install(PATH=path, SAYS=lacking), r"apt-get install .* (crun|runc)\n")
+        self.assertNotIn("apt-get", self.install(PATH=path, SAYS=f"{lacking}\nfailed: ports: 6443/tcp is in use"))
+        self.assertNotIn("apt-get", self.install(PATH=path))
+
+    def test_a_purge_deletes_the_data_unless_another_installation_has_it(self) -> None:
+        """dpkg runs the package's scripts in a root of their own."""
+        root = self.scratch / "root"
+        for directory in ["etc/systemd/system", "run/systemd/system", "var/lib/dpkg", "var/lib/litek8s", "dev"]:
+            (root / directory).mkdir(parents=True)
+        tools = [f"/bin/{name}" for name in ["sh", "grep", "ln", "mkdir", "rm"]]
+        libraries = [word for word in subprocess.check_output(["ldd", *tools], text=True).split() if ".so" in word]
+        subprocess.run(["cp", "-L", "--parents", *tools, *{one for one in libraries if "/" in one}, root], check=True)
+
+        def dpkg(*arguments: str | Path) -> str:
+            command = ["dpkg", f"--root={root}", f"--log={root}/log", "--force-depends", *arguments]
+            as_root = [] if os.geteuid() == 0 else ["unshare", "--map-root-user"]
+            environment = {"PATH": "/usr/sbin:/usr/bin:/sbin:/bin"}
+            return subprocess.check_output([*as_root, *command], env=environment, stderr=subprocess.STDOUT, text=True)
+
+        unit = root / "etc/systemd/system/litek8s-agent.service"
+        for is_last in [True, False]:
+            dpkg("--install", next(self.dist.glob("*.deb")))
+            unit.write_text("ExecStart=/usr/bin/litek8s agent\n")
+            self.assertIn("[uninstall]litek8s: 'dpkg --purge", dpkg("--remove", "litek8s"))
+            if is_last:
+                unit.unlink()
+            self.assertEqual("[uninstall][--delete-data]" in dpkg("--purge", "litek8s"), is_last)
+            self.assertEqual(list(root.glob("usr/**/litek8s")), [])
 
     def test_every_file_has_its_sum(self) -> None:
         checked = subprocess.check_output(["sha256sum", "--check", "SHA256SUMS"], cwd=self.dist, text=True)
