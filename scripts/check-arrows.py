@@ -12,7 +12,8 @@ ARROWS = {
     "manifests": {"machinery", "daemon"},
     "doctor": {"podspec", "client", "controllers", "crds", "daemon"},
     "storage": {"podspec", "client", "daemon"},
-    "install": {"daemon"},
+    "install": {"firewall", "kernel", "daemon"},
+    "firewall": {"daemon"},
     "monitoring": {"promql", "client", "daemon"},
     "promql": set(),
     "web": {"podspec", "doctor", "controllers", "client", "policy-compiler", "crds", "daemon"},
@@ -33,7 +34,7 @@ ARROWS = {
     "controllers": {"podspec", "policy-compiler", "client", "crds", "daemon", "reconcile"},
     "policy-compiler": {"crds"},
     "node-agent": {"client", "kubelet", "proxy", "policy", "dns", "nft", "podspec", "plan", "kernel", "tunnel", "crds", "daemon"}
-    | {"reachability", "reconcile"},
+    | {"firewall", "reachability", "reconcile"},
     "reachability": set(),
     "client": {"daemon", "reconcile"},
     "kubelet": {"client", "csi", "image", "runtime", "volume", "pod-worker", "podspec", "kernel", "crds", "daemon"},

@@ -65,6 +65,7 @@ debian_packages() {
     done <<-'END'
 		buildah buildah
 		chromium chromium
+		dbus-daemon dbus-daemon
 		dig bind9-dnsutils
 		faketime faketime
 		/usr/lib/cni/bridge containernetworking-plugins
@@ -237,6 +238,19 @@ apparmor_parser() {
     find "$scratch/apparmor" -type f -path '*/sbin/apparmor_parser' -exec install -D -t .tools/apparmor {} +
 }
 
+# ufw and firewalld, which tests mount into a dev node: unpacked, not installed, for they would filter this machine.
+firewalls() {
+    [ -e .tools/firewalls ] && return 0
+    say "downloading ufw and firewalld"
+    local root=$scratch/firewalls package
+    mkdir -p "$root"
+    (cd "$root" && apt-get download -qq -o APT::Sandbox::User=root ufw firewalld python3-firewall python3-nftables \
+        python3-dbus python3-gi gir1.2-glib-2.0 libgirepository-1.0-1)
+    for package in "$root"/*.deb; do dpkg-deb -x "$package" "$root" && rm "$package"; done
+    [ ! -d "$root/lib" ] || cp -a "$root/lib" "$root/usr"
+    mv "$root" .tools/firewalls
+}
+
 # A real registry: unpacked, not installed, for its service would start.
 registry() {
     [ -x .tools/bin/docker-registry ] && return 0
@@ -353,6 +367,7 @@ if [ "${1:-}" = test ]; then
     python_packages "the Python client" compat/clients/requirements.txt python
     npm_packages "the JavaScript client" compat/clients/node node
     registry
+    firewalls
     reference_prometheus
 fi
 case "${1:-}" in

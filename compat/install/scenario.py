@@ -118,9 +118,11 @@ class Scenario:
 
     def a_failed_check_changes_nothing(self) -> None:
         self.before["cloud"] = state(self.server)
-        status, output = self.server.attempt("sh dist/install.sh server")
+        network = self.server.address.rpartition(".")[0] + ".0/24"
+        status, output = self.server.attempt(f"sh dist/install.sh server --service-cidr {network}")
         print(output)
         expect(status != 0 and "apt-get install crun" in output, "the missing runtime with its cure")
+        expect("failed: ranges" in output, "the machine's own network to be refused")
         self.expect_state(self.server)
         # One node has the kernel's WireGuard, the other the userspace tunnel.
         write(self.agent, "/etc/modprobe.d/no-wireguard.conf", "install wireguard /bin/false\n")
@@ -295,7 +297,6 @@ class Scenario:
 
     def remove_the_package(self) -> None:
         self.show(self.agent, "dpkg --purge litek8s")
-        self.agent.run("rm -r /var/lib/litek8s")
         self.expect_state(self.agent)
         self.show(self.server, "litek8s uninstall --delete-data --delete-volumes")
         self.expect_state(self.server)

@@ -66,6 +66,8 @@ mod gateways;
 mod hand_over;
 #[path = "e2e/homes.rs"]
 mod homes;
+#[path = "e2e/hosts.rs"]
+mod hosts;
 #[path = "e2e/identity.rs"]
 mod identity;
 #[path = "e2e/image.rs"]

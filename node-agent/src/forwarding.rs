@@ -1,9 +1,11 @@
-//! Keeps the node forwarding packets, and reports on the Node when the host's firewall drops them.
-//!
-//! A drop in one nftables table cannot be overruled by another, and other programs' tables are not ours to change.
+//! Keeps the node forwarding packets: sets its sysctls, lets them pass the host's firewall if that is asked for, and
+//! reports on the Node when the firewall drops them.
 
 mod firewall;
+mod managed;
+mod sysctls;
 
+use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
 use futures::future::BoxFuture;
@@ -11,12 +13,15 @@ use ipnet::IpNet;
 use litek8s_client::{Client, NodeStatusPart};
 use litek8s_kernel::{KernelError, Netns, TableWriter, base_chains, enable_forwarding};
 use litek8s_plan::Family;
+use tokio::sync::watch;
 use tokio::time::MissedTickBehavior;
 use tokio_util::sync::CancellationToken;
 
-use crate::Options;
 use crate::component::{Component, Context, Mode};
+use crate::{Options, RuntimeOption};
 use firewall::{Counts, DropDetector};
+use managed::ManagedFirewall;
+use sysctls::Sysctls;
 
 const NAME: &str = "forwarding";
 /// Neither sysctls nor counters have events.
@@ -34,14 +39,38 @@ pub(crate) struct Forwarding {
     /// Whether the table of counters may exist.
     counting: bool,
     detector: DropDetector,
+    state_dir: PathBuf,
+    managed: Option<ManagedFirewall>,
+    /// Why the firewall lacks our chains.
+    failure: watch::Sender<Option<String>>,
+    /// Whether `--manage-firewall` is off and could be switched on.
+    could_manage: bool,
+    sysctls: Option<Sysctls>,
 }
 
 impl Forwarding {
     pub(crate) fn open(context: &Context<'_>, saved_networks: Vec<IpNet>) -> Result<Self, KernelError> {
         let netns = Netns::current()?;
+        let (host, state_dir) = (&context.components.host, context.options.state_dir.clone());
+        let is_standalone = context.mode == Mode::Standalone;
+        let managed = (is_standalone && host.manage_firewall)
+            .then(|| ManagedFirewall::open(&netns, &state_dir, host.open_port.clone()));
+        let sysctls = (is_standalone && host.manage_sysctls).then(|| {
+            let processors = std::thread::available_parallelism().map_or(1, usize::from);
+            Sysctls::new(
+                "/proc/sys".into(),
+                processors,
+                context.components.pods.runtime != RuntimeOption::None,
+            )
+        });
         Ok(Self {
+            state_dir,
+            managed: managed.transpose()?,
+            failure: watch::Sender::new(None),
+            could_manage: is_standalone && !host.manage_firewall,
+            sysctls,
             client: context.client.clone(),
-            enable: context.mode == Mode::Standalone && context.components.proxy.service_proxy,
+            enable: is_standalone && context.components.proxy.service_proxy,
             counters: TableWriter::open(&netns, firewall::TABLE)?,
             saved_networks,
             counting: true,
@@ -80,9 +109,27 @@ impl Forwarding {
             self.detector.observe(Counts::of(&self.counters.counters()?), Instant::now());
         }
         self.counting = !suspects.is_empty();
-        let conditions = vec![self.detector.condition(&suspects)];
+        let failure = self.failure.borrow().clone();
+        let conditions = vec![self.detector.condition(&suspects, self.could_manage, failure.as_deref())];
         self.client.node_status().set(NAME, NodeStatusPart { conditions, ..NodeStatusPart::default() });
         Ok(())
+    }
+
+    async fn serve(mut self) {
+        let (firewall, failure, state_dir) =
+            (self.managed.take(), self.failure.clone(), self.state_dir.clone());
+        let manage = async {
+            if let Some(firewall) = firewall {
+                firewall.run(&failure).await;
+            } else if let Err(error) = managed::remove(&state_dir).await {
+                let error = format!("{error:#}");
+                tracing::warn!(
+                    error,
+                    "failed to remove our chains from the host's firewall; they stay in force"
+                );
+            }
+        };
+        tokio::join!(manage, self.poll());
     }
 
     async fn poll(mut self) {
@@ -95,6 +142,7 @@ impl Forwarding {
                 _ = ticks.tick() => warn_once(&mut warned[0], "check the host's firewall", self.check_firewall()),
                 Ok(()) = node.changed() => {}
             }
+            self.sysctls.iter_mut().for_each(Sysctls::apply);
             if self.enable {
                 warn_once(&mut warned[1], "enable packet forwarding", self.enable());
             }
@@ -118,13 +166,14 @@ impl Component for Forwarding {
 
     fn run(self: Box<Self>, shutdown: CancellationToken) -> BoxFuture<'static, anyhow::Result<()>> {
         Box::pin(async move {
-            shutdown.run_until_cancelled(self.poll()).await;
+            shutdown.run_until_cancelled(self.serve()).await;
             Ok(())
         })
     }
 
-    /// Forwarding stays on: other programs may rely on it by now.
-    async fn cleanup(_: &Options) -> anyhow::Result<()> {
+    /// The sysctls stay: other programs may rely on them by now.
+    async fn cleanup(options: &Options) -> anyhow::Result<()> {
+        managed::remove(&options.state_dir).await?;
         Ok(TableWriter::open(&Netns::current()?, firewall::TABLE)?.remove()?)
     }
 }

@@ -37,7 +37,7 @@ pub use litek8s_kubelet::{Options as PodOptions, RuntimeOption};
 pub use litek8s_policy::PolicyOptions;
 pub use litek8s_proxy::ProxyOptions;
 pub use litek8s_tunnel as tunnel;
-pub use options::{ComponentOptions, DiffOptions, Options};
+pub use options::{ComponentOptions, DiffOptions, HostOptions, Options};
 pub use pods::{PLUGIN, plugin};
 pub use run::cleanup;
 pub use vip::{diff, diff_as};

@@ -64,6 +64,8 @@ pub(crate) struct Means {
     pub(crate) port: u16,
     /// Whether to ask the node's router for a port mapping.
     pub(crate) maps: bool,
+    /// Whether the agent connects the pods, so that no other program's link has an address in a pod network.
+    pub(crate) connects_pods: bool,
     pub(crate) state_dir: PathBuf,
     /// Gets what the probes show about each peer.
     pub(crate) results: watch::Sender<MeshProbes>,

@@ -93,6 +93,27 @@ pub struct ComponentOptions {
     /// Whether network policies are enforced
     #[command(flatten)]
     pub policy: PolicyOptions,
+    /// Which settings of the machine are the agent's
+    #[command(flatten)]
+    pub host: HostOptions,
+}
+
+/// What the agent may change on the machine besides its own links and tables.
+#[derive(Debug, Clone, Default, clap::Args)]
+#[command(next_help_heading = "The machine (not with --in-cluster)")]
+#[non_exhaustive]
+pub struct HostOptions {
+    /// Whether to keep chains in the host's firewall that pass the traffic of pods and Services; false removes them. A
+    /// new installation has true
+    #[arg(long, value_name = "BOOL", default_value_t = false, action = clap::ArgAction::Set)]
+    pub manage_firewall: bool,
+    /// With --manage-firewall true, also open these ports of the machine to everybody, as in 6443/tcp,51820/udp
+    #[arg(long, value_name = "PORT/PROTOCOL", value_delimiter = ',')]
+    pub open_port: Vec<litek8s_firewall::Port>,
+    /// Whether to size connection tracking as kube-proxy does, and to set the kubelet's sysctls, for the whole machine.
+    /// A new installation has true
+    #[arg(long, value_name = "BOOL", default_value_t = false, action = clap::ArgAction::Set)]
+    pub manage_sysctls: bool,
 }
 
 impl ComponentOptions {
@@ -104,7 +125,7 @@ impl ComponentOptions {
         dns.dns = false;
         let mut policy = PolicyOptions::default();
         policy.policy = Some(false);
-        Self { pods, dns, proxy, policy }
+        Self { pods, dns, proxy, policy, host: HostOptions::default() }
     }
 }
 

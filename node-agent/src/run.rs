@@ -4,6 +4,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 
 use anyhow::Context as _;
+use futures::FutureExt;
 use litek8s_client::{Client, Registration, Source};
 use litek8s_daemon::lock::DirectoryLock;
 use litek8s_daemon::metrics::Metrics;
@@ -56,8 +57,9 @@ fn components(context: &Context<'_>) -> anyhow::Result<Components> {
             let (dns, cluster_dns) = NodeDns::open(context, own_pods.subscribe())?;
             let kubelet = kubelet::new(context, Arc::new(gated), cluster_dns);
             all.push(Box::new(dns));
-            all.push(Box::new(Cni::service(context, network, policy_gate)));
-            all.push(Box::new(StreamServer::new(context, kubelet.containers())));
+            all.push(Box::new(Cni::service(context, network.clone(), policy_gate)));
+            let connect_pod = Box::new(move || network.clone().probe_pod().boxed());
+            all.push(Box::new(StreamServer::new(context, kubelet.containers(), connect_pod)));
             all.push(Box::new(kubelet));
             all.push(Box::new(proxy));
         }

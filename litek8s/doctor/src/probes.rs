@@ -97,8 +97,9 @@ fn finding(node: &str, probe: &Probe) -> Option<Finding> {
     let &(kind, area) = KINDS.iter().find(|(kind, _)| *kind == probe.kind)?;
     let on_node = format!("Node {node}");
     let (severity, object, reason, message, cure) = if kind == ProbeKind::Api {
-        let cure =
-            "see whether its firewall lets it out, and the agent's log for failures of the Service proxy";
+        let cure = "if the node has a firewall, run `litek8s install agent --manage-firewall=true` there (on a server: \
+                    `install server`); if that is on, accept the interfaces litek8s* in the firewall's own configuration. \
+                    Otherwise see the agent's log";
         (
             Severity::Error,
             on_node,
@@ -107,8 +108,8 @@ fn finding(node: &str, probe: &Probe) -> Option<Finding> {
             cure,
         )
     } else if kind == ProbeKind::ClusterDns {
-        let cure =
-            "let its firewall pass the interface litek8s-dns, and give all agents the same --cluster-domain";
+        let cure = "let its firewall pass the interfaces litek8s*, with --manage-firewall=true or in its own \
+                    configuration, and give all agents the same --cluster-domain";
         (
             Severity::Error,
             on_node,

@@ -15,7 +15,7 @@ use crate::program::Program;
 use crate::rollback::Rollback;
 use crate::service::{CONFIG_DIR, KUBECONFIG_LINK, Role, Service};
 use crate::systemd::{self, Outcome, State};
-use crate::{binary, next_steps, preflight, unit};
+use crate::{binary, network_manager, next_steps, preflight, unit};
 
 impl Install {
     /// Installs or upgrades a service; without a subcommand, the binary and every service that the machine has. Blocks
@@ -36,7 +36,7 @@ impl Install {
         preflight::require_root_and_systemd(&machine)?;
         let plan =
             Plan::new(&machine, program, &Request { role, options: &options, flags, token_in_environment })?;
-        preflight::run(&machine, &plan, &options.skip_check)?;
+        preflight::run(&machine, &plan)?;
         if options.dry_run {
             show(&plan);
             return Ok(());
@@ -55,7 +55,7 @@ fn upgrade(machine: &Machine, program: &Program, interrupt: &CancellationToken) 
         let request =
             Request { role, options: &options, flags: Flags::default(), token_in_environment: false };
         let plan = Plan::new(machine, program, &request)?;
-        preflight::run(machine, &plan, &[]).with_context(|| format!("`litek8s install {}`", role.name()))?;
+        preflight::run(machine, &plan).with_context(|| format!("`litek8s install {}`", role.name()))?;
         plans.push(plan);
     }
     if plans.is_empty() {
@@ -86,6 +86,8 @@ fn apply(
     let rollback = Rollback::prepare(machine, plan)?;
     binary::install(machine)?;
     write(machine, plan)?;
+    network_manager::reload(machine);
+    print!("{}", next_steps::undecided(&plan.service));
     let unit = plan.service.role.unit();
     machine.run("systemctl", &["daemon-reload"])?;
     machine.run("systemctl", &["enable", "--quiet", &unit])?;

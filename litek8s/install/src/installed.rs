@@ -24,12 +24,16 @@ const LISTS: [&str; 8] = [
     "EnvironmentFile",
 ];
 
+/// The setting with the names of the checks that are skipped. systemd ignores those that begin with `X-`.
+pub(crate) const SKIPPED_CHECKS: &str = "X-SkipChecks";
+
 pub(crate) struct Installed {
     /// The program that the unit runs.
     pub(crate) binary: String,
     pub(crate) flags: Flags,
     /// The drop-in that replaces the unit's `ExecStart`.
     pub(crate) overridden_by: Option<String>,
+    pub(crate) skipped_checks: Vec<String>,
 }
 
 impl Installed {
@@ -68,7 +72,12 @@ impl Installed {
                  its --config file, and run this again"
             );
         }
-        Ok(Some(Self { binary, flags, overridden_by }))
+        let skipped_checks = setting(&text, SKIPPED_CHECKS)
+            .unwrap_or_default()
+            .split_whitespace()
+            .map(str::to_owned)
+            .collect();
+        Ok(Some(Self { binary, flags, overridden_by, skipped_checks }))
     }
 
     pub(crate) fn service(&self, program: &Program, role: Role) -> anyhow::Result<Service> {

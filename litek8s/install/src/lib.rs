@@ -14,6 +14,7 @@ mod flags;
 mod install;
 mod installed;
 mod machine;
+mod network_manager;
 mod next_steps;
 mod notify;
 mod options;

@@ -23,6 +23,28 @@ pub(crate) fn default_source() -> Option<IpAddr> {
     })
 }
 
+/// What a new installation does and this one, which is older, does not, until its flags say yes or no.
+pub(crate) fn undecided(service: &Service) -> String {
+    let mut text = String::new();
+    for (choice, flag, effect) in [
+        (service.manages_firewall, "manage-firewall", "lets pods and Services pass the host's firewall"),
+        (
+            service.manages_sysctls,
+            "manage-sysctls",
+            "sizes connection tracking and sets the kubelet's sysctls",
+        ),
+    ] {
+        if service.state_dir.is_some() && choice.is_none() {
+            let role = service.role.name();
+            let _ = writeln!(
+                text,
+                "note: a new node {effect}; this one does after `litek8s install {role} --{flag}=true`"
+            );
+        }
+    }
+    text
+}
+
 /// Tokens are shown only on a `terminal`: other output may be a log, such as that of cloud-init.
 pub(crate) fn text(machine: &Machine, service: &Service, source: Option<IpAddr>, terminal: bool) -> String {
     let Some([agent_token, server_token]) = &service.token_files else { return String::new() };
@@ -86,5 +108,11 @@ mod tests {
         assert!(!printed(flags, false).contains("for-"));
         assert!(single.contains(&format!("--token for-nodes\n{TOKEN_HINT}")), "{single}");
         assert!(printed(flags, false).ends_with(&format!("--token TOKEN\n{TOKEN_HINT}")));
+    }
+
+    #[test]
+    fn an_upgraded_node_is_told_until_it_has_chosen() {
+        let told = |flags| undecided(&service(Role::Server, flags)).lines().count();
+        assert_eq!(["", "--node-dir /a", "--node-dir /a --manage-firewall false"].map(told), [0, 2, 1]);
     }
 }

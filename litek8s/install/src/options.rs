@@ -46,7 +46,7 @@ pub(crate) struct Options {
     /// Remove an installed flag, named without its dashes; may be repeated
     #[arg(long, value_name = "FLAG")]
     pub(crate) unset: Vec<String>,
-    /// Install even if this check fails; may be repeated
+    /// Install even if this check fails, also at later upgrades until --unset skip-check; may be repeated
     #[arg(long, value_name = "CHECK")]
     pub(crate) skip_check: Vec<Check>,
     /// How long to wait until the service is ready, 300 by default; 0 does not wait

@@ -13,7 +13,7 @@ use crate::options::Options;
 use crate::program::Program;
 use crate::service::{Role, STATE_DIR, Service};
 use crate::unit::syntax::{self, Directive};
-use crate::{binary, unit};
+use crate::{binary, network_manager, unit};
 
 const TOKEN_FLAGS: [&str; 2] = ["token", "token-file"];
 /// The mode of units, which `systemctl cat` shows to everybody.
@@ -39,6 +39,8 @@ pub(crate) struct Plan {
     pub(crate) earlier: Option<Service>,
     /// In the order of writing: what a unit needs comes before it.
     pub(crate) files: Vec<File>,
+    /// The names of the checks that may fail.
+    pub(crate) skipped: Vec<String>,
 }
 
 pub(crate) struct File {
@@ -78,6 +80,9 @@ impl Plan {
         if installed.is_none() && role == Role::Server {
             add_server_defaults(program, &mut flags, !request.options.no_node && !other_is_node)?;
         }
+        if installed.is_none() {
+            add_node_defaults(program, role, &mut flags)?;
+        }
         let parsed = program.parse(role, &flags).map_err(|error| match &installed {
             Some(_) => {
                 error.context("the flags are not valid with the installed ones, which --unset FLAG removes")
@@ -113,13 +118,22 @@ impl Plan {
             files.push(File::private(config, EMPTY_CONFIG.to_owned()));
         }
 
+        if service.state_dir.is_some() && network_manager::is_installed(machine) {
+            let (path, text) = (network_manager::FILE.to_owned(), network_manager::TEXT.to_owned());
+            files.push(File { path, text, mode: PUBLIC_FILE });
+        }
         let binary = binary::destination(machine);
         if let Some(state_dir) = service.state_dir.as_ref().filter(|_| service.runtime.is_some()) {
             files.extend(replace_unit(machine, unit::PODS, unit::pods(binary, state_dir))?);
         }
         files.extend(replace_unit(machine, unit::RETRY, unit::retry())?);
-        files.extend(replace_unit(machine, &role.unit(), unit::daemon(&service, binary, &flags))?);
-        Ok(Self { service, earlier, files })
+        let skipped = skipped_checks(installed.as_ref(), request.options);
+        let mut text = unit::daemon(&service, binary, &flags);
+        if !skipped.is_empty() {
+            text = format!("{text}{}={}\n", installed::SKIPPED_CHECKS, skipped.join(" "));
+        }
+        files.extend(replace_unit(machine, &role.unit(), text)?);
+        Ok(Self { service, earlier, files, skipped })
     }
 }
 
@@ -127,7 +141,7 @@ impl Plan {
 fn merge(program: &Program, installed: Option<&Installed>, request: &Request<'_>) -> anyhow::Result<Flags> {
     let daemon = program.daemon(request.role)?;
     let mut flags = installed.map(|installed| installed.flags.clone()).unwrap_or_default();
-    for name in &request.options.unset {
+    for name in request.options.unset.iter().filter(|name| !is_skip_check(name)) {
         let name = flags::primary(daemon, name.trim_start_matches('-'));
         ensure!(flags.has(name), "--unset {name}: {} has no such flag", request.role.unit());
         flags.take(&[name]);
@@ -139,6 +153,31 @@ fn merge(program: &Program, installed: Option<&Installed>, request: &Request<'_>
     }
     flags.merge(given);
     Ok(flags)
+}
+
+fn is_skip_check(name: &str) -> bool {
+    name.trim_start_matches('-') == "skip-check"
+}
+
+fn skipped_checks(installed: Option<&Installed>, options: &Options) -> Vec<String> {
+    let kept = installed.filter(|_| !options.unset.iter().any(|name| is_skip_check(name)));
+    let mut names = kept.map(|installed| installed.skipped_checks.clone()).unwrap_or_default();
+    names.extend(options.skip_check.iter().map(|check| check.name()));
+    names.sort_unstable();
+    names.dedup();
+    names
+}
+
+/// A new node looks after its machine. These are not the daemon's defaults, so that an upgrade changes nothing, and
+/// neither does an agent that shares a kernel with others.
+fn add_node_defaults(program: &Program, role: Role, flags: &mut Flags) -> anyhow::Result<()> {
+    let parsed = program.parse(role, flags)?;
+    for name in ["manage-firewall", "manage-sysctls"] {
+        if parsed.value("node-dir").is_some() && !parsed.is_given(name) {
+            flags.set(name, "true");
+        }
+    }
+    Ok(())
 }
 
 /// A new server serves other machines, and is a node.
@@ -159,6 +198,10 @@ fn add_server_defaults(program: &Program, flags: &mut Flags, is_node: bool) -> a
 fn check_node(service: &Service, options: &Options, other_is_node: bool) -> anyhow::Result<()> {
     if service.state_dir.is_some() {
         ensure!(!options.no_node, "--no-node is for a new server without --node-dir");
+        ensure!(
+            service.open_ports.is_empty() || service.manages_firewall == Some(true),
+            "--open-port needs --manage-firewall=true; --unset open-port removes an installed one"
+        );
         let other = service.role.other().unit();
         ensure!(!other_is_node, "this machine is a node already, by {other}, and can have only one agent");
     }

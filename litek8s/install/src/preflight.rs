@@ -1,7 +1,9 @@
 //! The checks before an installation. Each finding has its cure, and no check changes anything.
 
+mod firewall;
 mod kernel;
 mod network;
+mod ranges;
 
 use std::fmt;
 use std::time::{Duration, SystemTime};
@@ -29,6 +31,8 @@ pub(crate) enum Check {
     Ports,
     Firewall,
     Server,
+    Ranges,
+    Selinux,
 }
 
 #[derive(Debug)]
@@ -41,6 +45,10 @@ pub(crate) struct Finding {
 }
 
 impl Check {
+    pub(crate) fn name(self) -> String {
+        self.to_possible_value().map(|value| value.get_name().to_owned()).unwrap_or_default()
+    }
+
     fn fails(self, problem: impl Into<String>, cure: impl Into<String>) -> Finding {
         Finding { check: self, is_failure: true, problem: problem.into(), cure: cure.into() }
     }
@@ -52,9 +60,7 @@ impl Check {
 
 impl fmt::Display for Finding {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let (level, check) =
-            (if self.is_failure { "failed" } else { "warning" }, self.check.to_possible_value());
-        let check = check.as_ref().map_or("", |value| value.get_name());
+        let (level, check) = (if self.is_failure { "failed" } else { "warning" }, self.check.name());
         write!(f, "{level}: {check}: {}\n    {}", self.problem, self.cure)
     }
 }
@@ -69,13 +75,17 @@ pub(crate) fn require_root_and_systemd(machine: &Machine) -> anyhow::Result<()> 
     Ok(())
 }
 
-/// Runs every check and prints what it finds. Fails if one that is not `skipped` does.
-pub(crate) fn run(machine: &Machine, plan: &Plan, skipped: &[Check]) -> anyhow::Result<()> {
+/// Runs every check and prints what it finds. Fails if one that is not skipped does.
+pub(crate) fn run(machine: &Machine, plan: &Plan) -> anyhow::Result<()> {
     let mut findings = kernel::check(machine, &plan.service);
     findings.extend(clock(machine, SystemTime::now()));
     findings.extend(network::check(machine, plan));
+    findings.extend(ranges::check(machine, plan));
+    findings.extend(firewall::check(machine, &plan.service));
     for finding in &mut findings {
-        finding.is_failure &= !skipped.contains(&finding.check);
+        finding.is_failure &= !plan.skipped.contains(&finding.check.name());
+        // A node that runs under SELinux already must stay upgradable.
+        finding.is_failure &= finding.check != Check::Selinux || plan.earlier.is_none();
         println!("{finding}");
     }
     ensure!(

@@ -4,8 +4,10 @@ use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::path::{Path, PathBuf};
 
 use anyhow::Context;
+use ipnet::IpNet;
 use litek8s_daemon::serve;
 use litek8s_daemon::servers::ServerUrl;
+use litek8s_firewall::Port;
 
 use crate::machine::Machine;
 use crate::program::Parsed;
@@ -22,6 +24,8 @@ pub(crate) const KUBECONFIG_LINK: &str = "/etc/litek8s/kubeconfig.yaml";
 pub(crate) const PATH_FLAGS: [&str; 6] =
     ["config", "data-dir", "node-dir", "kubeconfig", "agent-token-file", "server-token-file"];
 const WIREGUARD_PORT: u16 = 51820;
+/// The flags of the cluster's ranges, with the server's defaults, which an agent has to assume.
+const RANGES: [(&str, &str); 2] = [("cluster-cidr", "10.42.0.0/16"), ("service-cidr", "10.43.0.0/16")];
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Role {
@@ -85,6 +89,18 @@ pub(crate) struct Service {
     pub(crate) has_node_ip: bool,
     /// A server's files with the tokens for agents and for servers.
     pub(crate) token_files: Option<[PathBuf; 2]>,
+    pub(crate) ranges: [Range; 2],
+    /// `None` if no flag says.
+    pub(crate) manages_firewall: Option<bool>,
+    pub(crate) manages_sysctls: Option<bool>,
+    pub(crate) open_ports: Vec<Port>,
+}
+
+/// The addresses of pods, or of Services.
+#[derive(Debug, Clone)]
+pub(crate) struct Range {
+    pub(crate) flag: &'static str,
+    pub(crate) networks: Vec<IpNet>,
 }
 
 impl Service {
@@ -110,8 +126,18 @@ impl Service {
             .first()
             .map(|api| SocketAddr::new(api.ip(), port("raft-port").unwrap_or(api.port().saturating_add(1))));
         let addresses = ["advertise-address", "node-external-ip", "node-ip"];
+        let choice =
+            |name: &str| parsed.value(name).filter(|_| parsed.is_given(name)).map(|value| value == "true");
+        let ranges = RANGES.map(|(flag, default)| {
+            let values = if parsed.is_given(flag) { parsed.values(flag) } else { vec![default.to_owned()] };
+            Range { flag, networks: values.iter().filter_map(|value| value.parse().ok()).collect() }
+        });
         Ok(Self {
             role,
+            ranges,
+            manages_firewall: choice("manage-firewall"),
+            manages_sysctls: choice("manage-sysctls"),
+            open_ports: parsed.values("open-port").iter().filter_map(|port| port.parse().ok()).collect(),
             kubeconfig: in_data_dir("kubeconfig", "admin.kubeconfig"),
             token_files: in_data_dir("agent-token-file", "agent-token")
                 .zip(in_data_dir("server-token-file", "server-token"))

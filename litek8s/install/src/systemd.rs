@@ -98,7 +98,10 @@ pub(crate) fn restart(
         if began.elapsed() >= next_progress {
             next_progress = began.elapsed() + PROGRESS_INTERVAL;
             if let Some(invocation) = &started {
-                show_warnings(log(machine, invocation).lines(), &mut shown);
+                show_warnings(
+                    log(machine, invocation).lines().filter(|line| !awaits_definition(line)),
+                    &mut shown,
+                );
             }
             println!(
                 "  {seconds} s: {}",
@@ -119,7 +122,12 @@ fn log(machine: &Machine, invocation: &str) -> String {
     lines.unwrap_or_else(|error| format!("{error:#}"))
 }
 
-/// Whether a line still matters once the daemon is ready. A new server's agent retries until the definitions exist.
+/// A new server's agent starts before the server has made its CustomResourceDefinitions.
+fn awaits_definition(line: &str) -> bool {
+    line.contains("failed to watch objects") && line.contains("HTTP 404")
+}
+
+/// Whether a line still matters once the daemon is ready.
 fn is_lasting(line: &&str) -> bool {
     !line.contains(", retrying") && !line.contains("cannot join yet")
 }

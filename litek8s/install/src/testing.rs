@@ -25,6 +25,9 @@ fn command() -> Command {
             arg!(--"node-ip" <ADDRESS> ...),
             arg!(--"node-external-ip" <ADDRESS>),
             arg!(--runtime <RUNTIME>).default_value("auto"),
+            arg!(--"manage-firewall" <BOOL>).default_value("false"),
+            arg!(--"manage-sysctls" <BOOL>).default_value("false"),
+            arg!(--"open-port" <PORT> ...).value_delimiter(','),
         ])
     };
     let server = daemon("apiserver").args([
@@ -34,6 +37,8 @@ fn command() -> Command {
         arg!(--"tls-san" <NAME> ...),
         arg!(--"cluster-init").conflicts_with("server"),
         arg!(--server <URL>),
+        arg!(--"cluster-cidr" <CIDR> ...).value_delimiter(','),
+        arg!(--"service-cidr" <CIDR> ...).value_delimiter(','),
     ]);
     let agent = daemon("agent").args([
         arg!(--"state-dir" <DIR>).alias("node-dir").default_value(STATE_DIR),

@@ -16,7 +16,7 @@ use crate::plan::EMPTY_CONFIG;
 use crate::program::Program;
 use crate::service::{CONFIG_DIR, KUBECONFIG_LINK, Role};
 use crate::systemd::State;
-use crate::{binary, preflight, unit};
+use crate::{binary, network_manager, preflight, unit};
 
 /// The time for the pods' unit to end, once it has no pods.
 const STOP_TIMEOUT: Duration = Duration::from_secs(60);
@@ -66,6 +66,8 @@ impl Uninstall {
         }
         await_pods_unit(machine)?;
         remove_v1_cgroups(machine);
+        machine.remove(network_manager::FILE)?;
+        network_manager::reload(machine);
 
         if !self.delete_data {
             directories.save(machine)?;

@@ -5,8 +5,9 @@ use std::time::{Duration, Instant};
 
 use litek8s_client::Condition;
 use litek8s_crds::names::CONDITION_FIREWALL_DROPS;
+use litek8s_firewall::{MANUAL_FIX, is_own_table};
 use litek8s_kernel::{BaseChain, Counters};
-use litek8s_nft::{Chain, Hook, Match, Rule, Statement, Table, Verdict};
+use litek8s_nft::{Chain, CtState, CtStatus, Hook, Match, Rule, Statement, Table, Test, Verdict};
 use litek8s_plan::mesh::DEVICE;
 
 use crate::pods::BRIDGE;
@@ -18,14 +19,21 @@ const BEFORE: (&str, i32) = ("before", -10);
 const AFTER: (&str, i32) = ("after", 1000);
 /// How long a drop is reported while no further packet comes.
 const EXPIRY: Duration = Duration::from_secs(120);
-const CURE: &str = "Let it forward to and from the interfaces litek8s0 and litek8s-wg. iptables and Docker: `iptables \
-    -I FORWARD -i litek8s+ -j ACCEPT; iptables -I FORWARD -o litek8s+ -j ACCEPT`, and the same with ip6tables. ufw: `ufw \
-    route allow in on litek8s+; ufw route allow out on litek8s+`.";
+const MANAGE_FIX: &str =
+    "Give the node --manage-firewall=true with litek8s install, or add rules of your own. ";
 
-/// Counts each packet from or to a pod or the mesh once in each chain.
+/// Counts each packet from or to a pod or the mesh once in each chain. A firewall is right to drop what a neighbour
+/// routes straight to a pod, so that is left out.
 pub(super) fn table() -> Table {
-    let ours = [BRIDGE, DEVICE].into_iter().flat_map(|link| [Match::input(link), Match::output(link)]);
-    let rules = ours.map(|link| Rule::new([link], [Statement::Counter, Verdict::Accept.into()]));
+    let ours = [BRIDGE, DEVICE].into_iter().flat_map(|link| {
+        let to = |test: Test| vec![Match::output(link), test.into()];
+        [
+            vec![Match::input(link)],
+            to(Test::CtState(CtState::ESTABLISHED)),
+            to(Test::CtStatus(CtStatus::DNAT)),
+        ]
+    });
+    let rules = ours.map(|matches| Rule::new(matches, [Statement::Counter, Verdict::Accept.into()]));
     let mut table = Table::new(TABLE);
     for (name, priority) in [BEFORE, AFTER] {
         table.chains.insert(name.to_owned(), Chain::filter(Hook::Forward, priority, rules.clone()));
@@ -37,8 +45,9 @@ pub(super) fn table() -> Table {
 /// `legacy_tables` is `/proc/net/ip_tables_names`.
 pub(super) fn suspects(chains: &[BaseChain], legacy_tables: &str) -> Vec<String> {
     let foreign = chains.iter().filter(|chain| {
-        let ours = chain.table.starts_with("litek8s-") || chain.table == litek8s_plan::nft::TABLE;
-        !ours && chain.hook == Hook::Forward && (BEFORE.1..=AFTER.1).contains(&chain.priority)
+        !is_own_table(&chain.table)
+            && chain.hook == Hook::Forward
+            && (BEFORE.1..=AFTER.1).contains(&chain.priority)
     });
     let any_drops = foreign.clone().any(|chain| chain.drops);
     let named = foreign.filter(|chain| chain.drops == any_drops).map(|chain| {
@@ -84,7 +93,17 @@ impl DropDetector {
         };
     }
 
-    pub(super) fn condition(&self, suspects: &[String]) -> Condition {
+    /// `failure` is why the agent could not add its chains.
+    pub(super) fn condition(
+        &self,
+        suspects: &[String],
+        could_manage: bool,
+        failure: Option<&str>,
+    ) -> Condition {
+        let manage = if could_manage { MANAGE_FIX } else { "" };
+        let failure = failure
+            .map(|why| format!(". The agent failed to update the firewall: {why}"))
+            .unwrap_or_default();
         let suspects = suspects.join(", ");
         let (reason, message) = match self.dropping_at {
             _ if suspects.is_empty() => {
@@ -95,11 +114,11 @@ impl DropDetector {
                 "ForwardingDropped",
                 format!(
                     "most packets that this node forwards for pods, Services and other nodes are dropped, probably by \
-                     the host's firewall: {suspects}. {CURE}"
+                     the host's firewall: {suspects}. {manage}{MANUAL_FIX}"
                 ),
             ),
         };
-        Condition::new(CONDITION_FIREWALL_DROPS, self.dropping_at.is_some(), reason, message)
+        Condition::new(CONDITION_FIREWALL_DROPS, self.dropping_at.is_some(), reason, message + &failure)
     }
 }
 
@@ -140,7 +159,11 @@ mod tests {
             (200, 5, 0, "NoDropsSeen"),
         ] {
             detector.observe(Counts { arrived, passed }, start + Duration::from_secs(second));
-            assert_eq!(detector.condition(&["a chain".to_owned()]).reason, reason, "at {second} s");
+            assert_eq!(
+                detector.condition(&["a chain".to_owned()], true, None).reason,
+                reason,
+                "at {second} s"
+            );
         }
     }
 }

@@ -50,6 +50,7 @@ impl Mesh {
             names: options.wireguard_endpoint.clone(),
             port: options.wireguard_port,
             maps: options.port_mapping && standalone,
+            connects_pods: standalone,
             state_dir: options.state_dir.clone(),
             results: context.probes.mesh.clone(),
         };

@@ -1,8 +1,8 @@
 //! Applies the mesh's plan to the WireGuard device and to the addresses, routes and filter in the kernel.
 
-use litek8s_kernel::Overlay;
+use litek8s_kernel::{HostNetwork, KernelError, Netns, Overlay};
 use litek8s_plan::mesh::{
-    DEVICE, Device, Mesh, MeshRoute, Missing, ObservedDevice, OverlayFilter, diff, link_diff,
+    DEVICE, Device, LinkOp, Mesh, MeshRoute, Missing, ObservedDevice, OverlayFilter, diff, link_diff,
 };
 use litek8s_tunnel::{DataPlane, KeyPair};
 
@@ -32,16 +32,17 @@ impl Ground {
     }
 
     /// Applies the plan to device, addresses, routes and filter. A failed change does not stop the others.
+    /// With the node's `own` pod networks, nothing is added for a network that the machine uses otherwise.
     ///
     /// # Errors
     /// The first change that was refused.
-    pub(super) async fn settle(&mut self, mesh: &Mesh) -> Result<(), String> {
+    pub(super) async fn settle(&mut self, mesh: &Mesh, own: Option<&[IpNet]>) -> Result<(), String> {
         // The filter comes first: a peer that gets an endpoint sends its handshake at once, and the next one only five
         // seconds later, so the port of a punched hole has to be in place.
         let mut done = self.settle_filter(mesh).await.and(self.settle_peers(mesh).await);
         if self.laid.as_ref().is_none_or(|(device, routes)| *device != mesh.device || *routes != mesh.routes)
         {
-            let link = self.settle_link(mesh).await;
+            let link = self.settle_link(mesh, own).await;
             let laid = link.is_ok();
             // While not all Nodes are known, outdated state is kept, so it has to be compared again later.
             let whole = laid && mesh.missing != Missing::Nodes;
@@ -75,13 +76,21 @@ impl Ground {
         done
     }
 
-    async fn settle_link(&self, mesh: &Mesh) -> Result<(), String> {
+    async fn settle_link(&self, mesh: &Mesh, own: Option<&[IpNet]>) -> Result<(), String> {
         let observed = match self.overlay.observe().await {
             Ok(observed) => observed,
             error => return self.report("failed to read addresses and routes", error.map(drop)),
         };
-        let mut done = Ok(());
-        for op in link_diff(mesh, &observed) {
+        let (ops, mut done) = (link_diff(mesh, &observed), Ok(()));
+        let used = match own.filter(|_| !ops.is_empty()) {
+            Some(_) => host_networks().await.map_err(|error| error.to_string())?,
+            None => Vec::new(),
+        };
+        for op in ops {
+            if let Err(error) = check_free(&op, own.unwrap_or_default(), &used) {
+                done = done.and(self.report(&op.to_string(), Err(error)));
+                continue;
+            }
             tracing::debug!("{op}");
             let applied = self.overlay.apply(&op).await;
             done = done.and(self.report(&op.to_string(), applied));
@@ -124,4 +133,17 @@ impl Ground {
             }
         }
     }
+}
+
+async fn host_networks() -> Result<Vec<HostNetwork>, KernelError> {
+    HostNetwork::list(&Netns::current()?).await
+}
+
+fn check_free(op: &LinkOp, own: &[IpNet], used: &[HostNetwork]) -> Result<(), KernelError> {
+    let network = match op {
+        LinkOp::AddAddress(address) => own.iter().find(|network| network.contains(address)),
+        LinkOp::Route(network, _) => Some(network),
+        LinkOp::RemoveAddress(_) | LinkOp::Unroute(_) => None,
+    };
+    network.map_or(Ok(()), |network| HostNetwork::check_free(used, *network))
 }

@@ -542,6 +542,7 @@ impl<'a> Owner<'a> {
         }
         let Some((mesh, rejected)) = navigator.mesh() else { return };
         self.last.save_ports(navigator.punched());
+        let own = self.means.connects_pods.then(|| navigator.own().pod_cidrs.clone());
         if rejected != self.rejected {
             rejected.iter().for_each(|rejected| {
                 tracing::warn!(?rejected, "failed to add a Node as a peer, skipping it")
@@ -551,7 +552,7 @@ impl<'a> Owner<'a> {
         }
         // The device has changed, so it must be read again before paths are judged.
         self.seen = None;
-        match (self.ground.settle(&mesh).await, self.retry) {
+        match (self.ground.settle(&mesh, own.as_deref()).await, self.retry) {
             (Ok(()), None) => {}
             (Ok(()), Some(_)) => {
                 self.retry = None;

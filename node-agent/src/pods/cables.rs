@@ -6,8 +6,8 @@ use std::net::IpAddr;
 
 use ipnet::IpNet;
 use litek8s_kernel::{
-    KernelError, Link, Links, Netns, PodEnd, PodTables, PortMapping, enable_forwarding, forget_udp_flows,
-    pod_link, pod_link_number,
+    HostNetwork, KernelError, Link, Links, Netns, PodEnd, PodTables, PortMapping, enable_forwarding,
+    forget_udp_flows, pod_link, pod_link_number,
 };
 use litek8s_plan::Family;
 use litek8s_plan::mesh::{DEVICE, pod_side};
@@ -69,6 +69,7 @@ impl Cables {
         let present = self.links.addresses(BRIDGE).await?;
         for &address in &addresses {
             if !present.contains(&address) {
+                HostNetwork::check_free(&HostNetwork::list(&self.netns).await?, address)?;
                 self.links.add_address(BRIDGE, address).await?;
             }
         }

@@ -37,6 +37,15 @@ pub(super) struct Key {
 impl Key {
     /// Before the UID in the key of a pod of the agent's own kubelet. No CNI container ID has a colon.
     const KUBELET_PREFIX: &str = "pod:";
+    const PROBE_PREFIX: &str = "probe:";
+
+    pub(super) fn of_probe(number: i32) -> Self {
+        Self { container: format!("{}{number}", Self::PROBE_PREFIX), interface: "eth0".to_owned() }
+    }
+
+    pub(super) fn is_of_probe(&self) -> bool {
+        self.container.starts_with(Self::PROBE_PREFIX)
+    }
 
     pub(super) fn of_kubelet(uid: &str) -> Self {
         Self { container: format!("{}{uid}", Self::KUBELET_PREFIX), interface: "eth0".to_owned() }
@@ -149,7 +158,8 @@ impl From<io::Error> for Failure {
 
 impl From<litek8s_kernel::KernelError> for Failure {
     fn from(error: litek8s_kernel::KernelError) -> Self {
-        let why = std::error::Error::source(&error).map(|source| format!(": {source}")).unwrap_or_default();
+        let why = std::error::Error::source(&error).map(|source| format!(": {source}"));
+        let why = why.filter(|why| !error.to_string().ends_with(why.as_str())).unwrap_or_default();
         Self::new(Self::IO, "the kernel refused a part of the pod's network").because(format!("{error}{why}"))
     }
 }

@@ -3,6 +3,7 @@
 mod cluster;
 mod kubelet;
 mod policy;
+mod probe;
 mod socket;
 mod stored;
 
@@ -115,6 +116,9 @@ impl Pods {
             self.stored.book.disconnect_all(Instant::now());
             self.stored.boot = boot;
         }
+        let keys = self.stored.book.pods().iter().map(|pod| pod.key.clone());
+        let probes: Vec<Key> = keys.filter(Key::is_of_probe).collect();
+        probes.iter().for_each(|key| self.stored.book.free(key, Instant::now()));
         if self.has_unknown_pods { Ok(()) } else { self.remove_strays().await }
     }
 

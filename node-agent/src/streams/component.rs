@@ -8,7 +8,7 @@ use litek8s_daemon::metrics::Metrics;
 use litek8s_daemon::serve::Readiness;
 use tokio_util::sync::CancellationToken;
 
-use super::probes::WithProbes;
+use super::probes::{ConnectPod, WithProbes};
 use super::{Containers, Services, follow};
 use crate::Options;
 use crate::component::{Component, Context};
@@ -20,8 +20,12 @@ pub(crate) struct StreamServer {
 }
 
 impl StreamServer {
-    pub(crate) fn new(context: &Context<'_>, containers: Arc<dyn Containers>) -> Self {
-        let containers = Arc::new(WithProbes::new(context, containers));
+    pub(crate) fn new(
+        context: &Context<'_>,
+        containers: Arc<dyn Containers>,
+        connect_pod: ConnectPod,
+    ) -> Self {
+        let containers = Arc::new(WithProbes::new(context, containers, connect_pod));
         let services =
             Services { containers, metrics: context.metrics.clone(), ready: context.readiness.clone() };
         Self { client: context.client.clone(), services }

@@ -1,8 +1,10 @@
 //! Answers `GET /probes` for `litek8s doctor`: this node tries the API's cluster IP, its DNS, the TCP ports and gateways
 //! of its VIPs, and `hostNetwork` Services of other sites. The targets come from the API's objects, never from the
-//! request, and TCP probes send no data.
+//! request, and TCP probes send no data. The API and the DNS are also tried from a pod's network, which a firewall
+//! treats differently.
 
 mod dns;
+mod exchange;
 mod gateway;
 mod host_network;
 
@@ -18,14 +20,15 @@ use k8s_openapi::api::core::v1::{Node, Service};
 use k8s_openapi::api::discovery::v1::EndpointSlice;
 use litek8s_client::{Client, Selector, list};
 use litek8s_crds::{PROBES_PATH, Probe, ProbeFailure, ProbeKind, VipAddress, names};
+use litek8s_kernel::Netns;
 use litek8s_reachability::Reachability;
-use tokio::net::TcpStream;
-use tokio::sync::{Mutex, watch};
+use tokio::sync::{Mutex, oneshot, watch};
 use tokio::time::timeout;
 
 use super::{
     ByteStream, CommandIo, Connection, ContainerName, Containers, Document, LogOptions, Refusal, Running,
 };
+use crate::RuntimeOption;
 use crate::component::Context;
 
 /// The time for one probe. It is longer than the 4 s after which the node's DNS gives up on its forwarders.
@@ -35,6 +38,10 @@ const API_TIMEOUT: Duration = Duration::from_secs(10);
 /// The most probes of one request.
 const MAX_PROBES: usize = 256;
 
+/// Connects a network namespace like a pod's, until the sender is dropped.
+pub(crate) type ConnectPod =
+    Box<dyn Fn() -> BoxFuture<'static, Result<(Arc<Netns>, oneshot::Sender<()>), String>> + Send + Sync>;
+
 /// The node's containers, with the probes as one more path.
 pub(super) struct WithProbes {
     containers: Arc<dyn Containers>,
@@ -42,19 +49,26 @@ pub(super) struct WithProbes {
     /// The cluster's domain, if this node answers DNS.
     domain: Option<String>,
     service_proxy: bool,
+    /// `None` on a node that runs no pods.
+    connect_pod: Option<ConnectPod>,
     reachability: watch::Receiver<Reachability>,
     /// Held while probes are under way, so that many requests do not multiply them.
     running: Mutex<()>,
 }
 
 impl WithProbes {
-    pub(super) fn new(context: &Context<'_>, containers: Arc<dyn Containers>) -> Self {
+    pub(super) fn new(
+        context: &Context<'_>,
+        containers: Arc<dyn Containers>,
+        connect_pod: ConnectPod,
+    ) -> Self {
         let dns = &context.components.dns;
         Self {
             containers,
             client: context.client.clone(),
             domain: dns.dns.then(|| dns.cluster_domain.clone()),
             service_proxy: context.components.proxy.service_proxy,
+            connect_pod: (context.components.pods.runtime != RuntimeOption::None).then_some(connect_pod),
             reachability: context.reachability.clone(),
             running: Mutex::new(()),
         }
@@ -72,6 +86,7 @@ impl WithProbes {
             join_all(targets.into_iter().take(MAX_PROBES - sources.len()).map(|probe| self.send(probe))),
             join_all(sources.iter().map(gateway::ping)),
         );
+        self.repeat_from_pod(&mut probes).await;
         probes.extend(pings.into_iter().flatten());
         let body = serde_json::to_vec(&probes).unwrap_or_default();
         Ok(Document { content_type: "application/json", body: body.into() })
@@ -108,19 +123,32 @@ impl WithProbes {
     }
 
     async fn send(&self, mut probe: Probe) -> Probe {
-        let (kind, target) = (probe.kind, probe.target);
-        let exchange = async {
-            if kind == ProbeKind::ClusterDns {
-                let domain = self.domain.as_deref().unwrap_or_default();
-                dns::query(target, &format!("kubernetes.default.svc.{domain}"), dns::TYPE_A).await
-            } else if kind == ProbeKind::ForwardedDns {
-                dns::query(target, ".", dns::TYPE_NS).await
-            } else {
-                TcpStream::connect(target).await.map(drop).map_err(ProbeFailure::from)
-            }
-        };
-        probe.failure = timeout(TIMEOUT, exchange).await.unwrap_or(Err(ProbeFailure::Timeout)).err();
+        probe.failure = exchange::send(&probe, self.domain.as_deref().unwrap_or_default(), None).await;
         probe
+    }
+
+    /// A probe of the API or of the cluster's DNS counts as answered only if a pod gets an answer too.
+    async fn repeat_from_pod(&self, probes: &mut [Probe]) {
+        let mut answered = Vec::from_iter(probes);
+        answered.retain(|probe| {
+            matches!(probe.kind, ProbeKind::Api | ProbeKind::ClusterDns) && probe.failure.is_none()
+        });
+        let Some(connect) = self.connect_pod.as_ref().filter(|_| !answered.is_empty()) else { return };
+        let (pod, domain) = (&connect().await, self.domain.as_deref().unwrap_or_default());
+        let mut attempts = Vec::new();
+        for probe in answered {
+            attempts.push(async move {
+                let why = match pod {
+                    Ok((netns, _)) => {
+                        exchange::send(probe, domain, Some(&**netns)).await.map(|why| why.to_string())
+                    }
+                    Err(error) => Some(format!("no pod can be connected: {error}")),
+                };
+                probe.failure =
+                    why.map(|why| ProbeFailure::Failed(format!("it answers the node, but not a pod: {why}")));
+            });
+        }
+        join_all(attempts).await;
     }
 }
 

@@ -25,7 +25,8 @@ fn a_new_server_serves_others_and_is_a_node() {
     fixture.install(Role::Server, "--cluster-init").unwrap();
     assert_eq!(
         installed(&fixture, Role::Server),
-        "--cluster-init --node-dir=/var/lib/litek8s/agent --listen=0.0.0.0:6443 --config=/etc/litek8s/server.yaml"
+        "--cluster-init --node-dir=/var/lib/litek8s/agent --listen=0.0.0.0:6443 --manage-firewall=true \
+         --manage-sysctls=true --config=/etc/litek8s/server.yaml"
     );
     let text = fixture.machine.read(unit::path("litek8s-server.service")).unwrap();
     for line in ["Wants=network-online.target litek8s-pods.service", "Type=notify", "KillMode=process"] {
@@ -62,12 +63,29 @@ fn an_upgrade_changes_only_the_flags_that_it_names() {
     fixture.install_with(Role::Server, "--node-name new", &options).unwrap();
     assert_eq!(
         installed(&fixture, Role::Server),
-        "--tls-san=a $b%c --node-dir=/var/lib/litek8s/agent --listen=0.0.0.0:6443 --node-name=new \
-         --config=/etc/litek8s/server.yaml"
+        "--tls-san=a $b%c --node-dir=/var/lib/litek8s/agent --listen=0.0.0.0:6443 --manage-firewall=true \
+         --manage-sysctls=true --node-name=new --config=/etc/litek8s/server.yaml"
     );
     assert_eq!(fixture.machine.read("/etc/litek8s/server.yaml").unwrap(), "edited");
     assert!(refusal(&fixture, Role::Server, "--data-dir /other").contains("directory is /var/lib/litek8s,"));
     assert!(refusal(&fixture, Role::Server, "--node-nam x").contains("--node-name"));
+}
+
+#[test]
+fn a_skipped_check_stays_skipped_until_it_is_unset() {
+    let fixture = Fixture::new();
+    for (line, expected) in [
+        ("--skip-check ports", "ports"),
+        ("", "ports"),
+        ("--skip-check clock --skip-check ports", "clock ports"),
+        ("--unset skip-check", ""),
+    ] {
+        let options: Options = clap::Parser::parse_from(format!("install {line}").split_whitespace());
+        fixture.install_with(Role::Server, "", &options).unwrap();
+        let (options, flags) = (&Options::default(), Flags::default());
+        let upgrade = Request { role: Role::Server, options, flags, token_in_environment: false };
+        assert_eq!(Plan::new(&fixture.machine, &program(), &upgrade).unwrap().skipped.join(" "), expected);
+    }
 }
 
 #[test]

@@ -18,7 +18,12 @@ pub(super) fn check(machine: &Machine, service: &Service) -> Vec<Finding> {
     let release = machine.read("/proc/sys/kernel/osrelease").unwrap_or_default();
     let mut findings = vec![version(release.trim()), modules(machine, release.trim(), service)];
     if let Some(wanted) = &service.runtime {
-        findings.extend([cgroups(machine), runtime(machine, wanted), storage(machine, state_dir)]);
+        findings.extend([
+            cgroups(machine),
+            runtime(machine, wanted),
+            storage(machine, state_dir),
+            selinux(machine),
+        ]);
     }
     findings.into_iter().flatten().collect()
 }
@@ -99,6 +104,17 @@ fn runtime(machine: &Machine, wanted: &str) -> Option<Finding> {
     })
 }
 
+/// There is no policy for litek8s, and neither containers nor their files get labels.
+fn selinux(machine: &Machine) -> Option<Finding> {
+    (machine.read("/sys/fs/selinux/enforce")?.trim() == "1").then(|| {
+        Check::Selinux.fails(
+            "SELinux is enforcing, and litek8s has no policy for it: pods may be denied, and are not confined by it",
+            "run `setenforce 0`, and set SELINUX=permissive in /etc/selinux/config; or try it with --skip-check selinux, \
+             and look for denials with `ausearch -m avc`",
+        )
+    })
+}
+
 fn storage(machine: &Machine, state_dir: &Path) -> Option<Finding> {
     let mounts = machine.mounts().into_iter().filter(|mount| state_dir.starts_with(&mount.point));
     let kind = mounts.max_by_key(|mount| mount.point.components().count())?.file_system;
@@ -161,6 +177,7 @@ mod tests {
                 "=1` to the line in /boot/firmware/cmdline.txt",
             ),
             (vec![("/usr/bin/crun", None)], "pods need crun or runc\n    run `apt-get install crun`"),
+            (vec![("/sys/fs/selinux/enforce", Some("1"))], "failed: selinux: SELinux is enforcing"),
             (vec![("/sys/fs/cgroup/unified", Some(""))], "warning: runtime: crun refuses"),
         ] {
             let found = found("--node-dir /a", &changes);

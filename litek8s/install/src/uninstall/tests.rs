@@ -75,6 +75,14 @@ fn a_directory_with_other_files_and_a_mount_are_spared() {
 }
 
 #[test]
+fn network_managers_file_comes_and_goes() {
+    let theirs = "/etc/NetworkManager/conf.d/theirs.conf";
+    let fixture = server("", &[theirs], &[]);
+    assert!(fixture.machine.exists(network_manager::FILE));
+    assert_eq!(left(&fixture, false, false), [theirs]);
+}
+
+#[test]
 fn the_cgroups_that_systemd_does_not_manage_are_removed() {
     let fixture = server("", &[], &[]);
     fixture.write("/proc/self/mounts", "cgroup /sys/fs/cgroup/freezer cgroup rw,freezer 0 0\n");

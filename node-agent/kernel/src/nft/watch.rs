@@ -1,4 +1,4 @@
-//! Tells from the kernel's notifications that another program changed one of our tables.
+//! Tells from the kernel's notifications that another program changed one of our tables, or its own.
 
 use std::io;
 use std::os::fd::{AsFd, OwnedFd};
@@ -12,8 +12,9 @@ use tokio::io::unix::AsyncFd;
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
-use super::constants::{INET, SUBSYSTEM};
+use super::constants::{INET, SUBSYSTEM, message};
 use crate::wire::{Received, messages};
+use crate::{KernelError, Netns};
 
 /// `NFNLGRP_NFTABLES` as a bit.
 pub(crate) const NFTABLES_GROUP: u32 = 1 << 6;
@@ -36,11 +37,32 @@ fn concerns_in(message: &Received<'_>, family: u8, table: &str) -> bool {
         && message.attributes().string(1) == Some(table)
 }
 
+/// Which notifications count.
+#[derive(Debug)]
+pub(super) enum Scope {
+    /// Those about the table with this family and name.
+    Table(u8, String),
+    /// Those about tables, chains and rules, except in the tables whose names this selects.
+    Except(fn(&str) -> bool),
+}
+
+impl Scope {
+    fn includes(&self, received: &Received<'_>) -> bool {
+        match self {
+            Self::Table(family, table) => concerns_in(received, *family, table),
+            Self::Except(is_own) => {
+                received.kind >> 8 == SUBSYSTEM
+                    && received.kind & 0xff <= message::DELETE_RULE
+                    && !received.attributes().string(1).is_some_and(*is_own)
+            }
+        }
+    }
+}
+
 /// The notifications about one table, shared by its writer and its watches.
 #[derive(Debug)]
 pub(super) struct Events {
-    family: u8,
-    table: String,
+    scope: Scope,
     socket: Socket,
     count: Mutex<Count>,
     /// Wakes a watch when the writer took a notification from the socket.
@@ -57,7 +79,7 @@ struct Count {
 
 impl Events {
     /// Subscribes in the calling thread's namespace, to all transactions but those of the socket with `own_port`.
-    pub(super) fn subscribe(family: u8, table: &str, own_port: u32) -> io::Result<Self> {
+    pub(super) fn subscribe(scope: Scope, own_port: u32) -> io::Result<Self> {
         let mut socket = Socket::new(netlink_sys::protocols::NETLINK_NETFILTER)?;
         // Our own notifications are dropped before they are queued, since a large transaction would overflow the
         // queue. A datagram belongs to one transaction. BPF loads `nlmsg_pid` as if it were in network byte order.
@@ -69,7 +91,7 @@ impl Events {
         ];
         SockRef::from(&socket).attach_filter(&filter)?;
         socket.bind(&SocketAddr::new(0, NFTABLES_GROUP))?;
-        Ok(Self { family, table: table.to_owned(), socket, count: Mutex::default(), taken: Notify::new() })
+        Ok(Self { scope, socket, count: Mutex::default(), taken: Notify::new() })
     }
 
     /// A number that grows whenever another program may have changed the table.
@@ -93,8 +115,7 @@ impl Events {
             datagram.clear();
             match self.socket.recv(&mut datagram, libc::MSG_DONTWAIT) {
                 Ok(_) => {
-                    changed = changed
-                        || messages(&datagram).any(|message| concerns_in(&message, self.family, &self.table))
+                    changed = changed || messages(&datagram).any(|message| self.scope.includes(&message))
                 }
                 Err(error) if error.kind() == io::ErrorKind::WouldBlock => return true,
                 // `ENOBUFS`: notifications were lost.
@@ -125,6 +146,16 @@ impl TableWatch {
         Self { events, readable: None, due: None }
     }
 
+    /// Watches the chains and rules of all tables but those whose names `is_own` selects.
+    ///
+    /// # Errors
+    /// When netlink is not allowed.
+    pub fn of_others(namespace: &Netns, is_own: fn(&str) -> bool) -> Result<Self, KernelError> {
+        // No program's socket has the port 0.
+        let events = namespace.run(|| Events::subscribe(Scope::Except(is_own), 0))?;
+        Ok(Self::new(Arc::new(events.map_err(KernelError::Socket)?)))
+    }
+
     /// Returns when another program has changed the table, or may have, since the last return and the last sync. Any
     /// number of changes in a row, and lost notifications, give one return. It is cancel safe.
     pub async fn changed(&mut self) {
@@ -145,7 +176,7 @@ impl TableWatch {
                 }
             }
             if let Err(error) = self.notified().await {
-                tracing::warn!(%error, table = self.events.table, "failed to wait for nftables notifications, polling");
+                tracing::warn!(%error, scope = ?self.events.scope, "failed to wait for nftables notifications, polling");
                 self.events.receive().received += 1;
                 self.due = Some(Instant::now() + FALLBACK_INTERVAL);
             }

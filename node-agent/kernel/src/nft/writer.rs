@@ -11,7 +11,7 @@ use super::dialect::Dialect;
 use super::inspect::{Counters, counters};
 use super::read::{ATTEMPTS, read_elements, read_table, read_types};
 use super::transaction::commit;
-use super::watch::{Events, TableWatch};
+use super::watch::{Events, Scope, TableWatch};
 use crate::wire::NetfilterSocket;
 use crate::{KernelError, Netns};
 
@@ -53,7 +53,7 @@ impl TableWriter {
         let port = socket.port();
         let events = Arc::new(
             namespace
-                .run(|| Events::subscribe(dialect.family(), name, port))?
+                .run(|| Events::subscribe(Scope::Table(dialect.family(), name.to_owned()), port))?
                 .map_err(KernelError::Socket)?,
         );
         Ok(Self {

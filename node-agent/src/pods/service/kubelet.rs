@@ -10,9 +10,10 @@ use std::time::{Duration, Instant};
 use futures::future::BoxFuture;
 use k8s_openapi::api::core::v1::Pod;
 use litek8s_kubelet::PodNetwork;
-use tokio::sync::{Mutex, OwnedMutexGuard, watch};
+use tokio::sync::{Mutex, OwnedMutexGuard, oneshot, watch};
 use tokio_util::sync::CancellationToken;
 
+use super::probe::{self, ProbePod};
 use super::{OwnPods, Pods};
 use crate::pods::book::Book;
 use crate::pods::host_ports::HostPort;
@@ -48,6 +49,15 @@ impl KubeletNetwork {
         let opened =
             self.opened.subscribe().wait_for(Option::is_some).await.ok().and_then(|opened| opened.clone());
         Ok(opened.ok_or("the pod network has ended")??.lock_owned().await)
+    }
+
+    /// Connects a namespace from which probes take the way of a pod's packets.
+    pub(crate) async fn probe_pod(self) -> Result<ProbePod, String> {
+        self.wait_for_address("").await?;
+        let pods = Arc::clone(OwnedMutexGuard::mutex(&self.lock().await?));
+        let (reply, connected) = oneshot::channel();
+        tokio::spawn(probe::lend(pods, reply));
+        connected.await.map_err(|error| error.to_string())?.map_err(sentence)
     }
 
     async fn wait_for_address(&self, uid: &str) -> Result<(), String> {

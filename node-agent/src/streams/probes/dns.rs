@@ -1,6 +1,5 @@
 //! One DNS query over UDP (RFC 1035, section 4.1), of whose response only the code is read.
 
-use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::time::Duration;
 
 use litek8s_crds::ProbeFailure;
@@ -15,11 +14,7 @@ const RETRANSMIT: Duration = Duration::from_secs(2);
 
 /// Succeeds if the response's code is NOERROR. The query is repeated until there is a response, so the caller sets a
 /// time limit.
-pub(super) async fn query(server: SocketAddr, name: &str, record_type: u16) -> Result<(), ProbeFailure> {
-    let any: IpAddr =
-        if server.is_ipv4() { Ipv4Addr::UNSPECIFIED.into() } else { Ipv6Addr::UNSPECIFIED.into() };
-    let socket = UdpSocket::bind((any, 0)).await?;
-    socket.connect(server).await?;
+pub(super) async fn query(socket: &UdpSocket, name: &str, record_type: u16) -> Result<(), ProbeFailure> {
     let mut response = [0; HEADER.len()];
     loop {
         socket.send(&encode(name, record_type)).await?;

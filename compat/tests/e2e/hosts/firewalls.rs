@@ -1,0 +1,206 @@
+//! `--manage-firewall` beside Debian's iptables, nft, ufw and firewalld, judged by packets.
+
+use std::fs;
+use std::os::unix::fs::PermissionsExt;
+use std::process::Command;
+use std::time::Duration;
+
+use anyhow::{Context, Result, ensure};
+use litek8s_compat::{Background, Cluster, eventually, tool, within};
+use litek8s_lab::{Member, Role, Runtime};
+
+use super::{NODE, on_node};
+
+const MANAGED: &str = "--manage-firewall true --open-port 9001/tcp";
+const TIMEOUT: Duration = Duration::from_secs(90);
+
+struct Machine {
+    _outside: Background,
+    cluster: Cluster,
+    files: tempfile::TempDir,
+    /// Defines the functions of firewalls.sh, and mounts the packages.
+    preamble: String,
+}
+
+impl Machine {
+    async fn up(name: &str) -> Result<Self> {
+        let (files, packages) = (tempfile::tempdir()?, tool("firewalls")?);
+        let functions = files.path().join("firewalls.sh");
+        fs::write(&functions, include_str!("firewalls.sh"))?;
+        let preamble = format!(". {functions:?}; mount_packages {packages:?}");
+        let cluster = Cluster::with_pods(name, 1, Runtime::Auto, &["busybox"]).await?;
+        cluster.kubectl.apply(include_str!("web.yaml"))?;
+        cluster.run(&Member::Outside, &["ip", "route", "replace", "10.42.0.0/16", "via", "192.0.2.1"])?;
+        let machine = Self { _outside: cluster.responder(&Member::Outside, 8080)?, cluster, files, preamble };
+        machine.await_traffic()?;
+        // Without a firewall, all that is to be closed answers.
+        for url in machine.closed_urls()? {
+            machine.cluster.answer(&Member::Outside, &url)?;
+        }
+        Ok(machine)
+    }
+
+    fn run(&self, script: &str) -> Result<String> {
+        on_node(&self.cluster, &format!("{}; {script}", self.preamble))
+    }
+
+    fn stop_agent(&self) -> Result<()> {
+        let agent = self.cluster.lab.process(Role::Agent, &NODE)?;
+        self.cluster.lab.kill(Role::Agent, &NODE)?;
+        eventually("the agent to end", || (!agent.alive()).then_some(()).context("it runs"))
+    }
+
+    /// The flags hold after a reboot too.
+    async fn restart_agent(&self, flags: &str) -> Result<()> {
+        self.stop_agent()?;
+        let (script, program) = (self.files.path().join("agent"), self.cluster.program());
+        fs::write(&script, format!("#!/bin/sh -e\n{}\nexec {program:?} \"$@\" {flags}\n", self.preamble))?;
+        fs::set_permissions(&script, fs::Permissions::from_mode(0o755))?;
+        self.cluster.lab.set_agent_program(&NODE, Some(&script))?;
+        self.cluster.lab.revive().await?;
+        self.cluster.await_agent(&NODE)
+    }
+
+    fn clean_up(&self) -> Result<()> {
+        self.stop_agent()?;
+        let (program, state_dir) = (self.cluster.program(), self.cluster.lab.state_dir(&NODE));
+        let rules = self
+            .run(&format!("{program:?} agent --cleanup --state-dir {state_dir:?} >&2; nft list ruleset"))?;
+        ensure!(!["LITEK8S", "litek8s0", "litek8s-"].iter().any(|ours| rules.contains(ours)), "{rules}");
+        Ok(())
+    }
+
+    fn await_traffic(&self) -> Result<()> {
+        within(TIMEOUT, "the traffic of pods and Services", || {
+            for (port, name) in [(8080, "web"), (8081, "web"), (8082, "host"), (9001, "host")] {
+                ensure!(
+                    self.cluster.ask(&Member::Outside, &format!("http://192.0.2.1:{port}/"), None)? == name
+                );
+            }
+            ensure!(self.cluster.ask(&NODE, "http://192.0.2.1:8080/", None)? == "web");
+            let fetch = "timeout 5 nslookup -type=a web.default.svc.cluster.local && for to in 192.0.2.254:8080 \
+                         192.0.2.1:8082; do timeout 5 wget -Y off -qO- http://$to/ || exit 1; done";
+            self.cluster.pod("web").shell(fetch).map(drop)
+        })
+    }
+
+    /// A pod's own address, a port of the machine, and a port that another program translates.
+    fn closed_urls(&self) -> Result<[String; 3]> {
+        self.run("foreign_dnat")?;
+        let pod = self.cluster.kubectl.ok(&["get", "pod", "web", "-o", "jsonpath={.status.podIP}"])?;
+        Ok([(pod.trim(), 80), ("192.0.2.1", 9000), ("192.0.2.1", 7000)]
+            .map(|(ip, port)| format!("http://{ip}:{port}/")))
+    }
+
+    fn passes_all_but(&self, closed: &[String]) -> Result<()> {
+        self.await_traffic()?;
+        for url in closed {
+            ensure!(self.cluster.ask(&Member::Outside, url, None).is_err(), "{url} is open");
+        }
+        Ok(())
+    }
+
+    fn passes_only_ours(&self) -> Result<()> {
+        self.passes_all_but(&self.closed_urls()?)
+    }
+
+    fn doctor(&self) -> Result<String> {
+        let mut doctor = Command::new(self.cluster.program());
+        let output = doctor.arg("doctor").env("KUBECONFIG", self.cluster.lab.kubeconfig()).output()?;
+        Ok(String::from_utf8_lossy(&output.stdout).into_owned())
+    }
+
+    /// Switching the flag off restores what `list` has printed `before`.
+    async fn switch_off(&self, list: &str, before: &str) -> Result<()> {
+        self.restart_agent("").await?;
+        eventually("the host's own rules", || {
+            let after = self.run(list)?;
+            ensure!(after == before, "{before}\nbecame\n{after}");
+            Ok(())
+        })
+    }
+}
+
+#[tokio::test]
+async fn iptables_and_nftables_pass_pods_and_services_and_nothing_else() -> Result<()> {
+    let machine = Machine::up("filter").await?;
+    let before = machine.run("load_iptables iptables-nft; list_iptables iptables-nft")?;
+    let said = machine.doctor()?;
+    ensure!(
+        said.contains("ClusterIPFails")
+            && said.contains("but not a pod")
+            && said.contains("--manage-firewall"),
+        "{said}"
+    );
+
+    machine.restart_agent(MANAGED).await?;
+    machine.passes_only_ours()?;
+    let said = machine.doctor()?;
+    ensure!(said.contains("1 of 1 probes") && !said.contains("but not a pod"), "{said}");
+    eventually("the probes' link to go", || {
+        machine.run("[ $(ip -o link show master litek8s0 | wc -l) = 1 ]")
+    })?;
+    machine.run("load_iptables iptables-nft")?;
+    machine.await_traffic()?;
+    ensure!(machine.run("list_iptables iptables-nft")?.matches("-j LITEK8S").count() == 2);
+    machine.switch_off("list_iptables iptables-nft", &before).await?;
+
+    let before = machine.run("load_nftables; nft list table inet filter")?;
+    machine.restart_agent(MANAGED).await?;
+    machine.await_traffic()?;
+    machine.run("load_nftables")?;
+    machine.passes_only_ours()?;
+    machine.clean_up()?;
+    ensure!(machine.run("nft list table inet filter")? == before);
+    machine.cluster.passed()
+}
+
+mod long {
+    use super::*;
+
+    #[tokio::test]
+    async fn ufw_and_legacy_iptables_are_handled_across_reloads_and_a_reboot() -> Result<()> {
+        let machine = Machine::up("ufw").await?;
+        let list = "list_iptables iptables; list_iptables ip6tables";
+        let before = machine.run(&format!("start_ufw >&2; {list}"))?;
+        machine.restart_agent(MANAGED).await?;
+        machine.passes_only_ours()?;
+        machine.run("ip6tables -C FORWARD -j LITEK8S-FORWARD; ufw reload")?;
+        machine.passes_only_ours()?;
+        machine.cluster.lab.reboot(&NODE).await?;
+        machine.cluster.await_agent(&NODE)?;
+        machine.run("/lib/ufw/ufw-init start")?;
+        machine.passes_only_ours()?;
+        machine.switch_off(list, &before).await?;
+
+        let before =
+            machine.run("ufw disable >&2; load_iptables iptables-legacy; list_iptables iptables-legacy")?;
+        machine.restart_agent(MANAGED).await?;
+        machine.await_traffic()?;
+        machine.run("load_iptables iptables-legacy")?;
+        machine.passes_only_ours()?;
+        machine.clean_up()?;
+        ensure!(machine.run("list_iptables iptables-legacy")? == before);
+        machine.cluster.passed()
+    }
+
+    #[tokio::test]
+    async fn firewalld_gets_a_zone_and_keeps_its_runtime_rules() -> Result<()> {
+        let machine = Machine::up("firewalld").await?;
+        machine.run("start_firewalld; firewall-cmd --add-port=9001/tcp")?;
+        ensure!(machine.doctor()?.contains("but not a pod"));
+        machine.restart_agent(MANAGED).await?;
+        // firewalld itself passes whatever is translated.
+        let passes = || machine.passes_all_but(&machine.closed_urls()?[..2]);
+        passes()?;
+        machine.run("firewall-cmd --permanent --add-port=9001/tcp; firewall-cmd --reload")?;
+        passes()?;
+        machine.cluster.lab.reboot(&NODE).await?;
+        machine.cluster.await_agent(&NODE)?;
+        machine.run("start_firewalld; firewall-cmd --zone=litek8s --query-interface=litek8s0")?;
+        passes()?;
+        machine.clean_up()?;
+        machine.run("! grep -r litek8s /etc/firewalld")?;
+        machine.cluster.passed()
+    }
+}

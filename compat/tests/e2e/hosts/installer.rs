@@ -1,0 +1,50 @@
+//! The installer's checks, in a read-only root and a network of their own.
+
+use std::process::Command;
+
+use anyhow::{Result, ensure};
+
+/// The machine is 10.42.0.11. Arguments: an empty directory, the binary, a command that prepares it, and flags.
+const DRY_RUN: &str = r#"
+mount -t tmpfs tmpfs "$1"; cd "$1"
+mkdir -p usr etc proc dev run/systemd/system sys/fs/cgroup
+for link in bin sbin lib lib64; do ln -s usr/$link $link; done
+cp -a /etc/alternatives etc; cp -a /dev/null dev; touch litek8s
+mount --bind -o ro /usr usr; mount --bind -o ro "$2" litek8s; mount -t proc -o ro proc proc
+mount -o remount,ro "$1"
+ip link set lo up; ip link add eth0 up type veth peer name router; ip link set router up
+ip address add 10.42.0.11/24 dev eth0; ip route add default via 10.42.0.1
+eval "$3"
+exec chroot . /litek8s install server --dry-run --runtime none --skip-check kernel $4
+"#;
+
+fn dry_run(preparation: &str, flags: &str) -> Result<(bool, String)> {
+    let (root, mut command) = (tempfile::tempdir()?, Command::new("unshare"));
+    command
+        .args(["--net", "--mount", "sh", "-ec", DRY_RUN, "sh"])
+        .arg(root.path())
+        .arg(litek8s_compat::litek8s()?);
+    let output = command.args([preparation, flags]).output()?;
+    Ok((output.status.success(), String::from_utf8([output.stdout, output.stderr].concat())?))
+}
+
+#[test]
+fn ranges_that_overlap_are_refused_and_the_proposed_ones_pass() -> Result<()> {
+    let vpn = "ip route add 10.43.8.0/24 dev eth0 table 52";
+    let proposed = "--cluster-cidr 10.44.0.0/16 --service-cidr 10.45.0.0/16";
+    let (passed, said) = dry_run(vpn, "")?;
+    ensure!(!passed && said.contains("10.42.0.0/24 on eth0") && said.contains(proposed), "{said}");
+    let (passed, said) = dry_run(vpn, proposed)?;
+    ensure!(passed && said.contains("--manage-firewall=true") && !said.contains("firewall:"), "{said}");
+    Ok(())
+}
+
+#[test]
+fn a_firewall_that_ends_in_reject_is_noticed() -> Result<()> {
+    let (passed, said) = dry_run("iptables -A INPUT -j REJECT", "--cluster-cidr 10.44.0.0/16")?;
+    ensure!(
+        passed && said.contains("warning: firewall") && said.contains("--open-port 6443/tcp,51820/udp"),
+        "{said}"
+    );
+    Ok(())
+}

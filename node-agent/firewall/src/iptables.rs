@@ -1,0 +1,162 @@
+//! The table `filter` of iptables and ip6tables, with either back end. Docker and ufw keep their rules there.
+
+use crate::filter::{Chain, Change, Filter, Rule};
+use crate::host::{Host, if_installed};
+use crate::rules::Hook;
+
+/// The table of one family and back end.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Variant {
+    /// `ip` or `ip6`, as nftables calls them too.
+    pub(crate) family: &'static str,
+    pub(crate) is_legacy: bool,
+}
+
+/// Whether `iptables-legacy` filters packets. The kernel reports no change of its rules.
+pub fn has_legacy_filter(host: &dyn Host) -> bool {
+    Variant::all().any(|variant| variant.is_legacy && variant.is_loaded(host))
+}
+
+impl Variant {
+    pub(crate) fn all() -> impl Iterator<Item = Self> {
+        ["ip", "ip6"].into_iter().flat_map(|family| [false, true].map(|is_legacy| Self { family, is_legacy }))
+    }
+
+    fn is_loaded(self, host: &dyn Host) -> bool {
+        let names = std::fs::read_to_string(host.file(&format!("/proc/net/{}_tables_names", self.family)));
+        names.is_ok_and(|names| names.lines().any(|name| name == "filter"))
+    }
+
+    /// The name of the program, and its table; `None` without the program, or if nft has written to the table.
+    pub(crate) fn read(self, host: &dyn Host) -> anyhow::Result<Option<(String, Filter)>> {
+        // Listing a legacy table would create it.
+        if self.is_legacy && !self.is_loaded(host) {
+            return Ok(None);
+        }
+        let save =
+            |program: &str, arguments: &[&str]| if_installed(host, &format!("{program}-save"), arguments);
+        let plain = format!("{}tables", self.family);
+        let mut program = format!("{plain}-{}", if self.is_legacy { "legacy" } else { "nft" });
+        let mut listing = save(&program, &["-t", "filter"])?;
+        // A distribution with one back end may have only the plain names.
+        if listing.is_none()
+            && let Some(version) = if_installed(host, &plain, &["--version"])?
+            && version.contains("nf_tables") != self.is_legacy
+        {
+            listing = save(&plain, &["-t", "filter"])?;
+            program = plain;
+        }
+        Ok(listing.as_deref().and_then(parse).map(|filter| (program, filter)))
+    }
+}
+
+/// Commits the changes together.
+pub(crate) fn write(host: &dyn Host, program: &str, changes: &[Change<'_>]) -> anyhow::Result<()> {
+    host.output(&format!("{program}-restore"), &["--noflush", "--wait", "5"], &script(changes)).map(drop)
+}
+
+fn script(changes: &[Change<'_>]) -> String {
+    let mut lines = Vec::new();
+    for change in changes {
+        match change {
+            Change::WriteChain(chain, rules) => {
+                // Declaring a chain empties it, even with --noflush.
+                lines.push(format!(":{chain} - [0:0]"));
+                lines.extend(rules.iter().map(|rule| format!("-A {chain} {}", rule.iptables())));
+            }
+            Change::DeleteChain(chain) => lines.extend([format!("-F {chain}"), format!("-X {chain}")]),
+            Change::InsertJump { from, to } => lines.push(format!("-I {from} -j {to}")),
+            Change::DeleteJump { from, handle } => lines.push(format!("-D {from} {handle}")),
+        }
+    }
+    format!("*filter\n{}\nCOMMIT\n", lines.join("\n"))
+}
+
+fn parse(listing: &str) -> Option<Filter> {
+    let mut filter = Filter::default();
+    for line in listing.lines() {
+        if line.starts_with("# Table") && line.contains("incompatible") {
+            return None;
+        } else if let Some((name, policy)) = line.strip_prefix(':').and_then(|rest| rest.split_once(' ')) {
+            let hook = Hook::named(name).filter(|_| !policy.starts_with('-'));
+            let chain = Chain { hook, policy_drops: policy.starts_with("DROP"), rules: Vec::new() };
+            filter.0.insert(name.to_owned(), chain);
+        } else if let Some((name, rule)) = line.strip_prefix("-A ").and_then(|rest| rest.split_once(' ')) {
+            filter.0.entry(name.to_owned()).or_default().rules.push(parse_rule(rule));
+        }
+    }
+    Some(filter)
+}
+
+fn parse_rule(specification: &str) -> Rule {
+    let mut rule = Rule { handle: specification.to_owned(), ..Rule::default() };
+    let mut words = split(specification).into_iter();
+    while let Some(word) = words.next() {
+        let mut value = || words.next().unwrap_or_default();
+        match word.as_str() {
+            "-p" => rule.is_selective |= !["tcp", "udp"].contains(&value().as_str()),
+            "-m" => {
+                rule.is_selective |=
+                    !["comment", "conntrack", "state", "tcp", "udp"].contains(&value().as_str())
+            }
+            "--state" | "--ctstate" => rule.is_selective |= !value().contains("NEW"),
+            "--comment" => rule.comment = value(),
+            "-j" | "-g" => {
+                rule.target = Some(value());
+                rule.drops = matches!(rule.target.as_deref(), Some("DROP" | "REJECT"));
+                break;
+            }
+            _ => rule.is_selective = true,
+        }
+    }
+    rule
+}
+
+/// The words of a rule, which `xtables_save_string` has quoted.
+fn split(text: &str) -> Vec<String> {
+    let (mut words, mut word, mut is_quoted, mut characters) =
+        (Vec::new(), String::new(), false, text.chars());
+    while let Some(character) = characters.next() {
+        match character {
+            '\\' => word.extend(characters.next()),
+            '"' => is_quoted = !is_quoted,
+            ' ' if !is_quoted => words.push(std::mem::take(&mut word)),
+            other => word.push(other),
+        }
+    }
+    words.push(word);
+    words
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_chain_that_drops_by_default_gets_a_jump() {
+        for (rules, expected) in [
+            ("", false),
+            ("-A INPUT -j REJECT --reject-with icmp-host-prohibited", true),
+            ("-A INPUT -p tcp -m state --state NEW -m comment --comment \"\\\" -j x\" -j DROP", true),
+            ("-A INPUT -j last\n-A last -j DROP", true),
+            ("-A INPUT -s 192.0.2.7/32 -j last\n-A last -j DROP", false),
+            ("-A INPUT -j f2b\n-A f2b -s 192.0.2.7/32 -j REJECT", false),
+            ("-A INPUT -m conntrack --ctstate INVALID -j DROP\n-A INPUT -p icmp -j DROP", false),
+        ] {
+            let filter = parse(&format!(":INPUT ACCEPT [0:0]\n{rules}")).unwrap();
+            assert_eq!(!filter.additions(&[]).is_empty(), expected, "{rules}");
+        }
+        assert!(parse("# Table `filter' is incompatible, use 'nft' tool.").is_none());
+    }
+
+    #[test]
+    fn only_what_differs_is_written() {
+        let (before, ports) = (":INPUT DROP [0:0]\n-A INPUT -j f2b\n", ["6443/tcp".parse().unwrap()]);
+        let written = script(&parse(before).unwrap().additions(&ports)).replace("-I ", "-A ");
+        let after = parse(&format!("{before}{written}")).unwrap();
+        assert!(after.additions(&ports).is_empty());
+        assert_eq!(after.additions(&[]), [Change::WriteChain("LITEK8S-INPUT", Hook::Input.rules(&[]))]);
+        let removal = "*filter\n-D INPUT -j LITEK8S-INPUT\n-F LITEK8S-INPUT\n-X LITEK8S-INPUT\nCOMMIT\n";
+        assert_eq!(script(&after.removals()), removal);
+    }
+}

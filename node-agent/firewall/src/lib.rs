@@ -1,0 +1,24 @@
+//! Reads the host's firewall, and keeps the agent's chains and zone in it. It changes no rule of another program.
+//!
+//! A packet has to pass every base chain of its hook, so an accept in a table of ours cannot overrule a drop in another.
+//! Each base chain that drops by default therefore gets one jump to a chain of ours in the same table.
+//!
+//! ```text
+//! iptables-save, nft --json ─► Filter ─► changes ─► iptables-restore, nft --file
+//! ```
+//!
+//! The host's own programs do the writing, because iptables refuses a table with rules that it has not encoded.
+
+mod filter;
+mod firewalld;
+mod host;
+mod iptables;
+mod nftables;
+mod rules;
+mod survey;
+
+pub use host::{Host, ThisHost};
+pub use iptables::has_legacy_filter;
+pub use nftables::is_own_table;
+pub use rules::{MANUAL_FIX, Port, TRANSLATED};
+pub use survey::Survey;

@@ -1,0 +1,150 @@
+//! All that our chains accept, in the syntax of iptables and of nft. Pure.
+
+use std::fmt;
+use std::num::NonZeroU16;
+use std::str::FromStr;
+
+/// The bit of the conntrack mark that says that one of our Services has translated a connection. The status `DNAT` does
+/// not: Docker's connections have it too.
+pub const TRANSLATED: u32 = 0x2000_0000;
+
+/// What lets pods' packets pass a firewall in which the agent keeps no chains, also after a reboot.
+pub const MANUAL_FIX: &str = "With iptables, Docker or ufw, run `iptables -I INPUT -i litek8s+ -j ACCEPT; iptables -I \
+    FORWARD -i litek8s+ -j ACCEPT; iptables -I FORWARD -o litek8s+ -m conntrack --ctstate RELATED,ESTABLISHED,DNAT -j \
+    ACCEPT`, and for the next boot add these rules to /etc/iptables/rules.v4 (iptables-persistent) or \
+    /etc/ufw/before.rules; likewise for IPv6. With nftables, begin the input and forward chains in the firewall's \
+    configuration (/etc/nftables.conf) with `iifname \"litek8s*\" accept; oifname \"litek8s*\" ct state \
+    established,related accept; oifname \"litek8s*\" ct status dnat accept`. With firewalld, run `firewall-cmd \
+    --permanent --zone=trusted --add-interface=litek8s{0,-wg,-dns}; firewall-cmd --reload`";
+
+const BRIDGE: &str = "litek8s0";
+/// The pods' bridge, the mesh, and the link to the node's DNS server.
+pub(crate) const INTERFACES: [&str; 3] = [BRIDGE, "litek8s-wg", "litek8s-dns"];
+
+/// A port of the machine, written `6443/tcp`.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Port {
+    number: NonZeroU16,
+    protocol: &'static str,
+}
+
+impl FromStr for Port {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<Self, String> {
+        let port = text.split_once('/').and_then(|(number, name)| {
+            let protocol = ["tcp", "udp"].into_iter().find(|known| known.eq_ignore_ascii_case(name))?;
+            Some(Self { number: number.parse().ok()?, protocol })
+        });
+        port.ok_or_else(|| "write a port with tcp or udp, as in 6443/tcp".to_owned())
+    }
+}
+
+impl fmt::Display for Port {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}/{}", self.number, self.protocol)
+    }
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Hook {
+    Input,
+    Forward,
+    Output,
+}
+
+/// A kind of packet that is accepted.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Accept {
+    From(&'static str),
+    To(&'static str),
+    RepliesTo(&'static str),
+    Services,
+    HostPorts,
+    Port(Port),
+}
+
+impl Hook {
+    pub(crate) const ALL: [Self; 3] = [Self::Input, Self::Forward, Self::Output];
+
+    /// By the name of the hook, or of iptables' chain at it.
+    pub(crate) fn named(name: &str) -> Option<Self> {
+        Self::ALL
+            .into_iter()
+            .find(|hook| hook.chain().trim_start_matches("LITEK8S-").eq_ignore_ascii_case(name))
+    }
+
+    /// The name of our chain.
+    pub(crate) fn chain(self) -> &'static str {
+        match self {
+            Self::Input => "LITEK8S-INPUT",
+            Self::Forward => "LITEK8S-FORWARD",
+            Self::Output => "LITEK8S-OUTPUT",
+        }
+    }
+
+    /// The rules of our chain. A neighbour that routes to a pod's own address matches none.
+    pub(crate) fn rules(self, ports: &[Port]) -> Vec<Accept> {
+        let from = INTERFACES.into_iter().map(Accept::From).chain([Accept::Services]);
+        match self {
+            Self::Input => from.chain(ports.iter().copied().map(Accept::Port)).collect(),
+            Self::Forward => {
+                from.chain(INTERFACES.map(Accept::RepliesTo)).chain([Accept::HostPorts]).collect()
+            }
+            Self::Output => INTERFACES.into_iter().map(Accept::To).chain([Accept::Services]).collect(),
+        }
+    }
+}
+
+impl Accept {
+    /// Identifies the rule, which each version of the programs may list differently. A changed rule needs a new one.
+    pub(crate) fn comment(self) -> String {
+        match self {
+            Self::From(interface) => format!("from {interface}"),
+            Self::To(interface) => format!("to {interface}"),
+            Self::RepliesTo(interface) => format!("replies to {interface}"),
+            Self::Services => "translated by a Service".to_owned(),
+            Self::HostPorts => "host ports of pods".to_owned(),
+            Self::Port(port) => format!("requested port {port}"),
+        }
+    }
+
+    pub(crate) fn iptables(self) -> String {
+        let matches = match self {
+            Self::From(interface) => format!("-i {interface}"),
+            Self::To(interface) => format!("-o {interface}"),
+            Self::RepliesTo(interface) => {
+                format!("-o {interface} -m conntrack --ctstate RELATED,ESTABLISHED")
+            }
+            Self::Services => format!("-m connmark --mark {TRANSLATED:#x}/{TRANSLATED:#x}"),
+            Self::HostPorts => format!("-o {BRIDGE} -m conntrack --ctstate DNAT"),
+            Self::Port(Port { number, protocol }) => format!("-p {protocol} --dport {number}"),
+        };
+        format!("{matches} -m comment --comment {:?} -j ACCEPT", self.comment())
+    }
+
+    pub(crate) fn nft(self) -> String {
+        let matches = match self {
+            Self::From(interface) => format!("iifname {interface:?}"),
+            Self::To(interface) => format!("oifname {interface:?}"),
+            Self::RepliesTo(interface) => format!("oifname {interface:?} ct state established,related"),
+            Self::Services => format!("ct mark & {TRANSLATED:#x} == {TRANSLATED:#x}"),
+            Self::HostPorts => format!("oifname {BRIDGE:?} ct status dnat"),
+            Self::Port(Port { number, protocol }) => format!("{protocol} dport {number}"),
+        };
+        format!("{matches} accept comment {:?}", self.comment())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_port_needs_a_number_and_a_protocol() {
+        assert_eq!("6443/TCP".parse::<Port>().unwrap().to_string(), "6443/tcp");
+        for text in ["6443", "0/tcp", "65536/udp", "1-9/tcp", "22/tcp -j DROP", ""] {
+            assert!(text.parse::<Port>().is_err(), "{text}");
+        }
+    }
+}

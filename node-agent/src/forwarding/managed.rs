@@ -1,0 +1,123 @@
+//! `--manage-firewall`: keeps our chains in the host's firewall, and puts them back after its reloads.
+
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use anyhow::Context;
+use litek8s_client::Backoff;
+use litek8s_daemon::files;
+use litek8s_firewall::{Port, Survey, TRANSLATED, ThisHost, has_legacy_filter, is_own_table};
+use litek8s_kernel::{KernelError, Netns, TableWatch, TableWriter};
+use litek8s_nft::{Chain, Hook, Rule, Statement, Table};
+use litek8s_proxy::DNAT_PRIORITIES;
+use tokio::sync::watch;
+use tokio::task::spawn_blocking;
+use tokio::time::sleep;
+
+/// The table that marks connections, in family `inet`.
+const TABLE: &str = "litek8s-firewall";
+/// An empty file in the state directory, from before the first change until after the removal. Without it the firewall
+/// is not even read.
+const MARKER: &str = "manages-firewall";
+/// The least time between two passes, each of which runs several programs.
+const MIN_INTERVAL: Duration = Duration::from_secs(1);
+/// How often the rules of `iptables-legacy` are read, if it has any.
+const LEGACY_INTERVAL: Duration = Duration::from_secs(10);
+const BACKOFF: Backoff = Backoff::new(MIN_INTERVAL, Duration::from_secs(300));
+
+pub(super) struct ManagedFirewall {
+    ports: Vec<Port>,
+    marker: PathBuf,
+    marks: TableWriter,
+    others: TableWatch,
+}
+
+impl ManagedFirewall {
+    pub(super) fn open(netns: &Netns, state_dir: &Path, ports: Vec<Port>) -> Result<Self, KernelError> {
+        let (marks, others) = (TableWriter::open(netns, TABLE)?, TableWatch::of_others(netns, is_own_table)?);
+        Ok(Self { ports, marker: state_dir.join(MARKER), marks, others })
+    }
+
+    /// Never returns. Reports in `failure` why the last pass has failed.
+    pub(super) async fn run(mut self, failure: &watch::Sender<Option<String>>) {
+        let mut backoff = BACKOFF;
+        loop {
+            let error = self.sync().await.err().map(|error| format!("{error:#}"));
+            let is_new = failure.send_replace(error.clone()) != error;
+            match &error {
+                Some(error) if is_new => {
+                    tracing::warn!(error, "failed to update the host's firewall, retrying")
+                }
+                Some(_) => {}
+                None => backoff.reset(),
+            }
+            sleep(MIN_INTERVAL).await;
+            tokio::select! {
+                () = self.others.changed() => {}
+                () = self.marks.changed() => {}
+                () = legacy_is_due() => {}
+                () = sleep(backoff.next_delay()), if error.is_some() => {}
+            }
+        }
+    }
+
+    async fn sync(&mut self) -> anyhow::Result<()> {
+        if !self.marker.exists() {
+            files::write_private(&self.marker, b"").with_context(|| self.marker.display().to_string())?;
+        }
+        let ports = self.ports.clone();
+        let (is_needed, allowed) = spawn_blocking(move || {
+            let host = ThisHost::default();
+            let survey = Survey::of(&host);
+            (!survey.dropping().is_empty(), survey.allow(&ports))
+        })
+        .await?;
+        if is_needed {
+            self.marks.sync(&marks())?;
+        }
+        allowed
+    }
+}
+
+async fn legacy_is_due() {
+    sleep(LEGACY_INTERVAL).await;
+    while !has_legacy_filter(&ThisHost::default()) {
+        sleep(LEGACY_INTERVAL).await;
+    }
+}
+
+/// Marks the connections that Services translate. The kernel runs a hook's NAT chains only until one has translated
+/// (`nf_nat_inet_fn`), so a mark that is set just before a chain and cleared just after it stays only on those.
+fn marks() -> Table {
+    let mut table = Table::new(TABLE);
+    for (name, hook) in [("prerouting", Hook::Prerouting), ("output", Hook::Output)] {
+        for priority in DNAT_PRIORITIES {
+            for (side, offset, value) in [("before", -1, TRANSLATED), ("after", 1, 0)] {
+                let rule = Rule::always(Statement::SetCtMark { mask: TRANSLATED, value });
+                table
+                    .chains
+                    .insert(format!("{name}-{side}{priority}"), Chain::nat(hook, priority + offset, [rule]));
+            }
+        }
+    }
+    table
+}
+
+/// Removes what an agent with this state directory has added to the firewall.
+pub(super) async fn remove(state_dir: &Path) -> anyhow::Result<()> {
+    let marker = state_dir.join(MARKER);
+    if marker.exists() {
+        spawn_blocking(|| {
+            let host = ThisHost::default();
+            let survey = Survey::of(&host);
+            for error in survey.unreadable() {
+                tracing::warn!(error, "failed to read a firewall; chains named LITEK8S-* may stay in it");
+            }
+            survey.remove()
+        })
+        .await??;
+        TableWriter::open(&Netns::current()?, TABLE)?.remove()?;
+        std::fs::remove_file(&marker).with_context(|| marker.display().to_string())?;
+    }
+    Ok(())
+}
