@@ -127,6 +127,12 @@ impl Entry {
         });
     }
 
+    /// Whether `error` is new to a pod that is backing off. The next attempt may succeed before the pod asks again.
+    pub(crate) fn may_miss(&self, path: &Path, error: &Error) -> bool {
+        let is_new = |target: &Target| !matches!(&target.result, Some(Err(last)) if last == error);
+        self.targets.borrow().get(path).is_some_and(|target| target.recovered.is_some() && is_new(target))
+    }
+
     /// Waits until `path` is to be unpublished.
     pub(crate) async fn unwanted(&self, path: &Path) {
         let mut targets = self.targets.subscribe();

@@ -209,18 +209,21 @@ impl Worker {
         let VolumeId { driver, handle } = &self.record.id;
         tracing::warn!(%driver, %handle, %error, "failed to sync a CSI volume, retrying");
         let (Step::Undo(path) | Step::Publish(path)) = step else { return };
-        match targets.get(path) {
-            // A failed republication leaves the pod what it has.
-            Some(Target { request: Some(request), .. }) if self.record.is_ready(path) => {
-                self.shared.client.recorder().record(
-                    request.pod.clone(),
-                    EventType::Warning,
-                    error.reason,
-                    error.message,
-                );
-            }
-            Some(target) => self.entry.report(path, target.goal, Some(Err(error))),
-            None => {}
+        let Some(target) = targets.get(path) else { return };
+        // A failed republication leaves the pod what it has.
+        let is_republication = target.request.is_some() && self.record.is_ready(path);
+        if let Some(request) = &target.request
+            && (is_republication || self.entry.may_miss(path, &error))
+        {
+            self.shared.client.recorder().record(
+                request.pod.clone(),
+                EventType::Warning,
+                error.reason,
+                &error.message,
+            );
+        }
+        if !is_republication {
+            self.entry.report(path, target.goal, Some(Err(error)));
         }
     }
 }
