@@ -6,6 +6,8 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Output, Stdio};
 use std::sync::{Mutex, Once, PoisonError};
 
+use rustix::thread::{CapabilitySet, capabilities};
+
 use crate::error::{Context, Result, RuntimeError};
 
 const DEFAULT_NAME: &str = "litek8s-default";
@@ -79,6 +81,9 @@ impl Profiles {
         loaded()?;
         if label(Path::new("/proc/self")).trim_end().ends_with("(enforce)") {
             return Err(RuntimeError::Invalid("the agent is itself confined by AppArmor".to_owned()));
+        }
+        if !capabilities(None).is_ok_and(|own| own.effective.contains(CapabilitySet::MAC_ADMIN)) {
+            return Err(RuntimeError::Invalid("the agent lacks CAP_MAC_ADMIN".to_owned()));
         }
         let mut candidates = self.search_path.iter().map(|dir| dir.join("apparmor_parser"));
         candidates.find(|path| path.is_absolute() && path.is_file()).ok_or_else(|| {

@@ -11,7 +11,7 @@ use std::path::{Path, PathBuf};
 
 use rustix::fs::{AtFlags, CWD, FileType, Mode, Timespec, Timestamps, XattrFlags};
 
-use crate::error::{Context, Result};
+use crate::error::{Context, Result, RuntimeError};
 use crate::layout::SandboxDir;
 use crate::{ContainerConfig, Mount};
 
@@ -26,6 +26,7 @@ const KERNEL_MOUNTS: [&str; 3] = ["dev", "proc", "sys"];
 pub(super) fn prepare(dir: &SandboxDir, container: &ContainerConfig) -> Result<Vec<Mount>> {
     let root = dir.rootfs(&container.spec.id);
     let mut covered: Vec<PathBuf> = KERNEL_MOUNTS.map(PathBuf::from).into();
+    covered.extend(KERNEL_MOUNTS.iter().filter_map(|path| resolve(&root, path)));
     for mount in &container.spec.mounts {
         let Some(target) = resolve(&root, &mount.destination) else { continue };
         if target != Path::new(mount.destination.trim_start_matches('/')) {
@@ -44,11 +45,17 @@ pub(super) fn prepare(dir: &SandboxDir, container: &ContainerConfig) -> Result<V
             continue;
         }
         let (source, destination) = (volumes.join(mounts.len().to_string()), Path::new("/").join(&path));
+        // The OCI configuration is text, and any other name may be a link to anywhere.
+        let name = destination.to_str().ok_or_else(|| {
+            RuntimeError::Invalid(format!(
+                "a VOLUME of the image leads to {destination:?}, which is not UTF-8"
+            ))
+        })?;
         create_dirs(&root, &path)
             .and_then(|()| fs::create_dir_all(&volumes))
             .and_then(|()| copy(&root.join(&path), &source, &mut HashMap::new()))
             .at("copy the image's VOLUME", &destination)?;
-        mounts.push(Mount { source, destination: destination.display().to_string(), ..Mount::default() });
+        mounts.push(Mount { source, destination: name.to_owned(), ..Mount::default() });
         covered.push(path);
     }
     Ok(mounts)

@@ -1,6 +1,8 @@
 //! An image's `VOLUME`, and mounts behind its links.
 
+use std::ffi::OsStr;
 use std::fs::{self, Permissions};
+use std::os::unix::ffi::OsStrExt;
 use std::os::unix::fs::{PermissionsExt, chown, symlink};
 
 use litek8s_runtime::{ContainerConfig, ContainerSpec, Mount};
@@ -18,6 +20,7 @@ pub(crate) async fn a_volume_of_the_image_is_a_writable_copy_that_hides_no_mount
     fs::hard_link(&seed, image.join("state/twin")).unwrap();
     symlink(&claim, image.join("outside")).unwrap();
     symlink("db", image.join("alias")).unwrap();
+    symlink(OsStr::from_bytes(b"/\xff"), image.join("bytes")).unwrap();
 
     let script = "set -e; stat -c '%u:%g %a %h' /state/seed; cat /state/twin; ls /outside/; \
                   echo x >/state/seed; touch /absent/x /outside/x /db/data/row; \
@@ -30,6 +33,10 @@ pub(crate) async fn a_volume_of_the_image_is_a_writable_copy_that_hides_no_mount
             words(&["/state/", "absent", "/outside", "/db/data", "/alias/data", "/", "/proc"]);
         assert_eq!(node.output(&sandbox, container).await, "7:8 4750 2\nseed\n1\n1\n");
     }
+    let mut container = ContainerConfig::from(node.shell("refused", "true"));
+    container.anonymous_volumes = words(&["/bytes"]);
+    let error = sandbox.start_container(container).await.unwrap_err().to_string();
+    assert!(error.contains("not UTF-8"), "{error}");
     sandbox.destroy().await.unwrap();
     assert!(claim.join("data/row").exists() && !claim.join("x").exists());
     assert_eq!(node.remains(), [""; 0]);
