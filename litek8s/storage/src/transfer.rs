@@ -50,7 +50,7 @@ impl Move {
         let (claim, mut volume) = (&self.claim, Volume::of_claim(client, &self.claim).await?);
         match (self.to.as_deref().filter(|_| !self.cancel), volume.target()) {
             (None, None) => {}
-            (None, Some(_)) => volume.cancel().await?,
+            (None, Some(_)) => cancel(client, &mut volume).await?,
             (Some(node), None) if node == volume.location().node => {
                 ensure!(
                     self.is_asked_for(volume.location()),
@@ -85,9 +85,8 @@ impl Move {
     async fn begin(&self, client: &Client, volume: &mut Volume, node: &str) -> Result<()> {
         wait_for_cleanup(volume).await.context("an earlier move has not ended")?;
         let source = volume.location();
-        let directories = inventory::directories(client, source.node, UNMEASURED_PATH).await?;
         ensure!(
-            directories.iter().any(|it| it.location.as_deref() == Some(std::path::Path::new(source.path))),
+            exists(client, source).await?,
             "{source} is missing, or no pod has mounted it yet: see `litek8s volume list`"
         );
         let entry = target::choose(client, volume, &self.claim, node, self.folder.as_deref()).await?;
@@ -104,7 +103,7 @@ impl Move {
         };
         if let Err(error) = copied {
             bail!(
-                "{error:#}\nThe data is still on {}, and the claim's pods wait. Run this again, or \
+                "{error:#}\nThe volume still belongs to {}, and the claim's pods wait. Run this again, or \
                  `litek8s volume move {claim} --cancel`",
                 volume.location().node
             );
@@ -124,6 +123,7 @@ impl Move {
         loop {
             match copy::run(client, volume, &self.claim).await {
                 Err(error) if error.is::<Busy>() => {
+                    pods::check_ending(client, &self.claim).await?;
                     let cause = error.root_cause().to_string();
                     if cause != reported {
                         eprintln!("waiting: {cause}");
@@ -135,6 +135,25 @@ impl Move {
             tokio::time::sleep(RETRY_INTERVAL).await;
         }
     }
+}
+
+/// A finished copy is deleted only if the source is seen to exist.
+async fn cancel(client: &Client, volume: &mut Volume) -> Result<()> {
+    let (source, Some(target)) = (volume.location(), volume.target()) else { return Ok(()) };
+    let is_redundant =
+        matches!(exists(client, source).await, Ok(true)) || matches!(exists(client, target).await, Ok(false));
+    if !is_redundant {
+        eprintln!(
+            "warning: failed to find {source}, keeping any copy at {target}: see `litek8s volume list`"
+        );
+    }
+    let obsolete = is_redundant.then(|| target.to_string());
+    volume.cancel(obsolete).await
+}
+
+async fn exists(client: &Client, Location { node, path, .. }: Location<'_>) -> Result<bool> {
+    let directories = inventory::directories(client, node, UNMEASURED_PATH).await?;
+    Ok(directories.iter().any(|it| it.location.as_deref() == Some(std::path::Path::new(path))))
 }
 
 /// Returns when the volume is no longer in its present move.

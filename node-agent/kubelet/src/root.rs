@@ -25,6 +25,8 @@ const VERSION: u32 = 1;
 const PODS: &str = "pods";
 const VOLUMES: &str = "volumes";
 const SOCKET_DIRS: [&str; 2] = ["plugins", "plugins_registry"];
+/// A file that upstream's kubelet writes into its root at every start.
+const OTHER_KUBELET: &str = "cpu_manager_state";
 const BOOT_ID: &str = "/proc/sys/kernel/random/boot_id";
 
 /// Upstream's volume plugins whose volumes are bound into the root.
@@ -149,6 +151,13 @@ impl PublicPodDir {
     /// not do, because a container that mounts `pods` lacks its target.
     pub(crate) fn bind(&self, plugin: Plugin, name: &str, source: &Path) -> anyhow::Result<()> {
         ensure!(Path::new(name).file_name() == Some(name.as_ref()), "{name:?} is not a file name");
+        // A kubelet unmounts the other volumes of a pod that it does not know, but erases this kind.
+        let marker = self.0.parent().unwrap_or(&self.0).with_file_name(OTHER_KUBELET);
+        ensure!(
+            plugin != Plugin::EmptyDir || !marker.exists(),
+            "{} is another kubelet's: remove the file if that has gone, or else give --kubelet-root-dir",
+            marker.display()
+        );
         Ok(mount::bind(source, &self.0.join(VOLUMES).join(plugin.directory()).join(name))?)
     }
 
@@ -179,6 +188,15 @@ fn boot_id() -> anyhow::Result<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn no_empty_dir_is_bound_where_another_kubelet_would_erase_it() {
+        let directory = tempfile::tempdir().unwrap();
+        let root = Root { path: directory.path().to_owned(), ..Root::default() };
+        fs::write(root.path.join(OTHER_KUBELET), "").unwrap();
+        let error = root.pod("uid").bind(Plugin::EmptyDir, "cache", &root.path.join("absent")).unwrap_err();
+        assert!(error.to_string().contains("another kubelet"), "{error}");
+    }
 
     #[test]
     fn a_file_of_version_1_is_read() {

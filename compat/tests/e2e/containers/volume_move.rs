@@ -38,6 +38,15 @@ async fn a_volume_moves_behind_nat_and_back_through_faults() -> Result<()> {
     shell(&cluster, 2, "mkdir /run/small && mount -t tmpfs -o size=8m small /run/small")?;
     refused(&cluster, "move default/data-db-0 --to node-2 --folder /run/small --evict", "too full")?;
     cluster.pod("db-0").await_event("FailedScheduling", "is being moved to node-2")?;
+    // A finished copy outlasts the cancellation if its source is gone.
+    let entry = shell(&cluster, 1, "mv $F/default $F/away && basename $F/pvc-*")?;
+    shell(&cluster, 2, &format!("mkdir /run/small/{entry}"))?;
+    volume(&cluster, "move default/data-db-0 --cancel")?;
+    await_listed(&cluster, "node-2 Orphan Present")?;
+    shell(&cluster, 2, "rmdir /run/small/pvc-*")?;
+    shell(&cluster, 1, "mv $F/away $F/default")?;
+    await_pod_on("node-1").context("a source that is back")?;
+    refused(&cluster, "move default/data-db-0 --to node-2 --folder /run/small --evict", "too full")?;
     volume(&cluster, "move default/data-db-0 --cancel")?;
     await_pod_on("node-1").context("a cancelled move")?;
 
@@ -60,7 +69,7 @@ async fn a_volume_moves_behind_nat_and_back_through_faults() -> Result<()> {
     shell(&cluster, 1, "test ! -e $F/default/data-db-0")?;
     ensure!(shell(&cluster, 2, "test -f $F/default/data-db-0/rows && ls -A $F/.trash")?.is_empty());
 
-    // The older copy in the first node's trash must stay there.
+    // The older copy in the first node's trash must not come back.
     cluster.pod("db-0").shell("echo -n newer >/data/holes")?;
     volume(&cluster, "move default/data-db-0 --to node-1 --evict")?;
     cluster.pod("db-0").await_output("head -c 9 /data/holes", "newer")?;

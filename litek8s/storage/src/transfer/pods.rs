@@ -18,6 +18,17 @@ pub(super) async fn check(client: &Client, claim: &Claim, may_evict: bool) -> Re
     Ok(())
 }
 
+/// Fails if a pod has come to a node since the move began. It waits for the move, which must not wait for it.
+pub(super) async fn check_ending(client: &Client, claim: &Claim) -> Result<()> {
+    match users(&Api::namespaced(client.clone(), &claim.namespace), claim).await?.first() {
+        Some(pod) => bail!(
+            "the pod {} uses {claim}: stop it, and remove any nodeName from its template",
+            pod.name_any()
+        ),
+        None => Ok(()),
+    }
+}
+
 pub(super) async fn evict(client: &Client, claim: &Claim) -> Result<()> {
     let api = Api::namespaced(client.clone(), &claim.namespace);
     for pod in users(&api, claim).await? {

@@ -74,8 +74,8 @@ impl Volume {
             .await
     }
 
-    pub(super) async fn cancel(&mut self) -> Result<()> {
-        let annotations = json!({TARGET: null, STARTED: null, OBSOLETE: self.annotation(TARGET)});
+    pub(super) async fn cancel(&mut self, obsolete: Option<String>) -> Result<()> {
+        let annotations = json!({TARGET: null, STARTED: null, OBSOLETE: obsolete});
         self.patch(annotations, json!({})).await
     }
 

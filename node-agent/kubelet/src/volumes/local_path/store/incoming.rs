@@ -118,6 +118,7 @@ impl Lock {
             .and_then(|()| {
                 archive::receive(input, &data, &|size| store.make_room(folder_of(entry), size), counters)
             })
+            .and_then(|()| give_up_older_copies(entry))
             .and_then(|()| trash::rename(&data, entry));
         Ok(received.and(self.discard_partial(entry))?)
     }
@@ -130,6 +131,11 @@ impl Lock {
     fn partial(&self, entry: &Path) -> PathBuf {
         trash::directory(folder_of(entry)).join(format!("{}.incoming", self.volume))
     }
+}
+
+/// What earlier moves have left in the trash must never be restored in place of a newer copy.
+fn give_up_older_copies(entry: &Path) -> io::Result<()> {
+    trash::list(folder_of(entry)).iter().filter(|it| it.origin == entry).try_for_each(trash::Entry::give_up)
 }
 
 impl Drop for Lock {

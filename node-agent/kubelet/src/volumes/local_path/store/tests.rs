@@ -149,3 +149,14 @@ fn a_received_volume_is_whole_or_absent_and_is_never_replaced() {
     assert!(receive(&entry, &stream).is_err());
     assert_eq!(fs::read_to_string(entry.join("rows")).unwrap(), "newer");
 }
+
+#[test]
+fn the_trash_of_a_volume_that_has_moved_back_is_never_restored() {
+    let (_state, store, path) = with_volume();
+    let mut stream = Vec::new();
+    litek8s_volume::archive::send(&path, &mut stream).unwrap();
+    store.delete("pvc-1", &path).unwrap();
+    store.lock("pvc-1").unwrap().receive(&path, &mut &stream[..], &Default::default()).unwrap();
+    fs::remove_dir_all(&path).unwrap();
+    assert!(store.open("pvc-1", &path, false).is_err());
+}
