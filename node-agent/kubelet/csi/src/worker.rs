@@ -84,6 +84,7 @@ fn backoff_key(step: &Step) -> String {
 impl Worker {
     async fn run(mut self) {
         let mut drivers = self.shared.registry.subscribe();
+        let mut driver = self.shared.registry.get(&self.record.id.driver);
         loop {
             let targets = self.entry.targets.borrow().clone();
             self.record.verify(|path| is_mount_point(path).unwrap_or(true));
@@ -109,7 +110,12 @@ impl Worker {
                 () = tokio::time::sleep(delay.unwrap_or_default()), if delay.is_some() => {}
                 () = expand::claim_changed(self.expander.as_mut()) => {}
                 // Either may be what a failed step lacked.
-                _ = drivers.changed() => self.backoff = Backoff::default(),
+                _ = drivers.changed() => {
+                    let former = std::mem::replace(&mut driver, self.shared.registry.get(&self.record.id.driver));
+                    if former.as_ref().map(Arc::as_ptr) != driver.as_ref().map(Arc::as_ptr) {
+                        self.backoff = Backoff::default();
+                    }
+                }
                 () = self.csi_driver.changed() => self.backoff = Backoff::default(),
             }
         }
