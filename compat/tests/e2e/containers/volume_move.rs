@@ -4,7 +4,7 @@ use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
 use anyhow::{Context, Result, bail, ensure};
-use litek8s_compat::{Cluster, eventually};
+use litek8s_compat::{Cluster, eventually, within};
 use litek8s_lab::{Home, Layout, Member, Role, Runtime};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
@@ -62,7 +62,7 @@ async fn a_volume_moves_behind_nat_and_back_through_faults() -> Result<()> {
     cluster.lab.reboot(&Member::Node(2)).await?;
     paused.fails()?;
 
-    eventually("the move", || volume(&cluster, &there))?;
+    within(Duration::from_secs(90), "the move", || volume(&cluster, &there))?;
     cluster.lab.reboot(&Member::Node(2)).await?;
     await_pod_on("node-2").context("a power cut after the move")?;
     await_listed(&cluster, "node-1 Deleted Trash")?;

@@ -45,10 +45,16 @@ async fn shutdown(csi: &CsiCluster) -> Result<()> {
     let pid = lab.process(Role::Agent, &NODE_2)?.running.pid;
     let line = std::fs::read_to_string(format!("/proc/{pid}/cmdline"))?;
     lab.kill(Role::Agent, &NODE_2)?;
+    let registrations = || csi.driver.calls("node-2", "NotifyRegistrationStatus").map(|it| it.len());
+    let registered = registrations()?;
     csi.on_node(&NODE_2, "cd /run; printf '#!/bin/sh\necho stopping' >systemctl; chmod +x systemctl")?;
     let mut command = lab.exec(&NODE_2, "env");
     command.arg(format!("PATH=/run:{}", std::env::var("PATH")?)).args(line.split_terminator('\0'));
     let agent = Background::start(command)?;
+    csi.driver.wait("the driver's registration", || {
+        ensure!(registrations()? > registered);
+        Ok(())
+    })?;
     csi.cluster.pod(NAME).await_output("echo unsynced >/data/file", "")?;
     agent.terminate()?;
 

@@ -1,6 +1,7 @@
 //! A volume that comes from another node. It is written in `FOLDER/.trash/VOLUME.incoming`, and gets its name only when
 //! it is synced and verified. Nothing here replaces or changes a directory that has that name.
 
+use std::fs::File;
 use std::io::{self, Read};
 use std::path::{Path, PathBuf};
 use std::sync::PoisonError;
@@ -120,7 +121,9 @@ impl Lock {
             })
             .and_then(|()| give_up_older_copies(entry))
             .and_then(|()| trash::rename(&data, entry));
-        Ok(received.and(self.discard_partial(entry))?)
+        received.and(self.discard_partial(entry))?;
+        // No later step would remove what a power cut brings back.
+        Ok(File::open(trash::directory(folder_of(entry)))?.sync_all()?)
     }
 
     /// Removes what an attempt has left.
