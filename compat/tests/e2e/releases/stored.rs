@@ -158,10 +158,13 @@ async fn a_releases_data_directory_and_agent_state_open_whole() -> Result<()> {
         let mut state: Value = serde_json::from_slice(&fs::read(&known)?)?;
         state["boot"] = json!(cluster.run(&NODE, &["cat", "/proc/sys/kernel/random/boot_id"])?.trim());
         fs::write(&known, state.to_string())?;
+        // It has this machine's files, so its root and its mounts are kept apart.
         let line = format!(
-            "agent --join https://{SERVER} --node-name node-1 --node-ip 192.0.2.1 --state-dir DIR/agent"
+            "--mount {} agent --join https://{SERVER} --node-name node-1 --node-ip 192.0.2.1 --state-dir DIR/agent \
+             --kubelet-root-dir DIR/kubelet",
+            cluster.program().display()
         );
-        let agent = Background::start(fixture.command(&NODE, cluster.program(), &line)?)?;
+        let agent = Background::start(fixture.command(&NODE, Path::new("unshare"), &line)?)?;
         eventually("the rule of the last known gateway", || {
             let rules = cluster.run(&NODE, &["ip", "rule"])?;
             ensure!(rules.contains("198.51.100.0/24"), "{rules}");
