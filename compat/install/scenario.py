@@ -33,7 +33,7 @@ spec:
 NOTES = "/var/lib/litek8s/agent/storage/pvc-*"
 NGINX_CGROUP = "grep /system.slice/litek8s-pods.service/pods/ /proc/$(pgrep -o nginx)/cgroup"
 OOM_SCORES = (
-    "for pid in $(systemctl show --value -p MainPID litek8s-agent litek8s-pods) $(pgrep -o ^pod-);"
+    "for pid in $(systemctl show --value -p MainPID litek8s-{role} litek8s-pods) $(pgrep -o ^pod-);"
     " do cat /proc/$pid/oom_score_adj; done"
 )
 # The first release ran no pods, so its VIPs lead to programs of the machines.
@@ -167,10 +167,10 @@ class Scenario:
         write(self.server, "volume.yaml", VOLUME)
         self.kubectl("apply -f volume.yaml")
         self.agent.eventually(f"grep kept {NOTES}/note")
-        for machine in self.both:
+        for machine, role, own in ((self.server, "server", "-900"), (self.agent, "agent", "-999")):
             machine.run(NGINX_CGROUP)
-            scores = machine.run(OOM_SCORES).split()
-            expect(scores == ["-999"] * 3, f"agent, parent and supervisor with the OOM score -999, not {scores}")
+            scores = machine.run(OOM_SCORES.format(role=role)).split()
+            expect(scores == [own, "-999", "-999"], f"the OOM scores of {role}, parent and supervisor, not {scores}")
 
     def upgrade(self) -> None:
         write(self.server, "dist/passphrase", "a passphrase for this test\n")
