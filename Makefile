@@ -61,7 +61,7 @@ test-install: ## Install, upgrade, reboot and uninstall two virtual machines wit
 	@python3 compat/install/two_machines.py "$${LITEK8S_BIN:-$$(scripts/target-dir.sh)/release/litek8s}"
 
 .PHONY: dist
-dist: tools ## Build the binary, and write its tarball, Debian package, image and chart into dist/
+dist: tools ## Build for x86-64 and arm64, and write tarballs, Debian packages, image and chart into dist/
 	@scripts/dist.sh
 
 .PHONY: soak

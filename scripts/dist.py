@@ -1,10 +1,12 @@
 """Packages litek8s binaries, one for each architecture: dist.py DIRECTORY BINARY...
 
 For each it writes a tarball, a Debian package and the container image as an OCI archive; once the Helm chart,
-install.sh and SHA256SUMS. It never runs a binary. Times are those of SOURCE_DATE_EPOCH or of the last commit.
+install.sh, SHA256SUMS and an image for all architectures. It never runs a binary.
+Times are those of SOURCE_DATE_EPOCH or of the last commit.
 """
 
 import argparse
+import functools
 import gzip
 import hashlib
 import io
@@ -83,6 +85,7 @@ rm -r {KEPT}
 
 # A file's content and mode by its path.
 Files = dict[str, tuple[bytes, int]]
+Descriptor = dict[str, object]
 
 
 def run(*command: str | Path) -> str:
@@ -193,15 +196,16 @@ def debian_package(binary: Binary, directory: Path) -> None:
         run("dpkg-deb", "--root-owner-group", "-Zgzip", "-z6", "--build", tree, package)
 
 
-def image(binary: Binary, directory: Path) -> None:
-    """The same image as the Containerfile's. No builder is needed, and any architecture can be packed."""
-    files: Files = {"oci-layout": (b'{"imageLayoutVersion":"1.0.0"}', 0o644)}
+def add_blob(files: Files, kind: str, content: bytes) -> Descriptor:
+    digest = hashlib.sha256(content).hexdigest()
+    files[f"blobs/sha256/{digest}"] = (content, 0o644)
+    return {"mediaType": f"{OCI}.{kind}", "digest": f"sha256:{digest}", "size": len(content)}
 
-    def blob(kind: str, content: bytes) -> dict[str, object]:
-        digest = hashlib.sha256(content).hexdigest()
-        files[f"blobs/sha256/{digest}"] = (content, 0o644)
-        return {"mediaType": f"{OCI}.{kind}", "digest": f"sha256:{digest}", "size": len(content)}
 
+@functools.cache
+def image_blobs(binary: Binary) -> tuple[Descriptor, Files]:
+    """The manifest and the blobs of the Containerfile's image. No builder is needed, whatever the architecture."""
+    files: Files = {}
     layer = tar({"litek8s": (binary.path.read_bytes(), 0o755), **binary.libraries()})
     platform = {"architecture": binary.architecture, "os": "linux"}
     rootfs = {"type": "layers", "diff_ids": [f"sha256:{hashlib.sha256(layer).hexdigest()}"]}
@@ -209,14 +213,30 @@ def image(binary: Binary, directory: Path) -> None:
     manifest = {
         "schemaVersion": 2,
         "mediaType": f"{OCI}.manifest.v1+json",
-        "config": blob("config.v1+json", json.dumps(config).encode()),
-        "layers": [blob("layer.v1.tar+gzip", compress(layer))],
+        "config": add_blob(files, "config.v1+json", json.dumps(config).encode()),
+        "layers": [add_blob(files, "layer.v1.tar+gzip", compress(layer))],
     }
+    return {**add_blob(files, "manifest.v1+json", json.dumps(manifest).encode()), "platform": platform}, files
+
+
+def oci_archive(root: Descriptor, blobs: Files) -> bytes:
     name = f"localhost/litek8s:{VERSION}"
     names = {"org.opencontainers.image.ref.name": name, "io.containerd.image.name": name}
-    entry = {**blob("manifest.v1+json", json.dumps(manifest).encode()), "platform": platform, "annotations": names}
-    files["index.json"] = (json.dumps({"schemaVersion": 2, "manifests": [entry]}).encode(), 0o644)
-    (directory / f"litek8s-{VERSION}-image-{binary.architecture}.tar").write_bytes(tar(files))
+    index = json.dumps({"schemaVersion": 2, "manifests": [{**root, "annotations": names}]}).encode()
+    return tar({**blobs, "oci-layout": (b'{"imageLayoutVersion":"1.0.0"}', 0o644), "index.json": (index, 0o644)})
+
+
+def image(binary: Binary, directory: Path) -> None:
+    (directory / f"litek8s-{VERSION}-image-{binary.architecture}.tar").write_bytes(oci_archive(*image_blobs(binary)))
+
+
+def image_index(binaries: list[Binary], directory: Path) -> None:
+    """One image for all architectures, so that one DaemonSet runs on all nodes."""
+    images = [image_blobs(binary) for binary in binaries]
+    files = {name: blob for _, blobs in images for name, blob in blobs.items()}
+    index = {"schemaVersion": 2, "mediaType": f"{OCI}.index.v1+json", "manifests": [manifest for manifest, _ in images]}
+    root = add_blob(files, "index.v1+json", json.dumps(index).encode())
+    (directory / f"litek8s-{VERSION}-image.tar").write_bytes(oci_archive(root, files))
 
 
 FORMATS: dict[str, Callable[[Binary, Path], None]] = {"tarball": tarball, "deb": debian_package, "image": image}
@@ -252,6 +272,8 @@ def main() -> None:
             else:
                 for binary in binaries:
                     FORMATS[kind](binary, draft)
+            if kind == "image" and len(binaries) > 1:
+                image_index(binaries, draft)
         shutil.copy(ROOT / "install.sh", draft)
         files = sorted(draft.iterdir())
         sums = "".join(f"{hashlib.sha256(file.read_bytes()).hexdigest()}  {file.name}\n" for file in files)

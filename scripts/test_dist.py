@@ -15,6 +15,7 @@ import unittest
 from pathlib import Path
 
 HERE = Path(__file__).absolute().parent
+MACHINES = {"amd64": 62, "arm64": 183}
 PROGRAM = b"""#include <stdio.h>
 #include <stdlib.h>
 int main(int n, char **v) { if (getenv("SAYS")) puts(getenv("SAYS")); while (*++v) printf("[%s]", *v); }"""
@@ -143,6 +144,27 @@ class Dist(unittest.TestCase):
                 names = {f"/{name}" for name in files.getnames()}
         loaded = subprocess.check_output(["ldd", self.scratch / "program"], text=True).split()
         self.assertLessEqual({"/litek8s", *(word.removeprefix("/usr") for word in loaded if "/" in word)}, names)
+
+    def test_one_image_has_both_architectures(self) -> None:
+        """The programs are static and differ only in ELF's e_machine, so that no cross compiler is needed."""
+        both = Path(tempfile.mkdtemp(dir=self.scratch))
+        subprocess.run(["cc", "-static", "-xc", "-", "-o", both / "static"], input=PROGRAM, check=True)
+        static = (both / "static").read_bytes()
+        programs = {name: static[:18] + bytes([machine]) + static[19:] for name, machine in MACHINES.items()}
+        for name, program in programs.items():
+            (both / name).write_bytes(program)
+        subprocess.check_output([sys.executable, HERE / "dist.py", "--only=image", ".", *programs], cwd=both)
+        found = {}
+        with tarfile.open(next(both.glob("*-image.tar"))) as image:
+
+            def blob(descriptor):
+                return image.extractfile(f"blobs/{descriptor['digest'].replace(':', '/')}")
+
+            [named] = json.load(image.extractfile("index.json"))["manifests"]
+            for manifest in json.load(blob(named))["manifests"]:
+                with tarfile.open(fileobj=blob(json.load(blob(manifest))["layers"][0])) as files:
+                    found[manifest["platform"]["architecture"]] = files.extractfile("litek8s").read()
+        self.assertTrue(found == programs, found.keys())
 
 
 if __name__ == "__main__":
