@@ -4,8 +4,9 @@
 # `tools.sh vm` also brings the virtual machine, and for its clusters NFS and the image of BusyBox.
 # `tools.sh bench` also brings wireguard-go, and upstream's programs as `tools.sh upstream` does.
 # `tools.sh upstream` also brings upstream's control plane (.tools/upstream), node (.tools/kubelet) and containerd.
-# `tools.sh install` also brings a kernel, a root file system with systemd, and the image of nginx.
 # `tools.sh dist` also brings a C compiler and an emulator for the other architecture.
+# `tools.sh install` also brings a root file system with systemd, and the image of nginx.
+# `tools.sh hosts` also brings what makes root file systems, and emulators for x86-64 and arm64.
 # `tools.sh build` brings only what cargo needs, so that it can start at once.
 # `tools.sh up` also brings a container runtime, unless there is one, and the image of nginx.
 # Idempotent: the second run only looks. Every program from a registry is a wheel with its hash in scripts/tools.lock.
@@ -101,7 +102,8 @@ debian_packages() {
 		strip binutils
 		sysctl procps
 	END
-    [ "$1" != install ] || while read -r program package; do
+    [ "$1" != hosts ] || have qemu-system-aarch64 || missing+=(qemu-system-arm)
+    [[ $1 != install && $1 != hosts ]] || while read -r program package; do
         have "$program" || missing+=("$package")
     done <<-'END'
 		cpio cpio
@@ -376,7 +378,6 @@ fi
 case "${1:-}" in
 up) python3 scripts/images.py nginx ;;
 install)
-    debian_kernel
     scripts/vm-root.sh
     python3 scripts/images.py nginx
     ;;

@@ -15,7 +15,7 @@ from pathlib import Path
 
 from manual import Manual
 from scenario import Scenario
-from virtual_machine import HERE, TOOLS, Host, Machine
+from virtual_machine import HERE, TOOLS, Host, Machine, unpack_root
 
 ROOT = HERE.parent.parent
 SERVER, AGENT = Host("cloud", "192.168.1.1"), Host("home-a", "192.168.1.11")
@@ -50,9 +50,7 @@ def package(binary: Path, directory: Path) -> dict[str, Path]:
 
 
 def boot(server: Machine, agent: Machine, directory: Path) -> None:
-    root = directory / "root"
-    root.mkdir()
-    subprocess.run(["tar", "-xf", TOOLS / "vm-root.tar", "-C", root], check=True)
+    root = unpack_root("debian-12", directory)
     server.power_on(root, AGENT)
     agent.power_on(root, SERVER)
     for machine in (server, agent):
