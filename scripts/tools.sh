@@ -24,6 +24,7 @@ helm_3_version=3.17.2
 kubelet_version=1.34.3 # later ones refuse cgroup v1 by default
 apiserver_version=1.34.3
 traefik_version=3.7.1
+prometheus_version=2.34.0
 etcd_version=3.4.16
 wireguard_go_suite=trixie # the first Debian whose wireguard-go has TUN offloads and UDP segmentation
 nextest_version=0.9.148
@@ -337,6 +338,17 @@ traefik() {
     micromamba create -q -y -p "$PWD/.tools/traefik" --override-channels -c conda-forge "traefik=$traefik_version"
 }
 
+# What scrapes the nodes from a pod. Debian's build cannot discover them.
+prometheus_for_pods() {
+    [ ! -x .tools/prometheus/bin/prometheus ] || return 0
+    if ! have micromamba; then
+        say "no micromamba: put a statically linked prometheus into .tools/prometheus/bin"
+        return 0
+    fi
+    say "downloading Prometheus $prometheus_version"
+    micromamba create -q -y -p "$PWD/.tools/prometheus" --override-channels -c conda-forge "prometheus=$prometheus_version"
+}
+
 # npm packages by the hashes of a lockfile: what they are, the directory of the lockfile, their directory in .tools.
 npm_packages() {
     local what=$1 from=$2 name=$3
@@ -374,6 +386,7 @@ if [ "${1:-}" = test ]; then
     registry
     firewalls
     reference_prometheus
+    prometheus_for_pods
 fi
 case "${1:-}" in
 up) python3 scripts/images.py nginx ;;

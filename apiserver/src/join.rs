@@ -2,6 +2,7 @@
 //! certificate for a renewal, and receives a client certificate for its own key.
 
 mod bindings;
+pub(crate) mod kubelets;
 pub(crate) mod tokens;
 
 use std::sync::Arc;

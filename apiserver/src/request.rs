@@ -31,6 +31,11 @@ pub const RELAY_PREFIX: &str = "/v1-litek8s/relay/";
 /// The prefix of a node's user name.
 pub const NODE_USER_PREFIX: &str = "system:node:";
 
+/// The node and the operation in a path `/v1-litek8s/kubelets/NODE/OPERATION`.
+pub(crate) fn kubelet_operation(path: &str) -> Option<(&str, &str)> {
+    path.strip_prefix("/v1-litek8s/kubelets/")?.split_once('/')
+}
+
 /// The user of a request, as authentication or impersonation determined it.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct UserInfo {

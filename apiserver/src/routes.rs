@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 
 use crate::api::Api;
 use crate::api::route::{Anonymous, PublicRoute, Request, Route, Routes};
-use crate::request::{RequestContext, RequestInfo};
+use crate::request::{RequestContext, RequestInfo, kubelet_operation};
 use crate::response::{Response, failure, json_answer, method_not_allowed, text};
 use crate::{aggregation, endpoints, join, monitoring, resource_metrics, reviews, servers, streams, version};
 
@@ -68,6 +68,10 @@ const AUTHORIZED: &[Route] = &[
     Route {
         handles: |_, info| servers::handles(&info.path),
         serve: |api, ctx, request| Box::pin(async move { servers::serve(api, &ctx, request).await }),
+    },
+    Route {
+        handles: |_, info| kubelet_operation(&info.path).is_some(),
+        serve: |api, ctx, request| Box::pin(join::kubelets::serve(api, ctx, request)),
     },
     Route {
         handles: |_, info| gets(info, "/"),

@@ -31,6 +31,8 @@ const MAX_AGE: Duration = Duration::from_millis(7500);
 /// The time for all nodes of a server together, and for another server.
 const NODE_TIMEOUT: Duration = Duration::from_secs(6);
 const SERVER_TIMEOUT: Duration = Duration::from_secs(10);
+/// With this query an agent adds restarts, traffic and its disk. A kubelet and an earlier agent ignore it.
+const USAGE_PATH: &str = "/metrics/resource?extended=true";
 const MAX_CONCURRENT: usize = 64;
 /// The longest answer of one node, and of all that a server scrapes in a round, in bytes.
 const MAX_SCRAPE: usize = 2 << 20;
@@ -169,7 +171,7 @@ impl Collector {
         deadline: Instant,
     ) -> BoxFuture<'_, Option<Scrape>> {
         Box::pin(async move {
-            let path = if job == AGENT { format!("{OWN}/metrics") } else { "/metrics/resource".to_owned() };
+            let path = if job == AGENT { format!("{OWN}/metrics") } else { USAGE_PATH.to_owned() };
             let answer =
                 tokio::time::timeout_at(deadline, self.cluster.get_from_node(&node, &path, MAX_SCRAPE));
             let text = match answer.await.unwrap_or_else(|_| Err(timed_out())) {

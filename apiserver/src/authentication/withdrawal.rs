@@ -66,6 +66,11 @@ impl PeerCertificate {
         Ok(())
     }
 
+    /// The same for a certificate that a client has shown elsewhere. It records nothing.
+    pub(crate) fn is_withdrawn(&self, trust: &Trust, view: &View) -> bool {
+        self.check_epoch(trust).and_then(|()| self.check_node(view)).is_err()
+    }
+
     fn check_epoch(&self, trust: &Trust) -> Result<(), Failure> {
         if self.checks.valid_in.load(Ordering::Relaxed) == trust.epoch() {
             return Ok(());

@@ -14,7 +14,7 @@ use serde_json::Value;
 
 use super::{Attributes, Authorizer, Decision};
 use crate::node_index::NODE_NAME;
-use crate::request::UserInfo;
+use crate::request::{UserInfo, kubelet_operation};
 use graph::Graph;
 
 /// The namespace of the nodes' Leases.
@@ -57,6 +57,9 @@ pub(super) fn authorize(graph: &Graph<'_>, wanted: &Attributes<'_>, fields: &Fie
         return match streams::node_of(wanted.path) {
             Some(own) if own == node && wanted.verb == "get" => Decision::Allow(format!("node {node:?}")),
             Some(_) => Decision::Deny(format!("node {node:?} can only offer streams of its own")),
+            None if kubelet_operation(wanted.path).is_some_and(|(own, _)| own == node) => {
+                Decision::Allow(format!("node {node:?}"))
+            }
             None => Decision::Deny(String::new()),
         };
     }

@@ -29,6 +29,8 @@ mod lifecycle;
 mod local_path;
 #[path = "containers/members.rs"]
 mod members;
+#[path = "containers/monitoring.rs"]
+mod monitoring;
 #[path = "containers/network.rs"]
 mod network;
 #[path = "containers/recovery.rs"]

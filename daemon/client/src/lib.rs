@@ -38,3 +38,7 @@ pub use watch::{Change, Object, Selector, Subscription, Unreadable, list, watche
 
 /// The field manager of everything an agent writes.
 pub const FIELD_MANAGER: &str = "litek8s-agent";
+
+/// The `kubeletVersion` of an agent's Node. It compares as the Kubernetes version that the servers report, and has the
+/// release of litek8s as build metadata. Servers of all releases know an agent by its end.
+pub const KUBELET_VERSION: &str = concat!("v1.37.0+", env!("CARGO_PKG_VERSION"), "-litek8s");

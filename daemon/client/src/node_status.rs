@@ -42,6 +42,7 @@ pub struct NodeStatusWriter {
 struct Reported {
     parts: BTreeMap<&'static str, NodeStatusPart>,
     stopping: bool,
+    kubelet_port: Option<u16>,
     /// The internal addresses, once they differ from those of the registration.
     internal: Option<Vec<IpAddr>>,
 }
@@ -78,6 +79,11 @@ impl NodeStatusWriter {
     /// Reports that the machine is shutting down: the Node is no longer `Ready`.
     pub fn set_stopping(&self) {
         self.reported.send_modify(|reported| reported.stopping = true);
+    }
+
+    /// Names the port at which the node serves a kubelet's paths; 0 for none.
+    pub fn set_kubelet_port(&self, port: u16) {
+        self.reported.send_if_modified(|reported| reported.kubelet_port.replace(port) != Some(port));
     }
 
     /// Compares the Node now, for a caller that knows that it has been replaced.

@@ -182,6 +182,7 @@ impl Eviction {
         let Some((view, containers)) = victim(candidates) else { return false };
         let message = message::low_on((signal, supply), &self.thresholds, &view.pod, &containers);
         victims.insert(uid(&view.pod).to_owned());
+        self.host.metrics.pod_evicted(signal.name());
         self.evict(view, message, true).await;
         true
     }
@@ -201,7 +202,8 @@ impl Eviction {
             if view.progress.terminating || view.sandbox.is_none() || !storage::has_limits(&view.pod) {
                 continue;
             }
-            if let Some(message) = storage::measure(&view).await.excess(&view.pod) {
+            if let Some((signal, message)) = storage::measure(&view).await.excess(&view.pod) {
+                self.host.metrics.pod_evicted(signal);
                 self.evict(&view, message, false).await;
                 evicted = true;
             }

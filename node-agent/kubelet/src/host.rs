@@ -13,6 +13,7 @@ use litek8s_runtime::Runtime;
 use tokio::sync::watch;
 
 use crate::images::Images;
+use crate::metrics::KubeletMetrics;
 use crate::objects::Objects;
 use crate::plugins::Plugins;
 use crate::pod::{PodContext, field_path};
@@ -36,6 +37,7 @@ pub(crate) struct Host {
     pub(crate) network: Arc<dyn PodNetwork>,
     pub(crate) dns: ClusterDns,
     pub(crate) table: PodTable,
+    pub(crate) metrics: KubeletMetrics,
     pub(crate) starts: StartQueue,
     pub(crate) state_dir: PathBuf,
     /// The node's internal addresses.

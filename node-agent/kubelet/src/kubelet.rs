@@ -21,6 +21,7 @@ use crate::host::{Host, PODS};
 use crate::images::Images;
 use crate::lookup::Lookup;
 use crate::machine::{self, signed, unsigned};
+use crate::metrics::KubeletMetrics;
 use crate::objects::Objects;
 use crate::plugins::Plugins;
 use crate::pod::PodContext;
@@ -206,6 +207,7 @@ impl Kubelet {
             objects,
             network,
             table,
+            metrics: KubeletMetrics::default(),
             starts: StartQueue::new(std::thread::available_parallelism().unwrap_or(NonZeroUsize::MIN)),
             local_volumes: Store::new(&state_dir, self.config.options.default_local_storage_path.clone()),
             state_dir,

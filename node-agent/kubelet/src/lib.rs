@@ -34,8 +34,11 @@ mod root;
 pub mod volumes;
 
 mod eviction;
+mod exposition;
 mod lookup;
 mod machine;
+mod metrics;
+pub mod port;
 mod shutdown;
 mod stats;
 pub mod streams;

@@ -1,20 +1,24 @@
 //! Answers the API server's questions about the node's pods: which container a stream is for, and what pods use.
 
+mod node_logs;
+
 use std::sync::{Arc, OnceLock};
 
 use futures::future::BoxFuture;
-use http::{StatusCode, Uri};
+use http::{Response, StatusCode, Uri};
 use litek8s_client::local_volumes;
 use litek8s_podspec::claim_name;
 use litek8s_podspec::local_path::transfer::{CHECK_PATH, RECEIVE_PATH, SEND_PATH};
 use litek8s_runtime::Sandbox;
-use serde_json::json;
+use serde::Serialize;
+use serde_json::{Value, json};
 
+use crate::exposition::Exposition;
 use crate::host::Host;
 use crate::log_files;
-use crate::pod::{name, namespace, pod_spec};
-use crate::stats::{self, Sample, Sampler, VolumeSample};
-use crate::streams::{ByteStream, ContainerHandle, Document, PodLookup, Refusal};
+use crate::pod::{name, namespace, pod_spec, uid};
+use crate::stats::{self, FilesCache, Sample, Sampler, Scope, VolumeSample};
+use crate::streams::{Body, ByteStream, ContainerHandle, Document, PodLookup, Refusal};
 use crate::table::PodView;
 use crate::volumes::local_path::{report, transfer};
 
@@ -26,6 +30,7 @@ const PROMETHEUS: &str = "text/plain; version=0.0.4";
 pub(crate) struct Lookup {
     pub(crate) host: OnceLock<Arc<Host>>,
     pub(crate) sampler: Arc<Sampler>,
+    files: FilesCache,
 }
 
 impl Lookup {
@@ -61,13 +66,59 @@ impl Lookup {
         Ok(())
     }
 
-    async fn sample(&self) -> Result<Sample, Refusal> {
+    async fn document(&self, path: &str, query: &str) -> Result<Document, Refusal> {
+        let flag = |name: &str| {
+            form_urlencoded::parse(query.as_bytes()).any(|(key, value)| key == name && value == "true")
+        };
+        let (content_type, body) = match path.trim_matches('/') {
+            "pods" => (JSON, pod_list(self.host()?.table.all().iter().map(|view| &*view.pod))),
+            "runningpods" => {
+                (JSON, pod_list(self.host()?.table.all().iter().filter_map(|view| running(view))))
+            }
+            "stats/summary" => (JSON, self.summary(flag("only_cpu_and_memory")).await?),
+            "metrics" => {
+                let (host, mut out) = (self.host()?, Exposition::open_metrics());
+                stats::kubelet(host, &mut out);
+                VolumeSample::take(&host.table).await.write(&mut out);
+                (PROMETHEUS, out.finish())
+            }
+            "metrics/resource" => {
+                let scope = if flag("extended") { Scope::Traffic } else { Scope::Usage };
+                (PROMETHEUS, self.measure(scope, |_, sample| stats::resource(sample)).await?)
+            }
+            "metrics/cadvisor" => (PROMETHEUS, self.measure(Scope::Details, stats::cadvisor).await?),
+            "metrics/probes" => (PROMETHEUS, self.host()?.metrics.probes()),
+            local_volumes::PATH => (JSON, self.volumes(true).await?),
+            local_volumes::UNMEASURED_PATH => (JSON, self.volumes(false).await?),
+            _ => return Err(Refusal::new(StatusCode::NOT_FOUND, format!("the agent has no {path}"))),
+        };
+        Ok(Document { content_type, body: body.into() })
+    }
+
+    async fn summary(&self, only_cpu_and_memory: bool) -> Result<String, Refusal> {
+        let table = &self.host()?.table;
+        let (scope, (volumes, files)) = match only_cpu_and_memory {
+            false => (Scope::Details, tokio::join!(VolumeSample::take(table), self.files.get(table))),
+            true => (Scope::Usage, Default::default()),
+        };
+        self.measure(scope, move |host, sample| stats::summary(host, sample, &volumes, &files)).await
+    }
+
+    /// Takes a sample and writes it, on a thread that may block.
+    async fn measure(
+        &self,
+        scope: Scope,
+        write: impl FnOnce(&Host, &Sample) -> String + Send + 'static,
+    ) -> Result<String, Refusal> {
         let (host, sampler) = (self.host()?.clone(), self.sampler.clone());
-        let sample = tokio::task::spawn_blocking(move || sampler.sample(&host)).await;
+        let text = tokio::task::spawn_blocking(move || {
+            sampler.sample_in(scope, &host).map(|sample| write(&host, &sample))
+        })
+        .await;
         let failed = |error| {
             Refusal::new(StatusCode::INTERNAL_SERVER_ERROR, format!("failed to measure the node: {error}"))
         };
-        sample.unwrap_or_else(|error| Err(error.into())).map_err(failed)
+        text.unwrap_or_else(|error| Err(error.into())).map_err(failed)
     }
 }
 
@@ -109,32 +160,35 @@ impl PodLookup for Lookup {
     }
 
     fn get<'a>(&'a self, path: &'a str) -> BoxFuture<'a, Result<Document, Refusal>> {
+        Box::pin(self.document(path, ""))
+    }
+
+    fn respond<'a>(&'a self, uri: &'a Uri) -> BoxFuture<'a, Result<Response<Body>, Refusal>> {
         Box::pin(async move {
-            let (content_type, body) = match path.trim_matches('/') {
-                "pods" => {
-                    let views = self.host()?.table.all();
-                    let items: Vec<_> = views.iter().map(|view| &*view.pod).collect();
-                    (
-                        JSON,
-                        json!({"kind": "PodList", "apiVersion": "v1", "metadata": {}, "items": items})
-                            .to_string(),
-                    )
-                }
-                "stats/summary" => {
-                    let host = self.host()?;
-                    let (sample, volumes) = tokio::join!(self.sample(), VolumeSample::take(&host.table));
-                    (JSON, stats::summary(host.client.node_name(), &sample?, &volumes).to_string())
-                }
-                "metrics" => (PROMETHEUS, VolumeSample::take(&self.host()?.table).await.metrics()),
-                "metrics/resource" => (PROMETHEUS, stats::resource(&self.sample().await?)),
-                "metrics/cadvisor" => (PROMETHEUS, stats::cadvisor(&self.sample().await?)),
-                local_volumes::PATH => (JSON, self.volumes(true).await?),
-                local_volumes::UNMEASURED_PATH => (JSON, self.volumes(false).await?),
-                _ => return Err(Refusal::new(StatusCode::NOT_FOUND, format!("the agent has no {path}"))),
-            };
-            Ok(Document { content_type, body: body.into() })
+            match uri.path().strip_prefix("/logs").filter(|rest| rest.is_empty() || rest.starts_with('/')) {
+                Some(_) if uri.query().is_some_and(|query| query.contains("query=")) => Err(Refusal::new(
+                    StatusCode::NOT_IMPLEMENTED,
+                    "the journal cannot be queried; /logs/ has the files of /var/log",
+                )),
+                Some(file) => node_logs::respond(file).await,
+                None => self.document(uri.path(), uri.query().unwrap_or_default()).await.map(Response::from),
+            }
         })
     }
+}
+
+fn pod_list(pods: impl Iterator<Item = impl Serialize>) -> String {
+    let items = serde_json::to_string(&pods.collect::<Vec<_>>()).unwrap_or_default();
+    format!(r#"{{"kind":"PodList","apiVersion":"v1","metadata":{{}},"items":{items}}}"#)
+}
+
+/// What the runtime knows of a pod that has a sandbox.
+fn running(view: &PodView) -> Option<Value> {
+    let pod = view.sandbox.as_ref().map(|_| &view.pod)?;
+    let running = view.containers.iter().filter(|(_, run)| run.running);
+    let containers: Value = running.map(|(name, run)| json!({"name": name, "image": run.image})).collect();
+    let metadata = json!({"name": name(pod), "namespace": namespace(pod), "uid": uid(pod)});
+    Some(json!({"metadata": metadata, "spec": {"containers": containers}, "status": {}}))
 }
 
 fn not_started(view: &PodView, container: &str) -> String {

@@ -20,6 +20,8 @@ pub(crate) struct Supply {
 pub(crate) struct FileSystem {
     pub(crate) bytes: Supply,
     pub(crate) inodes: Supply,
+    /// What is reserved for root is neither used nor available.
+    pub(crate) used_bytes: u64,
 }
 
 pub(crate) fn file_system(directory: &Path) -> io::Result<FileSystem> {
@@ -28,6 +30,7 @@ pub(crate) fn file_system(directory: &Path) -> io::Result<FileSystem> {
     Ok(FileSystem {
         bytes: Supply { capacity: bytes(stats.f_blocks), available: bytes(stats.f_bavail) },
         inodes: Supply { capacity: stats.f_files, available: stats.f_favail },
+        used_bytes: bytes(stats.f_blocks.saturating_sub(stats.f_bfree)),
     })
 }
 

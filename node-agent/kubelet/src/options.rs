@@ -10,6 +10,7 @@ const EVICTION_HARD: &str =
     "memory.available<100Mi,nodefs.available<5%,nodefs.available<2Gi,nodefs.inodesFree<5%";
 
 const MAX_PODS: u16 = 110;
+const KUBELET_PORT: u16 = 10250;
 
 /// Which OCI runtime runs the containers.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
@@ -48,6 +49,12 @@ pub struct Options {
     /// Where CSI drivers and backup programs find the node's volumes and put their sockets
     #[arg(long, value_name = "DIR", default_value = root::DEFAULT, value_parser = absolute)]
     pub kubelet_root_dir: PathBuf,
+    /// The HTTPS port at which Prometheus and metrics-server read this node; 0 for none
+    #[arg(long, value_name = "PORT", default_value_t = KUBELET_PORT)]
+    pub kubelet_port: u16,
+    /// The networks that may connect to that port besides the cluster's nodes and pods [default: all private ones]
+    #[arg(long, value_name = "CIDR,...", value_delimiter = ',')]
+    pub kubelet_allow_from: Option<Vec<ipnet::IpNet>>,
     /// Where images come from
     #[command(flatten)]
     pub images: ImageArgs,
@@ -64,6 +71,8 @@ impl Options {
             eviction_hard,
             default_local_storage_path: None,
             kubelet_root_dir: root::DEFAULT.into(),
+            kubelet_port: KUBELET_PORT,
+            kubelet_allow_from: None,
             images: ImageArgs::default(),
         }
     }

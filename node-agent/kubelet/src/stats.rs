@@ -1,5 +1,8 @@
 //! What the node and its pods use, read from their cgroups.
 
+mod cadvisor;
+mod files;
+mod proc;
 mod prometheus;
 mod summary;
 mod volumes;
@@ -10,13 +13,16 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 use k8s_openapi::jiff::{SignedDuration, Timestamp};
 use litek8s_podspec::MEMORY;
-use litek8s_runtime::Usage;
+use litek8s_runtime::{ContainerId, Resources, Sandbox, Usage, UsageDetails};
 
 use crate::host::Host;
 use crate::machine::{self, FileSystem, Supply, unsigned};
-use crate::pod::uid;
+use crate::pod::{qos, uid};
 use crate::table::PodView;
-pub(crate) use prometheus::{cadvisor, resource};
+pub(crate) use cadvisor::cadvisor;
+pub(crate) use files::{FilesCache, PodFiles};
+use proc::Interface;
+pub(crate) use prometheus::{kubelet, resource};
 pub(crate) use summary::summary;
 pub(crate) use volumes::VolumeSample;
 
@@ -24,15 +30,30 @@ pub(crate) use volumes::VolumeSample;
 const WINDOW: SignedDuration = SignedDuration::from_secs(5);
 /// The age at which the counters of pods are read although nobody asks for them. Scrapes come a little more often.
 const REFRESH: SignedDuration = SignedDuration::from_secs(18);
-/// The key of the node among the IDs of containers and the UIDs of pods.
-const NODE: &str = "";
+/// The keys of the node and of all its pods, among the IDs of containers and the UIDs of pods.
+const NODE: &str = "/";
+const ALL_PODS: &str = "/pods";
+
+/// How much a sample reads. Each includes the one before.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Scope {
+    /// CPU, memory and threads.
+    Usage,
+    /// Network interfaces.
+    Traffic,
+    /// Every counter.
+    Details,
+}
 
 /// The counters of a cgroup, and its rate of CPU use.
-#[derive(Debug, Clone, Copy, Default)]
+#[derive(Debug, Default)]
 pub(crate) struct Reading {
     pub(crate) usage: Usage,
     /// In billionths of a core; `None` without an earlier counter.
-    pub(crate) nano_cores: Option<u64>,
+    nano_cores: Option<u64>,
+    details: Option<Box<UsageDetails>>,
+    /// Of the node, and of a pod with a network of its own.
+    interfaces: Vec<Interface>,
 }
 
 /// One pod that has a sandbox.
@@ -46,7 +67,9 @@ pub(crate) struct PodSample {
 /// The whole node at one time.
 pub(crate) struct Sample {
     pub(crate) time: Timestamp,
-    pub(crate) node: Reading,
+    scope: Scope,
+    node: Reading,
+    all_pods: Reading,
     pub(crate) memory: Supply,
     pub(crate) disk: FileSystem,
     pub(crate) pods: Vec<PodSample>,
@@ -71,51 +94,96 @@ impl Sampler {
         if time.duration_since(newest).abs() >= REFRESH {
             return self.sample(host);
         }
-        let usage = host.runtime.stats().map_err(io::Error::other)?.node;
-        Sample::new(host, time, Reading { usage, nano_cores: None }, Vec::new())
+        Sample::of_node(host, Scope::Usage)
+    }
+
+    pub(crate) fn sample(&self, host: &Host) -> io::Result<Sample> {
+        self.sample_in(Scope::Usage, host)
     }
 
     /// Blocks, for a few small files of each container.
-    pub(crate) fn sample(&self, host: &Host) -> io::Result<Sample> {
+    pub(crate) fn sample_in(&self, scope: Scope, host: &Host) -> io::Result<Sample> {
         let mut earlier = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        let mut now = Counters { time: Timestamp::now(), cpu: BTreeMap::new() };
+        let mut sample = Sample::of_node(host, scope)?;
+        sample.pods = host.table.all().into_iter().filter_map(|view| PodSample::read(view, scope)).collect();
+        let mut now = Counters { time: sample.time, cpu: BTreeMap::new() };
         let time = now.time;
         let advances = time.duration_since(earlier[1].time).abs() >= WINDOW;
         let bases = if advances { &earlier[1..] } else { &earlier[..] };
-        let mut read = |key: &str, usage: Usage, started_at: Option<Timestamp>| {
-            now.cpu.insert(key.to_owned(), usage.cpu_nanos);
+        let mut add_rate = |key: &str, reading: &mut Reading, started_at: Option<Timestamp>| {
+            now.cpu.insert(key.to_owned(), reading.usage.cpu_nanos);
             let before = bases.iter().find_map(|base| Some((base.time, *base.cpu.get(key)?)));
             let before = before.or(started_at.map(|start| (start, 0)));
-            Reading { usage, nano_cores: before.and_then(|before| rate(before, (time, usage.cpu_nanos))) }
+            reading.nano_cores = before.and_then(|before| rate(before, (time, reading.usage.cpu_nanos)));
         };
-        let node = read(NODE, host.runtime.stats().map_err(io::Error::other)?.node, None);
-        let pods = host.table.all().into_iter().filter_map(|view| {
-            // A sandbox that ends meanwhile has no cgroups.
-            let stats = view.sandbox.as_ref()?.stats().ok()?;
-            let containers =
-                view.containers.iter().filter(|(_, run)| run.running).filter_map(|(name, run)| {
-                    Some((
-                        name.clone(),
-                        read(run.id.as_str(), *stats.containers.get(&run.id)?, Some(run.started_at)),
-                    ))
-                });
-            let containers = containers.collect();
-            Some(PodSample { pod: read(uid(&view.pod), stats.pod, view.start_time), containers, view })
-        });
-        let pods = pods.collect();
+        add_rate(NODE, &mut sample.node, None);
+        add_rate(ALL_PODS, &mut sample.all_pods, None);
+        for PodSample { view, pod, containers } in &mut sample.pods {
+            add_rate(uid(&view.pod), pod, view.start_time);
+            for (name, run) in &view.containers {
+                if let Some(reading) = containers.get_mut(name) {
+                    add_rate(run.id.as_str(), reading, Some(run.started_at));
+                }
+            }
+        }
         if advances {
             earlier.swap(0, 1);
             earlier[1] = now;
         }
-        Sample::new(host, time, node, pods)
+        Ok(sample)
     }
 }
 
 impl Sample {
-    fn new(host: &Host, time: Timestamp, node: Reading, pods: Vec<PodSample>) -> io::Result<Self> {
+    /// Without pods and rates.
+    fn of_node(host: &Host, scope: Scope) -> io::Result<Self> {
+        let (time, stats) = (Timestamp::now(), host.runtime.stats().map_err(io::Error::other)?);
+        let node = Reading {
+            usage: stats.node,
+            nano_cores: None,
+            details: (scope == Scope::Details).then(|| Box::new(proc::node_details())),
+            interfaces: if scope == Scope::Usage { Vec::new() } else { proc::node_interfaces() },
+        };
+        let all_pods = Reading { usage: stats.pods, ..Reading::default() };
         let capacity = unsigned(host.context.capacity.get(MEMORY));
         let memory = Supply { capacity, available: capacity.saturating_sub(node.usage.working_set_bytes) };
-        Ok(Self { time, node, memory, disk: machine::file_system(&host.state_dir)?, pods })
+        let disk = machine::file_system(&host.state_dir)?;
+        Ok(Self { time, scope, node, all_pods, memory, disk, pods: Vec::new() })
+    }
+}
+
+impl PodSample {
+    /// `None` without a sandbox, or if that ends meanwhile.
+    fn read(view: Arc<PodView>, scope: Scope) -> Option<Self> {
+        let sandbox = view.sandbox.as_ref()?;
+        let mut pod = Reading::of(sandbox, None, scope)?;
+        if scope != Scope::Usage {
+            pod.interfaces = proc::interfaces(&sandbox.network_counters().unwrap_or_default());
+        }
+        let running = view.containers.iter().filter(|(_, run)| run.running);
+        let containers = running
+            .filter_map(|(name, run)| Some((name.clone(), Reading::of(sandbox, Some(&run.id), scope)?)))
+            .collect();
+        Some(Self { view, pod, containers })
+    }
+
+    fn limits(&self, container: &str) -> Resources {
+        let container = litek8s_pod_worker::container(&self.view.pod, container);
+        container.map(|container| qos::resources(&container)).unwrap_or_default()
+    }
+}
+
+impl Reading {
+    fn of(sandbox: &Sandbox, container: Option<&ContainerId>, scope: Scope) -> Option<Self> {
+        if scope != Scope::Details {
+            return Some(Self { usage: sandbox.usage(container).ok()?, ..Self::default() });
+        }
+        let (usage, details) = sandbox.usage_details(container).ok()?;
+        Some(Self { usage, details: Some(Box::new(details)), ..Self::default() })
+    }
+
+    fn details(&self) -> Option<&UsageDetails> {
+        self.details.as_deref()
     }
 }
 

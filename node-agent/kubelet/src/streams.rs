@@ -9,6 +9,7 @@ mod dial;
 mod forward;
 mod log;
 mod pods;
+mod response;
 mod serve;
 mod session;
 
@@ -19,7 +20,6 @@ use anyhow::{Context, ensure};
 use http::header::{CONNECTION, UPGRADE};
 use http::{Request, StatusCode};
 use kube::Client;
-use kube::client::Body;
 use litek8s_daemon::backoff::Retry;
 use litek8s_daemon::metrics::Metrics;
 use litek8s_daemon::serve::Readiness;
@@ -27,10 +27,12 @@ use litek8s_daemon::streams;
 use tokio::time::Instant;
 
 pub use containers::{
-    ByteStream, CommandIo, Connection, ContainerName, Containers, Document, Exit, LogOptions, LogStream,
-    NoContainers, Refusal, Running, TerminalSize,
+    Body, ByteStream, CommandIo, Connection, ContainerName, Containers, Document, Exit, LogOptions,
+    LogStream, NoContainers, Refusal, Running, TerminalSize,
 };
 pub use pods::{ContainerHandle, PodLookup, PodStreams};
+pub(crate) use response::{streamed, whole};
+pub(crate) use serve::read;
 
 /// The first and the longest pause between two connection attempts. Webhooks on this node may be out of reach
 /// meanwhile.
@@ -115,7 +117,7 @@ async fn connect(client: &Client, node: &str) -> anyhow::Result<hyper::upgrade::
     let request = Request::get(streams::path(node))
         .header(CONNECTION, "Upgrade")
         .header(UPGRADE, streams::PROTOCOL)
-        .body(Body::empty())?;
+        .body(kube::client::Body::empty())?;
     let response = client.send(request).await.context("dial the API server")?;
     let code = response.status();
     ensure!(code == StatusCode::SWITCHING_PROTOCOLS, "the API server answered {code}");

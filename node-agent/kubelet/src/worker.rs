@@ -13,7 +13,7 @@ mod store;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use futures::future::OptionFuture;
 use k8s_openapi::api::core::v1::{Pod, PodStatus};
@@ -72,6 +72,8 @@ pub(crate) struct Worker {
     /// Whether the pod was created with its `nodeName`.
     preassigned: bool,
     hold: Option<Hold>,
+    /// When this agent got the pod as a new one, until it runs.
+    pending_since: Option<Instant>,
     /// The sandbox, also one that has died and is still to be destroyed.
     sandbox: Option<Sandbox>,
     sandbox_status: Option<watch::Receiver<SandboxStatus>>,
@@ -100,7 +102,7 @@ impl Worker {
         if let Some(verdict) = verdict {
             state.handle(&desired.pod, verdict, Timestamp::now());
         }
-        Self::with(host, desired, state, sandbox)
+        Self { pending_since: Some(Instant::now()), ..Self::with(host, desired, state, sandbox) }
     }
 
     /// The worker of a pod that an earlier agent ran. Its images are held from now on.
@@ -125,6 +127,7 @@ impl Worker {
             host,
             preassigned: is_preassigned(&desired.pod),
             hold: None,
+            pending_since: None,
             desired,
             state,
             status: None,
@@ -167,7 +170,9 @@ impl Worker {
         let (network, uid) = (self.host.network.clone(), uid(&self.desired.pod).to_owned());
         loop {
             self.observe().await;
+            let start = Instant::now();
             let wake_in = self.sync(&reports).await;
+            self.host.metrics.pod_synced(start.elapsed());
             if self.desired.source == Source::Gone && self.release == Release::Done {
                 return self.remove().await;
             }
@@ -235,6 +240,9 @@ impl Worker {
             self.release_volumes();
         }
         self.publish(&status);
+        if let Some(since) = self.pending_since.take_if(|_| status.phase.as_deref() == Some("Running")) {
+            self.host.metrics.pod_started(since.elapsed());
+        }
         let is_released = self.release == Release::Done;
         let report =
             (self.desired.source == Source::Api).then(|| Report { pod, status: status.clone(), is_released });
@@ -280,6 +288,7 @@ impl Worker {
     async fn remove(self) {
         let uid = uid(&self.desired.pod);
         self.host.table.remove(uid);
+        self.host.metrics.forget_pod(uid);
         let directory = self.host.pod_dir(uid);
         if let Ok(Err(error)) = spawn_blocking(move || checkpoint::remove_pod_files(&directory)).await {
             tracing::warn!(pod = self.name(), %error, "failed to remove pod files, retrying at the next start");

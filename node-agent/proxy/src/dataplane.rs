@@ -96,6 +96,7 @@ impl Dataplane {
             health_checks.push((key.clone(), compiled.health_check));
             conflicts.extend(self.ruleset.set(key, compiled));
         }
+        self.ruleset.set_kubelets(&self.index.node().topology.kubelets);
         let written = self.write();
         self.state = if written.is_ok() { State::InSync } else { State::Unknown };
         self.metrics.sync_duration.observe(start.elapsed().as_secs_f64());

@@ -1,5 +1,5 @@
 //! Answers `healthCheckNodePort`, by which a load balancer finds the nodes that have endpoints of a Service with
-//! `externalTrafficPolicy: Local`. The body and the header are kube-proxy's.
+//! `externalTrafficPolicy: Local`, and the proxy's own `/healthz`. The bodies and the header are kube-proxy's.
 
 use std::collections::BTreeMap;
 use std::convert::Infallible;
@@ -7,11 +7,12 @@ use std::net::{Ipv6Addr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
 
-use http::{HeaderValue, Response, StatusCode, header};
+use http::{HeaderValue, Request, Response, StatusCode, header};
 use http_body_util::Full;
-use hyper::body::Bytes;
+use hyper::body::{Bytes, Incoming};
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioIo, TokioTimer};
+use k8s_openapi::jiff::Timestamp;
 use litek8s_client::Backoff;
 use litek8s_daemon::accept::{self, Accepted};
 use tokio::net::TcpListener;
@@ -28,12 +29,17 @@ const TIMEOUT: Duration = Duration::from_secs(5);
 const BACKOFF: Backoff = Backoff::new(Duration::from_millis(50), Duration::from_secs(5));
 const WEIGHT: &str = "x-load-balancing-endpoint-weight";
 
+/// The response for a path.
+type Respond = Arc<dyn Fn(&str) -> Response<Full<Bytes>> + Send + Sync>;
+
 /// The listeners of all Services that have a health check. They close when this is dropped.
 #[derive(Debug, Default)]
 pub(crate) struct HealthChecks {
     listeners: BTreeMap<ServiceKey, Listener>,
     /// Whether the kernel has the present rules.
     in_sync: watch::Sender<bool>,
+    /// When it last took them.
+    last_updated: watch::Sender<Option<Timestamp>>,
 }
 
 #[derive(Debug)]
@@ -54,6 +60,21 @@ struct Health {
 impl HealthChecks {
     pub(crate) fn set_in_sync(&self, in_sync: bool) {
         self.in_sync.send_replace(in_sync);
+        if in_sync {
+            self.last_updated.send_replace(Some(Timestamp::now()));
+        }
+    }
+
+    /// Answers for the proxy as a whole, until the result is dropped.
+    pub(crate) fn serve_proxy(&self, addresses: &[SocketAddr]) -> DropGuard {
+        let (in_sync, last_updated) = (self.in_sync.subscribe(), self.last_updated.subscribe());
+        let respond: Respond =
+            Arc::new(move |path| of_proxy(path, *in_sync.borrow(), *last_updated.borrow()));
+        let stop = CancellationToken::new();
+        for address in addresses.iter().filter(|address| address.port() != 0) {
+            tokio::spawn(serve(*address, "--proxy-health-listen".to_owned(), respond.clone(), stop.clone()));
+        }
+        stop.drop_guard()
     }
 
     pub(crate) fn set(&mut self, service: ServiceKey, check: Option<HealthCheck>) {
@@ -67,7 +88,9 @@ impl HealthChecks {
                 let health =
                     Health { service: service.clone(), local_endpoints, in_sync: self.in_sync.subscribe() };
                 let stop = CancellationToken::new();
-                tokio::spawn(serve(port, Arc::new(health), stop.clone()));
+                let address = SocketAddr::new(Ipv6Addr::UNSPECIFIED.into(), port);
+                let owner = format!("healthCheckNodePort of {service}");
+                tokio::spawn(serve(address, owner, Arc::new(move |_| health.response()), stop.clone()));
                 self.listeners
                     .insert(service, Listener { port, local_endpoints: sender, _stop: stop.drop_guard() });
             }
@@ -75,11 +98,13 @@ impl HealthChecks {
     }
 }
 
-async fn serve(port: u16, health: Arc<Health>, stop: CancellationToken) {
-    let Some(listener) = stop.run_until_cancelled(listen(port, &health.service)).await else { return };
+async fn serve(address: SocketAddr, owner: String, respond: Respond, stop: CancellationToken) {
+    let Some(listener) = stop.run_until_cancelled(listen(address, &owner)).await else { return };
     accept::each(listener, CONNECTIONS, &stop, |Accepted { stream, permit, .. }| {
-        let health = health.clone();
-        let service = service_fn(move |_| std::future::ready(Ok::<_, Infallible>(health.response())));
+        let respond = respond.clone();
+        let service = service_fn(move |request: Request<Incoming>| {
+            std::future::ready(Ok::<_, Infallible>(respond(request.uri().path())))
+        });
         let connection = hyper::server::conn::http1::Builder::new()
             .timer(TokioTimer::new())
             .keep_alive(false)
@@ -93,19 +118,37 @@ async fn serve(port: u16, health: Arc<Health>, stop: CancellationToken) {
     .await;
 }
 
-async fn listen(port: u16, service: &ServiceKey) -> TcpListener {
+async fn listen(address: SocketAddr, owner: &str) -> TcpListener {
     let (mut backoff, mut reported) = (BACKOFF, false);
     loop {
-        match litek8s_daemon::serve::listen(SocketAddr::new(Ipv6Addr::UNSPECIFIED.into(), port)).await {
+        match litek8s_daemon::serve::listen(address).await {
             Ok(listener) => return listener,
             Err(error) if !std::mem::replace(&mut reported, true) => {
                 let error = error.root_cause().to_string();
-                tracing::warn!(%service, port, error, "failed to open healthCheckNodePort, retrying");
+                tracing::warn!(%address, error, "failed to open {owner}, retrying");
             }
             Err(_) => {}
         }
         tokio::time::sleep(backoff.next_delay()).await;
     }
+}
+
+fn of_proxy(path: &str, in_sync: bool, last_updated: Option<Timestamp>) -> Response<Full<Bytes>> {
+    let (status, body) = match path {
+        "/healthz" | "/livez" => {
+            let body = serde_json::json!({
+                "lastUpdated": last_updated.map(|time| time.to_string()),
+                "currentTime": Timestamp::now().to_string(),
+                "healthy": in_sync,
+            });
+            (if in_sync { StatusCode::OK } else { StatusCode::SERVICE_UNAVAILABLE }, body.to_string())
+        }
+        "/proxyMode" => (StatusCode::OK, "nftables".to_owned()),
+        _ => (StatusCode::NOT_FOUND, "/healthz, /livez and /proxyMode are here".to_owned()),
+    };
+    let mut response = Response::new(Full::from(body));
+    *response.status_mut() = status;
+    response
 }
 
 impl Health {

@@ -1,5 +1,14 @@
 //! The agent's flags that concern Services.
 
+use std::net::{IpAddr, Ipv4Addr, SocketAddr};
+
+/// kube-proxy's ports for health and for metrics.
+const HEALTH_ADDRESSES: [SocketAddr; 2] = [loopback(10256), loopback(10249)];
+
+const fn loopback(port: u16) -> SocketAddr {
+    SocketAddr::new(IpAddr::V4(Ipv4Addr::LOCALHOST), port)
+}
+
 /// How this node serves Services.
 #[derive(Debug, Clone, clap::Args)]
 #[group(id = "proxy")]
@@ -13,10 +22,17 @@ pub struct ProxyOptions {
     /// Do not open the ports of LoadBalancer Services on this node
     #[arg(long)]
     pub disable_loadbalancer_ports: bool,
+    /// Where kube-proxy's /healthz, /livez and /proxyMode are answered; port 0 for nowhere
+    #[arg(long, value_name = "ADDRESS:PORT,...", value_delimiter = ',', default_values_t = HEALTH_ADDRESSES)]
+    pub proxy_health_listen: Vec<SocketAddr>,
 }
 
 impl Default for ProxyOptions {
     fn default() -> Self {
-        Self { service_proxy: true, disable_loadbalancer_ports: false }
+        Self {
+            service_proxy: true,
+            disable_loadbalancer_ports: false,
+            proxy_health_listen: HEALTH_ADDRESSES.to_vec(),
+        }
     }
 }

@@ -16,6 +16,7 @@ use litek8s_nft::{Change, Family, Table, diff};
 use crate::flows::FlowFilter;
 use crate::frontend::{Address, Compiled, Frontend};
 use crate::inputs::{Protocol, ServiceKey};
+use crate::topology::Kubelets;
 use entry::Entry;
 pub use layout::DNAT_PRIORITIES;
 pub(crate) use layout::{REVISION, TABLE};
@@ -31,6 +32,7 @@ pub(crate) struct Conflict {
 #[derive(Debug, Default)]
 pub(crate) struct Ruleset {
     services: BTreeMap<ServiceKey, Compiled>,
+    kubelets: Kubelets,
     /// The frontends at each address, sorted by their claims.
     claims: BTreeMap<Address, Vec<Arc<Frontend>>>,
     /// The table as it was taken last: this node's pod networks, its revision, and how often each entry is needed.
@@ -76,6 +78,14 @@ impl Ruleset {
             self.services.insert(key, new);
         }
         conflicts
+    }
+
+    pub(crate) fn set_kubelets(&mut self, new: &Kubelets) {
+        if self.kubelets != *new {
+            let old = std::mem::replace(&mut self.kubelets, new.clone());
+            self.count(entry::of_kubelets(&old), -1);
+            self.count(entry::of_kubelets(new), 1);
+        }
     }
 
     /// Replaces or withdraws the frontend that a Service has at an address.

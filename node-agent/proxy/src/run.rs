@@ -150,6 +150,7 @@ async fn serve(proxy: Proxy, to_save: watch::Sender<Saved>) -> anyhow::Result<()
     let saved =
         SavedState { checkpoint, to_save, claims: Some(claims_tx), diagnostics: client.diagnostics().slot() };
     let task = Task::new(client, metrics, Probes::new(probed_tx), saved, synced, applied)?;
+    let _health = task.health_checks.serve_proxy(&options.proxy_health_listen);
     tokio::select! {
         ended = task.run(events, Box::new(dataplane)) => ended,
         _ = futures::future::join(ports, api) => anyhow::bail!("the API client has stopped"),

@@ -1,15 +1,20 @@
 //! Where this node is, and where an endpoint is as seen from it.
 
 use std::collections::BTreeMap;
-use std::net::IpAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 
 use ipnet::IpNet;
 use k8s_openapi::api::core::v1::Node;
+use kube::ResourceExt;
+use litek8s_crds::names::ANNOTATION_WIREGUARD_PUBLIC_KEY;
 use litek8s_plan::mesh::pod_side;
 use serde::{Deserialize, Serialize};
 
 const ZONE: &str = "topology.kubernetes.io/zone";
+/// The ports that are led through the mesh as a kubelet's. A node declares its own address and port, and with any port
+/// it could draw the cluster's connections to any server.
+const KUBELET_PORTS: std::ops::Range<u16> = 10250..10300;
 
 /// Where an endpoint is. That decides how its answers find their way back through this node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -30,6 +35,9 @@ pub(crate) struct NodeInfo {
     /// Its first `InternalIP` of each family, which its pods with `hostNetwork` have too.
     addresses: Vec<IpAddr>,
     zone: Option<String>,
+    /// The kubelet's port, if the node has a standalone agent and is in the mesh.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    kubelet_port: Option<u16>,
 }
 
 /// By name.
@@ -50,8 +58,26 @@ impl NodeInfo {
                 .collect(),
             addresses,
             zone: node.metadata.labels.as_ref().and_then(|labels| labels.get(ZONE)).cloned(),
+            kubelet_port: kubelet_port(node),
         }
     }
+}
+
+fn kubelet_port(node: &Node) -> Option<u16> {
+    let status =
+        node.status.as_ref().filter(|_| node.annotations().contains_key(ANNOTATION_WIREGUARD_PUBLIC_KEY))?;
+    let has_agent = status.node_info.as_ref()?.kubelet_version.contains("litek8s");
+    let port = status.daemon_endpoints.as_ref()?.kubelet_endpoint.as_ref()?.port;
+    u16::try_from(port).ok().filter(|port| has_agent && *port != 0)
+}
+
+/// How the kubelets' ports are reached. The mesh leads to other sites, and passes the nodes' firewalls.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub(crate) struct Kubelets {
+    pub(crate) own: Vec<SocketAddr>,
+    /// The address in the mesh for each of the others. It lacks a socket that nodes in several sites have: a client would
+    /// get the figures of the wrong one.
+    pub(crate) others: BTreeMap<SocketAddr, IpAddr>,
 }
 
 /// What the Nodes say about places.
@@ -64,6 +90,7 @@ pub(crate) struct Topology {
     by_pod_network: BTreeMap<IpNet, String>,
     /// `None` for an address that nodes in several sites have.
     by_address: BTreeMap<IpAddr, Option<String>>,
+    pub(crate) kubelets: Kubelets,
 }
 
 impl Topology {
@@ -87,7 +114,33 @@ impl Topology {
                 entry.and_modify(|owner| *owner = None).or_insert_with(|| Some(name.clone()));
             }
         }
-        Self { nodes, ..topology }
+        topology.nodes = nodes;
+        Self { kubelets: topology.find_kubelets(), ..topology }
+    }
+
+    fn find_kubelets(&self) -> Kubelets {
+        let (mut own, mut all) = (Vec::new(), BTreeMap::new());
+        for (name, node) in self.nodes.iter() {
+            for &ip in &node.addresses {
+                let Some((port, in_mesh)) = node
+                    .kubelet_port
+                    .filter(|port| KUBELET_PORTS.contains(port))
+                    .zip(self.mesh_address(name, ip))
+                else {
+                    continue;
+                };
+                let (socket, is_own) = (SocketAddr::new(ip, port), *name == self.node);
+                own.extend(is_own.then_some(socket));
+                let has_source =
+                    self.own_networks().iter().any(|network| network.addr().is_ipv4() == ip.is_ipv4());
+                let target = (has_source && !is_own && !ip.is_loopback()).then_some(in_mesh);
+                all.entry(socket).and_modify(|target| *target = None).or_insert(target);
+            }
+        }
+        Kubelets {
+            own,
+            others: all.into_iter().filter_map(|(socket, target)| Some((socket, target?))).collect(),
+        }
     }
 
     pub(crate) fn nodes(&self) -> &Nodes {
@@ -160,4 +213,27 @@ impl Topology {
 
 fn name(node: &Node) -> &str {
     node.metadata.name.as_deref().unwrap_or_default()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_kubelet_is_reached_through_the_mesh_unless_another_has_its_socket() {
+        let hosts = [(1, 10250), (1, 10250), (2, 10250), (2, 10250), (3, 10250), (4, 443)];
+        let nodes = hosts.into_iter().enumerate().map(|(index, (host, port))| {
+            let node = NodeInfo {
+                pod_networks: vec![format!("10.42.{index}.0/24").parse().unwrap()],
+                addresses: vec![IpAddr::from([192, 0, 2, host])],
+                zone: None,
+                kubelet_port: Some(port),
+            };
+            (index.to_string(), node)
+        });
+        let nodes: Nodes = Arc::new(nodes.collect());
+        let Kubelets { own, others } = Topology::new("0", true).with(nodes.clone()).kubelets;
+        assert_eq!(format!("{own:?} {others:?}"), "[192.0.2.1:10250] {192.0.2.3:10250: 10.42.4.1}");
+        assert_eq!(Topology::new("0", false).with(nodes).kubelets, Kubelets::default());
+    }
 }

@@ -13,10 +13,12 @@ use super::{Containers, Services, follow};
 use crate::Options;
 use crate::component::{Component, Context};
 
-/// Keeps a connection to the API server in use, and answers its requests there.
+/// Keeps a connection to the API server in use, and answers its requests there. The kubelet's port serves
+/// some of the same paths.
 pub(crate) struct StreamServer {
     client: Client,
     services: Services,
+    options: litek8s_kubelet::Options,
 }
 
 impl StreamServer {
@@ -28,7 +30,7 @@ impl StreamServer {
         let containers = Arc::new(WithProbes::new(context, containers, connect_pod));
         let services =
             Services { containers, metrics: context.metrics.clone(), ready: context.readiness.clone() };
-        Self { client: context.client.clone(), services }
+        Self { client: context.client.clone(), services, options: context.components.pods.clone() }
     }
 }
 
@@ -38,9 +40,10 @@ impl Component for StreamServer {
     }
 
     fn run(self: Box<Self>, shutdown: CancellationToken) -> BoxFuture<'static, anyhow::Result<()>> {
-        let Self { client, services } = *self;
+        let Self { client, services, options } = *self;
         Box::pin(async move {
-            shutdown.run_until_cancelled(follow(&client, &services)).await;
+            let port = litek8s_kubelet::port::serve(&options, &client, &services, &shutdown);
+            tokio::join!(shutdown.run_until_cancelled(follow(&client, &services)), port);
             Ok(())
         })
     }

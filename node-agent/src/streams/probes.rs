@@ -14,7 +14,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::{BoxFuture, join_all};
-use http::{StatusCode, Uri};
+use http::{Response, StatusCode, Uri};
 use ipnet::IpNet;
 use k8s_openapi::api::core::v1::{Node, Service};
 use k8s_openapi::api::discovery::v1::EndpointSlice;
@@ -26,7 +26,8 @@ use tokio::sync::{Mutex, oneshot, watch};
 use tokio::time::timeout;
 
 use super::{
-    ByteStream, CommandIo, Connection, ContainerName, Containers, Document, LogOptions, Refusal, Running,
+    Body, ByteStream, CommandIo, Connection, ContainerName, Containers, Document, LogOptions, Refusal,
+    Running,
 };
 use crate::RuntimeOption;
 use crate::component::Context;
@@ -193,6 +194,14 @@ fn is_ready(address: &VipAddress) -> bool {
 impl Containers for WithProbes {
     fn get<'a>(&'a self, path: &'a str) -> BoxFuture<'a, Result<Document, Refusal>> {
         if path == PROBES_PATH { Box::pin(self.probes()) } else { self.containers.get(path) }
+    }
+
+    fn respond<'a>(&'a self, uri: &'a Uri) -> BoxFuture<'a, Result<Response<Body>, Refusal>> {
+        if uri.path().trim_end_matches('/') == PROBES_PATH {
+            Box::pin(async { self.probes().await.map(Response::from) })
+        } else {
+            self.containers.respond(uri)
+        }
     }
 
     fn logs<'a>(

@@ -50,7 +50,7 @@ impl Cluster for Server {
             self.1.requests.lock().unwrap().push(format!("{node}{path}"));
             match (node, path) {
                 ("stuck", _) => std::future::pending().await,
-                ("n2", "/metrics/resource") => Err(FetchError { code: 501, message: String::new() }),
+                ("n2", USAGE_PATH) => Err(FetchError { code: 501, message: String::new() }),
                 _ => Ok(Bytes::from("x 1\n")),
             }
         })
@@ -121,7 +121,7 @@ async fn an_agent_is_scraped_once_a_round() {
         assert!(first.local.lock().await.is_none());
         tokio::time::sleep_until(next).await;
         let requests = world.requests.lock().unwrap();
-        for path in ["n1/own/metrics", "n1/metrics/resource", "n2/own/metrics"] {
+        for path in ["n1/own/metrics", "n1/metrics/resource?extended=true", "n2/own/metrics"] {
             assert_eq!(
                 requests.iter().filter(|request| *request == path).count(),
                 usize::from(round),

@@ -28,6 +28,7 @@ pub(super) struct Machine {
 #[derive(Debug, Clone, PartialEq)]
 pub(super) struct Desired {
     machine: Option<Machine>,
+    kubelet_port: Option<u16>,
     pub(super) conditions: Vec<Condition>,
     /// Capacity and allocatable.
     resources: Option<(Resources, Resources)>,
@@ -60,6 +61,7 @@ impl Desired {
         }
         Self {
             machine,
+            kubelet_port: reported.kubelet_port,
             conditions,
             resources: has_resources.then_some((capacity, allocatable)),
             images: parts().find_map(|part| part.images.clone()),
@@ -84,7 +86,9 @@ impl Desired {
                 && observed.allocatable.iter().flatten().eq(allocatable)
         });
         let images = self.images.as_ref().is_none_or(|images| observed.images.iter().flatten().eq(images));
-        machine && conditions && resources && images
+        let port = observed.daemon_endpoints.as_ref().and_then(|all| all.kubelet_endpoint.as_ref());
+        let port = self.kubelet_port.is_none_or(|own| port.map_or(0, |named| named.port) == i32::from(own));
+        machine && port && conditions && resources && images
     }
 
     /// Whether the Ready condition is ours and its heartbeat is old.
@@ -111,6 +115,9 @@ impl Desired {
         if let Some((capacity, allocatable)) = &self.resources {
             status["capacity"] = replace(observed.capacity.as_ref(), capacity);
             status["allocatable"] = replace(observed.allocatable.as_ref(), allocatable);
+        }
+        if let Some(port) = self.kubelet_port {
+            status["daemonEndpoints"] = json!({"kubeletEndpoint": {"Port": port}});
         }
         if let Some(images) = &self.images {
             status["images"] = json!(images);
@@ -205,7 +212,7 @@ mod tests {
     fn beside_a_kubelet_only_the_conditions_of_components_are_written() {
         let conditions = vec![Condition::new("NetworkUnavailable", false, "InMesh", "")];
         let part = NodeStatusPart { conditions, ..NodeStatusPart::default() };
-        let reported = Reported { parts: [("mesh", part)].into(), stopping: true, internal: None };
+        let reported = Reported { parts: [("mesh", part)].into(), stopping: true, ..Reported::default() };
         let desired = Desired::new(&reported, None, &NodeStatus::default());
         let status = desired.patch(&NodeStatus::default(), at(0))["status"].take();
         assert_eq!(status.as_object().unwrap().len(), 1);

@@ -94,7 +94,7 @@ fn system_info() -> NodeSystemInfo {
         architecture: architecture().to_owned(),
         boot_id: read("/proc/sys/kernel/random/boot_id"),
         kernel_version: read("/proc/sys/kernel/osrelease"),
-        kubelet_version: format!("v{}-litek8s", env!("CARGO_PKG_VERSION")),
+        kubelet_version: crate::KUBELET_VERSION.to_owned(),
         machine_id: read("/etc/machine-id"),
         operating_system: "linux".to_owned(),
         os_image: os_image.trim_matches('"').to_owned(),

@@ -5,6 +5,7 @@
 //! ROOT/pods/{,burstable/,besteffort/}podUID/CONTAINER
 //! ```
 
+mod details;
 mod limits;
 mod usage;
 
@@ -17,7 +18,8 @@ use std::time::{Duration, Instant};
 use litek8s_daemon::backoff::Retry;
 use rustix::process::{Pid, Signal};
 
-pub(crate) use usage::machine_usage;
+pub use details::{DeviceIo, UsageDetails};
+pub(crate) use usage::{machine_usage, read_counters};
 
 use crate::Qos;
 use crate::error::{Context, Result, RuntimeError, missing_is_ok};
@@ -125,7 +127,7 @@ impl Cgroup {
 
     fn read(&self, name: &str) -> Result<String> {
         let path = self.file(name);
-        fs::read_to_string(&path).at("read", &path)
+        read_counters(&path).at("read", &path)
     }
 
     fn write(&self, name: &str, value: &str) -> Result<()> {

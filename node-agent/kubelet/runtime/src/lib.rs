@@ -30,6 +30,7 @@ mod protocol;
 mod sysctl;
 
 pub use apparmor::AppArmor;
+pub use cgroup::{DeviceIo, UsageDetails};
 pub use container_config::{ContainerConfig, Device};
 pub use error::{RuntimeError, StartError, Unavailable};
 pub use logs::Rotation;

@@ -3,6 +3,7 @@
 
 mod bundle;
 mod containers;
+mod counters;
 mod lifecycle;
 mod rootfs;
 mod streams;

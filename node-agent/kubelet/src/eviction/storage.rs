@@ -7,8 +7,8 @@ use litek8s_podspec::{EPHEMERAL_STORAGE, container_limits};
 use litek8s_runtime::DiskUsage;
 
 use super::message::quantity;
-use crate::log_files;
 use crate::machine::unsigned;
+use crate::stats::PodFiles;
 use crate::table::PodView;
 use crate::volumes::EmptyDirUsage;
 
@@ -21,16 +21,11 @@ pub(super) struct Storage {
 
 /// Walks the pod's directories.
 pub(super) async fn measure(view: &PodView) -> Storage {
-    let mut containers = BTreeMap::new();
-    for (name, run) in &view.containers {
-        let mut usage = match view.sandbox.as_ref().filter(|_| run.running) {
-            Some(sandbox) => sandbox.writable_layer(&run.id).await.unwrap_or_default(),
-            None => DiskUsage::default(),
-        };
-        usage.bytes += litek8s_runtime::logs::size(&log_files::path(&view.pod, name, run.restart_count));
-        containers.insert(name.clone(), usage);
-    }
-    Storage { containers, empty_dirs: view.volumes.usage(&view.pod).await }
+    let PodFiles { containers, empty_dirs, .. } = PodFiles::measure(view).await;
+    let containers = containers.into_iter().map(|(name, files)| {
+        (name, DiskUsage { bytes: files.writable_layer.bytes + files.log_bytes, ..files.writable_layer })
+    });
+    Storage { containers: containers.collect(), empty_dirs }
 }
 
 fn containers(pod: &Pod) -> impl Iterator<Item = &Container> {
@@ -69,8 +64,8 @@ impl Storage {
         self.containers.iter().map(|(name, usage)| (name.clone(), usage.bytes)).collect()
     }
 
-    /// Upstream's message for the first limit that the pod exceeds.
-    pub(super) fn excess(&self, pod: &Pod) -> Option<String> {
+    /// Upstream's signal and message for the first limit that the pod exceeds.
+    pub(super) fn excess(&self, pod: &Pod) -> Option<(&'static str, String)> {
         let of_volume = self.empty_dirs.iter().find_map(|volume| {
             let limit = volume.size_limit.filter(|limit| *limit > 0 && volume.bytes > *limit)?;
             let limit = size_limit(pod, &volume.name).unwrap_or_else(|| limit.to_string());
@@ -94,7 +89,12 @@ impl Storage {
                 ))
             })
         };
-        of_volume.or_else(of_pod).or_else(of_container)
+        let all = [
+            ("emptydirfs.limit", of_volume),
+            ("ephemeralpodfs.limit", of_pod()),
+            ("ephemeralcontainerfs.limit", of_container()),
+        ];
+        all.into_iter().find_map(|(signal, message)| Some((signal, message?)))
     }
 }
 
@@ -117,7 +117,7 @@ mod tests {
                 bytes: scratch,
                 inodes: 1,
             };
-            Storage { containers, empty_dirs: vec![volume] }.excess(&pod).unwrap_or_default()
+            Storage { containers, empty_dirs: vec![volume] }.excess(&pod).unwrap_or_default().1
         };
         assert!(has_limits(&pod) && !has_limits(&Pod::default()));
         assert_eq!(excess(1 << 20, 1 << 20), "");

@@ -28,6 +28,11 @@ const SIGNALS: [(&str, Signal); 6] = [
 ];
 
 impl Signal {
+    /// Its name in `--eviction-hard`.
+    pub(crate) fn name(self) -> &'static str {
+        SIGNALS.iter().find(|(_, signal)| *signal == self).map_or("", |(name, _)| name)
+    }
+
     /// The name of the resource in requests and messages.
     pub(crate) fn resource(self) -> &'static str {
         match self {

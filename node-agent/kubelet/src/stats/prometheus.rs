@@ -1,94 +1,79 @@
-//! `/metrics/resource` and `/metrics/cadvisor` in Prometheus' text format, with the names that metrics-server and the
-//! usual dashboards read.
+//! `/metrics/resource`, which metrics-server and the servers read, and the node's present state in `/metrics`.
 
-use std::fmt::Write;
+use std::collections::BTreeMap;
 
-use litek8s_runtime::Usage;
-
-use super::Sample;
+use super::{Reading, Sample, Scope};
+use crate::exposition::{Exposition, Labels, Seconds};
+use crate::host::Host;
 use crate::pod::{name, namespace};
+use crate::table::PodView;
 
-/// A metric's name after its prefix, its type, and its value.
-type Metric = (&'static str, &'static str, fn(&Usage) -> String);
+pub(super) fn pod_labels(view: &PodView) -> Labels {
+    Labels::of(&[("namespace", namespace(&view.pod)), ("pod", name(&view.pod))])
+}
 
-const CPU: Metric = ("cpu_usage_seconds_total", "counter", |usage| {
-    format!("{}.{:09}", usage.cpu_nanos / 1_000_000_000, usage.cpu_nanos % 1_000_000_000)
-});
-const WORKING_SET: Metric =
-    ("memory_working_set_bytes", "gauge", |usage| usage.working_set_bytes.to_string());
-const MEMORY: Metric = ("memory_usage_bytes", "gauge", |usage| usage.memory_bytes.to_string());
-const RSS: Metric = ("memory_rss", "gauge", |usage| usage.rss_bytes.to_string());
-const THREADS: Metric = ("threads", "gauge", |usage| usage.pids.to_string());
+pub(super) fn container_labels(view: &PodView, container: &str) -> Labels {
+    Labels::of(&[("container", container), ("namespace", namespace(&view.pod)), ("pod", name(&view.pod))])
+}
 
-/// A cgroup's labels with their braces, its counters, and when it started.
-type Series = (String, Usage, i64);
-
+/// With [`Scope::Traffic`] it also has what `litek8s query` keeps of traffic, the node's disk and restarts.
 pub(crate) fn resource(sample: &Sample) -> String {
-    let pods = sample.pods.iter().map(|of| {
-        (labels(&[("namespace", namespace(&of.view.pod)), ("pod", name(&of.view.pod))]), of.pod.usage, 0)
-    });
-    let (pods, containers) = (pods.collect::<Vec<Series>>(), containers(sample, false));
-    let mut text = String::new();
-    let node = [(String::new(), sample.node.usage, 0)];
-    for (prefix, series) in [("node", &node[..]), ("pod", &pods), ("container", &containers)] {
-        family(&mut text, sample, prefix, &[CPU, WORKING_SET], series);
-    }
-    start_times(&mut text, &containers);
-    text
-}
-
-pub(crate) fn cadvisor(sample: &Sample) -> String {
-    let (mut text, containers) = (String::new(), containers(sample, true));
-    family(&mut text, sample, "container", &[CPU, WORKING_SET, MEMORY, RSS, THREADS], &containers);
-    start_times(&mut text, &containers);
-    text
-}
-
-fn containers(sample: &Sample, with_image: bool) -> Vec<Series> {
-    let all = sample.pods.iter().flat_map(|of| {
-        of.containers.iter().filter_map(move |(container, reading)| {
-            let (pod, run) = (&of.view.pod, of.view.containers.get(container)?);
-            let mut all =
-                vec![("container", container.as_str()), ("namespace", namespace(pod)), ("pod", name(pod))];
-            if with_image {
-                all.extend([("image", run.image.as_str()), ("name", run.id.as_str())]);
+    let node = [(Labels::default(), &sample.node)];
+    let (mut pods, mut containers) = (Vec::new(), Vec::new());
+    let (mut starts, mut restarts) = (BTreeMap::new(), BTreeMap::new());
+    for of in &sample.pods {
+        pods.push((pod_labels(&of.view), &of.pod));
+        for (container, run) in &of.view.containers {
+            let labels = container_labels(&of.view, container);
+            if let Some(reading) = of.containers.get(container) {
+                starts.insert(labels.clone(), run.started_at.as_second());
+                containers.push((labels.clone(), reading));
             }
-            Some((labels(&all), reading.usage, run.started_at.as_second()))
-        })
-    });
-    all.collect()
-}
-
-fn family(text: &mut String, sample: &Sample, prefix: &str, metrics: &[Metric], series: &[Series]) {
-    for (metric, kind, value) in metrics {
-        let _ = writeln!(text, "# TYPE {prefix}_{metric} {kind}");
-        for (labels, usage, _) in series {
-            let _ =
-                writeln!(text, "{prefix}_{metric}{labels} {} {}", value(usage), sample.time.as_millisecond());
+            restarts.insert(labels, run.restart_count);
         }
     }
-}
-
-fn start_times(text: &mut String, containers: &[Series]) {
-    text.push_str("# TYPE container_start_time_seconds gauge\n");
-    for (labels, _, started) in containers {
-        let _ = writeln!(text, "container_start_time_seconds{labels} {started}");
+    let mut out = Exposition::at(sample.time);
+    for (prefix, series) in [("node", &node[..]), ("pod", &pods), ("container", &containers)] {
+        let cpu = series.iter().map(|(labels, of)| (labels, Seconds(of.usage.cpu_nanos)));
+        out.family(&format!("{prefix}_cpu_usage_seconds_total"), cpu);
+        let memory = series.iter().map(|(labels, of)| (labels, of.usage.working_set_bytes));
+        out.family(&format!("{prefix}_memory_working_set_bytes"), memory);
     }
-}
-
-pub(super) fn labels(all: &[(&str, &str)]) -> String {
-    let escaped = |value: &str| value.replace('\\', r"\\").replace('"', "\\\"").replace('\n', r"\n");
-    let all: Vec<String> = all.iter().map(|(name, value)| format!("{name}=\"{}\"", escaped(value))).collect();
-    format!("{{{}}}", all.join(","))
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_labels_value_stays_a_value_and_cpu_time_is_exact() {
-        assert_eq!(labels(&[("a", "x\"} 1\n\\"), ("b", "")]), r#"{a="x\"} 1\n\\",b=""}"#);
-        assert_eq!(CPU.2(&Usage { cpu_nanos: 3_000_000_042, ..Usage::default() }), "3.000000042");
+    out.family("container_start_time_seconds", &starts);
+    if sample.scope == Scope::Traffic {
+        out.family("kube_pod_container_status_restarts_total", &restarts);
+        traffic(&mut out, "container", "interface", &pods);
+        traffic(&mut out, "node", "device", &node);
+        out.single("node_filesystem_size_bytes", &[], sample.disk.bytes.capacity);
+        out.single("node_filesystem_avail_bytes", &[], sample.disk.bytes.available);
     }
+    out.finish()
+}
+
+fn traffic(out: &mut Exposition, prefix: &str, label: &str, owners: &[(Labels, &Reading)]) {
+    let mut all = Vec::new();
+    for (labels, reading) in owners {
+        // A kernel with tunnel modules gives every namespace several unused interfaces.
+        let used =
+            reading.interfaces.iter().filter(|one| one.received.bytes > 0 || one.transmitted.bytes > 0);
+        all.extend(used.map(|one| (labels.and(&[(label, &one.name)]), one)));
+    }
+    let received = all.iter().map(|(labels, one)| (labels, one.received.bytes));
+    out.family(&format!("{prefix}_network_receive_bytes_total"), received);
+    let transmitted = all.iter().map(|(labels, one)| (labels, one.transmitted.bytes));
+    out.family(&format!("{prefix}_network_transmit_bytes_total"), transmitted);
+}
+
+/// The kubelet's own series.
+pub(crate) fn kubelet(host: &Host, out: &mut Exposition) {
+    out.single("kubelet_node_name", &[("node", host.client.node_name())], 1);
+    out.single("kubernetes_build_info", &[("git_version", litek8s_client::KUBELET_VERSION)], 1);
+    let views = host.table.all();
+    out.single("kubelet_running_pods", &[], views.iter().filter(|view| view.sandbox.is_some()).count());
+    let states = [("running", true), ("exited", false)].map(|(state, running)| {
+        let runs = views.iter().flat_map(|view| view.containers.values());
+        (Labels::of(&[("container_state", state)]), runs.filter(|run| run.running == running).count())
+    });
+    out.family("kubelet_running_containers", &BTreeMap::from(states));
+    host.metrics.write(out);
 }

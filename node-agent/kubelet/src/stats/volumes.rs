@@ -1,12 +1,11 @@
 //! The statistics of volumes, as entries of the summary and as the kubelet's `kubelet_volume_stats_*`.
 
 use std::collections::BTreeMap;
-use std::fmt::Write;
 
 use futures::future::join_all;
 use serde_json::{Value, json};
 
-use super::prometheus::labels;
+use crate::exposition::{Exposition, Labels};
 use crate::pod::{has_claim_or_csi_volume, namespace, uid};
 use crate::table::PodTable;
 use crate::volumes::{Amounts, VolumeStats};
@@ -25,6 +24,7 @@ const METRICS: [Metric; 7] = [
 ];
 
 /// The namespace and the volumes of each pod, by its UID.
+#[derive(Default)]
 pub(crate) struct VolumeSample(BTreeMap<String, (String, Vec<VolumeStats>)>);
 
 impl VolumeSample {
@@ -39,8 +39,8 @@ impl VolumeSample {
     }
 
     /// The list `volume` of a pod in the summary.
-    pub(super) fn of_pod(&self, uid: &str, time: &str) -> Option<Value> {
-        let (namespace, volumes) = self.0.get(uid)?;
+    pub(super) fn of_pod(&self, uid: &str, time: &str) -> Vec<Value> {
+        let Some((namespace, volumes)) = self.0.get(uid) else { return Vec::new() };
         let entries = volumes.iter().map(|volume| {
             let mut entry = json!({"time": time, "name": volume.name});
             for (amounts, keys) in [
@@ -60,28 +60,25 @@ impl VolumeSample {
             }
             entry
         });
-        Some(entries.collect())
+        entries.collect()
     }
 
     /// One series for each claim, however many pods have it.
-    pub(crate) fn metrics(&self) -> String {
+    pub(crate) fn write(&self, out: &mut Exposition) {
         let claims = self.0.values().flat_map(|(namespace, volumes)| {
             volumes.iter().filter_map(move |volume| {
                 let claim = volume.claim.as_deref()?;
-                Some((labels(&[("namespace", namespace.as_str()), ("persistentvolumeclaim", claim)]), volume))
+                Some((
+                    Labels::of(&[("namespace", namespace.as_str()), ("persistentvolumeclaim", claim)]),
+                    volume,
+                ))
             })
         });
-        let (claims, mut text) = (claims.collect::<BTreeMap<_, _>>(), String::new());
+        let claims: BTreeMap<_, _> = claims.collect();
         for (metric, value) in METRICS {
             let series = claims.iter().filter_map(|(labels, volume)| Some((labels, value(volume)?)));
-            for (index, (labels, value)) in series.enumerate() {
-                if index == 0 {
-                    let _ = writeln!(text, "# TYPE kubelet_volume_stats_{metric} gauge");
-                }
-                let _ = writeln!(text, "kubelet_volume_stats_{metric}{labels} {value}");
-            }
+            out.family(&format!("kubelet_volume_stats_{metric}"), series);
         }
-        text
     }
 }
 
@@ -96,7 +93,9 @@ mod tests {
         let volumes = vec![VolumeStats { claim: Some("data".into()), ..inline.clone() }, inline];
         let sample =
             VolumeSample(["a", "b"].map(|uid| (uid.to_owned(), ("ns".to_owned(), volumes.clone()))).into());
-        let text = sample.metrics();
+        let mut out = Exposition::default();
+        sample.write(&mut out);
+        let text = out.finish();
         assert_eq!(text.lines().count(), 6, "{text}");
         assert!(
             text.ends_with("stats_used_bytes{namespace=\"ns\",persistentvolumeclaim=\"data\"} 3\n"),
@@ -104,6 +103,6 @@ mod tests {
         );
         let expected = json!({"time": "t", "name": "v", "capacityBytes": 9, "usedBytes": 3, "availableBytes": 5,
             "pvcRef": {"name": "data", "namespace": "ns"}});
-        assert_eq!(sample.of_pod("a", "t").unwrap()[0], expected);
+        assert_eq!(sample.of_pod("a", "t")[0], expected);
     }
 }

@@ -5,13 +5,17 @@ use std::net::SocketAddr;
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use futures::stream::BoxStream;
-use http::{StatusCode, Uri};
+use http::{Response, StatusCode, Uri};
+use http_body_util::combinators::UnsyncBoxBody;
 use k8s_openapi::jiff::Timestamp;
 use tokio::io::{AsyncRead, AsyncWrite, DuplexStream};
 use tokio::sync::watch;
 
 /// A stream of bytes.
 pub type ByteStream = BoxStream<'static, std::io::Result<Bytes>>;
+
+/// The body of a response.
+pub type Body = UnsyncBoxBody<Bytes, std::io::Error>;
 
 /// A container of a pod.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -171,6 +175,11 @@ pub trait Containers: Send + Sync + 'static {
     /// The path has no query and no trailing slash.
     fn get<'a>(&'a self, path: &'a str) -> BoxFuture<'a, Result<Document, Refusal>> {
         Box::pin(async { Err(Refusal::no_such_path(path)) })
+    }
+
+    /// The same for an implementation that reads the query or streams its answer.
+    fn respond<'a>(&'a self, uri: &'a Uri) -> BoxFuture<'a, Result<Response<Body>, Refusal>> {
+        Box::pin(async move { self.get(uri.path().trim_end_matches('/')).await.map(Response::from) })
     }
 
     /// Answers a `POST` below `nodes/NAME/proxy`, which takes the right to `create` that.

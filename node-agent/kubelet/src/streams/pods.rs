@@ -8,12 +8,12 @@ use std::time::Duration;
 
 use futures::future::BoxFuture;
 use futures::{FutureExt, StreamExt};
-use http::{StatusCode, Uri};
+use http::{Response, StatusCode, Uri};
 use litek8s_runtime::{ContainerId, ExecSpec, Io, RuntimeError, Sandbox, SandboxStatus, logs};
 
 use super::containers::{
-    ByteStream, CommandIo, Connection, ContainerName, Containers, Document, Exit, LogOptions, LogStream,
-    Refusal, Running, TerminalSize,
+    Body, ByteStream, CommandIo, Connection, ContainerName, Containers, Document, Exit, LogOptions,
+    LogStream, Refusal, Running, TerminalSize,
 };
 use super::dial::plain;
 
@@ -50,6 +50,11 @@ pub trait PodLookup: Send + Sync + 'static {
     /// As [`Containers::get`].
     fn get<'a>(&'a self, path: &'a str) -> BoxFuture<'a, Result<Document, Refusal>> {
         Box::pin(async { Err(Refusal::no_such_path(path)) })
+    }
+
+    /// As [`Containers::respond`].
+    fn respond<'a>(&'a self, uri: &'a Uri) -> BoxFuture<'a, Result<Response<Body>, Refusal>> {
+        Box::pin(async move { self.get(uri.path().trim_end_matches('/')).await.map(Response::from) })
     }
 
     /// As [`Containers::post`].
@@ -164,6 +169,10 @@ impl Containers for PodStreams {
 
     fn get<'a>(&'a self, path: &'a str) -> BoxFuture<'a, Result<Document, Refusal>> {
         self.pods.get(path)
+    }
+
+    fn respond<'a>(&'a self, uri: &'a Uri) -> BoxFuture<'a, Result<Response<Body>, Refusal>> {
+        self.pods.respond(uri)
     }
 
     fn post<'a>(&'a self, uri: &'a Uri, body: ByteStream) -> BoxFuture<'a, Result<ByteStream, Refusal>> {

@@ -5,26 +5,22 @@ use std::collections::HashMap;
 use std::convert::Infallible;
 use std::time::Duration;
 
-use bytes::Bytes;
 use futures::StreamExt;
-use http::header::CONTENT_TYPE;
-use http::{HeaderValue, Method, Request, Response, StatusCode, Uri};
-use http_body_util::combinators::UnsyncBoxBody;
-use http_body_util::{BodyExt, Full, StreamBody};
-use hyper::body::{Frame, Incoming};
+use http::{Method, Request, Response, StatusCode, Uri};
+use http_body_util::BodyExt;
+use hyper::body::Incoming;
 use hyper::server::conn::http2::Builder;
 use hyper::service::service_fn;
 use hyper::upgrade::Upgraded;
 use hyper_util::rt::{TokioExecutor, TokioTimer};
 use litek8s_daemon::{serve, streams};
 
-use super::containers::{ByteStream, ContainerName, Containers, Document, Refusal};
+use super::containers::{Body, ByteStream, ContainerName, Containers, Refusal};
+use super::response::{streamed, whole};
 use super::{Services, dial, forward, log, session};
 
 /// The interval of HTTP/2 pings on an idle connection, and the time limit for their answers.
 const PING: (Duration, Duration) = (Duration::from_secs(15), Duration::from_secs(15));
-
-type Body = UnsyncBoxBody<Bytes, std::io::Error>;
 
 /// Answers the server's requests until the connection ends.
 pub(super) async fn connection(upgraded: Upgraded, services: Services) {
@@ -47,45 +43,38 @@ pub(super) async fn connection(upgraded: Upgraded, services: Services) {
 }
 
 async fn answer(services: &Services, request: Request<Incoming>) -> Response<Body> {
-    if let Some(own) = own(request.uri()) {
-        if request.method() == Method::POST && own.path().starts_with("/volumes/") {
+    let (containers, method) = (&*services.containers, request.method().clone());
+    let answer = match own(request.uri()) {
+        Some(own) if method == Method::GET || method == Method::HEAD => Ok(read(services, &own).await),
+        Some(own) if method == Method::POST && own.path().starts_with("/volumes/") => {
             let body = request.into_body().into_data_stream().map(|data| data.map_err(std::io::Error::other));
-            return match services.containers.post(&own, StreamExt::boxed(body)).await {
-                Ok(bytes) => response(StatusCode::OK, streamed(bytes)),
-                Err(refusal) => refused(refusal).map(whole),
-            };
+            containers.post(&own, StreamExt::boxed(body)).await.map(streamed)
         }
-        let answer = match *request.method() {
-            Method::GET | Method::HEAD => serve::answer(&own, &services.metrics, &services.ready),
-            _ => refused(Refusal::new(StatusCode::METHOD_NOT_ALLOWED, "the agent is only looked at")),
-        };
-        // `nodes/NAME/proxy/` also leads to the paths of a kubelet.
-        if answer.status() == StatusCode::NOT_FOUND {
-            match services.containers.get(own.path().trim_end_matches('/')).await {
-                Ok(found) => return document(found),
-                Err(refusal) if refusal.code == StatusCode::NOT_FOUND => {}
-                Err(refusal) => return refused(refusal).map(whole),
-            }
+        Some(_) => Err(Refusal::new(StatusCode::METHOD_NOT_ALLOWED, "the agent is only looked at")),
+        None if method == Method::GET && !request.uri().path().starts_with("/containerLogs/") => {
+            containers.respond(request.uri()).await
         }
-        if own.path() == "/metrics"
-            && answer.status().is_success()
-            && let Ok(of_pods) = services.containers.get(own.path()).await
-        {
-            // The agent's own series come last, because they end with `# EOF`.
-            let (head, body) = answer.into_parts();
-            let Ok(own) = body.collect().await;
-            return Response::from_parts(head, whole([of_pods.body, own.to_bytes()].concat().into()));
-        }
-        return answer.map(whole);
-    }
-    let containers = &*services.containers;
-    let path = request.uri().path().trim_end_matches('/');
-    let answer = if request.method() == Method::GET && !path.starts_with("/containerLogs/") {
-        containers.get(path).await.map(document)
-    } else {
-        begin(containers, request).await.map(|bytes| response(StatusCode::OK, streamed(bytes)))
+        None => begin(containers, request).await.map(streamed),
     };
-    answer.unwrap_or_else(|refusal| refused(refusal).map(whole))
+    answer.unwrap_or_else(Response::from)
+}
+
+/// Answers a `GET` for the agent's health or metrics, or for a path of a kubelet.
+pub(crate) async fn read(services: &Services, uri: &Uri) -> Response<Body> {
+    let answer = serve::answer(uri, &services.metrics, &services.ready);
+    if answer.status() == StatusCode::NOT_FOUND {
+        return services.containers.respond(uri).await.unwrap_or_else(Response::from);
+    }
+    if uri.path() == "/metrics"
+        && answer.status().is_success()
+        && let Ok(of_pods) = services.containers.get(uri.path()).await
+    {
+        // The agent's own series come last, because they end with `# EOF`.
+        let (head, body) = answer.into_parts();
+        let Ok(own) = body.collect().await;
+        return Response::from_parts(head, whole([of_pods.body, own.to_bytes()].concat().into()));
+    }
+    answer.map(whole)
 }
 
 /// The path on the agent's own HTTP listener, if the request is for the agent itself.
@@ -138,29 +127,4 @@ async fn begin(containers: &dyn Containers, request: Request<Incoming>) -> Resul
 
 fn named(namespace: &str, pod: &str, container: &str) -> ContainerName {
     ContainerName { namespace: namespace.to_owned(), pod: pod.to_owned(), container: container.to_owned() }
-}
-
-fn streamed(bytes: ByteStream) -> Body {
-    StreamBody::new(bytes.map(|bytes| bytes.map(Frame::data))).boxed_unsync()
-}
-
-fn whole(body: Full<Bytes>) -> Body {
-    body.map_err(|never| match never {}).boxed_unsync()
-}
-
-fn document(Document { content_type, body }: Document) -> Response<Body> {
-    let mut response = Response::new(whole(Full::new(body)));
-    response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static(content_type));
-    response
-}
-
-fn refused(refusal: Refusal) -> Response<Full<Bytes>> {
-    response(refusal.code, Full::new(Bytes::from(refusal.message)))
-}
-
-fn response<B>(code: StatusCode, body: B) -> Response<B> {
-    let mut response = Response::new(body);
-    *response.status_mut() = code;
-    response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static("text/plain"));
-    response
 }

@@ -80,7 +80,7 @@ fn expiry_time(start: Timestamp, elapsed: Duration, now: Timestamp) -> Timestamp
 
 /// Whether a folder's disk has less than twice the reserve that eviction keeps by default.
 fn is_short(folder: &Path) -> bool {
-    machine::file_system(folder).is_ok_and(|FileSystem { bytes, inodes }| {
+    machine::file_system(folder).is_ok_and(|FileSystem { bytes, inodes, .. }| {
         bytes.available < (bytes.capacity / 10).min(MAX_RESERVE) || inodes.available < inodes.capacity / 10
     })
 }

@@ -1,6 +1,7 @@
 //! Starts a task for each action of the state machine, and turns its result into an event.
 
 use std::net::IpAddr;
+use std::time::Instant;
 
 use k8s_openapi::api::core::v1::Container;
 use litek8s_image::Image;
@@ -62,9 +63,9 @@ impl Worker {
                     result => Event::VolumesReady(result),
                 })
             }),
-            Action::CreateSandbox => {
-                self.spawn(None, async move { Done::Sandbox(node.create_sandbox().await) })
-            }
+            Action::CreateSandbox => self.spawn(None, async move {
+                Done::Sandbox(node.host.metrics.operation("run_podsandbox", node.create_sandbox()).await)
+            }),
             Action::PullImage { container } => {
                 let key = TaskKey::Pull(container.clone());
                 self.cancel(|other| *other == key);
@@ -96,7 +97,9 @@ impl Worker {
             Action::Probe { container, id, kind } => {
                 let container = self.container(&container);
                 self.spawn(Some(TaskKey::Handler(id.clone())), async move {
+                    let start = Instant::now();
                     let (result, warning) = node.target(&container, &id).probe(kind).await;
+                    node.host.metrics.probed(&node.pod, &container.name, kind, &result, start.elapsed());
                     if let Some(message) = warning {
                         let (container, reason) = (Some(container.name), "ProbeWarning".to_owned());
                         node.host.record(&node.pod, Record { container, warning: true, reason, message });
@@ -119,9 +122,9 @@ impl Worker {
                     containers.into_iter().map(|(name, id)| (self.container(&name), id)).collect();
                 self.spawn(None, async move { Event::Resized(node.resize(&containers).await).into() });
             }
-            Action::TearDown => {
-                self.spawn(None, async move { Event::TornDown(node.tear_down().await).into() })
-            }
+            Action::TearDown => self.spawn(None, async move {
+                Event::TornDown(node.host.metrics.operation("stop_podsandbox", node.tear_down()).await).into()
+            }),
         }
     }
 

@@ -70,6 +70,7 @@ impl Worker {
                 }
                 Some(Some(_)) | None => Exit::unknown(Timestamp::now()),
             };
+            self.host.metrics.container_exited(&self.desired.pod, &name, &exit);
             self.handle(Event::Exited { id: id.0, exit });
         }
         if !observed.alive {

@@ -165,7 +165,7 @@ impl Operations {
             };
             self.host.record(&self.pod, record);
         };
-        let started = sandbox.start_container(spec).await;
+        let started = self.host.metrics.operation("start_container", sandbox.start_container(spec)).await;
         let now = Timestamp::now();
         match started {
             Ok(()) => {

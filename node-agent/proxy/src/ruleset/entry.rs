@@ -12,12 +12,12 @@ use litek8s_nft::{
 };
 
 use super::layout::{
-    CLUSTER_IPS, DETACHED_PODS, FOREIGN_IPS, HAIRPINS, HOST_PODS, Lookup, MACHINE_SOCKETS, MASQUERADED,
-    REFUSE, Stage, name,
+    CLUSTER_IPS, DETACHED_PODS, FOREIGN_IPS, HAIRPINS, HOST_PODS, KUBELETS, Lookup, MACHINE_SOCKETS,
+    MASQUERADED, REFUSE, Stage, name,
 };
 use crate::frontend::{Action, Address, Affinity, Compiled, Frontend, Pool};
 use crate::inputs::Protocol;
-use crate::topology::Place;
+use crate::topology::{Kubelets, Place};
 
 /// How many clients an endpoint remembers: the kernel's default. Further ones are served without affinity.
 const MAX_CLIENTS: u32 = 65_535;
@@ -35,6 +35,8 @@ pub(super) enum Entry {
     Masqueraded(IpAddr),
     /// A pod on this node's own network, to which its port at the node's address in the mesh leads.
     HostPod(Protocol, SocketAddr),
+    /// The kubelet's port of another node, and that node's address in the mesh.
+    Kubelet(SocketAddr, IpAddr),
     /// A saved endpoint on this node whose pod has not started.
     DetachedPod(IpAddr),
     /// One address at which a port of the node is left to a program of the machine.
@@ -70,6 +72,15 @@ pub(super) fn of_service(service: &Compiled) -> Vec<Entry> {
     let host_pods = service.host_pods.iter().map(|(protocol, address)| Entry::HostPod(*protocol, *address));
     let detached_pods = service.detached_pods.iter().copied().map(Entry::DetachedPod);
     own.chain(foreign).flatten().chain(host_pods).chain(detached_pods).collect()
+}
+
+pub(super) fn of_kubelets(Kubelets { own, others }: &Kubelets) -> Vec<Entry> {
+    let families = own.iter().chain(others.keys()).map(|socket| Entry::Family(Family::of(socket.ip())));
+    let own = own.iter().map(|socket| Entry::HostPod(Protocol::Tcp, *socket));
+    families
+        .chain(own)
+        .chain(others.iter().map(|(socket, in_mesh)| Entry::Kubelet(*socket, *in_mesh)))
+        .collect()
 }
 
 /// What a frontend needs while it has its address.
@@ -163,6 +174,11 @@ impl Entry {
                 let (family, port) = (Family::of(pod.ip()), Datum::port(pod.port()));
                 let key = vec![Datum::Protocol(protocol.number()), port];
                 put(table, &name(HOST_PODS, family), key, [pod.ip().into(), port].into());
+            }
+            Self::Kubelet(socket, in_mesh) => {
+                let address = Address { ip: socket.ip(), protocol: Protocol::Tcp, port: socket.port() };
+                let value = [Datum::from(*in_mesh), Datum::port(address.port)];
+                put(table, &name(KUBELETS, address.family()), Lookup::key(address), value.into());
             }
             Self::Frontend(stage, address, target) => {
                 let lookup = Lookup::new(*stage, *address);

@@ -26,6 +26,7 @@ pub(super) const DETACHED_PODS: &str = "detached-pods";
 pub(super) const FOREIGN_IPS: &str = "foreign-ips";
 pub(super) const HAIRPINS: &str = "hairpins";
 pub(super) const HOST_PODS: &str = "host-pods";
+pub(super) const KUBELETS: &str = "kubelets";
 pub(super) const MACHINE_SOCKETS: &str = "machine-sockets";
 pub(super) const MASQUERADED: &str = "masqueraded-endpoints";
 
@@ -166,6 +167,7 @@ pub(super) fn skeleton(
         table.sets.insert(name(HAIRPINS, family), Set::new([address, address]));
         service_addresses(&mut table, family, pods);
         host_pods(&mut table, family, pods);
+        kubelets(&mut table, family, pods);
         detached_pods(&mut table, family);
         node_ports(&mut table, family, pods);
         source_nat(&mut table, family, pods);
@@ -204,6 +206,19 @@ fn host_pods(table: &mut Table, family: Family, pods: Option<IpNet>) {
         Statement::Dnat(Nat::SocketMap(family, vec![Selector::Protocol, Selector::DestinationPort], map));
     let rule = pods.map(|pods| Rule::new([Match::input(DEVICE), Match::destination(pod_side(pods))], [dnat]));
     hook(table, "prerouting-services", Hook::Prerouting, ADDRESS_PRIORITY).extend(rule);
+}
+
+/// Leads this node and its pods to the kubelets' ports of other nodes through the mesh.
+fn kubelets(table: &mut Table, family: Family, pods: Option<IpNet>) {
+    let (map, key) = (
+        name(KUBELETS, family),
+        [Selector::Destination(family), Selector::Protocol, Selector::DestinationPort],
+    );
+    table.sets.insert(map.clone(), Set::map(key.map(Selector::field), [Field::Address(family), Field::Port]));
+    let dnat = Statement::Dnat(Nat::SocketMap(family, key.to_vec(), map));
+    let of_pods = pods.map(|pods| Rule::new([Match::source(pods)], [dnat.clone()]));
+    hook(table, "prerouting-services", Hook::Prerouting, ADDRESS_PRIORITY).extend(of_pods);
+    hook(table, "output-services", Hook::Output, ADDRESS_PRIORITY).push(Rule::always(dnat));
 }
 
 /// Tells the probes of other nodes at once that a pod has not started. A node without any pod has no bridge, and would

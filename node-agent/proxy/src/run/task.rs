@@ -41,7 +41,7 @@ pub(super) struct Task {
     client: Client,
     netns: Arc<Netns>,
     metrics: ProxyMetrics,
-    health_checks: HealthChecks,
+    pub(super) health_checks: HealthChecks,
     probes: Probes,
     saved: SavedState,
     diagnostics: Slot,

@@ -1,16 +1,39 @@
 //! The counters of a cgroup and of the whole machine.
 
+use std::fs::File;
+use std::io::{self, Read};
 use std::path::Path;
 
 use super::Cgroup;
 use crate::Usage;
 use crate::error::{Context, Result};
 
-/// The number after `key` in a text with one such pair per line; 0 if there is none.
+/// The kernel fills a page of this size, at least, with as many whole lines as fit.
+const PAGE: usize = 4096;
+
+/// Reads a file of the kernel with short lines. That usually takes three system calls, where `read_to_string` takes five
+/// or more.
+pub(crate) fn read_counters(path: &Path) -> io::Result<String> {
+    let (mut file, mut page, mut text) = (File::open(path)?, [0; PAGE], Vec::new());
+    loop {
+        let length = file.read(&mut page)?;
+        text.extend_from_slice(&page[..length]);
+        if length < PAGE / 2 {
+            return String::from_utf8(text).map_err(io::Error::other);
+        }
+    }
+}
+
+/// The number after `key` in a text with one such pair per line.
+pub(super) fn value(text: &str, key: &str) -> Option<u64> {
+    text.lines()
+        .find_map(|line| line.strip_prefix(key)?.strip_prefix(' ')?.split_whitespace().next())?
+        .parse()
+        .ok()
+}
+
 fn field(text: &str, key: &str) -> u64 {
-    let value =
-        text.lines().find_map(|line| line.strip_prefix(key)?.strip_prefix(' ')?.split_whitespace().next());
-    value.and_then(|value| value.parse().ok()).unwrap_or(0)
+    value(text, key).unwrap_or(0)
 }
 
 impl Cgroup {
@@ -19,7 +42,11 @@ impl Cgroup {
     }
 
     pub(crate) fn usage(&self) -> Result<Usage> {
-        let stat = self.read("memory.stat")?;
+        self.usage_with(&self.read("memory.stat")?)
+    }
+
+    /// `stat` is its `memory.stat`.
+    pub(super) fn usage_with(&self, stat: &str) -> Result<Usage> {
         let (cpu_nanos, memory_bytes, inactive, rss) = if self.is_v2() {
             let cpu = field(&self.read("cpu.stat")?, "usage_usec").saturating_mul(1000);
             (cpu, self.number("memory.current")?, "inactive_file", "anon")
@@ -34,8 +61,8 @@ impl Cgroup {
         Ok(Usage {
             cpu_nanos,
             memory_bytes,
-            working_set_bytes: memory_bytes.saturating_sub(field(&stat, inactive)),
-            rss_bytes: field(&stat, rss),
+            working_set_bytes: memory_bytes.saturating_sub(field(stat, inactive)),
+            rss_bytes: field(stat, rss),
             pids: self.number("pids.current")?,
         })
     }

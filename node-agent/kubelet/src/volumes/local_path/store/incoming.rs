@@ -66,7 +66,7 @@ impl Store {
     /// Fails if a folder has no room for a tree. Its trash is erased only if that makes enough.
     fn make_room(&self, folder: &Path, needed: Usage) -> io::Result<()> {
         let lack = |freed: Usage| -> io::Result<Option<String>> {
-            let FileSystem { bytes, inodes } = machine::file_system(folder)?;
+            let FileSystem { bytes, inodes, .. } = machine::file_system(folder)?;
             let spare =
                 (bytes.available + freed.bytes).saturating_sub((bytes.capacity / 20).min(MAX_RESERVE));
             let spare_inodes = (inodes.available + freed.inodes).saturating_sub(inodes.capacity / 20);
