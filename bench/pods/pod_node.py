@@ -1,5 +1,6 @@
 """A dev cluster of one node, which runs litek8s' agent or upstream's kubelet, and what that node uses."""
 
+import base64
 import json
 import os
 import subprocess
@@ -82,7 +83,9 @@ class Node:
         network = (UPSTREAM / "bridge.conflist").read_text().replace("POD_CIDR", "10.244.0.0/24")
         (self.directory / "cni/10-pods.conflist").write_text(network)
         unshare = ["unshare", "--mount", "--pid", "--fork", "--mount-proc"]
-        flags = ["--hostname-override=upstream", "--node-ip=192.0.2.1"]
+        authority = base64.b64decode(config["clusters"][0]["cluster"]["certificate-authority-data"])
+        (self.directory / "ca.crt").write_bytes(authority)
+        flags = ["--hostname-override=upstream", "--node-ip=192.0.2.1", "--client-ca-file=ca.crt"]
         self.spawn(*unshare, PAUSE, "--", UPSTREAM / "kubelet.sh", TOOLS, self.directory, *flags)
         self._await_runtime("upstream")
 
