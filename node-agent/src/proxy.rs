@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 
 use futures::future::BoxFuture;
+use litek8s_firewall::TRANSLATED;
 use litek8s_proxy::{Config, Proxy};
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
@@ -22,6 +23,7 @@ pub(crate) fn new(
         metrics: context.metrics.clone(),
         mesh,
     })
+    .mark_translated(context.components.host.manage_firewall.then_some(TRANSLATED))
     .reachability(context.reachability.clone())
     .checkpoint(&context.options.state_dir, context.addresses.clone(), own_pods)
 }

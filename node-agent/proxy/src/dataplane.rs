@@ -52,9 +52,14 @@ pub(crate) struct Outcome {
 }
 
 impl Dataplane {
-    pub(crate) fn open(netns: Netns, topology: Topology, metrics: ProxyMetrics) -> Result<Self, KernelError> {
+    pub(crate) fn open(
+        netns: Netns,
+        topology: Topology,
+        mark: Option<u32>,
+        metrics: ProxyMetrics,
+    ) -> Result<Self, KernelError> {
         let writer = TableWriter::open(&netns, TABLE)?;
-        let (index, ruleset) = (Index::new(topology), Ruleset::default());
+        let (index, ruleset) = (Index::new(topology), Ruleset::new(mark));
         Ok(Self { index, ruleset, netns, writer, state: State::Unknown, has_synced: false, metrics })
     }
 

@@ -44,9 +44,15 @@ pub(crate) struct Ruleset {
     revision: u32,
     /// The addresses whose flows may have become stale since they were last looked at.
     unswept: BTreeSet<Address>,
+    /// The bits of the conntrack mark that translated connections get.
+    mark: Option<u32>,
 }
 
 impl Ruleset {
+    pub(crate) fn new(mark: Option<u32>) -> Self {
+        Self { mark, ..Self::default() }
+    }
+
     /// The number of Services that have frontends, and that of their addresses.
     pub(crate) fn size(&self) -> (usize, usize) {
         (self.services.len(), self.claims.len())
@@ -170,7 +176,11 @@ impl Ruleset {
     fn skeleton(&self) -> Table {
         let families =
             Family::ALL.into_iter().filter(|family| self.counts.contains_key(&Entry::Family(*family)));
-        layout::skeleton(families, &self.pod_networks, self.taken_revision)
+        let mut table = layout::skeleton(families, &self.pod_networks, self.taken_revision);
+        if let Some(bits) = self.mark {
+            layout::mark_translated(&mut table, bits);
+        }
+        table
     }
 
     /// Has the flows of all UDP frontends looked at again: while the table was not ours, any may have gone astray.

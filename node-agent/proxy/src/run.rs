@@ -49,13 +49,20 @@ pub struct Proxy {
     config: Config,
     node: NodeWatches,
     checkpoint: Option<Checkpoint>,
+    mark: Option<u32>,
     synced: CancellationToken,
 }
 
 impl Proxy {
     /// A proxy that does nothing until it is run.
     pub fn new(config: Config) -> Self {
-        Self { config, node: NodeWatches::default(), checkpoint: None, synced: CancellationToken::new() }
+        Self {
+            config,
+            node: NodeWatches::default(),
+            checkpoint: None,
+            mark: None,
+            synced: CancellationToken::new(),
+        }
     }
 
     /// Uses endpoints on unreachable nodes only if no other is left.
@@ -77,6 +84,13 @@ impl Proxy {
     ) -> Self {
         self.checkpoint = Some(checkpoint::file(state_dir));
         (self.node.own_addresses, self.node.own_pods) = (addresses, pods);
+        self
+    }
+
+    /// Sets these bits of the conntrack mark on the connections that it translates, and clears them on other new ones.
+    #[must_use]
+    pub fn mark_translated(mut self, bits: Option<u32>) -> Self {
+        self.mark = bits;
         self
     }
 
@@ -124,7 +138,7 @@ impl Proxy {
 }
 
 async fn serve(proxy: Proxy, to_save: watch::Sender<Saved>) -> anyhow::Result<()> {
-    let Proxy { config: Config { options, client, metrics, mesh }, node, checkpoint, synced } = proxy;
+    let Proxy { config: Config { options, client, metrics, mesh }, node, checkpoint, mark, synced } = proxy;
     if !options.service_proxy {
         synced.cancel();
         // It would be outdated when the proxy is switched on again.
@@ -146,7 +160,7 @@ async fn serve(proxy: Proxy, to_save: watch::Sender<Saved>) -> anyhow::Result<()
     let api = api_service::run(client.clone(), api_servers_tx);
 
     let (topology, metrics) = (Topology::new(client.node_name(), mesh), ProxyMetrics::new(&metrics));
-    let dataplane = Dataplane::open(Netns::current()?, topology, metrics.clone())?;
+    let dataplane = Dataplane::open(Netns::current()?, topology, mark, metrics.clone())?;
     let saved =
         SavedState { checkpoint, to_save, claims: Some(claims_tx), diagnostics: client.diagnostics().slot() };
     let task = Task::new(client, metrics, Probes::new(probed_tx), saved, synced, applied)?;

@@ -6,16 +6,14 @@ use std::time::Duration;
 use anyhow::Context;
 use litek8s_client::Backoff;
 use litek8s_daemon::files;
-use litek8s_firewall::{Port, Survey, TRANSLATED, ThisHost, has_legacy_filter, is_own_table};
+use litek8s_firewall::{Port, Survey, ThisHost, has_legacy_filter, is_own_table};
 use litek8s_kernel::{KernelError, Netns, TableWatch, TableWriter};
-use litek8s_nft::{Chain, Hook, Rule, Statement, Table};
-use litek8s_proxy::DNAT_PRIORITIES;
 use tokio::sync::watch;
 use tokio::task::spawn_blocking;
 use tokio::time::sleep;
 
-/// The table that marks connections, in family `inet`.
-const TABLE: &str = "litek8s-firewall";
+/// The table in which an earlier agent marked connections, in family `inet`.
+const OBSOLETE_TABLE: &str = "litek8s-firewall";
 /// An empty file in the state directory, from before the first change until after the removal. Without it the firewall
 /// is not even read.
 const MARKER: &str = "manages-firewall";
@@ -28,14 +26,14 @@ const BACKOFF: Backoff = Backoff::new(MIN_INTERVAL, Duration::from_secs(300));
 pub(super) struct ManagedFirewall {
     ports: Vec<Port>,
     marker: PathBuf,
-    marks: TableWriter,
     others: TableWatch,
 }
 
 impl ManagedFirewall {
     pub(super) fn open(netns: &Netns, state_dir: &Path, ports: Vec<Port>) -> Result<Self, KernelError> {
-        let (marks, others) = (TableWriter::open(netns, TABLE)?, TableWatch::of_others(netns, is_own_table)?);
-        Ok(Self { ports, marker: state_dir.join(MARKER), marks, others })
+        TableWriter::open(netns, OBSOLETE_TABLE)?.remove()?;
+        let others = TableWatch::of_others(netns, is_own_table)?;
+        Ok(Self { ports, marker: state_dir.join(MARKER), others })
     }
 
     /// Never returns. Reports in `failure` why the last pass has failed.
@@ -54,7 +52,6 @@ impl ManagedFirewall {
             sleep(MIN_INTERVAL).await;
             tokio::select! {
                 () = self.others.changed() => {}
-                () = self.marks.changed() => {}
                 () = legacy_is_due() => {}
                 () = sleep(backoff.next_delay()), if error.is_some() => {}
             }
@@ -66,16 +63,7 @@ impl ManagedFirewall {
             files::write_private(&self.marker, b"").with_context(|| self.marker.display().to_string())?;
         }
         let ports = self.ports.clone();
-        let (is_needed, allowed) = spawn_blocking(move || {
-            let host = ThisHost::default();
-            let survey = Survey::of(&host);
-            (!survey.dropping().is_empty(), survey.allow(&ports))
-        })
-        .await?;
-        if is_needed {
-            self.marks.sync(&marks())?;
-        }
-        allowed
+        spawn_blocking(move || Survey::of(&ThisHost::default()).allow(&ports)).await?
     }
 }
 
@@ -84,23 +72,6 @@ async fn legacy_is_due() {
     while !has_legacy_filter(&ThisHost::default()) {
         sleep(LEGACY_INTERVAL).await;
     }
-}
-
-/// Marks the connections that Services translate. The kernel runs a hook's NAT chains only until one has translated
-/// (`nf_nat_inet_fn`), so a mark that is set just before a chain and cleared just after it stays only on those.
-fn marks() -> Table {
-    let mut table = Table::new(TABLE);
-    for (name, hook) in [("prerouting", Hook::Prerouting), ("output", Hook::Output)] {
-        for priority in DNAT_PRIORITIES {
-            for (side, offset, value) in [("before", -1, TRANSLATED), ("after", 1, 0)] {
-                let rule = Rule::always(Statement::SetCtMark { mask: TRANSLATED, value });
-                table
-                    .chains
-                    .insert(format!("{name}-{side}{priority}"), Chain::nat(hook, priority + offset, [rule]));
-            }
-        }
-    }
-    table
 }
 
 /// Removes what an agent with this state directory has added to the firewall.
@@ -116,7 +87,7 @@ pub(super) async fn remove(state_dir: &Path) -> anyhow::Result<()> {
             survey.remove()
         })
         .await??;
-        TableWriter::open(&Netns::current()?, TABLE)?.remove()?;
+        TableWriter::open(&Netns::current()?, OBSOLETE_TABLE)?.remove()?;
         std::fs::remove_file(&marker).with_context(|| marker.display().to_string())?;
     }
     Ok(())

@@ -10,9 +10,9 @@ mount_packages() {
     touch /run/packages
 }
 
-# Another program's DNAT, as for a container's published port.
+# Another program's DNAT, as for a container's published port. It has the priority of our node ports, as firewalld's has.
 foreign_dnat() {
-    nft 'add table ip theirs; add chain ip theirs c { type nat hook prerouting priority -100; }; flush chain ip theirs c
+    nft 'add table ip theirs; add chain ip theirs c { type nat hook prerouting priority -90; }; flush chain ip theirs c
         add rule ip theirs c tcp dport 7000 redirect to 9000'
 }
 

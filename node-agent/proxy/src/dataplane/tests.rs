@@ -26,7 +26,8 @@ const SILENCE: Duration = Duration::from_millis(300);
 
 fn start(network: &Network) -> Dataplane {
     let netns = Netns::open(network.node.0.name()).unwrap();
-    let mut dataplane = Dataplane::open(netns, topology(), ProxyMetrics::new(&Metrics::default())).unwrap();
+    let mut dataplane =
+        Dataplane::open(netns, topology(), Some(1 << 29), ProxyMetrics::new(&Metrics::default())).unwrap();
     list_all(&mut dataplane.index);
     dataplane
 }

@@ -175,6 +175,21 @@ pub(super) fn skeleton(
     table
 }
 
+/// Leaves `bits` in the conntrack mark of the connections whose destination the skeleton translates. A translation ends
+/// its base chain, so only the others come back to the rule that clears them, before any other program's chain runs.
+pub(super) fn mark_translated(skeleton: &mut Table, bits: u32) {
+    let mark = |value| Rule::always(Statement::SetCtMark { mask: bits, value });
+    let mut moved = Vec::new();
+    for (name, chain) in &mut skeleton.chains {
+        if chain.base.is_some_and(|base| DNAT_PRIORITIES.contains(&base.priority)) {
+            let inner = format!("marked-{name}");
+            let around = vec![mark(bits), Rule::always(Verdict::Jump(inner.clone())), mark(0)];
+            moved.push((inner, Chain::regular(std::mem::replace(&mut chain.rules, around))));
+        }
+    }
+    skeleton.chains.extend(moved);
+}
+
 /// Declares the maps of all stages. Returns the rules for arriving packets, and the lookup for this node's own.
 fn lookups(table: &mut Table, family: Family, of_node: bool, pods: Option<IpNet>) -> (Vec<Rule>, Lookup) {
     let all = [Stage::Restricted, Stage::Local, Stage::Any].map(|stage| Lookup { stage, family, of_node });
