@@ -10,7 +10,11 @@ use super::datum::{length, width};
 use crate::wire::{Attributes, Writer};
 
 /// The numbers that `nft` gives to data types. The kernel only stores them, for `nft list` and for our reader.
-const TYPES: [(Field, u32); 8] = [
+/// A field's first number is written.
+const TYPES: [(Field, u32); 9] = [
+    // `classid`, for its 32 bits in host order. An `nft` that understands the user data does not show it.
+    (Field::Index, 23),
+    // `integer`, as `nft` and earlier agents write it. It has no size, on which nft 0.9.8 aborts, whichever table it lists.
     (Field::Index, 4),
     (Field::Address(Family::V4), 7),
     (Field::Address(Family::V6), 8),
@@ -104,4 +108,18 @@ pub(super) fn read_type(attributes: Attributes<'_>) -> Option<SetType> {
         dynamic: (found & set_flag::DYNAMIC != 0).then_some(size),
     };
     (flags(&kind) == found).then_some(kind)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_index_is_read_as_an_integer_but_not_written_as_one() {
+        let (key, port_and_integer) = (vec![Field::Port, Field::Index], 13 << TYPE_BITS | 4);
+        assert_ne!(pack(&key), port_and_integer);
+        for packed in [pack(&key), port_and_integer] {
+            assert_eq!(unpack(packed, 8).as_ref(), Some(&key));
+        }
+    }
 }
