@@ -8,8 +8,6 @@ use crate::usage;
 
 /// The memory that tmpfs reckons for an inode (`BOGO_INODE_SIZE`).
 const INODE: u64 = 1024;
-/// A file's content takes whole pages. Larger pages show in the next measurement.
-const PAGE: u64 = 4096;
 
 /// The space for one series of writes below a directory.
 #[derive(Debug)]
@@ -35,7 +33,9 @@ impl Quota {
         lengths: impl Iterator<Item = usize>,
         inodes: usize,
     ) -> Result<(), DiskError> {
-        let content: u64 = lengths.map(|length| (length as u64).next_multiple_of(PAGE)).sum();
+        // A file's content takes whole pages.
+        let page = rustix::param::page_size();
+        let content: u64 = lengths.map(|length| length.next_multiple_of(page) as u64).sum();
         let needed = content + inodes as u64 * INODE;
         if self.used.saturating_add(needed) > self.limit && !self.is_measured {
             let usage = usage::measure(&self.root)?;
