@@ -127,8 +127,8 @@ impl Server {
         crate::authority::wait_for_clock(&options.data_dir).await;
         let listeners = listen(&options, inherited)?;
         let addresses = local_addresses(&listeners)?;
-        let advertised = advertised(&options, &addresses).await;
         let mut startup = Startup::new(&options, &controllers);
+        let advertised = advertised(&options, &addresses, &startup).await;
         startup.check_directory(&options, advertised).await?;
         let mut member = Member::prepare(&options, advertised, &startup).await?;
         startup.prepare(&mut options, member.joined());
@@ -449,7 +449,7 @@ fn local_addresses(listeners: &[TcpListener]) -> anyhow::Result<Vec<SocketAddr>>
 }
 
 /// The address and port at which other machines reach this server.
-async fn advertised(options: &Options, addresses: &[SocketAddr]) -> SocketAddr {
+async fn advertised(options: &Options, addresses: &[SocketAddr], startup: &Startup) -> SocketAddr {
     let first = addresses.first().copied().unwrap_or(SocketAddr::from(([127, 0, 0, 1], 0)));
     let own = match options.api_address() {
         Some(own) => own,
@@ -458,7 +458,7 @@ async fn advertised(options: &Options, addresses: &[SocketAddr]) -> SocketAddr {
             others.extend(options.server.iter().filter_map(|server| server.parse().ok()));
             // The only server of a cluster may have no network at all.
             let patience = if member::is_clustered(options) { NETWORK } else { Duration::ZERO };
-            outward_address(first.ip(), &others, patience).await
+            startup.or_last_address(outward_address(first.ip(), &others, patience).await)
         }
         None => first.ip(),
     };

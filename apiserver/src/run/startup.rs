@@ -1,7 +1,7 @@
 //! Compares the flags of a start with the last start and with the cluster. It refuses what cannot work, with the next
 //! step, and settles the options that the server runs with.
 
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
 use anyhow::{Context, bail, ensure};
@@ -48,6 +48,13 @@ impl Startup {
         let followed = last.is_some_and(|last| last.port().checked_add(1) == Some(noted.port()));
         let port = listen.port().checked_add(1).filter(|_| followed && listen.port() != 0);
         SocketAddr::new(ip, port.unwrap_or(noted.port()))
+    }
+
+    /// The address that was `found`, or for loopback that of the last start. After a power cut a machine may be up
+    /// before its router, and its clients then need the certificate for the address that it gets back.
+    pub(super) fn or_last_address(&self, found: IpAddr) -> IpAddr {
+        let last = self.last.as_ref().map(|last| last.advertised.ip());
+        last.filter(|last| found.is_loopback() && last.is_ipv4() == found.is_ipv4()).unwrap_or(found)
     }
 
     /// Refuses a data directory that is not this server's to use.

@@ -119,3 +119,28 @@ fn a_server_says_that_it_waits_for_a_network_and_ends_when_told() -> Result<()> 
     }
     Ok(())
 }
+
+#[test]
+fn a_server_that_starts_before_its_network_is_reached_at_its_last_address() -> Result<()> {
+    const FUNCTIONS: &str = r#"
+        connect() {
+            ip link add eth0 up type veth peer name eth1; ip link set eth1 up
+            ip address add 192.0.2.7/24 dev eth0
+        }
+        start() { "$0" apiserver --listen 0.0.0.0:6443 --data-dir "$PWD/data" & trap 'kill $!; wait' EXIT; }
+        ask() {
+            curl -sS --noproxy '*' --retry 60 --retry-delay 1 --retry-all-errors --max-time 10 \
+                --cacert data/pki/ca.crt "https://$1:6443/livez"
+        }
+        ip link set lo up"#;
+    let directory = tempfile::tempdir()?;
+    for boot in ["connect; start; ask 192.0.2.7", "start; ask 127.0.0.1; connect; ask 192.0.2.7"] {
+        let output = Command::new("unshare")
+            .args(["--net", "sh", "-ec", &format!("{FUNCTIONS}; {boot}")])
+            .arg(litek8s()?)
+            .current_dir(&directory)
+            .output()?;
+        ensure!(output.status.success(), "{boot}: {}", String::from_utf8_lossy(&output.stderr));
+    }
+    Ok(())
+}
