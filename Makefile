@@ -40,7 +40,7 @@ test-long: ## Every test, then more seeds, more servers and the clusters in the 
 	@cargo test --quiet --locked --workspace --doc
 	@python3 compat/test_readme.py
 	@scripts/upstream.sh chart --long
-	@$(MAKE) --no-print-directory sim sim-mesh nemesis upgrade soak test-vm test-install STEPS=$(or $(STEPS),600) WRITES=$(or $(WRITES),1000000)
+	@$(MAKE) --no-print-directory sim sim-mesh nemesis upgrade soak test-vm test-install test-hosts STEPS=$(or $(STEPS),600) WRITES=$(or $(WRITES),1000000)
 
 .PHONY: build
 build: ## Compile the binary and every test
@@ -59,6 +59,11 @@ test-install: ## Install, upgrade, reboot and uninstall two virtual machines wit
 	@scripts/tools.sh install
 	@[ -n "$${LITEK8S_BIN:-}" ] || cargo build --release --locked -p litek8s
 	@python3 compat/install/two_machines.py "$${LITEK8S_BIN:-$$(scripts/target-dir.sh)/release/litek8s}"
+
+.PHONY: test-hosts
+test-hosts: ## Install, serve, lose power and uninstall on each host of docs/hosts.md (only HOST=arm64)
+	@scripts/tools.sh hosts
+	@python3 compat/install/hosts.py $(HOST)
 
 .PHONY: dist
 dist: tools ## Build for x86-64 and arm64, and write tarballs, Debian packages, image and chart into dist/

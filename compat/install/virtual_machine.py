@@ -29,7 +29,10 @@ X86_64 = "qemu-system-x86_64 -cpu max,la57=off,erms=off -device isa-serial,index
 # The processor of a Raspberry Pi 5.
 ARM64 = "qemu-system-aarch64 -machine virt -cpu cortex-a76 -device pci-serial-2x,chardev2=shell", "ttyAMA0"
 # With norandmaps, qemu translates a program once instead of at every start.
-KERNEL_OPTIONS = "quiet net.ifnames=0 mitigations=off norandmaps systemd.wants=test-shell.service"
+KERNEL_OPTIONS = (
+    "quiet net.ifnames=0 mitigations=off norandmaps"
+    f" systemd.wants=test-shell.service systemd.default_timeout_start_sec={TIMEOUT}"
+)
 
 
 @dataclass(frozen=True)
@@ -59,6 +62,7 @@ def network_files(root: Path, host: Host, router: Host) -> dict[str, str]:
     ipv6 = f"Address={host.ipv6_address}/64\nGateway={router.ipv6_address}"
     return {
         "etc/systemd/system/multi-user.target.d/network.conf": "[Unit]\nWants=systemd-networkd.service\n",
+        "etc/systemd/system/network-online.target.d/wait.conf": "[Unit]\nWants=systemd-networkd-wait-online.service\n",
         "etc/systemd/network/eth0.network": (
             f"[Match]\nName=eth0\n[Network]\nAddress={host.address}/24\nGateway={router.address}\nIPv6AcceptRA=no\n"
             f"{ipv6 if host.ipv6_address else 'LinkLocalAddressing=no'}\n"
