@@ -4,6 +4,7 @@
 //! An address stays the node's for as long as an interface has it, so a VPN or a second uplink that takes over the
 //! default route changes nothing. A VIP is never chosen.
 
+use std::collections::BTreeSet;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, UdpSocket};
 use std::time::Duration;
 
@@ -11,7 +12,7 @@ use anyhow::{Context as _, ensure};
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use litek8s_client::Client;
-use litek8s_kernel::{HostAddress, HostAddresses, Monitor, Netns, Notice};
+use litek8s_kernel::{HostAddress, HostAddresses, HostNetwork, Monitor, Netns, Notice};
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
@@ -32,6 +33,8 @@ pub(crate) struct NodeAddresses {
     /// Whether `--node-ip` has named them.
     given: bool,
     current: watch::Sender<Vec<IpAddr>>,
+    /// All addresses of the machine, and those of its routers.
+    in_use: watch::Sender<BTreeSet<IpAddr>>,
     client: Client,
 }
 
@@ -49,11 +52,18 @@ impl NodeAddresses {
             !first.is_empty(),
             "the node has no default route with an address of its own: give --node-ip"
         );
-        Ok(Self { kernel, given: !given.is_empty(), current: watch::Sender::new(first), client })
+        // After a failure, `watch` reads them again and warns.
+        let in_use =
+            watch::Sender::new(HostNetwork::addresses_in_use(&Netns::current()?).await.unwrap_or_default());
+        Ok(Self { kernel, given: !given.is_empty(), current: watch::Sender::new(first), in_use, client })
     }
 
     pub(crate) fn subscribe(&self) -> watch::Receiver<Vec<IpAddr>> {
         self.current.subscribe()
+    }
+
+    pub(crate) fn in_use(&self) -> watch::Receiver<BTreeSet<IpAddr>> {
+        self.in_use.subscribe()
     }
 
     /// Never returns.
@@ -88,6 +98,8 @@ impl NodeAddresses {
             } else {
                 self.publish(&current, choose(&current, &sources(), &all));
             }
+            let in_use = HostNetwork::addresses_in_use(&Netns::current()?).await?;
+            self.in_use.send_if_modified(|known| std::mem::replace(known, in_use) != *known);
             while !matches!(
                 monitor.next().await.context("the kernel's notifications ended")?,
                 Notice::Address | Notice::ForeignRoute | Notice::Lost

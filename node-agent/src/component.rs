@@ -1,6 +1,7 @@
 //! What the agent is made of. A component does one job on the node and imports no other; all it shares with them is
 //! in its [`Context`], or is passed to it in `run.rs`.
 
+use std::collections::BTreeSet;
 use std::net::IpAddr;
 use std::time::Duration;
 
@@ -39,6 +40,8 @@ pub(crate) struct Context<'a> {
     pub(crate) mode: Mode,
     /// The addresses at which other nodes reach this one, at most one of each family.
     pub(crate) addresses: watch::Receiver<Vec<IpAddr>>,
+    /// All addresses of the machine, and those of its routers.
+    pub(crate) addresses_in_use: watch::Receiver<BTreeSet<IpAddr>>,
     /// Which other nodes this one reaches.
     pub(crate) reachability: watch::Receiver<Reachability>,
     /// What that view is made from.

@@ -25,6 +25,7 @@ pub(crate) fn new(
     })
     .mark_translated(context.components.host.manage_firewall.then_some(TRANSLATED))
     .reachability(context.reachability.clone())
+    .addresses_in_use(context.addresses_in_use.clone())
     .checkpoint(&context.options.state_dir, context.addresses.clone(), own_pods)
 }
 

@@ -145,6 +145,7 @@ async fn start(
         components: component_options,
         mode: options.mode(),
         addresses: addresses.subscribe(),
+        addresses_in_use: addresses.in_use(),
         reachability: reachability.subscribe(),
         probes: ProbeResults::default(),
         client,

@@ -5,7 +5,7 @@ use std::net::IpAddr;
 use std::time::Duration;
 
 use litek8s_client::{Backoff, Client, Condition, NodeStatusPart};
-use litek8s_kernel::{DnsLink, Monitor, Netns, Notice};
+use litek8s_kernel::{DnsLink, HostNetwork, Monitor, Netns, Notice};
 use tokio::sync::watch;
 use tokio::time::sleep;
 
@@ -123,7 +123,16 @@ async fn sync(role: &Role, addresses: &[IpAddr], monitor: &mut Option<Monitor>) 
             if monitor.is_none() {
                 *monitor = Some(Monitor::open(&Netns::current()?)?);
             }
-            link.sync(addresses).await?;
+            let in_use = HostNetwork::addresses_in_use(&Netns::current()?).await?;
+            let (taken, free): (Vec<IpAddr>, Vec<IpAddr>) =
+                addresses.iter().copied().partition(|address| in_use.contains(address));
+            link.sync(&free).await?;
+            if let Some(address) = taken.first() {
+                anyhow::bail!(
+                    "{address} is an address of this machine or of its router; renumber that network, or use a \
+                     cluster with another --service-cidr"
+                );
+            }
         }
         Role::Answers(_) | Role::Disabled | Role::Broken(_) => {
             *monitor = None;

@@ -1,9 +1,11 @@
 //! The networks that the machine has apart from the cluster: its addresses, and its routes in all tables.
 
+use std::collections::BTreeSet;
 use std::net::IpAddr;
 use std::{fmt, io};
 
 use ipnet::IpNet;
+use litek8s_plan::IPVS_INTERFACE;
 use rtnetlink::packet_route::route::{RouteAttribute, RouteMessage, RouteType};
 use rtnetlink::packet_route::{AddressFamily, RouteNetlinkMessage};
 
@@ -53,8 +55,17 @@ impl HostNetwork {
                 }
             }
         }
-        all.retain(|found| !found.interface.as_ref().is_some_and(|name| name.starts_with("litek8s")));
+        let is_of_cluster = |name: &str| name.starts_with("litek8s") || name == IPVS_INTERFACE;
+        all.retain(|found| !found.interface.as_deref().is_some_and(is_of_cluster));
         Ok(all)
+    }
+
+    /// The addresses of the machine and of its routers. The cluster must take none of them.
+    ///
+    /// # Errors
+    /// As [`HostNetwork::list`].
+    pub async fn addresses_in_use(namespace: &Netns) -> Result<BTreeSet<IpAddr>, KernelError> {
+        Ok(Self::list(namespace).await?.into_iter().filter_map(|found| found.address).collect())
     }
 
     fn of_route(route: &RouteMessage, names: &Names) -> Option<Self> {

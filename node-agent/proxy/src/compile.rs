@@ -35,6 +35,8 @@ pub(crate) struct NodeFacts {
     pub(crate) host_ports: Arc<HostPorts>,
     /// Replace the endpoints of [`api_service`] in their families.
     pub(crate) api_servers: Vec<SocketAddr>,
+    /// Those of the machine and of its routers. As cluster IPs they would cut the machine off.
+    pub(crate) addresses_in_use: BTreeSet<IpAddr>,
 }
 
 /// The Service by which pods reach the API.
@@ -87,7 +89,9 @@ pub(crate) fn compile(
     }
     let health_check = compiler.health_check();
     let frontends = compiler.frontends.into_values().map(Arc::new).collect();
-    Compiled { frontends, cluster_ips, health_check, ..compiler.compiled }
+    let (skipped_ips, cluster_ips) =
+        cluster_ips.into_iter().partition(|ip| node.addresses_in_use.contains(ip));
+    Compiled { frontends, cluster_ips, skipped_ips, health_check, ..compiler.compiled }
 }
 
 fn revision(service: &Service, slices: &[&EndpointSlice]) -> u32 {
@@ -183,7 +187,10 @@ impl<'a> Compiler<'a> {
             let ips = ips.into_iter().filter(move |ip| Family::of(*ip) == family);
             ips.map(move |ip| (kind, Address { ip, ..internal }))
         };
-        let mut addresses = vec![(Kind::ClusterIp, internal)];
+        let mut addresses = Vec::new();
+        if !self.node.addresses_in_use.contains(&internal.ip) {
+            addresses.push((Kind::ClusterIp, internal));
+        }
         let node_port = port.node_port.and_then(port_number);
         if let Some(number) = node_port.filter(|number| !refused_node_ports.contains(&(protocol, *number))) {
             addresses.push((Kind::NodePort, Address::of_node(family, protocol, number)));

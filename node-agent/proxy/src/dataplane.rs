@@ -48,6 +48,8 @@ pub(crate) struct Outcome {
     /// The endpoints to probe of each.
     pub(crate) probes: Vec<(ServiceKey, BTreeSet<Target>)>,
     pub(crate) conflicts: Vec<Conflict>,
+    /// The cluster IPs that the machine or one of its routers has.
+    pub(crate) skipped_ips: Vec<(ServiceKey, IpAddr)>,
     pub(crate) written: Result<(), KernelError>,
 }
 
@@ -96,7 +98,9 @@ impl Dataplane {
     pub(crate) fn reconcile(&mut self) -> Outcome {
         let start = Instant::now();
         let (mut health_checks, mut probes, mut conflicts) = (Vec::new(), Vec::new(), Vec::new());
+        let mut skipped_ips = Vec::new();
         for (key, mut compiled) in self.index.take_dirty() {
+            skipped_ips.extend(compiled.skipped_ips.iter().map(|ip| (key.clone(), *ip)));
             probes.push((key.clone(), std::mem::take(&mut compiled.probes)));
             health_checks.push((key.clone(), compiled.health_check));
             conflicts.extend(self.ruleset.set(key, compiled));
@@ -117,7 +121,7 @@ impl Dataplane {
                 tracing::warn!(%error, "failed to set nf_conntrack_tcp_be_liberal, continuing");
             }
         }
-        Outcome { health_checks, probes, conflicts, written }
+        Outcome { health_checks, probes, conflicts, skipped_ips, written }
     }
 
     fn write(&mut self) -> Result<(), KernelError> {

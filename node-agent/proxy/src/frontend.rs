@@ -140,6 +140,8 @@ pub(crate) struct Compiled {
     pub(crate) frontends: Vec<Arc<Frontend>>,
     /// Their other ports are refused.
     pub(crate) cluster_ips: Vec<IpAddr>,
+    /// The cluster IPs that are not served, because the machine or one of its routers has them.
+    pub(crate) skipped_ips: Vec<IpAddr>,
     /// The cluster IPs of a Service that another proxy implements. If this node has one, node ports keep off it.
     pub(crate) foreign_ips: Vec<IpAddr>,
     pub(crate) health_check: Option<HealthCheck>,

@@ -33,6 +33,7 @@ pub(crate) enum Event {
     PeersTimeout,
     OwnPods(Option<OwnPods>),
     OwnAddresses(Vec<IpAddr>),
+    AddressesInUse(BTreeSet<IpAddr>),
     Probed {
         service: ServiceKey,
         target: Target,
@@ -132,6 +133,10 @@ impl Index {
             Event::OwnAddresses(addresses) => {
                 self.node.observations.own_addresses = addresses;
                 self.touch_own_node();
+            }
+            Event::AddressesInUse(addresses) => {
+                self.node.addresses_in_use = addresses;
+                self.touch_all();
             }
             Event::Probed { service, target, passed } => self.apply_probe(service, target, passed),
         }

@@ -4,7 +4,7 @@ mod events;
 mod saved_state;
 mod task;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::path::Path;
 
@@ -69,6 +69,13 @@ impl Proxy {
     #[must_use]
     pub fn reachability(mut self, reachability: watch::Receiver<Reachability>) -> Self {
         self.node.reachability = reachability;
+        self
+    }
+
+    /// Serves no cluster IP that is among these addresses of the machine and of its routers.
+    #[must_use]
+    pub fn addresses_in_use(mut self, addresses: watch::Receiver<BTreeSet<IpAddr>>) -> Self {
+        self.node.addresses_in_use = addresses;
         self
     }
 

@@ -71,7 +71,8 @@ pub(super) fn of_service(service: &Compiled) -> Vec<Entry> {
         service.foreign_ips.iter().map(|ip| [Entry::Family(Family::of(*ip)), Entry::ForeignIp(*ip)]);
     let host_pods = service.host_pods.iter().map(|(protocol, address)| Entry::HostPod(*protocol, *address));
     let detached_pods = service.detached_pods.iter().copied().map(Entry::DetachedPod);
-    own.chain(foreign).flatten().chain(host_pods).chain(detached_pods).collect()
+    let skipped = service.skipped_ips.iter().map(|ip| Entry::Family(Family::of(*ip)));
+    own.chain(foreign).flatten().chain(skipped).chain(host_pods).chain(detached_pods).collect()
 }
 
 pub(super) fn of_kubelets(Kubelets { own, others }: &Kubelets) -> Vec<Entry> {

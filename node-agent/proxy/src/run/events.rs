@@ -1,5 +1,6 @@
 //! Merges everything that the index is told into one stream.
 
+use std::collections::BTreeSet;
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
@@ -24,6 +25,7 @@ pub(super) struct NodeWatches {
     pub(super) reachability: watch::Receiver<Reachability>,
     pub(super) own_pods: watch::Receiver<Option<OwnPods>>,
     pub(super) own_addresses: watch::Receiver<Vec<IpAddr>>,
+    pub(super) addresses_in_use: watch::Receiver<BTreeSet<IpAddr>>,
 }
 
 impl Default for NodeWatches {
@@ -32,6 +34,7 @@ impl Default for NodeWatches {
             reachability: watch::Sender::default().subscribe(),
             own_pods: watch::Sender::default().subscribe(),
             own_addresses: watch::Sender::default().subscribe(),
+            addresses_in_use: watch::Sender::default().subscribe(),
         }
     }
 }
@@ -52,6 +55,7 @@ pub(super) fn merge(
         values(node.reachability).map(Event::Reachability).boxed(),
         values(node.own_pods).map(Event::OwnPods).boxed(),
         values(node.own_addresses).map(Event::OwnAddresses).boxed(),
+        values(node.addresses_in_use).map(Event::AddressesInUse).boxed(),
         stream::poll_fn(move |context| probes.poll_recv(context)).boxed(),
         stream::once(tokio::time::sleep(PEERS_TIMEOUT)).map(|()| Event::PeersTimeout).boxed(),
     ])

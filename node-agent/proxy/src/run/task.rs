@@ -22,7 +22,7 @@ use crate::dataplane::{Dataplane, Outcome};
 use crate::flows::FlowFilter;
 use crate::health::HealthChecks;
 use crate::index::{Event, Input};
-use crate::inputs::HostPorts;
+use crate::inputs::{HostPorts, ServiceKey};
 use crate::metrics::ProxyMetrics;
 use crate::probes::Probes;
 use crate::ruleset::Conflict;
@@ -158,10 +158,8 @@ impl Task {
         for (service, targets) in outcome.probes {
             self.probes.set(service, targets);
         }
-        for Conflict { address, loser, winner } in outcome.conflicts {
-            tracing::warn!(service = %loser, %address, holder = %winner, "failed to serve address: it is taken by another Service, skipping it");
-            if let Some(service) = dataplane.index.service(&loser) {
-                let message = format!("{address} leads to the Service {winner}; use another address or port");
+        let address_taken = |key: &ServiceKey, message: String| {
+            if let Some(service) = dataplane.index.service(key) {
                 self.client.recorder().record(
                     service.object_ref(&()),
                     EventType::Warning,
@@ -169,6 +167,22 @@ impl Task {
                     message,
                 );
             }
+        };
+        for Conflict { address, loser, winner } in outcome.conflicts {
+            tracing::warn!(service = %loser, %address, holder = %winner, "failed to serve address: it is taken by another Service, skipping it");
+            address_taken(
+                &loser,
+                format!("{address} leads to the Service {winner}; use another address or port"),
+            );
+        }
+        for (service, address) in outcome.skipped_ips {
+            tracing::warn!(%service, %address, "failed to serve cluster IP: this machine or its router has it, skipping it");
+            let node = self.client.node_name();
+            let message = format!(
+                "{address} is an address of {node} or of its router, and is not served there; renumber that network, \
+                 or use another cluster IP"
+            );
+            address_taken(&service, message);
         }
         match outcome.written {
             Ok(()) => {
