@@ -111,7 +111,7 @@ main() {
 
     tar -xzf "$scratch/$archive" -C "$scratch" --no-same-owner litek8s
     "$scratch/litek8s" --version ||
-        die "the binary does not run here: it needs $architecture, a C library as new as its builder's, and a TMPDIR without noexec"
+        die "the binary does not run here: it needs a 64-bit system with glibc 2.28 or later, and a TMPDIR without noexec"
     bring_runtime "$@" </dev/null
     # The program takes this shell's place, and removes a token from what `ps` shows. It reads itself from the descriptor.
     exec 9<"$scratch/litek8s"

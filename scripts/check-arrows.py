@@ -12,7 +12,7 @@ ARROWS = {
     "manifests": {"machinery", "daemon"},
     "doctor": {"podspec", "client", "controllers", "crds", "daemon"},
     "storage": {"podspec", "client", "daemon"},
-    "install": {"firewall", "kernel", "daemon"},
+    "install": {"client", "firewall", "kernel", "daemon"},
     "firewall": {"daemon"},
     "monitoring": {"promql", "client", "daemon"},
     "promql": set(),

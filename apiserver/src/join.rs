@@ -24,9 +24,12 @@ use crate::audit::Source;
 use crate::authentication::{PeerCertificate, bearer};
 use crate::node_keys::{self, Applicant, key_id};
 use crate::request::{NODE_USER_PREFIX, NODES, Query};
+use crate::strategy::service_cidr;
 
 /// The path at which nodes request their certificates.
 pub const NODE_PATH: &str = "/v1-litek8s/node-certificate";
+/// The path at which a machine learns the cluster's ranges before it joins.
+pub(crate) const RANGES_PATH: &str = "/v1-litek8s/ranges";
 /// The lifetime of a node's certificate; agents renew it after two thirds.
 const NODE_LIFE: Duration = Duration::from_secs(365 * 24 * 60 * 60);
 /// The largest body of a join request, in bytes.
@@ -68,6 +71,15 @@ pub(crate) async fn authorities(
         api.check_certificate(peer).await?;
     }
     Ok(api.pki.trust().bundle.to_string())
+}
+
+/// Answers `GET /v1-litek8s/ranges` for the bearer of a join token: the networks of pods and of Services.
+pub(crate) async fn ranges(api: &Api, headers: &http::HeaderMap) -> Result<Value, Status> {
+    if !tokens::admits_node(api, headers).await? {
+        return Err(Status::unauthorized("Unauthorized: this needs a join token"));
+    }
+    let services = service_cidr::ranges(&api.service_cidrs, &api.replica.view());
+    Ok(json!({"pods": api.cluster_cidrs, "services": services}))
 }
 
 /// Answers `POST /v1-litek8s/node-certificate`. A free name needs a join token, a bound one its key.

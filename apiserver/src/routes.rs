@@ -31,6 +31,10 @@ const PUBLIC: &[PublicRoute] = &[
         handles: |info| info.path == join::NODE_PATH,
         serve: |cx, request| Box::pin(node_certificate(cx, request)),
     },
+    PublicRoute {
+        handles: |info| gets(info, join::RANGES_PATH),
+        serve: |cx, mut request| Box::pin(ranges(cx, std::mem::take(request.headers_mut()))),
+    },
 ];
 
 const AUTHORIZED: &[Route] = &[
@@ -101,6 +105,11 @@ async fn authorities(cx: Anonymous<'_>) -> Response {
         Ok(pem) => text(StatusCode::OK, "application/x-pem-file", pem.into_bytes()),
         Err(status) => failure(&status),
     }
+}
+
+async fn ranges(cx: Anonymous<'_>, headers: http::HeaderMap) -> Response {
+    let ranges = join::ranges(cx.api, &headers).await;
+    ranges.map_or_else(|status| failure(&status), |answer| json_answer(StatusCode::OK, &answer))
 }
 
 async fn node_certificate(cx: Anonymous<'_>, request: Request) -> Response {

@@ -19,6 +19,8 @@ use litek8s_daemon::join_token::TokenSource;
 use litek8s_daemon::pki::{self, CertificateInfo};
 use litek8s_daemon::servers::{self, SERVERS_PATH, ServerUrl, ServersFile, Told};
 
+pub use obtain::get_with_token;
+
 use crate::probes::LATEST;
 use crate::servers::{self as choice, Servers};
 use crate::transport;

@@ -41,6 +41,8 @@ pub(crate) struct Plan {
     pub(crate) files: Vec<File>,
     /// The names of the checks that may fail.
     pub(crate) skipped: Vec<String>,
+    /// The token of a service that joins. One that has joined may have none.
+    pub(crate) token: Option<JoinToken>,
 }
 
 pub(crate) struct File {
@@ -104,14 +106,19 @@ impl Plan {
             "--token needs --server: leave it out, or remove an installed one with --unset token"
         );
         let is_new = request.token_in_environment || request.flags.has("token-file") || flags.has("token");
-        if service.join.is_some() && is_new {
+        let token = if service.join.is_none() {
+            None
+        } else if is_new || (!service.is_member(machine) && installed.is_none()) {
             let token = parsed.token()?.read()?;
             check_token(role, &token)?;
+            Some(token)
+        } else {
+            parsed.token()?.read().ok()
+        };
+        if let Some(token) = token.as_ref().filter(|_| is_new) {
             flags.take(&TOKEN_FLAGS);
             flags.set("token-file", &role.file("-token"));
             files.push(File::private(role.file("-token"), token.reveal() + "\n"));
-        } else if service.join.is_some() && !service.is_member(machine) && installed.is_none() {
-            check_token(role, &parsed.token()?.read()?)?;
         }
         if !flags.has("config") {
             flags.set("config", &config);
@@ -133,7 +140,7 @@ impl Plan {
             text = format!("{text}{}={}\n", installed::SKIPPED_CHECKS, skipped.join(" "));
         }
         files.extend(replace_unit(machine, &role.unit(), text)?);
-        Ok(Self { service, earlier, files, skipped })
+        Ok(Self { service, earlier, files, skipped, token })
     }
 }
 

@@ -33,6 +33,7 @@ pub(crate) enum Check {
     Server,
     Ranges,
     Selinux,
+    Apparmor,
 }
 
 #[derive(Debug)]

@@ -24,7 +24,7 @@ pub(crate) const KUBECONFIG_LINK: &str = "/etc/litek8s/kubeconfig.yaml";
 pub(crate) const PATH_FLAGS: [&str; 6] =
     ["config", "data-dir", "node-dir", "kubeconfig", "agent-token-file", "server-token-file"];
 const WIREGUARD_PORT: u16 = 51820;
-/// The flags of the cluster's ranges, with the server's defaults, which an agent has to assume.
+/// The flags of the cluster's ranges, with the server's defaults, which an agent assumes until a server tells it.
 const RANGES: [(&str, &str); 2] = [("cluster-cidr", "10.42.0.0/16"), ("service-cidr", "10.43.0.0/16")];
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -97,7 +97,7 @@ pub(crate) struct Service {
 }
 
 /// The addresses of pods, or of Services.
-#[derive(Debug, Clone)]
+#[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Range {
     pub(crate) flag: &'static str,
     pub(crate) networks: Vec<IpNet>,

@@ -9,6 +9,8 @@ use tokio_util::sync::CancellationToken;
 use crate::machine::Machine;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
+/// A long wait asks less often: on a slow machine `systemctl` takes the processor from the daemon.
+const MAX_POLL_INTERVAL: Duration = Duration::from_secs(2);
 /// How often a wait says that it goes on.
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(5);
 /// The most lines of a log that are read at a time.
@@ -112,7 +114,7 @@ pub(crate) fn restart(
             began.elapsed() < timeout && !interrupt.is_cancelled(),
             "{unit} is not ready after {seconds} s. It stays installed and goes on trying: see `journalctl -u {unit}`"
         );
-        std::thread::sleep(POLL_INTERVAL);
+        std::thread::sleep((began.elapsed() / 5).clamp(POLL_INTERVAL, MAX_POLL_INTERVAL));
     }
 }
 

@@ -4,7 +4,7 @@ use std::process::Command;
 
 use anyhow::{Result, ensure};
 
-/// The machine is 10.42.0.11. Arguments: an empty directory, the binary, a command that prepares it, and flags.
+/// Arguments: an empty directory, the binary, a command that prepares the machine, and those of `install`.
 const DRY_RUN: &str = r#"
 mount -t tmpfs tmpfs "$1"; cd "$1"
 mkdir -p usr etc proc dev run/systemd/system sys/fs/cgroup
@@ -12,20 +12,28 @@ for link in bin sbin lib lib64; do ln -s usr/$link $link; done
 cp -a /etc/alternatives etc; cp -a /dev/null dev; touch litek8s
 mount --bind -o ro /usr usr; mount --bind -o ro "$2" litek8s; mount -t proc -o ro proc proc
 mount -o remount,ro "$1"
+eval "$3"
+exec chroot . /litek8s install $4 --dry-run --runtime none --skip-check kernel
+"#;
+const NETWORK: &str = "
 ip link set lo up; ip link add eth0 up type veth peer name router; ip link set router up
 ip address add 10.42.0.11/24 dev eth0; ip route add default via 10.42.0.1
-eval "$3"
-exec chroot . /litek8s install server --dry-run --runtime none --skip-check kernel $4
-"#;
+";
+
+/// Whether the checks pass in the network of `unshare`, and what they print.
+pub(super) fn check(unshare: &mut Command, preparation: &str, arguments: &str) -> Result<(bool, String)> {
+    let root = tempfile::tempdir()?;
+    unshare.args(["--mount", "sh", "-ec", DRY_RUN, "sh"]).arg(root.path()).arg(litek8s_compat::litek8s()?);
+    let output = unshare.args([preparation, arguments]).output()?;
+    Ok((output.status.success(), String::from_utf8([output.stdout, output.stderr].concat())?))
+}
 
 fn dry_run(preparation: &str, flags: &str) -> Result<(bool, String)> {
-    let (root, mut command) = (tempfile::tempdir()?, Command::new("unshare"));
-    command
-        .args(["--net", "--mount", "sh", "-ec", DRY_RUN, "sh"])
-        .arg(root.path())
-        .arg(litek8s_compat::litek8s()?);
-    let output = command.args([preparation, flags]).output()?;
-    Ok((output.status.success(), String::from_utf8([output.stdout, output.stderr].concat())?))
+    check(
+        Command::new("unshare").arg("--net"),
+        &format!("{NETWORK}{preparation}"),
+        &format!("server {flags}"),
+    )
 }
 
 #[test]

@@ -184,6 +184,21 @@ impl Credentials {
     }
 }
 
+/// Gets a document with a join token, without joining. Only a server with the CA that the token names sees the token.
+///
+/// # Errors
+/// When the server does not answer in time, is of another cluster, or refuses.
+pub async fn get_with_token(server: &ServerUrl, token: &JoinToken, path: &str) -> anyhow::Result<String> {
+    let get = async {
+        let mut config = joining_config(server)?;
+        config.root_cert = Some(vec![pki::der_of_pem(&fetch_ca(server, token).await?)?]);
+        config.auth_info.token = Some(token.reveal().into());
+        let request = http::Request::get(path).body(Vec::new())?;
+        anyhow::Ok(transport::client(config)?.request_text(request).await?)
+    };
+    tokio::time::timeout(3 * PATIENCE, get).await.context("no answer in time")?.map_err(name_clock)
+}
+
 /// The CAs that the server trusts, the signing one last.
 async fn trusted(client: &Client) -> anyhow::Result<String> {
     let request = http::Request::get(format!("{CA_PATH}?trusted=1")).body(Vec::new())?;

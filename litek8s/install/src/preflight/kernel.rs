@@ -23,6 +23,7 @@ pub(super) fn check(machine: &Machine, service: &Service) -> Vec<Finding> {
             runtime(machine, wanted),
             storage(machine, state_dir),
             selinux(machine),
+            apparmor(machine),
         ]);
     }
     findings.into_iter().flatten().collect()
@@ -87,9 +88,12 @@ fn cgroups(machine: &Machine) -> Option<Finding> {
 }
 
 /// Looks in the service's `PATH`, not in the installer's.
+fn has_program(machine: &Machine, name: &str) -> bool {
+    SYSTEM_PATH.split(':').any(|directory| machine.exists(format!("{directory}/{name}")))
+}
+
 fn runtime(machine: &Machine, wanted: &str) -> Option<Finding> {
-    let has =
-        |name: &str| SYSTEM_PATH.split(':').any(|directory| machine.exists(format!("{directory}/{name}")));
+    let has = |name: &str| has_program(machine, name);
     let names = if wanted == "auto" { vec!["crun", "runc"] } else { vec![wanted] };
     if !names.iter().any(|name| has(name)) {
         return Some(Check::Runtime.fails(
@@ -101,6 +105,19 @@ fn runtime(machine: &Machine, wanted: &str) -> Option<Finding> {
     (is_hybrid && (wanted == "crun" || !has("runc"))).then(|| {
         Check::Runtime
             .warns("crun refuses most machines with hybrid cgroups", "install runc, and use --runtime auto")
+    })
+}
+
+/// Debian's kernel enables AppArmor, and its minimal images lack the tools.
+fn apparmor(machine: &Machine) -> Option<Finding> {
+    let is_enabled = machine.read("/sys/module/apparmor/parameters/enabled")?.starts_with('Y')
+        && machine.exists("/sys/kernel/security/apparmor");
+    (is_enabled && !has_program(machine, "apparmor_parser")).then(|| {
+        Check::Apparmor.warns(
+            "apparmor_parser is missing: containers get no AppArmor profile, and those that ask for RuntimeDefault \
+             do not start",
+            "run `apt-get install apparmor` or `zypper install apparmor-parser`; containers that start later get it",
+        )
     })
 }
 
@@ -185,6 +202,17 @@ mod tests {
         }
         assert!(found("--node-dir /a --runtime runc", &[]).starts_with("failed: runtime: pods need runc\n"));
         assert!(found("--node-dir /mnt/my\u{a0}disk/a", &[]).contains("is on nfs4"));
+    }
+
+    #[test]
+    fn apparmor_needs_its_parser() {
+        let files = [
+            ("/sys/module/apparmor/parameters/enabled", Some("Y\n")),
+            ("/sys/kernel/security/apparmor/profiles", Some("")),
+            ("/sbin/apparmor_parser", Some("")),
+        ];
+        assert!(found("--node-dir /a", &files[..2]).starts_with("warning: apparmor: apparmor_parser"));
+        assert_eq!(found("--node-dir /a", &files[..1]) + &found("--node-dir /a", &files), "");
     }
 
     #[test]

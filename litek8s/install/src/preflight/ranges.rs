@@ -3,7 +3,10 @@
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
 use ipnet::IpNet;
+use litek8s_daemon::join_token::JoinToken;
+use litek8s_daemon::servers::ServerUrl;
 use litek8s_kernel::{HostNetwork, Netns};
+use serde::Deserialize;
 
 use super::{Check, Finding};
 use crate::machine::Machine;
@@ -12,34 +15,81 @@ use crate::service::Range;
 
 /// A route with a shorter prefix is a default route, or a VPN's half of one.
 const MIN_PREFIX: u8 = 8;
+const RANGES_PATH: &str = "/v1-litek8s/ranges";
 
-pub(super) fn check(machine: &Machine, plan: &Plan) -> Option<Finding> {
+/// Where the ranges come from, which decides what an overlap means.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Origin {
+    /// This installation sets them, and can set others.
+    Chosen,
+    /// A server has named them to a node that is about to join.
+    Joining,
+    /// The machine lives with them already or is no node, or they are only assumed.
+    Other,
+}
+
+/// The server's document at [`RANGES_PATH`].
+#[derive(Deserialize)]
+struct ClusterRanges {
+    pods: Vec<IpNet>,
+    services: Vec<IpNet>,
+}
+
+pub(super) fn check(machine: &Machine, plan: &Plan) -> Vec<Finding> {
     let service = &plan.service;
-    let networks = match host_networks() {
-        Ok(networks) => networks,
-        Err(error) => {
-            let problem = format!("failed to read the machine's networks: {error:#}");
-            return Some(
-                Check::Ranges.warns(problem, "compare `ip route` with --cluster-cidr and --service-cidr"),
-            );
-        }
+    let unknown = |problem: String| {
+        Check::Ranges
+            .warns(problem, "compare `ip route` with the cluster's --cluster-cidr and --service-cidr")
     };
-    let used: Vec<(IpNet, String)> =
-        networks.iter().map(|found| (found.network, found.to_string())).collect();
-    let is_new_cluster = service.join.is_none() && !service.is_member(machine);
-    judge(&service.ranges, &used, is_new_cluster)
+    let used: Vec<(IpNet, String)> = match block_on(host_networks) {
+        Ok(networks) => networks.iter().map(|found| (found.network, found.to_string())).collect(),
+        Err(error) => return vec![unknown(format!("failed to read the machine's networks: {error:#}"))],
+    };
+    let (mut ranges, mut origin, mut findings) = (service.ranges.clone(), Origin::Other, Vec::new());
+    let is_new = !service.is_member(machine);
+    let is_changed = plan.earlier.as_ref().is_some_and(|earlier| earlier.ranges != ranges);
+    if (is_new && service.join.is_none()) || (!is_new && is_changed) {
+        origin = Origin::Chosen;
+    } else if let (Some(server), Some(token)) = (&service.join, &plan.token) {
+        match block_on(|| cluster_ranges(server, token)) {
+            Ok(ClusterRanges { pods, services }) => {
+                (ranges[0].networks, ranges[1].networks) = (pods, services);
+                if is_new && service.state_dir.is_some() {
+                    origin = Origin::Joining;
+                }
+            }
+            Err(error) if is_new => {
+                findings
+                    .push(unknown(format!("failed to ask {server} for its ranges: {}", error.root_cause())));
+            }
+            // The token of a member may have expired long ago.
+            Err(_) => {}
+        }
+    }
+    findings.extend(judge(&ranges, &used, origin));
+    findings
 }
 
-fn host_networks() -> anyhow::Result<Vec<HostNetwork>> {
-    let netns = Netns::current()?;
-    netns.run(|| -> anyhow::Result<Vec<HostNetwork>> {
-        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-        Ok(runtime.block_on(HostNetwork::list(&netns))?)
-    })?
+async fn host_networks() -> anyhow::Result<Vec<HostNetwork>> {
+    Ok(HostNetwork::list(&Netns::current()?).await?)
 }
 
-/// Only a new cluster is sure to have the ranges of the flags, and can be given others.
-fn judge(ranges: &[Range], used: &[(IpNet, String)], is_new_cluster: bool) -> Option<Finding> {
+async fn cluster_ranges(server: &ServerUrl, token: &JoinToken) -> anyhow::Result<ClusterRanges> {
+    Ok(serde_json::from_str(&litek8s_client::get_with_token(server, token, RANGES_PATH).await?)?)
+}
+
+/// Runs a future on a thread of its own, because the caller's may be that of a runtime.
+fn block_on<T: Send, F: Future<Output = anyhow::Result<T>>>(
+    start: impl FnOnce() -> F + Send,
+) -> anyhow::Result<T> {
+    let run = move || -> anyhow::Result<T> {
+        tokio::runtime::Builder::new_current_thread().enable_all().build()?.block_on(start())
+    };
+    std::thread::scope(|scope| scope.spawn(run).join())
+        .unwrap_or_else(|panic| std::panic::resume_unwind(panic))
+}
+
+fn judge(ranges: &[Range], used: &[(IpNet, String)], origin: Origin) -> Option<Finding> {
     let used = || used.iter().filter(|(network, _)| network.prefix_len() >= MIN_PREFIX);
     let mut taken: Vec<IpNet> = used().map(|(network, _)| *network).collect();
     taken.extend(ranges.iter().flat_map(|range| &range.networks));
@@ -61,14 +111,13 @@ fn judge(ranges: &[Range], used: &[(IpNet, String)], is_new_cluster: bool) -> Op
         }
     }
     let (problem, flags) = (problems.join("; "), flags.join(" "));
-    (!problem.is_empty()).then(|| {
-        if is_new_cluster {
-            return Check::Ranges.fails(problem, format!("give {flags}"));
+    let renumber = format!("renumber that network, or make a new cluster with {flags}");
+    (!problem.is_empty()).then(|| match origin {
+        Origin::Chosen => Check::Ranges.fails(problem, format!("give {flags}")),
+        Origin::Joining => Check::Ranges.fails(format!("the cluster's {problem}"), renumber),
+        Origin::Other => {
+            Check::Ranges.warns(problem, format!("unless the cluster has other ranges, {renumber}"))
         }
-        let fix = format!(
-            "unless the cluster has other ranges, renumber that network, or make a new cluster with {flags}"
-        );
-        Check::Ranges.warns(problem, fix)
     })
 }
 
@@ -104,11 +153,13 @@ mod tests {
             let used: Vec<(IpNet, String)> =
                 networks.split(' ').map(|one| (one.parse().unwrap(), one.to_owned())).collect();
             let found =
-                |flags: &str, is_new: bool| judge(&service(Role::Server, flags).ranges, &used, is_new);
-            let refusal = found(given, true).map(|finding| (finding.is_failure, finding.cure));
+                |flags: &str, origin: Origin| judge(&service(Role::Server, flags).ranges, &used, origin);
+            let refusal = found(given, Origin::Chosen).map(|finding| (finding.is_failure, finding.cure));
             assert_eq!(refusal, expected.map(|flags| (true, format!("give {flags}"))));
-            assert_eq!(found(given, false).map(|finding| finding.is_failure), expected.map(|_| false));
-            assert!(found(expected.unwrap_or(given), true).is_none());
+            for (origin, fails) in [(Origin::Joining, true), (Origin::Other, false)] {
+                assert_eq!(found(given, origin).map(|finding| finding.is_failure), expected.map(|_| fails));
+            }
+            assert!(found(expected.unwrap_or(given), Origin::Chosen).is_none());
         }
     }
 }
