@@ -84,6 +84,10 @@ class Scenario:
             self.uninstall_the_agent,
             self.join_as_a_server,
             self.delete_everything,
+        ]
+
+    def takeovers(self) -> list[Callable[[], None]]:
+        return [
             self.take_over_running_pods,
             self.reboot_into_the_pods_unit,
             self.remove_the_package,
@@ -101,14 +105,23 @@ class Scenario:
     def kubectl(self, arguments: str) -> str:
         return self.server.eventually(f"kubectl --kubeconfig {KUBECONFIG} {arguments}")
 
+    def await_nodes(self) -> None:
+        # An emulated kubectl takes seconds to start, so it waits rather than being repeated.
+        for condition in ("create", "condition=Ready"):
+            self.kubectl(f"wait --for={condition} node/cloud node/home-a --timeout=5m")
+
+    def await_rollout(self) -> None:
+        self.kubectl("rollout status deployment/web --timeout=5m")
+
     def await_page(self, command: str, text: str = "nginx") -> None:
         """Runs a command of curl on a third machine of the network, which is a namespace on the server's interface."""
         join = "nsenter -t 1 -n ip link add client link eth0 netns $$ type macvlan mode bridge"
         client = f"{join}; ip address add 192.168.1.99/24 dev client; ip link set client up; timeout 30 {command}"
         self.server.eventually(f"unshare --net bash -ec {shlex.quote(client)} | grep -i {shlex.quote(text)}")
 
-    def expect_state(self, machine: Machine, but_for: str = "\0") -> None:
-        """A machine is as it was before the installation, but for the lines that begin with `but_for`."""
+    def expect_state(self, machine: Machine, *kept: str) -> None:
+        """A machine is as it was before the installation, but for the files whose paths begin as one of `kept`."""
+        but_for = tuple(f"file: {path}" for path in kept)
         # The kernel removes namespaces, and systemd empty cgroups, in the background.
         for _ in range(3):
             changed = {line for line in state(machine) ^ self.before[machine.name] if not line.startswith(but_for)}
@@ -152,7 +165,7 @@ class Scenario:
         holders = self.agent.run(f"grep -rlsF -- {token} /etc /run/systemd /var/log /var/lib/litek8s || true")
         expect(holders == "/etc/litek8s/agent-token", f"the token in one file, not in {holders}")
         expect(self.agent.run(f"stat -c %a {holders}") == "600", "a private file")
-        self.kubectl("wait --for=condition=Ready node/cloud node/home-a")
+        self.await_nodes()
         expect("home-a" in self.show(self.server, self.manual.next("2. The agent on every machine")), "both nodes")
 
     def run_pods_behind_a_vip(self) -> None:
@@ -233,7 +246,7 @@ class Scenario:
         # However long the node is away, its pod gets no replacement elsewhere.
         self.kubectl("cordon cloud")
         self.show(self.agent, self.manual.next("Remove it"))
-        self.expect_state(self.agent, but_for="file: /var/lib/litek8s")
+        self.expect_state(self.agent, "/var/lib/litek8s")
         self.agent.run(f"grep kept {NOTES}/note; test -s /var/lib/litek8s/agent/node.key")
 
     def join_as_a_server(self) -> None:
@@ -260,12 +273,13 @@ class Scenario:
         unit = server_unit.replace("[Service]\n", "[Service]\nEnvironment=MINE=kept\n")
         write(self.server, "/etc/systemd/system/litek8s-server.service", unit)
         self.server.run("systemctl daemon-reload; systemctl enable --now litek8s-server")
+        self.server.eventually("curl -ksS -m 60 https://127.0.0.1:6443/readyz")
         token = self.server.eventually("cat /var/lib/litek8s/agent-token")
         for machine in self.both:
             machine.run(f"mkdir /etc/litek8s; install -m 600 <(echo {token}) /etc/litek8s/agent-token")
             write(machine, "/etc/systemd/system/litek8s-agent.service", agent_unit)
             machine.run("systemctl daemon-reload; systemctl enable --now litek8s-agent")
-        self.kubectl("wait --for=condition=Ready node/cloud node/home-a")
+        self.await_nodes()
         # The manual allows that once a node has joined.
         self.agent.run("rm /etc/litek8s/agent-token")
 
@@ -281,7 +295,7 @@ class Scenario:
             machine.run("litek8s image import /root/nginx.tar")
         self.kubectl(f"create deployment web --image={IMAGE} --replicas=2")
         self.kubectl("apply -f dist/vip.yaml")
-        self.kubectl("rollout status deployment/web --timeout=60s")
+        self.await_rollout()
         running = [containers(machine) for machine in self.both]
         self.show(self.server, "sh install.sh")
         self.show(self.agent, "dpkg -i litek8s_*.deb; /usr/bin/litek8s install agent; rm /usr/local/bin/litek8s")
@@ -296,6 +310,10 @@ class Scenario:
         self.await_page("curl http://192.168.1.50")
 
     def remove_the_package(self) -> None:
+        self.show(self.agent, "dpkg --remove litek8s")
+        kept = ("/var/lib/litek8s", "/usr/lib/litek8s", "/var/lib/dpkg/info/litek8s.")
+        self.expect_state(self.agent, *kept)
+        self.agent.run("test -s /var/lib/litek8s/agent/node.key")
         self.show(self.agent, "dpkg --purge litek8s")
         self.expect_state(self.agent)
         self.show(self.server, "litek8s uninstall --delete-data --delete-volumes")

@@ -1,7 +1,6 @@
 """Packages a binary and runs the scenario with it on two virtual machines: two_machines.py BINARY
 
-LITEK8S_RELEASE_BIN names a binary of the first release, which is built otherwise. If a step fails, the machines'
-journals are in .tools/install.
+Two releases are built, once. If a step fails, the machines' journals are in .tools/install.
 """
 
 import os
@@ -14,6 +13,7 @@ from contextlib import suppress
 from pathlib import Path
 
 from manual import Manual
+from release_upgrade import RELEASE, ReleaseUpgrade
 from scenario import Scenario
 from virtual_machine import HERE, TOOLS, Host, Machine, unpack_root
 
@@ -32,8 +32,11 @@ def first_manual(directory: Path) -> Manual:
 def package(binary: Path, directory: Path) -> dict[str, Path]:
     """The files for a machine, by their paths there."""
     program = directory / "litek8s"
-    release = subprocess.check_output([ROOT / "scripts/release-binary.sh", FIRST_RELEASE], text=True).strip()
-    subprocess.run(["strip", "-o", directory / "release", release], check=True)
+    # It would stand for both releases.
+    os.environ.pop("LITEK8S_RELEASE_BIN", None)
+    for name, commit in (("release", FIRST_RELEASE), (RELEASE, RELEASE)):
+        release = subprocess.check_output([ROOT / "scripts/release-binary.sh", commit], text=True).strip()
+        subprocess.run(["strip", "-o", directory / name, release], check=True)
     subprocess.run(["strip", "-o", program, binary], check=True)
     dist = [sys.executable, str(ROOT / "scripts/dist.py"), "--only", "tarball"]
     subprocess.run([*dist, "--only", "deb", directory / "dist", program], check=True)
@@ -42,7 +45,7 @@ def package(binary: Path, directory: Path) -> dict[str, Path]:
         file.write(b"\0")
     subprocess.run([*dist, directory / "next", program], check=True)
     return {
-        **{f"/root/{name}": directory / name for name in ("dist", "next", "litek8s", "release")},
+        **{f"/root/{name}": directory / name for name in ("dist", "next", "litek8s", "release", RELEASE)},
         "/root/nginx.tar": TOOLS / "images/nginx.tar",
         "/root/state.sh": HERE / "state.sh",
         "/usr/local/bin/kubectl": TOOLS / "bin/kubectl",
@@ -80,7 +83,7 @@ def main() -> None:
             boot(server, agent, directory)
             for machine in machines:
                 machine.copy(files)
-            for step in scenario.steps():
+            for step in scenario.steps() + ReleaseUpgrade(scenario).steps() + scenario.takeovers():
                 print(f"[{time.monotonic() - began:4.0f}s] {step.__name__.replace('_', ' ')}", flush=True)
                 try:
                     step()
