@@ -428,7 +428,22 @@ impl Replica {
         let lost = status.quorum.filter(|quorum| !quorum.holds());
         let lost = lost.map(|quorum| format!("no quorum: {} of {} answer", quorum.answering, quorum.voters));
         let out = status.sent_away.then(|| SentAway.to_string());
-        status.failure.or(out).or(lost).unwrap_or_else(|| "there is no leader that answers".to_owned())
+        status.failure.or(out).or(lost).unwrap_or_else(|| {
+            let is_alone = status.leadership.leader && status.voters.len() == 1;
+            if is_alone { self.timeout_reason() } else { "there is no leader that answers".to_owned() }
+        })
+    }
+
+    /// Why the leader has not committed an entry in time. The only voter waits for nobody else.
+    fn timeout_reason(&self) -> String {
+        let status = self.status();
+        match (status.voters.len(), status.stalled) {
+            (1, Some(stalled)) => format!("this server's disk has not answered for {} s", stalled.as_secs()),
+            (1, None) => {
+                "this server did not finish in time: its processors or its disk are overloaded".to_owned()
+            }
+            _ => "no quorum answered in time".to_owned(),
+        }
     }
 }
 

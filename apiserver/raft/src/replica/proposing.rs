@@ -124,7 +124,7 @@ impl Replica {
             Ok(Ok(Err(error))) => Err(ProposeError::NotApplied(error.to_string())),
             Ok(Err(error)) => Err(ProposeError::Unknown(error.to_string())),
             Err(_) if self.inner.log.blocked().is_some() => Err(ProposeError::Unknown(self.reason())),
-            Err(_) => Err(ProposeError::Unknown("no quorum answered in time".to_owned())),
+            Err(_) => Err(ProposeError::Unknown(self.timeout_reason())),
         }
     }
 
