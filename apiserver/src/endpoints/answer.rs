@@ -22,9 +22,9 @@ pub(crate) fn object(call: &Call<'_>, code: StatusCode, object: &Arc<Object>) ->
             Ok(response::bytes(code, output, encoder.body(output.media, output.form)?))
         }
         Form::PartialList => Err(not_a_list()),
-        Form::Table => {
+        Form::Table(version) => {
             let row = encoder.row(include_object(&call.ctx.info.query)?, call.api.clock.now())?;
-            let table = response::table_of_one(Some(&call.served.resource), object.revision, &row);
+            let table = response::table_of_one(version, Some(&call.served.resource), object.revision, &row);
             Ok(response::bytes(code, output, table))
         }
     }
@@ -36,11 +36,17 @@ pub(crate) fn value(call: &Call<'_>, code: StatusCode, object: Value) -> Result<
         Form::Object => Ok(response::value(code, call.output, &object)),
         Form::Partial => Ok(response::value(code, call.output, &response::partial_value(object))),
         Form::PartialList => Err(not_a_list()),
-        Form::Table => {
+        Form::Table(version) => {
             let include = include_object(&call.ctx.info.query)?;
             let list = json!({"resourceVersion": metadata::text(&object, "resourceVersion")});
-            let table =
-                response::table(&call.served.resource, &[object], include, call.api.clock.now(), list);
+            let table = response::table(
+                version,
+                &call.served.resource,
+                &[object],
+                include,
+                call.api.clock.now(),
+                list,
+            );
             Ok(response::value(code, call.output, &table))
         }
     }
@@ -61,11 +67,11 @@ pub(crate) fn list(call: &Call<'_>, objects: &[Arc<Object>], list: Value) -> Res
             let message = "you requested PartialObjectMetadata, but the requested object is a list";
             return Err(Status::new(406, litek8s_machinery::status::Reason::NotAcceptable, message));
         }
-        Form::Table => {
+        Form::Table(version) => {
             let include = include_object(&call.ctx.info.query)?;
             let (encoders, now) = (served.encoders(objects)?, call.api.clock.now());
             let rows = encoders.iter().map(|encoder| encoder.row(include, now)).collect::<Result<_, _>>()?;
-            let head = response::table_start(Some(&served.resource), &list);
+            let head = response::table_start(version, Some(&served.resource), &list);
             return Ok(response::list(call.output, head, rows, b"]}\n"));
         }
     };

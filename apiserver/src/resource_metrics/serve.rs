@@ -65,8 +65,10 @@ async fn answer(api: &Api, ctx: &RequestContext, form: Form) -> Result<Value, Fa
         row.object["apiVersion"] = json!(api_version);
     }
     let list = |kind: &str, api_version: &str, items: Vec<Value>| json!({"kind": kind, "apiVersion": api_version, "metadata": {}, "items": items});
-    if form == Form::Table {
-        return Ok(table(rows, include_object(&info.query)?));
+    if let Form::Table(version) = form {
+        let mut table = table(rows, include_object(&info.query)?);
+        table["apiVersion"] = json!(version);
+        return Ok(table);
     }
     let mut items = rows.into_iter().map(|row| row.object);
     match (form, is_list) {

@@ -61,8 +61,8 @@ pub(crate) const PROTOBUF_STREAM: &str = "application/vnd.kubernetes.protobuf;st
 pub(crate) enum Form {
     /// The object itself.
     Object,
-    /// `Table` of `meta.k8s.io/v1`.
-    Table,
+    /// `Table` with this `apiVersion`. Both versions have the same fields.
+    Table(&'static str),
     /// `PartialObjectMetadata` of `meta.k8s.io/v1`.
     Partial,
     /// `PartialObjectMetadataList` of `meta.k8s.io/v1`.
@@ -99,7 +99,7 @@ impl Output {
                 }
                 let Some((form, pretty)) = clause.form(convertible) else { continue };
                 // A table has no protobuf field numbers.
-                if media == Media::Protobuf && form == Form::Table {
+                if media == Media::Protobuf && matches!(form, Form::Table(_)) {
                     continue;
                 }
                 return Ok(Self { media, form, pretty: (pretty || pretty_wanted) && !streaming });
@@ -161,13 +161,14 @@ impl Profile {
         if !asked {
             return Some((Form::Object, pretty));
         }
-        if !convertible || self.param("g") != Some("meta.k8s.io") || self.param("v") != Some("v1") {
+        if !convertible || self.param("g") != Some("meta.k8s.io") {
             return None;
         }
-        let form = match self.param("as") {
-            Some("Table") => Form::Table,
-            Some("PartialObjectMetadata") => Form::Partial,
-            Some("PartialObjectMetadataList") => Form::PartialList,
+        let form = match (self.param("as")?, self.param("v")?) {
+            ("Table", "v1") => Form::Table("meta.k8s.io/v1"),
+            ("Table", "v1beta1") => Form::Table("meta.k8s.io/v1beta1"),
+            ("PartialObjectMetadata", "v1") => Form::Partial,
+            ("PartialObjectMetadataList", "v1") => Form::PartialList,
             _ => return None,
         };
         Some((form, pretty))

@@ -10,7 +10,7 @@ use serde_json::{Value, json};
 use super::{Failure, Item};
 use crate::request::Query;
 
-/// The `apiVersion` of tables and of partial objects.
+/// The `apiVersion` of partial objects.
 pub(crate) const META_VERSION: &str = "meta.k8s.io/v1";
 /// The kind of an object's metadata alone.
 pub(crate) const PARTIAL_KIND: &str = "PartialObjectMetadata";
@@ -24,22 +24,28 @@ pub(crate) fn partial_value(mut object: Value) -> Value {
 }
 
 /// The JSON of a `Table` up to its first row, with the column definitions of the resource if one is given.
-pub(crate) fn table_start(columns: Option<&Resource>, metadata: &Value) -> String {
+pub(crate) fn table_start(api_version: &str, columns: Option<&Resource>, metadata: &Value) -> String {
     let columns = columns.map_or(Value::Null, column_definitions);
     format!(
-        r#"{{"apiVersion":"{META_VERSION}","columnDefinitions":{columns},"kind":"Table","metadata":{metadata},"rows":["#
+        r#"{{"apiVersion":"{api_version}","columnDefinitions":{columns},"kind":"Table","metadata":{metadata},"rows":["#
     )
 }
 
 /// The JSON of a `Table` with the row of one object at `revision`.
-pub(crate) fn table_of_one(columns: Option<&Resource>, revision: u64, row: &Item) -> Bytes {
-    let start = table_start(columns, &json!({"resourceVersion": revision.to_string()}));
+pub(crate) fn table_of_one(
+    api_version: &str,
+    columns: Option<&Resource>,
+    revision: u64,
+    row: &Item,
+) -> Bytes {
+    let start = table_start(api_version, columns, &json!({"resourceVersion": revision.to_string()}));
     let [cells, object, end] = &row.0;
     [start.as_bytes(), cells, object, end, b"]}"].concat().into()
 }
 
 /// The objects as a `Table`; `metadata` is the list's, or the object's own for one row.
 pub(crate) fn table(
+    api_version: &str,
     resource: &Resource,
     objects: &[Value],
     include: IncludeObject,
@@ -49,6 +55,7 @@ pub(crate) fn table(
     let references: Vec<&Value> = objects.iter().collect();
     let mut table = litek8s_machinery::table::table(resource, &references, include, now);
     if let Some(map) = table.as_object_mut() {
+        map.insert("apiVersion".to_owned(), api_version.into());
         map.insert("metadata".to_owned(), metadata);
     }
     table

@@ -31,11 +31,9 @@ impl Shape {
         first: bool,
         now: jiff::Timestamp,
     ) -> Result<Bytes, Failure> {
-        if self.form != Form::Table {
-            return object.body(self.media, self.form);
-        }
+        let Form::Table(version) = self.form else { return object.body(self.media, self.form) };
         let columns = first.then_some(&*served.resource);
-        Ok(response::table_of_one(columns, revision, &object.row(self.include, now)?))
+        Ok(response::table_of_one(version, columns, revision, &object.row(self.include, now)?))
     }
 
     /// A value that is not stored, such as a bookmark, in this shape.
@@ -49,9 +47,9 @@ impl Shape {
         let value = match self.form {
             Form::Object => value,
             Form::Partial | Form::PartialList => response::partial_value(value),
-            Form::Table => {
+            Form::Table(version) => {
                 let list = json!({"resourceVersion": value["metadata"]["resourceVersion"]});
-                let mut table = response::table(&served.resource, &[value], self.include, now, list);
+                let mut table = response::table(version, &served.resource, &[value], self.include, now, list);
                 if !first {
                     table["columnDefinitions"] = Value::Null;
                 }

@@ -22,7 +22,7 @@ fn form(accept: &str) -> Option<(Media, Form)> {
 #[test]
 fn kubectl_get_asks_for_a_table_first() {
     let accept = "application/json;as=Table;v=v1;g=meta.k8s.io,application/json;as=Table;v=v1beta1;g=meta.k8s.io,application/json";
-    assert_eq!(form(accept), Some((Media::Json, Form::Table)));
+    assert_eq!(form(accept), Some((Media::Json, Form::Table("meta.k8s.io/v1"))));
 }
 
 #[test]

@@ -20,6 +20,10 @@ steps:
     headers: {accept: "application/json;as=Table;v=v9;g=meta.k8s.io,application/json"}
     status: 200
     answer: {kind: ConfigMap}
+  - request: GET /api/v1/namespaces/$NAMESPACE/configmaps
+    headers: {accept: "application/json;as=Table;v=v1beta1;g=meta.k8s.io"}
+    status: 200
+    answer: {kind: Table, apiVersion: meta.k8s.io/v1beta1}
   - request: GET /api/v1/namespaces/$NAMESPACE/configmaps?includeObject=None
     headers: {accept: "application/json;as=Table;v=v1;g=meta.k8s.io"}
     status: 200
