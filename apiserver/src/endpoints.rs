@@ -56,7 +56,7 @@ where
 {
     let (parts, body) = request.into_parts();
     if !ctx.info.is_resource_request {
-        return discovery::serve(&api, &ctx, &parts);
+        return Box::pin(discovery::serve(api, ctx, parts)).await;
     }
     let watching = ctx.info.verb == "watch";
     let served = api.registry.get(&ctx.info.api_group, &ctx.info.api_version, &ctx.info.resource);

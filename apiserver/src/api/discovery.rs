@@ -37,7 +37,12 @@ struct Merged {
 
 /// The documents that were merged last.
 #[derive(Default)]
-pub(crate) struct Discovery(Mutex<Option<Arc<Merged>>>);
+pub(crate) struct Discovery {
+    merged: Mutex<Option<Arc<Merged>>>,
+    /// Held while an OpenAPI document is looked up or built. Requests that wait then share the newest document, where
+    /// during an installation of CRDs each would build its own.
+    pub(crate) openapi_turn: Arc<tokio::sync::Mutex<()>>,
+}
 
 impl Api {
     /// The current documents. They are rebuilt only after the registry, the backends or the learned documents
@@ -51,7 +56,7 @@ impl Api {
                 && Arc::ptr_eq(&merged.backends, &backends)
                 && Arc::ptr_eq(&merged.learned, &learned)
         };
-        let mut slot = self.discovery.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut slot = self.discovery.merged.lock().unwrap_or_else(PoisonError::into_inner);
         let merged = slot.take().filter(same).unwrap_or_else(|| {
             Arc::new(Merged {
                 table: table.clone(),

@@ -26,7 +26,20 @@ const GNOSTIC_ANSWER: &str = "application/com.github.proto-openapi.spec.v2.v1.0+
 const JSON: &str = "application/json";
 
 /// Answers a request for a discovery or OpenAPI document.
-pub(crate) fn serve(api: &Arc<Api>, ctx: &RequestContext, parts: &Parts) -> Response {
+pub(crate) async fn serve(api: Arc<Api>, ctx: RequestContext, parts: Parts) -> Response {
+    if !ctx.info.path.starts_with("/openapi") {
+        return answer(&api, &ctx, &parts);
+    }
+    // With many CRDs a document takes a second to build, which no thread of the runtime can spare.
+    let turn = api.discovery.openapi_turn.clone().lock_owned().await;
+    let answering = tokio::task::spawn_blocking(move || {
+        let _turn = turn;
+        answer(&api, &ctx, &parts)
+    });
+    answering.await.unwrap_or_else(|error| response::failure(&Status::internal(error)))
+}
+
+fn answer(api: &Api, ctx: &RequestContext, parts: &Parts) -> Response {
     let output = Output::negotiate(&parts.headers, &ctx.info.query, Offer::default()).unwrap_or(Output::JSON);
     if !matches!(parts.method, Method::GET | Method::HEAD) {
         let message = "the server does not allow this method on the requested resource";
