@@ -18,7 +18,8 @@ ARROWS = {
     "promql": set(),
     "web": {"podspec", "doctor", "controllers", "client", "policy-compiler", "crds", "daemon"},
     "apiserver": {"workloads", "cel", "cluster", "raft", "store", "machinery", "scheduler", "podspec", "daemon", "crds"}
-    | {"attach"},
+    | {"attach", "oidc"},
+    "oidc": {"cel", "machinery", "daemon"},
     "attach": {"store", "podspec"},
     "cel": {"machinery", "quantity"},
     "cluster": {"raft", "store", "machinery", "daemon"},

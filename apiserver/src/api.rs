@@ -60,6 +60,8 @@ pub struct Api {
     pub clock: Arc<dyn Clock>,
     /// Issues and verifies ServiceAccount tokens.
     pub issuer: Arc<Issuer>,
+    /// Verifies the ID tokens of other issuers.
+    pub(crate) oidc: litek8s_oidc::Authenticator,
     /// The cluster's CA certificate (PEM) when the server started.
     pub ca: Arc<str>,
     /// The CAs that are trusted now, and the revocations.

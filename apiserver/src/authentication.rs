@@ -1,8 +1,9 @@
 //! Authentication: derives the user of a request from a client certificate, a ServiceAccount token, a bootstrap
-//! token, or the token of the controllers in this process.
+//! token, an ID token, or the token of the controllers in this process.
 
 mod bootstrap_token;
 mod certificate;
+mod id_token;
 mod in_process;
 mod websocket;
 mod withdrawal;
@@ -13,6 +14,7 @@ use litek8s_store::View;
 
 pub(crate) use bootstrap_token::find as bootstrapper;
 pub use certificate::PeerCertificate;
+pub(crate) use id_token::id_token_user;
 pub use in_process::{CONTROLLERS, InProcess, TermToken};
 pub(crate) use websocket::settle as settle_websocket;
 pub(crate) use withdrawal::{OpenStreams, Withdrawal};

@@ -13,7 +13,7 @@ use std::time::Duration;
 
 use futures::FutureExt;
 use http::HeaderMap;
-use http::header::{CACHE_CONTROL, HeaderName, HeaderValue, WARNING};
+use http::header::{AUTHORIZATION, CACHE_CONTROL, HeaderName, HeaderValue, WARNING};
 use hyper::body::{Body, Incoming};
 use litek8s_machinery::selector::FieldSelector;
 use litek8s_machinery::status::Status;
@@ -28,7 +28,7 @@ use crate::authorization::{Attributes, Authorizer, Decision};
 use crate::flow_control::{Flow, FlowControl};
 use crate::health::Health;
 use crate::join::Join;
-use crate::metrics::{RequestLabels, dry_run as requested_dry_run};
+use crate::metrics::{RequestLabels, dry_run as requested_dry_run, sli};
 use crate::request::{Annotations, RequestBody, RequestContext, RequestInfo, UserInfo, Warnings};
 use crate::response::{self, Response, compression, failure};
 use crate::server::{Account, Drain, Handler};
@@ -109,13 +109,16 @@ impl Handler for Stack {
         };
         let (parts, body) = request.into_parts();
         let (body, unread) = crate::request::body::watched(body);
-        let mut response = pass.guarded(http::Request::from_parts(parts, body)).await;
+        let (mut response, excluded) = pass.guarded(http::Request::from_parts(parts, body)).await;
         unread.read(response.status()).await;
         let took = started.elapsed();
         let code = response.status().as_u16();
         tracing::debug!(%method, path, code, ?took, audit_id, "answered");
         let whole = !long_running;
         let size = whole.then(|| response.body().size_hint().exact()).flatten();
+        if whole && served.is_some() && dry_run.is_empty() {
+            self.api.metrics.service_level(&labels, took.saturating_sub(excluded));
+        }
         self.api.metrics.answered(labels.clone(), dry_run, code, whole.then_some(took), size);
         if let Some(flow) = flow.get() {
             classified(&mut response, flow);
@@ -158,18 +161,20 @@ struct Pass {
 
 impl Pass {
     /// Turns a panic into a 500. A write runs as a task of its own, so that it completes even if the client
-    /// disconnects.
-    async fn guarded(self, request: http::Request<RequestBody>) -> Response {
+    /// disconnects. Also returns the time that [`sli`] leaves out.
+    async fn guarded(self, request: http::Request<RequestBody>) -> (Response, Duration) {
         let recording = self.recording.clone();
         let read_only = self.info.is_read_only() || !self.info.is_resource_request;
         // Boxed, because it is large and would be moved with every future around it.
-        let answering = AssertUnwindSafe(Box::pin(self.passed(request))).catch_unwind();
-        let answered = if read_only {
+        let answering = sli::measure(AssertUnwindSafe(Box::pin(self.passed(request))).catch_unwind());
+        let (answered, excluded) = if read_only {
             answering.await
         } else {
             match tokio::spawn(answering).await {
                 Ok(answered) => answered,
-                Err(ended) => Err(Box::new(ended.to_string()) as Box<dyn std::any::Any + Send>),
+                Err(ended) => {
+                    (Err(Box::new(ended.to_string()) as Box<dyn std::any::Any + Send>), Duration::ZERO)
+                }
             }
         };
         let answered = answered.unwrap_or_else(|_| {
@@ -178,14 +183,17 @@ impl Pass {
             recording.iter().for_each(|recording| recording.panicked());
             Err(Status::internal("this request caused an error in the server; see its log"))
         });
-        answered.unwrap_or_else(|status| failure(&status))
+        (answered.unwrap_or_else(|status| failure(&status)), excluded)
     }
 
     async fn passed(self, mut request: http::Request<RequestBody>) -> Result<Response, Status> {
         let stack = self.stack.clone();
         let deadline = deadline::of(&self.info, stack.request_timeout)?;
         let account = request.extensions_mut().remove::<Arc<Account>>();
-        if self.stack.is_public(&self.info) {
+        // Anybody may read the version, but as in kube-apiserver, credentials that come with the request count.
+        let has_credentials = self.peer.is_some() || request.headers().contains_key(AUTHORIZATION);
+        if self.stack.is_public(&self.info) && !(has_credentials && crate::version::is_path(&self.info.path))
+        {
             if let Some(account) = &account {
                 account.admit_public(&request.body().size_hint());
             }
@@ -279,7 +287,9 @@ impl Pass {
         if let Some(user) = crate::join::tokens::joining_server(&stack.api, headers, &self.info.path).await? {
             return Ok((user, None));
         }
+        let now = || stack.api.clock.now().as_second();
         if let Some(peer) = &self.peer {
+            stack.api.metrics.client_certificate(peer.remaining(now()));
             stack.api.check_certificate(peer).await?;
         }
         let mut caller = self.caller(headers, &stack.api.replica.view());
@@ -288,6 +298,12 @@ impl Pass {
             && let Ok(view) = newest(&stack.api.replica).await
         {
             caller = self.caller(headers, &view);
+        }
+        if matches!(caller, Caller::Refused(_))
+            && let Some(token) = authentication::bearer(headers)
+            && let Some(found) = authentication::id_token_user(&stack.api.oidc, token, now()).await
+        {
+            caller = found.map_or_else(Caller::Refused, |user| Caller::Known { user, bound_term: None });
         }
         match caller {
             Caller::Known { user, bound_term } => {

@@ -3,7 +3,9 @@
 mod admission;
 mod flow_control;
 mod requests;
+pub(crate) mod sli;
 mod watches;
+mod work_queues;
 
 use std::time::Duration;
 
@@ -21,14 +23,21 @@ pub(crate) use flow_control::{Executing, FlowLabels, FlowMetrics};
 pub use requests::RequestLabels;
 pub(crate) use requests::dry_run;
 pub(crate) use watches::Sent;
+pub(crate) use work_queues::QueueMetrics;
 
 use requests::{AskedLabels, CodeLabels};
 use watches::Watches;
+use work_queues::WorkQueues;
 
 /// Upper bounds in bytes.
 const SIZES: [f64; 7] = [1e3, 1e4, 1e5, 1e6, 1e7, 1e8, 1e9];
 /// Upper bounds in seconds, those of kube-apiserver thinned out to every other one.
 const LATENCY: [f64; 12] = [0.001, 0.0025, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 5.0, 30.0];
+/// Upper bounds in seconds. Kubernetes' objectives are 1, 5 and 30.
+const SERVICE_LEVELS: [f64; 6] = [0.01, 0.05, 0.25, 1.0, 5.0, 30.0];
+/// Upper bounds in hours, those of kube-apiserver. Alerts ask for a day and a week.
+const CERTIFICATE_HOURS: [f64; 14] =
+    [0.0, 0.5, 1.0, 2.0, 6.0, 12.0, 24.0, 48.0, 96.0, 168.0, 720.0, 2160.0, 4320.0, 8640.0];
 
 /// `readOnly` or `mutating`.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, EncodeLabelSet)]
@@ -56,6 +65,9 @@ pub struct ApiMetrics {
     requests: Family<CodeLabels, Counter>,
     durations: Family<AskedLabels, Histogram, fn() -> Histogram>,
     sizes: Family<RequestLabels, Histogram, fn() -> Histogram>,
+    service_levels: Family<RequestLabels, Histogram, fn() -> Histogram>,
+    client_certificates: Histogram,
+    work_queues: WorkQueues,
     inflight: Family<KindLabels, Gauge>,
     longrunning: Family<RequestLabels, Gauge>,
     terminations: Family<KindLabels, Counter>,
@@ -79,6 +91,9 @@ impl Default for ApiMetrics {
             requests: Family::default(),
             durations: Family::new_with_constructor(|| Histogram::new(LATENCY)),
             sizes: Family::new_with_constructor(|| Histogram::new(SIZES)),
+            service_levels: Family::new_with_constructor(|| Histogram::new(SERVICE_LEVELS)),
+            client_certificates: Histogram::new(CERTIFICATE_HOURS.map(|hours| hours * 3600.0)),
+            work_queues: WorkQueues::default(),
             inflight: Family::default(),
             longrunning: Family::default(),
             terminations: Family::default(),
@@ -101,6 +116,20 @@ impl Default for ApiMetrics {
                 metrics.durations.clone(),
             );
             r.register("apiserver_response_sizes", "Bytes of answers to GET and LIST", metrics.sizes.clone());
+            r.register(
+                "apiserver_request_sli_duration_seconds",
+                "Seconds of requests for resources, without waiting for admission webhooks or a seat",
+                metrics.service_levels.clone(),
+            );
+            r.register(
+                "apiserver_client_certificate_expiration_seconds",
+                "Seconds for which the client certificate of a request was still valid",
+                metrics.client_certificates.clone(),
+            );
+            let build = Family::<Vec<(&'static str, String)>, Gauge>::default();
+            build.get_or_create(&crate::version::labels()).set(1);
+            r.register("kubernetes_build_info", "What /version says; always 1", build);
+            metrics.work_queues.register(r);
             metrics.admission.register(r);
             metrics.flows.register(r);
             metrics.watches.register(r);
@@ -185,6 +214,21 @@ impl ApiMetrics {
             self.durations.get_or_create(&asked).observe(took.as_secs_f64());
         }
         self.requests.get_or_create(&CodeLabels { asked, code }).inc();
+    }
+
+    /// Records the duration of a request without what [`sli`] leaves out.
+    pub(crate) fn service_level(&self, request: &RequestLabels, took: Duration) {
+        self.service_levels.get_or_create(request).observe(took.as_secs_f64());
+    }
+
+    /// Records a request whose client certificate expires in so many seconds.
+    pub(crate) fn client_certificate(&self, remaining: i64) {
+        self.client_certificates.observe(remaining.max(0) as f64);
+    }
+
+    /// The metrics of a built-in controller's queue.
+    pub(crate) fn work_queue(&self, controller: &'static str) -> QueueMetrics {
+        self.work_queues.of(controller)
     }
 
     /// The metrics of admission.

@@ -14,6 +14,7 @@ use litek8s_daemon::serve;
 use litek8s_workloads::failover::DEFAULT_TOLERATION_SECONDS;
 
 pub use litek8s_cluster::options::Heartbeat;
+pub use litek8s_oidc::OidcOptions;
 pub use settings::GivenFlags;
 
 /// The shortest interval between two snapshots.

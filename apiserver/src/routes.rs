@@ -19,7 +19,7 @@ pub(crate) const ROUTES: Routes = Routes { public: PUBLIC, authorized: AUTHORIZE
 /// The version, the CA, the list of servers, and joining, which has its own proof of identity.
 const PUBLIC: &[PublicRoute] = &[
     PublicRoute {
-        handles: |info| matches!(info.path.as_str(), "/version" | "/version/"),
+        handles: |info| version::is_path(&info.path),
         serve: |cx, _| Box::pin(ready(document(cx.info, &version::document()))),
     },
     PublicRoute {
@@ -80,6 +80,10 @@ const AUTHORIZED: &[Route] = &[
     Route {
         handles: |_, info| gets(info, "/"),
         serve: |_, _, _| Box::pin(ready(json_answer(StatusCode::OK, &paths()))),
+    },
+    Route {
+        handles: |_, info| version::is_path(&info.path),
+        serve: |_, ctx, _| Box::pin(ready(document(&ctx.info, &version::document()))),
     },
     Route {
         handles: |_, info| gets(info, "/.well-known/openid-configuration"),

@@ -52,10 +52,10 @@ use crate::health::Health;
 use crate::join::{Join, SERVER_TOKEN_USER, open_token};
 use crate::metrics::ApiMetrics;
 use crate::node_stats::Summaries;
-use crate::options::{ControllerOptions, Options, settings};
+use crate::options::{ControllerOptions, OidcOptions, Options, settings};
 use crate::server::{self, Drain, server_config_trusting};
 use crate::servers::{self, Schedule};
-use crate::service_account::open_issuer;
+use crate::service_account::{ISSUER, open_issuer};
 use identities::Identities;
 use member::Member;
 use startup::Startup;
@@ -115,6 +115,7 @@ impl Server {
     async fn recover(
         mut options: Options,
         mut controllers: ControllerOptions,
+        oidc: OidcOptions,
         inherited: Vec<TcpListener>,
     ) -> anyhow::Result<Self> {
         check(&options)?;
@@ -125,6 +126,7 @@ impl Server {
         let lock = DirectoryLock::acquire(&options.data_dir).await?;
         snapshot::check_restored(&options.data_dir)?;
         crate::authority::wait_for_clock(&options.data_dir).await;
+        let oidc = litek8s_oidc::Authenticator::start(&oidc, ISSUER)?;
         let listeners = listen(&options, inherited)?;
         let addresses = local_addresses(&listeners)?;
         let mut startup = Startup::new(&options, &controllers);
@@ -174,6 +176,7 @@ impl Server {
             authorizer: Authorizer::default(),
             clock: Arc::new(SystemClock),
             issuer,
+            oidc,
             ca: trust.bundle.clone(),
             pki,
             service_cidrs: options.service_cidr.clone(),

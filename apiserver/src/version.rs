@@ -15,6 +15,25 @@ pub fn set_commit(commit: &'static str) {
     COMMIT.get_or_init(|| commit);
 }
 
+pub(crate) fn is_path(path: &str) -> bool {
+    matches!(path, "/version" | "/version/")
+}
+
+/// The labels of `kubernetes_build_info`.
+pub(crate) fn labels() -> Vec<(&'static str, String)> {
+    let document = document();
+    let fields = [
+        ("major", "major"),
+        ("minor", "minor"),
+        ("git_version", "gitVersion"),
+        ("git_commit", "gitCommit"),
+        ("git_tree_state", "gitTreeState"),
+        ("compiler", "compiler"),
+        ("platform", "platform"),
+    ];
+    fields.map(|(label, field)| (label, document[field].as_str().unwrap_or_default().to_owned())).into()
+}
+
 /// The document at `/version`.
 pub fn document() -> Value {
     document_of(COMMIT.get().copied().unwrap_or_default())

@@ -94,6 +94,8 @@ mod mistakes;
 mod nemesis;
 #[path = "e2e/node_death.rs"]
 mod node_death;
+#[path = "e2e/oidc.rs"]
+mod oidc;
 #[path = "e2e/outages.rs"]
 mod outages;
 #[path = "e2e/placement.rs"]
@@ -118,6 +120,8 @@ mod reloads;
 mod repair;
 #[path = "e2e/scale.rs"]
 mod scale;
+#[path = "e2e/server_metrics.rs"]
+mod server_metrics;
 #[path = "e2e/services.rs"]
 mod services;
 #[path = "e2e/shared_cluster.rs"]

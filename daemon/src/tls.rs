@@ -1,6 +1,7 @@
 //! The parts of a rustls configuration that can be replaced without a restart: the own certificate and the trusted CAs.
 
 mod roots;
+mod verifier;
 
 use std::sync::{Arc, PoisonError, RwLock};
 
@@ -11,6 +12,7 @@ use rustls_pki_types::pem::PemObject;
 use rustls_pki_types::{CertificateDer, PrivateKeyDer};
 
 pub use roots::Roots;
+pub use verifier::ServerVerifier;
 
 use crate::pki::Identity;
 

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use anyhow::Context;
 use clap::{Args, FromArgMatches};
-use litek8s_apiserver::options::{ControllerOptions, GivenFlags, Options};
+use litek8s_apiserver::options::{ControllerOptions, GivenFlags, OidcOptions, Options};
 use litek8s_apiserver::run::{Access, OnLeader, Server};
 use litek8s_controllers::mesh::PodNetworks;
 use litek8s_controllers::{ControllerMetrics, InProcess, PolicyOptions, Settings};
@@ -36,6 +36,8 @@ pub(crate) struct Arguments {
     manifests_dir: Option<PathBuf>,
     #[command(flatten)]
     monitoring: litek8s_monitoring::Options,
+    #[command(flatten)]
+    oidc: OidcOptions,
     #[command(flatten)]
     in_cluster_port: InClusterPort,
     #[command(flatten)]
@@ -94,8 +96,9 @@ pub(crate) async fn run(arguments: Arguments, shutdown: CancellationToken) -> an
     let Arguments { given, mut options, mut built_in, node, .. } = arguments;
     arguments.in_cluster_port.add_to(&mut options.listen, !node.components.proxy.disable_loadbalancer_ports);
     (built_in.given, built_in.disable_suite) = (given, !arguments.controllers);
-    let Some(server) =
-        shutdown.run_until_cancelled(Server::builder(options).controllers(built_in).open()).await
+    let Some(server) = shutdown
+        .run_until_cancelled(Server::builder(options).controllers(built_in).oidc(arguments.oidc).open())
+        .await
     else {
         return Ok(());
     };

@@ -13,6 +13,7 @@ mod budget;
 mod cost;
 pub mod dynamic;
 mod evaluation;
+mod fields;
 mod functions;
 mod literal;
 mod macros;
@@ -29,7 +30,7 @@ mod value;
 
 pub use budget::OUT_OF_BUDGET;
 pub use literal::Returns;
-pub use program::Program;
+pub use program::{Program, selects};
 pub use rules::{Rules, definition, has_rules};
 pub use stack::on_large_stack;
 pub use value::{to_cel, to_json};

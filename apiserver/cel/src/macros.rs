@@ -147,7 +147,7 @@ pub(crate) fn height(expression: &IdedExpr) -> usize {
     children(expression).into_iter().map(|child| 1 + height(child)).max().unwrap_or(0)
 }
 
-fn children(expression: &IdedExpr) -> Vec<&IdedExpr> {
+pub(crate) fn children(expression: &IdedExpr) -> Vec<&IdedExpr> {
     fn of_entry(entry: &IdedEntryExpr) -> Vec<&IdedExpr> {
         match &entry.expr {
             EntryExpr::StructField(field) => vec![&field.value],

@@ -16,7 +16,7 @@ use crate::literal::{self, Returns};
 use crate::macros;
 use crate::operands;
 use crate::value::escaped;
-use crate::{evaluation, standard, syntax};
+use crate::{evaluation, fields, standard, syntax};
 
 /// The longest expression in bytes.
 const MAX_LENGTH: usize = 16 * 1024;
@@ -60,6 +60,13 @@ impl Program {
         variables: &BTreeMap<String, Program>,
     ) -> Result<Self, String> {
         Self::over_values(parse(text)?, names, variables, false)
+    }
+
+    /// Compiles an expression over one value without a schema, in which `a__dot__b` selects the key `a.b`.
+    pub fn compile_escaped(text: &str, name: &str) -> Result<Self, String> {
+        let mut expression = parse(text)?;
+        fields::unescape(&mut expression);
+        Self::over_values(expression, &[name], &BTreeMap::new(), false)
     }
 
     /// Checks an expression against the schemas of its values, where they are known. The error names a field that the
@@ -122,6 +129,11 @@ impl Program {
             Err(ExecutionError::function_error("rule", "the expression cannot be evaluated"))
         })
     }
+}
+
+/// Whether an expression has `variable.field` or `variable.?field` in it.
+pub fn selects(text: &str, variable: &str, field: &str) -> bool {
+    parse(text).is_ok_and(|expression| fields::selects(&expression, variable, field))
 }
 
 /// Parses an expression and expands its macros.

@@ -9,6 +9,7 @@ use std::sync::Arc;
 
 use base64::Engine as _;
 use serde_json::{Value, json};
+use sha2::{Digest, Sha256};
 
 use crate::gvk::GroupVersion;
 use crate::resource::{Resource, Subresource};
@@ -117,15 +118,11 @@ fn sub_row(resource: &Resource, sub: &Subresource) -> Value {
     row
 }
 
-/// Eight bytes that change with the version that objects are stored in. Clients treat them as opaque.
+/// Eight bytes that change with the version that objects are stored in. They are those of kube-apiserver.
 fn storage_version_hash(resource: &Resource) -> String {
     let kind = resource.stored.as_ref().map_or_else(|| resource.gvk(), |stored| stored.kind.clone());
-    // FNV-1a, because it is stable across builds and machines. Nothing secret is hashed.
-    let mut hash = 0xcbf2_9ce4_8422_2325_u64;
-    for byte in format!("{}/{}/{}", kind.group, kind.version, kind.kind).bytes() {
-        hash = (hash ^ u64::from(byte)).wrapping_mul(0x0100_0000_01b3);
-    }
-    base64::engine::general_purpose::STANDARD.encode(hash.to_be_bytes())
+    let hash = Sha256::digest(format!("{}/{}/{}", kind.group, kind.version, kind.kind));
+    base64::engine::general_purpose::STANDARD.encode(&hash[..8])
 }
 
 #[cfg(test)]

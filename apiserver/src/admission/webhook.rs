@@ -17,7 +17,7 @@ use super::attributes::{Attributes, converted};
 use super::compiled::Compiled;
 use super::rounds::Rounds;
 use crate::admission::ServedResource;
-use crate::metrics::Called;
+use crate::metrics::{Called, sli};
 use crate::response::Failure;
 
 pub(crate) use definition::{check_config, validate_webhooks};
@@ -57,6 +57,7 @@ impl Webhooks {
             };
             let round = usize::from(second);
             let started = Instant::now();
+            let _excluded = sli::Excluded::begin();
             let answered = mutate_one(hook, attributes, &served, object).await;
             count(attributes, hook, "admit", &answered, started.elapsed());
             let changed = match answered {
@@ -110,6 +111,7 @@ impl Webhooks {
                 other => other.map_err(|problem| problem.into_failure(hook)),
             }
         });
+        let _excluded = sli::Excluded::begin();
         futures::future::join_all(calls).await.into_iter().collect()
     }
 }

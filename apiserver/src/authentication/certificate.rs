@@ -49,6 +49,11 @@ impl PeerCertificate {
         Self { source: Some(source.to_canonical()), ..self }
     }
 
+    /// The seconds from `now` to the expiry; negative after it.
+    pub(crate) fn remaining(&self, now: i64) -> i64 {
+        self.not_after - now
+    }
+
     /// The user, or an error if the certificate has expired at `now` (Unix seconds).
     pub(crate) fn user(&self, now: i64) -> Result<&UserInfo, String> {
         if now > self.not_after {

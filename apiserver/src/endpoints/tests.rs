@@ -66,6 +66,7 @@ impl Server {
             authorizer: Authorizer::default(),
             clock: Arc::new(SystemClock),
             issuer: open_issuer(&dir.path().join("issuer.key")).unwrap(),
+            oidc: Default::default(),
             ca: Arc::from(""),
             pki: Arc::new(crate::authority::Pki::open(dir.path(), std::time::SystemTime::now()).unwrap()),
             service_cidrs: vec!["10.43.0.0/16".parse().unwrap()],

@@ -8,7 +8,7 @@ use std::time::Duration;
 use litek8s_machinery::status::Status;
 
 use crate::flow_control::{Flow, FlowControl, Seat};
-use crate::metrics::{ApiMetrics, Counted, Executing};
+use crate::metrics::{ApiMetrics, Counted, Executing, sli};
 use crate::request::{MASTERS, RequestInfo, UserInfo};
 
 /// Seconds after which a refused client may retry.
@@ -43,6 +43,7 @@ pub(super) async fn enter(
             Poll::Ready(seat) => seat,
             Poll::Pending => {
                 let _waiting = flow.map(|flow| metrics.flows().waiting(flow.labels()));
+                let _excluded = sli::Excluded::begin();
                 seat.await
             }
         };

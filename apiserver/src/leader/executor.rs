@@ -38,9 +38,9 @@ pub(super) async fn run(
     over: CancellationToken,
 ) {
     let (mut applied, mut contents) = (api.replica.applied(), api.aggregation.contents());
-    let entries = controllers.into_iter().map(Entry::new);
+    let entries = controllers.into_iter().map(|controller| Entry::new(controller, &api)).collect();
     let shared = Shared { api, term, index: Index::default(), uids: Uids::default() };
-    let mut executor = Executor { shared, entries: entries.collect(), syncs: JoinSet::new(), last: None };
+    let mut executor = Executor { shared, entries, syncs: JoinSet::new(), last: None };
     // The first list reads every object. On a worker thread it would delay the requests that waited for this leader.
     let listing = tokio::task::spawn_blocking(move || {
         let snapshot = executor.snapshot();
@@ -91,8 +91,9 @@ struct Entry {
 }
 
 impl Entry {
-    fn new(controller: Box<dyn Controller>) -> Self {
-        Self { controller, queue: WorkQueue::default(), writing: 0, throttle: Throttle::new(Instant::now()) }
+    fn new(controller: Box<dyn Controller>, api: &Api) -> Self {
+        let queue = WorkQueue::new(api.metrics.work_queue(controller.name()));
+        Self { controller, queue, writing: 0, throttle: Throttle::new(Instant::now()) }
     }
 }
 

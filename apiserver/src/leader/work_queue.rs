@@ -9,6 +9,8 @@ use jiff::Timestamp;
 use litek8s_daemon::backoff::Exponential;
 use litek8s_store::ObjectKey;
 
+use crate::metrics::QueueMetrics;
+
 /// The delays before a key whose syncs fail is synced again.
 const BACKOFF: Exponential = Exponential::new(Duration::from_millis(100), Duration::from_secs(30));
 /// The room that an empty queue keeps.
@@ -31,15 +33,21 @@ pub(super) struct WorkQueue {
     by_time: BTreeSet<(Timestamp, ObjectKey)>,
     /// Failed syncs in a row.
     failures: BTreeMap<ObjectKey, u32>,
+    metrics: Option<QueueMetrics>,
 }
 
 impl WorkQueue {
+    pub(super) fn new(metrics: QueueMetrics) -> Self {
+        Self { metrics: Some(metrics), ..Self::default() }
+    }
+
     /// Queues a key, unless it is queued. One that is being synced is queued when that ends.
     pub(super) fn add(&mut self, key: ObjectKey) {
         match self.states.entry(key) {
             Entry::Vacant(entry) => {
                 self.queue.push_back(entry.key().clone());
                 entry.insert(State::Queued);
+                self.metrics.iter_mut().for_each(QueueMetrics::pushed);
             }
             Entry::Occupied(mut entry) => {
                 if let State::Processing { dirty } = entry.get_mut() {
@@ -84,6 +92,7 @@ impl WorkQueue {
     /// [`retry`](Self::retry).
     pub(super) fn pop(&mut self) -> Option<ObjectKey> {
         let key = self.queue.pop_front()?;
+        self.metrics.iter_mut().for_each(QueueMetrics::popped);
         if self.queue.is_empty() {
             self.queue.shrink_to(MIN_CAPACITY);
         }

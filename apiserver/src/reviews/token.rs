@@ -25,7 +25,10 @@ pub(super) async fn review(api: &Api, view: &View, spec: &Value) -> Result<Value
         .collect();
     let now = api.clock.now().as_second();
     if let Some(found) = authentication::bootstrapper(token, view, now) {
-        return Ok(bootstrapper(found, &audiences));
+        return Ok(for_api_server(found, &audiences));
+    }
+    if let Some(found) = authentication::id_token_user(&api.oidc, token, now).await {
+        return Ok(for_api_server(found, &audiences));
     }
     let mut verified = api.issuer.verify(token, &audiences, view, now);
     // Retry with the newest state: the ServiceAccount or the pod may just have been created through another server.
@@ -44,8 +47,8 @@ pub(super) async fn review(api: &Api, view: &View, spec: &Value) -> Result<Value
     })
 }
 
-/// The status for a bootstrap token, whose only audience is the API server.
-fn bootstrapper(found: Result<UserInfo, String>, audiences: &[String]) -> Value {
+/// The status for a bootstrap token or an ID token, whose only audience is the API server.
+fn for_api_server(found: Result<UserInfo, String>, audiences: &[String]) -> Value {
     match found {
         Ok(user) if audiences.is_empty() || audiences.iter().any(|a| a == ISSUER) => {
             json!({"authenticated": true, "user": user_info(&user), "audiences": [ISSUER]})

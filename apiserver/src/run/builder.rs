@@ -5,7 +5,7 @@ use futures::future::BoxFuture;
 use tokio::net::TcpListener;
 
 use super::Server;
-use crate::options::{ControllerOptions, Options};
+use crate::options::{ControllerOptions, OidcOptions, Options};
 use crate::server;
 
 /// The settings of a server that is not open yet.
@@ -13,17 +13,28 @@ use crate::server;
 pub struct ServerBuilder {
     options: Options,
     controllers: ControllerOptions,
+    oidc: OidcOptions,
     inherited: Option<Vec<TcpListener>>,
 }
 
 impl ServerBuilder {
     pub(super) fn new(options: Options) -> Self {
-        Self { options, controllers: ControllerOptions::default(), inherited: None }
+        Self {
+            options,
+            controllers: ControllerOptions::default(),
+            oidc: OidcOptions::default(),
+            inherited: None,
+        }
     }
 
     /// Sets the flags of the built-in controllers.
     pub fn controllers(self, controllers: ControllerOptions) -> Self {
         Self { controllers, ..self }
+    }
+
+    /// Sets the issuers whose ID tokens are accepted.
+    pub fn oidc(self, oidc: OidcOptions) -> Self {
+        Self { oidc, ..self }
     }
 
     /// Also listens on these sockets, in place of those that the process has inherited. Their owner can keep them open
@@ -40,7 +51,7 @@ impl ServerBuilder {
                 Some(inherited) => inherited,
                 None => server::inherited().context("cannot use an inherited socket")?,
             };
-            Server::recover(self.options, self.controllers, inherited).await
+            Server::recover(self.options, self.controllers, self.oidc, inherited).await
         })
     }
 }

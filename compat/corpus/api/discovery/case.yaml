@@ -19,7 +19,7 @@ steps:
           kind: PriorityClass
           verbs: [create, delete, deletecollection, get, list, patch, update, watch]
           shortNames: [pc]
-          storageVersionHash: …
+          storageVersionHash: 1QwjyaZjj3Y=
   - request: GET /apis
     headers: {accept: "application/json;g=apidiscovery.k8s.io;v=v2;as=APIGroupDiscoveryList,application/json"}
     status: 200
