@@ -1,6 +1,6 @@
 //! Where this node is, and where an endpoint is as seen from it.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 
@@ -119,28 +119,26 @@ impl Topology {
     }
 
     fn find_kubelets(&self) -> Kubelets {
-        let (mut own, mut all) = (Vec::new(), BTreeMap::new());
+        let (mut own, mut all, mut direct) = (Vec::new(), BTreeMap::new(), BTreeSet::new());
         for (name, node) in self.nodes.iter() {
+            let port = node.kubelet_port.filter(|port| KUBELET_PORTS.contains(port));
             for &ip in &node.addresses {
-                let Some((port, in_mesh)) = node
-                    .kubelet_port
-                    .filter(|port| KUBELET_PORTS.contains(port))
-                    .zip(self.mesh_address(name, ip))
-                else {
+                let Some((port, in_mesh)) = port.zip(self.mesh_address(name, ip)) else {
+                    // It may be an upstream kubelet, which servers dial without verifying it.
+                    direct.insert(ip);
                     continue;
                 };
                 let (socket, is_own) = (SocketAddr::new(ip, port), *name == self.node);
                 own.extend(is_own.then_some(socket));
                 let has_source =
                     self.own_networks().iter().any(|network| network.addr().is_ipv4() == ip.is_ipv4());
-                let target = (has_source && !is_own && !ip.is_loopback()).then_some(in_mesh);
+                let is_of_machine = !ip.is_loopback() && self.pod_network(ip).is_none();
+                let target = (has_source && is_of_machine && !is_own).then_some(in_mesh);
                 all.entry(socket).and_modify(|target| *target = None).or_insert(target);
             }
         }
-        Kubelets {
-            own,
-            others: all.into_iter().filter_map(|(socket, target)| Some((socket, target?))).collect(),
-        }
+        let others = all.into_iter().filter_map(|(socket, target)| Some((socket, target?)));
+        Kubelets { own, others: others.filter(|(socket, _)| !direct.contains(&socket.ip())).collect() }
     }
 
     pub(crate) fn nodes(&self) -> &Nodes {
@@ -221,7 +219,7 @@ mod tests {
 
     #[test]
     fn a_kubelet_is_reached_through_the_mesh_unless_another_has_its_socket() {
-        let hosts = [(1, 10250), (1, 10250), (2, 10250), (2, 10250), (3, 10250), (4, 443)];
+        let hosts = [(1, 10250), (1, 10250), (2, 10250), (2, 10250), (3, 10250), (4, 443), (4, 10250)];
         let nodes = hosts.into_iter().enumerate().map(|(index, (host, port))| {
             let node = NodeInfo {
                 pod_networks: vec![format!("10.42.{index}.0/24").parse().unwrap()],
