@@ -6,7 +6,7 @@ use std::sync::Arc;
 use kube_cel::cel::common::ast::{
     CallExpr, ComprehensionExpr, Expr, IdedExpr, LiteralValue, SelectExpr, operators,
 };
-use kube_cel::cel::common::types::{CelOptional, CelString};
+use kube_cel::cel::common::types::{CelList, CelOptional, CelString};
 use kube_cel::cel::common::value::Val;
 use kube_cel::cel::objects::OptionalValue;
 use kube_cel::cel::{Context, ExecutionError, FunctionContext, Value};
@@ -38,7 +38,14 @@ pub(crate) fn register(base: &mut Context<'_>) {
 pub(crate) fn selection(select: SelectExpr) -> Expr {
     let field = IdedExpr { id: 0, expr: Expr::Literal(LiteralValue::String(select.field.as_str().into())) };
     let func_name = if select.test { HAS } else { operators::INDEX }.to_owned();
-    Expr::Call(CallExpr { func_name, target: None, args: vec![*select.operand, field] })
+    let mut call = CallExpr { func_name, target: None, args: vec![*select.operand, field] };
+    replace_operator(&mut call);
+    Expr::Call(call)
+}
+
+/// Whether a step follows an optional one, which makes it optional too: `a.?b.c` is `a.?b.?c`.
+fn continues_optional(call: &CallExpr) -> bool {
+    matches!(call.args.first().map(|it| &it.expr), Some(Expr::Call(operand)) if operand.func_name == OPTIONAL_INDEX)
 }
 
 /// Replaces the operator of a call, if it is one of these.
@@ -52,6 +59,7 @@ pub(crate) fn replace_operator(call: &mut CallExpr) {
     });
     let function = match call.func_name.as_str() {
         operators::OPT_SELECT | operators::OPT_INDEX => OPTIONAL_INDEX,
+        operators::INDEX if continues_optional(call) => OPTIONAL_INDEX,
         operators::EQUALS if !has_plain_operand => EQUALS,
         operators::NOT_EQUALS if !has_plain_operand => NOT_EQUALS,
         operators::IN if !has_plain_operand => IS_IN,
@@ -74,19 +82,29 @@ fn binary<T>(
     operate(&*left, &*right)
 }
 
-/// Reads the element of a map or a list, which may be optional. Other values, such as `null`, have none.
-fn element<T>(of: &dyn Val, key: &dyn Val, read: impl FnOnce(&dyn Val) -> T) -> Option<T> {
-    let of = of.downcast_ref::<CelOptional>().map_or(Some(of), CelOptional::inner)?;
-    let found = of.as_indexer()?.get(key).ok()?;
-    Some(read(&*found))
+/// Reads the element of a map or a list, which may be optional. Other values, such as `null`, have none. Asking a list
+/// for a field is an error.
+fn element<T>(
+    of: &dyn Val,
+    key: &dyn Val,
+    read: impl FnOnce(&dyn Val) -> T,
+) -> Result<Option<T>, ExecutionError> {
+    let Some(of) = of.downcast_ref::<CelOptional>().map_or(Some(of), CelOptional::inner) else {
+        return Ok(None);
+    };
+    if of.downcast_ref::<CelList>().is_some() && key.downcast_ref::<CelString>().is_some() {
+        return Err(ExecutionError::NoSuchOverload);
+    }
+    let found = of.as_indexer().and_then(|indexer| indexer.get(key).ok());
+    Ok(found.map(|found| read(&*found)))
 }
 
 fn has(call: &FunctionContext<'_, '_>) -> Evaluated {
-    binary(call, |of, key| Ok(Value::Bool(element(of, key, |_| ()).is_some())))
+    binary(call, |of, key| Ok(Value::Bool(element(of, key, |_| ())?.is_some())))
 }
 
 fn optional_index(call: &FunctionContext<'_, '_>) -> Evaluated {
-    let found = binary(call, |of, key| element(of, key, to_value).transpose())?;
+    let found = binary(call, |of, key| element(of, key, to_value)?.transpose())?;
     Ok(Value::Opaque(Arc::new(found.map_or_else(OptionalValue::none, OptionalValue::of))))
 }
 

@@ -23,6 +23,7 @@ fn these_hold() {
         "object.?data.mode.orValue('') == 'safe' && object.?spec.a.b.orValue(1) == 1",
         "has(object.?data.mode) && !has(object.?spec.a) && !oldObject.?data.mode.hasValue()",
         "object.?count == optional.of(2) && object.?spec == optional.none() && object.?count != object.?spec",
+        "object.?count.a.b.orValue(1) == 1 && !object.?count['a'].hasValue() && object.?ports[1].name.hasValue()",
         "object.count == 2.0 && [object.count] == [2u] && object.count in [1.0, 2.0] && !(object.count != 2u)",
         "object.ports.exists(p, p.name == 'web') && !object.ports.all(i, p, p.name == 'db')",
         "'größe'.size() == 5 && size(bytes(bytes('ö'))) == 2",
@@ -43,6 +44,7 @@ fn these_hold() {
 fn these_fail() {
     for (text, error) in [
         ("object.count.a == false", "no such overload"),
+        ("object.?ports.name", "no such overload"),
         ("object.spec.?a", "no such key: spec"),
         ("object.ports.all(p, p.name == 'web')", "no such key: name"),
         ("timestamp(0).getHours('Nowhere')", "unknown time zone Nowhere"),
