@@ -3,14 +3,15 @@
 #   upstream.sh api [ARGUMENT...]     only compat/upstream/differential.py
 #   upstream.sh chart [ARGUMENT...]   only compat/upstream/chart.py, which needs root
 #   upstream.sh node                  only compat/upstream/node.py, which needs root
+#   upstream.sh oidc                  only compat/upstream/oidc.py
 set -euo pipefail
 cd "$(dirname "$0")/.."
 . scripts/say.sh
 export PATH="$PWD/.tools/bin:$PATH:/usr/sbin:/sbin" PYTHONDONTWRITEBYTECODE=1
 part=${1:-all}
-[[ $part =~ ^(all|api|chart|node)$ ]] || die "usage: upstream.sh [api|chart|node [ARGUMENT...]]"
+[[ $part =~ ^(all|api|chart|node|oidc)$ ]] || die "usage: upstream.sh [api|chart|node|oidc [ARGUMENT...]]"
 [ $# = 0 ] || shift
-[ "$part" = api ] || [ "$(id -u)" = 0 ] || die "the clusters are made of namespaces: run this as root"
+[[ $part = api || $part = oidc ]] || [ "$(id -u)" = 0 ] || die "the clusters are made of namespaces: run this as root"
 
 scripts/tools.sh upstream
 for program in upstream/bin/{etcd,kube-apiserver,kube-controller-manager,kube-scheduler} kubelet/bin/{kubelet,kube-proxy}; do
@@ -24,6 +25,8 @@ fi
 api=(python3 compat/upstream/differential.py "$LITEK8S_BIN" .tools/upstream/bin)
 chart=(python3 compat/upstream/chart.py "$LITEK8S_BIN")
 node=(python3 compat/upstream/node.py "$LITEK8S_BIN")
+oidc=(python3 compat/upstream/oidc.py "$LITEK8S_BIN" .tools/upstream/bin)
+[ "$part" != oidc ] || exec "${oidc[@]}"
 [ "$part" != node ] || exec "${node[@]}" "$@"
 [ "$part" != api ] || exec "${api[@]}" "$@"
 [ "$part" != chart ] || exec "${chart[@]}" "$@"
@@ -36,6 +39,7 @@ trap 'jobs -pr | xargs -r kill; rm -f "$log"' EXIT
 failed=()
 "${chart[@]}" || failed+=(chart)
 "${node[@]}" || failed+=(node)
+"${oidc[@]}" || failed+=(oidc)
 wait "$comparison" || failed+=(api)
 cat "$log"
 [ ${#failed[@]} = 0 ] || die "failed: ${failed[*]}"

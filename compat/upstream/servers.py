@@ -34,6 +34,8 @@ class Servers:
 
     def __init__(self, directory: Path) -> None:
         self.directory = directory
+        # For both API servers.
+        self.flags: list[str] = []
         self.processes: dict[str, subprocess.Popen[bytes]] = {}
 
     def start(self, program: Path, *arguments: str) -> None:
@@ -57,6 +59,7 @@ class Servers:
 
     def litek8s(self, binary: Path, port: int, raft: int) -> Path:
         flags = [f"--listen=127.0.0.1:{port}", f"--raft-port={raft}", f"--service-cidr={SERVICE_RANGE}"]
+        flags += self.flags
         # Without these, objects would change by themselves or get defaults that upstream has no source for.
         self.start(binary, "apiserver", "--data-dir=data", "--disable-scheduler", "--disable-local-storage", *flags)
         return self.directory / "data/admin.kubeconfig"
@@ -79,6 +82,7 @@ class Servers:
             *("--token-auth-file=tokens.csv", "--authorization-mode=Node,RBAC"),
             *(f"--service-account-key-file={key}", f"--service-account-signing-key-file={key}"),
             *("--service-account-issuer=https://kubernetes.default.svc", f"--service-cluster-ip-range={SERVICE_RANGE}"),
+            *self.flags,
         )
         config = {
             "apiVersion": "v1",

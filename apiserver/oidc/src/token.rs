@@ -104,7 +104,9 @@ impl<'a> Token<'a> {
         if self.claim("sub").is_some_and(|subject| !subject.is_string()) {
             return Err(TokenError::Malformed("sub"));
         }
-        self.time("iat")?;
+        if self.claims.contains_key("iat") {
+            self.time("iat")?.ok_or(TokenError::Malformed("iat"))?;
+        }
         if self.time("exp")?.ok_or(TokenError::Malformed("exp"))? <= now as f64 {
             return Err(TokenError::Expired);
         }
