@@ -11,6 +11,7 @@
 
 mod container_config;
 mod error;
+mod sandbox_config;
 mod spec;
 mod status;
 
@@ -36,6 +37,7 @@ pub use error::{RuntimeError, StartError, Unavailable};
 pub use logs::Rotation;
 pub use runtime::{Choice, Config, Runtime, cleanup};
 pub use sandbox::{Io, Sandbox, TerminalSize};
+pub use sandbox_config::SandboxConfig;
 pub use spec::{
     Capabilities, ContainerId, ContainerSpec, ExecSpec, Mount, Propagation, Qos, Resources, SandboxSpec,
     Seccomp, Signal, User,

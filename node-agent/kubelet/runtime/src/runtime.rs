@@ -17,7 +17,7 @@ use crate::error::{Result, RuntimeError, Unavailable, uninterrupted};
 use crate::layout::names;
 use crate::oci::Features;
 use crate::spec::is_valid_name;
-use crate::{NodeStats, Qos, Resources, Rotation, Sandbox, SandboxSpec};
+use crate::{NodeStats, Qos, Resources, Rotation, Sandbox, SandboxConfig, SandboxSpec};
 
 /// Which OCI runtime to use.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -116,21 +116,29 @@ impl Runtime {
         futures::future::join_all(found).await.into_iter().filter_map(Result::transpose).collect()
     }
 
+    /// [`Runtime::start_sandbox`] with the defaults of [`SandboxConfig`].
+    ///
+    /// # Errors
+    /// The same.
+    pub async fn create_sandbox(&self, spec: SandboxSpec) -> Result<Sandbox> {
+        self.start_sandbox(spec.into()).await
+    }
+
     /// Creates the sandbox of a pod. If the pod has one that is alive, that is returned; a dead one is replaced.
     ///
     /// # Errors
     /// When the specification is invalid or the kernel refuses a part. Nothing is left then.
-    pub async fn create_sandbox(&self, spec: SandboxSpec) -> Result<Sandbox> {
-        check(&spec)?;
-        let (this, slot) = (self.clone(), self.slot(&spec.uid));
+    pub async fn start_sandbox(&self, config: SandboxConfig) -> Result<Sandbox> {
+        check(&config.spec)?;
+        let (this, slot) = (self.clone(), self.slot(&config.spec.uid));
         uninterrupted(async move {
             let mut slot = slot.lock().await;
-            match current(&this.node, &spec.uid, &mut slot).await? {
+            match current(&this.node, &config.spec.uid, &mut slot).await? {
                 Some(sandbox) if sandbox.is_alive() => return Ok(sandbox),
                 Some(dead) => dead.destroy().await?,
                 None => {}
             }
-            let sandbox = Sandbox::create(&this.node, spec, &this.oci_runtime.path).await?;
+            let sandbox = Sandbox::create(&this.node, config, &this.oci_runtime.path).await?;
             Ok(slot.insert(sandbox).clone())
         })
         .await

@@ -102,7 +102,7 @@ fn remedy(error: &RuntimeError) -> &'static str {
 
 async fn run(node: &Arc<Node>, oci_runtime: &Path) -> Result<()> {
     let spec = SandboxSpec { uid: UID.to_owned(), hostname: UID.to_owned(), ..SandboxSpec::default() };
-    let sandbox = Sandbox::create(node, spec, oci_runtime).await?;
+    let sandbox = Sandbox::create(node, spec.into(), oci_runtime).await?;
     let result = tokio::time::timeout(TIMEOUT, run_container(node, &sandbox)).await;
     sandbox.destroy().await?;
     result.context("finish the test container")?

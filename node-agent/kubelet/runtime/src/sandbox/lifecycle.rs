@@ -18,7 +18,7 @@ use crate::layout::{
 };
 use crate::protocol::{ParentRequest, Reply, Request, Setup};
 use crate::runtime::Node;
-use crate::{ContainerId, SandboxSpec};
+use crate::{ContainerId, SandboxConfig};
 
 /// How long adoption waits for a supervisor's answer, and so for a container that the last agent was starting.
 const SETTLE_TIMEOUT: Duration = Duration::from_secs(10);
@@ -27,7 +27,8 @@ const SUPERVISOR_TIMEOUT: Duration = Duration::from_secs(60);
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 
 impl Sandbox {
-    pub(crate) async fn create(node: &Arc<Node>, spec: SandboxSpec, oci_runtime: &Path) -> Result<Self> {
+    pub(crate) async fn create(node: &Arc<Node>, config: SandboxConfig, oci_runtime: &Path) -> Result<Self> {
+        let spec = config.spec;
         node.ensure_parent().await?;
         let dir = node.state.sandbox(&spec.uid);
         let cgroup = node.root().class(spec.qos).child(&format!("pod{}", spec.uid));
