@@ -128,6 +128,33 @@ PODS: dict[str, Json] = {
         container(),
         initContainers=[container(name="vpn", command=shell("echo nameserver 127.0.0.1 >/etc/resolv.conf"))],
     ),
+    "privileged": pod(container(securityContext={"privileged": True, **FILTERED})),
+    "shared-processes": pod(container(), shareProcessNamespace=True),
+    "terminal": pod(container(stdin=True, tty=True)),
+    "selinux": pod(container(securityContext={"seLinuxOptions": {"type": "container_t", "level": "s0:c1,c2"}})),
+    "read-only-file": pod(
+        container(volumeMounts=[{**MOUNTS[2], "subPath": "name", "readOnly": True, "recursiveReadOnly": "IfPossible"}]),
+        volumes=VOLUMES[2:],
+    ),
+    "pod-limits": pod(
+        container(), resources={"requests": {"memory": "256Mi"}, "limits": {"cpu": "500m", "memory": "512Mi"}}
+    ),
+    "no-huge-pages": pod(
+        container(resources={"limits": {"hugepages-2Mi": "1Pi", "memory": "64Mi"}}), nodeName="node-1"
+    ),
+    "not-started": pod(
+        container(command=["sleep", "600"], startupProbe={"exec": {"command": ["false"]}, "periodSeconds": 1})
+    ),
+    "ready-after-hook": pod(
+        container(
+            command=["sleep", "600"],
+            lifecycle={"postStart": {"exec": {"command": ["touch", "/started"]}}},
+            readinessProbe={"exec": {"command": ["cat", "/started"]}, "periodSeconds": 1, "timeoutSeconds": 30},
+        )
+    ),
+    "message-from-log": pod(
+        container(command=shell("echo last words; sleep 1; exit 3"), terminationMessagePolicy="FallbackToLogsOnError")
+    ),
     "unsafe-sysctl": pod(container(), securityContext={"sysctls": [{"name": "kernel.msgmax", "value": "9000"}]}),
     "exit": pod(container(command=shell("echo last words >/dev/termination-log; exit 3"))),
     "no-program": pod(container(command=["/absent"])),

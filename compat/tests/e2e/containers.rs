@@ -41,6 +41,8 @@ mod resources;
 mod streams;
 #[path = "containers/usage.rs"]
 mod usage;
+#[path = "containers/user_namespaces.rs"]
+mod user_namespaces;
 #[path = "containers/vm.rs"]
 mod vm;
 #[path = "containers/volume_move.rs"]

@@ -10,7 +10,10 @@ awk '/^(Cap|NoNewPrivs|Seccomp:|SigBlk)/ { print "status", $1, $2 }' /proc/self/
 sed -E '1d; s/  +/: /; s/ +/ /g; s/^Max/limit/' /proc/self/limits
 echo "oom score: $(cat /proc/self/oom_score_adj)"
 awk '$2 !~ "^/sys/fs/cgroup/" { print "mount " $2 ":", substr($4, 1, 2) }' /proc/mounts
-find /dev /data -mindepth 1 ! -type d ! -path '*/..*' -exec stat -c 'file %n: %F %a %u:%g %t,%T %h' {} +
+awk '$2 !~ "^/sys/fs/cgroup/" { print "flags " $2 ":", $4 ~ /nosuid/, $4 ~ /nodev/, $4 ~ /noexec/ }' /proc/mounts
+echo "first process: $(cat /proc/1/comm)"
+# The machine's loop devices come and go.
+find /dev /data -mindepth 1 ! -type d ! -name 'loop*' ! -path '*/..*' -exec stat -c 'file %n: %F %a %u:%g %t,%T %h' {} +
 find /data -type d ! -path '*/..*' -exec stat -c 'folder %n: %a %u:%g' {} +
 find /data -type f ! -path '*/..*' -exec md5sum {} + | awk '{ print "content " $2 ":", $1 }'
 stat -c 'file %n: %a %u:%g' / /dev/shm /etc/hostname /etc/hosts /etc/resolv.conf .
@@ -27,5 +30,6 @@ for file in memory.max cpu.max memory/memory.limit_in_bytes cpu/cpu.shares cpu/c
     echo "cgroup $file: $(cat "/sys/fs/cgroup/$file")"
 done
 mknod /dev/tun c 10 200 && (: </dev/tun) && echo "tun: opens"
+mknod /dev/other c 10 237 && (: </dev/other) && echo "loop-control: opens"
 /calls
 echo "complete: yes" >/dev/stdout

@@ -33,10 +33,11 @@ pub(crate) use mounts::remove_sandbox_files;
 pub use process::probe_command;
 pub(crate) use process::stop_signal;
 pub use sandbox::sandbox;
-pub(crate) use sandbox::sandbox_spec;
+pub(crate) use sandbox::sandbox_config;
 pub(crate) use unsupported::refusal;
 pub use unsupported::unsupported;
 
+use crate::huge_pages;
 use crate::objects::Sources;
 pub use crate::pod::PodContext;
 pub use crate::pod::qos::{pod_resources, resources};
@@ -118,6 +119,9 @@ pub(crate) async fn container_config(
             .map_err(ConfigError::config)?;
         let mut config =
             ContainerConfig::from(ContainerSpec { id, log_path, layers: image.layers.clone(), ..spec });
+        config.mount_options = mounts::bind_options(&container).map_err(ConfigError::config)?;
+        config.unmasked_proc = security::unmasks_proc(&container);
+        config.huge_pages = huge_pages::container_limits(pod_spec(&pod), &container, &context.capacity);
         config.anonymous_volumes.clone_from(&image.volumes);
         config.apparmor = security::apparmor(&pod, &container).map_err(ConfigError::config)?;
         config.devices = devices::of(&container, &mounted).map_err(ConfigError::config)?;
@@ -180,7 +184,7 @@ impl Subject<'_> {
             cwd: Path::new("/").join(cwd.unwrap_or(&image.config.working_dir)).display().to_string(),
             user,
             oom_score_adj: qos::oom_score_adj(pod, container, context.capacity.memory()),
-            resources: resources(container),
+            resources: qos::container_resources(pod, container),
             tty: defaults.tty,
             stdin: container.stdin == Some(true),
             stdin_once: container.stdin_once == Some(true),

@@ -223,6 +223,8 @@ impl Kubelet {
             let reserve = self.config.options.eviction_hard.minimum(signal, total);
             allocatable.set(signal.resource(), signed(total.saturating_sub(reserve)));
         }
+        let memory = allocatable.memory().saturating_sub(crate::huge_pages::total(capacity));
+        allocatable.set(litek8s_podspec::MEMORY, memory.max(0));
         allocatable
     }
 

@@ -24,6 +24,7 @@ mod worker;
 
 pub mod config;
 mod disk;
+mod huge_pages;
 pub mod images;
 mod log_files;
 mod network;

@@ -1,9 +1,11 @@
-//! What the machine has, and what is left of it: processors, memory, the disk of the state directory, process IDs.
+//! What the machine has, and what is left of it: processors, memory, huge pages, the disk of the state directory, process IDs.
 
 use std::io;
 use std::path::Path;
 
 use litek8s_podspec::{CPU, EPHEMERAL_STORAGE, MEMORY, PODS, Resources};
+
+use crate::huge_pages;
 
 /// The kubelet's OOM score, below that of every pod: the agent is what evicts them.
 const OOM_SCORE_ADJ: &str = "-999";
@@ -40,7 +42,7 @@ pub(crate) fn capacity(state_dir: &Path, max_pods: u16) -> io::Result<Resources>
     // Not sysinfo(2), which in LXC has the host's memory.
     let memory = total_memory(&std::fs::read_to_string("/proc/meminfo")?)
         .ok_or_else(|| io::Error::other("/proc/meminfo has no MemTotal"))?;
-    let mut capacity = Resources::default();
+    let mut capacity = huge_pages::capacity(Path::new(huge_pages::POOLS));
     capacity.set(CPU, i64::from(cores) * 1000);
     capacity.set(MEMORY, signed(memory));
     capacity.set(EPHEMERAL_STORAGE, signed(file_system(state_dir)?.bytes.capacity));

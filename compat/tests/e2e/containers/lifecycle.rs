@@ -4,7 +4,7 @@ use anyhow::{Result, ensure};
 use litek8s_compat::Cluster;
 use litek8s_lab::Runtime;
 
-use super::{jobs, members, network, on_node, resources, run_all, usage};
+use super::{jobs, members, network, on_node, resources, run_all, usage, user_namespaces};
 
 const READY: &str = r#"{.status.conditions[?(@.type=="Ready")].status}"#;
 
@@ -18,6 +18,7 @@ async fn pods_get_what_their_specs_ask_for() -> Result<()> {
         network::MANIFEST,
         resources::MANIFEST,
         usage::MANIFEST,
+        user_namespaces::MANIFEST,
     ];
     cluster.kubectl.apply(&manifests.join("\n---\n"))?;
     run_all(
@@ -26,6 +27,7 @@ async fn pods_get_what_their_specs_ask_for() -> Result<()> {
             ("variables", variables_are_resolved_and_expanded_once),
             ("defaults", a_container_has_its_defaults_and_leaves_a_message),
             ("volumes", volumes_follow_their_sources),
+            ("user namespace", user_namespaces::a_pod_with_its_own_users_keeps_the_owners_of_files),
             ("sidecar", a_sidecar_starts_after_init_and_stops_after_the_job),
             ("probes", probes_decide_readiness_and_restarts),
             ("hooks", hooks_run_after_the_start_and_before_the_signal),

@@ -6,6 +6,7 @@
 //! ```
 
 mod details;
+mod huge_pages;
 mod limits;
 mod usage;
 

@@ -2,6 +2,7 @@
 //!
 //! They reach the OCI runtime in `config.json`, which the agent writes, so a supervisor of any release can start them.
 
+use std::collections::BTreeMap;
 use std::path::PathBuf;
 
 use crate::{AppArmor, ContainerSpec};
@@ -16,6 +17,12 @@ pub struct ContainerConfig {
     pub devices: Vec<Device>,
     /// The paths of the image's `VOLUME`. Each that no mount covers gets a writable copy, which ends with the container.
     pub anonymous_volumes: Vec<String>,
+    /// Options such as `noexec`, by the `destination` of their mount.
+    pub mount_options: BTreeMap<String, Vec<String>>,
+    /// Whether nothing in `/proc` and `/sys` is masked, and `/proc` is writable. It needs a user namespace.
+    pub unmasked_proc: bool,
+    /// The most bytes of huge pages, by page size in bytes. A size that is left out has only the pod's limit.
+    pub huge_pages: BTreeMap<u64, u64>,
     /// The AppArmor profile.
     pub apparmor: AppArmor,
 }

@@ -7,6 +7,7 @@
 //! sandboxes/UID/sandbox.json          boot id, cgroup and specification
 //! sandboxes/UID/supervisor.sock
 //! sandboxes/UID/netns                 a link to the supervisor's network namespace; earlier supervisors mount it
+//! sandboxes/UID/userns                a link to the pod's user namespace, if it has one
 //! sandboxes/UID/shm                   a mount point
 //! sandboxes/UID/containers/ID/        the bundle: config.json, rootfs (a mount point), upper, work, volumes, status.json
 //! ```
@@ -82,13 +83,15 @@ impl StateDir {
 
     /// The root of our cgroups where systemd delegated none. Agents with different state directories get different ones.
     pub(crate) fn default_cgroup(&self) -> String {
-        // FNV-1a, since the standard library's hash may change with the compiler.
-        let bytes = self.0.as_os_str().as_encoded_bytes().iter();
-        let hash = bytes.fold(0xcbf2_9ce4_8422_2325_u64, |hash, byte| {
-            (hash ^ u64::from(*byte)).wrapping_mul(0x100_0000_01b3)
-        });
-        format!("/litek8s-{hash:016x}")
+        format!("/litek8s-{:016x}", stable_hash(self.0.as_os_str().as_encoded_bytes()))
     }
+}
+
+/// FNV-1a, since the standard library's hash may change with the compiler.
+pub(crate) fn stable_hash(bytes: &[u8]) -> u64 {
+    bytes
+        .iter()
+        .fold(0xcbf2_9ce4_8422_2325_u64, |hash, byte| (hash ^ u64::from(*byte)).wrapping_mul(0x100_0000_01b3))
 }
 
 /// The directory of a sandbox.
@@ -115,6 +118,10 @@ impl SandboxDir {
         self.path().join("netns")
     }
 
+    pub(crate) fn userns(&self) -> PathBuf {
+        self.path().join("userns")
+    }
+
     pub(crate) fn shm(&self) -> PathBuf {
         self.path().join("shm")
     }
@@ -134,6 +141,11 @@ impl SandboxDir {
 
     pub(crate) fn rootfs(&self, id: &ContainerId) -> PathBuf {
         self.bundle(id).join("rootfs")
+    }
+
+    /// Where idmapped layers are mounted until the overlay is.
+    pub(crate) fn mapped_layers(&self, id: &ContainerId) -> PathBuf {
+        self.bundle(id).join("layers")
     }
 
     pub(crate) fn anonymous_volumes(&self, id: &ContainerId) -> PathBuf {

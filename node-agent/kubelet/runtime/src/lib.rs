@@ -25,6 +25,8 @@ pub mod supervisor;
 mod apparmor;
 mod cgroup;
 mod channel;
+mod id_range;
+mod idmap;
 mod layout;
 mod oci;
 mod protocol;

@@ -7,6 +7,7 @@ mod host;
 mod mount_table;
 mod mounts;
 mod seccomp;
+mod user_namespace;
 
 use std::path::PathBuf;
 
@@ -14,10 +15,11 @@ use serde_json::{Value, json};
 
 pub(crate) use features::Features;
 pub(crate) use host::Host;
+pub(crate) use user_namespace::UserNamespace;
 
 use crate::error::{Result, RuntimeError};
 use crate::protocol::ParentInfo;
-use crate::{ContainerSpec, Mount, Propagation, Seccomp};
+use crate::{ContainerConfig, ContainerSpec, Mount, Propagation, Seccomp};
 
 /// Files that reveal the host's memory, keys, timing or hardware.
 const MASKED: [&str; 12] = [
@@ -53,17 +55,19 @@ pub(crate) struct Placement {
     pub(crate) cgroup: String,
     pub(crate) cgroup_v2: bool,
     pub(crate) pid_namespace: PidNamespace,
+    pub(crate) user_namespace: Option<UserNamespace>,
     /// The directory that becomes `/dev/shm`.
     pub(crate) shm: PathBuf,
 }
 
 /// The configuration. It has no limits: they are in the cgroup before the OCI runtime starts.
 pub(crate) fn config(
-    spec: &ContainerSpec,
+    container: &ContainerConfig,
     anonymous_volumes: &[Mount],
     placement: &Placement,
     host: &Host,
 ) -> Result<Value> {
+    let spec = &container.spec;
     check(spec)?;
     let capabilities = capabilities::resolve(spec, placement.parent.capabilities);
     let mut linux = json!({
@@ -72,10 +76,18 @@ pub(crate) fn config(
         "resources": {"devices": devices::rules(&host.devices, spec.privileged)},
         "devices": host.devices,
     });
-    if !spec.privileged {
+    if let Some(namespace) = &placement.user_namespace {
+        namespace.configure(spec, &mut linux)?;
+    } else if container.unmasked_proc {
+        // The container's root could write the host's /proc/sys.
+        return Err(RuntimeError::Invalid("procMount: Unmasked needs hostUsers: false".to_owned()));
+    }
+    if !spec.privileged && !container.unmasked_proc {
         linux["maskedPaths"] =
             MASKED.into_iter().chain(host.thermal_throttles.iter().map(String::as_str)).collect();
         linux["readonlyPaths"] = json!(READ_ONLY);
+    }
+    if !spec.privileged {
         match &spec.seccomp {
             Seccomp::Unconfined => {}
             Seccomp::RuntimeDefault => {
@@ -91,6 +103,7 @@ pub(crate) fn config(
         linux["rootfsPropagation"] = json!("rslave");
     }
     let capabilities: Vec<String> = capabilities.iter().map(|name| format!("CAP_{name}")).collect();
+    let idmap = placement.user_namespace.is_some();
     let mut config = json!({
         // crun 1.8 refuses later versions.
         "ociVersion": "1.0.2",
@@ -105,7 +118,7 @@ pub(crate) fn config(
             "noNewPrivileges": spec.no_new_privileges,
             "oomScoreAdj": oom_score_adj(spec.oom_score_adj, placement.parent.min_oom_score_adj),
         },
-        "mounts": mounts::all(spec, anonymous_volumes, &placement.shm, host)?,
+        "mounts": mounts::all(container, anonymous_volumes, &placement.shm, idmap, host)?,
         "linux": linux,
     });
     if let Some(profile) = &host.apparmor_profile {
@@ -166,6 +179,7 @@ fn check(spec: &ContainerSpec) -> Result<()> {
 
 fn namespaces(spec: &ContainerSpec, placement: &Placement) -> Vec<Value> {
     let mut namespaces = vec![json!({"type": "mount"})];
+    namespaces.extend(placement.user_namespace.iter().map(|user| json!({"type": "user", "path": user.path})));
     match placement.pid_namespace {
         PidNamespace::Own => namespaces.push(json!({"type": "pid"})),
         PidNamespace::Of(pid) => {
@@ -195,9 +209,15 @@ mod tests {
             cgroup: "/r/c".to_owned(),
             cgroup_v2: true,
             pid_namespace: PidNamespace::Own,
+            user_namespace: None,
             shm: "/s".into(),
         };
-        config(&ContainerSpec { args: vec!["sh".to_owned()], ..spec }, &[], &placement, &Host::default())
+        config(
+            &ContainerSpec { args: vec!["sh".to_owned()], ..spec }.into(),
+            &[],
+            &placement,
+            &Host::default(),
+        )
     }
 
     #[test]

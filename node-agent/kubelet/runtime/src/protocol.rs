@@ -9,11 +9,12 @@ use std::path::PathBuf;
 use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
 
+use crate::id_range::IdRange;
 use crate::layout::SandboxDir;
 use crate::{ContainerId, ContainerStatus, Exit, Rotation, SandboxSpec, Signal};
 
 /// Raised with every addition.
-pub(crate) const VERSION: u32 = 2;
+pub(crate) const VERSION: u32 = 3;
 /// The most containers of a sandbox, so that its [`Snapshot`] fits in a packet.
 pub(crate) const MAX_CONTAINERS: usize = 256;
 
@@ -52,6 +53,8 @@ pub(crate) struct Setup {
     /// This program, for the pause process.
     pub(crate) program: PathBuf,
     pub(crate) rotation: Rotation,
+    /// That of the pod's user namespace.
+    pub(crate) id_range: Option<IdRange>,
 }
 
 /// A request to a supervisor.

@@ -130,6 +130,9 @@ impl Runtime {
     /// When the specification is invalid or the kernel refuses a part. Nothing is left then.
     pub async fn start_sandbox(&self, config: SandboxConfig) -> Result<Sandbox> {
         check(&config.spec)?;
+        if config.user_namespace {
+            self.check_user_namespace(&config.spec)?;
+        }
         let (this, slot) = (self.clone(), self.slot(&config.spec.uid));
         uninterrupted(async move {
             let mut slot = slot.lock().await;
@@ -158,6 +161,17 @@ impl Runtime {
     /// When a counter cannot be read.
     pub fn stats(&self) -> Result<NodeStats> {
         Ok(NodeStats { node: machine_usage()?, pods: self.node.root().class(Qos::Guaranteed).usage()? })
+    }
+
+    fn check_user_namespace(&self, spec: &SandboxSpec) -> Result<()> {
+        let problem = if spec.host_network || spec.host_ipc || spec.host_pid {
+            "excludes hostNetwork, hostIPC and hostPID".to_owned()
+        } else if !self.node.features.get().is_some_and(|features| features.user_namespaces) {
+            format!("needs crun 1.8 or runc 1.1, and the node has {}: install a newer one", self.version())
+        } else {
+            return Ok(());
+        };
+        Err(RuntimeError::Invalid(format!("hostUsers: false {problem}")))
     }
 
     fn slot(&self, uid: &str) -> Slot {

@@ -8,6 +8,7 @@ mod lifecycle;
 mod rootfs;
 mod streams;
 mod sysctls;
+mod user_namespace;
 mod watch;
 
 use std::os::fd::OwnedFd;
@@ -24,6 +25,7 @@ pub use streams::{Io, TerminalSize};
 use crate::cgroup::Cgroup;
 use crate::channel::Call;
 use crate::error::{Context, Result, RuntimeError};
+use crate::id_range::IdRange;
 use crate::layout::{SandboxDir, write_json};
 use crate::protocol::{Reply, Request};
 use crate::runtime::Node;
@@ -52,6 +54,8 @@ struct Inner {
 #[derive(Debug, Clone, Serialize, Deserialize)]
 struct SandboxRecord {
     boot_id: String,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    id_range: Option<IdRange>,
     cgroup: String,
     spec: SandboxSpec,
 }

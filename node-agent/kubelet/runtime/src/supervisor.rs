@@ -15,6 +15,8 @@ mod pause;
 mod pod;
 mod requests;
 mod sealed;
+mod staging;
+mod user_namespace;
 
 use std::ffi::OsString;
 use std::path::Path;
@@ -22,6 +24,7 @@ use std::process::ExitCode;
 
 use nix::sys::signal::{SigSet, Signal};
 use nix::sys::signalfd::{SfdFlags, SignalFd};
+use nix::unistd::ForkResult;
 use rustix::process::{Pid, WaitOptions};
 
 use crate::error::{Context, Result, RuntimeError};
@@ -54,6 +57,10 @@ pub fn main() -> Option<ExitCode> {
             parent::run(Path::new(&word["--state-dir=".len()..]), Mode::Service)
         }
         ["--pause"] => pause::run(),
+        ["--pause", _] => pause::run_in(Path::new(&arguments[1])),
+        ["--stage", _, _, _, ..] => {
+            staging::run(Path::new(&arguments[1]), Path::new(&arguments[2]), &arguments[3], &arguments[4..])
+        }
         ["--self-test"] => Ok(()),
         ["--help" | "-h"] => {
             println!("{USAGE}");
@@ -68,6 +75,16 @@ pub fn main() -> Option<ExitCode> {
         },
         |()| ExitCode::SUCCESS,
     ))
+}
+
+/// Returns the child, and `None` in the child.
+#[expect(unsafe_code, reason = "only a fork shares the relocated pages of the program")]
+fn fork() -> std::io::Result<Option<Pid>> {
+    // SAFETY: each of these processes has one thread, so the child inherits no lock that is held and may do anything.
+    Ok(match unsafe { nix::unistd::fork() }? {
+        ForkResult::Parent { child } => Pid::from_raw(child.as_raw()),
+        ForkResult::Child => None,
+    })
 }
 
 /// Turns the ends of children, and requests to stop, into events of a descriptor.

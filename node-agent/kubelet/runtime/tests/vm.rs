@@ -7,6 +7,8 @@
 mod apparmor;
 #[path = "containers/harness.rs"]
 mod harness;
+#[path = "containers/huge_pages.rs"]
+mod huge_pages;
 #[path = "containers/limits.rs"]
 mod limits;
 #[path = "containers/node.rs"]
@@ -17,6 +19,7 @@ use std::process::ExitCode;
 fn main() -> ExitCode {
     harness::main(&[
         harness::on_both!(limits::limits_hold_and_change_in_place),
+        harness::on_crun!(huge_pages::a_container_and_its_pod_get_no_more_than_their_limits),
         harness::on_both!(apparmor::containers_have_the_default_profile_or_their_own),
     ])
 }

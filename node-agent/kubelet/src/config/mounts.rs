@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
-use k8s_openapi::api::core::v1::VolumeMount;
+use k8s_openapi::api::core::v1::{Container, VolumeMount};
 use litek8s_runtime::{ContainerId, Mount, Propagation};
 use litek8s_volume::{directory, sub_path};
 
@@ -46,7 +46,9 @@ pub(super) fn prepare(
             mount.source = target;
         }
         // A file system that does not answer is waited for here, where the pod's deletion can overtake the start.
-        let _ = mount.source.metadata();
+        let is_directory = mount.source.is_dir();
+        // Nothing is mounted below a file, and crun before 1.14.4 fails on it.
+        mount.recursive_read_only &= is_directory;
         mounts.push(mount);
     }
     for file in own_files(subject, layout, id, resolv_conf)? {
@@ -75,6 +77,23 @@ fn volume_mount(wanted: &VolumeMount, volume: &MountedVolume) -> Result<Mount, S
         recursive_read_only: read_only && recursive,
         propagation,
     })
+}
+
+/// The `bindMountOptions` by the destinations of their mounts. Any other option could undo `readOnly` or reach the host.
+pub(super) fn bind_options(container: &Container) -> Result<BTreeMap<String, Vec<String>>, String> {
+    let mut all = BTreeMap::new();
+    for mount in container.volume_mounts.iter().flatten() {
+        let Some(options) = &mount.bind_mount_options else { continue };
+        if let Some(other) = options.iter().find(|one| !matches!(one.as_str(), "nodev" | "noexec" | "nosuid"))
+        {
+            let name = &mount.name;
+            return Err(format!(
+                "volumeMount {name:?}: bindMountOptions takes nodev, noexec and nosuid, not {other:?}"
+            ));
+        }
+        all.insert(in_container(&mount.mount_path), options.clone());
+    }
+    Ok(all)
 }
 
 /// Absolute, and without `.` or doubled slashes.
@@ -228,6 +247,15 @@ mod tests {
         assert_eq!(of("").unwrap(), None);
         assert_eq!(of("$(EMPTY)/$(NONE)").unwrap_err(), "missing value for EMPTY, NONE");
         assert!(of("a/$(UP)/b").is_err() && of("$(ROOT)").is_err());
+    }
+
+    #[test]
+    fn a_bind_mount_option_can_only_restrict() {
+        let of = |option: &str| {
+            bind_options(&parse(json!({"volumeMounts": [{"mountPath": "v/", "bindMountOptions": [option]}]})))
+        };
+        assert_eq!(of("noexec").unwrap()["/v"], ["noexec"]);
+        assert!(["rw", "rshared", "noexec,rw", ""].into_iter().all(|option| of(option).is_err()));
     }
 
     #[test]

@@ -2,16 +2,29 @@
 
 use k8s_openapi::api::core::v1::Pod;
 use litek8s_podspec::{QosClass, qos_class};
-use litek8s_runtime::{Qos, SandboxSpec};
+use litek8s_runtime::{Qos, SandboxConfig, SandboxSpec};
 
 use super::{ConfigError, PodContext, hosts, pod_resources, pod_spec, sysctls};
+use crate::huge_pages;
 
 /// The sandbox of a pod, on a node that allows only safe sysctls.
 pub fn sandbox(pod: &Pod, context: &PodContext) -> Result<SandboxSpec, ConfigError> {
     sandbox_spec(pod, context, &[])
 }
 
-pub(crate) fn sandbox_spec(
+/// [`sandbox`], with the settings for which a [`SandboxSpec`] has no field.
+pub(crate) fn sandbox_config(
+    pod: &Pod,
+    context: &PodContext,
+    unsafe_sysctls: &[String],
+) -> Result<SandboxConfig, ConfigError> {
+    let mut config = SandboxConfig::from(sandbox_spec(pod, context, unsafe_sysctls)?);
+    config.user_namespace = pod_spec(pod).host_users == Some(false);
+    config.huge_pages = huge_pages::pod_limits(pod_spec(pod), &context.capacity);
+    Ok(config)
+}
+
+fn sandbox_spec(
     pod: &Pod,
     context: &PodContext,
     unsafe_sysctls: &[String],

@@ -34,6 +34,10 @@ pub(super) fn privileges(pod: &Pod, container: &Container, profiles: &Path) -> R
     })
 }
 
+pub(super) fn unmasks_proc(container: &Container) -> bool {
+    container.security_context.as_ref().is_some_and(|own| own.proc_mount.as_deref() == Some("Unmasked"))
+}
+
 fn seccomp(profile: &SeccompProfile, profiles: &Path) -> Result<Seccomp, String> {
     match (profile.type_.as_str(), profile.localhost_profile.as_deref()) {
         ("Unconfined", _) => Ok(Seccomp::Unconfined),

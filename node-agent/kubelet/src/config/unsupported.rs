@@ -1,9 +1,6 @@
 //! What a pod can ask for and this kubelet cannot give. Such a pod is refused by name, and never runs without it.
 
-use std::path::Path;
-use std::sync::LazyLock;
-
-use k8s_openapi::api::core::v1::{Container, Pod, ResourceRequirements, SELinuxOptions};
+use k8s_openapi::api::core::v1::{Container, Pod, SELinuxOptions};
 use litek8s_runtime::AppArmor;
 
 use super::{pod_spec, security, sysctls};
@@ -13,8 +10,6 @@ use crate::volumes::{VolumeSource, used_volumes};
 type Refusal = (&'static str, String);
 
 const UNSUPPORTED: &str = "UnsupportedFeature";
-
-static HOST_HAS_SELINUX: LazyLock<bool> = LazyLock::new(|| Path::new("/sys/fs/selinux/enforce").exists());
 
 /// The reason and the message with which a new pod is refused, if it is. What is behind a claim is checked when its
 /// volume is set up.
@@ -34,11 +29,7 @@ pub(crate) fn refusal(pod: &Pod, unsafe_sysctls: &[String]) -> Option<Refusal> {
     if let Err(message) = sysctls::of(spec, unsafe_sysctls) {
         return Some(("SysctlForbidden", message));
     }
-    let features = [
-        (spec.host_users == Some(false), "user namespaces (hostUsers: false)"),
-        (is_set(spec.resource_claims.as_ref()), "resource claims"),
-        (has_huge_pages(spec.resources.as_ref()), "huge pages"),
-    ];
+    let features = [(is_set(spec.resource_claims.as_ref()), "resource claims")];
     let mut containers = spec.init_containers.iter().flatten().chain(&spec.containers);
     first_of("the pod", &features).or_else(|| containers.find_map(|one| container(pod, one))).or_else(|| {
         used_volumes(pod).find_map(|volume| {
@@ -61,16 +52,19 @@ pub(super) fn container(pod: &Pod, container: &Container) -> Option<Refusal> {
     let privileged = own.is_some_and(|own| own.privileged == Some(true));
     let selinux =
         own.and_then(|own| own.se_linux_options.as_ref()).or_else(|| shared?.se_linux_options.as_ref());
-    let mut mounts = container.volume_mounts.iter().flatten();
     let mut rules = container.restart_policy_rules.iter().flatten();
     let features = [
         (rules.any(|rule| rule.action != "Restart"), "a restart rule with another action than Restart"),
-        (selinux.is_some_and(confines) && !privileged && *HOST_HAS_SELINUX, "SELinux (seLinuxOptions)"),
+        (
+            selinux.is_some_and(confines) && !privileged && selinux_is_enforcing(),
+            "seLinuxOptions on a host that enforces SELinux",
+        ),
         // Without a user namespace, the container's root could write the host's /proc/sys.
-        (own.is_some_and(|own| own.proc_mount.as_deref() == Some("Unmasked")), "procMount: Unmasked"),
+        (
+            security::unmasks_proc(container) && pod_spec(pod).host_users != Some(false),
+            "procMount: Unmasked without hostUsers: false",
+        ),
         (is_set(container.resources.as_ref().and_then(|all| all.claims.as_ref())), "resource claims"),
-        (has_huge_pages(container.resources.as_ref()), "huge pages"),
-        (mounts.any(|mount| is_set(mount.bind_mount_options.as_ref())), "bindMountOptions"),
     ];
     first_of(&format!("container {:?}", container.name), &features)
 }
@@ -84,10 +78,9 @@ fn is_set<T>(list: Option<&Vec<T>>) -> bool {
     list.is_some_and(|list| !list.is_empty())
 }
 
-fn has_huge_pages(resources: Option<&ResourceRequirements>) -> bool {
-    let mut amounts = resources.into_iter().flat_map(|all| [&all.limits, &all.requests]).flatten().flatten();
-    amounts
-        .any(|(name, amount)| name.starts_with("hugepages-") && litek8s_podspec::quantity::units(amount) > 0)
+/// A permissive host would enforce no label either.
+fn selinux_is_enforcing() -> bool {
+    std::fs::read("/sys/fs/selinux/enforce").is_ok_and(|mode| mode.starts_with(b"1"))
 }
 
 /// Containers get no label of their own, which is as good as the unconfined type `spc_t`.
@@ -120,9 +113,8 @@ mod tests {
                 UNSUPPORTED,
                 r#"volume "v": the volume type flexVolume is"#,
             ),
-            (mounting(json!({"emptyDir": {"medium": "HugePages"}})), UNSUPPORTED, "HugePages"),
+            (mounting(json!({"emptyDir": {"medium": "Tape"}})), UNSUPPORTED, "Tape"),
             (mounting(json!({"projected": bundle})), UNSUPPORTED, "clusterTrustBundle"),
-            (pod(json!({"hostUsers": false})), UNSUPPORTED, "user namespaces"),
             (pod_with(json!({"securityContext": {"procMount": "Unmasked"}})), UNSUPPORTED, "procMount"),
             (pod(json!({"resourceClaims": [{"name": "gpu"}]})), UNSUPPORTED, "resource claims"),
             (pod(json!({"os": {"name": "windows"}})), "PodOSNotSupported", "OS field"),
@@ -131,7 +123,6 @@ mod tests {
                 "AppArmor",
                 "Cannot enforce AppArmor",
             ),
-            (pod_with(json!({"resources": {"limits": {"hugepages-2Mi": "4Mi"}}})), UNSUPPORTED, "huge pages"),
             (
                 pod(json!({"securityContext": {"sysctls": [{"name": "kernel.msgmax", "value": "1"}]}})),
                 "SysctlForbidden",
@@ -152,7 +143,7 @@ mod tests {
         );
         assert_eq!([unsupported(&unused), unsupported(&mounting(json!({"emptyDir": {}})))], [None, None]);
         let typed = pod(json!({"securityContext": {"seLinuxOptions": {"type": "container_t"}}}));
-        assert_eq!(unsupported(&typed).is_some(), *HOST_HAS_SELINUX);
+        assert_eq!(unsupported(&typed).is_some(), selinux_is_enforcing());
         assert!(
             confines(&parse(json!({"level": "s0"})))
                 && !confines(&parse(json!({"type": "spc_t", "level": "s0"})))

@@ -47,7 +47,7 @@ pub(super) fn has_limits(pod: &Pod) -> bool {
     let volumes = pod.spec.iter().flat_map(|spec| spec.volumes.iter().flatten());
     let mut empty_dirs = volumes.filter_map(|volume| volume.empty_dir.as_ref());
     containers(pod).any(|container| limit(container).is_some())
-        || empty_dirs.any(|one| one.size_limit.is_some() && one.medium.as_deref() != Some("Memory"))
+        || empty_dirs.any(|one| one.size_limit.is_some() && one.medium.as_deref().is_none_or(str::is_empty))
 }
 
 impl Storage {

@@ -1,6 +1,6 @@
 //! The CPU and memory of containers and pods, and whom the kernel kills first when memory runs out.
 
-use k8s_openapi::api::core::v1::{Container, Pod};
+use k8s_openapi::api::core::v1::{Container, Pod, PodSpec};
 use litek8s_podspec::{CPU, MEMORY, QosClass, container_limits, container_requests, is_sidecar, qos_class};
 use litek8s_runtime::Resources;
 
@@ -24,12 +24,36 @@ pub fn resources(container: &Container) -> Resources {
     }
 }
 
+/// [`resources`], with the limits of the pod as a whole where the container has none. A container sees only its own
+/// cgroup, and the JVM and Go size themselves by it.
+pub(crate) fn container_resources(pod: &Pod, container: &Container) -> Resources {
+    let (own, whole) = (resources(container), whole_limits(pod_spec(pod)));
+    let requests = container.resources.as_ref().and_then(|own| own.requests.as_ref());
+    let has_request = requests.is_some_and(|requests| requests.contains_key(CPU));
+    Resources {
+        cpu_request_millis: if has_request { own.cpu_request_millis } else { positive(whole.cpu()) },
+        cpu_limit_millis: own.cpu_limit_millis.or(positive(whole.cpu())),
+        memory_limit_bytes: own.memory_limit_bytes.or(positive(whole.memory())),
+    }
+}
+
+fn whole_limits(spec: &PodSpec) -> litek8s_podspec::Resources {
+    litek8s_podspec::Resources::from_list(spec.resources.as_ref().and_then(|own| own.limits.as_ref()))
+}
+
+/// Each container's share of the memory that the pod as a whole requests beyond its containers.
+fn shared_memory_request(spec: &PodSpec) -> i64 {
+    let containers = spec.containers.len() + spec.init_containers.as_ref().map_or(0, Vec::len);
+    let of_containers = litek8s_podspec::requests(&PodSpec { resources: None, ..spec.clone() });
+    let beyond = litek8s_podspec::requests(spec).memory().saturating_sub(of_containers.memory());
+    beyond / i64::try_from(containers.max(1)).unwrap_or(i64::MAX)
+}
+
 /// The settings of a pod's cgroup, with its RuntimeClass overhead. It has a limit only if the pod as a whole has that
 /// one, or every container.
 pub fn pod_resources(pod: &Pod) -> Resources {
     let spec = pod_spec(pod);
-    let whole =
-        litek8s_podspec::Resources::from_list(spec.resources.as_ref().and_then(|own| own.limits.as_ref()));
+    let whole = whole_limits(spec);
     let limit = |name| {
         let mut containers = spec.containers.iter().chain(spec.init_containers.iter().flatten());
         let bounded =
@@ -61,6 +85,9 @@ pub(crate) fn oom_score_adj(pod: &Pod, container: &Container, capacity: i64) -> 
             {
                 let least = spec.containers.iter().map(|other| container_requests(other).memory()).min();
                 request = request.max(least.unwrap_or(0));
+            }
+            if spec.resources.is_some() {
+                request = request.saturating_add(shared_memory_request(spec));
             }
             let share =
                 i32::try_from(i128::from(request) * 1000 / i128::from(capacity.max(1))).unwrap_or(1000);

@@ -11,8 +11,9 @@ use litek8s_volume::{DiskError, directory, mount, sub_path};
 
 use super::local_path::{LocalPath, check_mounted};
 use super::{Layout, PodDir, nfs};
-use crate::pod::PodContext;
+use crate::huge_pages;
 use crate::pod::qos::pod_resources;
+use crate::pod::{PodContext, pod_spec};
 use crate::root::Plugin;
 
 /// A volume that containers can mount.
@@ -34,6 +35,11 @@ pub(super) enum Backing {
     },
     Tmpfs {
         mode: u32,
+        size: Option<u64>,
+    },
+    Hugetlbfs {
+        mode: u32,
+        page_size: u64,
         size: Option<u64>,
     },
     /// The layers, unless the image was not pulled: an adopted pod has it mounted.
@@ -77,6 +83,14 @@ impl Backing {
         Self::Tmpfs { mode: mode.unwrap_or(0o1777), size }
     }
 
+    pub(super) fn huge_pages(source: &EmptyDirVolumeSource, pod: &Pod) -> Result<Self, String> {
+        Ok(Self::Hugetlbfs {
+            mode: source.mode.map_or(0o777, |mode| mode.cast_unsigned() & 0o1777),
+            page_size: huge_pages::page_size(source.medium.as_deref().unwrap_or_default(), pod_spec(pod))?,
+            size: source.size_limit.as_ref().and_then(|limit| u64::try_from(units(limit)).ok()),
+        })
+    }
+
     pub(super) fn host_path(source: &HostPathVolumeSource, read_only: bool) -> Result<Self, String> {
         let name = source.type_.as_deref().unwrap_or_default();
         let kind =
@@ -95,7 +109,10 @@ impl Backing {
             export.mount(dir, own.clone()).await?;
         }
         let (block, pod_dir) = (matches!(self, Self::LocalDevice { .. }), dir.clone());
-        let is_own = matches!(self, Self::Directory { .. } | Self::Tmpfs { .. } | Self::Image(_));
+        let is_own = matches!(
+            self,
+            Self::Directory { .. } | Self::Tmpfs { .. } | Self::Hugetlbfs { .. } | Self::Image(_)
+        );
         let prepare = move |layout: &Layout| {
             self.open_on_host(layout.state_dir())?;
             anyhow::Ok(self.prepare(own, fs_group, &|| pod_dir.is_removed())?)
@@ -111,7 +128,9 @@ impl Backing {
             Self::Directory { .. } | Self::Tmpfs { .. } => Some(Plugin::EmptyDir),
             Self::Local { .. } => Some(Plugin::Local),
             Self::Nfs(_) => Some(Plugin::Nfs),
-            Self::Image(_) | Self::HostPath { .. } | Self::LocalDevice { .. } => None,
+            Self::Hugetlbfs { .. } | Self::Image(_) | Self::HostPath { .. } | Self::LocalDevice { .. } => {
+                None
+            }
         }
     }
 
@@ -131,7 +150,11 @@ impl Backing {
                 check_mounted(path)?;
                 local_path.as_ref().map_or(Ok(()), |volume| volume.open(state_dir, path))
             }
-            Self::Directory { .. } | Self::Tmpfs { .. } | Self::Image(_) | Self::Nfs(_) => Ok(()),
+            Self::Directory { .. }
+            | Self::Tmpfs { .. }
+            | Self::Hugetlbfs { .. }
+            | Self::Image(_)
+            | Self::Nfs(_) => Ok(()),
         }
     }
 
@@ -146,6 +169,9 @@ impl Backing {
         match self {
             Self::Directory { mode } => directory::volume(&own, mode, group).map(|()| (own, false)),
             Self::Tmpfs { mode, size } => mount::tmpfs(&own, size, mode, group).map(|()| (own, false)),
+            Self::Hugetlbfs { mode, page_size, size } => {
+                mount::hugetlbfs(&own, page_size, size, mode, group).map(|()| (own, false))
+            }
             Self::Image(Some(layers)) => mount::image(&own, &layers).map(|()| (own, true)),
             Self::Image(None) if mount::is_mount_point(&own)? => Ok((own, true)),
             Self::Image(None) => Err(DiskError::Io {

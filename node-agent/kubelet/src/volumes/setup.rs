@@ -111,6 +111,7 @@ impl PodVolumes {
             }
             VolumeSource::Csi => return self.mount_csi(pod, volume, None).await,
             VolumeSource::EmptyDir { source, memory } => Ok(Backing::empty_dir(source, memory, pod, context)),
+            VolumeSource::HugePages(source) => Backing::huge_pages(source, pod),
             VolumeSource::HostPath(source) => Backing::host_path(source, false),
             VolumeSource::Nfs(source) => nfs::Export::new(source, &[], false).map(Backing::Nfs),
             VolumeSource::Image => {

@@ -6,6 +6,7 @@ use k8s_openapi::api::core::v1::{
     VolumeProjection,
 };
 
+use crate::huge_pages;
 use crate::pod::pod_spec;
 
 /// A volume of a supported type.
@@ -16,6 +17,8 @@ pub(crate) enum VolumeSource<'a> {
         source: &'a EmptyDirVolumeSource,
         memory: bool,
     },
+    /// An emptyDir on hugetlbfs.
+    HugePages(&'a EmptyDirVolumeSource),
     HostPath(&'a HostPathVolumeSource),
     Nfs(&'a NFSVolumeSource),
     Image,
@@ -42,6 +45,7 @@ impl<'a> VolumeSource<'a> {
         } else if let Some(source) = &volume.empty_dir {
             match source.medium.as_deref().unwrap_or_default() {
                 medium @ ("" | "Memory") => Ok(Self::EmptyDir { source, memory: !medium.is_empty() }),
+                medium if medium.starts_with(huge_pages::MEDIUM) => Ok(Self::HugePages(source)),
                 medium => Err(format!("the emptyDir medium {medium:?} is not supported")),
             }
         } else if let Some(source) = &volume.host_path {

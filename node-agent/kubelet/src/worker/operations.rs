@@ -20,6 +20,7 @@ use crate::config;
 use crate::host::Host;
 use crate::images::note_volume_images;
 use crate::log_files;
+use crate::pod::qos::container_resources;
 use crate::pod::{PodContext, field_path, name, uid};
 use crate::probe::Target;
 use crate::volumes::{self, PodVolumes};
@@ -71,10 +72,10 @@ impl Operations {
     pub(super) async fn create_sandbox(&self) -> Result<(Sandbox, Vec<IpAddr>), String> {
         self.destroy_sandbox(self.sandbox.as_ref()).await?;
         config::remove_sandbox_files(self.host.pod_dir(uid(&self.pod))).await?;
-        let mut spec = config::sandbox_spec(&self.pod, &self.context, &self.host.unsafe_sysctls)
+        let mut config = config::sandbox_config(&self.pod, &self.context, &self.host.unsafe_sysctls)
             .map_err(|error| error.message)?;
-        let sysctls = config::sysctls::take_of_interfaces(&mut spec.sysctls);
-        let sandbox = self.host.runtime.create_sandbox(spec).await.map_err(|error| error.to_string())?;
+        let sysctls = config::sysctls::take_of_interfaces(&mut config.spec.sysctls);
+        let sandbox = self.host.runtime.start_sandbox(config).await.map_err(|error| error.to_string())?;
         let connected = async {
             let Some(held) = sandbox.open_netns().map_err(|error| error.to_string())? else {
                 return self.host.network.admit_to_host().await.map(|()| Vec::new());
@@ -302,7 +303,7 @@ impl Operations {
         let _ = sandbox.update_pod(of_pod).await;
         for (container, id) in containers {
             sandbox
-                .update(&id.as_str().into(), config::resources(container))
+                .update(&id.as_str().into(), container_resources(&self.pod, container))
                 .await
                 .map_err(|error| error.to_string())?;
         }

@@ -37,18 +37,39 @@ pub fn tmpfs(path: &Path, size: Option<u64>, mode: u32, group: Option<FsGroup>) 
         return Ok(());
     }
     directory::private(path)?;
-    let mut options = match group {
-        Some(group) => format!("mode={:o},gid={}", group.directory_mode(mode), group.gid),
-        None => format!("mode={mode:o}"),
-    };
-    // To the kernel, 0 is no limit.
-    if let Some(size) = size.filter(|&size| size > 0) {
-        options += &format!(",size={size}");
-    }
+    let options = memory_options(size, mode, group);
     // `noswap` keeps secrets off the disk. Linux knows it since 6.4.
     mount_with("tmpfs", path, MountFlags::empty(), format!("{options},noswap"))
         .or_else(|_| mount_with("tmpfs", path, MountFlags::empty(), options))
         .context("mount a tmpfs at", path)
+}
+
+/// Mounts a hugetlbfs with pages of `page_size` bytes, and of at most `size` bytes, at `path`.
+pub fn hugetlbfs(
+    path: &Path,
+    page_size: u64,
+    size: Option<u64>,
+    mode: u32,
+    group: Option<FsGroup>,
+) -> Result<(), DiskError> {
+    if is_mount_point(path)? {
+        return Ok(());
+    }
+    directory::private(path)?;
+    let options = format!("{},pagesize={page_size}", memory_options(size, mode, group));
+    mount_with("hugetlbfs", path, MountFlags::empty(), options).context("mount a hugetlbfs at", path)
+}
+
+fn memory_options(size: Option<u64>, mode: u32, group: Option<FsGroup>) -> String {
+    let mut options = match group {
+        Some(group) => format!("mode={:o},gid={}", group.directory_mode(mode), group.gid),
+        None => format!("mode={mode:o}"),
+    };
+    // A size of 0 is no limit.
+    if let Some(size) = size.filter(|&size| size > 0) {
+        options += &format!(",size={size}");
+    }
+    options
 }
 
 /// Mounts the unpacked layers of an image, lowest first, read-only at `path`.

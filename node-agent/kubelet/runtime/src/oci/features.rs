@@ -9,6 +9,8 @@ pub(crate) struct Features {
     pub(super) recursive_read_only: bool,
     /// Whether mounts propagate on the file system of its state. Old crun makes that one private, taking it for `/run`.
     pub(crate) propagates_beside_state: bool,
+    /// Whether it is known to join a pod's user namespace.
+    pub(crate) user_namespaces: bool,
 }
 
 impl Features {
@@ -20,6 +22,7 @@ impl Features {
             default_errno: since((1, 0), (1, 1)),
             recursive_read_only: since((1, 8), (1, 1)) && major_minor(kernel) >= (5, 12),
             propagates_beside_state: since((1, 8), (0, 0)),
+            user_namespaces: since((1, 8), (1, 1)),
         }
     }
 }

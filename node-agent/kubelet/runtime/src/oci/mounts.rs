@@ -7,14 +7,16 @@ use serde_json::{Value, json};
 use super::host::Host;
 use super::mount_table::normalize;
 use crate::error::{Result, RuntimeError};
-use crate::{ContainerSpec, Mount, Propagation};
+use crate::{ContainerConfig, Mount, Propagation};
 
 pub(super) fn all(
-    spec: &ContainerSpec,
+    container: &ContainerConfig,
     anonymous_volumes: &[Mount],
     shm: &Path,
+    idmap: bool,
     host: &Host,
 ) -> Result<Vec<Value>> {
+    let (spec, idmap) = (&container.spec, idmap.then_some(crate::idmap::OPTION));
     let sys = if spec.privileged { "nosuid,noexec,nodev,rw" } else { "nosuid,noexec,nodev,ro" };
     let defaults = [
         ("/proc", "proc", "proc", "nosuid,noexec,nodev"),
@@ -37,7 +39,8 @@ pub(super) fn all(
     for (destination, kind, source, options) in defaults {
         let covers = |path: &Path| path != Path::new("/") && Path::new(destination).starts_with(path);
         if !given.iter().any(|(path, _)| covers(path)) {
-            mounts.push(entry(destination, kind, source, options.split(',').collect()));
+            let options = options.split(',').chain(idmap.filter(|_| kind == "bind"));
+            mounts.push(entry(destination, kind, source, options.collect()));
         }
     }
     // First, so that they hide nothing, wherever the image's links lead the others.
@@ -51,6 +54,11 @@ pub(super) fn all(
         let mut options = vec!["rbind", propagation, if mount.read_only { "ro" } else { "rw" }];
         let recursive = mount.read_only && mount.recursive_read_only && host.features.recursive_read_only;
         options.extend(recursive.then_some("rro"));
+        options.extend(
+            container.mount_options.get(&mount.destination).into_iter().flatten().map(String::as_str),
+        );
+        // A copy from the root file system has mapped owners already.
+        options.extend(idmap.filter(|_| !anonymous_volumes.contains(mount)));
         mounts.push(entry(text(&destination)?, "bind", text(&mount.source)?, options));
     }
     Ok(mounts)
@@ -70,6 +78,7 @@ fn text(path: &Path) -> Result<&str> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::ContainerSpec;
 
     #[test]
     fn parents_come_first_and_replace_the_defaults_below_them() {
@@ -82,7 +91,7 @@ mod tests {
             mounts: ["data/a/../b", "/dev/", "/data"].map(mount).into(),
             ..Default::default()
         };
-        let mounts = all(&spec, &[], Path::new("/shm"), &Host::default()).unwrap();
+        let mounts = all(&spec.into(), &[], Path::new("/shm"), false, &Host::default()).unwrap();
         let destinations: Vec<&str> =
             mounts.iter().filter_map(|mount| mount["destination"].as_str()).collect();
         assert_eq!(destinations, ["/proc", "/sys", "/sys/fs/cgroup", "/dev", "/data", "/data/b"]);

@@ -4,21 +4,28 @@ use std::collections::HashSet;
 use std::ffi::CString;
 use std::fs::{self, Permissions};
 use std::os::fd::{AsRawFd, OwnedFd};
-use std::os::unix::fs::{MetadataExt, PermissionsExt};
+use std::os::unix::fs::{MetadataExt, PermissionsExt, chown};
 use std::path::{Path, PathBuf};
 
 use rustix::fs::{Mode, OFlags};
 use rustix::io::Errno;
 use rustix::mount::MountFlags;
 
+use super::user_namespace::map_layers;
 use crate::error::{Context, Result, RuntimeError};
 use crate::layout::{SandboxDir, create_private_dir, remove_mount_point, remove_tree};
+use crate::oci::UserNamespace;
 use crate::{ContainerId, DiskUsage};
 
 /// So many names of descriptors fit in the 4 KiB of mount options. Docker builds at most 127 layers.
 const MAX_LAYERS: usize = 160;
 
-pub(super) fn create(dir: &SandboxDir, id: &ContainerId, layers: &[PathBuf]) -> Result<()> {
+pub(super) fn create(
+    dir: &SandboxDir,
+    id: &ContainerId,
+    layers: &[PathBuf],
+    user_namespace: Option<&UserNamespace>,
+) -> Result<()> {
     let bundle = dir.bundle(id);
     let (rootfs, upper, work) = (dir.rootfs(id), bundle.join("upper"), bundle.join("work"));
     [&rootfs, &upper, &work].into_iter().try_for_each(|dir| create_private_dir(dir))?;
@@ -39,17 +46,23 @@ pub(super) fn create(dir: &SandboxDir, id: &ContainerId, layers: &[PathBuf]) -> 
         create_private_dir(&empty)?;
         lower.push(&empty);
     }
-    mount_overlay(&lower, &upper, &work, &rootfs)
+    let Some(namespace) = user_namespace else {
+        let lower = lower.iter().map(|path| open(path)).collect::<Result<Vec<_>>>()?;
+        return mount_overlay(&lower, &upper, &work, &rootfs);
+    };
+    let (root, mapped) = (Some(namespace.range.first), dir.mapped_layers(id));
+    chown(&upper, root, root).at("set the owner of", &upper)?;
+    mount_overlay(&map_layers(&lower, namespace, &mapped)?, &upper, &work, &rootfs)?;
+    remove_mount_point(&mapped)
+}
+
+fn open(path: &Path) -> Result<OwnedFd> {
+    rustix::fs::open(path, OFlags::PATH | OFlags::DIRECTORY | OFlags::CLOEXEC, Mode::empty()).at("open", path)
 }
 
 /// Directories are named by descriptors, so that neither the length of their paths nor a comma in them matters.
-fn mount_overlay(lower: &[&PathBuf], upper: &Path, work: &Path, target: &Path) -> Result<()> {
-    let open = |path: &Path| {
-        rustix::fs::open(path, OFlags::PATH | OFlags::DIRECTORY | OFlags::CLOEXEC, Mode::empty())
-            .at("open", path)
-    };
+fn mount_overlay(lower: &[OwnedFd], upper: &Path, work: &Path, target: &Path) -> Result<()> {
     let name = |fd: &OwnedFd| format!("/proc/self/fd/{}", fd.as_raw_fd());
-    let lower = lower.iter().map(|path| open(path)).collect::<Result<Vec<_>>>()?;
     let (upper, work) = (open(upper)?, open(work)?);
     let names: Vec<String> = lower.iter().map(name).collect();
     let options =
@@ -75,6 +88,7 @@ fn mount_overlay(lower: &[&PathBuf], upper: &Path, work: &Path, target: &Path) -
 pub(super) fn remove(dir: &SandboxDir, id: &ContainerId) -> Result<()> {
     let (bundle, state) = (dir.bundle(id), dir.state.oci().join(dir.oci_name(id)));
     remove_mount_point(&dir.rootfs(id))?;
+    remove_mount_point(&dir.mapped_layers(id))?;
     remove_tree(&state)?;
     remove_tree(&bundle)
 }

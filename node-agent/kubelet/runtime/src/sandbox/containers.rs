@@ -74,16 +74,18 @@ impl Sandbox {
             cgroup: cgroup.path().to_owned(),
             cgroup_v2: cgroup.is_v2(),
             pid_namespace: self.pid_namespace(spec)?,
+            user_namespace: self.user_namespace()?,
             shm: if self.spec().host_ipc { "/dev/shm".into() } else { dir.shm() },
         };
         blocking(move || {
             let spec = &container.spec;
-            bundle::create(&dir, &spec.id, &spec.layers)?;
+            bundle::create(&dir, &spec.id, &spec.layers, placement.user_namespace.as_ref())?;
             let volumes = rootfs::prepare(&dir, &container)?;
-            let config = oci::config(spec, &volumes, &placement, &host)?;
+            let config = oci::config(&container, &volumes, &placement, &host)?;
             write_json(&dir.bundle(&spec.id).join("config.json"), &config)?;
             cgroup.create()?;
             cgroup.set_oom_group()?;
+            cgroup.limit_huge_pages(&container.huge_pages)?;
             cgroup.set_first(spec.resources)
         })
         .await?;

@@ -9,7 +9,7 @@ use rustix::process::{PidfdFlags, Signal};
 use tokio::task::JoinSet;
 
 use super::watch::{self, State};
-use super::{Inner, Sandbox, SandboxRecord, bundle, unexpected};
+use super::{Inner, Sandbox, SandboxRecord, bundle, unexpected, user_namespace};
 use crate::cgroup::Cgroup;
 use crate::channel::{Call, Channel, is_readable};
 use crate::error::{Context, Result, RuntimeError, blocking, uninterrupted};
@@ -32,7 +32,16 @@ impl Sandbox {
         node.ensure_parent().await?;
         let dir = node.state.sandbox(&spec.uid);
         let cgroup = node.root().class(spec.qos).child(&format!("pod{}", spec.uid));
-        let record = SandboxRecord { boot_id: node.boot_id.clone(), cgroup: cgroup.path().to_owned(), spec };
+        let mut record = SandboxRecord {
+            boot_id: node.boot_id.clone(),
+            id_range: None,
+            cgroup: cgroup.path().to_owned(),
+            spec,
+        };
+        if config.user_namespace {
+            let dir = dir.clone();
+            record = blocking(move || user_namespace::allocate(&dir, record)).await?;
+        }
         let setup = Setup {
             dir: dir.clone(),
             spec: record.spec.clone(),
@@ -40,6 +49,7 @@ impl Sandbox {
             oci_runtime: oci_runtime.to_owned(),
             program: node.program.clone(),
             rotation: node.rotation,
+            id_range: record.id_range,
         };
         let created = async {
             let (dir, record, pids) = (dir.clone(), record.clone(), node.pod_pids_limit);
@@ -48,6 +58,7 @@ impl Sandbox {
                 write_json(&dir.record(), &record)?;
                 cgroup.create_inner()?;
                 cgroup.set_max_pids(pids)?;
+                cgroup.limit_huge_pages(&config.huge_pages)?;
                 cgroup.set_first(record.spec.resources)
             })
             .await?;

@@ -94,13 +94,16 @@ fn resolve(root: &Path, path: &str) -> Option<PathBuf> {
     Some(resolved)
 }
 
-/// Creates what is missing of a resolved path, whatever the umask.
+/// Creates what is missing of a resolved path, whatever the umask. It belongs to the container's root, as `/` does.
 fn create_dirs(root: &Path, path: &Path) -> io::Result<()> {
-    let mut dir = root.to_owned();
+    let (mut dir, owner) = (root.to_owned(), root.metadata()?);
     for name in path {
         dir.push(name);
         match fs::create_dir(&dir) {
-            Ok(()) => fs::set_permissions(&dir, Permissions::from_mode(0o755))?,
+            Ok(()) => {
+                lchown(&dir, Some(owner.uid()), Some(owner.gid()))?;
+                fs::set_permissions(&dir, Permissions::from_mode(0o755))?;
+            }
             Err(error) if error.kind() == io::ErrorKind::AlreadyExists => {}
             Err(error) => return Err(error),
         }

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use rustix::event::PollFd;
 use rustix::process::Pid;
 
-use super::launch::{self, Process};
+use super::launch::{self, Process, Program};
 use super::output::Output;
 use crate::Signal;
 use crate::cgroup::Cgroup;
@@ -57,7 +57,7 @@ impl Container {
         // Real-time signals have no safe call.
         let arguments =
             vec!["kill".into(), setup.dir.oci_name(&self.start.id).into(), number.to_string().into()];
-        launch::spawn(setup, None, arguments, &[]).map(drop)
+        launch::spawn(setup, Program::Direct(None), arguments, &[]).map(drop)
     }
 
     /// Sends the stop signal, and starts the grace period.

@@ -16,6 +16,7 @@ use rustix::pipe::{PipeFlags, pipe_with};
 use rustix::process::Pid;
 use serde::Deserialize;
 
+use super::SUBCOMMAND;
 use super::sealed::SealedRuntime;
 use crate::ContainerId;
 use crate::channel::{Channel, ShortPath, listen};
@@ -25,6 +26,14 @@ use crate::protocol::Setup;
 const TIMEOUT: Duration = Duration::from_secs(120);
 /// The most bytes of its error message that are passed on.
 const MAX_MESSAGE: usize = 2048;
+
+/// How the OCI runtime is executed.
+pub(super) enum Program {
+    /// From this copy if that can be executed, and else from its file.
+    Direct(Option<PathBuf>),
+    /// Through [`staging`](super::staging), for this bundle.
+    Staged(PathBuf),
+}
 
 /// A call that is under way.
 pub(super) struct Launch {
@@ -76,7 +85,11 @@ impl Launch {
     ) -> io::Result<Self> {
         let bundle = setup.dir.bundle(id);
         let files = CallFiles(ShortPath::of(&bundle.join("run"))?);
-        Self::start(setup, sealed, id, files, vec!["run".into(), "--bundle".into(), bundle.into()], tty)
+        let program = match setup.id_range {
+            Some(_) => Program::Staged(bundle.clone()),
+            None => Program::Direct(sealed.path(&setup.oci_runtime)),
+        };
+        Self::start(setup, program, id, files, vec!["run".into(), "--bundle".into(), bundle.into()], tty)
     }
 
     /// Starts the process that the file `NAME.json` describes. `name` is absolute, or relative to the bundle.
@@ -90,12 +103,12 @@ impl Launch {
         let files = CallFiles(ShortPath::of(&setup.dir.bundle(id).join(name))?);
         let mut command = vec!["exec".into(), "--process".into(), files.path("json").into()];
         command.extend(tty.then(|| "--tty".into()));
-        Self::start(setup, sealed, id, files, command, tty)
+        Self::start(setup, Program::Direct(sealed.path(&setup.oci_runtime)), id, files, command, tty)
     }
 
     fn start(
         setup: &Setup,
-        sealed: &SealedRuntime,
+        program: Program,
         id: &ContainerId,
         files: CallFiles,
         command: Vec<OsString>,
@@ -119,7 +132,7 @@ impl Launch {
         [&its_in, &its_out, &its_err].into_iter().try_for_each(|fd| rustix::fs::fchmod(fd, 0o666.into()))?;
         let stdio = [our_in, our_out, our_err];
         stdio.iter().try_for_each(|fd| rustix::io::ioctl_fionbio(fd, true))?;
-        let pid = spawn(setup, sealed.path(&setup.oci_runtime), arguments, &[its_in, its_out, its_err])?;
+        let pid = spawn(setup, program, arguments, &[its_in, its_out, its_err])?;
         Ok(Self { pid, deadline: Some(Instant::now() + TIMEOUT), files, console, stdio })
     }
 
@@ -175,15 +188,24 @@ fn terminal(listener: &OwnedFd) -> io::Result<[Option<OwnedFd>; 3]> {
     Ok([Some(master.try_clone()?), Some(master), None])
 }
 
-/// Starts the OCI runtime, from `copy` if that can be executed. `std::process` would pass our blocked signals on to the container.
+/// Starts the OCI runtime. `std::process` would pass our blocked signals on to the container.
 pub(super) fn spawn(
     setup: &Setup,
-    copy: Option<PathBuf>,
+    program: Program,
     arguments: Vec<OsString>,
     stdio: &[OwnedFd],
 ) -> io::Result<Pid> {
+    let (copy, file, wrapper): (_, PathBuf, Vec<OsString>) = match program {
+        Program::Direct(copy) => (copy, setup.oci_runtime.clone(), Vec::new()),
+        Program::Staged(bundle) => {
+            let words = ["litek8s", SUBCOMMAND, "--stage"].map(OsString::from);
+            let paths = [bundle, setup.dir.userns()].map(OsString::from);
+            (None, "/proc/self/exe".into(), words.into_iter().chain(paths).collect())
+        }
+    };
     let first = [setup.oci_runtime.clone().into(), "--root".into(), setup.dir.state.oci().into()];
-    let arguments = first.into_iter().chain(arguments).map(|word: OsString| CString::new(word.into_vec()));
+    let arguments =
+        wrapper.into_iter().chain(first).chain(arguments).map(|word: OsString| CString::new(word.into_vec()));
     let arguments = arguments.collect::<Result<Vec<_>, _>>()?;
     let mut actions = PosixSpawnFileActions::init()?;
     for (fd, number) in stdio.iter().zip(0..) {
@@ -197,6 +219,6 @@ pub(super) fn spawn(
     let environment = [c"PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"];
     let start = |program: &PathBuf| posix_spawn(program, &actions, &attributes, &arguments, &environment);
     // A security module may forbid to execute a memfd.
-    let pid = copy.and_then(|copy| start(&copy).ok()).map_or_else(|| start(&setup.oci_runtime), Ok)?;
+    let pid = copy.and_then(|copy| start(&copy).ok()).map_or_else(|| start(&file), Ok)?;
     Ok(Pid::from_raw(pid.as_raw()).ok_or(io::ErrorKind::InvalidData)?)
 }

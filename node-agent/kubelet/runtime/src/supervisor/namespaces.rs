@@ -3,14 +3,17 @@
 
 use std::fs;
 use std::io;
+use std::os::fd::AsFd;
+use std::path::Path;
 
 use nix::sched::{CloneFlags, unshare};
 use rustix::mount::MountFlags;
 use rustix::net::{AddressFamily, RecvFlags, SendFlags, SocketFlags, SocketType};
 
+use super::user_namespace::UserNamespace;
 use crate::error::{Context, Result};
 use crate::protocol::Setup;
-use crate::sysctl;
+use crate::{idmap, sysctl};
 
 /// Anybody may bind low ports and ping, as under containerd; charts rely on it.
 const NETWORK_DEFAULTS: [(&str, &str); 2] = [
@@ -18,7 +21,17 @@ const NETWORK_DEFAULTS: [(&str, &str); 2] = [
     ("/proc/sys/net/ipv4/ping_group_range", "0 2147483647"),
 ];
 
-pub(super) fn enter(Setup { dir, spec, .. }: &Setup) -> Result<()> {
+/// Returns the user namespace that owns them, if the pod has its own.
+pub(super) fn enter(Setup { dir, spec, id_range, .. }: &Setup) -> Result<Option<UserNamespace>> {
+    let owner = id_range.map(|range| UserNamespace::create(range, &dir.userns())).transpose()?;
+    let unshare = |flags: CloneFlags| match &owner {
+        Some(owner) => owner.unshare(flags),
+        None => unshare(flags).map_err(io::Error::from),
+    };
+    let write_sysctl = |path: &Path, value: &str| match &owner {
+        Some(owner) => owner.write_sysctl(path, value),
+        None => fs::write(path, value),
+    };
     if !spec.host_network {
         unshare(CloneFlags::CLONE_NEWNET | CloneFlags::CLONE_NEWUTS)
             .context("create network and UTS namespaces")?;
@@ -26,7 +39,7 @@ pub(super) fn enter(Setup { dir, spec, .. }: &Setup) -> Result<()> {
         set_loopback_up().context("set lo up")?;
         for (path, value) in NETWORK_DEFAULTS {
             // A user namespace may not have these groups.
-            let _ = fs::write(path, value);
+            let _ = write_sysctl(Path::new(path), value);
         }
         let netns = dir.netns();
         std::os::unix::fs::symlink(format!("/proc/{}/ns/net", std::process::id()), &netns)
@@ -38,11 +51,16 @@ pub(super) fn enter(Setup { dir, spec, .. }: &Setup) -> Result<()> {
         fs::create_dir(&shm).at("create", &shm)?;
         rustix::mount::mount("shm", &shm, "tmpfs", flags, c"mode=1777,size=65536k")
             .at("mount a tmpfs at", &shm)?;
+        if let Some(owner) = &owner {
+            // Only a test, so that on an old kernel the pod waits, and its containers do not fail one by one.
+            idmap::apply(&idmap::clone_tree(&shm)?, owner.as_fd(), "tmpfs")?;
+        }
     }
     for (name, value) in &spec.sysctls {
-        fs::write(sysctl::path(name, spec)?, value).context(&format!("set sysctl {name} to {value:?}"))?;
+        write_sysctl(&sysctl::path(name, spec)?, value)
+            .context(&format!("set sysctl {name} to {value:?}"))?;
     }
-    Ok(())
+    Ok(owner)
 }
 
 /// `ip link set lo up`, as one message of rtnetlink(7).

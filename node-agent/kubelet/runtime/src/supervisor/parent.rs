@@ -16,7 +16,7 @@ use rustix::net::SocketType;
 use rustix::process::{Signal, getpid};
 
 use super::sealed::SealedRuntime;
-use super::{SUBCOMMAND, inheritance, pod, reap, signals, stop_requested};
+use super::{SUBCOMMAND, fork, inheritance, pod, reap, signals, stop_requested};
 use crate::cgroup::Cgroup;
 use crate::channel::{Channel, listen, poll};
 use crate::error::{Context, Result, RuntimeError};
@@ -83,7 +83,7 @@ pub(super) fn run(state_dir: &Path, mode: Mode) -> Result<()> {
         listen(&state.parent_socket(), SocketType::SEQPACKET).at("listen at", &state.parent_socket())?;
     match mode {
         Mode::Service => inheritance::notify_ready(),
-        Mode::Detach if !fork()? => return Ok(()),
+        Mode::Detach if fork().context("fork")?.is_some() => return Ok(()),
         Mode::Detach => inheritance::leave_session()?,
         Mode::Detached => {}
     }
@@ -108,13 +108,6 @@ pub(super) fn run(state_dir: &Path, mode: Mode) -> Result<()> {
         Outcome::Done => Ok(()),
         Outcome::Forked(channel, setup, sealed) => pod::run(channel, *setup, sealed, &root),
     }
-}
-
-/// Returns `true` in the child.
-#[expect(unsafe_code, reason = "only a fork shares the relocated pages of the program")]
-fn fork() -> Result<bool> {
-    // SAFETY: this process has one thread, so the child inherits no lock that is held and may do anything.
-    Ok(unsafe { nix::unistd::fork() }.context("fork")?.is_child())
 }
 
 impl Parent {
@@ -171,11 +164,11 @@ impl Parent {
             }
             Ok(Some(ParentRequest::Spawn(setup))) => {
                 self.sealed.refresh(&setup.oci_runtime);
-                match fork() {
-                    Ok(true) => {
+                match fork().context("fork") {
+                    Ok(None) => {
                         return Some(Outcome::Forked(channel, setup, std::mem::take(&mut self.sealed)));
                     }
-                    Ok(false) => {}
+                    Ok(Some(_)) => {}
                     Err(error) => channel.refuse(&error),
                 }
             }

@@ -5,9 +5,10 @@
 
 use std::fs::File;
 use std::io::{self, Read, Write};
+use std::os::fd::AsFd;
 use std::os::unix::process::CommandExt;
 use std::path::Path;
-use std::process::{Command, Stdio};
+use std::process::{Child, Command, Stdio};
 
 use nix::sched::{CloneFlags, setns, unshare};
 use nix::sys::signal::{SigSet, Signal};
@@ -15,7 +16,8 @@ use nix::unistd::{Gid, Uid};
 use rustix::mount::{self, MountFlags, MountPropagationFlags, UnmountFlags};
 use rustix::process::Pid;
 
-use super::{SUBCOMMAND, reap};
+use super::user_namespace::enter_as_root;
+use super::{SUBCOMMAND, fork, reap};
 use crate::cgroup::Cgroup;
 use crate::error::{Context, Result, RuntimeError};
 use crate::layout::remove_mount_point;
@@ -31,9 +33,10 @@ pub(super) fn start(setup: &Setup, pod: &Cgroup) -> Result<Pid> {
     File::create(&program).at("create", &program)?;
     mount::mount_bind(&setup.program, &program).at("mount", &setup.program)?;
     mount::mount_remount(&program, MountFlags::BIND | MountFlags::RDONLY, "").at("remount", &program)?;
-    let started = spawn(&program).context("start the pause process");
+    let started =
+        if setup.id_range.is_some() { spawn_in(&program, &setup.dir.userns()) } else { spawn(&program) };
     remove_mount_point(&program)?;
-    let (pid, said) = started?;
+    let (pid, said) = started.context("start the pause process")?;
     if said != READY {
         return Err(RuntimeError::Failed(format!("failed to start the pause process: {}", said.trim())));
     }
@@ -44,21 +47,50 @@ pub(super) fn start(setup: &Setup, pod: &Cgroup) -> Result<Pid> {
 
 fn spawn(program: &Path) -> io::Result<(Pid, String)> {
     let own = File::open("/proc/self/ns/pid")?;
-    let (mut output, writer) = io::pipe()?;
     unshare(CloneFlags::CLONE_NEWPID)?;
+    let started = execute(program, None);
+    setns(own, CloneFlags::CLONE_NEWPID)?;
+    let (child, output) = started?;
+    Ok((Pid::from_child(&child), io::read_to_string(output)?))
+}
+
+/// A container can mount `/proc` only for a PID namespace that was made in its user namespace. See [`run_in`].
+fn spawn_in(program: &Path, user_namespace: &Path) -> io::Result<(Pid, String)> {
+    let (mut child, output) = execute(program, Some(user_namespace))?;
+    let input = child.stdin.take();
+    child.wait()?;
+    drop(input);
+    let said = io::read_to_string(output)?;
+    let started = said
+        .split_once('\n')
+        .and_then(|(pid, rest)| Some((Pid::from_raw(pid.parse().ok()?)?, rest.to_owned())));
+    started.ok_or_else(|| io::Error::other(said.trim()))
+}
+
+fn execute(program: &Path, user_namespace: Option<&Path>) -> io::Result<(Child, io::PipeReader)> {
+    let (output, writer) = io::pipe()?;
     let child = Command::new(program)
         .arg0("pause")
         .args([SUBCOMMAND, "--pause"])
+        .args(user_namespace)
         .env_clear()
         .stdin(Stdio::piped())
         .stdout(writer.try_clone()?)
         .stderr(writer)
-        .spawn();
-    setns(own, CloneFlags::CLONE_NEWPID)?;
-    let pid = Pid::from_child(&child?);
-    let mut said = String::new();
-    output.read_to_string(&mut said)?;
-    Ok((pid, said))
+        .spawn()?;
+    Ok((child, output))
+}
+
+/// Forks the process in a user namespace, prints its id, and leaves it to the supervisor.
+pub(super) fn run_in(user_namespace: &Path) -> Result<()> {
+    File::open(user_namespace).and_then(|file| enter_as_root(file.as_fd())).at("enter", user_namespace)?;
+    unshare(CloneFlags::CLONE_NEWPID).context("create a PID namespace")?;
+    if let Some(pid) = fork().context("fork")? {
+        return writeln!(io::stdout(), "{pid}").context("write to the supervisor");
+    }
+    // The input ends once the supervisor is the parent, with whose end this process is to be killed.
+    io::stdin().read_to_end(&mut Vec::new()).context("wait for the supervisor")?;
+    run()
 }
 
 /// The process itself.

@@ -16,6 +16,7 @@ use super::launch::Launch;
 use super::mounts::{Shm, detach_rootfs};
 use super::requests::{Client, Role};
 use super::sealed::SealedRuntime;
+use super::user_namespace::UserNamespace;
 use super::{namespaces, pause, reap, signals, stop_requested};
 use crate::ContainerId;
 use crate::cgroup::Cgroup;
@@ -29,6 +30,7 @@ pub(super) struct Supervisor {
     pub(super) sealed: SealedRuntime,
     cgroup: Cgroup,
     pause: Option<Pid>,
+    _user_namespace: Option<UserNamespace>,
     pub(super) shm: Shm,
     listener: OwnedFd,
     signals: SignalFd,
@@ -73,7 +75,7 @@ impl Supervisor {
         rustix::process::set_child_subreaper(Some(getpid())).context("become a subreaper")?;
         let _ = rustix::thread::set_name(&CString::new(format!("pod-{}", setup.dir.uid)).unwrap_or_default());
         let (signals, cgroup, socket) = (signals()?, cgroups.at(&setup.cgroup), setup.dir.socket());
-        namespaces::enter(&setup)?;
+        let user_namespace = namespaces::enter(&setup)?;
         let pause = setup.spec.share_pid.then(|| pause::start(&setup, &cgroup)).transpose()?;
         Ok(Self {
             listener: listen(&socket, SocketType::SEQPACKET).at("listen at", &socket)?,
@@ -81,6 +83,7 @@ impl Supervisor {
             sealed,
             cgroup,
             pause,
+            _user_namespace: user_namespace,
             shm: Shm::default(),
             signals,
             clients: Vec::new(),

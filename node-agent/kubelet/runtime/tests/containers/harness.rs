@@ -120,7 +120,7 @@ fn create_cgroups() -> Vec<PathBuf> {
         unshare(CloneFlags::CLONE_NEWNS).unwrap();
         mount::mount_change("/", MountPropagationFlags::PRIVATE | MountPropagationFlags::REC).unwrap();
         mount::mount("cgroup2", CGROUPS, "cgroup2", MountFlags::empty(), None).unwrap();
-        fs::write(Path::new(CGROUPS).join("cgroup.subtree_control"), "+cpu +memory +pids").unwrap();
+        fs::write(Path::new(CGROUPS).join("cgroup.subtree_control"), "+cpu +memory +pids +hugetlb").unwrap();
     }
     if is_v2() {
         let dir = Path::new(CGROUPS).join(name);

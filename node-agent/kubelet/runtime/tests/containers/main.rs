@@ -11,6 +11,7 @@ mod node;
 mod running;
 mod seccomp;
 mod streams;
+mod user_namespaces;
 mod volumes;
 
 use std::process::ExitCode;
@@ -34,6 +35,10 @@ fn main() -> ExitCode {
         harness::on_both!(volumes::a_mount_point_may_lie_behind_a_dangling_link),
         harness::on_both!(devices::a_container_opens_only_the_devices_it_was_given),
         harness::on_both!(devices::a_storage_driver_sees_new_devices_and_leaves_no_mount_of_its_own),
+        harness::on_both!(user_namespaces::files_keep_their_owners_and_root_is_not_the_hosts),
+        harness::on_both!(user_namespaces::the_pods_namespaces_belong_to_its_root),
+        harness::on_crun!(user_namespaces::a_range_is_one_pods_also_after_a_restart),
+        harness::on_crun!(user_namespaces::what_cannot_work_is_refused_by_name),
         harness::on_both!(limits::limits_hold_and_change_in_place),
         harness::on_both!(limits::a_fork_bomb_harms_no_other_pod),
         harness::on_both!(streams::exec_has_streams_a_terminal_and_an_exit_code),
