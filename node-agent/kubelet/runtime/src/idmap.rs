@@ -35,6 +35,11 @@ pub(crate) fn apply(tree: &OwnedFd, user_namespace: BorrowedFd<'_>, name: &str) 
     }
 }
 
+/// Sets flags such as `MOUNT_ATTR_NOEXEC` on the topmost mount of `tree`.
+pub(crate) fn restrict(tree: &OwnedFd, flags: u64) -> io::Result<()> {
+    set_attributes(tree, &libc::mount_attr { attr_set: flags, attr_clr: 0, propagation: 0, userns_fd: 0 })
+}
+
 pub(crate) fn attach(tree: &OwnedFd, target: &Path) -> Result<()> {
     move_mount(tree, "", CWD, target, MoveMountFlags::MOVE_MOUNT_F_EMPTY_PATH).at("attach a mount at", target)
 }

@@ -122,6 +122,11 @@ impl SandboxDir {
         self.path().join("userns")
     }
 
+    /// A mount point that the root of its user namespace can reach, and so outside of the state directory.
+    pub(crate) fn staging(&self) -> PathBuf {
+        format!("/run/litek8s-pod-{}", self.uid).into()
+    }
+
     pub(crate) fn shm(&self) -> PathBuf {
         self.path().join("shm")
     }

@@ -58,8 +58,9 @@ pub fn main() -> Option<ExitCode> {
         }
         ["--pause"] => pause::run(),
         ["--pause", _] => pause::run_in(Path::new(&arguments[1])),
-        ["--stage", _, _, _, ..] => {
-            staging::run(Path::new(&arguments[1]), Path::new(&arguments[2]), &arguments[3], &arguments[4..])
+        ["--stage", _, _, _, _, ..] => {
+            let [bundle, staging, namespace] = [1_usize, 2, 3].map(|at| Path::new(&arguments[at]));
+            staging::run(bundle, staging, namespace, &arguments[4], &arguments[5..])
         }
         ["--self-test"] => Ok(()),
         ["--help" | "-h"] => {

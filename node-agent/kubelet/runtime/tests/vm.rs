@@ -1,7 +1,7 @@
 //! The tests that depend on the kernel, for the virtual machine, which has AppArmor and version 2 of cgroups.
 
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
-#![expect(dead_code, unused_macros, unused_imports, reason = "the modules are shared with more tests")]
+#![expect(dead_code, reason = "the modules are shared with more tests")]
 
 #[path = "containers/apparmor.rs"]
 mod apparmor;

@@ -219,6 +219,9 @@ pub(crate) fn remove_sandbox(dir: &SandboxDir, cgroups: &Cgroup) -> Result<()> {
     kill_supervisor(&dir.socket())?;
     if let Some(record) = read_json::<SandboxRecord>(&dir.record())? {
         cgroups.at(&record.cgroup).destroy()?;
+        if record.id_range.is_some() {
+            remove_tree(&dir.staging())?;
+        }
     }
     for id in names(&dir.containers())? {
         bundle::remove(dir, &ContainerId(id))?;

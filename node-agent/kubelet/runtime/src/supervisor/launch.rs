@@ -199,7 +199,7 @@ pub(super) fn spawn(
         Program::Direct(copy) => (copy, setup.oci_runtime.clone(), Vec::new()),
         Program::Staged(bundle) => {
             let words = ["litek8s", SUBCOMMAND, "--stage"].map(OsString::from);
-            let paths = [bundle, setup.dir.userns()].map(OsString::from);
+            let paths = [bundle, setup.dir.staging(), setup.dir.userns()].map(OsString::from);
             (None, "/proc/self/exe".into(), words.into_iter().chain(paths).collect())
         }
     };

@@ -20,18 +20,14 @@ use serde_json::{Map, Value};
 
 use crate::error::{Context, Result, RuntimeError};
 use crate::idmap;
-use crate::layout::{read_json, write_json};
+use crate::layout::{create_private_dir, read_json, write_json};
 
-/// Two directories that every host has and the OCI runtime does not use: a container gets its own. That of the root file
-/// system must exist outside of the mount namespace too, because `runc exec` changes to it.
-const ROOTFS: &str = "/dev/shm";
-const SOURCES: &str = "/dev/pts";
-/// The kernel refuses a remount in a user namespace that would clear one of these (mount_namespaces(7)).
-const LOCKED_FLAGS: [(StatVfsMountFlags, &str); 4] = [
-    (StatVfsMountFlags::RDONLY, "ro"),
-    (StatVfsMountFlags::NOSUID, "nosuid"),
-    (StatVfsMountFlags::NODEV, "nodev"),
-    (StatVfsMountFlags::NOEXEC, "noexec"),
+/// Each as statvfs(3), mount_setattr(2) and `config.json` have it.
+const RESTRICTIONS: [(StatVfsMountFlags, u64, &str); 4] = [
+    (StatVfsMountFlags::RDONLY, libc::MOUNT_ATTR_RDONLY, "ro"),
+    (StatVfsMountFlags::NOSUID, libc::MOUNT_ATTR_NOSUID, "nosuid"),
+    (StatVfsMountFlags::NODEV, libc::MOUNT_ATTR_NODEV, "nodev"),
+    (StatVfsMountFlags::NOEXEC, libc::MOUNT_ATTR_NOEXEC, "noexec"),
 ];
 
 /// `config.json`, as far as it is changed.
@@ -62,6 +58,7 @@ struct Mount {
 /// The process itself. It returns only if it fails.
 pub(super) fn run(
     bundle: &Path,
+    staging: &Path,
     user_namespace: &Path,
     runtime: &OsStr,
     arguments: &[OsString],
@@ -77,24 +74,27 @@ pub(super) fn run(
     unshare(CloneFlags::CLONE_NEWNS).context("create a mount namespace")?;
     rustix::mount::mount_change("/", MountPropagationFlags::DOWNSTREAM | MountPropagationFlags::REC)
         .context("keep mounts from propagating to the host")?;
-    stage(&mut config, bundle, &File::open(user_namespace).at("open", user_namespace)?)?;
+    stage(&mut config, bundle, staging, &File::open(user_namespace).at("open", user_namespace)?)?;
     write_json(&path, &config)?;
     Err(Command::new(runtime).args(arguments).exec()).at("run", Path::new(runtime))
 }
 
-fn stage(config: &mut Config, bundle: &Path, user_namespace: &File) -> Result<()> {
-    // All are cloned first, as a source may contain the two directories.
+fn stage(config: &mut Config, bundle: &Path, staging: &Path, user_namespace: &File) -> Result<()> {
+    // All are cloned first, as a source may contain `staging`.
     let rootfs = idmap::clone_tree(&bundle.join(&config.root.path))?;
     let mut trees = Vec::new();
     for mount in config.mounts.iter_mut().filter(|mount| mount.has("bind") || mount.has("rbind")) {
         trees.push((mount.clone_source(user_namespace)?, mount));
     }
-    config.root.path = ROOTFS.into();
+    config.root.path = staging.join("rootfs");
+    // On the host too, where `runc exec` changes to it.
+    create_private_dir(&config.root.path)?;
+    rustix::mount::mount("staging", staging, "tmpfs", MountFlags::empty(), c"mode=711")
+        .at("mount a tmpfs at", staging)?;
+    create_private_dir(&config.root.path)?;
     idmap::attach(&rootfs, &config.root.path)?;
-    rustix::mount::mount("sources", SOURCES, "tmpfs", MountFlags::empty(), c"mode=711")
-        .at("mount a tmpfs at", Path::new(SOURCES))?;
     for (index, ((tree, kind), mount)) in trees.into_iter().enumerate() {
-        let target = Path::new(SOURCES).join(index.to_string());
+        let target = staging.join(index.to_string());
         let created =
             if kind == FileType::Directory { fs::create_dir(&target) } else { fs::write(&target, "") };
         created.at("create", &target)?;
@@ -122,8 +122,15 @@ impl Mount {
             idmap::apply(&tree, user_namespace.as_fd(), &format!("the volume at {}", self.destination))?;
         }
         self.options.retain(|option| option != idmap::OPTION);
-        let locked = LOCKED_FLAGS.into_iter().filter(|(flag, _)| flags.contains(*flag));
-        self.options.extend(locked.map(|(_, option)| option.to_owned()));
+        for (flag, attribute, option) in RESTRICTIONS {
+            if flags.contains(flag) {
+                // In a user namespace, the kernel refuses a remount that would clear it.
+                self.options.push(option.to_owned());
+            } else if self.has(option) && flag != StatVfsMountFlags::RDONLY {
+                // crun 1.8 would leave it out. `ro` is left to the runtime, which may first have to make mount points.
+                idmap::restrict(&tree, attribute).at("restrict the mount of", &self.source)?;
+            }
+        }
         Ok((tree, kind))
     }
 }

@@ -182,6 +182,7 @@ fn init(name: &str, dir: &Path, cgroups: &[&str]) -> bool {
         mount::mount(kind, target, kind, MountFlags::empty(), options.as_c_str()).unwrap();
     };
     mount("proc", Path::new("/proc"), "");
+    mount("tmpfs", Path::new("/run"), "mode=755");
     mount("tmpfs", dir, "mode=700");
     let (v2, hierarchies) = (is_v2(), hierarchies());
     mount::unmount(CGROUPS, UnmountFlags::DETACH).unwrap();

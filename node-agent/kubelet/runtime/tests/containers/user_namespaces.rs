@@ -62,6 +62,7 @@ pub(crate) async fn files_keep_their_owners_and_root_is_not_the_hosts(node: Node
     assert!(on_host > 65_535 && run(FIRST_ID).await == format!("{on_host}\n"), "{on_host}");
     sandbox.destroy().await.unwrap();
     assert_eq!(node.remains(), [""; 0]);
+    assert!(!Path::new("/run/litek8s-pod-a").exists());
 }
 
 pub(crate) async fn the_pods_namespaces_belong_to_its_root(node: Node) {
