@@ -1,4 +1,4 @@
-//! Unary gRPC calls over a Unix socket. Each call has its own connection, so an idle plugin costs nothing and a restarted
+//! gRPC calls over a Unix socket. Each call has its own connection, so an idle plugin costs nothing and a restarted
 //! one needs no reconnection. No request is logged: many hold secrets.
 
 use std::path::{Path, PathBuf};
@@ -17,7 +17,7 @@ use tokio::net::UnixStream;
 use tokio_util::task::AbortOnDropHandle;
 use tonic::body::Body;
 use tonic::client::Grpc;
-use tonic::{Code, Status};
+use tonic::{Code, Status, Streaming};
 use tonic_prost::ProstCodec;
 
 /// The largest response in bytes: gRPC's default.
@@ -79,15 +79,7 @@ impl Endpoint {
         let mut request = tonic::Request::new(request);
         request.set_timeout(timeout);
         let call = async {
-            let connection = self.connect().await.map_err(|error| CallError {
-                code: Code::Unavailable,
-                message: format!("failed to connect to {}: {error}", self.0.display()),
-                uncertain: false,
-            })?;
-            let has_status = connection.has_status.clone();
-            // Servers in Rust and Node.js refuse a socket's path as the authority.
-            let mut client = Grpc::with_origin(connection, Uri::from_static("http://localhost"))
-                .max_decoding_message_size(MAX_RESPONSE);
+            let (mut client, has_status) = self.client().await?;
             match client.unary(request, PathAndQuery::from_static(method), ProstCodec::<Q, R>::new()).await {
                 Ok(response) => Ok(response.into_inner()),
                 Err(status) => Err(CallError::from_status(&status, has_status.load(Ordering::Relaxed))),
@@ -96,6 +88,33 @@ impl Endpoint {
         tokio::time::timeout(timeout, Box::pin(call)).await.unwrap_or_else(|_| {
             Err(CallError::from_status(&Status::deadline_exceeded("context deadline exceeded"), false))
         })
+    }
+
+    /// Calls a method that answers with a stream. There is no time limit.
+    pub async fn stream<Q: Message + 'static, R: Message + Default + 'static>(
+        &self,
+        method: &'static str,
+        request: Q,
+    ) -> Result<Responses<R>, CallError> {
+        let (mut client, has_status) = self.client().await?;
+        let (request, path) = (tonic::Request::new(request), PathAndQuery::from_static(method));
+        let response = client.server_streaming(request, path, ProstCodec::<Q, R>::new()).await;
+        let response =
+            response.map_err(|status| CallError::from_status(&status, has_status.load(Ordering::Relaxed)))?;
+        Ok(Responses { stream: response.into_inner(), _client: client })
+    }
+
+    /// With its connection's `has_status`.
+    async fn client(&self) -> Result<(Grpc<Connection>, Arc<AtomicBool>), CallError> {
+        let connection = self.connect().await.map_err(|error| CallError {
+            code: Code::Unavailable,
+            message: format!("failed to connect to {}: {error}", self.0.display()),
+            uncertain: false,
+        })?;
+        let has_status = connection.has_status.clone();
+        // Servers in Rust and Node.js refuse a socket's path as the authority.
+        let client = Grpc::with_origin(connection, Uri::from_static("http://localhost"));
+        Ok((client.max_decoding_message_size(MAX_RESPONSE), has_status))
     }
 
     async fn connect(&self) -> std::io::Result<Connection> {
@@ -107,6 +126,19 @@ impl Endpoint {
             has_status: Arc::default(),
             _driver: AbortOnDropHandle::new(tokio::spawn(driver)),
         })
+    }
+}
+
+/// The answer to [`Endpoint::stream`]. Dropping it ends the call.
+pub struct Responses<R> {
+    stream: Streaming<R>,
+    _client: Grpc<Connection>,
+}
+
+impl<R> Responses<R> {
+    /// The next one; `None` once the server has ended the call without an error.
+    pub async fn message(&mut self) -> Result<Option<R>, CallError> {
+        self.stream.message().await.map_err(|status| CallError::from_status(&status, false))
     }
 }
 
