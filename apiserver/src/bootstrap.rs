@@ -61,6 +61,7 @@ pub async fn ensure(api: &Api, term: u64) -> Result<(), BootstrapError> {
         .into_iter()
         .chain(roles::all())
         .chain(objects::priority_classes())
+        .chain(objects::runtime_classes())
         .chain(objects::service_cidr(api))
         .chain(objects::api_service(api))
         .chain(dns::service(&api.service_cidrs, &api.replica.view()))

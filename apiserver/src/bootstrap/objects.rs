@@ -41,6 +41,17 @@ pub(super) fn priority_classes() -> [Wanted; 2] {
     })
 }
 
+/// Those of k3s' RuntimeClasses whose handlers a node can have.
+pub(super) fn runtime_classes() -> [Wanted; 3] {
+    ["crun", "nvidia", "nvidia-experimental"].map(|name| Wanted {
+        group: "node.k8s.io",
+        version: "v1",
+        plural: "runtimeclasses",
+        object: json!({"metadata": {"name": name}, "handler": name}),
+        merge: Merge::Keep,
+    })
+}
+
 /// The ServiceCIDR `kubernetes` with the ranges that the cluster was started with.
 pub(super) fn service_cidr(api: &Api) -> Option<Wanted> {
     let cidrs: Vec<String> = api.service_cidrs.iter().map(ToString::to_string).collect();

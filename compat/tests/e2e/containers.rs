@@ -11,6 +11,8 @@ mod bad_input;
 mod behind_vips;
 #[path = "containers/databases.rs"]
 mod databases;
+#[path = "containers/devices.rs"]
+mod devices;
 #[path = "containers/eviction.rs"]
 mod eviction;
 #[path = "containers/floods.rs"]

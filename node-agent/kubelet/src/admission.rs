@@ -29,6 +29,10 @@ impl Demand {
         self.ports.extend_from_slice(&other.ports);
     }
 
+    pub(crate) fn includes(&self, resource: &str) -> bool {
+        self.requests.get(resource) > 0
+    }
+
     /// Why this does not fit beside `used`.
     fn misfit(&self, used: &Self, allocatable: &Resources) -> Option<Failure> {
         let short = self.requests.iter().find_map(|(name, requested)| {

@@ -33,6 +33,7 @@ pub(crate) struct Host {
     pub(crate) images: Images,
     pub(crate) local_volumes: Store,
     pub(crate) plugins: Option<Plugins>,
+    pub(crate) devices: litek8s_devices::Manager,
     pub(crate) objects: Objects,
     pub(crate) network: Arc<dyn PodNetwork>,
     pub(crate) dns: ClusterDns,

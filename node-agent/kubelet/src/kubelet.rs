@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::Context;
-use futures::future::{BoxFuture, OptionFuture};
+use futures::future::{BoxFuture, OptionFuture, join3};
 use litek8s_client::{Client, Condition, NodeStatusPart};
 use litek8s_daemon::files;
 use litek8s_podspec::Resources;
@@ -26,13 +26,13 @@ use crate::objects::Objects;
 use crate::plugins::Plugins;
 use crate::pod::PodContext;
 use crate::pods::Pods;
-use crate::root::Root;
+use crate::root::{Root, boot_id};
 use crate::start_queue::StartQueue;
 use crate::streams::{Containers, PodStreams};
 use crate::table::PodTable;
 use crate::volumes::PROJECTED;
 use crate::volumes::local_path::Store;
-use crate::{ClusterDns, Options, PodNetwork, RuntimeOption, checkpoint, disk, shutdown, volumes};
+use crate::{ClusterDns, Options, PodNetwork, RuntimeOption, checkpoint, devices, disk, shutdown, volumes};
 
 /// The name of the kubelet's part of the Node's status.
 const COMPONENT: &str = "kubelet";
@@ -126,7 +126,8 @@ impl Kubelet {
             host.images.run(shutdown.clone()),
             shutdown::run(&host, self.config.stopping.clone(), &self.has_containers),
         );
-        let plugins = OptionFuture::from(host.plugins.as_ref().map(|plugins| plugins.csi.run()));
+        let plugins = OptionFuture::from(host.plugins.as_ref().map(|plugins| plugins.run(&host.devices)));
+        let plugins = join3(plugins, host.devices.run(), devices::report(&host.client, &host.devices));
         let others = async { tokio::join!(report, eviction.run(), images, local_path, plugins, drain) };
         tokio::select! {
             result = pods.run() => result,
@@ -198,6 +199,7 @@ impl Kubelet {
             (Objects::new(client.clone()), self.config.network.clone(), PodTable::default());
         Ok(Host {
             plugins: Plugins::open(&client, &state_dir, root),
+            devices: litek8s_devices::Manager::open(&state_dir, boot_id()?),
             dns: self.config.dns.clone(),
             unsafe_sysctls: self.config.options.allowed_unsafe_sysctls.clone(),
             ips: self.host_ips.clone(),
@@ -264,6 +266,7 @@ pub fn cleanup(state_dir: &Path) -> anyhow::Result<()> {
     if let Some(root) = Root::load(&state_dir)? {
         root.remove(&state_dir)?;
     }
+    disk::absent(litek8s_devices::remove_checkpoint(&state_dir))?;
     let pods = state_dir.join(PODS);
     for directory in checkpoint::pod_dirs(&pods)? {
         checkpoint::remove_pod_files(&directory)

@@ -23,6 +23,7 @@ mod table;
 mod worker;
 
 pub mod config;
+mod devices;
 mod disk;
 mod huge_pages;
 pub mod images;

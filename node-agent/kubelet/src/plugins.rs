@@ -1,8 +1,9 @@
-//! The node's side of the programs that extend it through the kubelet's root directory: CSI drivers.
+//! The node's side of the programs that extend it through the kubelet's root directory: CSI drivers and device plugins.
 
 use std::path::Path;
 
 use litek8s_client::Client;
+use litek8s_plugins::{Handler, Plugin};
 
 use crate::root::Root;
 
@@ -13,16 +14,45 @@ pub(crate) struct Plugins {
 }
 
 impl Plugins {
-    /// `None` if the directory cannot be used, as on a read-only `/var/lib`. Pods without CSI volumes need none. Blocks.
+    /// `None` if the directory cannot be used, as on a read-only `/var/lib`. Most pods need none. Blocks.
     pub(crate) fn open(client: &Client, state_dir: &Path, root: &Path) -> Option<Self> {
         let opened = Root::open(state_dir, root).inspect_err(|error| {
             tracing::warn!(
                 root = %root.display(),
                 error = format!("{error:#}"),
-                "failed to prepare --kubelet-root-dir, continuing without CSI volumes"
+                "failed to prepare --kubelet-root-dir, continuing without CSI volumes and device plugins"
             );
         });
         let root = opened.ok()?;
         Some(Self { csi: litek8s_csi::Manager::new(client.clone(), &root.path, state_dir), root })
+    }
+
+    /// Never returns.
+    pub(crate) async fn run(&self, devices: &litek8s_devices::Manager) {
+        let (root, handler) = (&self.root.path, ByKind { csi: self.csi.clone(), devices: devices.clone() });
+        tokio::join!(
+            litek8s_plugins::run(root.join("plugins_registry"), handler),
+            self.csi.report(),
+            devices.serve(root)
+        );
+    }
+}
+
+#[derive(Clone)]
+struct ByKind {
+    csi: litek8s_csi::Manager,
+    devices: litek8s_devices::Manager,
+}
+
+impl Handler for ByKind {
+    type Registration = Option<Box<dyn Send>>;
+
+    async fn register(&self, plugin: Plugin) -> Result<Self::Registration, String> {
+        if plugin.kind == "DevicePlugin" {
+            self.devices.register(plugin).await?;
+            Ok(None)
+        } else {
+            self.csi.register(plugin).await.map(Some)
+        }
     }
 }

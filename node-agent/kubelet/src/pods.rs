@@ -128,6 +128,7 @@ impl Pods {
             }
             let node = node.borrow_and_update().clone();
             if let Some(node) = node {
+                self.host.devices.remove_expired(|resource| !swept || self.is_in_use(&node, resource));
                 self.resize(&node);
                 self.admit(node).await;
             }
@@ -181,11 +182,15 @@ impl Pods {
         });
     }
 
-    /// The node without the pod `except`. Its extended resources are those that somebody has put into its status.
+    /// The node without the pod `except`. Its extended resources are those of plugins and those in its status.
     fn with_room<T>(&self, node: &Node, except: &str, decide: impl FnOnce(&Room) -> T) -> T {
         let mut allocatable =
             Resources::from_list(node.status.as_ref().and_then(|status| status.allocatable.as_ref()));
         self.host.context.allocatable.iter().for_each(|(name, amount)| allocatable.set(name, amount));
+        let of_plugins = self.host.devices.inventory().borrow().admissible();
+        for (name, count) in of_plugins {
+            allocatable.set(&name, count.try_into().unwrap_or(i64::MAX));
+        }
         let (staying, all) = Default::default();
         let mut room =
             Room { node, allocatable: &allocatable, pressure: *self.pressure.borrow(), staying, all };
@@ -199,6 +204,12 @@ impl Pods {
             }
         }
         decide(&room)
+    }
+
+    /// Whether the Node offers a resource, or an admitted pod asks for it.
+    fn is_in_use(&self, node: &Node, resource: &str) -> bool {
+        let capacity = Resources::from_list(node.status.as_ref().and_then(|status| status.capacity.as_ref()));
+        capacity.get(resource) > 0 || self.admitted.values().any(|one| one.demand.includes(resource))
     }
 
     fn resize(&mut self, node: &Node) {

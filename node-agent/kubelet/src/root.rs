@@ -2,6 +2,7 @@
 //!
 //! ```text
 //! plugins_registry/, plugins/       the sockets of drivers, and staged volumes
+//! device-plugins/                   kubelet.sock, and the sockets of device plugins
 //! pods/UID/volumes/PLUGIN/NAME      a CSI volume, or a bind mount of a volume whose files are elsewhere
 //! ```
 //!
@@ -24,7 +25,7 @@ const FILE: &str = "kubelet-root.json";
 const VERSION: u32 = 1;
 const PODS: &str = "pods";
 const VOLUMES: &str = "volumes";
-const SOCKET_DIRS: [&str; 2] = ["plugins", "plugins_registry"];
+const SOCKET_DIRS: [&str; 3] = ["plugins", "plugins_registry", litek8s_devices::DIRECTORY];
 /// A file that upstream's kubelet writes into its root at every start.
 const OTHER_KUBELET: &str = "cpu_manager_state";
 const BOOT_ID: &str = "/proc/sys/kernel/random/boot_id";
@@ -124,6 +125,8 @@ impl Root {
         for pod_dir in disk::entries(state_dir.join(PODS))? {
             self.pod(pod_dir.file_name().unwrap_or_default()).remove()?;
         }
+        litek8s_devices::remove_socket(&self.path)
+            .context("failed to remove the socket for device plugins")?;
         // Other pods mean another kubelet, which needs the directories and may have drivers.
         if disk::entries(self.path.join(PODS))?.is_empty() {
             let directories = SOCKET_DIRS.iter().map(|name| self.path.join(name));
@@ -181,7 +184,7 @@ fn remove_if_empty(directory: &Path) {
     let _ = fs::remove_dir(directory);
 }
 
-fn boot_id() -> anyhow::Result<String> {
+pub(crate) fn boot_id() -> anyhow::Result<String> {
     Ok(fs::read_to_string(BOOT_ID).context(BOOT_ID)?.trim().to_owned())
 }
 

@@ -26,6 +26,7 @@ use tokio::task::{AbortHandle, JoinSet, spawn_blocking};
 use tokio_util::sync::CancellationToken;
 
 use crate::checkpoint;
+use crate::devices;
 use crate::host::Host;
 use crate::offline::{Hold, is_preassigned};
 use crate::pod::{PodContext, name, namespace, uid};
@@ -122,6 +123,7 @@ impl Worker {
     }
 
     fn with(host: Arc<Host>, desired: Desired, state: PodState, sandbox: Option<Sandbox>) -> Self {
+        host.devices.adopt(&desired.pod);
         let volumes = host.pod_volumes(uid(&desired.pod));
         Self {
             host,
@@ -166,6 +168,8 @@ impl Worker {
         });
         let mut images = self.host.images.changed();
         let mut volumes = self.volumes.recovered();
+        let (mut devices, uses_devices) =
+            (self.host.devices.inventory(), devices::may_be_used_by(&self.desired.pod));
         let mut host_ips = self.host.ips.clone();
         let (network, uid) = (self.host.network.clone(), uid(&self.desired.pod).to_owned());
         loop {
@@ -194,6 +198,7 @@ impl Worker {
                 Ok(()) = host_ips.changed() => {}
                 Ok(()) = images.changed() => self.retry_pulls(),
                 Ok(()) = volumes.changed() => self.handle(Event::Retry),
+                Ok(()) = devices.changed(), if uses_devices => self.handle(Event::Retry),
                 () = tokio::time::sleep(wake_in.unwrap_or_default()), if wake_in.is_some() => {}
             }
         }
@@ -227,7 +232,8 @@ impl Worker {
             resize_pending: self.desired.resize_pending.as_ref(),
             previous: self.status.as_ref(),
         };
-        let status = self.state.status(&pod, context, now);
+        let mut status = self.state.status(&pod, context, now);
+        self.host.devices.report(uid(&pod), self.status.as_ref(), &mut status);
         self.store(&status, &plan.actions).await;
         for action in plan.actions {
             self.execute(action);
@@ -237,6 +243,7 @@ impl Worker {
         }
         if self.state.is_finished() {
             self.images.clear();
+            self.host.devices.release(uid(&pod));
             self.release_volumes();
         }
         self.publish(&status);

@@ -71,12 +71,20 @@ impl Manager {
     /// Registers drivers, and keeps the CSINode and the Node up to date; never returns. Without it nothing is mounted or
     /// unmounted.
     pub async fn run(&self) {
-        let Shared { client, root, registry, in_use, .. } = &*self.0;
-        tokio::join!(
-            litek8s_plugins::run(root.0.join("plugins_registry"), registry.clone()),
-            node::drivers::run(client, registry),
-            in_use.run(client),
-        );
+        let sockets = self.0.root.0.join("plugins_registry");
+        tokio::join!(litek8s_plugins::run(sockets, self.0.registry.clone()), self.report());
+    }
+
+    /// [`run`](Self::run) without the registration, for a caller that has other kinds of plugins too.
+    pub async fn report(&self) {
+        let Shared { client, registry, in_use, .. } = &*self.0;
+        tokio::join!(node::drivers::run(client, registry), in_use.run(client));
+    }
+
+    /// Registers a driver until the result is dropped. The error is for the driver.
+    pub async fn register(&self, plugin: litek8s_plugins::Plugin) -> Result<Box<dyn Send>, String> {
+        let registration = litek8s_plugins::Handler::register(&self.0.registry, plugin).await?;
+        Ok(Box::new(registration))
     }
 
     /// Publishes `volume` for `pod`, and from then on expands and republishes it as needed. `persistent` is the

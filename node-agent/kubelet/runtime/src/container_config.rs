@@ -15,6 +15,8 @@ pub struct ContainerConfig {
     pub spec: ContainerSpec,
     /// The devices that it gets beside the default ones.
     pub devices: Vec<Device>,
+    /// Its devices of the Container Device Interface, each as `vendor/class=name`.
+    pub cdi_devices: Vec<String>,
     /// The paths of the image's `VOLUME`. Each that no mount covers gets a writable copy, which ends with the container.
     pub anonymous_volumes: Vec<String>,
     /// Options such as `noexec`, by the `destination` of their mount.
@@ -38,17 +40,24 @@ impl From<ContainerSpec> for ContainerConfig {
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Device {
-    /// A block or character device, or a link to one.
+    /// A block or character device, a directory of such, or a link to either.
     pub source: PathBuf,
     /// The path in the container.
     pub destination: String,
     /// Whether the cgroup refuses to open it for writing. A privileged container can all the same.
     pub read_only: bool,
+    /// Those of the letters `rwm` that the cgroup allows at most. Empty means all.
+    pub permissions: String,
 }
 
 impl Device {
     /// A device that can be read and written.
     pub fn new(source: impl Into<PathBuf>, destination: impl Into<String>) -> Self {
-        Self { source: source.into(), destination: destination.into(), read_only: false }
+        Self {
+            source: source.into(),
+            destination: destination.into(),
+            read_only: false,
+            permissions: String::new(),
+        }
     }
 }

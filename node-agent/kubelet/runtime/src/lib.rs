@@ -37,7 +37,7 @@ pub use cgroup::{DeviceIo, UsageDetails};
 pub use container_config::{ContainerConfig, Device};
 pub use error::{RuntimeError, StartError, Unavailable};
 pub use logs::Rotation;
-pub use runtime::{Choice, Config, Runtime, cleanup};
+pub use runtime::{Choice, Config, Runtime, cleanup, handler_program};
 pub use sandbox::{Io, Sandbox, TerminalSize};
 pub use sandbox_config::SandboxConfig;
 pub use spec::{

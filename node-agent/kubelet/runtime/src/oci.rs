@@ -1,6 +1,7 @@
 //! A container's `config.json`, after the OCI runtime specification. `config` is pure; `host` gathers what it needs.
 
 mod capabilities;
+mod cdi;
 mod devices;
 mod features;
 mod host;
@@ -124,6 +125,7 @@ pub(crate) fn config(
     if let Some(profile) = &host.apparmor_profile {
         config["process"]["apparmorProfile"] = json!(profile);
     }
+    host.cdi.iter().try_for_each(|edits| edits.apply(&mut config))?;
     Ok(config)
 }
 

@@ -48,8 +48,11 @@ pub(crate) struct Setup {
     pub(crate) spec: SandboxSpec,
     /// The pod's cgroup.
     pub(crate) cgroup: String,
-    /// crun or runc.
+    /// crun, runc, or a program that wraps one.
     pub(crate) oci_runtime: PathBuf,
+    /// Whether it is called with `create` and `start` in place of `run`, which NVIDIA's passes on without adding a GPU.
+    #[serde(default)]
+    pub(crate) separate_start: bool,
     /// This program, for the pause process.
     pub(crate) program: PathBuf,
     pub(crate) rotation: Rotation,

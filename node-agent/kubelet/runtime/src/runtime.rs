@@ -2,6 +2,7 @@
 
 mod cleanup;
 mod exec_dir;
+mod handlers;
 mod node;
 mod self_test;
 
@@ -10,6 +11,7 @@ use std::path::PathBuf;
 use std::sync::{Arc, Mutex};
 
 pub use cleanup::cleanup;
+pub use handlers::handler_program;
 pub(crate) use node::{Node, lock};
 
 use crate::cgroup::machine_usage;
@@ -71,6 +73,7 @@ type Slot = Arc<tokio::sync::Mutex<Option<Sandbox>>>;
 /// Runs containers on this node. Dropping it stops none of them.
 #[derive(Debug, Clone)]
 pub struct Runtime {
+    config: Arc<Config>,
     node: Arc<Node>,
     oci_runtime: Arc<self_test::OciRuntime>,
     slots: Arc<Mutex<BTreeMap<String, Slot>>>,
@@ -87,14 +90,14 @@ impl Runtime {
             return Err(Unavailable("running pods needs root: start the agent as root".to_owned()));
         }
         let candidates = self_test::candidates(&config)?;
-        let node = Arc::new(Node::open(config).await?);
+        let node = Arc::new(Node::open(config.clone()).await?);
         let oci_runtime = Arc::new(self_test::choose(&node, candidates).await?);
         let system = rustix::system::uname();
         let features = Features::of(&oci_runtime.version, &system.release().to_string_lossy());
         if !node.features.get_or_init(|| features).propagates_beside_state {
             node.state.mount_oci()?;
         }
-        Ok(Self { node, oci_runtime, slots: Arc::default() })
+        Ok(Self { config: Arc::new(config), node, oci_runtime, slots: Arc::default() })
     }
 
     /// The OCI runtime and its version, such as `crun://1.8.1`.
@@ -128,7 +131,7 @@ impl Runtime {
     ///
     /// # Errors
     /// When the specification is invalid or the kernel refuses a part. Nothing is left then.
-    pub async fn start_sandbox(&self, config: SandboxConfig) -> Result<Sandbox> {
+    pub async fn start_sandbox(&self, mut config: SandboxConfig) -> Result<Sandbox> {
         check(&config.spec)?;
         if config.user_namespace {
             self.check_user_namespace(&config.spec)?;
@@ -141,7 +144,13 @@ impl Runtime {
                 Some(dead) => dead.destroy().await?,
                 None => {}
             }
-            let sandbox = Sandbox::create(&this.node, config, &this.oci_runtime.path).await?;
+            let other = match &config.handler {
+                Some(handler) => handlers::find(&this.config, &this.oci_runtime.version, handler)?,
+                None => None,
+            };
+            config.handler.take_if(|_| other.is_none());
+            let sandbox =
+                Sandbox::create(&this.node, config, other.as_ref().unwrap_or(&this.oci_runtime.path)).await?;
             Ok(slot.insert(sandbox).clone())
         })
         .await

@@ -56,6 +56,9 @@ struct SandboxRecord {
     boot_id: String,
     #[serde(skip_serializing_if = "Option::is_none")]
     id_range: Option<IdRange>,
+    /// Set if the OCI runtime is not the node's own.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    handler: Option<String>,
     cgroup: String,
     spec: SandboxSpec,
 }

@@ -13,6 +13,8 @@ pub struct SandboxConfig {
     pub user_namespace: bool,
     /// The most bytes of huge pages, by page size in bytes. A size that is left out has no limit.
     pub huge_pages: BTreeMap<u64, u64>,
+    /// The handler of its RuntimeClass; `None` is the node's own OCI runtime.
+    pub handler: Option<String>,
     /// Its name, namespaces and limits.
     pub spec: SandboxSpec,
 }

@@ -20,6 +20,7 @@ impl Pods {
         orphans.extend(self.unclaimed.keys().cloned());
         orphans.extend(self.host.network.pods().await.unwrap_or_default());
         orphans.extend(self.host.csi_pods());
+        orphans.extend(self.host.devices.pods());
         orphans.retain(|one| {
             !self.admitted.contains_key(one)
                 && !unreadable(one)
@@ -40,6 +41,7 @@ impl Pods {
         if let Some(sandbox) = self.unclaimed.remove(uid) {
             sandbox.destroy().await?;
         }
+        self.host.devices.release(uid);
         self.host.network.tear_down(uid).await.map_err(anyhow::Error::msg)?;
         // A driver may be absent and a mount may hang, so no other pod waits for the rest.
         let (volumes, directory, uid) = (self.host.pod_volumes(uid), self.host.pod_dir(uid), uid.to_owned());

@@ -25,8 +25,6 @@ use crate::pod::{Variables, namespace, pod_spec};
 const VERSION: u32 = 1;
 /// How long the API is waited for when there is a copy.
 pub(super) const FALLBACK_DELAY: Duration = Duration::from_secs(2);
-/// The RuntimeClass handlers that mean a plain OCI runtime. Any other promises an isolation that we do not have.
-const HANDLERS: [&str; 2] = ["crun", "runc"];
 
 /// The content of `objects.json`.
 #[derive(Clone, Default, PartialEq, Serialize, Deserialize)]
@@ -143,24 +141,26 @@ impl PodObjects {
         self.lock().await.persistent_volumes.clone()
     }
 
-    /// Fails if the pod asks for another runtime than ours, such as gVisor.
-    pub(super) async fn check_runtime_class(&self, pod: &Pod) -> Result<(), VolumeError> {
-        let class = pod_spec(pod).runtime_class_name.as_deref().unwrap_or_default();
-        if class.is_empty() || self.saved().await.runtime_handler.is_some() {
-            return Ok(());
-        }
-        let cause = match get::<RuntimeClass>(Api::all(self.client.kube()), class).await {
-            Ok(Some(found)) if HANDLERS.contains(&found.handler.as_str()) => {
-                self.save(|saved| saved.runtime_handler = Some(found.handler.clone())).await;
-                return Ok(());
-            }
-            Ok(Some(found)) => {
-                format!("no runtime for {:?} is configured; the handlers are crun and runc", found.handler)
-            }
-            Ok(None) => format!("RuntimeClass {class:?} not found"),
-            Err(error) => error.to_string(),
+    /// The handler of the pod's RuntimeClass. It is fetched once: the class may be deleted under a pod.
+    pub(crate) async fn runtime_handler(&self, pod: &Pod) -> Result<Option<String>, String> {
+        let Some(class) = pod_spec(pod).runtime_class_name.as_ref().filter(|name| !name.is_empty()) else {
+            return Ok(None);
         };
-        Err(VolumeError {
+        if let Some(handler) = self.saved().await.runtime_handler {
+            return Ok(Some(handler));
+        }
+        let found = get::<RuntimeClass>(Api::all(self.client.kube()), class)
+            .await
+            .map_err(|error| error.to_string())?;
+        let handler = found.ok_or_else(|| format!("RuntimeClass {class:?} not found"))?.handler.clone();
+        litek8s_runtime::handler_program(&handler).map_err(|error| error.to_string())?;
+        self.save(|saved| saved.runtime_handler = Some(handler.clone())).await;
+        Ok(Some(handler))
+    }
+
+    /// Fails if the pod asks for a runtime that no node can have, such as gVisor.
+    pub(super) async fn check_runtime_class(&self, pod: &Pod) -> Result<(), VolumeError> {
+        self.runtime_handler(pod).await.map(drop).map_err(|cause| VolumeError {
             reason: "FailedCreatePodSandBox",
             message: format!("Failed to create pod sandbox: {cause}"),
         })

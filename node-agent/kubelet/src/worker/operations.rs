@@ -17,6 +17,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::actions::Done;
 use crate::config;
+use crate::devices;
 use crate::host::Host;
 use crate::images::note_volume_images;
 use crate::log_files;
@@ -74,6 +75,7 @@ impl Operations {
         config::remove_sandbox_files(self.host.pod_dir(uid(&self.pod))).await?;
         let mut config = config::sandbox_config(&self.pod, &self.context, &self.host.unsafe_sysctls)
             .map_err(|error| error.message)?;
+        config.handler = self.volumes.objects().runtime_handler(&self.pod).await?;
         let sysctls = config::sysctls::take_of_interfaces(&mut config.spec.sysctls);
         let sandbox = self.host.runtime.start_sandbox(config).await.map_err(|error| error.to_string())?;
         let connected = async {
@@ -213,6 +215,9 @@ impl Operations {
         }
         let verified = self.volumes.verify_csi_volumes(&self.pod).await;
         verified.map_err(|error| Failure::new(CREATE_ERROR, error.message))?;
+        let edits = self.host.devices.prepare(&self.pod, container).await;
+        let edits = edits.map_err(|error| Failure::new(CREATE_ERROR, error.to_string()))?;
+        let image = &devices::with_variables(image, &edits);
         let target = target.transpose().map_err(|error| Failure::new(CREATE_ERROR, error))?;
         let log = log_files::path(&self.pod, &container.name, restart_count);
         let context = PodContext { cluster_dns: self.name_servers().await?, ..self.context.clone() };
@@ -221,6 +226,7 @@ impl Operations {
                 .await;
         let mut config = spec.map_err(|error| Failure::new(error.reason, error.message))?;
         config.spec.pid_namespace_of = target.map(ContainerId);
+        edits.iter().for_each(|edits| devices::apply(edits, &mut config));
         Ok(config)
     }
 

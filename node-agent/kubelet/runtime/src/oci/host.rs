@@ -9,6 +9,7 @@ use std::time::Duration;
 use rustix::fs::{Mode, OFlags};
 use serde_json::Value;
 
+use super::cdi;
 use super::devices::{self, DeviceNode};
 use super::features::Features;
 use super::mount_table::{check_propagation, read_only_submounts};
@@ -30,6 +31,7 @@ static THERMAL_THROTTLES: LazyLock<Vec<String>> = LazyLock::new(|| {
 #[derive(Debug, Default)]
 pub(crate) struct Host {
     pub(super) devices: Vec<DeviceNode>,
+    pub(super) cdi: Vec<cdi::Edits>,
     /// For [`Seccomp::Localhost`].
     pub(super) seccomp_profile: Value,
     pub(super) apparmor_profile: Option<String>,
@@ -52,8 +54,10 @@ impl Host {
     fn read_blocking(container: &ContainerConfig, features: Features, apparmor: &Profiles) -> Result<Self> {
         let spec = &container.spec;
         spec.mounts.iter().try_for_each(check_propagation)?;
+        let cdi = cdi::resolve(&container.cdi_devices, &cdi::DIRECTORIES)?;
         let mut host = Self {
-            devices: devices::read(container)?,
+            devices: devices::read(container, &cdi)?,
+            cdi,
             apparmor_profile: apparmor.resolve(&container.apparmor, spec.privileged)?,
             features,
             thermal_throttles: THERMAL_THROTTLES.as_slice(),

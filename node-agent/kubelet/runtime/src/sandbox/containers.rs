@@ -29,7 +29,9 @@ impl Sandbox {
     pub async fn start_container(&self, container: ContainerConfig) -> Result<(), StartError> {
         check(&container.spec.id)?;
         let container = Arc::new(container);
-        let features = self.0.node.features.get().copied().unwrap_or_default();
+        // Which runtime a handler's program calls is not known.
+        let features = self.0.node.features.get().filter(|_| self.0.record.handler.is_none());
+        let features = features.copied().unwrap_or_default();
         // Without the lock, so that a file system that hangs does not keep the sandbox from being destroyed.
         let host = Host::read(Arc::clone(&container), features, Arc::clone(&self.0.node.apparmor)).await;
         let this = self.clone();

@@ -35,6 +35,7 @@ impl Sandbox {
         let mut record = SandboxRecord {
             boot_id: node.boot_id.clone(),
             id_range: None,
+            handler: config.handler,
             cgroup: cgroup.path().to_owned(),
             spec,
         };
@@ -47,6 +48,7 @@ impl Sandbox {
             spec: record.spec.clone(),
             cgroup: record.cgroup.clone(),
             oci_runtime: oci_runtime.to_owned(),
+            separate_start: record.handler.is_some(),
             program: node.program.clone(),
             rotation: node.rotation,
             id_range: record.id_range,

@@ -1,5 +1,5 @@
-//! One call of the OCI runtime that leaves a process behind: `run --detach` or `exec --detach`. When the runtime has
-//! exited, the process is a child of the supervisor, which is a subreaper.
+//! One call of the OCI runtime that leaves a process behind: `run --detach`, `create` with `start`, or `exec --detach`.
+//! When the runtime has exited, the process is a child of the supervisor, which is a subreaper.
 
 use std::ffi::{CString, OsString};
 use std::fs;
@@ -45,6 +45,8 @@ pub(super) struct Launch {
     /// Where the runtime sends the master of a terminal.
     console: Option<OwnedFd>,
     stdio: [OwnedFd; 3],
+    /// The container that is being created, and is still to be started.
+    unstarted: Option<ContainerId>,
 }
 
 /// A process that has started.
@@ -63,6 +65,10 @@ struct CallFiles(ShortPath);
 impl CallFiles {
     fn path(&self, extension: &str) -> PathBuf {
         self.0.path.with_extension(extension)
+    }
+
+    fn log_flags(&self) -> Vec<OsString> {
+        vec!["--log".into(), self.path("log").into(), "--log-format".into(), "json".into()]
     }
 }
 
@@ -89,7 +95,21 @@ impl Launch {
             Some(_) => Program::Staged(bundle.clone()),
             None => Program::Direct(sealed.path(&setup.oci_runtime)),
         };
-        Self::start(setup, program, id, files, vec!["run".into(), "--bundle".into(), bundle.into()], tty)
+        let mut command: Vec<OsString> =
+            if setup.separate_start { vec!["create".into()] } else { vec!["run".into(), "--detach".into()] };
+        command.extend(["--bundle".into(), bundle.into()]);
+        let launch = Self::start(setup, program, id, files, command, tty)?;
+        Ok(Self { unstarted: setup.separate_start.then(|| id.clone()), ..launch })
+    }
+
+    /// Calls `start` if it is `create` that has exited with `code`. Returns whether the launch goes on.
+    pub(super) fn proceed(&mut self, setup: &Setup, code: i32) -> io::Result<bool> {
+        let Some(id) = self.unstarted.take().filter(|_| code == 0) else { return Ok(false) };
+        let mut arguments = self.files.log_flags();
+        arguments.extend(["start".into(), setup.dir.oci_name(&id).into()]);
+        self.pid = spawn(setup, Program::Direct(None), arguments, &[])?;
+        self.deadline = Some(Instant::now() + TIMEOUT);
+        Ok(true)
     }
 
     /// Starts the process that the file `NAME.json` describes. `name` is absolute, or relative to the bundle.
@@ -101,7 +121,8 @@ impl Launch {
         tty: bool,
     ) -> io::Result<Self> {
         let files = CallFiles(ShortPath::of(&setup.dir.bundle(id).join(name))?);
-        let mut command = vec!["exec".into(), "--process".into(), files.path("json").into()];
+        let mut command =
+            vec!["exec".into(), "--detach".into(), "--process".into(), files.path("json").into()];
         command.extend(tty.then(|| "--tty".into()));
         Self::start(setup, Program::Direct(sealed.path(&setup.oci_runtime)), id, files, command, tty)
     }
@@ -114,10 +135,9 @@ impl Launch {
         command: Vec<OsString>,
         tty: bool,
     ) -> io::Result<Self> {
-        let mut arguments =
-            vec!["--log".into(), files.path("log").into(), "--log-format".into(), "json".into()];
+        let mut arguments = files.log_flags();
         arguments.extend(command);
-        arguments.extend(["--detach".into(), "--pid-file".into(), files.path("pid").into()]);
+        arguments.extend(["--pid-file".into(), files.path("pid").into()]);
         let socket = files.path("sock");
         let console = tty.then(|| listen(&socket, SocketType::STREAM)).transpose()?;
         if tty {
@@ -133,7 +153,7 @@ impl Launch {
         let stdio = [our_in, our_out, our_err];
         stdio.iter().try_for_each(|fd| rustix::io::ioctl_fionbio(fd, true))?;
         let pid = spawn(setup, program, arguments, &[its_in, its_out, its_err])?;
-        Ok(Self { pid, deadline: Some(Instant::now() + TIMEOUT), files, console, stdio })
+        Ok(Self { pid, deadline: Some(Instant::now() + TIMEOUT), files, console, stdio, unstarted: None })
     }
 
     /// The process that the runtime left behind when it exited with `code`, or its error message.

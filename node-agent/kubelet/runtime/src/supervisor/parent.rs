@@ -163,7 +163,10 @@ impl Parent {
                 channel.refuse(&"the node is stopping its pods")
             }
             Ok(Some(ParentRequest::Spawn(setup))) => {
-                self.sealed.refresh(&setup.oci_runtime);
+                // The copy stays that of the node's own runtime.
+                if !setup.separate_start {
+                    self.sealed.refresh(&setup.oci_runtime);
+                }
                 match fork().context("fork") {
                     Ok(None) => {
                         return Some(Outcome::Forked(channel, setup, std::mem::take(&mut self.sealed)));

@@ -143,8 +143,12 @@ impl Supervisor {
 
     fn exited(&mut self, pid: Pid, code: i32) {
         if let Some(at) = self.launches.iter().position(|pending| pending.launch.pid == pid) {
-            let pending = self.launches.remove(at);
-            self.launched(pending, code);
+            let mut pending = self.launches.remove(at);
+            match pending.launch.proceed(&self.setup, code).at("run", &self.setup.oci_runtime) {
+                Ok(true) => self.launches.push(pending),
+                Ok(false) => self.launched(pending, code),
+                Err(error) => pending.channel.refuse(&error),
+            }
             for (pid, code) in std::mem::take(&mut self.early_exits) {
                 self.exited(pid, code);
             }

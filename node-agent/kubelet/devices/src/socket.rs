@@ -1,0 +1,78 @@
+//! `kubelet.sock`, where plugins register, and their own sockets beside it. No other kind of file is removed.
+
+use std::fs::{self, Permissions};
+use std::io;
+use std::os::unix::fs::{FileTypeExt, PermissionsExt};
+use std::os::unix::net::UnixStream;
+use std::path::{Component, Path};
+
+use litek8s_plugins::Endpoint;
+use tokio::net::UnixListener;
+
+/// The directory of the sockets, in the kubelet's root.
+pub const DIRECTORY: &str = "device-plugins";
+const SOCKET: &str = "kubelet.sock";
+
+/// Makes the running plugins register again: some watch for the loss of their own socket, others for a new one of ours.
+pub(crate) fn listen(root: &Path) -> io::Result<UnixListener> {
+    let directory = root.join(DIRECTORY);
+    let path = directory.join(SOCKET);
+    if UnixStream::connect(&path).is_ok() {
+        return Err(io::Error::other("another kubelet listens there: stop it and restart the agent"));
+    }
+    for entry in fs::read_dir(directory)?.flatten() {
+        if entry.file_type().is_ok_and(|kind| kind.is_socket()) {
+            remove(&entry.path())?;
+        }
+    }
+    let listener = UnixListener::bind(&path)?;
+    fs::set_permissions(path, Permissions::from_mode(0o600))?;
+    Ok(listener)
+}
+
+/// The socket that a plugin has named in its registration.
+pub(crate) fn endpoint(root: &Path, name: &str) -> Result<Endpoint, String> {
+    let relative = Path::new(name.trim_start_matches('/'));
+    if relative.file_name().is_none() || relative.components().any(|part| part == Component::ParentDir) {
+        return Err(format!("the endpoint {name:?} is not the name of a socket in {DIRECTORY}"));
+    }
+    Ok(Endpoint::new(root.join(DIRECTORY).join(relative)))
+}
+
+/// Removes `kubelet.sock` below this root, unless another kubelet listens there. Blocks.
+pub fn remove_socket(root: &Path) -> io::Result<()> {
+    let path = root.join(DIRECTORY).join(SOCKET);
+    if UnixStream::connect(&path).is_ok() { Ok(()) } else { remove(&path) }
+}
+
+fn remove(path: &Path) -> io::Result<()> {
+    fs::remove_file(path)
+        .or_else(|error| if error.kind() == io::ErrorKind::NotFound { Ok(()) } else { Err(error) })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn sockets_are_removed_unless_another_kubelet_runs() {
+        let root = tempfile::tempdir().unwrap();
+        let path = |name: &str| root.path().join(DIRECTORY).join(name);
+        fs::create_dir(path("")).unwrap();
+        fs::write(path("file"), "").unwrap();
+        let (other, _plugin) =
+            (listen(root.path()).unwrap(), UnixListener::bind(path("plugin.sock")).unwrap());
+        remove_socket(root.path()).unwrap();
+        assert!(listen(root.path()).is_err() && path("plugin.sock").exists());
+        drop(other);
+        listen(root.path()).unwrap();
+        assert!(!path("plugin.sock").exists() && path("file").exists());
+    }
+
+    #[test]
+    fn an_endpoint_stays_in_the_directory() {
+        let root = Path::new("root");
+        assert_eq!(endpoint(root, "/a.sock").unwrap().path(), Path::new("root/device-plugins/a.sock"));
+        assert!(endpoint(root, "../a.sock").is_err() && endpoint(root, "").is_err());
+    }
+}
