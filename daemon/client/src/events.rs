@@ -1,10 +1,13 @@
-//! The one recorder of an agent's events. Recording never waits: events are queued, and written in order by the
-//! client's driver.
+//! The one recorder of an agent's events. Recording never waits: events are queued, and written by the client's
+//! driver, those of each object in order.
 
+mod backlog;
 mod correlate;
 
 use std::time::Duration;
 
+use futures::StreamExt;
+use futures::stream::FuturesUnordered;
 use k8s_openapi::api::core::v1::ObjectReference;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use k8s_openapi::jiff::Timestamp;
@@ -15,9 +18,10 @@ use tokio::sync::mpsc;
 
 use crate::Backoff;
 use crate::FIELD_MANAGER;
+use backlog::{Backlog, Write};
 use correlate::{Correlator, Counted};
 
-/// The events that may wait; further ones are dropped.
+/// The events that may wait for room in the backlog; further ones are dropped.
 const QUEUE: usize = 1024;
 /// The longest message in bytes: the limit of `events.k8s.io`.
 const MAX_MESSAGE: usize = 1024;
@@ -81,15 +85,32 @@ impl Recorder {
 
 impl EventSink {
     pub(crate) async fn run(mut self, kube: kube::Client) {
-        let mut correlator = Correlator::default();
-        while let Some(occurrence) = self.queue.recv().await {
-            let Some(counted) = correlator.count(&occurrence) else { continue };
-            if let Err(error) = write_with_retries(&kube, &self.node, &occurrence, &counted).await {
-                let (object, reason) = (occurrence.object.name.as_deref(), occurrence.reason.as_str());
-                tracing::warn!(object, reason, %error, "failed to write event, dropping it");
+        let (mut correlator, mut backlog) = (Correlator::default(), Backlog::default());
+        let mut writes = FuturesUnordered::new();
+        loop {
+            while let Some(write) = backlog.begin() {
+                writes.push(write_or_drop(&kube, &self.node, write));
+            }
+            tokio::select! {
+                Some(occurrence) = self.queue.recv(), if !backlog.is_full() => {
+                    if let Some(counted) = correlator.count(&occurrence) {
+                        backlog.push(occurrence, counted);
+                    }
+                }
+                Some(write) = writes.next() => backlog.finish(&write),
+                else => return,
             }
         }
     }
+}
+
+async fn write_or_drop(kube: &kube::Client, node: &str, write: Write) -> Write {
+    let Write { occurrence, counted, .. } = &write;
+    if let Err(error) = write_with_retries(kube, node, occurrence, counted).await {
+        let (object, reason) = (occurrence.object.name.as_deref(), occurrence.reason.as_str());
+        tracing::warn!(object, reason, %error, "failed to write event, dropping it");
+    }
+    write
 }
 
 async fn write_with_retries(
@@ -109,7 +130,9 @@ async fn write_with_retries(
             {
                 return Ok(());
             }
-            Err(kube::Error::Api(status)) if status.code < 500 => return Err(kube::Error::Api(status)),
+            Err(kube::Error::Api(status)) if status.code < 500 && status.code != 429 => {
+                return Err(kube::Error::Api(status));
+            }
             Err(error) if attempt == ATTEMPTS => return Err(error),
             Err(_) => attempt += 1,
         }
