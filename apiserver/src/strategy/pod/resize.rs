@@ -59,8 +59,12 @@ fn container(new: &Value, old: &Value, regular: bool, at: &str) -> Vec<FieldErro
     if same(new, old) {
         return Vec::new();
     }
-    if !regular && old["restartPolicy"] != "Always" {
-        return vec![FieldError::forbidden(at, "resources for non-sidecar init containers are immutable")];
+    let restarts = |container: &Value| {
+        list(container, "resizePolicy").iter().any(|it| it["restartPolicy"] == "RestartContainer")
+    };
+    if !regular && old["restartPolicy"] != "Always" && (restarts(old) || restarts(new)) {
+        let detail = "non-sidecar init containers with a resize policy of RestartContainer cannot be resized";
+        return vec![FieldError::forbidden(at, detail)];
     }
     let mut errors = Vec::new();
     let mut masked = new.clone();
@@ -136,6 +140,8 @@ mod tests {
         assert!(validate(&other, &old)[0].to_string().contains("renamed"));
         let mut other = old.clone();
         other["spec"]["initContainers"][0]["resources"] = json!({"requests": {"cpu": "1"}});
+        assert!(validate(&other, &old).is_empty());
+        other["spec"]["initContainers"][0]["resizePolicy"] = json!([{"restartPolicy": "RestartContainer"}]);
         assert!(validate(&other, &old)[0].to_string().contains("non-sidecar init containers"));
     }
 

@@ -33,6 +33,7 @@ async fn pods_get_what_their_specs_ask_for() -> Result<()> {
             ("hooks", hooks_run_after_the_start_and_before_the_signal),
             ("grace period", a_container_that_ignores_the_signal_is_killed),
             ("members", members::a_name_that_was_asked_for_too_early_resolves_with_its_endpoint),
+            ("restart of all", the_exit_of_a_sidecar_restarts_all_containers),
             ("back-off", a_crashing_container_backs_off),
             ("ephemeral container", an_ephemeral_container_sees_its_target),
             ("multicast", network::a_pod_solicits_no_router_and_probes_for_no_duplicate),
@@ -105,6 +106,17 @@ fn a_sidecar_starts_after_init_and_stops_after_the_job(cluster: &Cluster) -> Res
     let order = on_node(cluster, "cat /run/out/ordered")?;
     ensure!(order == "init\nsidecar\nmain\nsidecar stopped\n", "{order}");
     Ok(())
+}
+
+fn the_exit_of_a_sidecar_restarts_all_containers(cluster: &Cluster) -> Result<()> {
+    let pod = cluster.pod("restarting");
+    let state = "{.status.phase} {..restartCount} {.status.containerStatuses[0].state.terminated.reason}";
+    pod.await_value(state, "Running 0 0 0 0 Completed")?;
+    pod.await_output("cat /shared/log", "init\nmain\n")?;
+    // The kill may come before the answer.
+    let _ = pod.shell("touch /shared/restart");
+    pod.await_value(state, "Running 1 1 1 1 Completed")?;
+    pod.await_output("cat /shared/log", "init\nmain\ninit\nmain\n")
 }
 
 fn probes_decide_readiness_and_restarts(cluster: &Cluster) -> Result<()> {

@@ -132,3 +132,27 @@ spec:
       image: localhost/busybox:debian
       command: [sh, -c, 'echo no database; exit 9']
       terminationMessagePolicy: FallbackToLogsOnError
+---
+apiVersion: v1
+kind: Pod
+metadata: {name: restarting}
+spec:
+  restartPolicy: Never
+  volumes: [{name: shared, emptyDir: {}}]
+  initContainers:
+    - name: init
+      image: localhost/busybox:debian
+      command: [sh, -c, 'echo init >>/shared/log']
+      volumeMounts: [{name: shared, mountPath: /shared}]
+    - name: watcher
+      image: localhost/busybox:debian
+      command: [sh, -c, 'until rm /shared/restart; do sleep 1; done; exit 42']
+      volumeMounts: [{name: shared, mountPath: /shared}]
+      restartPolicy: Always
+      restartPolicyRules: [{action: RestartAllContainers, exitCodes: {operator: In, values: [42]}}]
+  containers:
+    - name: main
+      image: localhost/busybox:debian
+      command: [sh, -c, 'echo main >>/shared/log; sleep infinity']
+      volumeMounts: [{name: shared, mountPath: /shared}]
+    - {name: done, image: "localhost/busybox:debian", command: ["true"]}

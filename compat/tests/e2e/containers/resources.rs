@@ -25,6 +25,14 @@ spec:
 ---
 apiVersion: v1
 kind: Pod
+metadata: {name: resized-init, annotations: {kubectl.kubernetes.io/default-container: main}}
+spec:
+  initContainers:
+    - {name: main, image: "localhost/busybox:debian", command: [sleep, infinity], resources: {limits: {memory: 32Mi}}}
+  containers: [{name: later, image: "localhost/busybox:debian", resources: {limits: {memory: 32Mi}}}]
+---
+apiVersion: v1
+kind: Pod
 metadata: {name: hoarder}
 spec:
   terminationGracePeriodSeconds: 1
@@ -37,14 +45,20 @@ spec:
 "#;
 
 pub(super) fn a_resize_changes_the_cgroup_of_a_running_container(cluster: &Cluster) -> Result<()> {
-    let pod = cluster.pod("resized");
     let limit = "cd /sys/fs/cgroup; cat memory.max || cat memory/memory.limit_in_bytes";
-    pod.await_output(limit, &format!("{}\n", 32 << 20))?;
-    let patch =
-        json!({"spec": {"containers": [{"name": "main", "resources": {"limits": {"memory": "48Mi"}}}]}});
-    cluster.kubectl.ok(&["patch", "pod/resized", "--subresource=resize", "-p", &patch.to_string()])?;
-    pod.await_value("{.status.containerStatuses[0].resources.limits.memory} {..restartCount}", "48Mi 0")?;
-    pod.await_output(limit, &format!("{}\n", 48 << 20))
+    for (name, kind) in [("resized", "container"), ("resized-init", "initContainer")] {
+        let pod = cluster.pod(name);
+        pod.await_output(limit, &format!("{}\n", 32 << 20))?;
+        let (list, status) = (format!("{kind}s"), format!(".status.{kind}Statuses[0]"));
+        let patch = json!({"spec": {list: [{"name": "main", "resources": {"limits": {"memory": "48Mi"}}}]}});
+        cluster.kubectl.ok(&["patch", "pod", name, "--subresource=resize", "-p", &patch.to_string()])?;
+        pod.await_value(
+            &format!("{{{status}.resources.limits.memory}} {{{status}.restartCount}}"),
+            "48Mi 0",
+        )?;
+        pod.await_output(limit, &format!("{}\n", 48 << 20))?;
+    }
+    Ok(())
 }
 
 pub(super) fn a_pod_over_its_size_limit_is_evicted(cluster: &Cluster) -> Result<()> {

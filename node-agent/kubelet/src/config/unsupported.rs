@@ -52,9 +52,7 @@ pub(super) fn container(pod: &Pod, container: &Container) -> Option<Refusal> {
     let privileged = own.is_some_and(|own| own.privileged == Some(true));
     let selinux =
         own.and_then(|own| own.se_linux_options.as_ref()).or_else(|| shared?.se_linux_options.as_ref());
-    let mut rules = container.restart_policy_rules.iter().flatten();
     let features = [
-        (rules.any(|rule| rule.action != "Restart"), "a restart rule with another action than Restart"),
         (
             selinux.is_some_and(confines) && !privileged && selinux_is_enforcing(),
             "seLinuxOptions on a host that enforces SELinux",

@@ -9,7 +9,8 @@ use crate::status::api_time;
 use crate::{Failure, PodState, StatusContext};
 
 /// The types of conditions that only the node writes: one of them that a status lacks is to be removed. The node
-/// also sets `DisruptionTarget` and a missing `PodScheduled`, but shares those with others.
+/// also sets `DisruptionTarget` and a missing `PodScheduled`, but shares those with others. A pod that has
+/// `AllContainersRestarting` never loses it.
 pub const CONDITION_TYPES: [&str; 6] = [
     "PodReadyToStartContainers",
     "Initialized",
@@ -66,6 +67,9 @@ impl PodState {
             let error = self.transient.resize.error.as_ref().map(|error| Failure::new("Error", error));
             verdicts.push(("PodResizeInProgress", (true, error)));
         }
+        if members.iter().any(Member::can_restart_all) {
+            verdicts.push(("AllContainersRestarting", self.all_containers_restarting(status)));
+        }
         let disrupted = self.termination.as_ref().filter(|ended| ended.disruption && ended.torn_down);
         if let Some(failure) = disrupted.and_then(|termination| termination.failure.as_ref()) {
             verdicts.push((
@@ -91,6 +95,13 @@ impl PodState {
         verdicts.into_iter().map(condition).collect()
     }
 
+    fn all_containers_restarting(&self, status: &PodStatus) -> Verdict {
+        let started =
+            || Failure::new("RestartAllContainersStarted", "container exited with restart policy rule");
+        let holds = self.is_restarting_all();
+        of_finished_pod(status).unwrap_or((holds, holds.then(started)))
+    }
+
     /// Once true, it stays so: also while a new sandbox is initialized.
     fn initialized(&self, members: &[Member], status: &PodStatus, previous: Option<&PodStatus>) -> Verdict {
         if status.phase.as_deref() == Some("Succeeded") {
@@ -108,11 +119,17 @@ impl PodState {
     }
 }
 
-fn containers_ready(members: &[Member], status: &PodStatus) -> Verdict {
+fn of_finished_pod(status: &PodStatus) -> Option<Verdict> {
     match status.phase.as_deref() {
-        Some("Succeeded") => return fails("PodCompleted", ""),
-        Some("Failed") => return fails("PodFailed", ""),
-        _ => {}
+        Some("Succeeded") => Some(fails("PodCompleted", "")),
+        Some("Failed") => Some(fails("PodFailed", "")),
+        _ => None,
+    }
+}
+
+fn containers_ready(members: &[Member], status: &PodStatus) -> Verdict {
+    if let Some(verdict) = of_finished_pod(status) {
+        return verdict;
     }
     let statuses = || status.init_container_statuses.iter().chain(&status.container_statuses).flatten();
     let serving = members.iter().filter(|member| matches!(member.role, Role::Sidecar | Role::Main));

@@ -7,7 +7,7 @@ use k8s_openapi::jiff::Timestamp;
 use serde::{Deserialize, Serialize};
 
 use crate::backoff::{self, Backoff, after};
-use crate::spec::{Member, Role, describe, grace_period, members};
+use crate::spec::{Member, RESTARTING_ALL, Role, describe, grace_period, members};
 use crate::state::{ContainerRecord, Launch, Operation, Sandbox, Step, Termination};
 use crate::{Hook, PodState, ProbeKind, ProbeResult, Record};
 
@@ -380,6 +380,9 @@ impl ContainerRecord {
         let Some(instance) = self.running_mut() else { return };
         if exit.reason != "StartError" {
             exit.started_at = instance.started_at;
+        }
+        if instance.superseded {
+            RESTARTING_ALL.clone_into(&mut exit.reason);
         }
         let long_run = after(instance.started_at, BACKOFF_RESET) <= exit.finished_at;
         let replaced = instance.stop.as_ref().is_some_and(|stop| stop.replace);

@@ -17,6 +17,7 @@ mod state;
 mod backoff;
 mod probe;
 mod resize;
+mod restart_all;
 mod start;
 mod stop;
 mod sync;

@@ -2,10 +2,13 @@
 
 use std::borrow::Cow;
 
-use k8s_openapi::api::core::v1::{Container, EphemeralContainer, Pod, PodSpec};
+use k8s_openapi::api::core::v1::{Container, ContainerRestartRule, EphemeralContainer, Pod, PodSpec};
 
 /// The default of `terminationGracePeriodSeconds`.
 const GRACE_PERIOD: i64 = 30;
+/// The action of a restart rule, and the reason in the statuses of the containers that it affects.
+const RESTART_ALL: &str = "RestartAllContainers";
+pub(crate) const RESTARTING_ALL: &str = "RestartingAllContainers";
 
 /// What a container is to its pod.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -41,18 +44,28 @@ impl Member<'_> {
             (Role::Sidecar, _) => true,
             (Role::Ephemeral, _) => false,
             (Role::Init, _) if code == 0 => false,
-            _ if self.has_restart_rule_for(code) => true,
+            _ if self.restart_rule_for(code).is_some() => true,
             (_, Some("Never")) => false,
             (_, Some("OnFailure")) => code != 0,
             _ => true,
         }
     }
 
-    fn has_restart_rule_for(&self, code: i32) -> bool {
-        let rules = self.spec.restart_policy_rules.iter().flatten();
-        rules.filter_map(|rule| rule.exit_codes.as_ref()).any(|codes| {
-            let listed = codes.values.iter().flatten().any(|value| *value == code);
-            listed == (codes.operator == "In")
+    pub(crate) fn restarts_all_after(&self, code: i32) -> bool {
+        self.restart_rule_for(code).is_some_and(|rule| rule.action == RESTART_ALL)
+    }
+
+    pub(crate) fn can_restart_all(&self) -> bool {
+        self.spec.restart_policy_rules.iter().flatten().any(|rule| rule.action == RESTART_ALL)
+    }
+
+    /// The first rule that matches.
+    fn restart_rule_for(&self, code: i32) -> Option<&ContainerRestartRule> {
+        self.spec.restart_policy_rules.iter().flatten().find(|rule| {
+            rule.exit_codes.as_ref().is_some_and(|codes| {
+                let listed = codes.values.iter().flatten().any(|value| *value == code);
+                listed == (codes.operator == "In")
+            })
         })
     }
 }

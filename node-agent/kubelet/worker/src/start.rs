@@ -18,7 +18,7 @@ impl PodState {
     fn blocking_init_container(&self, members: &[Member]) -> Option<usize> {
         let has_run = |member: &Member| {
             member.role != Role::Ephemeral
-                && self.current(member.name()).is_some_and(|run| !run.outlived_sandbox)
+                && self.current(member.name()).is_some_and(|run| !run.outlived_sandbox && !run.superseded)
         };
         let newest = members.iter().rposition(has_run).unwrap_or(0);
         let blocks = |member: &Member| {
@@ -34,7 +34,7 @@ impl PodState {
         plan: &mut Plan,
         now: Timestamp,
     ) {
-        if self.sandbox.is_none() || !self.transient.volumes.done {
+        if self.sandbox.is_none() || !self.transient.volumes.done || self.is_restarting_all() {
             return;
         }
         let last = self.blocking_init_container(members).unwrap_or(usize::MAX);
@@ -42,7 +42,7 @@ impl PodState {
         let mut its_turn = !self.transient.resize.in_flight;
         for (position, member) in members.iter().enumerate() {
             let debugs = member.role == Role::Ephemeral;
-            if (position > last && !debugs) || !self.will_run(member) {
+            if (position > last && !debugs) || !self.will_run(member) || self.asks_to_restart_all(member) {
                 continue;
             }
             let Some(record) = self.containers.get_mut(member.name()) else { continue };

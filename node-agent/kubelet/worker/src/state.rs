@@ -124,6 +124,9 @@ pub struct Instance {
     pub exit: Option<Exit>,
     /// Whether its sandbox is gone. Init containers run again in the next one.
     pub(crate) outlived_sandbox: bool,
+    /// Whether `RestartAllContainers` has given it up: the container runs again, whatever its restart policy.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) superseded: bool,
     pub(crate) post_start_done: bool,
     /// Whether its startup probe has succeeded.
     pub(crate) started: bool,

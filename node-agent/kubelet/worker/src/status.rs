@@ -9,7 +9,7 @@ use k8s_openapi::api::core::v1::{
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use k8s_openapi::jiff::Timestamp;
 
-use crate::spec::{Member, Role, members};
+use crate::spec::{Member, RESTARTING_ALL, Role, members};
 use crate::state::ContainerRecord;
 use crate::{Exit, Failure, PodState, ResizePending};
 
@@ -116,6 +116,14 @@ impl PodState {
             }
         });
         let requests = member.spec.resources.as_ref().and_then(|resources| resources.requests.clone());
+        // An init container that has ended has no cgroup, so its resize is complete at once.
+        let resources = current.map(|run| {
+            if member.role == Role::Init && run.exit.is_some() {
+                &member.spec.resources
+            } else {
+                &run.resources
+            }
+        });
         ContainerStatus {
             name: member.name().to_owned(),
             image: current.map_or(member.image(), |run| &run.image.name).to_owned(),
@@ -123,6 +131,7 @@ impl PodState {
             container_id: current.map(|run| format!("{runtime}://{}", run.id)),
             restart_count: current.map_or(0, |run| run.restart_count),
             ready: match member.role {
+                _ if current.is_some_and(|run| run.superseded) => false,
                 Role::Init => current.and_then(|run| run.exit.as_ref()).is_some_and(|exit| exit.code == 0),
                 Role::Ephemeral => false,
                 Role::Sidecar | Role::Main => {
@@ -133,7 +142,7 @@ impl PodState {
             started: Some(current.is_some_and(|run| run.started)),
             state: Some(state),
             last_state: Some(last_state),
-            resources: current.map(|run| run.resources.clone().unwrap_or_default()),
+            resources: resources.map(|resources| resources.clone().unwrap_or_default()),
             allocated_resources: requests.filter(|requests| !requests.is_empty()),
             volume_mounts: non_empty(mounts),
             ..ContainerStatus::default()
@@ -164,7 +173,7 @@ impl PodState {
             None => (waiting(&Failure::new("ContainerCreating", "")), before),
             Some(exit) => {
                 let ended = terminated(runtime, Some(&current.id), exit);
-                let held = record.waiting.is_some() || current.outlived_sandbox;
+                let held = record.waiting.is_some() || current.outlived_sandbox || current.superseded;
                 match held && self.termination.is_none() && self.will_run(member) {
                     true => (waiting(&self.why_waiting(record, initialized)), ended),
                     false => (ended, before),
@@ -178,7 +187,11 @@ impl PodState {
         let of_volume = transient.volume_image.as_ref().map(|(failure, _)| failure);
         transient.refusal.as_ref().or(record.waiting.as_ref()).or(of_volume).cloned().unwrap_or_else(|| {
             let error = transient.volumes.error.as_ref().or(transient.sandbox.error.as_ref());
-            let reason = if initialized { "ContainerCreating" } else { "PodInitializing" };
+            let reason = match initialized {
+                _ if self.is_restarting_all() => RESTARTING_ALL,
+                true => "ContainerCreating",
+                false => "PodInitializing",
+            };
             Failure::new(reason, error.cloned().unwrap_or_default())
         })
     }

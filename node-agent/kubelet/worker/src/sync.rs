@@ -29,7 +29,10 @@ impl PodState {
             .min();
         match deadline {
             Some(deadline) => self.stop_all(deadline, &mut plan),
-            None => self.replace_outdated(pod, &members, now),
+            None => {
+                self.restart_all(&members, now);
+                self.replace_outdated(pod, &members, now);
+            }
         }
         self.sync_instances(&members, &mut plan, now);
         self.sync_stops(&members, deadline.is_some(), &mut plan, now);
@@ -84,12 +87,13 @@ impl PodState {
             member.role != Role::Ephemeral && instance.stop.as_ref().is_some_and(|stop| stop.replace);
         // A container that was stopped for a failed probe or hook has failed, whatever it exits with.
         let unhealthy = instance.stop.is_some() && member.restarts_after(1);
-        initializes_again || replaced || unhealthy || member.restarts_after(exit.code)
+        let restarts_with_all = instance.superseded || self.asks_to_restart_all(member);
+        initializes_again || restarts_with_all || replaced || unhealthy || member.restarts_after(exit.code)
     }
 
     /// Whether an init container has done its part in the current sandbox.
     pub(crate) fn has_initialized(&self, member: &Member) -> bool {
-        self.current(member.name()).is_some_and(|instance| match member.role {
+        self.current(member.name()).filter(|run| !run.superseded).is_some_and(|instance| match member.role {
             Role::Sidecar => instance.started,
             Role::Init | Role::Main | Role::Ephemeral => {
                 // One that was interrupted has not finished, whatever it exits with.

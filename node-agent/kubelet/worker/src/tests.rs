@@ -3,6 +3,7 @@
 mod laws;
 mod node;
 mod probes;
+mod restart_all;
 mod restarts;
 mod starting;
 mod termination;

@@ -146,7 +146,10 @@ fn status(status: Field) {
             claim.get("name").invalid("must match the name of an entry in `spec.resourceClaims`");
         }
     }
-    if spec["restartPolicy"] == "Never" {
+    // A rule of one container can restart all of them.
+    let mut all =
+        ["initContainers", "containers"].into_iter().filter_map(|list| spec[list].as_array()).flatten();
+    if spec["restartPolicy"] == "Never" && all.all(|container| container["restartPolicyRules"].is_null()) {
         stay_terminated(status.get("containerStatuses"), &spec["containers"]);
     }
     stay_terminated(status.get("ephemeralContainerStatuses"), &spec["ephemeralContainers"]);
@@ -174,10 +177,6 @@ fn by_name(list: &Value) -> BTreeMap<&str, &Value> {
 fn stay_terminated(statuses: Field, containers: &Value) {
     let Some(before) = statuses.old().and_then(Value::as_array) else { return };
     let (containers, now) = (by_name(containers), by_name(statuses.value()));
-    // A rule of one container can restart all of them.
-    if containers.values().any(|container| !container["restartPolicyRules"].is_null()) {
-        return;
-    }
     let has_ended = |status: &Value| !status["state"]["terminated"].is_null();
     for (at, old) in before.iter().enumerate().filter(|(_, old)| has_ended(old)) {
         let name = old["name"].as_str().unwrap_or_default();

@@ -70,12 +70,17 @@ proptest! {
     #[test]
     fn phases_and_counts_never_go_back_and_every_pod_recovers_and_ends(
         policy in prop::sample::select(&["Always", "OnFailure", "Never"][..]),
+        restarts_all in prop::option::of(prop::sample::select(&NAMES[..])),
         steps in prop::collection::vec(step(), 0..30),
     ) {
         let hooks = json!({"postStart": {}, "preStop": {}});
         let app = container("app", json!({"lifecycle": hooks, "livenessProbe": {}, "resources": {"limits": {"cpu": "1"}}}));
-        let init = [plain("init"), sidecar("proxy")];
-        let mut node = Node::started(json!({"restartPolicy": policy, "initContainers": init, "containers": [app, plain("other")]}));
+        let mut all = [plain("init"), sidecar("proxy"), app, plain("other")];
+        if let Some(cause) = all.iter_mut().find(|one| one["name"].as_str() == restarts_all) {
+            cause["restartPolicyRules"] = json!([{"action": "RestartAllContainers", "exitCodes": {"operator": "NotIn", "values": [0]}}]);
+        }
+        let (init, main) = all.split_at(2);
+        let mut node = Node::started(json!({"restartPolicy": policy, "initContainers": init, "containers": main}));
         let rank = |node: &Node| ["Pending", "Running"].iter().position(|phase| *phase == node.phase()).unwrap_or(2);
         for step in steps {
             let (phase, before) = (node.phase().to_owned(), rank(&node));
@@ -84,7 +89,7 @@ proptest! {
             prop_assert!(rank(&node) >= before && (before < 2 || node.phase() == phase));
             prop_assert!(NAMES.iter().zip(counts).all(|(name, count)| node.container(name).restart_count >= count));
             prop_assert!(rank(&node) < 2 || (node.running.is_empty() && !node.has_sandbox));
-            prop_assert!(policy != "Never" || node.container("init").restart_count + node.container("other").restart_count == 0);
+            prop_assert!(policy != "Never" || restarts_all.is_some() || node.container("init").restart_count + node.container("other").restart_count == 0);
         }
         node.failing.clear();
         node.pass(700.0);
