@@ -7,6 +7,7 @@ use k8s_openapi::api::core::v1::{EmptyDirVolumeSource, HostPathVolumeSource, Pod
 use litek8s_podspec::quantity::units;
 use litek8s_volume::fs_group::{ChangePolicy, FsGroup};
 use litek8s_volume::host_path::HostPathType;
+use litek8s_volume::local::LocalMount;
 use litek8s_volume::{DiskError, directory, mount, sub_path};
 
 use super::local_path::{LocalPath, check_mounted};
@@ -53,6 +54,7 @@ pub(super) enum Backing {
     Local {
         path: PathBuf,
         local_path: Option<LocalPath>,
+        options: LocalMount,
         read_only: bool,
     },
     /// A `local` PersistentVolume with `volumeMode: Block`.
@@ -183,11 +185,9 @@ impl Backing {
                 Ok((path, read_only))
             }
             Self::Nfs(export) => Ok((own, export.read_only)),
-            Self::Local { path, read_only, .. } => {
-                if !path.is_dir() {
-                    let cause = std::io::Error::other("it is not a directory of this node");
-                    return Err(DiskError::Io { action: "use the local volume", path, cause });
-                }
+            Self::Local { path, options, read_only, .. } => {
+                let (path, read_only) =
+                    (options.apply(&path, &own)?.to_owned(), read_only || options.is_read_only());
                 // Once for each pod: after an agent's restart, the modes are those that the pod has chosen.
                 let done = own.with_extension("fsgroup");
                 if let Some((group, (_, policy))) =

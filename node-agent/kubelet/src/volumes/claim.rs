@@ -6,6 +6,7 @@ use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim, Pod, V
 use kube::{Api, ResourceExt};
 use litek8s_client::Client;
 use litek8s_podspec::{claim_name, local_path, matches_node_selector};
+use litek8s_volume::local::LocalMount;
 
 use super::backing::{Backing, absolute};
 use super::local_path::LocalPath;
@@ -73,15 +74,16 @@ pub(super) fn backing(volume: &PersistentVolume, read_only: bool, node: &str) ->
         Ok(Backing::LocalDevice { path: absolute(&source.path)?, read_only })
     } else if let Some(source) = &spec.nfs {
         Export::new(source, options, read_only).map(Backing::Nfs)
-    } else if spec.host_path.is_none() && spec.local.is_none() {
-        Err(unsupported_type(spec))
-    } else if !options.is_empty() {
-        Err("mountOptions are supported only for NFS and CSI".to_owned())
+    } else if let Some(source) = &spec.local {
+        let (path, options) = (absolute(&source.path)?, LocalMount::new(source.fs_type.as_deref(), options));
+        Ok(Backing::Local { local_path: LocalPath::of(volume, node), path, options, read_only })
     } else if let Some(source) = &spec.host_path {
+        if !options.is_empty() {
+            return Err("a hostPath volume takes no mountOptions: use the type local".to_owned());
+        }
         Backing::host_path(source, read_only)
     } else {
-        let path = absolute(spec.local.as_ref().map_or("", |source| &source.path))?;
-        Ok(Backing::Local { local_path: LocalPath::of(volume, node), path, read_only })
+        Err(unsupported_type(spec))
     }
 }
 

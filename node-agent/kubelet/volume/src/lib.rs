@@ -13,6 +13,7 @@ pub mod atomic;
 pub mod directory;
 pub mod fs_group;
 pub mod host_path;
+pub mod local;
 pub mod mount;
 pub mod quota;
 pub mod remove;

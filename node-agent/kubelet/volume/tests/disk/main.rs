@@ -2,6 +2,7 @@
 #![expect(clippy::unwrap_used, reason = "the fixtures of tests")]
 
 mod atomic;
+mod local;
 mod mounts;
 mod trees;
 
