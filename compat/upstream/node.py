@@ -13,6 +13,7 @@ import tempfile
 from collections.abc import Callable
 from pathlib import Path
 
+import pulls
 from client import Json
 from hosts import leave_network, run
 from node_cases import FILES, PODS, write_images
@@ -41,7 +42,7 @@ def final_status(pod: Json) -> Observations:
     return {key: json.dumps(value) for key, value in fields.items()}
 
 
-def observe(kubeconfig: Path, log: Callable[[str], str]) -> Observations:
+def observe(kubeconfig: Path, network: Path, log: Callable[[str], str]) -> Observations:
     def statuses() -> dict[str, Observations]:
         pods = json.loads(kubectl(kubeconfig, "get", "--raw=/api/v1/namespaces/default/pods"))["items"]
         return {pod["metadata"]["name"]: final_status(pod) for pod in pods}
@@ -61,16 +62,18 @@ def observe(kubeconfig: Path, log: Callable[[str], str]) -> Observations:
             status |= eventually(f"the log of {name}", functools.partial(printed, name))
         observations |= {f"{name} {key}": value for key, value in status.items()}
     expect("image-plain complete" in observations, observations)
-    return observations
+    return observations | pulls.observe(functools.partial(kubectl, kubeconfig), network, kubeconfig.parent)
 
 
 def on_litek8s(binary: Path, images: Path) -> Observations:
     leave_network()
     name, kubeconfig = f"--name=node{os.getpid()}", images.parent / "litek8s.conf"
     try:
-        run(binary, "dev", "up", name, "--nodes=1", f"--kubeconfig={kubeconfig}")
+        registries = f"--private-registry={pulls.write_registries_yaml(images.parent)}"
+        run(binary, "dev", "up", name, "--nodes=1", f"--kubeconfig={kubeconfig}", registries)
         run(binary, "dev", "load", name, images)
-        return observe(kubeconfig, lambda pod: kubectl(kubeconfig, "logs", pod, "--container=c"))
+        network = Path(f"/run/netns/litek8s-node{os.getpid()}-node-1")
+        return observe(kubeconfig, network, lambda pod: kubectl(kubeconfig, "logs", pod, "--container=c"))
     finally:
         run(binary, "dev", "down", name)
 
@@ -82,10 +85,13 @@ def on_upstream(images: Path) -> Observations:
         return re.sub(r"(?m)^(\S+ ){3}", "", "".join(file.read_text() for file in files))
 
     with contextlib.ExitStack() as cleanup:
-        cluster = Cluster(Settings(kubelet_flags=("--cluster-domain=cluster.local",)), images, images.parent, cleanup)
+        settings = Settings(kubelet_flags=("--cluster-domain=cluster.local", "--registry-qps=0"))
+        cluster = Cluster(settings, images, images.parent, cleanup)
         try:
             cluster.add_nodes(1)
-            return observe(cluster.kubeconfig, log)
+            [node] = cluster.nodes.values()
+            pulls.write_hosts_toml(images.parent, node.directory)
+            return observe(cluster.kubeconfig, node.network, log)
         except Exception:
             cluster.describe()
             raise
@@ -104,7 +110,7 @@ def main() -> None:
     known = [line for line in (FILES / "differences.txt").read_text().splitlines() if line and line[0] != "#"]
     unexplained = [line for line in differences if not any(re.search(pattern, line) for pattern in known)]
     summary = f"{len(PODS)} pods, {len(keys)} values, {len(differences)} differ, {len(unexplained)} without a reason"
-    print(*unexplained, f"node: {summary}", sep="\n")
+    print(*unexplained, f"node: {summary}", f"node: {pulls.summary(ours, theirs)}", sep="\n")
     sys.exit(bool(unexplained))
 
 

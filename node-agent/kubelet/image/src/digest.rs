@@ -1,38 +1,67 @@
-//! Content digests. Only SHA-256, the one algorithm that the OCI image specification requires.
+//! Content digests. Those that the node makes itself, such as the IDs of images, are SHA-256.
 
 use std::fmt;
 use std::str::FromStr;
 
-use aws_lc_rs::digest::{Context, SHA256};
+use aws_lc_rs::digest::{Context, SHA256, SHA384, SHA512};
 use serde::{Deserialize, Serialize};
 
-/// A SHA-256 digest, written `sha256:` and 64 lowercase hexadecimal digits.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Algorithm {
+    Sha256,
+    Sha384,
+    Sha512,
+}
+
+impl Algorithm {
+    fn implementation(self) -> &'static aws_lc_rs::digest::Algorithm {
+        match self {
+            Self::Sha256 => &SHA256,
+            Self::Sha384 => &SHA384,
+            Self::Sha512 => &SHA512,
+        }
+    }
+
+    fn bytes(self) -> usize {
+        self.implementation().output_len()
+    }
+}
+
+/// A digest, written `sha256:`, `sha384:` or `sha512:` and lowercase hexadecimal digits.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(try_from = "String", into = "String")]
-pub struct Digest([u8; 32]);
+pub struct Digest([u8; 64], Algorithm);
 
 impl Digest {
     /// The digest of `bytes`.
     pub fn of(bytes: &[u8]) -> Self {
-        let mut hasher = Hasher::default();
+        let mut hasher = Hasher::new(Algorithm::Sha256);
         hasher.update(bytes);
         hasher.finish()
     }
 
     /// The digits without the algorithm.
     pub fn hex(&self) -> String {
-        self.0.iter().map(|byte| format!("{byte:02x}")).collect()
+        self.0[..self.1.bytes()].iter().map(|byte| format!("{byte:02x}")).collect()
     }
 
+    /// For content that is to be compared with this digest.
+    pub(crate) fn hasher(&self) -> Hasher {
+        Hasher::new(self.1)
+    }
+
+    /// The number of digits tells the algorithm.
     pub(crate) fn from_hex(hex: &str) -> Option<Self> {
-        if hex.len() != 64 || !hex.bytes().all(|digit| matches!(digit, b'0'..=b'9' | b'a'..=b'f')) {
+        let known = [Algorithm::Sha256, Algorithm::Sha384, Algorithm::Sha512];
+        let algorithm = known.into_iter().find(|it| hex.len() == 2 * it.bytes())?;
+        if !hex.bytes().all(|digit| matches!(digit, b'0'..=b'9' | b'a'..=b'f')) {
             return None;
         }
-        let mut bytes = [0; 32];
-        for (index, byte) in bytes.iter_mut().enumerate() {
+        let mut bytes = [0; 64];
+        for (index, byte) in bytes[..algorithm.bytes()].iter_mut().enumerate() {
             *byte = u8::from_str_radix(&hex[2 * index..2 * index + 2], 16).ok()?;
         }
-        Some(Self(bytes))
+        Some(Self(bytes, algorithm))
     }
 
     /// The chain ID of each layer: it identifies the layer together with all below it (OCI image specification,
@@ -51,8 +80,10 @@ impl FromStr for Digest {
     type Err = &'static str;
 
     fn from_str(text: &str) -> Result<Self, Self::Err> {
-        let digest = text.strip_prefix("sha256:").and_then(Self::from_hex);
-        digest.ok_or("a digest must be sha256: and 64 lowercase hexadecimal digits")
+        let digest = text
+            .split_once(':')
+            .and_then(|(name, hex)| Self::from_hex(hex).filter(|_| name == format!("sha{}", 4 * hex.len())));
+        digest.ok_or("a digest must be sha256: and 64 lowercase hexadecimal digits, or the like with sha384: or sha512:")
     }
 }
 
@@ -72,7 +103,7 @@ impl From<Digest> for String {
 
 impl fmt::Display for Digest {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "sha256:{}", self.hex())
+        write!(f, "sha{}:{}", 8 * self.1.bytes(), self.hex())
     }
 }
 
@@ -83,22 +114,20 @@ impl fmt::Debug for Digest {
 }
 
 /// Computes a [`Digest`] piece by piece.
-pub(crate) struct Hasher(Context);
-
-impl Default for Hasher {
-    fn default() -> Self {
-        Self(Context::new(&SHA256))
-    }
-}
+pub(crate) struct Hasher(Context, Algorithm);
 
 impl Hasher {
+    fn new(algorithm: Algorithm) -> Self {
+        Self(Context::new(algorithm.implementation()), algorithm)
+    }
+
     pub(crate) fn update(&mut self, bytes: &[u8]) {
         self.0.update(bytes);
     }
 
     pub(crate) fn finish(self) -> Digest {
-        let mut bytes = [0; 32];
-        bytes.copy_from_slice(self.0.finish().as_ref());
-        Digest(bytes)
+        let mut bytes = [0; 64];
+        bytes[..self.1.bytes()].copy_from_slice(self.0.finish().as_ref());
+        Digest(bytes, self.1)
     }
 }

@@ -64,6 +64,12 @@ pub(crate) fn verify(actual: Digest, expected: Digest) -> Result<()> {
     Err(StoreError::Invalid(format!("wrong digest: expected {expected}, but the content has {actual}")))
 }
 
+pub(crate) fn verify_bytes(bytes: &[u8], expected: Digest) -> Result<()> {
+    let mut hasher = expected.hasher();
+    hasher.update(bytes);
+    verify(hasher.finish(), expected)
+}
+
 /// Makes text from a registry or an archive fit for one line of a log, a terminal or an event.
 pub(crate) fn excerpt(text: impl Display) -> String {
     const MAX_CHARS: usize = 240;

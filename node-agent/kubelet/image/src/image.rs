@@ -22,7 +22,7 @@ pub struct Image {
     pub config: ImageConfig,
     /// The paths of its `VOLUME`, as it spells them.
     pub volumes: Vec<String>,
-    /// Folders for overlayfs' `lowerdir`, lowest first: 1 to 128, all distinct.
+    /// Folders for overlayfs' `lowerdir`, lowest first: 1 to 160, all distinct.
     pub layers: Vec<PathBuf>,
     pub(crate) _lease: Option<Arc<ImageLease>>,
 }

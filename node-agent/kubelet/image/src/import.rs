@@ -8,7 +8,7 @@ use std::time::Duration;
 use serde::Deserialize;
 use tokio_util::sync::CancellationToken;
 
-use crate::error::{Result, StoreError, excerpt, verify};
+use crate::error::{Result, StoreError, excerpt, verify_bytes};
 use crate::manifest::{Configuration, Descriptor, Document, MAX_NESTING, parse_json, select};
 use crate::platform::Platform;
 use crate::store::Origin;
@@ -149,7 +149,7 @@ fn docker_sources(archive: &Archive) -> Result<Vec<Source>> {
         // The file is named after its digest: HEX.json, blobs/sha256/HEX or sha256:HEX.
         let stem = item.config.trim_end_matches(".json").rsplit(['/', ':']).next();
         if let Some(expected) = stem.and_then(Digest::from_hex) {
-            verify(Digest::of(&bytes), expected).map_err(|error| error.within("image configuration"))?;
+            verify_bytes(&bytes, expected).map_err(|error| error.within("image configuration"))?;
         }
         Ok(Source {
             names: item.repo_tags.iter().flatten().map(|name| parse_name(name)).collect::<Result<_>>()?,
@@ -188,10 +188,10 @@ fn oci_sources(archive: &Archive) -> Result<Vec<Source>> {
 
 fn oci_source(archive: &Archive, name: Option<&str>, entries: &[Descriptor]) -> Result<Source> {
     let host = Platform::host();
-    let path = |descriptor: &Descriptor| format!("blobs/sha256/{}", descriptor.digest.hex());
+    let path = |descriptor: &Descriptor| format!("blobs/{}", descriptor.digest).replace(':', "/");
     let read = |descriptor: &Descriptor| -> Result<Vec<u8>> {
         let bytes = archive.document(&path(descriptor))?;
-        verify(Digest::of(&bytes), descriptor.digest).map(|()| bytes)
+        verify_bytes(&bytes, descriptor.digest).map(|()| bytes)
     };
     let mut entry = select(entries, &host)?.clone();
     let top = entry.digest;
@@ -203,7 +203,7 @@ fn oci_source(archive: &Archive, name: Option<&str>, entries: &[Descriptor]) -> 
                 return Ok(Source {
                     names: name.map(parse_name).transpose()?.into_iter().collect(),
                     manifest: Some(top),
-                    configuration: Configuration::parse(&config, manifest.layers.len(), is_selected)?,
+                    configuration: manifest.configuration(&config, is_selected)?,
                     layers: manifest
                         .layers
                         .iter()

@@ -14,8 +14,8 @@ use crate::{Digest, ImageConfig};
 pub(crate) const MAX_DOCUMENT: u64 = 4 << 20;
 /// The most indexes above a manifest.
 pub(crate) const MAX_NESTING: usize = 4;
-/// Docker builds at most 127.
-const MAX_LAYERS: usize = 128;
+/// As many as fit in the options of an overlay mount. Docker builds at most 127.
+const MAX_LAYERS: usize = 160;
 
 /// A pointer to a blob or a manifest.
 #[derive(Clone, Debug, Deserialize)]
@@ -27,13 +27,23 @@ pub(crate) struct Descriptor {
     pub(crate) media_type: String,
     pub(crate) platform: Option<Platform>,
     pub(crate) annotations: Option<BTreeMap<String, String>>,
+    /// Where a foreign layer is, which a registry need not have.
+    #[serde(default)]
+    pub(crate) urls: Vec<String>,
+}
+
+impl Descriptor {
+    fn is_tar(&self) -> bool {
+        let kind = &self.media_type;
+        kind.is_empty() || (kind.contains(".tar") && !kind.contains("helm") && !kind.ends_with("encrypted"))
+    }
 }
 
 /// What a tag points to.
 #[derive(Debug)]
 pub(crate) enum Document {
     Index(Vec<Descriptor>),
-    Manifest(Manifest),
+    Manifest(Box<Manifest>),
 }
 
 /// The blobs of one image.
@@ -41,6 +51,22 @@ pub(crate) enum Document {
 pub(crate) struct Manifest {
     pub(crate) config: Descriptor,
     pub(crate) layers: Vec<Descriptor>,
+    /// The entries of `layers` that are no tar archives, such as attestations.
+    others: Vec<Descriptor>,
+}
+
+impl Manifest {
+    /// Fails unless the root file system consists of just the layers that can be unpacked.
+    pub(crate) fn configuration(&self, bytes: &[u8], is_selected: bool) -> Result<Configuration> {
+        Configuration::parse(bytes, self.layers.len(), is_selected).map_err(|error| {
+            match self.others.first() {
+                Some(other) => {
+                    error.within(format!("layers of type {} are not supported", excerpt(&other.media_type)))
+                }
+                None => error,
+            }
+        })
+    }
 }
 
 pub(crate) fn parse_json<T: DeserializeOwned>(what: &str, bytes: &[u8]) -> Result<T> {
@@ -67,20 +93,8 @@ impl Document {
         match (fields.manifests, fields.config, fields.layers) {
             (Some(manifests), None, None) => Ok(Self::Index(manifests)),
             (None, Some(config), layers) => {
-                let layers = layers.unwrap_or_default();
-                let is_tar = |media_type: &str| media_type.is_empty() || media_type.contains(".tar");
-                let is_foreign = |layer: &&Descriptor| {
-                    !is_tar(&layer.media_type)
-                        || layer.media_type.contains("helm")
-                        || layer.media_type.ends_with("encrypted")
-                };
-                if let Some(layer) = layers.iter().find(is_foreign) {
-                    let media_type = excerpt(&layer.media_type);
-                    return Err(StoreError::Invalid(format!(
-                        "layers of type {media_type} are not supported"
-                    )));
-                }
-                Ok(Self::Manifest(Manifest { config, layers }))
+                let (layers, others) = layers.into_iter().flatten().partition(Descriptor::is_tar);
+                Ok(Self::Manifest(Box::new(Manifest { config, layers, others })))
             }
             // A document that is both would be two images with one digest (CVE-2021-41190).
             _ => Err(StoreError::invalid("invalid manifest: it must have either `manifests` or `config`")),
@@ -238,6 +252,7 @@ mod tests {
             media_type: String::new(),
             platform: Some(platform(text)),
             annotations: None,
+            urls: Vec::new(),
         };
         let index: Vec<_> = offered.split_whitespace().map(entry).collect();
         for (host, wanted) in [

@@ -8,6 +8,7 @@ mod registries;
 mod resolve;
 mod session;
 mod tls;
+mod transport;
 
 use std::path::PathBuf;
 use std::pin::pin;
@@ -28,6 +29,7 @@ use registries::Registries;
 pub(crate) use resolve::Resolver;
 use resolve::current_digest;
 use session::Session;
+use transport::Transport;
 
 /// Of one image, as in containerd.
 const MAX_CONCURRENT_DOWNLOADS: usize = 3;
@@ -109,8 +111,8 @@ impl Store {
             return Err(PullError::Config(failures.join("; ")));
         }
         for endpoint in endpoints {
-            let client = match session::client(&endpoint, options).await {
-                Ok(client) => client,
+            let transport = match Transport::new(&endpoint, options).await {
+                Ok(transport) => transport,
                 Err(failure) => {
                     failures.push(format!("{endpoint}: {failure}"));
                     continue;
@@ -123,7 +125,8 @@ impl Store {
             );
             for credential in matching.into_iter().map(Some).chain([None]) {
                 let login = credential.map(|it| it.login.clone()).or_else(|| endpoint.login.clone());
-                let session = Arc::new(Session::new(client.clone(), Arc::clone(&endpoint), login, options));
+                let session =
+                    Arc::new(Session::new(transport.clone(), Arc::clone(&endpoint), login, options));
                 let failure = match self.pull_from(&session, reference, credential, progress).await {
                     Ok(image) => return Ok(image),
                     Err(failure) => failure,

@@ -73,9 +73,10 @@ impl FromStr for Reference {
         if !is_tag(tag) {
             return Err(ReferenceError("a tag is 1 to 128 letters, digits, '_', '.' and '-'"));
         }
+        let is_only_in_hosts = |c: char| matches!(c, '.' | ':' | 'A'..='Z');
         let (registry, repository) = match name.split_once('/') {
             Some(("index.docker.io", path)) => (DOCKER_HUB, path),
-            Some((host, path)) if host.contains(['.', ':']) || host == "localhost" => (host, path),
+            Some((host, path)) if host.contains(is_only_in_hosts) || host == "localhost" => (host, path),
             _ => (DOCKER_HUB, name),
         };
         if !is_host(registry) {
@@ -146,6 +147,7 @@ mod tests {
             ("nginx", "docker.io/library/nginx:latest"),
             ("bitnami/redis:7.0", "docker.io/bitnami/redis:7.0"),
             ("index.docker.io/nginx:1", "docker.io/library/nginx:1"),
+            ("NAS/a", "NAS/a:latest"),
             ("localhost/a", "localhost/a:latest"),
             ("localhost:5000", "docker.io/library/localhost:5000"),
             ("registry:5000/a__b/c--d.e", "registry:5000/a__b/c--d.e:latest"),

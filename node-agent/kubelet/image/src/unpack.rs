@@ -8,7 +8,6 @@ use std::io::{self, Read, Write};
 use std::path::{Path, PathBuf};
 
 use crate::Digest;
-use crate::digest::Hasher;
 use crate::error::{Result, StoreError, excerpt, verify};
 use crate::quota::Quota;
 use crate::stream::{BUFFER, Hashing, decompress, unreadable};
@@ -60,7 +59,7 @@ pub(crate) fn unpack(
     lower: &[PathBuf],
     quota: &mut Quota,
 ) -> Result<()> {
-    let mut hasher = Hasher::default();
+    let mut hasher = diff_id.hasher();
     let mut stream = Hashing { inner: decompress(blob).map_err(unreadable)?, hasher: &mut hasher };
     let mut tree = Tree::new(target, lower, quota).map_err(|error| error.at(b"/", target))?;
     let mut archive = Reader::new(&mut stream);

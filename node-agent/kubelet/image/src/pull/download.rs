@@ -14,7 +14,8 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::AbortOnDropHandle;
 
 use super::Failure;
-use super::session::{MAX_RETRIES, Session, network};
+use super::session::{MAX_RETRIES, Session};
+use super::transport::network;
 use crate::digest::Hasher;
 use crate::error::{StoreError, verify};
 use crate::manifest::Descriptor;
@@ -25,10 +26,13 @@ use crate::{Digest, Store};
 /// Bytes that are gathered before a thread hashes and writes them.
 const BATCH: usize = 256 << 10;
 
-/// The downloads of a process, by host, digest and announced size. With the host in the key, a registry that crawls
-/// does not hold up the same layer from another.
+/// Host, digest, announced size and foreign URLs. With the sources in it, one that crawls does not hold up the same layer
+/// from another.
+type Key = (String, Digest, u64, Vec<String>);
+
+/// The downloads of a process.
 #[derive(Debug, Default)]
-pub(crate) struct Transfers(Mutex<BTreeMap<(String, Digest, u64), Weak<Download>>>);
+pub(crate) struct Transfers(Mutex<BTreeMap<Key, Weak<Download>>>);
 
 /// A blob on its way. Dropping it ends the download and frees its disk space.
 pub(super) struct Download {
@@ -53,7 +57,7 @@ impl Meter {
 impl Download {
     /// Joins the download of `blob`. It starts when the first of those who have joined waits for it.
     pub(super) fn join(store: &Store, session: &Arc<Session>, blob: &Descriptor) -> Arc<Self> {
-        let key = (session.endpoint.host.clone(), blob.digest, blob.size);
+        let key = (session.endpoint.host.clone(), blob.digest, blob.size, blob.urls.clone());
         let mut downloads = store.transfers.0.lock().unwrap_or_else(PoisonError::into_inner);
         downloads.retain(|_, download| download.strong_count() > 0);
         let has_failed = |download: &Arc<Self>| matches!(download.result.peek(), Some(Err(_)));
@@ -61,7 +65,7 @@ impl Download {
             return download;
         }
         let meter = Arc::new(Meter { size: blob.size, received: AtomicU64::new(0) });
-        let work = download(store.clone(), Arc::clone(session), blob.digest, Arc::clone(&meter));
+        let work = download(store.clone(), Arc::clone(session), blob.clone(), Arc::clone(&meter));
         let result = async move {
             let joined = AbortOnDropHandle::new(tokio::spawn(work)).await;
             joined.map_err(|error| Failure::Protocol(error.to_string()))?
@@ -84,18 +88,18 @@ impl Download {
 async fn download(
     store: Store,
     session: Arc<Session>,
-    digest: Digest,
+    blob: Descriptor,
     meter: Arc<Meter>,
 ) -> Result<Section, Failure> {
+    let digest = blob.digest;
     let quota = Quota::new(store.dir(), store.limits, meter.size, CancellationToken::new());
     quota.expect(meter.size)?;
     let file = Arc::new(store.spool_file()?);
-    let mut spool =
-        Spool { store, file, len: 0, batch: Vec::new(), writer: Some((Hasher::default(), quota)) };
+    let mut spool = Spool { store, file, len: 0, batch: Vec::new(), writer: Some((digest.hasher(), quota)) };
     let mut retries = 0;
     loop {
         let before = spool.len;
-        let received = receive(&session, digest, &mut spool, &meter).await;
+        let received = receive(&session, &blob, &mut spool, &meter).await;
         retries = if spool.len > before { 0 } else { retries + 1 };
         match received {
             Ok(()) => break,
@@ -118,8 +122,13 @@ async fn download(
 }
 
 /// Appends what one request delivers.
-async fn receive(session: &Session, digest: Digest, spool: &mut Spool, meter: &Meter) -> Result<(), Failure> {
-    let mut response = session.blob(digest, spool.len).await?;
+async fn receive(
+    session: &Session,
+    blob: &Descriptor,
+    spool: &mut Spool,
+    meter: &Meter,
+) -> Result<(), Failure> {
+    let mut response = session.blob(blob, spool.len).await?;
     // A server that knows no ranges starts again.
     let mut skip = if response.status() == StatusCode::PARTIAL_CONTENT { 0 } else { spool.len };
     while spool.len < meter.size {
@@ -130,7 +139,7 @@ async fn receive(session: &Session, digest: Digest, spool: &mut Spool, meter: &M
         skip -= known as u64;
         spool.len += (chunk.len() - known) as u64;
         if spool.len > meter.size {
-            let size = meter.size;
+            let Descriptor { digest, size, .. } = blob;
             return Err(StoreError::Invalid(format!(
                 "blob {digest} is larger than the {size} bytes announced"
             ))

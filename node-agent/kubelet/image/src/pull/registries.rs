@@ -59,16 +59,18 @@ pub(super) struct Endpoint {
     /// The registry that a mirror stands in for.
     namespace: Option<String>,
     pub(super) tls: Tls,
+    /// Whether plain HTTP would be taken too, so that there is no point in verifying its certificate.
+    pub(super) is_tls_optional: bool,
     /// The node's own.
     pub(super) login: Option<Login>,
 }
 
-impl Endpoint {
-    pub(super) fn is_loopback(&self) -> bool {
-        let host = self.base.host_str().unwrap_or_default().trim_matches(['[', ']']);
-        host == "localhost" || host.parse().is_ok_and(|address: IpAddr| address.is_loopback())
-    }
+pub(super) fn is_loopback(url: &Url) -> bool {
+    let host = url.host_str().unwrap_or_default().trim_matches(['[', ']']);
+    host == "localhost" || host.parse().is_ok_and(|address: IpAddr| address.is_loopback())
+}
 
+impl Endpoint {
     /// The URL of a manifest or a blob.
     pub(super) fn url(&self, kind: &str, name: &str) -> Url {
         let mut url = self.base.clone();
@@ -131,11 +133,16 @@ impl Registries {
         if address.contains("://") {
             return vec![at("")];
         }
-        let secure = at("https://");
-        let may_be_plain = secure
-            .as_ref()
-            .is_ok_and(|it| it.is_loopback() && it.tls.ca_file.is_none() && it.tls.cert_file.is_none());
-        if may_be_plain { vec![secure, at("http://")] } else { vec![secure] }
+        match at("https://") {
+            Ok(secure)
+                if is_loopback(&secure.base)
+                    && secure.tls.ca_file.is_none()
+                    && secure.tls.cert_file.is_none() =>
+            {
+                vec![Ok(Endpoint { is_tls_optional: true, ..secure }), at("http://")]
+            }
+            secure => vec![secure],
+        }
     }
 
     fn endpoint(&self, address: &str, registry: &str, repository: &str) -> Result<Endpoint, String> {
@@ -159,6 +166,7 @@ impl Registries {
             repository: repository.to_owned(),
             namespace: names.iter().all(|name| !is_same_host(name, registry)).then(|| registry.to_owned()),
             tls: config.tls.unwrap_or_default(),
+            is_tls_optional: false,
             login: config.auth.unwrap_or_default().login().map_err(|problem| format!("{host}: {problem}"))?,
             base,
             host,

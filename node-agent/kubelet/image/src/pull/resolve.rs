@@ -10,7 +10,7 @@ use tokio::sync::watch;
 
 use super::Failure;
 use super::session::Session;
-use crate::error::{StoreError, verify};
+use crate::error::{StoreError, verify_bytes};
 use crate::manifest::{Configuration, Descriptor, Document, MAX_NESTING, Manifest, select};
 use crate::platform::Platform;
 use crate::{Credential, Digest, Reference};
@@ -55,7 +55,7 @@ impl Resolver {
         }
         let (digest, manifest, is_selected) = fetch_manifest(session, reference).await?;
         let bytes = session.config(&manifest.config).await?;
-        let configuration = Configuration::parse(&bytes, manifest.layers.len(), is_selected)?;
+        let configuration = manifest.configuration(&bytes, is_selected)?;
         let resolved = Arc::new(Resolved { digest, layers: manifest.layers, configuration });
         sender.send_replace(Arc::downgrade(&resolved));
         Ok(resolved)
@@ -90,12 +90,12 @@ async fn fetch_manifest(
     reference: &Reference,
 ) -> Result<(Digest, Manifest, bool), Failure> {
     let mut bytes = session.manifest(&reference.version()).await?;
-    let top = Digest::of(&bytes);
-    let (mut expected, mut is_selected) = (reference.digest().unwrap_or(top), false);
+    let top = reference.digest().unwrap_or_else(|| Digest::of(&bytes));
+    let (mut expected, mut is_selected) = (top, false);
     for _ in 0..=MAX_NESTING {
-        verify(Digest::of(&bytes), expected).map_err(|error| error.within("manifest"))?;
+        verify_bytes(&bytes, expected).map_err(|error| error.within("manifest"))?;
         match Document::parse(&bytes)? {
-            Document::Manifest(manifest) => return Ok((top, manifest, is_selected)),
+            Document::Manifest(manifest) => return Ok((top, *manifest, is_selected)),
             Document::Index(index) => {
                 let entry = select(&index, &Platform::host())?;
                 (expected, is_selected) = (entry.digest, entry.platform.is_some());

@@ -39,9 +39,9 @@ fn read(path: &Path) -> Result<Vec<u8>, String> {
 }
 
 fn certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>, String> {
-    let found: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(&read(path)?).collect();
-    found
-        .ok()
+    // As in Go, a damaged block spoils no other.
+    let found: Vec<_> = CertificateDer::pem_slice_iter(&read(path)?).flatten().collect();
+    Some(found)
         .filter(|found| !found.is_empty())
         .ok_or_else(|| format!("{} holds no certificate in PEM format", path.display()))
 }

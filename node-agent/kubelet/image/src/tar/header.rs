@@ -2,6 +2,7 @@
 
 use std::io;
 use std::ops::Range;
+use std::time::Duration;
 
 pub(super) const BLOCK: usize = 512;
 const CHECKSUM: Range<usize> = 148..156;
@@ -22,8 +23,8 @@ pub(crate) struct Header {
     pub(crate) mode: u64,
     pub(crate) uid: u64,
     pub(crate) gid: u64,
-    /// Seconds since 1970; 0 for an earlier time.
-    pub(crate) mtime: u64,
+    /// Since 1970; 0 for an earlier time.
+    pub(crate) mtime: Duration,
     /// Major and minor.
     pub(crate) device: [u64; 2],
     pub(crate) records: Records,
@@ -57,9 +58,9 @@ impl Header {
             size: number(&block[124..136])?,
             is_sparse: false,
             mode: number(&block[100..108])?,
-            uid: number(&block[108..116])?,
-            gid: number(&block[116..124])?,
-            mtime: number(&block[136..148]).unwrap_or(0),
+            uid: owner(&block[108..116])?,
+            gid: owner(&block[116..124])?,
+            mtime: Duration::from_secs(number(&block[136..148]).unwrap_or(0)),
             device: [329..337, 337..345].map(|field| number(&block[field]).unwrap_or(0)),
             records: Records::new(),
         })
@@ -77,12 +78,11 @@ impl Header {
                 b"path" => self.path.clone_from(value),
                 b"linkpath" => self.link.clone_from(value),
                 b"size" => self.size = decimal(value)?,
+                b"uid" if value == b"-1" => self.uid = 0,
+                b"gid" if value == b"-1" => self.gid = 0,
                 b"uid" => self.uid = decimal(value)?,
                 b"gid" => self.gid = decimal(value)?,
-                b"mtime" => {
-                    let seconds = value.split(|byte| *byte == b'.').next().unwrap_or_default();
-                    self.mtime = decimal(seconds).unwrap_or(0);
-                }
+                b"mtime" => self.mtime = time(value).unwrap_or_default(),
                 _ => {}
             }
         }
@@ -140,6 +140,18 @@ pub(super) fn number(field: &[u8]) -> io::Result<u64> {
         Some(start) => digits(text(&field[start..]).trim_ascii_end(), 8),
         None => Ok(0),
     }
+}
+
+/// A user or group ID. Tools on Windows write -1, which leaves a file to root.
+fn owner(field: &[u8]) -> io::Result<u64> {
+    if field.iter().all(|byte| *byte == 0xff) { Ok(0) } else { number(field) }
+}
+
+/// Seconds, perhaps with a fraction.
+fn time(text: &[u8]) -> Option<Duration> {
+    let text = str::from_utf8(text).ok()?;
+    let (seconds, fraction) = text.split_once('.').unwrap_or((text, ""));
+    Some(Duration::new(decimal(seconds.as_bytes()).ok()?, format!("{fraction:0<9.9}").parse().ok()?))
 }
 
 pub(super) fn decimal(text: &[u8]) -> io::Result<u64> {

@@ -6,7 +6,7 @@ use std::os::unix::ffi::OsStrExt;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Component, Path, PathBuf};
 
-use rustix::fs::{Dev, FileType};
+use rustix::fs::{Dev, FileType, Timespec};
 
 use crate::error::{Result, StoreError};
 use crate::tar::Header;
@@ -51,16 +51,15 @@ pub(super) struct Attributes {
     pub(super) uid: u32,
     pub(super) gid: u32,
     pub(super) mode: u32,
-    /// Seconds since 1970.
-    pub(super) mtime: i64,
+    pub(super) mtime: Timespec,
     pub(super) xattrs: Vec<(OsString, Vec<u8>)>,
 }
 
 impl Attributes {
     /// For a folder that a layer implies but does not list: as the folder below it, else open to all.
     pub(super) fn inherit(below: Option<Metadata>) -> Self {
-        let (uid, gid, mode, mtime) =
-            below.map_or((0, 0, 0o755, 0), |it| (it.uid(), it.gid(), it.mode(), it.mtime()));
+        let (uid, gid, mode, mtime) = below
+            .map_or((0, 0, 0o755, Timespec::default()), |it| (it.uid(), it.gid(), it.mode(), mtime_of(&it)));
         Self { uid, gid, mode: mode & 0o7777, mtime, xattrs: Vec::new() }
     }
 
@@ -77,7 +76,7 @@ impl Attributes {
             uid: id(header.uid)?,
             gid: id(header.gid)?,
             mode: (header.mode & 0o7777) as u32,
-            mtime: header.mtime.cast_signed(),
+            mtime: Timespec::try_from(header.mtime).unwrap_or_default(),
             xattrs,
         })
     }
@@ -130,7 +129,7 @@ impl Kind {
     }
 }
 
-/// Drops a leading slash, and `.` and `..` by their spelling alone, as Docker does.
+/// Drops a leading slash, and `.` and `..` by their spelling alone, as containerd does. `..` of the root is the root.
 fn clean(path: &[u8]) -> Result<PathBuf> {
     if path.len() > MAX_PATH {
         return Err(StoreError::Invalid(format!("the path is longer than {MAX_PATH} bytes")));
@@ -139,17 +138,19 @@ fn clean(path: &[u8]) -> Result<PathBuf> {
     for component in Path::new(OsStr::from_bytes(path)).components() {
         match component {
             Component::Normal(name) => cleaned.push(name),
-            Component::ParentDir if !cleaned.pop() => {
-                return Err(StoreError::invalid("the path leads outside the image"));
-            }
-            Component::ParentDir | Component::CurDir | Component::RootDir | Component::Prefix(_) => {}
+            Component::ParentDir => _ = cleaned.pop(),
+            Component::CurDir | Component::RootDir | Component::Prefix(_) => {}
         }
     }
     Ok(cleaned)
 }
 
-/// A user or group ID. To `chown`, the highest means "leave as it is".
+pub(super) fn mtime_of(metadata: &Metadata) -> Timespec {
+    Timespec { tv_sec: metadata.mtime(), tv_nsec: metadata.mtime_nsec() }
+}
+
+/// A user or group ID. To `chown`, the highest means "leave as it is", and a new file is root's.
 fn id(number: u64) -> Result<u32> {
-    let id = u32::try_from(number).ok().filter(|id| *id != u32::MAX);
+    let id = u32::try_from(number).ok().map(|id| if id == u32::MAX { 0 } else { id });
     id.ok_or_else(|| StoreError::Invalid(format!("the owner {number} is out of range")))
 }

@@ -8,6 +8,7 @@ use std::ffi::OsStr;
 use std::fs::File;
 use std::io::{self, Read};
 use std::os::fd::{AsFd, OwnedFd};
+use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::rc::Rc;
 
@@ -16,7 +17,7 @@ use rustix::fs::{
 };
 use rustix::io::Errno;
 
-use super::entry::{Attributes, Entry, Kind};
+use super::entry::{Attributes, Entry, Kind, mtime_of};
 use super::{EntryError, copy};
 use crate::error::StoreError;
 use crate::quota::Quota;
@@ -42,7 +43,7 @@ struct Current {
     path: PathBuf,
     fd: Rc<OwnedFd>,
     /// Restored on leaving, since each new entry changes it.
-    mtime: i64,
+    mtime: Timespec,
 }
 
 impl<'a> Tree<'a> {
@@ -93,6 +94,10 @@ impl<'a> Tree<'a> {
             self.is_root_opaque = true;
             return Ok(());
         }
+        // A folder whose header has neither the type nor a slash.
+        if matches!(entry.kind, Kind::File { size: 0 }) {
+            return Ok(());
+        }
         if !matches!(entry.kind, Kind::Dir) {
             return Err(StoreError::invalid("the root must be a folder").into());
         }
@@ -123,9 +128,9 @@ impl<'a> Tree<'a> {
             return Ok(Rc::clone(&current.fd));
         }
         self.leave()?;
-        let fd = Rc::new(self.open(path)?);
-        self.current =
-            Some(Current { path: path.to_owned(), mtime: fs::fstat(&fd)?.st_mtime, fd: Rc::clone(&fd) });
+        let dir = File::from(self.open(path)?);
+        let (mtime, fd) = (mtime_of(&dir.metadata()?), Rc::new(OwnedFd::from(dir)));
+        self.current = Some(Current { path: path.to_owned(), mtime, fd: Rc::clone(&fd) });
         Ok(fd)
     }
 
@@ -254,7 +259,17 @@ impl<'a> Tree<'a> {
             Ok(())
         } else if layer == self.top {
             let from = self.open(&target_dir.path)?;
-            Ok(fs::linkat(from, target_name, self.vacate(parent, name)?, name, AtFlags::empty())?)
+            let dir = self.vacate(parent, name)?;
+            fs::linkat(from, target_name, &dir, name, AtFlags::empty())?;
+            // The last header of a file counts. To set the same owner again would clear its capabilities.
+            let present = (metadata.uid(), metadata.gid(), metadata.mode() & 0o7777);
+            if !metadata.is_file() || present == (attributes.uid, attributes.gid, attributes.mode) {
+                return Ok(());
+            }
+            set_attributes(
+                fs::openat(&dir, name, OFlags::NOFOLLOW | OFlags::CLOEXEC, Mode::empty())?,
+                attributes,
+            )
         } else if metadata.is_file() {
             // A link would change the inode of a layer that other images share.
             let mut file = self.create_file(parent, name)?;
@@ -294,7 +309,6 @@ fn set_owner_and_time(dir: &OwnedFd, name: &OsStr, attributes: &Attributes) -> R
     Ok(fs::utimensat(dir, name, &timestamps(attributes.mtime), AtFlags::SYMLINK_NOFOLLOW)?)
 }
 
-fn timestamps(seconds: i64) -> Timestamps {
-    let time = Timespec { tv_sec: seconds, tv_nsec: 0 };
+fn timestamps(time: Timespec) -> Timestamps {
     Timestamps { last_access: time, last_modification: time }
 }

@@ -149,7 +149,10 @@ async fn a_registry_may_ask_for_its_own_authority_a_client_certificate_and_a_pas
     });
     let registry = Distribution::start(&node, config).await;
     let (host, name) = (registry.host.as_str(), format!("{}/app:1", registry.host));
-    let configure = |config: Value| node.configure(&json!({"configs": {host: config}}).to_string());
+    // With the scheme, it is verified also on loopback.
+    let mirrors = json!({host: {"endpoint": [format!("https://{host}")]}});
+    let configure =
+        |config: Value| node.configure(&json!({"mirrors": mirrors, "configs": {host: config}}).to_string());
     let secret = credential(host, "secret", "s");
 
     let tls = json!({"ca_file": ca, "cert_file": cert, "key_file": key});

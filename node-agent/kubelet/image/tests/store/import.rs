@@ -115,7 +115,7 @@ fn a_damaged_archive_is_refused_with_the_reason_and_leaves_nothing() {
         (edited(&|it| drop(it.blobs.pop())), "the manifest has 1 layers, the configuration 2"),
         (edited(&|it| it.config["os"] = json!("windows")), "the image is for windows/"),
         (edited(&|it| it.config["comment"] = json!("x".repeat(5 << 20))), "larger than 4194304 bytes"),
-        (Parts::new(vec![tar(); 129], plain).oci_archive("a:1"), "1 to 128 are allowed"),
+        (Parts::new(vec![tar(); 161], plain).oci_archive("a:1"), "1 to 160 are allowed"),
         (good.docker_archive(&["UPPER\u{1b}:1"]), "image name \"UPPER :1\""),
         (good.oci_archive(&format!("a@{}", Digest::of(b"another"))), "no manifest with the digest"),
     ] {

@@ -322,6 +322,12 @@ async fn wrong_content_is_refused_and_leaves_nothing() {
         ),
         (APP, &manifest, with("/schemaVersion", json!(1)), "schema version 1"),
         (APP, &manifest, Reply::ok(vec![b' '; 5 << 20]), "larger than the limit of 4194304"),
+        (
+            APP,
+            &manifest,
+            Reply::ok(gzip(&vec![b' '; 5 << 20])).header("Content-Encoding", "gzip"),
+            "larger than the limit",
+        ),
         (APP, &manifest, Reply::ok("<html>"), "invalid manifest"),
         (APP, &manifest, Reply::ok(index([parts.entry("linux", "s390x")])), "which has: linux/s390x"),
         (
@@ -417,4 +423,29 @@ async fn loopback_needs_no_listing_and_an_invalid_mirror_is_skipped() {
     );
     node.configure("");
     node.pull(&format!("{}/app:1", registry.host)).await.unwrap();
+}
+
+#[tokio::test]
+async fn a_foreign_layer_is_verified_and_its_server_gets_no_login() {
+    let (node, registry, vendor, parts) =
+        (Node::new(), Registry::start(), Registry::start(), Parts::holding("a"));
+    let mut manifest = parts.manifest();
+    manifest["layers"][0]["urls"] = json!([format!("{}/v2/{}", vendor.url, Digest::of(&parts.blobs[0]))]);
+    node.use_mirrors(&[&registry.url]);
+    registry.put("app", manifest.to_string().into_bytes(), vec![parts.config_blob()]);
+    require_tokens(&registry, true, usize::MAX);
+    vendor.push("app", &parts);
+    let secret = credential(&registry.host, "secret", "s");
+
+    let challenge = Reply::status(401).header("WWW-Authenticate", "Basic realm=x");
+    for (reply, expected) in
+        [(challenge, "from 127.0.0.1: 401"), (Reply::ok(vec![0; parts.blobs[0].len()]), "wrong digest")]
+    {
+        vendor.behave(move |_, _| reply.clone());
+        let error = node.pull_as(APP, &secret).await.unwrap_err().to_string();
+        assert!(error.contains(expected), "{error}");
+    }
+    vendor.behave(|_, reply| reply);
+    assert_eq!(content(&node.pull_as(APP, &secret).await.unwrap()), b"a");
+    assert!(vendor.take_requests().iter().all(|request| request.header("authorization").is_empty()));
 }

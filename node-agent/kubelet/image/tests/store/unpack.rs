@@ -42,8 +42,8 @@ fn entries_keep_their_owner_mode_time_and_capabilities() {
             header.set_mode(0o4755);
             header.set_gid(7);
         })
-        .pax(&[("linkpath", long.as_bytes())])
-        .hard_link("./bin/alias", "cut-off")
+        .pax(&[("linkpath", long.as_bytes()), ("uid", b"3000000"), ("gid", b"7")])
+        .entry(EntryType::Link, "./bin/alias", b"", |header| header.set_mode(0o4755))
         .symlink("/bin/link", "/nowhere")
         .entry(EntryType::Fifo, "bin/fifo", b"", |_| {});
     let node = Node::new();
@@ -151,9 +151,11 @@ fn links_lead_into_the_image_and_never_out_of_it() {
     assert_eq!(image.read_file("/etc/passwd").unwrap(), None);
     assert!(["/loop", "/fifo", "/etc"].iter().all(|path| image.read_file(path).is_err()));
 
+    let climbing = node.unpack([tar().file("../../../../outside/secret", "x")]).unwrap();
+    assert_eq!(climbing.read_file("/outside/secret").unwrap().unwrap(), b"x");
+
     for (layer, expected) in [
-        (tar().file("../../../../outside/secret", "x"), "leads outside the image"),
-        (tar().hard_link("a", "../../../../outside/secret"), "leads outside the image"),
+        (tar().hard_link("a", "../../../../outside/secret"), "not a file of the image"),
         (tar().hard_link("a", secret_name), "not a file of the image"),
         (tar().symlink("dir", outside_name).hard_link("a", "dir/secret"), "not a file of the image"),
         (tar().file("dir/.wh...", ""), "a whiteout must name a file"),
@@ -187,7 +189,7 @@ fn a_layer_beyond_a_limit_is_refused_and_leaves_nothing() {
         (many(4, 100), "limit of 300 entries"),
         (many(1, 200), "128 folders deep"),
         (tar().file(&"a".repeat(2 << 20), ""), "exceed 1 MiB"),
-        (tar().entry(EntryType::Regular, "a", b"", |header| header.set_uid(u32::MAX.into())), "out of range"),
+        (tar().entry(EntryType::Regular, "a", b"", |header| header.set_uid(1 << 32)), "out of range"),
     ];
     for (index, (layer, expected)) in cases.into_iter().enumerate() {
         let image = Parts::new([tar().file("good", ""), layer], if index == 0 { zstd } else { gzip });
