@@ -9,6 +9,7 @@ mod expansion;
 #[cfg(test)]
 pub(crate) mod fixtures;
 mod hosts;
+mod mount_options;
 mod mounts;
 mod process;
 mod sandbox;
@@ -102,6 +103,7 @@ pub(crate) async fn container_config(
     let references = env::references(container);
     let (sources, services) =
         volumes.objects().environment(pod, &references).await.map_err(ConfigError::config)?;
+    let persistent_volumes = volumes.objects().persistent_volumes().await;
     let what = format!("a volume of container {:?} is not mounted", container.name);
     let warning = SlowWarning::new(volumes.client(), pod, "FailedMount", &what);
     let (pod, container, image, context) = (pod.clone(), container.clone(), image.clone(), context.clone());
@@ -120,6 +122,7 @@ pub(crate) async fn container_config(
         let mut config =
             ContainerConfig::from(ContainerSpec { id, log_path, layers: image.layers.clone(), ..spec });
         config.mount_options = mounts::bind_options(&container).map_err(ConfigError::config)?;
+        mount_options::add_restrictions(&mut config.mount_options, &container, &persistent_volumes);
         config.unmasked_proc = security::unmasks_proc(&container);
         config.huge_pages = huge_pages::container_limits(pod_spec(&pod), &container, &context.capacity);
         config.anonymous_volumes.clone_from(&image.volumes);

@@ -97,7 +97,7 @@ pub(super) fn bind_options(container: &Container) -> Result<BTreeMap<String, Vec
 }
 
 /// Absolute, and without `.` or doubled slashes.
-fn in_container(path: &str) -> String {
+pub(super) fn in_container(path: &str) -> String {
     Path::new("/").join(path).components().collect::<PathBuf>().display().to_string()
 }
 
