@@ -2,11 +2,10 @@
 
 use std::collections::HashMap;
 use std::collections::hash_map::Entry;
-use std::io::Read;
 use std::path::Path;
 use std::time::Duration;
 
-use anyhow::{Context, bail, ensure};
+use anyhow::{Context, bail};
 use kube::api::{ApiResource, DynamicObject, Patch, PatchParams};
 use kube::config::{KubeConfigOptions, Kubeconfig};
 use kube::core::GroupVersionKind;
@@ -17,7 +16,6 @@ use crate::Manifests;
 use crate::objects::{self, Object};
 
 const FIELD_MANAGER: &str = "litek8s-manifests";
-const MAX_FILE_BYTES: u64 = 16 << 20;
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// One pass over the folder. It connects when it first has something to send.
@@ -35,7 +33,7 @@ impl<'a> Applier<'a> {
     /// Returns the number of objects. A file that cannot be read applies none; a refused object stops no other.
     pub(crate) async fn apply(&mut self, path: &Path) -> anyhow::Result<usize> {
         let path = path.to_owned();
-        let objects = tokio::task::spawn_blocking(move || read(&path)).await??;
+        let objects = tokio::task::spawn_blocking(move || objects::read(&path)).await??;
         let client = self.client().await?;
         let mut failures = Vec::new();
         for object in &objects {
@@ -65,7 +63,7 @@ impl<'a> Applier<'a> {
             Entry::Occupied(known) => known.into_mut(),
             Entry::Vacant(unknown) => unknown.insert(discover(client, &object.kind).await?),
         };
-        let namespace = object.content["metadata"]["namespace"].as_str().filter(|name| !name.is_empty());
+        let namespace = object.namespace();
         let api: Api<DynamicObject> = match scope {
             Scope::Cluster => Api::all_with(client.clone(), resource),
             Scope::Namespaced => {
@@ -78,18 +76,13 @@ impl<'a> Applier<'a> {
     }
 }
 
-fn read(path: &Path) -> anyhow::Result<Vec<Object>> {
-    let mut bytes = Vec::new();
-    std::fs::File::open(path)?.take(MAX_FILE_BYTES + 1).read_to_end(&mut bytes)?;
-    ensure!(bytes.len() as u64 <= MAX_FILE_BYTES, "it has more than {} MiB: split it", MAX_FILE_BYTES >> 20);
-    objects::parse(&litek8s_daemon::text::decode(&bytes)?)
-}
-
 async fn discover(client: &Client, kind: &GroupVersionKind) -> anyhow::Result<(ApiResource, Scope)> {
     match pinned_kind(client, kind).await {
         Ok((resource, capabilities)) => Ok((resource, capabilities.scope)),
         Err(_) if kind.group == "helm.cattle.io" => {
-            bail!("k3s' Helm controller is not part of litek8s: use `helm install`")
+            bail!(
+                "k3s' Helm controller is not part of litek8s: `litek8s migrate check` prints the command for Helm"
+            )
         }
         Err(error) => {
             Err(error).with_context(|| format!("the server does not serve it in {}", kind.api_version()))

@@ -1,10 +1,11 @@
 //! Lists the manifests of a folder, without reading them.
 
+use std::collections::BTreeSet;
 use std::io;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
-/// How deep subfolders count. It also ends a loop of links.
+/// How deep subfolders count.
 const MAX_DEPTH: usize = 4;
 
 /// Differs when a file was written or replaced.
@@ -24,6 +25,20 @@ impl Stamp {
 
 /// The manifests in `directory` and below. Hidden ones and those with a `NAME.skip` beside them are left out.
 pub(crate) fn scan(directory: &Path) -> io::Result<Vec<(PathBuf, Stamp)>> {
+    scan_to(directory, MAX_DEPTH)
+}
+
+/// The manifests that a server would take from `directory`, but at any depth, and sorted.
+///
+/// # Errors
+/// When a folder cannot be read.
+pub fn files(directory: &Path) -> io::Result<BTreeSet<PathBuf>> {
+    Ok(scan_to(directory, usize::MAX)?.into_iter().map(|(path, _)| path).collect())
+}
+
+fn scan_to(directory: &Path, max_depth: usize) -> io::Result<Vec<(PathBuf, Stamp)>> {
+    // Links may form a loop.
+    let mut entered = BTreeSet::new();
     let (mut found, mut pending) = (Vec::new(), vec![(directory.to_owned(), 0)]);
     while let Some((directory, depth)) = pending.pop() {
         let entries = match directory.read_dir() {
@@ -36,8 +51,10 @@ pub(crate) fn scan(directory: &Path) -> io::Result<Vec<(PathBuf, Stamp)>> {
                 continue;
             }
             let extension = path.extension().unwrap_or_default();
-            if path.is_dir() && depth < MAX_DEPTH {
-                pending.push((path, depth + 1));
+            if path.is_dir() && depth < max_depth {
+                if path.metadata().is_ok_and(|folder| entered.insert((folder.dev(), folder.ino()))) {
+                    pending.push((path, depth + 1));
+                }
             } else if path.is_file()
                 && ["yaml", "yml", "json"].iter().any(|it| extension.eq_ignore_ascii_case(it))
             {

@@ -2,6 +2,7 @@
 //! of the API like any other, and never deletes an object.
 
 mod apply;
+mod exported;
 mod folder;
 mod objects;
 
@@ -14,6 +15,8 @@ use tokio::time::Instant;
 
 use apply::Applier;
 use folder::Stamp;
+pub use folder::files;
+pub use objects::{Object, object, read};
 
 const SCAN_INTERVAL: Duration = Duration::from_secs(1);
 const RETRY: Exponential = Exponential::new(Duration::from_secs(1), Duration::from_secs(60));

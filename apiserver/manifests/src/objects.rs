@@ -1,29 +1,59 @@
 //! Reads the objects of a manifest, with the decoder of the API server.
 
-use anyhow::{Context, bail};
+use std::io::Read;
+use std::path::Path;
+
+use anyhow::{Context, bail, ensure};
 use kube::core::{GroupVersionKind, TypeMeta};
 use litek8s_machinery::decode::{Limits, from_yaml};
 use serde_json::Value;
 
+use crate::exported;
+
+const MAX_FILE_BYTES: u64 = 16 << 20;
+
 /// An object of a manifest.
 #[derive(Debug)]
-pub(crate) struct Object {
-    pub(crate) kind: GroupVersionKind,
-    pub(crate) name: String,
-    pub(crate) content: Value,
+#[non_exhaustive]
+pub struct Object {
+    /// Its `apiVersion` and `kind`.
+    pub kind: GroupVersionKind,
+    /// Its name.
+    pub name: String,
+    /// All of it, less what tied it to the cluster from which it was exported.
+    pub content: Value,
+}
+
+impl Object {
+    /// Its namespace, if it names one.
+    pub fn namespace(&self) -> Option<&str> {
+        self.content["metadata"]["namespace"].as_str().filter(|name| !name.is_empty())
+    }
+}
+
+/// The objects of a file.
+///
+/// # Errors
+/// When it cannot be read, has more than 16 MiB, or has a document that is no object.
+pub fn read(path: &Path) -> anyhow::Result<Vec<Object>> {
+    let mut bytes = Vec::new();
+    std::fs::File::open(path)?.take(MAX_FILE_BYTES + 1).read_to_end(&mut bytes)?;
+    ensure!(bytes.len() as u64 <= MAX_FILE_BYTES, "it has more than {} MiB: split it", MAX_FILE_BYTES >> 20);
+    parse(&litek8s_daemon::text::decode(&bytes)?)
 }
 
 /// The objects of all documents and lists. Namespaces and definitions come first, since others need them.
-pub(crate) fn parse(text: &str) -> anyhow::Result<Vec<Object>> {
+fn parse(text: &str) -> anyhow::Result<Vec<Object>> {
     let mut objects = Vec::new();
-    for (line, document) in documents(text) {
-        let read = || {
-            let mut value = from_yaml(document.as_bytes(), &Limits::default())?.value;
-            let is_list = value["kind"].as_str().is_some_and(|kind| kind.ends_with("List"));
-            match value.get_mut("items").and_then(Value::as_array_mut).filter(|_| is_list) {
-                Some(items) => items.drain(..).map(object).collect(),
-                None => object(value).map(|object| vec![object]),
-            }
+    for (line, document) in documents(&text.replace("\r\n", "\n").replace('\r', "\n")) {
+        let read = || -> anyhow::Result<Vec<Object>> {
+            // `jq` prints one JSON value after the other, which is no YAML.
+            let stream = serde_json::Deserializer::from_str(&document).into_iter::<Value>();
+            let values = match stream.collect::<Result<Vec<_>, _>>() {
+                Ok(values) => values,
+                Err(_) => vec![from_yaml(document.as_bytes(), &Limits::default())?.value],
+            };
+            values.into_iter().flat_map(items).filter(|value| !value.is_null()).map(object).collect()
         };
         objects.extend(read().with_context(|| format!("the document at line {line}"))?);
     }
@@ -33,11 +63,20 @@ pub(crate) fn parse(text: &str) -> anyhow::Result<Vec<Object>> {
     Ok(objects)
 }
 
+/// The items of a list, or else the value itself.
+fn items(mut value: Value) -> Vec<Value> {
+    let is_list = value["kind"].as_str().is_some_and(|kind| kind.ends_with("List"));
+    match value.get_mut("items").and_then(Value::as_array_mut).filter(|_| is_list) {
+        Some(items) => std::mem::take(items),
+        None => vec![value],
+    }
+}
+
 /// The documents that have content, each with the number of its first line.
 fn documents(text: &str) -> Vec<(usize, String)> {
     let mut documents = vec![(1, String::new())];
     for (line, number) in text.lines().zip(1..) {
-        let is_blank = |rest: &str| rest.is_empty() || rest.starts_with([' ', '\t']);
+        let is_blank = |rest: &str| rest.is_empty() || rest.starts_with([' ', '\t', '#']);
         match line.strip_prefix("---").filter(|rest| is_blank(rest)) {
             Some(rest) => documents.push((number, format!("{rest}\n"))),
             None => documents.last_mut().into_iter().for_each(|(_, text)| text.extend([line, "\n"])),
@@ -48,7 +87,12 @@ fn documents(text: &str) -> Vec<(usize, String)> {
     documents
 }
 
-fn object(content: Value) -> anyhow::Result<Object> {
+/// Reads one object.
+///
+/// # Errors
+/// When it has no kind, or no valid name.
+pub fn object(mut content: Value) -> anyhow::Result<Object> {
+    exported::detach(&mut content);
     let text = |pointer: &str| {
         let text = content.pointer(pointer).and_then(Value::as_str).filter(|text| !text.is_empty());
         text.map(str::to_owned).with_context(|| format!("it has no {}", pointer[1..].replace('/', ".")))
@@ -74,7 +118,7 @@ mod tests {
         let text = "# head\n---\napiVersion: v1\nkind: Pod\nmetadata: {name: a}\nmode: 0644\ntext: |\n  ---\n  x\n\
                     --- # next\n# nothing\n---\n\
                     {\"kind\": \"List\", \"items\": [{\"apiVersion\": \"v1\", \"kind\": \"Namespace\", \"metadata\": {\"name\": \"b\"}}]}\n---\n";
-        for text in [text.to_owned(), text.replace('\n', "\r\n")] {
+        for text in [text.to_owned(), text.replace('\n', "\r\n"), text.replace('\n', "\r")] {
             let objects = parse(&text).unwrap();
             assert_eq!(objects.iter().map(|object| &object.name).collect::<Vec<_>>(), ["b", "a"]);
             assert_eq!(
@@ -82,6 +126,13 @@ mod tests {
                 (&420.into(), &"---\nx\n".into())
             );
         }
+    }
+
+    #[test]
+    fn null_documents_and_streams_of_json_are_read() {
+        let json = r#"{"apiVersion": "v1", "kind": "Namespace", "metadata": {"name": "a"}}"#;
+        let text = format!("null\n---# next\n{json}\n---\n# none\n~\n---\n{json}\n{json}{json}");
+        assert_eq!(parse(&text).unwrap().len(), 4);
     }
 
     #[test]
