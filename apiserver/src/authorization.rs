@@ -20,6 +20,7 @@ use litek8s_store::{Revision, View};
 pub use aggregation::run as aggregate_cluster_roles;
 pub use index::{Grant, RoleRef};
 pub(crate) use node::graph::{MIRROR, claim_name, first_reference};
+pub use node::is_protected as is_protected_node_label;
 pub use rule::PolicyRule;
 
 use crate::node_index::NodeIndex;

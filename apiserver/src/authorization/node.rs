@@ -21,8 +21,8 @@ use graph::Graph;
 const LEASE_NAMESPACE: &str = "kube-node-lease";
 /// The namespace of the VIP agents' Leases, and the prefix of their names; the node's name follows.
 const AGENT_LEASE: (&str, &str) = ("kube-system", "netwrangler-agent.");
-/// The namespace and the name of the ConfigMap that configures DNS on all nodes.
-const DNS_CONFIG: (&str, &str) = ("kube-system", "litek8s-dns");
+/// The namespace and the name of each ConfigMap that configures DNS on all nodes.
+const DNS_CONFIG: [(&str, &str); 2] = [("kube-system", "litek8s-dns"), ("kube-system", "coredns-custom")];
 /// The API group of the VIP resources.
 const VIP_GROUP: &str = "netwrangler.dev";
 /// The API groups of storage and of dynamic resource allocation.
@@ -110,7 +110,7 @@ pub(super) fn authorize(graph: &Graph<'_>, wanted: &Attributes<'_>, fields: &Fie
         ("", "pods", "" | "eviction") if wanted.verb == "create" => allow(),
         ("", "pods", "") if wanted.verb == "delete" => allow(),
         ("", "pods", "status") if write => allow(),
-        ("", "configmaps", "") if read && (wanted.namespace, wanted.name) == DNS_CONFIG => allow(),
+        ("", "configmaps", "") if read && DNS_CONFIG.contains(&(wanted.namespace, wanted.name)) => allow(),
         ("", "secrets" | "configmaps" | "persistentvolumeclaims", "") => referred(graph, wanted),
         ("", "persistentvolumes", "") | (STORAGE, "volumeattachments", "") if read => related(graph, wanted),
         ("", "persistentvolumeclaims", "status") if write || wanted.verb == "get" => related(graph, wanted),
@@ -264,7 +264,7 @@ fn differs(old: &Value, new: &Value, pointer: &str) -> bool {
 }
 
 /// Whether only administrators may set a label on a Node.
-fn is_protected(label: &str) -> bool {
+pub fn is_protected(label: &str) -> bool {
     let prefix = label.split_once('/').map_or("", |(prefix, _)| prefix);
     let under = |domains: &[&str]| {
         domains.iter().any(|domain| {

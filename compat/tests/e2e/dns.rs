@@ -81,6 +81,7 @@ fn outside_names_go_to_the_hosts_resolver(cluster: &Cluster) -> Result<()> {
             "apiVersion: v1\nkind: ConfigMap\nmetadata: {metadata}\ndata: {{hosts: {hosts}}}"
         ))
     };
+    coredns_custom_is_followed_while_it_exists(cluster)?;
     configure("192.0.2.7 nas.example")?;
     answers(cluster, "+short nas.example", "192.0.2.7")?;
     configure("nas.example 192.0.2.8")?;
@@ -91,6 +92,19 @@ fn outside_names_go_to_the_hosts_resolver(cluster: &Cluster) -> Result<()> {
         Ok(())
     })?;
     answers(cluster, "+short nas.example", "192.0.2.7")
+}
+
+fn coredns_custom_is_followed_while_it_exists(cluster: &Cluster) -> Result<()> {
+    let data = "--from-literal=home.server=example:53 {\n hosts {\n 192.0.2.77 www.example\n }\n rewrite name a b\n}";
+    cluster.kubectl.ok(&["create", "configmap", "-n", "kube-system", "coredns-custom", data])?;
+    answers(cluster, "+short www.example", "192.0.2.77")?;
+    eventually("an event about the plugin that is not followed", || {
+        let events = cluster.kubectl.ok(&["get", "events", "-n", "kube-system"])?;
+        ensure!(events.contains("home.server, line 5"), "{events}");
+        Ok(())
+    })?;
+    cluster.kubectl.ok(&["delete", "configmap", "-n", "kube-system", "coredns-custom"])?;
+    answers(cluster, "+short www.example", "192.0.2.9")
 }
 
 fn other_machines_have_no_way_to_it(cluster: &Cluster) -> Result<()> {

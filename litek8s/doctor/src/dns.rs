@@ -22,9 +22,7 @@ pub(crate) fn check(cluster: &Cluster, report: &mut Report) {
                 by_pods = true;
                 continue;
             }
-            _ if found.status == "True" => {
-                (Severity::Warning, "correct the ConfigMap kube-system/litek8s-dns")
-            }
+            _ if found.status == "True" => (Severity::Warning, "correct that ConfigMap"),
             "NoService" => (Severity::Error, "the leading server creates it: see its version and its log"),
             _ => (Severity::Error, "see the agent's log; it keeps trying"),
         };

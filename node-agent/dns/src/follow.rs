@@ -1,15 +1,18 @@
 //! Feeds the view from the agent's shared watches.
 
+use std::sync::Arc;
+
+use futures::future::OptionFuture;
 use k8s_openapi::api::core::v1::{ConfigMap, Node, Service};
 use k8s_openapi::api::discovery::v1::EndpointSlice;
 use kube::Resource;
-use litek8s_client::{Change, Client, EventType, Selector};
+use litek8s_client::{Change, Client, EventType, Selector, Subscription};
 use litek8s_reachability::Reachability;
 use tokio::sync::watch;
 
 use crate::metrics::{Metrics, gauge};
 use crate::observed::OwnPods;
-use crate::settings::{self, Settings};
+use crate::settings::{self, Settings, corefile};
 use crate::view::View;
 
 /// The reason of the event and of the Node's condition.
@@ -22,7 +25,12 @@ pub(crate) async fn records(client: &Client, domain: &str, view: &watch::Sender<
     let mut nodes = client.watch::<Node>(Selector::all());
     let mut config_maps =
         client.watch::<ConfigMap>(Selector::named(settings::NAME).in_namespace(settings::NAMESPACE));
+    let watch_custom =
+        || client.watch::<ConfigMap>(Selector::named(corefile::NAME).in_namespace(settings::NAMESPACE));
+    let mut custom: Option<Subscription<ConfigMap>> = None;
     loop {
+        let follows_custom = view.borrow().follows_custom();
+        custom = follows_custom.then(|| custom.take().unwrap_or_else(watch_custom));
         metrics.services.set(gauge(view.borrow().services.index.len()));
         metrics.invalid_settings.set(view.borrow().invalid_settings.is_some().into());
         // The settings are checked against the address of kube-dns.
@@ -35,6 +43,9 @@ pub(crate) async fn records(client: &Client, domain: &str, view: &watch::Sender<
             change = nodes.next() => view.send_if_modified(|view| view.nodes.apply(&change)),
             change = config_maps.next(), if knows_own_address => {
                 view.send_if_modified(|view| configure(client, domain, view, change))
+            }
+            Some(change) = OptionFuture::from(custom.as_mut().map(Subscription::next)) => {
+                view.send_if_modified(|view| customize(client, domain, view, &current(change)))
             }
         };
     }
@@ -70,14 +81,38 @@ pub(crate) async fn kube_dns(client: &Client, view: &watch::Sender<View>) {
     }
 }
 
+/// A ConfigMap that does not exist counts as empty.
+fn current(change: Change<ConfigMap>) -> Arc<ConfigMap> {
+    match change {
+        Change::Listed(mut all) => all.pop().unwrap_or_default(),
+        Change::Applied(config_map) => config_map,
+        Change::Deleted(_) => Arc::default(),
+    }
+}
+
+/// Follows `coredns-custom`. Returns whether anything has changed.
+fn customize(client: &Client, domain: &str, view: &mut View, config_map: &ConfigMap) -> bool {
+    let parsed = config_map.data.as_ref().map(|data| corefile::parse(data, domain, view.own_addresses()));
+    let (custom, skipped) = parsed.unwrap_or_default();
+    let (namespace, name) = (settings::NAMESPACE, corefile::NAME);
+    let skipped = skipped.map(|skipped| {
+        format!("ConfigMap {namespace}/{name}: {skipped}. The rest is in force; for more than forward and hosts, run a DNS server of your own")
+    });
+    if let Some(message) = skipped.as_ref().filter(|_| skipped != view.skipped_custom) {
+        tracing::warn!(
+            error = message.as_str(),
+            "failed to follow a part of the DNS configuration, skipping it"
+        );
+        client.recorder().record(config_map.object_ref(&()), EventType::Warning, INVALID_SETTINGS, message);
+    }
+    let changed = view.custom != custom || view.skipped_custom != skipped;
+    (view.custom, view.skipped_custom) = (custom, skipped);
+    changed
+}
+
 /// Returns whether anything has changed.
 fn configure(client: &Client, domain: &str, view: &mut View, change: Change<ConfigMap>) -> bool {
-    let config_map = match change {
-        Change::Listed(mut all) => all.pop(),
-        Change::Applied(config_map) => Some(config_map),
-        Change::Deleted(_) => None,
-    };
-    let config_map = config_map.unwrap_or_default();
+    let config_map = current(change);
     let parse = |data| Settings::parse(data, domain, view.own_addresses());
     match config_map.data.as_ref().map_or_else(|| Ok(Settings::default()), parse) {
         Ok(settings) => {

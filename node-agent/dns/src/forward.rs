@@ -87,7 +87,7 @@ impl Forwarder {
 
     /// The question for `name`, which is that of the request or the end of its aliases.
     pub(crate) fn question(&self, view: &View, request: &Request, name: Name) -> Question {
-        let servers = match view.settings.forwarders_of(&name::text(&name)) {
+        let servers = match view.settings.forwarders_of(&name::text(&name), &view.custom) {
             Some(servers) => servers.clone(),
             None => lock(&self.host).servers(view.own_addresses(), Instant::now()),
         };

@@ -38,3 +38,4 @@ mod fixtures;
 
 pub use dns::{Config, Dns, cleanup};
 pub use options::DnsOptions;
+pub use settings::corefile::check_coredns_custom;

@@ -40,7 +40,7 @@ impl Wanted {
     fn of(view: &View) -> Option<Self> {
         view.knows_kube_dns.then(|| Self {
             kube_dns: view.kube_dns.clone(),
-            invalid_settings: view.invalid_settings.clone(),
+            invalid_settings: view.invalid_settings.clone().or_else(|| view.skipped_custom.clone()),
         })
     }
 

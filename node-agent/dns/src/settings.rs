@@ -1,5 +1,7 @@
 //! The ConfigMap `kube-system/litek8s-dns`: forwarders by zone, and static hosts. Pure.
 
+pub(crate) mod corefile;
+
 use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
@@ -58,9 +60,10 @@ impl Settings {
         Ok(Self { forwarders, hosts: hosts.into() })
     }
 
-    /// The forwarders of the smallest zone that contains the name.
-    pub(crate) fn forwarders_of(&self, name: &str) -> Option<&Servers> {
-        name::ancestors(name).find_map(|zone| self.forwarders.get(zone))
+    /// The forwarders of the smallest zone that contains the name, here or else in `fallback`.
+    pub(crate) fn forwarders_of<'a>(&'a self, name: &str, fallback: &'a Self) -> Option<&'a Servers> {
+        name::ancestors(name)
+            .find_map(|zone| self.forwarders.get(zone).or_else(|| fallback.forwarders.get(zone)))
     }
 }
 
@@ -71,7 +74,14 @@ fn each_line(
     mut read: impl FnMut(&str, &[&str]) -> Result<(), String>,
 ) -> Result<(), SettingsError> {
     for (text, line) in data.get(key).into_iter().flat_map(|text| text.lines()).zip(1..) {
-        let words: Vec<&str> = text.split('#').next().unwrap_or_default().split_whitespace().collect();
+        // dnsmasq and Pi-hole write a server's port as `ADDRESS#PORT`.
+        let is_port = |at: &usize| {
+            key == "forwarders"
+                && text[..*at].ends_with(|before: char| !before.is_whitespace())
+                && text[at + 1..].starts_with(|after: char| after.is_ascii_digit())
+        };
+        let comment = text.match_indices('#').map(|(at, _)| at).find(|at| !is_port(at));
+        let words: Vec<&str> = text[..comment.unwrap_or(text.len())].split_whitespace().collect();
         if let [first, rest @ ..] = words.as_slice() {
             read(first, rest).map_err(|problem| SettingsError::Line { key, line, problem })?;
         }
@@ -103,7 +113,12 @@ fn add_forwarder(
 }
 
 fn server(text: &str, own: &[IpAddr]) -> Result<SocketAddr, String> {
-    let server = text.parse().or_else(|_| text.parse().map(|address| SocketAddr::new(address, PORT))).ok();
+    let server = match text.split_once('#') {
+        Some((address, port)) => {
+            address.parse::<IpAddr>().ok().zip(port.parse::<u16>().ok()).map(SocketAddr::from)
+        }
+        None => text.parse().or_else(|_| text.parse().map(|address| SocketAddr::new(address, PORT))).ok(),
+    };
     let usable = |server: &SocketAddr| {
         server.port() != 0 && !server.ip().is_unspecified() && !server.ip().is_multicast()
     };
@@ -174,11 +189,16 @@ mod tests {
     fn the_smallest_zone_has_the_forwarders() {
         let text = "# zones\nCorp.Example. 192.0.2.1 [fd00::1]:5353 # two\n\nlab.corp.example fd00::2\n";
         let settings = parse("forwarders", text).unwrap();
-        let of = |name| settings.forwarders_of(name).map(|servers| format!("{servers:?}"));
+        let fallback =
+            parse("forwarders", "corp.example ::1\npi.corp.example 127.0.0.54#5335 ::1#54 #53").unwrap();
+        let of = |name| settings.forwarders_of(name, &fallback).map(|servers| format!("{servers:?}"));
         assert_eq!(of("a.corp.example").unwrap(), "[192.0.2.1:53, [fd00::1]:5353]");
         assert_eq!(of("lab.corp.example").unwrap(), "[[fd00::2]:53]");
+        assert_eq!(of("pi.corp.example").unwrap(), "[127.0.0.54:5335, [::1]:54]");
         assert_eq!(of("mycorp.example"), None);
-        assert!(parse("forwarders", ". 192.0.2.1").unwrap().forwarders_of("any.example").is_some());
+        assert!(
+            parse("forwarders", ". 192.0.2.1").unwrap().forwarders_of("any.example", &fallback).is_some()
+        );
     }
 
     #[test]
@@ -189,6 +209,7 @@ mod tests {
             ("forwarders", "\ncorp.example", "forwarders, line 2: write a zone and 1 to 8 servers"),
             ("forwarders", "192.0.2.1 corp.example", "write a zone"),
             ("forwarders", "a dns.example", "\"dns.example\" is not a server"),
+            ("forwarders", "a 192.0.2.1#99999", "is not a server"),
             ("forwarders", "a 0.0.0.0", "is not a server"),
             ("forwarders", "a 10.43.0.10", "the cluster's DNS itself"),
             ("forwarders", "a 192.0.2.1\nA. 192.0.2.2", "line 2: the zone \"A.\" has a line already"),

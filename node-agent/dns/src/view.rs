@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 use crate::index::{Index, Indexed};
 use crate::objects::{self, Endpoint, Extract, Host, KUBE_DNS, KubeDns, Service, Slice};
 use crate::observed::Observations;
-use crate::settings::Settings;
+use crate::settings::{Settings, corefile};
 
 #[derive(Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
@@ -26,6 +26,14 @@ pub(crate) struct View {
     /// Why the present ConfigMap is not in force.
     #[serde(skip)]
     pub(crate) invalid_settings: Option<String>,
+    /// What is followed of `coredns-custom`.
+    pub(crate) custom: Settings,
+    /// What is not.
+    #[serde(skip)]
+    pub(crate) skipped_custom: Option<String>,
+    /// Whether `kube-dns` says that the ConfigMap exists.
+    #[serde(skip)]
+    pub(crate) has_custom: bool,
     /// Why the checkpoint was ignored.
     #[serde(skip)]
     pub(crate) load_error: Option<String>,
@@ -95,6 +103,11 @@ impl View {
                 && !has_host_network())
     }
 
+    /// Whether `coredns-custom` needs a watch. Only that watch ends what is in force, and not a new `kube-dns`.
+    pub(crate) fn follows_custom(&self) -> bool {
+        self.has_custom || self.skipped_custom.is_some() || self.custom != Settings::default()
+    }
+
     pub(crate) fn own_addresses(&self) -> &[IpAddr] {
         self.kube_dns.as_ref().map(KubeDns::own_addresses).unwrap_or_default()
     }
@@ -108,6 +121,8 @@ impl View {
             Change::Deleted(service) if is_it(service) => None,
             Change::Applied(_) | Change::Deleted(_) => return false,
         };
+        let annotations = service.and_then(|service| service.metadata.annotations.as_ref());
+        self.has_custom = annotations.is_some_and(|all| all.contains_key(corefile::ANNOTATION));
         let kube_dns = match service {
             Some(service) => KubeDns::of(service),
             // Running pods have its address in their resolv.conf, and the server creates it again.

@@ -169,7 +169,14 @@ impl Lookup<'_> {
         if self.type_ == RecordType::PTR {
             return reverse::find(self);
         }
-        match self.view.settings.hosts.get(text).or_else(|| self.view.nodes.index.get(text)) {
+        match self
+            .view
+            .settings
+            .hosts
+            .get(text)
+            .or_else(|| self.view.custom.hosts.get(text))
+            .or_else(|| self.view.nodes.index.get(text))
+        {
             Some(host) if self.wants(RecordType::A) || self.wants(RecordType::AAAA) => {
                 self.addresses(host.0.iter().copied())
             }

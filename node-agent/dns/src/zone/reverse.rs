@@ -18,9 +18,10 @@ pub(super) fn find(lookup: Lookup<'_>) -> Found {
     let view = lookup.view;
     // Clients use one name, so only the most telling kind is given: a node's address is also that of its pods with
     // `hostNetwork`, and a StatefulSet's pod is often behind a second Service.
-    let kinds: [&dyn Fn() -> BTreeSet<Name>; 5] = [
+    let kinds: [&dyn Fn() -> BTreeSet<Name>; 6] = [
         &|| services(lookup, address),
         &|| hosts(&view.settings.hosts, address),
+        &|| hosts(&view.custom.hosts, address),
         &|| endpoints(lookup, address, true),
         &|| hosts(&view.nodes.index, address),
         &|| endpoints(lookup, address, false),
