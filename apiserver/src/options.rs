@@ -22,7 +22,6 @@ const SHORTEST: Duration = Duration::from_secs(1);
 
 /// How the API server runs.
 #[derive(Debug, Clone, clap::Args)]
-#[command(group(clap::ArgGroup::new("proof").args(TokenSource::FLAGS).requires("server")))]
 pub struct Options {
     /// Where the data, the keys and the tokens are stored.
     #[arg(long, value_name = "DIR", default_value = "/var/lib/litek8s")]
@@ -47,17 +46,17 @@ pub struct Options {
     /// Additional host names or addresses for the server's certificate; may be repeated.
     #[arg(long, value_name = "NAME")]
     pub tls_san: Vec<String>,
-    /// Where to write the administrator's kubeconfig, mode 0600; DIR/admin.kubeconfig by default.
+    /// Where to write the administrator's kubeconfig; DIR/admin.kubeconfig by default.
     #[arg(long = "write-kubeconfig", visible_alias = "kubeconfig", value_name = "FILE")]
     pub kubeconfig: Option<PathBuf>,
     /// Let other servers join this one; existing data is kept. Needed only once.
-    #[arg(long, conflicts_with_all = ["server", "token", "token_file"])]
+    #[arg(long, conflicts_with = "server")]
     pub cluster_init: bool,
     /// Join the cluster of this server with the token from its DIR/server-token; needed once, and again when all servers
     /// have new addresses.
     #[arg(long, value_name = "URL")]
     pub server: Option<String>,
-    /// The token for `server`.
+    /// The token for `server`; without that, the one chosen for a new cluster.
     #[command(flatten)]
     pub token: TokenSource,
     /// Address and port for the other servers; the first listening address and its port plus one by default.
@@ -306,8 +305,9 @@ mod tests {
     fn the_first_server_refuses_a_token_that_it_would_not_use() {
         for flag in ["--token", "--token-file"] {
             let command = Options::augment_args(clap::Command::new("apiserver"));
-            let parsed = command.try_get_matches_from(["apiserver", "--cluster-init", flag, "x"]);
-            assert_eq!(parsed.unwrap_err().kind(), clap::error::ErrorKind::ArgumentConflict);
+            let full = format!("K10{}::server:x", "ab".repeat(32));
+            let parsed = command.try_get_matches_from(["apiserver", "--cluster-init", flag, full.as_str()]);
+            Options::from_arg_matches(&parsed.unwrap()).unwrap().token.read_chosen().unwrap_err();
         }
     }
 }

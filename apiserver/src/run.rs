@@ -2,6 +2,7 @@
 //! background tasks, and stops everything in order.
 
 mod builder;
+mod credentials;
 mod data_dir;
 mod identities;
 mod leader;
@@ -34,6 +35,7 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
 pub use builder::ServerBuilder;
+pub use credentials::CredentialOptions;
 pub use leader::{Access, OnLeader};
 
 use crate::admission::Admission;
@@ -116,10 +118,12 @@ impl Server {
         mut options: Options,
         mut controllers: ControllerOptions,
         oidc: OidcOptions,
+        credentials: CredentialOptions,
         inherited: Vec<TcpListener>,
     ) -> anyhow::Result<Self> {
         check(&options)?;
         let schedule = Schedule::of(&options)?;
+        let chosen_tokens = credentials.chosen_tokens(&options)?;
         litek8s_daemon::mounts::wait(&options.data_dir).await;
         litek8s_daemon::files::private_directory(&options.data_dir)
             .with_context(|| format!("cannot make {}", options.data_dir.display()))?;
@@ -146,18 +150,20 @@ impl Server {
             replica.stop().await;
         }
         let pending = settled?;
-        let identities = Identities::open(&options, &addresses, advertised.ip())?;
+        let mut identities = Identities::open(&options, &addresses, advertised.ip())?;
+        identities.kubeconfig_access = credentials.kubeconfig_access;
         let (pki, trust) = (identities.pki(), identities.pki().trust());
         let authority = trust.authority().clone();
         let (server, _) = identities.server(std::time::SystemTime::now())?;
         let serving = Arc::new(ServingCertificate::new(&server)?);
         let tls = Arc::new(server_config_trusting(pki.roots.clone(), serving.clone())?);
         identities.write_kubeconfig(std::time::SystemTime::now())?;
+        identities.kubeconfig_access.warn_if_unreachable(&options.kubeconfig());
         let (peer, _) = identities.peer(std::time::SystemTime::now())?;
         let for_servers = Arc::new(ServingCertificate::new(&peer)?);
         let (server_token, agent_token) = member::token_files(&options);
         pki.repin(&server_token).and_then(|()| pki.repin(&agent_token))?;
-        let tokens = join_tokens(&server_token, &agent_token, &trust.pin())?;
+        let tokens = join_tokens(&server_token, &agent_token, &chosen_tokens, &trust.pin())?;
         if let Err(error) = crate::join::tokens::link(&options.data_dir, &server_token) {
             tracing::warn!(%error, "failed to link join-token to server-token, continuing");
         }
@@ -468,6 +474,15 @@ async fn advertised(options: &Options, addresses: &[SocketAddr], startup: &Start
     SocketAddr::new(own, first.port())
 }
 
-fn join_tokens(server: &Path, agent: &Path, ca_hash: &str) -> anyhow::Result<Vec<JoinToken>> {
-    Ok(vec![open_token(server, SERVER_TOKEN_USER, ca_hash)?, open_token(agent, "node", ca_hash)?])
+fn join_tokens(
+    server: &Path,
+    agent: &Path,
+    chosen: &[JoinToken],
+    ca_hash: &str,
+) -> anyhow::Result<Vec<JoinToken>> {
+    let open = |path: &Path, user: &str| match chosen.iter().find(|token| token.user() == user) {
+        Some(chosen) => crate::join::tokens::open_chosen(path, chosen, ca_hash),
+        None => Ok(open_token(path, user, ca_hash)?),
+    };
+    Ok(vec![open(server, SERVER_TOKEN_USER)?, open(agent, "node")?])
 }

@@ -1,6 +1,8 @@
 //! The token with which a machine joins the cluster: `K10<hash>::<user>:<secret>`. It says as what the machine may
 //! join, and by which CA it recognises the cluster.
 //!
+//! A *short* token is the secret alone, as k3s has them. It can be chosen before the cluster exists, and names no CA.
+//!
 //! Neither `Debug` nor an error ever shows the secret.
 
 mod source;
@@ -12,6 +14,9 @@ use std::str::FromStr;
 use subtle::ConstantTimeEq;
 
 pub use source::{TokenSource, VARIABLE, hide_in_arguments};
+
+use crate::pki;
+use crate::servers::CA_PATH;
 
 /// The prefix of all tokens in this format.
 const PREFIX: &str = "K10";
@@ -41,7 +46,42 @@ impl JoinToken {
     pub fn generate(ca_hash: &str, user: &str) -> std::io::Result<Self> {
         let mut bytes = [0; SECRET_BYTES];
         std::fs::File::open("/dev/urandom")?.read_exact(&mut bytes)?;
-        Ok(Self { ca_hash: ca_hash.to_owned(), user: user.to_owned(), secret: crate::pki::hex(&bytes) })
+        Ok(Self { ca_hash: ca_hash.to_owned(), user: user.to_owned(), secret: pki::hex(&bytes) })
+    }
+
+    /// A short token for `user`.
+    ///
+    /// # Errors
+    /// When the text is no valid secret, or looks like a part of a full token.
+    pub fn short(user: &str, text: &str) -> Result<Self, JoinTokenError> {
+        let secret = text.trim();
+        if !is_secret(secret) || secret.starts_with(PREFIX) || secret.contains("::") {
+            return Err(JoinTokenError);
+        }
+        Ok(Self { ca_hash: String::new(), user: user.to_owned(), secret: secret.to_owned() })
+    }
+
+    /// Whether it names no CA.
+    pub fn is_short(&self) -> bool {
+        self.ca_hash.is_empty()
+    }
+
+    /// The path at which a server has the bundle for [`choose_ca`](Self::choose_ca).
+    pub fn ca_path(&self) -> String {
+        format!("{CA_PATH}{}", if self.is_short() { "?trusted=1" } else { "" })
+    }
+
+    /// The CA to trust, in PEM, of a bundle that came over an unverified connection. A short token trusts on first use.
+    pub fn choose_ca(&self, bundle: &str) -> Option<String> {
+        if !self.is_short() {
+            return pki::pinned(bundle, &self.ca_hash);
+        }
+        let fingerprint = pki::sha256_fingerprint(&pki::der_of_pem(bundle).ok()?);
+        tracing::warn!(
+            fingerprint,
+            "failed to verify the server's CA by a short token, trusting it; the tokens in a server's files name the CA"
+        );
+        pki::pinned(bundle, &fingerprint)
     }
 
     /// This token with another secret.
@@ -57,7 +97,7 @@ impl JoinToken {
         &self.secret
     }
 
-    /// The SHA-256 of the CA certificate in DER, in lower-case hexadecimal.
+    /// The SHA-256 of the CA certificate in DER, in lower-case hexadecimal; empty in a short token.
     pub fn ca_hash(&self) -> &str {
         &self.ca_hash
     }
@@ -67,9 +107,10 @@ impl JoinToken {
         &self.user
     }
 
-    /// The whole token with its secret, to write into a file or an `Authorization` header.
+    /// The whole token with its secret, to write into a file or an `Authorization` header. A short one gets a hash of
+    /// zeros, which only a header may have: servers do not compare it.
     pub fn reveal(&self) -> String {
-        format!("{PREFIX}{}::{}:{}", self.ca_hash, self.user, self.secret)
+        format!("{PREFIX}{:0>HASH_DIGITS$}::{}:{}", self.ca_hash, self.user, self.secret)
     }
 
     /// Whether `other` has the same user and secret, compared in constant time.
@@ -78,6 +119,10 @@ impl JoinToken {
         let secret = self.secret.as_bytes().ct_eq(other.secret.as_bytes());
         bool::from(user & secret)
     }
+}
+
+fn is_secret(text: &str) -> bool {
+    !text.is_empty() && text.bytes().all(|b| b.is_ascii_graphic())
 }
 
 impl FromStr for JoinToken {
@@ -90,8 +135,7 @@ impl FromStr for JoinToken {
         let (user, secret) = credentials.split_once(':').ok_or(JoinTokenError)?;
         let hash_ok = hash.len() == HASH_DIGITS && hash.bytes().all(|b| b.is_ascii_hexdigit());
         let user_ok = !user.is_empty() && user.bytes().all(|b| b.is_ascii_lowercase());
-        let secret_ok = !secret.is_empty() && secret.bytes().all(|b| b.is_ascii_graphic());
-        if !(hash_ok && user_ok && secret_ok) {
+        if !(hash_ok && user_ok && is_secret(secret)) {
             return Err(JoinTokenError);
         }
         Ok(Self { ca_hash: hash.to_ascii_lowercase(), user: user.to_owned(), secret: secret.to_owned() })

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use anyhow::Context;
 use clap::{Args, FromArgMatches};
 use litek8s_apiserver::options::{ControllerOptions, GivenFlags, OidcOptions, Options};
-use litek8s_apiserver::run::{Access, OnLeader, Server};
+use litek8s_apiserver::run::{Access, CredentialOptions, OnLeader, Server};
 use litek8s_controllers::mesh::PodNetworks;
 use litek8s_controllers::{ControllerMetrics, InProcess, PolicyOptions, Settings};
 use litek8s_daemon::join_token::TokenSource;
@@ -26,6 +26,8 @@ pub(crate) struct Arguments {
     given: GivenFlags,
     #[command(flatten)]
     pub(crate) options: Options,
+    #[command(flatten)]
+    credentials: CredentialOptions,
     #[command(flatten)]
     built_in: ControllerOptions,
     /// Run the controllers in this process, while it is the leader
@@ -96,10 +98,11 @@ pub(crate) async fn run(arguments: Arguments, shutdown: CancellationToken) -> an
     let Arguments { given, mut options, mut built_in, node, .. } = arguments;
     arguments.in_cluster_port.add_to(&mut options.listen, !node.components.proxy.disable_loadbalancer_ports);
     (built_in.given, built_in.disable_suite) = (given, !arguments.controllers);
-    let Some(server) = shutdown
-        .run_until_cancelled(Server::builder(options).controllers(built_in).oidc(arguments.oidc).open())
-        .await
-    else {
+    let builder = Server::builder(options)
+        .controllers(built_in)
+        .oidc(arguments.oidc)
+        .credentials(arguments.credentials);
+    let Some(server) = shutdown.run_until_cancelled(builder.open()).await else {
         return Ok(());
     };
     let server = server?;

@@ -1,5 +1,7 @@
 //! Command line flags of the agent.
 
+mod node;
+
 use std::net::{IpAddr, SocketAddr};
 use std::path::PathBuf;
 
@@ -81,6 +83,8 @@ pub struct Options {
 #[derive(Debug, Clone, clap::Args)]
 #[non_exhaustive]
 pub struct ComponentOptions {
+    #[command(flatten)]
+    pub(crate) node: node::NodeOptions,
     /// How pods are run
     #[command(flatten)]
     pub pods: PodOptions,
@@ -125,7 +129,7 @@ impl ComponentOptions {
         dns.dns = false;
         let mut policy = PolicyOptions::default();
         policy.policy = Some(false);
-        Self { pods, dns, proxy, policy, host: HostOptions::default() }
+        Self { node: node::NodeOptions::default(), pods, dns, proxy, policy, host: HostOptions::default() }
     }
 }
 

@@ -137,6 +137,8 @@ async fn start(
         renaming::remove_former_mesh_key(&options.state_dir, name)?;
     }
     let (client, driver) = Client::new(name);
+    let declared = component_options.node.clone();
+    client.node_status().declare(declared.node_label.into_iter().collect(), declared.node_taint);
     let (stopping_tx, stopping) = watch::channel(false);
     let addresses = NodeAddresses::open(options, client.clone()).await?;
     let reachability = watch::Sender::new(Reachability::default());

@@ -272,14 +272,14 @@ pub(crate) fn unanswered(server: impl std::fmt::Display) -> String {
     )
 }
 
-/// Fetches the CA of a server. The connection is not authenticated; instead the CA has to match the hash in the token.
+/// Fetches the CA of a server. The connection is not authenticated; instead the token decides which CA is accepted.
 pub(crate) async fn fetch_ca(server: &str, token: &JoinToken) -> anyhow::Result<String> {
     let mut config = config(server)?;
     config.accept_invalid_certs = true;
-    let request = http::Request::get(CA_PATH).body(Vec::new())?;
+    let request = http::Request::get(token.ca_path()).body(Vec::new())?;
     let ca = Client::try_from(config)?.request_text(request).await;
     let ca = ca.with_context(|| unanswered(server))?;
-    pki::pinned(&ca, token.ca_hash()).with_context(|| {
+    token.choose_ca(&ca).with_context(|| {
         format!(
             "the CA of {server} is not the one in the token: copy the token from a server of that cluster"
         )

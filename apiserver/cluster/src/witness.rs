@@ -102,7 +102,9 @@ async fn serve_votes(options: Options, shutdown: CancellationToken) -> anyhow::R
     let address = SocketAddr::new(own, port.port()?).to_string();
     let joining = match &options.server {
         // A member no longer needs the token.
-        Some(server) if !Pass::is_of_member(directory) => Some((server.clone(), options.token.read()?)),
+        Some(server) if !Pass::is_of_member(directory) => {
+            Some((server.clone(), options.token.read_for(crate::protocol::SERVER_TOKEN_USER)?))
+        }
         _ => None,
     };
     let opening = Pass::open(directory, &name, &address, joining.as_ref(), options.heartbeat);

@@ -19,6 +19,8 @@ pub(crate) use sync::{keep, write_files};
 
 /// Another name of the token for servers in the data directory. That token lets nodes join as well.
 const JOIN_TOKEN: &str = "join-token";
+/// A chosen secret with fewer characters gets a warning.
+const MIN_SAFE_SECRET: usize = 16;
 
 /// Why a token file cannot be used.
 #[derive(Debug, thiserror::Error)]
@@ -71,9 +73,30 @@ pub fn open(path: &Path, user: &str, ca_hash: &str) -> Result<JoinToken, TokenFi
         return Ok(token);
     }
     let token = JoinToken::generate(ca_hash, user).map_err(file)?;
-    path.parent().map_or(Ok(()), files::private_directory).map_err(file)?;
-    files::write_private(path, format!("{}\n", token.reveal()).as_bytes()).map_err(file)?;
+    write(path, &token).map_err(file)?;
     Ok(token)
+}
+
+/// As [`open`], but a new file gets the secret of the short token `chosen`. An existing file wins, so that a restart does
+/// not undo a rotation.
+pub(crate) fn open_chosen(path: &Path, chosen: &JoinToken, ca_hash: &str) -> anyhow::Result<JoinToken> {
+    let (user, secret) = (chosen.user(), chosen.reveal_secret());
+    if !path.try_exists()? {
+        let token = JoinToken::generate(ca_hash, user)?.with_secret(secret)?;
+        write(path, &token).map_err(|source| TokenFileError::File { path: path.to_owned(), source })?;
+    }
+    let (token, path) = (open(path, user, ca_hash)?, path.display());
+    if !token.matches(chosen) {
+        tracing::warn!(%path, "failed to use the chosen token, keeping the cluster's; to replace it, delete this file and restart");
+    } else if secret.len() < MIN_SAFE_SECRET {
+        tracing::warn!(%path, "the chosen token has fewer than {MIN_SAFE_SECRET} characters: whoever guesses it can join");
+    }
+    Ok(token)
+}
+
+fn write(path: &Path, token: &JoinToken) -> std::io::Result<()> {
+    path.parent().map_or(Ok(()), files::private_directory)?;
+    files::write_private(path, format!("{}\n", token.reveal()).as_bytes())
 }
 
 /// Makes `DIR/join-token` a link to the token for servers. A file of that name is the operator's, and stays.

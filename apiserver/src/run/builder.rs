@@ -4,7 +4,7 @@ use anyhow::Context;
 use futures::future::BoxFuture;
 use tokio::net::TcpListener;
 
-use super::Server;
+use super::{CredentialOptions, Server};
 use crate::options::{ControllerOptions, OidcOptions, Options};
 use crate::server;
 
@@ -14,6 +14,7 @@ pub struct ServerBuilder {
     options: Options,
     controllers: ControllerOptions,
     oidc: OidcOptions,
+    credentials: CredentialOptions,
     inherited: Option<Vec<TcpListener>>,
 }
 
@@ -23,6 +24,7 @@ impl ServerBuilder {
             options,
             controllers: ControllerOptions::default(),
             oidc: OidcOptions::default(),
+            credentials: CredentialOptions::default(),
             inherited: None,
         }
     }
@@ -35,6 +37,11 @@ impl ServerBuilder {
     /// Sets the issuers whose ID tokens are accepted.
     pub fn oidc(self, oidc: OidcOptions) -> Self {
         Self { oidc, ..self }
+    }
+
+    /// Sets the flags for the tokens and the kubeconfig that the server writes.
+    pub fn credentials(self, credentials: CredentialOptions) -> Self {
+        Self { credentials, ..self }
     }
 
     /// Also listens on these sockets, in place of those that the process has inherited. Their owner can keep them open
@@ -51,7 +58,7 @@ impl ServerBuilder {
                 Some(inherited) => inherited,
                 None => server::inherited().context("cannot use an inherited socket")?,
             };
-            Server::recover(self.options, self.controllers, self.oidc, inherited).await
+            Server::recover(self.options, self.controllers, self.oidc, self.credentials, inherited).await
         })
     }
 }

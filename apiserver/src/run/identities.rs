@@ -13,6 +13,7 @@ use litek8s_daemon::pki::{Identity, Leaf, Usage};
 use litek8s_daemon::tls::ServingCertificate;
 use tokio_util::sync::CancellationToken;
 
+use super::credentials::KubeconfigAccess;
 use crate::authority::Pki;
 use crate::bootstrap::api_service_address;
 use crate::kubeconfig;
@@ -41,6 +42,7 @@ pub(super) struct Identities {
     peer: Leaf,
     kubeconfig: PathBuf,
     kubeconfig_server: String,
+    pub(super) kubeconfig_access: KubeconfigAccess,
     loopback_url: String,
 }
 
@@ -63,6 +65,7 @@ impl Identities {
             peer: leaf(&options.node_name()),
             kubeconfig: options.kubeconfig(),
             kubeconfig_server: options.kubeconfig_server.clone().unwrap_or_else(|| loopback_url.clone()),
+            kubeconfig_access: KubeconfigAccess::default(),
             loopback_url,
         })
     }
@@ -104,13 +107,7 @@ impl Identities {
         let (admin, _) = self.pki.trust().authority().identity(&self.directory, "admin", &leaf, now)?;
         let text = kubeconfig::render(&self.kubeconfig_server, &self.pki.trust().bundle, &admin);
         let path = &self.kubeconfig;
-        if files::read_if_exists(path).ok().flatten().as_deref() == Some(text.as_str()) {
-            return Ok(());
-        }
-        path.parent()
-            .map_or(Ok(()), files::private_directory)
-            .and_then(|()| files::write_private(path, text.as_bytes()))
-            .with_context(|| format!("cannot write {}", path.display()))
+        self.kubeconfig_access.write(path, &text).with_context(|| format!("cannot write {}", path.display()))
     }
 
     /// Until `stop`, renews each certificate once two thirds of its lifetime have passed.

@@ -204,7 +204,7 @@ async fn join(
         );
         return Ok(None);
     };
-    let token = options.token.read()?;
+    let token = options.token.read_for(crate::join::SERVER_TOKEN_USER)?;
     application.begin_if(server, &token, fits).await.map(Some)
 }
 

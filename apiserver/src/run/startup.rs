@@ -15,6 +15,7 @@ use litek8s_raft::{Replica, leads_home};
 use litek8s_store::{Command, Outcome};
 
 use super::member::{is_clustered, token_files};
+use crate::join::SERVER_TOKEN_USER;
 use crate::options::settings::{HEARTBEAT, SERVICE_CIDR, Settings};
 use crate::options::{ControllerOptions, Options, settings};
 use crate::servers::{Pending, ranges};
@@ -74,6 +75,16 @@ impl Startup {
                     || crate::authority::has_had(&options.data_dir.join("pki"), given.ca_hash())?,
                 "{directory} holds another cluster than the token is for: to join {server}, empty it or give another \
                  --data-dir; to keep what it holds, leave out --server and the token"
+            );
+        }
+        // A short token does not say which cluster it is for, but a server that was always alone is a member of none.
+        if let Some(server) = options.server.as_ref().filter(|_| last.server.is_none())
+            && options.token.read_for(SERVER_TOKEN_USER).is_ok_and(|token| token.is_short())
+        {
+            ensure!(
+                options.data_dir.join("cluster").exists(),
+                "{directory} holds a cluster of its own: to join {server}, empty it or give another --data-dir; to keep \
+                 what it holds, leave out --server"
             );
         }
         // Two servers with one id would vote twice.

@@ -156,7 +156,7 @@ impl Credentials {
     pub(crate) fn check(&self) -> anyhow::Result<()> {
         match self.certificate() {
             Some(_) => Ok(()),
-            None => self.token.read().map(drop),
+            None => self.token.read_for("node").map(drop),
         }
     }
 
@@ -172,7 +172,7 @@ impl Credentials {
     }
 
     /// The certificate for this node and the token's cluster, also when it has expired. The state directory may be left
-    /// over from another cluster; without a readable token that cannot be checked.
+    /// over from another cluster; without a full token that cannot be checked.
     fn certificate(&self) -> Option<CertificateInfo> {
         let known = self.read("ca.crt")? + &self.read(PINS).unwrap_or_default();
         let is_foreign = self.token.read().is_ok_and(|token| pki::pinned(&known, token.ca_hash()).is_none());

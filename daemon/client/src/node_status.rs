@@ -1,15 +1,17 @@
 //! The one writer of this Node's status. Components set their parts; the writer merges them, and writes when the Node
 //! differs. An agent that registers its Node also renews the Node's Lease here.
 
+mod declared;
 mod desired;
 mod part;
 mod register;
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
+use std::sync::Arc;
 use std::time::Duration;
 
-use k8s_openapi::api::core::v1::NodeStatus;
+use k8s_openapi::api::core::v1::{NodeStatus, Taint};
 use k8s_openapi::jiff::Timestamp;
 use kube::api::{GetParams, Patch, PatchParams};
 use kube::core::Request;
@@ -19,6 +21,7 @@ use tokio::time::Instant;
 
 use crate::Backoff;
 use crate::FIELD_MANAGER;
+use declared::Declared;
 use desired::Desired;
 pub use part::{Condition, ConditionStatus, NodeStatusPart};
 pub use register::Registration;
@@ -40,6 +43,7 @@ pub struct NodeStatusWriter {
 /// What the components have set.
 #[derive(Debug, Clone, Default)]
 struct Reported {
+    declared: Arc<Declared>,
     parts: BTreeMap<&'static str, NodeStatusPart>,
     stopping: bool,
     kubelet_port: Option<u16>,
@@ -69,6 +73,11 @@ impl NodeStatusWriter {
             reported.parts.insert(component, part);
             differs
         });
+    }
+
+    /// Sets the labels and taints with which the Node is created. One that exists gets the labels, once.
+    pub fn declare(&self, labels: BTreeMap<String, String>, taints: Vec<Taint>) {
+        self.reported.send_modify(|reported| reported.declared = Arc::new(Declared::new(labels, taints)));
     }
 
     /// Replaces the `InternalIP`s of a Node that this agent has registered.
@@ -153,7 +162,7 @@ impl NodeWriter<'_> {
         }
         let node: Observed = match self.kube.request(nodes.get(self.name, &GetParams::default())?).await {
             Err(kube::Error::Api(status)) if status.code == 404 && self.registration.is_some() => {
-                self.kube.request(register::create_node(self.name)?).await?
+                self.kube.request(register::create_node(self.name, &reported.declared)?).await?
             }
             node => node?,
         };
@@ -163,6 +172,11 @@ impl NodeWriter<'_> {
             && let Err(error) = register::label_node(&self.kube, self.name).await
         {
             tracing::warn!(%error, label = register::AGENT_LABEL, "failed to label the Node, retrying");
+        }
+        if self.registration.is_some()
+            && let Err(error) = reported.declared.apply_once(&self.kube, self.name).await
+        {
+            tracing::warn!(%error, "failed to apply --node-label, retrying");
         }
         // The Lease is renewed even if the status is refused.
         let written = self.write_status(reported, node.status.unwrap_or_default()).await;

@@ -6,11 +6,13 @@ use std::{env, fmt, fs};
 
 use anyhow::Context;
 
-use super::JoinToken;
+use super::{JoinToken, JoinTokenError};
 
 /// The environment variable that may hold a join token.
 pub const VARIABLE: &str = "LITEK8S_TOKEN";
 const FILE_VARIABLE: &str = "LITEK8S_TOKEN_FILE";
+/// The flags whose value is a token, with k3s' spellings.
+const SECRET_FLAGS: [&str; 5] = ["--token", "-token", "-t", "--agent-token", "-agent-token"];
 
 /// The flags for a join token. Either of them takes precedence over the environment.
 #[derive(Clone, Default, clap::Args)]
@@ -18,8 +20,8 @@ pub struct TokenSource {
     /// File with the join token, mode 0600 (or set LITEK8S_TOKEN_FILE)
     #[arg(long, value_name = "FILE")]
     token_file: Option<PathBuf>,
-    /// The join token itself, K10... (or set LITEK8S_TOKEN). A file is safer: other users can read arguments while the
-    /// program starts, and shells and sudo keep them
+    /// The join token itself: K10..., or a secret that the first server was given by this flag (or set LITEK8S_TOKEN). A
+    /// file is safer: other users can read arguments while the program starts, and shells and sudo keep them
     // Not parsed here, because clap's error would repeat a mistyped secret.
     #[arg(long, value_name = "TOKEN", conflicts_with = "token_file")]
     token: Option<String>,
@@ -39,6 +41,36 @@ impl TokenSource {
     /// # Errors
     /// When none is given, its file cannot be read, or it is malformed.
     pub fn read(&self) -> anyhow::Result<JoinToken> {
+        self.parse(str::parse)
+    }
+
+    /// Reads the token with which a machine joins. A short one is taken as a token for `user`.
+    ///
+    /// # Errors
+    /// As [`read`](Self::read).
+    pub fn read_for(&self, user: &str) -> anyhow::Result<JoinToken> {
+        self.parse(|text| text.parse().or_else(|_| JoinToken::short(user, text)))
+    }
+
+    /// The short token that was chosen for a server without `--server`, if there is one.
+    ///
+    /// # Errors
+    /// When a flag has anything else. The environment may have a full token for other commands.
+    pub fn read_chosen(&self) -> anyhow::Result<Option<JoinToken>> {
+        let token = self.read_for("server");
+        if self.token.is_none() && self.token_file.is_none() {
+            return Ok(token.ok().filter(JoinToken::is_short));
+        }
+        let token = token?;
+        anyhow::ensure!(
+            token.is_short(),
+            "--token needs --server, because this token is of a cluster that exists. To choose the token of a new \
+             cluster, give only the part after its last colon"
+        );
+        Ok(Some(token))
+    }
+
+    fn parse(&self, parse: impl Fn(&str) -> Result<JoinToken, JoinTokenError>) -> anyhow::Result<JoinToken> {
         let file = self
             .token_file
             .clone()
@@ -55,7 +87,7 @@ impl TokenSource {
                 (env::var(VARIABLE).ok().with_context(missing)?, VARIABLE.to_owned())
             }
         };
-        text.parse().with_context(|| {
+        parse(&text).with_context(|| {
             format!(
                 "{from} holds no token; use a server's agent-token or server-token, or `litek8s token create`"
             )
@@ -78,10 +110,12 @@ pub fn hide_in_arguments() -> anyhow::Result<()> {
     let given = fs::read("/proc/self/cmdline").unwrap_or_default();
     let (mut shown, mut after_flag) = (given.clone(), false);
     for argument in shown.split_mut(|byte| *byte == 0) {
-        if std::mem::replace(&mut after_flag, argument == b"--token") {
+        let name_end = argument.iter().position(|byte| *byte == b'=').unwrap_or(argument.len());
+        let is_secret = SECRET_FLAGS.iter().any(|flag| flag.as_bytes() == &argument[..name_end]);
+        if std::mem::replace(&mut after_flag, is_secret && name_end == argument.len()) {
             argument.fill(b'*');
-        } else if argument.starts_with(b"--token=") {
-            argument["--token=".len()..].fill(b'*');
+        } else if is_secret && let Some(value) = argument.get_mut(name_end + 1..) {
+            value.fill(b'*');
         }
     }
     if shown != given {

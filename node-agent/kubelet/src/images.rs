@@ -63,6 +63,7 @@ pub struct Images {
     store: Store,
     client: Client,
     args: Arc<ImageArgs>,
+    gc_policy: GcPolicy,
     changed: watch::Sender<()>,
 }
 
@@ -70,7 +71,13 @@ impl Images {
     /// Opens the store under the node's state directory.
     pub fn open(state_dir: &Path, client: Client, args: &ImageArgs) -> Result<Self, StoreError> {
         let store = Store::open(&store_dir(state_dir), Limits::default())?;
-        Ok(Self { store, client, args: Arc::new(args.clone()), changed: watch::Sender::new(()) })
+        Ok(Self {
+            store,
+            client,
+            args: Arc::new(args.clone()),
+            gc_policy: GcPolicy::default(),
+            changed: watch::Sender::new(()),
+        })
     }
 
     /// One attempt to get an image for `pod` as its pull policy says, with upstream's events. `field_path` is that of the
@@ -89,6 +96,10 @@ impl Images {
             self.client.recorder().record(object.clone(), event_type, reason, message);
         };
         Request { image, pull_policy, secrets: &secrets, record: &record }.run(&self.store, &self.args).await
+    }
+
+    pub(crate) fn with_gc_policy(self, gc_policy: GcPolicy) -> Self {
+        Self { gc_policy, ..self }
     }
 
     /// The image of a container that an earlier agent started.
@@ -131,7 +142,7 @@ impl Images {
         let collect = async {
             loop {
                 tokio::time::sleep(GC_INTERVAL).await;
-                self.collect(GcPolicy::default()).await;
+                self.collect(self.gc_policy).await;
                 // An import that found the disk full may fit now.
                 folder.import_new(&shutdown).await;
             }

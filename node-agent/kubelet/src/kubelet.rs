@@ -174,14 +174,17 @@ impl Kubelet {
         let root = &self.config.options.kubelet_root_dir;
         litek8s_daemon::mounts::wait(root).await;
         let config = litek8s_runtime::Config { choice, ..litek8s_runtime::Config::new(state_dir.clone()) };
-        let runtime = Runtime::open(config).await?;
+        let limits = &self.config.options.limits;
+        let runtime =
+            Runtime::open(litek8s_runtime::Config { rotation: limits.log_rotation(), ..config }).await?;
         let images = Images::open(&state_dir, client.clone(), &self.config.options.images)
-            .context("failed to open the image store")?;
+            .context("failed to open the image store")?
+            .with_gc_policy(limits.image_gc());
         let capacity = machine::capacity(&state_dir, self.config.options.max_pods)
             .context("failed to measure the machine")?;
         let context = PodContext {
             node_name: client.node_name().to_owned(),
-            allocatable: self.allocatable(&capacity),
+            allocatable: limits.reserve(self.allocatable(&capacity))?,
             capacity,
             cluster_domain: self.config.dns.domain.clone(),
             resolv_conf: self.config.dns.resolv_conf.clone(),

@@ -1,5 +1,7 @@
 //! The agent's flags that concern pods.
 
+mod limits;
+
 use std::path::PathBuf;
 
 use crate::images::ImageArgs;
@@ -40,6 +42,8 @@ pub struct Options {
     /// Sysctls that pods may set beside the safe ones: names, or patterns such as `net.ipv4.conf.*`
     #[arg(long, value_name = "NAME,...", value_delimiter = ',', value_parser = crate::config::sysctls::parse_pattern)]
     pub allowed_unsafe_sysctls: Vec<String>,
+    #[command(flatten)]
+    pub(crate) limits: limits::LimitOptions,
     /// Evict pods when less than this is left; if a signal has two thresholds, the lower one applies
     #[arg(long, value_name = "SIGNAL<AMOUNT,...", default_value = EVICTION_HARD)]
     pub eviction_hard: Thresholds,
@@ -68,6 +72,7 @@ impl Options {
             runtime,
             max_pods: MAX_PODS,
             allowed_unsafe_sysctls: Vec::new(),
+            limits: limits::LimitOptions::default(),
             eviction_hard,
             default_local_storage_path: None,
             kubelet_root_dir: root::DEFAULT.into(),

@@ -31,6 +31,7 @@ use litek8s_image::Image;
 use tokio::sync::watch;
 
 pub(crate) use backing::MountedVolume;
+pub use claim::unsupported;
 pub(crate) use pod_dir::{Layout, PROJECTED, PodDir};
 use projector::Projector;
 pub(crate) use saved::PodObjects;

@@ -56,7 +56,12 @@ fn verify(api: &Api, view: &View, token: &JoinToken) -> Result<(), Failure> {
     let mut permanent =
         api.shared.tokens().into_iter().map(|own| stored::permanent(&record, &key, &own).unwrap_or(own));
     let for_servers = token.user() == SERVER_TOKEN_USER;
-    if permanent.any(|permanent| permanent.matches(token))
+    // A node with a short token cannot know which of the two secrets it has.
+    let has_secret = |permanent: &JoinToken| {
+        permanent.with_secret(token.reveal_secret()).is_ok_and(|presented| permanent.matches(&presented))
+    };
+    if permanent
+        .any(|permanent| permanent.matches(token) || (token.user() == "node" && has_secret(&permanent)))
         || (!for_servers && stored::is_created(&record, &key, token.reveal_secret(), api.clock.now()))
     {
         return Ok(());

@@ -93,7 +93,7 @@ impl Credentials {
 
     /// Asks with the present key and, if there is none or it was withdrawn, joins with the token and a new one.
     async fn obtain(&self, server: &ServerUrl) -> anyhow::Result<()> {
-        let token = self.token.read();
+        let token = self.token.read_for("node");
         let (config, pinned) = match (self.certificate(), &token) {
             (Some(_), _) => (self.anonymous(server)?, None),
             (None, Err(error)) => return Err(anyhow!("{error:#}")),
@@ -205,14 +205,14 @@ async fn trusted(client: &Client) -> anyhow::Result<String> {
     Ok(tokio::time::timeout(PATIENCE, client.request_text(request)).await??)
 }
 
-/// Fetches the CA certificate over an unverified connection. Only the hash in the token decides whether it is accepted.
+/// Fetches the CA certificate over an unverified connection. Only the token decides whether it is accepted.
 async fn fetch_ca(server: &ServerUrl, token: &JoinToken) -> anyhow::Result<String> {
     tracing::debug!(%server, "reading the server's CA, to compare it with the token");
     let mut config = joining_config(server)?;
     config.accept_invalid_certs = true;
-    let request = http::Request::get(CA_PATH).body(Vec::new())?;
+    let request = http::Request::get(token.ca_path()).body(Vec::new())?;
     let bundle = transport::client(config)?.request_text(request).await.context("get the server's CA")?;
-    pki::pinned(&bundle, token.ca_hash()).context("the server's CA is not the one in the token")
+    token.choose_ca(&bundle).context("the server's CA is not the one in the token")
 }
 
 /// The status with which a server has refused.

@@ -10,6 +10,7 @@ use kube::api::{Patch, PostParams};
 use kube::core::Request;
 use serde_json::json;
 
+use super::declared::Declared;
 use super::desired::Machine;
 use super::{NODES, patch_params};
 
@@ -41,10 +42,16 @@ impl Registration {
     }
 }
 
-pub(super) fn create_node(name: &str) -> anyhow::Result<http::Request<Vec<u8>>> {
-    let labels = json!({"kubernetes.io/hostname": name, "kubernetes.io/os": "linux",
+pub(super) fn create_node(name: &str, declared: &Declared) -> anyhow::Result<http::Request<Vec<u8>>> {
+    let mut labels = json!({"kubernetes.io/hostname": name, "kubernetes.io/os": "linux",
         "kubernetes.io/arch": architecture(), AGENT_LABEL: STANDALONE});
-    let node = json!({"apiVersion": "v1", "kind": "Node", "metadata": {"name": name, "labels": labels}});
+    for (key, value) in &declared.labels {
+        labels[key] = json!(value);
+    }
+    let mut node = json!({"apiVersion": "v1", "kind": "Node", "metadata": {"name": name, "labels": labels}});
+    if !declared.taints.is_empty() {
+        node["spec"] = json!({"taints": declared.taints});
+    }
     Ok(Request::new(NODES).create(&PostParams::default(), serde_json::to_vec(&node)?)?)
 }
 

@@ -65,6 +65,12 @@ pub(super) fn is_block(volume: &PersistentVolume) -> bool {
     volume.spec.as_ref().is_some_and(|spec| spec.volume_mode.as_deref() == Some("Block"))
 }
 
+/// Why no node could mount `volume`, if none could.
+pub fn unsupported(volume: &PersistentVolume) -> Option<String> {
+    let has_driver = volume.spec.as_ref().is_some_and(|spec| spec.csi.is_some());
+    backing(volume, false, "").err().filter(|_| !has_driver)
+}
+
 /// Where the files of `volume` are, unless a CSI driver has them.
 pub(super) fn backing(volume: &PersistentVolume, read_only: bool, node: &str) -> Result<Backing, String> {
     let spec = volume.spec.as_ref().ok_or("the PersistentVolume has no spec")?;
