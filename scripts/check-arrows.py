@@ -7,7 +7,8 @@ import sys
 # Crate → the crates of ours it may use. `daemon` (logs, health, shutdown, PKI) is what every daemon shares.
 ARROWS = {
     "litek8s": {"apiserver", "runtime", "controllers", "node-agent", "lab", "lb", "daemon"}
-    | {"doctor", "install", "kubeconfig", "manifests", "monitoring", "storage", "web"},
+    | {"doctor", "install", "kubeconfig", "machinery", "manifests", "migrate", "monitoring", "storage", "web"},
+    "migrate": {"apiserver", "manifests", "kubelet", "runtime", "dns", "install", "podspec", "client", "daemon"},
     "kubeconfig": {"daemon"},
     "manifests": {"machinery", "daemon"},
     "doctor": {"podspec", "client", "controllers", "crds", "daemon"},

@@ -88,6 +88,8 @@ mod manifests;
 mod mesh;
 #[path = "e2e/mesh_gateways.rs"]
 mod mesh_gateways;
+#[path = "e2e/migration.rs"]
+mod migration;
 #[path = "e2e/mistakes.rs"]
 mod mistakes;
 #[path = "e2e/nemesis.rs"]

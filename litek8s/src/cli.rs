@@ -7,6 +7,9 @@ use litek8s_daemon::output::Output;
 use crate::parse::with_output;
 use crate::{apiserver, config};
 
+pub(crate) const DEFAULT_LOG: &str =
+    "info,openraft=error,kube_client::client::tls=error,kube_client::client::builder=off";
+
 /// A small, highly available Kubernetes cluster, and virtual IPs, gateways, a mesh and network policy for any cluster.
 #[derive(Debug, Parser)]
 #[command(name = "litek8s", bin_name = "litek8s", version, propagate_version = false)]
@@ -18,7 +21,7 @@ pub(crate) struct Cli {
         help_heading = "Logging",
         value_name = "FILTER",
         env = "LITEK8S_LOG",
-        default_value = "info,openraft=error,kube_client::client::tls=error,kube_client::client::builder=off"
+        default_value = DEFAULT_LOG
     )]
     pub(crate) log: String,
     /// Format of log lines: text or json
@@ -36,6 +39,9 @@ pub(crate) struct Cli {
     /// The flag `-o` of the subcommands that got it from [`with_output`].
     #[arg(skip)]
     pub(crate) output: Output,
+    /// What to log about the settings, once the log is set up.
+    #[arg(skip)]
+    pub(crate) warning: Option<String>,
 }
 
 #[derive(Debug, Subcommand)]
@@ -56,6 +62,8 @@ pub(crate) enum Command {
     /// Remove the services, pods and network configuration of this machine; data and volumes are kept unless a flag
     /// deletes them
     Uninstall(litek8s_install::Uninstall),
+    /// Prepare the move of a k3s cluster to litek8s
+    Migrate(litek8s_migrate::Command),
     /// Import, list and remove the container images of this machine
     Image(litek8s_node_agent::ImageCommand),
     /// List, restore and import the local-path volumes of all nodes
@@ -195,6 +203,7 @@ mod tests {
             "dev status",
             "doctor",
             "image list",
+            "migrate check",
             "policy explain a b 80",
             "query up",
             "secrets-encrypt status",

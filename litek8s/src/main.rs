@@ -67,7 +67,12 @@ fn is_daemon(command: &Command) -> bool {
 }
 
 fn start(cli: Cli) -> anyhow::Result<()> {
-    litek8s_daemon::logging::init(cli.log_format, &cli.log)?;
+    // The log of its temporary server would read like that of the user's cluster.
+    let is_quiet = matches!(cli.command, Command::Migrate(_)) && cli.log == cli::DEFAULT_LOG;
+    litek8s_daemon::logging::init(cli.log_format, if is_quiet { "off" } else { &cli.log })?;
+    if let Some(warning) = &cli.warning {
+        tracing::warn!("{warning}");
+    }
     if let Err(error) = litek8s_daemon::join_token::hide_in_arguments() {
         tracing::warn!(%error, "--token stays visible to other users: use --token-file");
     }
@@ -99,6 +104,7 @@ fn start(cli: Cli) -> anyhow::Result<()> {
             }
             Command::Install(install) => install.run(&parse::program(), &shutdown),
             Command::Uninstall(uninstall) => uninstall.run(&parse::program()),
+            Command::Migrate(command) => command.run(parse::findings, shutdown).await,
             Command::Image(command) => command.run(shutdown).await,
             Command::Volume(command) => shutdown
                 .run_until_cancelled(command.run())

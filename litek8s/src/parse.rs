@@ -4,35 +4,53 @@ use std::ffi::OsString;
 
 use clap::{Arg, ArgMatches, Args, Command, CommandFactory, FromArgMatches};
 use litek8s_daemon::output::Output;
+use litek8s_migrate::{Finding, Verdict};
 
 use crate::cli::Cli;
-use crate::config;
+use crate::config::{self, Effect, Resolved};
 
 /// Parses `arguments`. Like clap, it ends the process after a usage error or `--help`.
-pub(crate) fn cli(mut arguments: Vec<OsString>) -> anyhow::Result<Cli> {
-    let file = config::read(Cli::command(), &arguments)?;
-    arguments.extend(file.iter().flat_map(|file| file.arguments.clone()));
+pub(crate) fn cli(arguments: Vec<OsString>) -> anyhow::Result<Cli> {
+    let Resolved { arguments, file, remarks } = config::resolve(Cli::command(), arguments)?;
+    let warning = remarks.check()?;
     let matches = list_aliases(Cli::command()).try_get_matches_from(arguments).unwrap_or_else(|error| {
         if let Some(file) = file.filter(|_| error.use_stderr()) {
-            eprintln!("litek8s: with the flags of {}:", file.path.display());
+            eprintln!("litek8s: with the flags of {}:", file.display());
         }
         error.exit()
     });
     let cli = Cli::from_arg_matches(&matches).unwrap_or_else(|error| error.exit());
-    Ok(Cli { output: output(&matches), ..cli })
+    Ok(Cli { output: output(&matches), warning, ..cli })
 }
 
 /// The command line as the installer needs it: a daemon's flags are read as by [`cli`], but an error ends nothing.
 pub(crate) fn program() -> litek8s_install::Program {
-    litek8s_install::Program::new(Cli::command(), |mut arguments| {
-        let file = config::read(Cli::command(), &arguments)?;
-        arguments.extend(file.into_iter().flat_map(|file| file.arguments));
-        Cli::command().try_get_matches_from(arguments).map_err(|error| {
-            // The usage that follows is that of the daemon, which the user did not call.
-            let text = error.to_string();
-            let message = text.split("\n\nUsage:").next().unwrap_or_default();
-            anyhow::anyhow!("{}", message.trim_start_matches("error: ").trim_end())
-        })
+    litek8s_install::Program::new(Cli::command(), |arguments| {
+        let resolved = config::resolve(Cli::command(), arguments)?;
+        resolved.remarks.check()?;
+        matches_of(resolved.arguments)
+    })
+    .warning(|arguments| config::resolve(Cli::command(), arguments).ok()?.remarks.check().ok()?)
+}
+
+/// What a daemon would say about this command line, for `litek8s migrate check`.
+pub(crate) fn findings(arguments: Vec<OsString>) -> anyhow::Result<Vec<Finding>> {
+    let Resolved { arguments, remarks, .. } = config::resolve(Cli::command(), arguments)?;
+    let remarks = remarks.0.into_iter().map(|remark| {
+        let verdict = if remark.effect == Effect::Refused { Verdict::Edit } else { Verdict::Note };
+        Finding::new(verdict, remark.subject, remark.advice)
+    });
+    let unreadable =
+        matches_of(arguments).err().map(|error| Finding::new(Verdict::Edit, "the flags", error.to_string()));
+    Ok(remarks.chain(unreadable).collect())
+}
+
+fn matches_of(arguments: Vec<OsString>) -> anyhow::Result<ArgMatches> {
+    Cli::command().try_get_matches_from(arguments).map_err(|error| {
+        // The usage that follows is that of the daemon, which the user did not call.
+        let text = error.to_string();
+        let message = text.split("\n\nUsage:").next().unwrap_or_default();
+        anyhow::anyhow!("{}", message.trim_start_matches("error: ").trim_end())
     })
 }
 

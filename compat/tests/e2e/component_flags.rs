@@ -54,9 +54,16 @@ async fn the_zone_can_be_renamed_and_proxy_and_dns_switched_off() -> Result<()> 
 
     let agent = agent_with(
         &cluster,
-        "--cluster-domain home.test --allowed-unsafe-sysctls net.ipv4.tcp_retries2,net.ipv4.conf.*",
+        "--cluster-domain home.test --allowed-unsafe-sysctls net.ipv4.tcp_retries2,net.ipv4.conf.* --node-label disk=ssd \
+         --kubelet-arg system-reserved=cpu=300m --kubelet-arg kube-reserved=cpu=21m",
     )?;
     unsafe_sysctls_are_set(&cluster)?;
+    eventually("the label and the reservation on the Node that existed", || {
+        let cpu =
+            cluster.kubectl.ok(&["get", "nodes", "-l", "disk=ssd", "-o", "jsonpath={..allocatable.cpu}"])?;
+        ensure!(cpu.trim().ends_with("679m"), "{cpu}");
+        Ok(())
+    })?;
     let resolv_conf = resolv_conf_of_new_pod(&cluster, "renamed")?;
     ensure!(resolv_conf.contains("search default.svc.home.test svc.home.test home.test"), "{resolv_conf}");
     let pod = cluster.pod("renamed");

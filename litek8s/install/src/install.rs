@@ -36,6 +36,7 @@ impl Install {
         preflight::require_root_and_systemd(&machine)?;
         let plan =
             Plan::new(&machine, program, &Request { role, options: &options, flags, token_in_environment })?;
+        warn(&plan);
         preflight::run(&machine, &plan)?;
         if options.dry_run {
             show(&plan);
@@ -55,6 +56,7 @@ fn upgrade(machine: &Machine, program: &Program, interrupt: &CancellationToken) 
         let request =
             Request { role, options: &options, flags: Flags::default(), token_in_environment: false };
         let plan = Plan::new(machine, program, &request)?;
+        warn(&plan);
         preflight::run(machine, &plan).with_context(|| format!("`litek8s install {}`", role.name()))?;
         plans.push(plan);
     }
@@ -65,6 +67,12 @@ fn upgrade(machine: &Machine, program: &Program, interrupt: &CancellationToken) 
         );
     }
     plans.iter().try_for_each(|plan| apply(machine, plan, &options, interrupt))
+}
+
+fn warn(plan: &Plan) {
+    if let Some(warning) = &plan.warning {
+        println!("warning: {warning}");
+    }
 }
 
 fn show(plan: &Plan) {

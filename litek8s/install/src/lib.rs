@@ -29,6 +29,7 @@ mod testing;
 mod uninstall;
 mod unit;
 
+pub use installed::exec_start;
 pub use notify::report_readiness;
 pub use options::{Install, Uninstall};
 pub use program::Program;

@@ -5,7 +5,7 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};
 use std::path::Path;
 
 use crate::machine::Machine;
-use crate::service::{KUBECONFIG_LINK, Service};
+use crate::service::{KUBECONFIG_LINK, SHARED_KUBECONFIG, Service};
 
 const TOKEN_HINT: &str =
     "To keep the token out of ps and the shell's history, use --token-file FILE or LITEK8S_TOKEN.\n";
@@ -48,8 +48,9 @@ pub(crate) fn undecided(service: &Service) -> String {
 /// Tokens are shown only on a `terminal`: other output may be a log, such as that of cloud-init.
 pub(crate) fn text(machine: &Machine, service: &Service, source: Option<IpAddr>, terminal: bool) -> String {
     let Some([agent_token, server_token]) = &service.token_files else { return String::new() };
-    let mut text =
-        format!("\nUse the cluster:\n  export KUBECONFIG={KUBECONFIG_LINK}\n  kubectl get nodes\n");
+    let is_shared = service.kubeconfig.as_ref().is_some_and(|file| file.as_os_str() == SHARED_KUBECONFIG);
+    let kubeconfig = if is_shared { SHARED_KUBECONFIG } else { KUBECONFIG_LINK };
+    let mut text = format!("\nUse the cluster:\n  export KUBECONFIG={kubeconfig}\n  kubectl get nodes\n");
     let Some(listen) = service.listen.iter().find(|listen| !listen.ip().is_loopback()) else {
         return text + "To let other machines join:\n  litek8s install server --listen 0.0.0.0:6443\n";
     };

@@ -11,7 +11,7 @@ use crate::installed::{self, Installed};
 use crate::machine::Machine;
 use crate::options::Options;
 use crate::program::Program;
-use crate::service::{Role, STATE_DIR, Service};
+use crate::service::{Role, SHARED_KUBECONFIG, STATE_DIR, Service};
 use crate::unit::syntax::{self, Directive};
 use crate::{binary, network_manager, unit};
 
@@ -41,8 +41,10 @@ pub(crate) struct Plan {
     pub(crate) files: Vec<File>,
     /// The names of the checks that may fail.
     pub(crate) skipped: Vec<String>,
-    /// The token of a service that joins. One that has joined may have none.
+    /// The token of a service that joins, or the one chosen for a first server. A member may have none.
     pub(crate) token: Option<JoinToken>,
+    /// What the daemon will say about its settings.
+    pub(crate) warning: Option<String>,
 }
 
 pub(crate) struct File {
@@ -75,7 +77,7 @@ impl Plan {
         if flags.value("config").is_none_or(|file| file == config) {
             // A missing file is written below, so it cannot be parsed yet.
             flags.take(&["config"]);
-            if machine.exists(&config) {
+            if machine.exists(&config) || machine.exists(role.file(".yaml.d")) {
                 flags.set("config", &config);
             }
         }
@@ -91,7 +93,7 @@ impl Plan {
             }
             None => error,
         })?;
-        let service = Service::of(role, &parsed)?;
+        let mut service = Service::of(role, &parsed)?;
         for flag in ["cleanup", "in-cluster"] {
             ensure!(!parsed.is_given(flag), "--{flag} is not for a service");
         }
@@ -100,25 +102,34 @@ impl Plan {
             check_directories(earlier, &service)?;
         }
 
-        // Only the token of a service that joins is moved out of the unit, which every user can read.
+        if parsed.is_given("write-kubeconfig-mode") && !parsed.is_given("write-kubeconfig") {
+            flags.set("write-kubeconfig", SHARED_KUBECONFIG);
+            service.kubeconfig = Some(SHARED_KUBECONFIG.into());
+        }
+        let warning = program.warning_of(role, &flags);
+
+        // Every user can read the unit.
         ensure!(
-            service.join.is_some() || !flags.has("token"),
-            "--token needs --server: leave it out, or remove an installed one with --unset token"
+            !flags.has("agent-token"),
+            "write `agent-token: SECRET` into {config} with mode 0600, or give --agent-token-file"
         );
+        let user = if role == Role::Server { "server" } else { "node" };
         let is_new = request.token_in_environment || request.flags.has("token-file") || flags.has("token");
         let token = if service.join.is_none() {
-            None
+            parsed.token()?.read_chosen()?
         } else if is_new || (!service.is_member(machine) && installed.is_none()) {
-            let token = parsed.token()?.read()?;
+            let token = parsed.token()?.read_for(user)?;
             check_token(role, &token)?;
             Some(token)
         } else {
+            // Not a short one: a member has no reason to show it to a server that it cannot verify.
             parsed.token()?.read().ok()
         };
         if let Some(token) = token.as_ref().filter(|_| is_new) {
             flags.take(&TOKEN_FLAGS);
             flags.set("token-file", &role.file("-token"));
-            files.push(File::private(role.file("-token"), token.reveal() + "\n"));
+            let text = if token.is_short() { token.reveal_secret().to_owned() } else { token.reveal() };
+            files.push(File::private(role.file("-token"), text + "\n"));
         }
         if !flags.has("config") {
             flags.set("config", &config);
@@ -140,7 +151,7 @@ impl Plan {
             text = format!("{text}{}={}\n", installed::SKIPPED_CHECKS, skipped.join(" "));
         }
         files.extend(replace_unit(machine, &role.unit(), text)?);
-        Ok(Self { service, earlier, files, skipped, token })
+        Ok(Self { service, earlier, files, skipped, token, warning })
     }
 }
 

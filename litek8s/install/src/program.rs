@@ -15,6 +15,7 @@ use crate::service::Role;
 pub struct Program {
     command: clap::Command,
     parse: fn(Vec<OsString>) -> anyhow::Result<ArgMatches>,
+    warning: fn(Vec<OsString>) -> Option<String>,
 }
 
 /// What a daemon would run with: its flags, its configuration file and its defaults.
@@ -27,7 +28,17 @@ impl Program {
     /// `command` has the subcommands `apiserver` and `agent`. `parse` reads a whole command line as the program does at
     /// its start, with the file that `--config` names.
     pub fn new(command: clap::Command, parse: fn(Vec<OsString>) -> anyhow::Result<ArgMatches>) -> Self {
-        Self { command, parse }
+        Self { command, parse, warning: |_| None }
+    }
+
+    /// Sets the function that returns what the program would warn of in a command line.
+    #[must_use]
+    pub fn warning(self, warning: fn(Vec<OsString>) -> Option<String>) -> Self {
+        Self { warning, ..self }
+    }
+
+    pub(crate) fn warning_of(&self, role: Role, flags: &Flags) -> Option<String> {
+        (self.warning)(command_line(role, flags))
     }
 
     pub(crate) fn daemon(&self, role: Role) -> anyhow::Result<&clap::Command> {
@@ -36,12 +47,16 @@ impl Program {
     }
 
     pub(crate) fn parse(&self, role: Role, flags: &Flags) -> anyhow::Result<Parsed<'_>> {
-        let words = ["litek8s".to_owned(), role.subcommand().to_owned()].into_iter().chain(flags.words());
-        let (_, matches) = (self.parse)(words.map(OsString::from).collect())?
+        let (_, matches) = (self.parse)(command_line(role, flags))?
             .remove_subcommand()
             .context("the command line has no subcommand")?;
         Ok(Parsed { command: self.daemon(role)?, matches })
     }
+}
+
+fn command_line(role: Role, flags: &Flags) -> Vec<OsString> {
+    let words = ["litek8s".to_owned(), role.subcommand().to_owned()].into_iter().chain(flags.words());
+    words.map(OsString::from).collect()
 }
 
 impl Parsed<'_> {

@@ -20,6 +20,8 @@ pub(crate) const DATA_DIR: &str = "/var/lib/litek8s";
 pub(crate) const STATE_DIR: &str = "/var/lib/litek8s/agent";
 /// A link to the administrator's kubeconfig.
 pub(crate) const KUBECONFIG_LINK: &str = "/etc/litek8s/kubeconfig.yaml";
+/// The kubeconfig with `--write-kubeconfig-mode`, since only root can enter our directories. Each start writes it.
+pub(crate) const SHARED_KUBECONFIG: &str = "/run/litek8s.kubeconfig";
 /// The flags whose paths the installer uses itself.
 pub(crate) const PATH_FLAGS: [&str; 6] =
     ["config", "data-dir", "node-dir", "kubeconfig", "agent-token-file", "server-token-file"];

@@ -14,7 +14,7 @@ use crate::machine::Machine;
 use crate::options::Uninstall;
 use crate::plan::EMPTY_CONFIG;
 use crate::program::Program;
-use crate::service::{CONFIG_DIR, KUBECONFIG_LINK, Role};
+use crate::service::{CONFIG_DIR, KUBECONFIG_LINK, Role, SHARED_KUBECONFIG};
 use crate::systemd::State;
 use crate::{binary, network_manager, preflight, unit};
 
@@ -120,6 +120,7 @@ fn remove_generated_config(machine: &Machine) -> anyhow::Result<()> {
     if machine.path(KUBECONFIG_LINK).is_symlink() {
         machine.remove(KUBECONFIG_LINK)?;
     }
+    machine.remove(SHARED_KUBECONFIG)?;
     machine.remove_if_empty(CONFIG_DIR);
     Ok(())
 }

@@ -56,3 +56,17 @@ fn a_firewall_that_ends_in_reject_is_noticed() -> Result<()> {
     );
     Ok(())
 }
+
+#[test]
+fn the_flags_of_k3s_are_installed_and_the_token_is_not_shown() -> Result<()> {
+    let flags = "--cluster-cidr 10.44.0.0/16 -t my-own-secret --disable traefik --write-kubeconfig-mode 644 \
+                 --https-listen-port 7443 --flannel-iface eth0 --kubelet-arg --max-pods=42";
+    let (passed, said) = dry_run("", flags)?;
+    ensure!(passed && !said.contains("my-own-secret") && !said.contains("--listen"), "{said}");
+    for once in
+        ["`flannel-iface`", "--kubelet-arg=--max-pods=42", "--write-kubeconfig=/run/litek8s.kubeconfig"]
+    {
+        ensure!(said.matches(once).count() == 1, "{once}: {said}");
+    }
+    Ok(())
+}

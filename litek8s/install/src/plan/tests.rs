@@ -39,6 +39,16 @@ fn a_new_server_serves_others_and_is_a_node() {
 }
 
 #[test]
+fn a_chosen_token_is_moved_out_of_the_unit() {
+    for (role, flags) in [(Role::Server, "--cluster-init"), (Role::Agent, JOIN)] {
+        let fixture = Fixture::new();
+        fixture.install(role, &format!("{flags} --token chosen")).unwrap();
+        assert_eq!(fixture.machine.read(role.file("-token")).unwrap(), "chosen\n");
+        assert!(!installed(&fixture, role).contains("chosen"));
+    }
+}
+
+#[test]
 fn the_token_is_only_in_a_private_file() {
     let (fixture, token) = (Fixture::new(), token("node"));
     assert!(refusal(&fixture, Role::Agent, JOIN).contains("the join token is needed"));

@@ -1,0 +1,103 @@
+//! A cluster that is set up with the settings and the exported objects of k3s, and `litek8s migrate check`.
+
+use std::fs;
+use std::os::unix::fs::{MetadataExt, PermissionsExt};
+use std::process::Command;
+
+use anyhow::{Context, Result, ensure};
+use litek8s_compat::litek8s;
+use serde_json::{Value, json};
+
+use super::by_hand::{Machines, prints};
+
+const FILES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/e2e/migration");
+const JOIN: &str = "-s https://192.0.2.1:6443";
+const IMPORT: &str =
+    "litek8s volume import /var/lib/k3s-volumes/pvc-1_default_photos --node pi --claim default/photos";
+
+/// Runs a check that fails with these findings, by verdict, subject and advice. Returns its report.
+fn finds(mut command: Command, expected: &[(&str, &str, &str)]) -> Result<Value> {
+    let scratch = tempfile::tempdir()?;
+    let output = command.args(["-o", "json"]).env("TMPDIR", scratch.path()).output()?;
+    let report: Value = serde_json::from_slice(&output.stdout).with_context(|| format!("{output:?}"))?;
+    let findings = report["findings"].as_array().context("no findings")?;
+    let has = |text: &Value, words: &str| text.as_str().is_some_and(|text| text.contains(words));
+    for &(verdict, subject, advice) in expected {
+        let is_it = |it: &Value| {
+            it["verdict"] == verdict && has(&it["subject"], subject) && has(&it["advice"], advice)
+        };
+        ensure!(findings.iter().any(is_it), "{subject}: {report:#}");
+    }
+    ensure!(findings.len() == expected.len() && output.status.code() == Some(1), "{report:#}");
+    ensure!(fs::read_dir(scratch.path())?.next().is_none(), "the temporary server's files are left");
+    Ok(report)
+}
+
+#[test]
+fn manifests_and_a_unit_are_checked() -> Result<()> {
+    let mut command = Command::new(litek8s()?);
+    command.current_dir(FILES).args("migrate check -f . --k3s-unit k3s.service".split(' '));
+    let expected = [
+        ("blocked", "Deployment san", "the volume type fc"),
+        ("edit", "flannel-backend", "network plugin"),
+        ("edit", "HelmChart kube-system/wiki", "--install wiki wiki --namespace docs"),
+        ("edit", "HelmChartConfig", "Traefik is not bundled"),
+        ("edit", "HelmRelease", "network plugin"),
+        ("edit", "CronJob old", "only batch/v1"),
+        ("edit", "coredns-custom", "rewrite"),
+        ("edit", "Widget shop/wrong", "integer"),
+        ("data", "pvc-1", IMPORT),
+        ("unchecked", "config.yaml", "no apiVersion"),
+    ];
+    let report = finds(command, &expected)?;
+    ensure!(report["works"] == json!({"CustomResourceDefinition": 1, "Job": 1}), "{report:#}");
+    ensure!(!report.to_string().contains("hunter2"));
+    Ok(())
+}
+
+#[tokio::test]
+async fn one_file_of_k3s_sets_up_servers_and_agents() -> Result<()> {
+    let machines = Machines::new("fromk3s", 3).await?;
+    fs::create_dir_all(machines.path("s1/manifests"))?;
+    fs::copy(format!("{FILES}/objects.yaml"), machines.path("s1/manifests/objects.yaml"))?;
+    fs::copy(format!("{FILES}/config.yaml"), machines.path("k3s.yaml"))?;
+    fs::set_permissions(machines.path("k3s.yaml"), fs::Permissions::from_mode(0o600))?;
+    fs::create_dir(machines.path("k3s.yaml.d"))?;
+    fs::write(machines.path("k3s.yaml.d/1.yaml"), "node-label+: room=attic")?;
+    let _first = machines
+        .server(1, "-c DIR/k3s.yaml --agent-token only-for-the-agents --node-dir DIR/n1 --runtime none")?;
+    let kubeconfig = machines.path("s1/admin.kubeconfig").metadata()?;
+    ensure!((kubeconfig.mode() & 0o777, kubeconfig.gid()) == (0o640, 4242), "{kubeconfig:?}");
+
+    let agent = |n: u8, flags: &str| {
+        let own = format!("--runtime none --node-name n{n} -i 192.0.2.{n} -d DIR/n{n}");
+        machines.start(n, &format!("litek8s agent {JOIN} -c DIR/k3s.yaml {own} {flags}"))
+    };
+    let _second = agent(2, "--node-taint only=media:NoSchedule")?;
+    let third = agent(3, "-t only-for-the-agents")?;
+    prints(" Ready", 3, || machines.kubectl(1, "get nodes -l disk=ssd,room=attic"))?;
+    ensure!(!third.arguments()?.contains("only-for"), "ps shows the token");
+    prints("media", 1, || machines.kubectl(1, "get nodes -o jsonpath={..taints}"))?;
+    prints("node/s1", 1, || {
+        machines.kubectl(1, "get nodes -o name -l node-role.kubernetes.io/control-plane=true")
+    })?;
+    ensure!(machines.kubectl(1, "get storageclasses -o name")?.is_empty());
+
+    prints("pvc-1", 1, || machines.kubectl(1, "get persistentvolumes -o name"))?;
+    ensure!(machines.kubectl(1, "get job exported -o jsonpath={.metadata.ownerReferences}")?.is_empty());
+    let mut check = machines.cluster.lab.command(&litek8s_lab::Member::Node(1), "env")?;
+    check
+        .arg(litek8s()?)
+        .args(["migrate", "check", "--kubeconfig"])
+        .arg(machines.path("s1/admin.kubeconfig"));
+    finds(check, &[("blocked", "Deployment default/san", "the volume type fc"), ("data", "pvc-1", IMPORT)])?;
+
+    let as_server = format!(
+        "timeout 60 litek8s apiserver {JOIN} -d DIR/no --bind-address 192.0.2.2 -t only-for-the-agents"
+    );
+    let refusal = machines.run(2, &as_server).err().context("a server joined with the agents' token")?;
+    ensure!(format!("{refusal:#}").contains("Unauthorized"), "{refusal:#}");
+    let _joined = machines.server(2, &format!("{JOIN} -c DIR/k3s.yaml"))?;
+    prints("node/n3", 1, || machines.kubectl(2, "get nodes -o name"))?;
+    machines.cluster.passed()
+}

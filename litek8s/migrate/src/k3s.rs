@@ -1,0 +1,173 @@
+//! What no server or kubelet can tell: which objects are parts of k3s, and which count on one. Pure.
+
+use std::collections::BTreeMap;
+
+use k8s_openapi::api::core::v1::PodSpec;
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
+use litek8s_manifests::Object;
+use serde::Deserialize;
+use serde_json::Value;
+
+use crate::node::{pod_of, quoted};
+use crate::report::{Judgement, Verdict};
+
+/// The files in k3s' manifests folder whose work is built in.
+const PACKAGED: &str = "ccm coredns local-storage rolebindings runtimes aggregated-metrics-reader auth-delegator auth-reader \
+                        metrics-apiservice metrics-server-deployment metrics-server-service resource-reader";
+/// The labels and annotations of objects that a server, ServiceLB or the Helm controller has made.
+const MARKS: [&str; 5] = [
+    "kubernetes.io/bootstrapping",
+    "kube-aggregator.kubernetes.io/automanaged",
+    "apf.kubernetes.io/autoupdate-spec",
+    "svccontroller.k3s.cattle.io/svcname",
+    "helmcharts.helm.cattle.io/chart",
+];
+const NETWORK_CHARTS: [&str; 5] = ["cilium", "calico", "tigera-operator", "flannel", "kube-router"];
+const NETWORK_GROUPS: [&str; 4] =
+    ["cilium.io", "projectcalico.org", "crd.projectcalico.org", "operator.tigera.io"];
+const NETWORK: &str = "nodes run no other network plugin: leave it out. The mesh connects pods, NetworkPolicy and \
+                       ClusterNetworkPolicy are built in, and a VipNetwork announces addresses";
+const CHAINED: &str = "it needs a chain of CNI plugins, which nodes do not run";
+const TRAEFIK: &str = "Traefik is not bundled. Install it, with the valuesContent of your HelmChartConfig as --values:\n\
+                       helm upgrade --install traefik traefik --repo https://traefik.github.io/charts --namespace kube-system";
+
+#[derive(Default, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+struct HelmChart {
+    chart: Option<String>,
+    repo: Option<String>,
+    version: Option<Value>,
+    target_namespace: Option<String>,
+    #[serde(flatten)]
+    others: BTreeMap<String, Value>,
+}
+
+/// Whether k3s or Kubernetes has made the object, so that nobody has to take it along.
+pub(crate) fn is_packaged(object: &Object) -> bool {
+    let metadata = ObjectMeta::deserialize(&object.content["metadata"]).unwrap_or_default();
+    let value = |key: &str| metadata.labels.iter().chain(&metadata.annotations).find_map(|all| all.get(key));
+    let is_built_in = match object.kind.kind.as_str() {
+        "CustomResourceDefinition" => {
+            object.name.ends_with(".k3s.cattle.io") || object.name.ends_with(".helm.cattle.io")
+        }
+        "ConfigMap" => object.name == "kube-root-ca.crt",
+        "ServiceAccount" => object.name == "default",
+        _ => object.kind.group == "k3s.cattle.io",
+    };
+    is_built_in
+        || MARKS.iter().any(|mark| value(mark).is_some())
+        || value("objectset.rio.cattle.io/owner-name")
+            .is_some_and(|file| PACKAGED.split(' ').any(|name| name == file))
+}
+
+/// What takes the place of an object that nothing here would act on.
+pub(crate) fn replacement(object: &Object) -> Option<Judgement> {
+    let spec = &object.content["spec"];
+    // Of a HelmChart, Flux's HelmRelease and Argo CD's Application.
+    let chart = ["/chart", "/chart/spec/chart", "/chartRef/name", "/source/chart"]
+        .iter()
+        .find_map(|at| spec.pointer(at)?.as_str());
+    let is_network =
+        chart.and_then(|chart| chart.rsplit('/').next()).is_some_and(|name| NETWORK_CHARTS.contains(&name));
+    let advice = match (object.kind.group.as_str(), object.kind.kind.as_str()) {
+        (group, _) if is_network || NETWORK_GROUPS.contains(&group) => NETWORK.to_owned(),
+        ("helm.cattle.io", _)
+            if object.name.starts_with("traefik")
+                && chart.is_none_or(|url| url.contains("%{KUBERNETES_API}%")) =>
+        {
+            TRAEFIK.to_owned()
+        }
+        ("helm.cattle.io", "HelmChart") => {
+            helm_command(object, HelmChart::deserialize(spec).unwrap_or_default())
+        }
+        ("helm.cattle.io", _) => {
+            "there is no Helm controller: give its valuesContent to Helm, as the last --values".to_owned()
+        }
+        ("upgrade.cattle.io", "Plan")
+            if spec["upgrade"]["image"].as_str().is_some_and(|image| image.contains("k3s-upgrade")) =>
+        {
+            "it upgrades k3s: leave it out, and upgrade with `litek8s install`".to_owned()
+        }
+        ("k8s.cni.cncf.io", _) => return Some((Verdict::Blocked, CHAINED.to_owned())),
+        _ => return None,
+    };
+    Some((Verdict::Edit, advice))
+}
+
+/// Values are only named, since they often hold passwords.
+fn helm_command(object: &Object, mut spec: HelmChart) -> String {
+    let namespace = spec.target_namespace.as_deref().or(object.namespace()).unwrap_or("default");
+    let version = spec.version.as_ref().map(|it| it.as_str().map_or_else(|| it.to_string(), str::to_owned));
+    let chart = spec.chart.as_deref().unwrap_or("CHART");
+    let mut words = vec![object.name.as_str(), chart, "--namespace", namespace, "--create-namespace"];
+    words.extend(spec.repo.iter().flat_map(|repo| ["--repo", repo.as_str()]));
+    words.extend(version.iter().flat_map(|version| ["--version", version.as_str()]));
+    let arguments = words.into_iter().map(quoted).collect::<Vec<_>>().join(" ");
+    spec.others.retain(|field, _| {
+        ["values", "set", "auth", "repoCA", "chartContent"].iter().any(|it| field.starts_with(it))
+    });
+    let fields = spec.others.into_keys().collect::<Vec<_>>().join(", ");
+    let with = if fields.is_empty() { fields } else { format!(", adding its {fields}") };
+    format!("there is no Helm controller. Run this{with}:\nhelm upgrade --install {arguments}")
+}
+
+/// What an object expects of k3s.
+pub(crate) fn dependencies(object: &Object) -> Vec<Judgement> {
+    let spec = pod_of(&object.content).and_then(|pod| pod.spec);
+    let mut found = spec.map(|spec| of_pod(&spec)).unwrap_or_default();
+    let class = &object.content["spec"]["ingressClassName"];
+    if matches!(object.kind.group.as_str(), "traefik.io" | "traefik.containo.us")
+        || (object.kind.kind == "Ingress" && (class.is_null() || class == "traefik"))
+    {
+        found.push((Verdict::Note, "it needs Traefik, which is not bundled: install its chart".to_owned()));
+    }
+    found
+}
+
+fn of_pod(spec: &PodSpec) -> Vec<Judgement> {
+    let paths: Vec<&str> =
+        spec.volumes.iter().flatten().filter_map(|it| Some(it.host_path.as_ref()?.path.as_str())).collect();
+    if paths.iter().any(|path| path.contains("/cni/net.d")) {
+        let mut images = spec.containers.iter().filter_map(|container| container.image.as_deref());
+        let is_network = images.any(|image| NETWORK_CHARTS.iter().any(|name| image.contains(name)));
+        return vec![if is_network {
+            (Verdict::Edit, NETWORK.to_owned())
+        } else {
+            (Verdict::Blocked, CHAINED.to_owned())
+        }];
+    }
+    let mut found = Vec::new();
+    for path in paths {
+        if path.contains("run/k3s/containerd") || path.ends_with("containerd.sock") {
+            found.push((Verdict::Blocked, format!("it mounts {path}, and nodes have no containerd")));
+        } else if path.contains("/rancher/k3s") {
+            found.push((
+                Verdict::Edit,
+                format!("it mounts {path}, which k3s' uninstall script deletes: use another path"),
+            ));
+        }
+    }
+    let affinity = spec.affinity.as_ref().and_then(|it| it.node_affinity.as_ref());
+    let required = affinity.and_then(|it| it.required_during_scheduling_ignored_during_execution.as_ref());
+    let expressions = required
+        .into_iter()
+        .flat_map(|it| &it.node_selector_terms)
+        .flat_map(|it| &it.match_expressions)
+        .flatten();
+    for label in expressions.map(|it| &it.key).chain(spec.node_selector.iter().flat_map(|all| all.keys())) {
+        if matches!(label.as_str(), "node-role.kubernetes.io/master" | "node-role.kubernetes.io/etcd") {
+            found.push((
+                Verdict::Note,
+                format!(
+                    "it selects nodes by {label}: servers have only node-role.kubernetes.io/control-plane"
+                ),
+            ));
+        }
+    }
+    found.extend(
+        spec.runtime_class_name
+            .iter()
+            .map(|class| (Verdict::Note, format!("its node needs the runtime of the class {class}"))),
+    );
+    found
+}

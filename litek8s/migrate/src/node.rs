@@ -1,0 +1,102 @@
+//! Asks the code of the kubelet and of DNS about an object that the server has accepted, and says how a volume's data moves.
+
+use k8s_openapi::api::core::v1::{ConfigMap, PersistentVolume, Pod, PodTemplateSpec};
+use kube::ResourceExt;
+use litek8s_podspec::local_path;
+use serde::Deserialize;
+use serde_json::Value;
+
+use crate::report::{Judgement, Verdict};
+
+/// k3s' uninstall script deletes it.
+const K3S_STORAGE: &str = "/var/lib/rancher/k3s/storage";
+/// Where docs/migration.md moves it to.
+const KEPT_STORAGE: &str = "/var/lib/k3s-volumes";
+
+/// The pod that an object is, or makes.
+pub(crate) fn pod_of(object: &Value) -> Option<Pod> {
+    let template = match (object["apiVersion"].as_str()?, object["kind"].as_str()?) {
+        ("v1", "Pod") => object,
+        ("batch/v1", "CronJob") => object.pointer("/spec/jobTemplate/spec/template")?,
+        ("v1" | "apps/v1" | "batch/v1", _) => object.pointer("/spec/template")?,
+        _ => return None,
+    };
+    let PodTemplateSpec { metadata, spec } = PodTemplateSpec::deserialize(template).ok()?;
+    Some(Pod { metadata: metadata.unwrap_or_default(), spec, status: None })
+}
+
+pub(crate) fn judge(object: &Value) -> Vec<Judgement> {
+    let judgement = match object["kind"].as_str() {
+        Some("PersistentVolume") => PersistentVolume::deserialize(object).ok().and_then(|it| volume(&it)),
+        Some("RuntimeClass") => {
+            let refusal =
+                object["handler"].as_str().and_then(|it| litek8s_runtime::handler_program(it).err());
+            refusal.map(|why| (Verdict::Blocked, why.to_string()))
+        }
+        Some("ConfigMap") => ConfigMap::deserialize(object).ok().and_then(|it| config_map(&it)),
+        _ => pod_of(object).and_then(|it| pod(&it)),
+    };
+    Vec::from_iter(judgement)
+}
+
+fn pod(pod: &Pod) -> Option<Judgement> {
+    Some(match litek8s_kubelet::config::unsupported(pod)? {
+        ("SysctlForbidden", why) => {
+            (Verdict::Note, format!("its node needs --allowed-unsafe-sysctls: {why}"))
+        }
+        ("AppArmor", why) => (Verdict::Note, format!("a node like this machine refuses it: {why}")),
+        (_, why) => (Verdict::Blocked, why),
+    })
+}
+
+fn config_map(map: &ConfigMap) -> Option<Judgement> {
+    let data = map.data.as_ref().filter(|_| map.name_any() == "coredns-custom")?;
+    let skipped = litek8s_dns::check_coredns_custom(data)?;
+    Some((
+        Verdict::Edit,
+        format!("{skipped}. Use `forward` and `hosts`, or a DNS server of your own (docs/dns.md)"),
+    ))
+}
+
+fn volume(volume: &PersistentVolume) -> Option<Judgement> {
+    if let Some(why) = litek8s_kubelet::volumes::unsupported(volume) {
+        return Some((Verdict::Blocked, format!("{why}: use a CSI driver")));
+    }
+    // One that a person wrote is applied again as it is.
+    let provisioner = volume.annotations().get("pv.kubernetes.io/provisioned-by")?;
+    let spec = volume.spec.as_ref()?;
+    let claim = spec
+        .claim_ref
+        .as_ref()
+        .and_then(|it| Some(format!("{}/{}", it.namespace.as_ref()?, it.name.as_ref()?)));
+    let claim = claim.unwrap_or_else(|| "NAMESPACE/NAME".to_owned());
+    let path = spec.local.as_ref().map(|it| &it.path).or(spec.host_path.as_ref().map(|it| &it.path));
+    let Some(path) = path.filter(|_| provisioner == local_path::PROVISIONER) else {
+        let advice = format!(
+            "{provisioner} has the data of {claim}: use its backup, or apply this volume again with the policy Retain"
+        );
+        return Some((Verdict::Data, advice));
+    };
+    let terms = spec.node_affinity.iter().flat_map(|it| &it.required).flat_map(|it| &it.node_selector_terms);
+    let mut requirements =
+        terms.flat_map(|term| term.match_expressions.iter().chain(&term.match_fields)).flatten();
+    let node = requirements.find_map(|it| it.values.as_ref()?.first()).map_or("NODE", String::as_str);
+    let import = |path: &str| format!("litek8s volume import {} --node {node} --claim {claim}", quoted(path));
+    let advice = match path.strip_prefix(K3S_STORAGE) {
+        Some(rest) => format!(
+            "before k3s is uninstalled on {node}, move {K3S_STORAGE} to {KEPT_STORAGE}; later:\n{}",
+            import(&format!("{KEPT_STORAGE}{rest}"))
+        ),
+        None => format!(
+            "if it is in k3s' data-dir, move it out before k3s is uninstalled; later:\n{}",
+            import(path)
+        ),
+    };
+    Some((Verdict::Data, advice))
+}
+
+/// One word for a shell.
+pub(crate) fn quoted(word: &str) -> String {
+    let is_plain = word.chars().all(|letter| letter.is_ascii_alphanumeric() || "/._-:=+@".contains(letter));
+    if is_plain { word.to_owned() } else { format!("'{}'", word.replace('\'', r"'\''")) }
+}

@@ -1,0 +1,195 @@
+//! Translates k3s' settings into ours, by the [`rules`](super::rules). Each one becomes a flag, asks for what is so anyway,
+//! or gets a remark.
+
+use std::net::{IpAddr, SocketAddr};
+use std::path::Path;
+
+use clap::{Args, Command};
+use litek8s_daemon::join_token::TokenSource;
+use litek8s_node_agent::ComponentOptions;
+
+use super::files;
+use super::rules::{self, Rule};
+use super::setting::{Effect, Remarks, Setting, find};
+
+struct Translation<'a> {
+    command: &'a Command,
+    /// `litek8s apiserver`. One file is often used for servers and agents.
+    server: &'a Command,
+    /// The flags that only a node has.
+    node: Command,
+    written: &'a [Setting],
+    translated: Vec<Setting>,
+    remarks: &'a mut Remarks,
+}
+
+/// The settings for `command`, a server or an agent. Unknown names are passed on.
+pub(super) fn translate(
+    command: &Command,
+    server: &Command,
+    written: Vec<Setting>,
+    remarks: &mut Remarks,
+) -> Vec<Setting> {
+    let node = ComponentOptions::augment_args(Command::new("node"));
+    let mut translation =
+        Translation { command, server, node, written: &written, translated: Vec::new(), remarks };
+    written.iter().flat_map(items).for_each(|setting| translation.setting(&setting));
+    translation.translated
+}
+
+/// Remarks on k3s' variables in the environment, which may be meant for a k3s on the same machine.
+pub(super) fn name_variables(remarks: &mut Remarks) {
+    for (variable, instead) in rules::VARIABLES {
+        if std::env::var_os(variable).is_some_and(|value| !value.is_empty()) {
+            let advice = format!("the variable is not read: use {instead}");
+            remarks.add(Effect::Ignored, &Setting::new(variable, None, None), advice);
+        }
+    }
+}
+
+/// A list may be one value with commas.
+fn items(setting: &Setting) -> Vec<Setting> {
+    if setting.value.is_none() || !rules::matches(rules::LISTS, setting) {
+        return vec![setting.clone()];
+    }
+    let text = setting.text();
+    let items = text.split(',').map(str::trim).filter(|item| !item.is_empty());
+    items.map(|item| setting.becomes(&setting.name, item)).collect()
+}
+
+impl Translation<'_> {
+    fn last(&self, name: &str) -> Option<&Setting> {
+        self.written.iter().rfind(|setting| setting.name == name)
+    }
+
+    fn is_server(&self) -> bool {
+        self.command.get_name() == self.server.get_name()
+    }
+
+    fn is_node(&self) -> bool {
+        !self.is_server() || self.last("node-dir").is_some()
+    }
+
+    fn setting(&mut self, setting: &Setting) {
+        let (text, is_on) = (setting.text(), setting.truth() == Some(true));
+        if let Some((_, advice)) = rules::DIFFERENCES.iter().find(|(names, _)| rules::matches(names, setting))
+        {
+            self.remarks.add(Effect::Differs, setting, *advice);
+        }
+        match setting.name.as_str() {
+            "disable" | "no-deploy" => self.disable(&Setting {
+                label: format!("{}: {text}", setting.name),
+                ..setting.becomes(&text, "true")
+            }),
+            "bind-address" | "https-listen-port" => self.listen(setting),
+            "log" if text.starts_with('/') || text.ends_with(".log") => {
+                self.apply(setting, Rule::Ignored("the log goes to standard error, and so to the journal"));
+            }
+            // k3s joins if it has both, so that all servers can have the same file.
+            "cluster-init" if self.is_server() && setting.file.is_some() && self.last("server").is_some() => {
+            }
+            "disable-agent" if is_on && self.is_node() => {
+                self.apply(setting, Rule::Refused("install with --no-node, or leave out --node-dir"));
+            }
+            // k3s only reads that file, and ours is one that the server keeps up to date.
+            "agent-token-file" => match TokenSource::file(&text).read_chosen() {
+                Ok(Some(token)) => self.emit(&setting.becomes("agent-token", token.reveal_secret())),
+                Ok(None) | Err(_) => self.emit(setting),
+            },
+            "etcd-snapshot-retention" | "etcd-snapshot-dir"
+                if self.is_server() && self.last("snapshot-passphrase-file").is_none() =>
+            {
+                self.apply(setting, Rule::Refused("snapshots are encrypted: add `snapshot-passphrase-file`"));
+            }
+            "kubelet-arg" if text.trim_start_matches('-').starts_with("config=") => {
+                self.kubelet_file(setting, &text)
+            }
+            name => match (rules::of_component(name), rules::find(rules::K3S, setting)) {
+                (Some(table), _) => self.component(setting, table, &text),
+                (None, Some(rule)) => self.apply(setting, rule),
+                (None, None) => self.emit(setting),
+            },
+        }
+    }
+
+    fn disable(&mut self, component: &Setting) {
+        let other = Rule::Refused(
+            "it is no part of k3s; to leave out a file of the manifests folder, create FILE.skip",
+        );
+        self.apply(component, rules::find(rules::DISABLE, component).unwrap_or(other));
+        if component.name == "servicelb" && self.is_server() {
+            self.apply(component, Rule::Ignored("it applies to one node: give it to the agents too"));
+            // The API would take port 443, which the user's ingress controller has.
+            if self.last("in-cluster-port").is_none() {
+                self.emit(&component.becomes("in-cluster-port", "0"));
+            }
+        }
+    }
+
+    /// Two settings of k3s make one of ours.
+    fn listen(&mut self, setting: &Setting) {
+        if !self.is_server() || self.last("listen").is_some() {
+            return self.apply(setting, Rule::Ignored("it counts only on a server without `listen`"));
+        }
+        let text =
+            |name: &str, default: &str| self.last(name).map_or_else(|| default.to_owned(), Setting::text);
+        match (
+            text("bind-address", "0.0.0.0").parse::<IpAddr>(),
+            text("https-listen-port", "6443").parse::<u16>(),
+        ) {
+            _ if self.translated.iter().any(|earlier| earlier.name == "listen") => {}
+            (Ok(address), Ok(port)) => {
+                self.emit(&setting.becomes("listen", &SocketAddr::new(address, port).to_string()))
+            }
+            _ => self.apply(
+                setting,
+                Rule::Refused("expected an address in `bind-address` and a port in `https-listen-port`"),
+            ),
+        }
+    }
+
+    fn kubelet_file(&mut self, setting: &Setting, argument: &str) {
+        let path = argument.split_once('=').unwrap_or_default().1;
+        match files::kubelet_arguments(Path::new(path)) {
+            Ok(arguments) => {
+                let setting = Setting { file: Some(path.into()), ..setting.clone() };
+                arguments.iter().for_each(|argument| self.component(&setting, rules::KUBELET, argument));
+            }
+            Err(error) => self.remarks.add(Effect::Refused, setting, format!("{path}: {error:#}")),
+        }
+    }
+
+    /// An argument for one of Kubernetes' programs: `name`, `name=value` or `--name=value`.
+    fn component(&mut self, setting: &Setting, table: rules::Table, argument: &str) {
+        let (name, value) = argument.split_once('=').unwrap_or((argument, "true"));
+        let name = name.trim().trim_start_matches('-').replace('_', "-");
+        let inner = Setting { label: format!("{}: {name}", setting.name), ..setting.becomes(&name, value) };
+        let rule = rules::find(table, &inner).or_else(|| rules::find(rules::ANY_COMPONENT, &inner));
+        self.apply(
+            &inner,
+            rule.unwrap_or(Rule::Refused("litek8s has no such setting: remove it if you can do without")),
+        );
+    }
+
+    fn apply(&mut self, setting: &Setting, rule: Rule) {
+        match rule {
+            Rule::Holds => {}
+            Rule::Same => self.emit(setting),
+            Rule::Renamed(name) => self.emit(&Setting { name: name.to_owned(), ..setting.clone() }),
+            Rule::Sets(name, value) => self.emit(&setting.becomes(name, value)),
+            Rule::Ignored(advice) => self.remarks.add(Effect::Ignored, setting, advice),
+            Rule::Refused(advice) => self.remarks.add(Effect::Refused, setting, advice),
+        }
+    }
+
+    fn emit(&mut self, setting: &Setting) {
+        let has = |command: &Command| find(command, &setting.name).is_some();
+        if !setting.is_verbatim() && !has(self.command) && has(self.server) {
+            self.remarks.add(Effect::Ignored, setting, "it is a setting of servers");
+        } else if !setting.is_verbatim() && !self.is_node() && has(&self.node) {
+            self.remarks.add(Effect::Ignored, setting, "this server is no node; --node-dir makes it one");
+        } else {
+            self.translated.extend(items(setting));
+        }
+    }
+}
