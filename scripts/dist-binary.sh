@@ -75,6 +75,8 @@ if [ -d "$sysroot" ] || command -v micromamba >/dev/null; then
 else
     say "no micromamba to download glibc $glibc with: the binary will need a C library as new as this machine's"
 fi
+# A dependency is also linked as a shared library.
+[ "$arch" = "$(uname -m)" ] || options+=(--config "target.$target.linker='$compiler'")
 
 # For /version. An unpacked archive has no commit, also when it lies inside another repository.
 if [ -z "${LITEK8S_GIT_COMMIT:-}" ] && git ls-files --error-unmatch Makefile >/dev/null 2>&1; then
