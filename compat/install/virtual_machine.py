@@ -9,6 +9,7 @@ import subprocess
 import tarfile
 import tempfile
 import time
+from contextlib import suppress
 from dataclasses import dataclass
 from pathlib import Path
 
@@ -17,6 +18,8 @@ TOOLS = HERE.parent.parent / ".tools"
 # Seconds for anything that must happen. The machines are emulated.
 TIMEOUT = 900
 SHELL_UNIT = "[Service]\nExecStart=/bin/bash /usr/local/lib/test-shell.sh\n"
+# Debian's unit asks once, and fails after D-Bus' 25 s.
+FIREWALLD_DROP_IN = "[Service]\nExecStartPost=\nExecStartPost=sh -c 'until firewall-cmd --state; do sleep 5; done'\n"
 # The kernel's drivers for the disk are modules.
 INIT = """#!/busybox sh
 for module in /modules/*; do /busybox insmod "$module"; done
@@ -30,7 +33,7 @@ X86_64 = "qemu-system-x86_64 -cpu max,la57=off,erms=off -device isa-serial,index
 ARM64 = "qemu-system-aarch64 -machine virt -cpu cortex-a76 -device pci-serial-2x,chardev2=shell", "ttyAMA0"
 # With norandmaps, qemu translates a program once instead of at every start.
 KERNEL_OPTIONS = (
-    "quiet net.ifnames=0 mitigations=off norandmaps"
+    "quiet net.ifnames=0 mitigations=off norandmaps systemd.mask=getty.target systemd.mask=systemd-hwdb-update.service"
     f" systemd.wants=test-shell.service systemd.default_timeout_start_sec={TIMEOUT}"
 )
 
@@ -81,6 +84,8 @@ def make_disk(root: Path, disk: Path, host: Host, router: Host, has_dns: bool) -
         "usr/local/lib/test-shell.sh": (HERE / "shell.sh").read_text(),
         **network_files(root, host, router),
     }
+    if (root / "usr/sbin/firewalld").exists():
+        files["etc/systemd/system/firewalld.service.d/wait.conf"] = FIREWALLD_DROP_IN
     for name, text in files.items():
         (root / name).unlink(missing_ok=True)
         (root / name).parent.mkdir(parents=True, exist_ok=True)
@@ -145,14 +150,13 @@ class Machine:
         self._start()
 
     def _start(self) -> None:
-        self._file("shell").unlink(missing_ok=True)
         with open(self._file("qemu"), "wb") as log:
             self._qemu = subprocess.Popen(self._command, stdin=subprocess.DEVNULL, stdout=log, stderr=log)
-        while not self._file("shell").exists():
-            if self._qemu.poll() is not None:
-                raise RuntimeError(f"qemu ended: {self._file('qemu').read_text()}")
+        while self._qemu.poll() is None:
+            with suppress(FileNotFoundError, ConnectionRefusedError):
+                return self.connect()
             time.sleep(0.1)
-        self.connect()
+        raise RuntimeError(f"qemu ended: {self._file('qemu').read_text()}")
 
     def connect(self) -> None:
         connection = socket.socket(socket.AF_UNIX)
