@@ -63,7 +63,7 @@ test-install: ## Install, upgrade, reboot and uninstall two virtual machines wit
 .PHONY: test-hosts
 test-hosts: ## Install, serve, lose power and uninstall on each host of docs/hosts.md (only HOST=arm64)
 	@scripts/tools.sh hosts
-	@python3 compat/install/hosts.py $(HOST)
+	@python3 compat/install/each_host.py $(HOST)
 
 .PHONY: dist
 dist: tools ## Build for x86-64 and arm64, and write tarballs, Debian packages, image and chart into dist/

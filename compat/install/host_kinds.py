@@ -86,6 +86,7 @@ class Firewalld(WithFirewall):
     node_info = r"amd64 6\.12\.\S+ crun:"
     # The last one takes every address and route from the interface.
     reloads = (RELOAD_FIREWALLD, "systemctl restart firewalld NetworkManager", "nmcli connection up eth0")
+    volatile = "^file: /var/lib/NetworkManager/"
 
     def set_up_the_host(self) -> None:
         super().set_up_the_host()
@@ -96,6 +97,13 @@ class Firewalld(WithFirewall):
         devices = self.node.run("nmcli --terse --fields DEVICE,STATE device").splitlines()
         managed = [device for device in devices if not device.endswith(":unmanaged") and not device.startswith("lo:")]
         expect(managed == ["eth0:connected"], f"NetworkManager to manage only eth0, not {managed}")
+
+    def uninstall(self) -> None:
+        """firewalld keeps rules of a zone without interfaces until it is reloaded, which is left to its owner."""
+        super().uninstall()
+        zones = self.node.eventually("firewall-cmd --get-active-zones")
+        expect("litek8s" not in zones, f"no interface of ours in {zones}")
+        self.node.run(RELOAD_FIREWALLD)
 
 
 class Arm64(HostScenario):

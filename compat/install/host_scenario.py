@@ -71,6 +71,7 @@ class HostScenario:
             self.reload,
             self.cut_the_power,
             self.uninstall,
+            self.compare_with_before,
         ]
 
     def set_up_the_host(self) -> None:
@@ -185,6 +186,8 @@ class HostScenario:
             "find /var/cache/apt/archives -name '*.deb' -printf '%f\\n' | cut -d_ -f1 | xargs -r dpkg --purge"
         )
         self.expect_host()
+
+    def compare_with_before(self) -> None:
         # The kernel removes namespaces, and systemd empty cgroups, in the background.
         for _ in range(3):
             if not (changed := self.state() ^ self.before):

@@ -1,4 +1,4 @@
-"""Takes emulated hosts through their scenario, one at a time: hosts.py [HOST...]
+"""Takes emulated hosts through their scenario, one at a time: each_host.py [HOST...]
 
 LITEK8S_BIN and LITEK8S_ARM64_BIN name the binaries, which are built as for a release otherwise. If a step fails, the
 machines' journals are in .tools/install.
@@ -97,7 +97,7 @@ def run(name: str, dist: Path, directory: Path) -> None:
 def main() -> None:
     names = sys.argv[1:] or list(KINDS)
     if not set(names) <= KINDS.keys() or os.geteuid() != 0:
-        sys.exit(f"usage, as root: hosts.py [HOST...], where HOST is one of {', '.join(KINDS)}")
+        sys.exit(f"usage, as root: each_host.py [HOST...], where HOST is one of {', '.join(KINDS)}")
     os.environ["PATH"] += ":/usr/sbin:/sbin"
     # The machines are stopped then too.
     signal.signal(signal.SIGTERM, signal.default_int_handler)
