@@ -156,7 +156,7 @@ class Scenario:
         # The installer shows why a wrong token does not join, and ends when it is interrupted.
         wrong = f"sh dist/install.sh agent --server {url} --token {token}x --timeout {TIMEOUT} >said 2>&1"
         self.agent.run(
-            f"{wrong} & until grep -s 'cannot join yet' said; do kill -0 $!; sleep 1; done\n"
+            f"{wrong} & until grep -s 'cannot join yet' said; do kill -0 $!; sleep 5; done\n"
             "(! grep -F K10 /proc/$!/cmdline); kill $!; wait $! || grep 'goes on trying' said"
         )
         self.agent.run(
@@ -227,9 +227,8 @@ class Scenario:
         expect(self.server.run(unit) == before, "the earlier unit")
         self.server.run(f"kubectl --kubeconfig {KUBECONFIG} get --raw /readyz")
         self.show(self.agent, "litek8s.previous install")
-        self.agent.run(
-            "tar -xOf dist/*.tar.gz litek8s | cmp - /proc/$(systemctl show --value -p MainPID litek8s-agent)/exe"
-        )
+        # The second build is the first with one more byte.
+        self.agent.run("head -c -1 litek8s | cmp - /proc/$(systemctl show --value -p MainPID litek8s-agent)/exe")
         self.expect_service(running)
 
     def reboot(self) -> None:
@@ -239,7 +238,7 @@ class Scenario:
             machine.await_boot()
         self.agent.run(f"test -e {NOTES}/hook -a -e {NOTES}/stopped")
         for machine in self.both:
-            machine.eventually("systemctl is-system-running")
+            machine.run("systemctl is-system-running --wait")
         self.expect_service([containers(machine) for machine in self.both])
 
     def uninstall_the_agent(self) -> None:
