@@ -276,6 +276,8 @@ pub(crate) fn unanswered(server: impl std::fmt::Display) -> String {
 pub(crate) async fn fetch_ca(server: &str, token: &JoinToken) -> anyhow::Result<String> {
     let mut config = config(server)?;
     config.accept_invalid_certs = true;
+    // Otherwise kube loads the system's CAs, and fails on a machine that has none.
+    config.root_cert = Some(Vec::new());
     let request = http::Request::get(token.ca_path()).body(Vec::new())?;
     let ca = Client::try_from(config)?.request_text(request).await;
     let ca = ca.with_context(|| unanswered(server))?;

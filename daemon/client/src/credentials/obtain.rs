@@ -210,6 +210,8 @@ async fn fetch_ca(server: &ServerUrl, token: &JoinToken) -> anyhow::Result<Strin
     tracing::debug!(%server, "reading the server's CA, to compare it with the token");
     let mut config = joining_config(server)?;
     config.accept_invalid_certs = true;
+    // Otherwise kube loads the system's CAs, and fails on a machine that has none.
+    config.root_cert = Some(Vec::new());
     let request = http::Request::get(token.ca_path()).body(Vec::new())?;
     let bundle = transport::client(config)?.request_text(request).await.context("get the server's CA")?;
     token.choose_ca(&bundle).context("the server's CA is not the one in the token")
