@@ -63,7 +63,8 @@ def observe(kubectl: Callable[..., str], network: Path, directory: Path) -> dict
     texts = [json.dumps({"apiVersion": "v1", "metadata": {"name": "pulls"}, **one}) for one in objects]
     with serving(network, LISTENERS | {HTTPS}, repositories, directory):
         kubectl("create", "--validate=false", "--filename=-", stdin="\n".join(texts))
-        found = eventually("the pulls", outcomes)
+        # A kubelet pulls and starts them one after another, and reports only then.
+        found = eventually("the pulls", outcomes, timeout=12 * len(CASES), interval=2)
     for name, (result, message) in found.items():
         if result != "runs":
             print(f"pull {name} {result}: ...{message[-170:]}")

@@ -34,16 +34,16 @@ def expect(holds: object, otherwise: object) -> None:
         raise AssertionError(otherwise)
 
 
-def eventually(what: str, attempt: Callable[[], T]) -> T:
+def eventually(what: str, attempt: Callable[[], T], timeout: int = TIMEOUT, interval: float = 0.2) -> T:
     """Repeats `attempt` until it raises nothing."""
-    deadline = time.monotonic() + TIMEOUT
+    deadline = time.monotonic() + timeout
     while True:
         try:
             return attempt()
         except (AssertionError, LookupError, OSError) as error:
             if time.monotonic() > deadline:
-                raise AssertionError(f"waited {TIMEOUT} s for {what}: {error!r}") from error
-        time.sleep(0.2)
+                raise AssertionError(f"waited {timeout} s for {what}: {error!r}") from error
+        time.sleep(interval)
 
 
 def condition(of: Json, kind: str) -> Json:
