@@ -82,6 +82,8 @@ impl Application<'_> {
         let ca = fetch_ca(server, token).await?;
         let held = files::read_if_exists(&self.data_dir.join("pki/ca.crt"))?;
         let is_same_cluster = match held {
+            // Nothing has verified the server, so its word on earlier CAs does not count.
+            Some(held) if token.is_short() => pki::ders_of_pem(&held)?.contains(&pki::der_of_pem(&ca)?),
             Some(held) => has_had(server, &ca, &held).await?,
             None => true,
         };

@@ -97,6 +97,10 @@ impl Credentials {
         let (config, pinned) = match (self.certificate(), &token) {
             (Some(_), _) => (self.anonymous(server)?, None),
             (None, Err(error)) => return Err(anyhow!("{error:#}")),
+            // A short token trusts on first use, and this is not the first.
+            (None, Ok(token)) if token.is_short() && self.read("ca.crt").is_some() => {
+                (self.anonymous(server)?, None)
+            }
             (None, Ok(token)) => {
                 let (ca, mut config) = (fetch_ca(server, token).await?, joining_config(server)?);
                 config.root_cert = Some(vec![pki::der_of_pem(&ca)?]);

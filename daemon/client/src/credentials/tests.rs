@@ -156,3 +156,20 @@ async fn renewal(with_token: bool) {
     assert_eq!(shown, pki::sha256_fingerprint(&pki::der_of_pem(&read("node.crt")).unwrap()));
     assert!(!ends_within(Duration::from_millis(50)).await);
 }
+
+#[tokio::test]
+async fn a_short_token_trusts_only_on_first_use() {
+    // Any test may install the provider first; all of them install the same one.
+    let _ = rustls::crypto::aws_lc_rs::default_provider().install_default();
+    let directory = tempfile::tempdir().unwrap();
+    let path = |name: &str| directory.path().join(name);
+    joined(directory.path(), DAY);
+    std::fs::remove_file(path("node.key")).unwrap();
+    std::fs::write(path("token"), "chosen").unwrap();
+    let stranger = Authority::open(&path("stranger"), "ca", SystemTime::now()).unwrap();
+    let url = signer(stranger, &JoinToken::short("node", "chosen").unwrap().reveal()).await;
+    let node = Credentials::new(&url, TokenSource::file(path("token")), "n1", directory.path()).unwrap();
+    node.config().await.unwrap_err();
+    std::fs::remove_file(path("ca.crt")).unwrap();
+    node.config().await.unwrap();
+}
