@@ -23,6 +23,7 @@ use crate::authentication::PeerCertificate;
 use crate::request::{MASTERS, NODE_USER_PREFIX, NODES, RequestContext, kubelet_operation};
 use crate::response::{Response, failure, json_answer, method_not_allowed};
 use crate::storage::newest;
+use crate::strategy::service_cidr;
 
 /// Short, because an address may become that of a server, and nothing revokes a serving certificate.
 const LIFE: Duration = Duration::from_secs(3 * 24 * 60 * 60);
@@ -92,7 +93,8 @@ fn reserved(api: &Api, view: &View, node: &str) -> Result<Vec<IpNet>, Status> {
         }
     }
     let of_servers = of_servers.into_iter().map(|address| IpNet::from(address.to_canonical()));
-    Ok(api.service_cidrs.iter().chain(&api.cluster_cidrs).copied().chain(of_servers).collect())
+    let services = service_cidr::ranges(&api.service_cidrs, view);
+    Ok(services.iter().chain(&api.cluster_cidrs).copied().chain(of_servers).collect())
 }
 
 fn granted(declared: Vec<IpAddr>, reserved: &[IpNet]) -> Vec<IpAddr> {
