@@ -9,6 +9,10 @@ use crate::huge_pages;
 
 /// The sandbox of a pod, on a node that allows only safe sysctls.
 pub fn sandbox(pod: &Pod, context: &PodContext) -> Result<SandboxSpec, ConfigError> {
+    if pod_spec(pod).host_users == Some(false) {
+        let message = "hostUsers: a SandboxSpec cannot describe a user namespace".to_owned();
+        return Err(ConfigError { reason: "CreateContainerConfigError", message });
+    }
     sandbox_spec(pod, context, &[])
 }
 
