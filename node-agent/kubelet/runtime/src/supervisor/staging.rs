@@ -101,6 +101,18 @@ fn stage(config: &mut Config, bundle: &Path, staging: &Path, user_namespace: &Fi
         idmap::attach(&tree, &target)?;
         mount.source = target;
     }
+    mount_kernel_file_systems(&staging.join("kernel"))
+}
+
+/// A user namespace may mount these only beside a mount of them of which nothing is covered (`mount_too_revealing`). In
+/// LXC and on a dev node, the node's own are partly covered. The container loses these with the rest of the old root.
+fn mount_kernel_file_systems(parent: &Path) -> Result<()> {
+    for kind in ["proc", "sysfs"] {
+        let target = parent.join(kind);
+        create_private_dir(&target)?;
+        // Where this is refused, the node's own may do. If not, the OCI runtime says so.
+        let _ = rustix::mount::mount(kind, &target, kind, MountFlags::empty(), c"");
+    }
     Ok(())
 }
 
