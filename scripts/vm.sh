@@ -20,6 +20,8 @@ target=vm memory=2048
 processors=1
 if [ "${1:-}" = --containers ]; then
     shift
+    # An idmapped tmpfs needs Linux 6.3, and Debian 12 has 6.1. `make test` runs these on the kernel of this machine.
+    set -- --skip user_namespaces:: "$@"
     target=containers patience=3600
     programs+=(losetup sleep)
     modules+=(loop)
