@@ -66,7 +66,7 @@ pub(super) fn run(
     let path = bundle.join("config.json");
     let mut config: Config = read_json(&path)?
         .ok_or_else(|| RuntimeError::Failed(format!("{} is missing or damaged", path.display())))?;
-    if !config.rest.get("linux").is_some_and(|linux| linux.get("uidMappings").is_some()) {
+    if config.rest.get("linux").and_then(|linux| linux.get("uidMappings")).is_none() {
         return Err(RuntimeError::Invalid(
             "this release of the agent cannot run hostUsers: false".to_owned(),
         ));
