@@ -61,7 +61,6 @@ async fn label(api: &Arc<Api>, term: u64, node: &Object) -> Result<(), Status> {
     let nodes = api.registry.get("", "v1", "nodes").ok_or_else(Status::unknown_resource)?;
     let user = UserInfo::new("system:apiserver", [AUTHENTICATED]);
     let mut node = nodes.value(node)?;
-    // k3s' value. A Node that has the label keeps its own, which pods may select.
-    node["metadata"]["labels"][CONTROL_PLANE] = "true".into();
+    node["metadata"]["labels"][CONTROL_PLANE] = "".into();
     Internal { api, user: &user, manager: "litek8s-apiserver", term }.update(&nodes, "", node).await
 }

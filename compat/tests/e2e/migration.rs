@@ -44,6 +44,7 @@ fn manifests_and_a_unit_are_checked() -> Result<()> {
         ("edit", "HelmChartConfig", "Traefik is not bundled"),
         ("edit", "HelmRelease", "network plugin"),
         ("edit", "CronJob old", "only batch/v1"),
+        ("edit", "Deployment on-servers", "control-plane=true"),
         ("edit", "coredns-custom", "rewrite"),
         ("edit", "Widget shop/wrong", "integer"),
         ("data", "pvc-1", IMPORT),
@@ -79,7 +80,7 @@ async fn one_file_of_k3s_sets_up_servers_and_agents() -> Result<()> {
     ensure!(!third.arguments()?.contains("only-for"), "ps shows the token");
     prints("media", 1, || machines.kubectl(1, "get nodes -o jsonpath={..taints}"))?;
     prints("node/s1", 1, || {
-        machines.kubectl(1, "get nodes -o name -l node-role.kubernetes.io/control-plane=true")
+        machines.kubectl(1, "get nodes -o name -l node-role.kubernetes.io/control-plane=")
     })?;
     ensure!(machines.kubectl(1, "get storageclasses -o name")?.is_empty());
 

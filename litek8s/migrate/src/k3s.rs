@@ -154,6 +154,13 @@ fn of_pod(spec: &PodSpec) -> Vec<Judgement> {
         .flat_map(|it| &it.node_selector_terms)
         .flat_map(|it| &it.match_expressions)
         .flatten();
+    let control_plane = "node-role.kubernetes.io/control-plane";
+    let listed = expressions.clone().filter(|it| it.key == control_plane).flat_map(|it| &it.values).flatten();
+    let selected = spec.node_selector.as_ref().and_then(|all| all.get(control_plane));
+    if listed.chain(selected).any(|value| value == "true") {
+        let fix = format!("kubectl label nodes --overwrite -l {control_plane} {control_plane}=true");
+        found.push((Verdict::Edit, format!("it expects k3s' value of a label that is empty here:\n{fix}")));
+    }
     for label in expressions.map(|it| &it.key).chain(spec.node_selector.iter().flat_map(|all| all.keys())) {
         if matches!(label.as_str(), "node-role.kubernetes.io/master" | "node-role.kubernetes.io/etcd") {
             found.push((

@@ -34,3 +34,14 @@ spec:
   scope: Namespaced
   names: {kind: Widget, plural: widgets}
   versions: [{name: v1, served: true, storage: true, schema: {openAPIV3Schema: {type: object, properties: {size: {type: integer}}}}}]
+---
+apiVersion: apps/v1
+kind: Deployment
+metadata: {name: on-servers}
+spec:
+  selector: {matchLabels: {app: on-servers}}
+  template:
+    metadata: {labels: {app: on-servers}}
+    spec:
+      nodeSelector: {node-role.kubernetes.io/control-plane: "true"}
+      containers: [{name: app, image: busybox}]
