@@ -118,6 +118,8 @@ ExecCondition=/bin/sh -c 'systemctl is-active %i.service | grep -qx inactive'
 ExecStart=systemctl start %i.service
 Restart=on-failure
 RestartSec=5
+# A template gets a slice of its own by default, which would outlast `litek8s uninstall`.
+Slice=system.slice
 "
     )
 }
