@@ -48,6 +48,7 @@ finish_unpacked() {
     cp usr/share/base-passwd/group.master etc/group
     cp usr/share/libc-bin/nsswitch.conf etc
     cat usr/share/ca-certificates/mozilla/*.crt >etc/ssl/certs/ca-certificates.crt
+    mkdir -p usr/local/bin
     ln -s mawk usr/bin/awk
     rm -rf usr/share/{doc,locale,man} var/cache/apt/archives/*.deb
 }

@@ -72,6 +72,8 @@ def boot(scenario: HostScenario, dist: Path, directory: Path) -> None:
     for machine in scenario.machines:
         machine.await_boot()
         machine.run("systemctl is-system-running --wait || { systemctl --failed; false; }")
+        # No unit may have waited for the interface.
+        machine.eventually("ip route show default | grep via")
 
 
 def run(name: str, dist: Path, directory: Path) -> None:

@@ -153,7 +153,8 @@ class HostScenario:
         if self.has_apparmor:
             self.lan.run(in_pod("web", "grep 'litek8s-default (enforce)' /proc/1/attr/current"))
         print(self.lan.eventually(f"kubectl top pod web; kubectl top node {self.node.name}"))
-        print(self.server.eventually(f"KUBECONFIG={KUBECONFIG} litek8s doctor"))
+        # Its exit status is 0 also when it could not check something.
+        print(self.server.eventually(f"KUBECONFIG={KUBECONFIG} litek8s doctor | tee said; ! grep -q '^?' said"))
 
     def apply_a_policy(self) -> None:
         for vip, address in zip(self.vips, self.cluster_ips, strict=True):
