@@ -17,44 +17,6 @@ use crate::sizes;
 pub(crate) const STEP: &str = "@step";
 pub(crate) const CHARGE: &str = "@charge";
 
-/// The names of types.
-pub(crate) const TYPES: [&str; 12] = [
-    "int",
-    "uint",
-    "double",
-    "bool",
-    "string",
-    "bytes",
-    "list",
-    "map",
-    "null_type",
-    "timestamp",
-    "duration",
-    "optional_type",
-];
-
-/// A type as a value, which can only be compared.
-fn type_value(name: &str) -> Value {
-    Value::String(Arc::new(format!("type {name}")))
-}
-
-fn type_of(value: Value) -> Result<Value, ExecutionError> {
-    Ok(type_value(match value {
-        Value::Int(_) => "int",
-        Value::UInt(_) => "uint",
-        Value::Float(_) => "double",
-        Value::Bool(_) => "bool",
-        Value::String(_) => "string",
-        Value::Bytes(_) => "bytes",
-        Value::List(_) => "list",
-        Value::Map(_) => "map",
-        Value::Null => "null_type",
-        Value::Timestamp(_) => "timestamp",
-        Value::Duration(_) => "duration",
-        Value::Function(..) | Value::Opaque(_) => "optional_type",
-    }))
-}
-
 /// `dyn`: disables static type checks. This interpreter has none.
 fn anything(value: Value) -> Result<Value, ExecutionError> {
     Ok(value)
@@ -87,7 +49,6 @@ thread_local! {
         let mut base = Context::default().with_all();
         base.add_function(STEP, step);
         base.add_function(CHARGE, charge);
-        base.add_function("type", type_of);
         base.add_function("matches", matches);
         base.add_function("jsonpatch.escapeKey", escape_key);
         base.add_function(VARIABLE, variable);
@@ -97,11 +58,13 @@ thread_local! {
         macros::register(&mut base);
         crate::evaluation::register(&mut base);
         crate::standard::register(&mut base);
+        crate::arithmetic::register(&mut base);
+        crate::named_formats::register(&mut base);
+        crate::optionals::register(&mut base);
+        crate::types::register(&mut base);
+        crate::urls::register(&mut base);
         base.add_function("dyn", anything);
         base.add_function("bool", to_bool);
-        for name in TYPES {
-            base.add_variable_from_value(name, type_value(name));
-        }
         base
     };
 }

@@ -8,16 +8,21 @@
     reason = "CEL's values and types are an open set: what an operation does not know, it refuses or estimates as any other"
 )]
 
+mod arithmetic;
 pub mod authorizer;
 mod budget;
 mod cost;
 pub mod dynamic;
 mod evaluation;
 mod fields;
+mod formatting;
 mod functions;
+mod library;
 mod literal;
 mod macros;
+mod named_formats;
 mod operands;
+mod optionals;
 mod parsers;
 mod patterns;
 mod program;
@@ -25,7 +30,10 @@ mod rules;
 mod sizes;
 mod stack;
 mod standard;
+mod strings;
 mod syntax;
+mod types;
+mod urls;
 mod value;
 
 pub use budget::OUT_OF_BUDGET;

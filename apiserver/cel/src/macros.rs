@@ -61,6 +61,9 @@ pub(crate) fn expanded(expression: IdedExpr) -> Result<IdedExpr, String> {
             literal.entries = entries(literal.entries)?;
             Expr::Struct(literal)
         }
+        Expr::Select(select) if select.field.starts_with('`') => {
+            return Err("unsupported syntax: '`'".to_owned());
+        }
         Expr::Select(mut select) => {
             select.operand = boxed(select.operand)?;
             well_known_type(&select).map_or(Expr::Select(select), |name| ident(name).expr)

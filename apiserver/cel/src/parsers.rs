@@ -3,23 +3,20 @@
 
 use std::sync::Arc;
 
-use kube_cel::KubeCelExt;
-use kube_cel::cel::common::ast::{CallExpr, Expr, IdedExpr};
+use kube_cel::cel::extractors::This;
 use kube_cel::cel::{Context, ExecutionError, Value};
 use litek8s_machinery::{duration, quantity};
 
+use crate::library;
+
 /// Larger quantities count as this many billionths, so that the library can add and compare them.
 const MAX_NANOS: i128 = 10_i128.pow(36);
-
-thread_local! {
-    /// The libraries' functions, which alone can make values of their types.
-    static LIBRARY: Context<'static> = Context::default().with_all();
-}
 
 pub(crate) fn register(context: &mut Context<'_>) {
     context.add_function("duration", to_duration);
     context.add_function("quantity", to_quantity);
     context.add_function("isQuantity", |text: Arc<String>| quantity::is_quantity(&text));
+    context.add_function("isInteger", is_integer);
     context.add_function("cidr", to_cidr);
     context.add_function("isCIDR", |text: Arc<String>| to_cidr(text).is_ok());
 }
@@ -46,7 +43,14 @@ fn to_quantity(text: Arc<String>) -> Result<Value, ExecutionError> {
     }
     let huge = if text.starts_with('-') { -MAX_NANOS } else { MAX_NANOS };
     let nanos = quantity::nanos(&text).unwrap_or(huge).clamp(-MAX_NANOS, MAX_NANOS);
-    library("quantity", format!("{nanos}n"))
+    library::function("quantity", &[format!("{nanos}n").into()])
+}
+
+/// Whether `asInteger` succeeds. The library's answer ignores the range.
+fn is_integer(This(quantity): This<Value>) -> Result<bool, ExecutionError> {
+    let target = [quantity];
+    Ok(library::method("isInteger", &target)? == Value::Bool(true)
+        && library::method("asInteger", &target).is_ok())
 }
 
 fn to_cidr(text: Arc<String>) -> Result<Value, ExecutionError> {
@@ -59,17 +63,7 @@ fn to_cidr(text: Arc<String>) -> Result<Value, ExecutionError> {
             format!("network address parse error in {text:?}"),
         ));
     }
-    library("cidr", text.to_string())
-}
-
-fn library(function: &str, text: String) -> Result<Value, ExecutionError> {
-    let argument = IdedExpr { id: 0, expr: Expr::Ident("text".to_owned()) };
-    let call = CallExpr { func_name: function.to_owned(), target: None, args: vec![argument] };
-    LIBRARY.with(|library| {
-        let mut scope = library.new_inner_scope();
-        scope.add_variable_from_value("text", text);
-        Value::resolve(&IdedExpr { id: 1, expr: Expr::Call(call) }, &scope)
-    })
+    library::function("cidr", &[Value::String(text)])
 }
 
 #[cfg(test)]

@@ -1,4 +1,4 @@
-//! `matches` with a cache of compiled regular expressions: rules use the same few patterns over and over, and
+//! `matches` and `find` with a cache of regular expressions: rules use the same few patterns over and over, and
 //! compiling one can cost more than evaluating all other rules of a small object.
 
 use std::collections::BTreeMap;
@@ -21,28 +21,37 @@ static PATTERNS: RwLock<BTreeMap<String, (Regex, usize)>> = RwLock::new(BTreeMap
 
 /// Whether a string contains a match of a pattern.
 pub(crate) fn matches(This(text): This<Arc<String>>, pattern: Arc<String>) -> Result<bool, ExecutionError> {
+    Ok(prepare(&text, &pattern)?.is_match(&text))
+}
+
+/// The first `most` matches of a pattern.
+pub(crate) fn find<'a>(text: &'a str, pattern: &str, most: usize) -> Result<Vec<&'a str>, ExecutionError> {
+    Ok(prepare(text, pattern)?.find_iter(text).take(most).map(|found| found.as_str()).collect())
+}
+
+/// Charges a search of `text`, and returns the compiled pattern.
+fn prepare(text: &str, pattern: &str) -> Result<Regex, ExecutionError> {
     // The worst case is the product of both lengths; four such steps are charged as one comparison.
     let work = text.len().saturating_add(1).saturating_mul(pattern.len()) / 4;
     reserve(u64::try_from(work).unwrap_or(u64::MAX))?;
-    let kept = PATTERNS.read().unwrap_or_else(PoisonError::into_inner).get(pattern.as_str()).cloned();
+    let kept = PATTERNS.read().unwrap_or_else(PoisonError::into_inner).get(pattern).cloned();
     if let Some((regex, _)) = kept {
-        return Ok(regex.is_match(&text));
+        return Ok(regex);
     }
     let sized = |size: usize| {
-        let text = litek8s_machinery::pattern::translated(&pattern);
+        let text = litek8s_machinery::pattern::translated(pattern);
         let compiled = RegexBuilder::new(&text).size_limit(size).dfa_size_limit(size).build();
         compiled.map(|regex| (regex, 2 * size))
     };
     let (regex, size) = sized(SIZES[0]).or_else(|_| sized(SIZES[1])).map_err(|error| {
         ExecutionError::function_error("matches", format!("'{pattern}' not a valid regex:\n{error}"))
     })?;
-    let found = regex.is_match(&text);
     let mut patterns = PATTERNS.write().unwrap_or_else(PoisonError::into_inner);
     if patterns.values().map(|(_, size)| size).sum::<usize>() + size > ROOM {
         patterns.clear();
     }
-    patterns.insert(pattern.as_ref().clone(), (regex, size));
-    Ok(found)
+    patterns.insert(pattern.to_owned(), (regex.clone(), size));
+    Ok(regex)
 }
 
 #[cfg(test)]

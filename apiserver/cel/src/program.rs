@@ -11,12 +11,13 @@ use litek8s_machinery::schema::{Schema, Type};
 
 use crate::authorizer;
 use crate::dynamic;
-use crate::functions::{self, CHARGE, STEP, TYPES};
+use crate::functions::{self, CHARGE, STEP};
 use crate::literal::{self, Returns};
 use crate::macros;
 use crate::operands;
+use crate::types::TYPES;
 use crate::value::escaped;
-use crate::{evaluation, fields, standard, syntax};
+use crate::{arithmetic, evaluation, fields, standard, syntax};
 
 /// The longest expression in bytes.
 const MAX_LENGTH: usize = 16 * 1024;
@@ -306,6 +307,7 @@ fn guarded(expression: IdedExpr) -> IdedExpr {
             call.target = call.target.map(|target| Box::new(guarded(*target)));
             call.args = all(call.args);
             evaluation::replace_operator(&mut call);
+            arithmetic::replace_operator(&mut call);
             standard::convert_operand(&mut call);
             let makes =
                 call.func_name == "_+_" || call.func_name.starts_with(|c: char| c.is_ascii_alphabetic());

@@ -6,27 +6,32 @@
 
 use std::sync::Arc;
 
-use kube_cel::KubeCelExt;
-use kube_cel::cel::common::ast::{CallExpr, Expr, IdedExpr};
 use kube_cel::cel::extractors::{Arguments, This};
-use kube_cel::cel::{Context, Value};
+use kube_cel::cel::{Context, ResolveResult, Value};
 
 use crate::budget::{MAX_MADE, reserve};
+use crate::{library, strings};
 
 /// An upper bound for the bytes that a call produces or the comparisons that it makes, given its target (for methods)
 /// and arguments.
 type Size = fn(&[Value]) -> u64;
 
+/// Calls a method by its name.
+type Call = fn(&str, &[Value]) -> ResolveResult;
+
 /// The methods.
-const METHODS: [(&str, Size); 8] = [
-    ("replace", replace),
-    ("join", join),
-    ("split", split),
-    ("findAll", find_all),
-    ("format", format),
-    ("flatten", flatten),
-    ("distinct", |values| length(values, 0).saturating_mul(length(values, 0))),
-    ("indexOf", pairs),
+const METHODS: [(&str, Size, Call); 11] = [
+    ("replace", replace, strings::method),
+    ("join", join, strings::method),
+    ("split", split, strings::method),
+    ("substring", |values| length(values, 0), strings::method),
+    ("find", |values| length(values, 0), strings::method),
+    ("findAll", find_all, strings::method),
+    ("format", format, strings::method),
+    ("indexOf", pairs, strings::method),
+    ("lastIndexOf", pairs, strings::method),
+    ("flatten", flatten, library::method),
+    ("distinct", |values| length(values, 0).saturating_mul(length(values, 0)), library::method),
 ];
 
 /// The namespaced functions.
@@ -40,42 +45,21 @@ const FUNCTIONS: [(&str, Size); 4] = [
 /// The memory for a list element that is a string of its own, in bytes.
 const ELEMENT: u64 = 64;
 
-thread_local! {
-    /// The original functions, without a budget.
-    static UNGUARDED: Context<'static> = Context::default().with_all();
-}
-
 /// Replaces the original functions by guarded ones.
 pub(crate) fn register(base: &mut Context<'_>) {
-    for (name, size) in METHODS {
+    for (name, size, call) in METHODS {
         base.add_function(name, move |This(target): This<Value>, Arguments(args): Arguments| {
             let values: Vec<Value> = std::iter::once(target).chain(args.iter().cloned()).collect();
             reserve(size(&values))?;
-            run(name, true, values)
+            call(name, &values)
         });
     }
     for (name, size) in FUNCTIONS {
         base.add_function(name, move |Arguments(args): Arguments| {
             reserve(size(&args))?;
-            run(name, false, args.to_vec())
+            library::function(name, &args)
         });
     }
-}
-
-/// Calls the original function.
-fn run(name: &str, is_method: bool, values: Vec<Value>) -> kube_cel::cel::ResolveResult {
-    UNGUARDED.with(|base| {
-        let mut scope = base.new_inner_scope();
-        let mut names = Vec::with_capacity(values.len());
-        for (at, value) in values.into_iter().enumerate() {
-            let variable = format!("@{at}");
-            scope.add_variable_from_value(variable.as_str(), value);
-            names.push(IdedExpr { id: 0, expr: Expr::Ident(variable) });
-        }
-        let target = is_method.then(|| Box::new(names.remove(0)));
-        let call = CallExpr { func_name: name.to_owned(), target, args: names };
-        Value::resolve(&IdedExpr { id: 0, expr: Expr::Call(call) }, &scope)
-    })
 }
 
 fn size_of(length: usize) -> u64 {

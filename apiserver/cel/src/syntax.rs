@@ -1,16 +1,24 @@
-//! Respells what the parser misreads, before it sees an expression: escapes, raw and triple-quoted literals, and `!!`.
-//! A malformed literal is left for the parser to report.
+//! Respells what the parser misreads, before it sees an expression: escapes, raw and triple-quoted literals, `!!`, `--`
+//! and hexadecimal integers. A malformed literal is left for the parser to report.
 
 /// The same expression, in which such literals have only numeric escapes.
 pub(crate) fn normalized(text: &str) -> String {
     let (mut out, mut rest) = (String::with_capacity(text.len()), text);
+    // After an operand, `-` subtracts.
+    let mut follows_operand = false;
     while let Some(first) = rest.chars().next() {
         let word = rest.find(|c: char| !c.is_ascii_alphanumeric() && c != '_').unwrap_or(rest.len());
         let (prefix, quoted) = (rest[..word].to_ascii_lowercase(), &rest[word..]);
         let (respelt, length) = if rest.starts_with("//") {
             (None, rest.find('\n').unwrap_or(rest.len()))
-        } else if rest.starts_with("!!") {
-            (Some("  ".to_owned()), 2)
+        } else if matches!(first, '!' | '-')
+            && !follows_operand
+            && let Some(after) = next_token(&rest[1..]).strip_prefix(first)
+        {
+            (Some(" ".to_owned()), rest.len() - after.len())
+        } else if let Some(Ok(number)) = rest[..word].strip_prefix("0x").map(|it| u64::from_str_radix(it, 16))
+        {
+            (Some(number.to_string()), word)
         } else if matches!(&*prefix, "" | "r" | "b" | "br" | "rb") && quoted.starts_with(['\'', '"']) {
             let form = Form { is_raw: prefix.contains('r'), is_bytes: prefix.contains('b') };
             form.literal(quoted)
@@ -18,10 +26,23 @@ pub(crate) fn normalized(text: &str) -> String {
         } else {
             (None, word.max(first.len_utf8()))
         };
-        out.push_str(respelt.as_deref().unwrap_or(&rest[..length]));
+        let token = respelt.as_deref().unwrap_or(&rest[..length]);
+        if let Some(last) = next_token(token).chars().next_back() {
+            follows_operand = token != "in" && (last.is_ascii_alphanumeric() || "_)]}\"".contains(last));
+        }
+        out.push_str(token);
         rest = &rest[length..];
     }
     out
+}
+
+/// Skips white space and comments.
+fn next_token(text: &str) -> &str {
+    let mut rest = text.trim_start();
+    while rest.starts_with("//") {
+        rest = rest.split_once('\n').map_or("", |(_, after)| after.trim_start());
+    }
+    rest
 }
 
 #[derive(Clone, Copy)]
