@@ -139,6 +139,7 @@ where
     let applicant = Applicant {
         key: key_id(&key),
         has_token,
+        has_server_token: is_for_servers,
         is_node,
         had_certificate,
         keeps_key: request.keeps_key,

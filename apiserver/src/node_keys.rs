@@ -82,6 +82,11 @@ pub(crate) fn is_of_agent(view: &View, name: &str) -> bool {
     is_bound || Machine::of(keys.node(view)).is_some_and(|machine| machine.has_agent())
 }
 
+/// Whether the holder of `name` has proven that it runs on a server's machine.
+pub(crate) fn is_on_server(view: &View, name: &str) -> bool {
+    Binding::read(Keys::of(name).binding(view)).details.on_server
+}
+
 /// Records that a node has connected with `key` and this certificate. A name that is not bound yet is bound to it.
 pub(crate) async fn record(
     replica: &Replica,
@@ -90,6 +95,7 @@ pub(crate) async fn record(
     key: &str,
     seen: Seen,
 ) -> Result<(), Failure> {
+    let on_server = seen.from.is_some_and(|from| is_local(from.to_canonical()));
     update(replica, now, keys, |view, binding| {
         let name = keys.name(view);
         if name == Name::Unbound {
@@ -97,6 +103,7 @@ pub(crate) async fn record(
         }
         if name != Name::Deleted && binding.key.as_deref() == Some(key) {
             binding.previous_key = None;
+            binding.details.on_server |= on_server;
             binding.node_uid = keys.node(view).map(|node| node.meta.uid.clone());
             // A connection with an earlier certificate may still be opened while the node changes to its new one.
             if binding.details.certificate.is_none_or(|known| known.epoch <= seen.epoch) {

@@ -20,6 +20,7 @@ use super::MAX_BODY;
 use crate::api::Api;
 use crate::api::route::Request;
 use crate::authentication::PeerCertificate;
+use crate::node_keys;
 use crate::request::{MASTERS, NODE_USER_PREFIX, NODES, RequestContext, kubelet_operation};
 use crate::response::{Response, failure, json_answer, method_not_allowed};
 use crate::storage::newest;
@@ -83,7 +84,8 @@ fn sign(api: &Api, view: &View, node: &str, request: &str) -> Result<Value, Stat
 /// The networks of pods and Services, and the servers' addresses. A server's own machine has the CA's key anyway.
 fn reserved(api: &Api, view: &View, node: &str) -> Result<Vec<IpNet>, Status> {
     let (members, mut of_servers) = (api.replica.members(), Vec::new());
-    if !members.iter().any(|member| member.name == node && !member.witness) {
+    let names_server = members.iter().any(|member| member.name == node && !member.witness);
+    if !(names_server && node_keys::is_on_server(view, node)) {
         let own = std::fs::read_to_string(api.pki.directory.join("server.crt")).map_err(Status::internal)?;
         of_servers = pki::inspect(&own).map_err(Status::internal)?.addresses;
         of_servers.extend(api.servers.now(view, api.clock.now()).iter().map(|server| server.address.ip()));

@@ -99,6 +99,10 @@ pub(super) struct Details {
     pub(super) bound_at: i64,
     /// Whether the holder is an agent that renews its certificate with the same key.
     pub(super) keeps_key: bool,
+    /// Whether the holder has shown the server token, or has connected from a server's own machine. A server's source
+    /// address is no proof: a whole site behind NAT has it.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub(super) on_server: bool,
     pub(super) certificate: Option<Seen>,
     /// When the Node was first found deleted, in Unix seconds.
     #[serde(skip_serializing_if = "Option::is_none")]

@@ -19,6 +19,7 @@ pub(crate) struct Applicant {
     /// The id of the key that signed the request.
     pub(crate) key: String,
     pub(crate) has_token: bool,
+    pub(crate) has_server_token: bool,
     /// Whether the connection is authenticated as this node.
     pub(crate) is_node: bool,
     /// Whether a trusted CA has signed a certificate for this name and key, which may have expired.
@@ -64,6 +65,7 @@ pub(super) fn decide(
         binding.add_key(&applicant.key, Name::Deleted, now);
     }
     binding.details.keeps_key |= applicant.keeps_key;
+    binding.details.on_server |= applicant.has_server_token;
     Ok(())
 }
 
@@ -148,6 +150,17 @@ mod tests {
         assert_eq!(answers(Name::Deleted, false, 1), [401, 401, 200, 401, 409]);
         assert_eq!(answers(Name::Unbound, true, 1), [401, 401, 409, 200, 409]);
         assert_eq!(answers(Name::Unbound, false, 1), [401, 401, 200, 401, 409]);
+    }
+
+    #[test]
+    fn the_next_holder_of_a_servers_name_is_not_taken_for_its_machine() {
+        let mut binding = Binding::default();
+        for (key, has_server_token) in [("first", true), ("second", false)] {
+            let applicant =
+                Applicant { key: key.to_owned(), has_token: true, has_server_token, ..Applicant::default() };
+            decide("n", &applicant, (Name::Deleted, None, 0), &mut binding).unwrap();
+            assert_eq!(binding.details.on_server, has_server_token);
+        }
     }
 
     #[test]
