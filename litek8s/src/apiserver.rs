@@ -97,6 +97,7 @@ impl Node {
 pub(crate) async fn run(arguments: Arguments, shutdown: CancellationToken) -> anyhow::Result<()> {
     let Arguments { given, mut options, mut built_in, node, .. } = arguments;
     arguments.in_cluster_port.add_to(&mut options.listen, !node.components.proxy.disable_loadbalancer_ports);
+    options.tls_san.push(format!("kubernetes.default.svc.{}", node.components.dns.cluster_domain));
     (built_in.given, built_in.disable_suite) = (given, !arguments.controllers);
     let builder = Server::builder(options)
         .controllers(built_in)

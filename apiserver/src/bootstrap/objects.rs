@@ -71,7 +71,8 @@ pub(super) fn service_cidr(api: &Api) -> Option<Wanted> {
 
 /// The address that is reserved for the Service `kubernetes`: the first host address of the Service CIDR.
 pub fn api_service_address(cidr: &IpNet) -> Option<IpAddr> {
-    cidr.hosts().next()
+    // The hosts of an IPv6 network include its own address.
+    cidr.hosts().find(|&host| host != cidr.network())
 }
 
 /// The Service `kubernetes` with its Endpoints and EndpointSlice, which list the live servers. As with kube-apiserver,

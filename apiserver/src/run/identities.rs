@@ -160,6 +160,8 @@ fn server_leaf(options: &Options, addresses: &[SocketAddr], advertised: IpAddr) 
     ips.extend(addresses.iter().map(SocketAddr::ip).filter(|ip| !ip.is_unspecified()));
     ips.extend(options.node_ip.iter().chain(&options.node_external_ip));
     ips.extend(options.service_cidr.iter().filter_map(api_service_address));
+    // A cluster that an earlier release made has the Service `kubernetes` there.
+    ips.extend(options.service_cidr.first().map(ipnet::IpNet::network).filter(IpAddr::is_ipv6));
     let mut hostnames: Vec<String> = SERVICE_NAMES.iter().map(|name| (*name).to_owned()).collect();
     hostnames.push(options.node_name());
     for san in &options.tls_san {
@@ -207,6 +209,15 @@ mod tests {
     struct Flags {
         #[command(flatten)]
         options: Options,
+    }
+
+    #[test]
+    fn an_ipv6_api_service_has_the_first_host_and_may_have_had_the_networks_address() {
+        let flags = ["apiserver", "--data-dir=unused", "--service-cidr=fd00:43::/112,10.43.0.0/16"];
+        let options = <Flags as clap::Parser>::parse_from(flags).options;
+        let leaf = server_leaf(&options, &[], Ipv4Addr::LOCALHOST.into());
+        let addresses: Vec<String> = leaf.addresses.iter().map(IpAddr::to_string).collect();
+        assert_eq!(addresses, ["127.0.0.1", "::1", "fd00:43::1", "10.43.0.1", "fd00:43::"]);
     }
 
     #[tokio::test(start_paused = true)]
