@@ -11,6 +11,10 @@ pub(crate) fn detach(object: &mut Value) {
     if object.pointer("/metadata/uid").is_some() {
         // The garbage collector would delete it, because no owner has that UID.
         remove(object, "/metadata", &["ownerReferences"]);
+        if object["apiVersion"] == "v1" && object["kind"] == "PersistentVolume" {
+            // It would be released, and bind no claim again.
+            remove(object, "/spec/claimRef", &["uid", "resourceVersion"]);
+        }
         if object["apiVersion"] == "batch/v1" && object["spec"]["manualSelector"] != true {
             remove(object, "/spec", &["selector"]);
             remove(object, "/metadata/labels", &JOB_LABELS);

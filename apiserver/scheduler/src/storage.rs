@@ -28,6 +28,9 @@ pub(crate) const IS_DEFAULT: [&str; 2] =
     ["storageclass.kubernetes.io/is-default-class", "storageclass.beta.kubernetes.io/is-default-class"];
 /// The annotation that named the class before `storageClassName`; it takes precedence.
 const LEGACY_CLASS: &str = "volume.beta.kubernetes.io/storage-class";
+/// How the field managers of kubectl, the manifests folder, Helm, Flux and Argo CD begin.
+const MANIFEST_MANAGERS: [&str; 5] =
+    ["kubectl", "litek8s-manifests", "helm", "kustomize-controller", "argocd"];
 
 /// A PersistentVolumeClaim.
 #[derive(Debug)]
@@ -122,8 +125,8 @@ pub(crate) struct Volume {
     pub(crate) path: Option<String>,
     /// The driver and the handle.
     pub(crate) csi: Option<(String, String)>,
-    /// Whether kubectl is one of its field managers.
-    pub(crate) is_written_by_kubectl: bool,
+    /// Whether one of its field managers is a program that applies manifests.
+    pub(crate) is_from_manifest: bool,
     pub(crate) phase: String,
 }
 
@@ -155,7 +158,8 @@ impl Volume {
             reclaim_policy: spec.persistent_volume_reclaim_policy.unwrap_or_default(),
             path: spec.local.map(|local| local.path),
             csi: spec.csi.map(|csi| (csi.driver, csi.volume_handle)),
-            is_written_by_kubectl: managers.any(|manager| manager.starts_with("kubectl")),
+            is_from_manifest: managers
+                .any(|manager| MANIFEST_MANAGERS.iter().any(|name| manager.starts_with(name))),
             phase: volume.status.and_then(|status| status.phase).unwrap_or_default(),
             annotations,
         }

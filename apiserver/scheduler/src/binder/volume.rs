@@ -50,8 +50,7 @@ pub(super) fn binding(binder: &Binder, volume: &Volume) -> Binding {
 /// provisioner would delete the data. One that the provisioner made for a claim that has gone meanwhile must be released.
 fn is_exported(binder: &Binder, volume: &Volume) -> bool {
     let claim = volume.claim.as_ref().and_then(|key| binder.storage.claims.get(key));
-    let is_at_risk =
-        volume.csi.is_some() && volume.reclaim_policy == "Delete" && volume.is_written_by_kubectl;
+    let is_at_risk = volume.csi.is_some() && volume.reclaim_policy == "Delete" && volume.is_from_manifest;
     is_at_risk
         && match volume.phase.as_str() {
             "Released" | "Failed" => false,

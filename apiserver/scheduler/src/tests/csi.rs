@@ -116,7 +116,12 @@ fn a_claim_shows_the_size_of_a_file_system_that_is_yet_to_be_expanded() {
 
 #[test]
 fn an_exported_volume_is_bound_again_and_not_handed_to_its_provisioner() {
-    for (manager, phase) in [("kubectl-client-side-apply", "Bound"), ("csi-provisioner", "Released")] {
+    for (manager, phase) in [
+        ("kubectl-client-side-apply", "Bound"),
+        ("litek8s-manifests", "Bound"),
+        ("kustomize-controller", "Bound"),
+        ("csi-provisioner", "Released"),
+    ] {
         let mut world = World::new();
         let spec = json!({
             "csi": {"driver": DRIVER, "volumeHandle": "h"}, "persistentVolumeReclaimPolicy": "Delete",

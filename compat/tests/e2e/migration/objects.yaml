@@ -27,11 +27,11 @@ spec:
 ---
 apiVersion: v1
 kind: PersistentVolume
-metadata: {name: pvc-1, annotations: {pv.kubernetes.io/provisioned-by: rancher.io/local-path}}
+metadata: {name: pvc-1, uid: of-k3s, annotations: {pv.kubernetes.io/provisioned-by: rancher.io/local-path}}
 spec:
   capacity: {storage: 1Gi}
   accessModes: [ReadWriteOnce]
-  claimRef: {namespace: default, name: photos}
+  claimRef: {namespace: default, name: photos, uid: of-k3s}
   local: {path: /var/lib/rancher/k3s/storage/pvc-1_default_photos}
   nodeAffinity:
     required: {nodeSelectorTerms: [{matchExpressions: [{key: kubernetes.io/hostname, operator: In, values: [pi]}]}]}
