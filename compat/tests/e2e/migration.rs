@@ -47,6 +47,10 @@ fn manifests_and_a_unit_are_checked() -> Result<()> {
         ("edit", "Deployment on-servers", "control-plane=true"),
         ("edit", "coredns-custom", "rewrite"),
         ("edit", "Widget shop/wrong", "integer"),
+        ("blocked", "by-queue", "External"),
+        ("note", "gpu-exporter", "pod resources"),
+        ("note", "Service pihole", "netwrangler.dev/addresses"),
+        ("note", "PersistentVolumeClaim exported", "spec.volumeName"),
         ("data", "pvc-1", IMPORT),
         ("unchecked", "config.yaml", "no apiVersion"),
     ];
@@ -84,7 +88,7 @@ async fn one_file_of_k3s_sets_up_servers_and_agents() -> Result<()> {
     })?;
     ensure!(machines.kubectl(1, "get storageclasses -o name")?.is_empty());
 
-    prints("pvc-1", 1, || machines.kubectl(1, "get persistentvolumes -o name"))?;
+    prints("Available", 1, || machines.kubectl(1, "get persistentvolume pvc-1"))?;
     ensure!(machines.kubectl(1, "get job exported -o jsonpath={.metadata.ownerReferences}")?.is_empty());
     let mut check = machines.cluster.lab.command(&litek8s_lab::Member::Node(1), "env")?;
     check

@@ -25,6 +25,7 @@ const MARKS: [&str; 5] = [
 const NETWORK_CHARTS: [&str; 5] = ["cilium", "calico", "tigera-operator", "flannel", "kube-router"];
 const NETWORK_GROUPS: [&str; 4] =
     ["cilium.io", "projectcalico.org", "crd.projectcalico.org", "operator.tigera.io"];
+const LOAD_BALANCER_PREFIXES: [&str; 3] = ["metallb.io/", "metallb.universe.tf/", "kube-vip.io/"];
 const NETWORK: &str = "nodes run no other network plugin: leave it out. The mesh connects pods, NetworkPolicy and \
                        ClusterNetworkPolicy are built in, and a VipNetwork announces addresses";
 const CHAINED: &str = "it needs a chain of CNI plugins, which nodes do not run";
@@ -121,7 +122,28 @@ pub(crate) fn dependencies(object: &Object) -> Vec<Judgement> {
     {
         found.push((Verdict::Note, "it needs Traefik, which is not bundled: install its chart".to_owned()));
     }
+    match object.kind.kind.as_str() {
+        "Service" => found.extend(of_service(&object.content)),
+        "HorizontalPodAutoscaler" => found.extend(of_autoscaler(&object.content)),
+        _ => {}
+    }
     found
+}
+
+fn of_service(service: &Value) -> Option<Judgement> {
+    let mut keys = service["metadata"]["annotations"].as_object()?.keys();
+    let key = keys.find(|key| LOAD_BALANCER_PREFIXES.iter().any(|prefix| key.starts_with(prefix)))?;
+    let advice = format!(
+        "only MetalLB or kube-vip reads {key}. Without it, use a VipNetwork and netwrangler.dev/addresses (docs/migration.md)"
+    );
+    Some((Verdict::Note, advice))
+}
+
+fn of_autoscaler(autoscaler: &Value) -> Option<Judgement> {
+    let mut types =
+        autoscaler["spec"]["metrics"].as_array()?.iter().filter_map(|metric| metric["type"].as_str());
+    let other = types.find(|it| !matches!(*it, "Resource" | "ContainerResource"))?;
+    Some((Verdict::Blocked, format!("metrics of the type {other} are not read: scale by cpu or memory")))
 }
 
 fn of_pod(spec: &PodSpec) -> Vec<Judgement> {
@@ -140,6 +162,11 @@ fn of_pod(spec: &PodSpec) -> Vec<Judgement> {
     for path in paths {
         if path.contains("run/k3s/containerd") || path.ends_with("containerd.sock") {
             found.push((Verdict::Blocked, format!("it mounts {path}, and nodes have no containerd")));
+        } else if path.contains("kubelet/pod-resources") {
+            found.push((
+                Verdict::Note,
+                format!("it mounts {path}, and nodes do not serve the API of pod resources"),
+            ));
         } else if path.contains("/rancher/k3s") {
             found.push((
                 Verdict::Edit,

@@ -1,6 +1,6 @@
 //! Asks the code of the kubelet and of DNS about an object that the server has accepted, and says how a volume's data moves.
 
-use k8s_openapi::api::core::v1::{ConfigMap, PersistentVolume, Pod, PodTemplateSpec};
+use k8s_openapi::api::core::v1::{ConfigMap, PersistentVolume, PersistentVolumeClaim, Pod, PodTemplateSpec};
 use kube::ResourceExt;
 use litek8s_podspec::local_path;
 use serde::Deserialize;
@@ -28,6 +28,9 @@ pub(crate) fn pod_of(object: &Value) -> Option<Pod> {
 pub(crate) fn judge(object: &Value) -> Vec<Judgement> {
     let judgement = match object["kind"].as_str() {
         Some("PersistentVolume") => PersistentVolume::deserialize(object).ok().and_then(|it| volume(&it)),
+        Some("PersistentVolumeClaim") => {
+            PersistentVolumeClaim::deserialize(object).ok().and_then(|it| claim(&it))
+        }
         Some("RuntimeClass") => {
             let refusal =
                 object["handler"].as_str().and_then(|it| litek8s_runtime::handler_program(it).err());
@@ -58,6 +61,14 @@ fn config_map(map: &ConfigMap) -> Option<Judgement> {
     ))
 }
 
+fn claim(claim: &PersistentVolumeClaim) -> Option<Judgement> {
+    let provisioner = claim.annotations().get("volume.kubernetes.io/storage-provisioner")?;
+    let advice = "its imported volume gets another name: from an export of this claim, remove spec.volumeName and the \
+                  annotations pv.kubernetes.io/*";
+    let is_bound = claim.spec.as_ref()?.volume_name.is_some();
+    (is_bound && provisioner == local_path::PROVISIONER).then(|| (Verdict::Note, advice.to_owned()))
+}
+
 fn volume(volume: &PersistentVolume) -> Option<Judgement> {
     if let Some(why) = litek8s_kubelet::volumes::unsupported(volume) {
         return Some((Verdict::Blocked, format!("{why}: use a CSI driver")));
@@ -73,7 +84,8 @@ fn volume(volume: &PersistentVolume) -> Option<Judgement> {
     let path = spec.local.as_ref().map(|it| &it.path).or(spec.host_path.as_ref().map(|it| &it.path));
     let Some(path) = path.filter(|_| provisioner == local_path::PROVISIONER) else {
         let advice = format!(
-            "{provisioner} has the data of {claim}: use its backup, or apply this volume again with the policy Retain"
+            "{provisioner} has the data of {claim}: use its backup, or apply this volume again with the policy Retain \
+             and without spec.claimRef.uid"
         );
         return Some((Verdict::Data, advice));
     };

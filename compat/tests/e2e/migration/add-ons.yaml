@@ -45,3 +45,28 @@ spec:
     spec:
       nodeSelector: {node-role.kubernetes.io/control-plane: "true"}
       containers: [{name: app, image: busybox}]
+---
+apiVersion: v1
+kind: PersistentVolumeClaim
+metadata: {name: exported, annotations: {volume.kubernetes.io/storage-provisioner: rancher.io/local-path}}
+spec: {volumeName: pvc-2, accessModes: [ReadWriteOnce], resources: {requests: {storage: 1Gi}}}
+---
+apiVersion: v1
+kind: Service
+metadata: {name: pihole, annotations: {metallb.universe.tf/loadBalancerIPs: 192.0.2.53}}
+spec: {type: LoadBalancer, ports: [{port: 53}]}
+---
+apiVersion: autoscaling/v2
+kind: HorizontalPodAutoscaler
+metadata: {name: by-queue}
+spec:
+  scaleTargetRef: {apiVersion: apps/v1, kind: Deployment, name: worker}
+  maxReplicas: 3
+  metrics: [{type: External, external: {metric: {name: queue}, target: {type: Value, value: "9"}}}]
+---
+apiVersion: v1
+kind: Pod
+metadata: {name: gpu-exporter}
+spec:
+  volumes: [{name: api, hostPath: {path: /var/lib/kubelet/pod-resources}}]
+  containers: [{name: app, image: busybox}]
