@@ -54,17 +54,17 @@ enum Threshold {
 
 /// How little of each resource may be left before pods are evicted. Of two thresholds of one signal the lower counts.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Thresholds(Vec<(Signal, Threshold)>);
+pub struct Thresholds(Vec<(&'static str, Threshold)>);
 
 impl Thresholds {
     /// The least that has to be available of `capacity`; 0 without a threshold.
     pub(crate) fn minimum(&self, signal: Signal, capacity: u64) -> u64 {
-        self.lowest(signal, capacity).map_or(0, |threshold| threshold.amount(capacity))
+        self.effective(signal, capacity).map_or(0, |threshold| threshold.amount(capacity))
     }
 
     /// [`minimum`](Self::minimum) as a quantity.
     pub(super) fn quantity(&self, signal: Signal, capacity: u64) -> String {
-        match self.lowest(signal, capacity) {
+        match self.effective(signal, capacity) {
             Some(Threshold::Amount(_, given)) => given.clone(),
             Some(Threshold::Share(_)) | None => {
                 message::quantity(signal.resource(), self.minimum(signal, capacity))
@@ -72,9 +72,14 @@ impl Thresholds {
         }
     }
 
-    fn lowest(&self, signal: Signal, capacity: u64) -> Option<&Threshold> {
-        let of_signal = self.0.iter().filter(|(of, _)| *of == signal && capacity > 0);
-        of_signal.map(|(_, threshold)| threshold).min_by_key(|threshold| threshold.amount(capacity))
+    /// `nodefs` and `imagefs` each evict, so the higher of theirs counts.
+    fn effective(&self, signal: Signal, capacity: u64) -> Option<&Threshold> {
+        let amount = |threshold: &&Threshold| threshold.amount(capacity);
+        let lowest = |name: &str| {
+            self.0.iter().filter(|(of, _)| *of == name).map(|(_, threshold)| threshold).min_by_key(amount)
+        };
+        let names = SIGNALS.iter().filter(|(_, of)| *of == signal && capacity > 0);
+        names.filter_map(|(name, _)| lowest(name)).max_by_key(amount)
     }
 }
 
@@ -98,16 +103,18 @@ impl FromStr for Thresholds {
     }
 }
 
-fn parse(entry: &str) -> Result<(Signal, Threshold), String> {
+fn parse(entry: &str) -> Result<(&'static str, Threshold), String> {
     let (name, amount) = entry.split_once('<').ok_or(format!("{entry:?} is not SIGNAL<AMOUNT"))?;
     let known = SIGNALS.iter().find(|(known, _)| *known == name.trim());
     let names = || SIGNALS.map(|(name, _)| name).join(", ");
-    let (_, signal) = known.ok_or_else(|| format!("{name:?} is not one of {}", names()))?;
+    let (signal, _) = known.ok_or_else(|| format!("{name:?} is not one of {}", names()))?;
     let amount = amount.trim();
     let number = Quantity(amount.trim_end_matches('%').to_owned());
     // What is no quantity reads as zero.
     let positive = quantity::millis(&number) > 0 || number.0 == "0";
     match amount.ends_with('%') {
+        // The kubelet's way to switch a threshold off.
+        true if amount == "100%" => Ok((*signal, Threshold::Share(0))),
         true if positive && quantity::units(&number) <= 100 => {
             Ok((*signal, Threshold::Share(unsigned(quantity::millis(&number)))))
         }
@@ -125,11 +132,20 @@ mod tests {
     #[test]
     fn the_lower_of_an_amount_and_a_share_counts() {
         let thresholds: Thresholds =
-            "memory.available<100Mi, nodefs.available<2.5%,imagefs.available<1k".parse().unwrap();
+            "memory.available<100Mi, nodefs.available<2.5%,nodefs.available<1k".parse().unwrap();
         assert_eq!(thresholds.minimum(Signal::Memory, 1 << 30), 100 << 20);
         assert_eq!([2000, 1 << 40].map(|disk| thresholds.minimum(Signal::Disk, disk)), [50, 1000]);
         assert_eq!(thresholds.minimum(Signal::Pids, 100), 0);
         assert_eq!("".parse(), Ok(Thresholds(Vec::new())));
+    }
+
+    #[test]
+    fn nodefs_and_imagefs_each_evict_unless_switched_off() {
+        for (images, minimum) in [("15%", 150), ("1%", 100), ("0%", 100), ("100%", 100)] {
+            let thresholds: Thresholds =
+                format!("nodefs.available<10%,imagefs.available<{images}").parse().unwrap();
+            assert_eq!(thresholds.minimum(Signal::Disk, 1000), minimum, "{images}");
+        }
     }
 
     #[test]
