@@ -36,7 +36,7 @@ pub(super) fn arguments(command: &Command, settings: &[Setting], remarks: &mut R
         {
             if is_list {
                 remarks.add(
-                    Effect::Differs,
+                    Effect::Ignored,
                     setting,
                     "the command line replaces this list: put all values in one place",
                 );

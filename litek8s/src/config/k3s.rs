@@ -12,6 +12,8 @@ use super::files;
 use super::rules::{self, Rule};
 use super::setting::{Effect, Remarks, Setting, find};
 
+const ONE_NODE: Rule = Rule::Ignored("it applies to one node: give it to the agents too");
+
 struct Translation<'a> {
     command: &'a Command,
     /// `litek8s apiserver`. One file is often used for servers and agents.
@@ -76,6 +78,9 @@ impl Translation<'_> {
         {
             self.remarks.add(Effect::Differs, setting, *advice);
         }
+        if self.is_server() && rules::matches(rules::PER_NODE, setting) {
+            self.apply(setting, ONE_NODE);
+        }
         match setting.name.as_str() {
             "disable" | "no-deploy" => self.disable(&Setting {
                 label: format!("{}: {text}", setting.name),
@@ -118,7 +123,7 @@ impl Translation<'_> {
         );
         self.apply(component, rules::find(rules::DISABLE, component).unwrap_or(other));
         if component.name == "servicelb" && self.is_server() {
-            self.apply(component, Rule::Ignored("it applies to one node: give it to the agents too"));
+            self.apply(component, ONE_NODE);
             // The API would take port 443, which the user's ingress controller has.
             if self.last("in-cluster-port").is_none() {
                 self.emit(&component.becomes("in-cluster-port", "0"));

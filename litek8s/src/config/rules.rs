@@ -137,22 +137,22 @@ pub(super) const ANY_COMPONENT: Table = &[
 
 const FIXED: Rule = Ignored("this cannot be tuned: remove it");
 
+/// Settings that the agents of k3s take from their server.
+pub(super) const PER_NODE: &str = "cluster-domain default-local-storage-path disable-kube-proxy=true";
+
 /// Flags of ours that k3s has with another meaning.
-pub(super) const DIFFERENCES: [(&str, &str); 3] = [
-    (
-        "cluster-domain default-local-storage-path disable-kube-proxy=true",
-        "it applies to one node: give it to the agents too",
-    ),
+pub(super) const DIFFERENCES: [(&str, &str); 2] = [
     ("data-dir", "k3s' data is not read, and its uninstall script deletes that directory: name a new one"),
     ("server", "it must name a server of the new cluster"),
 ];
 
-pub(super) const VARIABLES: [(&str, &str); 13] = [
+pub(super) const VARIABLES: [(&str, &str); 14] = [
     ("INSTALL_K3S_EXEC", "its flags as arguments"),
     ("K3S_AGENT_TOKEN", "--agent-token"),
     ("K3S_AGENT_TOKEN_FILE", "--agent-token-file"),
     ("K3S_CLUSTER_INIT", "--cluster-init"),
     ("K3S_CONFIG_FILE", "--config"),
+    ("K3S_DATASTORE_ENDPOINT", "--cluster-init: servers have a store of their own"),
     ("K3S_DATA_DIR", "--data-dir"),
     ("K3S_KUBECONFIG_MODE", "--write-kubeconfig-mode"),
     ("K3S_KUBECONFIG_OUTPUT", "--write-kubeconfig"),

@@ -135,6 +135,14 @@ fn an_agent_takes_a_servers_file_and_a_kubelets() {
 }
 
 #[test]
+fn a_setting_that_does_less_than_in_k3s_is_named() {
+    let files = [("c.yaml", "cluster-domain: home.test\ntls-san: a")];
+    let (flags, warning) = resolved("apiserver --node-dir /n --tls-san b", &files, 0o644).unwrap();
+    assert_eq!(flags, "--cluster-domain=home.test --node-dir=/n --tls-san=b");
+    assert!(warning.contains("to the agents too") && warning.contains("replaces this list"), "{warning}");
+}
+
+#[test]
 fn one_error_names_everything_and_no_secret() {
     let text = "datastore-endpoint: mysql://u:secret@db\nflannel-iface: eth1\nwrite-kubeconfig-mode: 416\nnode-taint: a=b\n\
                 node-label: [node-role.kubernetes.io/worker=true, a=b c]\nkubelet-arg: [seccomp-default, max-pods=many]";
