@@ -3,7 +3,7 @@
 pub(crate) mod corefile;
 
 use std::collections::BTreeMap;
-use std::net::{IpAddr, SocketAddr};
+use std::net::{IpAddr, Ipv6Addr, SocketAddr};
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
@@ -137,6 +137,10 @@ fn add_host(
     names: &[&str],
     domain: &str,
 ) -> Result<(), String> {
+    // The hosts file of macOS and block lists have `fe80::1%lo0`. No DNS record can name an interface.
+    if address.split_once('%').is_some_and(|(address, _zone)| address.parse::<Ipv6Addr>().is_ok()) {
+        return Ok(());
+    }
     let address: IpAddr = match address.parse() {
         Ok(address) if !names.is_empty() => address,
         _ => return Err("write an address and its names, such as \"192.0.2.7 nas.example\"".to_owned()),
@@ -199,6 +203,12 @@ mod tests {
         assert!(
             parse("forwarders", ". 192.0.2.1").unwrap().forwarders_of("any.example", &fallback).is_some()
         );
+    }
+
+    #[test]
+    fn an_address_of_one_interface_is_left_out() {
+        let pasted = parse("hosts", "fe80::1%lo0 localhost\n192.0.2.7 nas").unwrap();
+        assert_eq!(pasted, parse("hosts", "192.0.2.7 nas").unwrap());
     }
 
     #[test]

@@ -36,6 +36,8 @@ struct Reader<'a> {
     key: &'a str,
     forwarders: BTreeMap<String, Servers>,
     hosts: BTreeMap<Key, Host>,
+    /// The zones that are forwarded to the node's resolvers, with their keys and lines.
+    to_node: Vec<(String, &'a str, usize)>,
     skipped: Vec<String>,
 }
 
@@ -58,6 +60,14 @@ pub(crate) fn parse(
             (Some("override"), Ok(plugins)) => reader.plugins(&plugins, &[String::new()]),
             (Some("server" | "override"), Err(line)) => reader.skip(line, "the braces do not match"),
             _ => reader.skip(1, "only keys that end in .server or .override are read"),
+        }
+    }
+    // The node's resolvers get only the names without a forwarder.
+    for (zone, key, line) in std::mem::take(&mut reader.to_node) {
+        if reader.forwarders.keys().any(|larger| contains(larger, &zone)) {
+            reader.key = key;
+            reader
+                .skip(line, "another forwarder has this zone: write addresses in place of /etc/resolv.conf");
         }
     }
     let Reader { forwarders, hosts, mut skipped, .. } = reader;
@@ -141,15 +151,15 @@ impl Reader<'_> {
             return Err(format!("forward with {} is not supported", quoted(option.name)));
         }
         let (from, servers) = plugin.arguments.split_first().ok_or("expected `forward ZONE SERVER...`")?;
-        // That is where names without a forwarder go.
-        if servers == ["/etc/resolv.conf"] {
-            return Ok(());
-        }
         let from = zone(from)?;
         let servers: Vec<&str> = servers.iter().map(|server| server.trim_start_matches("dns://")).collect();
         for zone in zones.iter().filter(|zone| contains(zone, &from) || contains(&from, zone)) {
             let smaller = if zone.len() > from.len() { zone } else { &from };
-            add_forwarder(&mut self.forwarders, &format!("{smaller}."), &servers, self.domain, self.own)?;
+            if servers == ["/etc/resolv.conf"] {
+                self.to_node.push((smaller.clone(), self.key, plugin.line));
+            } else {
+                add_forwarder(&mut self.forwarders, &format!("{smaller}."), &servers, self.domain, self.own)?;
+            }
         }
         Ok(())
     }
@@ -196,6 +206,14 @@ mod tests {
             parse(&custom, "cluster.local", &[]),
             (Settings::parse(&own, "cluster.local", &[]).unwrap(), None)
         );
+    }
+
+    #[test]
+    fn a_zone_of_the_nodes_resolvers_is_reported_if_a_forwarder_takes_it() {
+        let lan = ("a.server", "lan {\nforward . /etc/resolv.conf\n}");
+        assert_eq!(check_coredns_custom(&data(&[lan])), None);
+        let skipped = check_coredns_custom(&data(&[lan, ("b.override", "forward . 192.0.2.9")])).unwrap();
+        assert!(skipped.starts_with("a.server, line 2: another forwarder"), "{skipped}");
     }
 
     #[test]
