@@ -10,11 +10,13 @@ shift
 # The parts that are programs of their own. Each takes the binary's path. All others are litek8s-bench's.
 declare -A programs=(
     [cluster]=bench/cluster/cluster.py
+    [daily-use]=bench/daily-use/daily_use.py
     [first-pod]=bench/pods/first_pod.py
     [outages]=bench/outages/outages.py
     [pods]=bench/pods/run.py
     [policy]=bench/pods/policy.py
     [policy-connections]=bench/pods/policy_connections.py
+    [scrape]=bench/pods/scrape.py
     [services]=bench/pods/services.py
     [volumes]=bench/volumes/volumes.py
 )
@@ -35,5 +37,5 @@ if [ ${#parts[@]} != 0 ] || [ ${#own[@]} = 0 ]; then
     [ ${#parts[@]} != 0 ] || own=("${!programs[@]}")
 fi
 for part in "${own[@]}"; do
-    PYTHONPATH=bench/pods:compat/upstream python3 "${programs[$part]}" "$built/litek8s"
+    PYTHONPATH=bench/pods:bench/outages:compat/upstream python3 "${programs[$part]}" "$built/litek8s"
 done

@@ -1,4 +1,4 @@
-"""The clusters whose nodes die: a dev cluster, and one of upstream's programs. Both have default settings."""
+"""Whole clusters to compare: a dev cluster, and one of upstream's programs. Both have default settings."""
 
 import contextlib
 import json
@@ -32,9 +32,15 @@ class Cluster(ABC):
     @abstractmethod
     def power_on(self, node: str) -> None: ...
 
+    @abstractmethod
+    def network(self, member: str) -> Path:
+        """The network namespace of `node-N` or `server`."""
+
+    def kubectl_command(self) -> list[str]:
+        return ["kubectl", f"--kubeconfig={self.kubeconfig}", f"--cache-dir={self.directory}/cache"]
+
     def kubectl(self, line: str, stdin: str = "") -> str:
-        flags = [f"--kubeconfig={self.kubeconfig}", f"--cache-dir={self.directory}/cache"]
-        return run("kubectl", *flags, *line.split(), stdin=stdin)
+        return run(*self.kubectl_command(), *line.split(), stdin=stdin)
 
     def get(self, line: str) -> Json:
         return json.loads(self.kubectl(f"get --output=json {line}"))
@@ -55,13 +61,13 @@ class Cluster(ABC):
 
 
 class Litek8s(Cluster):
-    def __init__(self, binary: Path, topology: str, cleanup: contextlib.ExitStack) -> None:
+    def __init__(self, binary: Path, topology: str, cleanup: contextlib.ExitStack, lossy_disks: bool = True) -> None:
         super().__init__(cleanup)
         self.binary, self.name, self.kubeconfig = binary, f"bench{os.getpid()}", self.directory / "admin.conf"
         (self.directory / "topology.yaml").write_text(topology)
         cleanup.callback(self.dev, "down")
         topology_flag = f"--topology={self.directory}/topology.yaml"
-        self.dev("up", topology_flag, "--kubeconfig", self.kubeconfig, "--lossy-disks")
+        self.dev("up", topology_flag, "--kubeconfig", self.kubeconfig, *(["--lossy-disks"] if lossy_disks else []))
         self.dev("load", BUSYBOX)
         self.outside = self.network("outside")
 
@@ -90,12 +96,17 @@ class Litek8s(Cluster):
 class Upstream(Cluster):
     """Its nodes cannot boot again, so they lose their links, which to all others is the same."""
 
-    def __init__(self, cleanup: contextlib.ExitStack) -> None:
+    def __init__(self, cleanup: contextlib.ExitStack, nodes: int = 3) -> None:
         super().__init__(cleanup)
-        defaults = upstream_cluster.Settings(proxy_mode="iptables", node_grace_period="50s")
+        # Its API server has no certificate for kubelets.
+        flags = ("--anonymous-auth", "--authorization-mode=AlwaysAllow")
+        defaults = upstream_cluster.Settings(proxy_mode="iptables", node_grace_period="50s", kubelet_flags=flags)
         self.cluster = upstream_cluster.Cluster(defaults, BUSYBOX, self.directory, cleanup)
-        self.cluster.add_nodes(3)
+        self.cluster.add_nodes(nodes)
         self.kubeconfig, self.outside = self.cluster.kubeconfig, self.cluster.client.network
+
+    def network(self, member: str) -> Path:
+        return Path("/proc/thread-self/ns/net") if member == "server" else self.cluster.nodes[member].network
 
     def power_off(self, node: str) -> None:
         self.cluster.set_links(node, "down")

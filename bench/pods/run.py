@@ -4,12 +4,11 @@ import os
 import random
 import sys
 import time
-from contextlib import closing
 from dataclasses import dataclass, field
 from pathlib import Path
 from statistics import median, quantiles
 
-from pod_api import PodApi, send
+from pod_api import PodApi
 from pod_node import KUBELET, Node, output, running
 from pod_report import HEADER, main, row
 
@@ -26,8 +25,6 @@ ROUNDS = 8
 BATCHES = 2
 # How often the two nodes take turns.
 TURNS = 5
-# What kube-prometheus-stack reads of a node, and how often that is measured.
-SCRAPED, SCRAPES = ("metrics", "metrics/cadvisor", "metrics/probes"), 30
 
 METHOD = f"""## Method
 
@@ -47,8 +44,6 @@ neither kube-proxy nor DNS.
 - CPU is that of the node's cgroup: agent or kubelet, runtime, supervisors or shims, plugins, userspace WireGuard
   where the kernel has none, and the containers. The API server is outside. A start counts until {AFTER_START} s after
   `Running`. Idle is {IDLE_SECONDS} s; per pod it is the whole node's, divided by the number of pods.
-- A scrape gets `/metrics`, `/metrics/cadvisor` and `/metrics/probes` through the API's proxy, uncompressed. Upstream
-  has more series, and reads its cgroups in the background, which counts as idle.
 - Memory is the proportional set size of the node's processes without the containers' own. Per pod it is the growth
   from the empty node, divided by the number of pods. Kernel memory is not counted. Anonymous memory leaves out the
   pages of programs, which do not grow with the pods.
@@ -75,7 +70,6 @@ class Figures:
     idle: dict[int, float]
     memory: dict[int, float]
     anonymous: dict[int, float]
-    scrapes: list[float]
 
 
 @dataclass(frozen=True)
@@ -132,18 +126,6 @@ def remove(api: PodApi, pods: list[str]) -> None:
     time.sleep(AFTER_DELETE)
 
 
-def scrape(node: Node, api: PodApi) -> list[float]:
-    """Samples of the CPU time of one scrape."""
-    name, samples = node.kubectl("get", "nodes", "--output=jsonpath={.items[0].metadata.name}"), []
-    with closing(api.connect()) as connection:
-        for _ in range(SCRAPES):
-            before = node.cpu()
-            for path in SCRAPED:
-                send(connection, "GET", f"/api/v1/nodes/{name}/proxy/{path}", None)
-            samples.append(1000 * (node.cpu() - before))
-    return samples
-
-
 def warm_up(node: Node) -> PodApi:
     api = PodApi(node.kubeconfig)
     time.sleep(START_UP)
@@ -171,7 +153,6 @@ def take_turns(nodes: list[Node]) -> list[Turns]:
 def measure(node: Node, rounds: int) -> Figures:
     api, idle, memory, anonymous = warm_up(node), {}, {}, {}
     first, last, few, many = Starts(), Starts(), Starts(), Starts()
-    scrapes: list[float] = []
 
     def settle(pods: int) -> None:
         """Idle CPU and memory are those of the first round."""
@@ -198,7 +179,6 @@ def measure(node: Node, rounds: int) -> Figures:
         remove(api, pods[100:])
         start_one_by_one(node, api, ten, last)
         settle(110)
-        scrapes.extend(scrape(node, api))
         remove(api, pods[:100] + ten)
         print(f"{node.runtime}: round {number + 1} of {rounds}", file=sys.stderr)
 
@@ -213,7 +193,7 @@ def measure(node: Node, rounds: int) -> Figures:
     for number in range(1, rounds):
         empty_node(number)
         full_node(number)
-    return Figures(node.runtime, first, last, few, many, idle, memory, anonymous, scrapes)
+    return Figures(node.runtime, first, last, few, many, idle, memory, anonymous)
 
 
 def table(turns: list[Turns], both: list[Figures]) -> list[str]:
@@ -227,7 +207,6 @@ def table(turns: list[Turns], both: list[Figures]) -> list[str]:
         row("20 pods: memory per pod", " MiB", [per_pod(one.memory, 20) for one in both], limit=1),
         row("20 pods: CPU of the idle node, of one core", " %", [one.idle[20] for one in both], limit=0.5),
         row("110 pods: CPU of the idle node, of one core", " %", [one.idle[110] for one in both]),
-        row("110 pods: CPU of one scrape, p50", " ms", [median(one.scrapes) for one in both], factor=5),
         row("no pod: memory of the node", " MiB", [one.memory[0] for one in both]),
         row("110 pods: memory of the node", " MiB", [one.memory[110] for one in both]),
         row(f"{full}: memory per pod", "×", [memory_ratio(one.memory) for one in both], limit=1),

@@ -120,6 +120,7 @@ class Cluster:
             *("--enable-admission-plugins=NodeRestriction,OwnerReferencesPermissionEnforcement",),
             *("--service-account-key-file=accounts.key", "--service-account-signing-key-file=accounts.key"),
             *("--service-account-issuer=https://kubernetes.default.svc", f"--service-cluster-ip-range={SERVICES}"),
+            "--kubelet-preferred-address-types=InternalIP",
         )
         # The server's own certificate comes with the CA that it made for it.
         self.authority = files / "certs/apiserver.crt"
