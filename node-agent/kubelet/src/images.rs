@@ -117,6 +117,11 @@ impl Images {
         self.changed.subscribe()
     }
 
+    /// The bytes of all images on disk. Blocks.
+    pub(crate) fn used_bytes(&self) -> Option<u64> {
+        self.store.used_bytes().ok()
+    }
+
     /// Removes all images that are neither imported nor in use. Returns the bytes that were freed.
     pub async fn reclaim(&self) -> u64 {
         self.collect(GcPolicy::ALL_UNUSED).await

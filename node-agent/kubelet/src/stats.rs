@@ -30,8 +30,9 @@ pub(crate) use volumes::VolumeSample;
 const WINDOW: SignedDuration = SignedDuration::from_secs(5);
 /// The age at which the counters of pods are read although nobody asks for them. Scrapes come a little more often.
 const REFRESH: SignedDuration = SignedDuration::from_secs(18);
-/// The keys of the node and of all its pods, among the IDs of containers and the UIDs of pods.
+/// The keys of the node, its agent and all its pods, among the IDs of containers and the UIDs of pods.
 const NODE: &str = "/";
+const AGENT: &str = "/agent";
 const ALL_PODS: &str = "/pods";
 
 /// How much a sample reads. Each includes the one before.
@@ -69,6 +70,7 @@ pub(crate) struct Sample {
     pub(crate) time: Timestamp,
     scope: Scope,
     node: Reading,
+    agent: Option<Reading>,
     all_pods: Reading,
     pub(crate) memory: Supply,
     pub(crate) disk: FileSystem,
@@ -106,6 +108,7 @@ impl Sampler {
         let mut earlier = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         let mut sample = Sample::of_node(host, scope)?;
         sample.pods = host.table.all().into_iter().filter_map(|view| PodSample::read(view, scope)).collect();
+        sample.agent = proc::agent_usage().map(|usage| Reading { usage, ..Reading::default() });
         let mut now = Counters { time: sample.time, cpu: BTreeMap::new() };
         let time = now.time;
         let advances = time.duration_since(earlier[1].time).abs() >= WINDOW;
@@ -118,6 +121,9 @@ impl Sampler {
         };
         add_rate(NODE, &mut sample.node, None);
         add_rate(ALL_PODS, &mut sample.all_pods, None);
+        if let Some(agent) = &mut sample.agent {
+            add_rate(AGENT, agent, None);
+        }
         for PodSample { view, pod, containers } in &mut sample.pods {
             add_rate(uid(&view.pod), pod, view.start_time);
             for (name, run) in &view.containers {
@@ -135,7 +141,7 @@ impl Sampler {
 }
 
 impl Sample {
-    /// Without pods and rates.
+    /// Without the agent, pods and rates.
     fn of_node(host: &Host, scope: Scope) -> io::Result<Self> {
         let (time, stats) = (Timestamp::now(), host.runtime.stats().map_err(io::Error::other)?);
         let node = Reading {
@@ -148,7 +154,7 @@ impl Sample {
         let capacity = unsigned(host.context.capacity.get(MEMORY));
         let memory = Supply { capacity, available: capacity.saturating_sub(node.usage.working_set_bytes) };
         let disk = machine::file_system(&host.state_dir)?;
-        Ok(Self { time, scope, node, all_pods, memory, disk, pods: Vec::new() })
+        Ok(Self { time, scope, node, agent: None, all_pods, memory, disk, pods: Vec::new() })
     }
 }
 

@@ -187,6 +187,12 @@ fn the_summary_has_the_known_load(cluster: &Cluster) -> Result<()> {
             paths.map(mib) == [1, 2, 3, 1].map(Some) && !summary.to_string().contains("null"),
             "{summary}"
         );
+        let (node, token) = (&summary["node"], &summary["pods"][0]["volume"][1]);
+        let agent = &node["systemContainers"][1];
+        let used =
+            [&node["runtime"]["imageFs"]["usedBytes"], &agent["memory"]["rssBytes"], &token["usedBytes"]];
+        ensure!(used.iter().all(|bytes| bytes.as_u64() > Some(0)), "{summary}");
+        ensure!(agent["name"] == "kubelet" && node["swap"]["swapAvailableBytes"].is_u64(), "{summary}");
         Ok(())
     })
 }

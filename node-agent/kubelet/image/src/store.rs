@@ -19,6 +19,7 @@ mod lock;
 mod records;
 mod remove;
 
+use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::SystemTime;
@@ -113,6 +114,16 @@ impl Store {
     /// All images, by ID.
     pub fn list(&self) -> Result<Vec<ImageSummary>> {
         self.summaries(&self.lock()?)
+    }
+
+    /// The bytes that all images take on disk. A shared layer counts once. It does not wait for the store's lock.
+    pub fn used_bytes(&self) -> Result<u64> {
+        let mut sizes = BTreeMap::new();
+        for id in self.record_ids()? {
+            let layers = self.record(id)?.into_iter().flat_map(|record| record.layers);
+            sizes.extend(layers.map(|layer| (layer.chain_id, layer.size)));
+        }
+        Ok(sizes.values().sum())
     }
 
     fn get_if(&self, reference: &Reference, is_allowed: impl Fn(&Name) -> bool) -> Option<Image> {

@@ -12,7 +12,7 @@ use tokio::sync::{Mutex, watch};
 use crate::log_files;
 use crate::pod::uid;
 use crate::table::{PodTable, PodView};
-use crate::volumes::EmptyDirUsage;
+use crate::volumes::{EmptyDirUsage, VolumeStats};
 
 const MAX_AGE: SignedDuration = SignedDuration::from_secs(60);
 /// After this time a request goes on with earlier results, while the walk continues.
@@ -23,6 +23,8 @@ pub(crate) struct PodFiles {
     /// By name.
     pub(crate) containers: BTreeMap<String, ContainerFiles>,
     pub(crate) empty_dirs: Vec<EmptyDirUsage>,
+    /// Only the summary needs these, so only the cache measures them.
+    pub(super) in_memory: Vec<VolumeStats>,
 }
 
 pub(crate) struct ContainerFiles {
@@ -44,7 +46,8 @@ impl PodFiles {
             let log_bytes = litek8s_runtime::logs::size(&log_files::path(&view.pod, name, run.restart_count));
             containers.insert(name.clone(), ContainerFiles { writable_layer, log_bytes });
         }
-        Self { containers, empty_dirs: view.volumes.usage(&view.pod).await, time: Timestamp::now() }
+        let empty_dirs = view.volumes.usage(&view.pod).await;
+        Self { containers, empty_dirs, in_memory: Vec::new(), time: Timestamp::now() }
     }
 
     fn is_current(&self, view: &PodView) -> bool {
@@ -71,7 +74,8 @@ impl FilesCache {
             });
             tokio::spawn(async move {
                 for view in views {
-                    let files = Arc::new(PodFiles::measure(&view).await);
+                    let in_memory = view.volumes.in_memory(&view.pod).await;
+                    let files = Arc::new(PodFiles { in_memory, ..PodFiles::measure(&view).await });
                     pods.send_modify(|pods| drop(pods.insert(uid(&view.pod).to_owned(), files)));
                 }
                 drop(walk);

@@ -1,7 +1,10 @@
 //! Counters in the formats of `/proc`: network interfaces, pressure stalls, and the machine's memory.
 
+use std::time::Duration;
+
 use k8s_openapi::jiff::Timestamp;
-use litek8s_runtime::UsageDetails;
+use litek8s_runtime::{Usage, UsageDetails};
+use rustix::time::{ClockId, clock_gettime};
 use serde::Serialize;
 
 /// A network interface.
@@ -67,6 +70,7 @@ pub(super) fn node_details() -> UsageDetails {
     let bytes = |key: &str| number(&meminfo, key)?.checked_mul(1024);
     details.cgroup = "/".to_owned();
     (details.cache_bytes, details.mapped_bytes) = (bytes("Cached:"), bytes("Mapped:"));
+    details.swap_limit_bytes = bytes("SwapTotal:");
     details.swap_bytes =
         bytes("SwapTotal:").zip(bytes("SwapFree:")).map(|(all, free)| all.saturating_sub(free));
     [details.page_faults, details.major_page_faults, details.oom_kills] =
@@ -74,6 +78,21 @@ pub(super) fn node_details() -> UsageDetails {
     details.pressure = ["pressure/cpu", "pressure/memory", "pressure/io"]
         .map(|name| Some(read(name)).filter(|text| !text.is_empty()));
     details
+}
+
+/// This process. Its cgroup may have others, such as those of a user's session.
+pub(super) fn agent_usage() -> Option<Usage> {
+    let (status, cpu) =
+        (read("self/status"), Duration::try_from(clock_gettime(ClockId::ProcessCPUTime)).ok()?);
+    let bytes = |key: &str| number(&status, key)?.checked_mul(1024);
+    let resident = bytes("VmRSS:")?;
+    Some(Usage {
+        cpu_nanos: cpu.as_nanos().try_into().ok()?,
+        memory_bytes: resident,
+        working_set_bytes: resident,
+        rss_bytes: bytes("RssAnon:")?,
+        pids: number(&status, "Threads:")?,
+    })
 }
 
 pub(super) fn boot_time() -> Option<Timestamp> {

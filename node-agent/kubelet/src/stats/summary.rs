@@ -5,7 +5,7 @@ use serde_json::{Value, json};
 
 use super::files::{FilesOfPods, PodFiles};
 use super::proc::{self, Interface, stall};
-use super::{PodSample, Reading, Sample, VolumeSample};
+use super::{PodSample, Reading, Sample, Scope, VolumeSample, volumes};
 use crate::host::Host;
 use crate::machine::{self, unsigned};
 use crate::pod::qos::pod_resources;
@@ -32,15 +32,22 @@ pub(crate) fn summary(host: &Host, sample: &Sample, volumes: &VolumeSample, file
 
 impl Summary<'_> {
     fn node(&self, host: &Host) -> Value {
-        let Sample { node, all_pods, memory, disk, time, .. } = self.sample;
-        let mut pods = self.cgroup(all_pods, Some(unsigned(host.context.allocatable.memory())), None);
-        pods["name"] = json!("pods");
+        let Sample { node, agent, all_pods, memory, disk, time, scope, .. } = self.sample;
+        let system_container = |name: &str, reading: &Reading, memory_limit: Option<u64>| {
+            let mut entry = self.cgroup(reading, memory_limit, None);
+            entry["name"] = json!(name);
+            entry
+        };
+        let mut system =
+            vec![system_container("pods", all_pods, Some(unsigned(host.context.allocatable.memory())))];
+        system.extend(agent.iter().map(|agent| system_container("kubelet", agent, None)));
         let mut node = self.cgroup(node, Some(memory.capacity), proc::boot_time());
         node["nodeName"] = json!(host.client.node_name());
-        node["systemContainers"] = Value::Array(vec![pods]);
+        node["systemContainers"] = Value::Array(system);
         let used_inodes = disk.inodes.capacity.saturating_sub(disk.inodes.available);
         node["fs"] = self.file_system(*time, Some(disk.used_bytes), Some(used_inodes));
-        let images = self.file_system(*time, None, None);
+        let image_bytes = if *scope == Scope::Details { host.images.used_bytes() } else { None };
+        let images = self.file_system(*time, image_bytes, None);
         node["runtime"] = json!({"imageFs": images, "containerFs": images});
         if let Some(pids) = machine::pids() {
             node["rlimit"] = json!({"time": self.time, "maxpid": pids.capacity, "curproc": pids.capacity - pids.available});
@@ -65,6 +72,8 @@ impl Summary<'_> {
                 bytes += volume.bytes;
                 inodes += volume.inodes;
             }
+            let time = files.time.to_string();
+            volumes.extend(files.in_memory.iter().map(|one| volumes::entry(one, namespace(pod), &time)));
             for container in files.containers.values() {
                 bytes += container.writable_layer.bytes + container.log_bytes;
                 inodes += container.writable_layer.inodes;
@@ -108,8 +117,11 @@ impl Summary<'_> {
         if let Some(details) = reading.details() {
             entry["memory"]["pageFaults"] = details.page_faults.into();
             entry["memory"]["majorPageFaults"] = details.major_page_faults.into();
-            entry["swap"] =
-                details.swap_bytes.map(|bytes| json!({"time": time, "swapUsageBytes": bytes})).into();
+            if let Some(used) = details.swap_bytes {
+                let available = details.swap_limit_bytes.map(|limit| limit.saturating_sub(used));
+                entry["swap"] =
+                    json!({"time": time, "swapUsageBytes": used, "swapAvailableBytes": available});
+            }
             for (resource, text) in ["cpu", "memory", "io"].into_iter().zip(&details.pressure) {
                 let Some(text) = text else { continue };
                 entry[resource]["time"] = json!(time);

@@ -23,6 +23,25 @@ const METRICS: [Metric; 7] = [
     ("health_status_abnormal", |volume| volume.abnormal.map(u64::from)),
 ];
 
+/// An item of the list `volume` in the summary.
+pub(super) fn entry(volume: &VolumeStats, namespace: &str, time: &str) -> Value {
+    let mut entry = json!({"time": time, "name": volume.name});
+    for (amounts, keys) in [
+        (volume.bytes, ["capacityBytes", "usedBytes", "availableBytes"]),
+        (volume.inodes, ["inodes", "inodesUsed", "inodesFree"]),
+    ] {
+        let Some(Amounts { total, used, available }) = amounts else { continue };
+        keys.into_iter().zip([total, used, available]).for_each(|(key, amount)| entry[key] = json!(amount));
+    }
+    if let Some(claim) = &volume.claim {
+        entry["pvcRef"] = json!({"name": claim, "namespace": namespace});
+    }
+    if let Some(abnormal) = volume.abnormal {
+        entry["volumeHealthStats"] = json!({"abnormal": abnormal});
+    }
+    entry
+}
+
 /// The namespace and the volumes of each pod, by its UID.
 #[derive(Default)]
 pub(crate) struct VolumeSample(BTreeMap<String, (String, Vec<VolumeStats>)>);
@@ -41,26 +60,7 @@ impl VolumeSample {
     /// The list `volume` of a pod in the summary.
     pub(super) fn of_pod(&self, uid: &str, time: &str) -> Vec<Value> {
         let Some((namespace, volumes)) = self.0.get(uid) else { return Vec::new() };
-        let entries = volumes.iter().map(|volume| {
-            let mut entry = json!({"time": time, "name": volume.name});
-            for (amounts, keys) in [
-                (volume.bytes, ["capacityBytes", "usedBytes", "availableBytes"]),
-                (volume.inodes, ["inodes", "inodesUsed", "inodesFree"]),
-            ] {
-                let Some(Amounts { total, used, available }) = amounts else { continue };
-                keys.into_iter()
-                    .zip([total, used, available])
-                    .for_each(|(key, amount)| entry[key] = json!(amount));
-            }
-            if let Some(claim) = &volume.claim {
-                entry["pvcRef"] = json!({"name": claim, "namespace": namespace});
-            }
-            if let Some(abnormal) = volume.abnormal {
-                entry["volumeHealthStats"] = json!({"abnormal": abnormal});
-            }
-            entry
-        });
-        entries.collect()
+        volumes.iter().map(|volume| entry(volume, namespace, time)).collect()
     }
 
     /// One series for each claim, however many pods have it.

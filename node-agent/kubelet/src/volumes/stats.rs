@@ -1,4 +1,4 @@
-//! How full a pod's volumes are. They are measured only on request, and only an `emptyDir` by a walk.
+//! How full a pod's volumes are. They are measured only on request, and a claim never by a walk.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -10,7 +10,7 @@ use k8s_openapi::api::core::v1::Pod;
 use litek8s_podspec::quantity::units;
 use tokio::sync::Mutex;
 
-use super::{PodVolumes, SlowWarning, VolumeSource, pod_dir, used_volumes};
+use super::{MountedVolume, PodVolumes, SlowWarning, VolumeSource, pod_dir, used_volumes};
 
 /// After this time, statistics are sent without the volumes that have not answered.
 const STATS_TIMEOUT: Duration = Duration::from_secs(1);
@@ -36,7 +36,7 @@ pub(crate) struct Amounts {
     pub(crate) available: u64,
 }
 
-/// One claim or CSI volume. What its driver does not say is `None`.
+/// One claim, CSI volume or volume in memory. What its driver does not say is `None`.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct VolumeStats {
     /// Its name in the pod.
@@ -122,6 +122,40 @@ impl PodVolumes {
         }
         all
     }
+
+    /// Measures the pod's volumes on a tmpfs.
+    pub(crate) async fn in_memory(&self, pod: &Pod) -> Vec<VolumeStats> {
+        let (mut mounted, mut all) = (self.mounted(), Vec::new());
+        for volume in used_volumes(pod) {
+            let Some((name, MountedVolume { path, projected, .. })) = mounted.remove_entry(&volume.name)
+            else {
+                continue;
+            };
+            let measure = if projected {
+                share_of_file_system
+            } else if matches!(VolumeSource::of(volume), Ok(VolumeSource::EmptyDir { memory: true, .. })) {
+                file_system
+            } else {
+                continue;
+            };
+            if let Ok([bytes, inodes]) = pod_dir::blocking(move || measure(&path)).await {
+                all.push(VolumeStats {
+                    name,
+                    bytes: Some(bytes),
+                    inodes: Some(inodes),
+                    ..VolumeStats::default()
+                });
+            }
+        }
+        all
+    }
+}
+
+/// Like [`file_system`], but only what is below `path` counts as used.
+fn share_of_file_system(path: &Path) -> io::Result<[Amounts; 2]> {
+    let [bytes, inodes] = file_system(path)?;
+    let usage = litek8s_volume::usage::measure(path).map_err(io::Error::other)?;
+    Ok([Amounts { used: usage.bytes, ..bytes }, Amounts { used: usage.inodes, ..inodes }])
 }
 
 /// Bytes and inodes. Blocks.

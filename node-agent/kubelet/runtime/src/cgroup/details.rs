@@ -32,6 +32,8 @@ pub struct UsageDetails {
     pub mapped_bytes: Option<u64>,
     /// Swap in use.
     pub swap_bytes: Option<u64>,
+    /// The most swap that it may use, which only version 2 limits.
+    pub swap_limit_bytes: Option<u64>,
     /// All page faults.
     pub page_faults: Option<u64>,
     /// Those that read from a disk.
@@ -92,6 +94,7 @@ fn of_v2(memory: &str, read: impl Fn(&str) -> String) -> UsageDetails {
         cache_bytes: value(memory, "file"),
         mapped_bytes: value(memory, "file_mapped"),
         swap_bytes: read("memory.swap.current").trim().parse().ok(),
+        swap_limit_bytes: read("memory.swap.max").trim().parse().ok(),
         page_faults: value(memory, "pgfault"),
         major_page_faults: value(memory, "pgmajfault"),
         oom_kills: value(&read("memory.events"), "oom_kill"),
