@@ -39,6 +39,11 @@ pub fn tune(stream: &TcpStream) -> io::Result<()> {
 /// Like [`tune`], and keeps a client that does not read from filling the kernel's send buffer of several MiB.
 pub fn tune_client(stream: &TcpStream) -> io::Result<()> {
     tune(stream)?;
+    limit_unsent(stream)
+}
+
+/// Keeps the kernel's queue short, in which a small message waits behind a long one.
+pub fn limit_unsent(stream: &TcpStream) -> io::Result<()> {
     SockRef::from(stream).set_tcp_notsent_lowat(MAX_UNSENT)
 }
 

@@ -13,6 +13,7 @@ use hyper::client::conn::http2::{Builder, SendRequest};
 use hyper::upgrade::{OnUpgrade, Upgraded};
 use hyper_util::rt::{TokioExecutor, TokioTimer};
 use litek8s_daemon::streams;
+use litek8s_daemon::streams::credit::{self, Credit, Receiving};
 use litek8s_machinery::status::Status;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio_rustls::TlsConnector;
@@ -71,6 +72,7 @@ impl Relay {
 #[derive(Debug, Default)]
 pub(crate) struct Nodes {
     connected: Mutex<BTreeMap<String, Connected>>,
+    /// Numbers connections and requests.
     next: AtomicU64,
 }
 
@@ -78,6 +80,7 @@ pub(crate) struct Nodes {
 struct Connected {
     id: u64,
     sender: SendRequest<Body>,
+    credit: Credit,
     room: Arc<Semaphore>,
     replaced: CancellationToken,
 }
@@ -85,14 +88,14 @@ struct Connected {
 /// The response body of an agent. Holds a permit for one of the node's streams.
 #[derive(Debug)]
 pub(crate) struct NodeStream {
-    pub(crate) incoming: Incoming,
+    pub(crate) incoming: Receiving,
     _place: Option<OwnedSemaphorePermit>,
 }
 
 impl NodeStream {
     /// A response through another server, which holds the permit.
     pub(crate) fn relayed(incoming: Incoming) -> Self {
-        Self { incoming, _place: None }
+        Self { incoming: Credit::default().receiving(0, incoming), _place: None }
     }
 
     /// The next data; `None` at the end.
@@ -121,18 +124,18 @@ impl NodeStream {
 }
 
 /// Keeps the connection until it ends or the node opens a new one.
-pub(crate) async fn keep(nodes: &Nodes, node: &str, upgrade: OnUpgrade) {
+pub(crate) async fn keep(nodes: &Nodes, node: &str, upgrade: OnUpgrade, credit: Credit) {
     let upgraded = match upgrade.await {
         Ok(upgraded) => upgraded,
         Err(error) => return tracing::debug!(node, %error, "a node's connection was not upgraded"),
     };
-    let handshake = client().handshake::<Upgraded, Body>(upgraded);
+    let handshake = client(&credit).handshake::<Upgraded, Body>(upgraded);
     let (sender, connection) = match tokio::time::timeout(PATIENCE, handshake).await {
         Ok(Ok(made)) => made,
         Ok(Err(error)) => return tracing::info!(node, %error, "a node's connection failed"),
         Err(_) => return tracing::info!(node, "a node's connection took too long"),
     };
-    let Some(connected) = nodes.enter(node, sender) else {
+    let Some(connected) = nodes.enter(node, sender, credit) else {
         return tracing::warn!(
             node,
             limit = MAX_NODES,
@@ -142,6 +145,7 @@ pub(crate) async fn keep(nodes: &Nodes, node: &str, upgrade: OnUpgrade) {
     tracing::info!(node, "the node is connected for streams");
     let ended = tokio::select! {
         ended = connection => ended,
+        ended = exchange_grants(connected.clone()), if connected.credit.is_used() => ended,
         () = connected.replaced.cancelled() => Ok(()),
     };
     nodes.leave(node, connected.id);
@@ -151,15 +155,29 @@ pub(crate) async fn keep(nodes: &Nodes, node: &str, upgrade: OnUpgrade) {
     }
 }
 
-fn client() -> Builder<TokioExecutor> {
+/// Returns only if the request fails. Its bodies end with the connection, which has the reason.
+async fn exchange_grants(Connected { mut sender, credit, .. }: Connected) -> hyper::Result<()> {
+    let (grants, reader) = credit.grants();
+    let mut request = http::Request::new(grants.map_err(BoxError::from).boxed_unsync());
+    *request.method_mut() = http::Method::POST;
+    *request.uri_mut() = http::Uri::from_static(credit::URI);
+    sender.ready().await?;
+    reader.read(sender.send_request(request).await?.into_body()).await;
+    std::future::pending().await
+}
+
+fn client(credit: &Credit) -> Builder<TokioExecutor> {
+    let (stream_window, connection_window) = credit.http2_windows();
     let mut builder = Builder::new(TokioExecutor::new());
     builder
         .timer(TokioTimer::new())
         .keep_alive_interval(PING.0)
         .keep_alive_timeout(PING.1)
         .keep_alive_while_idle(true)
-        .initial_stream_window_size(streams::STREAM_WINDOW)
-        .initial_connection_window_size(streams::CONNECTION_WINDOW);
+        .max_frame_size(streams::MAX_CHUNK)
+        .max_send_buf_size(streams::MAX_CHUNK as usize)
+        .initial_stream_window_size(stream_window)
+        .initial_connection_window_size(connection_window);
     builder
 }
 
@@ -169,10 +187,11 @@ impl Nodes {
     }
 
     /// Registers a connection and closes the node's previous one; `None` if too many nodes are connected.
-    fn enter(&self, node: &str, sender: SendRequest<Body>) -> Option<Connected> {
+    fn enter(&self, node: &str, sender: SendRequest<Body>, credit: Credit) -> Option<Connected> {
         let connected = Connected {
             id: self.next.fetch_add(1, Ordering::Relaxed),
             sender,
+            credit,
             room: Arc::new(Semaphore::new(streams::MAX_STREAMS as usize)),
             replaced: CancellationToken::new(),
         };
@@ -224,13 +243,16 @@ impl Nodes {
         node: &str,
         request: http::Request<Body>,
     ) -> Result<http::Response<NodeStream>, Failure> {
-        let Connected { mut sender, room, .. } = self.find(node)?;
+        let Connected { mut sender, credit, room, .. } = self.find(node)?;
         let Ok(place) = room.try_acquire_owned() else {
             return Err(Status::service_unavailable(format!(
                 "node {node:?} has {} streams open already",
                 streams::MAX_STREAMS
             )));
         };
+        let number = self.next.fetch_add(1, Ordering::Relaxed);
+        let mut request = request.map(|body| credit.sending(number, body).boxed_unsync());
+        request.headers_mut().insert(credit::HEADER, number.into());
         let answering = async {
             sender.ready().await?;
             sender.send_request(request).await
@@ -240,6 +262,6 @@ impl Nodes {
             .await
             .map_err(|_| broken(format!("did not begin within {} s", PATIENCE.as_secs())))?
             .map_err(|error| broken(format!("broke: {error}")))?;
-        Ok(response.map(|incoming| NodeStream { incoming, _place: Some(place) }))
+        Ok(response.map(|body| NodeStream { incoming: credit.receiving(number, body), _place: Some(place) }))
     }
 }

@@ -3,6 +3,7 @@
 
 use std::net::SocketAddr;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use futures::FutureExt;
@@ -121,13 +122,15 @@ where
     A: Fn(http::Request<Incoming>) -> F,
     F: Future<Output = Response> + Send + 'static,
 {
-    let begin = drain.begin.clone();
+    let (begin, is_upgraded) = (drain.begin.clone(), stream.is_upgraded.clone());
     let service = service_fn(move |request| {
-        let (answered, begin) = (answer(request), begin.clone());
+        let (answered, begin, is_upgraded) = (answer(request), begin.clone(), is_upgraded.clone());
         async move {
             let mut response = answered.await;
             // An upgraded connection is no longer the server's to close.
-            if begin.was_raised() && response.status() != http::StatusCode::SWITCHING_PROTOCOLS {
+            if response.status() == http::StatusCode::SWITCHING_PROTOCOLS {
+                is_upgraded.store(true, Ordering::Relaxed);
+            } else if begin.was_raised() {
                 response.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
             }
             Ok::<_, std::convert::Infallible>(response)

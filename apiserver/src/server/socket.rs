@@ -1,35 +1,63 @@
 //! The TLS stream of a client. It counts against the listener's limits for as long as it exists, also after an upgrade,
 //! and buffers one write at most.
 
-use std::io::{self, IoSlice};
+use std::io::{self, IoSlice, Write};
 use std::pin::Pin;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::{Context, Poll, ready};
 
 use litek8s_daemon::connections::Slot;
+use litek8s_daemon::streams::TLS_BUFFER;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::TcpStream;
 use tokio_rustls::server::TlsStream;
 
 use crate::authentication::Withdrawal;
 
+/// The most bytes of data in a TLS record.
+const RECORD: usize = 16 * 1024;
+
 pub(super) struct Socket {
     withdrawal: Option<Withdrawal>,
     tls: TlsStream<TcpStream>,
+    /// Set by an upgrade. From then on a write may have a whole chunk of a stream.
+    pub(super) is_upgraded: Arc<AtomicBool>,
     _slot: Arc<Slot>,
 }
 
 impl Socket {
     pub(super) fn new(tls: TlsStream<TcpStream>, slot: Arc<Slot>, withdrawal: Option<Withdrawal>) -> Self {
-        Self { withdrawal, tls, _slot: slot }
+        Self { withdrawal, tls, is_upgraded: Arc::default(), _slot: slot }
     }
 
     /// Waits until the kernel has the previous write. rustls would collect 64 KiB for a client that does not read; a
     /// smaller buffer would instead split the writes of every long list.
     fn poll_empty(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        if self.is_upgraded.load(Ordering::Relaxed) {
+            self.tls.get_mut().1.set_buffer_limit(Some(TLS_BUFFER));
+        }
         match self.tls.get_ref().1.wants_write() {
             true => Pin::new(&mut self.tls).poll_flush(cx),
             false => Poll::Ready(Ok(())),
+        }
+    }
+
+    /// Gives the heads a record of their own, within the same system call. Otherwise rustls would copy the data to an
+    /// offset in its page just above the one that it has, where `rep movsb` takes ten times as long on some AMD processors.
+    fn poll_write_chunk(
+        &mut self,
+        cx: &mut Context<'_>,
+        heads: &[IoSlice<'_>],
+        data: &[u8],
+    ) -> Poll<io::Result<usize>> {
+        let written = self.tls.get_mut().1.writer().write_vectored(heads)?;
+        if written < heads.iter().map(|head| head.len()).sum::<usize>() {
+            return Poll::Ready(Ok(written));
+        }
+        match Pin::new(&mut self.tls).poll_write(cx, data) {
+            Poll::Pending if written > 0 => Poll::Ready(Ok(written)),
+            polled => polled.map_ok(|more| written + more),
         }
     }
 }
@@ -57,7 +85,12 @@ impl AsyncWrite for Socket {
         slices: &[IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
         ready!(self.poll_empty(cx))?;
-        Pin::new(&mut self.tls).poll_write_vectored(cx, slices)
+        match slices {
+            [heads @ .., data] if data.len() > RECORD && self.is_upgraded.load(Ordering::Relaxed) => {
+                self.poll_write_chunk(cx, heads, data)
+            }
+            _ => Pin::new(&mut self.tls).poll_write_vectored(cx, slices),
+        }
     }
 
     fn is_write_vectored(&self) -> bool {

@@ -178,7 +178,7 @@ impl Sender {
                     _ => return Ok(()),
                 };
                 match output {
-                    Some(output) => output.send(&frame.data).await,
+                    Some(output) => output.send(frame.data).await,
                     None => Ok(()),
                 }
             }

@@ -4,8 +4,8 @@ use std::sync::Arc;
 
 use http::StatusCode;
 use http_body_util::{BodyExt, Limited};
-use hyper::body::Incoming;
 use litek8s_daemon::streams;
+use litek8s_daemon::streams::credit::{self, Credit};
 use litek8s_machinery::status::{Reason, Status};
 
 use super::relay;
@@ -33,6 +33,10 @@ pub(super) fn connect(
     let (api, node) = (api.clone(), node.to_owned());
     let until = UntilEnd::default();
     let mut response = upgrade::switching(streams::PROTOCOL);
+    let credit = Credit::negotiate(request.headers());
+    if credit.is_used() {
+        response.headers_mut().insert(credit::HEADER, http::HeaderValue::from_static("1"));
+    }
     response.extensions_mut().insert(until.clone());
     api.streams.tasks.spawn({
         let api = api.clone();
@@ -40,7 +44,7 @@ pub(super) fn connect(
             let _until = until;
             tokio::select! {
                 () = api.shutdown.cancelled() => {}
-                () = keep(&api.streams.nodes, &node, upgrade) => {}
+                () = keep(&api.streams.nodes, &node, upgrade, credit) => {}
             }
         }
     });
@@ -83,7 +87,10 @@ pub(super) async fn ask(
 }
 
 /// Converts an agent's error response to a Status with the agent's message.
-pub(super) async fn refusal(response: http::Response<Incoming>) -> Failure {
+pub(super) async fn refusal<B>(response: http::Response<B>) -> Failure
+where
+    B: hyper::body::Body<Error = hyper::Error>,
+{
     let code = response.status();
     let text = match Limited::new(response.into_body(), MAX_REFUSAL).collect().await {
         Ok(body) => String::from_utf8_lossy(&body.to_bytes()).trim().to_owned(),

@@ -3,6 +3,7 @@
 
 mod channels;
 mod pairs;
+mod tunneled;
 
 use std::sync::Arc;
 
@@ -74,7 +75,7 @@ impl Client {
                 pairs::serve(read, write, target).await;
             }
             Self::Tunnel(_) => {
-                let (read, write) = websocket::bytes(websocket::open(upgraded).await);
+                let (read, write) = tunneled::open(TokioIo::new(upgraded)).await;
                 pairs::serve(read, write, target).await;
             }
             Self::Channels(_, ports) => {

@@ -165,6 +165,7 @@ async fn send(
         .timer(TokioTimer::new())
         .keep_alive_interval(PING.0)
         .keep_alive_timeout(PING.1)
+        .max_frame_size(streams::MAX_CHUNK)
         .initial_stream_window_size(streams::STREAM_WINDOW)
         .handshake(TokioIo::new(stream))
         .await

@@ -11,8 +11,9 @@ use std::io;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use bytes::Bytes;
-use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt};
+use bytes::buf::Chain;
+use bytes::{Buf, Bytes};
+use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt, WriteHalf};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
 use tokio_util::sync::CancellationToken;
 
@@ -27,7 +28,23 @@ const MAX_STREAMS: usize = 256;
 /// How long a stream may leave its data unread before it is reset.
 pub(super) const STALLED: Duration = Duration::from_secs(30);
 /// The most frames that wait to be written to the connection.
-const OUTGOING: usize = 4;
+const OUTGOING: usize = 2;
+
+/// A frame for the client: its head, and the data of a stream.
+type Outgoing = Chain<Bytes, Bytes>;
+
+/// Carries frames to the client.
+pub(super) trait Transport: Send {
+    /// Returns once the kernel has the frame.
+    fn send(&mut self, frame: impl Buf + Send) -> impl Future<Output = io::Result<()>> + Send;
+}
+
+impl<T: AsyncWrite + Send> Transport for WriteHalf<T> {
+    async fn send(&mut self, mut frame: impl Buf + Send) -> io::Result<()> {
+        self.write_all_buf(&mut frame).await?;
+        self.flush().await
+    }
+}
 
 /// A stream that the client opened.
 pub(super) struct Stream {
@@ -42,7 +59,7 @@ pub(super) struct Stream {
 /// The server's side of a stream.
 pub(super) struct Output {
     id: u32,
-    frames: mpsc::Sender<Bytes>,
+    frames: mpsc::Sender<Outgoing>,
     given_up: CancellationToken,
     _place: Arc<OwnedSemaphorePermit>,
 }
@@ -52,14 +69,14 @@ impl Output {
     ///
     /// # Errors
     /// `BrokenPipe` if the client has reset the stream or closed the connection.
-    pub(super) async fn send(&self, data: &[u8]) -> io::Result<()> {
+    pub(super) async fn send(&self, data: Bytes) -> io::Result<()> {
         self.put(frame::data(self.id, data, false)).await
     }
 
     /// Closes the server's side of the stream.
     pub(super) async fn finish(&self) {
         // The client may have disconnected; then the stream is closed already.
-        let _ = self.put(frame::data(self.id, &[], true)).await;
+        let _ = self.put(frame::data(self.id, Bytes::new(), true)).await;
     }
 
     /// A token that is cancelled when the client resets the stream.
@@ -67,7 +84,7 @@ impl Output {
         self.given_up.clone()
     }
 
-    async fn put(&self, frame: Bytes) -> io::Result<()> {
+    async fn put(&self, frame: Outgoing) -> io::Result<()> {
         let gone = || io::Error::from(io::ErrorKind::BrokenPipe);
         tokio::select! {
             biased;
@@ -86,20 +103,17 @@ pub(super) fn serve<R, W>(
 ) -> (mpsc::Receiver<Stream>, impl Future<Output = ()> + Send)
 where
     R: AsyncRead + Send + Unpin + 'static,
-    W: AsyncWrite + Send + Unpin + 'static,
+    W: Transport + 'static,
 {
     let (opened, streams) = mpsc::channel(1);
-    let (frames, mut outgoing) = mpsc::channel::<Bytes>(OUTGOING);
+    let (frames, mut outgoing) = mpsc::channel::<Outgoing>(OUTGOING);
     let serving = async move {
         let mut write = write;
         let writing = async {
             while let Some(frame) = outgoing.recv().await {
-                write.write_all(&frame).await?;
-                if outgoing.is_empty() {
-                    write.flush().await?;
-                }
+                write.send(frame).await?;
             }
-            write.shutdown().await
+            io::Result::Ok(())
         };
         let mut connection = Connection {
             frames,
@@ -132,7 +146,7 @@ struct Input {
 }
 
 struct Connection {
-    frames: mpsc::Sender<Bytes>,
+    frames: mpsc::Sender<Outgoing>,
     opened: mpsc::Sender<Stream>,
     streams: BTreeMap<u32, Input>,
     room: Arc<Semaphore>,
@@ -160,7 +174,7 @@ impl Connection {
     }
 
     async fn put(&self, frame: Bytes) -> io::Result<()> {
-        self.frames.send(frame).await.map_err(|_| io::ErrorKind::BrokenPipe.into())
+        self.frames.send(frame.chain(Bytes::new())).await.map_err(|_| io::ErrorKind::BrokenPipe.into())
     }
 
     async fn open(&mut self, id: u32, headers: Headers, last: bool) -> io::Result<()> {

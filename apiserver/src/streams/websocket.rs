@@ -23,8 +23,6 @@ use tokio_tungstenite::tungstenite::protocol::frame::coding::CloseCode;
 use tokio_tungstenite::tungstenite::protocol::{CloseFrame, Role, WebSocketConfig};
 use tokio_tungstenite::tungstenite::{Message, Utf8Bytes};
 
-use tokio_util::io::{CopyToBytes, SinkWriter, StreamReader};
-
 use crate::egress::upgrade;
 use crate::response::{Failure, Response};
 
@@ -89,26 +87,14 @@ impl Handshake {
 
 /// The server's side of the WebSocket on an upgraded connection.
 pub(super) async fn open(upgraded: Upgraded) -> Socket {
-    let config =
-        WebSocketConfig::default().max_message_size(Some(MAX_MESSAGE)).max_frame_size(Some(MAX_MESSAGE));
-    WebSocketStream::from_raw_socket(TokioIo::new(upgraded), Role::Server, Some(config)).await
+    over(TokioIo::new(upgraded)).await
 }
 
-/// Treats the binary messages of a socket as one byte stream.
-pub(super) fn bytes(socket: Socket) -> (impl AsyncRead + Send + Unpin, impl AsyncWrite + Send + Unpin) {
-    let (sink, stream) = socket.split();
-    let pieces = stream.filter_map(|message| {
-        let piece = match message {
-            Ok(Message::Binary(bytes)) => Some(Ok(bytes)),
-            Ok(_) => None,
-            Err(error) => Some(Err(io::Error::other(error))),
-        };
-        std::future::ready(piece)
-    });
-    let sink = sink
-        .sink_map_err(io::Error::other)
-        .with(|bytes: Bytes| std::future::ready(Ok::<_, io::Error>(Message::Binary(bytes))));
-    (StreamReader::new(pieces), SinkWriter::new(CopyToBytes::new(sink)))
+/// The same on any stream.
+pub(super) async fn over<T: AsyncRead + AsyncWrite + Unpin>(stream: T) -> WebSocketStream<T> {
+    let config =
+        WebSocketConfig::default().max_message_size(Some(MAX_MESSAGE)).max_frame_size(Some(MAX_MESSAGE));
+    WebSocketStream::from_raw_socket(stream, Role::Server, Some(config)).await
 }
 
 /// How messages encode the channel.

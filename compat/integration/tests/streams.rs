@@ -116,7 +116,7 @@ async fn kubectl_exec_passes_input_both_outputs_and_the_exit_code() {
         assert_eq!((done.code, done.stdout.as_str()), (3, "out\n"), "{}", done.stderr);
         assert!(done.stderr.starts_with("err\n"), "{}", done.stderr);
         assert!(done.stderr.contains("command terminated with exit code 3"), "{}", done.stderr);
-        // More than all windows and pipes on the path can buffer, in both directions.
+        // Enough for the windows to grow, in both directions.
         let long = "0123456789abcdef".repeat(200_000);
         let done = place.run(client, &["exec", "-i", "web", "-c", "app", "--", "cat"], &long).await;
         assert_eq!(done.ok(), long);
@@ -240,9 +240,14 @@ async fn policies_judge_what_is_to_be_executed() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_client_that_does_not_read_holds_the_writer_up() {
     let place = Place::start().await;
-    let admin = place.server.admin(false).await;
-    let unread = admin.open("/api/v1/namespaces/default/pods/web/log?container=flood&follow=true").await;
-    assert_eq!(unread.status(), StatusCode::OK);
+    // Without credit these would use up the window of the node's connection.
+    let mut unread = Vec::new();
+    for _ in 0..3 {
+        let admin = place.server.admin(false).await;
+        let log = admin.open("/api/v1/namespaces/default/pods/web/log?container=flood&follow=true").await;
+        assert_eq!(log.status(), StatusCode::OK);
+        unread.push((admin, log));
+    }
     let (mut before, mut now) = (0, place.containers.flooded());
     until(async || {
         // The writer is blocked when nothing was written for a long interval.

@@ -19,11 +19,13 @@ use std::time::Duration;
 use anyhow::{Context, ensure};
 use http::header::{CONNECTION, UPGRADE};
 use http::{Request, StatusCode};
+use hyper::upgrade::Upgraded;
 use kube::Client;
 use litek8s_daemon::backoff::Retry;
 use litek8s_daemon::metrics::Metrics;
 use litek8s_daemon::serve::Readiness;
 use litek8s_daemon::streams;
+use litek8s_daemon::streams::credit::{self, Credit};
 use tokio::time::Instant;
 
 pub use containers::{
@@ -85,7 +87,7 @@ impl<'a> Attempts<'a> {
     }
 
     /// Tries until there is a connection. Every attempt but the first waits for a pause.
-    async fn connect(&mut self) -> hyper::upgrade::Upgraded {
+    async fn connect(&mut self) -> (Upgraded, Credit) {
         if let Some(connected) = self.connected.take() {
             if connected.elapsed() >= GOOD {
                 self.retry.reset();
@@ -113,13 +115,15 @@ impl<'a> Attempts<'a> {
 }
 
 /// Dials the API server and upgrades the connection, on which the agent is the HTTP server from then on.
-async fn connect(client: &Client, node: &str) -> anyhow::Result<hyper::upgrade::Upgraded> {
+async fn connect(client: &Client, node: &str) -> anyhow::Result<(Upgraded, Credit)> {
     let request = Request::get(streams::path(node))
         .header(CONNECTION, "Upgrade")
         .header(UPGRADE, streams::PROTOCOL)
+        .header(credit::HEADER, "1")
         .body(kube::client::Body::empty())?;
     let response = client.send(request).await.context("dial the API server")?;
     let code = response.status();
     ensure!(code == StatusCode::SWITCHING_PROTOCOLS, "the API server answered {code}");
-    hyper::upgrade::on(response).await.context("turn the connection round")
+    let credit = Credit::negotiate(response.headers());
+    Ok((hyper::upgrade::on(response).await.context("turn the connection round")?, credit))
 }

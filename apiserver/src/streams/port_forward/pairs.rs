@@ -4,10 +4,10 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use tokio::io::{AsyncRead, AsyncWrite};
+use tokio::io::AsyncRead;
 use tokio::task::JoinSet;
 
-use super::super::spdy::{self, Output as Half, Stream};
+use super::super::spdy::{self, Output as Half, Stream, Transport};
 use super::{Output, Target, forward};
 
 /// The most streams that wait for the other stream of their pair.
@@ -17,7 +17,7 @@ const MAX_WAITING: usize = 64;
 pub(super) async fn serve<R, W>(read: R, write: W, target: Target)
 where
     R: AsyncRead + Send + Unpin + 'static,
-    W: AsyncWrite + Send + Unpin + 'static,
+    W: Transport + 'static,
 {
     let (mut streams, serving) = spdy::serve(read, write, spdy::STALLED);
     let mut waiting: BTreeMap<String, Stream> = BTreeMap::new();
@@ -74,7 +74,7 @@ struct Pair {
 
 impl Output for Pair {
     async fn send(&mut self, data: Bytes) -> std::io::Result<()> {
-        self.data.send(&data).await
+        self.data.send(data).await
     }
 
     async fn finish(&mut self) {
@@ -84,7 +84,7 @@ impl Output for Pair {
 
     async fn fail(&mut self, why: &str) {
         // The client may have disconnected; there is nobody else to tell.
-        let _ = self.error.send(why.as_bytes()).await;
+        let _ = self.error.send(Bytes::copy_from_slice(why.as_bytes())).await;
         self.finish().await;
     }
 }

@@ -2,6 +2,7 @@
 
 use std::io;
 
+use bytes::buf::Chain;
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use tokio::io::{AsyncRead, AsyncReadExt};
 
@@ -136,18 +137,22 @@ pub(super) fn ping(id: u32) -> Bytes {
 }
 
 /// A data frame. Callers must not pass more than the maximum of 2^24 - 1 bytes; the rest would be lost.
-pub(super) fn data(id: u32, bytes: &[u8], last: bool) -> Bytes {
-    let bytes = &bytes[..bytes.len().min(0x00ff_ffff)];
-    let mut out = BytesMut::with_capacity(8 + bytes.len());
+pub(super) fn data(id: u32, mut bytes: Bytes, last: bool) -> Chain<Bytes, Bytes> {
+    bytes.truncate(0x00ff_ffff);
+    let mut out = BytesMut::with_capacity(8);
     out.put_u32(id);
     out.put_u32((u32::from(last) << 24) | u32::try_from(bytes.len()).unwrap_or_default());
-    out.put_slice(bytes);
-    out.freeze()
+    out.freeze().chain(bytes)
 }
 
 #[cfg(test)]
-mod tests {
+pub(super) mod tests {
     use super::*;
+
+    /// A data frame in one piece.
+    pub(crate) fn data(id: u32, bytes: &[u8], last: bool) -> Bytes {
+        super::data(id, Bytes::copy_from_slice(bytes), last).into_iter().collect()
+    }
 
     #[tokio::test]
     async fn long_data_comes_in_pieces_and_ends_once() {

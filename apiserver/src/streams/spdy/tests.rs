@@ -2,6 +2,7 @@
 
 use tokio::io::{AsyncReadExt, DuplexStream, ReadHalf, WriteHalf};
 
+use super::frame::tests::data;
 use super::headers::tests::blocks;
 use super::*;
 
@@ -49,13 +50,13 @@ async fn a_stream_goes_both_ways_and_each_end_is_told() {
     client.expect(&frame::reply(1, &headers::empty_block(true))).await;
     let Stream { headers, mut input, output } = streams.recv().await.unwrap();
     assert_eq!((headers.get("streamtype"), headers.get("port")), ("data", "80"));
-    client.send(&frame::data(1, b"hello", true)).await;
+    client.send(&data(1, b"hello", true)).await;
     assert_eq!(input.recv().await.unwrap(), "hello");
     assert_eq!(input.recv().await, None);
-    output.send(b"there").await.unwrap();
+    output.send("there".into()).await.unwrap();
     output.finish().await;
-    client.expect(&frame::data(1, b"there", false)).await;
-    client.expect(&frame::data(1, b"", true)).await;
+    client.expect(&data(1, b"there", false)).await;
+    client.expect(&data(1, b"", true)).await;
     client.send(&frame::ping(3)).await;
     client.expect(&frame::ping(3)).await;
 }
@@ -68,12 +69,12 @@ async fn a_stream_whose_data_nobody_takes_is_reset_and_the_others_go_on() {
     client.expect(&frame::reply(1, &headers::empty_block(true))).await;
     let stalled = streams.recv().await.unwrap();
     for _ in 0..2 {
-        client.send(&frame::data(1, b"nobody takes it", false)).await;
+        client.send(&data(1, b"nobody takes it", false)).await;
     }
     client.send(&frame::ping(3)).await;
     client.expect(&frame::reset(1, frame::CANCEL)).await;
     client.expect(&frame::ping(3)).await;
-    assert!(stalled.output.send(b"x").await.is_err());
+    assert!(stalled.output.send("x".into()).await.is_err());
 }
 
 #[tokio::test]
@@ -83,7 +84,7 @@ async fn a_stream_that_is_reset_takes_nothing_more() {
     let Stream { mut input, output, .. } = streams.recv().await.unwrap();
     client.send(&frame::reset(1, 5)).await;
     output.given_up().cancelled().await;
-    assert!(output.send(b"x").await.is_err());
+    assert!(output.send("x".into()).await.is_err());
     assert_eq!(input.recv().await, None);
 }
 
@@ -94,7 +95,7 @@ async fn a_client_that_sends_more_than_anybody_takes_has_to_wait() {
     let Stream { mut input, .. } = streams.recv().await.unwrap();
     let sending = tokio::spawn(async move {
         for _ in 0..100 {
-            client.send(&frame::data(1, &[7; 1024], false)).await;
+            client.send(&data(1, &[7; 1024], false)).await;
         }
         client
     });

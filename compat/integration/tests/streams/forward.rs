@@ -87,6 +87,17 @@ async fn a_port_that_nobody_listens_on_is_told_of() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn the_websocket_around_spdy_answers_a_ping_and_a_close() {
+    let place = Place::start().await;
+    let mut socket = websocket(&place, "portforward", "SPDY/3.1+portforward.k8s.io").await;
+    socket.send(Message::Ping("there?".into())).await.unwrap();
+    assert_eq!(socket.next().await.unwrap().unwrap(), Message::Pong("there?".into()));
+    socket.send(Message::Close(None)).await.unwrap();
+    assert_eq!(socket.next().await.unwrap().unwrap(), Message::Close(None));
+    place.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn channels_of_a_websocket_forward_a_port_too() {
     let place = Place::start().await;
     let port = {

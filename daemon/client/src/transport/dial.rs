@@ -12,6 +12,7 @@ use hyper_util::client::proxy::matcher::Intercept;
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
 use kube::Config;
 use kube::client::{Body, ConfigExt};
+use litek8s_daemon::{socket, streams};
 use rustls_pki_types::ServerName;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
@@ -100,7 +101,12 @@ impl Dialer {
             Purpose::Requests => vec![b"h2".to_vec(), b"http/1.1".to_vec()],
             Purpose::Upgrade => vec![b"http/1.1".to_vec()],
         };
-        let tls = TlsConnector::from(Arc::new(config)).connect(name.clone(), tcp).await?;
+        let mut tls = TlsConnector::from(Arc::new(config)).connect(name.clone(), tcp).await?;
+        if purpose == Purpose::Upgrade {
+            let (tcp, session) = tls.get_mut();
+            socket::limit_unsent(tcp)?;
+            session.set_buffer_limit(Some(streams::TLS_BUFFER));
+        }
         if tls.get_ref().1.alpn_protocol() == Some(b"h2") {
             handshake_http2(Box::new(tls)).await
         } else {

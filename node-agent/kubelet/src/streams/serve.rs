@@ -13,6 +13,7 @@ use hyper::server::conn::http2::Builder;
 use hyper::service::service_fn;
 use hyper::upgrade::Upgraded;
 use hyper_util::rt::{TokioExecutor, TokioTimer};
+use litek8s_daemon::streams::credit::{self, Credit, Receiving};
 use litek8s_daemon::{serve, streams};
 
 use super::containers::{Body, ByteStream, ContainerName, Containers, Refusal};
@@ -23,26 +24,43 @@ use super::{Services, dial, forward, log, session};
 const PING: (Duration, Duration) = (Duration::from_secs(15), Duration::from_secs(15));
 
 /// Answers the server's requests until the connection ends.
-pub(super) async fn connection(upgraded: Upgraded, services: Services) {
+pub(super) async fn connection((upgraded, credit): (Upgraded, Credit), services: Services) {
+    let (stream_window, connection_window) = credit.http2_windows();
     let service = service_fn(move |request| {
-        let services = services.clone();
-        async move { Ok::<_, Infallible>(answer(&services, request).await) }
+        let (services, credit) = (services.clone(), credit.clone());
+        async move { Ok::<_, Infallible>(answer_within(&credit, &services, request).await) }
     });
     let mut builder = Builder::new(TokioExecutor::new());
     builder
         .timer(TokioTimer::new())
         .keep_alive_interval(PING.0)
         .keep_alive_timeout(PING.1)
-        .max_concurrent_streams(streams::MAX_STREAMS)
+        // One more carries the grants.
+        .max_concurrent_streams(streams::MAX_STREAMS + 1)
+        .max_frame_size(streams::MAX_CHUNK)
+        .max_send_buf_size(streams::MAX_CHUNK as usize)
         .max_header_list_size(streams::MAX_HEAD)
-        .initial_stream_window_size(streams::STREAM_WINDOW)
-        .initial_connection_window_size(streams::CONNECTION_WINDOW);
+        .initial_stream_window_size(stream_window)
+        .initial_connection_window_size(connection_window);
     if let Err(error) = builder.serve_connection(upgraded, service).await {
         tracing::info!(%error, "the connection for streams broke");
     }
 }
 
-async fn answer(services: &Services, request: Request<Incoming>) -> Response<Body> {
+/// Puts both bodies of a request under flow control.
+async fn answer_within(credit: &Credit, services: &Services, request: Request<Incoming>) -> Response<Body> {
+    if request.uri() == credit::URI {
+        let (grants, reader) = credit.grants();
+        tokio::spawn(reader.read(request.into_body()));
+        return Response::new(grants.map_err(|never| match never {}).boxed_unsync());
+    }
+    let number = request.headers().get(credit::HEADER).and_then(|text| text.to_str().ok()?.parse().ok());
+    let number: u64 = number.unwrap_or_default();
+    let response = answer(services, request.map(|body| credit.receiving(number, body))).await;
+    response.map(|body| credit.sending(number, body).boxed_unsync())
+}
+
+async fn answer(services: &Services, request: Request<Receiving>) -> Response<Body> {
     let (containers, method) = (&*services.containers, request.method().clone());
     let answer = match own(request.uri()) {
         Some(own) if method == Method::GET || method == Method::HEAD => Ok(read(services, &own).await),
@@ -83,7 +101,7 @@ fn own(uri: &Uri) -> Option<Uri> {
     if rest.starts_with('/') { rest.parse().ok() } else { None }
 }
 
-async fn begin(containers: &dyn Containers, request: Request<Incoming>) -> Result<ByteStream, Refusal> {
+async fn begin(containers: &dyn Containers, request: Request<Receiving>) -> Result<ByteStream, Refusal> {
     let path = request.uri().path().to_owned();
     let segments: Vec<&str> = path.trim_matches('/').split('/').collect();
     let query: HashMap<String, String> =

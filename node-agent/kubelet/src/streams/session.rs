@@ -6,7 +6,7 @@ use std::io;
 use bytes::Bytes;
 use futures::StreamExt;
 use http_body_util::BodyExt;
-use hyper::body::Incoming;
+use litek8s_daemon::streams::credit::Receiving;
 use litek8s_daemon::streams::frame::{self, Frame, Frames};
 use serde_json::{Value, json};
 use tokio::io::{AsyncWriteExt, DuplexStream};
@@ -47,7 +47,7 @@ pub(super) fn pipes(wanted: Wanted) -> (CommandIo, Ends) {
 }
 
 /// The body of the response. Dropping it ends the session, and with it the command.
-pub(super) fn body(running: Running, ends: Ends, request: Incoming) -> ByteStream {
+pub(super) fn body(running: Running, ends: Ends, request: Receiving) -> ByteStream {
     let (sender, mut frames) = mpsc::channel::<Bytes>(1);
     let session = async move {
         let Ends { stdin, stdout, stderr, size } = ends;
@@ -90,7 +90,7 @@ async fn copy(from: Option<DuplexStream>, channel: u8, to: &mpsc::Sender<Bytes>)
 
 /// Forwards the client's input to the command until the client is gone.
 async fn feed(
-    mut request: Incoming,
+    mut request: Receiving,
     mut stdin: Option<DuplexStream>,
     size: &watch::Sender<Option<TerminalSize>>,
 ) {
