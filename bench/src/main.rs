@@ -21,6 +21,8 @@ enum Part {
     Api,
     /// Pods and custom objects in the forms that clients ask for, beside kube-apiserver and etcd.
     RealObjects,
+    /// Operators' definitions and objects, Helm's releases and Leases, beside kube-apiserver and etcd.
+    AddOns,
     /// The controllers beside it, with a thousand VIPs on a hundred nodes that are only in the API.
     Scale,
     /// Dev clusters: VIPs answered, programmed, announced, moved and repaired (needs root). Includes `failover`.
@@ -41,6 +43,7 @@ impl Part {
         match self {
             Self::Api => ("api", "the API server"),
             Self::RealObjects => ("real-objects", "the API server on real objects"),
+            Self::AddOns => ("add-ons", "the API server with add-ons"),
             Self::Scale => ("scale", "the controllers in a large cluster"),
             Self::Vip => ("vip", "virtual IPs"),
             Self::Failover => ("failover", "the VIP of a node that dies"),
@@ -55,7 +58,7 @@ impl Part {
 #[derive(Debug, Parser)]
 struct Options {
     /// A part to measure; may be repeated. All of them unless given.
-    #[arg(long = "part", value_enum, default_values_t = [Part::Api, Part::RealObjects, Part::Scale, Part::Vip, Part::Ha, Part::Mesh, Part::PolicyCompiler])]
+    #[arg(long = "part", value_enum, default_values_t = [Part::Api, Part::RealObjects, Part::AddOns, Part::Scale, Part::Vip, Part::Ha, Part::Mesh, Part::PolicyCompiler])]
     parts: Vec<Part>,
     /// The litek8s binary to measure.
     #[arg(long, default_value = "target/release/litek8s")]
@@ -72,6 +75,12 @@ struct Options {
     /// Pods, and custom objects, in the part `real-objects`.
     #[arg(long, default_value_t = 1_000)]
     pods: usize,
+    /// A folder with CustomResourceDefinitions and their objects for the part `add-ons`; may be repeated.
+    #[arg(long, default_values = ["crds", "docs/samples"])]
+    manifests: Vec<PathBuf>,
+    /// Runs whose median is taken in the parts `real-objects` and `add-ons`.
+    #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u32).range(1..))]
+    runs: u32,
     /// Clusters whose median is taken in the mesh scenario.
     #[arg(long, default_value_t = 10)]
     clusters: usize,
@@ -139,6 +148,7 @@ async fn main() -> anyhow::Result<()> {
         match part {
             Part::Api => scenario::api(&mut report, &binary, &options).await?,
             Part::RealObjects => scenario::real_objects(&mut report, &binary, &options).await?,
+            Part::AddOns => scenario::add_ons(&mut report, &binary, &options).await?,
             Part::Scale => scenario::scale(&mut report, &binary).await?,
             Part::Vip => {
                 scenario::vip(&mut report, &binary).await?;

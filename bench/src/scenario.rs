@@ -1,6 +1,8 @@
 //! The scenarios that are measured, one per file.
 
+mod add_ons;
 mod api;
+mod comparison;
 mod definitions;
 mod failover;
 mod fanout;
@@ -19,6 +21,7 @@ mod vip;
 mod watch_list;
 mod wireguard_go;
 
+pub(crate) use add_ons::add_ons;
 pub(crate) use api::api;
 pub(crate) use failover::failover;
 pub(crate) use ha::ha;

@@ -108,12 +108,24 @@ impl Server {
 /// # Errors
 /// If one of them has ended.
 pub(crate) fn resident_mib(processes: &[u32]) -> anyhow::Result<f64> {
+    status_mib(processes, "VmRSS:")
+}
+
+/// The sum of the highest resident memory that each process has had, in MiB.
+///
+/// # Errors
+/// If one of them has ended.
+pub(crate) fn peak_mib(processes: &[u32]) -> anyhow::Result<f64> {
+    status_mib(processes, "VmHWM:")
+}
+
+fn status_mib(processes: &[u32], field: &str) -> anyhow::Result<f64> {
     let mut sum = 0.0;
     for process in processes {
         let path = format!("/proc/{process}/status");
         let status = std::fs::read_to_string(&path).with_context(|| format!("read {path}"))?;
-        let line = status.lines().find(|line| line.starts_with("VmRSS:")).context("no VmRSS")?;
-        let kib: f64 = line.split_whitespace().nth(1).context("no VmRSS value")?.parse()?;
+        let value = status.lines().find_map(|line| line.strip_prefix(field)?.split_whitespace().next());
+        let kib: f64 = value.with_context(|| format!("{path} has no {field}"))?.parse()?;
         sum += kib / 1024.0;
     }
     Ok(sum)

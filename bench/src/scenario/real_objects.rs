@@ -1,8 +1,9 @@
 //! Pods and custom objects of ordinary size, in the forms that kubectl and client-go ask for: the processor time of each
-//! request, beside that of kube-apiserver and etcd. The two servers never run at the same time.
+//! request, beside that of kube-apiserver and etcd.
 
 mod manifests;
 
+use std::ops::Range;
 use std::path::Path;
 use std::time::Duration;
 
@@ -12,10 +13,10 @@ use serde_json::{Value, json};
 use crate::Options;
 use crate::client::{Connection, Target as Peer};
 use crate::processor::Meter;
-use crate::report::{Reference, Report, Target};
-use crate::scenario::api::{JSON, settle};
-use crate::server::{Server, resident_mib};
-use crate::upstream::Upstream;
+use crate::report::{Report, Target};
+use crate::scenario::api::JSON;
+use crate::scenario::comparison::{Row, compare};
+use crate::server::resident_mib;
 
 const PODS: &str = "/api/v1/namespaces/real/pods";
 const WIDGETS: &str = "/apis/bench.example.com/v1/namespaces/real/widgets";
@@ -27,18 +28,16 @@ const STRATEGIC_PATCH: &str = "application/strategic-merge-patch+json";
 
 /// The number of nodes that have pods and watch them.
 const NODES: usize = 100;
-/// How often both servers are started and measured. A collection of Go's garbage costs more than the lists of one form,
-/// and falls on another row in each run.
-const RUNS: u32 = 3;
 /// How often a whole list is read. The first time finds nothing cached.
 const LISTS: usize = 5;
 /// How often a list with a selector is read.
 const SELECTIONS: usize = 100;
 /// How long a server has for the work that follows an answer, such as sending events.
 const AFTERMATH: Duration = Duration::from_millis(100);
-/// The least ratio for any request, and for a whole list.
+/// The least ratio for any request, for a whole list, and for a write.
 const ANY: f64 = 2.0;
 const WHOLE_LIST: f64 = 5.0;
+const WRITE: f64 = 5.0;
 
 /// Measures both servers.
 ///
@@ -49,46 +48,13 @@ pub(crate) async fn real_objects(
     binary: &Path,
     options: &Options,
 ) -> anyhow::Result<()> {
-    let (mut ours, mut theirs) = (Vec::new(), Vec::new());
-    for run in 0..RUNS {
-        let (upstream, _) = Upstream::start(&options.reference.programs).await?;
-        if run == 0 {
-            report.note(format!("The reference server is {}.", upstream.target()?.version().await?));
-        }
-        theirs.push(measure(&upstream.target()?, &upstream.processes(), options.pods).await?);
-        drop(upstream);
-        let (server, _) = Server::start(binary).await?;
-        settle(&server).await?;
-        ours.push(measure(&server.target()?, &[server.process()], options.pods).await?);
-    }
     report.note(format!(
-        "Processor time of the server for one request, with {0} pods and {0} custom objects. Each figure is the mean \
-         of {RUNS} runs on new servers. In each, a whole list is read {LISTS} times. Lists have `resourceVersion=0`, which kube-apiserver answers from its cache.",
+        "Processor time of the server for one request, with {0} pods and {0} custom objects. A whole list is read \
+         {LISTS} times. Lists have `resourceVersion=0`, which kube-apiserver answers from its cache.",
         options.pods
     ));
-    for (ours, theirs) in mean(ours).into_iter().zip(mean(theirs)) {
-        let reference = Some(Reference::Measured(theirs.value));
-        report.add(ours.what, ours.value, ours.unit, Target::Times(ours.times), reference);
-    }
-    Ok(())
-}
-
-/// Each row with the mean of its values in all runs.
-fn mean(runs: Vec<Vec<Row>>) -> Vec<Row> {
-    let add = |sums: Vec<Row>, run: Vec<Row>| {
-        sums.into_iter().zip(run).map(|(sum, row)| Row { value: sum.value + row.value, ..sum }).collect()
-    };
-    let sums = runs.into_iter().reduce(add).unwrap_or_default();
-    sums.into_iter().map(|sum| Row { value: sum.value / f64::from(RUNS), ..sum }).collect()
-}
-
-/// One figure of one server.
-struct Row {
-    what: String,
-    value: f64,
-    unit: &'static str,
-    /// The target ratio.
-    times: f64,
+    compare(report, binary, options, async |peer, processes| measure(peer, processes, options.pods).await)
+        .await
 }
 
 /// The measurement of one server.
@@ -138,7 +104,8 @@ async fn measure(peer: &Peer, processes: &[u32], count: usize) -> anyhow::Result
     run.lists("custom objects", WIDGETS, &[forms[0], forms[2], forms[3]]).await?;
     run.selection("list custom objects by a field", WIDGETS, "fieldSelector=spec.zone%3Dzone-1").await?;
     let what = "resident memory after all that".to_owned();
-    run.rows.push(Row { what, value: resident_mib(processes)?, unit: "MiB", times: 5.0 });
+    run.rows.push(Row { what, value: resident_mib(processes)?, unit: "MiB", target: Target::Times(5.0) });
+    run.create_under_policy(count..count + count.div_ceil(4)).await?;
     Ok(run.rows)
 }
 
@@ -160,6 +127,22 @@ impl Run<'_> {
             tokio::time::sleep(Duration::from_millis(100)).await;
         }
         anyhow::bail!("{WIDGETS} is not served after a minute")
+    }
+
+    /// litek8s' policy controller then watches all pods, and compiles and stores the rules of their nodes. Beside
+    /// kube-apiserver nothing does, so the target is lower.
+    async fn create_under_policy(&mut self, numbers: Range<usize>) -> anyhow::Result<()> {
+        let policies = "/apis/networking.k8s.io/v1/namespaces/real/networkpolicies";
+        let policy = json!({"metadata": {"name": "deny-ingress"}, "spec": {"podSelector": {}}});
+        self.connection.call(Method::POST, policies, JSON, policy.to_string().into()).await?;
+        let pods: Vec<_> = numbers.map(|n| manifests::pod(n, n % NODES).to_string()).collect();
+        // The rules for the pods that exist are no part of a create.
+        tokio::time::sleep(10 * AFTERMATH).await;
+        let (count, begin) = (pods.len(), self.meter.read()?.server);
+        for pod in pods {
+            self.connection.call(Method::POST, PODS, JSON, pod.into()).await?;
+        }
+        self.record("create a pod that a NetworkPolicy isolates", ANY, count, begin).await
     }
 
     /// Reads a whole collection in each form, plain and compressed.
@@ -202,18 +185,19 @@ impl Run<'_> {
         content_type: &'static str,
         request: impl Fn(usize) -> (String, Value),
     ) -> anyhow::Result<()> {
+        let requests: Vec<_> = (0..count).map(request).map(|(path, body)| (path, body.to_string())).collect();
         let begin = self.meter.read()?.server;
-        for (path, body) in (0..count).map(request) {
-            self.connection.call(method.clone(), &path, content_type, body.to_string().into()).await?;
+        for (path, body) in requests {
+            self.connection.call(method.clone(), &path, content_type, body.into()).await?;
         }
-        self.record(what, ANY, count, begin).await
+        self.record(what, WRITE, count, begin).await
     }
 
     /// Adds the row of `count` requests that began when the server had used `begin` seconds.
     async fn record(&mut self, what: &str, times: f64, count: usize, begin: f64) -> anyhow::Result<()> {
         tokio::time::sleep(AFTERMATH).await;
         let value = (self.meter.read()?.server - begin) * 1e3 / f64::from(u32::try_from(count)?);
-        self.rows.push(Row { what: what.to_owned(), value, unit: "ms", times });
+        self.rows.push(Row { what: what.to_owned(), value, unit: "ms", target: Target::Times(times) });
         Ok(())
     }
 }
