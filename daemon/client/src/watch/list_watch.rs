@@ -41,7 +41,7 @@ pub(super) struct Page {
     resource_version: String,
 }
 
-/// What is read of a list or an object before its kind matters.
+/// What is read of a list before its kind matters.
 #[derive(Deserialize)]
 struct Head {
     metadata: Position,
@@ -59,6 +59,19 @@ struct Position {
 struct WatchEvent {
     #[serde(rename = "type")]
     type_: String,
+    object: EventObject,
+}
+
+/// The `Status` of an error has no resourceVersion.
+#[derive(Deserialize)]
+struct EventObject {
+    metadata: Option<EventMetadata>,
+}
+
+#[derive(Deserialize)]
+#[serde(rename_all = "camelCase")]
+struct EventMetadata {
+    resource_version: Option<String>,
 }
 
 impl Collection {
@@ -196,7 +209,8 @@ impl ListWatch {
         }
         // Resuming would only bring the same line again.
         let watching = std::mem::replace(&mut self.state, State::Start);
-        let WatchEvent { type_ } = serde_json::from_str(line).context("a line is no watch event")?;
+        let WatchEvent { type_, object: EventObject { metadata } } =
+            serde_json::from_str(line).context("a line is no watch event")?;
         let object = split::object(line).context("a watch event has no object")?;
         match type_.as_str() {
             "ADDED" | "MODIFIED" => self.ready.push_back(Event::Apply(object.to_owned())),
@@ -209,7 +223,8 @@ impl ListWatch {
             }
             other => bail!("a watch event has the unknown type {other:?}"),
         }
-        self.resource_version = serde_json::from_str::<Head>(object)?.metadata.resource_version;
+        self.resource_version =
+            metadata.and_then(|it| it.resource_version).context("a watch event has no resourceVersion")?;
         self.state = watching;
         Ok(())
     }

@@ -1,17 +1,14 @@
 //! Cuts the objects out of a list or a watch event without decoding them, so that each is decoded on its own. Pure.
 
-/// The items of a list, which is the only array among its fields.
-pub(super) fn items(list: &str) -> Vec<&str> {
-    objects_within(list, b"{[")
-}
-
-/// The object of a watch event, which is the only object among its fields.
+/// The object of a watch event, whose only other field is a word.
 pub(super) fn object(event: &str) -> Option<&str> {
-    objects_within(event, b"{").pop()
+    let fields = event.trim().strip_prefix('{')?.strip_suffix('}')?;
+    fields.get(fields.find('{')?..=fields.rfind('}')?)
 }
 
-/// The objects of valid JSON that are enclosed by exactly these opening brackets.
-fn objects_within<'a>(json: &'a str, enclosing: &[u8]) -> Vec<&'a str> {
+/// The items of a list in valid JSON, which are the only array among its fields.
+pub(super) fn items(json: &str) -> Vec<&str> {
+    let enclosing = b"{[".as_slice();
     let (mut objects, mut open, mut start) = (Vec::new(), Vec::new(), 0);
     let (mut in_string, mut escaped) = (false, false);
     for (index, byte) in json.bytes().enumerate() {
@@ -50,6 +47,7 @@ mod tests {
         assert_eq!(items(&list), [first, second]);
         assert!(items(r#"{"items":null}"#).is_empty());
         assert_eq!(object(&format!(r#"{{"object":{first},"type":"ADDED"}}"#)), Some(first));
+        assert_eq!(object(&format!("{{\"type\":\"ADDED\",\"object\":{first}}}\n")), Some(first));
         assert_eq!(object(r#"{"type":"ADDED"}"#), None);
     }
 }
