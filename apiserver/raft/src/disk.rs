@@ -77,7 +77,7 @@ pub trait Disk: Send + Sync + 'static {
     fn seal(&self, entry: Bytes) -> io::Result<Bytes> {
         Ok(entry)
     }
-    /// The inverse of [`Disk::seal`].
+    /// The inverse of [`Disk::seal`]. An entry that is not sealed, as in a log from before the encryption, stays as it is.
     fn unseal(&self, stored: Bytes) -> io::Result<Bytes> {
         Ok(stored)
     }

@@ -285,12 +285,13 @@ impl Log {
 
     /// Appends entries. They can be read at once, and are durable when `done` is called without an error.
     pub(crate) fn append(&self, mut entries: Vec<Record>, done: Done) -> io::Result<()> {
+        let unsealed: Vec<_> = entries.iter().map(|entry| entry.payload.clone()).collect();
         for entry in entries.iter_mut().filter(|entry| entry.kind == Kind::Command) {
             entry.payload = self.shared.disk.seal(std::mem::take(&mut entry.payload))?;
         }
         let mut index = self.shared.index();
-        for entry in &entries {
-            if !index.push(entry, None) {
+        for (entry, unsealed) in entries.iter().zip(unsealed) {
+            if !index.push_cached_as(entry, None, unsealed) {
                 let last = index.last();
                 let message = format!("entry {:?} cannot follow {last:?}", entry.position);
                 return Err(io::Error::other(message));

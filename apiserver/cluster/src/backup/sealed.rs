@@ -29,8 +29,20 @@ impl Key {
 
     /// Encrypts one piece in place, and appends its tag.
     pub(crate) fn seal(&self, number: u64, last: bool, piece: &mut Vec<u8>) -> io::Result<()> {
-        let sealed = self.0.seal_in_place_append_tag(nonce(number, last), Aad::empty(), piece);
-        sealed.map_err(|_| io::Error::other("failed to encrypt a piece"))
+        self.seal_from(0, number, last, piece)
+    }
+
+    /// Like [`Self::seal`] for a piece that begins at `start`. The bytes before it stay as they are.
+    pub(crate) fn seal_from(
+        &self,
+        start: usize,
+        number: u64,
+        last: bool,
+        bytes: &mut Vec<u8>,
+    ) -> io::Result<()> {
+        let tag = self.0.seal_in_place_separate_tag(nonce(number, last), Aad::empty(), &mut bytes[start..]);
+        bytes.extend_from_slice(tag.map_err(|_| io::Error::other("failed to encrypt a piece"))?.as_ref());
+        Ok(())
     }
 
     /// Verifies and decrypts one piece in place, and removes its tag.

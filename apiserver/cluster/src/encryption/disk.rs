@@ -12,6 +12,7 @@ use litek8s_store::{Command, Entry};
 
 use super::keys::{HEADER, Keyring, MAGIC, MARKER};
 use super::snapshot;
+use crate::backup::sealed::TAG;
 
 pub(super) struct EncryptedDisk {
     disk: Arc<dyn Disk>,
@@ -76,9 +77,12 @@ impl Disk for EncryptedDisk {
         let keyring = self.keyring();
         let is_harmless = || Entry::decode(entry.clone()).is_ok_and(|entry| !writes_secret(&entry.command));
         let Some(key) = keyring.newest().filter(|_| !is_harmless()) else { return Ok(entry) };
-        let ((header, key), mut piece) = (key.begin()?, entry.to_vec());
-        key.seal(0, true, &mut piece)?;
-        Ok([&header[..], &piece].concat().into())
+        let (header, key) = key.begin()?;
+        let mut sealed = Vec::with_capacity(HEADER + entry.len() + TAG);
+        sealed.extend_from_slice(&header);
+        sealed.extend_from_slice(&entry);
+        key.seal_from(HEADER, 0, true, &mut sealed)?;
+        Ok(sealed.into())
     }
 
     fn unseal(&self, stored: Bytes) -> io::Result<Bytes> {

@@ -69,6 +69,12 @@ impl Index {
 
     /// Appends an entry. Returns false if the entry does not follow the last one.
     pub(crate) fn push(&mut self, entry: &Record, place: Option<Place>) -> bool {
+        self.push_cached_as(entry, place, entry.payload.clone())
+    }
+
+    /// Like [`Index::push`], with another form of the payload in memory: one that need not be decrypted again for the
+    /// state machine and for each follower.
+    pub(crate) fn push_cached_as(&mut self, entry: &Record, place: Option<Place>, payload: Bytes) -> bool {
         match self.last() {
             Some(last) if last.index + 1 != entry.position.index || last.term > entry.position.term => {
                 return false;
@@ -80,13 +86,13 @@ impl Index {
             self.first = entry.position.index;
             self.evicted = 0;
         }
-        self.cached += entry.payload.len();
+        self.cached += payload.len();
         self.slots.push_back(Slot {
             term: entry.position.term,
             kind: entry.kind,
             length: entry.payload.len(),
             place,
-            payload: Some(entry.payload.clone()),
+            payload: Some(payload),
         });
         self.evict();
         true
