@@ -49,6 +49,11 @@ pub(crate) fn refine(resource: &Resource, value: &mut Value) -> Result<(), Failu
 /// [`refine`] by any schema; `custom` if it is that of a custom resource.
 pub(crate) fn settle_fields(schema: &Schema, custom: bool, value: &mut Value) -> Result<(), Failure> {
     decode::prune(schema, value);
+    settle_known_fields(schema, custom, value)
+}
+
+/// [`settle_fields`] for a value that has no unknown fields.
+pub(crate) fn settle_known_fields(schema: &Schema, custom: bool, value: &mut Value) -> Result<(), Failure> {
     if custom {
         decode::normalize_metadata(value);
         defaults::drop_nulls(schema, value);

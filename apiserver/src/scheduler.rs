@@ -6,6 +6,7 @@ mod execute;
 use std::sync::Arc;
 use std::time::Duration;
 
+use litek8s_machinery::json::without_managed_fields;
 use litek8s_scheduler::{Attempt, Binder, Change, CsiKind, Item, Key, Kind, LocalPath, Outcome, Scheduler};
 use litek8s_store::{Event, EventKind, Expired, GroupResource, Object, Revision, View};
 use tokio::task::JoinSet;
@@ -167,7 +168,10 @@ impl Session {
     fn apply(&mut self, kind: Kind, object: &Object, json: Option<&[u8]>) {
         let key = Key { namespace: object.key.namespace.clone(), name: object.key.name.clone() };
         let mended = |_| Change::parse(kind, key.clone(), Some(&*decoding::stored_json(object)));
-        let parsed = Change::parse(kind, key.clone(), json).or_else(mended);
+        // Only of pods: the binder reads the managers of a PersistentVolume.
+        let json =
+            json.map(|json| if kind == Kind::Pod { without_managed_fields(json) } else { json.into() });
+        let parsed = Change::parse(kind, key.clone(), json.as_deref()).or_else(mended);
         let change = parsed.unwrap_or_else(|error| {
             tracing::warn!(?kind, %key, %error, "failed to read an object for scheduling, ignoring its content");
             Change::unreadable(kind, key)

@@ -13,6 +13,7 @@ mod merge;
 mod ownership;
 mod prune;
 mod shape;
+mod unaffected;
 
 use std::borrow::Cow;
 
@@ -75,28 +76,36 @@ impl Writer<'_> {
 /// A create always starts to track ownership. An existing object without managers stays untracked until its first
 /// apply, as in kube-apiserver. A `managedFields` of `[]` or `[{}]` in `new` resets all ownership.
 pub fn update_managed(schema: &Schema, live: Option<&Value>, new: &mut Value, writer: &Writer<'_>) {
-    let listed = take_managed_fields(new);
+    let mut listed = take_managed_fields(new);
     let before = live.and_then(managed_fields);
-    let managers = if !writer.subresource.is_empty() {
-        Managers::decode(before).unwrap_or_default()
-    } else if is_reset(listed.as_ref()) {
-        Managers::default()
+    // The `managedFields` of `live` count as removed, which changes nothing: no manager owns them.
+    let base = live.map_or_else(|| Cow::Owned(defaults::zero(schema)), Cow::Borrowed);
+    let changes = compare::compare(schema, &base, new).filtered(writer);
+    let (mut managers, unaffected) = if listed.as_ref() == before
+        && let Some(Value::Array(entries)) = &mut listed
+    {
+        let unaffected = unaffected::take(schema, entries, &changes, &writer.owner(Operation::Update));
+        Managers::decode(listed.as_ref()).map(|managers| (managers, unaffected)).unwrap_or_default()
     } else {
-        match Managers::decode(listed.as_ref()) {
-            Ok(managers) if !managers.owners.is_empty() => managers,
-            _ => Managers::decode(before).unwrap_or_default(),
-        }
+        (managers_of_update(listed.as_ref(), before, writer), Vec::new())
     };
-    let managers = if managers.owners.is_empty() && live.is_some() {
-        managers
-    } else {
-        // The `managedFields` of `live` count as removed, which changes nothing: no manager owns them.
-        let base = live.map_or_else(|| Cow::Owned(defaults::zero(schema)), Cow::Borrowed);
-        let mut managers = ownership::after_update(schema, &base, new, managers, writer);
+    if live.is_none() || !managers.owners.is_empty() || !unaffected.is_empty() {
+        managers = ownership::after_update(schema, changes, managers, writer);
         managers.cap_updates();
-        managers
-    };
-    put_managed_fields(new, &managers);
+    }
+    put_managed_fields(new, managers.encode_beside(unaffected));
+}
+
+/// The managers from which an update starts: those that it has `listed`, if it may set them, or else the `stored` ones.
+fn managers_of_update(listed: Option<&Value>, stored: Option<&Value>, writer: &Writer<'_>) -> Managers {
+    let listed = listed.filter(|_| writer.subresource.is_empty());
+    if is_reset(listed) {
+        return Managers::default();
+    }
+    match Managers::decode(listed) {
+        Ok(managers) if !managers.owners.is_empty() => managers,
+        Ok(_) | Err(_) => Managers::decode(stored).unwrap_or_default(),
+    }
 }
 
 /// Applies the configuration `applied` to `live` and returns the resulting object. Without `live`, this is the object
@@ -120,7 +129,8 @@ pub fn apply(
     let bare = live.map_or_else(|| empty.clone(), without_managed_fields);
     if managers.owners.is_empty() && live.is_some() {
         let first = Writer { manager: "before-first-apply", ..*writer };
-        managers = ownership::after_update(schema, &defaults::zero(schema), &bare, managers, &first);
+        let changes = compare::compare(schema, &defaults::zero(schema), &bare).filtered(&first);
+        managers = ownership::after_update(schema, changes, managers, &first);
     }
     let for_retry = (writer.manager == "kubectl").then(|| managers.clone());
     let mut result = applied_to(schema, &bare, applied, managers, writer, force);
@@ -143,7 +153,7 @@ pub fn apply(
     if writer.manager == "kubectl" {
         last_applied::sync(&mut object, applied);
     }
-    put_managed_fields(&mut object, &managers);
+    put_managed_fields(&mut object, managers.encode());
     Ok(object)
 }
 
@@ -203,7 +213,7 @@ fn applied_to(
     if changed && let Some(owned) = managers.owners.get_mut(&owner) {
         owned.time = Some(writer.time());
     }
-    Ok((if changed { new } else { live.clone() }, managers))
+    Ok((if changed || new == *live { new } else { live.clone() }, managers))
 }
 
 fn managed_fields(object: &Value) -> Option<&Value> {
@@ -226,11 +236,11 @@ fn without_managed_fields(object: &Value) -> Value {
     fields.iter().map(bare).collect()
 }
 
-fn put_managed_fields(object: &mut Value, managers: &Managers) {
+fn put_managed_fields(object: &mut Value, list: Option<Value>) {
     let Some(fields) = object.as_object_mut() else { return };
     let metadata = fields.entry("metadata").or_insert_with(|| Value::Object(Map::new()));
     let Some(metadata) = metadata.as_object_mut() else { return };
-    match managers.encode() {
+    match list {
         Some(list) => metadata.insert("managedFields".to_owned(), list),
         None => metadata.remove("managedFields"),
     };

@@ -11,6 +11,7 @@ use serde_json::Value;
 pub use crate::protobuf::{MAGIC, from_protobuf};
 pub use fields::{normalize, normalize_metadata, prune, unknown_fields};
 pub use mend::{is_damaged, mend, mended};
+pub use scalars::base64_len;
 pub(crate) use scalars::bytes as base64_bytes;
 
 /// Limits of a request body.
@@ -149,6 +150,8 @@ fn yaml(limits: &Limits, duplicates: serde_saphyr::DuplicateKeyPolicy) -> serde_
     options.budget = Some(budget);
     options.legacy_octal_numbers = true;
     options.duplicate_keys = duplicates;
+    // Otherwise the parser refuses a long run of comments.
+    options.emit_comments = false;
     options.with_snippet = false;
     options
 }

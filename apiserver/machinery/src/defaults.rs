@@ -40,6 +40,16 @@ pub fn apply_within(schema: &Schema, value: &mut Value, bytes: usize) -> Result<
     if room.is_over() { Err(TooLarge(bytes)) } else { Ok(()) }
 }
 
+/// Replaces the status of an object of a built-in type by the default, and sets the defaults that follow from its metadata.
+/// Its `spec` must have its defaults already, and is not visited.
+pub fn reset_status(schema: &Schema, object: &mut Value) {
+    let Value::Object(fields) = object else { return };
+    fields.remove("status");
+    let spec = fields.remove_entry("spec");
+    fill_object(schema, fields, &mut Room::endless());
+    fields.extend(spec);
+}
+
 fn fill(schema: &Schema, value: &mut Value, room: &mut Room) {
     match value {
         Value::Object(fields) => fill_object(schema, fields, room),
@@ -74,20 +84,22 @@ fn fill_object(schema: &Schema, fields: &mut Map<String, Value>, room: &mut Room
         rule.apply(fields);
     }
     for name in &schema.required {
-        let Some(written) = schema.property(name).and_then(Property::written) else { continue };
-        let place = fields.entry(&**name).or_insert(Value::Null);
-        if place.is_null() {
-            *place = written;
+        if fields.get(&**name).is_none_or(Value::is_null)
+            && let Some(written) = schema.property(name).and_then(Property::written)
+        {
+            fields.insert(name.to_string(), written);
         }
     }
     // A rule may remove more fields than it adds: `stringData` is merged into `data`.
     room.take_fields(fields.len().saturating_sub(before));
-    for (name, value) in fields.iter_mut() {
+    for (name, value) in
+        fields.iter_mut().filter(|(_, value)| value.is_object() || value.is_array() || value.is_null())
+    {
         if room.is_over() {
             return;
         }
         let Some(of) = schema.field(name) else { continue };
-        if schema.property(name).is_none() {
+        if value.is_null() && schema.property(name).is_none() {
             replace_null(of, value, room);
         }
         fill(of, value, room);

@@ -1,27 +1,41 @@
-//! Reads parts of a JSON text without building a tree of the whole. This is for JSON that the server wrote itself: text
-//! that is skipped is not validated. Request bodies go through [`crate::decode`].
+//! Writes JSON, and reads parts of it without building a tree of the whole. Only what the server wrote itself is read
+//! here: text that is skipped is not validated. Request bodies go through [`crate::decode`].
 
 mod projection;
 mod scanner;
+mod write;
 
+use std::borrow::Cow;
 use std::ops::Range;
 
 pub use projection::Projection;
 pub(crate) use scanner::{Scanner, end_of_string};
+pub use write::to_vec;
 
 /// The position of the value of a top-level field; `None` if the text is not an object with that field.
 pub fn field_range(json: &[u8], field: &str) -> Option<Range<usize>> {
-    let mut scanner = Scanner::new(json)?;
-    let mut more = scanner.open(b'{')?;
-    while more {
-        let is_wanted = scanner.key()? == field;
-        let length = scanner.skip()?.len();
-        if is_wanted {
-            return Some(scanner.position() - length..scanner.position());
-        }
-        more = scanner.advance()?;
+    path_range(json, &[field])
+}
+
+/// An object with `null` for its `managedFields`. They take a typed reader longer than all the rest.
+pub fn without_managed_fields(json: &[u8]) -> Cow<'_, [u8]> {
+    match path_range(json, &["metadata", "managedFields"]) {
+        Some(range) => [&json[..range.start], b"null", &json[range.end..]].concat().into(),
+        None => json.into(),
     }
-    None
+}
+
+fn path_range(json: &[u8], path: &[&str]) -> Option<Range<usize>> {
+    let mut scanner = Scanner::new(json)?;
+    for field in path {
+        scanner.open(b'{').filter(|more| *more)?;
+        while scanner.key()? != *field {
+            scanner.skip()?;
+            scanner.advance().filter(|more| *more)?;
+        }
+    }
+    let length = scanner.skip()?.len();
+    Some(scanner.position() - length..scanner.position())
 }
 
 #[cfg(test)]

@@ -12,7 +12,7 @@ pub use entries::{EntryError, Managers, Operation, Owned, OwnerId};
 pub use path::{PathElement, path_text};
 pub use set::FieldSet;
 
-pub(crate) use entries::is_reset;
+pub(crate) use entries::{MAX_UPDATE_MANAGERS, is_reset};
 pub(crate) use path::same_value;
 
 #[cfg(test)]

@@ -164,7 +164,11 @@ impl Property {
 
     /// The value that an absent field gets.
     pub fn default(&self) -> Option<&Value> {
-        self.default.as_deref().or(self.schema.get().default.as_deref())
+        self.default.as_deref().or_else(|| match &self.schema {
+            SchemaRef::Inline(schema) => schema.default.as_deref(),
+            // The table of built-in types has defaults only for fields.
+            SchemaRef::Type(_) => None,
+        })
     }
 
     /// The value that is written for an absent field: `""`, `0`, `false`, `"0"` for a quantity, and `null` for

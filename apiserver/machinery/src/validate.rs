@@ -50,6 +50,25 @@ pub fn structural(schema: &Schema, value: &Value, path: &Path<'_>) -> Vec<FieldE
 /// Checks an object of a resource: its metadata, its schema and, for a built-in type, the rules of that type. `old` is
 /// the object that an update replaces.
 pub fn object(resource: &Resource, new: &Value, old: Option<&Value>) -> Vec<FieldError> {
+    object_without(&["metadata"], resource, new, old)
+}
+
+/// Like [`object`] for an update, but without the errors inside a built-in `spec` that stays as it is, which
+/// [`drop_stored`] would drop. Most updates change only the status or the metadata.
+pub fn update(resource: &Resource, new: &Value, old: &Value) -> Vec<FieldError> {
+    if !resource.custom && new["spec"] == old["spec"] {
+        return object_without(&["metadata", "spec"], resource, new, Some(old));
+    }
+    object(resource, new, Some(old))
+}
+
+/// [`object`] without the rules of the built-in types inside the `skipped` fields.
+fn object_without(
+    skipped: &[&str],
+    resource: &Resource,
+    new: &Value,
+    old: Option<&Value>,
+) -> Vec<FieldError> {
     let rules = MetaRules { namespaced: resource.namespaced, name: resource.name_rule };
     let mut errors = match old {
         Some(old) => object_meta_update(new, old, &rules),
@@ -58,16 +77,12 @@ pub fn object(resource: &Resource, new: &Value, old: Option<&Value>) -> Vec<Fiel
     let schema = resource.schema.get();
     if resource.custom {
         // The metadata was checked above.
-        let mut body = new.clone();
-        if let Some(meta) = body.get_mut("metadata") {
-            keep_names(meta);
-        }
-        errors.extend(structural(schema, &body, &Path::root()));
+        errors.extend(structural(schema, &with_names_only(new), &Path::root()));
     } else if let Some(ty) = type_of(&resource.gvk()) {
         let effective = checks::without_replaced_volumes(new);
         errors.extend(check(effective.as_ref().unwrap_or(new), old, |object| {
             meta::finalizer_domains(resource, object.get("metadata.finalizers"));
-            walk::types(ty, object, &mut |ty, value| {
+            walk::types(ty, object, skipped, &mut |ty, value| {
                 rows::apply(ty, value);
                 !value.is_full()
             });
@@ -76,11 +91,19 @@ pub fn object(resource: &Resource, new: &Value, old: Option<&Value>) -> Vec<Fiel
     errors
 }
 
-/// Keeps only the names in the metadata: the schema of a custom resource may restrict nothing else there.
-fn keep_names(meta: &mut Value) {
-    if let Value::Object(fields) = meta {
-        fields.retain(|name, _| matches!(name.as_str(), "name" | "generateName"));
-    }
+/// A copy with only the names in its metadata: the schema of a custom resource may restrict nothing else there.
+fn with_names_only(object: &Value) -> Value {
+    let Value::Object(fields) = object else { return object.clone() };
+    let copy = |name: &str, value: &Value| -> Value {
+        if name != "metadata" || !value.is_object() {
+            return value.clone();
+        }
+        ["name", "generateName"]
+            .into_iter()
+            .filter_map(|name| Some((name, value.get(name)?.clone())))
+            .collect()
+    };
+    fields.iter().map(|(name, value)| (name.clone(), copy(name, value))).collect()
 }
 
 #[cfg(test)]

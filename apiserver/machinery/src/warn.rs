@@ -19,7 +19,7 @@ const MOST: usize = 100;
 pub fn warnings(ty: TypeName, object: &Value) -> Vec<String> {
     let mut told = Vec::new();
     each_type(ty, object, &mut |ty, value, path| {
-        for row in rows().get(ty.as_str()).into_iter().flatten() {
+        for row in rows().get(&ty).into_iter().flatten() {
             told.extend(row.tell(value, path));
         }
         match ty.as_str() {
@@ -40,13 +40,15 @@ struct Row {
     text: &'static str,
 }
 
-fn rows() -> &'static BTreeMap<&'static str, Vec<Row>> {
-    static ROWS: OnceLock<BTreeMap<&'static str, Vec<Row>>> = OnceLock::new();
+fn rows() -> &'static BTreeMap<TypeName, Vec<Row>> {
+    static ROWS: OnceLock<BTreeMap<TypeName, Vec<Row>>> = OnceLock::new();
     ROWS.get_or_init(|| {
-        let mut rows: BTreeMap<&'static str, Vec<Row>> = BTreeMap::new();
+        let mut rows: BTreeMap<TypeName, Vec<Row>> = BTreeMap::new();
         for line in TABLE.lines().filter(|line| !line.starts_with('#')) {
             let mut words = line.splitn(3, ' ');
-            if let (Some(ty), Some(field), Some(text)) = (words.next(), words.next(), words.next()) {
+            if let (Some(ty), Some(field), Some(text)) =
+                (words.next().and_then(TypeName::find), words.next(), words.next())
+            {
                 rows.entry(ty).or_default().push(Row::of(field, text));
             }
         }
@@ -105,9 +107,11 @@ fn hidden_variables(container: &Value, path: &Path<'_>, told: &mut Vec<String>) 
     let list = path.child("env");
     for (at, variable) in items(container, "env").iter().enumerate() {
         let name = text(variable, "name");
-        let (before, value) = (format!("$({name})"), text(variable, "value"));
-        let built_on = value.contains(&before) && value != before && variable.get("valueFrom").is_none();
-        if !seen.insert(name) && !built_on && told.len() < MOST {
+        let builds_on_it = || {
+            let (before, value) = (format!("$({name})"), text(variable, "value"));
+            value.contains(&before) && value != before && variable.get("valueFrom").is_none()
+        };
+        if !seen.insert(name) && !builds_on_it() && told.len() < MOST {
             let at = list.index(at);
             told.push(format!(
                 "{at}: hides previous definition of {name:?}, which may be dropped when using apply"

@@ -75,12 +75,12 @@ fn mount_token(spec: &mut Value) {
     let mut used = false;
     for list in ["initContainers", "containers"] {
         for container in spec[list].as_array_mut().into_iter().flatten() {
-            let mounts = container["volumeMounts"].as_array().cloned().unwrap_or_default();
-            if mounts.iter().any(|mount| mount["mountPath"] == MOUNT_PATH) {
+            let mounts = &mut container["volumeMounts"];
+            if mounts.as_array().into_iter().flatten().any(|mount| mount["mountPath"] == MOUNT_PATH) {
                 continue;
             }
             let mount = json!({"name": name, "mountPath": MOUNT_PATH, "readOnly": true});
-            container["volumeMounts"] = mounts.into_iter().chain([mount]).collect();
+            push(mounts, mount);
             used = true;
         }
     }
@@ -94,8 +94,15 @@ fn mount_token(spec: &mut Value) {
             {"path": "namespace", "fieldRef": {"apiVersion": "v1", "fieldPath": "metadata.namespace"}},
         ]}},
     ]}});
-    let volumes = spec["volumes"].as_array().cloned().unwrap_or_default();
-    spec["volumes"] = volumes.into_iter().chain([volume]).collect();
+    push(&mut spec["volumes"], volume);
+}
+
+/// Appends to a list, which may be absent.
+fn push(list: &mut Value, item: Value) {
+    match list.as_array_mut() {
+        Some(items) => items.push(item),
+        None => *list = Value::Array(vec![item]),
+    }
 }
 
 #[cfg(test)]

@@ -124,13 +124,11 @@ async fn prepare(writing: &Writing<'_>, view: &View, object: &mut Value, owned: 
     } else {
         metadata::set(object, "namespace", None);
     }
-    if served.resource.has_status
-        && !served.strategy.keeps_status()
-        && let Some(map) = object.as_object_mut()
-    {
-        map.remove("status");
+    if served.resource.has_status && !served.strategy.keeps_status() {
         if !served.resource.custom {
-            defaults::apply(served.resource.schema.get(), object);
+            defaults::reset_status(served.resource.schema.get(), object);
+        } else if let Some(fields) = object.as_object_mut() {
+            fields.remove("status");
         }
     }
     object_meta::drop_duplicate_owners(object, &call.ctx.warnings);

@@ -24,10 +24,8 @@ pub(crate) fn is_no_op(old: &Value, new: &Value) -> bool {
 fn differs(old: &Value, new: &Value, ignored: impl Fn(&str) -> bool) -> bool {
     let empty = Map::new();
     let (old, new) = (old.as_object().unwrap_or(&empty), new.as_object().unwrap_or(&empty));
-    let one_way = |a: &Map<String, Value>, b: &Map<String, Value>| {
-        a.keys().filter(|key| !ignored(key)).any(|key| present(a, key) != present(b, key))
-    };
-    one_way(old, new) || one_way(new, old)
+    let keys = old.keys().chain(new.keys().filter(|key| !old.contains_key(*key)));
+    keys.filter(|key| !ignored(key)).any(|key| present(old, key) != present(new, key))
 }
 
 /// A null field equals an absent one.
@@ -35,16 +33,11 @@ fn present<'a>(map: &'a Map<String, Value>, key: &str) -> Option<&'a Value> {
     map.get(key).filter(|value| !value.is_null())
 }
 
-fn timeless(entries: &Value) -> Vec<Value> {
-    let list = entries.as_array().map(Vec::as_slice).unwrap_or_default();
-    list.iter()
-        .map(|entry| {
-            let mut entry = entry.clone();
-            if let Some(map) = entry.as_object_mut() {
-                map.remove("time");
-            }
-            entry
-        })
+/// The fields of each entry, but for its time.
+fn timeless(entries: &Value) -> Vec<Vec<(&String, &Value)>> {
+    let entries = entries.as_array().into_iter().flatten();
+    entries
+        .map(|entry| entry.as_object().into_iter().flatten().filter(|(name, _)| *name != "time").collect())
         .collect()
 }
 

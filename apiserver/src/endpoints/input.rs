@@ -16,7 +16,7 @@ use serde_json::Value;
 
 use super::options::FieldValidation;
 use super::{Call, MAX_BODY};
-use crate::decoding::{from_yaml, settle_fields};
+use crate::decoding::{from_yaml, settle_fields, settle_known_fields};
 use crate::response::Failure;
 
 /// The encoding of a request body.
@@ -121,6 +121,12 @@ impl<'a> Expected<'a> {
         }
         validate::well_typed(self.schema, self.kind, self.version, value)
     }
+
+    /// Removes the object's `unknown` fields, and fills in defaults.
+    fn settle(&self, value: &mut Value, unknown: &[String]) -> Result<(), Failure> {
+        let settle = if unknown.is_empty() { settle_known_fields } else { settle_fields };
+        settle(self.schema, self.custom, value)
+    }
 }
 
 /// The object in the body of a create or update, with unknown fields removed and defaults filled in.
@@ -136,7 +142,8 @@ pub(crate) fn object(call: &Call<'_>, body: &Bytes, validation: FieldValidation)
     })?;
     let Raw { mut value, duplicates } = read;
     expected.check(&mut value)?;
-    let problems = strict_texts(&decode::unknown_fields(expected.schema, &value), &duplicates);
+    let unknown = decode::unknown_fields(expected.schema, &value);
+    let problems = strict_texts(&unknown, &duplicates);
     report(call, problems, validation, |texts| {
         Status::bad_request(format!(
             "{kind} in version \"{version}\" cannot be handled as a {kind}: strict decoding error: {texts}",
@@ -144,7 +151,7 @@ pub(crate) fn object(call: &Call<'_>, body: &Bytes, validation: FieldValidation)
             version = expected.version,
         ))
     })?;
-    settle_fields(expected.schema, expected.custom, &mut value)?;
+    expected.settle(&mut value, &unknown)?;
     Ok(value)
 }
 
@@ -164,16 +171,18 @@ pub(crate) fn patched(
         let error = FieldError::invalid("patch", shown.unwrap_or(value).to_string(), why);
         Status::invalid(&GroupKind::new("", ""), "", &[error])
     };
-    // The client did not send this object, so a mistyped field is reported as an error of the patch.
-    if !expected.custom
-        && let Some(why) = validate::mistyped(expected.schema, value)
-    {
+    if expected.custom {
+        expected.check(value)?;
+    } else if let Some(why) = validate::mistyped(expected.schema, value) {
+        // The client did not send this object, so a mistyped field is reported as an error of the patch.
         return Err(invalid(value, why));
+    } else {
+        settle_type(value, expected.group, expected.version, expected.kind)?;
     }
-    expected.check(value)?;
-    problems.extend(strict_texts(&decode::unknown_fields(expected.schema, value), &[]));
+    let unknown = decode::unknown_fields(expected.schema, value);
+    problems.extend(strict_texts(&unknown, &[]));
     report(call, problems, validation, |texts| invalid(value, format!("strict decoding error: {texts}")))?;
-    settle_fields(expected.schema, expected.custom, value)
+    expected.settle(value, &unknown)
 }
 
 /// Sets a missing `apiVersion` and `kind`; 400 if they are not those of the path.

@@ -129,7 +129,10 @@ impl<'a> Writing<'a> {
         old: Option<&Value>,
     ) -> Result<(), Failure> {
         let served = &self.call.served;
-        let mut errors = validate::object(&served.resource, object, old);
+        let mut errors = match old {
+            Some(old) => validate::update(&served.resource, object, old),
+            None => validate::object(&served.resource, object, None),
+        };
         // Validation stops at `MAX_ERRORS`. If there are that many, errors about unchanged values cannot be told from
         // new ones.
         let all_known = errors.len() < validate::MAX_ERRORS;

@@ -98,9 +98,8 @@ pub(super) fn set_defaults(definition: &mut Value) {
 
 /// Adds the storage version to `status.storedVersions`.
 fn note_stored_version(definition: &mut Value) {
-    let versions =
-        definition.pointer("/spec/versions").and_then(Value::as_array).cloned().unwrap_or_default();
-    let storage = versions.into_iter().find(|v| v["storage"] == true).map(|v| v["name"].clone());
+    let versions = definition.pointer("/spec/versions").and_then(Value::as_array);
+    let storage = versions.into_iter().flatten().find(|v| v["storage"] == true).map(|v| v["name"].clone());
     let status = metadata::object(definition, "status");
     if !status["storedVersions"].is_array() {
         status["storedVersions"] = json!([]);

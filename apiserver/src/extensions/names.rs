@@ -3,6 +3,7 @@
 
 use std::collections::BTreeSet;
 
+use litek8s_machinery::json::Projection;
 use litek8s_machinery::object::condition::{self, Condition};
 use litek8s_machinery::object::metadata;
 use litek8s_machinery::resource::builtin;
@@ -54,12 +55,14 @@ pub(crate) fn settle_among(view: &View, definition: &mut Value, now: jiff::Times
     let name = metadata::text(definition, "name").to_owned();
     let (api_group, _, plural) = DEFINITIONS;
     let mut taken = Taken::by_builtin(&group);
+    let mut accepted_names = Projection::default();
+    accepted_names.keep(["status", "acceptedNames"]);
     for other in view.list(&GroupResource::new(api_group, plural), None) {
         // The name of a definition is `PLURAL.GROUP`, so those of other groups need not be parsed.
         let of_group = other.key.name.split_once('.').is_some_and(|(_, of)| of == group);
         if of_group
             && *other.key.name != *name
-            && let Ok(other) = serde_json::from_slice(&other.json)
+            && let Some(other) = accepted_names.parse(&other.json)
         {
             taken.add(&other);
         }

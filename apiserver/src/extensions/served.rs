@@ -63,7 +63,8 @@ impl Serving {
         if prints.get(name) == Some(&print) {
             return;
         }
-        match versions::of_definition(&definition, Converter::of(&definition, api)) {
+        let converter = Converter::of(&definition, api);
+        match versions::of_definition(definition, converter) {
             Ok(versions) => {
                 prints.insert(name.to_owned(), print);
                 api.registry.set_custom(name, versions);
@@ -79,7 +80,7 @@ impl Serving {
 fn fingerprint(definition: &Value) -> u64 {
     let mut hasher = DefaultHasher::new();
     for pointer in ["/spec", "/status/acceptedNames"] {
-        definition.pointer(pointer).map(Value::to_string).hash(&mut hasher);
+        definition.pointer(pointer).hash(&mut hasher);
     }
     metadata::text(definition, "uid").hash(&mut hasher);
     hasher.finish()

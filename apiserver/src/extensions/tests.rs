@@ -176,7 +176,7 @@ fn every_served_version_is_a_resource_stored_in_one() {
     two["spec"]["versions"] = json!([version("v1beta1", false), version("v1", true), {"name": "v0", "served": false, "storage": false,
         "schema": {"openAPIV3Schema": {"type": "object"}}}]);
     settle(&mut two, &Taken::default(), "2024-01-01T00:00:00Z".parse().unwrap());
-    let served = versions::of_definition(&two, None).unwrap();
+    let served = versions::of_definition(two.clone(), None).unwrap();
     let names: Vec<(&str, &str)> =
         served.iter().map(|v| (&*v.resource.version, &*v.storage_version)).collect();
     assert_eq!(names, [("v1beta1", "v1"), ("v1", "v1")]);
@@ -186,12 +186,12 @@ fn every_served_version_is_a_resource_stored_in_one() {
     );
     two["spec"]["conversion"]["strategy"] = json!("Webhook");
     assert_eq!(
-        versions::of_definition(&two, None).unwrap().len(),
+        versions::of_definition(two.clone(), None).unwrap().len(),
         1,
         "nobody converts, so one version is all"
     );
     settle(&mut definition(), &Taken::default(), "2024-01-01T00:00:00Z".parse().unwrap());
-    assert!(!versions::of_definition(&definition(), None).unwrap()[0].strategy.rewrites_reads());
+    assert!(!versions::of_definition(definition(), None).unwrap()[0].strategy.rewrites_reads());
 }
 
 #[test]
@@ -208,7 +208,10 @@ fn the_definitions_of_this_project_are_accepted_and_served() {
         assert_eq!(errors, Vec::<String>::new());
         settle(&mut manifest, &Taken::default(), "2024-01-01T00:00:00Z".parse().unwrap());
         kinds.extend(
-            versions::of_definition(&manifest, None).unwrap().iter().map(|v| v.resource.kind.to_string()),
+            versions::of_definition(manifest.clone(), None)
+                .unwrap()
+                .iter()
+                .map(|v| v.resource.kind.to_string()),
         );
     }
     kinds.sort();

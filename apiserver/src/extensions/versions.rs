@@ -17,11 +17,10 @@ use crate::api::registry::CustomVersion;
 /// object. If the definition needs a webhook and there is none, only the storage version is served, because a wrong
 /// object would be worse than none.
 pub(super) fn of_definition(
-    definition: &Value,
+    mut definition: Value,
     converter: Option<Converter>,
 ) -> Result<Vec<CustomVersion>, String> {
     let converter = converter.map(Arc::new);
-    let mut definition = definition.clone();
     if let Some(accepted) = definition.pointer("/status/acceptedNames").and_then(Value::as_object).cloned() {
         let names = metadata::object(metadata::object(&mut definition, "spec"), "names");
         for (field, name) in accepted {
@@ -29,7 +28,7 @@ pub(super) fn of_definition(
         }
     }
     let versions =
-        definition.pointer("/spec/versions").and_then(Value::as_array).cloned().unwrap_or_default();
+        definition.pointer("/spec/versions").and_then(Value::as_array).map(Vec::as_slice).unwrap_or_default();
     let storage = versions.iter().find(|version| version["storage"] == true);
     let storage: Arc<str> = storage.and_then(|version| version["name"].as_str()).unwrap_or_default().into();
     let needs = definition.pointer("/spec/conversion/strategy").and_then(Value::as_str) == Some("Webhook");

@@ -2,6 +2,7 @@
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
+use litek8s_machinery::decode::base64_len;
 use litek8s_machinery::field::FieldError;
 use serde_json::{Map, Value};
 
@@ -34,9 +35,8 @@ impl Strategy for Config {
         for (field, encoded) in [("data", self.secret), ("binaryData", true)] {
             for (key, value) in object[field].as_object().into_iter().flatten() {
                 let text = value.as_str().unwrap_or_default();
-                let decoded =
-                    if encoded { STANDARD.decode(text).map(|bytes| bytes.len()) } else { Ok(text.len()) };
-                size += decoded.unwrap_or_else(|_| {
+                let decoded = if encoded { base64_len(text) } else { Some(text.len()) };
+                size += decoded.unwrap_or_else(|| {
                     let path = format!("{field}[{key}]");
                     errors.push(FieldError::invalid(path, "<value omitted>", "must be base64"));
                     0

@@ -88,7 +88,7 @@ impl Strategy for Pod {
             "resize" if is_static => {
                 vec![FieldError::forbidden("spec", "static pods cannot be resized")]
             }
-            "" => change::update(spec, &old["spec"]),
+            "" if *spec != old["spec"] => change::update(spec, &old["spec"]),
             "ephemeralcontainers" => change::ephemeral(spec, &old["spec"]),
             "resize" => resize::validate(object, old),
             "status" if !old["status"]["qosClass"].is_null() => check(object, Some(old), |pod| {

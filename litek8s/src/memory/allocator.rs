@@ -27,8 +27,9 @@ static IS_AGENT: LazyLock<bool> = LazyLock::new(|| {
 });
 
 unsafe extern "C" {
-    /// A function of mimalloc, which <https://microsoft.github.io/mimalloc> describes.
+    // Functions of mimalloc, which <https://microsoft.github.io/mimalloc> describes.
     safe fn mi_collect(force: bool);
+    safe fn mi_malloc(size: usize) -> *mut std::ffi::c_void;
 }
 
 /// Returns freed memory to the operating system.
@@ -69,7 +70,14 @@ struct ByRole;
 unsafe impl GlobalAlloc for ByRole {
     #[inline(never)]
     unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
-        unsafe { if *IS_AGENT { System.alloc(layout) } else { MiMalloc.alloc(layout) } }
+        if *IS_AGENT {
+            unsafe { System.alloc(layout) }
+        } else if layout.align() <= align_of::<usize>() {
+            // Every block is aligned to a word. `MiMalloc` always takes the slower path for any alignment.
+            mi_malloc(layout.size()).cast()
+        } else {
+            unsafe { MiMalloc.alloc(layout) }
+        }
     }
 
     #[inline(never)]

@@ -151,15 +151,18 @@ impl Node {
     }
 
     fn fields(&mut self, schema: Option<&Schema>, before: Option<&Fields>, after: Option<&Fields>) {
-        let is_new = |name: &&String| before.is_none_or(|before| !before.contains_key(*name));
-        let old = before.into_iter().flat_map(Map::keys);
-        for name in old.chain(after.into_iter().flat_map(Map::keys).filter(is_new)) {
-            let (child, _) = field(schema, name, self.is_root);
-            let (old, new) = (before.and_then(|of| of.get(name)), after.and_then(|of| of.get(name)));
+        let old = before
+            .into_iter()
+            .flatten()
+            .map(|(name, old)| (name, Some(old), after.and_then(|of| of.get(name))));
+        let added =
+            after.into_iter().flatten().filter(|(name, _)| before.is_none_or(|of| !of.contains_key(*name)));
+        for (name, old, new) in old.chain(added.map(|(name, new)| (name, None, Some(new)))) {
             // Most writes leave `spec` or `status` alone. Deeper down this test would be repeated at every level.
             if self.is_root && old == new {
                 continue;
             }
+            let (child, _) = field(schema, name, self.is_root);
             self.adopt(|| PathElement::field(name), Node::of(child, old, new, false));
         }
     }

@@ -3,12 +3,11 @@
 use std::sync::OnceLock;
 
 use super::Writer;
-use super::compare::{Comparison, compare};
+use super::compare::Comparison;
 use super::conflict::Conflict;
-use super::shape::field;
+use super::shape::{field, is_atomic};
 use crate::managed::{FieldSet, Managers, Operation, Owned, OwnerId, PathElement};
-use crate::schema::{MapType, Schema, Type};
-use serde_json::Value;
+use crate::schema::Schema;
 
 /// Metadata fields that the server sets or that identify the object. No manager ever owns them.
 const UNOWNED: [&str; 9] = [
@@ -23,17 +22,15 @@ const UNOWNED: [&str; 9] = [
     "resourceVersion",
 ];
 
-/// The managers after an update that turned `live` into `new`: the writer owns the fields it changed, and removed
+/// The managers after an update with these changes: the writer owns the fields it changed, and removed
 /// fields have no owner any more.
 pub(super) fn after_update(
     schema: &Schema,
-    live: &Value,
-    new: &Value,
+    comparison: Comparison,
     mut managers: Managers,
     writer: &Writer<'_>,
 ) -> Managers {
     reconcile(schema, &mut managers);
-    let comparison = compare(schema, live, new).filtered(writer);
     for owned in managers.owners.values_mut() {
         comparison.disown(&mut owned.fields);
     }
@@ -124,10 +121,8 @@ fn find_atomic<'a>(
             PathElement::Value(_) | PathElement::Index(_) => None,
         };
         let Some(child) = child else { continue };
-        let atomic = (child.ty == Type::Object && child.map == MapType::Atomic)
-            || (child.ty == Type::Array && child.list.is_atomic());
         path.push(step);
-        if atomic && !below.is_empty() {
+        if is_atomic(child) && !below.is_empty() {
             found.insert(&path.iter().copied().cloned().collect::<Vec<_>>());
         } else {
             find_atomic(Some(child), below, path, found);

@@ -38,6 +38,12 @@ pub(super) fn shape<'a>(schema: Option<&'a Schema>, value: Option<&Value>) -> Sh
     }
 }
 
+/// Whether this is a map or a list that is owned as a whole.
+pub(super) fn is_atomic(schema: &Schema) -> bool {
+    (schema.ty == Type::Object && schema.map == MapType::Atomic)
+        || (schema.ty == Type::Array && schema.list.is_atomic())
+}
+
 /// The fields of an object.
 pub(super) type Fields = Map<String, Value>;
 

@@ -489,6 +489,32 @@ fn configs() -> impl Strategy<Value = Value> {
 }
 
 proptest! {
+    /// An update that leaves out `managedFields` has all stored entries parsed and written again.
+    #[test]
+    fn entries_that_are_not_parsed_are_those_that_would_not_change(
+        first in configs(),
+        writes in prop::collection::vec((configs(), 0..14, 0..4_usize, any::<bool>()), 1..20),
+    ) {
+        let mut live = applied(None, first, "m0", 0);
+        for (second, (config, manager, part, is_atomic)) in (1..).zip(writes) {
+            let of = if is_atomic { schema(&json!({"spec": {"containers": ["list", "any"]}})) } else { deployment() };
+            let name = format!("m{manager}");
+            let by = Writer { subresource: if part == 0 { "status" } else { "" }, ..writer(&name, second / 2) };
+            let mut new = live.clone();
+            match part {
+                0 => new["status"] = json!({"replicas": manager}),
+                1 => new["spec"] = spec(&config),
+                _ => new["metadata"]["labels"][&name] = json!(second.to_string()),
+            }
+            let mut expected = new.clone();
+            expected["metadata"].as_object_mut().unwrap().remove("managedFields");
+            update_managed(&of, Some(&live), &mut expected, &by);
+            update_managed(&of, Some(&live), &mut new, &by);
+            prop_assert_eq!(&new, &expected);
+            live = new;
+        }
+    }
+
     #[test]
     fn applying_twice_is_applying_once(first in configs(), second in configs(), other in configs()) {
         let live = applied(None, first, "a", 0);

@@ -232,3 +232,10 @@ fn a_no_break_space_is_named_when_it_breaks_the_yaml() {
     assert!(error.contains("line 1 has a no-break space"), "{error}");
     assert_eq!(read("a: b:\u{a0}c\n").unwrap().value, json!({"a": "b:\u{a0}c"}));
 }
+
+#[test]
+fn yaml_may_have_any_number_of_comments_in_a_row() {
+    let comments = "  # an option\n".repeat(500);
+    let text = format!("a:\n{comments}b:\n{comments}  - c\n");
+    assert_eq!(from_yaml(text.as_bytes(), &Limits::default()).unwrap().value, json!({"a": null, "b": ["c"]}));
+}

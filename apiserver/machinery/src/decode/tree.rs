@@ -4,6 +4,7 @@ use std::cell::{Cell, RefCell};
 use std::fmt;
 
 use serde::de::{DeserializeSeed, Deserializer, Error, MapAccess, SeqAccess, Visitor};
+use serde_json::map::Entry;
 use serde_json::{Map, Number, Value};
 
 use super::Decoded;
@@ -114,13 +115,16 @@ impl<'de> Visitor<'de> for Node<'_> {
         while let Some(name) = fields.next_key::<String>()? {
             let path = self.path.child(&name);
             let value = fields.next_value_seed(Node { path: &path, depth, ..self })?;
-            if out.contains_key(&name) {
-                let mut duplicates = self.notes.duplicates.borrow_mut();
-                if duplicates.len() < MAX_DUPLICATES {
-                    duplicates.push(path.to_string());
+            match out.entry(name) {
+                Entry::Vacant(field) => _ = field.insert(value),
+                Entry::Occupied(mut field) => {
+                    let mut duplicates = self.notes.duplicates.borrow_mut();
+                    if duplicates.len() < MAX_DUPLICATES {
+                        duplicates.push(self.path.child(field.key()).to_string());
+                    }
+                    field.insert(value);
                 }
             }
-            out.insert(name, value);
         }
         Ok(Value::Object(out))
     }

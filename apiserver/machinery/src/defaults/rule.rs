@@ -111,12 +111,10 @@ fn fill(object: &mut Map<String, Value>, path: &str, value: &Value) {
                 fill(inner, rest, value);
             }
         }
-        None => {
-            let place = object.entry(path).or_insert(Value::Null);
-            if place.is_null() {
-                *place = value.clone();
-            }
+        None if object.get(path).is_none_or(Value::is_null) => {
+            _ = object.insert(path.to_owned(), value.clone())
         }
+        None => {}
     }
 }
 

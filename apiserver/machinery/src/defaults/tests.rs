@@ -258,3 +258,25 @@ fn defaults_of_many_small_things_end_where_the_room_ends() {
     let added = large.to_string().len() - before;
     assert!(added <= 2 * room, "{added}");
 }
+
+#[test]
+fn resetting_the_status_is_removing_it_and_setting_all_defaults() {
+    for resource in crate::resource::builtin().iter().filter(|resource| resource.has_status) {
+        let schema = resource.schema.get();
+        let spec = json!({"template": {"metadata": {"labels": {"a": "b"}}}, "containers": [{"name": "a"}]});
+        for mut object in [json!({"spec": spec, "status": {"phase": "Odd"}}), json!({})] {
+            apply(schema, &mut object);
+            object["metadata"]["name"] = json!("generated");
+            let mut expected = object.clone();
+            expected.as_object_mut().unwrap().remove("status");
+            apply(schema, &mut expected);
+            reset_status(schema, &mut object);
+            assert_eq!(object, expected, "{}", resource.kind);
+        }
+    }
+}
+
+#[test]
+fn no_built_in_type_has_a_default_of_its_own() {
+    assert!(crate::types::all().all(|ty| ty.schema().default.is_none()));
+}

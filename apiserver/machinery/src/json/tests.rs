@@ -142,6 +142,17 @@ proptest! {
     }
 
     #[test]
+    fn only_the_objects_own_managed_fields_are_left_out(value in any_json()) {
+        let with = |own: &Value| {
+            let other = json!({"managedFields": value});
+            json!({"a": {"metadata": other}, "metadata": {"labels": other, "managedFields": own}}).to_string().into_bytes()
+        };
+        prop_assert_eq!(super::without_managed_fields(&with(&value)).into_owned(), with(&Value::Null));
+        let none = json!({"metadata": {}, "spec": {"managedFields": value}}).to_string().into_bytes();
+        prop_assert_eq!(&*super::without_managed_fields(&none), &none[..]);
+    }
+
+    #[test]
     fn a_text_that_is_cut_short_is_refused(seed: [u8; 32], cut: prop::sample::Index) {
         let schema = crate::schema::TypeName::find("core/v1.Service").unwrap().schema();
         let text = Generator::new(seed).object(schema, 4).to_string();

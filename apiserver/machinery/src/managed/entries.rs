@@ -8,7 +8,7 @@ use serde_json::{Map, Value, json};
 use super::FieldSet;
 
 /// The most managers with the operation `Update`. When there are more, the oldest are merged into one.
-const MAX_UPDATE_MANAGERS: usize = 10;
+pub(crate) const MAX_UPDATE_MANAGERS: usize = 10;
 const MERGED_MANAGER: &str = "ancient-changes";
 
 /// Why `managedFields` could not be parsed.
@@ -49,6 +49,35 @@ pub struct OwnerId {
 }
 
 impl OwnerId {
+    /// The owner of the entry at `index` of `managedFields`. Checks all of the entry but its fields.
+    pub(crate) fn of_entry(entry: &Value, index: usize) -> Result<Self, EntryError> {
+        let text = |name: &str| entry[name].as_str().unwrap_or_default();
+        let operation = match text("operation") {
+            "Apply" => Operation::Apply,
+            "Update" => Operation::Update,
+            _ => return Err(EntryError("operation must be `Apply` or `Update`".to_owned())),
+        };
+        let api_version = text("apiVersion");
+        if api_version.is_empty() {
+            return Err(EntryError("apiVersion must not be empty".to_owned()));
+        }
+        match text("fieldsType") {
+            "FieldsV1" => {}
+            "" => return Err(EntryError(format!("missing fieldsType in managed fields entry {index}"))),
+            other => {
+                return Err(EntryError(format!(
+                    "invalid fieldsType {other:?} in managed fields entry {index}"
+                )));
+            }
+        }
+        Ok(Self {
+            manager: text("manager").to_owned(),
+            operation,
+            api_version: if operation == Operation::Apply { "" } else { api_version }.to_owned(),
+            subresource: text("subresource").to_owned(),
+        })
+    }
+
     /// The owner as messages of conflicts name it.
     pub fn text(&self) -> String {
         let mut text = format!("{:?}", self.manager);
@@ -86,36 +115,13 @@ impl Managers {
         let mut managers = Managers::default();
         for (index, entry) in list.and_then(Value::as_array).into_iter().flatten().enumerate() {
             let text = |name: &str| entry.get(name).and_then(Value::as_str).unwrap_or_default().to_owned();
-            let operation = match text("operation").as_str() {
-                "Apply" => Operation::Apply,
-                "Update" => Operation::Update,
-                _ => return Err(EntryError("operation must be `Apply` or `Update`".to_owned())),
-            };
-            let api_version = text("apiVersion");
-            if api_version.is_empty() {
-                return Err(EntryError("apiVersion must not be empty".to_owned()));
-            }
-            match text("fieldsType").as_str() {
-                "FieldsV1" => {}
-                "" => return Err(EntryError(format!("missing fieldsType in managed fields entry {index}"))),
-                other => {
-                    return Err(EntryError(format!(
-                        "invalid fieldsType {other:?} in managed fields entry {index}"
-                    )));
-                }
-            }
+            let id = OwnerId::of_entry(entry, index)?;
             let fields = match entry.get("fieldsV1") {
                 None | Some(Value::Null) => FieldSet::default(),
                 Some(fields) => FieldSet::from_json(fields)?,
             };
-            let id = OwnerId {
-                manager: text("manager"),
-                operation,
-                api_version: if operation == Operation::Apply { String::new() } else { api_version.clone() },
-                subresource: text("subresource"),
-            };
             let time = Some(text("time")).filter(|t| !t.is_empty());
-            managers.owners.insert(id, Owned { fields, api_version, time });
+            managers.owners.insert(id, Owned { fields, api_version: text("apiVersion"), time });
         }
         Ok(managers)
     }
@@ -124,20 +130,16 @@ impl Managers {
     ///
     /// Appliers come first. The further order is by time, name, version and subresource.
     pub fn encode(&self) -> Option<Value> {
-        let mut owners: Vec<(&OwnerId, &Owned)> = self.owners.iter().collect();
-        owners.sort_by(|(a, ao), (b, bo)| {
-            let key = |id: &OwnerId, owned: &Owned| {
-                (
-                    id.operation,
-                    owned.time.clone(),
-                    id.manager.clone(),
-                    owned.api_version.clone(),
-                    id.subresource.clone(),
-                )
-            };
-            key(a, ao).cmp(&key(b, bo))
-        });
-        let entries: Vec<Value> = owners.into_iter().map(|(id, owned)| encode_entry(id, owned)).collect();
+        self.encode_beside(Vec::new())
+    }
+
+    /// Like [`Managers::encode`], together with the `entries` of other managers.
+    pub(crate) fn encode_beside(&self, mut entries: Vec<Value>) -> Option<Value> {
+        fn key(entry: &Value) -> [Option<&str>; 5] {
+            ["operation", "time", "manager", "apiVersion", "subresource"].map(|name| entry[name].as_str())
+        }
+        entries.extend(self.owners.iter().map(|(id, owned)| encode_entry(id, owned)));
+        entries.sort_by(|a, b| key(a).cmp(&key(b)));
         (!entries.is_empty()).then_some(Value::Array(entries))
     }
 

@@ -1,6 +1,8 @@
 //! `fieldsV1`, the JSON form of a field set: nested objects with the keys `f:NAME`, `k:{KEYS}`, `v:VALUE`, `i:INDEX`
 //! and `.`.
 
+use std::collections::BTreeMap;
+
 use serde_json::{Map, Value};
 
 use super::{EntryError, FieldSet, PathElement};
@@ -10,8 +12,9 @@ impl PathElement {
         match self {
             PathElement::Field(name) => ["f:", name].concat(),
             PathElement::Key(fields) => {
-                let fields: Map<String, Value> = fields.iter().cloned().collect();
-                format!("k:{}", Value::Object(fields))
+                let fields: BTreeMap<&String, &Value> =
+                    fields.iter().map(|(name, value)| (name, value)).collect();
+                ["k:", &serde_json::to_string(&fields).unwrap_or_default()].concat()
             }
             PathElement::Value(value) => format!("v:{value}"),
             PathElement::Index(index) => format!("i:{index}"),
@@ -55,6 +58,18 @@ impl FieldSet {
             fields.insert(element.to_key(), child.encode(self.members().contains(element)));
         }
         Value::Object(fields)
+    }
+
+    /// False only if this set and a `fieldsV1` object have no member in common. The elements of a list are not told apart.
+    pub(crate) fn may_overlap(&self, fields: &Value) -> bool {
+        let holds_at = |element: &PathElement, test: &dyn Fn(&Value) -> bool| {
+            !matches!(element, PathElement::Field(_)) || fields.get(element.to_key()).is_some_and(test)
+        };
+        self.members().iter().any(|member| holds_at(member, &|_| true))
+            || self
+                .children()
+                .iter()
+                .any(|(element, child)| holds_at(element, &|below| child.may_overlap(below)))
     }
 
     /// Parses a `fieldsV1` object.

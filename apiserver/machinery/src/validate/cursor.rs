@@ -34,7 +34,7 @@ pub struct Field<'v, 'p> {
 impl<'v> Field<'v, '_> {
     /// A field of this object. The name may be dotted, as `template.spec`.
     pub fn get<'q>(&'q self, name: &'q str) -> Field<'v, 'q> {
-        let find = |from: &'v Value| name.split('.').fold(from, |value, name| &value[name]);
+        let find = |from: &'v Value| name.as_bytes().split(|byte| *byte == b'.').fold(from, member);
         Field {
             value: find(self.value),
             old: self.old.map(find),
@@ -215,6 +215,17 @@ impl Field<'_, '_> {
     pub(super) fn append(&self, check: impl FnOnce(&Path<'_>, &mut Vec<FieldError>)) {
         check(&self.path, &mut self.object.errors.borrow_mut());
     }
+}
+
+/// `object[name]`. Rules mostly ask small objects for absent fields. A search by equality then compares little more than
+/// lengths, where the map would compare the text of each name.
+fn member<'v>(object: &'v Value, name: &[u8]) -> &'v Value {
+    const SMALL: usize = 16;
+    let found = object.as_object().and_then(|fields| match fields.len() {
+        ..=SMALL => fields.iter().find(|(known, _)| known.as_bytes() == name).map(|(_, value)| value),
+        _ => fields.get(str::from_utf8(name).ok()?),
+    });
+    found.unwrap_or(&Value::Null)
 }
 
 /// A quantity in billionths.

@@ -99,7 +99,7 @@ fn scalar(schema: &Schema, text: &str) -> Option<String> {
     if schema.wire == Wire::Duration && crate::duration::parse(text).is_none() {
         return Some(format!("time: invalid duration {}", crate::field::quote(text)));
     }
-    if schema.wire != Wire::Bytes {
+    if schema.wire != Wire::Bytes || crate::decode::base64_len(text).is_some() {
         return None;
     }
     let at = match crate::decode::base64_bytes(text).err()? {

@@ -292,3 +292,27 @@ fn rows_refuse_what_kube_apiserver_refuses() {
         assert_eq!(builtin(&object, None), expected, "{object}");
     }
 }
+
+#[test]
+fn an_update_has_the_same_new_errors_whether_or_not_its_spec_is_checked_again() {
+    let old = json!({"apiVersion": "v1", "kind": "Pod", "metadata": {"name": "a", "namespace": "b", "labels": {}},
+        "spec": {"containers": [{"name": "No Name", "image": "i", "ports": [{"containerPort": 80}]}]}, "status": {}});
+    let pods = find_kind(&GroupVersionKind::of(&old).unwrap()).unwrap();
+    let stored = object(pods, &old, Some(&old));
+    assert!(update(pods, &old, &old).len() < stored.len());
+    for (pointer, value, is_valid) in [
+        ("/status", json!({"phase": "Running"}), true),
+        ("/status", json!({"podIPs": [{"ip": "none"}]}), false),
+        ("/metadata/labels", json!({"a": "b"}), true),
+        ("/metadata/labels", json!({"a": "b c"}), false),
+        ("/spec/containers/0/ports/0/containerPort", json!(70_000), false),
+    ] {
+        let mut new = old.clone();
+        *new.pointer_mut(pointer).unwrap() = value;
+        let [short, whole] = [update(pods, &new, &old), object(pods, &new, Some(&old))].map(|mut errors| {
+            drop_stored(&mut errors, &stored, &new, &old);
+            texts(&errors)
+        });
+        assert_eq!((&short, short.is_empty()), (&whole, is_valid), "{new}");
+    }
+}

@@ -10,10 +10,11 @@ use crate::schema::{Schema, SchemaRef, TypeName};
 /// Called for each value of a built-in type. Returning false ends the walk.
 type Visit<'v> = dyn FnMut(TypeName, Field<'_, '_>) -> bool + 'v;
 
-/// Visits an object and every value in it that has a built-in type, outer ones first.
-pub(super) fn types(ty: TypeName, object: Field, visit: &mut Visit<'_>) {
+/// Visits an object and every value in it that has a built-in type, outer ones first. Its fields that are
+/// `skipped` are not entered.
+pub(super) fn types(ty: TypeName, object: Field, skipped: &[&str], visit: &mut Visit<'_>) {
     if visit(ty, object) {
-        walk(ty.schema(), object, visit);
+        walk(ty.schema(), object, skipped, visit);
     }
 }
 
@@ -23,21 +24,23 @@ pub(crate) fn each_type(
     object: &Value,
     visit: &mut dyn FnMut(TypeName, &Value, &Path<'_>) -> bool,
 ) {
-    check(object, None, |object| types(ty, object, &mut |ty, field| visit(ty, field.value(), field.path())));
+    check(object, None, |object| {
+        types(ty, object, &["metadata"], &mut |ty, field| visit(ty, field.value(), field.path()))
+    });
 }
 
-fn walk(schema: &Schema, field: Field, visit: &mut Visit<'_>) -> bool {
+fn walk(schema: &Schema, field: Field, skipped: &[&str], visit: &mut Visit<'_>) -> bool {
     match field.value() {
-        Value::Object(fields) => fields.iter().all(|(name, value)| {
-            let is_scalar = !value.is_object() && !value.is_array();
-            let is_skipped = matches!(name.as_str(), "status" | "openAPIV3Schema")
-                || name == "metadata" && field.path().is_top();
-            match schema.property(name) {
-                _ if is_scalar => true,
-                Some(property) => is_skipped || enter(&property.schema, field.child(name, value), visit),
-                None => schema.additional.as_ref().is_none_or(|of| enter(of, field.key(name), visit)),
-            }
-        }),
+        Value::Object(fields) => {
+            fields.iter().filter(|(_, value)| value.is_object() || value.is_array()).all(|(name, value)| {
+                let is_skipped =
+                    matches!(name.as_str(), "status" | "openAPIV3Schema") || skipped.contains(&name.as_str());
+                match schema.property(name) {
+                    Some(property) => is_skipped || enter(&property.schema, field.child(name, value), visit),
+                    None => schema.additional.as_ref().is_none_or(|of| enter(of, field.key(name), visit)),
+                }
+            })
+        }
         Value::Array(_) => {
             schema.items.as_ref().is_none_or(|of| field.items().all(|item| enter(of, item, visit)))
         }
@@ -50,7 +53,7 @@ fn enter(schema: &SchemaRef, field: Field, visit: &mut Visit<'_>) -> bool {
         SchemaRef::Type(ty) if field.value().is_object() => inlined(*ty, field, visit),
         SchemaRef::Type(_) | SchemaRef::Inline(_) => true,
     };
-    here && walk(schema.get(), field, visit)
+    here && walk(schema.get(), field, &[], visit)
 }
 
 /// Visits a value as its type, and as the types whose fields are inline in it.

@@ -208,9 +208,7 @@ impl Served {
         if value["apiVersion"] != *self.storage_version {
             value["apiVersion"] = Value::from(&*self.storage_version);
         }
-        let mut json = Vec::with_capacity(2048);
-        serde_json::to_writer(&mut json, &*value).map_err(Status::internal)?;
-        Ok(json.into())
+        Ok(litek8s_machinery::json::to_vec(value).into())
     }
 }
 

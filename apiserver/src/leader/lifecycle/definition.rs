@@ -1,6 +1,7 @@
 //! Deletes CustomResourceDefinitions: first all custom resources, then the definition itself. After that, a definition
 //! that waited for the same names can have them accepted.
 
+use litek8s_machinery::json::Projection;
 use litek8s_machinery::object::condition::{self, Condition};
 use litek8s_store::{Command, GroupResource, Object, ObjectKey};
 use serde_json::Value;
@@ -18,10 +19,10 @@ pub(super) fn key(name: &str) -> ObjectKey {
 /// The commands that a CustomResourceDefinition needs.
 pub(super) fn decide(facts: &Facts<'_>, name: &str) -> Vec<Command> {
     let Some(definition) = facts.view.get(&key(name)) else { return leftovers(facts, name) };
-    let Some(mut value) = edit::value(definition) else { return Vec::new() };
     if !definition.meta.is_terminating() {
-        return accept_names(facts, definition, value).into_iter().collect();
+        return accept_names(facts, definition).into_iter().collect();
     }
+    let Some(mut value) = edit::value(definition) else { return Vec::new() };
     if !definition.meta.finalizers.iter().any(|f| f == CLEANUP_FINALIZER) {
         return Vec::new();
     }
@@ -59,10 +60,11 @@ pub(super) fn decide(facts: &Facts<'_>, name: &str) -> Vec<Command> {
 }
 
 /// Accepts a definition's names if they are no longer in conflict with those of another one.
-fn accept_names(facts: &Facts<'_>, definition: &Object, mut value: Value) -> Option<Command> {
-    if condition::is_true(&value, "NamesAccepted") {
+fn accept_names(facts: &Facts<'_>, definition: &Object) -> Option<Command> {
+    if condition::is_true(&Projection::all_except(&["spec"]).parse(&definition.json)?, "NamesAccepted") {
         return None;
     }
+    let mut value = edit::value(definition)?;
     settle_among(facts.view, &mut value, facts.now);
     edit::update(definition, &value)
 }
