@@ -16,6 +16,8 @@ pub const OUT_OF_BUDGET: &str =
     "validation failed due to running out of cost budget, no further validation rules will be run";
 /// The limit of iterations of all loops together.
 const MAX_STEPS: u64 = 1_000_000;
+/// The limit for one validation rule. Upstream allows it a cost of a million, and an iteration costs at least two there.
+const MAX_RULE_STEPS: u64 = 500_000;
 /// The limit of what is produced during evaluation: bytes of strings plus elements of lists.
 pub(crate) const MAX_MADE: u64 = 64 * 1024 * 1024;
 /// The limit of CPU time for all rules of one object. It is not wall time, so the load of the machine does not change
@@ -23,12 +25,14 @@ pub(crate) const MAX_MADE: u64 = 64 * 1024 * 1024;
 const MAX_TIME: Duration = Duration::from_secs(1);
 
 thread_local! {
-    static LEFT: Cell<Left> = const { Cell::new(Left { steps: 0, made: 0, calls: 0, until: None, exhausted: true }) };
+    static LEFT: Cell<Left> = const { Cell::new(Left { steps: 0, reserved: 0, made: 0, calls: 0, until: None, exhausted: true }) };
 }
 
 #[derive(Clone, Copy)]
 struct Left {
     steps: u64,
+    /// The part of `steps` that the current rule cannot use.
+    reserved: u64,
     made: u64,
     /// The number of calls to [`spend`]; the clock is read only on every 64th.
     calls: u64,
@@ -39,7 +43,7 @@ struct Left {
 /// Opens a budget for this thread, which replaces the previous one.
 pub(crate) fn open() {
     let until = used().and_then(|used| used.checked_add(MAX_TIME));
-    LEFT.set(Left { steps: MAX_STEPS, made: MAX_MADE, calls: 0, until, exhausted: false });
+    LEFT.set(Left { steps: MAX_STEPS, reserved: 0, made: MAX_MADE, calls: 0, until, exhausted: false });
 }
 
 /// Whether a limit was reached since [`open`].
@@ -67,6 +71,7 @@ pub(crate) fn rule() -> Result<(), ExecutionError> {
         Some(steps) => left.steps = steps,
         None => left.exhausted = true,
     }
+    left.reserved = left.steps.saturating_sub(MAX_RULE_STEPS);
     LEFT.set(left);
     if left.exhausted { Err(exceeded()) } else { Ok(()) }
 }
@@ -104,7 +109,9 @@ fn spend(steps: u64, made: u64) -> Result<(), ExecutionError> {
     let mut left = LEFT.get();
     let late = || left.until.zip(used()).is_none_or(|(until, used)| used > until);
     left.calls += 1;
-    let within = left.steps >= steps && left.made >= made && !(left.calls.is_multiple_of(64) && late());
+    let within = left.steps >= left.reserved + steps
+        && left.made >= made
+        && !(left.calls.is_multiple_of(64) && late());
     if left.exhausted || !within {
         left.exhausted = true;
         LEFT.set(left);
@@ -114,4 +121,19 @@ fn spend(steps: u64, made: u64) -> Result<(), ExecutionError> {
     left.made -= made;
     LEFT.set(left);
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn one_rule_cannot_spend_what_two_can() {
+        open();
+        for _ in 0..2 {
+            assert!(rule().is_ok() && spend(400_000, 0).is_ok());
+        }
+        open();
+        assert!(rule().is_ok() && spend(800_000, 0).is_err() && exhausted());
+    }
 }
