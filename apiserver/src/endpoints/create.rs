@@ -30,12 +30,15 @@ pub(crate) async fn create(call: &Call<'_>, body: &Bytes) -> Result<Response, Fa
 
 fn decode(call: &Call<'_>, body: &Bytes, validation: FieldValidation) -> Result<Value, Failure> {
     let mut object = input::object(call, body, validation)?;
-    if !metadata::text(&object, "resourceVersion").is_empty() {
-        let message = "resourceVersion should not be set on objects to be created";
-        return Err(Status::new(500, Reason::Unknown, message));
-    }
     match_namespace(&mut object, call.namespace())?;
     Ok(object)
+}
+
+/// A copy of `object` that [`create_object`] takes, whatever `resourceVersion` it has.
+pub(super) fn unversioned(object: &Value) -> Value {
+    let mut object = object.clone();
+    metadata::set(&mut object, "resourceVersion", None);
+    object
 }
 
 /// Creates the decoded, pruned and defaulted object that `make` returns. Each attempt calls it, so that none needs a copy.
@@ -57,7 +60,13 @@ pub(crate) async fn create_object(
             let name = random_name(generate);
             metadata::set(&mut new, "name", Some(Value::from(name)));
         }
+        let has_version = !metadata::text(&new, "resourceVersion").is_empty();
         prepare(writing, &view, &mut new, owned).await?;
+        // Upstream's storage refuses it, so the errors of admission and validation come first.
+        if has_version {
+            let message = "resourceVersion should not be set on objects to be created";
+            return Err(Status::new(500, Reason::Unknown, message));
+        }
         let key = call.served.object_key(call.namespace(), metadata::text(&new, "name"));
         // In a namespace with ResourceQuotas, the writes of this server take turns from counting to storing. What
         // others stored before is in the view.

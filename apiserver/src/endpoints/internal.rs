@@ -10,7 +10,7 @@ use litek8s_machinery::status::Status;
 use litek8s_store::{Object, ObjectKey};
 use serde_json::Value;
 
-use super::create::create_object;
+use super::create::{create_object, unversioned};
 use super::delete::delete_object;
 use super::delete_options::{DeleteOptions, Preconditions};
 use super::options::{FieldValidation, WriteOptions};
@@ -53,7 +53,7 @@ impl Internal<'_> {
         let ctx = self.context(served, "create", "", &object);
         settle(served, &mut object)?;
         let call = self.call(served, &ctx);
-        match create_object(&self.writing(&call), || Ok(object.clone()), false).await? {
+        match create_object(&self.writing(&call), || Ok(unversioned(&object)), false).await? {
             Written::Stored { object, .. } => Ok(object),
             Written::Shown { .. } => Err(Status::internal("nothing was stored")),
         }

@@ -12,7 +12,7 @@ use litek8s_machinery::status::Status;
 use litek8s_store::{Command, Object, Outcome, Precondition, Rejection, View};
 use serde_json::Value;
 
-use super::create::{create_object, match_namespace};
+use super::create::{create_object, match_namespace, unversioned};
 use super::generation::{desired_differs, is_no_op};
 use super::options::WriteOptions;
 use super::write::{ATTEMPTS, Writing, Written, rejected};
@@ -65,7 +65,7 @@ pub(crate) async fn change(
             // The request was authorized as an update or patch; creating needs its own permission.
             let wanted = Attributes { verb: "create", ..Attributes::from(&call.ctx.info) };
             call.api.authorizer.demand(&call.ctx.user, &wanted, &view)?;
-            match Box::pin(create_object(writing, || Ok(object.clone()), owned)).await {
+            match Box::pin(create_object(writing, || Ok(unversioned(&object)), owned)).await {
                 Err(status) if status.reason == litek8s_machinery::status::Reason::AlreadyExists => continue,
                 other => return other,
             }

@@ -51,7 +51,7 @@ async fn bad_creates_are_refused_in_upstreams_words() {
         (MAPS, json!({"metadata": {"name": "a"}, "data": {"": "b"}}), 422, "data[]"),
         (
             "/api/v1/namespaces/none/configmaps",
-            json!({"metadata": {"name": "a"}}),
+            json!({"metadata": {"name": "a", "resourceVersion": "1"}}),
             404,
             "namespaces \"none\" not found",
         ),
