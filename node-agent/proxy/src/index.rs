@@ -19,6 +19,8 @@ use crate::topology::Topology;
 
 /// Ties an EndpointSlice to its Service.
 const SERVICE_NAME: &str = "kubernetes.io/service-name";
+/// Marks an EndpointSlice that is only for DNS.
+const HEADLESS: &str = "service.kubernetes.io/headless";
 
 /// Something that the proxy is told.
 #[derive(Debug, Clone)]
@@ -100,7 +102,10 @@ impl Index {
     pub(crate) fn take_dirty(&mut self) -> Vec<(ServiceKey, Compiled)> {
         let dirty = std::mem::take(&mut self.dirty);
         let compiled = dirty.into_iter().map(|key| {
-            let slices: Vec<_> = self.slices.get(&key).into_iter().flatten().map(Arc::as_ref).collect();
+            let mut slices: Vec<&EndpointSlice> =
+                self.slices.get(&key).into_iter().flatten().map(Arc::as_ref).collect();
+            slices
+                .retain(|slice| slice.metadata.labels.as_ref().is_none_or(|all| !all.contains_key(HEADLESS)));
             let suspects = self.suspects.remove(&key).unwrap_or_default();
             let compiled = self.service(&key).map(|service| compile(service, &slices, &suspects, &self.node));
             let mut compiled = compiled.unwrap_or_default();

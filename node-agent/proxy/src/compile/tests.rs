@@ -120,3 +120,12 @@ fn headless_services_and_those_of_other_proxies_have_no_frontends() {
     other["metadata"]["labels"] = json!({PROXY_NAME: "other"});
     assert_eq!(compiled([applied(&other)]).frontends, []);
 }
+
+#[test]
+fn a_slice_that_is_labelled_headless_gets_no_more_traffic() {
+    let plain = slice("web-1", "web", &["10.42.1.5 here"]);
+    let mut labelled = plain.clone();
+    labelled["metadata"]["labels"]["service.kubernetes.io/headless"] = json!("");
+    let events = [&service("web", 1, &json!({})), &plain, &labelled].map(applied);
+    assert_eq!(at(&compiled(events), "10.43.0.1:80"), "Reject");
+}
