@@ -18,6 +18,7 @@ mod mutation;
 mod namespace;
 mod network_policy_size;
 mod node_restriction;
+mod pod_resize;
 mod pod_security;
 mod policy;
 mod priority;
@@ -165,6 +166,7 @@ async fn check(attributes: &Attributes<'_>, object: Option<&Value>) -> Result<()
             claim_resize::check(attributes, object)
         })?;
         counted(attributes, "PodSecurity", VALIDATE, || pod_security::check(attributes, object))?;
+        pod_resize::check(attributes, object)?;
         network_policy_size::check(attributes, object)?;
     }
     if attributes.is_of_other_kind() {

@@ -1,6 +1,8 @@
 //! What scheduling needs of a Pod. The spec is kept only until the pod has a node.
 
-use k8s_openapi::api::core::v1::{Container, PersistentVolumeClaimTemplate, Pod, PodSpec, PodStatus};
+use k8s_openapi::api::core::v1::{
+    Container, PersistentVolumeClaimTemplate, Pod, PodSpec, PodStatus, ResourceRequirements,
+};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::OwnerReference;
 use litek8s_podspec::{self as podspec, CPU, HostPort, Labels, MEMORY, Resources};
 
@@ -57,8 +59,13 @@ pub(crate) struct Pending {
 impl PodInfo {
     pub(crate) fn new(key: &Key, pod: Pod) -> Self {
         let terminal = podspec::is_terminal(&pod);
-        let (metadata, spec, status) =
+        let (metadata, mut spec, status) =
             (pod.metadata, pod.spec.unwrap_or_default(), pod.status.unwrap_or_default());
+        if let (Some(wanted), Some(actual)) = (&mut spec.resources, &status.resources) {
+            let requests = Resources::from_list(wanted.requests.as_ref());
+            let allocated = Resources::from_list(status.allocated_resources.as_ref());
+            wanted.requests = Some(held(&requests, &allocated, actual, &status).to_list());
+        }
         let claims = spec.volumes.iter().flatten().filter_map(|volume| {
             let name = podspec::claim_name(&key.name, volume)?;
             let template = volume.ephemeral.as_ref().and_then(|it| it.volume_claim_template.clone());
@@ -115,18 +122,27 @@ fn was_mounted(volume: &str, spec: &PodSpec, status: &PodStatus) -> bool {
         && containers.flat_map(|it| it.volume_mounts.iter().flatten()).any(|mount| mount.name == volume)
 }
 
-/// What a container holds of its node. During a resize that is the larger of the old and the new request, unless the
-/// node has refused the new one for good.
+/// What a container holds of its node.
 fn held_by(container: &Container, status: &PodStatus) -> Resources {
     let wanted = podspec::container_requests(container);
     let mut statuses = status.container_statuses.iter().chain(&status.init_container_statuses).flatten();
     let Some(status_of_container) = statuses.find(|it| it.name == container.name) else { return wanted };
     let Some(actual) = &status_of_container.resources else { return wanted };
+    held(&wanted, &Resources::from_list(status_of_container.allocated_resources.as_ref()), actual, status)
+}
+
+/// During a resize, the larger of the old and the new request, unless the node has refused the new one for good.
+fn held(
+    wanted: &Resources,
+    allocated: &Resources,
+    actual: &ResourceRequirements,
+    status: &PodStatus,
+) -> Resources {
     let mut held = Resources::from_list(actual.requests.as_ref());
-    held.raise_to(&Resources::from_list(status_of_container.allocated_resources.as_ref()));
+    held.raise_to(allocated);
     let mut conditions = status.conditions.iter().flatten();
     if !conditions.any(|it| it.type_ == "PodResizePending" && it.reason.as_deref() == Some("Infeasible")) {
-        held.raise_to(&wanted);
+        held.raise_to(wanted);
     }
     held
 }

@@ -2,12 +2,14 @@
 //!
 //! The scheduler has decided the same before, but it may have been bypassed, or may not have known all.
 
+use std::cmp::Reverse;
+
 use k8s_openapi::api::core::v1::{Container, Node, Pod, PodSpec, Taint};
 use litek8s_pod_worker::{Failure, ResizePending};
 use litek8s_podspec::{HostPort, PODS, QosClass, Resources};
 
 use crate::eviction::Pressure;
-use crate::pod::is_critical;
+use crate::pod::{is_critical, pod_spec};
 
 /// What pods take of a node.
 #[derive(Debug, Clone, Default)]
@@ -137,14 +139,23 @@ fn containers(pod: &Pod) -> impl Iterator<Item = &Container> {
     pod.spec.iter().flat_map(|spec| spec.init_containers.iter().flatten().chain(&spec.containers))
 }
 
-/// Whether two revisions of a pod differ in the resources of a container.
+/// Whether two revisions of a pod differ in its resources or those of a container.
 pub(crate) fn is_resized(before: &Pod, after: &Pod) -> bool {
-    containers(before).map(|one| &one.resources).ne(containers(after).map(|one| &one.resources))
+    pod_spec(before).resources != pod_spec(after).resources
+        || containers(before).map(|one| &one.resources).ne(containers(after).map(|one| &one.resources))
+}
+
+/// The order in which resizes get room: those that need none, then by priority, then by QoS class.
+pub(crate) fn resize_rank(allocated: &Demand, pod: &Pod) -> (bool, Reverse<(i32, QosClass)>) {
+    let spec = pod_spec(pod);
+    let grows = Demand::of(pod).requests.iter().any(|(name, amount)| amount > allocated.requests.get(name));
+    (grows, Reverse((spec.priority.unwrap_or(0), litek8s_podspec::qos_class(spec))))
 }
 
 /// `pod` with the resources of `allocated`.
 pub(crate) fn with_resources_of(allocated: &Pod, pod: &Pod) -> Pod {
     let mut pod = pod.clone();
+    pod.spec.get_or_insert_default().resources.clone_from(&pod_spec(allocated).resources);
     let all = pod
         .spec
         .iter_mut()
@@ -236,6 +247,22 @@ mod tests {
         let held = with_resources_of(&before, &after);
         assert!(is_resized(&before, &after) && !is_resized(&before, &held));
         assert_eq!(held.spec.unwrap().active_deadline_seconds, Some(5));
+        let after = pod("1", json!({"resources": {"requests": {"cpu": "2"}}}));
+        assert!(is_resized(&before, &after) && !is_resized(&before, &with_resources_of(&before, &after)));
+    }
+
+    #[test]
+    fn resizes_that_free_room_come_first_and_then_those_of_the_more_important_pods() {
+        let amounts = json!({"cpu": "2", "memory": "1Gi"});
+        let guaranteed = json!({"resources": {"requests": amounts, "limits": amounts}});
+        let pods = [
+            pod("1m", json!({})),
+            pod("2", json!({"priority": 1})),
+            pod("2", guaranteed),
+            pod("2", json!({})),
+        ];
+        let allocated = Demand::of(&pod("1", json!({})));
+        assert!(pods.map(|pod| resize_rank(&allocated, &pod)).is_sorted_by(|a, b| a < b));
     }
 
     #[test]

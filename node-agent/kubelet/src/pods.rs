@@ -7,7 +7,7 @@ mod orphans;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use anyhow::Context;
 use k8s_openapi::api::core::v1::{Node, Pod};
@@ -22,7 +22,7 @@ use litek8s_runtime::Sandbox;
 use tokio::sync::watch;
 use tokio::task::{JoinSet, spawn_blocking};
 
-use crate::admission::{Demand, Room, Verdict, has_started, is_resized, with_resources_of};
+use crate::admission::{Demand, Room, Verdict, has_started, is_resized, resize_rank, with_resources_of};
 use crate::eviction::Pressure;
 use crate::host::{Host, PODS};
 use crate::pod::{is_ending, pod_spec, uid};
@@ -38,8 +38,8 @@ const NODE_TIMEOUT: Duration = Duration::from_secs(5);
 struct Admitted {
     desired: watch::Sender<Desired>,
     demand: Demand,
-    /// The pod of the API, while it has resources that the node has not allocated.
-    resized: Option<Arc<Pod>>,
+    /// The pod of the API, while it has resources that the node has not allocated, and since when.
+    resized: Option<(Arc<Pod>, Instant)>,
 }
 
 /// The owner of all workers.
@@ -129,7 +129,7 @@ impl Pods {
             let node = node.borrow_and_update().clone();
             if let Some(node) = node {
                 self.host.devices.remove_expired(|resource| !swept || self.is_in_use(&node, resource));
-                self.resize(&node);
+                while self.grant_resize(&node) {}
                 self.admit(node).await;
             }
         }
@@ -155,9 +155,10 @@ impl Pods {
     fn apply(&mut self, pod: Arc<Pod>) {
         if let Some(admitted) = self.admitted.get_mut(uid(&pod)) {
             let Desired { pod: allocated, resize_pending, .. } = admitted.desired.borrow().clone();
-            admitted.resized = is_resized(&allocated, &pod).then(|| pod.clone());
+            let since = admitted.resized.take().map_or_else(Instant::now, |(_, since)| since);
+            admitted.resized = is_resized(&allocated, &pod).then(|| (pod.clone(), since));
             match admitted.resized {
-                // `resize` decides at once, and the worker is told only then.
+                // `grant_resize` decides at once, and the worker is told only then.
                 Some(_) if resize_pending.is_none() => {}
                 Some(_) => admitted.tell(Arc::new(with_resources_of(&allocated, &pod)), resize_pending),
                 None => admitted.tell(pod, None),
@@ -212,16 +213,22 @@ impl Pods {
         capacity.get(resource) > 0 || self.admitted.values().any(|one| one.demand.includes(resource))
     }
 
-    fn resize(&mut self, node: &Node) {
-        let resized: Vec<Arc<Pod>> = self.admitted.values().filter_map(|one| one.resized.clone()).collect();
-        for pod in resized {
+    /// Grants the first resize that fits, if one does. It may free what an earlier one lacked.
+    fn grant_resize(&mut self, node: &Node) -> bool {
+        let ranked = self.admitted.values().filter_map(|one| {
+            let (pod, since) = one.resized.clone()?;
+            Some(((resize_rank(&one.demand, &pod), since), pod))
+        });
+        let mut resized: Vec<_> = ranked.collect();
+        resized.sort_by_key(|(rank, _)| *rank);
+        for (_, pod) in resized {
             let pending = self.with_room(node, uid(&pod), |room| room.refuse_resize(&pod));
             let Some(admitted) = self.admitted.get_mut(uid(&pod)) else { continue };
             let before = admitted.desired.borrow().clone();
             let Some(pending) = pending else {
                 (admitted.demand, admitted.resized) = (Demand::of(&pod), None);
                 admitted.tell(pod, None);
-                continue;
+                return true;
             };
             if before.resize_pending.is_none_or(|before| before.reason != pending.reason) {
                 let (reason, message) = (format!("Resize{}", pending.reason), pending.message.clone());
@@ -229,6 +236,7 @@ impl Pods {
                 admitted.tell(Arc::new(with_resources_of(&before.pod, &pod)), Some(pending));
             }
         }
+        false
     }
 
     async fn admit(&mut self, mut node: Arc<Node>) {
@@ -313,9 +321,13 @@ fn reject(failure: Failure) -> Event {
 }
 
 /// What to do with a pod that asks for something the node lacks. It stays pending: a controller would replace a failed
-/// pod by the same pod without end. Only a forbidden sysctl fails it, as clients of upstream expect.
+/// pod by the same pod without end. Only a forbidden sysctl or another OS fails it, as clients of upstream expect.
 fn refusal(host: &Host, pod: &Pod) -> Option<Event> {
     let (reason, message) = config::refusal(pod, &host.unsafe_sysctls)?;
     let failure = Failure::new(reason, message);
-    Some(if reason == "SysctlForbidden" { reject(failure) } else { Event::Refused(failure) })
+    Some(if matches!(reason, "SysctlForbidden" | "PodOSNotSupported") {
+        reject(failure)
+    } else {
+        Event::Refused(failure)
+    })
 }

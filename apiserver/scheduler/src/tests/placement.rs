@@ -97,6 +97,18 @@ fn a_shrinking_pod_holds_its_room_until_its_node_has_resized_it() {
 }
 
 #[test]
+fn a_shrinking_pod_level_request_counts_until_the_node_has_applied_it() {
+    let mut world = World::with_nodes(&["n1"]);
+    let pod_level = |cpu: &str| json!({"resources": {"requests": {"cpu": cpu}}});
+    world.schedule("old", merged(requesting("1m"), &pod_level("1")));
+    world.put(Kind::Pod, "old", json!({"status": pod_level("4")}));
+    assert_says(&world.schedule("new", requesting("3")), "Insufficient cpu");
+    world.put(Kind::Pod, "old", json!({"status": pod_level("1")}));
+    world.settle();
+    assert_eq!(world.result("new"), "n1");
+}
+
+#[test]
 fn an_absurd_request_leaves_no_trace() {
     let mut world = World::with_nodes(&["n1"]);
     world.schedule("modest", requesting("3"));

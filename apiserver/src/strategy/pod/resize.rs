@@ -1,18 +1,25 @@
-//! `pods/resize`: changes the CPU and memory of containers and nothing else, as `ValidatePodResize` upstream.
+//! `pods/resize`: changes the CPU and memory of a pod and its containers and nothing else, as `ValidatePodResize` upstream.
 
 use litek8s_machinery::field::FieldError;
 use litek8s_machinery::object::metadata;
 use litek8s_machinery::validate::same;
+use litek8s_workloads::amount;
 use serde_json::Value;
 
 use super::change::LISTS;
 use super::{copy_field, list, qos_class};
 
-/// Reverts all changes to the pod except those of its containers' resources. Added, removed or renamed containers are
+const IMMUTABLE: &str = "only cpu and memory resources are mutable";
+
+/// Reverts all changes to the pod except those of resources. Added, removed or renamed containers are
 /// left for [`validate`] to refuse.
 pub(super) fn prepare(object: &mut Value, old: &Value) {
     let given = std::mem::replace(object, old.clone());
     metadata::set(object, "managedFields", metadata::field(&given, "managedFields").cloned());
+    if !same(&given["spec"]["resources"], &old["spec"]["resources"]) {
+        copy_field(&mut object["spec"], &given["spec"], "resources");
+        amount::default_pod_requests(&mut object["spec"]);
+    }
     for name in LISTS {
         let containers = list(&given["spec"], name);
         if !same_names(containers, list(&old["spec"], name)) {
@@ -30,12 +37,13 @@ pub(super) fn prepare(object: &mut Value, old: &Value) {
 
 /// The errors in a resize of the pod `old` to `new`.
 pub(super) fn validate(new: &Value, old: &Value) -> Vec<FieldError> {
-    let moved = |name: &&str| !same_names(list(&new["spec"], name), list(&old["spec"], name));
-    if let Some(name) = LISTS.into_iter().find(moved) {
-        let detail = format!("{name} may not be added, removed, renamed or reordered on resize");
-        return vec![FieldError::forbidden(format!("spec.{name}"), detail)];
+    let mut errors: Vec<FieldError> = LISTS
+        .into_iter()
+        .flat_map(|name| moved(list(&new["spec"], name), list(&old["spec"], name), name))
+        .collect();
+    if !errors.is_empty() {
+        return errors;
     }
-    let mut errors = Vec::new();
     let class = qos_class(&new["spec"]);
     if old["status"]["qosClass"] != class {
         errors.push(FieldError::invalid(
@@ -44,15 +52,33 @@ pub(super) fn validate(new: &Value, old: &Value) -> Vec<FieldError> {
             "Pod QOS Class may not change as a result of resizing",
         ));
     }
-    if !is_supported(old) {
+    if !is_supported(new, old) {
         errors.push(FieldError::forbidden("spec", "Pod running on node without support for resize"));
     }
+    errors.extend(resources(&new["spec"]["resources"], &old["spec"]["resources"], "spec"));
     for name in LISTS {
         for (at, (new, old)) in list(&new["spec"], name).iter().zip(list(&old["spec"], name)).enumerate() {
             errors.extend(container(new, old, name == "containers", &format!("spec.{name}[{at}]")));
         }
     }
     errors
+}
+
+/// The errors for the containers of the list `name` that are not where they were.
+fn moved(new: &[Value], old: &[Value], name: &str) -> Vec<FieldError> {
+    if new.len() != old.len() {
+        return vec![FieldError::forbidden(
+            format!("spec.{name}"),
+            format!("{name} may not be added or removed on resize"),
+        )];
+    }
+    let error = |at| {
+        FieldError::forbidden(
+            format!("spec.{name}[{at}].name"),
+            format!("{name} may not be renamed or reordered on resize"),
+        )
+    };
+    (0..new.len()).filter(|at| new[*at]["name"] != old[*at]["name"]).map(error).collect()
 }
 
 fn container(new: &Value, old: &Value, regular: bool, at: &str) -> Vec<FieldError> {
@@ -66,29 +92,40 @@ fn container(new: &Value, old: &Value, regular: bool, at: &str) -> Vec<FieldErro
         let detail = "non-sidecar init containers with a resize policy of RestartContainer cannot be resized";
         return vec![FieldError::forbidden(at, detail)];
     }
+    if !same(&new["resizePolicy"], &old["resizePolicy"]) {
+        return vec![FieldError::forbidden(at, IMMUTABLE)];
+    }
+    resources(&new["resources"], &old["resources"], at)
+}
+
+/// The errors in the change of the `resources` of the pod spec or container `at`.
+fn resources(new: &Value, old: &Value, at: &str) -> Vec<FieldError> {
     let mut errors = Vec::new();
     let mut masked = new.clone();
     for kind in ["requests", "limits"] {
-        let (now, before) = (&new["resources"][kind], &old["resources"][kind]);
+        let (now, before) = (&new[kind], &old[kind]);
         if before.as_object().into_iter().flatten().any(|(name, _)| now.get(name).is_none()) {
             let detail = format!("resource {kind} cannot be removed");
             errors.push(FieldError::forbidden(format!("{at}.resources.{kind}"), detail));
         }
         for amount in ["cpu", "memory"] {
-            masked["resources"][kind][amount] = before[amount].clone();
+            masked[kind][amount] = before[amount].clone();
         }
     }
     if !same(&masked, old) {
-        errors.push(FieldError::forbidden(at, "only cpu and memory resources are mutable"));
+        errors.push(FieldError::forbidden(at, IMMUTABLE));
     }
     errors
 }
 
-/// Whether the node supports resizing. If it does, it reports the resources of running containers.
-fn is_supported(pod: &Value) -> bool {
+/// Whether the node supports this resize. If it does, it reports the resources that are to change.
+fn is_supported(new: &Value, pod: &Value) -> bool {
+    let pod_level = &pod["spec"]["resources"];
+    let is_unreported = !same(pod_level, &Value::Null) && pod["status"]["resources"].is_null();
+    let would_be_ignored = is_unreported && !same(&new["spec"]["resources"], pod_level);
     let statuses = list(&pod["status"], "containerStatuses");
     let running = statuses.iter().find(|status| status["state"]["running"].is_object());
-    running.is_none_or(|status| status["resources"].is_object())
+    running.is_none_or(|status| status["resources"].is_object() && !would_be_ignored)
 }
 
 fn same_names(new: &[Value], old: &[Value]) -> bool {

@@ -129,6 +129,9 @@ fn a_missing_program_is_a_start_error(cluster: &Cluster) -> Result<()> {
 }
 
 fn a_missing_feature_is_refused_by_name(cluster: &Cluster) -> Result<()> {
+    let windows = r#"--overrides={"spec": {"os": {"name": "windows"}}}"#;
+    cluster.kubectl.ok(&["run", "windows", "--image=localhost/busybox:debian", windows])?;
+    cluster.pod("windows").await_value("{.status.phase} {.status.reason}", "Failed PodOSNotSupported")?;
     for (name, reason, feature) in [
         ("fc", "UnsupportedFeature", "the volume type fc"),
         ("apparmor", "AppArmor", "Cannot enforce AppArmor"),

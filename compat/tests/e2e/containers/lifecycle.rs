@@ -42,6 +42,7 @@ async fn pods_get_what_their_specs_ask_for() -> Result<()> {
             ("usage", usage::each_document_of_the_node_has_the_container),
             ("memory limit", resources::a_container_over_its_limit_is_oom_killed),
             ("resize", resources::a_resize_changes_the_cgroup_of_a_running_container),
+            ("pod-level resize", resources::a_pod_is_resized_as_a_whole_within_its_usage_and_its_node),
             ("eviction", resources::a_pod_over_its_size_limit_is_evicted),
             ("podFailurePolicy", jobs::an_exit_code_fails_the_job_or_is_ignored),
             ("backoffLimitPerIndex", jobs::each_index_has_its_own_retries),
@@ -84,6 +85,7 @@ fn volumes_follow_their_sources(cluster: &Cluster) -> Result<()> {
     pod.await_ready()?;
     let files = "cat /settings/colour /fixed /login/password /pod/labels";
     pod.await_output(files, r#"redredsesametier="one""#)?;
+    pod.await_value("{..user.linux.uid} {..user.linux.supplementalGroups}", "1000 [1000,2000]")?;
     for check in [
         r#"[ "$(id -u) $(id -G)" = "1000 1000 2000" ]"#,
         r#"[ "$(stat -Lc '%a %g' /login/password)" = "440 2000" ]"#,

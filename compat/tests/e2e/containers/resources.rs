@@ -2,7 +2,7 @@
 
 use anyhow::{Result, ensure};
 use litek8s_compat::Cluster;
-use serde_json::json;
+use serde_json::{Value, json};
 
 pub(super) const MANIFEST: &str = r#"
 apiVersion: v1
@@ -33,6 +33,13 @@ spec:
 ---
 apiVersion: v1
 kind: Pod
+metadata: {name: resized-whole}
+spec:
+  resources: {limits: {memory: 32Mi}}
+  containers: [{name: main, image: "localhost/busybox:debian", command: [sleep, infinity]}]
+---
+apiVersion: v1
+kind: Pod
 metadata: {name: hoarder}
 spec:
   terminationGracePeriodSeconds: 1
@@ -44,11 +51,12 @@ spec:
   volumes: [{name: cache, emptyDir: {sizeLimit: 1Mi}}]
 "#;
 
+const MEMORY_LIMIT: &str = "cd /sys/fs/cgroup; cat memory.max || cat memory/memory.limit_in_bytes";
+
 pub(super) fn a_resize_changes_the_cgroup_of_a_running_container(cluster: &Cluster) -> Result<()> {
-    let limit = "cd /sys/fs/cgroup; cat memory.max || cat memory/memory.limit_in_bytes";
     for (name, kind) in [("resized", "container"), ("resized-init", "initContainer")] {
         let pod = cluster.pod(name);
-        pod.await_output(limit, &format!("{}\n", 32 << 20))?;
+        pod.await_output(MEMORY_LIMIT, &format!("{}\n", 32 << 20))?;
         let (list, status) = (format!("{kind}s"), format!(".status.{kind}Statuses[0]"));
         let patch = json!({"spec": {list: [{"name": "main", "resources": {"limits": {"memory": "48Mi"}}}]}});
         cluster.kubectl.ok(&["patch", "pod", name, "--subresource=resize", "-p", &patch.to_string()])?;
@@ -56,7 +64,37 @@ pub(super) fn a_resize_changes_the_cgroup_of_a_running_container(cluster: &Clust
             &format!("{{{status}.resources.limits.memory}} {{{status}.restartCount}}"),
             "48Mi 0",
         )?;
-        pod.await_output(limit, &format!("{}\n", 48 << 20))?;
+        pod.await_output(MEMORY_LIMIT, &format!("{}\n", 48 << 20))?;
+    }
+    Ok(())
+}
+
+pub(super) fn a_pod_is_resized_as_a_whole_within_its_usage_and_its_node(cluster: &Cluster) -> Result<()> {
+    let pod = cluster.pod("resized-whole");
+    let resize = |spec: Value| {
+        let patch = json!({"spec": spec}).to_string();
+        cluster.kubectl.ok(&["patch", "pod", "resized-whole", "--subresource=resize", "-p", &patch])
+    };
+    let memory =
+        |size: &str| json!({"resources": {"requests": {"memory": size}, "limits": {"memory": size}}});
+    let status = "{.status.allocatedResources.memory} {.status.resources.limits.memory} {..restartCount}";
+    pod.await_output(MEMORY_LIMIT, &format!("{}\n", 32 << 20))?;
+    resize(memory("4Ki"))?;
+    pod.await_event("ResizeError", "below current usage")?;
+    pod.await_value(status, "4Ki 32Mi 0")?;
+    resize(memory("48Mi"))?;
+    pod.await_value(status, "48Mi 48Mi 0")?;
+    pod.await_output(MEMORY_LIMIT, &format!("{}\n", 48 << 20))?;
+    for (spec, why) in [
+        (memory("1Pi"), "enough allocatable resources: memory"),
+        (json!({"resources": null}), "cannot be removed"),
+        (
+            json!({"containers": [{"name": "main", "resources": {"requests": {"memory": "1Gi"}}}]}),
+            "aggregate",
+        ),
+    ] {
+        let result = resize(spec);
+        ensure!(result.as_ref().is_err_and(|error| format!("{error:#}").contains(why)), "{why}: {result:?}");
     }
     Ok(())
 }

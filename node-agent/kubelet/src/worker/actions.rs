@@ -3,7 +3,8 @@
 use std::net::IpAddr;
 use std::time::Instant;
 
-use k8s_openapi::api::core::v1::Container;
+use k8s_openapi::api::core::v1::{Container, LinuxContainerUser};
+use k8s_openapi::jiff::Timestamp;
 use litek8s_image::Image;
 use litek8s_pod_worker::{Action, Event, Failure, Kill, PulledImage, Record};
 use litek8s_runtime::{Sandbox, Signal};
@@ -18,6 +19,12 @@ pub(super) enum Done {
     Nothing,
     Released,
     Events(Vec<Event>),
+    /// The run `id` has a process.
+    Started {
+        id: String,
+        at: Timestamp,
+        user: LinuxContainerUser,
+    },
     Sandbox(Result<(Sandbox, Vec<IpAddr>), String>),
     /// The container as the spec had it, and its image.
     Pulled(Box<(Container, Result<Image, Failure>)>),
@@ -83,9 +90,10 @@ impl Worker {
             Action::Start { container, id, restart_count } => {
                 let (image, target) = (self.images.get(&container).cloned(), self.debug_target(&container));
                 let container = self.container(&container);
-                self.spawn(None, async move {
-                    Done::Events(node.start(&container, image, id, restart_count, target).await)
-                });
+                self.spawn(
+                    None,
+                    async move { node.start(&container, image, id, restart_count, target).await },
+                );
             }
             Action::RunHook { container, id, hook } => {
                 let container = self.container(&container);
@@ -151,6 +159,10 @@ impl Worker {
             Done::Nothing => {}
             Done::Released => self.release = Release::Done,
             Done::Events(events) => events.into_iter().for_each(|event| self.handle(event)),
+            Done::Started { id, at, user } => {
+                self.state.set_user(&id, user);
+                self.handle(Event::Started { id, result: Ok(at) });
+            }
             Done::Sandbox(result) => {
                 let result = result.map(|(sandbox, ips)| {
                     self.sandbox_status = Some(sandbox.status());

@@ -6,11 +6,11 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use k8s_openapi::api::core::v1::{Container, Pod};
+use k8s_openapi::api::core::v1::{Container, LinuxContainerUser, Pod};
 use k8s_openapi::jiff::Timestamp;
 use litek8s_image::Image;
 use litek8s_pod_worker::{Event, Exit, Failure, Record};
-use litek8s_runtime::{ContainerConfig, ContainerId, Sandbox, Signal, StartError};
+use litek8s_runtime::{ContainerConfig, ContainerId, Sandbox, Signal, StartError, User};
 use tokio::sync::Mutex;
 use tokio::task::spawn_blocking;
 use tokio_util::sync::CancellationToken;
@@ -142,8 +142,8 @@ impl Operations {
         id: String,
         restart_count: i32,
         target: Option<Result<String, String>>,
-    ) -> Vec<Event> {
-        let refused = |failure| vec![Event::Started { id: id.clone(), result: Err(failure) }];
+    ) -> Done {
+        let refused = |failure| Done::from(Event::Started { id: id.clone(), result: Err(failure) });
         let (Some(sandbox), Some(image)) = (&self.sandbox, &image) else {
             return refused(Failure::new(CREATE_ERROR, NO_SANDBOX));
         };
@@ -168,6 +168,7 @@ impl Operations {
             };
             self.host.record(&self.pod, record);
         };
+        let user = reported_user(&spec.spec.user);
         let started = self.host.metrics.operation("start_container", sandbox.start_container(spec)).await;
         let now = Timestamp::now();
         match started {
@@ -176,10 +177,7 @@ impl Operations {
                 record(false, "Created", "Container created".to_owned());
                 record(false, "Started", "Container started".to_owned());
                 let observed = sandbox.status().borrow().containers.get(&id.as_str().into()).copied();
-                vec![Event::Started {
-                    id,
-                    result: Ok(observed.map_or(now, |container| container.started_at)),
-                }]
+                Done::Started { id, at: observed.map_or(now, |container| container.started_at), user }
             }
             Err(StartError::Start(message)) => {
                 self.link_log(container, restart_count).await;
@@ -190,7 +188,10 @@ impl Operations {
                     message,
                     ..Exit::unknown(now)
                 };
-                vec![Event::Started { id: id.clone(), result: Ok(now) }, Event::Exited { id, exit }]
+                Done::Events(vec![
+                    Event::Started { id: id.clone(), result: Ok(now) },
+                    Event::Exited { id, exit },
+                ])
             }
             Err(StartError::Create(message)) => refused(Failure::new(CREATE_ERROR, message)),
             Err(StartError::SandboxDead) => refused(Failure::new(CREATE_ERROR, NO_SANDBOX)),
@@ -294,17 +295,22 @@ impl Operations {
     pub(super) async fn resize(&self, containers: &[(Container, String)]) -> Result<(), String> {
         let sandbox = self.sandbox.as_ref().ok_or(NO_SANDBOX)?;
         let usage = sandbox.stats().map_err(|error| error.to_string())?;
+        let check = |whose: &str, limit: Option<u64>, used: u64| match limit {
+            Some(limit) if limit < used => Err(format!(
+                "cannot decrease memory limits: attempting to set {whose} memory limit ({limit}) below current usage ({used})"
+            )),
+            _ => Ok(()),
+        };
         for (container, id) in containers {
             let used = usage.containers.get(&id.as_str().into()).map_or(0, |usage| usage.working_set_bytes);
-            if let Some(limit) = config::resources(container).memory_limit_bytes.filter(|limit| *limit < used)
-            {
-                let name = &container.name;
-                return Err(format!(
-                    "cannot decrease memory limits: attempting to set container {name:?} memory limit ({limit}) below current usage ({used})"
-                ));
-            }
+            check(
+                &format!("container {:?}", container.name),
+                config::resources(container).memory_limit_bytes,
+                used,
+            )?;
         }
         let of_pod = config::pod_resources(&self.pod);
+        check("pod", of_pod.memory_limit_bytes, usage.pod.working_set_bytes)?;
         // cgroup v1 refuses a parent's CPU quota below that of a child. The second update is the one that counts.
         let _ = sandbox.update_pod(of_pod).await;
         for (container, id) in containers {
@@ -315,4 +321,9 @@ impl Operations {
         }
         sandbox.update_pod(of_pod).await.map_err(|error| error.to_string())
     }
+}
+
+fn reported_user(user: &User) -> LinuxContainerUser {
+    let groups = user.additional_gids.iter().copied().map(i64::from).collect();
+    LinuxContainerUser { uid: user.uid.into(), gid: user.gid.into(), supplemental_groups: Some(groups) }
 }

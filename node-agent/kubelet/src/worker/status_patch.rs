@@ -28,6 +28,8 @@ pub(super) fn merge(present: Option<&PodStatus>, ours: &PodStatus) -> PodStatus 
         init_container_statuses: ours.init_container_statuses,
         container_statuses: ours.container_statuses,
         ephemeral_container_statuses: ours.ephemeral_container_statuses,
+        resources: ours.resources,
+        allocated_resources: ours.allocated_resources,
         ..present
     }
 }
@@ -58,6 +60,12 @@ pub(super) fn patch(uid: &str, present: Option<&PodStatus>, ours: &PodStatus) ->
         }
         list
     };
+    // A request that was resized to zero is removed.
+    let allocated = ours.allocated_resources.as_ref().map(|now| {
+        let before = present.and_then(|present| present.allocated_resources.as_ref());
+        let all = before.into_iter().flatten().chain(now);
+        all.map(|(name, _)| (name.clone(), json!(now.get(name)))).collect::<Value>()
+    });
     json!({
         "metadata": {"uid": uid},
         "status": {
@@ -74,6 +82,8 @@ pub(super) fn patch(uid: &str, present: Option<&PodStatus>, ours: &PodStatus) ->
             "initContainerStatuses": ours.init_container_statuses,
             "containerStatuses": ours.container_statuses,
             "ephemeralContainerStatuses": ours.ephemeral_container_statuses,
+            "resources": ours.resources,
+            "allocatedResources": allocated,
         },
     })
 }

@@ -9,7 +9,7 @@ use crate::status::api_time;
 use crate::{Failure, PodState, StatusContext};
 
 /// The types of conditions that only the node writes: one of them that a status lacks is to be removed. The node
-/// also sets `DisruptionTarget` and a missing `PodScheduled`, but shares those with others. A pod that has
+/// also sets `DisruptionTarget` and `PodScheduled`, but shares those with others. A pod that has
 /// `AllContainersRestarting` never loses it.
 pub const CONDITION_TYPES: [&str; 6] = [
     "PodReadyToStartContainers",
@@ -55,11 +55,8 @@ impl PodState {
             ("Initialized", self.initialized(members, status, previous)),
             ("Ready", ready),
             ("ContainersReady", containers_ready),
+            ("PodScheduled", HOLDS),
         ];
-        // A pod that was created with its nodeName has met no scheduler.
-        if find(pod.status.as_ref(), "PodScheduled").is_none_or(|scheduled| scheduled.status != "True") {
-            verdicts.push(("PodScheduled", HOLDS));
-        }
         if let Some(pending) = context.resize_pending.filter(|_| !self.is_terminating()) {
             verdicts.push(("PodResizePending", (true, Some(pending.clone()))));
         }

@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::backoff::{self, Backoff, after};
 use crate::spec::{Member, RESTARTING_ALL, Role, describe, grace_period, members};
-use crate::state::{ContainerRecord, Launch, Operation, Sandbox, Step, Termination};
+use crate::state::{ContainerRecord, Launch, Operation, Step, Termination};
 use crate::{Hook, PodState, ProbeKind, ProbeResult, Record};
 
 /// A container that ran this many seconds has its restart back-off forgotten.
@@ -238,7 +238,7 @@ impl PodState {
         self.warn(None, "FailedCreatePodSandBox", result.as_ref().err());
         let result = result.map(|ips| {
             self.ips = ips;
-            self.sandbox = Some(Sandbox { resources: std::mem::take(&mut self.transient.resizing_to) });
+            self.sandbox = Some(std::mem::take(&mut self.transient.resizing_to));
         });
         self.transient.sandbox.finish(result, now);
     }

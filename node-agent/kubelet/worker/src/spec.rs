@@ -2,7 +2,9 @@
 
 use std::borrow::Cow;
 
-use k8s_openapi::api::core::v1::{Container, ContainerRestartRule, EphemeralContainer, Pod, PodSpec};
+use k8s_openapi::api::core::v1::{
+    Container, ContainerRestartRule, EphemeralContainer, Pod, PodSpec, ResourceRequirements,
+};
 
 /// The default of `terminationGracePeriodSeconds`.
 const GRACE_PERIOD: i64 = 30;
@@ -35,6 +37,11 @@ impl Member<'_> {
 
     pub(crate) fn image(&self) -> &str {
         self.spec.image.as_deref().unwrap_or_default()
+    }
+
+    /// The resources of its pod as a whole (KEP-2837).
+    pub(crate) fn pod_level(&self) -> Option<&ResourceRequirements> {
+        self.pod.resources.as_ref()
     }
 
     /// Whether the restart policy has it run again after this exit code.

@@ -115,6 +115,7 @@ impl ContainerRecord {
             spec_image: member.image().to_owned(),
             image,
             resources: member.spec.resources.clone(),
+            inherited_limits: Some(member.inherited_limits()),
             ..Instance::default()
         });
         plan.push(Action::Start { container: member.name().to_owned(), id, restart_count });

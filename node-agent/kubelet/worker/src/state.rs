@@ -3,14 +3,14 @@
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 
-use k8s_openapi::api::core::v1::{ContainerStatus, Pod, ResourceRequirements};
+use k8s_openapi::api::core::v1::{ContainerStatus, LinuxContainerUser, Pod, ResourceRequirements};
 use k8s_openapi::jiff::Timestamp;
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 
 use crate::backoff::Backoff;
 use crate::probe::Probes;
-use crate::resize::Resources;
+use crate::resize::{Limits, Resources};
 use crate::{Exit, Failure, PulledImage, Record};
 
 /// The state of a pod on its node.
@@ -33,8 +33,8 @@ pub(crate) struct Transient {
     pub(crate) volume_image: Option<(Failure, Option<Timestamp>)>,
     pub(crate) sandbox: Operation,
     pub(crate) resize: Operation,
-    /// The resources that the resize in flight applies.
-    pub(crate) resizing_to: Resources,
+    /// The sandbox as the creation or the resize in flight leaves it.
+    pub(crate) resizing_to: Sandbox,
     pub(crate) teardown: Operation,
     /// Why the pod cannot run on this node.
     pub(crate) refusal: Option<Failure>,
@@ -55,10 +55,13 @@ pub(crate) struct Operation {
     pub(crate) backoff: Backoff,
 }
 
-#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 pub(crate) struct Sandbox {
     /// The containers' resources from which the limits of the pod's cgroup were computed.
     pub(crate) resources: Resources,
+    /// Those of the pod as a whole.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) pod_level: Option<ResourceRequirements>,
 }
 
 /// The pod is ending for good.
@@ -118,6 +121,11 @@ pub struct Instance {
     /// The image that it runs.
     pub image: PulledImage,
     pub(crate) resources: Option<ResourceRequirements>,
+    /// The pod's limits that it has for lack of its own; `None` in the state of a release that did not record them.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) inherited_limits: Option<Limits>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) user: Option<LinuxContainerUser>,
     /// When its process started.
     pub started_at: Timestamp,
     /// How it ended; `None` while it runs.
@@ -205,6 +213,14 @@ impl PodState {
     /// The runs that are being started, or were when the state was stored.
     pub fn starting(&self) -> impl Iterator<Item = (&str, &Instance)> {
         self.containers.iter().filter_map(|(name, record)| Some((name.as_str(), record.starting.as_ref()?)))
+    }
+
+    /// Notes for the status as whom the run `id` is being started.
+    pub fn set_user(&mut self, id: &str, user: LinuxContainerUser) {
+        let mut starting = self.containers.values_mut().filter_map(|record| record.starting.as_mut());
+        if let Some(run) = starting.find(|run| run.id == id) {
+            run.user = Some(user);
+        }
     }
 
     /// Gives up the starts of a stored state that have left no container. They are made again, with the same IDs.

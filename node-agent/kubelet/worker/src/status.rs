@@ -1,11 +1,13 @@
 //! The part of a pod's status that its node owns.
 
+use std::collections::BTreeMap;
 use std::net::IpAddr;
 
 use k8s_openapi::api::core::v1::{
     ContainerState, ContainerStateRunning, ContainerStateTerminated, ContainerStateWaiting, ContainerStatus,
-    HostIP, Pod, PodIP, PodStatus, VolumeMountStatus,
+    ContainerUser, HostIP, Pod, PodIP, PodSpec, PodStatus, VolumeMountStatus,
 };
+use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use k8s_openapi::jiff::Timestamp;
 
@@ -56,7 +58,10 @@ impl PodState {
         };
         let ended = self.termination.as_ref().filter(|termination| termination.torn_down);
         let failure = ended.map_or(self.transient.refusal.as_ref(), |ended| ended.failure.as_ref());
+        let allocated = pod.spec.as_ref().and_then(|spec| spec.resources.as_ref());
         let mut status = PodStatus {
+            allocated_resources: pod.spec.as_ref().map(allocated_requests).filter(|it| !it.is_empty()),
+            resources: self.sandbox.as_ref().map_or(allocated, |sandbox| sandbox.pod_level.as_ref()).cloned(),
             phase: Some(self.phase(pod, &members, context.previous).to_owned()),
             reason: failure.map(|failure| failure.reason.clone()),
             message: failure.map(|failure| failure.message.clone()),
@@ -74,6 +79,7 @@ impl PodState {
         // kubectl would show a container's reason in place of that of the rejection.
         if ended.is_some() && failure.is_some() && self.instances().next().is_none() {
             (status.init_container_statuses, status.container_statuses) = (None, None);
+            (status.allocated_resources, status.resources) = (None, None);
         }
         status.conditions = Some(self.conditions(pod, &members, &status, context, now));
         status
@@ -144,6 +150,7 @@ impl PodState {
             last_state: Some(last_state),
             resources: resources.map(|resources| resources.clone().unwrap_or_default()),
             allocated_resources: requests.filter(|requests| !requests.is_empty()),
+            user: current.and_then(|run| run.user.clone()).map(|user| ContainerUser { linux: Some(user) }),
             volume_mounts: non_empty(mounts),
             ..ContainerStatus::default()
         }
@@ -195,6 +202,15 @@ impl PodState {
             Failure::new(reason, error.cloned().unwrap_or_default())
         })
     }
+}
+
+/// What the node has set aside for a pod. Its own requests are not rounded, unless an overhead is added to them.
+fn allocated_requests(spec: &PodSpec) -> BTreeMap<String, Quantity> {
+    let mut requests = litek8s_podspec::requests(spec).to_list();
+    if spec.overhead.is_none() {
+        requests.extend(spec.resources.iter().filter_map(|own| own.requests.clone()).flatten());
+    }
+    requests
 }
 
 fn never_started() -> Exit {

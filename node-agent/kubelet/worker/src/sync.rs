@@ -119,7 +119,7 @@ impl PodState {
         }
         let busy = self.transient.resize.in_flight || !self.is_stopped();
         if self.sandbox.is_none() && !busy && self.transient.sandbox.begin(plan, now) {
-            self.transient.resizing_to = crate::resize::resources(members);
+            self.transient.resizing_to = crate::resize::sandbox_for(members);
             plan.push(Action::CreateSandbox);
         }
     }

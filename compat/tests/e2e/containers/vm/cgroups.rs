@@ -17,6 +17,7 @@ async fn pods_are_limited_measured_and_evicted_on_version_2() -> Result<()> {
         &[
             ("memory limit", resources::a_container_over_its_limit_is_oom_killed),
             ("resize", resources::a_resize_changes_the_cgroup_of_a_running_container),
+            ("pod-level resize", resources::a_pod_is_resized_as_a_whole_within_its_usage_and_its_node),
             ("size limit", resources::a_pod_over_its_size_limit_is_evicted),
             ("usage", usage::each_document_of_the_node_has_the_container),
             ("top", kubectl_top_has_the_memory_and_the_cpu_time),

@@ -180,6 +180,43 @@ fn a_resize_is_in_place_unless_the_policy_of_a_changed_resource_says_otherwise()
     assert_eq!(node.journal(), ["1 stop app", "1 resize []", "1 start app"]);
 }
 
+fn with_pod_level_limits() -> Node {
+    let policy = json!([{"resourceName": "memory", "restartPolicy": "RestartContainer"}]);
+    let limits = json!({"limits": {"cpu": "1", "memory": "1Gi"}});
+    let own = container("own", json!({"resources": limits, "resizePolicy": policy}));
+    let app = container("app", json!({"resizePolicy": policy}));
+    let mut node = Node::started(json!({"resources": limits, "containers": [own, app]}));
+    node.journal();
+    node
+}
+
+#[test]
+fn a_pod_level_resize_reaches_the_containers_that_have_no_limit_of_their_own() {
+    let mut node = with_pod_level_limits();
+    let cpu = |node: &Node| node.status.resources.clone().unwrap().limits.unwrap()["cpu"].0.clone();
+    node.failing.insert("resize".into());
+    node.edit("/spec/resources/limits/cpu", json!("2"));
+    assert_eq!((node.holds("PodResizeInProgress"), cpu(&node).as_str()), (true, "1"));
+    node.failing.clear();
+    node.pass(1.0);
+    assert_eq!((node.holds("PodResizeInProgress"), cpu(&node).as_str()), (false, "2"));
+    assert_eq!(node.journal(), [r#"0 resize ["app"]"#, r#"1 resize ["app"]"#]);
+    node.edit("/spec/resources/limits/memory", json!("2Gi"));
+    assert_eq!(node.journal(), ["1 stop app", "1 resize []", "1 start app"]);
+}
+
+#[test]
+fn a_stored_state_without_pod_level_resources_restarts_no_container() {
+    let mut node = with_pod_level_limits();
+    node.state.sandbox.as_mut().unwrap().pod_level = None;
+    for record in node.state.containers.values_mut() {
+        record.running_mut().unwrap().inherited_limits = None;
+    }
+    node.restart_agent();
+    assert_eq!(node.journal(), [r#"0 resize ["app"]"#]);
+    assert!(node.status.resources.is_some() && !node.holds("PodResizeInProgress"));
+}
+
 #[test]
 fn a_pod_that_loses_its_address_is_stopped_gracefully_and_initialized_again_if_it_may_restart() {
     for (policy, phase, starts) in [("Always", "Running", &["0 start a"][..]), ("Never", "Failed", &[])] {

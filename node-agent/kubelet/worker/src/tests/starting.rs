@@ -162,3 +162,13 @@ fn the_status_says_which_mounts_are_read_only_recursively() {
     let modes: Vec<_> = shown.filter_map(|mount| mount.recursive_read_only.as_deref()).collect();
     assert_eq!(modes, ["Disabled", "Enabled", "Enabled"]);
 }
+
+#[test]
+fn the_condition_of_the_scheduler_follows_the_generation_too() {
+    let mut node = Node::started(json!({"containers": [plain("app")]}));
+    node.pod.status = Some(node.status.clone());
+    node.pod.metadata.generation = Some(7);
+    node.sync();
+    assert!(node.holds("PodScheduled"));
+    assert!(node.status.conditions.iter().flatten().all(|it| it.observed_generation == Some(7)));
+}
