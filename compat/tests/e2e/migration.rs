@@ -97,6 +97,15 @@ async fn one_file_of_k3s_sets_up_servers_and_agents() -> Result<()> {
         .arg(machines.path("s1/admin.kubeconfig"));
     finds(check, &[("blocked", "Deployment default/san", "the volume type fc"), ("data", "pvc-1", IMPORT)])?;
 
+    // If it were released, its provisioner would erase it.
+    let volume = json!({"apiVersion": "v1", "kind": "PersistentVolume", "metadata": {"name": "exported"}, "spec": {
+        "capacity": {"storage": "1Gi"}, "accessModes": ["ReadWriteOnce"], "persistentVolumeReclaimPolicy": "Delete",
+        "csi": {"driver": "csi.example", "volumeHandle": "1"},
+        "claimRef": {"namespace": "default", "name": "data", "uid": "of-k3s"},
+    }});
+    fs::write(machines.path("s1/manifests/volume.json"), volume.to_string())?;
+    prints("Available", 1, || machines.kubectl(1, "get persistentvolume exported"))?;
+
     let as_server = format!(
         "timeout 60 litek8s apiserver {JOIN} -d DIR/no --bind-address 192.0.2.2 -t only-for-the-agents"
     );
