@@ -34,6 +34,13 @@ impl YamlError {
     }
 }
 
+/// The parser's options. By default it keeps comments, and refuses more than 32 lines of them in a row.
+pub fn options() -> serde_saphyr::Options {
+    let mut options = serde_saphyr::Options::default();
+    options.emit_comments = false;
+    options
+}
+
 /// The one document of a text; `None` if it is empty.
 ///
 /// # Errors
@@ -47,7 +54,7 @@ pub fn parse<T: DeserializeOwned>(text: &str) -> Result<Option<T>, YamlError> {
         return Err(error);
     }
     // A tab is valid in some places, so it is blamed only for a failure.
-    let mut documents: Vec<T> = serde_saphyr::from_str_multiple(text)
+    let mut documents: Vec<T> = serde_saphyr::from_str_multiple_with_options(text, options())
         .map_err(|error| first(tabbed).unwrap_or_else(|| YamlError::Invalid(Box::new(error))))?;
     match documents.len() {
         0 | 1 => Ok(documents.pop()),
@@ -106,6 +113,7 @@ mod tests {
         let wanted = Some(File { users: vec!["a".to_owned()] });
         for text in [
             "users: [a]",
+            format!("{0}users:\n{0}- a\n{0}", "# left out\n".repeat(200)).as_str(),
             "---\nusers: [a]\n---\n",
             "# “a”\n---\n---\r\nusers:\r\n- a # “b”\r\n...\r\n",
             "{\n\t\"users\": [\"a\"]\n}",

@@ -111,8 +111,12 @@ fn parse(text: &str) -> anyhow::Result<Entries> {
     }
     // A second reading keeps the spelling of what YAML takes for a number or a boolean: `node-name: 007`.
     let document = text.trim_end().trim_end_matches("\n---");
-    serde_saphyr::with_deserializer_from_str(document, |reader| reader.deserialize_map(AsWritten(&shapes)))
-        .map_err(|_| anyhow::anyhow!("it is not one YAML document of `flag: value` lines"))
+    serde_saphyr::with_deserializer_from_str_with_options(
+        document,
+        litek8s_daemon::yaml::options(),
+        |reader| reader.deserialize_map(AsWritten(&shapes)),
+    )
+    .map_err(|_| anyhow::anyhow!("it is not one YAML document of `flag: value` lines"))
 }
 
 /// Reads the values as text, by the shapes of a first reading.

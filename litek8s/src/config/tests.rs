@@ -40,6 +40,7 @@ fn values_lists_and_switches_become_flags_as_written() {
     assert_eq!(added("apiserver", text, 0o644).unwrap(), expected);
     let windows = format!("\u{feff}{}", text.replace('\n', "\r\n"));
     assert_eq!(added("apiserver", windows, 0o644).unwrap(), expected);
+    assert_eq!(added("apiserver", "# left out\n".repeat(200) + "log: debug", 0o644).unwrap(), "--log=debug");
     assert_eq!(added("apiserver", "# nothing yet\n", 0o644).unwrap(), "");
 }
 

@@ -108,7 +108,8 @@ fn read_spec(path: &Path) -> Result<Spec, String> {
     if path.extension().is_some_and(|extension| extension == "json") {
         serde_json::from_str(&text).map_err(|error| error.to_string())
     } else {
-        serde_saphyr::from_str(&text).map_err(|error| error.to_string())
+        serde_saphyr::from_str_with_options(&text, litek8s_daemon::yaml::options())
+            .map_err(|error| error.to_string())
     }
 }
 
