@@ -48,9 +48,14 @@ impl<R: AsyncRead + Unpin> Reader<R> {
         if self.buffer.capacity() < self.room / 2 {
             self.replace_buffer();
         }
-        let Poll::Ready(length) = poll_read_buf(Pin::new(&mut self.read), cx, &mut self.buffer)? else {
+        let Poll::Ready(read) = poll_read_buf(Pin::new(&mut self.read), cx, &mut self.buffer) else {
             self.lent.clear();
             return Poll::Pending;
+        };
+        // A program that refuses an upload answers and then resets. An error would make HTTP/2 drop the unsent answer.
+        let length = match read {
+            Err(error) if error.kind() == io::ErrorKind::ConnectionReset => 0,
+            read => read?,
         };
         self.room = (2 * length).clamp(MIN_READ, MAX_CHUNK as usize);
         Poll::Ready(Ok((length > 0).then(|| self.buffer.split().freeze())))
@@ -77,4 +82,21 @@ async fn copy(mut request: Receiving, mut to: impl AsyncWrite + Unpin) {
     }
     // Only this direction has ended; the pod may continue to send.
     let _ = to.shutdown().await;
+}
+
+#[cfg(test)]
+mod tests {
+    use tokio_util::io::StreamReader;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn a_reset_ends_the_body_after_the_pods_answer() {
+        let sent = [Ok(Bytes::from("413")), Err(io::Error::from(io::ErrorKind::ConnectionReset))];
+        let read = StreamReader::new(futures::stream::iter(sent));
+        let mut reader = Reader { read, room: MIN_READ, buffer: BytesMut::new(), lent: VecDeque::new() };
+        for expected in [Some(Bytes::from("413")), None] {
+            assert_eq!(std::future::poll_fn(|cx| reader.poll_chunk(cx)).await.unwrap(), expected);
+        }
+    }
 }
