@@ -57,7 +57,7 @@ impl Socket {
         }
         match Pin::new(&mut self.tls).poll_write(cx, data) {
             Poll::Pending if written > 0 => Poll::Ready(Ok(written)),
-            polled => polled.map_ok(|more| written + more),
+            polled @ (Poll::Ready(_) | Poll::Pending) => polled.map_ok(|more| written + more),
         }
     }
 }
