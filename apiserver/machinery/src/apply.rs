@@ -8,6 +8,7 @@
 mod check;
 mod compare;
 mod conflict;
+mod created;
 mod last_applied;
 mod merge;
 mod ownership;
@@ -77,6 +78,10 @@ impl Writer<'_> {
 /// apply, as in kube-apiserver. A `managedFields` of `[]` or `[{}]` in `new` resets all ownership.
 pub fn update_managed(schema: &Schema, live: Option<&Value>, new: &mut Value, writer: &Writer<'_>) {
     let mut listed = take_managed_fields(new);
+    if live.is_none() && listed.is_none() && writer.subresource.is_empty() {
+        let list = created::managed_fields(schema, new, writer);
+        return put_managed_fields(new, list);
+    }
     let before = live.and_then(managed_fields);
     // The `managedFields` of `live` count as removed, which changes nothing: no manager owns them.
     let base = live.map_or_else(|| Cow::Owned(defaults::zero(schema)), Cow::Borrowed);

@@ -62,7 +62,17 @@ pub enum DecodeError {
 /// Decodes JSON. Anything but white space after the value is an error.
 pub fn from_json(bytes: &[u8], limits: &Limits) -> Result<Decoded, DecodeError> {
     check_size(bytes, limits)?;
-    let mut reader = serde_json::Deserializer::from_slice(bytes);
+    // One check of all bytes is faster than one for each string. Those say where the error is.
+    match str::from_utf8(bytes) {
+        Ok(text) => read_json(serde_json::Deserializer::from_str(text), limits),
+        Err(_) => read_json(serde_json::Deserializer::from_slice(bytes), limits),
+    }
+}
+
+fn read_json<'de>(
+    mut reader: serde_json::Deserializer<impl serde_json::de::Read<'de>>,
+    limits: &Limits,
+) -> Result<Decoded, DecodeError> {
     let decoded =
         tree::read(&mut reader, limits.depth).map_err(|(error, deep)| refuse(&error, deep, limits))?;
     reader.end().map_err(|error| DecodeError::Malformed(error.to_string()))?;

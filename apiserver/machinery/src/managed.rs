@@ -13,6 +13,7 @@ pub use path::{PathElement, path_text};
 pub use set::FieldSet;
 
 pub(crate) use entries::{MAX_UPDATE_MANAGERS, is_reset};
+pub(crate) use fields_v1::field_key;
 pub(crate) use path::same_value;
 
 #[cfg(test)]

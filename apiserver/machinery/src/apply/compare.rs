@@ -78,6 +78,17 @@ pub(super) fn compare(schema: &Schema, before: &Value, after: &Value) -> Compari
     Node::of(Some(schema), Some(before), Some(after), true).below
 }
 
+/// The `fieldsV1` of what is added or modified in one value; `None` if nothing is.
+pub(super) fn written(
+    schema: Option<&Schema>,
+    before: Option<&Value>,
+    after: &Value,
+    is_root: bool,
+) -> Option<Fields> {
+    let Node { written, below, .. } = Node::of(schema, before, Some(after), is_root);
+    (written || !below.written.is_empty()).then(|| below.written.encode(written && !is_root))
+}
+
 /// How one value changed. The sets of a parent are built from those of its children, so that a path element is copied
 /// only where something differs.
 #[derive(Default)]

@@ -10,7 +10,7 @@ use crate::managed::{FieldSet, Managers, Operation, Owned, OwnerId, PathElement}
 use crate::schema::Schema;
 
 /// Metadata fields that the server sets or that identify the object. No manager ever owns them.
-const UNOWNED: [&str; 9] = [
+pub(super) const UNOWNED: [&str; 9] = [
     "name",
     "namespace",
     "creationTimestamp",

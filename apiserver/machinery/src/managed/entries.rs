@@ -78,6 +78,23 @@ impl OwnerId {
         })
     }
 
+    /// Its entry of `managedFields`.
+    pub(crate) fn entry(&self, api_version: &str, time: Option<&str>, fields: Value) -> Value {
+        let mut entry = Map::new();
+        entry.insert("manager".to_owned(), json!(self.manager));
+        entry.insert("operation".to_owned(), json!(self.operation.text()));
+        entry.insert("apiVersion".to_owned(), json!(api_version));
+        if let Some(time) = time {
+            entry.insert("time".to_owned(), json!(time));
+        }
+        entry.insert("fieldsType".to_owned(), json!("FieldsV1"));
+        entry.insert("fieldsV1".to_owned(), fields);
+        if !self.subresource.is_empty() {
+            entry.insert("subresource".to_owned(), json!(self.subresource));
+        }
+        Value::Object(entry)
+    }
+
     /// The owner as messages of conflicts name it.
     pub fn text(&self) -> String {
         let mut text = format!("{:?}", self.manager);
@@ -138,7 +155,11 @@ impl Managers {
         fn key(entry: &Value) -> [Option<&str>; 5] {
             ["operation", "time", "manager", "apiVersion", "subresource"].map(|name| entry[name].as_str())
         }
-        entries.extend(self.owners.iter().map(|(id, owned)| encode_entry(id, owned)));
+        entries.extend(
+            self.owners.iter().map(|(id, owned)| {
+                id.entry(&owned.api_version, owned.time.as_deref(), owned.fields.to_json())
+            }),
+        );
         entries.sort_by(|a, b| key(a).cmp(&key(b)));
         (!entries.is_empty()).then_some(Value::Array(entries))
     }
@@ -190,22 +211,6 @@ impl Managers {
             }
         }
     }
-}
-
-fn encode_entry(id: &OwnerId, owned: &Owned) -> Value {
-    let mut entry = Map::new();
-    entry.insert("manager".to_owned(), json!(id.manager));
-    entry.insert("operation".to_owned(), json!(id.operation.text()));
-    entry.insert("apiVersion".to_owned(), json!(owned.api_version));
-    if let Some(time) = &owned.time {
-        entry.insert("time".to_owned(), json!(time));
-    }
-    entry.insert("fieldsType".to_owned(), json!("FieldsV1"));
-    entry.insert("fieldsV1".to_owned(), owned.fields.to_json());
-    if !id.subresource.is_empty() {
-        entry.insert("subresource".to_owned(), json!(id.subresource));
-    }
-    Value::Object(entry)
 }
 
 /// Whether a write asks to reset all ownership: `managedFields: []` or `[{}]`.

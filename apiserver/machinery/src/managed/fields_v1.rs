@@ -1,20 +1,27 @@
 //! `fieldsV1`, the JSON form of a field set: nested objects with the keys `f:NAME`, `k:{KEYS}`, `v:VALUE`, `i:INDEX`
 //! and `.`.
 
-use std::collections::BTreeMap;
-
+use serde::Serializer;
 use serde_json::{Map, Value};
 
 use super::{EntryError, FieldSet, PathElement};
 
+/// The key of a field.
+pub(crate) fn field_key(name: &str) -> String {
+    String::with_capacity(2 + name.len()) + "f:" + name
+}
+
 impl PathElement {
-    fn to_key(&self) -> String {
+    pub(crate) fn to_key(&self) -> String {
         match self {
-            PathElement::Field(name) => ["f:", name].concat(),
+            PathElement::Field(name) => field_key(name),
             PathElement::Key(fields) => {
-                let fields: BTreeMap<&String, &Value> =
-                    fields.iter().map(|(name, value)| (name, value)).collect();
-                ["k:", &serde_json::to_string(&fields).unwrap_or_default()].concat()
+                let mut key = Vec::with_capacity(64);
+                key.extend_from_slice(b"k:");
+                // Writing into a vector cannot fail.
+                _ = serde_json::Serializer::new(&mut key)
+                    .collect_map(fields.iter().map(|(name, value)| (name, value)));
+                String::from_utf8(key).unwrap_or_default()
             }
             PathElement::Value(value) => format!("v:{value}"),
             PathElement::Index(index) => format!("i:{index}"),
@@ -43,10 +50,11 @@ impl PathElement {
 impl FieldSet {
     /// The set as a `fieldsV1` object.
     pub fn to_json(&self) -> Value {
-        self.encode(false)
+        Value::Object(self.encode(false))
     }
 
-    fn encode(&self, is_member: bool) -> Value {
+    /// The fields of its `fieldsV1` object. `is_member` says whether the value that it describes is owned itself.
+    pub(crate) fn encode(&self, is_member: bool) -> Map<String, Value> {
         let mut fields = Map::new();
         if is_member && !self.is_empty() {
             fields.insert(".".to_owned(), Value::Object(Map::new()));
@@ -55,9 +63,9 @@ impl FieldSet {
             fields.insert(member.to_key(), Value::Object(Map::new()));
         }
         for (element, child) in self.children() {
-            fields.insert(element.to_key(), child.encode(self.members().contains(element)));
+            fields.insert(element.to_key(), Value::Object(child.encode(self.members().contains(element))));
         }
-        Value::Object(fields)
+        fields
     }
 
     /// False only if this set and a `fieldsV1` object have no member in common. The elements of a list are not told apart.
