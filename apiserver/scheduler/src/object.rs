@@ -155,7 +155,11 @@ impl Change {
     /// If the JSON is not an object of this kind.
     pub fn parse(kind: Kind, key: Key, json: Option<&[u8]>) -> Result<Self, serde_json::Error> {
         fn read<'a, T: Deserialize<'a>>(json: Option<&'a [u8]>) -> Result<Option<T>, serde_json::Error> {
-            json.map(from_slice).transpose()
+            let text = json
+                .map(str::from_utf8)
+                .transpose()
+                .map_err(<serde_json::Error as serde::de::Error>::custom)?;
+            text.map(serde_json::from_str).transpose()
         }
         let object = match kind {
             Kind::Namespace => {

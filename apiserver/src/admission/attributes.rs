@@ -137,16 +137,18 @@ impl Attributes<'_> {
         if self.cx.namespace.is_empty() {
             return None;
         }
-        Some(self.namespace_object().as_ref().map(labels).unwrap_or_default())
+        let stored = self.stored_namespace().into_iter().flat_map(|namespace| &namespace.meta.labels);
+        Some(stored.map(|(name, value)| (name.clone(), Value::from(value.as_str()))).collect())
     }
 
     /// The Namespace of the object; `None` for cluster-scoped objects or when the Namespace does not exist.
     pub(super) fn namespace_object(&self) -> Option<Value> {
-        if self.cx.namespace.is_empty() {
-            return None;
-        }
+        serde_json::from_slice(&self.stored_namespace()?.json).ok()
+    }
+
+    fn stored_namespace(&self) -> Option<&litek8s_store::Object> {
         let key = ObjectKey::new(StoreResource::new("", "namespaces"), "", self.cx.namespace);
-        serde_json::from_slice(&self.cx.view.get(&key)?.json).ok()
+        self.cx.view.get(&key).map(|namespace| &**namespace)
     }
 
     /// The `request` of an AdmissionReview, in the version `served`, without `uid`, `object` and `oldObject`.

@@ -1,6 +1,7 @@
 //! The `Priority` plugin: sets a pod's priority from its PriorityClass. A pod that gives another value itself is
 //! refused.
 
+use litek8s_machinery::json::field_range;
 use litek8s_machinery::object::metadata;
 use litek8s_store::{GroupResource, ObjectKey};
 use serde_json::{Value, json};
@@ -43,7 +44,10 @@ pub(super) fn resolve(attributes: &Attributes<'_>, object: &mut Value) -> Result
     let name = spec["priorityClassName"].as_str().unwrap_or_default().to_owned();
     let parsed = |json: &[u8]| serde_json::from_slice::<Value>(json).unwrap_or_default();
     let class = if name.is_empty() {
-        let defaults = view.list(&classes, None).map(|class| parsed(&class.json));
+        let defaults = view
+            .list(&classes, None)
+            .filter(|class| field_range(&class.json, "globalDefault").is_some())
+            .map(|class| parsed(&class.json));
         let defaults = defaults.filter(|class| class["globalDefault"] == true);
         defaults.min_by_key(|class| class["value"].as_i64().unwrap_or(0))
     } else {

@@ -208,6 +208,11 @@ pub trait Strategy: Send + Sync {
         false
     }
 
+    /// Whether [`Self::after_write`] must be called. If not, an object need not be kept while it is stored.
+    fn needs_after_write(&self) -> bool {
+        true
+    }
+
     /// Called after a change is stored and before the response is sent.
     fn after_write(&self, _api: &Api, _change: Change<'_>) {}
 }

@@ -85,6 +85,8 @@ pub(crate) async fn create_object(
         let stored = call.served.stored(&mut new)?;
         writing.check_size(stored.len(), 0)?;
         let command = Command::Create { key: key.clone(), object: stored, claims };
+        // After the wait another thread may go on, for which freeing the tree costs more.
+        let new = call.served.strategy.needs_after_write().then_some(new);
         match writing.propose_charged(charges, command).await? {
             Outcome::Rejected(Rejection::AlreadyExists) => {
                 names_left = names_left.saturating_sub(1);
@@ -106,7 +108,9 @@ pub(crate) async fn create_object(
             Outcome::Created(stored) => {
                 call.served.mark_written(&stored);
                 undo_if_homeless(writing, &key, &stored.meta.uid).await?;
-                writing.after(Change::Stored(&new));
+                if let Some(new) = &new {
+                    writing.after(Change::Stored(new));
+                }
                 return Ok(Written::Stored { object: stored, created: true });
             }
         }

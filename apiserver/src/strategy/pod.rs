@@ -23,6 +23,10 @@ const GRACE: i64 = 30;
 pub(super) struct Pod;
 
 impl Strategy for Pod {
+    fn needs_after_write(&self) -> bool {
+        false
+    }
+
     fn returns_deleted(&self) -> bool {
         true
     }
