@@ -171,7 +171,8 @@ fn all_are_evicted_in_order(
     cluster.pod("leaving").await_event("Killing", "Stopping container")?;
 
     let log = tempfile::NamedTempFile::new()?;
-    let agent = restart_agent(cluster, &format!("{signal}<100%"), log.path())?;
+    // As in a kubelet, only the spelling `100%` switches a signal off.
+    let agent = restart_agent(cluster, &format!("{signal}<100.0%"), log.path())?;
     await_eviction(cluster, order[4], &format!("{resource}. "))?;
     let evicted = evicted(log.path())?;
     ensure!(evicted == order, "{evicted:?}");
