@@ -1,0 +1,10 @@
+//! The kinds that have gained fields since their Rust types were released.
+//!
+//! A released struct has only public fields, so it cannot grow. The definition of such a kind comes from its successor
+//! here. The type at the crate's root reads the same objects, and does not see the added fields.
+
+// Addresses.
+
+// Gateways.
+
+// Networks.
