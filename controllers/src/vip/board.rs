@@ -34,6 +34,8 @@ pub(crate) enum Why {
     Bare(Timestamp),
     /// No node that could take it has an endpoint, so its node forwards to those of others.
     Forwarded,
+    /// Its node has no ready endpoint, but a silent agent, which cannot release it. It moves at this time.
+    Unreleased(Timestamp),
     /// Its site is cut off or just back.
     CutOff(Grace),
     /// It had no node before.
@@ -58,6 +60,7 @@ impl Why {
             | Self::Stuck(_)
             | Self::Bare(_)
             | Self::Forwarded
+            | Self::Unreleased(_)
             | Self::CutOff(_)
             | Self::Assigned => None,
         }

@@ -303,6 +303,7 @@ fn explain(seat: &Seat<'_>, table: &Table<'_>, allocator: &Allocator<'_>) -> Str
         Why::Leaving(None) => "its endpoints are terminating, and no other node has a ready one".to_owned(),
         Why::Leaving(Some(until)) => format!("its endpoints are terminating, it goes at {until}"),
         Why::Stuck(cause) => format!("{cause}, and no other node can take it"),
+        Why::Unreleased(until) => format!("its agent is silent and cannot release it, it moves by {until}"),
         Why::Bare(until) => format!("no endpoint is ready, it is given up at {until}"),
     };
     let held = seat.claim.and_then(|claim| held(&table.key(&claim), table, allocator));

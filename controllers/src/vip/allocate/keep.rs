@@ -12,6 +12,9 @@ use crate::vip::marks::Slot;
 use crate::vip::memory::SeatKey;
 use crate::vip::networks::Network;
 
+/// How long a kernel keeps an address that its agent does not renew.
+const ADDRESS_LIFETIME: SignedDuration = SignedDuration::from_secs(60);
+
 /// The present node of an address.
 struct Before {
     node: String,
@@ -19,6 +22,12 @@ struct Before {
     slot: Slot,
     moved: Option<(String, String)>,
     reason: Option<String>,
+}
+
+/// Whether a node without a ready endpoint may answer all the same: it forwards, or has a pod whose status is outdated.
+fn may_answer(table: &Table<'_>, node: &str) -> bool {
+    (table.is_proxied && !table.fact.egress)
+        || table.fact.endpoints.iter().any(|pod| pod.node.as_deref() == Some(node) && !pod.terminating)
 }
 
 impl<'a> Allocator<'a> {
@@ -93,10 +102,8 @@ impl<'a> Allocator<'a> {
             return successors
                 .any(|next| failover.overdue.contains(&next.node) && !failover.is_dead(&next.node));
         }
-        let has_pod =
-            || table.fact.endpoints.iter().any(|pod| pod.node.as_deref() == Some(node) && !pod.terminating);
-        let forwards = table.is_proxied && !table.fact.egress;
-        self.unfit(network, node).is_none() && (failover.outages.contains_key(node) || forwards || has_pod())
+        self.unfit(network, node).is_none()
+            && (failover.outages.contains_key(node) || may_answer(table, node))
     }
 
     pub(super) fn keep(&mut self, table: &mut Table<'a>) {
@@ -192,6 +199,19 @@ impl<'a> Allocator<'a> {
         if !others && table.is_forwardable() && self.can_forward(network, node) {
             return Ok(Why::Forwarded);
         }
+        let since = self.memory.bare.get(key).copied().unwrap_or(self.now);
+        // A second holder would answer ARP beside this one. Its neighbours report when the address has expired.
+        if self.details.failover.outages.get(node) == Some(&Outage::Silent)
+            && may_answer(table, node)
+            && self.can_move(table, network, key)
+        {
+            let until = later(since, ADDRESS_LIFETIME);
+            self.next.bare.insert(key.clone(), since);
+            if self.now < until {
+                self.wake_at(until);
+                return Ok(Why::Unreleased(until));
+            }
+        }
         if presence.leaving > 0 {
             if !others {
                 return Ok(Why::Leaving(None));
@@ -210,7 +230,6 @@ impl<'a> Allocator<'a> {
         if self.can_move(table, network, key) {
             return Err(format!("Node {node} has no ready endpoint"));
         }
-        let since = self.memory.bare.get(key).copied().unwrap_or(self.now);
         self.next.bare.insert(key.clone(), since);
         let until = later(since, SignedDuration::from_secs(rules.withdraw_delay));
         if self.now < until {

@@ -203,12 +203,14 @@ fn a_site_keeps_its_vips_while_it_is_cut_off_and_while_it_returns() {
 }
 
 #[test]
-fn a_silent_node_among_live_ones_keeps_a_vip_as_long_as_its_endpoint() {
+fn a_silent_node_among_live_ones_keeps_a_vip_until_its_kernel_has_dropped_it() {
     let mut world = World::new("Cluster", &[10], &[("a", 1), ("b", 1)]);
     world.after(0);
     world.fail(&["a"], Outage::Silent);
     assert_eq!(world.after(10), "a: .10#1 NodeSilent");
     assert!(!world.facts.addresses[0].ready);
     world.facts.services[0].endpoints[0].ready = false;
+    assert_eq!(world.after(1), "a: .10#1 NodeSilent");
+    assert_eq!(world.after(59), "a: .10#1 NodeSilent");
     assert_eq!(world.after(1), "b: .10#1 Ready");
 }
