@@ -13,6 +13,8 @@
 mod applications;
 #[path = "seeded/checker.rs"]
 mod checker;
+#[path = "seeded/features.rs"]
+mod features;
 #[path = "seeded/injector.rs"]
 mod injector;
 #[path = "seeded/model.rs"]
@@ -27,6 +29,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result};
 use litek8s_compat::{Cluster, eventually, seed, within};
 
+use features::Deployed;
 use injector::Injector;
 use model::Sites;
 use monitor::Monitor;
@@ -53,7 +56,13 @@ fn run(name: &str, sites: Sites, duration: Duration) -> Result<()> {
     let laptop = runtime.block_on(cluster.lab.add_host("laptop", &super::HOME, 200))?;
     // On a busy machine the load balancer may give a server up, and end the requests to it.
     let deploy = || applications::deploy(&cluster, sites, &laptop, shared.path());
-    let probes = within(SETTLE_TIMEOUT * 3, "the applications", deploy)?;
+    let mut probes = within(SETTLE_TIMEOUT * 3, "the applications", deploy)?;
+    probes.extend(features::deploy(&Deployed {
+        cluster: &cluster,
+        sites,
+        laptop: &laptop,
+        runtime: &runtime,
+    })?);
     for app in applications::WRITERS {
         eventually("the first write", || Ok(shared.path().join(app).metadata()?))?;
     }

@@ -16,6 +16,7 @@ use litek8s_compat::{Background, Cluster};
 use litek8s_lab::Member;
 use serde_json::{Value, json};
 
+use super::features::FeatureClient;
 use super::model::{Sites, home_of};
 use crate::failures::{NODE_1, NODE_2, gateway, home_vip_network, service, web_template, workload};
 
@@ -40,7 +41,7 @@ spec:
 ";
 
 /// Who sends a request, and by which way.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug)]
 pub(super) enum Client {
     /// The pod of `shop` on a node, to a cluster IP or through the gateway.
     Pod(Member),
@@ -52,6 +53,7 @@ pub(super) enum Client {
     Laptop(Member),
     /// A machine on the internet, to a LoadBalancer port of the first cloud machine.
     Internet,
+    Feature(Box<dyn FeatureClient>),
 }
 
 /// A request that is repeated throughout the run.

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use anyhow::{Result, ensure};
+use anyhow::{Context, Result, ensure};
 use litek8s_lab::Running;
 
 use super::applications::{CLOUD_ADDRESS, Client, GATEWAY, Probe, WRITERS};
@@ -51,7 +51,9 @@ impl<'a> Checker<'a> {
         match response {
             Ok(body) => {
                 ensure!(!matches!(probe.client, Client::Guest(_)), "{probe:?} passed the policy");
-                if probe.app == GATEWAY {
+                if let Client::Feature(client) = &probe.client {
+                    client.verify(&body).with_context(|| format!("{probe:?}"))?;
+                } else if probe.app == GATEWAY {
                     ensure!(body == CLOUD_ADDRESS, "{probe:?} bypassed the gateway, as {body}");
                 } else {
                     ensure!(app_of(&body) == probe.app, "{probe:?} was answered by {body}");
@@ -105,6 +107,7 @@ impl<'a> Checker<'a> {
             Client::Laptop(_) => self.model.must_serve_vip(&replicas),
             Client::Loopback(node) => self.model.is_healthy(node),
             Client::Guest(_) => false,
+            Client::Feature(client) => client.is_due(&self.model, &replicas),
         }
     }
 

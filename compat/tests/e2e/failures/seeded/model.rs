@@ -145,7 +145,7 @@ impl Model {
         self.sites.nodes().into_iter().filter(|node| self.has_api(node)).collect()
     }
 
-    fn has_api(&self, node: &Member) -> bool {
+    pub(super) fn has_api(&self, node: &Member) -> bool {
         self.is_healthy(node) && self.has_line(node) && self.has_quorum()
     }
 
@@ -154,7 +154,7 @@ impl Model {
         home_of(node).is_none_or(|home| self.is_free(&home, &faults))
     }
 
-    fn reaches(&self, from: &Member, to: &Member) -> bool {
+    pub(super) fn reaches(&self, from: &Member, to: &Member) -> bool {
         let is_open =
             |server: &Member| self.is_healthy(server) && self.is_free(server, &[Fault::RelayBlocked]);
         let has_path = match (home_of(from), home_of(to)) {

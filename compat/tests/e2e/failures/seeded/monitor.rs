@@ -21,7 +21,7 @@ const SHORT_INTERVAL: Duration = Duration::from_millis(100);
 const INTERVAL: Duration = Duration::from_millis(300);
 
 pub(super) struct Monitor<'a> {
-    lab: &'a Lab,
+    pub(super) lab: &'a Lab,
     probes: &'a [Probe],
     shared: &'a Path,
     checker: Mutex<Checker<'a>>,
@@ -92,6 +92,7 @@ impl<'a> Monitor<'a> {
             Client::Pod(node) | Client::Loopback(node) => self.pod_network(node, "shop")?,
             Client::Laptop(host) => self.lab.namespace(host)?,
             Client::Internet => self.lab.namespace(&Member::Outside)?,
+            Client::Feature(client) => return client.request(self, &probe.target),
             Client::Guest(node) => {
                 let address = probe.target.parse()?;
                 self.pod_network(node, "guest")?.run(|| TcpStream::connect_timeout(&address, INTERVAL))??;
@@ -103,7 +104,7 @@ impl<'a> Monitor<'a> {
         Ok(body)
     }
 
-    fn pod_network(&self, node: &Member, app: &str) -> Result<Netns> {
+    pub(super) fn pod_network(&self, node: &Member, app: &str) -> Result<Netns> {
         let is_wanted = |pod: &Replica| pod.node == *node && app_of(&pod.name) == app;
         let process =
             self.checker().pods.iter().find_map(|(pod, process)| is_wanted(pod).then_some(*process));

@@ -1,0 +1,61 @@
+//! The optional features that run beside the applications. Each starts its objects and counterparts, and adds clients.
+
+// The API's VIP.
+
+// BGP.
+
+// Clients' addresses.
+
+// Gateways as default routes.
+
+// Peers.
+
+// Shared addresses.
+
+use anyhow::Result;
+use litek8s_compat::Cluster;
+use litek8s_lab::Member;
+
+use super::applications::Probe;
+use super::model::{Model, Replica, Sites};
+use super::monitor::Monitor;
+
+/// A client with its own way to an application. It owns the processes that it needs, and never uses the API to find
+/// anything.
+pub(super) trait FeatureClient: std::fmt::Debug + Sync {
+    /// Sends one request. An error means that the client is not served.
+    fn request(&self, monitor: &Monitor<'_>, target: &str) -> Result<String>;
+
+    /// Fails for a response that no fault excuses.
+    fn verify(&self, response: &str) -> Result<()>;
+
+    /// Whether it has to be served, while these replicas of its application run.
+    fn is_due(&self, model: &Model, replicas: &[&Replica]) -> bool;
+}
+
+/// A cluster whose applications run.
+pub(super) struct Deployed<'a> {
+    pub(super) cluster: &'a Cluster,
+    pub(super) sites: Sites,
+    /// A machine in the first home.
+    pub(super) laptop: &'a Member,
+    pub(super) runtime: &'a tokio::runtime::Runtime,
+}
+
+/// Starts all features, before the first fault.
+pub(super) fn deploy(deployed: &Deployed<'_>) -> Result<Vec<Probe>> {
+    let mut probes = Vec::new();
+    // The API's VIP.
+
+    // BGP.
+
+    // Clients' addresses.
+
+    // Gateways as default routes.
+
+    // Peers.
+
+    // Shared addresses.
+
+    Ok(probes)
+}
