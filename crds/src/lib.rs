@@ -16,6 +16,7 @@ mod schema;
 pub mod extended;
 pub mod names;
 pub mod policy;
+pub mod service_annotations;
 
 mod gateway_on_node;
 mod host_ports;
@@ -23,6 +24,7 @@ mod mesh;
 mod probe;
 mod selector;
 mod service_ports;
+mod shared_address;
 #[allow(unreachable_pub, reason = "the schema derive repeats the type inside a function")]
 mod vip_address;
 #[allow(unreachable_pub, reason = "the schema derive repeats the type inside a function")]

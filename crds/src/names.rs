@@ -38,6 +38,11 @@ pub const REQUIRED: &str = "required";
 pub const ANNOTATION_ADDRESSES: &str = "netwrangler.dev/addresses";
 /// Annotation of a Service of type LoadBalancer: the VipNetwork whose pool its VIPs come from.
 pub const ANNOTATION_NETWORK: &str = "netwrangler.dev/network";
+/// Annotation of a Service of type LoadBalancer: Services with the same value may use one address on different ports.
+pub const ANNOTATION_SHARING_KEY: &str = "netwrangler.dev/allow-shared-ip";
+/// Annotation of a VipAddress whose Services allow sharing, by the controller: each as `namespace/name`, separated by
+/// commas.
+pub const ANNOTATION_SHARED_BY: &str = "netwrangler.dev/shared-by";
 /// Annotation of a VipAddress or VipRoute: the full name behind a label that holds a hash of it.
 /// The key is this prefix and the label's own name, such as `netwrangler.dev/full-network`.
 pub const ANNOTATION_FULL_PREFIX: &str = "netwrangler.dev/full-";

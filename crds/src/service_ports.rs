@@ -35,14 +35,24 @@ impl ServicePorts {
     pub fn numbers(&self) -> impl Iterator<Item = (u8, u16)> {
         self.0.iter().copied()
     }
+
+    /// Each protocol and port, as [`Self::new`] takes them.
+    pub fn entries(&self) -> impl Iterator<Item = (&'static str, i32)> {
+        self.numbers().filter_map(|(protocol, port)| {
+            let (name, _) = PROTOCOLS.into_iter().find(|(_, number)| *number == protocol)?;
+            Some((name, port.into()))
+        })
+    }
+
+    /// The lowest port that both have, as text.
+    pub fn first_common(&self, other: &Self) -> Option<String> {
+        self.0.intersection(&other.0).next().map(|port| Self([*port].into()).to_string())
+    }
 }
 
 impl fmt::Display for ServicePorts {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let entries = self.numbers().filter_map(|(protocol, port)| {
-            let (name, _) = PROTOCOLS.into_iter().find(|(_, number)| *number == protocol)?;
-            Some(format!("{name}/{port}"))
-        });
+        let entries = self.entries().map(|(protocol, port)| format!("{protocol}/{port}"));
         formatter.write_str(&entries.collect::<Vec<_>>().join(","))
     }
 }
