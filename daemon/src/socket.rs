@@ -19,7 +19,20 @@ const MAX_UNSENT: u32 = 256 << 10;
 
 /// Listens on `address`, even while connections of a previous process linger (`SO_REUSEADDR`).
 pub fn bind(address: SocketAddr) -> io::Result<TcpListener> {
+    listen(Socket::new(Domain::for_address(address), Type::STREAM, None)?, address)
+}
+
+/// Like [`bind`], for an address that the machine has only at times (`IP_FREEBIND`).
+pub fn bind_nonlocal(address: SocketAddr) -> io::Result<TcpListener> {
     let socket = Socket::new(Domain::for_address(address), Type::STREAM, None)?;
+    match address {
+        SocketAddr::V4(_) => socket.set_freebind_v4(true)?,
+        SocketAddr::V6(_) => socket.set_freebind_v6(true)?,
+    }
+    listen(socket, address)
+}
+
+fn listen(socket: Socket, address: SocketAddr) -> io::Result<TcpListener> {
     socket.set_reuse_address(true)?;
     socket.bind(&address.into())?;
     socket.listen(BACKLOG)?;

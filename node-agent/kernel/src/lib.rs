@@ -33,6 +33,7 @@ mod nflog;
 mod nft;
 mod packet;
 
+mod api_vip;
 mod kernel;
 mod monitor;
 mod observe;
@@ -41,6 +42,7 @@ mod probe;
 mod prober;
 mod tun;
 
+pub use api_vip::{ApiVip, ApiVipLink, ApiVipLocation};
 pub use conntrack::{
     Connection, Conntrack, Review, UdpFlow, forget_udp_flows, forget_udp_flows_where, review_connections,
 };

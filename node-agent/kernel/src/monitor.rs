@@ -12,6 +12,7 @@ use tokio::task::JoinSet;
 
 use crate::links::POD_LINK;
 use crate::nft::{NFTABLES_GROUP, concerns};
+use crate::routing::API_VIP_METRIC;
 use crate::wire::{Attributes, Received, messages};
 use crate::{KernelError, Netns};
 use litek8s_plan::PROTOCOL;
@@ -121,6 +122,7 @@ fn route_notice(message: &Received<'_>) -> Option<Notice> {
     match message.kind {
         16 | 17 if is_feature_change(bytes) => None,
         16 | 17 => Some(Notice::Link),
+        20 | 21 if is_of_api_vip(bytes) => None,
         20 | 21 => Some(Notice::Address),
         // Byte 5 of `struct rtmsg` is `rtm_protocol`.
         24 | 25 if bytes.get(16 + 5) == Some(&PROTOCOL) => Some(Notice::Route),
@@ -160,6 +162,13 @@ fn pod_link_filter() -> [SockFilter; 14] {
 /// `IFLA_EVENT` (44) is `IFLA_EVENT_FEATURES` (2).
 fn is_feature_change(bytes: &[u8]) -> bool {
     bytes.get(32..).and_then(|attributes| Attributes(attributes).get(44)) == Some(&2_u32.to_ne_bytes())
+}
+
+/// Whether an address message is about the API's VIP, which is renewed several times a second. `IFA_RT_PRIORITY` (9) is
+/// among the attributes after the 8 bytes of `struct ifaddrmsg`.
+fn is_of_api_vip(bytes: &[u8]) -> bool {
+    bytes.get(24..).and_then(|attributes| Attributes(attributes).get(9))
+        == Some(&API_VIP_METRIC.to_ne_bytes())
 }
 
 #[cfg(test)]

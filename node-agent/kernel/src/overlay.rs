@@ -24,7 +24,7 @@ use rtnetlink::packet_route::route::{
 use rtnetlink::packet_route::{AddressFamily, RouteNetlinkMessage};
 
 use crate::links::{Link, address_message, allow_forwarding, delete_link, link_at, link_named};
-use crate::routing::ip_of;
+use crate::routing::{ip_of, is_api_vip};
 use crate::rtnl::Rtnl;
 use crate::{Counters, KernelError, Netns, TableWatch, TableWriter};
 
@@ -126,7 +126,7 @@ impl Overlay {
         let (mut found, mut last) = (Vec::new(), None::<Link>);
         for message in self.rtnl.dump(request, "addresses").await? {
             let RouteNetlinkMessage::NewAddress(message) = message else { continue };
-            if message.header.scope != AddressScope::Universe {
+            if message.header.scope != AddressScope::Universe || is_api_vip(&message) {
                 continue;
             }
             if last.as_ref().is_none_or(|link| link.index != message.header.index) {
@@ -223,7 +223,7 @@ impl Overlay {
     }
 }
 
-fn local_address(message: &AddressMessage) -> Option<IpAddr> {
+pub(crate) fn local_address(message: &AddressMessage) -> Option<IpAddr> {
     let mut local = None;
     for attribute in &message.attributes {
         match attribute {

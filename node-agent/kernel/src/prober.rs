@@ -25,10 +25,10 @@ const FRAME: usize = 256;
 /// Sockets that receive the address claims of one namespace's neighbours.
 #[derive(Debug)]
 pub struct Prober {
-    arp: AsyncFd<OwnedFd>,
+    pub(crate) arp: AsyncFd<OwnedFd>,
     /// Receives neighbour advertisements; `None` in a kernel without IPv6.
     ndp: Option<AsyncFd<OwnedFd>>,
-    rtnl: Rtnl,
+    pub(crate) rtnl: Rtnl,
 }
 
 /// A neighbour's statement that it holds an address.

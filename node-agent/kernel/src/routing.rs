@@ -34,6 +34,12 @@ pub(crate) const OURS: RouteProtocol = RouteProtocol::Other(PROTOCOL);
 /// 5.18, which ignore `IFA_PROTO`. It has no effect, because it is meant for the prefix route.
 const ADDRESS_METRIC: u32 = PROTOCOL as u32;
 const IPV6_FLAGS: AddressFlags = AddressFlags::Nodad.union(AddressFlags::Noprefixroute);
+/// The metric that marks the API's VIP in both families.
+pub(crate) const API_VIP_METRIC: u32 = 1_106_443;
+
+pub(crate) fn is_api_vip(message: &AddressMessage) -> bool {
+    message.attributes.contains(&AddressAttribute::RoutePriority(API_VIP_METRIC))
+}
 
 fn family_of(family: AddressFamily) -> Option<Family> {
     match family {
@@ -58,7 +64,11 @@ pub(crate) enum FoundAddress {
     Foreign(String, IpNet),
 }
 
+/// Reads an address. The API's VIP is neither the agent's nor the node's, and is left out.
 pub(crate) fn read_address(message: &AddressMessage, names: &Names) -> Option<FoundAddress> {
+    if is_api_vip(message) {
+        return None;
+    }
     let interface = names.get(&message.header.index)?.clone();
     let mut local = None;
     let mut label = None;
