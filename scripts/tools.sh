@@ -2,7 +2,7 @@
 # Brings into place what building and testing need: pinned programs in .tools/bin, and Debian packages that are missing.
 # `tools.sh test` also brings the other clients that the tests use and the virtual machine.
 # `tools.sh vm` also brings the virtual machine, and for its clusters NFS and the image of BusyBox.
-# `tools.sh bench` also brings wireguard-go, and upstream's programs as `tools.sh upstream` does.
+# `tools.sh bench` also brings upstream's programs as `tools.sh upstream` does.
 # `tools.sh upstream` also brings upstream's control plane (.tools/upstream), node (.tools/kubelet) and containerd.
 # `tools.sh dist` also brings a C compiler and an emulator for the other architecture.
 # `tools.sh install` also brings a root file system with systemd, and the image of nginx.
@@ -76,6 +76,7 @@ debian_packages() {
 		iptables iptables
 		openssl openssl
 		setpriv util-linux
+		zbarimg zbar-tools
 	END
     # Containers of the tests are made of it. Debian's other busybox has the same path, and needs libraries.
     [[ $1 != test && $1 != vm && $1 != install && $1 != upstream ]] || is_static /bin/busybox || missing+=(busybox-static)
@@ -121,8 +122,8 @@ debian_packages() {
 		qemu-aarch64 qemu-user
 	END
     [ "$1" != up ] || have crun || have runc || missing+=(crun)
-    # What the mesh is compared with.
-    [ "$1" != bench ] || have wg || missing+=(wireguard-tools)
+    # For wireguard-go.
+    [[ $1 != bench && $1 != upstream ]] || have wg || missing+=(wireguard-tools)
     # What pods run on, ours and upstream's.
     [ "$1" != bench ] || while read -r program package; do
         have "$program" || missing+=("$package")
@@ -281,13 +282,13 @@ reference_prometheus() {
     install "$scratch/prometheus/usr/bin/prometheus" .tools/bin/prometheus
 }
 
-# What the mesh is compared with. It may be of another Debian than this machine's, so apt gets lists of its own.
+# The tests' laptop, and the mesh's reference. It may be of another Debian than this machine's, so apt gets lists of its own.
 reference_tunnel() {
     current wireguard-go "$wireguard_go_suite" && return 0
     say "downloading wireguard-go of Debian $wireguard_go_suite"
     local apt=$PWD/$scratch/apt
     if ! (private_apt "$apt" "$wireguard_go_suite" && cd "$apt" && apt-get "${apt_options[@]}" download wireguard-go); then
-        say "could not download wireguard-go: to measure the mesh, put one into .tools/bin"
+        say "could not download wireguard-go: to test peers or measure the mesh, put one into .tools/bin"
         return 0
     fi
     dpkg-deb -x "$apt"/wireguard-go_*.deb "$apt/unpacked"
@@ -384,6 +385,7 @@ if [ "${1:-}" = test ]; then
     python_packages "the Python client" compat/clients/requirements.txt python
     npm_packages "the JavaScript client" compat/clients/node node
     npm_packages "an OpenID provider" compat/oidc oidc
+    reference_tunnel
     registry
     firewalls
     reference_prometheus
@@ -405,8 +407,9 @@ bench | upstream)
     python3 scripts/images.py busybox
     reference_node
     reference_server
+    reference_tunnel
     [ "$1" != upstream ] || npm_packages "an OpenID provider" compat/oidc oidc
-    [ "$1" != bench ] || { reference_tunnel; traefik; python3 scripts/images.py csi; }
+    [ "$1" != bench ] || { traefik; python3 scripts/images.py csi; }
     ;;
 esac
 say "tools: kubectl $kubectl_version, helm $helm_version, cargo-nextest $nextest_version, cargo-deny $deny_version"

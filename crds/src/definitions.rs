@@ -15,6 +15,7 @@ pub fn definitions() -> Vec<CustomResourceDefinition> {
         VipRoute::crd(),
         VipPlacement::crd(),
         VipGuard::crd(),
+        crate::MeshPeer::crd(),
     ];
     for definition in &mut all {
         definition.metadata.labels =

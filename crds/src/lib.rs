@@ -21,6 +21,8 @@ pub mod service_annotations;
 mod gateway_on_node;
 mod host_ports;
 mod mesh;
+#[allow(unreachable_pub, reason = "the schema derive repeats the type inside a function")]
+mod mesh_peer;
 mod probe;
 mod selector;
 mod service_ports;
@@ -44,9 +46,11 @@ pub use finding::Finding;
 pub use gateway_on_node::GatewayOnNode;
 pub use host_ports::{Port, PortProtocol, PortReport, PortReports, PortState};
 pub use mesh::{
-    Candidate, CandidateKind, Candidates, DEFAULT_PEER, Endpoint, MAX_TEXT, NatClass, PathState, PeerReport,
-    PeerReports, Punch, PunchStep, Punches, Route, Routes, Unreadable, relays,
+    Candidate, CandidateKind, Candidates, DEFAULT_PEER, Endpoint, ExternalPeer, ExternalPeers,
+    ExternalSessions, MAX_TEXT, NatClass, PathState, PeerReport, PeerReports, Punch, PunchStep, Punches,
+    Route, Routes, Unreadable, relays,
 };
+pub use mesh_peer::{MeshPeer, MeshPeerSpec, MeshPeerStatus};
 pub use probe::{PROBES_PATH, Probe, ProbeFailure, ProbeKind};
 pub use selector::{Operator, Requirement, Selector};
 pub use service_ports::ServicePorts;

@@ -5,6 +5,7 @@
 //! state gives the same text.
 
 mod candidate;
+mod external;
 mod nat_class;
 mod peer_report;
 mod punch;
@@ -15,6 +16,7 @@ use std::collections::BTreeMap;
 use serde::de::DeserializeOwned;
 
 pub use candidate::{Candidate, CandidateKind, Candidates, Endpoint};
+pub use external::{ExternalPeer, ExternalPeers, ExternalSessions};
 pub use nat_class::NatClass;
 pub use peer_report::{DEFAULT_PEER, PathState, PeerReport, PeerReports};
 pub use punch::{Punch, PunchStep, Punches};

@@ -160,6 +160,10 @@ pub const ANNOTATION_WIREGUARD_ROUTES: &str = "litek8s.dev/wireguard-routes";
 /// Annotation of a Node, by the controller: for relayed routes, the relay that replaces the current one when it fails,
 /// in the same format.
 pub const ANNOTATION_WIREGUARD_STANDBY: &str = "litek8s.dev/wireguard-standby";
+/// Annotation of a relay's Node, by the controller: its MeshPeers ([`ExternalPeers`](crate::ExternalPeers)).
+pub const ANNOTATION_WIREGUARD_EXTERNAL_PEERS: &str = "litek8s.dev/wireguard-external-peers";
+/// Annotation of a relay's Node, by its agent: those in its device ([`ExternalSessions`](crate::ExternalSessions)).
+pub const ANNOTATION_WIREGUARD_EXTERNAL_SESSIONS: &str = "litek8s.dev/wireguard-external-sessions";
 
 /// Condition of a Node, by its agent: whether it is behind a NAT or a firewall. Its reason is a
 /// [`NatClass`](crate::NatClass).

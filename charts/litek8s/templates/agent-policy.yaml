@@ -75,10 +75,10 @@ spec:
     - expression: >-
         request.resource.resource != "nodes"
         || (object.spec == oldObject.spec && variables.labels == variables.labelsBefore
-        && variables.annotations.all(name, name.matches("^litek8s[.]dev/wireguard-(public-key|endpoint|peers|punch)$")
+        && variables.annotations.all(name, name.matches("^litek8s[.]dev/wireguard-(public-key|endpoint|peers|punch|external-sessions)$")
         || (name in variables.annotationsBefore && variables.annotationsBefore[name] == variables.annotations[name]))
         && variables.annotationsBefore.all(name, name in variables.annotations
-        || name.matches("^litek8s[.]dev/wireguard-(public-key|endpoint|peers|punch)$")))
+        || name.matches("^litek8s[.]dev/wireguard-(public-key|endpoint|peers|punch|external-sessions)$")))
       message: of a Node an agent may only change the status and how others reach it
     {{- end }}
 ---

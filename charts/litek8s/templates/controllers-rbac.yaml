@@ -24,6 +24,7 @@ rules:
   - apiGroups: [apiextensions.k8s.io]
     resources: [customresourcedefinitions]
     resourceNames:
+      - meshpeers.litek8s.dev
       - vipaddresses.netwrangler.dev
       - vipconfigs.netwrangler.dev
       - vipgateways.netwrangler.dev
@@ -88,6 +89,12 @@ rules:
     verbs: [list, watch, patch]
   - apiGroups: [""]
     resources: [nodes/status]
+    verbs: [patch]
+  - apiGroups: [litek8s.dev]
+    resources: [meshpeers]
+    verbs: [list, watch]
+  - apiGroups: [litek8s.dev]
+    resources: [meshpeers/status]
     verbs: [patch]
   {{- end }}
   {{- if $gateways }}

@@ -16,7 +16,9 @@ the kinds, and [samples](samples) has the objects for a first Service. An invali
 /// Who writes the objects of a kind.
 fn written(kind: &str) -> &'static str {
     match kind {
-        "VipConfig" | "VipNetwork" | "VipGateway" => "You write it; the controllers write its status.",
+        "VipConfig" | "VipNetwork" | "VipGateway" | "MeshPeer" => {
+            "You write it; the controllers write its status."
+        }
         "VipAddress" => "The controllers create one for each placed VIP.",
         _ => "The controllers create it.",
     }

@@ -6,7 +6,7 @@
 //! ```
 //!
 //! The address is not one of the node's, so the node answers no ARP request for it and never uses it as a source.
-//! Packets that arrive on any other link have no route to it.
+//! Packets that arrive on any other link have no route to it, except those of the mesh on a relay with MeshPeers.
 
 use std::net::IpAddr;
 
@@ -138,6 +138,24 @@ impl DnsLink {
         }
         Ok(())
     }
+}
+
+/// Adds or deletes the rules for queries that arrive on a further link.
+pub(crate) async fn set_rules(rtnl: &Rtnl, link: &str, is_wanted: bool) -> Result<(), KernelError> {
+    for family in [AddressFamily::Inet, AddressFamily::Inet6] {
+        let rule = rule(family, Some(link));
+        let (verb, message, flags, unchanged) = if is_wanted {
+            ("add", RouteNetlinkMessage::NewRule(rule), CREATE, libc::EEXIST)
+        } else {
+            ("del", RouteNetlinkMessage::DelRule(rule), 0, libc::ENOENT)
+        };
+        let what = || format!("rule {verb} iif {link} priority {PRIORITY} table {TABLE}");
+        tolerate(
+            rtnl.change(message, flags, what).await,
+            &[unchanged, libc::EAFNOSUPPORT, libc::EOPNOTSUPP],
+        )?;
+    }
+    Ok(())
 }
 
 async fn delete_device(rtnl: &Rtnl) -> Result<(), KernelError> {

@@ -11,6 +11,7 @@ use std::net::{IpAddr, Ipv4Addr};
 use std::sync::{Arc, Mutex, PoisonError};
 
 use ipnet::IpNet;
+use litek8s_nft::Table;
 use litek8s_plan::IPVS_INTERFACE;
 use litek8s_plan::mesh::{
     DEVICE, FILTER_TABLE, LinkOp, MESH_METRIC, MESH_PROTOCOL, MeshRoute, ObservedLink, OverlayFilter,
@@ -26,7 +27,7 @@ use rtnetlink::packet_route::{AddressFamily, RouteNetlinkMessage};
 use crate::links::{Link, address_message, allow_forwarding, delete_link, link_at, link_named};
 use crate::routing::{ip_of, is_api_vip};
 use crate::rtnl::Rtnl;
-use crate::{Counters, KernelError, Netns, TableWatch, TableWriter};
+use crate::{Counters, KernelError, Netns, TableWatch, TableWriter, dns_link};
 
 const PROTOCOL: RouteProtocol = RouteProtocol::Other(MESH_PROTOCOL);
 
@@ -174,8 +175,23 @@ impl Overlay {
     /// # Errors
     /// When the kernel refuses it; the previous filter stays in force then.
     pub async fn filter(&self, wanted: &OverlayFilter) -> Result<(), KernelError> {
-        let wanted = wanted.table();
+        self.sync_table(wanted.table()).await
+    }
+
+    /// As [`filter`](Self::filter), for a table that has further chains.
+    ///
+    /// # Errors
+    /// When the kernel refuses it; the previous table stays in force then.
+    pub async fn sync_table(&self, wanted: Table) -> Result<(), KernelError> {
         self.netfilter(move |writer| writer.sync(&wanted).map(drop)).await
+    }
+
+    /// Gives packets from the device the route to the node's DNS server, or takes it away.
+    ///
+    /// # Errors
+    /// When the kernel refuses it.
+    pub async fn route_dns(&self, is_wanted: bool) -> Result<(), KernelError> {
+        dns_link::set_rules(&self.rtnl, DEVICE, is_wanted).await
     }
 
     /// A watch for other programs' changes to the filter.
@@ -205,11 +221,13 @@ impl Overlay {
     /// # Errors
     /// When the kernel refuses a removal.
     pub async fn remove(&self) -> Result<(), KernelError> {
-        self.netfilter(TableWriter::remove).await?;
+        // The device goes first: no peer may outlast the filter.
         match delete_link(&self.rtnl, DEVICE).await {
-            Err(KernelError::NoLink(_)) => Ok(()),
-            other => other,
+            Err(KernelError::NoLink(_)) => {}
+            other => other?,
         }
+        self.netfilter(TableWriter::remove).await?;
+        self.route_dns(false).await
     }
 
     /// Runs blocking netlink calls outside the async runtime's worker threads.

@@ -12,6 +12,7 @@ mod facts;
 
 mod compile;
 mod desired;
+mod external;
 mod filter;
 
 mod diff;
@@ -31,6 +32,7 @@ pub use candidates::{Locality, Surroundings, aims, is_private};
 pub use compile::{Rejected, compile};
 pub use desired::{Device, Mesh, MeshPeer, MeshRoute, Missing};
 pub use diff::{MeshOp, ObservedDevice, ObservedPeer, diff};
+pub use external::{EXTERNAL_CHAIN, External, ExternalFilter};
 pub use facts::{MeshFacts, MeshNode, Own};
 pub use filter::{FILTER_TABLE, OverlayChain, OverlayFilter, OverlayHook, OverlayRule};
 pub use link::{LinkOp, ObservedLink, link_diff};

@@ -39,14 +39,27 @@ impl KeyPair {
         if let Some(text) = files::read_if_exists(path).map_err(fail)? {
             return Self::parse(&text).ok_or_else(|| KeyError::Unreadable(path.to_owned()));
         }
-        let mut private = [0; 32];
-        aws_lc_rs::rand::fill(&mut private).map_err(|_| KeyError::Random)?;
-        let private = PrivateKey(private).clamped();
+        let pair = Self::generate()?;
         if let Some(directory) = path.parent() {
             files::private_directory(directory).map_err(fail)?;
         }
-        files::write_private(path, format!("{}\n", PeerKey(private)).as_bytes()).map_err(fail)?;
-        Ok(Self { private })
+        files::write_private(path, format!("{}\n", pair.expose_private()).as_bytes()).map_err(fail)?;
+        Ok(pair)
+    }
+
+    /// A new key pair, which is stored nowhere.
+    ///
+    /// # Errors
+    /// When the system has no random numbers.
+    pub fn generate() -> Result<Self, KeyError> {
+        let mut private = [0; 32];
+        aws_lc_rs::rand::fill(&mut private).map_err(|_| KeyError::Random)?;
+        Ok(Self { private: PrivateKey(private).clamped() })
+    }
+
+    /// The private key, as `wg genkey` prints it.
+    pub fn expose_private(&self) -> String {
+        PeerKey(self.private).to_string()
     }
 
     /// Parses the base64 text in the file.

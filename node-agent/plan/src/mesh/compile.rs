@@ -156,4 +156,4 @@ fn routes(facts: &MeshFacts, nodes: &BTreeMap<&str, &MeshNode>, mtu: u32) -> BTr
 }
 
 #[cfg(test)]
-mod tests;
+pub(super) mod tests;
