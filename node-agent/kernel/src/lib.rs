@@ -61,8 +61,8 @@ pub use monitor::{Monitor, Notice};
 pub use netns::Netns;
 pub use nflog::{LoggedPacket, PacketLog};
 pub use nft::{
-    BaseChain, CachedTable, Counters, LOG_CHAIN_PREFIX, PodPort, PodTables, PortGuard, TableWatch,
-    TableWriter, base_chains, map_host_ports, masquerade_pods,
+    BaseChain, CLAMP_MSS_CHAIN, CachedTable, Counters, LOG_CHAIN_PREFIX, PodPort, PodTables, PortGuard,
+    TableWatch, TableWriter, base_chains, map_host_ports, masquerade_pods,
 };
 pub use overlay::Overlay;
 pub use pod_links::PodEnd;

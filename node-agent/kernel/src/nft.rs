@@ -21,7 +21,7 @@ mod watch;
 mod writer;
 
 pub use cached::CachedTable;
-pub use dialect::LOG_CHAIN_PREFIX;
+pub use dialect::{CLAMP_MSS_CHAIN, LOG_CHAIN_PREFIX};
 pub use inspect::{BaseChain, Counters, base_chains};
 pub use pods::{PodTables, map_host_ports, masquerade_pods};
 pub use ports::{PodPort, PortGuard};

@@ -9,10 +9,14 @@ use super::expression::{Program, fixed};
 /// How the names of the chains that log begin; see [`TableWriter::open_logging`](crate::TableWriter::open_logging).
 pub const LOG_CHAIN_PREFIX: &str = "log-";
 
+/// The name of a regular chain that is empty in the model. The writer gives it one rule, which lowers the maximum segment
+/// size in a TCP SYN to what the packet's route carries. It may be reached from the hooks forward, output and postrouting.
+pub const CLAMP_MSS_CHAIN: &str = "clamp-mss";
+
 /// The kind of a table.
 #[derive(Debug, Clone, Copy)]
 pub(super) enum Dialect {
-    /// Of family `inet`, and all in the model.
+    /// Of family `inet`, and all in the model but [`CLAMP_MSS_CHAIN`].
     Plain,
     /// Of family `inet`, with chains that log to this group.
     Logging(u16),
@@ -32,7 +36,7 @@ impl Dialect {
     /// The rules of the chain with this name, if they are fixed.
     pub(super) fn fixed_rules(self, chain: &str) -> Option<Vec<Program>> {
         match self {
-            Self::Plain => None,
+            Self::Plain => (chain == CLAMP_MSS_CHAIN).then(|| vec![fixed::clamp_mss()]),
             Self::Logging(group) => {
                 chain.starts_with(LOG_CHAIN_PREFIX).then(|| vec![fixed::log(group, chain)])
             }

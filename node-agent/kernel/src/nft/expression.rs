@@ -104,6 +104,12 @@ enum Expression {
         group: u16,
         prefix: String,
     },
+    /// Loads the largest TCP segment that fits the packet's route, in the host's byte order.
+    RouteMss(Register),
+    /// Puts a value of two bytes into the network's byte order.
+    HostToNetwork(Register),
+    /// Lowers the TCP option "maximum segment size"; the kernel never raises it.
+    StoreMss(Register),
 }
 
 /// Where a register's value comes from, or goes to.

@@ -108,7 +108,11 @@ impl Machine {
             Expression::Verdict(verdict) => self.statement(verdict.into()),
             Expression::Counter => self.statement(Statement::Counter),
             Expression::Notrack => self.statement(Statement::Notrack),
-            Expression::Limit { .. } | Expression::Log { .. } => None,
+            Expression::Limit { .. }
+            | Expression::Log { .. }
+            | Expression::RouteMss(_)
+            | Expression::HostToNetwork(_)
+            | Expression::StoreMss(_) => None,
         }
     }
 

@@ -1,4 +1,5 @@
-//! The rules that the model cannot express, as programs: the one that logs, and those that guard the pods' bridge ports.
+//! The rules that the model cannot express, as programs: those that log, clamp the segment size, and guard the pods'
+//! bridge ports.
 
 use litek8s_nft::{Family, Selector, Verdict, protocol};
 
@@ -32,6 +33,14 @@ const LINK_LOCAL: ([u8; 16], [u8; 16]) =
 /// `01:80:c2:00:00:00/40`. A bridge hands these frames to the node without its prerouting hook.
 const BRIDGE_GROUP: ([u8; 6], [u8; 6]) = ([0xff, 0xff, 0xff, 0xff, 0xff, 0], [0x01, 0x80, 0xc2, 0, 0, 0]);
 const MULTICAST: ([u8; 6], [u8; 6]) = ([1, 0, 0, 0, 0, 0], [1, 0, 0, 0, 0, 0]);
+const TCP_FLAGS: Origin = Origin::Payload(TRANSPORT_HEADER, 13, 1);
+const SYN: ([u8; 1], [u8; 1]) = ([0x02], [0x02]);
+
+/// `tcp flags syn tcp option maxseg size set rt mtu`
+pub(in crate::nft) fn clamp_mss() -> Program {
+    let syn = rule().is(PROTOCOL, &[protocol::TCP]).masked(TCP_FLAGS, SYN);
+    syn.then(Expression::RouteMss(0)).then(Expression::HostToNetwork(0)).then(Expression::StoreMss(0))
+}
 
 /// `limit rate 1/second burst 5 packets log prefix CHAIN group GROUP`
 pub(in crate::nft) fn log(group: u16, chain: &str) -> Program {

@@ -21,6 +21,12 @@ const FULLY_RANDOM: u32 = 0x10;
 const IMPLIED_NAT_FLAGS: u32 = 0x3;
 /// `NFT_PAYLOAD_CSUM_INET`, and the offset of the checksum in a UDP header, the only header that we write to.
 const UDP_CHECKSUM: (u32, u32) = (1, 6);
+/// `NFT_RT_TCPMSS`
+const ROUTE_MSS: [(u16, u32); 1] = [(2, 3)];
+/// `NFT_BYTEORDER_HTON`, and the bytes in all and of each value.
+const HOST_TO_NETWORK: [(u16, u32); 3] = [(3, 1), (4, 2), (5, 2)];
+/// `TCPOPT_MSS`; the offset and length of its value, and `NFT_EXTHDR_OP_TCPOPT`.
+const MSS_OPTION: ([u8; 1], [(u16, u32); 3]) = ([2], [(3, 2), (4, 2), (6, 1)]);
 
 /// The value of one attribute of an expression.
 enum Argument<'a> {
@@ -35,6 +41,7 @@ enum Argument<'a> {
 pub(super) fn write(writer: &mut Writer, expression: &Expression) {
     use Argument::{Bytes, Data, Name, Number, Register};
     let random = |fully: bool| Number(if fully { FULLY_RANDOM } else { 0 });
+    let number = |(attribute, value): (u16, u32)| (attribute, Number(value));
     match expression {
         Expression::Load(register, origin) => write_origin(writer, *origin, *register, false),
         Expression::Store(origin, register) => write_origin(writer, *origin, *register, true),
@@ -86,6 +93,17 @@ pub(super) fn write(writer: &mut Writer, expression: &Expression) {
         }
         Expression::Log { group, prefix } => {
             put(writer, "log", [(1, Bytes(&group.to_be_bytes())), (2, Name(prefix))]);
+        }
+        Expression::RouteMss(register) => {
+            put(writer, "rt", [(1, Register(*register))].into_iter().chain(ROUTE_MSS.map(number)));
+        }
+        Expression::HostToNetwork(register) => {
+            let registers = [(1, Register(*register)), (2, Register(*register))];
+            put(writer, "byteorder", registers.into_iter().chain(HOST_TO_NETWORK.map(number)));
+        }
+        Expression::StoreMss(register) => {
+            let option = [(7, Register(*register)), (2, Bytes(&MSS_OPTION.0))];
+            put(writer, "exthdr", option.into_iter().chain(MSS_OPTION.1.map(number)));
         }
     }
 }
@@ -141,6 +159,7 @@ pub(super) fn read(expression: Attributes<'_>) -> Option<Expression> {
     let value = |attribute: u16| data.nest(attribute)?.get(1).map(<[u8]>::to_vec);
     let flag = |attribute: u16| (number(attribute) <= 1).then_some(number(attribute) == 1);
     let random = |flags: u32| (flags & !FULLY_RANDOM == 0).then_some(flags != 0);
+    let has = |all: &[(u16, u32)]| all.iter().all(|&(attribute, value)| number(attribute) == value);
     let set = || data.string(1).map(str::to_owned);
     let access = |origin: Origin, when_stored: u16| match register(when_stored) {
         Some(from) => Some(Expression::Store(origin, from)),
@@ -209,6 +228,11 @@ pub(super) fn read(expression: Attributes<'_>) -> Option<Expression> {
             group: u16::from_be_bytes(data.get(1)?.try_into().ok()?),
             prefix: data.string(2)?.to_owned(),
         },
+        "rt" if has(&ROUTE_MSS) => Expression::RouteMss(register(1)?),
+        "byteorder" if number(1) == number(2) && has(&HOST_TO_NETWORK) => {
+            Expression::HostToNetwork(register(1)?)
+        }
+        "exthdr" if data.get(2)? == MSS_OPTION.0 && has(&MSS_OPTION.1) => Expression::StoreMss(register(7)?),
         _ => return None,
     })
 }
