@@ -2,10 +2,13 @@
 
 use std::ffi::{c_int, c_uint, c_ulong};
 use std::fs::File;
-use std::io;
+use std::io::{self, IoSlice, IoSliceMut};
 use std::os::fd::{AsRawFd, OwnedFd};
 use std::os::unix::fs::OpenOptionsExt;
+use std::sync::{PoisonError, RwLock};
 
+use nix::errno::Errno;
+use tokio::io::Interest;
 use tokio::io::unix::AsyncFd;
 
 use crate::prober::registered;
@@ -13,15 +16,25 @@ use crate::{KernelError, Netns};
 
 /// The character device that creates TUN interfaces.
 const CONTROL: &str = "/dev/net/tun";
+const TCP_OFFLOADS: c_uint = libc::TUN_F_CSUM | libc::TUN_F_TSO4 | libc::TUN_F_TSO6;
+/// `TUN_F_UDP_TUNNEL_GSO` and `TUN_F_UDP_TUNNEL_GSO_CSUM`
+const UDP_TUNNEL_OFFLOADS: c_uint = 0x80 | 0x100;
+/// The length of a `struct virtio_net_hdr`, the kernel's default.
+const SHORT_HEADER_LEN: usize = 10;
 
 /// An open TUN device. The interface is persistent: after this handle is dropped it keeps its addresses and routes, and
 /// can be opened again.
 #[derive(Debug)]
 pub struct Tun {
     device: AsyncFd<OwnedFd>,
+    /// How much of a frame's header the kernel reads and writes. It must not change during such a call.
+    header_len: RwLock<usize>,
 }
 
 impl Tun {
+    /// The length of a `struct virtio_net_hdr_v1_hash_tunnel`, with which each frame starts.
+    pub const FRAME_HEADER_LEN: usize = 24;
+
     /// Opens the device `name` inside `namespace`, and creates it if it does not exist. Needs a tokio runtime.
     ///
     /// # Errors
@@ -36,12 +49,7 @@ impl Tun {
     /// # Errors
     /// As [`Self::open`].
     pub fn open_with_offloads(namespace: &Netns, name: &str) -> Result<Self, KernelError> {
-        Self::attach(
-            namespace,
-            name,
-            libc::IFF_VNET_HDR,
-            libc::TUN_F_CSUM | libc::TUN_F_TSO4 | libc::TUN_F_TSO6,
-        )
+        Self::attach(namespace, name, libc::IFF_VNET_HDR, TCP_OFFLOADS)
     }
 
     fn attach(namespace: &Netns, name: &str, flags: c_int, offloads: c_uint) -> Result<Self, KernelError> {
@@ -50,7 +58,47 @@ impl Tun {
             source,
         };
         let file = namespace.run(|| attached(name, flags, offloads))?.map_err(refused)?;
-        Ok(Self { device: registered(file.into())? })
+        Ok(Self { device: registered(file.into())?, header_len: RwLock::new(SHORT_HEADER_LEN) })
+    }
+
+    /// Extends the offloads to TCP inside UDP tunnels such as VXLAN. From then on, packets pass only as frames.
+    ///
+    /// # Errors
+    /// Before Linux 6.17. The other offloads go on working.
+    pub fn offload_udp_tunnels(&self) -> io::Result<()> {
+        let mut header_len = self.header_len.write().unwrap_or_else(PoisonError::into_inner);
+        configure(self.device.get_ref(), TCP_OFFLOADS | UDP_TUNNEL_OFFLOADS, Self::FRAME_HEADER_LEN)?;
+        *header_len = Self::FRAME_HEADER_LEN;
+        Ok(())
+    }
+
+    /// [`Self::receive`] for a device with offloads. The packet follows a header of [`Self::FRAME_HEADER_LEN`] bytes.
+    ///
+    /// # Errors
+    /// When the device no longer exists.
+    pub async fn receive_frame(&self, frame: &mut [u8]) -> io::Result<usize> {
+        let (header, packet) =
+            frame.split_at_mut_checked(Self::FRAME_HEADER_LEN).ok_or(io::ErrorKind::InvalidInput)?;
+        let read = |device: &OwnedFd| -> io::Result<usize> {
+            let used = self.header_len.read().unwrap_or_else(PoisonError::into_inner);
+            let mut parts = [IoSliceMut::new(&mut header[..*used]), IoSliceMut::new(&mut *packet)];
+            Ok(nix::sys::uio::readv(device, &mut parts)? + Self::FRAME_HEADER_LEN - *used)
+        };
+        self.device.async_io(Interest::READABLE, read).await
+    }
+
+    /// [`Self::send`] for such a frame.
+    ///
+    /// # Errors
+    /// When the device no longer exists.
+    pub async fn send_frame(&self, frame: &[u8]) -> io::Result<()> {
+        let (header, packet) =
+            frame.split_at_checked(Self::FRAME_HEADER_LEN).ok_or(io::ErrorKind::InvalidInput)?;
+        let write = |device: &OwnedFd| {
+            let used = self.header_len.read().unwrap_or_else(PoisonError::into_inner);
+            sent(nix::sys::uio::writev(device, &[IoSlice::new(&header[..*used]), IoSlice::new(packet)]))
+        };
+        self.device.async_io(Interest::WRITABLE, write).await
     }
 
     /// Reads the next packet that the kernel routed into the device, and returns its length in bytes.
@@ -71,14 +119,16 @@ impl Tun {
     /// # Errors
     /// When the device no longer exists. A packet that the kernel rejects is dropped, as on any link.
     pub async fn send(&self, packet: &[u8]) -> io::Result<()> {
-        loop {
-            let mut ready = self.device.writable().await?;
-            let Ok(written) = ready.try_io(|device| write(device.get_ref(), packet)) else { continue };
-            return match written {
-                // `EIO`: the interface is down. `EINVAL`: the bytes are not an IP packet.
-                Err(error) if matches!(error.raw_os_error(), Some(libc::EIO | libc::EINVAL)) => Ok(()),
-                other => other,
-            };
+        self.device.async_io(Interest::WRITABLE, |device| sent(nix::unistd::write(device, packet))).await
+    }
+}
+
+/// An earlier release that opens the device next takes the short header for granted.
+impl Drop for Tun {
+    fn drop(&mut self) {
+        if *self.header_len.get_mut().unwrap_or_else(PoisonError::into_inner) != SHORT_HEADER_LEN {
+            // This fails only if the device is gone.
+            drop(configure(self.device.get_ref(), TCP_OFFLOADS, SHORT_HEADER_LEN));
         }
     }
 }
@@ -87,8 +137,12 @@ fn read(device: &OwnedFd, buffer: &mut [u8]) -> io::Result<usize> {
     nix::unistd::read(device, buffer).map_err(Into::into)
 }
 
-fn write(device: &OwnedFd, packet: &[u8]) -> io::Result<()> {
-    nix::unistd::write(device, packet).map(drop).map_err(Into::into)
+fn sent(written: Result<usize, Errno>) -> io::Result<()> {
+    match written {
+        // `EIO`: the interface is down. `EINVAL`: the bytes are not an IP packet.
+        Ok(_) | Err(Errno::EIO | Errno::EINVAL) => Ok(()),
+        Err(error) => Err(error.into()),
+    }
 }
 
 #[allow(unsafe_code, reason = "no safe wrapper makes a TUN device")]
@@ -106,12 +160,26 @@ fn attached(name: &str, flags: c_int, offloads: c_uint) -> io::Result<File> {
         *place = libc::c_char::from_ne_bytes([byte]);
     }
     let device = file.as_raw_fd();
-    // The offloads are always set: a persistent device keeps those of its last user.
-    // SAFETY: the request lives until the calls return; the first reads and writes it, the others take a number.
+    // SAFETY: the request lives until the calls return; the first reads and writes it, the other takes a number.
     let failed = unsafe {
         libc::ioctl(device, libc::TUNSETIFF, std::ptr::from_mut(&mut request)) < 0
-            || libc::ioctl(device, libc::TUNSETOFFLOAD, c_ulong::from(offloads)) < 0
             || libc::ioctl(device, libc::TUNSETPERSIST, 1) < 0
     };
-    if failed { Err(io::Error::last_os_error()) } else { Ok(file) }
+    if failed {
+        return Err(io::Error::last_os_error());
+    }
+    // A persistent device keeps the settings of its last user.
+    configure(&file, offloads, SHORT_HEADER_LEN)?;
+    Ok(file)
+}
+
+#[allow(unsafe_code, reason = "no safe wrapper configures a TUN device")]
+fn configure(device: &impl AsRawFd, offloads: c_uint, header_len: usize) -> io::Result<()> {
+    let (device, header_len) = (device.as_raw_fd(), c_int::try_from(header_len).map_err(io::Error::other)?);
+    // SAFETY: the first call takes a number; the second reads an int that lives until it returns.
+    let failed = unsafe {
+        libc::ioctl(device, libc::TUNSETOFFLOAD, c_ulong::from(offloads)) < 0
+            || libc::ioctl(device, libc::TUNSETVNETHDRSZ, std::ptr::from_ref(&header_len)) < 0
+    };
+    if failed { Err(io::Error::last_os_error()) } else { Ok(()) }
 }

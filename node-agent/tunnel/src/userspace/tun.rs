@@ -8,7 +8,7 @@ use gotatun::tun::{IpRecv, IpSend, MtuWatcher};
 use litek8s_kernel::Tun;
 use tokio::sync::mpsc;
 
-use super::offload::{Coalescer, MAX_FRAME, Segments, gather};
+use super::offload::{Coalescer, MAX_FRAME, Segments, gather, is_vxlan};
 
 /// How many packets may wait for the device. Those that wait together can be coalesced.
 const QUEUE_LEN: usize = 256;
@@ -41,7 +41,7 @@ impl IpRecv for TunReader {
         &'a mut self,
         _: &mut PacketBufPool,
     ) -> io::Result<impl Iterator<Item = Packet<Ip>> + Send + 'a> {
-        let length = self.tun.receive(&mut self.frame).await?;
+        let length = self.tun.receive_frame(&mut self.frame).await?;
         // Anything that is not an IP packet is ignored.
         if let Some(segments) = self.frame.get(..length).and_then(Segments::parse) {
             self.packets.extend((0..segments.count()).filter_map(|index| {
@@ -70,12 +70,21 @@ impl IpSend for TunWriter {
 /// Writes what is queued. That the device was deleted is noticed by the reader.
 async fn write_queued(tun: Arc<Tun>, mut queued: mpsc::Receiver<Packet>) {
     let (mut coalescer, mut batch) = (Coalescer::default(), Vec::new());
+    let mut has_seen_vxlan = false;
     while queued.recv_many(&mut batch, QUEUE_LEN).await > 0 {
         gather(&mut queued, &mut batch, QUEUE_LEN).await;
         let mut rest = batch.as_slice();
         while let Some((first, following)) = rest.split_first() {
+            // Not before it is of use: the longer header would outlast a killed process, and confuse an earlier release.
+            if !has_seen_vxlan && is_vxlan(first.as_ref()) {
+                has_seen_vxlan = true;
+                match tun.offload_udp_tunnels() {
+                    Ok(()) => coalescer.include_vxlan(),
+                    Err(error) => tracing::info!(%error, "VXLAN is not offloaded; that needs Linux 6.17"),
+                }
+            }
             let (frame, count) = coalescer.next(first, following);
-            if let Err(error) = tun.send(frame).await {
+            if let Err(error) = tun.send_frame(frame).await {
                 tracing::debug!(%error, "failed to write to the TUN device, dropping the packets");
             }
             rest = &rest[count..];

@@ -1,13 +1,18 @@
 //! From a frame that was read from the TUN device to IP packets with checksums.
 
+use super::udp_tunnel::{GSO_UDP_TUNNEL, UdpTunnel};
 use super::{
     CWR, FIN, GSO_NONE, GSO_TCPV4, GSO_TCPV6, HEADER_LEN, IPV4_ID, NEEDS_CSUM, PSH, TCP_CHECKSUM, TCP_FLAGS,
-    TCP_SEQUENCE, TcpLayout, VirtioHeader, checksum, get_u16, get_u32, length, set_u16,
+    TCP_SEQUENCE, TcpLayout, VirtioHeader, checksum, finish_ip_header, get_u16, get_u32, length, set_u16,
 };
 
 /// The packets that a frame stands for.
 pub(crate) struct Segments<'a> {
+    /// As if there were no outer headers.
     header: VirtioHeader,
+    /// The outer headers, if `packet` is inside a UDP tunnel.
+    outer: &'a [u8],
+    tunnel: Option<UdpTunnel>,
     packet: &'a [u8],
     /// Set if the packet is TCP that has to be cut into segments.
     layout: Option<TcpLayout>,
@@ -17,7 +22,14 @@ impl<'a> Segments<'a> {
     /// Reads a frame; `None` if its header contradicts its packet, or asks for an offload that was not offered.
     pub(crate) fn parse(frame: &'a [u8]) -> Option<Self> {
         let (header, packet) = frame.split_first_chunk::<HEADER_LEN>()?;
-        let header = VirtioHeader::decode(header);
+        let mut header = VirtioHeader::decode(header);
+        let mut tunnel = None;
+        if header.gso_type & GSO_UDP_TUNNEL != 0 {
+            tunnel = Some(UdpTunnel::of_frame(header, packet)?);
+            header.gso_type &= !GSO_UDP_TUNNEL;
+            header.csum_start = header.csum_start.checked_sub(header.inner_nh_offset)?;
+        }
+        let (outer, packet) = packet.split_at(tunnel.map_or(0, |tunnel| tunnel.inner));
         let start = usize::from(header.csum_start);
         let needs_checksum = header.flags & NEEDS_CSUM != 0;
         if needs_checksum && start + usize::from(header.csum_offset) + 2 > packet.len() {
@@ -31,7 +43,7 @@ impl<'a> Segments<'a> {
             }
             _ => return None,
         };
-        Some(Self { header, packet, layout })
+        Some(Self { header, outer, tunnel, packet, layout })
     }
 
     /// The number of packets.
@@ -42,11 +54,23 @@ impl<'a> Segments<'a> {
 
     /// The length of the packet number `index`.
     pub(crate) fn len_of(&self, index: usize) -> usize {
-        self.layout.map_or(self.packet.len(), |layout| layout.payload + self.payload(layout, index).len())
+        self.outer.len()
+            + self
+                .layout
+                .map_or(self.packet.len(), |layout| layout.payload + self.payload(layout, index).len())
     }
 
     /// Writes the packet number `index` into `out`, which is [`Self::len_of`] bytes long.
     pub(crate) fn write(&self, index: usize, out: &mut [u8]) {
+        let (outer, inner) = out.split_at_mut(self.outer.len());
+        outer.copy_from_slice(self.outer);
+        self.write_inner(index, inner);
+        if let Some((tunnel, layout)) = self.tunnel.zip(self.layout) {
+            tunnel.finish_segment(out, index, layout.tcp);
+        }
+    }
+
+    fn write_inner(&self, index: usize, out: &mut [u8]) {
         match self.layout {
             Some(layout) => self.write_segment(layout, index, out),
             None => out.copy_from_slice(self.packet),
@@ -76,7 +100,7 @@ impl<'a> Segments<'a> {
         if !is_ipv6 {
             set_u16(out, IPV4_ID, get_u16(self.packet, IPV4_ID).wrapping_add(length(index)));
         }
-        layout.finish_ip_header(out);
+        finish_ip_header(out, tcp);
 
         let offset = u32::from(length(index)) * u32::from(self.header.gso_size);
         let sequence = get_u32(self.packet, tcp + TCP_SEQUENCE).wrapping_add(offset);

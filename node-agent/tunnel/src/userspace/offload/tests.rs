@@ -23,27 +23,51 @@ fn stream(is_ipv6: bool, sequence: u32, data: &[u8], size: usize) -> Vec<Vec<u8>
         let sequence = sequence.wrapping_add(u32::try_from(index * size).unwrap()).to_be_bytes();
         let flags = if index + 1 == count { ACK | PSH } else { ACK };
         let rest = [0, 0, 0, 9, 0x80, flags, 1, 0, 0, 0, 0, 0, 1, 1, 8, 10, 0, 0, 0, 1, 0, 0, 0, 2];
-        let mut tcp = [&[0x9c, 0x40, 0, 80][..], &sequence, &rest, payload].concat();
-        let addresses: Vec<u8> = (1..=if is_ipv6 { 32 } else { 8 }).collect();
-        let tcp_length = length(tcp.len()).to_be_bytes();
-        let checksum = !plain_sum(&[&addresses[..], &[0, 6], &tcp_length, &tcp].concat());
-        set_u16(&mut tcp, TCP_CHECKSUM, checksum);
-        if is_ipv6 {
-            return [&[0x60, 0, 0, 0][..], &tcp_length, &[6, 64], &addresses, &tcp].concat();
-        }
-        let (total, id) = (length(20 + tcp.len()), 0xfffe_u16.wrapping_add(length(index)));
-        let mut ip =
-            [&[0x45, 0][..], &total.to_be_bytes(), &id.to_be_bytes(), &[0x40, 0, 64, 6, 0, 0], &addresses]
-                .concat();
-        let checksum = !plain_sum(&ip);
-        set_u16(&mut ip, IPV4_CHECKSUM, checksum);
-        [ip, tcp].concat()
+        let tcp = [&[0x9c, 0x40, 0, 80][..], &sequence, &rest, payload].concat();
+        ip_packet(is_ipv6, index, TCP, tcp, Some(TCP_CHECKSUM))
     };
     data.chunks(size).enumerate().map(segment).collect()
 }
 
+fn ip_packet(
+    is_ipv6: bool,
+    index: usize,
+    protocol: u8,
+    mut body: Vec<u8>,
+    checksum_at: Option<usize>,
+) -> Vec<u8> {
+    let addresses: Vec<u8> = (1..=if is_ipv6 { 32 } else { 8 }).collect();
+    let body_length = length(body.len()).to_be_bytes();
+    if let Some(at) = checksum_at {
+        let checksum = !plain_sum(&[&addresses[..], &[0, protocol], &body_length, &body].concat());
+        set_u16(&mut body, at, if checksum == 0 && protocol != TCP { u16::MAX } else { checksum });
+    }
+    if is_ipv6 {
+        return [&[0x60, 0, 0, 0][..], &body_length, &[protocol, 64], &addresses, &body].concat();
+    }
+    let (total, id) = (length(20 + body.len()), 0xfffe_u16.wrapping_add(length(index)));
+    let mut ip =
+        [&[0x45, 0][..], &total.to_be_bytes(), &id.to_be_bytes(), &[0x40, 0, 64, protocol, 0, 0], &addresses]
+            .concat();
+    let checksum = !plain_sum(&ip);
+    set_u16(&mut ip, IPV4_CHECKSUM, checksum);
+    [ip, body].concat()
+}
+
+/// The packets in VXLAN, if `outer` says whether by IPv6 and with a checksum.
+fn encapsulated(packets: Vec<Vec<u8>>, outer: Option<(bool, bool)>) -> Vec<Vec<u8>> {
+    let Some((is_ipv6, has_checksum)) = outer else { return packets };
+    let encapsulate = |(index, inner): (usize, Vec<u8>)| {
+        let udp = [512, 8475, length(30 + inner.len()), 0].map(u16::to_be_bytes).concat();
+        let body = [&udp[..], &[8, 0, 0, 0, 0, 0, 1, 0], &[2; 14], &inner].concat();
+        ip_packet(is_ipv6, index, 17, body, has_checksum.then_some(6))
+    };
+    packets.into_iter().enumerate().map(encapsulate).collect()
+}
+
 fn coalesce(mut packets: &[Vec<u8>]) -> Vec<Vec<u8>> {
     let (mut coalescer, mut frames) = (Coalescer::default(), Vec::new());
+    coalescer.include_vxlan();
     while let Some((first, following)) = packets.split_first() {
         let (frame, count) = coalescer.next(first, following);
         frames.push(frame.to_vec());
@@ -75,11 +99,12 @@ proptest! {
     #[test]
     fn a_stream_becomes_one_frame_and_the_same_segments_again(
         is_ipv6: bool,
+        outer in any::<Option<(bool, bool)>>(),
         sequence in prop_oneof![any::<u32>(), Just(u32::MAX - 100)],
         data in vec(any::<u8>(), 1..2000),
         size in 1..700_usize,
     ) {
-        let packets = stream(is_ipv6, sequence, &data, size);
+        let packets = encapsulated(stream(is_ipv6, sequence, &data, size), outer);
         prop_assert_eq!(coalesce(&packets).len(), 1);
         prop_assert_eq!(round_trip(&packets), packets);
     }
@@ -87,9 +112,10 @@ proptest! {
     #[test]
     fn damaged_cut_lost_and_reordered_packets_arrive_as_they_were(
         is_ipv6: bool,
-        faults in vec((0..4_u8, 0..6_usize, 0..120_usize, 1..=255_u8), 1..4),
+        outer in any::<Option<(bool, bool)>>(),
+        faults in vec((0..4_u8, 0..6_usize, 0..160_usize, 1..=255_u8), 1..4),
     ) {
-        let mut packets = stream(is_ipv6, 7, &[0x5a; 500], 50);
+        let mut packets = encapsulated(stream(is_ipv6, 7, &[0x5a; 500], 50), outer);
         for (kind, index, at, bits) in faults {
             match kind {
                 0 => packets[index].iter_mut().skip(at).take(1).for_each(|byte| *byte ^= bits),
@@ -105,15 +131,25 @@ proptest! {
     fn a_frame_with_any_header_gives_packets_no_longer_than_itself(
         is_ipv6: bool,
         gso_type in 0..6_u8,
-        (flags, gso_size, csum_start, csum_offset) in (0..2_u8, 0..80_u16, 0..140_u16, 0..140_u16),
+        (flags, gso_size, csum_start, csum_offset) in (0..16_u8, 0..80_u16, 0..140_u16, 0..140_u16),
+        (tunnel, outer_th_offset, inner_nh_offset) in (0..3_u8, 0..50_u16, 0..80_u16),
         cut in 0..140_usize,
     ) {
-        let header = VirtioHeader { flags, gso_type, hdr_len: 0, gso_size, csum_start, csum_offset };
+        let gso_type = gso_type | (tunnel << 5);
+        let header = VirtioHeader {
+            flags, gso_type, hdr_len: 0, gso_size, csum_start, csum_offset, outer_th_offset, inner_nh_offset,
+        };
         let mut packet = stream(is_ipv6, 0, &[0x5a; 60], 60).remove(0);
         packet.truncate(cut);
         let packets = segment(&[&header.encode()[..], &packet].concat());
         prop_assert!(packets.iter().all(|segment| segment.len() <= packet.len()));
     }
+}
+
+#[test]
+fn vxlan_stays_apart_for_a_kernel_without_that_offload() {
+    let packets = encapsulated(stream(false, 0, &[1; 300], 100), Some((false, true)));
+    assert_eq!(Coalescer::default().next(&packets[0], &packets[1..]).1, 1);
 }
 
 #[test]
