@@ -18,6 +18,8 @@ pub mod names;
 pub mod policy;
 pub mod service_annotations;
 
+pub mod client_address;
+
 mod gateway_on_node;
 mod host_ports;
 mod mesh;

@@ -2,6 +2,7 @@
 //! condition, and turns the nodes' reports into the Services' status. The nodes open the ports; they may write no
 //! Service.
 
+mod client_address;
 mod decide;
 #[cfg(test)]
 mod tests;
@@ -23,6 +24,7 @@ use crate::api::Api;
 use crate::decoding;
 use crate::endpoints::internal::{Internal, controller_user};
 use crate::events::{EventWriter, NewEvent};
+use client_address::MissingTunnels;
 use decide::{Decision, Facts, NodeFact};
 
 /// The controller's ServiceAccount, as in kube-controller-manager.
@@ -36,26 +38,36 @@ pub(super) struct LoadBalancers {
     events: Arc<EventWriter>,
     /// The nodes that report their ports.
     nodes: BTreeMap<Arc<str>, NodeFact>,
+    tunnels: MissingTunnels,
     /// The Services that have ports on the nodes, or had.
     services: BTreeMap<ObjectKey, Box<Service>>,
 }
 
 impl LoadBalancers {
     pub(super) fn new() -> Self {
-        Self { events: Arc::default(), nodes: BTreeMap::new(), services: BTreeMap::new() }
+        Self {
+            events: Arc::default(),
+            nodes: BTreeMap::new(),
+            tunnels: MissingTunnels::default(),
+            services: BTreeMap::new(),
+        }
     }
 
     /// Returns whether the node's report has changed.
     fn set_node(&mut self, name: &Arc<str>, node: Option<&Object>) -> bool {
-        let fact = node.and_then(|node| NodeFact::of(&parse::<Node>(node)?));
+        let node = node.and_then(parse::<Node>);
+        let fact = node.as_ref().and_then(NodeFact::of);
         let changed = self.nodes.remove(name) != fact;
         self.nodes.extend(fact.map(|fact| (name.clone(), fact)));
-        changed
+        self.tunnels.set_node(name, node.as_ref()) || changed
     }
 
     fn set_service(&mut self, key: &ObjectKey, service: Option<&Object>, queue: &mut WorkQueue) {
         self.services.remove(key);
-        if let Some(service) = service.and_then(parse::<Box<Service>>).filter(|it| decide::is_concerned(it)) {
+        if let Some(service) = service
+            .and_then(parse::<Box<Service>>)
+            .filter(|it| decide::is_concerned(it) || client_address::is_concerned(it))
+        {
             self.services.insert(key.clone(), service);
             queue.add(key.clone());
         }
@@ -68,7 +80,7 @@ impl Controller for LoadBalancers {
     }
 
     fn list(&mut self, cx: &Context<'_>, queue: &mut WorkQueue) {
-        (self.nodes, self.services) = Default::default();
+        (self.nodes, self.tunnels, self.services) = Default::default();
         for node in cx.view.list(&GroupResource::new("", "nodes"), None) {
             self.set_node(&node.key.name, Some(node));
         }
@@ -109,7 +121,9 @@ impl Controller for LoadBalancers {
             endpoint_nodes: decide::is_local(service).then(|| endpoint_nodes(cx, key)),
             now: cx.now,
         };
-        let Some(decision) = decide::decide(service, &facts) else { return Work::default() };
+        let Some(decision) = self.tunnels.decide(service, decide::decide(service, &facts), cx.now) else {
+            return Work::default();
+        };
         let (api, term, events, object) = (cx.api.clone(), cx.term, self.events.clone(), object.clone());
         Work::writing(async move { Outcome::of_update(write(&api, term, &events, &object, decision).await) })
     }

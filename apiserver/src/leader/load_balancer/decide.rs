@@ -88,7 +88,7 @@ pub(super) struct Decision {
 }
 
 /// Whether a condition holds, with its reason and message.
-type Verdict = (bool, &'static str, String);
+pub(super) type Verdict = (bool, &'static str, String);
 
 /// Whether [`decide`] may ever change this version of the Service.
 pub(super) fn is_concerned(service: &Service) -> bool {
@@ -155,7 +155,7 @@ fn ingress(service: &Service) -> &[LoadBalancerIngress] {
     balancer.and_then(|balancer| balancer.ingress.as_deref()).unwrap_or_default()
 }
 
-fn has_condition(service: &Service, type_: &str) -> bool {
+pub(super) fn has_condition(service: &Service, type_: &str) -> bool {
     let conditions = service.status.as_ref().and_then(|status| status.conditions.as_ref());
     conditions.into_iter().flatten().any(|condition| condition.type_ == type_)
 }
@@ -209,7 +209,7 @@ fn conflicts(key: &str, ports: &[Port], facts: &Facts<'_>) -> Option<Verdict> {
     (!found.is_empty()).then(|| (false, PORT_CONFLICT, abridge(&found, "; ")))
 }
 
-fn abridge(items: &[String], separator: &str) -> String {
+pub(super) fn abridge(items: &[String], separator: &str) -> String {
     match items.split_at_checked(MAX_NAMED) {
         Some((named, rest)) if !rest.is_empty() => {
             format!("{} and {} more", named.join(separator), rest.len())
@@ -230,7 +230,7 @@ fn readiness(served: bool, facts: &Facts<'_>) -> Verdict {
 
 impl Decision {
     /// Sets or removes a condition. It keeps its place, and its time while its status stays.
-    fn set(&mut self, type_: &str, verdict: Option<Verdict>, now: Timestamp) {
+    pub(super) fn set(&mut self, type_: &str, verdict: Option<Verdict>, now: Timestamp) {
         let at = self.status.conditions.iter().flatten().position(|condition| condition.type_ == type_);
         let Some((holds, reason, message)) = verdict else {
             if let (Some(at), Some(conditions)) = (at, &mut self.status.conditions) {
