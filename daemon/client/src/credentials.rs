@@ -210,12 +210,21 @@ pub(crate) async fn is_ready(client: &Client, patience: Duration) -> bool {
     matches!(tokio::time::timeout(patience, client.request_text(request)).await, Ok(Ok(_)))
 }
 
+/// The further URLs of servers behind NAT, which only nodes of the mesh can use.
+#[derive(serde::Deserialize)]
+struct InMesh {
+    #[serde(default, rename = "meshUrls")]
+    urls: Vec<ServerUrl>,
+}
+
 /// The server's information about its cluster.
 pub(crate) async fn list(client: &Client) -> anyhow::Result<Told> {
     let request = http::Request::get(SERVERS_PATH).body(Vec::new())?;
     let answer = tokio::time::timeout(choice::PATIENCE, client.request_text(request)).await??;
     ensure!(answer.len() <= servers::LONGEST_ANSWER, "a list of {} bytes", answer.len());
-    Ok(servers::parse(answer.as_bytes())?)
+    let mut told = servers::parse(answer.as_bytes())?;
+    told.servers.extend(serde_json::from_str::<InMesh>(&answer)?.urls);
+    Ok(told)
 }
 
 #[cfg(test)]
