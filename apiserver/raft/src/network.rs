@@ -9,6 +9,7 @@ use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::{Duration, SystemTime};
 
 use bytes::Bytes;
+use futures::future::BoxFuture;
 use litek8s_store::DecodeError;
 use litek8s_store::codec::Reader;
 use openraft::async_runtime::watch::WatchReceiver;
@@ -81,7 +82,8 @@ pub(crate) struct Link {
 impl Network {
     /// Sends a request to a server at its current address.
     pub(crate) async fn ask(&self, to: &Peer, request: &Request, timeout: Duration) -> io::Result<Reader> {
-        self.ask_there(&self.present(to), request, timeout).await
+        let to = &self.present(to);
+        self.send(to, request, |transport, request| transport.call(to, request, timeout)).await
     }
 
     /// Sends a request to a server at exactly the address in `to`.
@@ -90,6 +92,15 @@ impl Network {
         to: &Peer,
         request: &Request,
         timeout: Duration,
+    ) -> io::Result<Reader> {
+        self.send(to, request, |transport, request| transport.call_at_address(to, request, timeout)).await
+    }
+
+    async fn send(
+        &self,
+        to: &Peer,
+        request: &Request,
+        call: impl FnOnce(&dyn Transport, Bytes) -> BoxFuture<'static, io::Result<Bytes>>,
     ) -> io::Result<Reader> {
         let Some(transport) = &self.transport else {
             let text = format!("this server was not told of others, and cannot reach {}", to.name);
@@ -101,7 +112,7 @@ impl Network {
         let (sender, address) = (self.identity.node, self.address.clone());
         let envelope = Envelope { cluster: self.identity.cluster, receiver: to.id, sender, address };
         let request: Bytes = request.encode(&envelope);
-        let answer = message::body(transport.call(to, request, timeout).await?);
+        let answer = message::body(call(&**transport, request).await?);
         answer.inspect_err(|error| {
             if let Some(told) = error.get_ref().and_then(|error| error.downcast_ref::<Recovered>()) {
                 self.superseded.send_replace(Some(told.at));

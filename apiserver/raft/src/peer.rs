@@ -35,6 +35,16 @@ pub trait Transport: Send + Sync + 'static {
     /// Sends a request and returns the answer of [`crate::Replica::receive`] at the other server. If the future is
     /// dropped, the other server may still handle the request.
     fn call(&self, to: &Peer, request: Bytes, timeout: Duration) -> BoxFuture<'static, io::Result<Bytes>>;
+
+    /// Like [`call`](Self::call), but only to the address in `to`, even if the transport has another path to that server.
+    fn call_at_address(
+        &self,
+        to: &Peer,
+        request: Bytes,
+        timeout: Duration,
+    ) -> BoxFuture<'static, io::Result<Bytes>> {
+        self.call(to, request, timeout)
+    }
 }
 
 /// How a new data directory starts. A directory that already has an identity keeps it.
