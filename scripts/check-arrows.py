@@ -36,7 +36,8 @@ ARROWS = {
     "controllers": {"podspec", "policy-compiler", "client", "crds", "daemon", "reconcile"},
     "policy-compiler": {"crds"},
     "node-agent": {"client", "kubelet", "proxy", "policy", "dns", "nft", "podspec", "plan", "kernel", "tunnel", "crds", "daemon"}
-    | {"firewall", "reachability", "reconcile"},
+    | {"bgp", "firewall", "reachability", "reconcile"},
+    "bgp": set(),
     "reachability": set(),
     "client": {"daemon", "reconcile"},
     "kubelet": {"client", "csi", "image", "runtime", "volume", "pod-worker", "podspec", "kernel", "crds", "daemon"}

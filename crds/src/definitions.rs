@@ -4,13 +4,14 @@ use k8s_openapi::apiextensions_apiserver::pkg::apis::apiextensions::v1::CustomRe
 use kube::CustomResourceExt;
 
 use crate::names;
-use crate::{VipConfig, VipGateway, VipGuard, VipNetwork, VipPlacement, VipRoute};
+use crate::{VipConfig, VipGateway, VipGuard, VipPlacement, VipRoute};
 
 /// Every definition of this crate.
 pub fn definitions() -> Vec<CustomResourceDefinition> {
     let mut all = vec![
         VipConfig::crd(),
-        VipNetwork::crd(),
+        crate::extended::VipNetwork::crd(),
+        crate::BgpPeer::crd(),
         VipGateway::crd(),
         VipRoute::crd(),
         VipPlacement::crd(),

@@ -8,3 +8,5 @@
 // Gateways.
 
 // Networks.
+mod vip_network;
+pub use vip_network::{AdvertiseFrom, BgpAdvertisement, NodeGateway, VipNetwork, VipNetworkSpec};

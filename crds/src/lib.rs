@@ -20,6 +20,7 @@ pub mod service_annotations;
 
 pub mod client_address;
 
+mod bgp_peer;
 mod gateway_on_node;
 mod host_ports;
 mod mesh;
@@ -43,6 +44,7 @@ mod vip_placement;
 #[allow(unreachable_pub, reason = "the schema derive repeats the type inside a function")]
 mod vip_route;
 
+pub use bgp_peer::{BgpPeer, BgpPeerSpec, BgpPeerStatus, BgpSession};
 pub use definitions::definitions;
 pub use finding::Finding;
 pub use gateway_on_node::GatewayOnNode;

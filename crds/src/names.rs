@@ -101,6 +101,12 @@ pub const ANNOTATION_NETWORKS: &str = "netwrangler.dev/networks";
 /// administrator should look at.
 pub const ANNOTATION_FINDINGS: &str = "netwrangler.dev/findings";
 
+/// Annotation of an agent's Lease: a JSON object with the [`BgpSession`](crate::BgpSession) of each BgpPeer, by name. An
+/// agent that speaks BGP always writes it, also when it is empty.
+pub const ANNOTATION_BGP_SESSIONS: &str = "netwrangler.dev/bgp-sessions";
+/// The Secret with the passwords of BgpPeers, in the namespace of the agents' Leases. Agents may read it by this name.
+pub const BGP_SECRET: &str = "netwrangler-bgp";
+
 /// The manager name unless the environment variable `NETWRANGLER_MANAGER_NAME` sets another.
 pub const DEFAULT_MANAGER: &str = "netwrangler";
 

@@ -56,7 +56,7 @@ pub struct VipNetworkSpec {
     /// The node interface that VIPs of this network are assigned to: 1 to 15 characters.
     #[schemars(schema_with = "schema::interface")]
     pub interface: String,
-    /// The gateway of the network, an address within `networkCIDR`.
+    /// The gateway of the network, an address within `networkCIDR`. With `bgp`, the router on `interface`, outside it.
     #[serde(rename = "gatewayIP")]
     #[schemars(schema_with = "schema::ip")]
     pub gateway_ip: String,

@@ -26,6 +26,8 @@ pub struct VipPlacement {
     pub address: VipAddress,
     /// `status.successors`.
     pub successors: Vec<VipSuccessor>,
+    /// `status.lostAdvertisers`.
+    pub lost_advertisers: Option<u32>,
 }
 
 /// A node that takes a VIP whose holder is absent while no API server answers.
@@ -71,7 +73,7 @@ impl VipSuccessor {
 impl VipPlacement {
     /// A VipAddress with these successors.
     pub fn new(address: VipAddress, successors: Vec<VipSuccessor>) -> Self {
-        Self { address, successors }
+        Self { address, successors, lost_advertisers: None }
     }
 
     /// The VipAddress as `node` configures it after a takeover; `None` unless that node is a successor.
@@ -115,11 +117,16 @@ struct StatusSchemaSpec {}
 struct Status {
     #[serde(flatten)]
     address: VipAddressStatus,
-    /// The nodes that take the VIP, in this order, if its node is absent while no API server answers. Written by the
-    /// controller.
+    /// The nodes that take the VIP, in this order, if its node is absent while no API server answers. With
+    /// `bgp.advertiseFrom: ReadyNodes` they advertise it all the time. Written by the controller.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    #[schemars(length(max = 8))]
+    #[schemars(length(max = 63))]
     successors: Vec<VipSuccessor>,
+    /// How often a successor was removed that could not withdraw its BGP route. Each time the others lower their
+    /// MULTI_EXIT_DISC, so that routers stop using that route. Written by the controller.
+    #[serde(rename = "lostAdvertisers", default, skip_serializing_if = "Option::is_none")]
+    #[schemars(schema_with = "schema::count")]
+    lost_advertisers: Option<u32>,
 }
 
 /// The serialized form of a [`VipPlacement`].
@@ -138,16 +145,23 @@ struct Object {
 
 impl From<Object> for VipPlacement {
     fn from(Object { metadata, spec, status, .. }: Object) -> Self {
+        let lost_advertisers = status.as_ref().and_then(|status| status.lost_advertisers);
         let (status, successors) = status.map(|status| (status.address, status.successors)).unzip();
-        Self::new(VipAddress { metadata, spec, status }, successors.unwrap_or_default())
+        Self {
+            lost_advertisers,
+            ..Self::new(VipAddress { metadata, spec, status }, successors.unwrap_or_default())
+        }
     }
 }
 
 impl From<VipPlacement> for Object {
-    fn from(VipPlacement { address, successors }: VipPlacement) -> Self {
+    fn from(VipPlacement { address, successors, lost_advertisers }: VipPlacement) -> Self {
         let VipAddress { metadata, spec, status } = address;
-        let status = (status.is_some() || !successors.is_empty())
-            .then(|| Status { address: status.unwrap_or_default(), successors });
+        let status = (status.is_some() || !successors.is_empty()).then(|| Status {
+            address: status.unwrap_or_default(),
+            successors,
+            lost_advertisers,
+        });
         Self {
             api_version: VipAddress::api_version(&()),
             kind: VipAddress::kind(&()),

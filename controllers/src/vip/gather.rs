@@ -9,9 +9,8 @@ use k8s_openapi::api::core::v1::{Namespace, Node, Service, ServiceSpec, Taint};
 use k8s_openapi::api::discovery::v1::{Endpoint, EndpointSlice};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Condition;
 use kube::ResourceExt;
-use litek8s_crds::{
-    VipAddress, VipConfig, VipGateway, VipGuard, VipNetwork, VipPlacement, VipService, names,
-};
+use litek8s_crds::extended::VipNetwork;
+use litek8s_crds::{VipAddress, VipConfig, VipGateway, VipGuard, VipPlacement, VipService, names};
 use litek8s_podspec::failover::ANNOTATION_CUT_OFF_ENDPOINTS;
 use serde_json::json;
 
@@ -170,7 +169,7 @@ fn network(network: &VipNetwork) -> NetworkFact {
         uid: network.uid().unwrap_or_default(),
         created: created(network),
         generation: network.metadata.generation.unwrap_or_default(),
-        spec: network.spec.clone(),
+        spec: network.spec.base.clone(),
     }
 }
 

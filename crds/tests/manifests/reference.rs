@@ -20,6 +20,7 @@ fn written(kind: &str) -> &'static str {
             "You write it; the controllers write its status."
         }
         "VipAddress" => "The controllers create one for each placed VIP.",
+        "BgpPeer" => "You write it; the controllers write its status from the agents' reports.",
         _ => "The controllers create it.",
     }
 }

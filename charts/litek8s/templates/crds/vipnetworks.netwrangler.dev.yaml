@@ -40,6 +40,10 @@ spec:
     - jsonPath: .metadata.creationTimestamp
       name: Age
       type: date
+    - jsonPath: .spec.bgp.advertiseFrom
+      name: BGP
+      priority: 1
+      type: string
     - jsonPath: .status.conditions[?(@.type=="Ready")].reason
       name: Reason
       priority: 1
@@ -52,8 +56,84 @@ spec:
           spec:
             description: A network that VIPs belong to.
             properties:
+              bgp:
+                description: >-
+                  Advertises each VIP to the BgpPeers as a host route, instead of announcing it
+                  by ARP or neighbour advertisement.
+                nullable: true
+                properties:
+                  advertiseFrom:
+                    default: Holder
+                    description: |-
+                      `Holder`: only the VIP's node advertises it. `ReadyNodes`: so does every node with a ready endpoint, up to 64 in
+                      all, unless the Service uses the VIP for egress.
+                    enum:
+                    - Holder
+                    - ReadyNodes
+                    type: string
+                  communities:
+                    description: "The communities of the routes: `64512:100`, large ones such as `4200000000:1:2`, `no-export` and `no-advertise`."
+                    items:
+                      maxLength: 32
+                      type: string
+                      x-kubernetes-validations:
+                      - message: >-
+                          must be two numbers up to 65535 (64512:100), three up to 4294967295
+                          (4200000000:1:2), no-export or no-advertise
+                        rule: >-
+                          self in ['no-export', 'no-advertise'] ||
+                          (self.matches('^[0-9]{1,5}:[0-9]{1,5}$') && self.split(':').all(n, int(n) <= 65535)) ||
+                          (self.matches('^[0-9]{1,10}(:[0-9]{1,10}){2}$') && self.split(':').all(n, int(n) <= 4294967295))
+                    maxItems: 32
+                    type: array
+                  localPreference:
+                    description: The LOCAL_PREF of the routes to peers in the nodes' own AS; 100 if unset.
+                    format: int64
+                    maximum: 4294967295.0
+                    minimum: 1.0
+                    type: integer
+                  nodeGateways:
+                    description: Overrides `gatewayIP` for nodes on other links, such as those of another rack.
+                    items:
+                      description: The router of one node.
+                      properties:
+                        gatewayIP:
+                          description: The router on that node's interface.
+                          maxLength: 45
+                          minLength: 1
+                          type: string
+                          x-kubernetes-validations:
+                          - message: must be an IPv4 or IPv6 address such as 203.0.113.254, without leading zeros
+                            rule: isIP(self)
+                        nodeName:
+                          description: The name of the Node.
+                          maxLength: 253
+                          minLength: 1
+                          type: string
+                      required:
+                      - gatewayIP
+                      - nodeName
+                      type: object
+                    maxItems: 1024
+                    type: array
+                    x-kubernetes-list-map-keys:
+                    - nodeName
+                    x-kubernetes-list-type: map
+                  peers:
+                    description: >-
+                      The names of the BgpPeers that get the routes; all of the network's address
+                      family if unset.
+                    items:
+                      maxLength: 253
+                      minLength: 1
+                      type: string
+                    maxItems: 64
+                    type: array
+                type: object
               gatewayIP:
-                description: The gateway of the network, an address within `networkCIDR`.
+                description: >-
+                  The gateway of the network, an address within `networkCIDR`. With `bgp`, the
+                  router on `interface`, outside it.
                 maxLength: 45
                 minLength: 1
                 type: string
@@ -208,6 +288,16 @@ spec:
                     rule: "!isCIDR(self) || cidr(self) == cidr(self).masked()"
                 maxItems: 64
                 type: array
+              poolName:
+                description: |-
+                  A second name by which Services can ask for the pool. Several VipNetworks may have the same, such as one of each
+                  family.
+                maxLength: 253
+                minLength: 1
+                type: string
+              shareAcrossNamespaces:
+                description: Whether Services of different namespaces may share an address of this network.
+                type: boolean
               sourceCIDRs:
                 default: []
                 description: |-
@@ -233,13 +323,18 @@ spec:
             x-kubernetes-validations:
             - fieldPath: .gatewayIP
               message: gatewayIP must be an address of networkCIDR
-              rule: "!isCIDR(self.networkCIDR) || !isIP(self.gatewayIP) || cidr(self.networkCIDR).containsIP(self.gatewayIP)"
+              rule: >-
+                has(self.bgp) || !isCIDR(self.networkCIDR) || !isIP(self.gatewayIP) ||
+                cidr(self.networkCIDR).containsIP(self.gatewayIP)
             - fieldPath: .sourceCIDRs
               message: sourceCIDRs must be of the same address family as networkCIDR
               rule: "!isCIDR(self.networkCIDR) || !has(self.sourceCIDRs) || self.sourceCIDRs.all(c, !isCIDR(c) || cidr(c).ip().family() == cidr(self.networkCIDR).ip().family())"
             - fieldPath: .pool
               message: pool must lie within networkCIDR
               rule: "!isCIDR(self.networkCIDR) || !has(self.pool) || self.pool.all(p, p.split('-').all(a, isIP(a) ? cidr(self.networkCIDR).containsIP(a) : !isCIDR(a) || cidr(self.networkCIDR).containsCIDR(a)))"
+            - fieldPath: .gatewayIP
+              message: "with bgp, gatewayIP must be the router on the nodes' interface: of the family of networkCIDR, and outside it"
+              rule: "!has(self.bgp) || !isCIDR(self.networkCIDR) || !isIP(self.gatewayIP) || (ip(self.gatewayIP).family() == cidr(self.networkCIDR).ip().family() && !cidr(self.networkCIDR).containsIP(self.gatewayIP))"
           status:
             description: The observed state of a VipNetwork.
             nullable: true
