@@ -18,6 +18,7 @@ mod links;
 mod master;
 mod neighbour;
 mod pod_links;
+mod policy_routing;
 mod resolve;
 mod routing;
 mod untagged;
@@ -66,6 +67,7 @@ pub use nft::{
 };
 pub use overlay::Overlay;
 pub use pod_links::PodEnd;
+pub use policy_routing::{PolicyAction, PolicyRoute, PolicyRouting, PolicyRule, Routing, Vxlan};
 pub use probe::{MissingFeature, probe};
 pub use prober::{Asker, Claim, Prober};
 pub use tun::Tun;

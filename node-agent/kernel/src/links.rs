@@ -324,7 +324,7 @@ pub(crate) async fn allow_forwarding(rtnl: &Rtnl, name: &str) -> Result<(), Kern
 }
 
 /// Sets a link's IPv4 sysctl by netlink (`IFLA_INET_CONF`), because `/proc/sys` is read-only in a container.
-async fn switch_on(
+pub(crate) async fn switch_on(
     rtnl: &Rtnl,
     name: &str,
     key: &str,

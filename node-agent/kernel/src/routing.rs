@@ -49,7 +49,7 @@ fn family_of(family: AddressFamily) -> Option<Family> {
     }
 }
 
-fn number_of(family: Family) -> AddressFamily {
+pub(crate) fn number_of(family: Family) -> AddressFamily {
     match family {
         Family::V4 => AddressFamily::Inet,
         Family::V6 => AddressFamily::Inet6,

@@ -1,0 +1,229 @@
+//! Converts between the model of policy routing and rtnetlink messages.
+
+#![allow(
+    clippy::wildcard_enum_match_arm,
+    reason = "the kernel's attributes are an open set: those we do not use are passed over"
+)]
+
+use std::net::IpAddr;
+
+use ipnet::IpNet;
+use litek8s_plan::{Family, RouteKey};
+use rtnetlink::packet_route::address::{
+    AddressAttribute, AddressFlags, AddressMessage, AddressScope, CacheInfo,
+};
+use rtnetlink::packet_route::link::{
+    InfoData, InfoKind, InfoVxlan, LinkAttribute, LinkFlags, LinkInfo, LinkMessage,
+};
+use rtnetlink::packet_route::route::{
+    RouteAttribute, RouteIp6Tunnel as V6, RouteIp6TunnelFlags, RouteIpTunnel as V4, RouteIpTunnelFlags,
+    RouteLwEnCapType, RouteLwTunnelEncap as Encap, RouteMessage, RouteMetric, RouteProtocol, RouteScope,
+    RouteType,
+};
+use rtnetlink::packet_route::rule::{RuleAction, RuleAttribute, RuleMessage};
+
+use super::model::{PolicyAction, PolicyRoute, PolicyRule, Vxlan};
+use crate::KernelError;
+use crate::routing::{Names, ip_of, number_of, read_any_route, read_any_rule};
+
+/// Of the link on every node. A link without ARP sends to its own hardware address, which the remote then accepts.
+const MAC: [u8; 6] = [0x0a, 0x76, 0, 0, 0, 0x78];
+/// `1 << RTAX_MTU`
+const LOCK_MTU: u32 = 1 << 2;
+
+pub(super) fn index(link: &str, names: &Names) -> Result<u32, KernelError> {
+    let found = names.iter().find(|(_, name)| *name == link);
+    found.map(|(index, _)| *index).ok_or_else(|| KernelError::NoLink(link.to_owned()))
+}
+
+pub(super) fn link(name: &str, vxlan: &Vxlan) -> LinkMessage {
+    let mut message = LinkMessage::default();
+    (message.header.flags, message.header.change_mask) = (LinkFlags::Noarp, LinkFlags::Noarp);
+    let data =
+        vec![InfoVxlan::CollectMetadata(true), InfoVxlan::Learning(false), InfoVxlan::Port(vxlan.port)];
+    message.attributes = vec![
+        LinkAttribute::IfName(name.to_owned()),
+        LinkAttribute::Address(MAC.to_vec()),
+        LinkAttribute::LinkInfo(vec![LinkInfo::Kind(InfoKind::Vxlan), LinkInfo::Data(InfoData::Vxlan(data))]),
+    ];
+    message
+}
+
+/// With the scope `host` (IPv4) and deprecated (IPv6), it is never chosen as a source.
+pub(super) fn address(index: u32, address: IpAddr) -> AddressMessage {
+    let mut message = AddressMessage::default();
+    message.header.family = number_of(Family::of(address));
+    message.header.prefix_len = IpNet::from(address).prefix_len();
+    message.header.scope = AddressScope::Host;
+    message.header.index = index;
+    message.attributes = vec![AddressAttribute::Local(address), AddressAttribute::Address(address)];
+    if address.is_ipv6() {
+        let mut lifetime = CacheInfo::default();
+        lifetime.ifa_valid = u32::MAX;
+        message.attributes.push(AddressAttribute::CacheInfo(lifetime));
+        message.attributes.push(AddressAttribute::Flags(AddressFlags::Nodad | AddressFlags::Noprefixroute));
+    }
+    message
+}
+
+/// Matches the route with this key and protocol, wherever it leads.
+pub(super) fn any_route(key: &RouteKey, protocol: RouteProtocol) -> RouteMessage {
+    let mut message = RouteMessage::default();
+    message.header.address_family = number_of(key.family());
+    message.header.destination_prefix_length = key.destination.prefix_len();
+    message.header.protocol = protocol;
+    message.header.scope = RouteScope::NoWhere;
+    message.attributes = vec![
+        RouteAttribute::Table(key.table),
+        RouteAttribute::Destination(key.destination.network().into()),
+        RouteAttribute::Priority(key.metric),
+    ];
+    message
+}
+
+pub(super) fn route(
+    key: &RouteKey,
+    route: &PolicyRoute,
+    protocol: RouteProtocol,
+    vxlan: &str,
+    names: &Names,
+) -> Result<RouteMessage, KernelError> {
+    let mut message = any_route(key, protocol);
+    (message.header.scope, message.header.kind) = (RouteScope::Universe, RouteType::Unicast);
+    let attributes = &mut message.attributes;
+    match route {
+        PolicyRoute::Throw => message.header.kind = RouteType::Throw,
+        PolicyRoute::Unreachable => message.header.kind = RouteType::Unreachable,
+        PolicyRoute::Discard => attributes.push(RouteAttribute::Oif(index(vxlan, names)?)),
+        PolicyRoute::Via(router, link) => {
+            attributes.push(RouteAttribute::Gateway((*router).into()));
+            attributes.push(RouteAttribute::Oif(index(link, names)?));
+        }
+        PolicyRoute::Tunnel { vni, local, remote, mtu } => {
+            attributes.push(RouteAttribute::Oif(index(vxlan, names)?));
+            attributes.extend(encapsulation(u64::from(*vni), *local, *remote)?);
+            let locked = |mtu| vec![RouteMetric::Lock(LOCK_MTU), RouteMetric::Mtu(mtu)];
+            attributes.extend(mtu.map(locked).map(RouteAttribute::Metrics));
+        }
+    }
+    Ok(message)
+}
+
+/// With a UDP checksum, which IPv6 and the receiver's offloads need.
+fn encapsulation(id: u64, local: IpAddr, remote: IpAddr) -> Result<[RouteAttribute; 2], KernelError> {
+    let (kind, fields) = match (local, remote) {
+        (IpAddr::V4(local), IpAddr::V4(remote)) => {
+            let flags = V4::Flags(RouteIpTunnelFlags::Checksum);
+            (
+                RouteLwEnCapType::Ip,
+                [V4::Id(id), V4::Source(local), V4::Destination(remote), flags].map(Encap::Ip),
+            )
+        }
+        (IpAddr::V6(local), IpAddr::V6(remote)) => {
+            let flags = V6::Flags(RouteIp6TunnelFlags::Checksum);
+            (
+                RouteLwEnCapType::Ip6,
+                [V6::Id(id), V6::Source(local), V6::Destination(remote), flags].map(Encap::Ip6),
+            )
+        }
+        _ => {
+            let what = format!("route add encap ip src {local} dst {remote}");
+            return Err(KernelError::Refused { what, source: std::io::ErrorKind::InvalidInput.into() });
+        }
+    };
+    Ok([RouteAttribute::EncapType(kind), RouteAttribute::Encap(fields.into())])
+}
+
+/// `None` for another protocol's route; the inner `None` for one of ours that the model cannot express.
+pub(super) fn read_route(
+    message: &RouteMessage,
+    protocol: RouteProtocol,
+    names: &Names,
+) -> Option<(RouteKey, Option<PolicyRoute>)> {
+    let (key, _) = read_any_route(message, names).filter(|_| message.header.protocol == protocol)?;
+    let (mut router, mut link, mut tunnel, mut mtu) = (None, None, None, None);
+    for attribute in &message.attributes {
+        match attribute {
+            RouteAttribute::Gateway(address) => router = ip_of(address),
+            RouteAttribute::Oif(index) => link = names.get(index).cloned(),
+            RouteAttribute::Encap(fields) => tunnel = Some(fields),
+            RouteAttribute::Metrics(all) => {
+                mtu = all
+                    .iter()
+                    .find_map(|one| if let RouteMetric::Mtu(mtu) = one { Some(*mtu) } else { None });
+            }
+            _ => {}
+        }
+    }
+    let route = match (message.header.kind, router, tunnel) {
+        (RouteType::Throw, ..) => Some(PolicyRoute::Throw),
+        (RouteType::Unreachable, ..) => Some(PolicyRoute::Unreachable),
+        (RouteType::Unicast, None, None) => Some(PolicyRoute::Discard),
+        (RouteType::Unicast, Some(router), None) => link.map(|link| PolicyRoute::Via(router, link)),
+        (RouteType::Unicast, None, Some(fields)) => read_tunnel(fields, mtu),
+        _ => None,
+    };
+    Some((key, route))
+}
+
+fn read_tunnel(fields: &[Encap], mtu: Option<u32>) -> Option<PolicyRoute> {
+    let (mut vni, mut local, mut remote) = (None, None, None);
+    for field in fields {
+        match field {
+            Encap::Ip(V4::Id(id)) | Encap::Ip6(V6::Id(id)) => vni = u32::try_from(*id).ok(),
+            Encap::Ip(V4::Source(address)) => local = Some(IpAddr::V4(*address)),
+            Encap::Ip6(V6::Source(address)) => local = Some(IpAddr::V6(*address)),
+            Encap::Ip(V4::Destination(address)) => remote = Some(IpAddr::V4(*address)),
+            Encap::Ip6(V6::Destination(address)) => remote = Some(IpAddr::V6(*address)),
+            _ => {}
+        }
+    }
+    Some(PolicyRoute::Tunnel { vni: vni?, local: local?, remote: remote?, mtu })
+}
+
+pub(super) fn rule(rule: &PolicyRule, protocol: RouteProtocol) -> RuleMessage {
+    let (action, target) = match rule.action {
+        PolicyAction::Lookup(table) => (RuleAction::ToTable, Some(RuleAttribute::Table(table))),
+        PolicyAction::Goto(priority) => (RuleAction::Goto, Some(RuleAttribute::Goto(priority))),
+        PolicyAction::Nop => (RuleAction::Nop, None),
+        PolicyAction::Blackhole => (RuleAction::Blackhole, None),
+    };
+    let mut message = RuleMessage::default();
+    message.header.family = number_of(rule.family);
+    message.header.action = action;
+    message.header.src_len = rule.from.map_or(0, |from| from.prefix_len());
+    message.attributes = vec![
+        RuleAttribute::Priority(rule.priority),
+        RuleAttribute::Protocol(protocol),
+        RuleAttribute::FwMark(rule.mark),
+        RuleAttribute::FwMask(rule.mask),
+    ];
+    message.attributes.extend(target);
+    message.attributes.extend(rule.from.map(|from| RuleAttribute::Source(from.network())));
+    message.attributes.extend(rule.input.clone().map(RuleAttribute::Iifname));
+    message.attributes.extend(rule.vni.map(|vni| RuleAttribute::TunId(vni.into())));
+    message
+}
+
+/// `None` for another protocol's rule.
+pub(super) fn read_rule(message: &RuleMessage, protocol: RouteProtocol) -> Option<PolicyRule> {
+    let (found, ..) = read_any_rule(message).filter(|(_, found, _)| *found == protocol)?;
+    let (mut input, mut vni, mut target) = (None, None, None);
+    for attribute in &message.attributes {
+        match attribute {
+            RuleAttribute::Iifname(name) => input = Some(name.clone()),
+            RuleAttribute::TunId(id) => vni = u32::try_from(*id).ok(),
+            RuleAttribute::Goto(priority) => target = Some(*priority),
+            _ => {}
+        }
+    }
+    let action = match message.header.action {
+        RuleAction::ToTable => PolicyAction::Lookup(found.table),
+        RuleAction::Goto => PolicyAction::Goto(target?),
+        RuleAction::Nop => PolicyAction::Nop,
+        RuleAction::Blackhole => PolicyAction::Blackhole,
+        _ => return None,
+    };
+    let litek8s_plan::Rule { family, priority, from, mark, mask, .. } = found;
+    Some(PolicyRule { family, priority, action, from, input, mark, mask, vni })
+}
