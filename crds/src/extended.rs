@@ -6,6 +6,8 @@
 // Addresses.
 
 // Gateways.
+mod vip_gateway;
+pub use vip_gateway::{ClientsOnNode, GatewayClients, GatewayOnNode, VipGateway, VipGatewaySpec};
 
 // Networks.
 mod vip_network;

@@ -143,6 +143,8 @@ pub const CONDITION_ANNOUNCED: &str = "Announced";
 pub const CONDITION_ADDRESS_CONFLICT: &str = "AddressConflict";
 /// Condition: it works, but with problems.
 pub const CONDITION_DEGRADED: &str = "Degraded";
+/// Condition of a VipGateway with clients: no node lets them reach its destination another way.
+pub const CONDITION_ENFORCED: &str = "Enforced";
 /// Condition of a Service: whether each of its VIPs has a node.
 pub const CONDITION_VIPS_READY: &str = "netwrangler.dev/VipsReady";
 

@@ -236,3 +236,18 @@ fn every_field_says_what_it_is() {
         assert!(silent.is_empty(), "{}: {silent:?}", definition.spec.names.kind);
     }
 }
+
+#[test]
+fn only_a_gateway_with_clients_can_be_a_default_route() {
+    let said = |object: &Value| verdict(&litek8s_crds::extended::VipGateway::crd(), object, None);
+    let default = set(&gateway(), "/spec/destinationCIDR", "0.0.0.0/0".into());
+    assert!(said(&default).contains("cannot be a default route"));
+    let clients =
+        set(&default, "/spec/clients", json!({"namespaces": ["media"], "nameServers": ["10.64.0.1"]}));
+    assert!(said(&clients).contains("need podNamespace"));
+    let valid = set(&clients, "/spec/podNamespace", "vpn".into());
+    assert_eq!(said(&valid), "");
+    assert!(said(&set(&valid, "/spec/destinationCIDR", "::/0".into())).contains("nameServers need"));
+    assert!(said(&set(&valid, "/spec/routeTable", (1 << 24).into())).contains("must be below"));
+    serde_json::from_value::<VipGateway>(valid).unwrap();
+}

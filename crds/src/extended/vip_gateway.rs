@@ -1,0 +1,191 @@
+//! VipGateway with the selection of its clients, and what a node reports about those.
+
+use std::collections::BTreeMap;
+use std::ops::Deref;
+
+use kube::CustomResource;
+use schemars::{JsonSchema, Schema, SchemaGenerator, json_schema};
+use serde::{Deserialize, Serialize};
+use serde_json::{Value, json};
+
+use crate::selector::Selector;
+use crate::vip_gateway::{self, VipGatewayStatus};
+use crate::{gateway_on_node, names, schema};
+
+/// A destination that every node, or chosen pods, reach through the selected pods only.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, CustomResource, JsonSchema)]
+#[kube(
+    group = "netwrangler.dev",
+    version = "v1",
+    kind = "VipGateway",
+    plural = "vipgateways",
+    shortname = "vipgw",
+    category = "netwrangler",
+    status = "VipGatewayStatus",
+    derive = "PartialEq",
+    doc = "A destination that every node, or chosen pods, reach through the selected pods only.",
+    printcolumn(name = "Destination", type_ = "string", json_path = ".spec.destinationCIDR"),
+    printcolumn(name = "Table", type_ = "integer", json_path = ".spec.routeTable"),
+    printcolumn(name = "Priority", type_ = "integer", json_path = ".spec.routingPriority"),
+    printcolumn(name = "Pods", type_ = "integer", json_path = ".status.pods"),
+    printcolumn(
+        name = "Ready",
+        type_ = "string",
+        json_path = ".status.conditions[?(@.type==\"Ready\")].status"
+    ),
+    printcolumn(
+        name = "Nodes",
+        type_ = "string",
+        json_path = ".status.nodes",
+        description = "nodes that apply it, of all"
+    ),
+    printcolumn(name = "Age", type_ = "date", json_path = ".metadata.creationTimestamp"),
+    printcolumn(
+        name = "Enforced",
+        type_ = "string",
+        json_path = ".status.conditions[?(@.type==\"Enforced\")].reason",
+        priority = 1
+    )
+)]
+#[serde(rename_all = "camelCase")]
+#[schemars(transform = client_rules)]
+#[non_exhaustive]
+pub struct VipGatewaySpec {
+    /// The fields of every gateway.
+    #[serde(flatten)]
+    pub route: vip_gateway::VipGatewaySpec,
+    /// The namespace of the pods that `podSelector` selects. Without it, a pod of any namespace can have those labels.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(length(min = 1, max = 63))]
+    pub pod_namespace: Option<String>,
+    /// The only pods that use the gateway. With them `destinationCIDR` may be `0.0.0.0/0` or `::/0`: they then reach
+    /// nothing outside the cluster another way, in either family.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub clients: Option<GatewayClients>,
+}
+
+/// The pods that use a gateway.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+#[non_exhaustive]
+pub struct GatewayClients {
+    /// Their namespaces.
+    #[schemars(length(min = 1, max = 256), inner(length(min = 1, max = 63)))]
+    pub namespaces: Vec<String>,
+    /// Selects among the pods of these namespaces; empty for all of them.
+    #[serde(default)]
+    pub pod_selector: Selector,
+    /// For a default route: the DNS servers that are asked for names outside the cluster, through the gateway. Without
+    /// any, such names do not resolve.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[schemars(schema_with = "name_servers")]
+    pub name_servers: Vec<String>,
+}
+
+impl Deref for VipGatewaySpec {
+    type Target = vip_gateway::VipGatewaySpec;
+
+    fn deref(&self) -> &Self::Target {
+        &self.route
+    }
+}
+
+impl VipGatewaySpec {
+    /// Whether the destination is all addresses of a family.
+    pub fn is_default_route(&self) -> bool {
+        self.destination_cidr.ends_with("/0")
+    }
+
+    /// Whether pods of this namespace may forward for the gateway.
+    pub fn admits_namespace(&self, namespace: &str) -> bool {
+        self.pod_namespace.as_deref().is_none_or(|only| only == namespace)
+    }
+
+    /// Whether such a pod is selected to forward for the gateway.
+    pub fn is_gateway_pod(&self, namespace: &str, labels: &BTreeMap<String, String>) -> bool {
+        self.admits_namespace(namespace)
+            && labels.get(names::LABEL_GATEWAY).is_some_and(|value| value == names::ENABLED)
+            && self.pod_selector.match_labels.iter().all(|(key, value)| labels.get(key) == Some(value))
+    }
+
+    /// Whether such a pod is one of the selected clients. The gateway's own pods never are: their tunnel would lead
+    /// into itself.
+    pub fn is_client(&self, namespace: &str, labels: &BTreeMap<String, String>) -> bool {
+        self.clients.as_ref().is_some_and(|clients| clients.selects(namespace, labels))
+            && !self.is_gateway_pod(namespace, labels)
+    }
+}
+
+impl GatewayClients {
+    /// Whether the namespaces and the selector match such a pod.
+    pub fn selects(&self, namespace: &str, labels: &BTreeMap<String, String>) -> bool {
+        self.namespaces.iter().any(|one| one == namespace) && self.pod_selector.matches(labels)
+    }
+}
+
+/// An entry of an agent's annotation [`ANNOTATION_GATEWAYS`](names::ANNOTATION_GATEWAYS).
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct GatewayOnNode {
+    /// What is reported of every gateway.
+    #[serde(flatten)]
+    pub route: gateway_on_node::GatewayOnNode,
+    /// Absent if the gateway selects no clients, or the agent does not know that field.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub clients: Option<ClientsOnNode>,
+}
+
+/// The clients of a gateway on one node.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+#[non_exhaustive]
+pub struct ClientsOnNode {
+    /// The `metadata.generation` of the gateway that the report describes.
+    pub generation: i64,
+    /// How many pods use the gateway.
+    pub count: usize,
+    /// Whether a kubelet starts the pods, which after a boot does not wait for the agent.
+    pub beside_kubelet: bool,
+    /// Why a selected pod can reach the destination another way.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub bypass: Option<String>,
+    /// What does not work for the clients, although nothing leaks.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub impaired: Option<String>,
+}
+
+fn name_servers(generator: &mut SchemaGenerator) -> Schema {
+    json_schema!({ "type": "array", "maxItems": 3, "items": schema::ip(generator) })
+}
+
+/// Moves the refusal of a default route from the field to the specification, where it can see `clients`.
+fn client_rules(schema: &mut Schema) {
+    let of_field = schema
+        .get_mut("properties")
+        .and_then(|all| all.pointer_mut("/destinationCIDR/x-kubernetes-validations"));
+    if let Some(rules) = of_field.and_then(Value::as_array_mut) {
+        rules.pop();
+    }
+    let rules = json!([
+        {
+            "rule": "has(self.clients) || !self.destinationCIDR.endsWith('/0')",
+            "fieldPath": ".destinationCIDR",
+            "message": "a gateway cannot be a default route: the prefix length must be greater than 0, unless \
+                        spec.clients selects the pods that use it",
+        },
+        {
+            "rule": "!has(self.clients) || has(self.podNamespace)",
+            "message": "clients need podNamespace, or a pod of any namespace could receive their traffic",
+        },
+        {
+            "rule": "!has(self.clients) || self.routeTable < 16777216",
+            "message": "with clients, routeTable is also a VXLAN network identifier and must be below 16777216",
+        },
+        {
+            "rule": "!has(self.clients) || !has(self.clients.nameServers) || self.clients.nameServers.all(s, \
+                     self.destinationCIDR == (s.contains(':') ? '::/0' : '0.0.0.0/0'))",
+            "message": "clients.nameServers need the destinationCIDR 0.0.0.0/0 for IPv4 servers, or ::/0 for IPv6 servers",
+        },
+    ]);
+    schema.insert("x-kubernetes-validations".to_owned(), rules);
+}
