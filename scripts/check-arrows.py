@@ -6,7 +6,7 @@ import sys
 
 # Crate → the crates of ours it may use. `daemon` (logs, health, shutdown, PKI) is what every daemon shares.
 ARROWS = {
-    "litek8s": {"apiserver", "runtime", "controllers", "node-agent", "lab", "lb", "daemon"}
+    "litek8s": {"apiserver", "api-vip", "runtime", "controllers", "node-agent", "lab", "lb", "daemon"}
     | {"doctor", "install", "kubeconfig", "machinery", "manifests", "migrate", "monitoring", "storage", "web"},
     "migrate": {"apiserver", "manifests", "kubelet", "runtime", "dns", "install", "podspec", "client", "daemon"},
     "kubeconfig": {"daemon"},
@@ -20,6 +20,7 @@ ARROWS = {
     "web": {"podspec", "doctor", "controllers", "client", "policy-compiler", "crds", "daemon"},
     "apiserver": {"workloads", "cel", "cluster", "raft", "store", "machinery", "scheduler", "podspec", "daemon", "crds"}
     | {"attach", "oidc"},
+    "api-vip": {"cluster", "kernel", "daemon"},
     "oidc": {"cel", "machinery", "daemon"},
     "attach": {"store", "podspec"},
     "cel": {"machinery", "quantity"},

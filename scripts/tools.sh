@@ -2,7 +2,7 @@
 # Brings into place what building and testing need: pinned programs in .tools/bin, and Debian packages that are missing.
 # `tools.sh test` also brings the other clients that the tests use and the virtual machine.
 # `tools.sh vm` also brings the virtual machine, and for its clusters NFS and the image of BusyBox.
-# `tools.sh bench` also brings upstream's programs as `tools.sh upstream` does.
+# `tools.sh bench` also brings keepalived, and upstream's programs as `tools.sh upstream` does.
 # `tools.sh upstream` also brings upstream's control plane (.tools/upstream), node (.tools/kubelet) and containerd.
 # `tools.sh dist` also brings a C compiler and an emulator for the other architecture.
 # `tools.sh install` also brings a root file system with systemd, and the image of nginx.
@@ -296,6 +296,20 @@ reference_tunnel() {
     echo "$wireguard_go_suite" >.tools/wireguard-go.version
 }
 
+# What the API's VIP is compared with: unpacked with its libraries, not installed, for its service would be enabled.
+reference_keepalived() {
+    [ -e .tools/keepalived ] && return 0
+    say "downloading keepalived"
+    local all=$scratch/keepalived-packages package packages
+    mkdir -p "$all" "$scratch/keepalived"
+    apt-get update -qq
+    mapfile -t packages < <(apt-get install --simulate --no-install-recommends keepalived | awk '/^Inst lib/ { print $2 }')
+    (cd "$all" && apt-get download -qq -o APT::Sandbox::User=root keepalived "${packages[@]}")
+    for package in "$all"/*.deb; do dpkg-deb -x "$package" "$all"; done
+    find "$all" \( -name 'lib*.so.*' -o -path '*/sbin/keepalived' \) -exec cp -P -t "$scratch/keepalived" {} +
+    mv "$scratch/keepalived" .tools/keepalived
+}
+
 # The node that pods are compared with. containerd is unpacked, not installed, for its service would start.
 reference_node() {
     if [ ! -e .tools/containerd ]; then
@@ -409,7 +423,7 @@ bench | upstream)
     reference_server
     reference_tunnel
     [ "$1" != upstream ] || npm_packages "an OpenID provider" compat/oidc oidc
-    [ "$1" != bench ] || { traefik; python3 scripts/images.py csi; }
+    [ "$1" != bench ] || { reference_keepalived; traefik; python3 scripts/images.py csi; }
     ;;
 esac
 say "tools: kubectl $kubectl_version, helm $helm_version, cargo-nextest $nextest_version, cargo-deny $deny_version"

@@ -13,6 +13,7 @@ use litek8s_daemon::join_token::TokenSource;
 use litek8s_daemon::serve;
 use litek8s_workloads::failover::DEFAULT_TOLERATION_SECONDS;
 
+pub use litek8s_cluster::api_vip::ApiVips;
 pub use litek8s_cluster::options::Heartbeat;
 pub use litek8s_oidc::OidcOptions;
 pub use settings::GivenFlags;
@@ -130,10 +131,14 @@ pub struct Options {
     pub shutdown_grace: u64,
 }
 
-/// The flags of the built-in controllers, named as those of kube-controller-manager. They are settings of the cluster.
+/// Settings of the cluster. Those of the built-in controllers are named as the flags of kube-controller-manager.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, clap::Args)]
 #[non_exhaustive]
 pub struct ControllerOptions {
+    /// A virtual IP for the API, which one ready server holds: a free address of the servers' LAN, or one of each family,
+    /// separated by a comma. Servers that join take it from the cluster.
+    #[arg(long, value_name = "ADDRESS", default_value = ApiVips::NONE)]
+    pub api_vip: ApiVips,
     /// Assign no pods to nodes, because kube-scheduler or another scheduler does; the same on all servers.
     #[arg(long)]
     pub disable_scheduler: bool,
@@ -172,6 +177,7 @@ pub struct ControllerOptions {
 impl Default for ControllerOptions {
     fn default() -> Self {
         Self {
+            api_vip: ApiVips::default(),
             disable_scheduler: false,
             disable_local_storage: false,
             disable_network_policy: false,

@@ -1,6 +1,7 @@
 //! Runs one API server, from its flags to its end: opens keys, store and listeners, starts the leader's tasks and the
 //! background tasks, and stops everything in order.
 
+mod api_vip;
 mod builder;
 mod credentials;
 mod data_dir;
@@ -131,8 +132,8 @@ impl Server {
         snapshot::check_restored(&options.data_dir)?;
         crate::authority::wait_for_clock(&options.data_dir).await;
         let oidc = litek8s_oidc::Authenticator::start(&oidc, ISSUER)?;
-        let listeners = listen(&options, inherited)?;
-        let addresses = local_addresses(&listeners)?;
+        let mut listeners = listen(&options, inherited)?;
+        let mut addresses = local_addresses(&listeners)?;
         let mut startup = Startup::new(&options, &controllers);
         let advertised = advertised(&options, &addresses, &startup).await;
         startup.check_directory(&options, advertised).await?;
@@ -150,6 +151,12 @@ impl Server {
             replica.stop().await;
         }
         let pending = settled?;
+        let vips: Vec<_> =
+            controllers.api_vip.addresses().map(|vip| SocketAddr::new(vip, advertised.port())).collect();
+        for listener in api_vip::listen(&vips, &addresses)? {
+            listeners.insert(options.listen.len(), listener);
+        }
+        addresses.extend(vips);
         let mut identities = Identities::open(&options, &addresses, advertised.ip())?;
         identities.kubeconfig_access = credentials.kubeconfig_access;
         let (pki, trust) = (identities.pki(), identities.pki().trust());

@@ -7,6 +7,7 @@
 //! ```
 
 mod admit;
+mod api_vip;
 mod converge;
 mod live;
 mod publish;
@@ -19,6 +20,7 @@ use litek8s_cluster::succession::{self, former, member_id};
 use serde_json::{Value, json};
 
 pub(crate) use admit::{handles, serve};
+pub(crate) use api_vip::report_api_vips;
 pub(crate) use converge::converge;
 pub use litek8s_cluster::live::Live;
 pub use litek8s_cluster::protocol::SERVERS_PATH;

@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use anyhow::Context;
 use clap::{Args, FromArgMatches};
+use litek8s_api_vip::Candidacy;
 use litek8s_apiserver::options::{ControllerOptions, GivenFlags, OidcOptions, Options};
 use litek8s_apiserver::run::{Access, CredentialOptions, OnLeader, Server};
 use litek8s_controllers::mesh::PodNetworks;
@@ -120,6 +121,10 @@ pub(crate) async fn run(arguments: Arguments, shutdown: CancellationToken) -> an
     };
     let _manifests = AbortOnDropHandle::new(tokio::spawn(manifests.run()));
     crate::monitoring::start(&arguments.monitoring, server.api());
+    let (api_vip, readiness) = (server.options().1.api_vip, server.readiness());
+    let _api_vip =
+        Candidacy::start(api_vip, move || readiness().is_ok(), server.api().servers.api_vips(), &registry)
+            .context("failed to start the thread of --api-vip")?;
     let components = node.components.clone();
     let (server_is_ready, node_readiness) = (server.readiness(), Readiness::new("the agent is starting"));
     let awaited = node.dir.is_some().then(|| node_readiness.clone());

@@ -17,6 +17,7 @@ use litek8s_daemon::pki;
 use serde_json::Value;
 use tokio::time::Instant;
 
+use crate::api_vip::Summary;
 use crate::joining::{config, fetch_ca, unanswered};
 use crate::protocol::{MEMBERS, SERVERS_PATH};
 
@@ -69,8 +70,8 @@ pub fn list_as(list: List, format: Format) -> BoxFuture<'static, anyhow::Result<
     Box::pin(async move {
         let members = list.asking.ask(Method::GET, &format!("{SERVERS_PATH}/{MEMBERS}")).await?;
         match format {
-            Format::Text => print!("{}", table(&members)),
-            Format::Json => print_json(&serde_json::json!({"servers": members["servers"]}))?,
+            Format::Text => print!("{}{}", table(&members), api_vips(&members)),
+            Format::Json => print_json(&members)?,
         }
         Ok(())
     })
@@ -163,6 +164,12 @@ impl Asking {
             )
         })
     }
+}
+
+/// A paragraph for each VIP of the API.
+fn api_vips(members: &Value) -> String {
+    let summaries: Vec<Summary> = serde_json::from_value(members["apiVips"].clone()).unwrap_or_default();
+    summaries.iter().fold(String::new(), |text, summary| format!("{text}\n{summary}"))
 }
 
 /// One line per server, in columns.

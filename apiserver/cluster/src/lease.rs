@@ -10,6 +10,7 @@ use litek8s_machinery::object::metadata;
 use litek8s_store::{Command, GroupResource, Object, ObjectKey, View};
 use serde_json::{Value, json};
 
+use crate::api_vip::Report;
 use crate::storage::{fresh, put};
 
 /// How long a Lease is valid after a renewal, as in kube-apiserver's lease reconciler.
@@ -23,6 +24,8 @@ const PREFIX: &str = "litek8s-apiserver-";
 const ADDRESS: &str = "litek8s.dev/api-address";
 /// The annotation that repeats the time of the renewal. Versions without [`crate::features`] leave it as it is.
 const FEATURES_CURRENT: &str = "litek8s.dev/features-current-at";
+/// The annotation with the server's [`Report`]s, as JSON.
+const API_VIPS: &str = "litek8s.dev/api-vips";
 
 /// A server as its Lease describes it.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -79,8 +82,25 @@ pub(crate) fn is_of_older_version(view: &View, name: &str) -> bool {
         .is_some_and(|lease| lease["metadata"]["annotations"][FEATURES_CURRENT] != lease["spec"]["renewTime"])
 }
 
+/// What a server's Lease says of the API's VIPs.
+pub fn api_vips(lease: &Object) -> Vec<Report> {
+    let lease: Value = serde_json::from_slice(&lease.json).unwrap_or_default();
+    let text = lease["metadata"]["annotations"][API_VIPS].as_str();
+    text.and_then(|text| serde_json::from_str(text).ok()).unwrap_or_default()
+}
+
 /// The command that creates or renews the Lease of a server.
 pub fn renewal(found: Option<&Arc<Object>>, server: &Server, now: Timestamp) -> Command {
+    reporting_renewal(found, server, &[], now)
+}
+
+/// A [`renewal`] that also publishes what the server observes of the API's VIPs.
+pub fn reporting_renewal(
+    found: Option<&Arc<Object>>,
+    server: &Server,
+    api_vips: &[Report],
+    now: Timestamp,
+) -> Command {
     let time = now.strftime("%Y-%m-%dT%H:%M:%S.%6fZ").to_string();
     let before = found.and_then(|lease| serde_json::from_slice::<Value>(&lease.json).ok());
     let mut lease = before.unwrap_or_else(|| {
@@ -94,6 +114,11 @@ pub fn renewal(found: Option<&Arc<Object>>, server: &Server, now: Timestamp) -> 
     let annotations = metadata::object(metadata::object(&mut lease, "metadata"), "annotations");
     annotations[ADDRESS] = json!(server.address.to_string());
     annotations[FEATURES_CURRENT] = json!(time);
+    if !api_vips.is_empty() {
+        annotations[API_VIPS] = json!(api_vips).to_string().into();
+    } else if let Some(annotations) = annotations.as_object_mut() {
+        annotations.remove(API_VIPS);
+    }
     lease["spec"]["holderIdentity"] = json!(server.name);
     lease["spec"]["leaseDurationSeconds"] = json!(DURATION.as_secs());
     lease["spec"]["renewTime"] = json!(time);

@@ -3,6 +3,7 @@
 //!
 //! Nothing here serves the API. The server's routes and background tasks call into this crate.
 
+pub mod api_vip;
 pub mod backup;
 pub mod cluster_key;
 pub mod command;

@@ -10,8 +10,10 @@ use jiff::{SignedDuration, Timestamp};
 use litek8s_raft::Replica;
 use litek8s_store::View;
 use tokio::net::ToSocketAddrs;
+use tokio::sync::watch;
 use tokio::time::Instant;
 
+use crate::api_vip::Report;
 use crate::lease::{self, DURATION, Server};
 use crate::protocol::Settings;
 
@@ -28,6 +30,7 @@ pub struct Live {
     clustered: bool,
     /// The settings that it runs with.
     settings: Settings,
+    api_vips: watch::Sender<Vec<Report>>,
     seen: Mutex<BTreeMap<String, Seen>>,
 }
 
@@ -42,7 +45,14 @@ impl Live {
     /// For the server `name`, which serves the API at `address` and the other servers at `raft_address`.
     pub fn new(name: impl Into<String>, address: SocketAddr, raft_address: String) -> Self {
         let own = Server { name: name.into(), address };
-        Self { own, raft_address, clustered: true, settings: Settings::new(), seen: Mutex::default() }
+        Self {
+            own,
+            raft_address,
+            clustered: true,
+            settings: Settings::new(),
+            api_vips: watch::Sender::default(),
+            seen: Mutex::default(),
+        }
     }
 
     /// Says how this server was started.
@@ -58,6 +68,11 @@ impl Live {
     /// The settings that this server runs with.
     pub fn settings(&self) -> &Settings {
         &self.settings
+    }
+
+    /// What this server observes of the API's VIPs.
+    pub fn api_vips(&self) -> &watch::Sender<Vec<Report>> {
+        &self.api_vips
     }
 
     /// This server.

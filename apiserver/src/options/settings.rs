@@ -9,13 +9,14 @@ use clap::{ArgMatches, Parser};
 use ipnet::IpNet;
 use litek8s_cluster::record::Record;
 
-use crate::options::{ControllerOptions, Options};
+use crate::options::{ApiVips, ControllerOptions, Options};
 
 pub(crate) use litek8s_cluster::protocol::{HEARTBEAT, Settings};
 
 pub(crate) const RECORD: Record = Record("litek8s-settings");
 pub(crate) const SERVICE_CIDR: &str = "service-cidr";
 pub(crate) const CLUSTER_CIDR: &str = "cluster-cidr";
+pub(crate) const API_VIP: &str = "api-vip";
 const CONTROLLERS: &str = "controllers";
 
 struct Setting {
@@ -24,7 +25,8 @@ struct Setting {
     value: fn(&Options, &ControllerOptions) -> String,
 }
 
-const SETTINGS: [Setting; 14] = [
+const SETTINGS: [Setting; 15] = [
+    Setting { flag: API_VIP, default: ApiVips::NONE, value: |_, c| c.api_vip.to_string() },
     Setting { flag: SERVICE_CIDR, default: "10.43.0.0/16", value: |o, _| list(&o.service_cidr) },
     Setting { flag: CLUSTER_CIDR, default: "10.42.0.0/16", value: |o, _| list(&o.cluster_cidr) },
     Setting { flag: "max-object-bytes", default: "1572864", value: |o, _| o.max_object_bytes.to_string() },
@@ -152,6 +154,7 @@ pub(crate) fn apply(
     options.cluster_cidr = parsed.options.cluster_cidr;
     options.max_object_bytes = parsed.options.max_object_bytes;
     options.heartbeat = parsed.options.heartbeat;
+    controllers.api_vip = parsed.controllers.api_vip;
     controllers.disable_suite = suite.is_some_and(|suite| suite == "false");
     controllers.disable_scheduler = parsed.controllers.disable_scheduler;
     controllers.disable_local_storage = parsed.controllers.disable_local_storage;
@@ -223,7 +226,7 @@ mod tests {
     fn every_setting_survives_its_text() {
         assert_eq!(flags(""), Settings::new(), "the defaults are those of the flags");
         let (options, mut controllers) = parse(
-            "--service-cidr 10.200.0.0/16,fd43::/112 --cluster-cidr 10.100.0.0/16 --max-object-bytes 70000 \
+            "--service-cidr 10.200.0.0/16,fd43::/112 --cluster-cidr 10.100.0.0/16 --max-object-bytes 70000 --api-vip 192.0.2.9 \
              --raft-heartbeat-ms 300 --disable-scheduler --disable-local-storage --disable-network-policy --node-monitor-grace-period 1m30s \
              --default-not-ready-toleration-seconds 0 --default-unreachable-toleration-seconds 20 --disable-node-reachability \
              --horizontal-pod-autoscaler-sync-period 1500ms --horizontal-pod-autoscaler-downscale-stabilization 0s",

@@ -16,7 +16,7 @@ use litek8s_store::{Command, Outcome};
 
 use super::member::{is_clustered, token_files};
 use crate::join::SERVER_TOKEN_USER;
-use crate::options::settings::{HEARTBEAT, SERVICE_CIDR, Settings};
+use crate::options::settings::{API_VIP, HEARTBEAT, SERVICE_CIDR, Settings};
 use crate::options::{ControllerOptions, Options, settings};
 use crate::servers::{Pending, ranges};
 
@@ -189,6 +189,10 @@ impl Startup {
             tracing::warn!(error, "failed to apply kube-system/litek8s-settings; using the flags");
         }
         super::check(options).context("with the cluster's settings")?;
+        // A mistake in another server's flag must not keep this one from starting.
+        if self.given.get(API_VIP) == Some(&controllers.api_vip.to_string()) {
+            super::api_vip::check(controllers.api_vip, options, advertised)?;
+        }
         if !outdated.is_empty()
             && let Outcome::Rejected(rejection) = replica.propose(Command::Batch(outdated), None).await?
         {

@@ -39,6 +39,7 @@ type Part = fn(Upkeep) -> BoxFuture<'static, ()>;
 const PARTS: &[(&str, Part)] = &[
     ("lease", |u| Box::pin(servers::keep(u.api, u.known, u.stop))),
     ("records", |u| Box::pin(servers::keep_records(u.api, u.pending, u.stop))),
+    ("api-vip", |u| Box::pin(servers::report_api_vips(u.api, u.stop))),
     ("definitions", |u| Box::pin(extensions::follow(u.api, u.stop))),
     ("aggregated-apis", |u| Box::pin(aggregation::learn(u.api, u.stop))),
     ("front-proxy", |u| Box::pin(aggregation::renew(u.api, u.stop))),

@@ -76,7 +76,7 @@ where
             Ok(_) => Err(Status::bad_request("the name in the path is not the one in the body")),
             Err(status) => Err(status),
         },
-        (Method::GET, MEMBERS) => Ok(members(api).await),
+        (Method::GET, MEMBERS) => Ok(super::api_vip::add_summaries(api, members(api).await)),
         (Method::DELETE, name) if !name.is_empty() => remove(api, name).await,
         _ => Err(Status::new(
             405,

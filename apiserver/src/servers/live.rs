@@ -81,10 +81,11 @@ pub(crate) async fn keep(api: Arc<Api>, known: ServersFile, stop: CancellationTo
 }
 
 /// Renews this server's Lease. If somebody else changed it in between, the next renewal overwrites that.
-async fn renew(api: &Api) -> Result<(), ProposeError> {
+pub(super) async fn renew(api: &Api) -> Result<(), ProposeError> {
     let own = api.servers.own();
     let view = api.replica.view();
-    let command = lease::renewal(view.get(&lease::key(&own.name)), own, api.clock.now());
+    let api_vips = api.servers.api_vips().borrow().clone();
+    let command = lease::reporting_renewal(view.get(&lease::key(&own.name)), own, &api_vips, api.clock.now());
     if let Outcome::Rejected(rejection) = api.replica.propose(command, None).await? {
         tracing::debug!(%rejection, "the server's Lease was changed by somebody else");
     }

@@ -72,6 +72,7 @@ fn as_started(state: &State, program: &Path) -> Wanted {
         private_registry: None,
         // Existing disks stay in use.
         disks: None,
+        api_vip: state.api_vip.clone(),
         lossy_disks: state.lossy_disks,
         agent_programs: state.agent_programs.clone(),
         progress: Progress::new(),

@@ -66,6 +66,7 @@ mod tests {
                 private_registry: None,
                 agent_programs: Default::default(),
                 lossy_disks: false,
+                api_vip: Vec::new(),
                 off: Default::default(),
                 proxy: None,
                 publisher: None,

@@ -44,6 +44,7 @@ pub struct LabBuilder {
     options: LabOptions,
     runtime: Runtime,
     lossy_disks: bool,
+    api_vip: Vec<IpAddr>,
     agent_programs: BTreeMap<String, PathBuf>,
 }
 
@@ -56,6 +57,12 @@ impl LabBuilder {
     /// As `dev up --lossy-disks`.
     pub fn lossy_disks(self) -> Self {
         Self { lossy_disks: true, ..self }
+    }
+
+    /// As `dev up --api-vip`.
+    pub fn api_vip(mut self, address: IpAddr) -> Self {
+        self.api_vip.push(address);
+        self
     }
 
     /// Runs the binary at this absolute path as a node's agent, until [`Lab::set_agent_program`].
@@ -85,7 +92,13 @@ pub struct Lab {
 impl Lab {
     /// Prepares a cluster with further settings.
     pub fn builder(options: LabOptions) -> LabBuilder {
-        LabBuilder { options, runtime: Runtime::None, lossy_disks: false, agent_programs: BTreeMap::new() }
+        LabBuilder {
+            options,
+            runtime: Runtime::None,
+            lossy_disks: false,
+            api_vip: Vec::new(),
+            agent_programs: BTreeMap::new(),
+        }
     }
 
     /// Starts a cluster like `dev up --runtime none`. No kubelet writes the status of its pods, so a test can.
@@ -105,7 +118,7 @@ impl Lab {
     }
 
     async fn bring_up(builder: LabBuilder) -> Result<Self> {
-        let LabBuilder { options, runtime, lossy_disks, agent_programs } = builder;
+        let LabBuilder { options, runtime, lossy_disks, api_vip, agent_programs } = builder;
         let name: crate::ClusterName = options.name.parse().map_err(anyhow::Error::msg)?;
         let wanted = Wanted {
             private_registry: None,
@@ -116,6 +129,7 @@ impl Lab {
             runtime,
             disks: options.disks,
             lossy_disks,
+            api_vip,
             agent_programs,
             progress: Progress::quiet(),
         };

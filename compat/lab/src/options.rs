@@ -44,6 +44,9 @@ pub(crate) enum Command {
         /// Give each machine a disk that loses its unsynced writes at `power-off` and `reboot`; needs loop devices
         #[arg(long)]
         lossy_disks: bool,
+        /// The servers' --api-vip, such as 192.0.2.200
+        #[arg(long, value_name = "ADDRESS", value_delimiter = ',')]
+        api_vip: Vec<IpAddr>,
         /// The nodes' registries.yaml; in it, host.litek8s.internal is this machine's loopback [default: this machine's]
         #[arg(long, value_name = "FILE")]
         private_registry: Option<PathBuf>,

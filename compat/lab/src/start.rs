@@ -108,6 +108,10 @@ pub(crate) fn start_server(
     if *member == Member::Server {
         arguments.extend(["--kubeconfig".to_owned(), text(directory.kubeconfig())]);
     }
+    if !state.api_vip.is_empty() {
+        let addresses: Vec<String> = state.api_vip.iter().map(ToString::to_string).collect();
+        arguments.extend(["--api-vip".to_owned(), addresses.join(",")]);
+    }
     let token = |other: &Member| directory.server_data(other).join("server-token");
     let mut others = wanted.topology.servers().filter(|other| other != member);
     // After its machine has lost all data, the first server joins the others as well.

@@ -47,6 +47,9 @@ pub(crate) struct State {
     /// Whether a power cut loses the writes that were not synced.
     #[serde(default)]
     pub(crate) lossy_disks: bool,
+    /// The servers' `--api-vip`.
+    #[serde(default)]
+    pub(crate) api_vip: Vec<std::net::IpAddr>,
     /// The members without power.
     #[serde(default)]
     pub(crate) off: BTreeSet<String>,
@@ -269,6 +272,7 @@ mod tests {
             runtime: Runtime::Auto,
             private_registry: None,
             lossy_disks: false,
+            api_vip: Vec::new(),
             off: BTreeSet::new(),
             agent_programs: BTreeMap::new(),
             proxy: None,

@@ -29,6 +29,8 @@ pub(crate) struct Wanted {
     pub(crate) disks: Option<u32>,
     /// Whether a power cut loses the writes that were not synced. Without it, a running cluster keeps what it has.
     pub(crate) lossy_disks: bool,
+    /// The servers' `--api-vip`. Without it, a running cluster keeps what it has.
+    pub(crate) api_vip: Vec<std::net::IpAddr>,
     /// The nodes of a new cluster whose agent is another binary.
     pub(crate) agent_programs: BTreeMap<String, PathBuf>,
     pub(crate) progress: Progress,
@@ -123,6 +125,9 @@ fn reusable(wanted: &Wanted, directory: &Directory) -> Result<Option<State>> {
     if wanted.lossy_disks && !state.lossy_disks {
         bail!("cluster {name} runs without --lossy-disks: `litek8s dev down --name {name}` first");
     }
+    if !wanted.api_vip.is_empty() && wanted.api_vip != state.api_vip {
+        bail!("cluster {name} runs without this --api-vip: `litek8s dev down --name {name}` first");
+    }
     let names: BTreeSet<String> = Netns::list()?.into_iter().collect();
     let whole =
         state.topology().members().iter().all(|member| names.contains(&state.topology().namespace(member)));
@@ -144,6 +149,7 @@ async fn fresh(wanted: &Wanted, directory: &Directory) -> Result<State> {
         runtime: wanted.runtime,
         private_registry: None,
         lossy_disks: wanted.lossy_disks,
+        api_vip: wanted.api_vip.clone(),
         off: BTreeSet::new(),
         agent_programs: wanted.agent_programs.clone(),
         proxy: None,

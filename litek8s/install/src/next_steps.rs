@@ -54,6 +54,13 @@ pub(crate) fn text(machine: &Machine, service: &Service, source: Option<IpAddr>,
     let Some(listen) = service.listen.iter().find(|listen| !listen.ip().is_loopback()) else {
         return text + "To let other machines join:\n  litek8s install server --listen 0.0.0.0:6443\n";
     };
+    if let Some(vip) = service.api_vip.first() {
+        let vip = SocketAddr::new(*vip, listen.port());
+        let _ = writeln!(
+            text,
+            "From another machine, with a copy of that file:\n  litek8s kubeconfig merge FILE --server https://{vip}"
+        );
+    }
     let address = service.address.or(Some(listen.ip()).filter(|ip| !ip.is_unspecified())).or(source);
     let url = match address {
         Some(address) => format!("https://{}", SocketAddr::new(address, listen.port())),
@@ -106,6 +113,8 @@ mod tests {
         assert!(
             printed(flags, true).contains("server --server https://[2001:db8::1]:6443 --token for-servers\n")
         );
+        let with_vip = printed("--listen 0.0.0.0:6443 --api-vip 10.0.0.9,2001:db8::9", false);
+        assert!(with_vip.contains("merge FILE --server https://10.0.0.9:6443\n"), "{with_vip}");
         assert!(!printed(flags, false).contains("for-"));
         assert!(single.contains(&format!("--token for-nodes\n{TOKEN_HINT}")), "{single}");
         assert!(printed(flags, false).ends_with(&format!("--token TOKEN\n{TOKEN_HINT}")));

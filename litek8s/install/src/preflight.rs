@@ -1,5 +1,6 @@
 //! The checks before an installation. Each finding has its cure, and no check changes anything.
 
+mod api_vip;
 mod firewall;
 mod kernel;
 mod network;
@@ -81,6 +82,7 @@ pub(crate) fn run(machine: &Machine, plan: &Plan) -> anyhow::Result<()> {
     let mut findings = kernel::check(machine, &plan.service);
     findings.extend(clock(machine, SystemTime::now()));
     findings.extend(network::check(machine, plan));
+    findings.extend(api_vip::check(&plan.service));
     findings.extend(ranges::check(machine, plan));
     findings.extend(firewall::check(machine, &plan.service));
     for finding in &mut findings {

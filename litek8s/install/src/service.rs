@@ -88,6 +88,7 @@ pub(crate) struct Service {
     pub(crate) wireguard_port: Option<u16>,
     /// The address for other machines, if a flag names one.
     pub(crate) address: Option<IpAddr>,
+    pub(crate) api_vip: Vec<IpAddr>,
     pub(crate) has_node_ip: bool,
     /// A server's files with the tokens for agents and for servers.
     pub(crate) token_files: Option<[PathBuf; 2]>,
@@ -149,6 +150,12 @@ impl Service {
             wireguard_port: (state_dir.is_some() && parsed.value("mesh").is_none_or(|mesh| mesh != "false"))
                 .then(|| port("wireguard-port").unwrap_or(WIREGUARD_PORT)),
             address: addresses.iter().find_map(|name| parsed.value(name)?.parse().ok()),
+            api_vip: parsed
+                .value("api-vip")
+                .unwrap_or_default()
+                .split(',')
+                .filter_map(|vip| vip.trim().parse().ok())
+                .collect(),
             has_node_ip: parsed.is_given("node-ip"),
             data_dir,
             state_dir,

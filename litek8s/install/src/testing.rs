@@ -37,6 +37,7 @@ fn command() -> Command {
         arg!(--"tls-san" <NAME> ...),
         arg!(--"cluster-init").conflicts_with("server"),
         arg!(--server <URL>),
+        arg!(--"api-vip" <ADDRESS>),
         arg!(--"cluster-cidr" <CIDR> ...).value_delimiter(','),
         arg!(--"service-cidr" <CIDR> ...).value_delimiter(','),
     ]);

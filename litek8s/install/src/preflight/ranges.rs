@@ -79,7 +79,7 @@ async fn cluster_ranges(server: &ServerUrl, token: &JoinToken) -> anyhow::Result
 }
 
 /// Runs a future on a thread of its own, because the caller's may be that of a runtime.
-fn block_on<T: Send, F: Future<Output = anyhow::Result<T>>>(
+pub(super) fn block_on<T: Send, F: Future<Output = anyhow::Result<T>>>(
     start: impl FnOnce() -> F + Send,
 ) -> anyhow::Result<T> {
     let run = move || -> anyhow::Result<T> {

@@ -1,0 +1,53 @@
+//! What `--api-vip` means for a start: the flags that contradict it, and the sockets that serve it.
+
+use std::net::{Ipv6Addr, SocketAddr};
+
+use anyhow::{Context, bail, ensure};
+use litek8s_daemon::socket::bind_nonlocal;
+use tokio::net::TcpListener;
+
+use crate::options::{ApiVips, Options};
+
+/// Refuses addresses that cannot move between servers.
+pub(super) fn check(vips: ApiVips, options: &Options, advertised: SocketAddr) -> anyhow::Result<()> {
+    for vip in vips.addresses() {
+        ensure!(
+            options.listen.first().is_some_and(|listen| !listen.ip().is_loopback()),
+            "--api-vip is for other machines, and this server serves only its own: add --listen 0.0.0.0:{}",
+            advertised.port()
+        );
+        let is_own = vip == advertised.ip()
+            || options.listen.iter().any(|listen| listen.ip() == vip)
+            || options.node_ip.contains(&vip)
+            || options.node_external_ip.contains(&vip);
+        ensure!(!is_own, "--api-vip {vip} is this server's own address: give a free one of the servers' LAN");
+        for (flag, ranges) in
+            [("--service-cidr", &options.service_cidr), ("--cluster-cidr", &options.cluster_cidr)]
+        {
+            if let Some(range) = ranges.iter().find(|range| range.contains(&vip)) {
+                bail!("--api-vip {vip} lies in {flag} {range}: give a free address of the servers' LAN");
+            }
+        }
+    }
+    Ok(())
+}
+
+/// Listens on those of `vips` that no socket at `bound` covers. The machine need not have the addresses.
+pub(super) fn listen(vips: &[SocketAddr], bound: &[SocketAddr]) -> anyhow::Result<Vec<TcpListener>> {
+    let mut listeners = Vec::new();
+    for vip in vips.iter().filter(|vip| !bound.iter().any(|bound| covers(bound, vip))) {
+        match bind_nonlocal(*vip) {
+            // A kernel without IPv6 has no link for the address either.
+            Err(error) if error.raw_os_error() == Some(nix::libc::EAFNOSUPPORT) => {}
+            listener => {
+                listeners.push(listener.with_context(|| format!("cannot listen on --api-vip {vip}"))?)
+            }
+        }
+    }
+    Ok(listeners)
+}
+
+fn covers(bound: &SocketAddr, vip: &SocketAddr) -> bool {
+    let is_wildcard = bound.ip() == Ipv6Addr::UNSPECIFIED || (bound.ip().is_unspecified() && vip.is_ipv4());
+    bound == vip || (is_wildcard && bound.port() == vip.port())
+}
