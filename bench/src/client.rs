@@ -27,6 +27,8 @@ pub(crate) type Stream = tokio_rustls::client::TlsStream<BufReader<TcpStream>>;
 #[derive(Clone)]
 pub(crate) struct Target {
     host: String,
+    /// Where to connect instead of `host`.
+    via: Option<String>,
     port: u16,
     tls: Arc<rustls::ClientConfig>,
     token: Option<String>,
@@ -101,6 +103,7 @@ impl Target {
         let uri: http::Uri = url.parse().with_context(|| format!("{url} is no URL"))?;
         Ok(Self {
             host: uri.host().with_context(|| format!("{url} names no host"))?.to_owned(),
+            via: None,
             port: uri.port_u16().unwrap_or(443),
             tls: Arc::new(tls),
             token,
@@ -110,6 +113,11 @@ impl Target {
     /// The same credentials and CA for another server of the cluster.
     pub(crate) fn at(&self, host: &str, port: u16) -> Self {
         Self { host: host.to_owned(), port, ..self.clone() }
+    }
+
+    /// The same server at an address that its certificate need not have.
+    pub(crate) fn via(self, address: String) -> Self {
+        Self { via: Some(address), ..self }
     }
 
     /// The server's version.
@@ -158,7 +166,7 @@ impl Target {
 
     /// Connects with a read buffer of this many bytes.
     async fn dial(&self, buffer: usize) -> anyhow::Result<Stream> {
-        let stream = TcpStream::connect((self.host.as_str(), self.port)).await?;
+        let stream = TcpStream::connect((self.via.as_deref().unwrap_or(&self.host), self.port)).await?;
         stream.set_nodelay(true)?;
         let name = ServerName::try_from(self.host.clone())?;
         let stream = BufReader::with_capacity(buffer, stream);

@@ -19,6 +19,8 @@ use clap::Parser;
 enum Part {
     /// The API server alone, on loopback.
     Api,
+    /// The API's VIP when its holder dies, beside keepalived (needs root).
+    ApiVip,
     /// Pods and custom objects in the forms that clients ask for, beside kube-apiserver and etcd.
     RealObjects,
     /// Operators' definitions and objects, Helm's releases and Leases, beside kube-apiserver and etcd.
@@ -42,6 +44,7 @@ impl Part {
     fn names(self) -> (&'static str, &'static str) {
         match self {
             Self::Api => ("api", "the API server"),
+            Self::ApiVip => ("api-vip", "the API's VIP"),
             Self::RealObjects => ("real-objects", "the API server on real objects"),
             Self::AddOns => ("add-ons", "the API server with add-ons"),
             Self::Scale => ("scale", "the controllers in a large cluster"),
@@ -58,7 +61,7 @@ impl Part {
 #[derive(Debug, Parser)]
 struct Options {
     /// A part to measure; may be repeated. All of them unless given.
-    #[arg(long = "part", value_enum, default_values_t = [Part::Api, Part::RealObjects, Part::AddOns, Part::Scale, Part::Vip, Part::Ha, Part::Mesh, Part::PolicyCompiler])]
+    #[arg(long = "part", value_enum, default_values_t = [Part::Api, Part::RealObjects, Part::AddOns, Part::Scale, Part::Vip, Part::Ha, Part::ApiVip, Part::Mesh, Part::PolicyCompiler])]
     parts: Vec<Part>,
     /// The litek8s binary to measure.
     #[arg(long, default_value = "target/release/litek8s")]
@@ -84,7 +87,7 @@ struct Options {
     /// Clusters whose median is taken in the mesh scenario.
     #[arg(long, default_value_t = 10)]
     clusters: usize,
-    /// Deaths of a node in each case of the part `failover`.
+    /// Deaths of a node in each case of the parts `failover` and `api-vip`.
     #[arg(long, default_value_t = 20, value_parser = clap::value_parser!(u32).range(1..))]
     rounds: u32,
     #[command(flatten)]
@@ -147,6 +150,7 @@ async fn main() -> anyhow::Result<()> {
         let mut report = report::Report::new(heading, facts::Facts::read());
         match part {
             Part::Api => scenario::api(&mut report, &binary, &options).await?,
+            Part::ApiVip => scenario::api_vip(&mut report, &binary, options.rounds).await?,
             Part::RealObjects => scenario::real_objects(&mut report, &binary, &options).await?,
             Part::AddOns => scenario::add_ons(&mut report, &binary, &options).await?,
             Part::Scale => scenario::scale(&mut report, &binary).await?,

@@ -2,11 +2,13 @@
 
 mod add_ons;
 mod api;
+mod api_vip;
 mod comparison;
 mod definitions;
 mod failover;
 mod fanout;
 mod ha;
+mod keepalived;
 mod mesh;
 mod mesh_scale;
 mod mesh_throughput;
@@ -23,6 +25,7 @@ mod wireguard_go;
 
 pub(crate) use add_ons::add_ons;
 pub(crate) use api::api;
+pub(crate) use api_vip::api_vip;
 pub(crate) use failover::failover;
 pub(crate) use ha::ha;
 pub(crate) use mesh::mesh;
