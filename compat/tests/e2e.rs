@@ -2,6 +2,8 @@
 
 #[path = "e2e/announcements.rs"]
 mod announcements;
+#[path = "e2e/api_vip.rs"]
+mod api_vip;
 #[path = "e2e/bad_input.rs"]
 mod bad_input;
 #[path = "e2e/by_hand.rs"]

@@ -27,7 +27,8 @@ mod schedule;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result};
-use litek8s_compat::{Cluster, eventually, seed, within};
+use litek8s_compat::{Cluster, eventually, litek8s, seed, within};
+use litek8s_lab::{Lab, LabOptions, Runtime};
 
 use features::Deployed;
 use injector::Injector;
@@ -51,7 +52,15 @@ fn run(name: &str, sites: Sites, duration: Duration) -> Result<()> {
     println!("LITEK8S_FAULTS_SEED={seed}");
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     let shared = tempfile::tempdir()?;
-    let cluster = runtime.block_on(super::start(name, sites.layout()))?;
+    let options = LabOptions {
+        name: name.to_owned(),
+        layout: sites.layout(),
+        program: litek8s()?,
+        suite: true,
+        disks: None,
+    };
+    let lab = Lab::builder(options).runtime(Runtime::Auto).lossy_disks().api_vip(features::api_vip::ADDRESS);
+    let cluster = runtime.block_on(Cluster::of(lab))?.load(&["busybox"])?;
     let _office = applications::office(&cluster)?;
     let laptop = runtime.block_on(cluster.lab.add_host("laptop", &super::HOME, 200))?;
     // On a busy machine the load balancer may give a server up, and end the requests to it.

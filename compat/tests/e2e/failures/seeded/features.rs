@@ -1,6 +1,8 @@
 //! The optional features that run beside the applications. Each starts its objects and counterparts, and adds clients.
 
 // The API's VIP.
+#[path = "features/api_vip.rs"]
+pub(super) mod api_vip;
 
 // BGP.
 
@@ -46,6 +48,7 @@ pub(super) struct Deployed<'a> {
 pub(super) fn deploy(deployed: &Deployed<'_>) -> Result<Vec<Probe>> {
     let mut probes = Vec::new();
     // The API's VIP.
+    probes.extend(api_vip::deploy(deployed)?);
 
     // BGP.
 

@@ -141,6 +141,11 @@ impl Model {
         })
     }
 
+    pub(super) fn has_cloud_server(&self) -> bool {
+        let faults = [Fault::PowerOff, Fault::Starved, Fault::ServerDown];
+        self.sites.servers().iter().any(|server| home_of(server).is_none() && self.is_free(server, &faults))
+    }
+
     pub(super) fn nodes_with_api(&self) -> Vec<Member> {
         self.sites.nodes().into_iter().filter(|node| self.has_api(node)).collect()
     }
