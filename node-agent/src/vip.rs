@@ -10,6 +10,9 @@
 mod cleanup;
 mod diff;
 
+mod advertisement;
+mod bgp;
+
 mod candidates;
 mod connectivity;
 mod election;
@@ -136,7 +139,10 @@ impl Vips {
             metrics: metrics.clone(),
         };
         inputs.push(api.run().boxed());
+        let peers = last.as_ref().map(|last| last.bgp_peers.clone()).unwrap_or_default();
+        let peers = bgp::PeerSource::new(client.clone(), options.agent_namespace.clone(), peers);
         let owner = Owner {
+            bgp: bgp::Bgp::new(peers, &context.metrics),
             kernel,
             index,
             state,

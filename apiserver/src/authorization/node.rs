@@ -23,6 +23,8 @@ const LEASE_NAMESPACE: &str = "kube-node-lease";
 const AGENT_LEASE: (&str, &str) = ("kube-system", "netwrangler-agent.");
 /// The namespace and the name of each ConfigMap that configures DNS on all nodes.
 const DNS_CONFIG: [(&str, &str); 2] = [("kube-system", "litek8s-dns"), ("kube-system", "coredns-custom")];
+/// The namespace and the name of the Secret with the passwords of BGP sessions.
+const BGP_SECRET: (&str, &str) = (AGENT_LEASE.0, litek8s_crds::names::BGP_SECRET);
 /// The API group of the VIP resources.
 const VIP_GROUP: &str = "netwrangler.dev";
 /// The API groups of storage and of dynamic resource allocation.
@@ -111,6 +113,7 @@ pub(super) fn authorize(graph: &Graph<'_>, wanted: &Attributes<'_>, fields: &Fie
         ("", "pods", "") if wanted.verb == "delete" => allow(),
         ("", "pods", "status") if write => allow(),
         ("", "configmaps", "") if read && DNS_CONFIG.contains(&(wanted.namespace, wanted.name)) => allow(),
+        ("", "secrets", "") if read && (wanted.namespace, wanted.name) == BGP_SECRET => allow(),
         ("", "secrets" | "configmaps" | "persistentvolumeclaims", "") => referred(graph, wanted),
         ("", "persistentvolumes", "") | (STORAGE, "volumeattachments", "") if read => related(graph, wanted),
         ("", "persistentvolumeclaims", "status") if write || wanted.verb == "get" => related(graph, wanted),

@@ -19,7 +19,7 @@ metadata:
     {{- $labels | nindent 4 }}
 rules:
   - apiGroups: [netwrangler.dev]
-    resources: [vipaddresses, vipconfigs, vipgateways, vipguards, vipnetworks, viproutes]
+    resources: [bgppeers, vipaddresses, vipconfigs, vipgateways, vipguards, vipnetworks, viproutes]
     verbs: [list, watch]
   - apiGroups: [netwrangler.dev]
     resources: [vipaddresses/status]
@@ -71,6 +71,11 @@ rules:
   - apiGroups: [coordination.k8s.io]
     resources: [leases]
     verbs: [create, patch]
+  # The passwords of BGP sessions.
+  - apiGroups: [""]
+    resources: [secrets]
+    resourceNames: [netwrangler-bgp]
+    verbs: [list, watch]
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: RoleBinding

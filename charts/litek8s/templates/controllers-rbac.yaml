@@ -25,6 +25,7 @@ rules:
     resources: [customresourcedefinitions]
     resourceNames:
       - meshpeers.litek8s.dev
+      - bgppeers.netwrangler.dev
       - vipaddresses.netwrangler.dev
       - vipconfigs.netwrangler.dev
       - vipgateways.netwrangler.dev
@@ -63,13 +64,13 @@ rules:
     resources: [servicecidrs]
     verbs: [list]
   - apiGroups: [netwrangler.dev]
-    resources: [vipconfigs, vipnetworks]
+    resources: [bgppeers, vipconfigs, vipnetworks]
     verbs: [list, watch]
   - apiGroups: [netwrangler.dev]
     resources: [vipaddresses, vipguards]
     verbs: [list, watch, create, patch, delete]
   - apiGroups: [netwrangler.dev]
-    resources: [vipconfigs/status, vipnetworks/status, vipaddresses/status]
+    resources: [bgppeers/status, vipconfigs/status, vipnetworks/status, vipaddresses/status]
     verbs: [patch]
   - apiGroups: [""]
     resources: [services/status]

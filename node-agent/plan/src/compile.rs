@@ -76,7 +76,7 @@ pub fn compile_with(facts: &Facts, filters: &Filters) -> Plan {
         if refused {
             continue;
         }
-        let networks = normalise(vip.virtual_cidr, &vip.source_cidrs);
+        let networks = normalise(connected(facts, vip), &vip.source_cidrs);
         if !networks.warnings.is_empty() {
             plan.warnings.insert(vip.name.clone(), networks.warnings.clone());
         }
@@ -87,6 +87,14 @@ pub fn compile_with(facts: &Facts, filters: &Filters) -> Plan {
     plan.desired.renew = facts.in_company;
     plan.desired.nft = Some(table::table(facts, filters, &accepted, &destinations));
     plan
+}
+
+/// The network that a VIP reaches without its gateway.
+fn connected(facts: &Facts, vip: &Vip) -> IpNet {
+    match (vip.gateway, facts.interfaces.get(&vip.interface)) {
+        (Some(gateway), Some(interface)) if vip.is_routed() => interface.network_of(gateway),
+        _ => vip.virtual_cidr.trunc(),
+    }
 }
 
 /// Adds the address, routes and rule of one VIP.
@@ -130,7 +138,7 @@ fn place(desired: &mut Desired, facts: &Facts, vip: &Vip, networks: &VipNetworks
     let key = |destination| RouteKey { table: vip.table, destination, metric: family.route_metric() };
     desired
         .routes
-        .insert(key(vip.virtual_cidr.trunc()), Route::Link { interface: vip.interface.clone(), source });
+        .insert(key(connected(facts, vip)), Route::Link { interface: vip.interface.clone(), source });
     if let Some(gateway) = vip.gateway {
         for &destination in &networks.routes {
             let route = Route::Via { gateway, interface: vip.interface.clone(), source };

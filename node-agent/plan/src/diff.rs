@@ -26,6 +26,7 @@ use std::net::IpAddr;
 
 pub use flows::recheck;
 
+use crate::facts::is_host;
 use crate::nft::changes;
 use crate::{
     Address, AddressKey, Desired, FALLBACK_METRIC, Family, Flow, LIFETIME, Observed, Op, Route, RouteKey,
@@ -253,7 +254,8 @@ fn add_routes(ops: &mut Vec<Op>, desired: &Desired, observed: &Observed, of: imp
 
 fn announcements(added: &[AddressKey], observed: &Observed) -> Vec<Op> {
     let mut by_interface: BTreeMap<&String, Vec<IpAddr>> = BTreeMap::new();
-    for key in added {
+    // No neighbour looks for a routed VIP on the link.
+    for key in added.iter().filter(|key| !is_host(key.address)) {
         if observed.interfaces.get(&key.interface).is_some_and(|interface| interface.up) {
             by_interface.entry(&key.interface).or_default().push(key.address.addr());
         }

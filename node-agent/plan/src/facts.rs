@@ -113,6 +113,11 @@ impl Vip {
         self.virtual_cidr.addr()
     }
 
+    /// Whether routers learn of it by BGP. It is a host address then, and its gateway is outside its network.
+    pub fn is_routed(&self) -> bool {
+        is_host(self.virtual_cidr)
+    }
+
     /// The family of the address.
     pub fn family(&self) -> Family {
         Family::of(self.address())
@@ -122,6 +127,10 @@ impl Vip {
     pub fn pods(&self) -> impl Iterator<Item = IpAddr> {
         self.endpoints.iter().copied().filter(|pod| Family::of(*pod) == self.family())
     }
+}
+
+pub(crate) fn is_host(address: IpNet) -> bool {
+    address.prefix_len() == address.max_prefix_len()
 }
 
 /// A hardware address.
@@ -164,4 +173,11 @@ pub struct Interface {
     pub arp_ignore: u8,
     /// Addresses that were not added by the agent.
     pub foreign: BTreeSet<IpNet>,
+}
+
+impl Interface {
+    /// The node's network on this interface that contains `router`; without one, that address alone.
+    pub fn network_of(&self, router: IpAddr) -> IpNet {
+        self.foreign.iter().find(|own| own.contains(&router)).map_or_else(|| router.into(), IpNet::trunc)
+    }
 }

@@ -34,6 +34,8 @@ impl<'a> Attachment<'a> {
         let interface = interfaces.get(name).filter(|interface| interface.up && interface.carrier)?;
         let (cidr, gateway): (IpNet, IpAddr) =
             (spec.network_cidr.parse().ok()?, spec.gateway_ip.parse().ok()?);
+        // With BGP, the network on the link is not that of the VIPs.
+        let cidr = if cidr.contains(&gateway) { cidr } else { interface.network_of(gateway) };
         let mut sources = spec.source_cidrs.iter().filter_map(|text| text.parse::<IpNet>().ok());
         let routed = sources.any(|source| !cidr.contains(&source));
         Some(Self { network, cidr, gateway, routed, name, interface })

@@ -5,11 +5,13 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 use ipnet::IpNet;
+use litek8s_crds::extended::VipNetworkSpec;
 use litek8s_crds::{VipAddress, VipPlacement};
 use litek8s_plan::Vip;
 use serde::{Deserialize, Serialize};
 
 use crate::change::Change;
+use crate::vip::advertisement::Advertisement;
 use crate::vip::vips;
 
 /// A VIP as this node would configure it, and the other nodes that may hold it.
@@ -24,6 +26,9 @@ pub(crate) struct Candidate {
     pub(crate) successors: Vec<OtherNode>,
     /// Whether any other node is on the VipNetwork, and so may have been given the VIP.
     pub(crate) is_shared: bool,
+    /// Its route, if the VipNetwork is advertised by BGP.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) advertisement: Option<Advertisement>,
 }
 
 /// A node with its `InternalIP`s.
@@ -36,12 +41,24 @@ pub(crate) struct OtherNode {
 impl Candidate {
     /// A VIP of this node about which nothing more is known.
     pub(crate) fn own(vip: Vip) -> Self {
-        Self { vip, uid: String::new(), predecessors: Vec::new(), successors: Vec::new(), is_shared: true }
+        Self {
+            vip,
+            uid: String::new(),
+            predecessors: Vec::new(),
+            successors: Vec::new(),
+            is_shared: true,
+            advertisement: None,
+        }
     }
 
     /// The node that the VipAddress names, unless it is this one.
     pub(crate) fn assigned_node(&self) -> Option<&OtherNode> {
         self.predecessors.first()
+    }
+
+    /// Whether its node and all successors hold it at the same time.
+    pub(crate) fn is_anycast(&self) -> bool {
+        self.advertisement.as_ref().is_some_and(|route| route.is_anycast)
     }
 
     pub(crate) fn other_nodes(&self) -> impl Iterator<Item = &OtherNode> {
@@ -80,11 +97,13 @@ impl Placements {
         self.0.values().filter(move |one| rank(one, node).is_some()).map(|one| &one.address)
     }
 
-    /// Whether the candidate's address has a newer VipAddress.
+    /// Whether the candidate's address has a newer VipAddress. A node that advertises it together with others is
+    /// replaced by a list of successors, which a new VipAddress gets only after its creation.
     pub(crate) fn has_replaced(&self, candidate: &Candidate) -> bool {
         self.0.values().any(|one| {
+            let is_newer = one.metadata.uid.as_ref() != Some(&candidate.uid);
             one.spec.virtual_cidr.parse().is_ok_and(|cidr: IpNet| cidr.addr() == candidate.vip.address())
-                && one.metadata.uid.as_ref() != Some(&candidate.uid)
+                && if candidate.is_anycast() { !is_newer || !one.successors.is_empty() } else { is_newer }
         })
     }
 
@@ -95,13 +114,17 @@ impl Placements {
         own: &[Vip],
         addresses_of: impl Fn(&str) -> BTreeSet<IpAddr>,
         is_shared: impl Fn(&str) -> bool,
+        networks: &BTreeMap<String, VipNetworkSpec>,
     ) -> Vec<Candidate> {
         let candidate = |vip: Vip, placement: &VipPlacement, rank: usize| {
+            let network = networks.get(&placement.spec.network);
+            let bgp = network.and_then(|network| network.bgp.as_ref()).filter(|_| vip.is_routed());
             let successors = placement.successors.iter().map(|successor| &successor.node);
             let nodes = std::iter::once(&placement.spec.node).chain(successors);
             let nodes = nodes.map(|name| OtherNode { name: name.clone(), addresses: addresses_of(name) });
             Candidate {
-                vip,
+                vip: vips::with_own_gateway(vip, network),
+                advertisement: bgp.map(|bgp| Advertisement::new(placement, bgp, rank)),
                 uid: placement.metadata.uid.clone().unwrap_or_default(),
                 predecessors: nodes.clone().take(rank).collect(),
                 successors: nodes.skip(rank + 1).collect(),

@@ -6,6 +6,7 @@ use anyhow::bail;
 use litek8s_kernel::{Applied, Kernel};
 use litek8s_plan::{Desired, Facts, compile, diff};
 
+use super::bgp;
 use super::ledger::Ledger;
 use super::owner::SILENT;
 use super::state::{Known, State};
@@ -15,7 +16,11 @@ const CLEANUP_ATTEMPTS: usize = 5;
 
 pub(super) async fn remove(kernel: Kernel, state_dir: &Path) -> anyhow::Result<()> {
     let mut ledger = Ledger::open(state_dir);
-    fall_silent(&kernel, &ledger, State::new(state_dir).load()).await?;
+    let known = State::new(state_dir).load();
+    if let Some(known) = &known {
+        bgp::withdraw(&known.saved.bgp_peers).await;
+    }
+    fall_silent(&kernel, &ledger, known).await?;
     for _ in 0..CLEANUP_ATTEMPTS {
         let mut observed = kernel.observe().await?;
         ledger.sort_out(&mut observed);

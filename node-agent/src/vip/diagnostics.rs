@@ -24,6 +24,9 @@ fn vip(candidate: &Candidate, election: &Election, plan: &Plan, is_online: bool)
         }
         (Some((_, why)), ..) => Entry::waiting(Kind::Vip, address, format!("not held: {why}")),
         (None, Some(problem), _) => Entry::failed(Kind::Vip, address, problem),
+        (None, None, Some(node)) if candidate.is_anycast() => {
+            Entry::ok(Kind::Vip, address, format!("held on {interface}, together with {}", node.name))
+        }
         (None, None, Some(node)) => {
             Entry::ok(Kind::Vip, address, format!("held on {interface}, taken over from {}", node.name))
         }

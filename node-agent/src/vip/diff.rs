@@ -95,6 +95,8 @@ async fn compare(options: DiffOptions) -> anyhow::Result<Report> {
     let mut index = read(&client, &options.node, &observed).await?;
     index.api_servers(servers);
     let (mut facts, unusable) = index.facts();
+    let together = index.candidates(&[]).into_iter().filter(|candidate| candidate.is_anycast());
+    facts.vips.extend(together.map(|candidate| candidate.vip));
     facts.see(&observed);
     let conflicts = index.conflicts();
     facts.vips.retain(|vip| !conflicts.contains_key(&vip.name));

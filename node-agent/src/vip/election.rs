@@ -5,6 +5,7 @@
 //!   (RFC 5798, section 6.1), it waits longer for each node before it. A VIP that answers is never taken.
 //! - A holder that hears nobody withdraws the VIP in fewer rounds than a successor waits.
 //! - A holder that hears another host claim the VIP withdraws it: that host may have it from the API.
+//! - An anycast VIP is held by its node and all successors at once. Each only decides whether its own link works.
 //!
 //! No result is saved. After a restart the kernel tells what this node holds, and after a boot it holds nothing.
 
@@ -113,15 +114,17 @@ impl Election {
         for (address, candidate) in candidates {
             let is_own = candidate.assigned_node().is_none();
             // The states of earlier releases have no UIDs.
-            let is_same =
-                |old: &Candidate| old.uid == candidate.uid || (is_own && old.assigned_node().is_none());
+            let is_same = |old: &Candidate| {
+                (old.uid == candidate.uid && old.is_anycast() == candidate.is_anycast())
+                    || (is_own && old.assigned_node().is_none())
+            };
             let role = match before.remove(&address) {
                 Some(old) if is_own && old.is_takeover() => {
                     self.adopted.insert(address, (old.candidate.vip.endpoints, now + ENDPOINTS_TIMEOUT));
                     Role::Holder { is_confirmed: true }
                 }
                 Some(old) if is_same(&old.candidate) && (!is_online || old.is_takeover()) => old.role,
-                Some(_) | None if is_own => Role::Holder { is_confirmed: true },
+                Some(_) | None if is_own || candidate.is_anycast() => Role::Holder { is_confirmed: true },
                 Some(_) | None => Role::Standby(Standby::default()),
             };
             self.entries.insert(address, Entry { candidate, role, expires: None });
@@ -187,10 +190,12 @@ impl Election {
                 Role::Standby(standby) => {
                     if standby.record(candidate, round, links.is_up(interface), view) {
                         *role = Role::Holder { is_confirmed: true };
-                        transitions.push(match candidate.assigned_node() {
-                            Some(node) => Transition::TakenOver { address, from: node.name.clone() },
-                            None => Transition::Restored(address),
-                        });
+                        transitions.push(
+                            match candidate.assigned_node().filter(|_| !candidate.is_anycast()) {
+                                Some(node) => Transition::TakenOver { address, from: node.name.clone() },
+                                None => Transition::Restored(address),
+                            },
+                        );
                     }
                 }
             }

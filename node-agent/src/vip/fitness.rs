@@ -31,6 +31,8 @@ pub(crate) struct Node<'a> {
     pub(crate) masters: &'a BTreeMap<String, Master>,
     /// What does not fit between the networks and their interfaces.
     pub(crate) attachments: &'a [Finding],
+    /// The advertised VipNetworks that have no BGP session.
+    pub(crate) without_bgp: &'a BTreeMap<&'a str, &'a Finding>,
     /// Rules of other programs that match on bits of our mark.
     pub(crate) rules: &'a [ForeignRule],
     /// Whether another program keeps reverting the agent's changes.
@@ -66,6 +68,9 @@ fn unserved(node: &Node<'_>, network: &str, name: &str) -> Option<Finding> {
     };
     if let Some(why) = unusable(name, interface, node.masters.get(name)) {
         return Some(why);
+    }
+    if let Some(&why) = node.without_bgp.get(network) {
+        return Some(why.clone());
     }
     // A strict filter passes the clients to which the node's own routes lead over this interface. With an address there
     // it may have such routes, in any table, and is only warned about.
@@ -191,6 +196,7 @@ mod tests {
             interfaces,
             masters: &BTreeMap::new(),
             attachments: &[],
+            without_bgp: &BTreeMap::new(),
             rules,
             undone,
         });
@@ -265,6 +271,7 @@ mod tests {
                 interfaces: &BTreeMap::from([("eth1".to_owned(), interface)]),
                 masters: &BTreeMap::new(),
                 attachments: &[],
+                without_bgp: &BTreeMap::new(),
                 rules: &[],
                 undone: false,
             });

@@ -7,9 +7,9 @@ use std::sync::Arc;
 use ipnet::IpNet;
 use k8s_openapi::api::core::v1::Node;
 use kube::ResourceExt;
+use litek8s_crds::extended::{VipNetwork, VipNetworkSpec};
 use litek8s_crds::{
-    VipAddress, VipConfig, VipConfigSpec, VipGateway, VipGuard, VipNetwork, VipNetworkSpec, VipPlacement,
-    VipRoute, names,
+    Selector, VipAddress, VipConfig, VipConfigSpec, VipGateway, VipGuard, VipPlacement, VipRoute, names,
 };
 use litek8s_plan::{Facts, Filters, Gateway, Vip, merged};
 
@@ -132,7 +132,7 @@ impl Index {
 
     /// The VIPs that this node may hold without the API, given its `own`.
     pub(crate) fn candidates(&self, own: &[Vip]) -> Vec<Candidate> {
-        let Some(nodes) = &self.nodes else { return Vec::new() };
+        let (Some(nodes), Some(networks)) = (&self.nodes, &self.networks) else { return Vec::new() };
         let addresses_of =
             |name: &str| nodes.get(name).map(|node| node.addresses.clone()).unwrap_or_default();
         let is_shared = |network: &str| {
@@ -140,7 +140,7 @@ impl Index {
             let mut others = nodes.values().filter(|node| node.name != self.node);
             others.any(|node| selector.is_none_or(|selector| selector.matches(&node.labels)))
         };
-        self.placements.candidates(&self.node, own, addresses_of, is_shared)
+        self.placements.candidates(&self.node, own, addresses_of, is_shared, networks)
     }
 
     /// The VipAddresses that name this node as a successor, and then its own.
@@ -178,10 +178,10 @@ impl Index {
         match change {
             Change::Reset(all) => {
                 self.networks =
-                    Some(all.into_iter().map(|network| (network.name_any(), network.spec)).collect());
+                    Some(all.into_iter().map(|network| vips::network_on(network, &self.node)).collect());
             }
             Change::Apply(network) => {
-                self.networks.get_or_insert_default().insert(network.name_any(), network.spec);
+                self.networks.get_or_insert_default().extend([vips::network_on(network, &self.node)]);
             }
             Change::Delete(network) => {
                 self.networks.get_or_insert_default().remove(&network.name_any());
@@ -310,10 +310,14 @@ impl Index {
 
     /// The VipNetworks that this node is connected to, each with its interface on this node.
     pub(crate) fn interfaces(&self) -> BTreeMap<&str, &str> {
-        let here = self.networks.iter().flatten().filter(|(_, spec)| {
-            spec.node_selector.as_ref().is_none_or(|selector| selector.matches(&self.labels))
-        });
+        let here =
+            self.networks.iter().flatten().filter(|(_, spec)| self.is_selected(spec.node_selector.as_ref()));
         here.map(|(name, spec)| (name.as_str(), spec.interface_on(&self.node))).collect()
+    }
+
+    /// Whether a `nodeSelector` includes this node.
+    pub(crate) fn is_selected(&self, selector: Option<&Selector>) -> bool {
+        selector.is_none_or(|selector| selector.matches(&self.labels))
     }
 
     /// The specification of a VipNetwork.
@@ -366,7 +370,7 @@ impl Index {
         for (key, address) in self.addresses() {
             let network = &address.spec.network;
             let read = if self.networks.as_ref().is_some_and(|networks| networks.contains_key(network)) {
-                vips::read(address)
+                vips::read(address).map(|vip| vips::with_own_gateway(vip, self.spec(network)))
             } else {
                 Err(("NetworkMissing", format!("there is no VipNetwork {network}")))
             };

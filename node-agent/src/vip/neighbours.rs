@@ -6,12 +6,16 @@
 //! once or when its Node is not ready, and only while some other host on that network answers. Otherwise it is this node
 //! that is disconnected.
 
+mod anycast;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
+use std::sync::Arc;
 use std::time::Duration;
 
 use kube::ResourceExt;
-use litek8s_crds::{VipAddress, VipNetwork, VipNetworkSpec, names};
+use litek8s_crds::extended::{VipNetwork, VipNetworkSpec};
+use litek8s_crds::{VipAddress, VipPlacement, names};
 use tokio::time::Instant;
 
 use crate::change::Change;
@@ -65,6 +69,8 @@ pub(crate) struct Neighbours {
     nodes: BTreeMap<String, Seen>,
     networks: BTreeMap<String, VipNetworkSpec>,
     places: BTreeMap<String, Place>,
+    /// The VipAddresses of all nodes that are advertised by BGP.
+    routed: BTreeMap<String, Arc<VipPlacement>>,
     /// The VipNetworks of this node's own VIPs, by VIP.
     held: BTreeMap<String, String>,
     /// The questions for each VipNetwork's router.
@@ -94,9 +100,9 @@ impl Neighbours {
     pub(crate) fn network(&mut self, change: Change<VipNetwork>) {
         match change {
             Change::Reset(all) => {
-                self.networks = all.into_iter().map(|network| (network.name_any(), network.spec)).collect();
+                self.networks = all.into_iter().map(|network| vips::network_on(network, &self.own)).collect();
             }
-            Change::Apply(network) => drop(self.networks.insert(network.name_any(), network.spec)),
+            Change::Apply(network) => self.networks.extend([vips::network_on(network, &self.own)]),
             Change::Delete(network) => drop(self.networks.remove(&network.name_any())),
         }
     }
@@ -177,6 +183,7 @@ impl Neighbours {
     /// Whether there is no VIP, and nothing left of the questions for earlier ones. A tick would change nothing then.
     pub(crate) fn is_idle(&self) -> bool {
         self.places.is_empty()
+            && self.routed.is_empty()
             && self.held.is_empty()
             && self.asked.is_empty()
             && self.routers.is_empty()
@@ -195,6 +202,7 @@ impl Neighbours {
         let nodes = silent.into_iter().filter(|(_, silent)| *silent).map(|(node, _)| (node, now));
         self.unreachable.extend(nodes);
         self.unreachable.retain(|_, since| *since + MEMORY > now);
+        self.substitute_advertisers();
         self.asked = self.next_places();
         self.routers = self.next_routers();
         let mut questions: BTreeMap<String, Vec<IpAddr>> = BTreeMap::new();
@@ -373,7 +381,7 @@ impl Neighbours {
 
 /// FNV-1a, which is stable across versions of the agent. It barely mixes the last bytes, so nodes whose names differ
 /// only in their last digits would all get the same monitors. The finalizer of MurmurHash3 (`fmix64`) prevents that.
-fn hash(watcher: &str, node: &str) -> u64 {
+pub(super) fn hash(watcher: &str, node: &str) -> u64 {
     let bytes = watcher.bytes().chain([0]).chain(node.bytes());
     let fnv = |hash: u64, byte: u8| (hash ^ u64::from(byte)).wrapping_mul(0x0100_0000_01b3);
     let hash = bytes.fold(0xcbf2_9ce4_8422_2325, fnv);

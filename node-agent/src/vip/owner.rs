@@ -4,6 +4,7 @@
 //! The saved state is in force until every kind of object was listed once. While the API is away, the election decides
 //! which VIPs the node holds.
 
+mod advertise;
 mod contested;
 mod forgetting;
 mod offline;
@@ -21,7 +22,8 @@ use std::time::{Duration, SystemTime};
 use ipnet::IpNet;
 use litek8s_client::Client;
 use litek8s_client::diagnostics::Slot;
-use litek8s_crds::{VipAddress, VipConfig, VipGateway, VipGuard, VipNetwork, VipPlacement, VipRoute};
+use litek8s_crds::extended::VipNetwork;
+use litek8s_crds::{VipAddress, VipConfig, VipGateway, VipGuard, VipPlacement, VipRoute};
 use litek8s_daemon::backoff::{Backoff, Exponential};
 use litek8s_kernel::{Kernel, Monitor, Notice};
 use litek8s_plan::{Desired, Mac, Overlap, Tunnel, parting};
@@ -32,6 +34,7 @@ use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 use crate::change::Change;
+use crate::vip::bgp::Bgp;
 use crate::vip::connectivity::Round;
 use crate::vip::contest::{Contests, Place};
 use crate::vip::detect::{Ours, Questions};
@@ -144,6 +147,7 @@ pub(crate) struct Owner {
     /// Requests the next round of the election's probes.
     pub(crate) rounds: watch::Sender<Option<rounds::Request>>,
     pub(crate) election: Election,
+    pub(crate) bgp: Bgp,
     /// Tells the gate for pods that the gateways are in the kernel.
     pub(crate) gateway_source: watch::Sender<egress::GatewaySource>,
     /// The entries for `litek8s doctor` on this node.
@@ -267,6 +271,9 @@ impl Owner {
             tokio::select! {
                 biased;
                 () = shutdown.cancelled() => {
+                    if *self.stopping.borrow() {
+                        self.bgp.cease().await;
+                    }
                     self.part().await;
                     self.forget_all().await;
                     return self.state.close().await;
@@ -280,6 +287,7 @@ impl Owner {
                     }
                     due = self.pass_and_retry().await.map(|delay| now() + delay);
                 }
+                () = self.bgp.changed() => due = sooner(due, SETTLE_MOVES),
                 Some(event) = events.recv() => due = sooner(due, self.hear(event)),
                 notice = monitor.next() => match notice {
                     // Routes of other programs only matter for the next hops of gateway pods.
@@ -505,8 +513,11 @@ impl Owner {
             Ok(()) => {
                 self.memory.failed = 0;
                 let now = Instant::now();
-                let deadlines =
-                    more.into_iter().chain(self.memory.deadline(started)).chain(self.election.deadline());
+                let deadlines = more
+                    .into_iter()
+                    .chain(self.memory.deadline(started))
+                    .chain(self.election.deadline())
+                    .chain(self.bgp.sessions.deadline());
                 deadlines.map(|at| at.saturating_duration_since(now)).chain(self.silence(now)).min()
             }
             Err(error) => {

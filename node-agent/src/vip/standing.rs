@@ -77,7 +77,7 @@ impl Standing {
         let good = |reason: &str| (true, reason.to_owned(), String::new());
         let bad = |(reason, message): &(String, String)| (false, reason.clone(), message.clone());
         let programmed = self.unprogrammed.as_ref().map_or_else(|| good("Programmed"), bad);
-        let announced = match (self.announced, &self.unprogrammed) {
+        let announced = match (self.announced, self.unprogrammed.as_ref().or(self.unreachable.as_ref())) {
             (true, _) => good("Announced"),
             (false, Some(why)) => bad(why),
             (false, None) => (false, "Announcing".to_owned(), String::new()),

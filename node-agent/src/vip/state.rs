@@ -15,6 +15,7 @@ use tokio::sync::{oneshot, watch};
 use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
 
+use super::bgp::Peers;
 use super::candidates::Candidate;
 use super::egress::StartingPods;
 use crate::boot;
@@ -42,6 +43,9 @@ pub(crate) struct Saved {
     pub(crate) guards: Guards,
     #[serde(default)]
     pub(crate) candidates: Vec<Candidate>,
+    /// With their passwords.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub(crate) bgp_peers: Peers,
     /// The node of each gateway pod.
     #[serde(default)]
     pub(crate) gateway_nodes: BTreeMap<IpAddr, String>,

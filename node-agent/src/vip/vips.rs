@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::net::IpAddr;
 
 use ipnet::IpNet;
+use litek8s_crds::extended::{VipNetwork, VipNetworkSpec};
 use litek8s_crds::{VipAddress, names};
 use litek8s_plan::{Mac, Vip};
 
@@ -54,6 +55,19 @@ pub(crate) fn read(address: &VipAddress) -> Result<Vip, Unusable> {
         egress: spec.egress_enabled,
         endpoints: if spec.egress_enabled { endpoints } else { BTreeSet::new() },
     })
+}
+
+/// A VipNetwork by name, with the gateway that it has for `node`.
+pub(crate) fn network_on(network: VipNetwork, node: &str) -> (String, VipNetworkSpec) {
+    let mut spec = network.spec;
+    spec.base.gateway_ip = spec.gateway_on(node).to_owned();
+    (network.metadata.name.unwrap_or_default(), spec)
+}
+
+/// Gives a routed VIP the gateway from [`network_on`]. That of its VipAddress may be on another node's link.
+pub(crate) fn with_own_gateway(vip: Vip, network: Option<&VipNetworkSpec>) -> Vip {
+    let own = network.filter(|_| vip.is_routed()).and_then(|network| network.gateway_ip.parse().ok());
+    Vip { gateway: own.or(vip.gateway), ..vip }
 }
 
 /// Parses a hardware address as `ip link` writes it.

@@ -145,8 +145,11 @@ pub(super) fn problems<'a>(
     if vip.priority == 0 || vip.priority >= MAIN_RULE {
         found.push(Problem::PriorityOutOfRange(vip.priority));
     }
+    let is_on_link = |gateway: IpAddr| {
+        vip.virtual_cidr.contains(&gateway) || (vip.is_routed() && Family::of(gateway) == vip.family())
+    };
     match vip.gateway {
-        Some(gateway) if !vip.virtual_cidr.contains(&gateway) || gateway == vip.address() => {
+        Some(gateway) if !is_on_link(gateway) || gateway == vip.address() => {
             found.push(Problem::GatewayOutsideNetwork(gateway));
         }
         None if !vip.source_cidrs.is_empty() => found.push(Problem::NoGateway),

@@ -75,6 +75,10 @@ impl Standby {
             Some(false) if candidate.is_shared && !is_up => (0, 0),
             Some(false) => (0, self.silent_rounds.saturating_add(1)),
         };
+        if candidate.is_anycast() {
+            // While other nodes serve the VIP, this one's pods get time to start.
+            return self.silent_rounds >= RESTORE_ROUNDS || self.answered_rounds >= SETTLED_ROUNDS;
+        }
         if self.answered_rounds >= SETTLED_ROUNDS {
             (self.is_unsettled, self.lost_tie) = (false, false);
         }

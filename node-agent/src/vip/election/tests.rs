@@ -49,8 +49,13 @@ impl Node {
             all.iter().filter(|one| one.spec.node == name).map(|one| vips::read(one).unwrap()).collect();
         let mut placements = Placements::default();
         placements.apply(Change::Reset(all), &name);
-        let candidates =
-            placements.candidates(&name, &self.own, |node| [ip(node.parse().unwrap())].into(), |_| false);
+        let candidates = placements.candidates(
+            &name,
+            &self.own,
+            |node| [ip(node.parse().unwrap())].into(),
+            |_| false,
+            &BTreeMap::new(),
+        );
         self.election.update(candidates, |one| placements.has_replaced(one), true, now);
     }
 

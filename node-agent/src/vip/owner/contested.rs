@@ -22,7 +22,8 @@ impl Owner {
             self.index.addresses().map(|(vip, address)| (vip, address.metadata.uid.as_ref())).collect();
         let (mut questions, mut ours) = (Questions::new(), Ours::new());
         facts.contested.clear();
-        for vip in &facts.vips {
+        // Routers choose among the holders of a routed VIP.
+        for vip in facts.vips.iter().filter(|vip| !vip.is_routed()) {
             let Some(interface) = observed.interfaces.get(&vip.interface) else { continue };
             let place = (interface.index, vip.address());
             let leaver = self.memory.contests.leaver(vip.address());
@@ -54,7 +55,8 @@ impl Owner {
             }
         }
         // Addresses that are moving to this node are asked for while the other node still serves them.
-        let here = self.index.interfaces();
+        let mut here = self.index.interfaces();
+        here.retain(|network, _| self.index.spec(network).is_some_and(|spec| spec.bgp.is_none()));
         let coming = self.memory.contests.coming();
         let coming: Vec<(IpAddr, &str)> =
             coming.filter_map(|(address, network)| Some((address, *here.get(network)?))).collect();

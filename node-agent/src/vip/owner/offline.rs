@@ -128,7 +128,7 @@ impl Owner {
         let configured = self
             .election
             .takeovers()
-            .filter(|one| facts.vips.contains(&one.vip) && plan.accepts(&one.vip.name));
+            .filter(|one| !one.is_anycast() && facts.vips.contains(&one.vip) && plan.accepts(&one.vip.name));
         let text =
             configured.map(|one| (one.vip.address(), one.uid.clone())).collect::<Takeovers>().to_string();
         self.says

@@ -124,6 +124,7 @@ impl Owner {
             *before = over_mesh;
             differs
         });
+        self.advertise(&plan, &observed);
         self.announce_again(&facts, &plan, &observed, announced).await;
         self.defend(&facts, &observed).await;
         self.watch_conflicts(&observed, facts.mask);
@@ -160,6 +161,7 @@ impl Owner {
     /// Saves what a successful pass was based on, and lets the pods start that waited for it.
     fn save_and_admit(&mut self, known: Saved) {
         let (filters, starting) = (self.filters.in_force.clone(), self.index.starting_pods().clone());
+        let known = Saved { bgp_peers: self.bgp.source.peers.clone(), ..known };
         let candidates = self.election.candidates().cloned().collect();
         self.state.save(Saved { guards: Guards { filters, starting }, candidates, ..known });
         // Otherwise an agent that is restarted now would take the guards of these pods away.
@@ -310,12 +312,14 @@ impl Owner {
             interfaces: &observed.interfaces,
             masters: &self.memory.survey.masters,
             attachments: &self.memory.survey.findings,
+            without_bgp: &self.bgp.sessions.lost(),
             rules: &self.memory.conflicts,
             undone: self.memory.undone >= UNDONE,
         };
         let mut says = fitness::says(&node);
         let said = gateways::said(&facts.gateways, plan, &self.index.gateways().1);
         says.insert(names::ANNOTATION_GATEWAYS, said);
+        says.insert(names::ANNOTATION_BGP_SESSIONS, self.bgp.sessions.annotation());
         says.insert(names::ANNOTATION_AGENT_READY, "true".to_owned());
         let applied = plan.gateways.values().filter(|standing| standing.refused.is_none()).count();
         self.metrics.gateways.set(i64::try_from(applied).unwrap_or(i64::MAX));
@@ -396,7 +400,7 @@ impl Owner {
             let known = self.memory.announced.get(&vip.name) == Some(&now);
             let new = done.addresses.contains(&vip.address());
             // The pass restored the VIP's routes, which means that its link was down.
-            if !new && (!known || done.tables.contains(&vip.table)) {
+            if !new && !vip.is_routed() && (!known || done.tables.contains(&vip.table)) {
                 again.entry(&vip.interface).or_default().push(vip.address());
             }
             self.metrics.announcements.inc_by(u64::from(new));

@@ -14,6 +14,7 @@ use serde_json::json;
 use tokio::time::Instant;
 
 use super::{Memory, Owner};
+use crate::vip::bgp::Coverage;
 use crate::vip::session::StatusPatch;
 use crate::vip::standing::Standing;
 use crate::vip::vips::Unusable;
@@ -34,6 +35,14 @@ impl Owner {
             let mut standing = Standing::of(vip, plan, unusable.get(vip), announced);
             let unreachable = self.memory.survey.unusable.get(&address.spec.interface);
             standing.unreachable = unreachable.map(|why| (why.reason.clone(), why.message.clone()));
+            match self.bgp.sessions.coverage(&address.spec.network) {
+                Some(Coverage::Connecting) => continue,
+                Some(Coverage::Interrupted(why) | Coverage::Lost(why)) => {
+                    standing.announced = false;
+                    standing.unreachable.get_or_insert_with(|| (why.reason.clone(), why.message.clone()));
+                }
+                None => {}
+            }
             // The result of the conflict probe follows within milliseconds; an intermediate status is not worth a
             // patch.
             if standing.unprogrammed.as_ref().is_some_and(|(reason, _)| reason == "Probing") {

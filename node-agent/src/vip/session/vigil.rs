@@ -200,7 +200,7 @@ pub(super) async fn watch_over(
         let is_idle = neighbours.is_idle() && *sight.borrow() == Sight::default();
         tokio::select! {
             heard = news.recv() => match heard {
-                Some(News::Address(change)) => {
+                Some(News::Address(change, placements)) => {
                     if let Change::Apply(address) = &change
                         && let Some(leaves) = leaves(&own, address)
                     {
@@ -208,6 +208,7 @@ pub(super) async fn watch_over(
                         let _ = events.try_send(leaves);
                     }
                     neighbours.hear(change);
+                    neighbours.placement(placements);
                 }
                 Some(News::Network(change)) => neighbours.network(change),
                 Some(News::Node(change)) => neighbours.node(change),
@@ -233,7 +234,10 @@ pub(super) async fn watch_over(
             _ = ask.tick(), if !is_idle => {
                 metrics.missed_probes.inc_by(neighbours.missed());
                 for (interface, addresses) in neighbours.tick(Instant::now()) {
-                    if prober.ask(&interface, &addresses, Asker::Ourselves).await.is_err() {
+                    // A node that boots would take a probe without a sender as a conflict on its own address.
+                    let (nodes, others): (Vec<_>, Vec<_>) = addresses.into_iter().partition(|address| neighbours.is_advertiser(*address));
+                    if prober.ask(&interface, &others, Asker::Ourselves).await.is_err()
+                        || (!nodes.is_empty() && prober.ask_from(&interface, &nodes, neighbours.own_ipv4()).await.is_err()) {
                         neighbours.unasked(&interface);
                     }
                 }

@@ -6,7 +6,8 @@ use futures::FutureExt;
 use futures::future::{BoxFuture, select_all};
 use k8s_openapi::api::core::v1::Node;
 use litek8s_client::{Client, Object, Selector, Subscription};
-use litek8s_crds::{VipAddress, VipConfig, VipGateway, VipGuard, VipNetwork, VipPlacement, VipRoute};
+use litek8s_crds::extended::VipNetwork;
+use litek8s_crds::{VipAddress, VipConfig, VipGateway, VipGuard, VipPlacement, VipRoute};
 use tokio::sync::mpsc;
 
 use crate::change::{Change, NodeProjection};
@@ -16,8 +17,8 @@ use crate::vip::owner::Event;
 /// The changes that the monitoring of other nodes receives.
 #[derive(Debug)]
 pub(super) enum News {
-    /// A change of any VipAddress, not only of this node's.
-    Address(Change<VipAddress>),
+    /// A change of any VipAddress, not only of this node's: without the successors, and with them.
+    Address(Change<VipAddress>, Change<Arc<VipPlacement>>),
     Network(Change<VipNetwork>),
     Node(Change<Seen>),
 }
@@ -57,7 +58,7 @@ impl Watches {
             to.forward(&self.addresses, |change| {
                 let (all, addresses) = split(change);
                 let own = mine(&self.node, &addresses).map(Box::new);
-                (Some(Event::Address { all, own }), Some(News::Address(addresses)))
+                (Some(Event::Address { all: all.clone(), own }), Some(News::Address(addresses, all)))
             }),
             to.forward(&self.networks, |change| {
                 (Some(Event::Network(change.clone().into())), Some(News::Network(change.into())))

@@ -1,0 +1,180 @@
+//! The BgpPeers of this node with their passwords: from the saved state until the API has listed them. The kind is watched
+//! only while a VipNetwork needs it, and the Secret only while a peer does.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::{IpAddr, Ipv4Addr, SocketAddr};
+use std::sync::Arc;
+
+use k8s_openapi::api::core::v1::Secret;
+use kube::ResourceExt;
+use litek8s_bgp::{Password, Peer};
+use litek8s_client::{Client, Object, Selector, Subscription};
+use litek8s_crds::{BgpPeer, BgpPeerSpec, Finding, names};
+use serde::{Deserialize, Serialize};
+
+use crate::vip::fitness::finding;
+use crate::vip::index::Index;
+use crate::vip::neighbours::hash;
+
+/// By name of the BgpPeer.
+pub(crate) type Peers = BTreeMap<String, PeerConfig>;
+
+/// Everything that a session needs from the API.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct PeerConfig {
+    pub(super) spec: BgpPeerSpec,
+    /// The VipNetworks whose routes it gets.
+    pub(super) networks: BTreeSet<String>,
+    identifier: Ipv4Addr,
+    password: Option<Password>,
+    /// The namespace of the Secret.
+    namespace: String,
+}
+
+impl PeerConfig {
+    /// The settings for a speaker, or why there must be none. `all` has this one as `name`.
+    pub(super) fn peer(&self, name: &str, all: &Peers) -> Result<Peer, Finding> {
+        let spec = &self.spec;
+        let address = self.address().ok_or_else(|| {
+            finding(
+                "InvalidAddress",
+                format!("{} is no global unicast address: correct address", spec.address),
+            )
+        })?;
+        // Two sessions with one router would end each other for ever.
+        if let Some((first, _)) = all.iter().find(|(_, other)| other.address() == Some(address))
+            && first != name
+        {
+            return Err(finding(
+                "Duplicate",
+                format!("BgpPeer {first} has the same address: delete one of them"),
+            ));
+        }
+        if let (Some(key), None) = (&spec.password_key, &self.password) {
+            let message = format!(
+                "there is no password: create the Secret {}/{} with 1 to {} bytes in the key {key}",
+                self.namespace,
+                names::BGP_SECRET,
+                Password::MAX_LENGTH
+            );
+            return Err(finding("PasswordMissing", message));
+        }
+        let mut peer = Peer::new(address, spec.peer_asn, spec.local_asn, self.identifier);
+        peer.hold_time = spec.hold_time_seconds;
+        peer.restart_time = spec.restart_time_seconds;
+        peer.password.clone_from(&self.password);
+        Ok(peer)
+    }
+
+    fn address(&self) -> Option<SocketAddr> {
+        let address: IpAddr = self.spec.address.parse().ok()?;
+        let needs_zone = matches!(address, IpAddr::V6(address) if address.is_unicast_link_local());
+        (!needs_zone && !address.is_unspecified() && !address.is_multicast())
+            .then_some(SocketAddr::new(address, self.spec.port))
+    }
+}
+
+/// A watch that exists only while it is needed, and whether it has listed.
+struct OnDemand<K: Object>(Option<(Subscription<K>, bool)>);
+
+impl<K: Object> OnDemand<K> {
+    /// The objects, which are none unless `is_needed`; `None` until they are listed.
+    fn objects(&mut self, is_needed: bool, client: &Client, selector: Selector) -> Option<Vec<Arc<K>>> {
+        if !is_needed {
+            self.0 = None;
+            return Some(Vec::new());
+        }
+        let (watch, is_listed) = self.0.get_or_insert_with(|| (client.watch(selector), false));
+        is_listed.then(|| watch.objects())
+    }
+
+    fn is_listed(&self) -> bool {
+        self.0.as_ref().is_none_or(|(_, is_listed)| *is_listed)
+    }
+
+    async fn changed(&mut self) {
+        let Some((watch, is_listed)) = &mut self.0 else { return std::future::pending().await };
+        watch.next().await;
+        *is_listed = true;
+    }
+}
+
+/// The peers in force, and the watches that replace them.
+pub(crate) struct PeerSource {
+    pub(crate) peers: Peers,
+    /// The VipNetworks of this node that are advertised; empty until the API has listed them.
+    pub(super) networks: BTreeSet<String>,
+    client: Client,
+    namespace: String,
+    objects: OnDemand<BgpPeer>,
+    secret: OnDemand<Secret>,
+}
+
+impl PeerSource {
+    /// `namespace` is that of the Secret.
+    pub(crate) fn new(client: Client, namespace: String, peers: Peers) -> Self {
+        Self {
+            peers,
+            networks: BTreeSet::new(),
+            client,
+            namespace,
+            objects: OnDemand(None),
+            secret: OnDemand(None),
+        }
+    }
+
+    pub(super) fn is_listed(&self) -> bool {
+        self.objects.is_listed() && self.secret.is_listed()
+    }
+
+    pub(super) async fn changed(&mut self) {
+        tokio::select! {
+            () = self.objects.changed() => {}
+            () = self.secret.changed() => {}
+        }
+    }
+
+    /// Follows an index that is synced.
+    pub(crate) fn update(&mut self, index: &Index) {
+        let advertised = index.interfaces().into_keys().filter_map(|name| {
+            let spec = index.spec(name)?;
+            Some((name, is_ipv6(&spec.network_cidr), spec.bgp.as_ref()?))
+        });
+        let advertised: Vec<_> = advertised.collect();
+        self.networks = advertised.iter().map(|(name, ..)| (*name).to_owned()).collect();
+        let Some(objects) = self.objects.objects(!advertised.is_empty(), &self.client, Selector::all())
+        else {
+            return;
+        };
+        let mut peers = Peers::new();
+        for object in objects.iter().filter(|object| index.is_selected(object.spec.node_selector.as_ref())) {
+            let (name, spec) = (object.name_any(), object.spec.clone());
+            let own = advertised
+                .iter()
+                .filter(|(_, ipv6, bgp)| *ipv6 == is_ipv6(&spec.address) && bgp.selects(&name));
+            let networks: BTreeSet<String> = own.map(|(network, ..)| (*network).to_owned()).collect();
+            if !networks.is_empty() {
+                let (identifier, namespace) = (identifier(self.client.node_name()), self.namespace.clone());
+                peers.insert(name, PeerConfig { spec, networks, identifier, password: None, namespace });
+            }
+        }
+        let has_password = peers.values().any(|peer| peer.spec.password_key.is_some());
+        let selector = Selector::named(names::BGP_SECRET).in_namespace(&self.namespace);
+        let Some(secrets) = self.secret.objects(has_password, &self.client, selector) else { return };
+        let password = |key: &String| Password::new(&secrets.first()?.data.as_ref()?.get(key)?.0);
+        for peer in peers.values_mut() {
+            peer.password = peer.spec.password_key.as_ref().and_then(password);
+        }
+        self.peers = peers;
+    }
+}
+
+fn is_ipv6(text: &str) -> bool {
+    text.contains(':')
+}
+
+/// A BGP identifier that stays the same when the node's addresses change. Older routers demand a unicast address.
+fn identifier(node: &str) -> Ipv4Addr {
+    let [first, second, third, fourth, ..] = hash("bgp", node).to_be_bytes();
+    Ipv4Addr::new(first % 126 + 1, second, third, fourth)
+}
