@@ -8,7 +8,7 @@ import sys
 ARROWS = {
     "litek8s": {"apiserver", "api-vip", "runtime", "controllers", "node-agent", "lab", "lb", "daemon"}
     | {"doctor", "install", "kubeconfig", "machinery", "manifests", "migrate", "monitoring", "storage", "web"},
-    "migrate": {"apiserver", "manifests", "kubelet", "runtime", "dns", "install", "podspec", "client", "daemon"},
+    "migrate": {"apiserver", "manifests", "kubelet", "runtime", "dns", "install", "podspec", "client", "crds", "daemon"},
     "kubeconfig": {"daemon"},
     "manifests": {"machinery", "daemon"},
     "doctor": {"podspec", "client", "controllers", "crds", "daemon"},

@@ -8,6 +8,7 @@ use litek8s_manifests::Object;
 use serde::Deserialize;
 use serde_json::Value;
 
+use crate::load_balancers;
 use crate::node::{pod_of, quoted};
 use crate::report::{Judgement, Verdict};
 
@@ -25,9 +26,8 @@ const MARKS: [&str; 5] = [
 const NETWORK_CHARTS: [&str; 5] = ["cilium", "calico", "tigera-operator", "flannel", "kube-router"];
 const NETWORK_GROUPS: [&str; 4] =
     ["cilium.io", "projectcalico.org", "crd.projectcalico.org", "operator.tigera.io"];
-const LOAD_BALANCER_PREFIXES: [&str; 3] = ["metallb.io/", "metallb.universe.tf/", "kube-vip.io/"];
 const NETWORK: &str = "nodes run no other network plugin: leave it out. The mesh connects pods, NetworkPolicy and \
-                       ClusterNetworkPolicy are built in, and a VipNetwork announces addresses";
+                       ClusterNetworkPolicy are built in, and a VipNetwork announces addresses, by ARP or BGP";
 const CHAINED: &str = "it needs a chain of CNI plugins, which nodes do not run";
 const TRAEFIK: &str = "Traefik is not bundled. Install it, with the valuesContent of your HelmChartConfig as --values:\n\
                        helm upgrade --install traefik traefik --repo https://traefik.github.io/charts --namespace kube-system";
@@ -89,6 +89,7 @@ pub(crate) fn replacement(object: &Object) -> Option<Judgement> {
         {
             "it upgrades k3s: leave it out, and upgrade with `litek8s install`".to_owned()
         }
+        ("metallb.io", kind) => return load_balancers::of_metallb(kind),
         ("k8s.cni.cncf.io", _) => return Some((Verdict::Blocked, CHAINED.to_owned())),
         _ => return None,
     };
@@ -123,20 +124,11 @@ pub(crate) fn dependencies(object: &Object) -> Vec<Judgement> {
         found.push((Verdict::Note, "it needs Traefik, which is not bundled: install its chart".to_owned()));
     }
     match object.kind.kind.as_str() {
-        "Service" => found.extend(of_service(&object.content)),
+        "Service" => found.extend(load_balancers::of_service(&object.content)),
         "HorizontalPodAutoscaler" => found.extend(of_autoscaler(&object.content)),
         _ => {}
     }
     found
-}
-
-fn of_service(service: &Value) -> Option<Judgement> {
-    let mut keys = service["metadata"]["annotations"].as_object()?.keys();
-    let key = keys.find(|key| LOAD_BALANCER_PREFIXES.iter().any(|prefix| key.starts_with(prefix)))?;
-    let advice = format!(
-        "only MetalLB or kube-vip reads {key}. Without it, use a VipNetwork and netwrangler.dev/addresses (docs/migration.md)"
-    );
-    Some((Verdict::Note, advice))
 }
 
 fn of_autoscaler(autoscaler: &Value) -> Option<Judgement> {
@@ -158,7 +150,7 @@ fn of_pod(spec: &PodSpec) -> Vec<Judgement> {
             (Verdict::Blocked, CHAINED.to_owned())
         }];
     }
-    let mut found = Vec::new();
+    let mut found: Vec<Judgement> = spec.containers.iter().filter_map(load_balancers::of_container).collect();
     for path in paths {
         if path.contains("run/k3s/containerd") || path.ends_with("containerd.sock") {
             found.push((Verdict::Blocked, format!("it mounts {path}, and nodes have no containerd")));

@@ -10,6 +10,7 @@
 
 mod cluster;
 mod k3s;
+mod load_balancers;
 mod node;
 mod objects;
 mod report;

@@ -56,6 +56,22 @@ kind: Service
 metadata: {name: pihole, annotations: {metallb.universe.tf/loadBalancerIPs: 192.0.2.53}}
 spec: {type: LoadBalancer, ports: [{port: 53}]}
 ---
+apiVersion: v1
+kind: Service
+metadata: {name: ssh, annotations: {kube-vip.io/loadbalancerIPs: 192.0.2.22, kube-vip.io/egress: "true"}}
+spec: {type: LoadBalancer, ports: [{port: 22}]}
+---
+apiVersion: metallb.io/v1beta2
+kind: BGPPeer
+metadata: {name: router}
+spec: {myASN: 64512, peerASN: 64513, peerAddress: 192.0.2.1}
+---
+apiVersion: v1
+kind: Pod
+metadata: {name: kube-vip}
+spec:
+  containers: [{name: main, image: kube-vip, env: [{name: cp_enable, value: "true"}, {name: address, value: 192.0.2.10}]}]
+---
 apiVersion: autoscaling/v2
 kind: HorizontalPodAutoscaler
 metadata: {name: by-queue}
