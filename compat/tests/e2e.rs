@@ -130,6 +130,8 @@ mod server_metrics;
 mod services;
 #[path = "e2e/shared_cluster.rs"]
 mod shared_cluster;
+#[path = "e2e/sharing.rs"]
+mod sharing;
 #[path = "e2e/soak.rs"]
 mod soak;
 #[path = "e2e/strangers.rs"]

@@ -16,6 +16,7 @@ from typing import Concatenate, ParamSpec, TypeVar
 
 import checks
 from release import CHART, Release, build_image, package
+from sharing import shared_address
 from upstream_cluster import Cluster, Settings, eventually, expect
 
 P = ParamSpec("P")
@@ -36,6 +37,7 @@ def beside_a_pod_network(release: Release) -> None:
     for check in (checks.controllers_apart, checks.pod_network, checks.ingress, checks.egress, checks.gateway):
         step(check, release)
     step(checks.controllers_restart, release)
+    step(shared_address, release)
     step(checks.upgrade, release, "policy.enabled=true")
     step(checks.policy, release)
     step(checks.doctor, release)

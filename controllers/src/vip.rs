@@ -17,11 +17,14 @@ mod endpoints;
 mod pool;
 mod refusal;
 mod release;
+mod request;
+mod sharing;
 
 mod allocate;
 mod avoid;
 mod board;
 mod egress;
+mod groups;
 mod guard;
 mod memory;
 mod quota;

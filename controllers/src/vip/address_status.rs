@@ -13,6 +13,7 @@ use kube::{Api, Client, ResourceExt};
 use litek8s_crds::{VipPlacement, VipSuccessor, names};
 use serde_json::{Value, json};
 
+use super::sharing::Sharers;
 use crate::runtime::outage::Outage;
 use crate::runtime::{Verdict, brief, condition};
 
@@ -28,6 +29,8 @@ const PRUNED_INTERVAL: Duration = Duration::from_secs(60);
 pub(super) struct StatusChanges {
     pub(super) successors: BTreeMap<String, Vec<VipSuccessor>>,
     pub(super) outages: BTreeMap<String, Outage>,
+    /// The Services of the shareable VIPs that stay on their nodes. The executor takes them, for the annotations.
+    pub(super) sharers: BTreeMap<String, Sharers>,
 }
 
 pub(super) struct StatusWriter {

@@ -45,8 +45,8 @@ impl<'a> Allocator<'a> {
             table.shares = self.shares(table);
             let ready = table.endpoints.nodes.iter().filter(|(_, presence)| presence.ready > 0);
             table.unfit = ready.filter_map(|(node, _)| self.unfit_for_all(node)).collect();
-            table.is_proxied =
-                self.details.services.get(&table.fact.uid).is_some_and(|service| service.is_proxied);
+            table.is_proxied = table.members.iter().all(|member| self.details.is_proxied(member));
+            table.is_shareable = self.details.sharing.key(table.fact).is_some();
             table.has_endpoint = table.endpoints.nodes.iter().any(|(node, presence)| {
                 presence.ready > 0 && self.nodes.get(node.as_str()).is_some_and(|fact| fact.dead.is_none())
             });
@@ -132,7 +132,9 @@ impl<'a> Allocator<'a> {
     }
 
     fn rebalance(&mut self, table: &mut Table<'a>) {
-        let Some(rules) = self.rules.filter(|_| table.endpoints.settled) else { return };
+        let Some(rules) = self.rules.filter(|_| table.endpoints.settled && !table.is_shareable) else {
+            return;
+        };
         let kept = table.seats.iter().enumerate().filter_map(|(seat, found)| {
             let place = found.outcome.as_ref().ok().filter(|place| place.why == Why::Kept)?;
             Some(Movable { seat, index: place.index?, node: &place.node })

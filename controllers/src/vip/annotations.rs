@@ -4,9 +4,13 @@
 use std::collections::BTreeMap;
 
 use kube::ResourceExt;
-use litek8s_crds::{VipAddress, names};
+use litek8s_crds::{ServicePorts, VipAddress, names};
 
 use super::details::{Details, ServiceDetails};
+use super::sharing::Sharers;
+
+/// How many Services are listed, so that they fit into an object's annotations beside the ports.
+const MAX_SHARERS: usize = 256;
 
 /// Annotations by key; `None` is one that must not be there.
 pub(super) type Annotations = BTreeMap<&'static str, Option<String>>;
@@ -16,6 +20,7 @@ pub(super) fn wanted(details: &Details, service: &str) -> Annotations {
     let mut wanted = Annotations::new();
     let Some(service) = details.services.get(service) else { return wanted };
     wanted.insert(names::ANNOTATION_PORTS, Some(service.ports.to_string()));
+    wanted.insert(names::ANNOTATION_SHARED_BY, None);
     let is_open = |value: &String| value == names::OPEN;
     let other =
         service.other_ports.as_ref().map(|value| if is_open(value) { names::OPEN } else { names::CLOSED });
@@ -27,14 +32,30 @@ pub(super) fn wanted(details: &Details, service: &str) -> Annotations {
     wanted
 }
 
+/// The same for Services with a sharing key: the ports of all, and otherwise what the first one wants.
+pub(super) fn shared(details: &Details, sharers: &Sharers) -> Annotations {
+    let mut wanted = sharers.first().map(|(_, uid)| wanted(details, uid)).unwrap_or_default();
+    let services = sharers.iter().filter_map(|(_, uid)| details.services.get(uid));
+    let ports = ServicePorts::new(services.flat_map(|service| service.ports.entries()));
+    wanted.insert(names::ANNOTATION_PORTS, Some(ports.to_string()));
+    let keys = sharers.iter().take(MAX_SHARERS).map(|(key, _)| format!("{}/{}", key.namespace, key.name));
+    wanted.insert(names::ANNOTATION_SHARED_BY, Some(keys.collect::<Vec<_>>().join(",")));
+    wanted
+}
+
 /// The annotations that have to change on an existing VipAddress of this manager.
-pub(super) fn outdated(details: &Details, address: &VipAddress, manager: &str) -> Annotations {
+pub(super) fn outdated(
+    details: &Details,
+    address: &VipAddress,
+    sharers: Option<&Sharers>,
+    manager: &str,
+) -> Annotations {
     let is_ours = address.labels().get(names::LABEL_MANAGED_BY).is_some_and(|value| value == manager);
     let service = address.owner_references().iter().find(|owner| owner.kind == "Service");
-    let Some(service) = service.filter(|_| is_ours && address.metadata.deletion_timestamp.is_none()) else {
+    let Some(service) = service.filter(|_| is_ours && !address.is_withdrawn()) else {
         return Annotations::new();
     };
-    let mut wanted = wanted(details, &service.uid);
+    let mut wanted = sharers.map_or_else(|| wanted(details, &service.uid), |all| shared(details, all));
     wanted.retain(|key, value| address.annotations().get(*key) != value.as_ref());
     wanted
 }
@@ -49,7 +70,6 @@ pub(super) fn mistake(service: &ServiceDetails) -> Option<String> {
 
 #[cfg(test)]
 mod tests {
-    use litek8s_crds::ServicePorts;
     use serde_json::json;
 
     use super::super::fixture;
@@ -68,7 +88,7 @@ mod tests {
             ServiceDetails { ports: ServicePorts::new([("TCP", 80)]), ..ServiceDetails::default() };
         let mut details =
             Details { services: [("u".to_owned(), service.clone())].into(), ..Details::default() };
-        assert_eq!(outdated(&details, &address, "us"), Annotations::new());
+        assert_eq!(outdated(&details, &address, None, "us"), Annotations::new());
 
         service.ports = ServicePorts::new([("UDP", 53), ("TCP", 80)]);
         service.other_ports = Some("opne".to_owned());
@@ -80,7 +100,7 @@ mod tests {
             names::ANNOTATION_OTHER_PORTS: "closed",
             names::ANNOTATION_SERVICE_CIDRS: null,
         });
-        assert_eq!(json!(outdated(&details, &address, "us")), expected);
-        assert_eq!(outdated(&details, &address, "another manager"), Annotations::new());
+        assert_eq!(json!(outdated(&details, &address, None, "us")), expected);
+        assert_eq!(outdated(&details, &address, None, "another manager"), Annotations::new());
     }
 }

@@ -12,6 +12,7 @@ use super::marks::Slot;
 use super::memory::SeatKey;
 use super::quota::Shares;
 use super::refusal::Refusal;
+use super::sharing::{Conflict, Sharers};
 use crate::runtime::few;
 use crate::runtime::outage::Grace;
 
@@ -88,19 +89,30 @@ pub(crate) struct Seat<'a> {
     /// Its previous index and slot, preferred when it is placed again.
     pub(crate) before: Option<(u32, Slot)>,
     pub(crate) outcome: Result<Place, Refusal>,
+    /// Why it is not shared with the Service that has it.
+    pub(crate) conflict: Option<Conflict>,
 }
 
 impl Seat<'_> {
+    /// The reason of its refusal, for programs.
+    pub(crate) fn reason(&self, refusal: &Refusal) -> &'static str {
+        self.conflict.as_ref().map_or(refusal.reason(), Conflict::reason)
+    }
+
     /// The node on which it is placed.
     pub(crate) fn node(&self) -> Option<&str> {
         self.outcome.as_ref().ok().map(|place| place.node.as_str())
     }
 }
 
-/// One Service with its endpoints, each node's share, and its addresses.
+/// One Service, or a group that shares addresses, with its endpoints, each node's share, and its addresses.
 #[derive(Debug, Clone)]
 pub(crate) struct Table<'a> {
     pub(crate) fact: &'a ServiceFact,
+    /// The Services that use the addresses.
+    pub(crate) members: Vec<&'a ServiceFact>,
+    /// Whether they have a sharing key. The addresses then move only if they must: a move ends the connections of all.
+    pub(crate) is_shareable: bool,
     pub(crate) endpoints: Endpoints,
     pub(crate) shares: Shares,
     pub(crate) seats: Vec<Seat<'a>>,
@@ -118,7 +130,7 @@ impl<'a> Table<'a> {
     pub(crate) fn new(fact: &'a ServiceFact, endpoints: Endpoints, mut listed: Vec<Listed<'a>>) -> Self {
         if let Some(more @ 1..) = listed.len().checked_sub(MOST) {
             listed.truncate(MOST);
-            listed.insert(0, Listed { text: format!("{more} more"), claim: Err(Refusal::TooMany(MOST)) });
+            listed.insert(0, Listed::refused(format!("{more} more"), Refusal::TooMany(MOST)));
         }
         let seats = listed.into_iter().map(|listed| Seat {
             text: listed.text,
@@ -129,10 +141,13 @@ impl<'a> Table<'a> {
                 Err(refusal) => refusal.clone(),
             }),
             claim: listed.claim.ok(),
+            conflict: listed.conflict,
         });
         let (shares, placed) = (Shares::default(), Totals::default());
         Self {
             fact,
+            members: vec![fact],
+            is_shareable: false,
             seats: seats.collect(),
             endpoints,
             shares,
@@ -148,9 +163,19 @@ impl<'a> Table<'a> {
         self.is_proxied && self.has_endpoint
     }
 
+    pub(crate) fn is_group(&self) -> bool {
+        self.members.len() > 1
+    }
+
+    pub(crate) fn sharers(&self) -> Sharers {
+        self.members.iter().map(|member| (member.key.clone(), member.uid.clone())).collect()
+    }
+
     /// A refusal for people, with the nodes that it is about.
-    pub(crate) fn describe(&self, refusal: &Refusal) -> String {
-        if matches!(refusal, Refusal::NoReadyEndpoint(_) | Refusal::NoNodeForNetwork { .. })
+    pub(crate) fn describe(&self, seat: &Seat<'_>, refusal: &Refusal) -> String {
+        if let Some(conflict) = &seat.conflict {
+            format!("{refusal}, and {conflict}")
+        } else if matches!(refusal, Refusal::NoReadyEndpoint(_) | Refusal::NoNodeForNetwork { .. })
             && !self.unfit.is_empty()
         {
             format!("{refusal} ({})", few(&self.unfit))

@@ -49,7 +49,7 @@ pub(crate) fn compare<'a>(
         for seat in &table.seats {
             let Some(claim) = seat.claim else { continue };
             match &seat.outcome {
-                Ok(place) => match (claim.object, difference(facts, table.fact, &claim, place)) {
+                Ok(place) => match (claim.object, difference(facts, details, table.fact, &claim, place)) {
                     (Some(object), None) => {
                         changes.stay.insert(&object.uid, table.fact);
                     }
@@ -112,7 +112,7 @@ pub(crate) fn compare<'a>(
             reason: place.reason.clone(),
         };
         if let Some(network) = claim.network {
-            let address = object(facts, details, table.fact, network, &claim, &intent);
+            let address = object(facts, details, table, network, &claim, &intent);
             if !occupied.stops(&address) {
                 let note = note(table, seat, place, &intent);
                 creates.push(Action::Create { address: Box::new(address), note });
@@ -125,7 +125,13 @@ pub(crate) fn compare<'a>(
 }
 
 /// How an existing VipAddress differs from its decided place; `None` when it does not.
-fn difference(facts: &Facts, service: &ServiceFact, claim: &Claim<'_>, place: &Place) -> Option<String> {
+fn difference(
+    facts: &Facts,
+    details: &Details,
+    service: &ServiceFact,
+    claim: &Claim<'_>,
+    place: &Place,
+) -> Option<String> {
     let object = claim.object?;
     let network = claim.network?;
     let (Some(index), Some(slot)) = (place.index, place.slot) else {
@@ -136,6 +142,12 @@ fn difference(facts: &Facts, service: &ServiceFact, claim: &Claim<'_>, place: &P
             Some((_, cause)) => format!("it moves to {}, {cause}", place.node),
             None => format!("it belongs on {}", place.node),
         });
+    }
+    if object.spec.service != service.key {
+        return Some(format!("it passes to Service {}/{}", service.key.namespace, service.key.name));
+    }
+    if details.sharing.deleted.contains(&object.uid) {
+        return Some("it was deleted, and is still in use".to_owned());
     }
     if object.spec != spec(service, network, claim, &place.node, index, slot)
         || object.name != names::address(&service.key.name, index)
@@ -272,11 +284,12 @@ fn spec(
 fn object(
     facts: &Facts,
     details: &Details,
-    service: &ServiceFact,
+    table: &Table<'_>,
     network: &Network<'_>,
     claim: &Claim<'_>,
     intent: &Intent,
 ) -> VipAddress {
+    let service = table.fact;
     let spec = spec(service, network, claim, &intent.node, intent.index, intent.slot);
     let mut metadata = ObjectMeta {
         name: Some(names::address(&service.key.name, intent.index)),
@@ -284,7 +297,10 @@ fn object(
         ..ObjectMeta::default()
     };
     let mut set = BTreeMap::from([(labels::LABEL_MANAGED_BY.to_owned(), facts.manager.clone())]);
-    let mut notes = annotations::wanted(details, &service.uid);
+    let mut notes = match table.is_shareable {
+        true => annotations::shared(details, &table.sharers()),
+        false => annotations::wanted(details, &service.uid),
+    };
     notes.insert(labels::ANNOTATION_PLACEMENT, intent.reason.clone());
     let mut full: BTreeMap<String, String> =
         notes.into_iter().filter_map(|(key, value)| Some((key.to_owned(), value?))).collect();

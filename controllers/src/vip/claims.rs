@@ -1,6 +1,7 @@
 //! Decides which addresses a Service may have: those of a VipNetwork in force that no other Service, node or gateway
-//! has.
+//! has, and those that it may share.
 
+use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
@@ -10,6 +11,7 @@ use super::facts::{AddressFact, Facts, ServiceFact};
 use super::memory::Memory;
 use super::networks::{Network, Networks};
 use super::refusal::Refusal;
+use super::sharing::{Admission, Conflict, Sharing};
 use crate::cidr;
 
 /// An address that a Service may have.
@@ -27,6 +29,14 @@ pub(crate) struct Claim<'a> {
 pub(crate) struct Listed<'a> {
     pub(crate) text: String,
     pub(crate) claim: Result<Claim<'a>, Refusal>,
+    /// Why it is not shared, if another Service has it and either has a sharing key.
+    pub(crate) conflict: Option<Conflict>,
+}
+
+impl Listed<'_> {
+    pub(crate) fn refused(text: String, refusal: Refusal) -> Self {
+        Self { text, claim: Err(refusal), conflict: None }
+    }
 }
 
 /// The addresses that all Services request.
@@ -37,35 +47,51 @@ pub(crate) struct Claims<'a> {
     configured: bool,
     /// The VipAddresses that count as placed, by Service and address.
     objects: BTreeMap<(&'a VipService, IpAddr), &'a AddressFact>,
-    /// The Service that gets each address.
-    winners: BTreeMap<IpAddr, &'a VipService>,
+    sharing: &'a Sharing,
+    /// The Services that get each address.
+    admissions: BTreeMap<IpAddr, Admission<'a>>,
+    /// The shared addresses whose Service has no VipAddress of them. They pass to it from any other, and keep their node.
+    pub(crate) inherited: BTreeMap<IpAddr, &'a VipService>,
     node_addresses: BTreeMap<IpAddr, &'a str>,
     gateways: BTreeMap<IpAddr, &'a str>,
     foreign: BTreeMap<IpAddr, String>,
 }
 
 impl<'a> Claims<'a> {
-    /// Determines which Service gets an address that several request: the one that has it already, else one that got it
+    /// Determines which Service comes first where several request an address: the one that has it already, else one that got it
     /// from a pool, else the oldest, else the first by name. `services` must be sorted by age and name.
     pub(crate) fn new(
         facts: &'a Facts,
         services: &[&'a ServiceFact],
         networks: &'a Networks<'a>,
+        sharing: &'a Sharing,
         configured: bool,
         memory: &Memory,
     ) -> Self {
-        let objects = objects(facts, memory);
-        let mut winners: BTreeMap<IpAddr, ((bool, bool), &VipService)> = BTreeMap::new();
-        for service in services {
-            for ip in eligible(facts, networks, service) {
+        let mut objects = objects(facts, memory);
+        let mut requests: BTreeMap<IpAddr, Vec<&'a ServiceFact>> = BTreeMap::new();
+        for &service in services {
+            for ip in eligible(facts, networks, service).collect::<BTreeSet<_>>() {
+                requests.entry(ip).or_default().push(service);
+            }
+        }
+        let (mut admissions, mut inherited) = (BTreeMap::new(), BTreeMap::new());
+        for (ip, mut ranked) in requests {
+            ranked.sort_by_cached_key(|&service| {
                 let seat = (service.key.clone(), ip);
                 let holds = objects.contains_key(&(&service.key, ip)) || memory.intents.contains_key(&seat);
-                let right = (holds, service.unnamed.is_some());
-                let winner = winners.entry(ip).or_insert((right, &service.key));
-                if right > winner.0 {
-                    *winner = (right, &service.key);
-                }
+                Reverse((holds, sharing.is_incumbent(service, ip), service.unnamed.is_some()))
+            });
+            let admission = sharing.admit(ip, networks.name_of(ip).unwrap_or_default(), &ranked);
+            if let Some(&first) = admission.admitted.first()
+                && sharing.is_incumbent(first, ip)
+                && !objects.contains_key(&(&first.key, ip))
+            {
+                let before = objects.iter().find(|((_, held), _)| *held == ip).map(|(_, object)| *object);
+                objects.extend(before.map(|object| ((&first.key, ip), object)));
+                inherited.insert(ip, &first.key);
             }
+            admissions.insert(ip, admission);
         }
         // A kubelet may report a VIP on one of its interfaces as the node's own address, and does so for a while after
         // the VIP moved.
@@ -88,40 +114,61 @@ impl<'a> Claims<'a> {
             .filter(|address| !address.managed)
             .filter_map(|address| Some((address.ip()?, format!("{}/{}", address.namespace, address.name))))
             .collect();
-        let winners = winners.into_iter().map(|(ip, (_, key))| (ip, key)).collect();
-        Self { facts, networks, configured, objects, winners, node_addresses, gateways, foreign }
+        Self {
+            facts,
+            networks,
+            configured,
+            objects,
+            sharing,
+            admissions,
+            inherited,
+            node_addresses,
+            gateways,
+            foreign,
+        }
+    }
+
+    /// The addresses that several Services get, with these Services.
+    pub(crate) fn shared(&self) -> impl Iterator<Item = (IpAddr, &[&'a ServiceFact])> {
+        let all = self.admissions.iter().map(|(ip, admission)| (*ip, admission.admitted.as_slice()));
+        all.filter(|(_, services)| services.len() > 1)
     }
 
     /// The addresses of a Service, in the order in which it lists them.
     pub(crate) fn of(&self, service: &'a ServiceFact) -> Vec<Listed<'a>> {
         let mut seen = BTreeSet::new();
         let lacking = service.lacking.iter();
-        let mut listed: Vec<Listed<'a>> = lacking
-            .map(|(family, refusal)| Listed { text: (*family).to_owned(), claim: Err(refusal.clone()) })
-            .collect();
+        let mut listed: Vec<Listed<'a>> =
+            lacking.map(|(family, refusal)| Listed::refused((*family).to_owned(), refusal.clone())).collect();
         for text in &service.requested {
             let Some(ip) = cidr::address(text) else {
                 if seen.insert(text.clone()) {
-                    listed.push(Listed { text: text.clone(), claim: Err(Refusal::Invalid) });
+                    listed.push(Listed::refused(text.clone(), Refusal::Invalid));
                 }
                 continue;
             };
             if seen.insert(ip.to_string()) {
-                listed.push(Listed { text: ip.to_string(), claim: self.claim(service, ip) });
+                let (claim, conflict) = (self.claim(service, ip), self.conflict(service, ip));
+                listed.push(Listed { text: ip.to_string(), claim, conflict });
             }
         }
         listed
     }
 
+    fn conflict(&self, service: &'a ServiceFact, ip: IpAddr) -> Option<Conflict> {
+        let (other, conflict) = self.admissions.get(&ip)?.refused.get(&service.key)?;
+        self.sharing.key(service).or(self.sharing.key(other)).map(|_| conflict.clone())
+    }
+
     fn claim(&self, fact: &'a ServiceFact, ip: IpAddr) -> Result<Claim<'a>, Refusal> {
-        let service = &fact.key;
+        let admission = self.admissions.get(&ip);
         if let Some(network) = self.networks.of(ip)
             && !admits(self.facts, network, fact)
         {
             return Err(Refusal::NamespaceNotAllowed(network.fact.name.clone()));
         }
-        if let Some(&winner) = self.winners.get(&ip).filter(|&&winner| winner != service) {
-            return Err(Refusal::HeldByService(winner.clone()));
+        if let Some((other, _)) = admission.and_then(|admission| admission.refused.get(&fact.key)) {
+            return Err(Refusal::HeldByService(other.key.clone()));
         }
         if let Some(address) = self.foreign.get(&ip) {
             return Err(Refusal::HeldByOther(address.clone()));
@@ -135,7 +182,8 @@ impl<'a> Claims<'a> {
         if !fact.serves(ip) {
             return Err(Refusal::FamilyNotServed(cidr::family(ip)));
         }
-        let object = self.objects.get(&(service, ip)).copied();
+        let first = admission.and_then(|admission| admission.admitted.first().copied()).unwrap_or(fact);
+        let object = self.objects.get(&(&first.key, ip)).copied();
         let stays = object.is_some_and(|object| {
             self.networks.frozen(&object.spec.network)
                 && self.facts.networks.iter().any(|network| network.name == object.spec.network)

@@ -67,7 +67,7 @@ impl Controller for VipController {
         let started = Instant::now();
         let details =
             Details::of(&objects, now).with_service_networks(&objects, self.service_cidrs.networks());
-        let ((decision, statuses), nodes) = {
+        let ((decision, mut statuses), nodes) = {
             let mut facts = gather::facts(&objects, &self.executor.manager, now);
             if !self.startup_taint {
                 facts.nodes.iter_mut().for_each(|node| node.freed = None);
@@ -78,8 +78,9 @@ impl Controller for VipController {
         self.executor.metrics.time_handovers(&mut self.moving, &decision, started);
         tracing::debug!("{decision}");
         self.memory = Some((decision.memory.clone(), now));
+        let sharers = std::mem::take(&mut statuses.sharers);
         // Each write has a backoff of its own.
-        let retry = self.executor.execute(&decision, details, &objects, &self.caches, now).await;
+        let retry = self.executor.execute(&decision, details, sharers, &objects, &self.caches, now).await;
         // A deletion is followed by another round, for which a VIP may be waiting.
         let is_moving =
             retry.is_none() && decision.actions.iter().any(|action| matches!(action, Action::Delete { .. }));

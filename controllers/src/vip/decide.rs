@@ -8,7 +8,7 @@ use litek8s_crds::{VipService, WantedMove};
 
 use super::address_status::StatusChanges;
 use super::allocate::{Allocator, later};
-use super::board::{Table, Totals, Why};
+use super::board::{Place, Table, Totals, Why};
 use super::changes::{self, Changes};
 use super::claims::Claims;
 use super::config;
@@ -16,7 +16,8 @@ use super::decision::{Action, Decision, Note, NoteKind, Subject};
 use super::details::Details;
 use super::egress::{self, Exit};
 use super::endpoints;
-use super::facts::{AddressFact, Facts, ServiceFact};
+use super::facts::{Facts, ServiceFact};
+use super::groups::{self, Group};
 use super::guard;
 use super::marks::{Ledger, Slot, Slots};
 use super::memory::Memory;
@@ -45,16 +46,19 @@ pub(crate) fn decide_with(facts: &Facts, details: &Details, memory: &Memory) -> 
 
 /// [`decide_with`], and the changes that the public [`Decision`] has no field for.
 pub(super) fn decide_all(facts: &Facts, details: &Details, memory: &Memory) -> (Decision, StatusChanges) {
-    let facts = &*pool::give(facts, memory);
+    let facts = &*pool::give(facts, details, memory);
     let judged = config::judge(facts);
     let networks = networks::judge(facts, memory);
     let mut services: Vec<&ServiceFact> = facts.services.iter().collect();
     services.sort_by_key(|service| (service.created, &service.key));
-    let claims = Claims::new(facts, &services, &networks, judged.rules.is_some(), memory);
+    let claims = Claims::new(facts, &services, &networks, &details.sharing, judged.rules.is_some(), memory);
+    let memory = &*memory.inherit(&claims.inherited);
+    let groups = Group::all(&claims, details);
     let mut tables: Vec<Table<'_>> = services
         .into_iter()
         .map(|service| Table::new(service, endpoints::count(service), claims.of(service)))
         .collect();
+    groups::add_tables(&mut tables, &groups);
 
     let mut allocator = Allocator {
         now: facts.now,
@@ -74,7 +78,7 @@ pub(super) fn decide_all(facts: &Facts, details: &Details, memory: &Memory) -> (
     let ledger = slots(facts, judged.rules.as_ref().map(|rules| &rules.slots), &mut tables);
     let successors = successors::changes(facts, &allocator, &tables, ledger);
 
-    let mut services: Vec<_> = tables.iter().map(|table| report::service(table, &allocator)).collect();
+    let mut services = report::services(&tables, &allocator);
     let mut config = facts.config.as_ref().map(|fact| report::config(fact, &judged));
     if let Some(config) = &mut config {
         outside::report(facts, details, tables.iter().map(|table| table.fact), &mut services, config);
@@ -103,7 +107,14 @@ pub(super) fn decide_all(facts: &Facts, details: &Details, memory: &Memory) -> (
     };
     decision.networks.sort_by(|a, b| a.name.cmp(&b.name));
     notes(facts, details, &tables, memory, &mut decision);
-    (decision, StatusChanges { successors, outages: outages(facts, details, &stay) })
+    (
+        decision,
+        StatusChanges {
+            successors,
+            outages: outages(facts, details, &stay),
+            sharers: groups::sharers(&tables),
+        },
+    )
 }
 
 /// The outages that have to replace a node's report that a VIP is in place, by UID of the VipAddress.
@@ -124,17 +135,30 @@ fn outages(
 /// Assigns the lowest free index of its Service to each new place. The index is part of the VipAddress's name.
 fn number(facts: &Facts, tables: &mut [Table<'_>]) {
     let foreign = changes::foreign_names(facts);
+    let mut by_service: BTreeMap<&VipService, (BTreeSet<u32>, Vec<(bool, &mut Place)>)> = BTreeMap::new();
     for table in tables {
         let service = &table.fact.key;
+        for seat in &mut table.seats {
+            let Ok(place) = &mut seat.outcome else { continue };
+            let object = seat.claim.and_then(|claim| claim.object);
+            if let Some(inherited) = object.filter(|object| object.spec.service != *service) {
+                // Its node serves the VIP under the old name until the new VipAddress exists.
+                by_service.entry(&inherited.spec.service).or_default().0.insert(inherited.spec.index);
+                place.index = None;
+            }
+            by_service.entry(service).or_default().1.push((object.is_none(), place));
+        }
+    }
+    for (service, (mut used, mut places)) in by_service {
         let there = foreign.get(service.namespace.as_str()).into_iter().flatten();
-        let mut used: BTreeSet<u32> = there.filter_map(|name| names::index(&service.name, name)).collect();
-        let mut places: Vec<_> =
-            table.seats.iter_mut().filter_map(|seat| seat.outcome.as_mut().ok()).collect();
-        for place in &mut places {
+        used.extend(there.filter_map(|name| names::index(&service.name, name)));
+        // An index that is only intended may come from another Service, and gives way to one that is in use.
+        places.sort_by_key(|(is_intended, _)| *is_intended);
+        for (_, place) in &mut places {
             place.index = place.index.filter(|&index| used.insert(index));
         }
         let mut free = 1..;
-        for place in places {
+        for (_, place) in places {
             if place.index.is_none() {
                 place.index = free.by_ref().find(|&index| used.insert(index));
             }
@@ -194,17 +218,16 @@ fn mappings(
     stay: &BTreeMap<&str, &ServiceFact>,
     next: &Memory,
 ) -> Vec<Action> {
-    let mut by_service: BTreeMap<&VipService, Vec<&AddressFact>> = BTreeMap::new();
-    for address in facts.addresses.iter().filter(|address| address.spec.egress_enabled) {
-        if let Some(service) = stay.get(address.uid.as_str()) {
-            by_service.entry(&service.key).or_default().push(address);
+    let mut exits = Vec::new();
+    for table in tables {
+        for &service in table.members.iter().filter(|member| member.egress) {
+            let objects = table.seats.iter().filter_map(|seat| seat.claim?.object);
+            let staying =
+                objects.filter(|one| one.spec.egress_enabled && stay.contains_key(one.uid.as_str()));
+            exits.extend(staying.map(|address| Exit { service, address }));
         }
     }
-    let mut exits = Vec::new();
-    for table in tables.iter().filter(|table| table.fact.egress) {
-        let own = by_service.get(&table.fact.key).into_iter().flatten();
-        exits.extend(own.map(|&address| Exit { service: table.fact, address }));
-    }
+    exits.sort_by_key(|exit| (exit.service.created, &exit.service.key));
     let mapped = egress::map(&exits);
     let mut actions: Vec<(String, Action)> = Vec::new();
     for address in facts.addresses.iter().filter(|address| stay.contains_key(address.uid.as_str())) {
@@ -240,9 +263,15 @@ fn notes(facts: &Facts, details: &Details, tables: &[Table<'_>], memory: &Memory
                 decision.wake = decision.wake.into_iter().chain([due]).min();
                 continue;
             }
-            let subject = Subject::Service(table.fact.key.clone(), table.fact.uid.clone());
-            let message = format!("{}: {}", seat.text, table.describe(refusal));
-            found.push((seat.text.clone(), message.clone(), Note { subject, kind: refusal.note(), message }));
+            let message = format!("{}: {}", seat.text, table.describe(seat, refusal));
+            for (service, uid) in table.sharers() {
+                let note = Note {
+                    subject: Subject::Service(service, uid),
+                    kind: refusal.note(),
+                    message: message.clone(),
+                };
+                found.push((seat.text.clone(), message.clone(), note));
+            }
         }
     }
     for network in &decision.networks {

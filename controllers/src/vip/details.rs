@@ -9,9 +9,11 @@ use k8s_openapi::api::core::v1::{Node, Service};
 use kube::ResourceExt;
 use litek8s_crds::{ServicePorts, names};
 
+use super::facts::ServiceFact;
 use super::failover::Failover;
 use super::gather::{Objects, SERVICE_NAME};
 use super::guard::KubeletGuards;
+use super::sharing::{Sharing, Terms};
 use crate::cidr;
 
 /// The reasons of an agent's findings that a VipNetwork is not on its interface, or is not forwarded from there.
@@ -28,6 +30,9 @@ pub(crate) struct Details {
     pub(crate) pod_networks: Option<Vec<IpNet>>,
     /// The networks of ServiceCIDRs that `clusterCIDRs` does not cover; `None` until they are listed.
     pub(crate) service_networks: Option<Vec<IpNet>>,
+    /// The `poolName` of each VipNetwork that has one.
+    pub(crate) pool_names: BTreeMap<String, String>,
+    pub(crate) sharing: Sharing,
     pub(crate) guards: KubeletGuards,
     pub(crate) failover: Failover,
     /// By VipNetwork, the nodes that could not pass its traffic on to the endpoints of other nodes.
@@ -40,6 +45,8 @@ pub(crate) struct ServiceDetails {
     pub(crate) ports: ServicePorts,
     /// The value of the annotation that opens or closes all other ports.
     pub(crate) other_ports: Option<String>,
+    /// The annotation of another load balancer that is not followed, because the Service would lose its address.
+    pub(crate) ignored: Option<&'static str>,
     pub(crate) has_slice: bool,
     /// Whether a Service proxy forwards from its VIPs to the endpoints of all nodes.
     pub(crate) is_proxied: bool,
@@ -55,6 +62,7 @@ impl Details {
             let details = ServiceDetails {
                 ports: ports(service),
                 other_ports: service.annotations().get(names::ANNOTATION_OTHER_PORTS).cloned(),
+                ignored: objects.request(service).and_then(|request| request.ignored),
                 has_slice: sliced.contains(&key),
                 is_proxied: is_proxied(service),
             };
@@ -68,6 +76,10 @@ impl Details {
             services: services.collect(),
             pod_networks: Some(objects.nodes.iter().flat_map(|node| pod_networks(node)).collect()),
             service_networks: None,
+            pool_names: (objects.networks.iter())
+                .filter_map(|network| Some((network.name_any(), network.spec.pool_name.clone()?)))
+                .collect(),
+            sharing: sharing(objects),
             guards: KubeletGuards::of(objects),
             failover: Failover::of(objects, now),
             not_forwarding: objects
@@ -78,12 +90,38 @@ impl Details {
         }
     }
 
+    pub(super) fn is_proxied(&self, service: &ServiceFact) -> bool {
+        self.services.get(&service.uid).is_some_and(|service| service.is_proxied)
+    }
+
+    /// Whether a Service has pods, and needs one on the node of its VIP.
+    pub(super) fn needs_local_pod(&self, service: &ServiceFact) -> bool {
+        (service.egress || !self.is_proxied(service))
+            && service.endpoints.iter().any(|one| (one.serving || one.ready) && one.node.is_some())
+    }
+
     /// Adds the networks of the cluster's ServiceCIDRs, if they are listed.
     pub(crate) fn with_service_networks(mut self, objects: &Objects, listed: Option<Vec<IpNet>>) -> Self {
         let configured = cluster_cidrs(objects);
         let is_missing = |network: &IpNet| !configured.iter().any(|known| known.contains(network));
         self.service_networks = listed.map(|all| all.into_iter().filter(is_missing).collect());
         self
+    }
+}
+
+fn sharing(objects: &Objects) -> Sharing {
+    let terms = objects.services.iter().filter_map(|service| {
+        let key = objects.request(service)?.sharing_key?;
+        Some((service.uid()?, Terms::new(service, key, ports(service))))
+    });
+    let open = objects.networks.iter().filter(|network| network.spec.share_across_namespaces);
+    let annotated = objects.addresses.iter().filter(|address| address.is_shareable());
+    let deleted = annotated.clone().filter(|address| address.metadata.deletion_timestamp.is_some());
+    Sharing {
+        terms: terms.collect(),
+        across_namespaces: open.map(|network| network.name_any()).collect(),
+        annotated: annotated.filter_map(|address| address.uid()).collect(),
+        deleted: deleted.filter_map(|address| address.uid()).collect(),
     }
 }
 

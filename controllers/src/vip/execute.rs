@@ -27,7 +27,8 @@ use super::gather::{Objects, address};
 use super::guard;
 use super::metrics::VipMetrics;
 use super::report::ServiceReport;
-use super::{finalizer, status};
+use super::sharing::Sharers;
+use super::{finalizer, request, status};
 use crate::runtime::{Recorder, brief};
 
 /// How many requests are in flight at once: a third of the mutating requests that kube-apiserver handles at a time by
@@ -72,6 +73,8 @@ pub(crate) struct Executor {
     outdated: BTreeMap<String, String>,
     /// The details of the decision that is being carried out.
     details: Details,
+    /// The Services of its shareable VIPs that stay on their nodes, by UID of the VipAddress.
+    sharers: BTreeMap<String, Sharers>,
 }
 
 impl Executor {
@@ -85,6 +88,7 @@ impl Executor {
             untold: Backoff::default(),
             outdated: BTreeMap::new(),
             details: Details::default(),
+            sharers: BTreeMap::new(),
         }
     }
 
@@ -94,11 +98,12 @@ impl Executor {
         &mut self,
         decision: &Decision,
         details: Details,
+        sharers: BTreeMap<String, Sharers>,
         objects: &Objects,
         caches: &Caches,
         now: Timestamp,
     ) -> Option<Duration> {
-        self.details = details;
+        (self.details, self.sharers) = (details, sharers);
         let wanted: BTreeSet<String> = decision.actions.iter().map(ToString::to_string).collect();
         self.refused.keep(|write| wanted.contains(write));
         let [guards, deletions, rest] = stages(&decision.actions);
@@ -206,6 +211,11 @@ impl Executor {
         uid: &str,
         finalizers: Option<&[String]>,
     ) -> Result<Written<'static>, kube::Error> {
+        if self.details.sharing.annotated.contains(uid) && !self.sharers.contains_key(uid) {
+            // With the annotation, its node would keep the VIP and wait for a replacement.
+            let metadata = json!({ "uid": uid, "annotations": { (names::ANNOTATION_SHARED_BY): null } });
+            self.patch_metadata(namespace, name, metadata).await?;
+        }
         if let Some(finalizers) = finalizers {
             self.strip(namespace, name, uid, finalizers).await?;
         }
@@ -239,9 +249,14 @@ impl Executor {
         uid: &str,
         finalizers: &[String],
     ) -> Result<(), kube::Error> {
+        self.patch_metadata(namespace, name, json!({ "uid": uid, "finalizers": finalizers })).await
+    }
+
+    /// Patches a VipAddress, unless it is gone or was replaced.
+    async fn patch_metadata(&self, namespace: &str, name: &str, metadata: Value) -> Result<(), kube::Error> {
         let api: Api<VipAddress> = Api::namespaced(self.client.clone(), namespace);
         let parameters = PatchParams { field_manager: Some(self.manager.clone()), ..PatchParams::default() };
-        let body = json!({ "metadata": { "uid": uid, "finalizers": finalizers } });
+        let body = json!({ "metadata": metadata });
         match api.patch(name, &parameters, &Patch::Merge(&body)).await {
             Ok(_) => Ok(()),
             Err(kube::Error::Api(status)) if status.is_not_found() || status.is_conflict() => Ok(()),
@@ -395,7 +410,8 @@ impl Executor {
 
     /// The pending write of a VipAddress's annotations, if they are outdated; see [`Self::status`].
     fn annotate<'a>(&'a self, address: &VipAddress) -> Option<(String, BoxFuture<'a, Told>)> {
-        let changed = annotations::outdated(&self.details, address, &self.manager);
+        let sharers = self.sharers.get(address.metadata.uid.as_ref()?);
+        let changed = annotations::outdated(&self.details, address, sharers, &self.manager);
         if changed.is_empty() {
             return None;
         }
@@ -457,9 +473,9 @@ fn service_status(
     now: Timestamp,
 ) -> Option<Value> {
     if !objects.asks(service) {
-        return status::left_over(service).then(|| json!({}));
+        return request::has_condition(service).then(|| json!({}));
     }
-    status::service(report?, service, objects.balances(service), now)
+    status::service(report?, service, objects.request(service).as_ref(), now)
 }
 
 /// The actions by stage. The stages are carried out in order: a pod is guarded before it loses its VIP, and a

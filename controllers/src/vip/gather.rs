@@ -18,7 +18,7 @@ use super::facts::{
     AddressFact, ConfigFact, EndpointFact, Facts, Freed, GuardFact, NetworkFact, NodeFact, ServiceFact,
     Terminating, Unnamed,
 };
-use super::status;
+use super::request::{self, Request};
 use crate::cidr;
 use crate::runtime::PodSummary;
 use crate::runtime::liveness::LeaseFact;
@@ -68,8 +68,13 @@ impl Objects {
             (Some(class), _) => class == names::LOAD_BALANCER_CLASS,
             (None, Some(config)) => config.spec.default_load_balancer,
             // While there is no VipConfig, Services that this controller already served remain its own.
-            (None, None) => status::left_over(service),
+            (None, None) => request::has_condition(service),
         }
+    }
+
+    /// What a Service asks of this controller as its load balancer. The annotations of other Services are not ours.
+    pub(super) fn request(&self, service: &Service) -> Option<Request> {
+        self.balances(service).then(|| Request::of(service, &self.networks))
     }
 }
 
@@ -117,7 +122,7 @@ pub(crate) fn facts(objects: &Objects, manager: &str, now: Timestamp) -> Facts {
                 let (namespace, name) = (found.namespace().unwrap_or_default(), found.name_any());
                 let own = slices.get(&(namespace.as_str(), name.as_str())).into_iter().flatten();
                 let endpoints = own.flat_map(|slice| endpoints(slice));
-                service(found, objects.balances(found), endpoints.collect())
+                service(found, objects.request(found), endpoints.collect())
             })
             .collect(),
         guards: objects
@@ -235,19 +240,15 @@ fn node(node: &Node, outages: &Outages, leases: &[LeaseFact]) -> NodeFact {
     }
 }
 
-fn service(service: &Service, balances: bool, endpoints: Vec<EndpointFact>) -> ServiceFact {
+fn service(service: &Service, request: Option<Request>, endpoints: Vec<EndpointFact>) -> ServiceFact {
     let mut requested = Vec::new();
     if listed(service) {
         requested.extend(service.spec.iter().filter_map(|spec| spec.external_ips.clone()).flatten());
     }
-    if balances {
-        let text = service.annotations().get(names::ANNOTATION_ADDRESSES).map(String::as_str);
-        // `loadBalancerIP`, which is deprecated but still widely used.
-        let field = service.spec.as_ref().and_then(|spec| spec.load_balancer_ip.as_deref());
-        let parts = text.into_iter().chain(field).flat_map(|text| text.split(is_separator));
-        requested.extend(parts.filter(|part| !part.is_empty()).map(str::to_owned));
-    }
-    let unnamed = (balances && requested.is_empty()).then(|| unnamed(service));
+    let unnamed = request.and_then(|request| {
+        requested.extend(request.addresses);
+        requested.is_empty().then(|| unnamed(service, request.pool))
+    });
     let policy = service.spec.as_ref().and_then(|spec| spec.external_traffic_policy.as_deref());
     let release = match service.annotations().get(names::ANNOTATION_TERMINATING).map(String::as_str) {
         Some("release") => true,
@@ -270,22 +271,13 @@ fn service(service: &Service, balances: bool, endpoints: Vec<EndpointFact>) -> S
     }
 }
 
-/// What people put between addresses: commas, semicolons, white space, and the marks of a JSON list.
-fn is_separator(c: char) -> bool {
-    c.is_whitespace() || matches!(c, ',' | ';' | '[' | ']' | '"' | '\'')
-}
-
-fn unnamed(service: &Service) -> Unnamed {
-    let status = service.status.as_ref().and_then(|status| status.load_balancer.as_ref());
-    let had = status.and_then(|status| status.ingress.as_ref()).into_iter().flatten();
-    // Such addresses belong to machines that pass the traffic on, as nodes do for LoadBalancer ports.
-    let had = had.filter(|ingress| ingress.ip_mode.as_deref() != Some("Proxy"));
-    let had: Vec<IpAddr> = had.filter_map(|ingress| cidr::address(ingress.ip.as_deref()?)).collect();
+fn unnamed(service: &Service, network: Option<String>) -> Unnamed {
+    let had: Vec<IpAddr> = request::ingress(service).map(|(ip, _)| ip).collect();
     let policy = service.spec.as_ref().and_then(|spec| spec.ip_family_policy.as_deref());
     Unnamed {
-        network: service.annotations().get(names::ANNOTATION_NETWORK).cloned(),
+        network,
         either: policy == Some("PreferDualStack"),
-        foreign: !had.is_empty() && !status::left_over(service),
+        foreign: !had.is_empty() && !request::has_condition(service),
         had,
     }
 }
@@ -336,7 +328,7 @@ pub(crate) fn address(address: &VipAddress, manager: &str) -> AddressFact {
         namespace: address.namespace().unwrap_or_default(),
         name: address.name_any(),
         uid: address.uid().unwrap_or_default(),
-        deleting: deleting(address),
+        deleting: address.is_withdrawn(),
         finalizers: address.finalizers().to_vec(),
         released: said(names::CONDITION_PROGRAMMED, "False", Some(names::REASON_RELEASED)).is_some(),
         managed: manages(address, manager),

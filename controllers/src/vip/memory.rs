@@ -1,6 +1,7 @@
 //! What one decision remembers for the next. It is kept in memory only: after a restart most waiting periods start
 //! again, and moves in progress are completed from what the objects say.
 
+use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 
@@ -93,6 +94,19 @@ impl Memory {
             memory.wishes.insert(wish, wanted.since.0);
         }
         memory
+    }
+
+    /// This memory, after addresses have passed to these Services.
+    pub(crate) fn inherit(&self, services: &BTreeMap<IpAddr, &VipService>) -> Cow<'_, Self> {
+        if services.is_empty() {
+            return Cow::Borrowed(self);
+        }
+        let key = |(before, ip): &SeatKey| (services.get(ip).copied().unwrap_or(before).clone(), *ip);
+        Cow::Owned(Self {
+            intents: self.intents.iter().map(|(seat, intent)| (key(seat), intent.clone())).collect(),
+            cut_off: self.cut_off.iter().map(|(seat, grace)| (key(seat), *grace)).collect(),
+            ..self.clone()
+        })
     }
 
     /// The move for balance that is wanted for a VIP, as its status shows it.

@@ -152,6 +152,7 @@ fn state(decision: &Decision) -> Vec<GaugeFamily> {
     let mut unplaced: BTreeMap<&str, i64> = BTreeMap::new();
     let mut nodes: BTreeMap<&str, i64> = BTreeMap::new();
     let mut info = Vec::new();
+    let mut users: BTreeMap<&str, i64> = BTreeMap::new();
     for service in &decision.services {
         let mut worst = "ready";
         for address in &service.addresses {
@@ -167,7 +168,9 @@ fn state(decision: &Decision) -> Vec<GaugeFamily> {
             worst = if worst == "unplaced" || state == "ready" { worst } else { state };
             let node = address.node.as_deref().unwrap_or_default();
             if !node.is_empty() {
-                *nodes.entry(node).or_default() += 1;
+                let count = users.entry(&address.text).or_default();
+                *nodes.entry(node).or_default() += i64::from(*count == 0);
+                *count += 1;
             }
             let labels =
                 [&service.key.namespace, &service.key.name, &address.text, node, state].map(str::to_owned);
@@ -205,6 +208,11 @@ fn state(decision: &Decision) -> Vec<GaugeFamily> {
             labels: &["namespace", "service", "address", "node", "state"],
             series: info,
         },
+        GaugeFamily::single(
+            "litek8s_vip_shared_addresses",
+            "Placed VIPs that several Services use",
+            users.values().map(|count| i64::from(*count > 1)).sum(),
+        ),
         GaugeFamily::single(
             "litek8s_vip_held_moves",
             "Moves for balance that are wanted and held back",

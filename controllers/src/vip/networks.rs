@@ -53,6 +53,11 @@ impl<'a> Networks<'a> {
         self.disabled.iter().find(|(cidr, _)| cidr.contains(&ip)).map(|&(_, name)| name)
     }
 
+    /// The name of the network that contains an address, whether it is in force or not.
+    pub(crate) fn name_of(&self, ip: IpAddr) -> Option<&'a str> {
+        self.of(ip).map(|network| network.fact.name.as_str()).or_else(|| self.disabled_of(ip))
+    }
+
     /// Whether a network exists but is invalid, so that its VipAddresses stay unchanged.
     pub(crate) fn frozen(&self, name: &str) -> bool {
         matches!(self.refused.get(name), Some(NetworkProblem::NotAccepted { .. }))

@@ -1,6 +1,8 @@
 //! Assigns addresses to Services of type LoadBalancer that list none: for each address family, the lowest free address
 //! of a VipNetwork's pool. A Service keeps its addresses, even across restarts of the controller, which reads them from
-//! the Service's status.
+//! the Service's status. One with a sharing key gets the address of others with that key, if it can share it.
+
+mod users;
 
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
@@ -9,11 +11,13 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use litek8s_crds::VipService;
 
 use super::claims::{admits, eligible};
+use super::details::Details;
 use super::facts::{Facts, ServiceFact, Unnamed};
 use super::memory::Memory;
 use super::networks::{self, Network, Networks};
 use super::refusal::Refusal;
 use crate::cidr;
+use users::Users;
 
 /// A range of addresses, from the first to the last.
 pub(crate) type Range = (IpAddr, IpAddr);
@@ -43,7 +47,7 @@ pub(crate) fn merged(mut ranges: Vec<Range>) -> Vec<Range> {
 
 /// Returns the facts with addresses filled in for every Service that lists none. Services first keep the addresses that
 /// they have; then the others get new ones, the oldest Service first.
-pub(crate) fn give<'a>(facts: &'a Facts, memory: &Memory) -> Cow<'a, Facts> {
+pub(crate) fn give<'a>(facts: &'a Facts, details: &Details, memory: &Memory) -> Cow<'a, Facts> {
     let mut order: Vec<(&ServiceFact, &Unnamed, usize)> = Vec::new();
     for (at, service) in facts.services.iter().enumerate() {
         order.extend(service.unnamed.as_ref().map(|unnamed| (service, unnamed, at)));
@@ -63,25 +67,28 @@ pub(crate) fn give<'a>(facts: &'a Facts, memory: &Memory) -> Cow<'a, Facts> {
     }
     let mut taken = Taken::new(facts, &networks);
     let mut kept = BTreeSet::new();
+    let mut users = Users::new(facts, &networks, &details.sharing);
     let mut had: BTreeMap<usize, Vec<IpAddr>> = BTreeMap::new();
     for &(service, unnamed, at) in &order {
         // An address that another load balancer implementation wrote counts only if it is a free one of a VipNetwork:
         // ServiceLB of k3s, for example, writes the nodes' own addresses.
-        let told = unnamed
-            .had
-            .iter()
-            .filter(|&&ip| !unnamed.foreign || (networks.of(ip).is_some() && !taken.0.contains(&ip)));
+        let told = unnamed.had.iter().filter(|&&ip| {
+            !unnamed.foreign
+                || (networks.of(ip).is_some() && (!taken.0.contains(&ip) || users.have_key_of(service, ip)))
+        });
         let before = [memory.given.get(&service.uid), placed.get(&service.key)];
         let before: Vec<IpAddr> = before.into_iter().flatten().flatten().chain(told).copied().collect();
         for family in families(service) {
             let stays = |ip: &IpAddr| {
+                let holders = holders.get(ip).map(Vec::as_slice).unwrap_or_default();
+                let is_own = !kept.contains(ip) && (holders.is_empty() || holders.contains(&&service.key));
                 cidr::family(*ip) == family
-                    && !kept.contains(ip)
-                    && holders.get(ip).is_none_or(|holders| holders.contains(&&service.key))
-                    && is_of(facts, &networks, service, unnamed, *ip)
+                    && (is_own || users.let_stay(service, *ip, holders))
+                    && is_of(facts, details, &networks, service, *ip)
             };
             if let Some(ip) = before.iter().copied().find(stays) {
                 kept.insert(ip);
+                users.add(ip, service);
                 had.entry(at).or_default().push(ip);
             }
         }
@@ -94,7 +101,11 @@ pub(crate) fn give<'a>(facts: &'a Facts, memory: &Memory) -> Cow<'a, Facts> {
         for family in families(service) {
             let found = match had.iter().find(|ip| cidr::family(**ip) == family) {
                 Some(ip) => Ok(*ip),
-                None => taken.next(facts, &networks, service, unnamed, family),
+                None => pools(facts, details, &networks, service, family).and_then(|pools| {
+                    let ip = users.shareable(service, &pools).map_or_else(|| taken.next(&pools), Ok)?;
+                    users.add(ip, service);
+                    Ok(ip)
+                }),
             };
             match found {
                 Ok(ip) => given.push(ip.to_string()),
@@ -129,15 +140,43 @@ fn families(service: &ServiceFact) -> Vec<&'static str> {
 /// when the network returns.
 fn is_of(
     facts: &Facts,
+    details: &Details,
     networks: &Networks<'_>,
     service: &ServiceFact,
-    unnamed: &Unnamed,
     ip: IpAddr,
 ) -> bool {
-    let network = networks.of(ip);
-    let name = network.map(|network| network.fact.name.as_str()).or(networks.disabled_of(ip));
-    let asked = unnamed.network.as_deref().zip(name).is_none_or(|(asked, name)| asked == name);
-    asked && network.is_none_or(|network| admits(facts, network, service))
+    networks.name_of(ip).is_none_or(|name| is_asked(details, service, name))
+        && networks.of(ip).is_none_or(|network| admits(facts, network, service))
+}
+
+/// Whether a Service asks for any pool, or for that of this VipNetwork.
+fn is_asked(details: &Details, service: &ServiceFact, network: &str) -> bool {
+    asked_pool(service).is_none_or(|pool| pool == network || details.pool_names.get(network) == Some(pool))
+}
+
+fn asked_pool(service: &ServiceFact) -> Option<&String> {
+    service.unnamed.as_ref()?.network.as_ref()
+}
+
+/// The VipNetworks from whose pools a Service may get an address of this family.
+fn pools<'a>(
+    facts: &Facts,
+    details: &Details,
+    networks: &'a Networks<'a>,
+    service: &ServiceFact,
+    family: &'static str,
+) -> Result<Vec<&'a Network<'a>>, Refusal> {
+    let pools = networks.enabled.values().filter(|network| {
+        is_asked(details, service, &network.fact.name)
+            && cidr::family(network.gateway) == family
+            && !network.pool.is_empty()
+            && admits(facts, network, service)
+    });
+    let pools: Vec<&Network<'_>> = pools.collect();
+    if pools.is_empty() {
+        return Err(Refusal::NoPool { family, network: asked_pool(service).cloned() });
+    }
+    Ok(pools)
 }
 
 /// The addresses that are not free.
@@ -171,25 +210,8 @@ impl Taken {
         (!network.pool.is_empty()).then(|| i64::try_from(free).unwrap_or(i64::MAX))
     }
 
-    /// Takes the lowest free address for a Service.
-    fn next(
-        &mut self,
-        facts: &Facts,
-        networks: &Networks<'_>,
-        service: &ServiceFact,
-        unnamed: &Unnamed,
-        family: &'static str,
-    ) -> Result<IpAddr, Refusal> {
-        let asked = |network: &&Network<'_>| {
-            unnamed.network.as_ref().is_none_or(|asked| *asked == network.fact.name)
-                && cidr::family(network.gateway) == family
-                && !network.pool.is_empty()
-                && admits(facts, network, service)
-        };
-        let pools: Vec<&Network<'_>> = networks.enabled.values().filter(asked).collect();
-        if pools.is_empty() {
-            return Err(Refusal::NoPool { family, network: unnamed.network.clone() });
-        }
+    /// Takes the lowest free address of these pools.
+    fn next(&mut self, pools: &[&Network<'_>]) -> Result<IpAddr, Refusal> {
         let found = pools.iter().flat_map(|network| &network.pool).find_map(|range| self.lowest(*range));
         let Some(ip) = found else {
             let names = pools.iter().map(|network| network.fact.name.clone()).collect();

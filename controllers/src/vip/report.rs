@@ -1,6 +1,7 @@
 //! The status of each object: conditions, and explanations for users.
 
 use litek8s_crds::{VipConfigSpec, VipService};
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
 use ipnet::IpNet;
@@ -14,6 +15,7 @@ use super::facts::{AddressFact, ConfigFact, Facts, NetworkFact};
 use super::memory::SeatKey;
 use super::networks::{NetworkProblem, Networks};
 use super::pool::Taken;
+use super::refusal::Refusal;
 use crate::cidr;
 use crate::runtime::outage::{Grace, Outage};
 use crate::runtime::{Verdict, few};
@@ -194,25 +196,58 @@ fn listed(mut all: Vec<String>) -> Option<String> {
     (!all.is_empty()).then(|| few(&all))
 }
 
-pub(crate) fn service(table: &Table<'_>, allocator: &Allocator<'_>) -> ServiceReport {
-    let total = table.seats.len();
+/// The report of each Service, in the order of `tables`.
+pub(crate) fn services(tables: &[Table<'_>], allocator: &Allocator<'_>) -> Vec<ServiceReport> {
+    let mut groups: BTreeMap<&VipService, Vec<&Table<'_>>> = BTreeMap::new();
+    for group in tables.iter().filter(|table| table.is_group()) {
+        group.members.iter().for_each(|member| groups.entry(&member.key).or_default().push(group));
+    }
+    let own = tables.iter().filter(|table| !table.is_group());
+    own.map(|table| service(table, &groups.remove(&table.fact.key).unwrap_or_default(), allocator)).collect()
+}
+
+/// A Service's own and shared addresses, in the order in which it lists them.
+fn seats<'a>(own: &'a Table<'a>, groups: &[&'a Table<'a>]) -> Vec<(&'a Table<'a>, &'a Seat<'a>)> {
+    let tables = std::iter::once(own).chain(groups.iter().copied());
+    let mut seats: Vec<_> =
+        tables.flat_map(|table| table.seats.iter().map(move |seat| (table, seat))).collect();
+    if !groups.is_empty() {
+        let listed: Vec<_> = own.fact.requested.iter().map(|text| cidr::address(text)).collect();
+        seats.sort_by_cached_key(|(_, seat)| {
+            let ip = cidr::address(&seat.text);
+            listed.iter().position(|listed| *listed == ip)
+        });
+    }
+    seats
+}
+
+/// The remark that names the other Services of these groups; empty if there are none.
+fn shared_with(own: &Table<'_>, groups: &[&Table<'_>]) -> String {
+    let others = groups.iter().flat_map(|group| &group.members).filter(|one| one.uid != own.fact.uid);
+    let names: BTreeSet<String> =
+        others.map(|one| format!("{}/{}", one.key.namespace, one.key.name)).collect();
+    listed(names.into_iter().collect()).map(|names| format!("; shared with {names}")).unwrap_or_default()
+}
+
+fn service(table: &Table<'_>, groups: &[&Table<'_>], allocator: &Allocator<'_>) -> ServiceReport {
+    let all = seats(table, groups);
+    let (total, seats) = (all.len(), || all.iter().map(|&(_, seat)| seat));
+    let details = allocator.details.services.get(&table.fact.uid);
     // Addresses from a pool stay in the status even when they are not placed: the next controller reads from there that
     // the Service has them. So does one that moves, because proxies forward only the addresses in the status.
     let given = table.fact.unnamed.is_some();
-    let placed: Vec<IpAddr> = table
-        .seats
-        .iter()
+    let placed: Vec<IpAddr> = seats()
+        .filter(|seat| !matches!(seat.outcome, Err(Refusal::HeldByService(_))))
         .filter(|seat| given || (seat.node().is_some() && seat.before.is_some()))
         .filter_map(|seat| cidr::address(&seat.text))
         .collect();
-    let ready = table.seats.iter().filter(|seat| object(seat).is_some_and(|object| object.ready)).count();
-    let refused: Vec<String> = table
-        .seats
-        .iter()
-        .filter_map(|seat| Some((seat, seat.outcome.as_ref().err()?)))
-        .map(|(seat, refusal)| format!("{}: {}, {}", seat.text, refusal.reason(), table.describe(refusal)))
-        .collect();
-    let outages = || table.seats.iter().filter_map(|seat| Some((seat, outage(seat, allocator)?)));
+    let ready = seats().filter(|seat| object(seat).is_some_and(|object| object.ready)).count();
+    let refused = all.iter().filter_map(|(table, seat)| {
+        let refusal = seat.outcome.as_ref().err()?;
+        Some(format!("{}: {}, {}", seat.text, seat.reason(refusal), table.describe(seat, refusal)))
+    });
+    let refused: Vec<String> = refused.collect();
+    let outages = || seats().filter_map(|seat| Some((seat, outage(seat, allocator)?)));
     let mut verdict = if total == 0 {
         let message = "the Service lists no address in externalIPs";
         Verdict::new(false, "NoAddresses", message)
@@ -227,38 +262,43 @@ pub(crate) fn service(table: &Table<'_>, allocator: &Allocator<'_>) -> ServiceRe
         // A running count would cost a write of the status for each address.
         let message = format!("{total}/{total} placed, not all in place on their nodes yet");
         Verdict::new(false, "Pending", message)
+    } else if !groups.is_empty() && !table.has_endpoint {
+        Verdict::new(false, "NoReadyEndpoint", "its addresses are in place, but it has no ready endpoint")
     } else if table.fact.egress
-        && let Some(seat) = table
-            .seats
-            .iter()
-            .find(|seat| seat.outcome.as_ref().is_ok_and(|place| place.why == Why::Forwarded))
+        && let Some((_, seat)) = all.iter().find(|(of, seat)| lacks_local_pod(table, of, seat))
     {
         let message = format!(
             "{} answers, but is no pod's source address: run a pod on a node that can hold it",
             seat.text
         );
         Verdict::new(false, "NoLocalEndpoint", message)
+    } else if let Some(key) = details.and_then(|details| details.ignored) {
+        let message = format!(
+            "it keeps the address from a release that did not read {key}: to follow that annotation, remove it and add it again"
+        );
+        Verdict::new(true, "AnnotationIgnored", message)
     } else {
         Verdict::new(true, "Ready", format!("{total}/{total} in place on their nodes"))
     };
+    verdict.message += &shared_with(table, groups);
     // Without any other endpoint, the refusals say so already.
     if table.endpoints.nowhere > 0 && refused.len() < total {
         verdict.message +=
             &format!("; endpoints ignored for lack of a nodeName: {}", table.endpoints.nowhere);
     }
-    if let Some(mistake) = allocator.details.services.get(&table.fact.uid).and_then(annotations::mistake) {
+    if let Some(mistake) = details.and_then(annotations::mistake) {
         verdict.message += &format!("; {mistake}");
     }
-    let addresses = table.seats.iter().map(|seat| AddressReport {
+    let addresses = all.iter().map(|&(of, seat)| AddressReport {
         text: seat.text.clone(),
         node: seat.node().map(str::to_owned),
         state: match &seat.outcome {
-            Err(refusal) => AddressState::Unplaced(refusal.reason()),
+            Err(refusal) => AddressState::Unplaced(seat.reason(refusal)),
             Ok(_) if outage(seat, allocator).is_some() => AddressState::Pending,
             Ok(_) if object(seat).is_some_and(|object| object.ready) => AddressState::Ready,
             Ok(_) => AddressState::Pending,
         },
-        explanation: explain(seat, table, allocator),
+        explanation: format!("{}{}", explain(seat, of, allocator), shared_with(table, &[of])),
     });
     ServiceReport {
         key: table.fact.key.clone(),
@@ -267,6 +307,13 @@ pub(crate) fn service(table: &Table<'_>, allocator: &Allocator<'_>) -> ServiceRe
         placed,
         addresses: addresses.collect(),
     }
+}
+
+/// Whether an address of the table `of` is on a node without a pod of the Service whose table is `own`.
+fn lacks_local_pod(own: &Table<'_>, of: &Table<'_>, seat: &Seat<'_>) -> bool {
+    seat.outcome.as_ref().is_ok_and(|place| {
+        place.why == Why::Forwarded || (of.is_group() && !own.endpoints.nodes.contains_key(&place.node))
+    })
 }
 
 /// The VipAddress of a seat, if the seat has a place.
@@ -284,12 +331,20 @@ fn outage<'a>(seat: &Seat<'a>, allocator: &Allocator<'_>) -> Option<(Outage, &'a
 fn explain(seat: &Seat<'_>, table: &Table<'_>, allocator: &Allocator<'_>) -> String {
     let place = match &seat.outcome {
         Ok(place) => place,
-        Err(refusal) => return format!("not placed, {}: {}", refusal.reason(), table.describe(refusal)),
+        Err(refusal) => {
+            return format!("not placed, {}: {}", seat.reason(refusal), table.describe(seat, refusal));
+        }
     };
     let share = table.shares.describe(&place.node);
     let why = match &place.why {
         Why::Kept | Why::Assigned | Why::Moved { .. } | Why::Adopted { .. } => {
             place.reason.clone().unwrap_or_else(|| "no reason was recorded".to_owned())
+        }
+        Why::Forwarded if table.is_shareable && !table.fact.egress => {
+            return format!(
+                "{}: forwards to other nodes; with a sharing key it does not follow pods",
+                place.node
+            );
         }
         Why::Forwarded => {
             return format!(

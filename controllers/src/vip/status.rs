@@ -1,12 +1,16 @@
 //! Turns reports into status objects.
 
 use jiff::Timestamp;
-use k8s_openapi::api::core::v1::Service;
+use k8s_openapi::api::core::v1::{LoadBalancerIngress, PortStatus, Service};
 use litek8s_crds::{VipConfigStatus, VipNetworkStatus, names};
 use serde_json::{Value, json};
 
 use super::report::{ConfigReport, NetworkReport, ServiceReport};
+use super::request::Request;
 use crate::runtime::condition;
+
+/// How many ports a status lists over all of its addresses. The first address lists them in any case.
+const MAX_PORT_ENTRIES: usize = 4096;
 
 /// The status of the VipConfig.
 pub(crate) fn config(report: &ConfigReport, before: &VipConfigStatus, now: Timestamp) -> VipConfigStatus {
@@ -41,38 +45,48 @@ pub(crate) fn network(report: &NetworkReport, before: &VipNetworkStatus, now: Ti
 }
 
 /// The fields of a Service's status that this controller owns; `None` when they are already as they should be.
-pub(crate) fn service(
+pub(super) fn service(
     report: &ServiceReport,
     service: &Service,
-    load_balancer: bool,
+    request: Option<&Request>,
     now: Timestamp,
 ) -> Option<Value> {
     let before = service.status.as_ref().and_then(|status| status.conditions.as_deref()).unwrap_or_default();
     let generation = service.metadata.generation;
     let wanted = condition(names::CONDITION_VIPS_READY, &report.verdict, generation, before, now);
-    let addresses: Vec<String> = report.placed.iter().map(ToString::to_string).collect();
-    let said = before.contains(&wanted);
-    if said && (!load_balancer || addresses == ingress(service)) {
+    let ingress = request.map(|request| ingress(report, service, request));
+    let balancer = service.status.as_ref().and_then(|status| status.load_balancer.as_ref());
+    let present = balancer.and_then(|balancer| balancer.ingress.as_deref()).unwrap_or_default();
+    // Servers before Kubernetes 1.30 drop `ipMode`.
+    let is_present = |wanted: &Vec<LoadBalancerIngress>| {
+        wanted.iter().map(|one| (&one.ip, &one.ports)).eq(present.iter().map(|one| (&one.ip, &one.ports)))
+    };
+    if before.contains(&wanted) && ingress.as_ref().is_none_or(is_present) {
         return None;
     }
     let mut status = json!({ "conditions": [wanted] });
-    if load_balancer {
-        let ingress: Vec<Value> = addresses.iter().map(|ip| json!({ "ip": ip, "ipMode": "VIP" })).collect();
+    if let Some(ingress) = ingress {
         status["loadBalancer"] = json!({ "ingress": ingress });
     }
     Some(status)
 }
 
-/// Whether a Service that no longer asks for VIPs still has this controller's condition.
-pub(crate) fn left_over(service: &Service) -> bool {
-    let conditions = service.status.as_ref().and_then(|status| status.conditions.as_ref());
-    conditions.into_iter().flatten().any(|condition| condition.type_ == names::CONDITION_VIPS_READY)
-}
-
-fn ingress(service: &Service) -> Vec<String> {
-    let balancer = service.status.as_ref().and_then(|status| status.load_balancer.as_ref());
-    let ingress = balancer.and_then(|balancer| balancer.ingress.as_ref());
-    ingress.into_iter().flatten().filter_map(|ingress| ingress.ip.clone()).collect()
+/// The ports tell the next decision and the proxies who had a port of a shared address first. A Service with an ignored
+/// annotation gets none, because that is how it is recognised.
+fn ingress(report: &ServiceReport, service: &Service, request: &Request) -> Vec<LoadBalancerIngress> {
+    let ports = service.spec.iter().flat_map(|spec| spec.ports.iter().flatten()).map(|port| PortStatus {
+        port: port.port,
+        protocol: port.protocol.clone().unwrap_or_else(|| "TCP".to_owned()),
+        error: None,
+    });
+    let ports: Vec<PortStatus> = ports.filter(|_| request.ignored.is_none()).collect();
+    let entries = report.placed.iter().enumerate().map(|(position, ip)| LoadBalancerIngress {
+        ip: Some(ip.to_string()),
+        ip_mode: Some("VIP".to_owned()),
+        ports: (!ports.is_empty() && position * ports.len() < MAX_PORT_ENTRIES).then(|| ports.clone()),
+        hostname: None,
+    });
+    entries.collect()
 }
 
 #[cfg(test)]
@@ -80,6 +94,7 @@ mod tests {
     use litek8s_crds::VipService;
 
     use super::super::fixture::at;
+    use super::super::request::has_condition;
     use super::*;
     use crate::runtime::Verdict;
 
@@ -99,12 +114,14 @@ mod tests {
 
     #[test]
     fn what_did_not_change_is_not_written() {
-        let first = service(&report(true, &["203.0.113.10"]), &Service::default(), true, at(1)).unwrap();
+        let request = Request::default();
+        let first =
+            service(&report(true, &["203.0.113.10"]), &Service::default(), Some(&request), at(1)).unwrap();
         assert_eq!(first["loadBalancer"]["ingress"][0]["ip"], "203.0.113.10");
         let written = with(&first);
-        assert!(left_over(&written) && !left_over(&Service::default()));
-        assert_eq!(service(&report(true, &["203.0.113.10"]), &written, true, at(9)), None);
-        assert!(service(&report(true, &[]), &written, true, at(9)).is_some());
-        assert!(service(&report(false, &["203.0.113.10"]), &written, true, at(9)).is_some());
+        assert!(has_condition(&written) && !has_condition(&Service::default()));
+        assert_eq!(service(&report(true, &["203.0.113.10"]), &written, Some(&request), at(9)), None);
+        assert!(service(&report(true, &[]), &written, Some(&request), at(9)).is_some());
+        assert!(service(&report(false, &["203.0.113.10"]), &written, Some(&request), at(9)).is_some());
     }
 }

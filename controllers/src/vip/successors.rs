@@ -135,10 +135,8 @@ fn choose_nodes<'a>(allocator: &'a Allocator<'a>, rules: &Rules, tables: &[Table
 impl Vip<'_> {
     /// The addresses of the pods on `node` that may use this VIP as their source.
     fn egress_pods(&self, node: &str) -> BTreeSet<String> {
-        if !self.table.fact.egress {
-            return BTreeSet::new();
-        }
-        let pods = self.table.fact.endpoints.iter().filter(|pod| {
+        let services = self.table.members.iter().filter(|member| member.egress);
+        let pods = services.flat_map(|member| &member.endpoints).filter(|pod| {
             pod.node.as_deref() == Some(node) && pod.address.is_ipv4() == self.network.gateway.is_ipv4()
         });
         pods.map(|pod| pod.address.to_string()).collect()

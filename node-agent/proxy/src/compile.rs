@@ -152,9 +152,10 @@ impl<'a> Compiler<'a> {
                 .flatten()
                 .copied()
                 .filter(|ip| address.is_of_node() && Family::of(*ip) == address.family());
+            let is_pending = kind == Kind::LoadBalancer && self.is_pending(port);
             self.frontends.entry(address).or_insert_with(|| Frontend {
                 address,
-                claim: Claim { kind, created, service: self.key.clone() },
+                claim: Claim { kind, is_pending, created, service: self.key.clone() },
                 except: except.collect(),
                 sources: sources.clone().filter(|_| kind == Kind::LoadBalancer),
                 action: action.cloned(),
@@ -208,6 +209,14 @@ impl<'a> Compiler<'a> {
         }
         addresses.extend(at(Kind::ExternalIp, parse_ips(self.spec.external_ips.iter().flatten())));
         addresses
+    }
+
+    /// See [`Claim::is_pending`].
+    fn is_pending(&self, port: &ServicePort) -> bool {
+        let status = self.service.status.as_ref().and_then(|status| status.load_balancer.as_ref());
+        let granted = status.and_then(|status| status.ingress.as_ref()?.first()?.ports.as_ref());
+        let protocol = port.protocol.as_deref().unwrap_or("TCP");
+        granted.is_some_and(|all| !all.iter().any(|one| one.port == port.port && one.protocol == protocol))
     }
 
     /// Whether the Service's external addresses are VIPs, which are assigned to the interface of a node.

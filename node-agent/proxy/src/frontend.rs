@@ -61,6 +61,9 @@ pub(crate) enum Kind {
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Claim {
     pub(crate) kind: Kind,
+    /// Whether the Service's status lists its load balancer's ports, and not this one. Another Service at a shared
+    /// address may have it.
+    pub(crate) is_pending: bool,
     pub(crate) created: Option<Timestamp>,
     pub(crate) service: Arc<ServiceKey>,
 }

@@ -169,8 +169,11 @@ fn targets(services: &[Service], addresses: &[VipAddress], node: &str) -> Vec<Pr
         probes
             .extend(ip.map(|ip| Probe::new(kind, format!("{namespace}/{name}"), SocketAddr::new(ip, port))));
     }
-    for address in addresses.iter().filter(|address| address.spec.node == node && is_ready(address)) {
-        let (namespace, name) = (&address.spec.service.namespace, &address.spec.service.name);
+    let own = addresses.iter().filter(|address| address.spec.node == node && is_ready(address));
+    for (address, service) in
+        own.flat_map(|one| one.services().into_iter().map(move |service| (one, service)))
+    {
+        let (namespace, name) = (&service.namespace, &service.name);
         let Ok(vip) = address.spec.virtual_cidr.parse::<IpNet>() else { continue };
         let ports = spec(namespace, name).and_then(|spec| spec.ports.as_ref()).into_iter().flatten();
         let tcp = ports.filter(|port| port.protocol.as_deref().is_none_or(|protocol| protocol == "TCP"));
@@ -187,7 +190,7 @@ fn targets(services: &[Service], addresses: &[VipAddress], node: &str) -> Vec<Pr
 
 fn is_ready(address: &VipAddress) -> bool {
     let mut conditions = address.status.iter().flat_map(|status| &status.conditions);
-    address.metadata.deletion_timestamp.is_none()
+    !address.is_withdrawn()
         && conditions.any(|condition| condition.type_ == names::CONDITION_READY && condition.status == "True")
 }
 

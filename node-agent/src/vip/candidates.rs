@@ -74,7 +74,7 @@ pub(crate) struct Placements(BTreeMap<String, Arc<VipPlacement>>);
 impl Placements {
     /// Applies a change, and returns whether it concerns `node` as a successor.
     pub(crate) fn apply(&mut self, change: Change<Arc<VipPlacement>>, node: &str) -> bool {
-        let is_live = |placement: &Arc<VipPlacement>| placement.metadata.deletion_timestamp.is_none();
+        let is_live = |placement: &Arc<VipPlacement>| !placement.is_withdrawn();
         let (before, after) = match change {
             Change::Reset(all) => {
                 self.0 = all.into_iter().filter(is_live).map(|one| (vips::key_of(&one), one)).collect();

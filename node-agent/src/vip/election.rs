@@ -140,6 +140,11 @@ impl Election {
         }
     }
 
+    /// Lets a VIP keep its egress pods until the VipAddress that replaces its own lists some.
+    pub(crate) fn carry_over(&mut self, vip: Vip, now: Instant) {
+        self.adopted.insert(vip.address(), (vip.endpoints, now + ENDPOINTS_TIMEOUT));
+    }
+
     /// When [`Self::update`] has something to end.
     pub(crate) fn deadline(&self) -> Option<Instant> {
         let takeovers = self.entries.values().filter_map(|entry| entry.expires);

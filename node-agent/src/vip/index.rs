@@ -104,8 +104,7 @@ impl Index {
     /// Applies a change of VipAddresses; those of other nodes are ignored.
     pub(crate) fn address(&mut self, change: Change<VipAddress>) {
         let node = self.node.clone();
-        let mine =
-            |address: &VipAddress| address.spec.node == node && address.metadata.deletion_timestamp.is_none();
+        let mine = |address: &VipAddress| address.spec.node == node && !address.is_withdrawn();
         self.leave(&change);
         match change {
             Change::Reset(all) => {

@@ -133,7 +133,7 @@ impl Neighbours {
         }
         self.held.remove(&key);
         let virtual_cidr: Option<ipnet::IpNet> = spec.virtual_cidr.parse().ok();
-        if let Some(cidr) = virtual_cidr.filter(|_| address.metadata.deletion_timestamp.is_none()) {
+        if let Some(cidr) = virtual_cidr.filter(|_| !address.is_withdrawn()) {
             let conditions = address.status.iter().flat_map(|status| &status.conditions);
             let mut programmed = conditions
                 .filter(|found| found.type_ == names::CONDITION_PROGRAMMED && found.status == "True");

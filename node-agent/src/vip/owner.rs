@@ -74,6 +74,8 @@ const SETTLE_KERNEL_MOST: Duration = Duration::from_secs(5);
 /// How long a VIP stays in place after its VipAddress was deleted, when no other node waits for it. A VipAddress that
 /// is replaced is first deleted and then created, and its connections survive that.
 const LINGER: Duration = Duration::from_secs(1);
+/// The same for a shared VIP. The controller leaves that annotation only on a VipAddress that it replaces.
+const LINGER_SHARED: Duration = Duration::from_secs(15);
 /// How long neighbours may keep sending packets here after a VIP left. Its next holder repeats its announcement in that
 /// time.
 pub(crate) const SILENT: Duration = Duration::from_secs(2);
@@ -448,16 +450,24 @@ impl Owner {
         match change {
             Change::Reset(_) => self.memory.lingering.clear(),
             Change::Apply(new) => {
-                let cidr = &new.spec.virtual_cidr;
-                let replaced =
-                    |_: &String, (old, _): &mut (VipAddress, Instant)| old.spec.virtual_cidr == *cidr;
-                let over: Vec<_> = self.memory.lingering.extract_if(.., replaced).collect();
-                over.into_iter().for_each(|(_, (old, _))| self.index.address(Change::Delete(old)));
+                let (name, cidr) = (vips::key_of(new), &new.spec.virtual_cidr);
+                let replaced = |key: &String, (old, _): &mut (VipAddress, Instant)| {
+                    *key == name || old.spec.virtual_cidr == *cidr
+                };
+                for (_, (old, _)) in self.memory.lingering.extract_if(.., replaced) {
+                    if old.is_shareable()
+                        && let Ok(vip) = vips::read(&old)
+                    {
+                        self.election.carry_over(vip, Instant::now());
+                    }
+                    self.index.address(Change::Delete(old));
+                }
             }
             Change::Delete(address) => {
                 let key = vips::key_of(address);
                 if self.index.knows(&key) {
-                    self.memory.lingering.insert(key, (address.clone(), Instant::now() + LINGER));
+                    let time = if address.is_shareable() { LINGER_SHARED } else { LINGER };
+                    self.memory.lingering.insert(key, (address.clone(), Instant::now() + time));
                     return true;
                 }
             }

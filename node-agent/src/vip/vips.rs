@@ -25,7 +25,7 @@ pub(crate) fn key_of(address: &VipAddress) -> String {
 pub(crate) fn waits(address: &VipAddress) -> bool {
     let metadata = &address.metadata;
     let held = metadata.finalizers.iter().flatten().any(|name| name == names::FINALIZER_RELEASE);
-    held && metadata.deletion_timestamp.is_some()
+    held && address.is_withdrawn()
 }
 
 /// Converts a VipAddress for the plan.

@@ -9,6 +9,7 @@ use k8s_openapi::api::core::v1::{
 };
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{Condition, Time};
 use litek8s_crds::names::{self, CONDITION_LOAD_BALANCER_PORTS, CONDITION_NODE_PORTS};
+use litek8s_crds::service_annotations::{FOREIGN_ADDRESSES, FOREIGN_POOL, first};
 use litek8s_crds::{Port, PortReport, PortReports, PortState};
 use litek8s_machinery::object::condition::{status_of, transition_time};
 
@@ -119,7 +120,8 @@ pub(super) fn decide(service: &Service, facts: &Facts<'_>) -> Option<Decision> {
     if is_ours(service, spec, facts) {
         let ports = ports(Port::load_balancer);
         addresses = serving(&key, spec, &ports, facts);
-        verdict = conflicts(&key, &ports, facts).or_else(|| Some(readiness(!addresses.is_empty(), facts)));
+        verdict =
+            conflicts(&key, &ports, facts).or_else(|| Some(readiness(service, !addresses.is_empty(), facts)));
     }
     if (verdict.is_some() || has_condition(service, CONDITION_LOAD_BALANCER_PORTS))
         && !has_foreign_ingress(service)
@@ -218,8 +220,12 @@ pub(super) fn abridge(items: &[String], separator: &str) -> String {
     }
 }
 
-fn readiness(served: bool, facts: &Facts<'_>) -> Verdict {
-    if served {
+fn readiness(service: &Service, served: bool, facts: &Facts<'_>) -> Verdict {
+    let annotation = first(&service.metadata, FOREIGN_ADDRESSES).or(first(&service.metadata, FOREIGN_POOL));
+    if served && let Some((key, _)) = annotation {
+        let fix = "a VipNetwork, and defaultLoadBalancer: true in the VipConfig";
+        (true, "PortsOpen", format!("the nodes serve its ports; {key} is ignored without {fix}"))
+    } else if served {
         (true, "PortsOpen", "the nodes serve its ports".to_owned())
     } else if facts.endpoint_nodes.as_ref().is_some_and(BTreeSet::is_empty) {
         (false, "NoEndpoints", "externalTrafficPolicy is Local, and no node has a ready endpoint".to_owned())

@@ -196,7 +196,10 @@ impl<'a> Allocator<'a> {
             return Ok(Why::Kept);
         }
         let others = self.anybody(table, network, key);
-        if !others && table.is_forwardable() && self.can_forward(network, node) {
+        let is_pinned = table.is_shareable
+            && self.takes(network, node)
+            && !table.members.iter().any(|member| self.details.needs_local_pod(member));
+        if (!others || is_pinned) && table.is_forwardable() && self.can_forward(network, node) {
             return Ok(Why::Forwarded);
         }
         let since = self.memory.bare.get(key).copied().unwrap_or(self.now);

@@ -5,6 +5,7 @@ mod failover;
 mod large;
 mod laws;
 mod reasons;
+mod sharing;
 mod spread;
 
 use litek8s_crds::names::FINALIZER_RELEASE;

@@ -71,7 +71,7 @@ fn an_address_stays_when_a_deleted_service_turns_out_to_have_had_it() {
         let (mut facts, mut memory) = (world(&["web"], &pool), Memory::default());
         settle(&mut facts, &mut memory);
         facts.addresses.insert(at, before.addresses[0].clone());
-        assert_eq!(given(&give(&facts, &memory)), memory.given);
+        assert_eq!(given(&give(&facts, &Details::default(), &memory)), memory.given);
     }
 }
 

@@ -122,6 +122,19 @@ fn an_endpoint_changes_the_same_elements_however_many_services_there_are() {
 }
 
 #[test]
+fn an_older_service_cannot_take_a_port_of_a_shared_address_by_an_edit() {
+    let sharer = |name, number, granted: u16| {
+        let mut service = service(name, number, &json!({"type": "LoadBalancer", "ports": [{"port": 80}]}));
+        service["metadata"]["creationTimestamp"] = format!("202{number}-01-01T00:00:00Z").into();
+        let ingress = json!({"ip": "203.0.113.10", "ports": [{"protocol": "TCP", "port": granted}]});
+        service["status"] = json!({"loadBalancer": {"ingress": [ingress]}});
+        applied(&service)
+    };
+    let conflicts = Core::new().apply([sharer("old", 1, 81), sharer("new", 2, 80)]);
+    assert_eq!(conflicts.iter().map(|one| one.winner.name.as_str()).collect::<Vec<_>>(), ["new"]);
+}
+
+#[test]
 fn the_older_service_keeps_an_address_and_the_other_is_reported_once() {
     let claimant = |name, number, year: u16| {
         let spec = json!({"externalIPs": ["203.0.113.10"], "ports": [{"name": "TCP", "port": 80}]});

@@ -13,6 +13,8 @@ pub(super) mod api_vip;
 // Peers.
 
 // Shared addresses.
+#[path = "features/sharing.rs"]
+mod sharing;
 
 use anyhow::Result;
 use litek8s_compat::Cluster;
@@ -59,6 +61,7 @@ pub(super) fn deploy(deployed: &Deployed<'_>) -> Result<Vec<Probe>> {
     // Peers.
 
     // Shared addresses.
+    probes.extend(sharing::deploy(deployed)?);
 
     Ok(probes)
 }

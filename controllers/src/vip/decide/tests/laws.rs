@@ -6,6 +6,7 @@ use proptest::prelude::*;
 
 use super::super::super::fixture::{at, facts, one_holder, service, settle};
 use super::*;
+use crate::vip::facts::AddressFact;
 
 const NODES: [&str; 4] = ["a", "b", "c", "d"];
 
