@@ -11,7 +11,7 @@ use k8s_openapi::api::core::v1::{Node, Service};
 use kube::api::{ApiResource, DeleteParams, DynamicObject, ListParams, Patch, PatchParams};
 use kube::{Api, Client, Resource};
 use litek8s_crds::policy::{ClusterNetworkPolicy, NetworkPolicyStatus};
-use litek8s_crds::{VipAddress, VipConfig, VipGateway, VipNetwork};
+use litek8s_crds::{BgpPeer, VipAddress, VipConfig, VipGateway, VipNetwork};
 use litek8s_daemon::metrics::Metrics;
 use serde_json::Value;
 use tokio_util::sync::CancellationToken;
@@ -47,10 +47,11 @@ async fn withdraw_all(options: &Options, policy: PolicyOptions) -> anyhow::Resul
     let client = connect::from_kubeconfig(options.kubeconfig.as_deref(), &requests).await?;
     lease::await_vacant(&client, &options.namespace).await?;
     let withdrawal = Withdrawal { manager: options.manager_name.clone(), now: Timestamp::now() };
-    let kinds: [(bool, ApiResource, Rule); 8] = [
+    let kinds: [(bool, ApiResource, Rule); _] = [
         (options.vips, resource::<Service>(), Withdrawal::service),
         (options.vips, resource::<VipAddress>(), Withdrawal::vip_address),
         (options.vips, resource::<VipNetwork>(), Withdrawal::configuration),
+        (options.vips, resource::<BgpPeer>(), Withdrawal::bgp_peer),
         (options.vips, resource::<VipConfig>(), Withdrawal::configuration),
         (options.gateways, resource::<VipGateway>(), Withdrawal::vip_gateway),
         (options.mesh, resource::<Node>(), |_, node| withdraw::node(node)),

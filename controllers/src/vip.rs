@@ -39,6 +39,7 @@ mod outside;
 mod report;
 
 mod address_status;
+mod bgp_peers;
 mod caches;
 mod control;
 mod events;

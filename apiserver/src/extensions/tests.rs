@@ -215,7 +215,10 @@ fn the_definitions_of_this_project_are_accepted_and_served() {
         );
     }
     kinds.sort();
-    assert_eq!(kinds, ["VipAddress", "VipConfig", "VipGateway", "VipGuard", "VipNetwork", "VipRoute"]);
+    assert_eq!(
+        kinds,
+        ["BgpPeer", "VipAddress", "VipConfig", "VipGateway", "VipGuard", "VipNetwork", "VipRoute"]
+    );
 }
 
 #[test]

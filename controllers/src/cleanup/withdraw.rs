@@ -73,6 +73,12 @@ impl Withdrawal {
         Some(Write::MergeStatus(status_patch(object, json!({"conditions": conditions}))))
     }
 
+    pub(super) fn bgp_peer(&self, peer: &Value) -> Option<Write> {
+        let Write::MergeStatus(mut patch) = self.configuration(peer)? else { return None };
+        patch["status"]["sessions"] = Value::Null;
+        Some(Write::MergeStatus(patch))
+    }
+
     pub(super) fn vip_gateway(&self, gateway: &Value) -> Option<Write> {
         let Write::MergeStatus(mut patch) = self.configuration(gateway)? else { return None };
         (patch["status"]["pods"], patch["status"]["nodes"]) = (json!(0), Value::Null);

@@ -18,7 +18,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::coordination::v1::Lease;
 use kube::ResourceExt;
-use litek8s_crds::{Finding, Takeovers, names};
+use litek8s_crds::{BgpSession, Finding, Takeovers, names};
 use litek8s_podspec::failover::ANNOTATION_UNREACHABLE_PEERS;
 
 /// A Lease is overdue after this time. Agents renew every 2 s.
@@ -47,6 +47,8 @@ pub(crate) struct LeaseFact {
     pub(crate) passed: bool,
     /// What it finds wrong with its node.
     pub(crate) findings: Vec<Finding>,
+    /// Its session with each BgpPeer; `None` if it speaks no BGP.
+    pub(crate) bgp_sessions: Option<BTreeMap<String, BgpSession>>,
     /// The VIPs that it holds as a successor; `None` if it cannot take any over.
     pub(crate) takeovers: Option<Takeovers>,
     /// The peers that it sends no traffic to; `None` if it does not probe its peers.
@@ -84,6 +86,8 @@ impl LeaseFact {
             unserved,
             passed,
             findings: findings.unwrap_or_default(),
+            bgp_sessions: text(names::ANNOTATION_BGP_SESSIONS)
+                .and_then(|text| serde_json::from_str(text).ok()),
             takeovers: text(names::ANNOTATION_TAKEN_OVER).map(|text| Takeovers::parse(text)),
             unreachable_peers: text(ANNOTATION_UNREACHABLE_PEERS)
                 .map(|_| listed(ANNOTATION_UNREACHABLE_PEERS)),
@@ -104,6 +108,7 @@ impl LeaseFact {
     fn differs(&self, other: &Self) -> bool {
         (&self.unreachable, &self.absent, &self.unserved, self.passed)
             != (&other.unreachable, &other.absent, &other.unserved, other.passed)
+            || self.bgp_sessions != other.bgp_sessions
             || (&self.findings, &self.takeovers, &self.unreachable_peers)
                 != (&other.findings, &other.takeovers, &other.unreachable_peers)
     }

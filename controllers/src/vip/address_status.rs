@@ -1,7 +1,7 @@
 //! Writes the successors of VipAddresses, and their conditions while their nodes cannot. No VIP waits for these writes,
 //! so a round makes only a few of them.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -28,6 +28,8 @@ const PRUNED_INTERVAL: Duration = Duration::from_secs(60);
 #[derive(Debug, Default, PartialEq)]
 pub(super) struct StatusChanges {
     pub(super) successors: BTreeMap<String, Vec<VipSuccessor>>,
+    /// Those whose count of lost advertisers rises with the change of their successors.
+    pub(super) lost_advertisers: BTreeSet<String>,
     pub(super) outages: BTreeMap<String, Outage>,
     /// The Services of the shareable VIPs that stay on their nodes. The executor takes them, for the annotations.
     pub(super) sharers: BTreeMap<String, Sharers>,
@@ -117,6 +119,9 @@ fn status(changes: &StatusChanges, uid: &str, address: &VipPlacement, now: Times
     let mut status = Value::Null;
     if let Some(successors) = changes.successors.get(uid) {
         status["successors"] = json!(successors);
+        if changes.lost_advertisers.contains(uid) {
+            status["lostAdvertisers"] = json!(address.lost_advertisers.unwrap_or(0).saturating_add(1));
+        }
     }
     if let Some(&outage) = changes.outages.get(uid) {
         status["conditions"] = json!(conditions(address, outage, now));

@@ -137,6 +137,8 @@ impl<'a> Allocator<'a> {
         };
         let kept = table.seats.iter().enumerate().filter_map(|(seat, found)| {
             let place = found.outcome.as_ref().ok().filter(|place| place.why == Why::Kept)?;
+            // The traffic of an anycast VIP is spread whichever node has it.
+            found.claim?.network.filter(|network| !network.is_anycast(table.fact.egress))?;
             Some(Movable { seat, index: place.index?, node: &place.node })
         });
         let wanted = self.wanted(table, rules, &kept.collect::<Vec<_>>());

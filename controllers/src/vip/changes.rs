@@ -270,7 +270,7 @@ fn spec(
         network: network.fact.name.clone(),
         node: node.to_owned(),
         interface: network.interface(node).to_owned(),
-        virtual_cidr: format!("{}/{}", claim.ip, network.cidr.prefix_len()),
+        virtual_cidr: format!("{}/{}", claim.ip, network.prefix_len()),
         gateway_ip: network.gateway.to_string(),
         source_cidrs: network.sources.iter().map(ToString::to_string).collect(),
         firewall_mark: slot.mark,

@@ -198,10 +198,10 @@ impl<'a> Claims<'a> {
             });
         };
         let name = || network.fact.name.clone();
-        if cidr::is_network_address(&network.cidr, ip) {
+        if network.bgp.is_none() && cidr::is_network_address(&network.cidr, ip) {
             return Err(Refusal::NetworkAddress(name()));
         }
-        if cidr::is_broadcast_address(&network.cidr, ip) {
+        if network.bgp.is_none() && cidr::is_broadcast_address(&network.cidr, ip) {
             return Err(Refusal::BroadcastAddress(name()));
         }
         match (self.configured, object) {

@@ -5,6 +5,7 @@ use std::time::{Duration, Instant};
 use jiff::Timestamp;
 
 use super::address_status::StatusWriter;
+use super::bgp_peers::PeerStatuses;
 use super::caches::Caches;
 use super::decide::decide_all;
 use super::decision::Action;
@@ -22,6 +23,7 @@ pub(crate) struct VipController {
     service_cidrs: ServiceCidrs,
     executor: Executor,
     statuses: StatusWriter,
+    peers: PeerStatuses,
     startup_taint: bool,
     /// The memory of the previous decision, and the time of that decision.
     memory: Option<(Memory, Timestamp)>,
@@ -34,6 +36,7 @@ impl VipController {
         let caches = Caches::subscribe(watches, &settings.agent_namespace);
         Self {
             service_cidrs: ServiceCidrs::start(watches.client(), caches.trigger.clone()),
+            peers: PeerStatuses::new(watches.clone(), caches.trigger.clone(), settings.manager.clone()),
             caches,
             executor: Executor::new(watches.client(), recorder, settings.manager.clone(), metrics),
             statuses: StatusWriter::new(watches.client(), settings.manager.clone()),
@@ -87,7 +90,8 @@ impl Controller for VipController {
         let (failed, rest) =
             if is_moving { (0, None) } else { self.statuses.write(statuses, &objects.addresses, now).await };
         self.executor.metrics.failed(failed);
-        Outcome::Done([decision.wake.map(until), retry, rest].into_iter().flatten().min())
+        let peers = if is_moving { None } else { self.peers.write(&objects, now).await };
+        Outcome::Done([decision.wake.map(until), retry, rest, peers].into_iter().flatten().min())
     }
 
     fn stopped(&self) {

@@ -48,7 +48,7 @@ pub(crate) fn decide_with(facts: &Facts, details: &Details, memory: &Memory) -> 
 pub(super) fn decide_all(facts: &Facts, details: &Details, memory: &Memory) -> (Decision, StatusChanges) {
     let facts = &*pool::give(facts, details, memory);
     let judged = config::judge(facts);
-    let networks = networks::judge(facts, memory);
+    let networks = networks::judge(facts, details, memory);
     let mut services: Vec<&ServiceFact> = facts.services.iter().collect();
     services.sort_by_key(|service| (service.created, &service.key));
     let claims = Claims::new(facts, &services, &networks, &details.sharing, judged.rules.is_some(), memory);
@@ -77,6 +77,7 @@ pub(super) fn decide_all(facts: &Facts, details: &Details, memory: &Memory) -> (
     number(facts, &mut tables);
     let ledger = slots(facts, judged.rules.as_ref().map(|rules| &rules.slots), &mut tables);
     let successors = successors::changes(facts, &allocator, &tables, ledger);
+    let lost_advertisers = successors::lost_advertisers(facts, details, &successors);
 
     let mut services = report::services(&tables, &allocator);
     let mut config = facts.config.as_ref().map(|fact| report::config(fact, &judged));
@@ -111,6 +112,7 @@ pub(super) fn decide_all(facts: &Facts, details: &Details, memory: &Memory) -> (
         decision,
         StatusChanges {
             successors,
+            lost_advertisers,
             outages: outages(facts, details, &stay),
             sharers: groups::sharers(&tables),
         },

@@ -7,6 +7,7 @@ use ipnet::IpNet;
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{Node, Service};
 use kube::ResourceExt;
+use litek8s_crds::extended::BgpAdvertisement;
 use litek8s_crds::{ServicePorts, names};
 
 use super::facts::ServiceFact;
@@ -33,6 +34,8 @@ pub(crate) struct Details {
     /// The `poolName` of each VipNetwork that has one.
     pub(crate) pool_names: BTreeMap<String, String>,
     pub(crate) sharing: Sharing,
+    /// The settings of the VipNetworks that are advertised by BGP.
+    pub(crate) bgp: BTreeMap<String, BgpAdvertisement>,
     pub(crate) guards: KubeletGuards,
     pub(crate) failover: Failover,
     /// By VipNetwork, the nodes that could not pass its traffic on to the endpoints of other nodes.
@@ -76,6 +79,9 @@ impl Details {
             services: services.collect(),
             pod_networks: Some(objects.nodes.iter().flat_map(|node| pod_networks(node)).collect()),
             service_networks: None,
+            bgp: (objects.networks.iter())
+                .filter_map(|network| Some((network.name_any(), network.spec.bgp.clone()?)))
+                .collect(),
             pool_names: (objects.networks.iter())
                 .filter_map(|network| Some((network.name_any(), network.spec.pool_name.clone()?)))
                 .collect(),

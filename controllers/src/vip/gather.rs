@@ -1,5 +1,7 @@
 //! Converts API objects into the facts that a VIP decision is based on. Pure.
 
+mod bgp;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -94,7 +96,7 @@ pub(crate) fn facts(objects: &Objects, manager: &str, now: Timestamp) -> Facts {
     }
     let (outages, silence) = outage::judge(&objects.nodes, &objects.leases, now);
     let services = objects.services.iter().filter(|service| objects.asks(service) && !deleting(&***service));
-    Facts {
+    let mut facts = Facts {
         now,
         manager: manager.to_owned(),
         config: objects.config().map(|config| ConfigFact {
@@ -133,7 +135,9 @@ pub(crate) fn facts(objects: &Objects, manager: &str, now: Timestamp) -> Facts {
             .collect(),
         pods: objects.pods.as_ref().map(|pods| pods.iter().filter_map(|pod| addresses_of(pod)).collect()),
         addresses: objects.addresses.iter().map(|found| address(found, manager)).collect(),
-    }
+    };
+    bgp::exclude_nodes(&mut facts, objects, &outages);
+    facts
 }
 
 /// A pod's UID and all its addresses, if it has more than one.

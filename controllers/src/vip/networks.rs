@@ -4,7 +4,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
 use ipnet::IpNet;
+use litek8s_crds::extended::BgpAdvertisement;
 
+use super::details::Details;
 use super::facts::{Facts, NetworkFact, NodeFact};
 use super::memory::Memory;
 use super::pool::{self, Range};
@@ -16,6 +18,7 @@ pub(crate) struct Network<'a> {
     pub(crate) fact: &'a NetworkFact,
     pub(crate) cidr: IpNet,
     pub(crate) gateway: IpAddr,
+    pub(crate) bgp: Option<BgpAdvertisement>,
     /// The shortest list of networks that covers the `sourceCIDRs`.
     pub(crate) sources: Vec<IpNet>,
     /// The address ranges of the pool.
@@ -70,6 +73,16 @@ impl Network<'_> {
         self.fact.spec.node_selector.as_ref().is_none_or(|selector| selector.matches(&node.labels))
     }
 
+    /// The prefix length of its VIPs. Agents take a host address for one that is advertised by BGP.
+    pub(crate) fn prefix_len(&self) -> u8 {
+        if self.bgp.is_some() { self.cidr.max_prefix_len() } else { self.cidr.prefix_len() }
+    }
+
+    /// Whether the successors of a VIP advertise it too.
+    pub(crate) fn is_anycast(&self, has_egress: bool) -> bool {
+        self.bgp.as_ref().is_some_and(|bgp| bgp.is_anycast(has_egress))
+    }
+
     /// The name of the interface by which a node is connected to the network.
     pub(crate) fn interface(&self, node: &str) -> &str {
         self.fact.spec.interface_on(node)
@@ -79,7 +92,7 @@ impl Network<'_> {
 /// Validates all VipNetworks. Of overlapping ones, those with VipAddresses win, then the more specific, then the older,
 /// then the first by name. A network only loses to one that is in force itself. A network whose VipAddresses are being
 /// recreated still counts as having them.
-pub(crate) fn judge<'a>(facts: &'a Facts, memory: &Memory) -> Networks<'a> {
+pub(crate) fn judge<'a>(facts: &'a Facts, details: &Details, memory: &Memory) -> Networks<'a> {
     let moving = memory.intents.values().filter_map(|intent| intent.network.as_deref());
     let occupied: BTreeSet<&str> = facts
         .addresses
@@ -91,7 +104,7 @@ pub(crate) fn judge<'a>(facts: &'a Facts, memory: &Memory) -> Networks<'a> {
     let mut networks = Networks::default();
     let mut usable = Vec::new();
     for fact in &facts.networks {
-        match read(fact) {
+        match read(fact, details.bgp.get(&fact.name).cloned()) {
             Ok(network) => usable.push(network),
             Err(problem) => {
                 if let Some(cidr) = cidr::network(&fact.spec.network_cidr) {
@@ -120,7 +133,7 @@ pub(crate) fn judge<'a>(facts: &'a Facts, memory: &Memory) -> Networks<'a> {
     networks
 }
 
-fn read(fact: &NetworkFact) -> Result<Network<'_>, NetworkProblem> {
+fn read(fact: &NetworkFact, bgp: Option<BgpAdvertisement>) -> Result<Network<'_>, NetworkProblem> {
     let refuse = |reason, message| NetworkProblem::NotAccepted { reason, message };
     let spec = &fact.spec;
     let cidr = cidr::network(&spec.network_cidr)
@@ -128,7 +141,7 @@ fn read(fact: &NetworkFact) -> Result<Network<'_>, NetworkProblem> {
         .trunc();
     let gateway = cidr::address(&spec.gateway_ip)
         .ok_or_else(|| refuse("InvalidGatewayIP", format!("{} is not an address", spec.gateway_ip)))?;
-    if !cidr.contains(&gateway) {
+    if bgp.is_none() && !cidr.contains(&gateway) {
         return Err(refuse("InvalidGatewayIP", format!("gatewayIP {gateway} is not within {cidr}")));
     }
     if cidr::is_network_address(&cidr, gateway) || cidr::is_broadcast_address(&cidr, gateway) {
@@ -153,7 +166,7 @@ fn read(fact: &NetworkFact) -> Result<Network<'_>, NetworkProblem> {
             refuse("InvalidPool", format!("pool: {text} is no network, range or address within {cidr}"))
         })?);
     }
-    Ok(Network { fact, cidr, gateway, sources, pool: pool::merged(pool), warnings })
+    Ok(Network { fact, cidr, gateway, bgp, sources, pool: pool::merged(pool), warnings })
 }
 
 /// The shortest sorted list that covers `sources`, and warnings about what was changed. Parts within the VIP network

@@ -56,7 +56,7 @@ pub(crate) fn give<'a>(facts: &'a Facts, details: &Details, memory: &Memory) -> 
         return Cow::Borrowed(facts);
     }
     order.sort_by_key(|(service, ..)| (service.created, &service.key));
-    let networks = networks::judge(facts, memory);
+    let networks = networks::judge(facts, details, memory);
     // An address has two holders for a moment if a VipAddress of a deleted Service was created late.
     let mut holders: BTreeMap<IpAddr, Vec<&VipService>> = BTreeMap::new();
     let mut placed: BTreeMap<&VipService, Vec<IpAddr>> = BTreeMap::new();
@@ -192,7 +192,7 @@ impl Taken {
         all.extend(facts.nodes.iter().flat_map(|node| node.addresses.iter().copied()));
         for network in networks.enabled.values() {
             let ends = [network.cidr.network(), network.cidr.broadcast()];
-            all.extend(ends.into_iter().filter(|&ip| {
+            all.extend(ends.into_iter().filter(|_| network.bgp.is_none()).filter(|&ip| {
                 cidr::is_network_address(&network.cidr, ip) || cidr::is_broadcast_address(&network.cidr, ip)
             }));
             all.insert(network.gateway);

@@ -148,6 +148,7 @@ pub(crate) fn network(
         }
     };
     let enabled = networks.enabled.get(fact.name.as_str());
+    let is_advertised = enabled.is_some_and(|network| network.bgp.is_some());
     NetworkReport {
         name: fact.name.clone(),
         uid: fact.uid.clone(),
@@ -156,7 +157,7 @@ pub(crate) fn network(
         ready,
         degraded: degraded(fact, facts),
         used: i64::try_from(used).unwrap_or(i64::MAX),
-        size: cidr::network(&fact.spec.network_cidr).map_or(0, size),
+        size: cidr::network(&fact.spec.network_cidr).map_or(0, if is_advertised { addresses } else { size }),
         free: enabled.and_then(|network| taken.free(network)),
         warnings: enabled.map(|network| network.warnings.clone()).unwrap_or_default(),
     }
@@ -165,9 +166,13 @@ pub(crate) fn network(
 /// How many addresses of a network can be VIPs.
 fn size(network: IpNet) -> i64 {
     let bits = u32::from(network.max_prefix_len() - network.prefix_len());
-    let all = 1i64.checked_shl(bits).filter(|all| *all > 0).unwrap_or(i64::MAX);
     let reserved = if network.addr().is_ipv4() && bits > 1 { 3 } else { 1 };
-    (all - reserved).max(0)
+    (addresses(network) - reserved).max(0)
+}
+
+fn addresses(network: IpNet) -> i64 {
+    let bits = u32::from(network.max_prefix_len() - network.prefix_len());
+    1i64.checked_shl(bits).filter(|all| *all > 0).unwrap_or(i64::MAX)
 }
 
 /// The condition `Degraded` of a network: some nodes cannot serve it, or another machine uses one of its addresses.

@@ -1,5 +1,7 @@
 //! Names the nodes that take a VIP when its holder dies while no API server answers. Pure.
 //!
+//! The successors of an anycast VIP are all other nodes with a ready endpoint, and advertise it all the time.
+//!
 //! Successors get only the slots that the placed VIPs leave, so they never cost a node a VIP. A successor keeps its rank
 //! and its slot while it is as good as any other, because every change is a write that all agents receive.
 
@@ -10,12 +12,15 @@ use litek8s_crds::VipSuccessor;
 use super::allocate::Allocator;
 use super::board::{Table, Totals, Why};
 use super::config::Rules;
+use super::details::Details;
 use super::facts::{AddressFact, Facts};
 use super::marks::{Ledger, Slot};
 use super::networks::Network;
 
 /// How many successors a VIP has at most.
 const MAX_SUCCESSORS: usize = 3;
+/// The same for an anycast VIP: routers commonly use up to 64 paths.
+const MAX_ADVERTISERS: usize = 63;
 
 /// A VIP that stays on its node.
 struct Vip<'a> {
@@ -65,11 +70,35 @@ pub(super) fn changes<'a>(
         });
         let successors: Vec<VipSuccessor> = successors.collect();
         // A VIP that has never been in place has nothing to take over.
-        if successors != vip.listed && (vip.object.ready || !vip.listed.is_empty()) {
+        if successors != vip.listed && (vip.is_anycast() || vip.object.ready || !vip.listed.is_empty()) {
             changes.insert(vip.object.uid.clone(), successors);
         }
     }
     changes
+}
+
+/// The UIDs of the VipAddresses whose new `successors` lack an advertiser that cannot withdraw its route.
+pub(super) fn lost_advertisers(
+    facts: &Facts,
+    details: &Details,
+    successors: &BTreeMap<String, Vec<VipSuccessor>>,
+) -> BTreeSet<String> {
+    let lost = facts.addresses.iter().filter(|address| {
+        let network = &address.spec.network;
+        let Some((after, bgp)) = successors.get(&address.uid).zip(details.bgp.get(network)) else {
+            return false;
+        };
+        let can_withdraw = |name: &String| {
+            !details.failover.overdue.contains(name)
+                && facts.nodes.iter().any(|node| {
+                    node.name == *name && node.dead.is_none() && !node.unserved.contains_key(network)
+                })
+        };
+        let mut before = details.failover.successors_of(address).iter();
+        bgp.is_anycast(address.spec.egress_enabled)
+            && before.any(|old| after.iter().all(|new| new.node != old.node) && !can_withdraw(&old.node))
+    });
+    lost.map(|address| address.uid.clone()).collect()
 }
 
 fn staying<'a>(allocator: &'a Allocator<'a>, tables: &'a [Table<'a>]) -> Vec<Vip<'a>> {
@@ -100,8 +129,11 @@ fn choose_nodes<'a>(allocator: &'a Allocator<'a>, rules: &Rules, tables: &[Table
     let failover = &allocator.details.failover;
     let mut totals = allocator.totals.clone();
     let mut by_service: Vec<Totals> = tables.iter().map(|table| table.placed.clone()).collect();
-    for rank in 0..MAX_SUCCESSORS {
-        for vip in vips.iter_mut().filter(|vip| vip.chosen.len() == rank) {
+    for rank in 0..MAX_ADVERTISERS {
+        for vip in vips
+            .iter_mut()
+            .filter(|vip| vip.chosen.len() == rank && (rank < MAX_SUCCESSORS || vip.is_anycast()))
+        {
             let (table, network) = (vip.table, vip.network);
             let is_possible = |node: &&str| {
                 *node != vip.object.spec.node
@@ -119,7 +151,7 @@ fn choose_nodes<'a>(allocator: &'a Allocator<'a>, rules: &Rules, tables: &[Table
             let mut found = listed()
                 .find(|node| vip.is_cut_off || table.shares.endpoints(node) > 0)
                 .or_else(|| least_used(&mut table.shares.nodes().map(String::as_str)));
-            if found.is_none() && table.is_proxied {
+            if found.is_none() && table.is_proxied && !vip.is_anycast() {
                 found = listed()
                     .find(|node| allocator.can_forward(network, node))
                     .or_else(|| least_used(&mut allocator.forwarders(network)));
@@ -133,6 +165,10 @@ fn choose_nodes<'a>(allocator: &'a Allocator<'a>, rules: &Rules, tables: &[Table
 }
 
 impl Vip<'_> {
+    fn is_anycast(&self) -> bool {
+        self.network.is_anycast(self.object.spec.egress_enabled)
+    }
+
     /// The addresses of the pods on `node` that may use this VIP as their source.
     fn egress_pods(&self, node: &str) -> BTreeSet<String> {
         let services = self.table.members.iter().filter(|member| member.egress);

@@ -39,6 +39,13 @@ impl Advertisement {
         }
     }
 
+    /// The route that wins over those of this many absent advertisers. That needs no API, and the metric stays when the
+    /// controller counts them as lost.
+    pub(crate) fn outranking(&self, absent: usize) -> Self {
+        let steps = if self.is_anycast { u32::try_from(absent).unwrap_or_default() } else { 0 };
+        Self { metric: self.metric.saturating_sub(steps), ..self.clone() }
+    }
+
     pub(crate) fn attributes(&self) -> Attributes {
         let mut attributes = Attributes::default();
         attributes.metric = self.metric;

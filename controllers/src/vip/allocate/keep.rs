@@ -205,6 +205,7 @@ impl<'a> Allocator<'a> {
         let since = self.memory.bare.get(key).copied().unwrap_or(self.now);
         // A second holder would answer ARP beside this one. Its neighbours report when the address has expired.
         if self.details.failover.outages.get(node) == Some(&Outage::Silent)
+            && network.bgp.is_none()
             && may_answer(table, node)
             && self.can_move(table, network, key)
         {

@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::net::IpAddr;
 
 use litek8s_plan::{Observed, Plan};
+use litek8s_reachability::PeerState;
 use tokio::time::Instant;
 
 use super::Owner;
@@ -28,7 +29,10 @@ impl Owner {
         let candidates = self.election.candidates().filter(|one| held.contains(&one.vip.address()));
         for candidate in candidates {
             if let Some(route) = &candidate.advertisement {
-                self.bgp.routes.insert(candidate.vip.address(), route.clone());
+                let others =
+                    candidate.other_nodes().filter_map(|node| self.memory.reachability.peer(&node.name));
+                let absent = others.filter(|peer| peer.state == PeerState::Absent).count();
+                self.bgp.routes.insert(candidate.vip.address(), route.outranking(absent));
             } else if !candidate.vip.is_routed() {
                 self.bgp.routes.remove(&candidate.vip.address());
             }
