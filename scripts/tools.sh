@@ -264,6 +264,20 @@ firewalls() {
     mv "$root" .tools/firewalls
 }
 
+# BIRD and FRR: unpacked, not installed, for their services would start.
+routers() {
+    [ -e .tools/routers ] && return 0
+    say "downloading bird2 and frr"
+    local root=$scratch/router-packages package libraries
+    mapfile -t libraries < <(apt-cache depends bird2 frr | awk '/ Depends: lib/ && $2 != "libc6" { print $2 }' | sort -u)
+    mkdir -p "$root" "$scratch"/routers/{bin,lib}
+    (cd "$root" && apt-get download -qq -o APT::Sandbox::User=root bird2 frr "${libraries[@]}")
+    for package in "$root"/*.deb; do dpkg-deb -x "$package" "$root"; done
+    install -t "$scratch/routers/bin" "$root"/usr/sbin/bird "$root"/usr/lib/frr/{bgpd,zebra}
+    find "$root" -name 'lib*.so.*' -exec cp -P -t "$scratch/routers/lib" {} +
+    mv "$scratch/routers" .tools/routers
+}
+
 # A real registry: unpacked, not installed, for its service would start.
 registry() {
     [ -x .tools/bin/docker-registry ] && return 0
@@ -402,6 +416,7 @@ if [ "${1:-}" = test ]; then
     reference_tunnel
     registry
     firewalls
+    routers
     reference_prometheus
     prometheus_for_pods
 fi
@@ -420,6 +435,7 @@ test | vm)
 bench | upstream)
     python3 scripts/images.py busybox
     reference_node
+    routers
     reference_server
     reference_tunnel
     [ "$1" != upstream ] || npm_packages "an OpenID provider" compat/oidc oidc
