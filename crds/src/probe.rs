@@ -24,6 +24,8 @@ pub enum ProbeKind {
     Gateway,
     /// A TCP connection to the cluster IP of a Service whose pods use the host network in another site.
     HostNetwork,
+    /// A TCP connection to the target port of a Service, at a ready pod on this node.
+    TargetPort,
     /// A probe of a later release.
     #[serde(other)]
     Other,

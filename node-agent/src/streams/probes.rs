@@ -1,12 +1,13 @@
 //! Answers `GET /probes` for `litek8s doctor`: this node tries the API's cluster IP, its DNS, the TCP ports and gateways
-//! of its VIPs, and `hostNetwork` Services of other sites. The targets come from the API's objects, never from the
-//! request, and TCP probes send no data. The API and the DNS are also tried from a pod's network, which a firewall
-//! treats differently.
+//! of its VIPs, its pods' target ports, and `hostNetwork` Services of other sites. The targets come from the API's
+//! objects, never from the request, and TCP probes send no data. The API and the DNS are also tried from a pod's
+//! network, which a firewall treats differently.
 
 mod dns;
 mod exchange;
 mod gateway;
 mod host_network;
+mod target_ports;
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
@@ -102,12 +103,13 @@ impl WithProbes {
             listed => listed?,
         };
         let mut all = targets(&services, &addresses, self.client.node_name());
+        let slices: Vec<EndpointSlice> = list(&kube, Selector::all()).await?;
         let peers = self.reachability.borrow().clone();
         if self.service_proxy && peers.peers().any(|(_, peer)| !peer.on_link) {
-            let slices: Vec<EndpointSlice> = list(&kube, Selector::all()).await?;
             let nodes: Vec<Node> = list(&kube, Selector::all()).await?;
             all.extend(host_network::targets(&services, &slices, &nodes, &peers));
         }
+        all.extend(target_ports::targets(&slices, self.client.node_name()));
         if !self.service_proxy {
             all.retain(|probe| probe.kind != ProbeKind::Api);
         }
