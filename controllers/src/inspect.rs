@@ -1,7 +1,7 @@
 //! Read-only questions of an operator: why a VIP is on its node, what draining a node would move, what is wrong, which
 //! pods run where.
 //!
-//! Each command lists the objects once and runs the controllers' own decision code on them; it never writes.
+//! Each command reads one [`Snapshot`] and runs the controllers' own decision code on it; it never writes.
 
 mod doctor;
 mod drain;
@@ -10,27 +10,22 @@ mod explain;
 mod finding;
 mod links;
 mod node_state;
+pub mod objects;
 mod paths;
 mod policy;
+pub mod request;
 mod snapshot;
 mod tree;
 
 use std::io::Write;
 use std::path::PathBuf;
-use std::sync::Arc;
 
 use anyhow::{Context, bail, ensure};
 use clap::{Args, ValueEnum};
 use futures::future::BoxFuture;
-use k8s_openapi::api::coordination::v1::Lease;
-use k8s_openapi::api::core::v1::Node;
-use kube::Client;
-use litek8s_client::{Object, Selector, list};
 use litek8s_crds::names;
 use serde::Serialize;
 
-use crate::connect;
-use crate::requests::Requests;
 use crate::vip::Details;
 pub use doctor::{MeshDiagnosis, VipDiagnosis, diagnose_mesh, diagnose_vips};
 pub use embed::{client, policy_reason, vip_explanation};
@@ -38,7 +33,10 @@ pub use finding::{Area, Finding, Severity, printable};
 pub use links::{MeshLink, mesh_links};
 pub use node_state::{NodeHealth, NodeState, NodeStates, out_of_service_fix, stand_in_for};
 pub use policy::{ExplainPolicy, explain_policy};
-use snapshot::Snapshot;
+use snapshot::vips::VipSnapshot;
+pub use snapshot::{Listed, Scope, Snapshot};
+
+const READ_FAILED: &str = "failed to list the cluster's objects";
 
 /// How an answer is printed.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, ValueEnum)]
@@ -175,42 +173,14 @@ pub fn tree(options: Tree) -> BoxFuture<'static, anyhow::Result<()>> {
 }
 
 async fn print_tree(options: Tree) -> anyhow::Result<()> {
-    let client = connect::from_kubeconfig(options.kubeconfig.as_deref(), &Requests::default()).await?;
-    let nodes: Vec<Arc<Node>> = list(&client, Selector::all())
-        .await
-        .context("failed to list nodes")?
-        .into_iter()
-        .map(Arc::new)
-        .collect();
-    let mut forbidden = Vec::new();
-    let leases: Vec<Lease> = permitted(&client, &mut forbidden).await?;
-    let states = NodeStates::new(&nodes, &leases, jiff::Timestamp::now());
-    let workloads = tree::Workloads {
-        deployments: permitted(&client, &mut forbidden).await?,
-        stateful_sets: permitted(&client, &mut forbidden).await?,
-        daemon_sets: permitted(&client, &mut forbidden).await?,
-        cron_jobs: permitted(&client, &mut forbidden).await?,
-        replica_sets: permitted(&client, &mut forbidden).await?,
-        jobs: permitted(&client, &mut forbidden).await?,
-        pods: list(&client, Selector::all()).await.context("failed to list pods")?,
-    };
-    print(options.output, &tree::tree(&nodes, &states, &workloads, forbidden))
+    let snapshot = Snapshot::read(&client(options.kubeconfig).await?, Scope::Workloads, None).await;
+    print(options.output, &tree::tree(&snapshot).context(READ_FAILED)?)
 }
 
-/// All objects of a kind. If the user may not list it there are none, and the kind is added to `forbidden`.
-async fn permitted<K: Object>(client: &Client, forbidden: &mut Vec<String>) -> anyhow::Result<Vec<K>> {
-    match list(client, Selector::all()).await {
-        Err(kube::Error::Api(status)) if status.is_forbidden() => {
-            forbidden.push(K::plural(&()).into_owned());
-            Ok(Vec::new())
-        }
-        listed => listed.with_context(|| format!("failed to list {}", K::plural(&()))),
-    }
-}
-
-async fn read(asking: &Asking) -> anyhow::Result<Snapshot> {
-    let client = connect::from_kubeconfig(asking.kubeconfig.as_deref(), &Requests::default()).await?;
-    Snapshot::read(&client, asking.agent_namespace.as_deref()).await
+async fn read(asking: &Asking) -> anyhow::Result<VipSnapshot> {
+    let client = client(asking.kubeconfig.clone()).await?;
+    VipSnapshot::of(&Snapshot::read(&client, Scope::Network, asking.agent_namespace.as_deref()).await)
+        .context(READ_FAILED)
 }
 
 fn print<T: Serialize + std::fmt::Display>(format: Format, answer: &T) -> anyhow::Result<()> {

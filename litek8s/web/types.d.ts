@@ -40,7 +40,6 @@ interface Cluster {
   /** The pairs of nodes in the mesh that are not known to be direct. */
   links: Link[];
   vips: Vip[];
-  waiting: WaitingService[];
   vipEvents: ClusterEvent[];
   notices: Notice[];
 }
@@ -60,7 +59,7 @@ interface ClusterNode {
   podNetworks: string[];
   version: string;
   pods: number | null;
-  problems: string[];
+  evidence: string | null;
 }
 
 interface Link {
@@ -81,13 +80,6 @@ interface Vip {
   since: number | null;
   ready: boolean;
   problem: string | null;
-}
-
-interface WaitingService {
-  namespace: string;
-  name: string;
-  reason: string;
-  message: string;
 }
 
 interface ClusterEvent {

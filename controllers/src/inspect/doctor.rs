@@ -17,7 +17,9 @@ use serde::Serialize;
 
 use super::finding::{Area, Finding, Severity};
 use super::node_state::NodeState;
-use super::snapshot::Snapshot;
+use super::request::Failure;
+use super::snapshot::vips::VipSnapshot;
+use super::snapshot::{Scope, Snapshot};
 use crate::cidr;
 use crate::definitions;
 use crate::vip::{AddressState, Verdict};
@@ -49,7 +51,9 @@ pub fn diagnose_vips(
     client: Client,
     agent_namespace: Option<String>,
 ) -> BoxFuture<'static, anyhow::Result<VipDiagnosis>> {
-    Box::pin(async move { Ok(VipDiagnosis::of(&Snapshot::read(&client, agent_namespace.as_deref()).await?)) })
+    Box::pin(async move {
+        Ok(VipDiagnosis::new(&Snapshot::read(&client, Scope::Network, agent_namespace.as_deref()).await)?)
+    })
 }
 
 /// What `vip doctor` prints.
@@ -70,7 +74,7 @@ struct Found {
 }
 
 /// The mesh is judged too, because it carries a VIP's traffic to pods on other nodes.
-pub(super) fn doctor(snapshot: &Snapshot) -> Diagnosis {
+pub(super) fn doctor(snapshot: &VipSnapshot) -> Diagnosis {
     let findings = VipDiagnosis::of(snapshot)
         .findings
         .into_iter()
@@ -93,7 +97,12 @@ impl Diagnosis {
 }
 
 impl VipDiagnosis {
-    fn of(snapshot: &Snapshot) -> Self {
+    /// Judges a snapshot, unless it lacks a kind.
+    pub fn new(snapshot: &Snapshot) -> Result<Self, Failure> {
+        Ok(Self::of(&VipSnapshot::of(snapshot)?))
+    }
+
+    fn of(snapshot: &VipSnapshot) -> Self {
         let objects = &snapshot.objects;
         let counts = [
             objects.configs.len(),
@@ -129,7 +138,7 @@ impl VipDiagnosis {
     }
 
     /// Compares the CustomResourceDefinitions with those of this release.
-    fn definitions(&mut self, snapshot: &Snapshot) {
+    fn definitions(&mut self, snapshot: &VipSnapshot) {
         for wanted in litek8s_crds::definitions() {
             let name = wanted.name_any();
             let object = format!("CustomResourceDefinition {name}");
@@ -147,7 +156,7 @@ impl VipDiagnosis {
     }
 
     /// Runs the VIP controller's `decide` on the objects and reports what it objects to.
-    fn objects(&mut self, snapshot: &Snapshot) {
+    fn objects(&mut self, snapshot: &VipSnapshot) {
         let decision = snapshot.decide();
         let config = "VipConfig default";
         match &decision.config {
@@ -206,7 +215,7 @@ impl VipDiagnosis {
     }
 
     /// Reports the agents' own findings, and nodes whose agent is silent or missing.
-    fn agents(&mut self, snapshot: &Snapshot) {
+    fn agents(&mut self, snapshot: &VipSnapshot) {
         let nodes = snapshot.states.findings();
         // A Node that is only not ready may have nothing to do with VIPs.
         let is_about_agent = |finding: &Finding| {
@@ -246,7 +255,7 @@ impl VipDiagnosis {
     }
 
     /// Checks the objects' written statuses, and whether a controller keeps them up to date.
-    fn statuses(&mut self, snapshot: &Snapshot) {
+    fn statuses(&mut self, snapshot: &VipSnapshot) {
         for config in snapshot.objects.configs.iter().filter(|config| config.name_any() == names::CONFIG_NAME)
         {
             let seen = config.status.as_ref().and_then(|status| status.observed_generation);
@@ -284,7 +293,7 @@ impl VipDiagnosis {
     }
 
     /// Reports VipGateways whose conditions say that they are not ready or degraded.
-    fn gateways(&mut self, snapshot: &Snapshot) {
+    fn gateways(&mut self, snapshot: &VipSnapshot) {
         for gateway in &snapshot.objects.gateways {
             let seen = gateway.status.as_ref().and_then(|status| status.observed_generation);
             if seen != gateway.metadata.generation {
@@ -304,7 +313,7 @@ impl VipDiagnosis {
 
     /// Finds VIPs that a kubelet or a network plugin registered as its node's own address: peers would then reach the
     /// wrong node once the VIP has moved. Network plugins record the address they detected in annotations of their own.
-    fn mistaken(&mut self, snapshot: &Snapshot) {
+    fn mistaken(&mut self, snapshot: &VipSnapshot) {
         let vips: BTreeSet<IpAddr> =
             snapshot.facts.addresses.iter().filter_map(|address| address.ip()).collect();
         for node in &snapshot.objects.nodes {
@@ -328,7 +337,7 @@ impl VipDiagnosis {
     }
 
     /// Finds Services that look as if they should have VIPs but do not ask for them.
-    fn overlooked(&mut self, snapshot: &Snapshot) {
+    fn overlooked(&mut self, snapshot: &VipSnapshot) {
         let networks = &snapshot.facts.networks;
         let networks: Vec<_> =
             networks.iter().filter_map(|network| cidr::network(&network.spec.network_cidr)).collect();

@@ -6,7 +6,8 @@ use futures::future::BoxFuture;
 use kube::Client;
 use litek8s_policy_compiler::model::Side;
 
-use super::snapshot::Snapshot;
+use super::snapshot::vips::VipSnapshot;
+use super::snapshot::{Scope, Snapshot};
 use super::{explain, policy};
 use crate::connect;
 use crate::requests::Requests;
@@ -25,7 +26,7 @@ pub fn client(kubeconfig: Option<PathBuf>) -> BoxFuture<'static, anyhow::Result<
 /// When the API does not answer, or refuses to list a kind.
 pub fn vip_explanation(client: Client) -> BoxFuture<'static, anyhow::Result<serde_json::Value>> {
     Box::pin(async move {
-        let snapshot = Snapshot::read(&client, None).await?;
+        let snapshot = VipSnapshot::of(&Snapshot::read(&client, Scope::Network, None).await)?;
         Ok(serde_json::to_value(explain::explain(&snapshot))?)
     })
 }

@@ -9,7 +9,7 @@ use litek8s_crds::{VipService, names};
 use serde::Serialize;
 
 use super::finding::printable;
-use super::snapshot::Snapshot;
+use super::snapshot::vips::VipSnapshot;
 use crate::vip::AddressReport;
 
 /// All Services that ask for VIPs.
@@ -42,7 +42,7 @@ struct Address {
     problems: Vec<String>,
 }
 
-pub(super) fn explain(snapshot: &Snapshot) -> Explanation {
+pub(super) fn explain(snapshot: &VipSnapshot) -> Explanation {
     let decision = snapshot.decide();
     let services = decision.services.into_iter().map(|report| {
         let addresses = report.addresses.iter().map(|one| address(snapshot, &report.key, one)).collect();
@@ -58,7 +58,12 @@ pub(super) fn explain(snapshot: &Snapshot) -> Explanation {
 
 impl Explanation {
     /// The Service that a user means by `NAME`, `NAMESPACE/NAME` or an address. The error says what does not exist.
-    pub(super) fn find(&self, snapshot: &Snapshot, namespace: &str, asked: &str) -> anyhow::Result<&Service> {
+    pub(super) fn find(
+        &self,
+        snapshot: &VipSnapshot,
+        namespace: &str,
+        asked: &str,
+    ) -> anyhow::Result<&Service> {
         if let Ok(ip) = asked.parse::<IpAddr>() {
             let is_it = |address: &Address| address.address.parse() == Ok(ip);
             let holds =
@@ -89,7 +94,7 @@ impl Explanation {
     }
 }
 
-fn address(snapshot: &Snapshot, service: &VipService, report: &AddressReport) -> Address {
+fn address(snapshot: &VipSnapshot, service: &VipService, report: &AddressReport) -> Address {
     let ip = report.text.parse().ok();
     let fact = snapshot
         .facts
@@ -188,7 +193,7 @@ mod tests {
             namespaces: vec![namespace("default"), namespace("shop")],
             ..Objects::default()
         };
-        let snapshot = Snapshot::new(objects, &[], jiff::Timestamp::UNIX_EPOCH);
+        let snapshot = VipSnapshot::new(objects, &[], jiff::Timestamp::UNIX_EPOCH);
         let explanation = explain(&snapshot);
         for (asked, answer) in [
             ("shop/web", "web"),

@@ -17,6 +17,7 @@ use litek8s_crds::names;
 use litek8s_podspec::failover;
 use serde::Serialize;
 
+use super::objects::node_condition;
 pub use findings::out_of_service_fix;
 
 /// An agent is silent when its Lease is this old. Agents renew every 2 s; the rest allows for differing clocks.
@@ -203,8 +204,8 @@ impl Agent {
 
 fn health(node: &Node, agents: &BTreeMap<String, Agent>) -> NodeHealth {
     let name = node.name_any();
-    let verdict = condition(node, failover::CONDITION_REACHABLE).filter(|found| found.status == "False");
-    let ready = condition(node, "Ready");
+    let verdict = node_condition(node, failover::CONDITION_REACHABLE).filter(|found| found.status == "False");
+    let ready = node_condition(node, "Ready");
     let reason = verdict.and_then(|verdict| verdict.reason.as_deref());
     let (state, evidence) = match (reason, ready.map(|ready| ready.status.as_str())) {
         (Some(failover::REASON_DEAD), _) => (NodeState::Dead, describe(verdict)),
@@ -247,12 +248,8 @@ fn by_leases(node: &Node, agents: &BTreeMap<String, Agent>, timed_out: bool) -> 
     (is_silent && !timed_out).then_some((NodeState::AgentSilent, heard))
 }
 
-fn condition<'a>(node: &'a Node, kind: &str) -> Option<&'a NodeCondition> {
-    node.status.as_ref()?.conditions.as_ref()?.iter().find(|condition| condition.type_ == kind)
-}
-
 fn is_ready(node: &Node) -> bool {
-    condition(node, "Ready").is_some_and(|ready| ready.status == "True")
+    node_condition(node, "Ready").is_some_and(|ready| ready.status == "True")
 }
 
 fn describe(condition: Option<&NodeCondition>) -> String {

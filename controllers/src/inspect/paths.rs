@@ -4,11 +4,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::sync::Arc;
 
-use k8s_openapi::api::core::v1::{Node, NodeCondition};
+use k8s_openapi::api::core::v1::Node;
 use kube::ResourceExt;
 use litek8s_crds::{NatClass, PathState, Route, names};
 
 use super::node_state::{NodeState, NodeStates};
+use super::objects::node_condition;
 use crate::mesh::{NodeFact, gather};
 
 /// All nodes, by name.
@@ -51,13 +52,9 @@ impl<'a> Member<'a> {
         &self.fact.name
     }
 
-    fn condition(&self, kind: &str) -> Option<&'a NodeCondition> {
-        self.node.status.as_ref()?.conditions.as_ref()?.iter().find(|condition| condition.type_ == kind)
-    }
-
     /// Reason and message of a condition that is true.
     fn holds(&self, kind: &str) -> Option<(&'a str, &'a str)> {
-        let found = self.condition(kind).filter(|condition| condition.status == "True")?;
+        let found = node_condition(self.node, kind).filter(|condition| condition.status == "True")?;
         Some((found.reason.as_deref().unwrap_or(&found.type_), found.message.as_deref().unwrap_or_default()))
     }
 
@@ -66,7 +63,8 @@ impl<'a> Member<'a> {
     }
 
     pub(super) fn nat(&self) -> NatClass {
-        let reason = self.condition(names::CONDITION_BEHIND_NAT).and_then(|found| found.reason.as_deref());
+        let reason =
+            node_condition(self.node, names::CONDITION_BEHIND_NAT).and_then(|found| found.reason.as_deref());
         reason.map(NatClass::of_reason).unwrap_or_default()
     }
 

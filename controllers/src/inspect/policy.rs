@@ -7,21 +7,18 @@ mod resolve;
 #[cfg(test)]
 mod tests;
 
+use std::net::IpAddr;
 use std::path::PathBuf;
 
 use anyhow::Context;
 use clap::Args;
 use futures::future::BoxFuture;
-use k8s_openapi::api::core::v1::Service;
-use k8s_openapi::api::discovery::v1::EndpointSlice;
-use kube::{Client, ResourceExt};
-use litek8s_client::{Object, Selector, list};
-use litek8s_crds::policy::NetworkPolicyStatus;
-use litek8s_policy_compiler::Cluster;
+use litek8s_policy_compiler::model::Model;
+use litek8s_policy_compiler::{Cluster, dns_addresses};
 
-use super::{Format, print};
-use crate::connect;
-use crate::requests::Requests;
+use super::request::Failure;
+use super::snapshot::{Listed, Scope, Snapshot};
+use super::{Format, READ_FAILED, client, print};
 
 /// Flags of `litek8s policy explain`.
 #[derive(Debug, Clone, Args)]
@@ -44,16 +41,6 @@ pub struct ExplainPolicy {
     pub output: Format,
 }
 
-/// The objects that an answer depends on.
-#[derive(Debug, Default)]
-struct Objects {
-    cluster: Cluster,
-    services: Vec<Service>,
-    slices: Vec<EndpointSlice>,
-    /// `None` in a cluster where our compiler has never run.
-    statuses: Option<Vec<NetworkPolicyStatus>>,
-}
-
 /// `litek8s policy explain`: whether a connection is allowed, by which rule at each end, and over which path.
 ///
 /// # Errors
@@ -61,37 +48,36 @@ struct Objects {
 pub fn explain_policy(options: ExplainPolicy) -> BoxFuture<'static, anyhow::Result<()>> {
     Box::pin(async move {
         let port = options.port.parse()?;
-        let client = connect::from_kubeconfig(options.kubeconfig.as_deref(), &Requests::default()).await?;
-        let objects = read(&client).await?;
-        let namespace = options.namespace.as_deref().unwrap_or(client.default_namespace());
-        let flows = resolve::flows(&objects, namespace, &options.from, &options.to, &port)?;
-        print(options.output, &answer::answer(&objects, &flows))
+        let client = client(options.kubeconfig).await?;
+        let snapshot = Snapshot::read(&client, Scope::Workloads, None).await;
+        let cluster = snapshot.policy_input().context(READ_FAILED)?;
+        let (model, namespace) =
+            (Model::new(&cluster), options.namespace.as_deref().unwrap_or(client.default_namespace()));
+        let flows = resolve::flows(&snapshot, &model, namespace, [&options.from, &options.to], &port)?;
+        print(options.output, &answer::answer(&snapshot, &model, &flows))
     })
 }
 
-async fn read(client: &Client) -> anyhow::Result<Objects> {
-    let services: Vec<Service> = all(client).await?.unwrap_or_default();
-    let is_dns = |service: &&Service| {
-        service.name_any() == "kube-dns" && service.metadata.namespace.as_deref() == Some("kube-system")
-    };
-    let cluster = Cluster {
-        namespaces: all(client).await?.unwrap_or_default(),
-        nodes: all(client).await?.unwrap_or_default(),
-        pods: all(client).await?.unwrap_or_default(),
-        policies: all(client).await?.unwrap_or_default(),
-        cluster_policies: all(client).await?.unwrap_or_default(),
-        dns_service: services.iter().find(is_dns).cloned(),
-    };
-    let slices = all(client).await?.unwrap_or_default();
-    // The verdict does not depend on statuses, so the right to read them is not needed.
-    let statuses = all(client).await.unwrap_or_else(|_| Some(Vec::new()));
-    Ok(Objects { cluster, services, slices, statuses })
-}
+impl Snapshot {
+    /// The input of the policies' model, unless a kind is missing on which a verdict depends.
+    pub fn policy_input(&self) -> Result<Cluster, Failure> {
+        fn owned<K: Clone>(listed: &Listed<K>) -> Result<Vec<K>, Failure> {
+            listed.complete().map(|_| listed.iter().cloned().collect())
+        }
+        self.services.complete()?;
+        self.slices.complete()?;
+        Ok(Cluster {
+            namespaces: owned(&self.namespaces)?,
+            nodes: owned(&self.nodes)?,
+            pods: owned(&self.pods)?,
+            policies: owned(&self.policies)?,
+            cluster_policies: owned(&self.cluster_policies)?,
+            dns_service: self.services.named("kube-system", "kube-dns").cloned(),
+        })
+    }
 
-/// All objects of a kind; `None` if the cluster does not have the kind.
-async fn all<K: Object>(client: &Client) -> anyhow::Result<Option<Vec<K>>> {
-    match list(client, Selector::all()).await {
-        Err(kube::Error::Api(status)) if status.is_not_found() => Ok(None),
-        listed => listed.map(Some).with_context(|| format!("failed to list {}", K::plural(&()))),
+    /// The addresses at which the nodes answer DNS themselves.
+    fn dns_addresses(&self) -> Vec<IpAddr> {
+        dns_addresses(self.services.named("kube-system", "kube-dns"))
     }
 }

@@ -1,177 +1,180 @@
-//! All objects that the VIP controller decides on, listed once, with its view of them.
+//! The one reading of a cluster that `doctor`, `tree`, the `explain` commands and the web UI's findings are made from.
+//! A list that fails is kept as such, so that no check takes it for an empty one.
+
+mod listed;
+pub(super) mod vips;
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
 
-use anyhow::Context;
+use futures::future::{BoxFuture, join_all};
 use jiff::Timestamp;
+use k8s_openapi::api::apps::v1::{DaemonSet, Deployment, ReplicaSet, StatefulSet};
+use k8s_openapi::api::batch::v1::{CronJob, Job};
 use k8s_openapi::api::coordination::v1::Lease;
+use k8s_openapi::api::core::v1::{Namespace, Node, PersistentVolume, Pod, Service};
+use k8s_openapi::api::discovery::v1::EndpointSlice;
+use k8s_openapi::api::networking::v1::NetworkPolicy;
+use k8s_openapi::api::storage::v1::{CSINode, VolumeAttachment};
 use k8s_openapi::apiextensions_apiserver::pkg::apis::apiextensions::v1::CustomResourceDefinition;
-use kube::{Api, Client, ResourceExt};
+use kube::{Client, ResourceExt};
 use litek8s_client::{Object, Selector};
-use litek8s_crds::{Finding, VipService, names};
+use litek8s_crds::extended::VipNetwork;
+use litek8s_crds::policy::{ClusterNetworkPolicy, NetworkPolicyStatus};
+use litek8s_crds::{VipConfig, VipGateway, VipGuard, VipPlacement, names};
 
-use super::node_state::{NodeHealth, NodeStates, renewed};
-use crate::runtime::liveness::LeaseFact;
-use crate::vip::{
-    AddressReport, AddressState, Decision, Details, Facts, Memory, Objects, decide_with, facts,
-};
+use super::doctor::MeshDiagnosis;
+use super::node_state::{NodeState, NodeStates};
+use super::request;
+pub use listed::Listed;
 
-/// What one agent reports in its Lease.
-#[derive(Debug, Clone)]
-pub(super) struct Agent {
-    pub(super) node: String,
-    pub(super) findings: Vec<Finding>,
-    /// The VipNetworks that its node cannot serve, by name.
-    pub(super) unserved: BTreeMap<String, Finding>,
+/// How much is read. Each scope includes those before it; the other kinds stay empty.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+#[non_exhaustive]
+pub enum Scope {
+    /// The nodes and their states.
+    Nodes,
+    /// Services and the kinds of the networking add-on.
+    Network,
+    /// Pods, their owners and their policies.
+    Workloads,
+    /// Also what only `doctor` judges.
+    All,
 }
 
-/// The listed objects, and the facts that the controller derives from them.
-#[derive(Debug)]
-pub(super) struct Snapshot {
-    pub(super) facts: Facts,
-    pub(super) objects: Objects,
-    pub(super) agents: Vec<Agent>,
-    pub(super) states: NodeStates,
-    /// The suite's CustomResourceDefinitions by name, `None` for one that does not exist. Those that may not be read
-    /// are left out.
-    pub(super) definitions: BTreeMap<String, Option<CustomResourceDefinition>>,
+/// Declares [`Snapshot`] and its requests from one table of kinds.
+macro_rules! snapshot {
+    ($($scope:ident { $($field:ident: $kind:ident $(where $fields:literal)?,)* })*) => {
+        /// A cluster's objects as the user may see them, and the states that follow from them.
+        #[derive(Debug, Default)]
+        #[non_exhaustive]
+        pub struct Snapshot {
+            $($(#[doc = concat!("Each ", stringify!($kind), ".")] pub $field: Listed<$kind>,)*)*
+            /// Each Node.
+            pub nodes: Listed<Node>,
+            /// Each Lease.
+            pub leases: Listed<Lease>,
+            /// The state of each node.
+            pub states: NodeStates,
+            /// The state of each pair of nodes.
+            pub mesh: MeshDiagnosis,
+            /// The time just before the Leases were listed: a slow list must not make them look old.
+            pub now: Timestamp,
+            pub(super) definitions: Definitions,
+        }
+
+        impl Snapshot {
+            async fn list_kinds(&mut self, client: &Client, scope: Scope) {
+                let mut lists = Vec::new();
+                $(if scope >= Scope::$scope {
+                    $(lists.push(list(client, Selector::all()$(.fields($fields))?, &mut self.$field));)*
+                })*
+                join_all(lists).await;
+            }
+        }
+    };
 }
+
+snapshot! {
+    Network {
+        namespaces: Namespace,
+        services: Service,
+        slices: EndpointSlice,
+        configs: VipConfig,
+        networks: VipNetwork,
+        gateways: VipGateway,
+        addresses: VipPlacement,
+        guards: VipGuard,
+    }
+    Workloads {
+        pods: Pod,
+        deployments: Deployment,
+        replica_sets: ReplicaSet,
+        stateful_sets: StatefulSet,
+        daemon_sets: DaemonSet,
+        cron_jobs: CronJob,
+        jobs: Job,
+        policies: NetworkPolicy,
+        cluster_policies: ClusterNetworkPolicy,
+        policy_statuses: NetworkPolicyStatus,
+    }
+    All {
+        volumes: PersistentVolume,
+        csi_nodes: CSINode,
+        attachments: VolumeAttachment,
+    }
+}
+
+/// The add-on's CustomResourceDefinitions by name, `None` for one that does not exist. Those that could not be read
+/// are left out.
+type Definitions = BTreeMap<String, Option<CustomResourceDefinition>>;
 
 impl Snapshot {
-    /// `agents` is the namespace of the agents' Leases; without it, they are searched for in all namespaces.
-    pub(super) async fn read(client: &Client, agents: Option<&str>) -> anyhow::Result<Self> {
-        let leases: Vec<Arc<Lease>> = match agents {
-            Some(namespace) => list(client, Selector::namespace(namespace)).await?,
-            None => all(client).await?,
-        };
-        let now = Timestamp::now();
-        let objects = Objects {
-            services: all(client).await?,
-            slices: all(client).await?,
-            nodes: all(client).await?,
-            namespaces: all(client).await?,
-            configs: all(client).await?,
-            networks: all(client).await?,
-            gateways: all(client).await?,
-            addresses: all(client).await?,
-            guards: all(client).await?,
-            // Pods only matter to VipGuards, which none of these commands asks about.
-            pods: None,
-            leases: newest(leases.clone())
-                .iter()
-                .filter_map(|lease| LeaseFact::read(lease, renewed(lease)?))
-                .collect(),
-        };
-        Ok(Self { definitions: definitions(client).await?, ..Self::new(objects, &leases, now) })
-    }
-
-    pub(super) fn new(objects: Objects, leases: &[Arc<Lease>], now: Timestamp) -> Self {
-        let facts = facts(&objects, &manager(&objects), now);
-        let agents = newest(leases.to_vec()).iter().filter_map(|lease| agent(lease)).collect();
-        let states = NodeStates::new(&objects.nodes, leases, now);
-        Self { facts, objects, agents, states, definitions: BTreeMap::new() }
-    }
-
-    /// The node that is not ready and has this address, or has the endpoints for lack of which it is not placed.
-    pub(super) fn failed_node(&self, service: &VipService, address: &AddressReport) -> Option<&NodeHealth> {
-        if let Some(holder) = &address.node {
-            return self.states.failed(holder);
-        }
-        if !matches!(address.state, AddressState::Unplaced("NoReadyEndpoint" | "NoNodeForNetwork")) {
-            return None;
-        }
-        let slices = self.objects.slices.iter().filter(|slice| {
-            slice.metadata.namespace.as_ref() == Some(&service.namespace)
-                && slice.labels().get("kubernetes.io/service-name") == Some(&service.name)
-        });
-        let mut endpoints = slices.flat_map(|slice| slice.endpoints.iter().flatten());
-        endpoints.find_map(|endpoint| self.states.failed(endpoint.node_name.as_deref()?))
-    }
-
-    /// What a controller that started now would decide.
-    pub(super) fn decide(&self) -> Decision {
-        decide_with(&self.facts, &Details::of(&self.objects, self.facts.now), &Memory::recall(&self.facts))
-    }
-}
-
-/// A user without the permission to read definitions gets none, not an error.
-async fn definitions(client: &Client) -> anyhow::Result<BTreeMap<String, Option<CustomResourceDefinition>>> {
-    let api = Api::<CustomResourceDefinition>::all(client.clone());
-    let mut found = BTreeMap::new();
-    for name in litek8s_crds::definitions().iter().map(ResourceExt::name_any) {
-        match api.get_opt(&name).await {
-            Ok(definition) => {
-                found.insert(name, definition);
+    /// Reads in a bounded time. `agent_namespace` is that of the agents' Leases; without it all are searched.
+    pub fn read<'a>(
+        client: &'a Client,
+        scope: Scope,
+        agent_namespace: Option<&'a str>,
+    ) -> BoxFuture<'a, Self> {
+        Box::pin(async move {
+            let mut snapshot = Self::default();
+            if scope >= Scope::Network {
+                let ((), definitions) = tokio::join!(snapshot.list_kinds(client, scope), definitions(client));
+                snapshot.definitions = definitions;
             }
-            Err(kube::Error::Api(status)) if status.is_forbidden() => {}
-            Err(error) => return Err(error).with_context(|| format!("get {name}")),
-        }
+            // Last, so that the failure of a node is known if its effects are.
+            snapshot.now = Timestamp::now();
+            let ((), leases) = tokio::join!(
+                list(client, Selector::all(), &mut snapshot.nodes),
+                leases(client, agent_namespace)
+            );
+            snapshot.leases = leases;
+            snapshot.states = NodeStates::new(&snapshot.nodes[..], &snapshot.leases[..], snapshot.now);
+            snapshot.mesh = MeshDiagnosis::of(&snapshot.nodes, &snapshot.states);
+            snapshot
+        })
     }
-    Ok(found)
+
+    /// The nodes whose reports are current.
+    pub fn ready_nodes(&self) -> Vec<&Node> {
+        self.nodes.iter().filter(|node| self.states.of(&node.name_any()) == NodeState::Ready).collect()
+    }
 }
 
-/// The manager whose VipAddresses are looked at: that of the first labelled VipAddress, else the default one.
-fn manager(objects: &Objects) -> String {
-    let found = objects.addresses.iter().find_map(|address| address.labels().get(names::LABEL_MANAGED_BY));
-    found.cloned().unwrap_or_else(|| names::DEFAULT_MANAGER.to_owned())
+fn list<'a, K: Object>(client: &'a Client, selector: Selector, into: &'a mut Listed<K>) -> BoxFuture<'a, ()> {
+    Box::pin(async move {
+        let listed = request::limited(async { Ok(litek8s_client::list::<K>(client, selector).await?) }).await;
+        *into = listed.map_or_else(Listed::failed, Listed::from);
+    })
 }
 
-/// The agents' Leases, the most recently renewed one per node: an agent that moved to another namespace left its old
-/// Lease behind.
-fn newest(mut leases: Vec<Arc<Lease>>) -> Vec<Arc<Lease>> {
-    leases.retain(|lease| lease.name_any().starts_with(names::AGENT_LEASE_PREFIX));
-    leases.sort_by_key(|lease| renewed(lease));
-    let by_name: BTreeMap<String, Arc<Lease>> =
-        leases.into_iter().map(|lease| (lease.name_any(), lease)).collect();
-    by_name.into_values().collect()
-}
-
-fn agent(lease: &Lease) -> Option<Agent> {
-    let node = lease.name_any().strip_prefix(names::AGENT_LEASE_PREFIX)?.to_owned();
-    let findings = lease.annotations().get(names::ANNOTATION_FINDINGS);
-    let findings = findings.and_then(|text| serde_json::from_str(text).ok()).unwrap_or_default();
-    let unserved = lease.annotations().get(names::ANNOTATION_NETWORKS);
-    let unserved = unserved.and_then(|text| serde_json::from_str(text).ok()).unwrap_or_default();
-    Some(Agent { node, findings, unserved })
-}
-
-async fn all<K: Object>(client: &Client) -> anyhow::Result<Vec<Arc<K>>> {
-    list(client, Selector::all()).await
-}
-
-async fn list<K: Object>(client: &Client, selector: Selector) -> anyhow::Result<Vec<Arc<K>>> {
-    let objects = match litek8s_client::list(client, selector).await {
-        // A 404 on a list means that the kind has no definition, so there are no objects of it.
-        Err(kube::Error::Api(status)) if status.is_not_found() => Vec::new(),
-        objects => objects.with_context(|| format!("list {}", K::plural(&())))?,
+/// A user who may not list all Leases may still list those of the agents.
+async fn leases(client: &Client, agent_namespace: Option<&str>) -> Listed<Lease> {
+    let mut leases = Listed::<Lease>::default();
+    list(client, Selector::all(), &mut leases).await;
+    let Some(namespace) = agent_namespace else { return leases };
+    if let Some(failure) = leases.failure.take() {
+        list(client, Selector::namespace(namespace), &mut leases).await;
+        leases.failure.get_or_insert(failure);
+        return leases;
+    }
+    let counts = |lease: &&Lease| {
+        lease.metadata.namespace.as_deref() == Some(namespace)
+            || !lease.name_any().starts_with(names::AGENT_LEASE_PREFIX)
     };
-    Ok(objects.into_iter().map(Arc::new).collect())
+    Vec::from_iter(leases.iter().filter(counts).cloned()).into()
 }
 
-#[cfg(test)]
-mod tests {
-    use serde_json::json;
-
-    use super::*;
-
-    #[test]
-    fn agents_are_found_in_whatever_namespace_they_are() {
-        let lease = |namespace: &str, name: &str, second: u32| {
-            let renewed = format!("2026-01-01T00:00:{second:02}.000000Z");
-            let lease =
-                json!({"metadata": {"namespace": namespace, "name": name}, "spec": {"renewTime": renewed}});
-            Arc::new(serde_json::from_value::<Lease>(lease).unwrap())
-        };
-        let leases = vec![
-            lease("vips", "netwrangler-agent.a", 20),
-            lease("kube-system", "netwrangler-agent.a", 10),
-            lease("kube-system", "netwrangler-agent.b", 20),
-            lease("kube-node-lease", "a", 30),
-        ];
-        let found: Vec<(String, String)> =
-            newest(leases).iter().map(|lease| (lease.namespace().unwrap(), lease.name_any())).collect();
-        let expected = [("vips", "netwrangler-agent.a"), ("kube-system", "netwrangler-agent.b")];
-        assert_eq!(found, expected.map(|(namespace, name)| (namespace.to_owned(), name.to_owned())));
+async fn definitions(client: &Client) -> Definitions {
+    let mut requests = Vec::new();
+    for definition in litek8s_crds::definitions() {
+        let name = definition.name_any();
+        requests.push(async move {
+            let path = format!("/apis/apiextensions.k8s.io/v1/customresourcedefinitions/{name}");
+            match request::json::<CustomResourceDefinition>(client, &path).await {
+                Ok(definition) => Some((name, Some(definition))),
+                Err(failure) => (failure.code == Some(404)).then_some((name, None)),
+            }
+        });
     }
+    join_all(requests).await.into_iter().flatten().collect()
 }

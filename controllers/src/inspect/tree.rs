@@ -5,17 +5,18 @@ mod workloads;
 
 use std::collections::BTreeMap;
 use std::fmt;
-use std::sync::Arc;
 
-use k8s_openapi::api::core::v1::{Node, Pod};
-use kube::ResourceExt;
+use k8s_openapi::api::core::v1::Pod;
+use litek8s_client::Object;
 use litek8s_crds::NatClass;
 use serde::Serialize;
 
 use super::finding::printable;
-use super::node_state::{NodeState, NodeStates};
+use super::node_state::NodeState;
+use super::objects::key;
 use super::paths::{Member, Mesh};
-pub(super) use workloads::Workloads;
+use super::request::Failure;
+use super::snapshot::{Listed, Snapshot};
 use workloads::{Workload, by_namespace};
 
 /// The most indirect routes that are drawn for one node.
@@ -80,18 +81,35 @@ struct Leaf {
     ip: Option<String>,
 }
 
-pub(super) fn tree(
-    nodes: &[Arc<Node>],
-    states: &NodeStates,
-    workloads: &Workloads,
-    forbidden: Vec<String>,
-) -> Tree {
-    let mesh = Mesh::new(nodes, states);
-    let nodes = mesh.members().map(|member| branch(&mesh, member, states, &workloads.pods)).collect();
-    Tree { nodes, namespaces: by_namespace(workloads, states), forbidden }
+pub(super) fn tree(snapshot: &Snapshot) -> Result<Tree, Failure> {
+    let mesh = Mesh::new(snapshot.nodes.complete()?, &snapshot.states);
+    snapshot.pods.complete()?;
+    let forbidden = [
+        forbidden(&snapshot.leases)?,
+        forbidden(&snapshot.deployments)?,
+        forbidden(&snapshot.stateful_sets)?,
+        forbidden(&snapshot.daemon_sets)?,
+        forbidden(&snapshot.cron_jobs)?,
+        forbidden(&snapshot.replica_sets)?,
+        forbidden(&snapshot.jobs)?,
+    ];
+    let nodes = mesh.members().map(|member| branch(&mesh, member, snapshot)).collect();
+    Ok(Tree {
+        nodes,
+        namespaces: by_namespace(snapshot),
+        forbidden: forbidden.into_iter().flatten().collect(),
+    })
 }
 
-fn branch<'a>(mesh: &Mesh<'a>, member: &Member<'a>, states: &NodeStates, pods: &[Pod]) -> Branch {
+/// The name of a kind, if the user may not list it.
+fn forbidden<K: Object>(listed: &Listed<K>) -> Result<Option<String>, Failure> {
+    match listed.complete() {
+        Err(failure) if failure.is_forbidden() => Ok(Some(K::plural(&()).into_owned())),
+        other => other.map(|_| None),
+    }
+}
+
+fn branch<'a>(mesh: &Mesh<'a>, member: &Member<'a>, Snapshot { states, pods, .. }: &Snapshot) -> Branch {
     let way = |other: &Member<'a>| {
         let path = mesh.path(member, other)?;
         let route = path.relay.map_or_else(|| "unreachable".to_owned(), |relay| format!("via {relay}"));
@@ -123,7 +141,7 @@ fn branch<'a>(mesh: &Mesh<'a>, member: &Member<'a>, states: &NodeStates, pods: &
 fn leaf(pod: &Pod) -> Leaf {
     let status = pod.status.as_ref();
     Leaf {
-        name: format!("{}/{}", pod.namespace().unwrap_or_default(), pod.name_any()),
+        name: key(pod),
         phase: status.and_then(|status| status.phase.clone()).unwrap_or_else(|| "Pending".to_owned()),
         ip: status.and_then(|status| status.pod_ip.clone()),
     }
@@ -213,15 +231,21 @@ impl fmt::Display for Tree {
 
 #[cfg(test)]
 mod tests {
+    use std::sync::Arc;
+
+    use k8s_openapi::api::core::v1::Node;
     use litek8s_crds::names;
     use serde::de::DeserializeOwned;
     use serde_json::{Value, json};
 
     use super::*;
+    use crate::inspect::NodeStates;
     use crate::inspect::paths::tests::{condition, homes, node};
 
-    fn tree(nodes: &[Arc<Node>], workloads: &Workloads, forbidden: Vec<String>) -> Tree {
-        super::tree(nodes, &NodeStates::without_leases(nodes), workloads, forbidden)
+    fn tree(nodes: &[Arc<Node>], rest: Snapshot) -> Tree {
+        let states = NodeStates::without_leases(nodes);
+        let nodes = Vec::from_iter(nodes.iter().map(|node| Node::clone(node))).into();
+        super::tree(&Snapshot { nodes, states, ..rest }).unwrap()
     }
 
     /// An object whose UID is its name.
@@ -240,17 +264,19 @@ mod tests {
             (json!({"replicas": 1, "readyReplicas": 1}), json!({"nodeName": "a", "containers": []}));
         let waiting = json!({"containerStatuses": [{"name": "c", "image": "i", "imageID": "", "ready": false,
             "restartCount": 0, "state": {"waiting": {"reason": "ImagePullBackOff"}}}]});
-        let workloads = Workloads {
-            deployments: vec![object("web", None, &replicas(1), &ready)],
+        let workloads = Snapshot {
+            deployments: vec![object("web", None, &replicas(1), &ready)].into(),
             replica_sets: vec![
                 object("web-0", Some("web"), &replicas(0), &json!({"replicas": 0})),
                 object("web-1", Some("web"), &replicas(1), &ready),
-            ],
+            ]
+            .into(),
             pods: vec![
                 object("lone", Some("gone"), &on_a, &waiting),
                 object("web-1-x", Some("web-1"), &on_a, &json!({"phase": "Running", "podIP": "10.42.1.2"})),
-            ],
-            ..Workloads::default()
+            ]
+            .into(),
+            ..Snapshot::default()
         };
         let expected = "\
 ├─ nodes
@@ -266,7 +292,7 @@ mod tests {
     │   └─ Pod web-1-x Running, on a, 10.42.1.2
     └─ Pod lone ImagePullBackOff, on a
 ";
-        assert_eq!(tree(&homes("via cloud", &[]), &workloads, Vec::new()).to_string(), expected);
+        assert_eq!(tree(&homes("via cloud", &[]), workloads).to_string(), expected);
     }
 
     #[test]
@@ -279,7 +305,7 @@ mod tests {
             &[],
         ));
         nodes.extend((0..10).map(|n| node(&format!("n{n}"), &json!({}), &json!({}), &[])));
-        let text = tree(&nodes, &Workloads::default(), Vec::new()).to_string();
+        let text = tree(&nodes, Snapshot::default()).to_string();
         let line = text.lines().find(|line| line.contains("Node far")).unwrap();
         assert!(
             line.contains("overlay: n9 unreachable, a via") && line.ends_with("and 4 more (see -o json)"),
@@ -292,7 +318,11 @@ mod tests {
         let mut nodes = homes("via cloud", &["cloud"]);
         let conflict = condition(names::CONDITION_MESH_CONFLICT, "SameWireGuardKey");
         nodes.push(node("clone", &json!({}), &json!({}), &[conflict]));
-        let text = tree(&nodes, &Workloads::default(), vec!["jobs".to_owned()]).to_string();
+        let text = tree(
+            &nodes,
+            Snapshot { jobs: Listed::failed(Failure::new(Some(403), "")), ..Snapshot::default() },
+        )
+        .to_string();
         for part in [
             "overlay: b via cloud (failing), clone unreachable",
             "to b via cloud: the relay cloud does not forward",

@@ -7,9 +7,10 @@ use std::time::Duration;
 use anyhow::bail;
 use clap::Args;
 use futures::future::BoxFuture;
+use litek8s_controllers::inspect::request;
 use litek8s_daemon::output::{Format, Output, print_json};
 
-use crate::{Mode, Report, Severity, api, examine, local};
+use crate::{Mode, Report, Severity, examine, local};
 
 /// How long the API may take to say that it is ready before this machine's agent is asked.
 const READY_TIMEOUT: Duration = Duration::from_secs(2);
@@ -76,7 +77,7 @@ async fn diagnose(options: &Options) -> anyhow::Result<Report> {
             asked => return Ok(of_agent(asked)),
         },
     };
-    let ready = tokio::time::timeout(READY_TIMEOUT, api::text(&client, "/readyz")).await;
+    let ready = tokio::time::timeout(READY_TIMEOUT, request::text(&client, "/readyz")).await;
     let answers = ready.is_ok_and(|ready| ready.err().is_none_or(|failure| failure.is_forbidden()));
     let asked = if answers { None } else { Some(local::ask().await) };
     // A slow API is waited for, unless the agent has no server either.

@@ -1,17 +1,18 @@
 //! The cluster's DNS: the nodes' own, or the pods behind `kube-system/kube-dns` where the nodes do not answer. Pure.
 
-use crate::api::key;
-use crate::nodes::{condition, of_condition};
+use litek8s_controllers::inspect::objects::{key, node_condition};
+
+use crate::nodes::of_condition;
 use crate::services::served;
-use crate::{Area, Cluster, Finding, Report, Severity};
+use crate::{Area, Finding, Report, Severity, Snapshot};
 
 const KUBE_DNS: &str = "kube-system/kube-dns";
 
-pub(crate) fn check(cluster: &Cluster, report: &mut Report) {
+pub(crate) fn check(cluster: &Snapshot, report: &mut Report) {
     let Some(nodes) = report.need(&cluster.nodes, Area::Dns, "the nodes' DNS") else { return };
     let (mut answering, mut by_pods) = (0, false);
     for node in cluster.ready_nodes() {
-        let Some(found) = condition(node, "DNSReady") else {
+        let Some(found) = node_condition(node, "DNSReady") else {
             by_pods = true;
             continue;
         };
@@ -36,7 +37,7 @@ pub(crate) fn check(cluster: &Cluster, report: &mut Report) {
     }
 }
 
-fn check_pods(cluster: &Cluster, report: &mut Report) {
+fn check_pods(cluster: &Snapshot, report: &mut Report) {
     let Some(services) = report.need(&cluster.services, Area::Dns, KUBE_DNS) else { return };
     let Some(slices) = report.need(&cluster.slices, Area::Dns, KUBE_DNS) else { return };
     let finding = |severity, reason: &str, message: &str| {

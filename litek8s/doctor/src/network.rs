@@ -1,25 +1,18 @@
 //! The mesh, its relays and the VIPs, which the controllers' own code judges; and whether a controller runs.
 
 use jiff::SignedDuration;
-use kube::{Client, ResourceExt};
-use litek8s_controllers::inspect::{MeshDiagnosis, VipDiagnosis, diagnose_vips};
+use kube::ResourceExt;
+use litek8s_controllers::inspect::request::Failure;
+use litek8s_controllers::inspect::{MeshDiagnosis, VipDiagnosis};
 
-use crate::api::{self, Failure};
-use crate::{Area, Cluster, Finding, Report, Severity};
+use crate::{Area, Finding, Report, Severity, Snapshot};
 
 /// The Lease of the suite's leading controller.
 const CONTROLLERS_LEASE: &str = "netwrangler-controllers";
 /// Many times the interval of its renewals, because two machines' clocks are compared.
 const MAX_LEASE_AGE: SignedDuration = SignedDuration::from_secs(60);
 
-pub(crate) async fn observe_vips(
-    client: Client,
-    agent_namespace: Option<String>,
-) -> Result<VipDiagnosis, Failure> {
-    api::limited(diagnose_vips(client, agent_namespace)).await
-}
-
-pub(crate) fn check_mesh(cluster: &Cluster, report: &mut Report) {
+pub(crate) fn check_mesh(cluster: &Snapshot, report: &mut Report) {
     let Some(nodes) = report.need(&cluster.nodes, Area::Mesh, "the mesh and its relays") else { return };
     let MeshDiagnosis { members, relays, direct, relayed, broken, unknown, .. } = cluster.mesh;
     if members == 0 {
@@ -42,7 +35,7 @@ pub(crate) fn check_mesh(cluster: &Cluster, report: &mut Report) {
 /// `built_in` says that the controllers run in the API servers.
 pub(crate) fn check_vips(
     vips: Result<VipDiagnosis, Failure>,
-    cluster: &Cluster,
+    cluster: &Snapshot,
     built_in: bool,
     report: &mut Report,
 ) {
@@ -50,10 +43,7 @@ pub(crate) fn check_vips(
         Ok(vips) => vips,
         Err(failure) => return report.add(failure.unchecked(Area::Vips, "VIPs, gateways and agents")),
     };
-    // The nodes are judged already, but maybe without the Leases, if only those of the agents' namespace may be read.
-    let is_new =
-        |new: &Finding| cluster.leases.is_err() && report.findings.iter().all(|old| old.object != new.object);
-    findings.retain(|finding| finding.area != Area::Nodes || is_new(finding));
+    findings.retain(|finding| finding.area != Area::Nodes);
     if in_use {
         report.summarize(Area::Vips, format!("{ready} of {requested} ready"));
     } else {
@@ -81,7 +71,7 @@ pub(crate) fn check_vips(
 }
 
 /// Statuses stay as they are when the last controller ends, so they cannot show that.
-fn check_controller(cluster: &Cluster, report: &mut Report) {
+fn check_controller(cluster: &Snapshot, report: &mut Report) {
     let Some(leases) = report.need(&cluster.leases, Area::Vips, "the controllers") else { return };
     let own = leases.iter().filter(|lease| lease.name_any() == CONTROLLERS_LEASE);
     let renewed = own.filter_map(|lease| Some(lease.spec.as_ref()?.renew_time.as_ref()?.0)).max();

@@ -6,8 +6,9 @@ use jiff::SignedDuration;
 use k8s_openapi::api::core::v1::{Node, NodeCondition};
 use kube::ResourceExt;
 use litek8s_controllers::inspect::NodeState;
+use litek8s_controllers::inspect::objects::node_condition;
 
-use crate::{Area, Cluster, Finding, Report, Severity};
+use crate::{Area, Finding, Report, Severity, Snapshot};
 
 /// The conditions of a node that is short of something, each with its cure.
 const PRESSURES: [(&str, &str); 3] = [
@@ -18,10 +19,6 @@ const PRESSURES: [(&str, &str); 3] = [
 const OUT_OF_SERVICE: &str = "node.kubernetes.io/out-of-service";
 /// How far a node's clock may be ahead of this machine's.
 const MAX_SKEW: SignedDuration = SignedDuration::from_secs(30);
-
-pub(crate) fn condition<'a>(node: &'a Node, kind: &str) -> Option<&'a NodeCondition> {
-    node.status.as_ref()?.conditions.as_ref()?.iter().find(|condition| condition.type_ == kind)
-}
 
 pub(crate) fn is_out_of_service(node: &Node) -> bool {
     node.spec.iter().flat_map(|spec| spec.taints.iter().flatten()).any(|taint| taint.key == OUT_OF_SERVICE)
@@ -39,7 +36,7 @@ pub(crate) fn of_condition(
     Finding::new(severity, area, format!("Node {}", node.name_any()), reason, message)
 }
 
-pub(crate) fn check(cluster: &Cluster, report: &mut Report) {
+pub(crate) fn check(cluster: &Snapshot, report: &mut Report) {
     let Some(nodes) = report.need(&cluster.nodes, Area::Nodes, "nodes") else { return };
     let mut counts: BTreeMap<NodeState, usize> = BTreeMap::new();
     cluster.states.iter().for_each(|node| *counts.entry(node.state).or_default() += 1);
@@ -65,7 +62,7 @@ pub(crate) fn check(cluster: &Cluster, report: &mut Report) {
             report.add(finding.with_cure(format!("`kubectl taint node {name} {OUT_OF_SERVICE}-`")));
         }
         for (kind, cure) in PRESSURES {
-            if let Some(pressure) = condition(node, kind).filter(|found| found.status == "True") {
+            if let Some(pressure) = node_condition(node, kind).filter(|found| found.status == "True") {
                 report.add(of_condition(Severity::Error, Area::Nodes, node, pressure).with_cure(cure));
             }
         }
@@ -75,7 +72,7 @@ pub(crate) fn check(cluster: &Cluster, report: &mut Report) {
 }
 
 /// A Lease that was renewed in the future shows a clock that is ahead. One that is behind looks like a silent node.
-fn check_clocks(cluster: &Cluster, report: &mut Report) {
+fn check_clocks(cluster: &Snapshot, report: &mut Report) {
     let Some(leases) = report.need(&cluster.leases, Area::Nodes, "the nodes' clocks") else { return };
     for lease in leases.iter().filter(|lease| lease.metadata.namespace.as_deref() == Some("kube-node-lease"))
     {

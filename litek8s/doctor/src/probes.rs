@@ -3,10 +3,9 @@
 mod ask;
 mod connect;
 
-use kube::Client;
 use litek8s_crds::{Probe, ProbeFailure, ProbeKind};
 
-use crate::{Area, Cluster, Finding, Mode, Report, Severity};
+use crate::{Area, Finding, Mode, Report, Severity, Snapshot};
 pub(crate) use ask::{Answer, ask_all};
 
 /// The kinds of probe, each with its area.
@@ -19,17 +18,11 @@ const KINDS: [(ProbeKind, Area); 6] = [
     (ProbeKind::HostNetwork, Area::Services),
 ];
 
-pub(crate) async fn run(
-    client: &Client,
-    cluster: &Cluster,
-    mut answers: Vec<Answer>,
-    mode: Mode,
-    report: &mut Report,
-) {
+pub(crate) async fn run(cluster: &Snapshot, mut answers: Vec<Answer>, mode: Mode, report: &mut Report) {
     answers.retain(|(node, _)| cluster.states.failed(node).is_none());
     check(&answers, report);
     if mode >= Mode::Connect {
-        connect::run(client, cluster, report).await;
+        connect::run(cluster, report).await;
     }
 }
 
@@ -150,8 +143,8 @@ fn finding(node: &str, probe: &Probe) -> Option<Finding> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::api::Failure;
     use crate::fixture::found;
+    use litek8s_controllers::inspect::request::Failure;
 
     #[test]
     fn each_failed_probe_and_each_node_that_was_not_asked_is_a_finding() {
@@ -163,7 +156,7 @@ mod tests {
         };
         let all =
             |failure: Option<ProbeFailure>| Ok(KINDS.map(|(kind, _)| probe(kind, failure.clone())).to_vec());
-        let failed = |code| Err(Failure { code: Some(code), message: String::new() });
+        let failed = |code| Err(Failure::new(Some(code), String::new()));
         let some = vec![
             probe(ProbeKind::ForwardedDns, Some(ProbeFailure::Failed("SERVFAIL".into()))),
             probe(ProbeKind::Vip, Some(ProbeFailure::Refused)),

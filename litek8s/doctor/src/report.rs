@@ -4,10 +4,9 @@ use std::collections::BTreeMap;
 use std::fmt;
 
 use litek8s_client::diagnostics::{AgentStatus, Entry, State};
-use litek8s_controllers::inspect::printable;
+use litek8s_controllers::inspect::{Listed, printable};
 use serde::Serialize;
 
-use crate::api::Listed;
 use crate::{Area, Finding, Severity};
 
 const AREAS: [Area; 8] = [
@@ -76,8 +75,13 @@ impl Report {
     }
 
     /// The objects that a check of `what` needs. Without them it is reported as not checked.
-    pub(crate) fn need<'a, K>(&mut self, listed: &'a Listed<K>, area: Area, what: &str) -> Option<&'a [K]> {
-        listed.as_deref().map_err(|failure| self.add(failure.unchecked(area, what))).ok()
+    pub(crate) fn need<'a, K>(
+        &mut self,
+        listed: &'a Listed<K>,
+        area: Area,
+        what: &str,
+    ) -> Option<&'a Listed<K>> {
+        listed.complete().map(|_| listed).map_err(|failure| self.add(failure.unchecked(area, what))).ok()
     }
 
     /// Groups effects with their causes, sorts, and limits the number of findings.
@@ -145,14 +149,14 @@ fn print_agent(status: &AgentStatus, formatter: &mut fmt::Formatter<'_>) -> fmt:
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::api::Failure;
+    use litek8s_controllers::inspect::request::Failure;
 
     #[test]
     fn errors_come_first_many_are_counted_and_what_was_not_seen_is_not_ok() {
         let mut report = Report::default();
         report.summarize(Area::Servers, "1 live");
         report.summarize(Area::Servers, "ready");
-        let forbidden: Listed<()> = Err(Failure { code: Some(403), message: "no".into() });
+        let forbidden: Listed<()> = Listed::failed(Failure::new(Some(403), "no"));
         assert!(report.need(&forbidden, Area::Runtime, "pods").is_none());
         for number in 0..25 {
             report.add(Finding::new(

@@ -4,23 +4,24 @@
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::core::v1::Pod;
 use kube::ResourceExt;
+use litek8s_controllers::inspect::objects::{
+    container_problem, container_statuses, is_pod_ready, key, node_condition, pod_condition,
+};
+use litek8s_podspec::is_terminal;
 
-use crate::api::key;
-use crate::nodes::{condition, of_condition};
-use crate::{Area, Cluster, Finding, Report, Severity, stranded};
+use crate::nodes::of_condition;
+use crate::{Area, Finding, Report, Severity, Snapshot, stranded};
 
 /// How long a pod may take to start, to become ready or to end before that is reported.
 const GRACE: SignedDuration = SignedDuration::from_mins(2);
-/// The reasons of a waiting container that are part of an ordinary start.
-const STARTING: [&str; 2] = ["ContainerCreating", "PodInitializing"];
 
-pub(crate) fn check(cluster: &Cluster, report: &mut Report) {
+pub(crate) fn check(cluster: &Snapshot, report: &mut Report) {
     let nodes = report.need(&cluster.nodes, Area::Runtime, "the nodes' runtimes");
     if let Some(nodes) = nodes {
         let mut running = 0;
         for node in cluster.ready_nodes() {
             // A kubelet is ready only if its runtime is.
-            match condition(node, "ContainerRuntimeReady").filter(|found| found.status != "True") {
+            match node_condition(node, "ContainerRuntimeReady").filter(|found| found.status != "True") {
                 None => running += 1,
                 Some(found) if found.reason.as_deref() == Some("RuntimeDisabled") => {}
                 Some(found) => {
@@ -32,7 +33,7 @@ pub(crate) fn check(cluster: &Cluster, report: &mut Report) {
         report.summarize(Area::Runtime, format!("ready on {running} of {} nodes", nodes.len()));
     }
     let Some(pods) = report.need(&cluster.pods, Area::Runtime, "pods") else { return };
-    let active: Vec<&Pod> = pods.iter().filter(|pod| !has_ended(pod)).collect();
+    let active: Vec<&Pod> = pods.iter().filter(|pod| !is_terminal(pod)).collect();
     let ready =
         active.iter().filter(|pod| is_pod_ready(pod) && cluster.states.failed_host(pod).is_none()).count();
     report.summarize(Area::Runtime, format!("{ready} of {} pods ready", active.len()));
@@ -40,15 +41,6 @@ pub(crate) fn check(cluster: &Cluster, report: &mut Report) {
     for pod in active {
         report.findings.extend(stranded::problem(cluster, pod).or_else(|| problem(pod, cluster.now)));
     }
-}
-
-pub(crate) fn has_ended(pod: &Pod) -> bool {
-    matches!(pod.status.as_ref().and_then(|status| status.phase.as_deref()), Some("Succeeded" | "Failed"))
-}
-
-pub(crate) fn is_pod_ready(pod: &Pod) -> bool {
-    let mut conditions = pod.status.iter().flat_map(|status| status.conditions.iter().flatten());
-    conditions.any(|condition| condition.type_ == "Ready" && condition.status == "True")
 }
 
 fn problem(pod: &Pod, now: Timestamp) -> Option<Finding> {
@@ -65,25 +57,18 @@ fn problem(pod: &Pod, now: Timestamp) -> Option<Finding> {
         let cure = "see whether its node is ready, and who owns its finalizers";
         return found("StuckTerminating", message, cure).filter(|_| overdue(deadline.0));
     }
-    let status = pod.status.as_ref()?;
-    let failing = |kind: &str| {
-        status
-            .conditions
-            .iter()
-            .flatten()
-            .find(|condition| condition.type_ == kind && condition.status == "False")
-    };
+    let failing = |kind: &str| pod_condition(pod, kind, "False");
     if let Some(unscheduled) =
         failing("PodScheduled").filter(|found| found.reason.as_deref() == Some("Unschedulable"))
     {
         let cure = "add or free a node that fits, or change the pod's requests, selectors or tolerations";
         return found("Unschedulable", unscheduled.message.clone().unwrap_or_default(), cure);
     }
-    for container in status.init_container_statuses.iter().chain(&status.container_statuses).flatten() {
+    for container in container_statuses(pod) {
         let Some(waiting) = container.state.as_ref().and_then(|state| state.waiting.as_ref()) else {
             continue;
         };
-        let Some(reason) = waiting.reason.as_deref().filter(|reason| !STARTING.contains(reason)) else {
+        let Some(reason) = container_problem(container) else {
             continue;
         };
         let last = container.last_state.as_ref().and_then(|state| state.terminated.as_ref());

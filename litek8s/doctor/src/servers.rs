@@ -1,9 +1,9 @@
 //! The API servers: the health of the one that answers and, on a litek8s cluster, all members and the certificates.
 
 use kube::Client;
+use litek8s_controllers::inspect::request::{self, Failure};
 use serde::Deserialize;
 
-use crate::api::{self, Failure};
 use crate::{Area, Finding, Mode, Report, Severity};
 
 const MEMBERS: &str = "/v1-litek8s/servers/:members";
@@ -65,7 +65,7 @@ pub(crate) fn is_litek8s(version: &str) -> bool {
 
 /// The server's version; without one, the finding that ends the diagnosis.
 pub(crate) async fn version(client: &Client) -> Result<String, Box<Finding>> {
-    let version = api::json::<Version>(client, "/version").await.map_err(|failure| {
+    let version = request::json::<Version>(client, "/version").await.map_err(|failure| {
         let (reason, cure) = match failure.is_forbidden() {
             true => ("Unauthorized", "the kubeconfig's credentials are refused: get a new one from a server"),
             false => (
@@ -81,10 +81,10 @@ pub(crate) async fn version(client: &Client) -> Result<String, Box<Finding>> {
 pub(crate) async fn observe(client: &Client, version: String, mode: Mode) -> Servers {
     let ours = is_litek8s(&version);
     let (readyz, members, certificates) = tokio::join!(
-        api::text(client, "/readyz?verbose"),
-        async { if ours { Some(api::json(client, MEMBERS).await) } else { None } },
+        request::text(client, "/readyz?verbose"),
+        async { if ours { Some(request::json(client, MEMBERS).await) } else { None } },
         async {
-            if ours && mode >= Mode::Probe { Some(api::json(client, CERTIFICATES).await) } else { None }
+            if ours && mode >= Mode::Probe { Some(request::json(client, CERTIFICATES).await) } else { None }
         },
     );
     Servers { version, readyz, members, certificates }
@@ -184,10 +184,7 @@ mod tests {
             {"holder": "node", "name": "m", "expires": null, "expires_soon": false}]});
         let mut servers = Servers {
             version: "v1.37.0+litek8s".into(),
-            readyz: Err(Failure {
-                code: Some(500),
-                message: "[+]ping ok\n[-]disk failed: the disk is full".into(),
-            }),
+            readyz: Err(Failure::new(Some(500), "[+]ping ok\n[-]disk failed: the disk is full")),
             members: Some(Ok(from_value(members).unwrap())),
             certificates: Some(Ok(from_value(certificates).unwrap())),
         };
@@ -201,7 +198,7 @@ mod tests {
         ];
         assert_eq!(found(|report| check(&servers, report)), expected);
         servers.readyz = Ok(String::new());
-        servers.members = Some(Err(Failure { code: Some(403), message: String::new() }));
+        servers.members = Some(Err(Failure::new(Some(403), String::new())));
         servers.certificates = None;
         assert_eq!(found(|report| check(&servers, report)), ["? the other servers: Forbidden"]);
     }

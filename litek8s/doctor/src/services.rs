@@ -5,37 +5,30 @@ mod reachability;
 use std::collections::BTreeSet;
 
 use k8s_openapi::api::core::v1::{Pod, Service};
-use k8s_openapi::api::discovery::v1::{Endpoint, EndpointSlice};
+use k8s_openapi::api::discovery::v1::EndpointSlice;
 use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
 use kube::ResourceExt;
+use litek8s_controllers::inspect::Listed;
+use litek8s_controllers::inspect::objects::{containers, is_endpoint_ready, is_pod_ready, key, service_of};
 use litek8s_crds::names;
+use litek8s_podspec::is_terminal;
 
-use crate::api::key;
-use crate::runtime::{has_ended, is_pod_ready};
-use crate::{Area, Cluster, Finding, Report, Severity};
+use crate::{Area, Finding, Report, Severity, Snapshot};
 
 /// The Services with a ready endpoint, as `namespace/name`.
-pub(crate) fn served(slices: &[EndpointSlice]) -> BTreeSet<String> {
+pub(crate) fn served(slices: &Listed<EndpointSlice>) -> BTreeSet<String> {
     slices
         .iter()
-        .filter(|slice| slice.endpoints.iter().flatten().any(is_ready))
+        .filter(|slice| slice.endpoints.iter().flatten().any(is_endpoint_ready))
         .filter_map(service_of)
         .collect()
 }
 
-fn is_ready(endpoint: &Endpoint) -> bool {
-    endpoint.conditions.as_ref().and_then(|all| all.ready) != Some(false)
-}
-
-fn service_of(slice: &EndpointSlice) -> Option<String> {
-    Some(format!("{}/{}", slice.namespace()?, slice.labels().get("kubernetes.io/service-name")?))
-}
-
-pub(crate) fn check(cluster: &Cluster, report: &mut Report) {
+pub(crate) fn check(cluster: &Snapshot, report: &mut Report) {
     let Some(services) = report.need(&cluster.services, Area::Services, "Services") else { return };
     report.summarize(Area::Services, format!("{} in all", services.len()));
     let mut unreachable = reachability::findings(cluster);
-    for service in services {
+    for service in services.iter() {
         let is_explained =
             |found: &Finding| found.reason == "NoEndpoints" && unreachable.contains_key(&key(service));
         report.findings.extend(port_conflicts(service).filter(|found| !is_explained(found)));
@@ -45,7 +38,7 @@ pub(crate) fn check(cluster: &Cluster, report: &mut Report) {
     };
     let Some(pods) = report.need(&cluster.pods, Area::Services, "the Services' pods") else { return };
     let served = served(slices);
-    for service in services {
+    for service in services.iter() {
         let key = key(service);
         report
             .findings
@@ -73,19 +66,17 @@ fn port_conflicts(service: &Service) -> impl Iterator<Item = Finding> {
 }
 
 /// The unfinished pods that a Service selects.
-fn selected<'a>(service: &Service, pods: &'a [Pod]) -> Vec<&'a Pod> {
+fn selected<'a>(service: &Service, pods: &'a Listed<Pod>) -> Vec<&'a Pod> {
     let selector = service.spec.as_ref().and_then(|spec| spec.selector.as_ref());
     let Some(selector) = selector.filter(|selector| !selector.is_empty()) else { return Vec::new() };
     let selects = |pod: &&Pod| {
-        pod.metadata.namespace == service.metadata.namespace
-            && !has_ended(pod)
-            && selector.iter().all(|(label, value)| pod.labels().get(label) == Some(value))
+        !is_terminal(pod) && selector.iter().all(|(label, value)| pod.labels().get(label) == Some(value))
     };
-    pods.iter().filter(selects).collect()
+    pods.in_namespace(&service.namespace().unwrap_or_default()).filter(selects).collect()
 }
 
 /// What keeps the pods that a Service selects from serving it. The endpoints of one without a selector are its owner's.
-fn backends(service: &Service, pods: &[Pod], served: bool) -> Option<Finding> {
+fn backends(service: &Service, pods: &Listed<Pod>, served: bool) -> Option<Finding> {
     let spec = service.spec.as_ref().filter(|spec| spec.type_.as_deref() != Some("ExternalName"))?;
     let selector = spec.selector.as_ref().filter(|selector| !selector.is_empty())?;
     let selected = selected(service, pods);
@@ -98,10 +89,9 @@ fn backends(service: &Service, pods: &[Pod], served: bool) -> Option<Finding> {
         return warning("NoPodSelected", message, "correct the selector, or start the pods")
             .filter(|_| !served);
     }
-    let specs = selected.iter().filter_map(|pod| pod.spec.as_ref());
-    let containers =
-        specs.flat_map(|spec| spec.containers.iter().chain(spec.init_containers.iter().flatten()));
-    let named: BTreeSet<&String> = containers
+    let named: BTreeSet<&String> = selected
+        .iter()
+        .flat_map(|pod| containers(pod))
         .flat_map(|container| container.ports.iter().flatten())
         .filter_map(|port| port.name.as_ref())
         .collect();

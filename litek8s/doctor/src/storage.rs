@@ -1,17 +1,17 @@
-//! CSI volumes that pods wait for, and drivers that lack a setting. Pure, except for [`observe`].
+//! CSI volumes that pods wait for, and drivers that lack a setting. Pure.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use jiff::SignedDuration;
 use k8s_openapi::api::core::v1::{Container, PersistentVolume, Pod};
 use k8s_openapi::api::storage::v1::{CSINode, VolumeAttachment};
-use kube::{Client, ResourceExt};
-use litek8s_podspec::claim_name;
+use kube::ResourceExt;
+use litek8s_controllers::inspect::Listed;
+use litek8s_controllers::inspect::objects::key;
+use litek8s_podspec::{claim_name, is_terminal};
 
-use crate::api::{self, Listed, key};
-use crate::runtime::has_ended;
 use crate::servers::is_litek8s;
-use crate::{Area, Cluster, Finding, Report, Severity};
+use crate::{Area, Finding, Report, Severity, Snapshot};
 
 /// The age from which a pod's driver is missed. The two are often installed together.
 const GRACE: SignedDuration = SignedDuration::from_secs(30);
@@ -19,34 +19,23 @@ const KUBELET_ROOT: &str = "/var/lib/kubelet";
 /// The name of the Deployment that installs Longhorn's CSI driver, and of its container.
 const LONGHORN_DEPLOYER: &str = "longhorn-driver-deployer";
 
-/// The objects that only this check needs.
-pub(crate) struct Storage {
-    csi_nodes: Listed<CSINode>,
-    attachments: Listed<VolumeAttachment>,
-}
-
-pub(crate) async fn observe(client: &Client) -> Storage {
-    let (csi_nodes, attachments) = tokio::join!(api::list(client), api::list(client));
-    Storage { csi_nodes, attachments }
-}
-
-pub(crate) fn check(storage: &Storage, cluster: &Cluster, report: &mut Report) {
-    if let Some(csi_nodes) = report.need(&storage.csi_nodes, Area::Runtime, "the nodes' CSI drivers") {
+pub(crate) fn check(cluster: &Snapshot, report: &mut Report) {
+    if let Some(csi_nodes) = report.need(&cluster.csi_nodes, Area::Runtime, "the nodes' CSI drivers") {
         report.findings.extend(unregistered_drivers(cluster, csi_nodes));
     }
-    if let Some(attachments) = report.need(&storage.attachments, Area::Runtime, "the volumes' attachments") {
+    if let Some(attachments) = report.need(&cluster.attachments, Area::Runtime, "the volumes' attachments") {
         report.findings.extend(attachments.iter().filter_map(failed_attachment));
     }
     report.findings.extend(active_pods(cluster).find_map(|pod| longhorn_without_root(cluster, pod)));
 }
 
-fn active_pods(cluster: &Cluster) -> impl Iterator<Item = &Pod> {
-    cluster.pods.iter().flatten().filter(|pod| !has_ended(pod))
+fn active_pods(cluster: &Snapshot) -> impl Iterator<Item = &Pod> {
+    cluster.pods.iter().filter(|pod| !is_terminal(pod))
 }
 
 /// One finding for each driver that is missing on a ready node whose pods need it.
-fn unregistered_drivers(cluster: &Cluster, csi_nodes: &[CSINode]) -> Vec<Finding> {
-    let by_claim: BTreeMap<_, _> = cluster.volumes.iter().flatten().filter_map(claim_and_driver).collect();
+fn unregistered_drivers(cluster: &Snapshot, csi_nodes: &Listed<CSINode>) -> Vec<Finding> {
+    let by_claim: BTreeMap<_, _> = cluster.volumes.iter().filter_map(claim_and_driver).collect();
     let ready: BTreeSet<String> = cluster.ready_nodes().iter().map(|node| node.name_any()).collect();
     let is_old =
         |pod: &&Pod| pod.creation_timestamp().is_some_and(|time| cluster.now.duration_since(time.0) > GRACE);
@@ -61,7 +50,7 @@ fn unregistered_drivers(cluster: &Cluster, csi_nodes: &[CSINode]) -> Vec<Finding
             }
         }
     }
-    for csi_node in csi_nodes {
+    for csi_node in csi_nodes.iter() {
         let node = csi_node.metadata.name.as_deref().unwrap_or_default();
         for driver in &csi_node.spec.drivers {
             needed.remove(&(node, driver.name.as_str()));
@@ -115,11 +104,10 @@ fn failed_attachment(attachment: &VolumeAttachment) -> Option<Finding> {
 
 /// Unless it is told the kubelet's directory, Longhorn reads it from the arguments of a process named `kubelet` or
 /// `k3s`, and installs no driver if there is none.
-fn longhorn_without_root(cluster: &Cluster, pod: &Pod) -> Option<Finding> {
+fn longhorn_without_root(cluster: &Snapshot, pod: &Pod) -> Option<Finding> {
     let deployer =
         pod.spec.as_ref()?.containers.iter().find(|container| container.name == LONGHORN_DEPLOYER)?;
-    let mut infos =
-        cluster.nodes.iter().flatten().filter_map(|node| node.status.as_ref()?.node_info.as_ref());
+    let mut infos = cluster.nodes.iter().filter_map(|node| node.status.as_ref()?.node_info.as_ref());
     let is_replaced = pod.metadata.deletion_timestamp.is_some();
     if is_replaced || may_know_root(deployer) || !infos.any(|info| is_litek8s(&info.kubelet_version)) {
         return None;
@@ -150,8 +138,6 @@ fn may_know_root(deployer: &Container) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use std::sync::Arc;
-
     use serde_json::{Value, from_value, json};
 
     use super::*;
@@ -191,7 +177,7 @@ mod tests {
             ended,
         ]));
         let on_a = json!({"metadata": {"name": "a"}, "spec": {"drivers": [{"name": "disk", "nodeID": "a"}]}});
-        let findings = unregistered_drivers(&cluster, &[from_value(on_a).unwrap()]);
+        let findings = unregistered_drivers(&cluster, &all(json!([on_a])));
         let expected =
             [["Node a", "driver secrets", "n/inline can"], ["Node b", "driver disk", "n/db and 1 more"]];
         assert_eq!(findings.len(), expected.len(), "{findings:?}");
@@ -218,7 +204,6 @@ mod tests {
 
     #[test]
     fn longhorn_needs_the_directory_only_where_no_kubelet_runs() {
-        let storage = Storage { csi_nodes: Ok(Vec::new()), attachments: Ok(Vec::new()) };
         let variable = |value: &str| json!({"env": [{"name": "KUBELET_ROOT_DIR", "value": value}]});
         for (version, mut deployer, is_reported) in [
             ("v1.37.0+litek8s", json!({}), true),
@@ -230,12 +215,12 @@ mod tests {
             deployer["name"] = json!(LONGHORN_DEPLOYER);
             let node = json!({"metadata": {}, "status": {"nodeInfo": {"kubeletVersion": version}}});
             let mut cluster = cluster(&[]);
-            cluster.nodes = Ok(vec![Arc::new(from_value(node).unwrap())]);
+            cluster.nodes = all(json!([node]));
             cluster.pods = all(
                 json!([{"metadata": {"namespace": "n", "name": "p"}, "spec": {"containers": [deployer]}}]),
             );
             let expected = Vec::from_iter(is_reported.then_some("look Pod n/p: KubeletRootDirUnset"));
-            assert_eq!(found(|report| check(&storage, &cluster, report)), expected, "{deployer}");
+            assert_eq!(found(|report| check(&cluster, report)), expected, "{deployer}");
         }
     }
 }

@@ -2,16 +2,16 @@
 
 use k8s_openapi::api::core::v1::{Node, PersistentVolume, Pod};
 use kube::ResourceExt;
+use litek8s_controllers::inspect::objects::{controller, key};
 use litek8s_controllers::inspect::{NodeHealth, NodeState, out_of_service_fix, stand_in_for};
 use litek8s_podspec::failover::{ANNOTATION_SINGLE_INSTANCE, may_run_twice};
 use litek8s_podspec::{claim_name, matches_node, matches_node_selector};
 
-use crate::api::key;
 use crate::nodes::is_out_of_service;
-use crate::{Area, Cluster, Finding, Severity};
+use crate::{Area, Finding, Severity, Snapshot};
 
 /// The finding about a pod that is on a failed node, or fits no other.
-pub(crate) fn problem(cluster: &Cluster, pod: &Pod) -> Option<Finding> {
+pub(crate) fn problem(cluster: &Snapshot, pod: &Pod) -> Option<Finding> {
     let spec = pod.spec.as_ref()?;
     let tied_to = || only_failed(cluster, |node| matches_node(spec, node));
     if spec.node_name.is_none() {
@@ -24,13 +24,13 @@ pub(crate) fn problem(cluster: &Cluster, pod: &Pod) -> Option<Finding> {
             other.metadata.namespace == pod.metadata.namespace
                 && stand_in_for(other) == pod.metadata.name.as_deref()
         };
-        let stand_in = cluster.pods.iter().flatten().find(stands_in);
+        let stand_in = cluster.pods.iter().find(stands_in);
         let stand_in =
             stand_in.map(|other| format!("; its stand-in is {}", other.name_any())).unwrap_or_default();
         return Some(effect(pod, host, &format!("it may still be running there{stand_in}")));
     }
     let is_released =
-        cluster.nodes.iter().flatten().any(|node| node.name_any() == host.name && is_out_of_service(node));
+        cluster.nodes.iter().any(|node| node.name_any() == host.name && is_out_of_service(node));
     Some(if let Some(finding) = local_volume(cluster, pod) {
         finding
     } else if tied_to().is_some() {
@@ -45,7 +45,7 @@ pub(crate) fn problem(cluster: &Cluster, pod: &Pod) -> Option<Finding> {
 }
 
 /// The failed node on which a pod is, or for which it waits.
-pub(crate) fn failed_node<'a>(cluster: &'a Cluster, pod: &Pod) -> Option<&'a NodeHealth> {
+pub(crate) fn failed_node<'a>(cluster: &'a Snapshot, pod: &Pod) -> Option<&'a NodeHealth> {
     let spec = pod.spec.as_ref()?;
     match spec.node_name {
         Some(_) => cluster.states.failed_host(pod),
@@ -54,8 +54,8 @@ pub(crate) fn failed_node<'a>(cluster: &'a Cluster, pod: &Pod) -> Option<&'a Nod
 }
 
 /// A node that `fits`, if all that do have failed.
-fn only_failed(cluster: &Cluster, fits: impl Fn(&Node) -> bool) -> Option<&NodeHealth> {
-    let fitting = cluster.nodes.iter().flatten().filter(|node| fits(node));
+fn only_failed(cluster: &Snapshot, fits: impl Fn(&Node) -> bool) -> Option<&NodeHealth> {
+    let fitting = cluster.nodes.iter().filter(|node| fits(node));
     let failed: Option<Vec<_>> = fitting.map(|node| cluster.states.failed(&node.name_any())).collect();
     failed?.first().copied()
 }
@@ -74,7 +74,7 @@ fn waits(pod: &Pod, node: &NodeHealth, reason: &str, message: String) -> Finding
 
 /// A pod that must not run twice.
 fn single(pod: &Pod, host: &NodeHealth) -> Finding {
-    let owner = pod.owner_references().iter().find(|owner| owner.controller == Some(true));
+    let owner = controller(&pod.metadata);
     let is_exclusive = pod.annotations().get(ANNOTATION_SINGLE_INSTANCE).is_some_and(|value| value == "true");
     let outlook = match owner {
         None => "it has no controller: nothing replaces it".to_owned(),
@@ -105,7 +105,7 @@ fn single(pod: &Pod, host: &NodeHealth) -> Finding {
 }
 
 /// A claim of the pod whose volume only failed nodes can mount.
-fn local_volume(cluster: &Cluster, pod: &Pod) -> Option<Finding> {
+fn local_volume(cluster: &Snapshot, pod: &Pod) -> Option<Finding> {
     let (namespace, name) = (pod.namespace()?, pod.name_any());
     let volumes = pod.spec.as_ref()?.volumes.iter().flatten();
     let claims: Vec<String> = volumes.filter_map(|volume| claim_name(&name, volume)).collect();
@@ -128,7 +128,7 @@ fn local_volume(cluster: &Cluster, pod: &Pod) -> Option<Finding> {
             false => effect(pod, node, "its volume is there"),
         })
     };
-    cluster.volumes.iter().flatten().find_map(stranded)
+    cluster.volumes.iter().find_map(stranded)
 }
 
 #[cfg(test)]

@@ -29,6 +29,11 @@ export function banner(tone, ...text) {
   return h("p.banner", { class: tone }, text);
 }
 
+/** Shows the parts between backticks as code. @param {string} text */
+export function withCode(text) {
+  return text.split("`").map((part, index) => (index % 2 ? h("code", {}, part) : part));
+}
+
 /** @param {string} name */
 export function nodeLink(name) {
   return h("a.node-link", { href: to("mesh", { node: name }) }, name);
@@ -145,12 +150,6 @@ export function events(all, none) {
       h("p", {}, message),
     );
   return all.length ? h("ol.events", {}, all.map(item)) : empty(none);
-}
-
-/** @param {WaitingService} service */
-export function waitingItem({ namespace, name, reason, message }) {
-  const link = h("a.name.grow", { href: to("vips") }, `${namespace}/${name}`);
-  return h("li", {}, h("div.line", {}, link, pill("warn", reason)), h("p", {}, message));
 }
 
 /** The Events, labels and annotations of an object. @param {Answer<Details>} answer */

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use kube::Client;
+use litek8s_controllers::inspect::NodeState;
 use litek8s_daemon::servers::SERVERS_PATH;
 use litek8s_doctor::Mode;
 
@@ -82,7 +83,10 @@ impl Api {
     async fn findings(&self) -> Result<Bytes, Failure> {
         let client = self.client.clone();
         let diagnose = async move { json(&litek8s_doctor::diagnose(client, Mode::ReadOnly).await) };
-        self.findings.get(0, Box::pin(diagnose)).await
+        // A node that fails or returns is diagnosed at once.
+        let failed =
+            self.objects.lock().node_states().iter().filter(|node| node.state != NodeState::Ready).count();
+        self.findings.get(failed as u64, Box::pin(diagnose)).await
     }
 }
 

@@ -10,6 +10,7 @@ const FILES: &[(&str, &str)] = files![
     "api.js",
     "chart.js",
     "dom.js",
+    "findings.js",
     "format.js",
     "icon.svg",
     "index.html",

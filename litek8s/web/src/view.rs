@@ -35,7 +35,6 @@ pub(crate) struct ClusterView {
     /// The pairs of nodes in the mesh that are not known to be direct.
     links: Vec<MeshLink>,
     vips: Vec<vips::Vip>,
-    waiting: Vec<vips::Waiting>,
     vip_events: Vec<events::EventView>,
     notices: Vec<Notice>,
 }
@@ -47,7 +46,6 @@ pub(crate) fn cluster(objects: &Objects, target: &Target) -> ClusterView {
         nodes: nodes::nodes(objects, &states),
         links: mesh_links(&Vec::from_iter(objects.nodes.iter().cloned()), &states),
         vips: vips::vips(objects, &states),
-        waiting: vips::waiting(objects),
         vip_events: events::newest(objects, |event| {
             event.reason.as_deref().is_some_and(|reason| reason.starts_with("Vip"))
         }),

@@ -6,7 +6,7 @@ use litek8s_crds::{VipConfigSpec, VipNetworkSpec, names};
 
 use crate::cidr;
 use crate::inspect::finding::{Area, Finding, Severity};
-use crate::inspect::snapshot::Snapshot;
+use crate::inspect::snapshot::vips::VipSnapshot;
 use crate::mesh::gather;
 use crate::vip::named_pod_networks;
 
@@ -18,7 +18,7 @@ const SERVICE_ANNOTATIONS: [(&str, [&str; 2]); 2] = [
     (names::ANNOTATION_OTHER_PORTS, [names::OPEN, names::CLOSED]),
 ];
 
-pub(super) fn findings(snapshot: &Snapshot) -> Vec<Finding> {
+pub(super) fn findings(snapshot: &VipSnapshot) -> Vec<Finding> {
     let mut found = Vec::new();
     if let Some(config) = snapshot.objects.config() {
         found.extend(self::config(&config.spec, snapshot));
@@ -57,7 +57,7 @@ fn warning(object: impl Into<String>, reason: &str, message: String) -> Finding 
     Finding::new(Severity::Warning, Area::Vips, object, reason, message)
 }
 
-fn config(spec: &VipConfigSpec, snapshot: &Snapshot) -> Vec<Finding> {
+fn config(spec: &VipConfigSpec, snapshot: &VipSnapshot) -> Vec<Finding> {
     let (object, mut found) = ("VipConfig default", Vec::new());
     let infos = snapshot.objects.nodes.iter().filter_map(|node| node.status.as_ref()?.node_info.as_ref());
     let kubelets = infos.map(|info| &info.kubelet_version).any(|version| !version.contains("litek8s"));
@@ -89,7 +89,7 @@ fn config(spec: &VipConfigSpec, snapshot: &Snapshot) -> Vec<Finding> {
     found
 }
 
-fn network(name: &str, spec: &VipNetworkSpec, snapshot: &Snapshot) -> Vec<Finding> {
+fn network(name: &str, spec: &VipNetworkSpec, snapshot: &VipSnapshot) -> Vec<Finding> {
     let (object, nodes) = (format!("VipNetwork {name}"), &snapshot.facts.nodes);
     let mut found = Vec::new();
     if let Some(selector) = &spec.node_selector
@@ -161,7 +161,7 @@ mod tests {
             addresses: vec![Arc::new(from_value(address).unwrap())],
             ..Objects::default()
         };
-        let snapshot = Snapshot::new(objects, &[], jiff::Timestamp::UNIX_EPOCH);
+        let snapshot = VipSnapshot::new(objects, &[], jiff::Timestamp::UNIX_EPOCH);
         findings(&snapshot).into_iter().map(|finding| finding.reason).collect()
     }
 
@@ -171,7 +171,7 @@ mod tests {
         let config = json!({"metadata": {"name": "default", "annotations": annotations},
             "spec": {"clusterCIDRs": ["10.42.0.0/16"]}});
         let objects = Objects { configs: vec![Arc::new(from_value(config).unwrap())], ..Objects::default() };
-        let found = findings(&Snapshot::new(objects, &[], jiff::Timestamp::UNIX_EPOCH));
+        let found = findings(&VipSnapshot::new(objects, &[], jiff::Timestamp::UNIX_EPOCH));
         assert!(found.len() == 1 && found[0].message.contains("\"10.43\""), "{found:?}");
     }
 

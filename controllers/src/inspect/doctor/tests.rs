@@ -11,7 +11,7 @@ use crate::vip::Objects;
 
 fn found(objects: Objects, leases: &[Arc<Lease>]) -> Vec<(bool, String, String)> {
     let now: Timestamp = "2026-01-01T00:00:20Z".parse().unwrap();
-    let diagnosis = doctor(&Snapshot::new(objects, leases, now));
+    let diagnosis = doctor(&VipSnapshot::new(objects, leases, now));
     diagnosis
         .findings
         .into_iter()
@@ -113,10 +113,10 @@ fn a_vip_that_was_taken_for_a_node_and_a_load_balancer_of_nobody_are_told() {
 
 #[test]
 fn a_definition_that_is_missing_or_of_another_release_is_told() {
-    let mut snapshot = Snapshot::new(Objects::default(), &[], "2026-01-01T00:00:20Z".parse().unwrap());
+    let mut snapshot = VipSnapshot::new(Objects::default(), &[], "2026-01-01T00:00:20Z".parse().unwrap());
     let all = litek8s_crds::definitions();
     snapshot.definitions = all.iter().map(|one| (one.name_any(), Some(one.clone()))).collect();
-    let told = |snapshot: &Snapshot| -> Vec<String> {
+    let told = |snapshot: &VipSnapshot| -> Vec<String> {
         let found =
             VipDiagnosis::of(snapshot).findings.into_iter().filter(|found| found.reason != "NoConfig");
         found.map(|found| format!("{} {}", found.reason, found.object)).collect()

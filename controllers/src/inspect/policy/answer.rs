@@ -2,19 +2,17 @@
 
 use std::fmt;
 use std::net::IpAddr;
-use std::sync::Arc;
 
-use k8s_openapi::api::core::v1::Node;
 use kube::ResourceExt;
 use litek8s_crds::policy::{PolicyRef, Tier};
 use litek8s_policy_compiler::model::{Model, Reason, RuleRef, Side};
-use litek8s_policy_compiler::{dns_addresses, node_addresses};
+use litek8s_policy_compiler::node_addresses;
 use serde::Serialize;
 
-use super::Objects;
-use super::resolve::{Flow, name};
-use crate::inspect::node_state::NodeStates;
+use super::resolve::Flow;
+use crate::inspect::objects::key;
 use crate::inspect::paths::Mesh;
+use crate::inspect::snapshot::Snapshot;
 
 #[derive(Debug, Serialize)]
 pub(super) struct Answer {
@@ -63,15 +61,13 @@ struct Decision {
     would_drop: Option<String>,
 }
 
-pub(super) fn answer(objects: &Objects, flows: &[Flow]) -> Answer {
-    let model = Model::new(&objects.cluster);
-    let nodes: Vec<Arc<Node>> = objects.cluster.nodes.iter().cloned().map(Arc::new).collect();
+pub(super) fn answer(snapshot: &Snapshot, model: &Model<'_>, flows: &[Flow]) -> Answer {
     let mut connections: Vec<Explained> = Vec::new();
     for Flow { connection, service } in flows {
         let verdict = model.judge(connection);
         let [from, to] =
-            [connection.source, connection.destination].map(|address| end(objects, &model, address));
-        let is_dns = dns_addresses(objects.cluster.dns_service.as_ref()).contains(&to.address);
+            [connection.source, connection.destination].map(|address| end(snapshot, model, address));
+        let is_dns = snapshot.dns_addresses().contains(&to.address);
         let explained = Explained {
             allowed: verdict.allowed(),
             port: connection.port.map_or_else(|| "ICMP".to_owned(), |port| port.to_string()),
@@ -81,7 +77,7 @@ pub(super) fn answer(objects: &Objects, flows: &[Flow]) -> Answer {
             path: if is_dns {
                 "same node, which answers DNS itself".to_owned()
             } else {
-                path(&nodes, &from, &to)
+                path(snapshot, &from, &to)
             },
             from,
             to,
@@ -96,20 +92,18 @@ pub(super) fn answer(objects: &Objects, flows: &[Flow]) -> Answer {
             connections.push(explained);
         }
     }
-    let notes = notes(objects, &connections);
+    let notes = notes(snapshot, &connections);
     Answer { allowed: connections.iter().all(|explained| explained.allowed), connections, notes }
 }
 
-fn end(objects: &Objects, model: &Model<'_>, address: IpAddr) -> End {
-    let node = objects.cluster.nodes.iter().find(|node| node_addresses(node).contains(&address));
+fn end(snapshot: &Snapshot, model: &Model<'_>, address: IpAddr) -> End {
+    let node = snapshot.nodes.iter().find(|node| node_addresses(node).contains(&address));
     let (name, node) = match (model.pod_at(address), node) {
         (Some(pod), _) => {
-            (format!("pod {}", name(pod)), pod.spec.as_ref().and_then(|spec| spec.node_name.clone()))
+            (format!("pod {}", key(pod)), pod.spec.as_ref().and_then(|spec| spec.node_name.clone()))
         }
         (None, Some(node)) => (format!("node {}", node.name_any()), Some(node.name_any())),
-        (None, None) if dns_addresses(objects.cluster.dns_service.as_ref()).contains(&address) => {
-            ("the cluster's DNS".to_owned(), None)
-        }
+        (None, None) if snapshot.dns_addresses().contains(&address) => ("the cluster's DNS".to_owned(), None),
         (None, None) => ("outside".to_owned(), None),
     };
     End { address, name, node }
@@ -175,7 +169,7 @@ fn rule_name(rule: &RuleRef, direction: &str) -> String {
     }
 }
 
-fn path(nodes: &[Arc<Node>], from: &End, to: &End) -> String {
+fn path(snapshot: &Snapshot, from: &End, to: &End) -> String {
     let (source, destination) = match (&from.node, &to.node) {
         (Some(source), Some(destination)) if source == destination => return format!("same node ({source})"),
         (Some(source), Some(destination)) => (source, destination),
@@ -183,7 +177,7 @@ fn path(nodes: &[Arc<Node>], from: &End, to: &End) -> String {
         (None, Some(destination)) => return format!("from outside to {destination}"),
         (None, None) => return "outside the cluster".to_owned(),
     };
-    let mesh = Mesh::new(nodes, &NodeStates::without_leases(nodes));
+    let mesh = Mesh::new(&snapshot.nodes, &snapshot.states);
     // The mesh carries what is addressed to pods.
     let ends = mesh.get(source).zip(mesh.get(destination)).filter(|_| to.name.starts_with("pod "));
     let Some(path) = ends.and_then(|(from, to)| mesh.path(from, to)) else {
@@ -197,10 +191,10 @@ fn path(nodes: &[Arc<Node>], from: &End, to: &End) -> String {
     }
 }
 
-fn notes(objects: &Objects, connections: &[Explained]) -> Vec<String> {
-    let Some(statuses) = &objects.statuses else {
+fn notes(snapshot: &Snapshot, connections: &[Explained]) -> Vec<String> {
+    if !snapshot.policy_statuses.is_served() {
         return vec!["litek8s does not enforce policies in this cluster; this is what they mean".to_owned()];
-    };
+    }
     let decides = |policy: &String| {
         let mut decisions = connections.iter().flat_map(|explained| [&explained.egress, &explained.ingress]);
         decisions.any(|decision| decision.policies.contains(policy))
@@ -211,7 +205,7 @@ fn notes(objects: &Objects, connections: &[Explained]) -> Vec<String> {
         (loaded != all && decides(&policy))
             .then(|| format!("NetworkPolicy {policy} is in force on only {loaded} of {all} nodes"))
     };
-    statuses.iter().filter_map(note).collect()
+    snapshot.policy_statuses.iter().filter_map(note).collect()
 }
 
 impl fmt::Display for Answer {

@@ -5,12 +5,12 @@ use std::str::FromStr;
 
 use anyhow::{Context, Result, bail, ensure};
 use k8s_openapi::api::core::v1::{Pod, Service, ServicePort};
-use kube::ResourceExt;
 use litek8s_crds::policy::{Port, Protocol};
 use litek8s_policy_compiler::model::{Connection, Model};
-use litek8s_policy_compiler::{dns_addresses, named_ports, node_addresses, pod_addresses};
+use litek8s_policy_compiler::{named_ports, node_addresses, pod_addresses};
 
-use super::Objects;
+use crate::inspect::objects::{is_endpoint_ready, key, service_of};
+use crate::inspect::snapshot::Snapshot;
 
 /// The argument PORT.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -71,29 +71,28 @@ enum Target<'a> {
 
 /// The connections that the arguments stand for: one for each address family and backend.
 pub(super) fn flows(
-    objects: &Objects,
+    snapshot: &Snapshot,
+    model: &Model<'_>,
     namespace: &str,
-    from: &str,
-    to: &str,
+    [from, to]: [&str; 2],
     port: &WantedPort,
 ) -> Result<Vec<Flow>> {
-    let (Target::Addresses(sources) | Target::Pod(_, sources)) = target(objects, namespace, from)? else {
+    let (Target::Addresses(sources) | Target::Pod(_, sources)) = target(snapshot, namespace, from)? else {
         bail!("a Service opens no connections: give one of its pods as the client")
     };
-    let (service, destinations) = match target(objects, namespace, to)? {
+    let (service, destinations) = match target(snapshot, namespace, to)? {
         Target::Service(service) => {
             let found = ports(service).find(|(entry, number)| port.is(entry.name.as_deref(), *number));
             let offered = || ports(service).map(|(_, port)| port.to_string()).collect::<Vec<_>>().join(", ");
-            let (entry, _) = found.with_context(|| {
-                format!("Service {} has no such port, only: {}", name(service), offered())
-            })?;
-            (Some(service), backends(objects, service, entry)?)
+            let (entry, _) = found
+                .with_context(|| format!("Service {} has no such port, only: {}", key(service), offered()))?;
+            (Some(service), backends(snapshot, service, entry)?)
         }
         Target::Pod(pod, addresses) => (None, with_port(&addresses, port_of(Some(pod), port)?)),
-        Target::Addresses(addresses) => match frontend(objects, &addresses, port) {
-            Some((service, entry)) => (Some(service), backends(objects, service, entry)?),
+        Target::Addresses(addresses) => match frontend(snapshot, &addresses, port) {
+            Some((service, entry)) => (Some(service), backends(snapshot, service, entry)?),
             None => {
-                let pod = addresses.first().and_then(|&address| Model::new(&objects.cluster).pod_at(address));
+                let pod = addresses.first().and_then(|&address| model.pod_at(address));
                 (None, with_port(&addresses, port_of(pod, port)?))
             }
         },
@@ -101,14 +100,14 @@ pub(super) fn flows(
     let flows: Vec<Flow> = (destinations.into_iter())
         .filter_map(|(destination, port)| {
             let source = *sources.iter().find(|source| source.is_ipv4() == destination.is_ipv4())?;
-            Some(Flow { connection: Connection { source, destination, port }, service: service.map(name) })
+            Some(Flow { connection: Connection { source, destination, port }, service: service.map(key) })
         })
         .collect();
     ensure!(!flows.is_empty(), "{from} and {to} have no addresses of the same family");
     Ok(flows)
 }
 
-fn target<'a>(objects: &'a Objects, default_namespace: &str, text: &str) -> Result<Target<'a>> {
+fn target<'a>(snapshot: &'a Snapshot, default_namespace: &str, text: &str) -> Result<Target<'a>> {
     if let Ok(address) = text.parse::<IpAddr>() {
         return Ok(Target::Addresses(vec![address.to_canonical()]));
     }
@@ -117,29 +116,25 @@ fn target<'a>(objects: &'a Objects, default_namespace: &str, text: &str) -> Resu
         _ => ("pod", text),
     };
     if kind == "node" {
-        let node = objects.cluster.nodes.iter().find(|node| node.name_any() == rest);
+        let node = snapshot.nodes.named("", rest);
         return Ok(Target::Addresses(node_addresses(
             node.with_context(|| format!("there is no Node {rest:?}"))?,
         )));
     }
     let (namespace, short) = rest.split_once('/').unwrap_or((default_namespace, rest));
-    let exists = objects.cluster.namespaces.iter().any(|known| known.name_any() == namespace);
+    let exists = snapshot.namespaces.named("", namespace).is_some();
     ensure!(exists, "there is no namespace {namespace:?}, so no {text:?}");
     let full = format!("{namespace}/{short}");
-    let service = objects.services.iter().find(|service| name(*service) == full);
+    let service = snapshot.services.named(namespace, short);
     if kind != "pod" {
         return service.map(Target::Service).with_context(|| format!("there is no Service {full}"));
     }
-    let Some(pod) = objects.cluster.pods.iter().find(|pod| name(*pod) == full) else {
+    let Some(pod) = snapshot.pods.named(namespace, short) else {
         let hint =
             if service.is_some() { format!("; for the Service write svc/{full}") } else { String::new() };
         bail!("there is no pod {full}{hint}")
     };
-    let phase = pod.status.as_ref().and_then(|status| status.phase.as_deref());
-    ensure!(
-        !matches!(phase, Some("Succeeded" | "Failed")),
-        "pod {full} has finished, and has no address any more"
-    );
+    ensure!(!litek8s_podspec::is_terminal(pod), "pod {full} has finished, and has no address any more");
     let addresses = pod_addresses(pod);
     ensure!(!addresses.is_empty(), "pod {full} has no address yet");
     Ok(Target::Pod(pod, addresses))
@@ -153,7 +148,7 @@ fn port_of(pod: Option<&Pod>, wanted: &WantedPort) -> Result<Option<Port>> {
             let pod =
                 pod.with_context(|| format!("only pods and Services name ports: give {text:?} as a number"))?;
             let found = named_ports(pod).into_iter().find(|(name, port)| wanted.is(Some(name), *port));
-            Ok(Some(found.with_context(|| format!("pod {} has no port named {text:?}", name(pod)))?.1))
+            Ok(Some(found.with_context(|| format!("pod {} has no port named {text:?}", key(pod)))?.1))
         }
     }
 }
@@ -173,12 +168,12 @@ fn port(protocol: Option<&str>, number: i32) -> Option<Port> {
 
 /// The Service that answers on one of these addresses: by a cluster, external or load balancer address, or a node port.
 fn frontend<'a>(
-    objects: &'a Objects,
+    snapshot: &'a Snapshot,
     addresses: &[IpAddr],
     wanted: &WantedPort,
 ) -> Option<(&'a Service, &'a ServicePort)> {
-    let is_node = objects.cluster.nodes.iter().flat_map(node_addresses).any(|own| addresses.contains(&own));
-    objects.services.iter().find_map(|service| {
+    let is_node = snapshot.nodes.iter().flat_map(node_addresses).any(|own| addresses.contains(&own));
+    snapshot.services.iter().find_map(|service| {
         let spec = service.spec.as_ref()?;
         let balancer = service.status.as_ref().and_then(|status| status.load_balancer.as_ref());
         let balanced = balancer.into_iter().flat_map(|balancer| balancer.ingress.iter().flatten());
@@ -196,20 +191,16 @@ fn frontend<'a>(
 
 /// Where a port of a Service leads.
 fn backends(
-    objects: &Objects,
+    snapshot: &Snapshot,
     service: &Service,
     entry: &ServicePort,
 ) -> Result<Vec<(IpAddr, Option<Port>)>> {
-    let dns = dns_addresses(objects.cluster.dns_service.as_ref().filter(|dns| name(*dns) == name(service)));
-    if !dns.is_empty() {
+    let dns = snapshot.dns_addresses();
+    if !dns.is_empty() && key(service) == "kube-system/kube-dns" {
         return Ok(with_port(&dns, port(entry.protocol.as_deref(), entry.port)));
     }
     let mut backends = Vec::new();
-    for slice in objects.slices.iter().filter(|slice| slice.metadata.namespace == service.metadata.namespace)
-    {
-        if slice.labels().get("kubernetes.io/service-name") != service.metadata.name.as_ref() {
-            continue;
-        }
+    for slice in snapshot.slices.iter().filter(|slice| service_of(slice) == Some(key(service))) {
         let wanted = entry.name.as_deref().unwrap_or_default();
         let found =
             slice.ports.iter().flatten().find(|port| port.name.as_deref().unwrap_or_default() == wanted);
@@ -217,7 +208,7 @@ fn backends(
             continue;
         };
         for endpoint in slice.endpoints.iter().flatten() {
-            if endpoint.conditions.as_ref().and_then(|conditions| conditions.ready) != Some(false) {
+            if is_endpoint_ready(endpoint) {
                 let address = endpoint.addresses.first().and_then(|address| address.parse::<IpAddr>().ok());
                 backends.extend(address.map(|address| (address, Some(target))));
             }
@@ -228,12 +219,7 @@ fn backends(
     ensure!(
         !backends.is_empty(),
         "Service {} has no ready endpoint, so no connection reaches a policy",
-        name(service)
+        key(service)
     );
     Ok(backends)
-}
-
-/// `NAMESPACE/NAME`.
-pub(super) fn name<K: ResourceExt>(object: &K) -> String {
-    format!("{}/{}", object.namespace().unwrap_or_default(), object.name_any())
 }

@@ -5,12 +5,12 @@ use serde_json::{Value, json};
 
 use super::*;
 
-fn typed<T: DeserializeOwned>(value: Value) -> T {
-    serde_json::from_value(value).unwrap()
+fn typed<T: DeserializeOwned + kube::Resource>(value: Value) -> Listed<T> {
+    serde_json::from_value::<Vec<T>>(value).unwrap().into()
 }
 
 /// `web` on node `a` accepts `client` on its port `http`. Node `b` reaches `a` through `c`.
-fn objects() -> Objects {
+fn objects() -> Snapshot {
     let pod = |name: &str, node: &str, address: &str| {
         let container = json!({"name": "main", "ports": [{"name": "http", "containerPort": 8080}]});
         json!({"metadata": {"name": name, "namespace": "shop", "labels": {"app": name}},
@@ -21,7 +21,7 @@ fn objects() -> Objects {
         json!({"metadata": {"name": name, "annotations": {"litek8s.dev/wireguard-routes": routes}},
             "status": {"addresses": [{"type": "InternalIP", "address": address}]}})
     };
-    let cluster = Cluster {
+    let cluster = Snapshot {
         namespaces: typed(json!([{"metadata": {"name": "shop"}}])),
         nodes: typed(json!([
             node("a", "192.0.2.1", litek8s_crds::Route::Direct),
@@ -37,20 +37,23 @@ fn objects() -> Objects {
             "podSelector": {"matchLabels": {"app": "web"}},
             "ingress": [{"from": [{"podSelector": {"matchLabels": {"app": "client"}}}], "ports": [{"port": "http"}]}],
         }}])),
-        ..Cluster::default()
+        ..Snapshot::default()
     };
     let services = typed(json!([{"metadata": {"name": "front", "namespace": "shop"},
         "spec": {"clusterIPs": ["10.43.0.7"], "ports": [{"port": 80, "nodePort": 30080}]}}]));
     let slices = typed(json!([{
         "metadata": {"namespace": "shop", "labels": {"kubernetes.io/service-name": "front"}},
         "addressType": "IPv4", "ports": [{"port": 8080}], "endpoints": [{"addresses": ["10.42.0.2"]}]}]));
-    Objects { cluster, services, slices, statuses: Some(Vec::new()) }
+    let states = crate::inspect::NodeStates::without_leases(&cluster.nodes[..]);
+    Snapshot { services, slices, states, ..cluster }
 }
 
 fn explain(from: &str, to: &str, port: &str) -> String {
     let objects = objects();
-    let flows = port.parse().and_then(|port| resolve::flows(&objects, "shop", from, to, &port));
-    flows.map_or_else(|error| error.to_string(), |flows| answer::answer(&objects, &flows).to_string())
+    let cluster = objects.policy_input().unwrap();
+    let model = Model::new(&cluster);
+    let flows = port.parse().and_then(|port| resolve::flows(&objects, &model, "shop", [from, to], &port));
+    flows.map_or_else(|error| error.to_string(), |flows| answer::answer(&objects, &model, &flows).to_string())
 }
 
 #[test]

@@ -2,25 +2,14 @@
 
 use std::collections::BTreeMap;
 
-use k8s_openapi::api::apps::v1::{DaemonSet, Deployment, ReplicaSet, StatefulSet};
 use k8s_openapi::api::batch::v1::{CronJob, Job};
 use k8s_openapi::api::core::v1::Pod;
 use kube::{Resource, ResourceExt};
 use serde::Serialize;
 
 use crate::inspect::node_state::{NodeStates, stand_in_for};
-
-/// The objects that own pods, and the pods.
-#[derive(Debug, Default)]
-pub(in crate::inspect) struct Workloads {
-    pub(in crate::inspect) deployments: Vec<Deployment>,
-    pub(in crate::inspect) stateful_sets: Vec<StatefulSet>,
-    pub(in crate::inspect) daemon_sets: Vec<DaemonSet>,
-    pub(in crate::inspect) cron_jobs: Vec<CronJob>,
-    pub(in crate::inspect) replica_sets: Vec<ReplicaSet>,
-    pub(in crate::inspect) jobs: Vec<Job>,
-    pub(in crate::inspect) pods: Vec<Pod>,
-}
+use crate::inspect::objects::{controller, pod_condition, pod_state};
+use crate::inspect::snapshot::{Listed, Snapshot};
 
 /// A workload or a pod.
 #[derive(Debug, Serialize)]
@@ -39,8 +28,12 @@ struct Unclaimed(BTreeMap<(String, Option<String>), Vec<Workload>>);
 
 impl Unclaimed {
     /// Adds objects with what they own. An object without a status is left out unless it owns something.
-    fn add<K: Resource<DynamicType = ()>>(&mut self, objects: &[K], status: impl Fn(&K) -> Option<String>) {
-        for object in objects {
+    fn add<K: Resource<DynamicType = ()>>(
+        &mut self,
+        objects: &Listed<K>,
+        status: impl Fn(&K) -> Option<String>,
+    ) {
+        for object in objects.iter() {
             let namespace = object.namespace().unwrap_or_default();
             let owns = object
                 .uid()
@@ -51,7 +44,7 @@ impl Unclaimed {
             else {
                 continue;
             };
-            let owner = object.owner_references().iter().find(|owner| owner.controller == Some(true));
+            let owner = controller(object.meta());
             let workload =
                 Workload { kind: K::kind(&()).into_owned(), name: object.name_any(), status, owns };
             self.0.entry((namespace, owner.map(|owner| owner.uid.clone()))).or_default().push(workload);
@@ -60,12 +53,12 @@ impl Unclaimed {
 }
 
 /// By namespace. An object whose owner is of another kind, or is gone, stands at the top.
-pub(super) fn by_namespace(all: &Workloads, states: &NodeStates) -> BTreeMap<String, Vec<Workload>> {
+pub(super) fn by_namespace(all: &Snapshot) -> BTreeMap<String, Vec<Workload>> {
     let ready = |ready: Option<i32>, wanted: Option<i32>| {
         Some(format!("{}/{} ready", ready.unwrap_or(0), wanted.unwrap_or(1)))
     };
     let mut unclaimed = Unclaimed::default();
-    unclaimed.add(&all.pods, |pod| Some(pod_status(pod, states)));
+    unclaimed.add(&all.pods, |pod| Some(pod_status(pod, &all.states)));
     unclaimed.add(&all.replica_sets, |set| {
         let wanted = set.spec.replicas;
         let owned = !set.owner_references().is_empty();
@@ -115,34 +108,19 @@ fn cron_job_status(cron_job: &CronJob) -> String {
 
 /// The state as `kubectl get pods` has it, the node and the address.
 fn pod_status(pod: &Pod, states: &NodeStates) -> String {
-    let status = pod.status.clone().unwrap_or_default();
-    let containers = status.init_container_statuses.iter().chain(&status.container_statuses).flatten();
-    let mut waiting =
-        containers.filter_map(|container| container.state.as_ref()?.waiting.as_ref()?.reason.as_deref());
-    let false_condition = |kind: &str| {
-        status
-            .conditions
-            .iter()
-            .flatten()
-            .find(|condition| condition.type_ == kind && condition.status != "True")
-    };
-    let unscheduled = false_condition("PodScheduled").and_then(|condition| condition.reason.as_deref());
     let failed_host = states.failed_host(pod);
-    let state = match status.phase.as_deref().unwrap_or("Pending") {
-        _ if pod.metadata.deletion_timestamp.is_some() => "Terminating",
-        _ if failed_host.is_some() => "Unknown",
-        phase => status.reason.as_deref().or(waiting.next()).or(unscheduled).unwrap_or(phase),
-    };
-    let unready = (state == "Running" && false_condition("Ready").is_some()).then(|| "not ready".to_owned());
+    let is_unknown = failed_host.is_some() && pod.metadata.deletion_timestamp.is_none();
+    let state = if is_unknown { "Unknown" } else { pod_state(pod) };
+    let unready =
+        pod_condition(pod, "Ready", "False").filter(|_| state == "Running").map(|_| "not ready".to_owned());
+    let address = pod.status.as_ref().and_then(|status| status.pod_ip.clone());
     let node = pod.spec.as_ref().and_then(|spec| spec.node_name.as_ref());
     let node = node.map(|node| match failed_host {
         Some(host) => format!("on {node} ({})", host.state),
         None => format!("on {node}"),
     });
     let stand_in = stand_in_for(pod).map(|pod| format!("stand-in for {pod}"));
-    let parts: Vec<String> = [Some(state.to_owned()), unready, node, status.pod_ip.clone(), stand_in]
-        .into_iter()
-        .flatten()
-        .collect();
+    let parts: Vec<String> =
+        [Some(state.to_owned()), unready, node, address, stand_in].into_iter().flatten().collect();
     parts.join(", ")
 }

@@ -4,13 +4,12 @@ use std::time::Duration;
 
 use futures::StreamExt;
 use kube::{Client, ResourceExt};
-use litek8s_controllers::inspect::NodeStates;
+use litek8s_controllers::inspect::request::{self, Failure};
+use litek8s_controllers::inspect::{NodeStates, Scope, Snapshot};
 use litek8s_crds::{PROBES_PATH, Probe};
 use tokio::sync::watch;
 
-use crate::api::{self, Failure};
 use crate::servers::is_litek8s;
-use crate::{Cluster, Nodes};
 
 /// How many nodes are asked at a time.
 const CONCURRENCY: usize = 32;
@@ -20,7 +19,7 @@ const RECHECK_INTERVAL: Duration = Duration::from_secs(2);
 /// What a node has answered, by its name.
 pub(crate) type Answer = (String, Result<Vec<Probe>, Failure>);
 
-pub(crate) async fn ask_all(client: &Client, cluster: &Cluster) -> Vec<Answer> {
+pub(crate) async fn ask_all(client: &Client, cluster: &Snapshot) -> Vec<Answer> {
     let states = watch::Sender::new(cluster.states.clone());
     let mut asked = Vec::new();
     for node in cluster.ready_nodes() {
@@ -33,7 +32,7 @@ pub(crate) async fn ask_all(client: &Client, cluster: &Cluster) -> Vec<Answer> {
     let recheck = async {
         loop {
             tokio::time::sleep(RECHECK_INTERVAL).await;
-            states.send_replace(Nodes::read(client).await.states);
+            states.send_replace(Snapshot::read(client, Scope::Nodes, None).await.states);
         }
     };
     tokio::select! {
@@ -46,8 +45,8 @@ async fn ask(client: &Client, node: String, mut states: watch::Receiver<NodeStat
     let path = format!("/api/v1/nodes/{node}/proxy{PROBES_PATH}");
     let failed = async { drop(states.wait_for(|states| states.failed(&node).is_some()).await) };
     let answer = tokio::select! {
-        answer = api::json(client, &path) => answer,
-        () = failed => Err(Failure { code: None, message: "it fell silent".to_owned() }),
+        answer = request::json(client, &path) => answer,
+        () = failed => Err(Failure::new(None, "it fell silent")),
     };
     (node, answer)
 }

@@ -7,12 +7,11 @@ use std::time::Duration;
 use futures::StreamExt;
 use ipnet::IpNet;
 use k8s_openapi::api::core::v1::Service;
-use kube::Client;
+use litek8s_controllers::inspect::Listed;
 use litek8s_crds::{ProbeFailure, VipAddress};
 use tokio::net::TcpStream;
 
-use crate::api::{self, key};
-use crate::{Area, Cluster, Finding, Report, Severity};
+use crate::{Area, Finding, Report, Severity, Snapshot};
 
 const TIMEOUT: Duration = Duration::from_secs(5);
 const CONCURRENCY: usize = 128;
@@ -28,13 +27,9 @@ struct Target {
     network: String,
 }
 
-pub(super) async fn run(client: &Client, cluster: &Cluster, report: &mut Report) {
+pub(super) async fn run(cluster: &Snapshot, report: &mut Report) {
     let what = "connections to VIPs";
-    let addresses = match api::list::<VipAddress>(client).await {
-        Err(failure) if failure.code == Some(404) => return,
-        listed => listed,
-    };
-    let Some(addresses) = report.need(&addresses, Area::Vips, what) else { return };
+    let Some(addresses) = report.need(&cluster.addresses, Area::Vips, what) else { return };
     let Some(services) = report.need(&cluster.services, Area::Vips, what) else { return };
     let mut all: Vec<Target> = addresses.iter().flat_map(|address| targets(address, services)).collect();
     if all.len() > MAX_TARGETS {
@@ -50,13 +45,13 @@ pub(super) async fn run(client: &Client, cluster: &Cluster, report: &mut Report)
     report.findings.extend(results.into_iter().flatten());
 }
 
-fn targets(address: &VipAddress, services: &[Service]) -> Vec<Target> {
+fn targets(address: &VipAddress, services: &Listed<Service>) -> Vec<Target> {
     let spec = &address.spec;
     let name = format!("{}/{}", spec.service.namespace, spec.service.name);
     let vip =
         spec.virtual_cidr.parse::<IpNet>().ok().filter(|_| address.metadata.deletion_timestamp.is_none());
     let service =
-        services.iter().find(|service| key(*service) == name).and_then(|service| service.spec.as_ref());
+        services.named(&spec.service.namespace, &spec.service.name).and_then(|service| service.spec.as_ref());
     let ports = service.into_iter().flat_map(|service| service.ports.iter().flatten());
     let tcp = ports.filter(|port| port.protocol.as_deref().is_none_or(|protocol| protocol == "TCP"));
     let target = |port: i32| {
@@ -71,7 +66,7 @@ fn targets(address: &VipAddress, services: &[Service]) -> Vec<Target> {
     tcp.filter_map(|port| target(port.port)).collect()
 }
 
-async fn attempt(Target { address, service, node, network }: Target, cluster: &Cluster) -> Option<Finding> {
+async fn attempt(Target { address, service, node, network }: Target, cluster: &Snapshot) -> Option<Finding> {
     let failure = match tokio::time::timeout(TIMEOUT, TcpStream::connect(address)).await {
         Ok(connected) => ProbeFailure::from(connected.err()?),
         Err(_) => ProbeFailure::Timeout,

@@ -5,29 +5,27 @@ use std::collections::BTreeMap;
 use k8s_openapi::api::core::v1::Pod;
 use k8s_openapi::api::discovery::v1::Endpoint;
 use litek8s_controllers::inspect::NodeState;
+use litek8s_controllers::inspect::objects::{is_endpoint_ready, key, service_of};
 
-use super::{is_ready, selected, service_of};
-use crate::api::key;
-use crate::{Area, Cluster, Finding, Severity, stranded};
+use super::selected;
+use crate::{Area, Finding, Severity, Snapshot, stranded};
 
 /// By `namespace/name` of the Service.
-pub(super) fn findings(cluster: &Cluster) -> BTreeMap<String, Finding> {
+pub(super) fn findings(cluster: &Snapshot) -> BTreeMap<String, Finding> {
     let mut endpoints: BTreeMap<String, Vec<&Endpoint>> = BTreeMap::new();
-    for (service, slice) in
-        cluster.slices.iter().flatten().filter_map(|slice| Some((service_of(slice)?, slice)))
-    {
+    for (service, slice) in cluster.slices.iter().filter_map(|slice| Some((service_of(slice)?, slice))) {
         endpoints.entry(service).or_default().extend(slice.endpoints.iter().flatten());
     }
     let mut findings = BTreeMap::new();
-    for service in cluster.services.iter().flatten() {
-        let (key, pods) = (key(service), selected(service, cluster.pods.as_deref().unwrap_or_default()));
+    for service in cluster.services.iter() {
+        let (key, pods) = (key(service), selected(service, &cluster.pods));
         let found = endpoints.get(&key).and_then(|endpoints| finding(cluster, &key, endpoints, &pods));
         findings.extend(found.map(|found| (key, found)));
     }
     findings
 }
 
-fn finding(cluster: &Cluster, service: &str, endpoints: &[&Endpoint], pods: &[&Pod]) -> Option<Finding> {
+fn finding(cluster: &Snapshot, service: &str, endpoints: &[&Endpoint], pods: &[&Pod]) -> Option<Finding> {
     let found = |node: &str, message: String| {
         Finding::new(
             Severity::Error,
@@ -40,7 +38,8 @@ fn finding(cluster: &Cluster, service: &str, endpoints: &[&Endpoint], pods: &[&P
     };
     let failed = |endpoint: &Endpoint| cluster.states.failed(endpoint.node_name.as_deref()?);
     let mut usable = endpoints.to_vec();
-    usable.retain(|one| is_ready(one) && !failed(one).is_some_and(|node| node.state.is_unreachable()));
+    usable
+        .retain(|one| is_endpoint_ready(one) && !failed(one).is_some_and(|node| node.state.is_unreachable()));
     if usable.is_empty() {
         // The pods of a dead node are in no slice.
         let of_pod = || pods.iter().find_map(|pod| stranded::failed_node(cluster, pod));

@@ -2,20 +2,9 @@
 
 import { use } from "../api.js";
 import { h } from "../dom.js";
+import { diagnosis, findingList, findingsAbout } from "../findings.js";
 import { age, byName, counted, nat, quantity, roles, roundTrip } from "../format.js";
-import {
-  banner,
-  block,
-  card,
-  closeLink,
-  details,
-  empty,
-  facts,
-  missing,
-  nodeLink,
-  pill,
-  waitingItem,
-} from "../parts.js";
+import { banner, block, card, closeLink, details, empty, facts, missing, nodeLink, pill, when } from "../parts.js";
 import { to } from "../route.js";
 import { TONES, describe, endsAt, groupPairs, relaysOf } from "./pairs.js";
 
@@ -23,6 +12,7 @@ import { TONES, describe, endsAt, groupPairs, relaysOf } from "./pairs.js";
 /** @import { PairMetrics } from "../metrics.js" */
 
 const MAX_ITEMS = 5;
+const MAX_FINDINGS = 4;
 /** The states of a pair, the worst first. */
 const STATES = ["broken", "relayed", "unknown", "direct"];
 
@@ -54,20 +44,13 @@ function vipItem({ address, namespace, service, node, reason, since, problem }) 
   );
 }
 
-/** @param {Cluster} cluster @param {Link[]} pairs */
-export function summaryPanel({ nodes, links, vips, waiting, notices }, pairs) {
+/** @param {Cluster} cluster */
+export function summaryPanel({ nodes, links, vips, notices }) {
   const down = nodes.filter((node) => !node.ready);
   const groups = groupPairs(links, new Set(down.map(({ name }) => name)));
   const grouped = new Set(groups.flatMap((group) => group.pairs));
   // A node that is down explains all of its pairs.
   const others = links.filter((pair) => !grouped.has(pair) && !down.some(({ name }) => endsAt(pair, name)));
-  const nodeItem = (/** @type {ClusterNode} */ { name, ready, state, problems }) =>
-    h(
-      "li",
-      { key: name },
-      h("div.line", {}, h("span.grow", {}, nodeLink(name)), ready ? pill("warn", "problem") : pill("bad", state)),
-      h("p", {}, problems[0]),
-    );
   const pairItem = (/** @type {Link} */ pair) =>
     h(
       "li",
@@ -90,22 +73,21 @@ export function summaryPanel({ nodes, links, vips, waiting, notices }, pairs) {
       h("p", {}, [...cause, path].filter(Boolean).join("; ")),
     );
   };
-  const items = [
-    ...nodes.filter((node) => !node.ready || node.problems.length).map(nodeItem),
-    ...waiting.map(waitingItem),
-    ...STATES.flatMap((wanted) => [
-      ...groups.filter(({ state }) => state === wanted).map(groupItem),
-      ...others.filter(({ state }) => state === wanted).map(pairItem),
-    ]),
-  ];
-  const calm = pairs.length ? "All nodes are ready, and every pair is direct." : "All nodes are ready.";
+  const paths = STATES.flatMap((wanted) => [
+    ...groups.filter(({ state }) => state === wanted).map(groupItem),
+    ...others.filter(({ state }) => state === wanted).map(pairItem),
+  ]);
   const newest = vips.toSorted((a, b) => (b.since ?? 0) - (a.since ?? 0));
   return [
     card(
       "Needs attention",
-      null,
-      items.length ? firstItems(items, "item") : empty(missing(notices, "Node") ?? (nodes.length ? calm : "No nodes.")),
+      h("a.more", { href: to("doctor") }, "All findings"),
+      when(diagnosis(), ({ findings }) => [
+        findingList(findings.slice(0, MAX_FINDINGS)) || empty("Nothing was found."),
+        findings.length > MAX_FINDINGS && empty(`and ${counted(findings.length - MAX_FINDINGS, "more finding")}`),
+      ]),
     ),
+    paths.length > 0 && card("Paths that are not direct", null, firstItems(paths, "item")),
     card(
       "Latest VIP placements",
       h("a.more", { href: to("vips") }, "All VIPs"),
@@ -140,7 +122,7 @@ export function nodePanel(node, cluster, pairs, metrics) {
   return card(
     name,
     [node.ready ? pill("good", "ready") : pill("bad", node.state), closeLink({ node: "" })],
-    node.problems.map((problem) => banner(node.ready ? "warn" : "bad", problem)),
+    findingList(findingsAbout(`Node ${name}`)) || (node.evidence && banner("bad", node.evidence)),
     facts([
       ["Roles", roles(node).join(", ")],
       ["Addresses", node.addresses.join("\n")],

@@ -2,6 +2,7 @@
 
 import { use } from "../api.js";
 import { h } from "../dom.js";
+import { diagnosis, findingsWith } from "../findings.js";
 import { counted } from "../format.js";
 import { layout } from "../mesh/layout.js";
 import { MAX_DRAWN_PAIRS, drawLinks } from "../mesh/links.js";
@@ -28,7 +29,7 @@ export function meshView(cluster) {
   const metrics = pairs.length && (few || selected) ? pairMetrics(few ? "" : selected) : NO_PAIR_METRICS;
   return [
     notices(cluster.notices),
-    h("div.tiles", {}, nodesTile(cluster), meshTile(cluster, pairs), vipsTile(cluster), serversTile(), doctorTile()),
+    h("div.tiles", {}, doctorTile(), nodesTile(cluster), meshTile(cluster, pairs), vipsTile(cluster), serversTile()),
     h(
       "div.split",
       {},
@@ -38,7 +39,7 @@ export function meshView(cluster) {
         h("div.canvas", { after: size.observe }, picture(cluster, pairs, metrics, selected)),
         legend(pairs, metrics),
       ),
-      h("aside", {}, node ? nodePanel(node, cluster, pairs, metrics) : summaryPanel(cluster, pairs)),
+      h("aside", {}, node ? nodePanel(node, cluster, pairs, metrics) : summaryPanel(cluster)),
     ),
   ];
 }
@@ -137,13 +138,14 @@ function meshTile({ notices }, pairs) {
 }
 
 /** @param {Cluster} cluster */
-function vipsTile({ vips, waiting, notices }) {
-  const waits = waiting.length > 0 && counted(waiting.length, "Service waits", "Services wait");
+function vipsTile({ vips, notices }) {
+  const { length } = findingsWith(({ area }) => area === "vips");
+  const found = length > 0 && counted(length, "finding");
   if (!vips.length)
-    return tile("vips", "VIPs", waits ? "warn" : "idle", "–", missing(notices, "VipAddress") ?? (waits || "none"));
+    return tile("vips", "VIPs", found ? "warn" : "idle", "–", missing(notices, "VipAddress") ?? (found || "none"));
   const ready = vips.filter((vip) => vip.ready).length;
-  const note = waits ? `ready, ${waits}` : `ready on ${counted(new Set(vips.map((vip) => vip.node)).size, "node")}`;
-  return tile("vips", "VIPs", ready === vips.length && !waits ? "good" : "warn", share(ready, vips.length), note);
+  const note = found ? `ready, ${found}` : `ready on ${counted(new Set(vips.map((vip) => vip.node)).size, "node")}`;
+  return tile("vips", "VIPs", ready === vips.length && !found ? "good" : "warn", share(ready, vips.length), note);
 }
 
 /** @param {Failure | undefined} failure */
@@ -168,7 +170,7 @@ function serversTile() {
 }
 
 function doctorTile() {
-  const { data, failure } = use("findings", 15);
+  const { data, failure } = diagnosis();
   if (failure || !data) return tile("doctor", "Doctor", "idle", "–", whyNot(failure));
   const [errors, warnings, unchecked] = ["error", "warning", "unchecked"].map(
     (kind) => data.findings.filter(({ severity }) => severity === kind).length,

@@ -2,6 +2,7 @@
 
 import { use } from "../api.js";
 import { h } from "../dom.js";
+import { findingsAbout } from "../findings.js";
 import { byName, nat, quantity, roles } from "../format.js";
 import { instant } from "../metrics.js";
 import { card, empty, facts, field, missing, nodeLink, notices, pill, table, when } from "../parts.js";
@@ -41,6 +42,12 @@ function serverItem({ name, role, live, url, raftAddress }) {
   );
 }
 
+/** @param {ClusterNode} node */
+function status({ name, ready, state }) {
+  const finding = findingsAbout(`Node ${name}`).at(0);
+  return !ready ? pill("bad", state) : finding ? pill("warn", finding.reason) : pill("good", "ready");
+}
+
 /** @param {Cluster} cluster */
 function nodeTable({ nodes, vips, notices }) {
   const shown = nodes.filter(({ name }) => name.includes(parameter("filter"))).sort((a, b) => byName(a.name, b.name));
@@ -52,11 +59,7 @@ function nodeTable({ nodes, vips, notices }) {
       "tr",
       { key: node.name },
       h("td", {}, nodeLink(node.name)),
-      h(
-        "td",
-        { title: node.problems.join("\n") },
-        !node.ready ? pill("bad", node.state) : node.problems.length ? pill("warn", "problem") : pill("good", "ready"),
-      ),
+      h("td", { title: node.evidence }, status(node)),
       h("td", {}, roles(node).join(", ")),
       h("td", {}, h("code", {}, node.addresses[0])),
       h(

@@ -2,8 +2,9 @@
 
 import { use } from "../api.js";
 import { h } from "../dom.js";
+import { findingList, findingsWith } from "../findings.js";
 import { age } from "../format.js";
-import { banner, card, empty, events, field, missing, nodeLink, notices, pill, table, waitingItem } from "../parts.js";
+import { banner, card, empty, events, field, missing, nodeLink, notices, pill, table } from "../parts.js";
 import { parameter } from "../route.js";
 
 /** @param {Cluster} cluster */
@@ -33,7 +34,7 @@ export function vipsView(cluster) {
       ),
     );
   const rows = cluster.vips.filter(matches).map(row);
-  const waiting = cluster.waiting;
+  const findings = findingList(findingsWith(({ area }) => area === "vips"));
   return [
     notices(cluster.notices.filter(({ kind }) => kind !== "Node" && kind !== "Pod")),
     failure && banner("warn", `Failed to explain some placements: ${failure.message}`),
@@ -43,7 +44,7 @@ export function vipsView(cluster) {
       h(
         "div.stack",
         {},
-        waiting.length > 0 && card("Services that wait", null, h("ul.items", {}, waiting.map(waitingItem))),
+        findings && card("Needs attention", null, findings),
         card(
           "Virtual IPs",
           field("Filter", "filter", "oninput"),

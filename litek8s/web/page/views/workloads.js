@@ -2,6 +2,7 @@
 
 import { use } from "../api.js";
 import { h } from "../dom.js";
+import { findingList, findingsAbout } from "../findings.js";
 import { age, counted } from "../format.js";
 import {
   block,
@@ -126,6 +127,7 @@ function panel({ kind, namespace, name, schedule, pods }) {
   return card(
     name,
     [h("span.muted", {}, `${kind} in ${namespace}`), closeLink({ workload: "", ...NO_POD })],
+    findingList(findingsAbout(`${kind} ${namespace}/${name}`), 0),
     facts([
       ["Schedule", schedule],
       ["Images", [...new Set(pod?.containers.map(({ image }) => image))].join("\n")],

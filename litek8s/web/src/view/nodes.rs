@@ -1,26 +1,17 @@
-//! Nodes, with their roles, their NAT and what is wrong with them.
+//! Nodes, with their roles, their NAT and their state.
 
 use std::collections::BTreeMap;
 
-use k8s_openapi::api::core::v1::{Node, NodeCondition};
+use k8s_openapi::api::core::v1::Node;
 use kube::ResourceExt;
+use litek8s_controllers::inspect::objects::node_condition;
 use litek8s_controllers::inspect::{NodeState, NodeStates};
 use litek8s_crds::{NatClass, names, relays};
+use litek8s_podspec::is_terminal;
 use litek8s_policy_compiler::node_addresses;
 use serde::Serialize;
 
-use super::workloads::is_finished;
 use crate::objects::{Access, Objects};
-
-/// Conditions that are bad when they are true.
-const PROBLEMS: [&str; 6] = [
-    "MemoryPressure",
-    "DiskPressure",
-    "PIDPressure",
-    "NetworkUnavailable",
-    names::CONDITION_MESH_CONFLICT,
-    names::CONDITION_FIREWALL_DROPS,
-];
 
 #[derive(Debug, Serialize)]
 #[serde(rename_all = "camelCase")]
@@ -41,12 +32,13 @@ pub(super) struct NodeView {
     version: String,
     /// The pods that have not finished; `None` unless all pods are known.
     pods: Option<usize>,
-    problems: Vec<String>,
+    /// What was observed of a node that is not ready.
+    evidence: Option<String>,
 }
 
 pub(super) fn nodes(objects: &Objects, states: &NodeStates) -> Vec<NodeView> {
     let mut pods: BTreeMap<&str, usize> = BTreeMap::new();
-    let running = objects.pods.iter().filter(|pod| !is_finished(pod));
+    let running = objects.pods.iter().filter(|pod| !is_terminal(pod));
     for node in running.filter_map(|pod| pod.spec.as_ref()?.node_name.as_deref()) {
         *pods.entry(node).or_default() += 1;
     }
@@ -58,19 +50,8 @@ pub(super) fn nodes(objects: &Objects, states: &NodeStates) -> Vec<NodeView> {
 fn view(node: &Node, states: &NodeStates, pods: Option<usize>) -> NodeView {
     let name = node.name_any();
     let (state, evidence) = (states.of(&name), states.failed(&name).map(|node| node.evidence.clone()));
-    let nat = conditions(node).find(|condition| condition.type_ == names::CONDITION_BEHIND_NAT);
+    let nat = node_condition(node, names::CONDITION_BEHIND_NAT);
     let nat = NatClass::of_reason(nat.and_then(|condition| condition.reason.as_deref()).unwrap_or_default());
-    let is_problem = |condition: &&NodeCondition| {
-        condition.status == "True" && PROBLEMS.contains(&condition.type_.as_str())
-    };
-    let describe = |condition: &NodeCondition| {
-        format!(
-            "{}={}: {}",
-            condition.type_,
-            condition.status,
-            condition.message.as_deref().unwrap_or_default()
-        )
-    };
     let (spec, info) =
         (node.spec.as_ref(), node.status.as_ref().and_then(|status| status.node_info.as_ref()));
     NodeView {
@@ -87,12 +68,8 @@ fn view(node: &Node, states: &NodeStates, pods: Option<usize>) -> NodeView {
         pod_networks: spec.and_then(|spec| spec.pod_cidrs.clone()).unwrap_or_default(),
         version: info.map(|info| info.kubelet_version.clone()).unwrap_or_default(),
         pods,
-        problems: evidence.into_iter().chain(conditions(node).filter(is_problem).map(describe)).collect(),
+        evidence,
     }
-}
-
-fn conditions(node: &Node) -> impl Iterator<Item = &NodeCondition> {
-    node.status.iter().flat_map(|status| status.conditions.iter().flatten())
 }
 
 fn is_in_mesh(node: &Node) -> bool {
@@ -107,7 +84,7 @@ mod tests {
     use crate::objects::listing;
 
     #[test]
-    fn a_node_shows_its_nat_and_problems_and_counts_pods_only_if_all_are_known() {
+    fn a_node_shows_its_nat_and_evidence_and_counts_pods_only_if_all_are_known() {
         let conditions = json!([
             {"type": "Ready", "status": "Unknown", "message": "silent"},
             {"type": "DiskPressure", "status": "False"},
@@ -120,7 +97,7 @@ mod tests {
             (node.ready, node.in_mesh, node.nat, node.pods),
             (false, false, "EndpointDependent", None)
         );
-        assert_eq!(node.problems, ["silent"]);
+        assert_eq!(node.evidence.as_deref(), Some("silent"));
         let pod = |phase: &str| json!({"metadata": {"name": phase}, "spec": {"nodeName": "a", "containers": []}, "status": {"phase": phase}});
         objects.pods = listing(json!([pod("Running"), pod("Succeeded")]));
         assert_eq!(nodes(&objects, &objects.node_states())[0].pods, Some(1));

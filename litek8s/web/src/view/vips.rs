@@ -3,7 +3,6 @@
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 
-use k8s_openapi::api::core::v1::Service;
 use kube::ResourceExt;
 use litek8s_controllers::inspect::{NodeHealth, NodeStates};
 use litek8s_crds::{VipAddress, names};
@@ -26,30 +25,6 @@ pub(super) struct Vip {
     ready: bool,
     /// Why it is not ready.
     problem: Option<String>,
-}
-
-/// A Service of which not every VIP works, in the words of its condition.
-#[derive(Debug, Serialize)]
-pub(super) struct Waiting {
-    namespace: String,
-    name: String,
-    reason: String,
-    message: String,
-}
-
-pub(super) fn waiting(objects: &Objects) -> Vec<Waiting> {
-    let view = |service: &Service| {
-        let conditions = service.status.as_ref()?.conditions.as_ref()?;
-        let unmet =
-            conditions.iter().find(|one| one.type_ == names::CONDITION_VIPS_READY && one.status != "True")?;
-        Some(Waiting {
-            namespace: service.namespace().unwrap_or_default(),
-            name: service.name_any(),
-            reason: unmet.reason.clone(),
-            message: unmet.message.clone(),
-        })
-    };
-    objects.services.iter().filter_map(view).collect()
 }
 
 /// One entry per address, in their numerical order. During a move, that of the new node.
@@ -102,21 +77,6 @@ mod tests {
                 "interface": "eth1", "virtualCIDR": format!("{address}/24"), "gatewayIP": "203.0.113.1",
                 "firewallMark": 1, "routeTable": 1, "routingPriority": 1},
             "status": {"conditions": [ready]}})
-    }
-
-    #[test]
-    fn a_service_waits_while_its_condition_is_false() {
-        let service = |status: &str| {
-            let condition = json!({"type": names::CONDITION_VIPS_READY, "status": status, "reason": "PoolExhausted",
-                "message": "", "lastTransitionTime": "2026-01-01T00:00:00Z"});
-            json!({"metadata": {"name": status}, "status": {"conditions": [condition]}})
-        };
-        let services = listing(json!([service("True"), service("False"), {"metadata": {"name": "plain"}}]));
-        let found = waiting(&Objects { services, ..Objects::default() });
-        assert_eq!(
-            json!(found),
-            json!([{"namespace": "", "name": "False", "reason": "PoolExhausted", "message": ""}])
-        );
     }
 
     #[test]

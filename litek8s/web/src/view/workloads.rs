@@ -2,10 +2,12 @@
 
 use std::collections::BTreeMap;
 
-use k8s_openapi::api::core::v1::{ContainerStatus, Pod};
-use k8s_openapi::apimachinery::pkg::apis::meta::v1::OwnerReference;
+use k8s_openapi::api::core::v1::Pod;
 use kube::ResourceExt;
 use kube::api::ObjectMeta;
+use litek8s_controllers::inspect::objects::{
+    container_statuses, containers, controller, is_pod_ready, pod_state,
+};
 use litek8s_controllers::inspect::{NodeState, NodeStates, stand_in_for};
 use serde::Serialize;
 
@@ -117,49 +119,17 @@ fn named(beside: &ObjectMeta, kind: &str, name: &str) -> Owner {
     }
 }
 
-fn controller(metadata: &ObjectMeta) -> Option<&OwnerReference> {
-    metadata.owner_references.iter().flatten().find(|owner| owner.controller == Some(true))
-}
-
 fn cron_job_of(metadata: &ObjectMeta) -> Option<&str> {
     controller(metadata).filter(|owner| owner.kind == "CronJob").map(|owner| owner.name.as_str())
 }
 
-fn phase(pod: &Pod) -> &str {
-    pod.status.as_ref().and_then(|status| status.phase.as_deref()).unwrap_or("Pending")
-}
-
-pub(super) fn is_finished(pod: &Pod) -> bool {
-    matches!(phase(pod), "Succeeded" | "Failed")
-}
-
-fn container_statuses(pod: &Pod) -> impl Iterator<Item = &ContainerStatus> {
-    pod.status
-        .iter()
-        .flat_map(|status| status.init_container_statuses.iter().chain(&status.container_statuses).flatten())
-}
-
-/// Why a container does not run, unless it has succeeded or is about to start.
-fn container_problem(status: &ContainerStatus) -> Option<&str> {
-    let state = status.state.as_ref()?;
-    let failed = state.terminated.as_ref().filter(|ended| ended.exit_code != 0);
-    let waiting = state.waiting.as_ref().and_then(|waiting| waiting.reason.as_deref());
-    let waiting = waiting.filter(|reason| !matches!(*reason, "ContainerCreating" | "PodInitializing"));
-    failed.map(|ended| ended.reason.as_deref().unwrap_or("Error")).or(waiting)
-}
-
 fn health(pod: &Pod) -> (Health, &str) {
-    let mut conditions = pod.status.iter().flat_map(|status| status.conditions.iter().flatten());
-    let ready = conditions.any(|condition| condition.type_ == "Ready" && condition.status == "True");
-    let reason = pod.status.as_ref().and_then(|status| status.reason.as_deref());
-    match (phase(pod), container_statuses(pod).find_map(container_problem)) {
-        _ if pod.metadata.deletion_timestamp.is_some() => (Health::Waiting, "Terminating"),
-        ("Succeeded", _) => (Health::Finished, "Completed"),
-        ("Failed", problem) => (Health::Failing, reason.or(problem).unwrap_or("Failed")),
-        (_, Some(problem)) => (Health::Failing, problem),
-        ("Running", None) if ready => (Health::Ready, "Running"),
-        ("Running", None) => (Health::Waiting, "NotReady"),
-        (phase, None) => (Health::Waiting, phase),
+    match pod_state(pod) {
+        "Running" if is_pod_ready(pod) => (Health::Ready, "Running"),
+        "Running" => (Health::Waiting, "NotReady"),
+        "Succeeded" => (Health::Finished, "Completed"),
+        state @ ("Pending" | "SchedulingGated" | "Terminating" | "Unknown") => (Health::Waiting, state),
+        problem => (Health::Failing, problem),
     }
 }
 
@@ -170,8 +140,6 @@ fn view(pod: &Pod, states: &NodeStates) -> PodView {
         (None, (health, status)) if stand_in_for(pod).is_some() => (health, format!("{status}, stand-in")),
         (None, (health, status)) => (health, status.to_owned()),
     };
-    let containers =
-        pod.spec.iter().flat_map(|spec| spec.containers.iter().chain(spec.init_containers.iter().flatten()));
     PodView {
         name: pod.name_any(),
         node: pod.spec.as_ref().and_then(|spec| spec.node_name.clone()),
@@ -180,7 +148,7 @@ fn view(pod: &Pod, states: &NodeStates) -> PodView {
         status,
         restarts: container_statuses(pod).map(|status| status.restart_count).fold(0, i32::saturating_add),
         created: pod.metadata.creation_timestamp.as_ref().map(|time| time.0.as_second()),
-        containers: containers
+        containers: containers(pod)
             .map(|one| ContainerView { name: one.name.clone(), image: one.image.clone().unwrap_or_default() })
             .collect(),
     }

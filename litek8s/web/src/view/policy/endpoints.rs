@@ -6,13 +6,15 @@ use std::net::IpAddr;
 use k8s_openapi::api::core::v1::{Pod, Service};
 use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
 use kube::ResourceExt;
+use litek8s_controllers::inspect::objects::containers;
 use litek8s_crds::policy::{Port, Protocol};
+use litek8s_podspec::is_terminal;
 use litek8s_policy_compiler::{dns_addresses, pod_addresses};
 use serde::Serialize;
 
 use super::Question;
 use crate::objects::Objects;
-use crate::view::workloads::{Owner, is_finished, owner};
+use crate::view::workloads::{Owner, owner};
 
 pub(super) const MAX_WORKLOADS: usize = 40;
 const MAX_PORTS: usize = 8;
@@ -103,15 +105,13 @@ pub(super) fn select(objects: &Objects, question: &Question) -> Selection {
 fn is_selectable(pod: &Pod) -> bool {
     pod.spec.as_ref().is_some_and(|spec| spec.host_network != Some(true))
         && pod.metadata.deletion_timestamp.is_none()
-        && !is_finished(pod)
+        && !is_terminal(pod)
         && !pod_addresses(pod).is_empty()
 }
 
 /// The ports that a pod declares; else those that the ingress rules of its namespace name; else that of HTTP.
 fn ports(objects: &Objects, pod: &Pod) -> Vec<Port> {
-    let containers =
-        pod.spec.iter().flat_map(|spec| spec.containers.iter().chain(spec.init_containers.iter().flatten()));
-    let declared = containers.flat_map(|container| container.ports.iter().flatten());
+    let declared = containers(pod).flat_map(|container| container.ports.iter().flatten());
     let mut found: BTreeSet<Port> =
         declared.filter_map(|one| port(one.protocol.as_deref(), one.container_port)).collect();
     if found.is_empty() {

@@ -1,48 +1,46 @@
 //! Requests to the API, each with a time limit. All of them are `GET`s.
 
-use std::fmt;
 use std::time::Duration;
 
+use kube::Client;
 use kube::client::Body;
-use kube::{Client, ResourceExt};
-use litek8s_client::{Object, Selector};
 use litek8s_daemon::message::readable;
 use serde::de::DeserializeOwned;
 
-use crate::{Area, Finding, Severity};
+use super::finding::{Area, Finding, Severity};
 
 /// The time for one request, or for all pages of one list.
 const TIMEOUT: Duration = Duration::from_secs(30);
 
-/// All objects of a kind, or why they could not be listed.
-pub(crate) type Listed<K> = Result<Vec<K>, Failure>;
-
 /// A request without the wanted answer.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Failure {
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[error("{message}")]
+#[non_exhaustive]
+pub struct Failure {
     /// The HTTP status, if there was a response.
-    pub(crate) code: Option<u16>,
-    pub(crate) message: String,
+    pub code: Option<u16>,
+    /// The cause, in words.
+    pub message: String,
 }
 
 impl Failure {
-    pub(crate) fn is_forbidden(&self) -> bool {
+    /// A failure with this status and cause.
+    pub fn new(code: Option<u16>, message: impl Into<String>) -> Self {
+        Self { code, message: message.into() }
+    }
+
+    /// Whether the user lacks a right.
+    pub fn is_forbidden(&self) -> bool {
         matches!(self.code, Some(401 | 403))
     }
 
     /// The finding that `what` was not checked because of this.
-    pub(crate) fn unchecked(&self, area: Area, what: &str) -> Finding {
+    pub fn unchecked(&self, area: Area, what: &str) -> Finding {
         let (reason, cure) = match self.is_forbidden() {
             true => ("Forbidden", "use a kubeconfig with that right"),
             false => ("RequestFailed", "see the findings about the servers, and run this again"),
         };
         Finding::new(Severity::Unchecked, area, what, reason, &self.message).with_cure(cure)
-    }
-}
-
-impl fmt::Display for Failure {
-    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        formatter.write_str(&self.message)
     }
 }
 
@@ -56,17 +54,13 @@ impl From<anyhow::Error> for Failure {
 }
 
 /// The result of `request`, if it comes in time.
-pub(crate) async fn limited<T>(request: impl Future<Output = anyhow::Result<T>>) -> Result<T, Failure> {
+pub(super) async fn limited<T>(request: impl Future<Output = anyhow::Result<T>>) -> Result<T, Failure> {
     let late = |_| Failure { code: None, message: format!("no answer within {} s", TIMEOUT.as_secs()) };
     Ok(tokio::time::timeout(TIMEOUT, request).await.map_err(late)??)
 }
 
-pub(crate) async fn list<K: Object>(client: &Client) -> Listed<K> {
-    limited(async { Ok(litek8s_client::list(client, Selector::all()).await?) }).await
-}
-
 /// The body of a successful response. That of another one is the failure's message.
-pub(crate) async fn text(client: &Client, path: &str) -> Result<String, Failure> {
+pub async fn text(client: &Client, path: &str) -> Result<String, Failure> {
     let (status, body) = limited(async {
         let response = client.send(http::Request::get(path).body(Body::empty())?).await?;
         Ok((response.status(), response.into_body().collect_bytes().await?))
@@ -81,13 +75,9 @@ pub(crate) async fn text(client: &Client, path: &str) -> Result<String, Failure>
     Err(Failure { code: Some(status.as_u16()), message })
 }
 
-pub(crate) async fn json<T: DeserializeOwned>(client: &Client, path: &str) -> Result<T, Failure> {
+/// The same, decoded.
+pub async fn json<T: DeserializeOwned>(client: &Client, path: &str) -> Result<T, Failure> {
     let unreadable =
         |error| Failure { code: None, message: format!("the answer to {path} is unreadable: {error}") };
     serde_json::from_str(&text(client, path).await?).map_err(unreadable)
-}
-
-/// `namespace/name`
-pub(crate) fn key(object: &impl ResourceExt) -> String {
-    format!("{}/{}", object.namespace().unwrap_or_default(), object.name_any())
 }

@@ -1,0 +1,81 @@
+//! How all checks and views read a name, a condition or the state of a pod. Pure.
+
+use k8s_openapi::api::core::v1::{Container, ContainerStatus, Node, NodeCondition, Pod, PodCondition};
+use k8s_openapi::api::discovery::v1::{Endpoint, EndpointSlice};
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::OwnerReference;
+use kube::ResourceExt;
+use kube::api::ObjectMeta;
+
+/// `namespace/name`
+pub fn key<K: ResourceExt>(object: &K) -> String {
+    format!("{}/{}", object.namespace().unwrap_or_default(), object.name_any())
+}
+
+/// The owner that controls an object.
+pub fn controller(metadata: &ObjectMeta) -> Option<&OwnerReference> {
+    metadata.owner_references.iter().flatten().find(|owner| owner.controller == Some(true))
+}
+
+/// A node's condition of this type.
+pub fn node_condition<'a>(node: &'a Node, kind: &str) -> Option<&'a NodeCondition> {
+    node.status.as_ref()?.conditions.as_ref()?.iter().find(|condition| condition.type_ == kind)
+}
+
+/// A pod's condition of this type, if it has this status.
+pub fn pod_condition<'a>(pod: &'a Pod, kind: &str, status: &str) -> Option<&'a PodCondition> {
+    pod.status
+        .as_ref()?
+        .conditions
+        .as_ref()?
+        .iter()
+        .find(|found| found.type_ == kind && found.status == status)
+}
+
+/// Whether a pod last reported that it is ready.
+pub fn is_pod_ready(pod: &Pod) -> bool {
+    pod_condition(pod, "Ready", "True").is_some()
+}
+
+/// A pod's containers, then its init containers.
+pub fn containers(pod: &Pod) -> impl Iterator<Item = &Container> {
+    pod.spec.iter().flat_map(|spec| spec.containers.iter().chain(spec.init_containers.iter().flatten()))
+}
+
+/// The statuses of a pod's containers, in the order in which they start.
+pub fn container_statuses(pod: &Pod) -> impl Iterator<Item = &ContainerStatus> {
+    pod.status
+        .iter()
+        .flat_map(|status| status.init_container_statuses.iter().chain(&status.container_statuses).flatten())
+}
+
+/// Why a container does not run, unless it has succeeded or is about to start.
+pub fn container_problem(status: &ContainerStatus) -> Option<&str> {
+    let state = status.state.as_ref()?;
+    let failed = state.terminated.as_ref().filter(|ended| ended.exit_code != 0);
+    let waiting = state.waiting.as_ref().and_then(|waiting| waiting.reason.as_deref());
+    let waiting = waiting.filter(|reason| !matches!(*reason, "ContainerCreating" | "PodInitializing"));
+    failed.map(|ended| ended.reason.as_deref().unwrap_or("Error")).or(waiting)
+}
+
+/// A pod's state in one word: what keeps it from running, or else its phase.
+pub fn pod_state(pod: &Pod) -> &str {
+    if pod.metadata.deletion_timestamp.is_some() {
+        return "Terminating";
+    }
+    let Some(status) = &pod.status else { return "Pending" };
+    let phase = status.phase.as_deref().unwrap_or("Pending");
+    let unscheduled = pod_condition(pod, "PodScheduled", "False").and_then(|found| found.reason.as_deref());
+    let problem =
+        status.reason.as_deref().or(container_statuses(pod).find_map(container_problem)).or(unscheduled);
+    problem.filter(|_| phase != "Succeeded").unwrap_or(phase)
+}
+
+/// Whether an endpoint gets new connections.
+pub fn is_endpoint_ready(endpoint: &Endpoint) -> bool {
+    endpoint.conditions.as_ref().and_then(|all| all.ready) != Some(false)
+}
+
+/// The Service of a slice, as `namespace/name`.
+pub fn service_of(slice: &EndpointSlice) -> Option<String> {
+    Some(format!("{}/{}", slice.namespace()?, slice.labels().get("kubernetes.io/service-name")?))
+}
