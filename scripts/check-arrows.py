@@ -11,7 +11,7 @@ ARROWS = {
     "migrate": {"apiserver", "manifests", "kubelet", "runtime", "dns", "install", "podspec", "client", "crds", "daemon"},
     "kubeconfig": {"daemon"},
     "manifests": {"machinery", "daemon"},
-    "doctor": {"podspec", "client", "controllers", "crds", "daemon"},
+    "doctor": {"podspec", "client", "controllers", "policy-compiler", "crds", "daemon"},
     "storage": {"podspec", "client", "daemon"},
     "install": {"client", "firewall", "kernel", "daemon"},
     "firewall": {"daemon"},

@@ -9,6 +9,8 @@ mod embed;
 mod explain;
 mod finding;
 mod links;
+mod members;
+mod network;
 mod node_state;
 pub mod objects;
 mod paths;
@@ -27,10 +29,12 @@ use litek8s_crds::names;
 use serde::Serialize;
 
 use crate::vip::Details;
-pub use doctor::{MeshDiagnosis, VipDiagnosis, diagnose_mesh, diagnose_vips};
+pub use doctor::{MeshDiagnosis, Reported, VipDiagnosis, diagnose_mesh, diagnose_vips};
 pub use embed::{client, policy_reason, vip_explanation};
 pub use finding::{Area, Finding, Severity, printable};
 pub use links::{MeshLink, mesh_links};
+pub use members::Members;
+pub use network::Network;
 pub use node_state::{NodeHealth, NodeState, NodeStates, out_of_service_fix, stand_in_for};
 pub use policy::{ExplainPolicy, explain_policy};
 use snapshot::vips::VipSnapshot;
@@ -108,6 +112,9 @@ async fn print_explanation(options: Explain) -> anyhow::Result<()> {
     let snapshot = read(&options.asking).await?;
     let answer = explain::explain(&snapshot);
     let Some(asked) = &options.service else { return print(options.asking.output, &answer) };
+    if let Some(vip) = answer.api_vips.iter().find(|vip| vip.name == *asked) {
+        return print(options.asking.output, vip);
+    }
     let service = answer.find(&snapshot, &options.namespace, asked)?;
     print(options.asking.output, service)
 }

@@ -7,6 +7,7 @@ interface Routes {
   policy: Matrix;
   placements: { services: { addresses: { address: string; node: string | null; explanation: string }[] }[] };
   findings: { areas: { area: string; summary: string; severity?: Finding["severity"] }[]; findings: Finding[] };
+  network: { servers: Item[]; network: Item[]; unread?: string[] };
   logs: string;
   servers: { servers: Server[] };
   query: { data: { result: { metric: Labels; value: [number, string] }[] } };
@@ -72,8 +73,7 @@ interface Link {
 
 interface Vip {
   address: string;
-  namespace: string;
-  service: string;
+  services: string[];
   network: string;
   node: string;
   reason: string | null;
@@ -158,6 +158,15 @@ interface Finding {
   message: string;
   cure: string;
   effects?: Finding[];
+}
+
+interface Item {
+  kind: string;
+  name: string;
+  status: string;
+  severity?: Finding["severity"];
+  problem?: string;
+  owns?: Item[];
 }
 
 interface Server {

@@ -70,6 +70,7 @@ async fn policies_hold_on_every_path() -> Result<()> {
             ("probes", paths::probes_pass_and_other_nodes_do_not),
             ("gateways", paths::egress_through_a_gateway_is_judged_by_its_destination),
             ("explain", explain::the_answer_is_what_packets_do),
+            ("explained sources", explain::the_source_is_the_one_that_the_pod_sees),
             ("relays", paths::a_relay_changes_no_verdict),
         ],
     )

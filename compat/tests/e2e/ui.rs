@@ -102,6 +102,7 @@ async fn the_page_follows_the_cluster_in_chromium() -> Result<()> {
     a_cut_shows_the_relay(&mut browser, &cluster)?;
     a_policy_shows_in_the_matrix(&mut browser, &cluster)?;
     servers_findings_and_metrics_are_shown(&mut browser)?;
+    findings_lead_and_the_network_is_shown(&mut browser, &cluster)?;
     a_dead_nodes_vip_moves(&mut browser, &cluster).await?;
 
     admin.process.terminate()?;
@@ -194,6 +195,24 @@ fn servers_findings_and_metrics_are_shown(browser: &mut Chromium) -> Result<()> 
     browser.submit("input[name=query]", r#"max by (job) (up{job="apiserver"})"#)?;
     browser.sees(".series li", "job=apiserver")?;
     browser.sees(".trace path[d^=M]", "")
+}
+
+fn findings_lead_and_the_network_is_shown(browser: &mut Chromium, cluster: &Cluster) -> Result<()> {
+    cluster.kubectl.apply(&list(&[
+        crate::gateways::gateway("office", "172.30.0.0/24"),
+        json!({"apiVersion": "litek8s.dev/v1", "kind": "MeshPeer", "metadata": {"name": "phone"},
+            "spec": {"publicKey": format!("{:042}A=", 7)}}),
+        json!({"apiVersion": "netwrangler.dev/v1", "kind": "BgpPeer", "metadata": {"name": "router"},
+            "spec": {"address": "203.0.113.254", "peerASN": 64512, "localASN": 64513}}),
+    ]))?;
+    browser.click("nav a", "Network")?;
+    browser.sees("[data-kind=VipNetwork] [data-kind=VIP]", "on node-1, of default/web")?;
+    browser.sees("[data-kind=VipGateway] .problem", "NoPod")?;
+    browser.sees("[data-kind=MeshPeer]", "through node-3, not connected")?;
+    browser.sees("[data-kind=BgpPeer] .problem", "Unused")?;
+    browser.click("nav a", "Overview")?;
+    browser.sees("aside .findings li:first-child", "VipGateway office")?;
+    browser.sees("aside .findings li", "BgpPeer router")
 }
 
 async fn a_dead_nodes_vip_moves(browser: &mut Chromium, cluster: &Cluster) -> Result<()> {

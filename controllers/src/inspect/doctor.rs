@@ -3,6 +3,7 @@
 
 mod cures;
 mod mesh;
+mod reported;
 mod specs;
 
 use std::collections::BTreeSet;
@@ -25,6 +26,7 @@ use crate::definitions;
 use crate::vip::{AddressState, Verdict};
 use cures::cure;
 pub use mesh::{MeshDiagnosis, diagnose_mesh};
+pub use reported::Reported;
 
 /// How to mend a missing or outdated definition.
 const APPLY: &str = "apply crds/manifests, or upgrade the chart with crds.enabled=true";
@@ -108,15 +110,15 @@ impl VipDiagnosis {
             objects.configs.len(),
             objects.networks.len(),
             objects.gateways.len(),
+            snapshot.reported.len(),
             snapshot.facts.services.len(),
         ];
-        let mut diagnosis = Self { in_use: counts != [0; 4], ..Self::default() };
+        let mut diagnosis = Self { in_use: counts != [0; 5], ..Self::default() };
         diagnosis.definitions(snapshot);
         diagnosis.objects(snapshot);
         diagnosis.findings.extend(specs::findings(snapshot));
         diagnosis.agents(snapshot);
         diagnosis.statuses(snapshot);
-        diagnosis.gateways(snapshot);
         diagnosis.mistaken(snapshot);
         diagnosis.overlooked(snapshot);
         diagnosis
@@ -203,6 +205,9 @@ impl VipDiagnosis {
             let ready = states.iter().filter(|state| **state == AddressState::Ready).count();
             self.requested += service.addresses.len();
             self.ready += ready;
+            if service.verdict.good && service.verdict.reason == "AnnotationIgnored" {
+                self.find(false, &object, &service.verdict.reason, &service.verdict.message);
+            }
             let is_explained = ready == states.len() && ready < service.addresses.len();
             if !service.verdict.good && !is_explained {
                 let refusals = states.into_iter().filter_map(|state| match state {
@@ -268,47 +273,9 @@ impl VipDiagnosis {
         for address in
             snapshot.objects.addresses.iter().filter(|one| snapshot.states.failed(&one.spec.node).is_none())
         {
-            let conditions = address.status.as_ref().map(|status| status.conditions.as_slice());
-            let object = || {
-                format!(
-                    "VipAddress {}/{} on {}",
-                    address.namespace().unwrap_or_default(),
-                    address.name_any(),
-                    address.spec.node
-                )
-            };
-            for condition in conditions.unwrap_or_default() {
-                let is = condition.status == "True";
-                match condition.type_.as_str() {
-                    names::CONDITION_READY if !is => {
-                        self.find(true, object(), &condition.reason, &condition.message);
-                    }
-                    names::CONDITION_DEGRADED if is => {
-                        self.find(false, object(), &condition.reason, &condition.message);
-                    }
-                    _ => {}
-                }
-            }
+            self.findings.extend(address.findings());
         }
-    }
-
-    /// Reports VipGateways whose conditions say that they are not ready or degraded.
-    fn gateways(&mut self, snapshot: &VipSnapshot) {
-        for gateway in &snapshot.objects.gateways {
-            let seen = gateway.status.as_ref().and_then(|status| status.observed_generation);
-            if seen != gateway.metadata.generation {
-                let message = "no controller has judged its present specification: see whether one runs with gateways on";
-                self.find(true, format!("VipGateway {}", gateway.name_any()), "NoController", message);
-            }
-            let conditions = gateway.status.as_ref().map(|status| status.conditions.as_slice());
-            for condition in conditions.unwrap_or_default() {
-                let wrong = condition.type_ == names::CONDITION_READY && condition.status != "True";
-                if wrong || (condition.type_ == names::CONDITION_DEGRADED && condition.status == "True") {
-                    let object = format!("VipGateway {}", gateway.name_any());
-                    self.find(wrong, object, &condition.reason, &condition.message);
-                }
-            }
-        }
+        self.findings.extend_from_slice(&snapshot.reported);
     }
 
     /// Finds VIPs that a kubelet or a network plugin registered as its node's own address: peers would then reach the

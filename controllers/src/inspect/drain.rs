@@ -30,10 +30,18 @@ pub(super) fn drain(facts: &Facts, details: &Details, node: &str) -> Option<Move
     let fact = drained.nodes.iter_mut().find(|fact| fact.name == node)?;
     fact.unfit.get_or_insert_with(|| "is drained".to_owned());
     let after = decide_with(&drained, details, &Memory::default());
+    let before = decide_with(facts, details, &Memory::recall(facts));
+    // A shared address names only one of its Services.
+    let shares = |service: &VipService, text: &str| {
+        let mut own = before.services.iter().filter(|one| one.key == *service).flat_map(|one| &one.addresses);
+        own.any(|address| address.text == text && address.node.is_some())
+    };
     let here = |service: &VipService, text: &str| {
         let ip = text.parse().ok();
         let mut own = facts.addresses.iter().filter(|address| address.managed && address.spec.node == node);
-        own.any(|address| address.spec.service == *service && ip.is_some() && address.ip() == ip)
+        own.any(|address| {
+            ip.is_some() && address.ip() == ip && (address.spec.service == *service || shares(service, text))
+        })
     };
     let mut moves = Vec::new();
     for service in after.services {

@@ -5,10 +5,12 @@ use std::net::IpAddr;
 
 use anyhow::{Context, bail};
 use kube::ResourceExt;
-use litek8s_crds::{VipService, names};
+use litek8s_crds::{VipPlacement, VipService, names};
 use serde::Serialize;
 
 use super::finding::printable;
+use super::network::{Item, entry_nodes};
+use super::objects::key;
 use super::snapshot::vips::VipSnapshot;
 use crate::vip::AddressReport;
 
@@ -16,6 +18,8 @@ use crate::vip::AddressReport;
 #[derive(Debug, Serialize)]
 pub(super) struct Explanation {
     pub(super) services: Vec<Service>,
+    #[serde(rename = "apiVips", skip_serializing_if = "Vec::is_empty")]
+    pub(super) api_vips: Vec<Item>,
 }
 
 /// One Service.
@@ -38,6 +42,9 @@ struct Address {
     explanation: String,
     /// `namespace/name` of its VipAddress.
     vip_address: Option<String>,
+    /// The sessions that are to carry its route.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    bgp: Vec<String>,
     /// What the node reports about this address that is not as it should be.
     problems: Vec<String>,
 }
@@ -53,7 +60,7 @@ pub(super) fn explain(snapshot: &VipSnapshot) -> Explanation {
         };
         Service { namespace: report.key.namespace, name: report.key.name, ready, reason, message, addresses }
     });
-    Explanation { services: services.collect() }
+    Explanation { services: services.collect(), api_vips: snapshot.api_vips.clone() }
 }
 
 impl Explanation {
@@ -96,15 +103,12 @@ impl Explanation {
 
 fn address(snapshot: &VipSnapshot, service: &VipService, report: &AddressReport) -> Address {
     let ip = report.text.parse().ok();
-    let fact = snapshot
-        .facts
-        .addresses
-        .iter()
-        .find(|fact| fact.managed && fact.spec.service == *service && ip.is_some() && fact.ip() == ip);
-    let object = fact.and_then(|fact| {
-        let mut all = snapshot.objects.addresses.iter();
-        all.find(|object| object.metadata.uid.as_deref() == Some(&fact.uid))
+    let facts =
+        snapshot.facts.addresses.iter().filter(|fact| fact.managed && ip.is_some() && fact.ip() == ip);
+    let mut objects = facts.filter_map(|fact| {
+        snapshot.objects.addresses.iter().find(|one| one.metadata.uid.as_deref() == Some(&fact.uid))
     });
+    let object = objects.find(|object| object.services().contains(service)).map(|object| &**object);
     let conditions = object.and_then(|object| object.status.as_ref()).map(|status| &status.conditions);
     let problems = conditions.into_iter().flatten().filter(|condition| {
         let bad = [names::CONDITION_DEGRADED, names::CONDITION_ADDRESS_CONFLICT];
@@ -121,7 +125,8 @@ fn address(snapshot: &VipSnapshot, service: &VipService, report: &AddressReport)
         address: report.text.clone(),
         node: report.node.clone(),
         explanation: report.explanation.clone(),
-        vip_address: fact.map(|fact| format!("{}/{}", fact.namespace, fact.name)),
+        vip_address: object.map(key),
+        bgp: object.map(|object| advertisements(snapshot, object)).unwrap_or_default(),
         problems: match snapshot.failed_node(service, report) {
             // Its last reports are outdated.
             Some(node) if report.node.is_some() => vec![node.effect_on_vip(), node.evidence.clone()],
@@ -139,8 +144,23 @@ fn address(snapshot: &VipSnapshot, service: &VipService, report: &AddressReport)
     }
 }
 
+fn advertisements(snapshot: &VipSnapshot, address: &VipPlacement) -> Vec<String> {
+    let network = snapshot.objects.networks.iter().find(|network| network.name_any() == address.spec.network);
+    let Some(bgp) = network.and_then(|network| network.spec.bgp.as_ref()) else { return Vec::new() };
+    let (nodes, is_ipv6) =
+        (entry_nodes(address, network.map(|network| &**network)), address.spec.virtual_cidr.contains(':'));
+    let sessions = snapshot
+        .sessions
+        .iter()
+        .filter(|one| one.is_ipv6 == is_ipv6 && bgp.selects(&one.peer) && nodes.contains(&one.node));
+    sessions
+        .map(|session| format!("BGP from {} to {}: {}", session.node, session.peer, session.state))
+        .collect()
+}
+
 impl fmt::Display for Explanation {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.api_vips.iter().try_for_each(|vip| write!(formatter, "{vip}"))?;
         if self.services.is_empty() {
             return writeln!(formatter, "no Service asks for VIPs");
         }
@@ -163,8 +183,9 @@ impl fmt::Display for Service {
                 writeln!(formatter, "    VipAddress {name}")?;
             }
             address
-                .problems
+                .bgp
                 .iter()
+                .chain(&address.problems)
                 .try_for_each(|problem| writeln!(formatter, "    {}", printable(problem)))?;
         }
         Ok(())

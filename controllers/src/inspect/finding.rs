@@ -1,12 +1,15 @@
 //! What the doctors report: a cause and its cure, or a check that could not be made.
 
 use std::borrow::Cow;
+use std::collections::BTreeMap;
 use std::fmt;
 
 use serde::Serialize;
 
 /// The most effects that are printed below one finding.
 const MAX_EFFECTS: usize = 10;
+/// The longest chain of causes that is followed, so that a cycle ends.
+const MAX_DEPTH: usize = 16;
 
 /// The part of a cluster that a finding is about.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize)]
@@ -93,6 +96,9 @@ pub struct Finding {
     /// The nodes whose failure it is about.
     #[serde(skip)]
     pub(super) explains: Vec<String>,
+    /// The objects whose findings it may follow from.
+    #[serde(skip)]
+    pub(super) follows: Vec<String>,
 }
 
 impl Finding {
@@ -115,6 +121,7 @@ impl Finding {
             effects: Vec::new(),
             caused_by: None,
             explains: Vec::new(),
+            follows: Vec::new(),
         }
     }
 
@@ -130,6 +137,13 @@ impl Finding {
         Self { caused_by: Some(node.to_owned()), ..self }
     }
 
+    /// The same as an effect of what is wrong with the first of these objects that has a finding.
+    #[must_use]
+    pub fn following(mut self, objects: impl IntoIterator<Item = String>) -> Self {
+        self.follows.extend(objects);
+        self
+    }
+
     /// The node that was given to [`Self::caused_by`].
     pub fn cause(&self) -> Option<&str> {
         self.caused_by.as_deref()
@@ -143,18 +157,42 @@ impl Finding {
         self.explains.iter().any(|own| own == node)
     }
 
-    /// Moves each effect into the finding about its cause. One whose cause is not among them stays.
+    /// Moves each effect into the finding about its first cause, which then matters at least as much. One whose cause
+    /// is not among them stays.
     pub fn group(findings: Vec<Self>) -> Vec<Self> {
-        let (mut effects, mut causes): (Vec<Self>, Vec<Self>) =
-            findings.into_iter().partition(|finding| finding.caused_by.is_some());
-        effects.sort_by_key(|effect| effect.severity);
-        for effect in effects {
-            match causes.iter_mut().find(|cause| effect.caused_by.iter().any(|node| cause.explains(node))) {
-                Some(cause) => cause.effects.push(effect),
-                None => causes.push(effect),
+        let (mut of_node, mut of_object) =
+            (BTreeMap::<&String, usize>::new(), BTreeMap::<&String, usize>::new());
+        for (index, finding) in findings.iter().enumerate().rev() {
+            of_node.extend(finding.explains.iter().map(|node| (node, index)));
+            of_object.extend((finding.severity != Severity::Unchecked).then_some((&finding.object, index)));
+        }
+        let cause = |&index: &usize| -> Option<usize> {
+            let Self { caused_by, follows, .. } = &findings[index];
+            let nodes = caused_by.iter().filter_map(|node| of_node.get(node));
+            nodes
+                .chain(follows.iter().filter_map(|object| of_object.get(object)))
+                .copied()
+                .find(|cause| *cause != index)
+        };
+        let root = |index: usize| {
+            std::iter::successors(cause(&index), cause).take(MAX_DEPTH).find(|one| cause(one).is_none())
+        };
+        let roots: Vec<Option<usize>> = (0..findings.len()).map(root).collect();
+        let (mut causes, mut effects) = (BTreeMap::<usize, Self>::new(), Vec::<(usize, Self)>::new());
+        for (index, finding) in findings.into_iter().enumerate() {
+            match roots[index] {
+                Some(root) => effects.push((root, finding)),
+                None => causes.extend([(index, finding)]),
             }
         }
-        causes
+        effects.sort_by_key(|(_, effect)| effect.severity);
+        for (root, effect) in effects {
+            causes.entry(root).and_modify(|cause| {
+                cause.severity = cause.severity.min(effect.severity);
+                cause.effects.push(effect);
+            });
+        }
+        causes.into_values().collect()
     }
 }
 
@@ -187,6 +225,24 @@ pub fn printable(text: &str) -> Cow<'_, str> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_chain_of_effects_is_one_finding_and_a_cycle_loses_none() {
+        let finding = |(severity, object, cause): (Severity, &str, &str)| {
+            Finding::new(severity, Area::Runtime, object, "R", "").following([cause.to_owned()])
+        };
+        let (error, warning) = (Severity::Error, Severity::Warning);
+        let all = [
+            (error, "vip", "pod"),
+            (warning, "pod", "claim"),
+            (warning, "claim", "well"),
+            (warning, "a", "b"),
+            (warning, "b", "a"),
+        ];
+        let grouped = Finding::group(all.map(finding).to_vec());
+        let found = Vec::from_iter(grouped.iter().map(|one| (one.severity, &*one.object, one.effects.len())));
+        assert_eq!(found, [(error, "claim", 2), (warning, "a", 0), (warning, "b", 0)]);
+    }
 
     #[test]
     fn a_finding_is_printed_with_its_cure_and_without_control_characters() {

@@ -3,12 +3,19 @@
 use k8s_openapi::api::core::v1::{Container, ContainerStatus, Node, NodeCondition, Pod, PodCondition};
 use k8s_openapi::api::discovery::v1::{Endpoint, EndpointSlice};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::OwnerReference;
-use kube::ResourceExt;
 use kube::api::ObjectMeta;
+use kube::{Resource, ResourceExt};
+use litek8s_crds::extended::VipGateway;
 
 /// `namespace/name`
 pub fn key<K: ResourceExt>(object: &K) -> String {
     format!("{}/{}", object.namespace().unwrap_or_default(), object.name_any())
+}
+
+/// An object as findings name it: `Pod shop/web`, `Node a`.
+pub fn title<K: Resource<DynamicType = ()>>(object: &K) -> String {
+    let name = if object.meta().namespace.is_some() { key(object) } else { object.name_any() };
+    format!("{} {name}", K::kind(&()))
 }
 
 /// The owner that controls an object.
@@ -68,6 +75,12 @@ pub fn pod_state(pod: &Pod) -> &str {
     let problem =
         status.reason.as_deref().or(container_statuses(pod).find_map(container_problem)).or(unscheduled);
     problem.filter(|_| phase != "Succeeded").unwrap_or(phase)
+}
+
+/// Whether an unfinished pod is one of a gateway's chosen clients.
+pub fn is_client(gateway: &VipGateway, pod: &Pod) -> bool {
+    !litek8s_podspec::is_terminal(pod)
+        && gateway.spec.is_client(&pod.namespace().unwrap_or_default(), pod.labels())
 }
 
 /// Whether an endpoint gets new connections.

@@ -3,9 +3,12 @@
 //! The answer comes from the objects in the API and the compiler's model, so it needs no agent and sends no packet.
 
 pub(super) mod answer;
+mod flow;
+mod frontend;
+mod port;
 mod resolve;
 #[cfg(test)]
-mod tests;
+pub(super) mod tests;
 
 use std::net::IpAddr;
 use std::path::PathBuf;
@@ -13,6 +16,8 @@ use std::path::PathBuf;
 use anyhow::Context;
 use clap::Args;
 use futures::future::BoxFuture;
+use k8s_openapi::api::core::v1::Service;
+use litek8s_crds::policy::Port;
 use litek8s_policy_compiler::model::Model;
 use litek8s_policy_compiler::{Cluster, dns_addresses};
 
@@ -24,7 +29,7 @@ use super::{Format, READ_FAILED, client, print};
 #[derive(Debug, Clone, Args)]
 #[non_exhaustive]
 pub struct ExplainPolicy {
-    /// The client: a pod as [NAMESPACE/]NAME, node/NAME, or an address
+    /// The client: a pod as [NAMESPACE/]NAME, node/NAME, meshpeer/NAME, or an address
     pub from: String,
     /// The server: the same, or a Service as svc/[NAMESPACE/]NAME
     pub to: String,
@@ -74,6 +79,11 @@ impl Snapshot {
             cluster_policies: owned(&self.cluster_policies)?,
             dns_service: self.services.named("kube-system", "kube-dns").cloned(),
         })
+    }
+
+    /// The Service that answers at an address: a cluster, external or load balancer address, or a node port.
+    pub fn service_at(&self, address: IpAddr, port: Port) -> Option<&Service> {
+        Some(frontend::Frontend::at(self, &[address], &port::WantedPort::Number(port))?.service)
     }
 
     /// The addresses at which the nodes answer DNS themselves.

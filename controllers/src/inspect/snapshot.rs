@@ -11,20 +11,23 @@ use jiff::Timestamp;
 use k8s_openapi::api::apps::v1::{DaemonSet, Deployment, ReplicaSet, StatefulSet};
 use k8s_openapi::api::batch::v1::{CronJob, Job};
 use k8s_openapi::api::coordination::v1::Lease;
-use k8s_openapi::api::core::v1::{Namespace, Node, PersistentVolume, Pod, Service};
+use k8s_openapi::api::core::v1::{
+    Event, Namespace, Node, PersistentVolume, PersistentVolumeClaim, Pod, Service,
+};
 use k8s_openapi::api::discovery::v1::EndpointSlice;
-use k8s_openapi::api::networking::v1::NetworkPolicy;
-use k8s_openapi::api::storage::v1::{CSINode, VolumeAttachment};
+use k8s_openapi::api::networking::v1::{Ingress, IngressClass, NetworkPolicy};
+use k8s_openapi::api::storage::v1::{CSINode, StorageClass, VolumeAttachment};
 use k8s_openapi::apiextensions_apiserver::pkg::apis::apiextensions::v1::CustomResourceDefinition;
 use kube::{Client, ResourceExt};
 use litek8s_client::{Object, Selector};
-use litek8s_crds::extended::VipNetwork;
+use litek8s_crds::extended::{VipGateway, VipNetwork};
 use litek8s_crds::policy::{ClusterNetworkPolicy, NetworkPolicyStatus};
-use litek8s_crds::{VipConfig, VipGateway, VipGuard, VipPlacement, names};
+use litek8s_crds::{BgpPeer, MeshPeer, VipConfig, VipGuard, VipPlacement, names};
 
 use super::doctor::MeshDiagnosis;
+use super::members::{self, Members};
 use super::node_state::{NodeState, NodeStates};
-use super::request;
+use super::request::{self, Failure};
 pub use listed::Listed;
 
 /// How much is read. Each scope includes those before it; the other kinds stay empty.
@@ -48,7 +51,7 @@ macro_rules! snapshot {
         #[derive(Debug, Default)]
         #[non_exhaustive]
         pub struct Snapshot {
-            $($(#[doc = concat!("Each ", stringify!($kind), ".")] pub $field: Listed<$kind>,)*)*
+            $($(#[doc = concat!("Each ", stringify!($kind), $(" with ", $fields,)? ".")] pub $field: Listed<$kind>,)*)*
             /// Each Node.
             pub nodes: Listed<Node>,
             /// Each Lease.
@@ -59,6 +62,8 @@ macro_rules! snapshot {
             pub mesh: MeshDiagnosis,
             /// The time just before the Leases were listed: a slow list must not make them look old.
             pub now: Timestamp,
+            /// The servers, which only those of litek8s name. `None` if they were not asked.
+            pub members: Option<Result<Members, Failure>>,
             pub(super) definitions: Definitions,
         }
 
@@ -84,6 +89,8 @@ snapshot! {
         gateways: VipGateway,
         addresses: VipPlacement,
         guards: VipGuard,
+        bgp_peers: BgpPeer,
+        mesh_peers: MeshPeer,
     }
     Workloads {
         pods: Pod,
@@ -98,6 +105,11 @@ snapshot! {
         policy_statuses: NetworkPolicyStatus,
     }
     All {
+        warnings: Event where "type=Warning",
+        ingresses: Ingress,
+        ingress_classes: IngressClass,
+        claims: PersistentVolumeClaim,
+        storage_classes: StorageClass,
         volumes: PersistentVolume,
         csi_nodes: CSINode,
         attachments: VolumeAttachment,
@@ -118,8 +130,12 @@ impl Snapshot {
         Box::pin(async move {
             let mut snapshot = Self::default();
             if scope >= Scope::Network {
-                let ((), definitions) = tokio::join!(snapshot.list_kinds(client, scope), definitions(client));
-                snapshot.definitions = definitions;
+                let ((), definitions, members) = tokio::join!(
+                    snapshot.list_kinds(client, scope),
+                    definitions(client),
+                    request::json::<Members>(client, members::PATH)
+                );
+                (snapshot.definitions, snapshot.members) = (definitions, Some(members));
             }
             // Last, so that the failure of a node is known if its effects are.
             snapshot.now = Timestamp::now();
@@ -132,6 +148,13 @@ impl Snapshot {
             snapshot.mesh = MeshDiagnosis::of(&snapshot.nodes, &snapshot.states);
             snapshot
         })
+    }
+
+    /// The unfinished pods that are selected to forward for a gateway.
+    pub fn gateway_pods(&self, gateway: &VipGateway) -> Vec<&Pod> {
+        let forwards =
+            |pod: &&Pod| gateway.spec.is_gateway_pod(&pod.namespace().unwrap_or_default(), pod.labels());
+        self.pods.iter().filter(|pod| !litek8s_podspec::is_terminal(pod)).filter(forwards).collect()
     }
 
     /// The nodes whose reports are current.

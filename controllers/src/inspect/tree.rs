@@ -1,5 +1,5 @@
-//! `litek8s tree`: the nodes with their mesh routes that are relayed or broken, and the workloads with their pods.
-//! Pure.
+//! `litek8s tree`: the nodes with their mesh routes that are relayed or broken, the servers, the network, and the
+//! workloads with their pods. Pure.
 
 mod workloads;
 
@@ -12,12 +12,13 @@ use litek8s_crds::NatClass;
 use serde::Serialize;
 
 use super::finding::printable;
+use super::network::{Item, Network};
 use super::node_state::NodeState;
 use super::objects::key;
 use super::paths::{Member, Mesh};
 use super::request::Failure;
 use super::snapshot::{Listed, Snapshot};
-use workloads::{Workload, by_namespace};
+use workloads::by_namespace;
 
 /// The most indirect routes that are drawn for one node.
 const MAX_WAYS: usize = 8;
@@ -26,8 +27,10 @@ const MAX_WAYS: usize = 8;
 #[derive(Debug, Serialize)]
 pub(super) struct Tree {
     nodes: Vec<Branch>,
+    #[serde(flatten)]
+    network: Network,
     /// The workloads of each namespace.
-    namespaces: BTreeMap<String, Vec<Workload>>,
+    namespaces: BTreeMap<String, Vec<Item>>,
     /// The kinds that the user may not list.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     forbidden: Vec<String>,
@@ -96,6 +99,7 @@ pub(super) fn tree(snapshot: &Snapshot) -> Result<Tree, Failure> {
     let nodes = mesh.members().map(|member| branch(&mesh, member, snapshot)).collect();
     Ok(Tree {
         nodes,
+        network: Network::of(snapshot),
         namespaces: by_namespace(snapshot),
         forbidden: forbidden.into_iter().flatten().collect(),
     })
@@ -198,9 +202,8 @@ impl Line {
         Self(parts.join(", "), below.map(Self::leaf).collect())
     }
 
-    fn of_workload(workload: &Workload) -> Self {
-        let Workload { kind, name, status, owns } = workload;
-        Self(format!("{kind} {name} {status}"), owns.iter().map(Self::of_workload).collect())
+    fn of_item(item: &Item) -> Self {
+        Self(item.line(), item.owns.iter().map(Self::of_item).collect())
     }
 }
 
@@ -217,15 +220,23 @@ impl fmt::Display for Tree {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let mut namespaces: Vec<Line> = Vec::new();
         for (name, workloads) in &self.namespaces {
-            namespaces
-                .push(Line(format!("Namespace {name}"), workloads.iter().map(Line::of_workload).collect()));
+            namespaces.push(Line(format!("Namespace {name}"), workloads.iter().map(Line::of_item).collect()));
         }
         if !self.forbidden.is_empty() {
             namespaces.push(Line::leaf(format!("you may not list {}", self.forbidden.join(", "))));
         }
         let workloads = if namespaces.is_empty() { "workloads: none" } else { "workloads" };
         let nodes = Line("nodes".to_owned(), self.nodes.iter().map(Line::of_node).collect());
-        draw(f, &[nodes, Line(workloads.to_owned(), namespaces)], "")
+        let Network { servers, network, unread } = &self.network;
+        let network = network.iter().map(Line::of_item).chain(unread.iter().cloned().map(Line::leaf));
+        let mut parts = vec![nodes];
+        parts.extend(
+            (servers.len() > 1)
+                .then(|| Line("servers".to_owned(), servers.iter().map(Line::of_item).collect())),
+        );
+        parts.extend(Some(Line("network".to_owned(), network.collect())).filter(|line| !line.1.is_empty()));
+        parts.push(Line(workloads.to_owned(), namespaces));
+        draw(f, &parts, "")
     }
 }
 

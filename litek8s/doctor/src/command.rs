@@ -10,7 +10,7 @@ use futures::future::BoxFuture;
 use litek8s_controllers::inspect::request;
 use litek8s_daemon::output::{Format, Output, print_json};
 
-use crate::{Mode, Report, Severity, examine, local};
+use crate::{Mode, Report, Severity, chain, examine, local};
 
 /// How long the API may take to say that it is ready before this machine's agent is asked.
 const READY_TIMEOUT: Duration = Duration::from_secs(2);
@@ -19,6 +19,12 @@ const READY_TIMEOUT: Duration = Duration::from_secs(2);
 #[derive(Debug, Clone, Args)]
 #[non_exhaustive]
 pub struct Options {
+    /// Only what this depends on: KIND/NAME, such as deploy/web, or the URL of an Ingress or a Service
+    #[arg(conflicts_with = "local")]
+    pub target: Option<String>,
+    /// The target's namespace; that of the kubeconfig by default
+    #[arg(long, short, value_name = "NAME", requires = "target")]
+    pub namespace: Option<String>,
     /// The kubeconfig to use; KUBECONFIG, ~/.kube/config or the pod's ServiceAccount by default
     #[arg(long, value_name = "FILE")]
     pub kubeconfig: Option<PathBuf>,
@@ -71,7 +77,7 @@ async fn diagnose(options: &Options) -> anyhow::Result<Report> {
     }
     let client = match litek8s_controllers::inspect::client(options.kubeconfig.clone()).await {
         Ok(client) => client,
-        Err(error) if options.kubeconfig.is_some() => return Err(error),
+        Err(error) if options.kubeconfig.is_some() || options.target.is_some() => return Err(error),
         Err(error) => match local::ask().await {
             Ok(None) => bail!("{}, and there is {error:#}", local::NO_AGENT),
             asked => return Ok(of_agent(asked)),
@@ -91,7 +97,12 @@ async fn diagnose(options: &Options) -> anyhow::Result<Report> {
         (false, false) => Mode::Probe,
         (false, true) => Mode::Connect,
     };
-    let mut report = examine(client, mode, options.agent_namespace.clone()).await;
+    let namespace = options.namespace.clone().unwrap_or_else(|| client.default_namespace().to_owned());
+    let (report, cluster) = examine(client, mode, options.agent_namespace.clone()).await;
+    if let (Some(target), Some(cluster)) = (&options.target, &cluster) {
+        return Ok(report.narrow(chain::follow(cluster, &namespace, target)?));
+    }
+    let mut report = report.finish();
     if let Some(asked) =
         asked.filter(|_| report.findings.iter().any(|found| found.reason == "ApiUnreachable"))
     {

@@ -7,11 +7,16 @@
 //! What cannot be read is a finding of its own, so a report never claims more than was seen. The mesh and the VIPs are
 //! judged by the controllers' own code, in [`litek8s_controllers::inspect`].
 
+mod chain;
+mod claims;
 mod command;
 mod dns;
+mod events;
+mod ingresses;
 mod local;
 mod network;
 mod nodes;
+mod policies;
 mod probes;
 mod report;
 mod runtime;
@@ -19,6 +24,7 @@ mod servers;
 mod services;
 mod storage;
 mod stranded;
+mod workloads;
 
 use std::time::Duration;
 
@@ -47,7 +53,7 @@ pub enum Mode {
 
 /// Diagnoses the cluster. It takes a bounded time, and an API that does not answer is a finding.
 pub fn diagnose(client: Client, mode: Mode) -> BoxFuture<'static, Report> {
-    Box::pin(examine(client, mode, None))
+    Box::pin(async move { examine(client, mode, None).await.0.finish() })
 }
 
 /// Reads the objects and has the nodes probe. A node that has just failed looks like a closed port or a broken agent,
@@ -67,29 +73,34 @@ async fn observe(
     (Snapshot::read(client, Scope::All, agent_namespace).await, answers)
 }
 
-async fn examine(client: Client, mode: Mode, agent_namespace: Option<String>) -> Report {
+/// The findings before they are grouped, and the snapshot if the API answers.
+async fn examine(client: Client, mode: Mode, agent_namespace: Option<String>) -> (Report, Option<Snapshot>) {
     let mut report = Report::default();
     let version = match servers::version(&client).await {
         Ok(version) => version,
         Err(finding) => {
             report.add(*finding);
-            return report.finish();
+            return (report, None);
         }
     };
     let (servers, (cluster, answers)) = tokio::join!(
         servers::observe(&client, version, mode),
         observe(&client, mode, agent_namespace.as_deref())
     );
-    servers::check(&servers, &mut report);
+    servers::check(&servers, &cluster, &mut report);
     nodes::check(&cluster, &mut report);
     runtime::check(&cluster, &mut report);
+    workloads::check(&cluster, &mut report);
+    claims::check(&cluster, &mut report);
     storage::check(&cluster, &mut report);
     network::check_mesh(&cluster, &mut report);
     services::check(&cluster, &mut report);
+    policies::check(&cluster, &mut report);
     dns::check(&cluster, &mut report);
     network::check_vips(VipDiagnosis::new(&cluster), &cluster, servers.is_litek8s(), &mut report);
     probes::run(&cluster, answers, mode, &mut report).await;
-    report.finish()
+    ingresses::check(&cluster, &mut report);
+    (report, Some(cluster))
 }
 
 #[cfg(test)]

@@ -122,7 +122,8 @@ mod tests {
     #[test]
     fn an_entry_of_a_later_release_is_printed_and_not_called_ok() {
         let json = r#"{"node":"a","entries":[{"kind":"disk","name":"","state":"slow","message":"a\nb"}]}"#;
-        let report = Report { agent: serde_json::from_str(json).unwrap(), ..Report::default() };
+        let mut report = Report::default();
+        check(Ok(serde_json::from_str(json).unwrap()), Severity::Error, &mut report);
         assert_eq!(report.to_string(), "What the agent of a knows:\nother       waits  a\\nb\n");
     }
 }

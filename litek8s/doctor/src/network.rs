@@ -2,8 +2,10 @@
 
 use jiff::SignedDuration;
 use kube::ResourceExt;
+use litek8s_controllers::inspect::objects::is_client;
 use litek8s_controllers::inspect::request::Failure;
-use litek8s_controllers::inspect::{MeshDiagnosis, VipDiagnosis};
+use litek8s_controllers::inspect::{MeshDiagnosis, Reported, VipDiagnosis};
+use litek8s_crds::MeshPeer;
 
 use crate::{Area, Finding, Report, Severity, Snapshot};
 
@@ -30,6 +32,16 @@ pub(crate) fn check_mesh(cluster: &Snapshot, report: &mut Report) {
         report.degrade(Area::Mesh, Severity::Unchecked);
     }
     report.findings.extend_from_slice(&cluster.mesh.findings);
+    if let Some(peers) =
+        report.need(&cluster.mesh_peers, Area::Mesh, "MeshPeers").filter(|peers| !peers.is_empty())
+    {
+        let connected = peers
+            .iter()
+            .filter_map(|peer| peer.condition(MeshPeer::CONNECTED))
+            .filter(|one| one.status == "True");
+        report.summarize(Area::Mesh, format!("{} of {} peers connected", connected.count(), peers.len()));
+        report.findings.extend(peers.iter().flat_map(Reported::findings));
+    }
 }
 
 /// `built_in` says that the controllers run in the API servers.
@@ -46,6 +58,7 @@ pub(crate) fn check_vips(
     findings.retain(|finding| finding.area != Area::Nodes);
     if in_use {
         report.summarize(Area::Vips, format!("{ready} of {requested} ready"));
+        summarize_uses(cluster, report);
     } else {
         report.summarize(Area::Vips, "not in use");
         // What is missing is not missed, but a Service may have been meant to ask.
@@ -59,14 +72,31 @@ pub(crate) fn check_vips(
             .findings
             .iter()
             .find(|known| known.area == Area::Services && known.object == finding.object);
-        let finding = match of_service.and_then(Finding::cause) {
-            Some(node) if finding.reason == "NoReadyEndpoint" => finding.with_cure("").caused_by(node),
-            _ => finding,
-        };
+        let cause =
+            of_service.filter(|_| finding.reason == "NoReadyEndpoint").map(|known| known.object.clone());
+        let finding = if cause.is_some() { finding.with_cure("").following(cause) } else { finding };
         report.add(finding);
     }
     if in_use && !built_in {
         check_controller(cluster, report);
+    }
+}
+
+fn summarize_uses(cluster: &Snapshot, report: &mut Report) {
+    if let shared @ 1.. = cluster.addresses.iter().filter(|address| address.services().len() > 1).count() {
+        report.summarize(Area::Vips, format!("{shared} shared"));
+    }
+    report.need(&cluster.bgp_peers, Area::Vips, "BgpPeers");
+    for peer in cluster.bgp_peers.iter() {
+        if let Some(status) = peer.status.as_ref().filter(|status| !status.sessions.is_empty()) {
+            report
+                .summarize(Area::Vips, format!("{} BGP sessions with {}", status.sessions, peer.name_any()));
+        }
+    }
+    let clients =
+        cluster.pods.iter().filter(|pod| cluster.gateways.iter().any(|gateway| is_client(gateway, pod)));
+    if let count @ 1.. = clients.count() {
+        report.summarize(Area::Vips, format!("gateways' clients: {count}"));
     }
 }
 

@@ -1,6 +1,8 @@
 //! The result of a diagnosis, and its text. Pure.
 
-use std::collections::BTreeMap;
+mod chain;
+
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
 use litek8s_client::diagnostics::{AgentStatus, Entry, State};
@@ -34,6 +36,9 @@ pub struct Report {
     /// What the agent on this machine knows, if it was asked in place of a server.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub agent: Option<AgentStatus>,
+    /// In place of the areas, if one object was asked about: what it depends on.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    chain: Vec<chain::Link>,
 }
 
 /// What was seen of one area.
@@ -84,6 +89,18 @@ impl Report {
         listed.complete().map(|_| listed).map_err(|failure| self.add(failure.unchecked(area, what))).ok()
     }
 
+    /// The objects with which something is wrong so far.
+    pub(crate) fn failing(&self) -> BTreeSet<String> {
+        let found = self.findings.iter().filter(|finding| finding.severity != Severity::Unchecked);
+        found.map(|finding| finding.object.clone()).collect()
+    }
+
+    /// In place of [`Self::finish`]: keeps only what concerns these objects.
+    pub(crate) fn narrow(self, objects: Vec<String>) -> Self {
+        let mut findings = Finding::group(self.findings);
+        Self { chain: chain::narrow(objects, &mut findings), findings, ..Self::default() }
+    }
+
     /// Groups effects with their causes, sorts, and limits the number of findings.
     pub(crate) fn finish(mut self) -> Self {
         for area in AREAS {
@@ -117,10 +134,13 @@ impl fmt::Display for Report {
             let state = severity.map_or_else(|| "ok".to_owned(), |severity| severity.to_string());
             writeln!(formatter, "{area:8}  {state:5}  {}", printable(summary))?;
         }
+        chain::print(&self.chain, formatter)?;
         if let Some(status) = &self.agent {
             print_agent(status, formatter)?;
         }
-        if !self.findings.is_empty() && (self.agent.is_some() || !self.areas.is_empty()) {
+        if !self.findings.is_empty()
+            && (self.agent.is_some() || !self.areas.is_empty() || !self.chain.is_empty())
+        {
             writeln!(formatter)?;
         }
         self.findings.iter().try_for_each(|finding| write!(formatter, "{finding}"))

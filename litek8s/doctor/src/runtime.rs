@@ -1,19 +1,17 @@
 //! The nodes' container runtimes, and the pods that do not run. A single pod is only a warning: the cluster may be well
 //! and the pod wrong. Pure.
 
-use jiff::{SignedDuration, Timestamp};
+mod pods;
+
+use std::collections::BTreeMap;
+
 use k8s_openapi::api::core::v1::Pod;
-use kube::ResourceExt;
-use litek8s_controllers::inspect::objects::{
-    container_problem, container_statuses, is_pod_ready, key, node_condition, pod_condition,
-};
+use litek8s_controllers::inspect::objects::{controller, is_pod_ready, node_condition};
 use litek8s_podspec::is_terminal;
 
+use crate::events::Warnings;
 use crate::nodes::of_condition;
-use crate::{Area, Finding, Report, Severity, Snapshot, stranded};
-
-/// How long a pod may take to start, to become ready or to end before that is reported.
-const GRACE: SignedDuration = SignedDuration::from_mins(2);
+use crate::{Area, Report, Severity, Snapshot, stranded};
 
 pub(crate) fn check(cluster: &Snapshot, report: &mut Report) {
     let nodes = report.need(&cluster.nodes, Area::Runtime, "the nodes' runtimes");
@@ -38,61 +36,24 @@ pub(crate) fn check(cluster: &Snapshot, report: &mut Report) {
         active.iter().filter(|pod| is_pod_ready(pod) && cluster.states.failed_host(pod).is_none()).count();
     report.summarize(Area::Runtime, format!("{ready} of {} pods ready", active.len()));
     report.need(&cluster.volumes, Area::Runtime, "the pods' volumes");
+    report.need(&cluster.warnings, Area::Runtime, "the Events");
+    let warnings = Warnings::of(cluster);
+    // Replicas that fail in the same way are one finding.
+    let mut first_replica: BTreeMap<(&str, String), String> = BTreeMap::new();
     for pod in active {
-        report.findings.extend(stranded::problem(cluster, pod).or_else(|| problem(pod, cluster.now)));
+        if let Some(finding) = stranded::problem(cluster, pod) {
+            report.add(finding);
+        } else if let Some(finding) = pods::problem(pod, &warnings, cluster.now) {
+            let first = controller(&pod.metadata).map(|owner| {
+                first_replica
+                    .entry((owner.uid.as_str(), finding.reason.clone()))
+                    .or_insert_with(|| finding.object.clone())
+                    .clone()
+            });
+            report.add(finding.following(first));
+        }
     }
-}
-
-fn problem(pod: &Pod, now: Timestamp) -> Option<Finding> {
-    let target = format!("-n {} {}", pod.namespace().unwrap_or_default(), pod.name_any());
-    let events = format!("`kubectl describe pod {target}` has its events");
-    let found = |reason: &str, message: String, cure: &str| {
-        let finding =
-            Finding::new(Severity::Warning, Area::Runtime, format!("Pod {}", key(pod)), reason, message);
-        Some(finding.with_cure(cure))
-    };
-    let overdue = |time: Timestamp| now.duration_since(time) > GRACE;
-    if let Some(deadline) = &pod.metadata.deletion_timestamp {
-        let message = format!("it should have ended at {:.0}", deadline.0);
-        let cure = "see whether its node is ready, and who owns its finalizers";
-        return found("StuckTerminating", message, cure).filter(|_| overdue(deadline.0));
-    }
-    let failing = |kind: &str| pod_condition(pod, kind, "False");
-    if let Some(unscheduled) =
-        failing("PodScheduled").filter(|found| found.reason.as_deref() == Some("Unschedulable"))
-    {
-        let cure = "add or free a node that fits, or change the pod's requests, selectors or tolerations";
-        return found("Unschedulable", unscheduled.message.clone().unwrap_or_default(), cure);
-    }
-    for container in container_statuses(pod) {
-        let Some(waiting) = container.state.as_ref().and_then(|state| state.waiting.as_ref()) else {
-            continue;
-        };
-        let Some(reason) = container_problem(container) else {
-            continue;
-        };
-        let last = container.last_state.as_ref().and_then(|state| state.terminated.as_ref());
-        let (message, cure) = match (reason, last) {
-            ("CrashLoopBackOff", Some(last)) => (
-                format!(
-                    "it last ended with {} ({})",
-                    last.exit_code,
-                    last.reason.as_deref().unwrap_or("no reason")
-                ),
-                format!("`kubectl logs {target} -c {} --previous`", container.name),
-            ),
-            ("ErrImagePull" | "ImagePullBackOff" | "ErrImageNeverPull" | "InvalidImageName", _) => (
-                waiting.message.clone().unwrap_or_default(),
-                "check the image's name, its pull secret, and that the node reaches the registry".to_owned(),
-            ),
-            _ => (waiting.message.clone().unwrap_or_default(), events),
-        };
-        return found(reason, format!("container {}: {message}", container.name), &cure);
-    }
-    let since = failing("Ready").and_then(|ready| ready.last_transition_time.as_ref());
-    let since = since.or(pod.metadata.creation_timestamp.as_ref()).filter(|since| overdue(since.0))?;
-    found("PodNotReady", format!("it has not been ready since {:.0}", since.0), &events)
-        .filter(|_| !is_pod_ready(pod))
+    report.findings.extend(pods.iter().filter_map(pods::failed_for_good));
 }
 
 #[cfg(test)]

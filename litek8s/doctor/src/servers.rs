@@ -4,17 +4,15 @@ use kube::Client;
 use litek8s_controllers::inspect::request::{self, Failure};
 use serde::Deserialize;
 
-use crate::{Area, Finding, Mode, Report, Severity};
+use crate::{Area, Finding, Mode, Report, Severity, Snapshot};
 
-const MEMBERS: &str = "/v1-litek8s/servers/:members";
 const CERTIFICATES: &str = "/v1-litek8s/servers/:certificates";
 
 /// What the server has answered.
 pub(crate) struct Servers {
     version: String,
     readyz: Result<String, Failure>,
-    /// `None` if it was not asked, here and below.
-    members: Option<Result<Members, Failure>>,
+    /// `None` if it was not asked.
     certificates: Option<Result<Certificates, Failure>>,
 }
 
@@ -22,20 +20,6 @@ pub(crate) struct Servers {
 #[serde(rename_all = "camelCase")]
 struct Version {
     git_version: String,
-}
-
-#[derive(Deserialize)]
-struct Members {
-    servers: Vec<Member>,
-}
-
-#[derive(Deserialize)]
-#[serde(rename_all = "camelCase")]
-struct Member {
-    name: String,
-    role: String,
-    live: bool,
-    raft_address: String,
 }
 
 #[derive(Deserialize)]
@@ -80,14 +64,15 @@ pub(crate) async fn version(client: &Client) -> Result<String, Box<Finding>> {
 
 pub(crate) async fn observe(client: &Client, version: String, mode: Mode) -> Servers {
     let ours = is_litek8s(&version);
-    let (readyz, members, certificates) = tokio::join!(
-        request::text(client, "/readyz?verbose"),
-        async { if ours { Some(request::json(client, MEMBERS).await) } else { None } },
-        async {
-            if ours && mode >= Mode::Probe { Some(request::json(client, CERTIFICATES).await) } else { None }
-        },
-    );
-    Servers { version, readyz, members, certificates }
+    let certificates = async {
+        if ours && mode >= Mode::Probe {
+            Some(request::json::<Certificates>(client, CERTIFICATES).await)
+        } else {
+            None
+        }
+    };
+    let (readyz, certificates) = tokio::join!(request::text(client, "/readyz?verbose"), certificates);
+    Servers { version, readyz, certificates }
 }
 
 fn finding(
@@ -99,7 +84,7 @@ fn finding(
     Finding::new(severity, Area::Servers, object, reason, message)
 }
 
-pub(crate) fn check(servers: &Servers, report: &mut Report) {
+pub(crate) fn check(servers: &Servers, cluster: &Snapshot, report: &mut Report) {
     report.summarize(Area::Servers, &servers.version);
     match &servers.readyz {
         Ok(_) => {}
@@ -112,8 +97,11 @@ pub(crate) fn check(servers: &Servers, report: &mut Report) {
         }
         Err(failure) => report.add(failure.unchecked(Area::Servers, "the server's health")),
     }
-    match &servers.members {
-        Some(Ok(members)) => check_members(&members.servers, report),
+    match cluster.members.as_ref().filter(|_| servers.is_litek8s()) {
+        Some(Ok(members)) => {
+            report.summarize(Area::Servers, members.summary());
+            report.findings.extend(members.findings());
+        }
         Some(Err(failure)) => report.add(failure.unchecked(Area::Servers, "the other servers")),
         None => {}
     }
@@ -121,33 +109,6 @@ pub(crate) fn check(servers: &Servers, report: &mut Report) {
         Some(Ok(certificates)) => check_certificates(certificates, report),
         Some(Err(failure)) => report.add(failure.unchecked(Area::Servers, "certificates")),
         None => {}
-    }
-}
-
-fn check_members(members: &[Member], report: &mut Report) {
-    let live = members.iter().filter(|member| member.live).count();
-    let leader = members.iter().find(|member| member.role == "leader").map_or("none", |member| &member.name);
-    report.summarize(Area::Servers, format!("{live} of {} live, leader {leader}", members.len()));
-    for Member { name, role, live, raft_address } in members {
-        let object = format!("Server {name}");
-        if !live {
-            let cure = format!(
-                "start it and open that port to the other servers; if it is gone for good, `litek8s server remove {name}`"
-            );
-            let message = format!("it does not answer at {raft_address}");
-            report.add(finding(Severity::Error, object, "ServerDown", message).with_cure(cure));
-        } else if ["joining", "learner", "leaving"].contains(&role.as_str()) {
-            let message = format!("its role is {role}, so the cluster cannot count on its vote");
-            let cure = "if that lasts, see its log and the leader's";
-            report.add(finding(Severity::Warning, object, "NotVoting", message).with_cure(cure));
-        }
-    }
-    let votes =
-        members.iter().filter(|member| ["leader", "voter", "witness"].contains(&member.role.as_str()));
-    if votes.count() == 2 {
-        let message = "there are two votes, so the cluster stops when either server does";
-        let cure = "add a third server, or `litek8s witness` on any other machine";
-        report.add(finding(Severity::Warning, "the servers", "TwoVoters", message).with_cure(cure));
     }
 }
 
@@ -182,10 +143,11 @@ mod tests {
         let certificates = json!({"rotating": true, "rows": [
             {"holder": "node", "name": "n", "expires": "2026-01-02", "expires_soon": true},
             {"holder": "node", "name": "m", "expires": null, "expires_soon": false}]});
+        let mut cluster = crate::fixture::cluster(&[]);
+        cluster.members = Some(Ok(from_value(members).unwrap()));
         let mut servers = Servers {
             version: "v1.37.0+litek8s".into(),
             readyz: Err(Failure::new(Some(500), "[+]ping ok\n[-]disk failed: the disk is full")),
-            members: Some(Ok(from_value(members).unwrap())),
             certificates: Some(Ok(from_value(certificates).unwrap())),
         };
         let expected = [
@@ -196,10 +158,10 @@ mod tests {
             "look the certificate of node n: CertificateExpires",
             "look the CA: RotationUnfinished",
         ];
-        assert_eq!(found(|report| check(&servers, report)), expected);
+        assert_eq!(found(|report| check(&servers, &cluster, report)), expected);
         servers.readyz = Ok(String::new());
-        servers.members = Some(Err(Failure::new(Some(403), String::new())));
+        cluster.members = Some(Err(Failure::new(Some(403), String::new())));
         servers.certificates = None;
-        assert_eq!(found(|report| check(&servers, report)), ["? the other servers: Forbidden"]);
+        assert_eq!(found(|report| check(&servers, &cluster, report)), ["? the other servers: Forbidden"]);
     }
 }

@@ -8,11 +8,14 @@ use k8s_openapi::api::core::v1::{Pod, Service};
 use k8s_openapi::api::discovery::v1::EndpointSlice;
 use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
 use kube::ResourceExt;
-use litek8s_controllers::inspect::Listed;
-use litek8s_controllers::inspect::objects::{containers, is_endpoint_ready, is_pod_ready, key, service_of};
-use litek8s_crds::names;
+use litek8s_controllers::inspect::objects::{
+    containers, is_endpoint_ready, is_pod_ready, key, service_of, title,
+};
+use litek8s_controllers::inspect::{Listed, Reported};
+use litek8s_crds::{client_address, names};
 use litek8s_podspec::is_terminal;
 
+use crate::workloads::{self, Workload, selects};
 use crate::{Area, Finding, Report, Severity, Snapshot};
 
 /// The Services with a ready endpoint, as `namespace/name`.
@@ -37,17 +40,24 @@ pub(crate) fn check(cluster: &Snapshot, report: &mut Report) {
         return;
     };
     let Some(pods) = report.need(&cluster.pods, Area::Services, "the Services' pods") else { return };
-    let served = served(slices);
+    let (served, workloads) = (served(slices), workloads::all(cluster));
     for service in services.iter() {
         let key = key(service);
-        report
-            .findings
-            .extend(unreachable.remove(&key).or_else(|| backends(service, pods, served.contains(&key))));
+        report.findings.extend(
+            unreachable.remove(&key).or_else(|| backends(service, pods, &workloads, served.contains(&key))),
+        );
+    }
+    report.findings.extend(services.iter().flat_map(Reported::findings));
+    let preserving = services
+        .iter()
+        .filter(|service| client_address::is_requested(service) && service.findings().is_empty());
+    if let count @ 1.. = preserving.count() {
+        report.summarize(Area::Services, format!("{count} with the client's address"));
     }
 }
 
 fn finding(severity: Severity, service: &Service, reason: &str, message: impl Into<String>) -> Finding {
-    Finding::new(severity, Area::Services, format!("Service {}", key(service)), reason, message)
+    Finding::new(severity, Area::Services, title(service), reason, message)
 }
 
 fn port_conflicts(service: &Service) -> impl Iterator<Item = Finding> {
@@ -66,28 +76,25 @@ fn port_conflicts(service: &Service) -> impl Iterator<Item = Finding> {
 }
 
 /// The unfinished pods that a Service selects.
-fn selected<'a>(service: &Service, pods: &'a Listed<Pod>) -> Vec<&'a Pod> {
-    let selector = service.spec.as_ref().and_then(|spec| spec.selector.as_ref());
-    let Some(selector) = selector.filter(|selector| !selector.is_empty()) else { return Vec::new() };
-    let selects = |pod: &&Pod| {
-        !is_terminal(pod) && selector.iter().all(|(label, value)| pod.labels().get(label) == Some(value))
-    };
-    pods.in_namespace(&service.namespace().unwrap_or_default()).filter(selects).collect()
+pub(crate) fn selected<'a>(service: &Service, pods: &'a Listed<Pod>) -> Vec<&'a Pod> {
+    let beside = pods.in_namespace(&service.namespace().unwrap_or_default());
+    beside.filter(|pod| !is_terminal(pod) && selects(service, pod.labels())).collect()
 }
 
 /// What keeps the pods that a Service selects from serving it. The endpoints of one without a selector are its owner's.
-fn backends(service: &Service, pods: &Listed<Pod>, served: bool) -> Option<Finding> {
+fn backends(
+    service: &Service,
+    pods: &Listed<Pod>,
+    workloads: &[Workload<'_>],
+    served: bool,
+) -> Option<Finding> {
     let spec = service.spec.as_ref().filter(|spec| spec.type_.as_deref() != Some("ExternalName"))?;
-    let selector = spec.selector.as_ref().filter(|selector| !selector.is_empty())?;
     let selected = selected(service, pods);
     let warning = |reason, message: String, cure: &str| {
         Some(finding(Severity::Warning, service, reason, message).with_cure(cure))
     };
     if selected.is_empty() {
-        let labels: Vec<String> = selector.iter().map(|(label, value)| format!("{label}={value}")).collect();
-        let message = format!("no pod in its namespace has the labels {}", labels.join(","));
-        return warning("NoPodSelected", message, "correct the selector, or start the pods")
-            .filter(|_| !served);
+        return no_pod(service, pods, workloads).filter(|_| !served);
     }
     let named: BTreeSet<&String> = selected
         .iter()
@@ -106,13 +113,31 @@ fn backends(service: &Service, pods: &Listed<Pod>, served: bool) -> Option<Findi
     }
     match selected.iter().find(|pod| is_pod_ready(pod)) {
         _ if served => None,
-        None => warning("NoReadyPod", "none of its pods is ready".to_owned(), "see the findings about them"),
+        None => warning("NoReadyPod", "none of its pods is ready".to_owned(), "wait for them to start")
+            .map(|found| found.following(selected.iter().map(|pod| title(*pod)))),
         Some(pod) => warning(
             "NoEndpoints",
             format!("it has no endpoint, although pod {} is ready", pod.name_any()),
             "if that lasts, see whether the pod has an address of the Service's ipFamilies",
         ),
     }
+}
+
+fn no_pod(service: &Service, pods: &Listed<Pod>, workloads: &[Workload<'_>]) -> Option<Finding> {
+    let selector = service.spec.as_ref()?.selector.as_ref().filter(|selector| !selector.is_empty())?;
+    let labels: Vec<String> = selector.iter().map(|(label, value)| format!("{label}={value}")).collect();
+    let message = format!("no pod in its namespace has the labels {}", labels.join(","));
+    let workload = workloads.iter().find(|workload| workload.backs(service));
+    let elsewhere = pods.iter().find(|pod| !is_terminal(pod) && selects(service, pod.labels()));
+    let cure = match (workload, elsewhere) {
+        (Some(idle), _) if idle.wanted == 0 => {
+            format!("{} wants no pod: scale it up, or let it fit a node", idle.title)
+        }
+        (None, Some(pod)) => format!("{} has them: create the Service in that namespace", title(pod)),
+        _ => "correct the selector, or start the pods".to_owned(),
+    };
+    let found = finding(Severity::Warning, service, "NoPodSelected", message).with_cure(cure);
+    Some(found.following(workload.map(|workload| workload.title.clone())))
 }
 
 #[cfg(test)]

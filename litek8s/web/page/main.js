@@ -7,6 +7,7 @@ import { onRedraw, redraw } from "./redraw.js";
 import { currentView, to } from "./route.js";
 import { doctorView } from "./views/doctor.js";
 import { meshView } from "./views/mesh.js";
+import { networkView } from "./views/network.js";
 import { nodesView } from "./views/nodes.js";
 import { policyView } from "./views/policy.js";
 import { queryView } from "./views/query.js";
@@ -18,6 +19,7 @@ const VIEWS = [
   { name: "mesh", title: "Overview", draw: meshView },
   { name: "nodes", title: "Nodes", draw: nodesView },
   { name: "vips", title: "VIPs", draw: vipsView },
+  { name: "network", title: "Network", draw: networkView },
   { name: "workloads", title: "Workloads", draw: workloadsView },
   { name: "policy", title: "Policies", draw: policyView },
   { name: "doctor", title: "Doctor", draw: doctorView },

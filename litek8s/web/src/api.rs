@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use kube::Client;
-use litek8s_controllers::inspect::NodeState;
+use litek8s_controllers::inspect::{Network, NodeState, Scope, Snapshot};
 use litek8s_daemon::servers::SERVERS_PATH;
 use litek8s_doctor::Mode;
 
@@ -27,12 +27,20 @@ pub(crate) struct Api {
     target: Target,
     objects: Shared,
     findings: Memo,
+    network: Memo,
     placements: Memo,
 }
 
 impl Api {
     pub(crate) fn new(client: Client, target: Target, objects: Shared) -> Self {
-        Self { client, target, objects, findings: Memo::new(MAX_AGE), placements: Memo::new(MAX_AGE) }
+        Self {
+            client,
+            target,
+            objects,
+            findings: Memo::new(MAX_AGE),
+            network: Memo::new(MAX_AGE),
+            placements: Memo::new(MAX_AGE),
+        }
     }
 
     /// The JSON for a route.
@@ -48,6 +56,7 @@ impl Api {
             "policy" => self.policy(&query).await,
             "placements" => self.placements().await,
             "findings" => self.findings().await,
+            "network" => self.network().await,
             "logs" => json(&String::from_utf8_lossy(&self.get(&log_path(&query)?).await?)),
             "servers" => self.get(&format!("{SERVERS_PATH}/:members")).await,
             "query" => self.get(&format!("{PROMETHEUS}/query?{}", query.encode(&["query"]))).await,
@@ -78,6 +87,13 @@ impl Api {
             json(&litek8s_controllers::inspect::vip_explanation(client).await.map_err(Failure::unavailable)?)
         };
         self.placements.get(version, Box::pin(explain)).await
+    }
+
+    async fn network(&self) -> Result<Bytes, Failure> {
+        let (version, client) = (self.objects.lock().vips.version, self.client.clone());
+        let describe =
+            async move { json(&Network::of(&Snapshot::read(&client, Scope::Workloads, None).await)) };
+        self.network.get(version, Box::pin(describe)).await
     }
 
     async fn findings(&self) -> Result<Bytes, Failure> {

@@ -31,6 +31,7 @@ const FILES: &[(&str, &str)] = files![
     "views/doctor.js",
     "views/logs.js",
     "views/mesh.js",
+    "views/network.js",
     "views/nodes.js",
     "views/policy.js",
     "views/query.js",

@@ -4,7 +4,7 @@ use std::process::Command;
 
 use anyhow::{Result, ensure};
 use litek8s_compat::{Cluster, eventually};
-use serde_json::Value;
+use serde_json::{Value, json};
 
 use super::CLIENTS_ONLY;
 use super::network::{Network, OUTSIDE, policy, tcp};
@@ -62,4 +62,54 @@ pub(super) fn the_answer_is_what_packets_do(network: &Network<'_>) -> Result<()>
     let (succeeded, text) = explain(cluster, "near nobody 80")?;
     ensure!(!succeeded && text.contains("there is no pod default/nobody"), "{text}");
     Ok(())
+}
+
+/// `web` runs on node-1. Each verdict and each source is compared with the packets.
+pub(super) fn the_source_is_the_one_that_the_pod_sees(network: &Network<'_>) -> Result<()> {
+    let kubectl = &network.cluster.kubectl;
+    let check = |from: &'static str, to: &str, port: u16, allowed: bool| {
+        let flow = tcp(from, "web", 8080).via(to, port);
+        let (client, flow) = if from == "outside" {
+            (OUTSIDE.to_owned(), flow.source(OUTSIDE))
+        } else {
+            (network.address(from)?, flow)
+        };
+        eventually(&format!("explain to agree with {flow}"), || {
+            let (_, text) = explain(network.cluster, &format!("{client} {to} {port} -o json"))?;
+            let answer: Value = serde_json::from_str(&text)?;
+            ensure!(answer["allowed"] == allowed, "{text}");
+            let source = answer["connections"][0]["source"]["address"].as_str().unwrap_or(&client);
+            if allowed {
+                network.expect_source(&flow, source)
+            } else {
+                network.expect(&[], std::slice::from_ref(&flow))
+            }
+        })
+    };
+    let patch = |change: Value| kubectl.ok(&["patch", "service", "entry", "-p", &change.to_string()]);
+    let spec = json!({"type": "LoadBalancer", "selector": {"name": "web"},
+        "ports": [{"port": 8444, "targetPort": 8080, "nodePort": 30444}]});
+    kubectl.apply(
+        &json!({"apiVersion": "v1", "kind": "Service", "metadata": {"name": "entry"}, "spec": spec})
+            .to_string(),
+    )?;
+    check("outside", "192.0.2.2", 30444, true)?;
+    check("far", "192.0.2.1", 30444, true)?;
+    check("far", "192.0.2.3", 30444, true)?;
+    check("far", "192.0.2.3", 8444, true)?;
+    check("node-2", &network.address("web")?, 8080, true)?;
+
+    let ingress = format!("[{{from: [{{ipBlock: {{cidr: {OUTSIDE}/32}}}}]}}]");
+    network.enforce(&[policy("outside", &format!("{{podSelector: {{}}, ingress: {ingress}}}"))])?;
+    check("outside", "192.0.2.1", 8444, true)?;
+    check("outside", "192.0.2.2", 8444, false)?;
+    patch(json!({"metadata": {"annotations": {"litek8s.dev/preserve-client-address": "true"}}}))?;
+    check("outside", "192.0.2.2", 8444, true)?;
+    patch(
+        json!({"spec": {"externalTrafficPolicy": "Local", "loadBalancerSourceRanges": ["203.0.113.0/24"]}}),
+    )?;
+    check("outside", "192.0.2.2", 30444, false)?;
+    check("outside", "192.0.2.1", 8444, false)?;
+    check("outside", "192.0.2.1", 30444, true)?;
+    kubectl.ok(&["delete", "service", "entry"]).map(drop)
 }

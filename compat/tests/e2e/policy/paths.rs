@@ -142,6 +142,11 @@ pub(super) fn egress_through_a_gateway_is_judged_by_its_destination(network: &Ne
     network.require(&[tcp("near", "edge", 9000), from("stranger", 9000)], &[from("near", 9000)])?;
     network.enforce(&[egress("[{to: [{ipBlock: {cidr: 172.30.0.0/24}}], ports: [{port: 9000}]}]")])?;
     network.require(&[from("near", 9000)], &[from("near", 9001), tcp("near", "edge", 9000)])?;
+    super::explain::says(
+        cluster,
+        "near 172.30.0.1 9000",
+        &["allowed", "VipGateway edge, through pod default/edge"],
+    )?;
     cluster.kubectl.ok(&["delete", "vipgateway", "edge"]).map(drop)
 }
 

@@ -48,7 +48,7 @@ pub(super) fn cure(reason: &str) -> &'static str {
         "NodeFull" => "give the VipConfig a wider firewallMarkMask",
         "NodeLimit" => "raise the VipConfig's maxAddressCount, or run endpoints on more nodes",
         "Overlaps" => "delete one of the two VipNetworks, or narrow its networkCIDR",
-        "Pending" => "wait a moment; if it stays, see the findings about its VipAddresses and nodes",
+        "Pending" => "wait a moment; if it stays, see the findings about the nodes and their VIPs",
         "PoolExhausted" => "widen the pool, or delete a Service",
         "PriorityRange" => "lower routingPriority",
         "RefusedEverywhere" => {

@@ -50,7 +50,7 @@ fn what_is_missing_and_what_agents_report_is_told() {
 }
 
 #[test]
-fn a_service_that_seems_to_ask_and_a_gateway_that_is_closed_are_told() {
+fn a_service_that_seems_to_ask_is_told() {
     let service = |name: &str, labels: serde_json::Value| {
         let service = json!({"metadata": {"name": name, "namespace": "shop", "labels": labels},
                 "spec": {"externalIPs": ["198.51.100.1", "203.0.113.10"]}});
@@ -58,11 +58,6 @@ fn a_service_that_seems_to_ask_and_a_gateway_that_is_closed_are_told() {
     };
     let network = json!({"metadata": {"name": "public"}, "spec": {"interface": "eth1",
             "gatewayIP": "203.0.113.254", "networkCIDR": "203.0.113.0/24"}});
-    let gateway = json!({"metadata": {"name": "office"},
-            "spec": {"destinationCIDR": "172.30.0.0/16", "routeTable": 200, "routingPriority": 100,
-                "podSelector": {"matchLabels": {"app": "vpn"}}},
-            "status": {"conditions": [{"type": "Ready", "status": "False", "reason": "NoPod", "message": "m",
-                "lastTransitionTime": "2026-01-01T00:00:00Z"}]}});
     let objects = Objects {
         services: vec![
             service("bare", json!({})),
@@ -70,12 +65,10 @@ fn a_service_that_seems_to_ask_and_a_gateway_that_is_closed_are_told() {
             service("web", json!({names::LABEL_INGRESS: "enabled", names::LABEL_EGRESS: "require"})),
         ],
         networks: vec![Arc::new(serde_json::from_value(network).unwrap())],
-        gateways: vec![Arc::new(serde_json::from_value(gateway).unwrap())],
         ..Objects::default()
     };
     let told = found(objects, &[]);
     for (wrong, object, reason) in [
-        (true, "VipGateway office", "NoPod"),
         (false, "Service shop/bare", "NotAsked"),
         (false, "Service shop/typo", "UnknownLabelValue"),
         (false, "Service shop/typo", "NotAsked"),

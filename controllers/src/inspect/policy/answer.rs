@@ -6,11 +6,10 @@ use std::net::IpAddr;
 use kube::ResourceExt;
 use litek8s_crds::policy::{PolicyRef, Tier};
 use litek8s_policy_compiler::model::{Model, Reason, RuleRef, Side};
-use litek8s_policy_compiler::node_addresses;
 use serde::Serialize;
 
-use super::resolve::Flow;
-use crate::inspect::objects::key;
+use super::flow::{Flow, Party};
+use crate::inspect::finding::printable;
 use crate::inspect::paths::Mesh;
 use crate::inspect::snapshot::Snapshot;
 
@@ -32,15 +31,24 @@ struct Explained {
     port: String,
     #[serde(skip_serializing_if = "Option::is_none")]
     service: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    source: Option<Source>,
     egress: Decision,
     ingress: Decision,
     path: String,
 }
 
+/// The address that the server sees in place of the client's.
+#[derive(Debug, Serialize)]
+struct Source {
+    address: IpAddr,
+    why: String,
+}
+
 #[derive(Debug, Serialize)]
 struct End {
     address: IpAddr,
-    /// `pod NAMESPACE/NAME`, `node NAME`, `the cluster's DNS` or `outside`
+    /// `pod NAMESPACE/NAME`, `node NAME`, `MeshPeer NAME`, `the cluster's DNS` or `outside`
     name: String,
     #[serde(skip_serializing_if = "Option::is_none")]
     node: Option<String>,
@@ -63,50 +71,60 @@ struct Decision {
 
 pub(super) fn answer(snapshot: &Snapshot, model: &Model<'_>, flows: &[Flow]) -> Answer {
     let mut connections: Vec<Explained> = Vec::new();
-    for Flow { connection, service } in flows {
-        let verdict = model.judge(connection);
-        let [from, to] =
-            [connection.source, connection.destination].map(|address| end(snapshot, model, address));
-        let is_dns = snapshot.dns_addresses().contains(&to.address);
-        let explained = Explained {
-            allowed: verdict.allowed(),
-            port: connection.port.map_or_else(|| "ICMP".to_owned(), |port| port.to_string()),
-            service: service.clone(),
-            egress: decision(&verdict.egress, "egress"),
-            ingress: decision(&verdict.ingress, "ingress"),
-            path: if is_dns {
-                "same node, which answers DNS itself".to_owned()
-            } else {
-                path(snapshot, &from, &to)
-            },
-            from,
-            to,
-        };
+    for flow in flows {
+        let explained = explain(snapshot, model, flow);
         // The second family of a pod or node is shown only where it makes a difference.
         let repeats = |shown: &Explained| {
             shown.to.address.is_ipv4() != explained.to.address.is_ipv4()
-                && (&shown.to.name, &shown.egress, &shown.ingress)
-                    == (&explained.to.name, &explained.egress, &explained.ingress)
+                && (&shown.to.name, &shown.egress, &shown.ingress, &shown.path)
+                    == (&explained.to.name, &explained.egress, &explained.ingress, &explained.path)
         };
         if !connections.iter().any(repeats) {
             connections.push(explained);
         }
     }
-    let notes = notes(snapshot, &connections);
+    let mut notes = notes(snapshot, &connections);
+    let unread = [
+        snapshot.addresses.complete().err(),
+        snapshot.gateways.complete().err(),
+        snapshot.mesh_peers.complete().err(),
+    ];
+    notes.extend(
+        unread
+            .into_iter()
+            .flatten()
+            .take(1)
+            .map(|why| format!("a VIP, gateway or peer may change this answer: {why}")),
+    );
     Answer { allowed: connections.iter().all(|explained| explained.allowed), connections, notes }
 }
 
-fn end(snapshot: &Snapshot, model: &Model<'_>, address: IpAddr) -> End {
-    let node = snapshot.nodes.iter().find(|node| node_addresses(node).contains(&address));
-    let (name, node) = match (model.pod_at(address), node) {
-        (Some(pod), _) => {
-            (format!("pod {}", key(pod)), pod.spec.as_ref().and_then(|spec| spec.node_name.clone()))
-        }
-        (None, Some(node)) => (format!("node {}", node.name_any()), Some(node.name_any())),
-        (None, None) if snapshot.dns_addresses().contains(&address) => ("the cluster's DNS".to_owned(), None),
-        (None, None) => ("outside".to_owned(), None),
+fn explain(snapshot: &Snapshot, model: &Model<'_>, flow: &Flow) -> Explained {
+    let Flow { sent, received, .. } = flow;
+    let (egress, ingress) = (model.judge(sent).egress, model.judge(received).ingress);
+    let [client, server] =
+        [sent.source, received.destination].map(|address| Party::at(snapshot, model, address));
+    let end = |address, party: Party<'_>| End { address, name: party.name(), node: party.node() };
+    let (from, to) = (end(sent.source, client), end(received.destination, server));
+    let entry = flow.entry.as_ref().or(from.node.as_ref().filter(|_| matches!(client, Party::Peer(_))));
+    let path = match (&flow.dropped, &flow.gateway, entry) {
+        (Some(why), ..) => format!("none, {why}"),
+        (None, Some(gateway), _) => gateway.clone(),
+        _ if matches!(server, Party::Dns) => "same node, which answers DNS itself".to_owned(),
+        (None, None, Some(node)) => format!("enters at {node}, then {}", path(snapshot, entry, &to)),
+        (None, None, None) => path(snapshot, from.node.as_ref(), &to),
     };
-    End { address, name, node }
+    Explained {
+        allowed: egress.allowed && ingress.allowed && flow.dropped.is_none(),
+        port: received.port.map_or_else(|| "ICMP".to_owned(), |port| port.to_string()),
+        service: flow.service.clone(),
+        source: flow.translation.clone().map(|why| Source { address: received.source, why }),
+        egress: decision(&egress, "egress"),
+        ingress: decision(&ingress, "ingress"),
+        path,
+        from,
+        to,
+    }
 }
 
 /// The decision of one end in one sentence, with what audit mode holds back.
@@ -169,8 +187,8 @@ fn rule_name(rule: &RuleRef, direction: &str) -> String {
     }
 }
 
-fn path(snapshot: &Snapshot, from: &End, to: &End) -> String {
-    let (source, destination) = match (&from.node, &to.node) {
+fn path(snapshot: &Snapshot, from: Option<&String>, to: &End) -> String {
+    let (source, destination) = match (from, &to.node) {
         (Some(source), Some(destination)) if source == destination => return format!("same node ({source})"),
         (Some(source), Some(destination)) => (source, destination),
         (Some(source), None) => return format!("from {source} out of the cluster"),
@@ -210,7 +228,8 @@ fn notes(snapshot: &Snapshot, connections: &[Explained]) -> Vec<String> {
 
 impl fmt::Display for Answer {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        for Explained { allowed, from, to, port, service, egress, ingress, path } in &self.connections {
+        for Explained { allowed, from, to, port, service, source, egress, ingress, path } in &self.connections
+        {
             let verdict = if *allowed { "allowed" } else { "denied" };
             let service = service.as_ref().map(|name| format!(", by Service {name}")).unwrap_or_default();
             writeln!(
@@ -224,7 +243,10 @@ impl fmt::Display for Answer {
                     writeln!(f, "  audit:   would be {why}")?;
                 }
             }
-            writeln!(f, "  path:    {path}")?;
+            if let Some(Source { address, why }) = source {
+                writeln!(f, "  source:  {address}, because {why}")?;
+            }
+            writeln!(f, "  path:    {}", printable(path))?;
         }
         self.notes.iter().try_for_each(|note| writeln!(f, "note: {note}"))
     }

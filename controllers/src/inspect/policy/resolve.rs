@@ -1,67 +1,18 @@
 //! Turns the arguments of `litek8s policy explain` into connections between addresses. Pure.
 
 use std::net::IpAddr;
-use std::str::FromStr;
 
 use anyhow::{Context, Result, bail, ensure};
-use k8s_openapi::api::core::v1::{Pod, Service, ServicePort};
-use litek8s_crds::policy::{Port, Protocol};
+use k8s_openapi::api::core::v1::{Pod, Service};
+use litek8s_crds::policy::Port;
 use litek8s_policy_compiler::model::{Connection, Model};
 use litek8s_policy_compiler::{named_ports, node_addresses, pod_addresses};
 
-use crate::inspect::objects::{is_endpoint_ready, key, service_of};
+use super::flow::{Flow, of_family};
+use super::frontend::Frontend;
+use super::port::WantedPort;
+use crate::inspect::objects::key;
 use crate::inspect::snapshot::Snapshot;
-
-/// The argument PORT.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) enum WantedPort {
-    Icmp,
-    Number(Port),
-    Name(String, Option<Protocol>),
-}
-
-impl FromStr for WantedPort {
-    type Err = anyhow::Error;
-
-    fn from_str(text: &str) -> Result<Self> {
-        if text.eq_ignore_ascii_case("icmp") {
-            return Ok(Self::Icmp);
-        }
-        let named = |name: &str| Protocol::from_name(&name.to_ascii_uppercase());
-        let (port, protocol) = match text.split_once('/') {
-            None => (text, None),
-            Some((port, protocol)) if named(protocol).is_some() => (port, named(protocol)),
-            Some((protocol, port)) if named(protocol).is_some() => (port, named(protocol)),
-            Some(_) => bail!("{text:?} names no protocol: write it like 80/tcp, 53/udp or 9000/sctp"),
-        };
-        if port.contains(|c: char| c.is_ascii_alphabetic()) {
-            return Ok(Self::Name(port.to_owned(), protocol));
-        }
-        let number = port.parse::<u16>().ok().filter(|&number| number != 0);
-        let number = number.with_context(|| format!("{port:?} is not a port: give 1 to 65535, or a name"))?;
-        Ok(Self::Number(Port { protocol: protocol.unwrap_or(Protocol::Tcp), number }))
-    }
-}
-
-impl WantedPort {
-    fn is(&self, name: Option<&str>, port: Port) -> bool {
-        match self {
-            Self::Icmp => false,
-            Self::Number(wanted) => *wanted == port,
-            Self::Name(wanted, protocol) => {
-                name == Some(wanted.as_str()) && protocol.is_none_or(|only| only == port.protocol)
-            }
-        }
-    }
-}
-
-/// A connection as policies see it.
-#[derive(Debug)]
-pub(super) struct Flow {
-    pub(super) connection: Connection,
-    /// The Service that leads there, as `NAMESPACE/NAME`.
-    pub(super) service: Option<String>,
-}
 
 enum Target<'a> {
     Addresses(Vec<IpAddr>),
@@ -80,29 +31,24 @@ pub(super) fn flows(
     let (Target::Addresses(sources) | Target::Pod(_, sources)) = target(snapshot, namespace, from)? else {
         bail!("a Service opens no connections: give one of its pods as the client")
     };
-    let (service, destinations) = match target(snapshot, namespace, to)? {
-        Target::Service(service) => {
-            let found = ports(service).find(|(entry, number)| port.is(entry.name.as_deref(), *number));
-            let offered = || ports(service).map(|(_, port)| port.to_string()).collect::<Vec<_>>().join(", ");
-            let (entry, _) = found
-                .with_context(|| format!("Service {} has no such port, only: {}", key(service), offered()))?;
-            (Some(service), backends(snapshot, service, entry)?)
-        }
-        Target::Pod(pod, addresses) => (None, with_port(&addresses, port_of(Some(pod), port)?)),
-        Target::Addresses(addresses) => match frontend(snapshot, &addresses, port) {
-            Some((service, entry)) => (Some(service), backends(snapshot, service, entry)?),
-            None => {
-                let pod = addresses.first().and_then(|&address| model.pod_at(address));
-                (None, with_port(&addresses, port_of(pod, port)?))
-            }
+    let direct = |addresses: &[IpAddr], port| -> Vec<Flow> {
+        let flow = |&destination: &IpAddr| {
+            Some(Flow::direct(Connection { source: of_family(&sources, destination)?, destination, port }))
+        };
+        addresses.iter().filter_map(flow).collect()
+    };
+    let mut flows = match target(snapshot, namespace, to)? {
+        Target::Service(service) => Frontend::named(service, port)?.flows(snapshot, model, &sources)?,
+        Target::Pod(pod, addresses) => direct(&addresses, port_of(Some(pod), port)?),
+        Target::Addresses(addresses) => match Frontend::at(snapshot, &addresses, port) {
+            Some(frontend) => frontend.flows(snapshot, model, &sources)?,
+            None => direct(
+                &addresses,
+                port_of(addresses.first().and_then(|&address| model.pod_at(address)), port)?,
+            ),
         },
     };
-    let flows: Vec<Flow> = (destinations.into_iter())
-        .filter_map(|(destination, port)| {
-            let source = *sources.iter().find(|source| source.is_ipv4() == destination.is_ipv4())?;
-            Some(Flow { connection: Connection { source, destination, port }, service: service.map(key) })
-        })
-        .collect();
+    flows.iter_mut().for_each(|flow| flow.route(snapshot, model));
     ensure!(!flows.is_empty(), "{from} and {to} have no addresses of the same family");
     Ok(flows)
 }
@@ -112,9 +58,19 @@ fn target<'a>(snapshot: &'a Snapshot, default_namespace: &str, text: &str) -> Re
         return Ok(Target::Addresses(vec![address.to_canonical()]));
     }
     let (kind, rest) = match text.split_once('/') {
-        Some((kind @ ("pod" | "svc" | "service" | "node"), rest)) => (kind, rest),
+        Some((kind @ ("pod" | "svc" | "service" | "node" | "meshpeer"), rest)) => (kind, rest),
         _ => ("pod", text),
     };
+    if kind == "meshpeer" {
+        snapshot.mesh_peers.complete()?;
+        let peer =
+            snapshot.mesh_peers.named("", rest).with_context(|| format!("there is no MeshPeer {rest:?}"))?;
+        ensure!(
+            peer.addresses().next().is_some(),
+            "MeshPeer {rest} has no address; `litek8s doctor` says why"
+        );
+        return Ok(Target::Addresses(peer.addresses().collect()));
+    }
     if kind == "node" {
         let node = snapshot.nodes.named("", rest);
         return Ok(Target::Addresses(node_addresses(
@@ -151,75 +107,4 @@ fn port_of(pod: Option<&Pod>, wanted: &WantedPort) -> Result<Option<Port>> {
             Ok(Some(found.with_context(|| format!("pod {} has no port named {text:?}", key(pod)))?.1))
         }
     }
-}
-
-fn with_port(addresses: &[IpAddr], port: Option<Port>) -> Vec<(IpAddr, Option<Port>)> {
-    addresses.iter().map(|&address| (address, port)).collect()
-}
-
-fn ports(service: &Service) -> impl Iterator<Item = (&ServicePort, Port)> {
-    let entries = service.spec.iter().flat_map(|spec| spec.ports.iter().flatten());
-    entries.filter_map(|entry| Some((entry, port(entry.protocol.as_deref(), entry.port)?)))
-}
-
-fn port(protocol: Option<&str>, number: i32) -> Option<Port> {
-    Some(Port { protocol: Protocol::from_name(protocol.unwrap_or("TCP"))?, number: number.try_into().ok()? })
-}
-
-/// The Service that answers on one of these addresses: by a cluster, external or load balancer address, or a node port.
-fn frontend<'a>(
-    snapshot: &'a Snapshot,
-    addresses: &[IpAddr],
-    wanted: &WantedPort,
-) -> Option<(&'a Service, &'a ServicePort)> {
-    let is_node = snapshot.nodes.iter().flat_map(node_addresses).any(|own| addresses.contains(&own));
-    snapshot.services.iter().find_map(|service| {
-        let spec = service.spec.as_ref()?;
-        let balancer = service.status.as_ref().and_then(|status| status.load_balancer.as_ref());
-        let balanced = balancer.into_iter().flat_map(|balancer| balancer.ingress.iter().flatten());
-        let is_its = (spec.cluster_ips.iter().chain(&spec.external_ips).flatten())
-            .chain(balanced.filter_map(|ingress| ingress.ip.as_ref()))
-            .any(|own| own.parse::<IpAddr>().is_ok_and(|own| addresses.contains(&own)));
-        let (entry, _) = ports(service).find(|(entry, number)| {
-            let node_port = entry.node_port.and_then(|number| port(entry.protocol.as_deref(), number));
-            (is_its && wanted.is(entry.name.as_deref(), *number))
-                || (is_node && node_port.is_some_and(|number| wanted.is(None, number)))
-        })?;
-        Some((service, entry))
-    })
-}
-
-/// Where a port of a Service leads.
-fn backends(
-    snapshot: &Snapshot,
-    service: &Service,
-    entry: &ServicePort,
-) -> Result<Vec<(IpAddr, Option<Port>)>> {
-    let dns = snapshot.dns_addresses();
-    if !dns.is_empty() && key(service) == "kube-system/kube-dns" {
-        return Ok(with_port(&dns, port(entry.protocol.as_deref(), entry.port)));
-    }
-    let mut backends = Vec::new();
-    for slice in snapshot.slices.iter().filter(|slice| service_of(slice) == Some(key(service))) {
-        let wanted = entry.name.as_deref().unwrap_or_default();
-        let found =
-            slice.ports.iter().flatten().find(|port| port.name.as_deref().unwrap_or_default() == wanted);
-        let Some(target) = found.and_then(|found| port(found.protocol.as_deref(), found.port?)) else {
-            continue;
-        };
-        for endpoint in slice.endpoints.iter().flatten() {
-            if is_endpoint_ready(endpoint) {
-                let address = endpoint.addresses.first().and_then(|address| address.parse::<IpAddr>().ok());
-                backends.extend(address.map(|address| (address, Some(target))));
-            }
-        }
-    }
-    backends.sort_unstable();
-    backends.dedup();
-    ensure!(
-        !backends.is_empty(),
-        "Service {} has no ready endpoint, so no connection reaches a policy",
-        key(service)
-    );
-    Ok(backends)
 }

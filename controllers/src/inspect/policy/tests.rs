@@ -5,7 +5,7 @@ use serde_json::{Value, json};
 
 use super::*;
 
-fn typed<T: DeserializeOwned + kube::Resource>(value: Value) -> Listed<T> {
+pub(in crate::inspect) fn typed<T: DeserializeOwned + kube::Resource>(value: Value) -> Listed<T> {
     serde_json::from_value::<Vec<T>>(value).unwrap().into()
 }
 
@@ -49,11 +49,14 @@ fn objects() -> Snapshot {
 }
 
 fn explain(from: &str, to: &str, port: &str) -> String {
-    let objects = objects();
+    explain_in(&objects(), from, to, port)
+}
+
+fn explain_in(objects: &Snapshot, from: &str, to: &str, port: &str) -> String {
     let cluster = objects.policy_input().unwrap();
     let model = Model::new(&cluster);
-    let flows = port.parse().and_then(|port| resolve::flows(&objects, &model, "shop", [from, to], &port));
-    flows.map_or_else(|error| error.to_string(), |flows| answer::answer(&objects, &model, &flows).to_string())
+    let flows = port.parse().and_then(|port| resolve::flows(objects, &model, "shop", [from, to], &port));
+    flows.map_or_else(|error| error.to_string(), |flows| answer::answer(objects, &model, &flows).to_string())
 }
 
 #[test]
@@ -99,5 +102,31 @@ fn a_mistake_is_named() {
     ] {
         let text = explain(from, to, port);
         assert!(text.contains(error), "{text}");
+    }
+}
+
+#[test]
+fn a_peer_reaches_only_pods_and_a_client_of_a_default_route_only_its_gateway() {
+    let objects = Snapshot {
+        mesh_peers: typed(json!([{"metadata": {"name": "phone"}, "spec": {"publicKey": "k"},
+            "status": {"addresses": ["10.42.255.1"], "relay": "c"}}])),
+        gateways: typed(
+            json!([{"metadata": {"name": "vpn"}, "spec": {"destinationCIDR": "::/0", "routeTable": 200,
+            "routingPriority": 100, "podSelector": {"matchLabels": {"app": "vpn"}},
+            "clients": {"namespaces": ["shop"], "podSelector": {"matchLabels": {"app": "client"}}}}}]),
+        ),
+        ..objects()
+    };
+    for (from, to, verdict, words) in [
+        ("meshpeer/phone", "other", "allowed", "enters at c, then same node"),
+        ("10.42.255.1", "svc/front", "denied: MeshPeer phone", "isolated by"),
+        ("meshpeer/phone", "node/a", "denied", "reaches only pods"),
+        ("other", "meshpeer/phone", "denied", "nothing can open"),
+        ("client", "198.51.100.1", "denied", "leaves only by VipGateway vpn"),
+        ("client", "other", "allowed", "from b to c"),
+        ("other", "198.51.100.1", "allowed", "out of the cluster"),
+    ] {
+        let text = explain_in(&objects, from, to, "80");
+        assert!(text.starts_with(verdict) && text.contains(words), "{text}");
     }
 }

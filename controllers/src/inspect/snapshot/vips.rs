@@ -6,9 +6,12 @@ use std::sync::Arc;
 use jiff::Timestamp;
 use k8s_openapi::api::coordination::v1::Lease;
 use kube::ResourceExt;
-use litek8s_crds::{Finding, VipService, names};
+use litek8s_crds::{Finding, VipGateway, VipService, extended, names};
 
 use super::{Definitions, Snapshot};
+use crate::inspect::doctor::Reported;
+use crate::inspect::finding;
+use crate::inspect::network::{self, Item, Session};
 use crate::inspect::node_state::{NodeHealth, NodeStates, renewed};
 use crate::inspect::request::Failure;
 use crate::runtime::liveness::LeaseFact;
@@ -33,6 +36,10 @@ pub(crate) struct VipSnapshot {
     pub(crate) agents: Vec<Agent>,
     pub(crate) states: NodeStates,
     pub(crate) definitions: Definitions,
+    /// What the conditions of gateways and BGP peers say.
+    pub(crate) reported: Vec<finding::Finding>,
+    pub(crate) api_vips: Vec<Item>,
+    pub(crate) sessions: Vec<Session>,
 }
 
 impl VipSnapshot {
@@ -47,7 +54,7 @@ impl VipSnapshot {
             namespaces: snapshot.namespaces.complete()?.to_vec(),
             configs: snapshot.configs.complete()?.to_vec(),
             networks: snapshot.networks.complete()?.to_vec(),
-            gateways: snapshot.gateways.complete()?.to_vec(),
+            gateways: snapshot.gateways.complete()?.iter().map(|gateway| without_clients(gateway)).collect(),
             addresses: snapshot.addresses.complete()?.to_vec(),
             guards: snapshot.guards.complete()?.to_vec(),
             // Pods only matter to VipGuards, which none of these commands asks about.
@@ -57,14 +64,34 @@ impl VipSnapshot {
                 .filter_map(|lease| LeaseFact::read(lease, renewed(lease)?))
                 .collect(),
         };
-        Ok(Self { definitions: snapshot.definitions.clone(), ..Self::new(objects, leases, snapshot.now) })
+        Ok(Self {
+            definitions: snapshot.definitions.clone(),
+            reported: snapshot
+                .gateways
+                .iter()
+                .flat_map(Reported::findings)
+                .chain(snapshot.bgp_peers.iter().flat_map(Reported::findings))
+                .collect(),
+            api_vips: network::api_vips(snapshot),
+            sessions: network::sessions(snapshot),
+            ..Self::new(objects, leases, snapshot.now)
+        })
     }
 
     pub(crate) fn new(objects: Objects, leases: &[Arc<Lease>], now: Timestamp) -> Self {
         let facts = facts(&objects, &manager(&objects), now);
         let agents = newest(leases.to_vec()).iter().filter_map(|lease| agent(lease)).collect();
         let states = NodeStates::new(&objects.nodes, leases, now);
-        Self { facts, objects, agents, states, definitions: BTreeMap::new() }
+        Self {
+            facts,
+            objects,
+            agents,
+            states,
+            definitions: BTreeMap::new(),
+            reported: Vec::new(),
+            api_vips: Vec::new(),
+            sessions: Vec::new(),
+        }
     }
 
     /// The node that is not ready and has this address, or has the endpoints for lack of which it is not placed.
@@ -89,6 +116,11 @@ impl VipSnapshot {
     }
 }
 
+fn without_clients(gateway: &extended::VipGateway) -> Arc<VipGateway> {
+    let extended::VipGateway { metadata, spec, status } = gateway.clone();
+    Arc::new(VipGateway { metadata, spec: spec.route, status })
+}
+
 /// The manager whose VipAddresses are looked at: that of the first labelled VipAddress, else the default one.
 fn manager(objects: &Objects) -> String {
     let found = objects.addresses.iter().find_map(|address| address.labels().get(names::LABEL_MANAGED_BY));
@@ -97,7 +129,7 @@ fn manager(objects: &Objects) -> String {
 
 /// The agents' Leases, the most recently renewed one per node: an agent that moved to another namespace left its old
 /// Lease behind.
-fn newest(mut leases: Vec<Arc<Lease>>) -> Vec<Arc<Lease>> {
+pub(crate) fn newest(mut leases: Vec<Arc<Lease>>) -> Vec<Arc<Lease>> {
     leases.retain(|lease| lease.name_any().starts_with(names::AGENT_LEASE_PREFIX));
     leases.sort_by_key(|lease| renewed(lease));
     let by_name: BTreeMap<String, Arc<Lease>> =

@@ -5,26 +5,15 @@ use std::collections::BTreeMap;
 use k8s_openapi::api::batch::v1::{CronJob, Job};
 use k8s_openapi::api::core::v1::Pod;
 use kube::{Resource, ResourceExt};
-use serde::Serialize;
 
+use crate::inspect::network::Item;
 use crate::inspect::node_state::{NodeStates, stand_in_for};
 use crate::inspect::objects::{controller, pod_condition, pod_state};
 use crate::inspect::snapshot::{Listed, Snapshot};
 
-/// A workload or a pod.
-#[derive(Debug, Serialize)]
-pub(super) struct Workload {
-    pub(super) kind: String,
-    pub(super) name: String,
-    /// In words.
-    pub(super) status: String,
-    #[serde(skip_serializing_if = "Vec::is_empty")]
-    pub(super) owns: Vec<Workload>,
-}
-
 /// Objects whose owner has not been added yet, by namespace and the owner's UID.
 #[derive(Default)]
-struct Unclaimed(BTreeMap<(String, Option<String>), Vec<Workload>>);
+struct Unclaimed(BTreeMap<(String, Option<String>), Vec<Item>>);
 
 impl Unclaimed {
     /// Adds objects with what they own. An object without a status is left out unless it owns something.
@@ -45,15 +34,14 @@ impl Unclaimed {
                 continue;
             };
             let owner = controller(object.meta());
-            let workload =
-                Workload { kind: K::kind(&()).into_owned(), name: object.name_any(), status, owns };
+            let workload = Item::new(&K::kind(&()), object.name_any(), status).owning(owns);
             self.0.entry((namespace, owner.map(|owner| owner.uid.clone()))).or_default().push(workload);
         }
     }
 }
 
 /// By namespace. An object whose owner is of another kind, or is gone, stands at the top.
-pub(super) fn by_namespace(all: &Snapshot) -> BTreeMap<String, Vec<Workload>> {
+pub(super) fn by_namespace(all: &Snapshot) -> BTreeMap<String, Vec<Item>> {
     let ready = |ready: Option<i32>, wanted: Option<i32>| {
         Some(format!("{}/{} ready", ready.unwrap_or(0), wanted.unwrap_or(1)))
     };
@@ -80,13 +68,12 @@ pub(super) fn by_namespace(all: &Snapshot) -> BTreeMap<String, Vec<Workload>> {
         ready(Some(status.number_ready), Some(status.desired_number_scheduled))
     });
     unclaimed.add(&all.cron_jobs, |one| Some(cron_job_status(one)));
-    let mut namespaces: BTreeMap<String, Vec<Workload>> = BTreeMap::new();
+    let mut namespaces: BTreeMap<String, Vec<Item>> = BTreeMap::new();
     for ((namespace, _), workloads) in unclaimed.0 {
         namespaces.entry(namespace).or_default().extend(workloads);
     }
     for workloads in namespaces.values_mut() {
-        workloads
-            .sort_by(|a, b| (a.kind == "Pod", &a.kind, &a.name).cmp(&(b.kind == "Pod", &b.kind, &b.name)));
+        workloads.sort_by(|a, b| a.order().cmp(&b.order()));
     }
     namespaces
 }

@@ -8,7 +8,7 @@ use futures::StreamExt;
 use ipnet::IpNet;
 use k8s_openapi::api::core::v1::Service;
 use litek8s_controllers::inspect::Listed;
-use litek8s_crds::{ProbeFailure, VipAddress};
+use litek8s_crds::{ProbeFailure, VipAddress, VipService};
 use tokio::net::TcpStream;
 
 use crate::{Area, Finding, Report, Severity, Snapshot};
@@ -31,7 +31,10 @@ pub(super) async fn run(cluster: &Snapshot, report: &mut Report) {
     let what = "connections to VIPs";
     let Some(addresses) = report.need(&cluster.addresses, Area::Vips, what) else { return };
     let Some(services) = report.need(&cluster.services, Area::Vips, what) else { return };
-    let mut all: Vec<Target> = addresses.iter().flat_map(|address| targets(address, services)).collect();
+    let mut all: Vec<Target> = Vec::new();
+    for address in addresses.iter().filter(|address| !address.is_withdrawn()) {
+        all.extend(address.services().iter().flat_map(|user| targets(address, user, services)));
+    }
     if all.len() > MAX_TARGETS {
         let message = format!("only {MAX_TARGETS} of {} ports were tried", all.len());
         report.add(Finding::new(Severity::Unchecked, Area::Vips, what, "TooManyPorts", message));
@@ -45,13 +48,11 @@ pub(super) async fn run(cluster: &Snapshot, report: &mut Report) {
     report.findings.extend(results.into_iter().flatten());
 }
 
-fn targets(address: &VipAddress, services: &Listed<Service>) -> Vec<Target> {
+fn targets(address: &VipAddress, user: &VipService, services: &Listed<Service>) -> Vec<Target> {
     let spec = &address.spec;
-    let name = format!("{}/{}", spec.service.namespace, spec.service.name);
-    let vip =
-        spec.virtual_cidr.parse::<IpNet>().ok().filter(|_| address.metadata.deletion_timestamp.is_none());
-    let service =
-        services.named(&spec.service.namespace, &spec.service.name).and_then(|service| service.spec.as_ref());
+    let name = format!("{}/{}", user.namespace, user.name);
+    let vip = spec.virtual_cidr.parse::<IpNet>().ok();
+    let service = services.named(&user.namespace, &user.name).and_then(|service| service.spec.as_ref());
     let ports = service.into_iter().flat_map(|service| service.ports.iter().flatten());
     let tcp = ports.filter(|port| port.protocol.as_deref().is_none_or(|protocol| protocol == "TCP"));
     let target = |port: i32| {

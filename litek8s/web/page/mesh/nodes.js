@@ -125,7 +125,7 @@ export function drawVips(vips, layout) {
       h(
         "title",
         {},
-        [`${vip.address} of ${vip.namespace}/${vip.service}`, vip.reason, vip.problem].filter(Boolean).join("\n"),
+        [`${vip.address} of ${vip.services.join(", ")}`, vip.reason, vip.problem].filter(Boolean).join("\n"),
       ),
       position === line && shape,
     );

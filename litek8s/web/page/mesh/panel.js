@@ -28,7 +28,7 @@ function firstItems(items, noun) {
 }
 
 /** @param {Vip} vip */
-function vipItem({ address, namespace, service, node, reason, since, problem }) {
+function vipItem({ address, services, node, reason, since, problem }) {
   return h(
     "li",
     { key: address },
@@ -39,7 +39,7 @@ function vipItem({ address, namespace, service, node, reason, since, problem }) 
       h("span.grow", {}, "on ", nodeLink(node)),
       h("time", {}, age(since)),
     ),
-    h("p", {}, `${namespace}/${service}`, reason && `: ${reason}`),
+    h("p", {}, services.join(", "), reason && `: ${reason}`),
     problem && h("p.problem", {}, problem),
   );
 }

@@ -16,13 +16,13 @@ export function vipsView(cluster) {
     services.flatMap(({ addresses }) => addresses.map((one) => [`${one.address} ${one.node}`, one.explanation])),
   );
   const matches = (/** @type {Vip} */ vip) =>
-    `${vip.address} ${vip.namespace}/${vip.service} ${vip.node}`.includes(parameter("filter"));
+    `${vip.address} ${vip.services.join(" ")} ${vip.node}`.includes(parameter("filter"));
   const row = (/** @type {Vip} */ vip) =>
     h(
       "tr",
       { key: vip.address },
       h("td", {}, h("code.address", {}, vip.address)),
-      h("td", {}, h("span.muted", {}, `${vip.namespace}/`), vip.service),
+      h("td.lines", {}, vip.services.join("\n")),
       h("td", {}, nodeLink(vip.node)),
       h("td", {}, vip.ready ? pill("good", "ready") : pill("warn", "not ready")),
       h("td.muted", {}, age(vip.since)),

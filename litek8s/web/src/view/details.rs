@@ -47,7 +47,10 @@ pub(crate) fn details(objects: &Objects, kind: &str, namespace: &str, name: &str
     let is_related = |event: &Event| {
         let about = &event.involved_object;
         let key = (about.kind.as_deref().unwrap_or_default(), about.name.as_deref().unwrap_or_default());
-        about.namespace.as_deref().unwrap_or_default() == namespace && related.contains(&key)
+        // A ReplicaSet without pods is known only by its name, which is the Deployment's and a hash.
+        let is_own_set = (kind, key.0) == ("Deployment", "ReplicaSet")
+            && key.1.rsplit_once('-').is_some_and(|(stem, _)| stem == name);
+        about.namespace.as_deref().unwrap_or_default() == namespace && (related.contains(&key) || is_own_set)
     };
     Details {
         labels: metadata.and_then(|metadata| metadata.labels.clone()).unwrap_or_default(),

@@ -14,8 +14,8 @@ use crate::objects::Objects;
 #[serde(rename_all = "camelCase")]
 pub(super) struct Vip {
     address: String,
-    namespace: String,
-    service: String,
+    /// Each as `namespace/name`.
+    services: Vec<String>,
     network: String,
     node: String,
     /// Why it came to this node; `None` from a controller that does not record it.
@@ -43,7 +43,7 @@ fn vip(object: &VipAddress, states: &NodeStates) -> Vip {
     let spec = &object.spec;
     let mut conditions = object.status.iter().flat_map(|status| &status.conditions);
     let problem = match conditions.find(|condition| condition.type_ == names::CONDITION_READY) {
-        _ if object.metadata.deletion_timestamp.is_some() => Some("it is leaving the node".to_owned()),
+        _ if object.is_withdrawn() => Some("it is leaving the node".to_owned()),
         Some(ready) if ready.status == "True" => None,
         Some(ready) => Some(format!("{}: {}", ready.reason, ready.message)),
         None => Some("the node has not reported it yet".to_owned()),
@@ -51,8 +51,7 @@ fn vip(object: &VipAddress, states: &NodeStates) -> Vip {
     let problem = states.failed(&spec.node).map(NodeHealth::effect_on_vip).or(problem);
     Vip {
         address: spec.virtual_cidr.split('/').next().unwrap_or_default().to_owned(),
-        namespace: spec.service.namespace.clone(),
-        service: spec.service.name.clone(),
+        services: object.services().iter().map(|one| format!("{}/{}", one.namespace, one.name)).collect(),
         network: spec.network.clone(),
         node: spec.node.clone(),
         reason: object.annotations().get(names::ANNOTATION_PLACEMENT).cloned(),

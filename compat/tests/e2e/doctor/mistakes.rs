@@ -1,0 +1,142 @@
+//! The mistakes of `mistakes.txt`, all at once on one node: each is one finding, which names its cause.
+
+use anyhow::{Context, Result, ensure};
+use litek8s_compat::{Cluster, within};
+use litek8s_lab::Runtime;
+use serde_json::Value;
+
+use super::{GUARD, Operator, SERVER, forwarders};
+
+/// What the abbreviations of the file stand for.
+const ABBREVIATIONS: [(&str, &str); 6] = [
+    ("$POD", "containers: [{$SERVE}]"),
+    ("$SERVE", "$IMAGE, command: [httpd, -f, -p, '80']"),
+    ("$IMAGE", "name: c, image: 'localhost/busybox:debian'"),
+    ("$CLAIM", "volumes: [{name: v, persistentVolumeClaim: {claimName: web}}]"),
+    ("$SIZE", "resources: {requests: {storage: 1Mi}}"),
+    ("$SELECT", "selector: {app: web}"),
+];
+
+/// One paragraph of the file.
+struct Case {
+    namespace: &'static str,
+    /// Words of its only finding; none if it is to have no finding.
+    words: Vec<&'static str>,
+    manifests: Vec<String>,
+}
+
+fn case(paragraph: &'static str) -> Result<Case> {
+    let mut lines = paragraph.lines();
+    let mut words = lines.next().context("an empty paragraph")?.split(" | ");
+    let namespace = words.next().unwrap_or_default();
+    Ok(Case {
+        namespace,
+        words: words.collect(),
+        manifests: lines.map(|line| manifest(namespace, line)).collect(),
+    })
+}
+
+fn manifest(namespace: &str, line: &str) -> String {
+    let (kind, spec) = line.trim().split_once(' ').unwrap_or_default();
+    let spec = ABBREVIATIONS.iter().fold(spec.to_owned(), |spec, (short, long)| spec.replace(*short, long));
+    let template = format!("template: {{metadata: {{labels: {{app: web}}}}, spec: {{{spec}}}}}");
+    let selected = format!("selector: {{matchLabels: {{app: web}}}}, {template}");
+    let (kind, replicas) = kind.split_once('*').unwrap_or((kind, "1"));
+    let (version, spec) = match kind {
+        "Deployment" | "StatefulSet" | "ReplicaSet" => {
+            ("apps/v1", format!("replicas: {replicas}, {selected}"))
+        }
+        "DaemonSet" => ("apps/v1", selected),
+        "Job" => ("batch/v1", format!("backoffLimit: 0, {template}")),
+        "Ingress" | "NetworkPolicy" => ("networking.k8s.io/v1", spec),
+        _ => ("v1", spec),
+    };
+    format!(
+        "---\napiVersion: {version}\nkind: {kind}\nmetadata: {{namespace: {namespace}, name: web}}\nspec: {{{spec}}}\n"
+    )
+}
+
+fn apply(cluster: &Cluster, cases: &[Case]) -> Result<()> {
+    let namespace = |case: &Case| {
+        format!("---\napiVersion: v1\nkind: Namespace\nmetadata: {{name: {}}}\n", case.namespace)
+    };
+    cluster.kubectl.apply(&Vec::from_iter(cases.iter().map(namespace)).concat())?;
+    cluster.kubectl.ok(&[
+        "label",
+        "namespace",
+        "restricted",
+        "pod-security.kubernetes.io/enforce=restricted",
+    ])?;
+    cluster.kubectl.apply("apiVersion: networking.k8s.io/v1\nkind: IngressClass\nmetadata: {name: ours}\nspec: {controller: example.com/ours}")?;
+    let manifests = cases.iter().flat_map(|case| case.manifests.iter().cloned());
+    let (quotas, rest): (Vec<String>, Vec<String>) =
+        manifests.partition(|text| text.contains("ResourceQuota"));
+    cluster.kubectl.apply(&quotas.concat())?;
+    cluster.kubectl.ok(&[
+        "wait",
+        "quota",
+        "--all",
+        "-A",
+        "--for=jsonpath={.status.used}",
+        "--timeout=60s",
+    ])?;
+    cluster.kubectl.apply(&rest.concat()).map(drop)
+}
+
+/// What is wrong with a case's findings.
+fn mismatch(case: &Case, report: &Value) -> Option<String> {
+    let own = format!(" {}/", case.namespace);
+    let findings = report["findings"].as_array().into_iter().flatten();
+    let found =
+        Vec::from_iter(findings.filter(|one| one["object"].to_string().contains(&own)).map(Value::to_string));
+    let is_right = found.len() == usize::from(!case.words.is_empty())
+        && case.words.iter().all(|word| found.concat().contains(*word));
+    (!is_right).then(|| format!("{}: {:?} in {}", case.namespace, case.words, found.join(", ")))
+}
+
+#[tokio::test]
+async fn each_everyday_mistake_is_one_finding_with_its_cause() -> Result<()> {
+    let cluster = Cluster::with_pods("mistakes", 1, Runtime::Auto, &["busybox"]).await?;
+    let admin = Operator::new(&cluster, SERVER, None)?;
+    // No probe is sent before the node forwards its DNS queries to a machine of the lab.
+    cluster.kubectl.apply(&forwarders(". nonsense"))?;
+    admin.reads("doctor --no-probes", true, &["InvalidConfiguration"])?;
+    cluster.kubectl.apply(&forwarders(". 192.0.2.254"))?;
+    admin.reads("doctor --no-probes -o json", true, &[r#""findings": []"#])?;
+
+    let cases: Vec<Case> =
+        include_str!("mistakes.txt").split("\n\n").skip(1).map(case).collect::<Result<_>>()?;
+    apply(&cluster, &cases)?;
+    let mut open = Vec::from_iter(&cases);
+    within(2 * GUARD, "each mistake to be named", || {
+        let report: Value = serde_json::from_str(&admin.types("doctor -o json")?.0)?;
+        // Those that are to have no finding are judged to the end.
+        open.retain(|case| case.words.is_empty() || mismatch(case, &report).is_some());
+        let wrong = Vec::from_iter(open.iter().filter_map(|case| mismatch(case, &report)));
+        ensure!(wrong.is_empty(), "{}", wrong.join("\n"));
+        Ok(())
+    })?;
+
+    let chain = [
+        "look   Ingress class/web\nlook   Service class/web\nlook   StatefulSet class/web\nlook   Pod class/web-0\n",
+        "\n\nlook   PersistentVolumeClaim class/web: NoStorageClass",
+    ];
+    admin.reads("doctor --no-probes https://shop.example/cart", true, &chain)?;
+    admin.reads(
+        "doctor --no-probes deploy/web -n quota",
+        true,
+        &["\n\nlook   Deployment quota/web: FailedCreate"],
+    )?;
+    for target in ["http://web.well.svc.cluster.local", "http://192.0.2.1:30080"] {
+        let parts = ["ok     Service well/web\nok     Deployment well/web", "ok     Node node-1"];
+        let text = admin.reads(&format!("doctor --no-probes {target}"), true, &parts)?;
+        ensure!(text.lines().all(|line| line.starts_with("ok ")), "{text}");
+    }
+    for unknown in ["deploy/web", "https://shop.example/cartoon"] {
+        ensure!(
+            admin.types(&format!("doctor --no-probes {unknown}"))? == (String::new(), false),
+            "{unknown}"
+        );
+    }
+    cluster.passed()
+}

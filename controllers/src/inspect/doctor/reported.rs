@@ -1,0 +1,104 @@
+//! Findings from the conditions that controllers and agents write. Their messages name the cause. Pure.
+
+use k8s_openapi::api::core::v1::Service;
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::Condition;
+use litek8s_crds::extended::{VipGateway, VipNetwork};
+use litek8s_crds::{BgpPeer, MeshPeer, VipPlacement, client_address, names};
+
+use super::cures::cure;
+use crate::inspect::finding::{Area, Finding, Severity};
+use crate::inspect::objects::title;
+
+/// An object whose status says what is wrong with it.
+pub trait Reported {
+    /// What it says, the worst first.
+    fn findings(&self) -> Vec<Finding>;
+}
+
+fn of_conditions<'a>(
+    area: Area,
+    object: &str,
+    conditions: impl Iterator<Item = &'a Condition>,
+) -> Vec<Finding> {
+    let finding = |Condition { type_, status, reason, message, .. }: &Condition| {
+        let severity = match (type_.as_str(), status == "True", reason.as_str()) {
+            (names::CONDITION_ENFORCED, false, "Pending")
+            | (names::CONDITION_READY, false, "Unused")
+            | (names::CONDITION_DEGRADED, true, _)
+            | (client_address::CONDITION_PRESERVED, false, _) => Severity::Warning,
+            (names::CONDITION_READY | names::CONDITION_ENFORCED, false, _) => Severity::Error,
+            _ => return None,
+        };
+        Some(Finding::new(severity, area, object, reason, message).with_cure(cure(reason)))
+    };
+    let mut found = Vec::from_iter(conditions.filter_map(finding));
+    found.sort_by_key(|finding| finding.severity);
+    found.dedup_by(|a, b| a.reason == b.reason);
+    found
+}
+
+fn unjudged(area: Area, object: &str, part: &str) -> Finding {
+    let message =
+        format!("no controller has judged its present specification: see whether one runs with {part} on");
+    Finding::new(Severity::Error, area, object, "NoController", message)
+}
+
+impl Reported for VipNetwork {
+    fn findings(&self) -> Vec<Finding> {
+        let Some(status) = &self.status else { return vec![unjudged(Area::Vips, &title(self), "VIPs")] };
+        of_conditions(Area::Vips, &title(self), status.conditions.iter())
+    }
+}
+
+impl Reported for VipPlacement {
+    fn findings(&self) -> Vec<Finding> {
+        let object = format!("{} on {}", title(self), self.spec.node);
+        of_conditions(Area::Vips, &object, self.status.iter().flat_map(|status| &status.conditions))
+    }
+}
+
+impl Reported for VipGateway {
+    fn findings(&self) -> Vec<Finding> {
+        match self.status.as_ref().filter(|status| status.observed_generation == self.metadata.generation) {
+            Some(status) => of_conditions(Area::Vips, &title(self), status.conditions.iter()),
+            None => vec![unjudged(Area::Vips, &title(self), "gateways")],
+        }
+    }
+}
+
+impl Reported for BgpPeer {
+    fn findings(&self) -> Vec<Finding> {
+        match self.status.as_ref().filter(|status| status.observed_generation == self.metadata.generation) {
+            Some(status) => of_conditions(Area::Vips, &title(self), status.conditions.iter()),
+            None => vec![unjudged(Area::Vips, &title(self), "VIPs")],
+        }
+    }
+}
+
+/// A device that is not connected is well.
+impl Reported for MeshPeer {
+    fn findings(&self) -> Vec<Finding> {
+        let Some(status) = &self.status else { return vec![unjudged(Area::Mesh, &title(self), "the mesh")] };
+        let blame = |found: Finding| {
+            if found.reason == "RelayNotReady" { found.caused_by(&status.relay) } else { found }
+        };
+        of_conditions(Area::Mesh, &title(self), status.conditions.iter()).into_iter().map(blame).collect()
+    }
+}
+
+/// Whether its pods see the clients' addresses, if it asks for that.
+impl Reported for Service {
+    fn findings(&self) -> Vec<Finding> {
+        let mut conditions = self.status.iter().flat_map(|status| status.conditions.iter().flatten());
+        let preserved = conditions.find(|condition| condition.type_ == client_address::CONDITION_PRESERVED);
+        if preserved.is_none() && client_address::is_requested(self) {
+            let message = "it asks for its clients' addresses, and no server has confirmed that";
+            let finding =
+                Finding::new(Severity::Warning, Area::Services, title(self), "NoController", message);
+            return vec![finding.with_cure(
+                "that needs litek8s servers of this release; elsewhere set externalTrafficPolicy: Local",
+            )];
+        }
+        of_conditions(Area::Services, &title(self), preserved.into_iter())
+    }
+}

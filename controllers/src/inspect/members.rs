@@ -1,0 +1,143 @@
+//! What a litek8s server says of all servers: their roles, whose loss ends the quorum, and the API's VIPs. Pure.
+
+use std::collections::BTreeMap;
+
+use litek8s_crds::names;
+use serde::Deserialize;
+
+use super::finding::{Area, Finding, Severity};
+
+pub(super) const PATH: &str = "/v1-litek8s/servers/:members";
+
+/// The servers of a litek8s cluster.
+#[derive(Debug, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct Members {
+    pub(super) servers: Vec<Server>,
+    #[serde(default)]
+    pub(super) api_vips: Vec<ApiVip>,
+    /// Why the quorum depends on one server, although enough of them vote.
+    warning: Option<Warning>,
+}
+
+#[derive(Debug, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub(super) struct Server {
+    pub(super) name: String,
+    pub(super) role: String,
+    pub(super) live: bool,
+    raft_address: String,
+    /// Whether its loss ends the quorum; `None` from an earlier release.
+    pub(super) critical: Option<bool>,
+    /// How it reaches each of the others.
+    pub(super) paths: Option<BTreeMap<String, String>>,
+}
+
+#[derive(Debug, Deserialize)]
+struct Warning {
+    message: String,
+    fix: String,
+}
+
+#[derive(Debug, Deserialize)]
+pub(super) struct ApiVip {
+    pub(super) address: String,
+    #[serde(default)]
+    holders: Vec<String>,
+    #[serde(default)]
+    problems: Vec<Problem>,
+}
+
+#[derive(Debug, Deserialize)]
+struct Problem {
+    #[serde(rename = "type")]
+    condition: String,
+    reason: String,
+    message: String,
+}
+
+impl Members {
+    /// One line.
+    pub fn summary(&self) -> String {
+        let live = self.servers.iter().filter(|server| server.live).count();
+        let leader =
+            self.servers.iter().find(|server| server.role == "leader").map_or("none", |server| &server.name);
+        let mut parts = vec![format!("{live} of {} live, leader {leader}", self.servers.len())];
+        if self.servers.len() > 1 && self.servers.iter().any(|server| server.critical.is_some()) {
+            let critical = self.servers.iter().filter(|server| server.critical == Some(true));
+            parts.push(match &Vec::from_iter(critical.map(|server| server.name.as_str()))[..] {
+                [] => "any one may fail".to_owned(),
+                names => format!("the quorum ends with the loss of {}", names.join(" or ")),
+            });
+        }
+        parts.extend(self.api_vips.iter().map(|vip| format!("VIP {} {}", vip.address, vip.place())));
+        parts.join("; ")
+    }
+
+    /// What is wrong with the servers, their quorum and their VIPs.
+    pub fn findings(&self) -> Vec<Finding> {
+        let of_all = |reason: &str, message: &str, cure: &str| {
+            Finding::new(Severity::Warning, Area::Servers, "the servers", reason, message).with_cure(cure)
+        };
+        let mut found = Vec::from_iter(self.servers.iter().filter_map(Server::finding));
+        if self
+            .servers
+            .iter()
+            .filter(|server| ["leader", "voter", "witness"].contains(&&*server.role))
+            .count()
+            == 2
+        {
+            let message = "there are two votes, so the cluster stops when either server does";
+            found.push(of_all(
+                "TwoVoters",
+                message,
+                "add a third server, or `litek8s witness` on any other machine",
+            ));
+        }
+        found.extend(
+            self.warning.iter().map(|warning| of_all("SinglePointOfFailure", &warning.message, &warning.fix)),
+        );
+        found.extend(self.api_vips.iter().flat_map(ApiVip::findings));
+        found
+    }
+}
+
+impl Server {
+    pub(super) fn finding(&self) -> Option<Finding> {
+        let Self { name, role, live, raft_address, .. } = self;
+        let object = format!("Server {name}");
+        if !live {
+            let cure = format!(
+                "start it and open that port to the other servers; if it is gone for good, `litek8s server remove {name}`"
+            );
+            let message = format!("it does not answer at {raft_address}");
+            return Some(
+                Finding::new(Severity::Error, Area::Servers, object, "ServerDown", message).with_cure(cure),
+            );
+        }
+        ["joining", "learner", "leaving"].contains(&role.as_str()).then(|| {
+            let message = format!("its role is {role}, so the cluster cannot count on its vote");
+            Finding::new(Severity::Warning, Area::Servers, object, "NotVoting", message)
+                .with_cure("if that lasts, see its log and the leader's")
+        })
+    }
+}
+
+impl ApiVip {
+    pub(super) fn place(&self) -> String {
+        if self.holders.is_empty() {
+            "on no server".to_owned()
+        } else {
+            format!("on {}", self.holders.join(" and "))
+        }
+    }
+
+    pub(super) fn findings(&self) -> Vec<Finding> {
+        let finding = |Problem { condition, reason, message }: &Problem| {
+            let severity =
+                if condition == names::CONDITION_READY { Severity::Error } else { Severity::Warning };
+            Finding::new(severity, Area::Servers, format!("the API's VIP {}", self.address), reason, message)
+        };
+        self.problems.iter().map(finding).collect()
+    }
+}

@@ -1,0 +1,202 @@
+//! The servers, VIPs, gateways and peers, each with its state in words, for `tree` and the web UI. Pure.
+
+mod bgp;
+#[cfg(test)]
+mod tests;
+
+use std::fmt;
+
+use k8s_openapi::api::core::v1::{Pod, Service};
+use kube::ResourceExt;
+use litek8s_crds::extended::{VipGateway, VipNetwork};
+use litek8s_crds::{MeshPeer, VipPlacement, client_address};
+use serde::Serialize;
+
+use super::doctor::Reported;
+use super::finding::{Finding, Severity, printable};
+use super::members::Server;
+use super::objects::{is_client, key, pod_state};
+use super::snapshot::Snapshot;
+pub(crate) use bgp::{Session, entry_nodes, sessions};
+
+/// The most clients that are listed for one gateway.
+const MAX_CLIENTS: usize = 20;
+
+/// One object, with what belongs to it.
+#[derive(Debug, Clone, Serialize)]
+pub(crate) struct Item {
+    kind: String,
+    pub(crate) name: String,
+    /// In words.
+    status: String,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    severity: Option<Severity>,
+    /// The worst that is known of it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    problem: Option<String>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub(crate) owns: Vec<Item>,
+}
+
+impl Item {
+    pub(crate) fn new(kind: &str, name: impl Into<String>, status: impl Into<String>) -> Self {
+        Self {
+            kind: kind.to_owned(),
+            name: name.into(),
+            status: status.into(),
+            severity: None,
+            problem: None,
+            owns: Vec::new(),
+        }
+    }
+
+    pub(crate) fn owning(self, owns: impl IntoIterator<Item = Self>) -> Self {
+        Self { owns: owns.into_iter().collect(), ..self }
+    }
+
+    /// By kind and name, pods last.
+    pub(crate) fn order(&self) -> (bool, &str, &str) {
+        (self.kind == "Pod", &self.kind, &self.name)
+    }
+
+    pub(crate) fn line(&self) -> String {
+        let problem = self.problem.as_ref().map(|problem| format!("; {problem}")).unwrap_or_default();
+        format!("{} {} {}{problem}", self.kind, self.name, self.status)
+    }
+
+    fn failing(self, severity: Severity, problem: Option<String>) -> Self {
+        if problem.is_some() { Self { severity: Some(severity), problem, ..self } } else { self }
+    }
+
+    fn judged(self, findings: impl IntoIterator<Item = Finding>) -> Self {
+        match findings.into_iter().min_by_key(|finding| finding.severity) {
+            Some(worst) => self.failing(worst.severity, Some(format!("{}: {}", worst.reason, worst.message))),
+            None => self,
+        }
+    }
+}
+
+impl fmt::Display for Item {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        writeln!(formatter, "{}", printable(&self.line()))
+    }
+}
+
+/// How clients reach a cluster, and how its pods reach out.
+#[derive(Debug, Serialize)]
+pub struct Network {
+    pub(crate) servers: Vec<Item>,
+    pub(crate) network: Vec<Item>,
+    /// Why some objects may be missing.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub(crate) unread: Vec<String>,
+}
+
+impl Network {
+    /// Describes a snapshot that has the pods.
+    pub fn of(snapshot: &Snapshot) -> Self {
+        let members = snapshot.members.iter().flatten().flat_map(|members| &members.servers);
+        let mut network = Vec::from_iter(snapshot.networks.iter().map(|one| vip_network(snapshot, one)));
+        network.extend(bgp::peers(snapshot));
+        network.extend(snapshot.gateways.iter().map(|one| gateway(snapshot, one)));
+        network.extend(snapshot.mesh_peers.iter().map(|one| mesh_peer(snapshot, one)));
+        network.extend(snapshot.services.iter().filter_map(preserving));
+        let failures = [
+            snapshot.networks.complete().err(),
+            snapshot.addresses.complete().err(),
+            snapshot.bgp_peers.complete().err(),
+            snapshot.gateways.complete().err(),
+            snapshot.mesh_peers.complete().err(),
+            snapshot.services.complete().err(),
+            snapshot.pods.complete().err(),
+        ];
+        let unread = failures.into_iter().flatten().map(|failure| failure.message).collect();
+        Self { servers: members.map(server).chain(api_vips(snapshot)).collect(), network, unread }
+    }
+}
+
+fn server(server: &Server) -> Item {
+    let mut parts = vec![server.role.clone()];
+    parts.extend((server.critical == Some(true)).then(|| "its loss ends the quorum".to_owned()));
+    let indirect = server.paths.iter().flatten().filter(|(_, path)| *path != "direct");
+    parts.extend(indirect.map(|(peer, path)| format!("to {peer}: {path}")));
+    Item::new("Server", &server.name, parts.join(", ")).judged(server.finding())
+}
+
+pub(crate) fn api_vips(snapshot: &Snapshot) -> Vec<Item> {
+    let vips = snapshot.members.iter().flatten().flat_map(|members| &members.api_vips);
+    vips.map(|vip| {
+        Item::new("VIP", &vip.address, format!("of the API, {}", vip.place())).judged(vip.findings())
+    })
+    .collect()
+}
+
+fn vip_network(snapshot: &Snapshot, network: &VipNetwork) -> Item {
+    let (name, spec) = (network.name_any(), &network.spec);
+    let mut parts = vec![format!("{} on {}", spec.network_cidr, spec.interface)];
+    parts.extend(spec.bgp.as_ref().map(|_| "by BGP".to_owned()));
+    parts.extend(
+        network.status.as_ref().and_then(|status| status.free_addresses).map(|free| format!("{free} free")),
+    );
+    let vip = |address: &VipPlacement| {
+        let services =
+            Vec::from_iter(address.services().iter().map(|one| format!("{}/{}", one.namespace, one.name)));
+        let verb = if services.len() > 1 { "shared by" } else { "of" };
+        let status = format!(
+            "on {}, {verb} {}",
+            entry_nodes(address, Some(network)).join(" and "),
+            services.join(" and ")
+        );
+        let is_unreported = address.status.as_ref().is_none_or(|status| status.conditions.is_empty());
+        Item::new("VIP", address.spec.virtual_cidr.split('/').next().unwrap_or_default(), status)
+            .judged(address.findings())
+            .failing(
+                Severity::Unchecked,
+                is_unreported.then(|| "the node has not reported it yet".to_owned()),
+            )
+            .failing(
+                Severity::Warning,
+                snapshot.states.failed(&address.spec.node).map(|node| node.effect_on_vip()),
+            )
+    };
+    let own =
+        snapshot.addresses.iter().filter(|address| address.spec.network == name && !address.is_withdrawn());
+    Item::new("VipNetwork", &name, parts.join(", ")).judged(network.findings()).owning(own.map(vip))
+}
+
+fn gateway(snapshot: &Snapshot, gateway: &VipGateway) -> Item {
+    let item = |role: &str, pod: &Pod| {
+        let node = pod.spec.as_ref().and_then(|spec| spec.node_name.as_deref()).unwrap_or("no node");
+        Item::new("Pod", key(pod), format!("{role}, {}, on {node}", pod_state(pod)))
+            .failing(Severity::Warning, snapshot.states.failed_host(pod).map(ToString::to_string))
+    };
+    let clients = Vec::from_iter(snapshot.pods.iter().filter(|pod| is_client(gateway, pod)));
+    let users = match (&gateway.spec.clients, clients.len()) {
+        (None, _) => "all pods and nodes".to_owned(),
+        (Some(chosen), 1) => format!("1 client in {}", chosen.namespaces.join(", ")),
+        (Some(chosen), count) => format!("{count} clients in {}", chosen.namespaces.join(", ")),
+    };
+    let pods = snapshot.gateway_pods(gateway).into_iter().map(|pod| item("gateway", pod));
+    Item::new("VipGateway", gateway.name_any(), format!("to {} for {users}", gateway.spec.destination_cidr))
+        .judged(gateway.findings())
+        .owning(pods.chain(clients.into_iter().take(MAX_CLIENTS).map(|pod| item("client", pod))))
+}
+
+fn mesh_peer(snapshot: &Snapshot, peer: &MeshPeer) -> Item {
+    let status = peer.status.clone().unwrap_or_default();
+    let mut parts = status.addresses;
+    parts.extend((!status.relay.is_empty()).then(|| format!("through {}", status.relay)));
+    let is_connected = peer.condition(MeshPeer::CONNECTED).is_some_and(|found| found.status == "True");
+    parts.push(if is_connected { "connected" } else { "not connected" }.to_owned());
+    Item::new("MeshPeer", peer.name_any(), parts.join(", "))
+        .failing(Severity::Warning, snapshot.states.failed(&status.relay).map(ToString::to_string))
+        .judged(peer.findings())
+}
+
+fn preserving(service: &Service) -> Option<Item> {
+    let findings = service.findings();
+    let verb = if findings.is_empty() { "keeps" } else { "asks for" };
+    (client_address::is_requested(service) || !findings.is_empty()).then(|| {
+        Item::new("Service", key(service), format!("{verb} its clients' addresses")).judged(findings)
+    })
+}

@@ -1,0 +1,155 @@
+//! What one object depends on: from an Ingress or VIP over Services, workloads and pods to policies, volumes and nodes.
+//! Objects are named by their titles, as in findings. Pure.
+
+mod url;
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use anyhow::{Context, bail};
+use kube::ResourceExt;
+use litek8s_controllers::inspect::objects::{controller, is_client, title};
+
+use crate::{Snapshot, claims, ingresses, policies, services, workloads};
+
+/// The kinds at which a chain can begin, each with kubectl's short name.
+const KINDS: [(&str, &str); 14] = [
+    ("Ingress", "ing"),
+    ("Service", "svc"),
+    ("Deployment", "deploy"),
+    ("StatefulSet", "sts"),
+    ("DaemonSet", "ds"),
+    ("CronJob", "cj"),
+    ("Job", "job"),
+    ("Pod", "po"),
+    ("PersistentVolumeClaim", "pvc"),
+    ("Node", "no"),
+    ("VipNetwork", "vipnet"),
+    ("VipGateway", "vipgw"),
+    ("BgpPeer", "vipbgp"),
+    ("MeshPeer", "peer"),
+];
+
+/// For each object, those that it depends on directly.
+#[derive(Default)]
+struct Graph(BTreeMap<String, Vec<String>>);
+
+impl Graph {
+    fn add(&mut self, object: String, needs: impl IntoIterator<Item = String>) {
+        self.0.entry(object).or_default().extend(needs);
+    }
+
+    fn of(cluster: &Snapshot) -> Self {
+        let (mut graph, workloads) = (Self::default(), workloads::all(cluster));
+        let node = |name: &String| format!("Node {name}");
+        cluster.ingresses.iter().for_each(|ingress| graph.add(title(ingress), ingresses::services(ingress)));
+        for address in cluster.addresses.iter() {
+            let (spec, own) = (&address.spec, format!("{} on {}", title(address), address.spec.node));
+            for service in address.services() {
+                graph.add(format!("Service {}/{}", service.namespace, service.name), [own.clone()]);
+            }
+            graph.add(own, [format!("VipNetwork {}", spec.network), node(&spec.node)]);
+        }
+        for service in cluster.services.iter() {
+            let backing = workloads.iter().filter(|one| one.backs(service)).map(|one| one.title.clone());
+            graph.add(
+                title(service),
+                backing.chain(services::selected(service, &cluster.pods).into_iter().map(title)),
+            );
+        }
+        for cron_job in cluster.cron_jobs.iter() {
+            let uid = cron_job.metadata.uid.as_ref();
+            let jobs = workloads.iter().filter(|one| controller(one.metadata).map(|owner| &owner.uid) == uid);
+            graph.add(title(cron_job), jobs.map(|job| job.title.clone()));
+        }
+        workloads.into_iter().for_each(|one| graph.add(one.title, one.pods.into_iter().map(title)));
+        for pod in cluster.pods.iter() {
+            let host = pod.spec.as_ref().and_then(|spec| spec.node_name.as_ref()).map(node);
+            let gateways = cluster.gateways.iter().filter(|gateway| is_client(gateway, pod)).map(title);
+            graph.add(
+                title(pod),
+                policies::of(cluster, pod)
+                    .into_iter()
+                    .map(title)
+                    .chain(gateways)
+                    .chain(claims::of(pod))
+                    .chain(host),
+            );
+        }
+        for claim in cluster.claims.iter() {
+            let volume =
+                claim.spec.as_ref().and_then(|spec| cluster.volumes.named("", spec.volume_name.as_ref()?));
+            graph.add(title(claim), volume.map(title));
+        }
+        for network in cluster.networks.iter() {
+            let peers = cluster
+                .bgp_peers
+                .iter()
+                .filter(|peer| network.spec.bgp.as_ref().is_some_and(|bgp| bgp.selects(&peer.name_any())));
+            graph.add(title(network), peers.map(title));
+        }
+        for gateway in cluster.gateways.iter() {
+            graph.add(title(gateway), cluster.gateway_pods(gateway).into_iter().map(title));
+        }
+        for peer in cluster.mesh_peers.iter() {
+            graph.add(title(peer), peer.status.as_ref().map(|status| node(&status.relay)));
+        }
+        let ends = cluster.nodes.iter().map(title).chain(cluster.bgp_peers.iter().map(title));
+        ends.chain(cluster.volumes.iter().map(title))
+            .chain(cluster.policies.iter().map(title))
+            .for_each(|end| graph.add(end, None));
+        graph
+    }
+
+    fn find(&self, namespace: &str, target: &str) -> anyhow::Result<String> {
+        let (word, name) = target
+            .split_once('/')
+            .with_context(|| format!("give KIND/NAME or a URL, such as svc/{target} or http://{target}"))?;
+        let word = word.split('.').next().unwrap_or_default().to_lowercase();
+        let is_meant = |(kind, short): &(&str, &str)| {
+            word == *short || matches!(word.strip_prefix(kind.to_lowercase().as_str()), Some("" | "s" | "es"))
+        };
+        let Some((kind, _)) = KINDS.into_iter().find(is_meant) else {
+            bail!(
+                "doctor does not follow {word:?}: give one of {}",
+                KINDS.map(|(_, short)| short).join(", ")
+            );
+        };
+        let titles = [format!("{kind} {name}"), format!("{kind} {namespace}/{name}")];
+        titles.into_iter().find(|title| self.0.contains_key(title)).with_context(|| {
+            let (before, after) = (format!("{kind} "), format!("/{name}"));
+            match self.0.keys().find_map(|title| title.strip_prefix(&before)?.strip_suffix(&after)) {
+                Some(home) => format!("there is no {kind} {namespace}/{name}; add -n {home}"),
+                None => format!(
+                    "no {kind} {name} was found; `kubectl get {} -A` shows those that you may list",
+                    kind.to_lowercase()
+                ),
+            }
+        })
+    }
+}
+
+/// The objects that `target`, a `KIND/NAME` or a URL, depends on, the nearest first.
+pub(crate) fn follow(cluster: &Snapshot, namespace: &str, target: &str) -> anyhow::Result<Vec<String>> {
+    let mut graph = Graph::of(cluster);
+    let start = if target.contains("://") {
+        let (entry, backend) = url::entry(cluster, namespace, target)?;
+        graph.0.extend(backend.map(|backend| (entry.clone(), vec![backend])));
+        entry
+    } else {
+        graph.find(namespace, target)?
+    };
+    let (mut chain, mut seen, mut next) = (vec![&start], BTreeSet::from([&start]), 0_usize);
+    while let Some(&object) = chain.get(next) {
+        // What does not exist is a finding of the object that names it.
+        chain.extend(
+            graph
+                .0
+                .get(object)
+                .into_iter()
+                .flatten()
+                .filter(|need| graph.0.contains_key(*need) && seen.insert(*need)),
+        );
+        next += 1;
+    }
+    Ok(chain.into_iter().cloned().collect())
+}

@@ -1,0 +1,78 @@
+//! The object that answers a URL. No name is resolved, and no request is sent. Pure.
+
+use std::net::IpAddr;
+
+use anyhow::Context;
+use http::Uri;
+use k8s_openapi::api::networking::v1::HTTPIngressPath;
+use kube::ResourceExt;
+use litek8s_controllers::inspect::objects::title;
+use litek8s_crds::policy::{Port, Protocol};
+
+use crate::Snapshot;
+
+/// The title of a Service, or those of an Ingress and of the Service of its matching rule.
+pub(super) fn entry(
+    cluster: &Snapshot,
+    namespace: &str,
+    text: &str,
+) -> anyhow::Result<(String, Option<String>)> {
+    let url: Uri = text.parse().with_context(|| format!("{text:?} is no URL"))?;
+    let host = url.host().unwrap_or_default().trim_matches(['[', ']', '.']).to_lowercase();
+    let number = url.port_u16().unwrap_or(if url.scheme_str() == Some("https") { 443 } else { 80 });
+    let protocol = if url.scheme_str() == Some("udp") { Protocol::Udp } else { Protocol::Tcp };
+    let service = match (host.parse::<IpAddr>(), &Vec::from_iter(host.split('.'))[..]) {
+        (Ok(address), _) => {
+            let port = Port { protocol, number };
+            let missing = || {
+                format!(
+                    "no Service was found at {address} on {port}; `kubectl get services -A` lists their addresses"
+                )
+            };
+            Some(cluster.service_at(address, port).with_context(missing)?)
+        }
+        (Err(_), [name]) => cluster.services.named(namespace, name),
+        (Err(_), [name, namespace] | [name, namespace, "svc", ..]) => cluster.services.named(namespace, name),
+        (Err(_), _) => None,
+    };
+    service.map(|service| (title(service), None)).or_else(|| by_ingress(cluster, &host, url.path())).with_context(|| {
+        format!("no Ingress was found with a rule for {host}{}; `kubectl describe ingress -A` lists the rules", url.path())
+    })
+}
+
+/// The most specific host wins, then the longest path; a default backend comes last.
+fn by_ingress(cluster: &Snapshot, host: &str, path: &str) -> Option<(String, Option<String>)> {
+    let wildcard = format!("*.{}", host.split_once('.').map_or("", |(_, domain)| domain));
+    let mut matching = Vec::new();
+    for ingress in cluster.ingresses.iter() {
+        let Some(spec) = &ingress.spec else { continue };
+        matching.extend(spec.default_backend.as_ref().map(|backend| (None, ingress, backend)));
+        for rule in spec.rules.iter().flatten() {
+            let own = rule.host.as_deref().unwrap_or_default();
+            let Some(rank) = ["", wildcard.as_str(), host].iter().position(|one| *one == own) else {
+                continue;
+            };
+            for entry in rule.http.iter().flat_map(|http| &http.paths).filter(|entry| matches(entry, path)) {
+                let rank = (rank, entry.path.as_ref().map(String::len), entry.path_type == "Exact");
+                matching.push((Some(rank), ingress, &entry.backend));
+            }
+        }
+    }
+    let (_, ingress, backend) = matching.into_iter().max_by_key(|(rank, ..)| *rank)?;
+    let namespace = ingress.namespace()?;
+    Some((
+        title(ingress),
+        backend.service.as_ref().map(|service| format!("Service {namespace}/{}", service.name)),
+    ))
+}
+
+fn matches(entry: &HTTPIngressPath, path: &str) -> bool {
+    let own = entry.path.as_deref().unwrap_or_default();
+    match entry.path_type.as_str() {
+        "Exact" => path == own,
+        "Prefix" => path
+            .strip_prefix(own.trim_end_matches('/'))
+            .is_some_and(|rest| rest.is_empty() || rest.starts_with('/')),
+        _ => path.starts_with(own),
+    }
+}

@@ -1,0 +1,40 @@
+//! The warnings about each object. An Event outlives its cause, so it only explains what a status shows. Pure.
+
+use std::collections::BTreeMap;
+
+use k8s_openapi::api::core::v1::Event;
+use kube::api::ObjectMeta;
+
+use crate::Snapshot;
+
+/// By the UID of their object, the oldest first.
+pub(crate) struct Warnings<'a>(BTreeMap<&'a str, Vec<&'a Event>>);
+
+impl<'a> Warnings<'a> {
+    pub(crate) fn of(cluster: &'a Snapshot) -> Self {
+        let mut events = Vec::from_iter(cluster.warnings.iter());
+        events.sort_by_key(|event| {
+            event.last_timestamp.as_ref().or(event.metadata.creation_timestamp.as_ref()).map(|time| time.0)
+        });
+        let mut by_uid: BTreeMap<&str, Vec<&Event>> = BTreeMap::new();
+        for event in events {
+            if let Some(uid) = event.involved_object.uid.as_deref() {
+                by_uid.entry(uid).or_default().push(event);
+            }
+        }
+        Self(by_uid)
+    }
+
+    /// Reason and message of the newest warning that has one of these reasons, or a message that begins so.
+    pub(crate) fn newest(&self, object: &ObjectMeta, wanted: &[&str]) -> Option<(&'a str, &'a str)> {
+        let events = self.0.get(object.uid.as_deref()?)?.iter().rev().copied();
+        let mut texts =
+            events.filter_map(|event| Some((event.reason.as_deref()?, event.message.as_deref()?.trim())));
+        texts.find(|(reason, message)| wanted.iter().any(|one| one == reason || message.starts_with(*one)))
+    }
+}
+
+/// The fix of the first entry whose words are in `message`.
+pub(crate) fn fix_for(message: &str, fixes: &[(&str, &'static str)]) -> Option<&'static str> {
+    fixes.iter().find(|(words, _)| message.contains(*words)).map(|(_, fix)| *fix)
+}

@@ -1,0 +1,89 @@
+//! Ingresses that no controller serves, or that lead nowhere. Their Secrets are not read. Pure.
+
+use k8s_openapi::api::networking::v1::{Ingress, IngressServiceBackend};
+use kube::ResourceExt;
+use litek8s_controllers::inspect::objects::title;
+
+use crate::{Area, Finding, Report, Severity, Snapshot};
+
+const CLASS_ANNOTATION: &str = "kubernetes.io/ingress.class";
+
+fn backends(ingress: &Ingress) -> impl Iterator<Item = &IngressServiceBackend> {
+    let rules = ingress.spec.iter().flat_map(|spec| spec.rules.iter().flatten());
+    let paths = rules.flat_map(|rule| &rule.http).flat_map(|http| &http.paths);
+    let default = ingress.spec.iter().flat_map(|spec| &spec.default_backend);
+    paths.map(|path| &path.backend).chain(default).flat_map(|backend| &backend.service)
+}
+
+/// The titles of the Services that an Ingress names.
+pub(crate) fn services(ingress: &Ingress) -> impl Iterator<Item = String> {
+    let namespace = ingress.namespace().unwrap_or_default();
+    backends(ingress).map(move |backend| format!("Service {namespace}/{}", backend.name))
+}
+
+/// Runs after the checks of the Services, whose findings it refers to.
+pub(crate) fn check(cluster: &Snapshot, report: &mut Report) {
+    let Some(ingresses) = report.need(&cluster.ingresses, Area::Services, "Ingresses") else { return };
+    let knows_classes = report.need(&cluster.ingress_classes, Area::Services, "IngressClasses").is_some();
+    let failing = report.failing();
+    for ingress in ingresses.iter() {
+        let effect = || {
+            let service = services(ingress).find(|service| failing.contains(service))?;
+            Some(finding(ingress, "BackendFails", format!("it leads to {service}")).following([service]))
+        };
+        let dangling = || backends(ingress).find_map(|backend| dangling(cluster, ingress, backend));
+        report
+            .findings
+            .extend(unserved(cluster, ingress).filter(|_| knows_classes).or_else(dangling).or_else(effect));
+    }
+}
+
+fn finding(ingress: &Ingress, reason: &str, message: String) -> Finding {
+    Finding::new(Severity::Warning, Area::Services, title(ingress), reason, message)
+}
+
+/// Not every controller publishes an address or needs a class, so only the lack of both counts.
+fn unserved(cluster: &Snapshot, ingress: &Ingress) -> Option<Finding> {
+    let addresses =
+        ingress.status.as_ref().and_then(|status| status.load_balancer.as_ref()?.ingress.as_ref());
+    let class =
+        ingress.spec.as_ref()?.ingress_class_name.as_ref().or(ingress.annotations().get(CLASS_ANNOTATION));
+    let classes = Vec::from_iter(cluster.ingress_classes.iter().map(ResourceExt::name_any));
+    if addresses.is_some_and(|all| !all.is_empty()) || class.is_some_and(|class| classes.contains(class)) {
+        return None;
+    }
+    let why = class.map_or_else(
+        || "it names no IngressClass".to_owned(),
+        |class| format!("there is no IngressClass {class}"),
+    );
+    let cure = match classes.is_empty() {
+        true => "install an ingress controller, such as Traefik".to_owned(),
+        false => format!("set ingressClassName to {}", classes.join(" or ")),
+    };
+    Some(
+        finding(ingress, "NoIngressController", format!("no controller has given it an address, and {why}"))
+            .with_cure(cure),
+    )
+}
+
+fn dangling(cluster: &Snapshot, ingress: &Ingress, backend: &IngressServiceBackend) -> Option<Finding> {
+    cluster.services.complete().ok()?;
+    let (namespace, name) = (ingress.namespace()?, &backend.name);
+    let Some(service) = cluster.services.named(&namespace, name) else {
+        let cure = "correct the name; an Ingress leads only to Services of its own namespace";
+        return Some(
+            finding(ingress, "NoBackend", format!("there is no Service {namespace}/{name}")).with_cure(cure),
+        );
+    };
+    let (wanted, ports) = (backend.port.as_ref()?, service.spec.as_ref()?.ports.as_ref()?);
+    if ports
+        .iter()
+        .any(|port| wanted.number == Some(port.port) || (wanted.name.is_some() && wanted.name == port.name))
+    {
+        return None;
+    }
+    let wanted = wanted.name.clone().or(wanted.number.map(|number| number.to_string()))?;
+    let offered = Vec::from_iter(ports.iter().map(|port| port.port.to_string())).join(" or ");
+    let cure = format!("name the Service's port, not the pod's: {offered}");
+    Some(finding(ingress, "NoBackendPort", format!("Service {name} has no port {wanted}")).with_cure(cure))
+}

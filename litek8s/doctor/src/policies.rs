@@ -1,0 +1,132 @@
+//! Network policies that are valid and hardly meant so. The verdicts are those of `litek8s policy explain`. Pure.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
+
+use k8s_openapi::api::core::v1::{Pod, Service};
+use k8s_openapi::api::networking::v1::{NetworkPolicy, NetworkPolicyIngressRule, NetworkPolicyPort};
+use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
+use kube::ResourceExt;
+use litek8s_controllers::inspect::objects::{service_of, title};
+use litek8s_crds::policy::{Port, Protocol};
+use litek8s_podspec::matches_labels;
+use litek8s_policy_compiler::model::{Connection, Model, Reason};
+use litek8s_policy_compiler::{Cluster, dns_addresses, pod_addresses};
+
+use crate::services::selected;
+use crate::{Area, Finding, Report, Severity, Snapshot};
+
+const DNS: Port = Port { protocol: Protocol::Udp, number: 53 };
+/// An address that only a rule for everybody admits.
+const NOBODY: IpAddr = IpAddr::V4(std::net::Ipv4Addr::UNSPECIFIED);
+
+/// The NetworkPolicies that select a pod.
+pub(crate) fn of<'a>(cluster: &'a Snapshot, pod: &Pod) -> Vec<&'a NetworkPolicy> {
+    let selects = |policy: &&NetworkPolicy| {
+        let selector = policy.spec.as_ref().and_then(|spec| spec.pod_selector.as_ref());
+        selector.is_none_or(|selector| matches_labels(selector, pod.labels()))
+    };
+    cluster.policies.in_namespace(&pod.namespace().unwrap_or_default()).filter(selects).collect()
+}
+
+pub(crate) fn check(cluster: &Snapshot, report: &mut Report) {
+    let Some(policies) = report.need(&cluster.policies, Area::Services, "network policies") else { return };
+    if policies.is_empty() && cluster.cluster_policies.is_empty() {
+        return;
+    }
+    let input = match cluster.policy_input() {
+        Ok(input) => input,
+        Err(failure) => return report.add(failure.unchecked(Area::Services, "network policies")),
+    };
+    let model = Model::new(&input);
+    report.findings.extend(dropped_dns(cluster, &input, &model));
+    report.findings.extend(cluster.services.iter().filter_map(|service| shut_out(cluster, &model, service)));
+}
+
+/// One finding for each policy.
+fn dropped_dns(cluster: &Snapshot, input: &Cluster, model: &Model<'_>) -> Vec<Finding> {
+    let slices =
+        cluster.slices.iter().filter(|slice| service_of(slice).as_deref() == Some("kube-system/kube-dns"));
+    let of_pods =
+        slices.flat_map(|slice| slice.endpoints.iter().flatten()).flat_map(|endpoint| &endpoint.addresses);
+    let mut servers = dns_addresses(input.dns_service.as_ref());
+    servers.extend(of_pods.filter_map(|address| address.parse::<IpAddr>().ok()));
+    let Some(&destination) = servers.first() else { return Vec::new() };
+    let (mut judged, mut first_pods) = (BTreeSet::new(), BTreeMap::<String, String>::new());
+    for pod in cluster.pods.iter().filter(|pod| !litek8s_podspec::is_terminal(pod)) {
+        let asks = pod
+            .spec
+            .as_ref()
+            .is_some_and(|spec| !matches!(spec.dns_policy.as_deref(), Some("Default" | "None")));
+        let source = pod_addresses(pod).into_iter().find(|own| own.is_ipv4() == destination.is_ipv4());
+        // Policies cannot tell pods with the same labels apart.
+        let Some(source) = source.filter(|_| asks && judged.insert((&pod.metadata.namespace, pod.labels())))
+        else {
+            continue;
+        };
+        let reason = model.judge(&Connection { source, destination, port: Some(DNS) }).egress.reason;
+        let policy = if let Reason::Isolated(policies) = &reason {
+            policies.first().map(|(policy, _)| format!("NetworkPolicy {policy}"))
+        } else if let Reason::Denied(rule) = &reason {
+            Some(format!("ClusterNetworkPolicy {}", rule.policy))
+        } else {
+            None
+        };
+        if let Some(policy) = policy {
+            first_pods.entry(policy).or_insert_with(|| title(pod));
+        }
+    }
+    let finding = |(policy, pod): (String, String)| {
+        let message = format!("it drops the DNS queries of {pod}, which so resolves no name");
+        Finding::new(Severity::Warning, Area::Dns, policy, "DNSDropped", message).with_cure(
+            "unless that is meant, allow egress to port 53, UDP and TCP, in the namespace kube-system",
+        )
+    };
+    first_pods.into_iter().map(finding).collect()
+}
+
+/// A Service to whose pods the policies admit nobody on any of its ports.
+fn shut_out(cluster: &Snapshot, model: &Model<'_>, service: &Service) -> Option<Finding> {
+    let pod = *selected(service, &cluster.pods).first()?;
+    let connection = Connection { source: NOBODY, destination: *pod_addresses(pod).first()?, port: None };
+    let Reason::Isolated(isolating) = model.judge(&connection).ingress.reason else { return None };
+    let policies = Vec::from_iter(isolating.iter().map(|(policy, _)| policy.to_string())).join(", ");
+    let rules = Vec::from_iter(
+        of(cluster, pod).into_iter().filter_map(|policy| policy.spec.as_ref()?.ingress.as_ref()).flatten(),
+    );
+    let mut closed = Vec::new();
+    for port in service.spec.as_ref()?.ports.as_ref()? {
+        let (Some(IntOrString::Int(number)), protocol) = (&port.target_port, port.protocol.as_deref()?)
+        else {
+            return None;
+        };
+        // A ClusterNetworkPolicy may accept before these rules are asked.
+        if !cluster.cluster_policies.is_empty() || rules.iter().any(|rule| may_admit(rule, protocol, *number))
+        {
+            return None;
+        }
+        closed.push(format!("{number}/{protocol}"));
+    }
+    let message = format!(
+        "NetworkPolicy {policies} isolates its pods, and no rule admits anybody to {}",
+        closed.join(" or ")
+    );
+    let cure = "add an ingress rule for that port; a policy names the pod's port, not the Service's";
+    Some(
+        Finding::new(Severity::Warning, Area::Services, title(service), "PortNotAdmitted", message)
+            .with_cure(cure),
+    )
+}
+
+fn may_admit(rule: &NetworkPolicyIngressRule, protocol: &str, number: i32) -> bool {
+    let covers = |entry: &NetworkPolicyPort| {
+        entry.protocol.as_deref().unwrap_or("TCP") == protocol
+            && match &entry.port {
+                Some(IntOrString::Int(first)) => {
+                    (*first..=entry.end_port.unwrap_or(*first)).contains(&number)
+                }
+                Some(IntOrString::String(_)) | None => true,
+            }
+    };
+    rule.ports.as_ref().is_none_or(|ports| ports.is_empty() || ports.iter().any(covers))
+}

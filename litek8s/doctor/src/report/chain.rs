@@ -1,0 +1,53 @@
+//! Narrows a report to the objects that one object depends on. Pure.
+
+use std::collections::BTreeMap;
+use std::fmt;
+
+use litek8s_controllers::inspect::printable;
+use serde::Serialize;
+
+use crate::{Area, Finding, Severity};
+
+/// The most objects that are printed.
+const MAX_LINKS: usize = 30;
+
+/// One object of the chain.
+#[derive(Debug, Clone, Serialize)]
+pub(super) struct Link {
+    object: String,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    severity: Option<Severity>,
+}
+
+/// Keeps the grouped findings that touch the chain, the worst and then the nearest first.
+pub(super) fn narrow(objects: Vec<String>, findings: &mut Vec<Finding>) -> Vec<Link> {
+    let positions: BTreeMap<String, usize> = objects.iter().cloned().zip(0..).collect();
+    let touched = |finding: &Finding| -> Vec<(usize, Severity)> {
+        let all = [finding].into_iter().chain(&finding.effects);
+        all.filter_map(|one| Some((*positions.get(&one.object)?, one.severity))).collect()
+    };
+    let is_gap = |finding: &Finding| {
+        finding.area != Area::Servers && ["Forbidden", "RequestFailed"].contains(&&*finding.reason)
+    };
+    findings.retain(|finding| is_gap(finding) || !touched(finding).is_empty());
+    findings.sort_by_cached_key(|finding| (finding.severity, touched(finding).into_iter().min()));
+    // What could not be read may concern any of them.
+    let severity = findings.iter().any(is_gap).then_some(Severity::Unchecked);
+    let mut links = Vec::from_iter(objects.into_iter().map(|object| Link { object, severity }));
+    for (position, severity) in findings.iter().flat_map(touched) {
+        let worst = links[position].severity.get_or_insert(severity);
+        *worst = severity.min(*worst);
+    }
+    links
+}
+
+pub(super) fn print(links: &[Link], formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+    for Link { object, severity } in links.iter().take(MAX_LINKS) {
+        let state = severity.map_or_else(|| "ok".to_owned(), |severity| severity.to_string());
+        writeln!(formatter, "{state:5}  {}", printable(object))?;
+    }
+    match links.len().saturating_sub(MAX_LINKS) {
+        0 => Ok(()),
+        more => writeln!(formatter, "       and {more} more (see -o json)"),
+    }
+}

@@ -1,0 +1,166 @@
+//! Why one pod does not run or is not ready, in the order of its life: node, volumes, image, process, probes. Pure.
+
+use jiff::{SignedDuration, Timestamp};
+use k8s_openapi::api::core::v1::{ContainerStatus, Pod};
+use kube::ResourceExt;
+use litek8s_controllers::inspect::objects::{
+    container_problem, container_statuses, controller, is_pod_ready, pod_condition, pod_state, title,
+};
+
+use crate::events::{Warnings, fix_for};
+use crate::{Area, Finding, Severity, claims};
+
+/// How long a pod may take to start, to become ready or to end before that is reported.
+const GRACE: SignedDuration = SignedDuration::from_mins(2);
+/// The same where a warning says why.
+const WARNED_GRACE: SignedDuration = SignedDuration::from_secs(10);
+/// By the scheduler's words. It names one obstacle for each node; that of the node that came closest is first here.
+const SCHEDULING_FIXES: [(&str, &str); 11] = [
+    ("persistentvolumeclaim \"", "create that claim in the pod's namespace, or correct claimName"),
+    ("unbound immediate", "`kubectl describe pvc` says why its claim has no volume"),
+    ("pod affinity", "start the pods that it must run beside, or correct its podAffinity"),
+    ("anti-affinity", "add a node, run fewer replicas, or make the podAntiAffinity a preferred one"),
+    ("topology spread", "label the nodes with the topologyKey, or set whenUnsatisfiable: ScheduleAnyway"),
+    (
+        "persistent volumes to bind",
+        "create a PersistentVolume with the class, size and access mode of its claim",
+    ),
+    ("Insufficient", "lower its resources.requests, or add or free a node (`kubectl describe nodes`)"),
+    ("free ports", "a hostPort serves one pod on each node: use a Service, or the strategy Recreate"),
+    ("were unschedulable", "`kubectl uncordon` a node that fits"),
+    (
+        "node affinity/selector",
+        "compare its nodeSelector and affinity with `kubectl get nodes --show-labels`",
+    ),
+    ("untolerated taint", "give it a toleration, or remove the taint"),
+];
+/// By the words of a node that cannot set up a volume or a container.
+const SETUP_FIXES: [(&str, &str); 5] = [
+    ("runAsNonRoot", "set securityContext.runAsUser to a number other than 0"),
+    ("hostPath", "create the path on that node, or correct the volume's path or type"),
+    ("couldn't find key", "add that key, or correct its name"),
+    ("non-existent", "add that key, or correct its name"),
+    ("\" not found", "create it in the pod's namespace, or correct its name"),
+];
+
+fn finding(pod: &Pod, reason: &str, message: impl Into<String>, cure: impl Into<String>) -> Finding {
+    Finding::new(Severity::Warning, Area::Runtime, title(pod), reason, message).with_cure(cure)
+}
+
+fn kubectl(verb: &str, pod: &Pod, flags: &str) -> String {
+    format!("`kubectl {verb} -n {} {}{flags}`", pod.namespace().unwrap_or_default(), pod.name_any())
+}
+
+fn setup_fix(pod: &Pod, message: &str) -> String {
+    fix_for(message, &SETUP_FIXES)
+        .map_or_else(|| format!("{} has its events", kubectl("describe pod", pod, "")), str::to_owned)
+}
+
+/// The finding about a pod that has not finished.
+pub(super) fn problem(pod: &Pod, warnings: &Warnings<'_>, now: Timestamp) -> Option<Finding> {
+    if let Some(deadline) = &pod.metadata.deletion_timestamp {
+        let message = format!("it should have ended at {:.0}", deadline.0);
+        let cure = "see whether its node is ready, and who owns its finalizers";
+        return (now.duration_since(deadline.0) > GRACE)
+            .then(|| finding(pod, "StuckTerminating", message, cure));
+    }
+    let unscheduled = pod_condition(pod, "PodScheduled", "False");
+    if let Some(found) = unscheduled.filter(|found| found.reason.as_deref() == Some("Unschedulable")) {
+        let message = found.message.as_deref().unwrap_or_default();
+        let cure =
+            fix_for(message, &SCHEDULING_FIXES).unwrap_or("add or free a node that fits, or change the pod");
+        return Some(finding(pod, "Unschedulable", message, cure).following(claims::of(pod)));
+    }
+    let of_container =
+        |status| cannot_start(pod, status).or_else(|| keeps_ending(pod, status, warnings, now));
+    container_statuses(pod).find_map(of_container).or_else(|| not_ready(pod, warnings, now))
+}
+
+fn cannot_start(pod: &Pod, container: &ContainerStatus) -> Option<Finding> {
+    let message = container.state.as_ref()?.waiting.as_ref()?.message.as_deref().unwrap_or_default();
+    let reason = container_problem(container)?;
+    let cure = match reason {
+        "CrashLoopBackOff" => return None,
+        "ErrImageNeverPull" => "import the image on its node, or change imagePullPolicy".to_owned(),
+        "ErrImagePull" | "ImagePullBackOff" | "InvalidImageName" => {
+            "check the image's name, its pull secret, and that the node reaches the registry".to_owned()
+        }
+        _ => setup_fix(pod, message),
+    };
+    Some(finding(pod, reason, format!("container {}: {message}", container.name), cure))
+}
+
+/// A container in a crash loop is reported also in the moments in which it runs.
+fn keeps_ending(
+    pod: &Pod,
+    container: &ContainerStatus,
+    warnings: &Warnings<'_>,
+    now: Timestamp,
+) -> Option<Finding> {
+    let last = container.last_state.as_ref()?.terminated.as_ref()?;
+    let is_recent = last.finished_at.as_ref().is_some_and(|time| now.duration_since(time.0) < GRACE);
+    let is_running = container.state.as_ref().is_some_and(|state| state.running.is_some());
+    let probe = warnings.newest(&pod.metadata, &["Liveness probe", "Startup probe", "FailedPostStartHook"]);
+    // A container that its node ends gets SIGTERM, on which it may exit with 0, and then SIGKILL.
+    let probe = probe.filter(|_| [0, 137, 143].contains(&last.exit_code));
+    let reason = last.reason.as_deref().unwrap_or("no reason");
+    let repeats = container.restart_count >= 3 || probe.is_some() || reason == "OOMKilled";
+    if container_problem(container).is_none() && !(is_running && is_recent && repeats) {
+        return None;
+    }
+    let said = last.message.as_deref().and_then(|message| message.lines().last());
+    let (evidence, cure) = match (reason, probe) {
+        ("OOMKilled", _) => (None, "raise its resources.limits.memory".to_owned()),
+        ("StartError", _) => (said, "correct its command, which must be a program of the image".to_owned()),
+        (_, Some((_, failure))) => {
+            (Some(failure), "correct that probe or hook, or give the program more time".to_owned())
+        }
+        ("Completed", None) => (None, "keep its program in the foreground, or run it as a Job".to_owned()),
+        (_, None) => (said, kubectl("logs", pod, &format!(" -c {} --previous", container.name))),
+    };
+    let evidence = evidence.map(|text| format!(": {text}")).unwrap_or_default();
+    let message =
+        format!("container {}: it last ended with {} ({reason}){evidence}", container.name, last.exit_code);
+    Some(finding(pod, "CrashLoopBackOff", message, cure))
+}
+
+fn not_ready(pod: &Pod, warnings: &Warnings<'_>, now: Timestamp) -> Option<Finding> {
+    let since = pod_condition(pod, "Ready", "False").and_then(|ready| ready.last_transition_time.as_ref());
+    let since = since.or(pod.metadata.creation_timestamp.as_ref())?.0;
+    if is_pod_ready(pod) || now.duration_since(since) <= WARNED_GRACE {
+        return None;
+    }
+    if container_statuses(pod).any(|container| container.container_id.is_some()) {
+        if let Some((_, failure)) = warnings.newest(&pod.metadata, &["Readiness probe"]) {
+            let cure = format!(
+                "correct the readinessProbe's port and path; if they are right, {}",
+                kubectl("logs", pod, "")
+            );
+            return Some(finding(pod, "PodNotReady", failure, cure));
+        }
+    } else if let Some((reason, message)) =
+        warnings.newest(&pod.metadata, &["FailedMount", "FailedAttachVolume", "FailedCreatePodSandBox"])
+    {
+        return Some(finding(pod, reason, message, setup_fix(pod, message)).following(claims::of(pod)));
+    }
+    let unbound = pod.spec.as_ref().filter(|spec| spec.node_name.is_none());
+    if let Some(name) =
+        unbound.and_then(|spec| spec.scheduler_name.as_deref()).filter(|name| *name != "default-scheduler")
+    {
+        let message = format!("the scheduler {name} has not given it a node");
+        return Some(finding(pod, "NotScheduled", message, "start that scheduler, or remove schedulerName"));
+    }
+    let message = format!("it has not been ready since {since:.0}");
+    (now.duration_since(since) > GRACE)
+        .then(|| finding(pod, "PodNotReady", message, setup_fix(pod, "")).following(claims::of(pod)))
+}
+
+/// A pod that has failed, and that no controller replaces.
+pub(super) fn failed_for_good(pod: &Pod) -> Option<Finding> {
+    let status = pod.status.as_ref().filter(|status| status.phase.as_deref() == Some("Failed"))?;
+    if controller(&pod.metadata).is_some() || pod.metadata.deletion_timestamp.is_some() {
+        return None;
+    }
+    let message = format!("nothing starts it again: {}", status.message.as_deref().unwrap_or(pod_state(pod)));
+    Some(finding(pod, "PodFailed", message, format!("{}; then delete it", kubectl("logs", pod, ""))))
+}

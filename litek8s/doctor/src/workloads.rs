@@ -1,0 +1,190 @@
+//! Workloads that cannot create their pods, lack ready ones, or have given up. Pure.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use k8s_openapi::api::batch::v1::Job;
+use k8s_openapi::api::core::v1::{Pod, PodTemplateSpec, Service};
+use kube::api::ObjectMeta;
+use kube::{Resource, ResourceExt};
+use litek8s_controllers::inspect::objects::{controller, is_pod_ready, title};
+use litek8s_podspec::is_terminal;
+
+use crate::events::{Warnings, fix_for};
+use crate::{Area, Finding, Report, Severity, Snapshot};
+
+/// By the words with which the API refuses a pod.
+const CREATION_FIXES: [(&str, &str); 7] = [
+    ("exceeded quota", "raise the ResourceQuota, or ask for less"),
+    ("failed quota", "give every container the requests and limits that the ResourceQuota counts"),
+    ("service account", "create the ServiceAccount, or correct serviceAccountName"),
+    (
+        "PodSecurity",
+        "change the template's securityContext, or the namespace's label pod-security.kubernetes.io/enforce",
+    ),
+    ("usage per", "keep its resources within the namespace's LimitRange"),
+    ("Class", "create that class, or remove its name from the template"),
+    ("failed calling webhook", "start the webhook's pods, or delete its configuration"),
+];
+
+/// An object of any kind that keeps a number of pods running.
+pub(crate) struct Workload<'a> {
+    pub(crate) title: String,
+    pub(crate) metadata: &'a ObjectMeta,
+    pub(crate) wanted: usize,
+    /// Those that have not finished.
+    pub(crate) pods: Vec<&'a Pod>,
+    template: Option<&'a PodTemplateSpec>,
+    /// The message of its condition `ReplicaFailure`.
+    refusal: Option<&'a str>,
+}
+
+impl<'a> Workload<'a> {
+    fn new<K: Resource<DynamicType = ()>>(
+        object: &'a K,
+        wanted: Option<i32>,
+        template: impl Into<Option<&'a PodTemplateSpec>>,
+    ) -> Self {
+        let (wanted, template) = (usize::try_from(wanted.unwrap_or(1)).unwrap_or(0), template.into());
+        Self {
+            title: title(object),
+            metadata: object.meta(),
+            wanted,
+            pods: Vec::new(),
+            template,
+            refusal: None,
+        }
+    }
+
+    /// Whether a Service selects the pods that it makes.
+    pub(crate) fn backs(&self, service: &Service) -> bool {
+        let labels = self.template.and_then(|template| template.metadata.as_ref()?.labels.as_ref());
+        self.metadata.namespace == service.metadata.namespace
+            && labels.is_some_and(|labels| selects(service, labels))
+    }
+}
+
+/// Whether a Service has a selector that matches these labels.
+pub(crate) fn selects(service: &Service, labels: &BTreeMap<String, String>) -> bool {
+    let selector = service.spec.as_ref().and_then(|spec| spec.selector.as_ref());
+    selector.is_some_and(|all| {
+        !all.is_empty() && all.iter().all(|(label, value)| labels.get(label) == Some(value))
+    })
+}
+
+/// All workloads. A Deployment stands for its ReplicaSets.
+pub(crate) fn all(cluster: &Snapshot) -> Vec<Workload<'_>> {
+    let mut all = Vec::new();
+    for one in cluster.deployments.iter() {
+        let mut conditions = one.status.iter().flat_map(|status| status.conditions.iter().flatten());
+        let failure = conditions.find(|found| {
+            found.type_.as_deref() == Some("ReplicaFailure") && found.status.as_deref() == Some("True")
+        });
+        let refusal = failure.and_then(|found| found.message.as_deref());
+        all.push(Workload { refusal, ..Workload::new(one, one.spec.replicas, &one.spec.template) });
+    }
+    let mut deployment_of: BTreeMap<&str, &str> = BTreeMap::new();
+    for one in cluster.replica_sets.iter() {
+        match controller(&one.metadata).filter(|owner| owner.kind == "Deployment") {
+            Some(owner) => {
+                deployment_of.extend(one.metadata.uid.as_deref().map(|uid| (uid, owner.uid.as_str())))
+            }
+            None => all.push(Workload::new(one, one.spec.replicas, &one.spec.template)),
+        }
+    }
+    all.extend(
+        cluster.stateful_sets.iter().map(|one| Workload::new(one, one.spec.replicas, &one.spec.template)),
+    );
+    for one in cluster.daemon_sets.iter() {
+        all.push(Workload::new(
+            one,
+            one.status.as_ref().map(|status| status.desired_number_scheduled),
+            &one.spec.template,
+        ));
+    }
+    for one in cluster.jobs.iter() {
+        let is_active =
+            ["Complete", "Failed", "Suspended"].iter().all(|kind| job_condition(one, kind).is_none());
+        all.push(Workload::new(one, Some(i32::from(is_active)), None::<&PodTemplateSpec>));
+    }
+    let mut pods: BTreeMap<&str, Vec<&Pod>> = BTreeMap::new();
+    for pod in cluster.pods.iter().filter(|pod| !is_terminal(pod)) {
+        if let Some(owner) = controller(&pod.metadata).map(|owner| owner.uid.as_str()) {
+            pods.entry(deployment_of.get(owner).copied().unwrap_or(owner)).or_default().push(pod);
+        }
+    }
+    for workload in &mut all {
+        workload.pods = pods.remove(workload.metadata.uid.as_deref().unwrap_or_default()).unwrap_or_default();
+    }
+    all
+}
+
+/// Runs after the check of the pods, whose findings it refers to.
+pub(crate) fn check(cluster: &Snapshot, report: &mut Report) {
+    if cluster.pods.complete().is_err() {
+        return;
+    }
+    report.need(&cluster.deployments, Area::Runtime, "Deployments");
+    report.need(&cluster.replica_sets, Area::Runtime, "ReplicaSets");
+    report.need(&cluster.stateful_sets, Area::Runtime, "StatefulSets");
+    report.need(&cluster.daemon_sets, Area::Runtime, "DaemonSets");
+    report.need(&cluster.jobs, Area::Runtime, "Jobs");
+    report.need(&cluster.cron_jobs, Area::Runtime, "CronJobs");
+    let (warnings, failing) = (Warnings::of(cluster), report.failing());
+    for workload in all(cluster) {
+        report
+            .findings
+            .extend(refused(&workload, &warnings).or_else(|| degraded(cluster, &workload, &failing)));
+    }
+    report.findings.extend(cluster.jobs.iter().filter_map(|job| failed_job(cluster, job)));
+}
+
+fn refused(workload: &Workload<'_>, warnings: &Warnings<'_>) -> Option<Finding> {
+    let event = warnings
+        .newest(workload.metadata, &["FailedCreate"])
+        .filter(|_| workload.pods.len() < workload.wanted);
+    let message = workload.refusal.or(event.map(|(_, message)| message))?;
+    let cure = fix_for(message, &CREATION_FIXES).unwrap_or("correct its pod template");
+    Some(
+        Finding::new(Severity::Warning, Area::Runtime, &workload.title, "FailedCreate", message)
+            .with_cure(cure),
+    )
+}
+
+/// Only ever an effect: a workload whose pods are just starting is well.
+fn degraded(cluster: &Snapshot, workload: &Workload<'_>, failing: &BTreeSet<String>) -> Option<Finding> {
+    let cause = workload.pods.iter().map(|pod| title(*pod)).find(|pod| failing.contains(pod))?;
+    let ready =
+        workload.pods.iter().filter(|pod| is_pod_ready(pod) && cluster.states.failed_host(pod).is_none());
+    let message = format!("{} of {} pods are ready", ready.count(), workload.wanted.max(workload.pods.len()));
+    Some(
+        Finding::new(Severity::Warning, Area::Runtime, &workload.title, "PodsFail", message)
+            .following([cause]),
+    )
+}
+
+/// The message of a condition that is true.
+fn job_condition<'a>(job: &'a Job, kind: &str) -> Option<&'a str> {
+    let found = job
+        .status
+        .as_ref()?
+        .conditions
+        .as_ref()?
+        .iter()
+        .find(|found| found.type_ == kind && found.status == "True")?;
+    Some(found.message.as_deref().unwrap_or_default())
+}
+
+/// A CronJob keeps a failed Job, which does not matter once a later one has succeeded.
+fn failed_job(cluster: &Snapshot, job: &Job) -> Option<Finding> {
+    let (message, namespace) = (job_condition(job, "Failed")?, job.namespace()?);
+    let cron_job =
+        controller(&job.metadata).and_then(|owner| cluster.cron_jobs.named(&namespace, &owner.name));
+    let succeeded =
+        cron_job.and_then(|cron_job| Some(cron_job.status.as_ref()?.last_successful_time.as_ref()?.0));
+    if succeeded > job.creation_timestamp().map(|time| time.0) {
+        return None;
+    }
+    let cure =
+        format!("`kubectl logs -n {namespace} job/{}`; then delete the Job and run it again", job.name_any());
+    Some(Finding::new(Severity::Warning, Area::Runtime, title(job), "JobFailed", message).with_cure(cure))
+}

@@ -1,0 +1,45 @@
+// How clients reach the cluster and how its pods reach out, in the words of `litek8s tree`.
+
+import { use } from "../api.js";
+import { h } from "../dom.js";
+import { SEVERITY_TONES } from "../findings.js";
+import { banner, card, empty, pill, when, withCode } from "../parts.js";
+
+/** The kinds, each with its title and with how to get one. */
+const SECTIONS = [
+  ["VipNetwork", "VIP networks", "A VipNetwork gives Services addresses of their own."],
+  ["BgpPeer", "BGP sessions", "A BgpPeer names a router to which the nodes advertise VIPs."],
+  ["VipGateway", "Gateways", "A VipGateway sends traffic through pods."],
+  ["MeshPeer", "Laptops and phones", "`litek8s peer add NAME` lets one into the mesh."],
+  ["Service", "Client addresses", "A Service asks for them with `litek8s.dev/preserve-client-address`."],
+];
+
+export function networkView() {
+  return when(use("network", 3), ({ servers, network, unread = [] }) => {
+    const section = (/** @type {string[]} */ [kind, title, hint]) =>
+      card(title, null, list(network.filter((item) => item.kind === kind)) || empty(withCode(hint)));
+    return [
+      unread.map((why) => banner("warn", why)),
+      h("div.network", {}, servers.length > 0 && card("Servers", null, list(servers)), SECTIONS.map(section)),
+    ];
+  });
+}
+
+/** @param {Item[]} items @returns {Child} */
+function list(items) {
+  const row = (/** @type {Item} */ { kind, name, status, severity, problem, owns = [] }) =>
+    h(
+      "li",
+      { key: `${kind} ${name}`, "data-kind": kind },
+      h(
+        "div.line",
+        {},
+        h("strong", { title: kind }, name),
+        h("span.muted.grow", {}, status),
+        severity && pill(SEVERITY_TONES[severity], severity),
+      ),
+      problem && h("p.problem", {}, withCode(problem)),
+      list(owns),
+    );
+  return items.length > 0 && h("ul.items", {}, items.map(row));
+}
