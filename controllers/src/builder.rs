@@ -1,5 +1,8 @@
 //! How a program starts the controllers. A new setting is a method of [`Builder`]; the functions are shorthands for it.
 
+use std::collections::BTreeSet;
+use std::net::IpAddr;
+
 use kube::Client;
 use tokio_util::sync::CancellationToken;
 
@@ -13,6 +16,7 @@ use crate::run::{Running, built_in, run_elected, run_unelected};
 pub struct Builder {
     mode: Mode,
     policy: Option<PolicyOptions>,
+    api_vips: BTreeSet<IpAddr>,
 }
 
 enum Mode {
@@ -24,24 +28,29 @@ enum Mode {
 impl Builder {
     /// `litek8s controllers`: they run whenever this process holds the Lease.
     pub fn replica(options: Options, election: ElectionOptions) -> Self {
-        Self { mode: Mode::Replica(options, election), policy: None }
+        Self { mode: Mode::Replica(options, election), policy: None, api_vips: BTreeSet::new() }
     }
 
     /// Inside an API server, during its term as leader. Each controller stands by while the holder of the Lease in
     /// `kube-system` runs it.
     pub fn in_process(access: InProcess, settings: Settings, metrics: ControllerMetrics) -> Self {
-        Self { mode: Mode::InProcess(access, settings, metrics), policy: None }
+        Self { mode: Mode::InProcess(access, settings, metrics), policy: None, api_vips: BTreeSet::new() }
     }
 
     /// With a client of the caller, who must make sure that no other process runs them.
     pub fn from_client(client: Client, settings: Settings, metrics: ControllerMetrics) -> Self {
-        Self { mode: Mode::Client(client, settings, metrics), policy: None }
+        Self { mode: Mode::Client(client, settings, metrics), policy: None, api_vips: BTreeSet::new() }
     }
 
     /// Switches the policy controller on or off. Inside an API server, off also removes the rules that nodes have;
     /// without this call they are left alone.
     pub fn policy(self, policy: PolicyOptions) -> Self {
         Self { policy: Some(policy), ..self }
+    }
+
+    /// Inside an API server, names the VIPs of the API itself. They are given to no Service.
+    pub fn api_vips(self, addresses: impl IntoIterator<Item = IpAddr>) -> Self {
+        Self { api_vips: addresses.into_iter().collect(), ..self }
     }
 
     /// Runs the controllers until `shutdown`.
@@ -52,7 +61,7 @@ impl Builder {
                 Box::pin(run_elected(options, policy, election.node_name, shutdown))
             }
             Mode::InProcess(access, settings, metrics) => {
-                built_in(access, settings, self.policy, metrics, shutdown)
+                built_in(access, settings, self.policy, self.api_vips, metrics, shutdown)
             }
             Mode::Client(client, settings, metrics) => {
                 run_unelected(client, settings, policy, metrics, shutdown)

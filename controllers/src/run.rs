@@ -1,6 +1,9 @@
 //! Starts the enabled controllers and stops them in order: as a process of their own (`litek8s controllers`), inside
 //! the API server, or with a client of the caller's.
 
+use std::collections::BTreeSet;
+use std::net::IpAddr;
+
 use anyhow::{Context, ensure};
 use futures::future::{BoxFuture, try_join_all};
 use kube::Client;
@@ -51,7 +54,7 @@ pub(crate) async fn run_elected(
     let standby = Standby::subscribe(&watches, namespace, &settings.agent_namespace);
     let election =
         Election::new(client, namespace, lease::identity(node.as_deref(), &kinds), tenure, readiness);
-    let suite = Suite { watches, settings, enforces: policy.policy, metrics };
+    let suite = Suite { watches, settings, enforces: policy.policy, api_vips: BTreeSet::new(), metrics };
     election.lead(&standby, shutdown, |term| suite.clone().lead(kinds.clone(), term)).await
 }
 
@@ -59,13 +62,14 @@ pub(crate) fn built_in(
     access: InProcess,
     settings: Settings,
     policy: Option<PolicyOptions>,
+    api_vips: BTreeSet<IpAddr>,
     metrics: ControllerMetrics,
     shutdown: CancellationToken,
 ) -> Running {
     Box::pin(async move {
         let watches = Watches::new(writes::limited(connect::in_process(&access, &metrics.requests)?, None));
         let enforces = policy.is_some_and(|options| options.policy);
-        let suite = Suite { watches, settings, enforces, metrics };
+        let suite = Suite { watches, settings, enforces, api_vips, metrics };
         let (sender, share) = watch::channel(Share::default());
         let kinds = enabled(&suite.settings, policy.is_some());
         let work = async {
@@ -144,7 +148,8 @@ pub(crate) fn run_unelected(
 ) -> Running {
     let kinds = enabled(&settings, policy.policy);
     let watches = Watches::new(writes::limited(client, None));
-    Suite { watches, settings, enforces: policy.policy, metrics }.lead(kinds, shutdown)
+    Suite { watches, settings, enforces: policy.policy, api_vips: BTreeSet::new(), metrics }
+        .lead(kinds, shutdown)
 }
 
 fn enabled(settings: &Settings, policy: bool) -> Kinds {
@@ -164,6 +169,7 @@ struct Suite {
     settings: Settings,
     /// Whether the policy controller, if it runs, compiles policies.
     enforces: bool,
+    api_vips: BTreeSet<IpAddr>,
     metrics: ControllerMetrics,
 }
 
@@ -195,10 +201,12 @@ impl Suite {
 
     /// Runs one controller until `stop`.
     fn run(self, kind: Kind, stop: CancellationToken) -> Running {
-        let Self { watches, settings, enforces, metrics } = self;
+        let Self { watches, settings, enforces, api_vips, metrics } = self;
         Box::pin(async move {
             match kind {
-                Kind::Vips => runtime::run(VipController::new(&watches, &settings, metrics.vips), stop).await,
+                Kind::Vips => {
+                    runtime::run(VipController::new(&watches, &settings, api_vips, metrics.vips), stop).await
+                }
                 Kind::Gateways => {
                     runtime::run(GatewayController::new(&watches, &settings, metrics.gateways), stop).await;
                 }

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use anyhow::Context;
 use clap::{Args, FromArgMatches};
 use litek8s_api_vip::Candidacy;
-use litek8s_apiserver::options::{ControllerOptions, GivenFlags, OidcOptions, Options};
+use litek8s_apiserver::options::{ApiVips, ControllerOptions, GivenFlags, OidcOptions, Options};
 use litek8s_apiserver::run::{Access, CredentialOptions, OnLeader, Server};
 use litek8s_controllers::mesh::PodNetworks;
 use litek8s_controllers::{ControllerMetrics, InProcess, PolicyOptions, Settings};
@@ -113,7 +113,8 @@ pub(crate) async fn run(arguments: Arguments, shutdown: CancellationToken) -> an
     // The metrics of the controllers are part of the server's registry.
     let registry = server.api().metrics.registry.clone();
     let policy = PolicyOptions::new(!server.options().1.disable_network_policy);
-    let beside = suite.then(|| controllers(settings, policy, ControllerMetrics::new(&registry)));
+    let api_vip = server.options().1.api_vip;
+    let beside = suite.then(|| controllers(settings, policy, api_vip, ControllerMetrics::new(&registry)));
     let manifests = Manifests {
         directory: arguments.manifests_dir.unwrap_or_else(|| options.data_dir.join("manifests")),
         kubeconfig: options.kubeconfig(),
@@ -121,7 +122,7 @@ pub(crate) async fn run(arguments: Arguments, shutdown: CancellationToken) -> an
     };
     let _manifests = AbortOnDropHandle::new(tokio::spawn(manifests.run()));
     crate::monitoring::start(&arguments.monitoring, server.api());
-    let (api_vip, readiness) = (server.options().1.api_vip, server.readiness());
+    let readiness = server.readiness();
     let _api_vip =
         Candidacy::start(api_vip, move || readiness().is_ok(), server.api().servers.api_vips(), &registry)
             .context("failed to start the thread of --api-vip")?;
@@ -150,9 +151,17 @@ pub(crate) async fn run(arguments: Arguments, shutdown: CancellationToken) -> an
 }
 
 /// The controllers, with a client whose writes are bound to the leader's Raft term.
-fn controllers(settings: Settings, policy: PolicyOptions, metrics: ControllerMetrics) -> OnLeader {
+fn controllers(
+    settings: Settings,
+    policy: PolicyOptions,
+    api_vip: ApiVips,
+    metrics: ControllerMetrics,
+) -> OnLeader {
     Arc::new(move |access: Access, over| {
         let access = InProcess { url: access.url, ca_pem: access.ca_pem, token: access.token };
-        litek8s_controllers::run_in_process_with(access, settings.clone(), policy, metrics.clone(), over)
+        litek8s_controllers::Builder::in_process(access, settings.clone(), metrics.clone())
+            .policy(policy)
+            .api_vips(api_vip.addresses())
+            .run(over)
     })
 }

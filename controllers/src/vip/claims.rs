@@ -7,6 +7,7 @@ use std::net::IpAddr;
 
 use litek8s_crds::VipService;
 
+use super::details::Details;
 use super::facts::{AddressFact, Facts, ServiceFact};
 use super::memory::Memory;
 use super::networks::{Network, Networks};
@@ -29,7 +30,7 @@ pub(crate) struct Claim<'a> {
 pub(crate) struct Listed<'a> {
     pub(crate) text: String,
     pub(crate) claim: Result<Claim<'a>, Refusal>,
-    /// Why it is not shared, if another Service has it and either has a sharing key.
+    /// Why it is not shared, if the API has it, or another Service does and either has a sharing key.
     pub(crate) conflict: Option<Conflict>,
 }
 
@@ -53,6 +54,8 @@ pub(crate) struct Claims<'a> {
     /// The shared addresses whose Service has no VipAddress of them. They pass to it from any other, and keep their node.
     pub(crate) inherited: BTreeMap<IpAddr, &'a VipService>,
     node_addresses: BTreeMap<IpAddr, &'a str>,
+    /// The API's VIPs, except those that a Service had first.
+    api_vips: BTreeSet<IpAddr>,
     gateways: BTreeMap<IpAddr, &'a str>,
     foreign: BTreeMap<IpAddr, String>,
 }
@@ -64,10 +67,11 @@ impl<'a> Claims<'a> {
         facts: &'a Facts,
         services: &[&'a ServiceFact],
         networks: &'a Networks<'a>,
-        sharing: &'a Sharing,
+        details: &'a Details,
         configured: bool,
         memory: &Memory,
     ) -> Self {
+        let sharing = &details.sharing;
         let mut objects = objects(facts, memory);
         let mut requests: BTreeMap<IpAddr, Vec<&'a ServiceFact>> = BTreeMap::new();
         for &service in services {
@@ -123,6 +127,7 @@ impl<'a> Claims<'a> {
             admissions,
             inherited,
             node_addresses,
+            api_vips: &details.api_vips - &placed,
             gateways,
             foreign,
         }
@@ -148,7 +153,11 @@ impl<'a> Claims<'a> {
                 continue;
             };
             if seen.insert(ip.to_string()) {
-                let (claim, conflict) = (self.claim(service, ip), self.conflict(service, ip));
+                let (claim, conflict) = if self.api_vips.contains(&ip) {
+                    (Err(Refusal::NodeAddress("of a server".to_owned())), Some(Conflict::ApiVip))
+                } else {
+                    (self.claim(service, ip), self.conflict(service, ip))
+                };
                 listed.push(Listed { text: ip.to_string(), claim, conflict });
             }
         }

@@ -1,5 +1,7 @@
 //! One round of the VIP controller: gather the facts, decide, and carry the decision out.
 
+use std::collections::BTreeSet;
+use std::net::IpAddr;
 use std::time::{Duration, Instant};
 
 use jiff::Timestamp;
@@ -25,13 +27,19 @@ pub(crate) struct VipController {
     statuses: StatusWriter,
     peers: PeerStatuses,
     startup_taint: bool,
+    api_vips: BTreeSet<IpAddr>,
     /// The memory of the previous decision, and the time of that decision.
     memory: Option<(Memory, Timestamp)>,
     moving: Moving,
 }
 
 impl VipController {
-    pub(crate) fn new(watches: &Watches, settings: &Settings, metrics: VipMetrics) -> Self {
+    pub(crate) fn new(
+        watches: &Watches,
+        settings: &Settings,
+        api_vips: BTreeSet<IpAddr>,
+        metrics: VipMetrics,
+    ) -> Self {
         let recorder = Recorder::start(watches.client());
         let caches = Caches::subscribe(watches, &settings.agent_namespace);
         Self {
@@ -41,6 +49,7 @@ impl VipController {
             executor: Executor::new(watches.client(), recorder, settings.manager.clone(), metrics),
             statuses: StatusWriter::new(watches.client(), settings.manager.clone()),
             startup_taint: settings.startup_taint,
+            api_vips,
             memory: None,
             moving: Moving::new(),
         }
@@ -68,8 +77,8 @@ impl Controller for VipController {
         let memory = self.memory.take().filter(|(_, then)| now >= *then).map(|(memory, _)| memory);
         let objects = self.caches.objects();
         let started = Instant::now();
-        let details =
-            Details::of(&objects, now).with_service_networks(&objects, self.service_cidrs.networks());
+        let details = Details { api_vips: self.api_vips.clone(), ..Details::of(&objects, now) }
+            .with_service_networks(&objects, self.service_cidrs.networks());
         let ((decision, mut statuses), nodes) = {
             let mut facts = gather::facts(&objects, &self.executor.manager, now);
             if !self.startup_taint {

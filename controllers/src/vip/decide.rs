@@ -51,7 +51,7 @@ pub(super) fn decide_all(facts: &Facts, details: &Details, memory: &Memory) -> (
     let networks = networks::judge(facts, details, memory);
     let mut services: Vec<&ServiceFact> = facts.services.iter().collect();
     services.sort_by_key(|service| (service.created, &service.key));
-    let claims = Claims::new(facts, &services, &networks, &details.sharing, judged.rules.is_some(), memory);
+    let claims = Claims::new(facts, &services, &networks, details, judged.rules.is_some(), memory);
     let memory = &*memory.inherit(&claims.inherited);
     let groups = Group::all(&claims, details);
     let mut tables: Vec<Table<'_>> = services
@@ -84,7 +84,7 @@ pub(super) fn decide_all(facts: &Facts, details: &Details, memory: &Memory) -> (
     if let Some(config) = &mut config {
         outside::report(facts, details, tables.iter().map(|table| table.fact), &mut services, config);
     }
-    let taken = Taken::new(facts, &networks);
+    let taken = Taken::new(facts, details, &networks);
     let networks =
         facts.networks.iter().map(|fact| report::network(fact, &networks, facts, &taken)).collect();
     let Allocator { mut next, wake, .. } = allocator;

@@ -2,6 +2,7 @@
 //! shape. Pure.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
 
 use ipnet::IpNet;
 use jiff::Timestamp;
@@ -31,6 +32,8 @@ pub(crate) struct Details {
     pub(crate) pod_networks: Option<Vec<IpNet>>,
     /// The networks of ServiceCIDRs that `clusterCIDRs` does not cover; `None` until they are listed.
     pub(crate) service_networks: Option<Vec<IpNet>>,
+    /// The addresses of the servers' `--api-vip`.
+    pub(crate) api_vips: BTreeSet<IpAddr>,
     /// The `poolName` of each VipNetwork that has one.
     pub(crate) pool_names: BTreeMap<String, String>,
     pub(crate) sharing: Sharing,
@@ -82,6 +85,7 @@ impl Details {
             bgp: (objects.networks.iter())
                 .filter_map(|network| Some((network.name_any(), network.spec.bgp.clone()?)))
                 .collect(),
+            api_vips: BTreeSet::new(),
             pool_names: (objects.networks.iter())
                 .filter_map(|network| Some((network.name_any(), network.spec.pool_name.clone()?)))
                 .collect(),

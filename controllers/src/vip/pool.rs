@@ -65,7 +65,7 @@ pub(crate) fn give<'a>(facts: &'a Facts, details: &Details, memory: &Memory) -> 
         holders.entry(ip).or_default().push(&address.spec.service);
         placed.entry(&address.spec.service).or_default().push(ip);
     }
-    let mut taken = Taken::new(facts, &networks);
+    let mut taken = Taken::new(facts, details, &networks);
     let mut kept = BTreeSet::new();
     let mut users = Users::new(facts, &networks, &details.sharing);
     let mut had: BTreeMap<usize, Vec<IpAddr>> = BTreeMap::new();
@@ -183,12 +183,13 @@ fn pools<'a>(
 pub(crate) struct Taken(BTreeSet<IpAddr>);
 
 impl Taken {
-    /// Collects the addresses that Services request and may have, those of VipAddresses, nodes and gateways, and the
-    /// network and broadcast addresses.
-    pub(crate) fn new(facts: &Facts, networks: &Networks<'_>) -> Self {
+    /// Collects the addresses that Services request and may have, those of VipAddresses, nodes, gateways and the
+    /// API, and the network and broadcast addresses.
+    pub(crate) fn new(facts: &Facts, details: &Details, networks: &Networks<'_>) -> Self {
         let listed = facts.services.iter().flat_map(|service| eligible(facts, networks, service));
         let mut all: BTreeSet<IpAddr> = listed.collect();
         all.extend(facts.addresses.iter().filter_map(|address| address.ip()));
+        all.extend(&details.api_vips);
         all.extend(facts.nodes.iter().flat_map(|node| node.addresses.iter().copied()));
         for network in networks.enabled.values() {
             let ends = [network.cidr.network(), network.cidr.broadcast()];

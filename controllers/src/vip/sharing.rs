@@ -25,6 +25,8 @@ pub(crate) enum Conflict {
     TrafficPolicy,
     #[error("both want port {0}: choose another port or address")]
     Port(String),
+    #[error("it is the servers' --api-vip: choose another address")]
+    ApiVip,
 }
 
 impl Conflict {
@@ -35,6 +37,7 @@ impl Conflict {
             Self::Namespace => "SharingNotAllowed",
             Self::TrafficPolicy => "TrafficPolicyConflict",
             Self::Port(_) => "PortInUse",
+            Self::ApiVip => "ApiAddress",
         }
     }
 }
