@@ -8,11 +8,32 @@ use tokio::net::TcpListener;
 
 use crate::options::{ApiVips, Options};
 
+/// The addresses that this server stands for. Only a flag that `is_given` here can keep it from starting.
+pub(super) fn settle(
+    vips: ApiVips,
+    is_given: bool,
+    options: &Options,
+    advertised: SocketAddr,
+) -> anyhow::Result<ApiVips> {
+    if is_given {
+        check(vips, options, advertised)?;
+    } else if !vips.is_empty() && !serves_others(options) {
+        // It may run on a restored snapshot, beside the cluster that still has the address.
+        tracing::warn!(%vips, "failed to apply the cluster's --api-vip, because --listen is loopback; continuing without it");
+        return Ok(ApiVips::default());
+    }
+    Ok(vips)
+}
+
+fn serves_others(options: &Options) -> bool {
+    options.listen.iter().any(|listen| !listen.ip().is_loopback())
+}
+
 /// Refuses addresses that cannot move between servers.
-pub(super) fn check(vips: ApiVips, options: &Options, advertised: SocketAddr) -> anyhow::Result<()> {
+fn check(vips: ApiVips, options: &Options, advertised: SocketAddr) -> anyhow::Result<()> {
     for vip in vips.addresses() {
         ensure!(
-            options.listen.first().is_some_and(|listen| !listen.ip().is_loopback()),
+            serves_others(options),
             "--api-vip is for other machines, and this server serves only its own: add --listen 0.0.0.0:{}",
             advertised.port()
         );

@@ -189,10 +189,8 @@ impl Startup {
             tracing::warn!(error, "failed to apply kube-system/litek8s-settings; using the flags");
         }
         super::check(options).context("with the cluster's settings")?;
-        // A mistake in another server's flag must not keep this one from starting.
-        if self.given.get(API_VIP) == Some(&controllers.api_vip.to_string()) {
-            super::api_vip::check(controllers.api_vip, options, advertised)?;
-        }
+        let is_given = self.given.get(API_VIP) == Some(&controllers.api_vip.to_string());
+        controllers.api_vip = super::api_vip::settle(controllers.api_vip, is_given, options, advertised)?;
         if !outdated.is_empty()
             && let Outcome::Rejected(rejection) = replica.propose(Command::Batch(outdated), None).await?
         {
