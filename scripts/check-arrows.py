@@ -7,11 +7,12 @@ import sys
 # Crate → the crates of ours it may use. `daemon` (logs, health, shutdown, PKI) is what every daemon shares.
 ARROWS = {
     "litek8s": {"apiserver", "api-vip", "runtime", "controllers", "node-agent", "lab", "lb", "daemon"}
-    | {"doctor", "install", "kubeconfig", "machinery", "manifests", "migrate", "monitoring", "storage", "web"},
+    | {"doctor", "install", "kubeconfig", "machinery", "manifests", "migrate", "monitoring", "peer", "storage", "web"},
     "migrate": {"apiserver", "manifests", "kubelet", "runtime", "dns", "install", "podspec", "client", "crds", "daemon"},
     "kubeconfig": {"daemon"},
     "manifests": {"machinery", "daemon"},
     "doctor": {"podspec", "client", "controllers", "policy-compiler", "crds", "daemon"},
+    "peer": {"crds", "client", "daemon", "plan", "tunnel"},
     "storage": {"podspec", "client", "daemon"},
     "install": {"client", "firewall", "kernel", "daemon"},
     "firewall": {"daemon"},

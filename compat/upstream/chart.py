@@ -15,6 +15,7 @@ from pathlib import Path
 from typing import Concatenate, ParamSpec, TypeVar
 
 import checks
+import mesh_peers
 from release import CHART, Release, build_image, package
 from sharing import shared_address
 from upstream_cluster import Cluster, Settings, eventually, expect
@@ -55,6 +56,7 @@ def as_the_pod_network(release: Release) -> None:
     # The first upgrade adds the second controller, and the next one finds no free port for a third.
     for check in (Release.upgrade, Release.upgrade, checks.controllers_apart, checks.pod_network, checks.ingress):
         step(check, release)
+    step(mesh_peers.laptop, release)
     step(checks.doctor, release)
     step(checks.uninstall, release)
 

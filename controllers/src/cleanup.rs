@@ -11,7 +11,7 @@ use k8s_openapi::api::core::v1::{Node, Service};
 use kube::api::{ApiResource, DeleteParams, DynamicObject, ListParams, Patch, PatchParams};
 use kube::{Api, Client, Resource};
 use litek8s_crds::policy::{ClusterNetworkPolicy, NetworkPolicyStatus};
-use litek8s_crds::{BgpPeer, VipAddress, VipConfig, VipGateway, VipNetwork};
+use litek8s_crds::{BgpPeer, MeshPeer, VipAddress, VipConfig, VipGateway, VipNetwork};
 use litek8s_daemon::metrics::Metrics;
 use serde_json::Value;
 use tokio_util::sync::CancellationToken;
@@ -55,6 +55,7 @@ async fn withdraw_all(options: &Options, policy: PolicyOptions) -> anyhow::Resul
         (options.vips, resource::<VipConfig>(), Withdrawal::configuration),
         (options.gateways, resource::<VipGateway>(), Withdrawal::vip_gateway),
         (options.mesh, resource::<Node>(), |_, node| withdraw::node(node)),
+        (options.mesh, resource::<MeshPeer>(), Withdrawal::configuration),
         (policy.policy, resource::<ClusterNetworkPolicy>(), Withdrawal::cluster_policy),
         (policy.policy, resource::<NetworkPolicyStatus>(), |_, _| Some(Write::Delete)),
     ];

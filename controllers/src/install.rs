@@ -18,7 +18,10 @@ const RETRY: Duration = Duration::from_millis(500);
 
 /// Installs the definitions of VIPs and gateways.
 pub(crate) async fn definitions(client: &Client, settings: &Settings) -> anyhow::Result<()> {
-    for wanted in litek8s_crds::definitions() {
+    // Without the mesh, a cluster whose definitions are applied by hand need not have that of its peers.
+    let is_needed = |kind: &str| settings.definitions || settings.mesh || kind != "MeshPeer";
+    for wanted in litek8s_crds::definitions().into_iter().filter(|wanted| is_needed(&wanted.spec.names.kind))
+    {
         definition(client, settings, &wanted, "crds/manifests").await?;
     }
     Ok(())

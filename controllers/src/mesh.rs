@@ -1,5 +1,5 @@
 //! The mesh controller: decides for each pair of nodes whether traffic goes directly or over relays, and gives nodes
-//! their pod networks.
+//! their pod networks and MeshPeers their addresses.
 //!
 //! [`decide`] is pure and sees nothing but Nodes, so every process comes to the same routes from the same objects.
 
@@ -10,6 +10,7 @@ mod links;
 mod relay;
 
 mod decide;
+mod peers;
 mod pod_cidrs;
 
 mod control;

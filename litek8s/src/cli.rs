@@ -68,6 +68,8 @@ pub(crate) enum Command {
     Image(litek8s_node_agent::ImageCommand),
     /// List, restore and import the local-path volumes of all nodes
     Volume(litek8s_storage::Command),
+    /// Let laptops and phones reach pods and Services with the WireGuard app
+    Peer(litek8s_peer::Command),
     /// The CNI plugin, for container runtimes; the same as this program under the name litek8s-cni
     Cni,
     /// Carry the packets of a node's WireGuard device; agents start it where the kernel cannot

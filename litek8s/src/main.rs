@@ -110,6 +110,7 @@ fn start(cli: Cli) -> anyhow::Result<()> {
                 .run_until_cancelled(command.run())
                 .await
                 .unwrap_or_else(|| anyhow::bail!("interrupted")),
+            Command::Peer(command) => command.run(shutdown).await,
             Command::Cni => litek8s_node_agent::plugin(),
             Command::Tunnel(options) => litek8s_node_agent::tunnel::run(options, shutdown).await,
             Command::Witness(options) => servers::witness::run(options, shutdown).await,

@@ -11,6 +11,7 @@
 //! kernel keeps answering the probes of other nodes.
 
 mod component;
+mod external;
 mod ground;
 mod last;
 mod mapping;

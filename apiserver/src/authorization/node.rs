@@ -253,6 +253,12 @@ impl Authorizer {
         if networks.iter().any(|field| differs(old.unwrap_or(&Value::Null), new, field)) {
             return refuse(format!("node {node:?} is not allowed to choose its pod networks"));
         }
+        let peers = litek8s_crds::names::ANNOTATION_WIREGUARD_EXTERNAL_PEERS;
+        if old.unwrap_or(&Value::Null)["metadata"]["annotations"][peers]
+            != new["metadata"]["annotations"][peers]
+        {
+            return refuse(format!("node {node:?} is not allowed to choose its MeshPeers"));
+        }
         if differs(old.unwrap_or(&Value::Null), new, "/metadata/ownerReferences") {
             return refuse(format!("node {node:?} is not allowed to modify ownerReferences"));
         }

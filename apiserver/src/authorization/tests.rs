@@ -271,6 +271,10 @@ fn a_node_does_not_say_what_it_is_chosen_by_or_deleted_with() {
     let mut widened = networked.clone();
     widened["spec"]["podCIDR"] = json!("0.0.0.0/0");
     assert_eq!(check(Some(&networked), &widened).unwrap_err().code, 403);
+    let mut with_peers = plain.clone();
+    with_peers["metadata"]["annotations"] = json!({"litek8s.dev/wireguard-external-peers": "{}"});
+    assert_eq!(check(Some(&plain), &with_peers).unwrap_err().code, 403);
+    assert!(check(Some(&with_peers), &with_peers).is_ok());
     let mut owned = plain.clone();
     owned["metadata"]["ownerReferences"] = json!([{"kind": "ConfigMap", "name": "none", "uid": "u"}]);
     assert_eq!(check(Some(&plain), &owned).unwrap_err().code, 403);

@@ -300,6 +300,8 @@ const ROLES: &[Role] = &[
             On(READ, "policy.networking.k8s.io", "clusternetworkpolicies"),
             On("patch", "policy.networking.k8s.io", "clusternetworkpolicies/status"),
             On(ALL, "litek8s.dev", "networkpolicystatuses nodepolicies"),
+            On(READ, "litek8s.dev", "meshpeers"),
+            On("patch", "litek8s.dev", "meshpeers/status"),
             On("create get list patch update watch", "apiextensions.k8s.io", "customresourcedefinitions"),
             On("create get list patch update watch", "coordination.k8s.io", "leases"),
         ],

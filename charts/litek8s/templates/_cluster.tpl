@@ -24,6 +24,14 @@ true
 {{- end -}}
 {{- end }}
 
+{{/* The same for MeshPeer, which is newer: built-in controllers may have applied it beside the release's definitions. */}}
+{{- define "litek8s.installsMeshPeerCrd" -}}
+{{- $crd := lookup "apiextensions.k8s.io/v1" "CustomResourceDefinition" "" "meshpeers.litek8s.dev" -}}
+{{- if or (not $crd) (eq (dig "metadata" "annotations" "meta.helm.sh/release-name" "" $crd) .Release.Name) -}}
+{{- include "litek8s.installsCrds" . -}}
+{{- end -}}
+{{- end }}
+
 {{/* Not empty with policy.enabled. Older releases' values lack `policy`. */}}
 {{- define "litek8s.enforcesPolicy" -}}
 {{- if (.Values.policy).enabled -}}

@@ -48,7 +48,8 @@ pub(crate) async fn is_ready(client: &Client) -> Result<()> {
 pub(crate) async fn serves_kinds(client: &Client) -> Result<()> {
     let asked = client.list_api_group_resources(GROUP_VERSION).with_subscriber(NoSubscriber::default());
     let served = tokio::time::timeout(PATIENCE, asked).await.context("no answer")??;
-    for definition in litek8s_crds::definitions() {
+    let all = litek8s_crds::definitions().into_iter();
+    for definition in all.filter(|definition| GROUP_VERSION.starts_with(&definition.spec.group)) {
         let plural = definition.spec.names.plural;
         if !served.resources.iter().any(|resource| resource.name == plural) {
             bail!("{plural} are not served yet");

@@ -91,6 +91,7 @@ async fn agents_and_controllers_may_do_what_they_need_and_nothing_else() -> Resu
         "list networking.k8s.io/servicecidrs",
         "patch /services/status",
         "create,patch /events",
+        "get,list,watch apiextensions.k8s.io/customresourcedefinitions meshpeers.litek8s.dev",
         "get,list,watch,create coordination.k8s.io/leases",
         "update coordination.k8s.io/leases netwrangler-controllers",
     ]);
@@ -106,8 +107,9 @@ async fn agents_and_controllers_may_do_what_they_need_and_nothing_else() -> Resu
         found.symmetric_difference(&controllers).collect::<Vec<_>>()
     );
 
-    // The mesh needs to patch Nodes and their status, and nothing else.
+    // The mesh needs to patch Nodes and their status, and its controller admits MeshPeers.
     helm.ok(&["upgrade", "suite", CHART, "-n", NAMESPACE, "--reuse-values", "--set", "mesh.enabled=true"])?;
+    controllers.extend(expected(&["list,watch litek8s.dev/meshpeers", "patch litek8s.dev/meshpeers/status"]));
     let more = expected(&["patch /nodes", "patch /nodes/status"]);
     for (account, before) in [(AGENT, agent), (CONTROLLERS, controllers)] {
         let found = rules(&cluster, account)?;

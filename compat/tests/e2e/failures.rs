@@ -9,6 +9,8 @@ mod diagnosis;
 mod egress;
 #[path = "failures/nodes.rs"]
 mod nodes;
+#[path = "failures/peers.rs"]
+mod peers;
 #[path = "failures/power.rs"]
 mod power;
 #[path = "failures/reachability.rs"]

@@ -65,7 +65,7 @@ impl Withdrawal {
         Some(Write::MergeStatus(status_patch(address, status)))
     }
 
-    /// A VipConfig or VipNetwork. `Accepted` stays, because it speaks only of the specification.
+    /// A VipConfig, VipNetwork or MeshPeer. `Accepted` stays, because it speaks only of the specification.
     pub(super) fn configuration(&self, object: &Value) -> Option<Write> {
         let ready = self.withdrawn(object, names::CONDITION_READY)?;
         let conditions: Vec<&Value> =

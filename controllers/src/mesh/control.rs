@@ -2,20 +2,23 @@
 
 use std::time::{Duration, Instant};
 
+use ipnet::IpNet;
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Node;
 use litek8s_client::Selector;
+use litek8s_crds::MeshPeer;
 
 use super::decide::decide;
 use super::execute::Executor;
-use super::gather;
 use super::metrics::MeshMetrics;
 use super::pod_cidrs::{Allocator, PodNetworks};
+use super::{gather, peers};
 use crate::options::Settings;
 use crate::runtime::{Cache, Controller, Debounce, Outcome, Trigger, Watches};
 
 pub(crate) struct MeshController {
     nodes: Cache<Node>,
+    peers: Cache<MeshPeer>,
     trigger: Trigger,
     pod_networks: PodNetworks,
     allocator: Allocator,
@@ -28,6 +31,7 @@ impl MeshController {
         let trigger = Trigger::default();
         Self {
             nodes: watches.subscribe(Selector::all(), trigger.on_change()),
+            peers: watches.subscribe(Selector::all(), trigger.on_change()),
             trigger,
             pod_networks: settings.pod_networks.clone(),
             allocator: Allocator::default(),
@@ -56,9 +60,19 @@ impl Controller for MeshController {
         let nodes = self.nodes.all();
         let facts = gather::facts(&nodes);
         let started = Instant::now();
-        let (allocation, decision) = (self.allocator.allocate(&nodes, &self.pod_networks), decide(&facts));
+        let peers = self.peers.all();
+        let reserved: Vec<IpNet> = peers.iter().flat_map(|peer| peer.addresses()).map(IpNet::from).collect();
+        let (allocation, decision) =
+            (self.allocator.allocate(&nodes, &self.pod_networks, &reserved), decide(&facts));
         self.metrics.decided(&decision, allocation.lacking, started.elapsed());
-        let failed = self.executor.execute(&allocation.networks, &decision, &nodes, Timestamp::now()).await;
+        let mut failed =
+            self.executor.execute(&allocation.networks, &decision, &nodes, Timestamp::now()).await;
+        // The routes between nodes do not wait for this list.
+        if self.peers.is_synced() {
+            let admission = peers::admit(&peers, &nodes, &self.pod_networks, Timestamp::now());
+            self.metrics.admitted(&admission);
+            failed += self.executor.admit(&admission, &nodes).await;
+        }
         self.metrics.failed(failed);
         if failed > 0 { Outcome::Failed } else { Outcome::Done(None) }
     }

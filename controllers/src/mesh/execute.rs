@@ -1,5 +1,5 @@
-//! Writes a mesh decision into the Nodes: pod networks, routes and conditions. It patches only what differs from the
-//! Node.
+//! Writes a mesh decision into the Nodes: pod networks, routes and conditions. It also writes the MeshPeers' statuses.
+//! It patches only what differs.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -11,12 +11,13 @@ use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{Node, NodeCondition};
 use kube::api::{Patch, PatchParams};
 use kube::{Api, Client, ResourceExt};
-use litek8s_crds::names;
+use litek8s_crds::{MeshPeer, MeshPeerStatus, names};
 use litek8s_reconcile::condition::transition_time;
 use serde_json::{Value, json};
 
 use super::conflict::Conflict;
 use super::decide::Decision;
+use super::peers::Admission;
 use crate::runtime::brief;
 
 /// How many requests are in flight at once.
@@ -47,8 +48,46 @@ impl Executor {
         let writes = nodes.iter().flat_map(|node| writes(node, networks, decision, now));
         // Boxed, because the compiler cannot prove that the nested futures are `Send`.
         let writes: Vec<BoxFuture<'_, bool>> = writes.map(|write| self.write(write).boxed()).collect();
-        let done: Vec<bool> = stream::iter(writes).buffer_unordered(CONCURRENCY).collect().await;
-        done.iter().filter(|done| !**done).count()
+        count_failures(writes).await
+    }
+
+    /// Writes the relays' lists of peers and the peers' statuses where they differ. Returns how many writes failed.
+    pub(super) async fn admit(&self, admission: &Admission, nodes: &[Arc<Node>]) -> usize {
+        let annotation = names::ANNOTATION_WIREGUARD_EXTERNAL_PEERS;
+        let mut writes: Vec<BoxFuture<'_, bool>> = Vec::new();
+        for node in nodes {
+            let wanted = admission.by_relay.get(&node.name_any()).map(ToString::to_string);
+            if node.annotations().get(annotation) != wanted.as_ref() {
+                let patch = json!({"metadata": {"uid": node.uid(), "annotations": {annotation: wanted}}});
+                writes.push(self.write((node.name_any(), false, patch)).boxed());
+            }
+        }
+        for (peer, status) in &admission.statuses {
+            if peer.status.as_ref() != Some(status) {
+                writes.push(self.write_status(peer, status).boxed());
+            }
+        }
+        count_failures(writes).await
+    }
+
+    async fn write_status(&self, peer: &MeshPeer, status: &MeshPeerStatus) -> bool {
+        let (api, name) = (Api::<MeshPeer>::all(self.client.clone()), peer.name_any());
+        // With the version, an outdated cache cannot replace an address or a relay that was chosen since.
+        let metadata = json!({"name": name, "resourceVersion": peer.resource_version()});
+        let patch = json!({"apiVersion": "litek8s.dev/v1", "kind": "MeshPeer", "metadata": metadata, "status": status});
+        match api.patch_status(&name, &PatchParams::apply(&self.manager).force(), &Patch::Apply(&patch)).await
+        {
+            Ok(_) => true,
+            Err(kube::Error::Api(status)) if status.is_not_found() || status.is_conflict() => true,
+            Err(error) => {
+                tracing::warn!(
+                    peer = name,
+                    error = brief(&error),
+                    "failed to write a MeshPeer's status, retrying"
+                );
+                false
+            }
+        }
     }
 
     async fn write(&self, (name, status, patch): Write) -> bool {
@@ -73,6 +112,11 @@ impl Executor {
             }
         }
     }
+}
+
+async fn count_failures(writes: Vec<BoxFuture<'_, bool>>) -> usize {
+    let done: Vec<bool> = stream::iter(writes).buffer_unordered(CONCURRENCY).collect().await;
+    done.iter().filter(|done| !**done).count()
 }
 
 fn writes(

@@ -106,7 +106,7 @@ impl Links {
 }
 
 /// FNV-1a with 64 bits. The result must be the same on every server and in every release.
-fn hash(name: &str) -> u64 {
+pub(super) fn hash(name: &str) -> u64 {
     name.bytes()
         .fold(0xcbf2_9ce4_8422_2325, |hash, byte| (hash ^ u64::from(byte)).wrapping_mul(0x0100_0000_01b3))
 }

@@ -1,12 +1,15 @@
 //! Prometheus metrics of the mesh controller.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
+use litek8s_crds::MeshPeer;
 use litek8s_daemon::metrics::{GaugeFamily, Gauges, Metrics};
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::histogram::Histogram;
 
 use super::decide::Decision;
+use super::peers::Admission;
 use crate::metrics::counter;
 
 /// Histogram buckets for the duration of a decision, in seconds.
@@ -18,6 +21,7 @@ pub(crate) struct MeshMetrics {
     failures: Counter,
     seconds: Histogram,
     state: Gauges,
+    peers: Gauges,
 }
 
 impl MeshMetrics {
@@ -26,6 +30,7 @@ impl MeshMetrics {
             failures: counter(metrics, "litek8s_mesh_write_failures", "Writes to the API that failed"),
             seconds: Histogram::new(SECONDS),
             state: Gauges::default(),
+            peers: Gauges::default(),
         };
         metrics.register(|registry| {
             registry.register(
@@ -35,6 +40,7 @@ impl MeshMetrics {
             );
         });
         own.state.register(metrics);
+        own.peers.register(metrics);
         own
     }
 
@@ -69,6 +75,20 @@ impl MeshMetrics {
         ]);
     }
 
+    pub(super) fn admitted(&self, admission: &Admission) {
+        let mut counts = BTreeMap::<Vec<String>, i64>::new();
+        let conditions = admission.statuses.iter().flat_map(|(_, status)| &status.conditions);
+        for ready in conditions.filter(|condition| condition.type_ == MeshPeer::READY) {
+            *counts.entry(vec![ready.reason.clone()]).or_default() += 1;
+        }
+        self.peers.set(vec![GaugeFamily {
+            name: "litek8s_mesh_peers",
+            help: "MeshPeers by the reason of their condition Ready",
+            labels: &["reason"],
+            series: counts.into_iter().collect(),
+        }]);
+    }
+
     /// Counts failed writes.
     pub(crate) fn failed(&self, count: usize) {
         self.failures.inc_by(u64::try_from(count).unwrap_or(u64::MAX));
@@ -77,5 +97,6 @@ impl MeshMetrics {
     /// Removes the gauges: another process makes the decisions from now on and reports its own.
     pub(crate) fn ended(&self) {
         self.state.set(Vec::new());
+        self.peers.set(Vec::new());
     }
 }

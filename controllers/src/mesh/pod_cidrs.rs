@@ -34,6 +34,20 @@ impl PodNetworks {
     pub fn of(clusters: &[IpNet]) -> Self {
         Self { clusters: clusters.to_vec(), ..Self::default() }
     }
+
+    /// The prefix length of a node's part of this network.
+    pub(super) fn prefix(&self, cluster: IpNet) -> u8 {
+        if matches!(cluster, IpNet::V4(_)) { self.ipv4_prefix } else { self.ipv6_prefix }
+    }
+
+    /// The parts of a network that no node has, in the order opposite to that in which nodes get them.
+    pub(super) fn spare(&self, cluster: IpNet, taken: &[IpNet]) -> impl Iterator<Item = IpNet> + use<> {
+        Parts::new(cluster, self, taken).into_iter().flat_map(|parts| {
+            (0..parts.count)
+                .rev()
+                .filter_map(move |number| (!parts.taken.contains(&number)).then(|| parts.nth(number)))
+        })
+    }
 }
 
 /// Allocates pod networks, and remembers them until the Nodes show them.
@@ -56,14 +70,21 @@ pub(super) struct Allocation {
 }
 
 impl Allocator {
-    /// Serves the oldest Node first. `nodes` includes those being deleted, whose pods may still run.
-    pub(super) fn allocate(&mut self, nodes: &[Arc<Node>], from: &PodNetworks) -> Allocation {
+    /// Serves the oldest Node first. `nodes` includes those being deleted, whose pods may still run. No Node gets a network
+    /// that has one of the `reserved`.
+    pub(super) fn allocate(
+        &mut self,
+        nodes: &[Arc<Node>],
+        from: &PodNetworks,
+        reserved: &[IpNet],
+    ) -> Allocation {
         let mut without: Vec<_> = nodes.iter().filter(|node| gather::pod_cidrs(node).is_empty()).collect();
         without.sort_by_key(|node| (&node.metadata.creation_timestamp, &node.metadata.name));
         self.promised =
             without.iter().filter_map(|node| self.promised.remove_entry(&node.metadata.uid)).collect();
         let shown = nodes.iter().flat_map(|node| gather::pod_cidrs(node));
-        let taken: Vec<IpNet> = shown.chain(self.promised.values().flatten().copied()).collect();
+        let taken: Vec<IpNet> =
+            shown.chain(self.promised.values().flatten().chain(reserved).copied()).collect();
         let mut parts: Vec<Parts> =
             from.clusters.iter().filter_map(|cluster| Parts::new(*cluster, from, &taken)).collect();
         let mut allocation = Allocation::default();
@@ -101,7 +122,7 @@ impl Parts {
     /// `None` when a node's part would be larger than the cluster network.
     fn new(cluster: IpNet, from: &PodNetworks, taken: &[IpNet]) -> Option<Self> {
         let cluster = cluster.trunc();
-        let prefix = if matches!(cluster, IpNet::V4(_)) { from.ipv4_prefix } else { from.ipv6_prefix };
+        let prefix = from.prefix(cluster);
         let bits = prefix.checked_sub(cluster.prefix_len()).filter(|_| prefix <= cluster.max_prefix_len())?;
         let mut parts = Self { cluster, prefix, count: 1 << bits.min(24), taken: BTreeSet::new(), next: 0 };
         for network in taken.iter().filter(|network| cluster.contains(&network.network())) {
@@ -125,6 +146,10 @@ impl Parts {
     fn take(&mut self, number: u64) -> IpNet {
         self.taken.insert(number);
         self.next = number + 1;
+        self.nth(number)
+    }
+
+    fn nth(&self, number: u64) -> IpNet {
         let shift = u32::from(self.cluster.max_prefix_len() - self.prefix);
         let offset = u128::from(number).checked_shl(shift).unwrap_or_default();
         let address = bits(self.cluster.network()) + offset;
@@ -165,7 +190,7 @@ mod tests {
     fn given_by(allocator: &mut Allocator, nodes: &[Value], from: &PodNetworks) -> Vec<String> {
         let nodes: Vec<_> =
             nodes.iter().map(|node| Arc::new(serde_json::from_value(node.clone()).unwrap())).collect();
-        let each = allocator.allocate(&nodes, from).networks.into_iter();
+        let each = allocator.allocate(&nodes, from, &[]).networks.into_iter();
         each.map(|(name, networks)| {
             format!("{name} {}", networks.iter().map(ToString::to_string).collect::<Vec<_>>().join(" "))
         })

@@ -23,7 +23,9 @@ fn template(definition: &CustomResourceDefinition) -> Rendered {
     }
     let (head, tail) = text.split_once("\nmetadata:\n").ok_or("a definition without metadata")?;
     let annotations = "  {{- include \"litek8s.crdAnnotations\" . | nindent 2 }}\n";
+    let condition =
+        if definition.spec.names.kind == "MeshPeer" { "installsMeshPeerCrd" } else { "installsCrds" };
     Ok(format!(
-        "{{{{- if include \"litek8s.installsCrds\" . }}}}\n{head}\nmetadata:\n{annotations}{tail}{{{{- end }}}}\n"
+        "{{{{- if include \"litek8s.{condition}\" . }}}}\n{head}\nmetadata:\n{annotations}{tail}{{{{- end }}}}\n"
     ))
 }

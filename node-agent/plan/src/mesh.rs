@@ -32,7 +32,7 @@ pub use candidates::{Locality, Surroundings, aims, is_private};
 pub use compile::{Rejected, compile};
 pub use desired::{Device, Mesh, MeshPeer, MeshRoute, Missing};
 pub use diff::{MeshOp, ObservedDevice, ObservedPeer, diff};
-pub use external::{EXTERNAL_CHAIN, External, ExternalFilter};
+pub use external::{External, ExternalFilter};
 pub use facts::{MeshFacts, MeshNode, Own};
 pub use filter::{FILTER_TABLE, OverlayChain, OverlayFilter, OverlayHook, OverlayRule};
 pub use link::{LinkOp, ObservedLink, link_diff};

@@ -1,12 +1,14 @@
 //! Applies the mesh's plan to the WireGuard device and to the addresses, routes and filter in the kernel.
 
-use litek8s_kernel::{HostNetwork, KernelError, Netns, Overlay};
+use litek8s_kernel::{Conntrack, HostNetwork, KernelError, Netns, Overlay};
 use litek8s_plan::mesh::{
-    DEVICE, Device, LinkOp, Mesh, MeshRoute, Missing, ObservedDevice, OverlayFilter, diff, link_diff,
+    DEVICE, Device, ExternalFilter, LinkOp, Mesh, MeshOp, MeshRoute, Missing, ObservedDevice, OverlayFilter,
+    diff, link_diff,
 };
 use litek8s_tunnel::{DataPlane, KeyPair};
 
 use std::collections::BTreeMap;
+use std::net::IpAddr;
 
 use ipnet::IpNet;
 
@@ -18,12 +20,14 @@ pub(super) struct Ground {
     /// The device settings and routes that were last applied successfully.
     laid: Option<(Device, BTreeMap<IpNet, MeshRoute>)>,
     /// The filter that was last applied successfully.
-    filter: Option<OverlayFilter>,
+    filter: Option<(OverlayFilter, ExternalFilter)>,
+    /// Whether the device may have a route to the node's DNS server, as after an earlier agent.
+    routes_dns: bool,
 }
 
 impl Ground {
     pub(super) fn new(plane: Box<dyn DataPlane>, overlay: Overlay, key: KeyPair) -> Self {
-        Self { plane, overlay, key, laid: None, filter: None }
+        Self { plane, overlay, key, laid: None, filter: None, routes_dns: true }
     }
 
     /// Makes the next pass compare addresses and routes again, even if the plan has not changed.
@@ -36,10 +40,20 @@ impl Ground {
     ///
     /// # Errors
     /// The first change that was refused.
-    pub(super) async fn settle(&mut self, mesh: &Mesh, own: Option<&[IpNet]>) -> Result<(), String> {
+    pub(super) async fn settle(
+        &mut self,
+        mesh: &mut Mesh,
+        external: &ExternalFilter,
+        own: Option<&[IpNet]>,
+    ) -> Result<(), String> {
         // The filter comes first: a peer that gets an endpoint sends its handshake at once, and the next one only five
         // seconds later, so the port of a punched hole has to be in place.
-        let mut done = self.settle_filter(mesh).await.and(self.settle_peers(mesh).await);
+        let filtered = self.settle_filter(mesh, external).await;
+        if filtered.is_err() {
+            // Nothing would confine them.
+            mesh.peers.retain(|key, _| !external.peers().contains_key(key));
+        }
+        let mut done = filtered.and(self.settle_peers(mesh).await).and(self.settle_dns(external).await);
         if self.laid.as_ref().is_none_or(|(device, routes)| *device != mesh.device || *routes != mesh.routes)
         {
             let link = self.settle_link(mesh, own).await;
@@ -52,14 +66,51 @@ impl Ground {
         done
     }
 
-    async fn settle_filter(&mut self, mesh: &Mesh) -> Result<(), String> {
-        let stays = mesh.missing == Missing::Nodes && matches!(self.overlay.relayed().await, Ok(Some(_)));
-        if stays || self.filter.as_ref() == Some(&mesh.filter) {
+    async fn settle_filter(&mut self, mesh: &Mesh, external: &ExternalFilter) -> Result<(), String> {
+        let stays = mesh.missing == Missing::Nodes
+            && external.peers().is_empty()
+            && matches!(self.overlay.relayed().await, Ok(Some(_)));
+        if stays || self.filter.as_ref().is_some_and(|last| last.0 == mesh.filter && last.1 == *external) {
             return Ok(());
         }
-        let filtered = self.overlay.filter(&mesh.filter).await;
-        self.filter = filtered.is_ok().then(|| mesh.filter.clone());
+        if self.filter.as_ref().is_none_or(|(_, last)| last.peers() != external.peers()) {
+            let revoked = self.revoke(mesh, external).await;
+            self.report("failed to remove former peers", revoked)?;
+        }
+        let filtered = self.overlay.sync_table(external.table(&mesh.filter)).await;
+        self.filter = filtered.is_ok().then(|| (mesh.filter.clone(), external.clone()));
         self.report("failed to write the filter", filtered)
+    }
+
+    /// Removes the peers that the next filter would not confine. Their connections go too, so that the next holder of an
+    /// address receives nothing of them.
+    async fn revoke(&self, mesh: &Mesh, external: &ExternalFilter) -> anyhow::Result<()> {
+        let mut addresses: Vec<IpAddr> = Vec::new();
+        for (key, found) in self.plane.observe().await?.peers {
+            let stays = mesh.peers.get(&key).is_some_and(|wanted| {
+                !external.peers().contains_key(&key) || found.allowed_ips.is_subset(&wanted.allowed_ips)
+            });
+            if !stays {
+                self.plane.apply(&MeshOp::RemovePeer(key)).await?;
+                addresses.extend(found.allowed_ips.iter().map(IpNet::addr));
+            }
+        }
+        if !addresses.is_empty() {
+            let namespace = Netns::current()?;
+            tokio::task::spawn_blocking(move || Conntrack::default().forget(&namespace, &addresses))
+                .await??;
+        }
+        Ok(())
+    }
+
+    async fn settle_dns(&mut self, external: &ExternalFilter) -> Result<(), String> {
+        let is_wanted = !external.peers().is_empty();
+        if !is_wanted && !self.routes_dns {
+            return Ok(());
+        }
+        let routed = self.overlay.route_dns(is_wanted).await;
+        self.routes_dns = is_wanted || routed.is_err();
+        self.report("failed to route the DNS queries of MeshPeers", routed)
     }
 
     async fn settle_peers(&self, mesh: &Mesh) -> Result<(), String> {
@@ -108,8 +159,8 @@ impl Ground {
 
     /// Undoes what another program did to the filter. If that fails, the next pass writes it.
     pub(super) async fn repair_filter(&mut self) {
-        let Some(filter) = &self.filter else { return };
-        let repaired = self.overlay.filter(filter).await;
+        let Some((filter, external)) = &self.filter else { return };
+        let repaired = self.overlay.sync_table(external.table(filter)).await;
         if self.report("failed to repair the filter", repaired).is_err() {
             self.filter = None;
         }

@@ -6,7 +6,7 @@ use std::path::Path;
 
 use k8s_openapi::api::core::v1::Node;
 use litek8s_daemon::checkpoint::Checkpoint;
-use litek8s_plan::mesh::{MeshNode, Rewritten};
+use litek8s_plan::mesh::{External, MeshNode, Rewritten};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use tokio::sync::watch;
@@ -21,15 +21,19 @@ const PORTS: &str = "punched-ports.json";
 pub(super) struct LastKnown {
     nodes: Kept<Vec<Node>>,
     ports: Kept<Rewritten>,
-    /// The keys, networks and endpoints of the members, as last seen.
-    members: Vec<MeshNode>,
+    /// The keys, networks, endpoints and MeshPeers of the members, as last seen.
+    members: Vec<(MeshNode, Vec<External>)>,
 }
 
 impl LastKnown {
     pub(super) fn at(state_dir: &Path) -> Self {
         Self {
             nodes: Kept::open(Checkpoint::new(state_dir, NODES), |nodes: &Vec<Node>| {
-                nodes.iter().filter_map(|node| Some(Seen::of(node).member?.node)).collect::<Vec<_>>()
+                nodes
+                    .iter()
+                    .map(Seen::of)
+                    .filter_map(|seen| Some((seen.member?.node, seen.external_peers)))
+                    .collect::<Vec<_>>()
             }),
             ports: Kept::open(Checkpoint::new(state_dir, PORTS), Rewritten::clone),
             members: Vec::new(),
@@ -52,12 +56,14 @@ impl LastKnown {
     }
 
     /// Saves the Nodes if a member has come or gone, or has another key, network or endpoint: without these a rebooted
-    /// node cannot reach it. Their reports change often, and can wait for [`Self::save_nodes`].
+    /// node cannot reach it. Likewise for its MeshPeers, so that no boot admits a deleted one. Reports change often, and
+    /// can wait for [`Self::save_nodes`].
     pub(super) fn save_if_members_changed<'a>(&mut self, nodes: impl Iterator<Item = &'a Seen>) {
         let nodes: Vec<&Seen> = nodes.collect();
-        let members = || nodes.iter().filter_map(|node| Some(&node.member.as_ref()?.node));
-        if members().ne(&self.members) {
-            self.members = members().cloned().collect();
+        let members =
+            || nodes.iter().filter_map(|node| Some((&node.member.as_ref()?.node, &node.external_peers)));
+        if members().ne(self.members.iter().map(|(node, peers)| (node, peers))) {
+            self.members = members().map(|(node, peers)| (node.clone(), peers.clone())).collect();
             self.save_nodes(nodes.into_iter());
         }
     }

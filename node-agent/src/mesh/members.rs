@@ -8,10 +8,11 @@ use k8s_openapi::api::core::v1::{Node, NodeCondition, NodeSpec, NodeStatus};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use kube::ResourceExt;
 use litek8s_crds::{
-    Candidate, CandidateKind, Candidates, Endpoint, NatClass, PeerReports, Routes, names, relays,
+    Candidate, CandidateKind, Candidates, Endpoint, ExternalPeers, NatClass, PeerReports, Routes, names,
+    relays,
 };
 use litek8s_plan::PeerKey;
-use litek8s_plan::mesh::{DEFAULT_PORT, Member, MeshNode};
+use litek8s_plan::mesh::{DEFAULT_PORT, External, Member, MeshNode};
 
 use crate::change::Change;
 
@@ -46,6 +47,8 @@ pub(crate) struct Seen {
     pub(crate) reports: PeerReports,
     /// The node as its peers see it. `None` if it has no key: then it is not in the mesh.
     pub(crate) member: Option<Member>,
+    /// The MeshPeers whose relay it is.
+    pub(crate) external_peers: Vec<External>,
 }
 
 impl Seen {
@@ -79,6 +82,12 @@ impl Seen {
         let external = addresses.into_iter().flatten().filter(|address| address.type_ == "ExternalIP");
         let external = external.filter_map(|address| address.address.parse().ok()).collect();
         let uid = node.metadata.uid.clone();
+        let listed: ExternalPeers =
+            annotation(names::ANNOTATION_WIREGUARD_EXTERNAL_PEERS).parse().unwrap_or_default();
+        let external_peers = listed.by_name.into_iter().filter(|_| relay).filter_map(|(name, peer)| {
+            Some(External::new(name, peer.key.parse().ok()?, peer.addresses, pod_cidrs.clone()))
+        });
+        let external_peers = external_peers.collect();
         Self {
             said,
             name,
@@ -92,6 +101,7 @@ impl Seen {
             standbys,
             reports,
             member,
+            external_peers,
         }
     }
 }

@@ -6,13 +6,14 @@ use std::sync::{Arc, Mutex, PoisonError};
 use litek8s_crds::{PathState, Route};
 use litek8s_daemon::metrics::{GaugeFamily, Gauges, Metrics};
 use litek8s_kernel::Counters;
-use litek8s_plan::mesh::{Navigator, ObservedDevice};
+use litek8s_plan::mesh::{External, Navigator, ObservedDevice, ObservedPeer};
 
 /// The mesh's metrics; clones share them.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct MeshMetrics {
     peers: Gauges,
     relay: Gauges,
+    external: Gauges,
     relayed: Arc<Mutex<Relayed>>,
 }
 
@@ -29,6 +30,7 @@ impl MeshMetrics {
         let own = Self::default();
         own.peers.register(metrics);
         own.relay.register(metrics);
+        own.external.register(metrics);
         own
     }
 
@@ -45,6 +47,29 @@ impl MeshMetrics {
             "Bytes forwarded between other nodes",
             signed(relayed.total),
         )]);
+    }
+
+    /// Updates the metrics of this node's MeshPeers.
+    pub(super) fn external(&self, peers: &[(&External, &ObservedPeer)]) {
+        let family = |name, help, value: fn(&ObservedPeer) -> Option<u64>| {
+            let series = peers
+                .iter()
+                .filter_map(|(peer, found)| Some((vec![peer.name.clone()], signed(value(found)?))));
+            GaugeFamily { name, help, labels: &["peer"], series: series.collect() }
+        };
+        self.external.set(vec![
+            family("litek8s_mesh_peer_receive_bytes_total", "Bytes received from a MeshPeer", |peer| {
+                Some(peer.received)
+            }),
+            family("litek8s_mesh_peer_transmit_bytes_total", "Bytes sent to a MeshPeer", |peer| {
+                Some(peer.sent)
+            }),
+            family(
+                "litek8s_mesh_peer_last_handshake_age_seconds",
+                "Time since the last handshake with a MeshPeer",
+                |peer| peer.handshake,
+            ),
+        ]);
     }
 
     /// Updates the metrics of all peers.

@@ -9,11 +9,14 @@ use ipnet::IpNet;
 use litek8s_crds::{Candidate, CandidateKind, Candidates, Endpoint, NatClass, names};
 use litek8s_daemon::backoff::Exponential;
 use litek8s_plan::PeerKey;
-use litek8s_plan::mesh::{MeshTask, Navigator, ObservedDevice, Own, Rejected, Surroundings, is_private};
+use litek8s_plan::mesh::{
+    ExternalFilter, MeshTask, Navigator, ObservedDevice, Own, Rejected, Surroundings, is_private,
+};
 use tokio::sync::{mpsc, watch};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
+use super::external::Externals;
 use super::ground::Ground;
 use super::last::LastKnown;
 use super::mapping::Mapping;
@@ -50,6 +53,7 @@ pub(super) struct Owner<'a> {
     last: LastKnown,
     /// `None` while this node has no pod networks, without which it cannot take part in the mesh.
     navigator: Option<Navigator>,
+    externals: Externals,
     probes: Probes,
     resolver: Resolver,
     mapping: Option<Mapping>,
@@ -97,6 +101,7 @@ impl<'a> Owner<'a> {
             introduced: false,
             last: LastKnown::at(&means.state_dir),
             navigator: None,
+            externals: Externals::default(),
             probes: Probes::new(),
             resolver: Resolver::start(),
             mapping,
@@ -281,6 +286,9 @@ impl<'a> Owner<'a> {
             if new || moved {
                 self.introduce();
             }
+        }
+        if self.externals.set(self.nodes.iter().flat_map(|node| &node.external_peers).cloned().collect()) {
+            self.navigator.iter_mut().for_each(Navigator::again);
         }
         let Some(own) = own.filter(|own| !own.pod_cidrs.is_empty()) else { return };
         let navigator = self.navigator.get_or_insert_with(|| {
@@ -540,7 +548,8 @@ impl<'a> Owner<'a> {
         if self.retry.is_some_and(|(at, _)| at <= Instant::now()) {
             navigator.again();
         }
-        let Some((mesh, rejected)) = navigator.mesh() else { return };
+        let Some((mut mesh, rejected)) = navigator.mesh() else { return };
+        let external = self.externals.plan(&mut mesh, navigator.own(), Instant::now().into_std());
         self.last.save_ports(navigator.punched());
         let own = self.means.connects_pods.then(|| navigator.own().pod_cidrs.clone());
         if rejected != self.rejected {
@@ -552,7 +561,11 @@ impl<'a> Owner<'a> {
         }
         // The device has changed, so it must be read again before paths are judged.
         self.seen = None;
-        match (self.ground.settle(&mesh, own.as_deref()).await, self.retry) {
+        let settled = self.ground.settle(&mut mesh, &external, own.as_deref()).await;
+        if settled.is_ok() {
+            self.report_sessions(&external).await;
+        }
+        match (settled, self.retry) {
             (Ok(()), None) => {}
             (Ok(()), Some(_)) => {
                 self.retry = None;
@@ -568,6 +581,23 @@ impl<'a> Owner<'a> {
                 self.retry = Some((Instant::now() + BACKOFF.delay(failures), failures.saturating_add(1)));
             }
         }
+    }
+
+    /// Publishes which MeshPeers the device has. A node that never had any reports nothing.
+    async fn report_sessions(&mut self, own: &ExternalFilter) {
+        let name = names::ANNOTATION_WIREGUARD_EXTERNAL_SESSIONS;
+        let stored = self
+            .nodes
+            .get(&self.means.node)
+            .and_then(|own| own.said.metadata.annotations.as_ref()?.get(name));
+        let last = self.says.borrow().annotations.get(name).or(stored).cloned();
+        if own.peers().is_empty() && last.as_ref().is_none_or(|last| last == "{}") {
+            return;
+        }
+        let Some(device) = self.ground.observe().await else { return };
+        self.metrics.external(&self.externals.present(own, &device).collect::<Vec<_>>());
+        let text = self.externals.observe(own, &device, Instant::now().into_std()).to_string();
+        self.says.send_if_modified(|says| says.annotations.insert(name, text.clone()) != Some(text));
     }
 
     /// Passes on what the probes show, if that has changed.

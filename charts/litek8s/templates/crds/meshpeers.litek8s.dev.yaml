@@ -1,4 +1,4 @@
-{{- if include "litek8s.installsCrds" . }}
+{{- if include "litek8s.installsMeshPeerCrd" . }}
 apiVersion: apiextensions.k8s.io/v1
 kind: CustomResourceDefinition
 metadata:

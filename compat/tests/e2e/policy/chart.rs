@@ -96,7 +96,8 @@ async fn the_chart_enforces_policies_with_few_rights_and_leaves_nothing() -> Res
     suite.stop(&cluster)?;
     eventually("only the definition of users' objects to be left", || {
         let left = kubectl.ok(&["get", "crd", "-o", "name"])?;
-        ensure!(!left.contains(".litek8s.dev") && left.contains("clusternetworkpolicies"), "{left}");
+        let has_internal = left.contains("nodepolicies") || left.contains("networkpolicystatuses");
+        ensure!(!has_internal && left.contains("clusternetworkpolicies"), "{left}");
         Ok(())
     })?;
     cluster.passed()

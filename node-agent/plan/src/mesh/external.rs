@@ -13,7 +13,7 @@ use super::desired::{Mesh, MeshPeer, MeshRoute};
 use super::facts::Own;
 use super::{LEAST_MTU, pod_side, probe_address};
 use crate::PeerKey;
-pub use filter::{EXTERNAL_CHAIN, ExternalFilter};
+pub use filter::ExternalFilter;
 
 /// A peer that is no node.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -109,7 +109,7 @@ mod tests {
         let (mesh, filter) = planned(&facts(), 9, "10.42.255.7/24", 1);
         assert_eq!(mesh.peers[&PeerKey([9; 32])].allowed_ips, [net("10.42.255.7/32")].into());
         assert_eq!(mesh.routes[&net("10.42.255.0/24")].mtu, Some(1280));
-        assert!(filter.table(&mesh.filter).chains.contains_key(EXTERNAL_CHAIN));
+        assert!(filter.table(&mesh.filter).chains.contains_key("from-peers"));
     }
 
     #[test]

@@ -11,6 +11,8 @@ pub(super) mod api_vip;
 // Gateways as default routes.
 
 // Peers.
+#[path = "features/peers.rs"]
+mod peers;
 
 // Shared addresses.
 #[path = "features/sharing.rs"]
@@ -59,6 +61,7 @@ pub(super) fn deploy(deployed: &Deployed<'_>) -> Result<Vec<Probe>> {
     // Gateways as default routes.
 
     // Peers.
+    probes.extend(peers::deploy(deployed)?);
 
     // Shared addresses.
     probes.extend(sharing::deploy(deployed)?);

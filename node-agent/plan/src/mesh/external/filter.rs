@@ -16,8 +16,7 @@ use crate::PeerKey;
 use crate::mesh::DEVICE;
 use crate::mesh::filter::OverlayFilter;
 
-/// A chain that the mesh's table has exactly while it confines peers.
-pub const EXTERNAL_CHAIN: &str = "from-peers";
+const DESTINATIONS: &str = "from-peers";
 const SOURCE_NAT: &str = "peers-source";
 const DNS_DEVICE: &str = "litek8s-dns";
 /// Before connection tracking, and so before any destination is translated.
@@ -59,7 +58,7 @@ impl ExternalFilter {
             input.push(deny([from_peer()]));
             let reply = Match::from(Test::CtState(CtState::ESTABLISHED | CtState::RELATED));
             forward.push(deny([to("peers"), !reply]));
-            forward.push(goto([from_peer()], EXTERNAL_CHAIN));
+            forward.push(goto([from_peer()], DESTINATIONS));
             leaving.push(goto([from_peer(), translated()], SOURCE_NAT));
         }
         let chains = [
@@ -67,7 +66,7 @@ impl ExternalFilter {
             ("peers-input", Chain::filter(Hook::Input, 0, input)),
             ("peers-forward", Chain::filter(Hook::Forward, 0, forward)),
             ("peers-postrouting", Chain::nat(Hook::Postrouting, SNAT_PRIORITY, leaving)),
-            (EXTERNAL_CHAIN, self.destinations()),
+            (DESTINATIONS, self.destinations()),
             (SOURCE_NAT, self.source_nat()),
         ];
         table.chains.extend(chains.map(|(name, chain)| (name.to_owned(), chain)));

@@ -1,0 +1,19 @@
+# A device that has made its own key, and a policy that admits it alone to the wiki. See docs/peers.md.
+apiVersion: litek8s.dev/v1
+kind: MeshPeer
+metadata:
+  name: work-laptop
+spec:
+  publicKey: ReplaceThisWithTheDevicesOwnPublicKey000000=
+  address: 10.42.255.10
+---
+apiVersion: networking.k8s.io/v1
+kind: NetworkPolicy
+metadata:
+  name: wiki
+spec:
+  podSelector:
+    matchLabels: {app: wiki}
+  ingress:
+    - from:
+        - ipBlock: {cidr: 10.42.255.10/32}

@@ -1,0 +1,139 @@
+//! `litek8s peer add`. It prints a configuration that the relay has confirmed, or leaves no object behind.
+
+use std::io::{IsTerminal, Write};
+use std::net::IpAddr;
+use std::time::Duration;
+
+use anyhow::{Context, bail};
+use ipnet::IpNet;
+use kube::api::{DeleteParams, PostParams, Preconditions};
+use kube::{Api, Client, ResourceExt};
+use litek8s_crds::{Endpoint, MeshPeer, MeshPeerSpec};
+use litek8s_tunnel::KeyPair;
+use tokio::time::Instant;
+use tokio_util::sync::CancellationToken;
+
+use crate::configuration::{self, Configuration};
+use crate::{policies, services};
+
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
+const DELETE_TIMEOUT: Duration = Duration::from_secs(10);
+
+#[derive(Debug, clap::Args)]
+pub(crate) struct Add {
+    /// The name of the device and of its MeshPeer
+    name: String,
+    /// The key of a device that has made its own; the configuration then lacks the private key
+    #[arg(long, value_name = "KEY", conflicts_with = "qr")]
+    public_key: Option<String>,
+    /// The relay to connect to; by default one with a public address
+    #[arg(long, value_name = "NODE")]
+    relay: Option<String>,
+    /// Where the device reaches the relay, if not at the address that its Node publishes
+    #[arg(long, value_name = "HOST:PORT")]
+    endpoint: Option<Endpoint>,
+    /// The device's address, in a part of the pod network that no Node has; by default a free one
+    #[arg(long, value_name = "IP")]
+    address: Option<IpAddr>,
+    /// Leave the device's resolver as it is; cluster names do not resolve then
+    #[arg(long)]
+    no_dns: bool,
+    /// Print the QR code, on standard error, even if the configuration does not go to a terminal
+    #[arg(long)]
+    qr: bool,
+    /// The cluster's pod networks, where kube-controller-manager allocates those of the Nodes
+    #[arg(long, value_name = "CIDR", value_delimiter = ',')]
+    cluster_cidr: Vec<IpNet>,
+    /// The cluster's Service networks, where it has no ServiceCIDR objects
+    #[arg(long, value_name = "CIDR", value_delimiter = ',')]
+    service_cidr: Vec<IpNet>,
+    /// How long to wait for the relay
+    #[arg(long, value_name = "SECONDS", default_value_t = 30)]
+    timeout: u16,
+}
+
+impl Add {
+    pub(crate) async fn run(&self, client: &Client, shutdown: &CancellationToken) -> anyhow::Result<()> {
+        let api = Api::<MeshPeer>::all(client.clone());
+        let (public_key, pair) = match &self.public_key {
+            Some(key) => (key.trim().to_owned(), None),
+            None => KeyPair::generate().map(|pair| (pair.public().to_string(), Some(pair)))?,
+        };
+        let created =
+            shutdown.run_until_cancelled(self.create(&api, public_key)).await.context("interrupted")??;
+        let printed = shutdown.run_until_cancelled(self.print(client, &api, pair)).await;
+        let Err(error) = printed.context("interrupted").flatten() else { return Ok(()) };
+        let own = DeleteParams::default()
+            .preconditions(Preconditions { uid: created.uid(), resource_version: None });
+        let name = &self.name;
+        Err(match tokio::time::timeout(DELETE_TIMEOUT, api.delete(name, &own)).await {
+            Ok(Ok(_)) => error.context(format!("{name} was not added")),
+            Ok(Err(_)) | Err(_) => {
+                error.context(format!("{name} is unusable, run `litek8s peer remove {name}`"))
+            }
+        })
+    }
+
+    async fn create(&self, api: &Api<MeshPeer>, public_key: String) -> anyhow::Result<MeshPeer> {
+        let (name, mut spec) = (&self.name, MeshPeerSpec::default());
+        spec.public_key = public_key;
+        spec.relay.clone_from(&self.relay);
+        spec.address = self.address.as_ref().map(ToString::to_string);
+        spec.cluster_cidrs = self.cluster_cidr.iter().map(ToString::to_string).collect();
+        match api.create(&PostParams::default(), &MeshPeer::new(name, spec)).await {
+            Err(kube::Error::Api(status)) if status.code == 409 => {
+                bail!(
+                    "MeshPeer {name} exists: for a new configuration, first run `litek8s peer remove {name}`"
+                )
+            }
+            Err(kube::Error::Api(status)) if status.code == 404 => {
+                bail!("the cluster has no kind MeshPeer: upgrade its servers, or the chart")
+            }
+            Err(kube::Error::Api(status)) => bail!("{}", status.message),
+            created => created.with_context(|| format!("failed to create MeshPeer {name}")),
+        }
+    }
+
+    async fn print(&self, client: &Client, api: &Api<MeshPeer>, pair: Option<KeyPair>) -> anyhow::Result<()> {
+        let services = if self.service_cidr.is_empty() {
+            services::networks(client).await?
+        } else {
+            self.service_cidr.clone()
+        };
+        let dns = if self.no_dns { Vec::new() } else { services::dns(client).await? };
+        let peer = self.await_ready(api).await?;
+        policies::report(client, &peer).await;
+        let mut configuration = Configuration::of(&peer, pair, services, dns)?;
+        if let Some(endpoint) = &self.endpoint {
+            configuration.endpoint = endpoint.clone();
+        }
+        let (text, mut stdout) = (configuration.to_string(), std::io::stdout());
+        stdout
+            .write_all(text.as_bytes())
+            .and_then(|()| stdout.flush())
+            .context("failed to print the configuration")?;
+        // The code is the private key too, and must not reach the log of a script unasked.
+        if self.qr || self.public_key.is_none() && stdout.is_terminal() && std::io::stderr().is_terminal() {
+            write!(std::io::stderr(), "\n{}", configuration::qr_code(&text)?)?;
+        }
+        let (name, endpoint) = (&self.name, &configuration.endpoint);
+        eprintln!("added {name}; firewalls and routers must let UDP reach {endpoint}");
+        Ok(())
+    }
+
+    async fn await_ready(&self, api: &Api<MeshPeer>) -> anyhow::Result<MeshPeer> {
+        let deadline = Instant::now() + Duration::from_secs(self.timeout.into());
+        loop {
+            let peer = api.get(&self.name).await.context("failed to read the MeshPeer")?;
+            let is_late = Instant::now() >= deadline;
+            match peer.condition(MeshPeer::READY) {
+                Some(ready) if ready.status == "True" => return Ok(peer),
+                Some(ready) if is_late || ready.reason != MeshPeer::PENDING => {
+                    bail!("{}: {}", ready.reason, ready.message)
+                }
+                None if is_late => bail!("no mesh controller has answered: with the chart, set mesh.enabled"),
+                Some(_) | None => tokio::time::sleep(POLL_INTERVAL).await,
+            }
+        }
+    }
+}
