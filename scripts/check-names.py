@@ -23,6 +23,8 @@ TEST_MODULE = re.compile(r"^#\[cfg\(test\)\]\n(?:#.*\n)*(?:pub\S* )?mod \w+ \{",
 NO_REASONS = re.compile(r"^\s*(//|#\[)|debug_struct|debug_tuple|[=!]= (Some\()?\"|matches!\(")
 # Kinds and values of Kubernetes' API.
 OTHER_WORDS = """
+Class Completed CronJob DaemonSet Deployment Error Exact Insufficient Job PersistentVolumeClaim PodSecurity Prefix
+BgpPeers CronJobs DaemonSets Deployments Ingresses IngressClasses Jobs MeshPeers ReplicaSets StatefulSet StatefulSets
 ClusterNetworkPolicy Complete ContainerCreating Egress Hostname Ingress InvalidImageName Lease Linux NetworkPolicy
 Node Normal Pod PodInitializing Service Services Suspended VipAddress VipConfig VipGateway VipNetwork Warning
 """.split()
