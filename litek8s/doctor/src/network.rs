@@ -2,7 +2,7 @@
 
 use jiff::SignedDuration;
 use kube::ResourceExt;
-use litek8s_controllers::inspect::objects::is_client;
+use litek8s_controllers::inspect::objects::{is_client, title};
 use litek8s_controllers::inspect::request::Failure;
 use litek8s_controllers::inspect::{MeshDiagnosis, Reported, VipDiagnosis};
 use litek8s_crds::MeshPeer;
@@ -67,18 +67,43 @@ pub(crate) fn check_vips(
         });
     }
     for finding in findings {
-        // A VIP that lacks an endpoint has the cause that was found for its Service.
-        let of_service = report
-            .findings
-            .iter()
-            .find(|known| known.area == Area::Services && known.object == finding.object);
-        let cause =
-            of_service.filter(|_| finding.reason == "NoReadyEndpoint").map(|known| known.object.clone());
-        let finding = if cause.is_some() { finding.with_cure("").following(cause) } else { finding };
-        report.add(finding);
+        let causes = causes(cluster, &finding);
+        report.add(finding.following(causes));
     }
     if in_use && !built_in {
         check_controller(cluster, report);
+    }
+}
+
+/// The objects whose findings would explain one about a VIP or a gateway.
+fn causes(cluster: &Snapshot, finding: &Finding) -> Vec<String> {
+    let name = finding.object.split_once(' ').map_or("", |(_, name)| name);
+    match finding.reason.as_str() {
+        // The check of the Services has said why.
+        "NoReadyEndpoint" => vec![finding.object.clone()],
+        "NoPod" => {
+            let pods = cluster
+                .gateways
+                .named("", name)
+                .into_iter()
+                .flat_map(|gateway| cluster.gateway_pods(gateway));
+            pods.map(title).collect()
+        }
+        "NodesCannotServe" if finding.message.contains("NoBgpSession") => {
+            let bgp = cluster.networks.named("", name).and_then(|network| network.spec.bgp.as_ref());
+            cluster
+                .bgp_peers
+                .iter()
+                .filter(|peer| bgp.is_some_and(|bgp| bgp.selects(&peer.name_any())))
+                .map(title)
+                .collect()
+        }
+        "NoNodeForNetwork" | "NetworkDisabled" => {
+            let is_named =
+                |name: &String| finding.message.split([' ', ':', ',', ';']).any(|word| word == name.as_str());
+            cluster.networks.iter().filter(|network| is_named(&network.name_any())).map(title).collect()
+        }
+        _ => Vec::new(),
     }
 }
 

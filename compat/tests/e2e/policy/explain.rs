@@ -111,5 +111,7 @@ pub(super) fn the_source_is_the_one_that_the_pod_sees(network: &Network<'_>) -> 
     check("outside", "192.0.2.2", 30444, false)?;
     check("outside", "192.0.2.1", 8444, false)?;
     check("outside", "192.0.2.1", 30444, true)?;
+    kubectl.ok(&["delete", "networkpolicy", "outside"])?;
+    check("node-2", "192.0.2.2", 30444, true)?;
     kubectl.ok(&["delete", "service", "entry"]).map(drop)
 }

@@ -126,10 +126,19 @@ impl Flow {
                 );
                 None
             }
+            (Party::Pod(_), Party::Pod(_) | Party::Node(_)) if self.asks_another_resolver() => {
+                default_route(snapshot, client)
+                    .map(|name| format!("a client of VipGateway {name} may ask only the cluster's DNS"))
+            }
             (Party::Pod(_) | Party::Node(_), Party::Outside) => self.leave(snapshot, client).err(),
             _ => None,
         };
         self.dropped = self.dropped.take().or(dropped);
+    }
+
+    fn asks_another_resolver(&self) -> bool {
+        self.sent.port.is_some_and(|port| port.number == 53)
+            && self.service.as_deref() != Some("kube-system/kube-dns")
     }
 
     /// Takes the gateway for the destination, if there is one. An error says why there is no route.
@@ -144,8 +153,7 @@ impl Flow {
                 .is_some_and(|network| network.contains(&destination))
                 && (is_chosen(gateway) || (gateway.spec.clients.is_none() && !is_refused && !is_own))
         };
-        let confining =
-            snapshot.gateways.iter().find(|gateway| is_chosen(gateway) && gateway.spec.is_default_route());
+        let confining = default_route(snapshot, client);
         let usable = snapshot
             .gateways
             .iter()
@@ -153,11 +161,8 @@ impl Flow {
             .filter(|gateway| confining.is_none() || is_chosen(gateway));
         let Some(gateway) = usable.min_by_key(|gateway| (!is_chosen(gateway), gateway.spec.routing_priority))
         else {
-            let only = |gateway: &VipGateway| {
-                format!(
-                    "the pod leaves only by VipGateway {}, which is of the other family",
-                    gateway.name_any()
-                )
+            let only = |name: String| {
+                format!("the pod leaves only by VipGateway {name}, which is of the other family")
             };
             return confining.map(only).map_or(Ok(()), Err);
         };
@@ -174,6 +179,18 @@ impl Flow {
         self.gateway = Some(format!("VipGateway {}, through pod {pods}", gateway.name_any()));
         Ok(())
     }
+}
+
+/// The name of a gateway that is the client's default route, in either family.
+fn default_route(snapshot: &Snapshot, client: Party<'_>) -> Option<String> {
+    let Party::Pod(pod) = client else { return None };
+    Some(
+        snapshot
+            .gateways
+            .iter()
+            .find(|gateway| gateway.spec.is_default_route() && is_client(gateway, pod))?
+            .name_any(),
+    )
 }
 
 /// The first of `addresses` that has the family of `other`.

@@ -128,6 +128,15 @@ impl<'a> Frontend<'a> {
             }
         };
         let entries = self.entries(snapshot, client);
+        if let Party::Node(own) = client
+            && entries.is_empty()
+            && self.keeps_own_node()
+        {
+            return Ok(all
+                .iter()
+                .map(|flow| self.enter(snapshot, flow.clone(), own, [client, server(flow)]))
+                .collect());
+        }
         if entries.is_empty() {
             let node = client.node().filter(|_| matches!(self.kind, Kind::Name | Kind::ClusterIp));
             return Ok(reachable_from(
@@ -178,6 +187,13 @@ impl<'a> Frontend<'a> {
         snapshot.nodes.iter().filter(is_entry).filter(|node| node.metadata.name != own).collect()
     }
 
+    /// Whether a node that connects to its own port is to keep its address.
+    fn keeps_own_node(&self) -> bool {
+        let is_local = self.spec.external_traffic_policy.as_deref() == Some("Local");
+        self.on_node.is_some()
+            && self.service.annotations().get(ANNOTATION_PRESERVE).map_or(is_local, |value| value == "true")
+    }
+
     fn refusal(&self, client: Party<'_>, source: IpAddr) -> Option<String> {
         let applies = match (self.kind, client) {
             (_, Party::Node(_)) => false,
@@ -219,13 +235,12 @@ impl<'a> Frontend<'a> {
                     report.problem.is_none() && !report.addresses.contains(&flow.received.source)
                 })
             };
-            let why = if !client_address::is_requested(self.service) {
+            let why = if !client_address::is_requested(self.service) && !self.keeps_own_node() {
                 Some(format!(
                     "to keep the client's, annotate the Service {ANNOTATION_PRESERVE}=true or set externalTrafficPolicy: Local"
                 ))
             } else {
-                let is_kept =
-                    matches!(server, Party::Pod(_)) && has_tunnel(Some(entry)) && has_tunnel(node_of(server));
+                let is_kept = has_tunnel(Some(entry)) && has_tunnel(node_of(server));
                 (!is_kept).then(|| "no tunnel carries this client's address there".to_owned())
             };
             if let Some(why) = why {

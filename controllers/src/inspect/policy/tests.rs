@@ -129,4 +129,5 @@ fn a_peer_reaches_only_pods_and_a_client_of_a_default_route_only_its_gateway() {
         let text = explain_in(&objects, from, to, "80");
         assert!(text.starts_with(verdict) && text.contains(words), "{text}");
     }
+    assert!(explain_in(&objects, "client", "other", "53/udp").contains("may ask only the cluster's DNS"));
 }
