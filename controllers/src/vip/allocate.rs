@@ -12,6 +12,7 @@ use jiff::{SignedDuration, Timestamp};
 use super::board::{Place, Seat, Table, Totals, Why};
 use super::config::Rules;
 use super::details::Details;
+use super::endpoints::{self, Endpoints};
 use super::facts::{Facts, NodeFact};
 use super::memory::{Memory, SeatKey, Wish};
 use super::networks::Network;
@@ -47,9 +48,7 @@ impl<'a> Allocator<'a> {
             table.unfit = ready.filter_map(|(node, _)| self.unfit_for_all(node)).collect();
             table.is_proxied = table.members.iter().all(|member| self.details.is_proxied(member));
             table.is_shareable = self.details.sharing.key(table.fact).is_some();
-            table.has_endpoint = table.endpoints.nodes.iter().any(|(node, presence)| {
-                presence.ready > 0 && self.nodes.get(node.as_str()).is_some_and(|fact| fact.dead.is_none())
-            });
+            table.has_endpoint = self.has_endpoint(table);
             self.keep(table);
         }
         for table in tables.iter_mut() {
@@ -60,6 +59,17 @@ impl<'a> Allocator<'a> {
         for table in tables.iter_mut() {
             self.rebalance(table);
         }
+    }
+
+    /// Whether there is a ready endpoint on a node that is not dead. In a group, also those count that attract no VIP.
+    fn has_endpoint(&self, table: &Table<'_>) -> bool {
+        let has_one = |endpoints: &Endpoints| {
+            endpoints.nodes.iter().any(|(node, presence)| {
+                presence.ready > 0 && self.nodes.get(node.as_str()).is_some_and(|fact| fact.dead.is_none())
+            })
+        };
+        has_one(&table.endpoints)
+            || (table.is_group() && table.members.iter().any(|member| has_one(&endpoints::count(member))))
     }
 
     /// Why a node may not hold any VIP.

@@ -262,6 +262,14 @@ fn only_the_pods_of_a_service_with_egress_leave_with_the_address() {
 }
 
 #[test]
+fn a_service_with_egress_and_no_usable_pod_does_not_keep_the_address_from_the_other() {
+    let mut world = World::new();
+    world.add("in", named(), port(80), &["a"]).add("out", named(), port(81), &["gone"]);
+    world.service("out").labels_mut().insert("netwrangler.dev/egress".into(), "enabled".into());
+    assert_eq!(world.settle(), "in=.10 out=.10 in-1@a");
+}
+
+#[test]
 fn one_pool_name_serves_both_families() {
     let mut world = World::new();
     let dual = json!({"ports": [{"port": 80}], "ipFamilies": ["IPv4", "IPv6"]});
