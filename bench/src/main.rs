@@ -31,6 +31,8 @@ enum Part {
     Vip,
     /// Dev clusters whose nodes die, also with the leading controllers or API server (needs root).
     Failover,
+    /// A dev cluster behind BIRD, whose VIP's agent restarts (needs root).
+    Bgp,
     /// Three API servers whose leaders die and are stopped (needs root).
     Ha,
     /// Dev clusters of nodes behind NATs: pods that talk, and paths that change (needs root); a thousand nodes on paper.
@@ -50,6 +52,7 @@ impl Part {
             Self::Scale => ("scale", "the controllers in a large cluster"),
             Self::Vip => ("vip", "virtual IPs"),
             Self::Failover => ("failover", "the VIP of a node that dies"),
+            Self::Bgp => ("bgp", "a VIP that is advertised by BGP"),
             Self::Ha => ("ha", "several API servers"),
             Self::Mesh => ("mesh", "the mesh"),
             Self::PolicyCompiler => ("policy-compiler", "the compiler of network policies"),
@@ -61,7 +64,7 @@ impl Part {
 #[derive(Debug, Parser)]
 struct Options {
     /// A part to measure; may be repeated. All of them unless given.
-    #[arg(long = "part", value_enum, default_values_t = [Part::Api, Part::RealObjects, Part::AddOns, Part::Scale, Part::Vip, Part::Ha, Part::ApiVip, Part::Mesh, Part::PolicyCompiler])]
+    #[arg(long = "part", value_enum, default_values_t = [Part::Api, Part::RealObjects, Part::AddOns, Part::Scale, Part::Vip, Part::Bgp, Part::Ha, Part::ApiVip, Part::Mesh, Part::PolicyCompiler])]
     parts: Vec<Part>,
     /// The litek8s binary to measure.
     #[arg(long, default_value = "target/release/litek8s")]
@@ -87,7 +90,7 @@ struct Options {
     /// Clusters whose median is taken in the mesh scenario.
     #[arg(long, default_value_t = 10)]
     clusters: usize,
-    /// Deaths of a node in each case of the parts `failover` and `api-vip`.
+    /// Deaths of a node in each case of the parts `failover` and `api-vip`; restarts in the part `bgp`.
     #[arg(long, default_value_t = 20, value_parser = clap::value_parser!(u32).range(1..))]
     rounds: u32,
     #[command(flatten)]
@@ -159,6 +162,7 @@ async fn main() -> anyhow::Result<()> {
                 scenario::moves(&mut report, &binary).await?;
             }
             Part::Failover => scenario::failover(&mut report, &binary, options.rounds).await?,
+            Part::Bgp => scenario::bgp(&mut report, &binary, options.rounds).await?,
             Part::Ha => scenario::ha(&mut report, &binary).await?,
             Part::PolicyCompiler => scenario::policy_compiler(&mut report)?,
             Part::Mesh => {

@@ -3,6 +3,7 @@
 mod add_ons;
 mod api;
 mod api_vip;
+mod bgp;
 mod comparison;
 mod definitions;
 mod failover;
@@ -26,6 +27,7 @@ mod wireguard_go;
 pub(crate) use add_ons::add_ons;
 pub(crate) use api::api;
 pub(crate) use api_vip::api_vip;
+pub(crate) use bgp::bgp;
 pub(crate) use failover::failover;
 pub(crate) use ha::ha;
 pub(crate) use mesh::mesh;
