@@ -14,6 +14,7 @@ from collections.abc import Callable
 from pathlib import Path
 from typing import Concatenate, ParamSpec, TypeVar
 
+import bgp
 import checks
 import mesh_peers
 from release import CHART, Release, build_image, package
@@ -37,6 +38,7 @@ def beside_a_pod_network(release: Release) -> None:
     step(Release.install, release)
     for check in (checks.controllers_apart, checks.pod_network, checks.ingress, checks.egress, checks.gateway):
         step(check, release)
+    step(bgp.advertised, release)
     step(checks.controllers_restart, release)
     step(shared_address, release)
     step(checks.upgrade, release, "policy.enabled=true")
@@ -44,6 +46,7 @@ def beside_a_pod_network(release: Release) -> None:
     step(checks.doctor, release)
     step(checks.node_return, release, step(checks.node_death, release))
     step(checks.uninstall, release)
+    step(bgp.withdrawn, release)
 
 
 def as_the_pod_network(release: Release) -> None:

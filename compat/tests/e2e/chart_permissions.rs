@@ -56,6 +56,8 @@ pub(super) fn expected(lines: &[&str]) -> BTreeSet<String> {
 async fn agents_and_controllers_may_do_what_they_need_and_nothing_else() -> Result<()> {
     let (cluster, helm) = installed("chartrbac", 0, CHART).await?;
     let agent = expected(&[
+        "list,watch /secrets netwrangler-bgp",
+        "list,watch netwrangler.dev/bgppeers",
         "list,watch netwrangler.dev/vipaddresses",
         "list,watch netwrangler.dev/vipconfigs",
         "list,watch netwrangler.dev/vipgateways",
@@ -70,6 +72,8 @@ async fn agents_and_controllers_may_do_what_they_need_and_nothing_else() -> Resu
     let found = rules(&cluster, AGENT)?;
     ensure!(found == agent, "the agent:\n{:#?}", found.symmetric_difference(&agent).collect::<Vec<_>>());
     let mut controllers = expected(&[
+        "list,watch netwrangler.dev/bgppeers",
+        "patch netwrangler.dev/bgppeers/status",
         "list,watch netwrangler.dev/vipconfigs",
         "list,watch netwrangler.dev/vipgateways",
         "list,watch netwrangler.dev/vipnetworks",
@@ -95,7 +99,9 @@ async fn agents_and_controllers_may_do_what_they_need_and_nothing_else() -> Resu
         "get,list,watch,create coordination.k8s.io/leases",
         "update coordination.k8s.io/leases netwrangler-controllers",
     ]);
-    for plural in ["vipaddresses", "vipconfigs", "vipgateways", "vipguards", "vipnetworks", "viproutes"] {
+    for plural in
+        ["bgppeers", "vipaddresses", "vipconfigs", "vipgateways", "vipguards", "vipnetworks", "viproutes"]
+    {
         let name = format!("{plural}.netwrangler.dev");
         let line = format!("get,list,watch apiextensions.k8s.io/customresourcedefinitions {name}");
         controllers.extend(expected(&[&line]));

@@ -1,6 +1,8 @@
 //! What a client sees when a node, a line or the servers fail: real pods, default settings, and power cuts that lose
 //! unsynced writes. This file has the cluster, the applications and the client that the tests share.
 
+#[path = "failures/bgp.rs"]
+mod bgp;
 #[path = "failures/boot.rs"]
 mod boot;
 #[path = "failures/diagnosis.rs"]

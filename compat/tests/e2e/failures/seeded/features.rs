@@ -5,6 +5,8 @@
 pub(super) mod api_vip;
 
 // BGP.
+#[path = "features/bgp.rs"]
+mod bgp;
 
 // Clients' addresses.
 
@@ -55,6 +57,7 @@ pub(super) fn deploy(deployed: &Deployed<'_>) -> Result<Vec<Probe>> {
     probes.extend(api_vip::deploy(deployed)?);
 
     // BGP.
+    probes.extend(bgp::deploy(deployed)?);
 
     // Clients' addresses.
 
