@@ -73,7 +73,7 @@ async fn it_answers_after_each_kind_of_loss_and_stays_on_no_other_server() -> Re
     served(&cluster, &[&holder]).context("after a power cut")?;
     eventually("the report of the new holder", || {
         let [holder] = &holders(&cluster, VIPS[0])?[..] else { anyhow::bail!("it is moving") };
-        contains(&list(&cluster, None)?, &format!("API VIP {}: held by {holder}\n", VIPS[0]))?;
+        contains(&printed(&cluster, "server list")?, &format!("API VIP {}: held by {holder}\n", VIPS[0]))?;
         let metrics = kubectl(&cluster, &lab.kubeconfig(), VIPS[0], "get --raw /metrics")?;
         contains(&metrics, &format!("litek8s_api_vip_held{{address=\"{}\"}} 1", VIPS[0]))
     })?;
@@ -109,11 +109,13 @@ fn another_machine_keeps_the_address(cluster: &Cluster) -> Result<()> {
         eventually("the conflict", || {
             ensure!(holders(cluster, vip)?.is_empty(), "a server has {vip}");
             contains(
-                &list(cluster, None)?,
+                &printed(cluster, "server list")?,
                 &format!("{vip}: held by no server\n  AddressConflict: the host {mac}"),
             )
         })?;
     }
+    let finding = format!("the API's VIP {}: AddressConflict", VIPS[0]);
+    eventually("doctor's finding", || contains(&printed(cluster, "doctor --no-probes")?, &finding))?;
     set("delete").map(drop)
 }
 
@@ -161,9 +163,9 @@ async fn machines_join_through_it_and_two_capabilities_are_enough() -> Result<()
     let by_vip = format!("--tls-server-name {VIP} get namespace default");
     eventually("the second certificate", || kubectl(&cluster, &kubeconfig, "192.0.2.2", &by_vip))?;
 
-    let listed = |text: &str| {
-        eventually("the list", || contains(&list(&cluster, Some(&format!("{join}/server-token")))?, text))
-    };
+    let list = format!("{program} server list --server {join}/server-token");
+    let listed =
+        |text: &str| eventually("the list", || contains(&shell(&cluster, &Member::Outside, &list)?, text));
     listed("NoStandby: one holds it, two has no connected interface in its subnet")?;
     shell(&cluster, &second, "ip address add 203.0.113.2/24 dev eth1")?;
     listed(
@@ -207,18 +209,11 @@ fn kubectl(cluster: &Cluster, kubeconfig: &Path, address: &str, arguments: &str)
     shell(cluster, &Member::Outside, &line)
 }
 
-/// `litek8s server list` of the lab's servers, or with this URL and token flag.
-fn list(cluster: &Cluster, server: Option<&str>) -> Result<String> {
-    let Some(server) = server else {
-        let mut command = std::process::Command::new(cluster.program());
-        command.args(["server", "list", "--kubeconfig"]).arg(cluster.lab.kubeconfig());
-        return Ok(String::from_utf8(command.output()?.stdout)?);
-    };
-    shell(
-        cluster,
-        &Member::Outside,
-        &format!("{} server list --server {server}", cluster.program().display()),
-    )
+/// What a command prints about the lab's cluster, whatever its exit code.
+fn printed(cluster: &Cluster, command: &str) -> Result<String> {
+    let mut program = std::process::Command::new(cluster.program());
+    program.args(command.split(' ')).env("KUBECONFIG", cluster.lab.kubeconfig());
+    Ok(String::from_utf8(program.output()?.stdout)?)
 }
 
 fn shell(cluster: &Cluster, member: &Member, line: &str) -> Result<String> {
