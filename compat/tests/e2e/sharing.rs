@@ -2,6 +2,7 @@
 
 use std::io::{Read, Write};
 use std::net::{IpAddr, SocketAddr, TcpListener, TcpStream, UdpSocket};
+use std::process::Command;
 use std::time::Duration;
 
 use anyhow::{Result, ensure};
@@ -105,6 +106,15 @@ async fn sharers_come_and_go_under_open_connections_and_fail_over_together() -> 
     kubectl.apply(&sharer("late", "near", "TCP", 443).to_string())?;
     await_words(&cluster, "service/late -ojson", "PortInUse, Service default/web has it")?;
     await_words(&cluster, "events", "both want port TCP/443")?;
+    for (command, words) in [
+        (["doctor", "--no-probes"], ["2 shared", "PortInUse"]),
+        (["vip", "explain"], ["shared with before/first", "PortInUse"]),
+    ] {
+        let output =
+            Command::new(cluster.program()).args(command).env("KUBECONFIG", lab.kubeconfig()).output()?;
+        let text = String::from_utf8(output.stdout)?;
+        ensure!(words.iter().all(|word| text.contains(word)), "{text}");
+    }
     kubectl.ok(&["delete", "service/late", "namespace/before"])?;
     await_words(&cluster, "vipaddresses/tcp-1 -ojsonpath={.status.endpoints}", "near")?;
     to_web.iter().chain([&to_tcp, &egress]).try_for_each(Connection::verify)?;
