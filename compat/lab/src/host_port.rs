@@ -67,6 +67,7 @@ mod tests {
                 agent_programs: Default::default(),
                 lossy_disks: false,
                 api_vip: Vec::new(),
+                sites: false,
                 off: Default::default(),
                 proxy: None,
                 publisher: None,

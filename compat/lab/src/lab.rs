@@ -45,6 +45,7 @@ pub struct LabBuilder {
     runtime: Runtime,
     lossy_disks: bool,
     api_vip: Vec<IpAddr>,
+    sites: bool,
     agent_programs: BTreeMap<String, PathBuf>,
 }
 
@@ -63,6 +64,11 @@ impl LabBuilder {
     pub fn api_vip(mut self, address: IpAddr) -> Self {
         self.api_vip.push(address);
         self
+    }
+
+    /// Puts `server-2` into `home-1`, `server-3` into `home-2` and so on, as `dev up --topology sites` does.
+    pub fn sites(self) -> Self {
+        Self { sites: true, ..self }
     }
 
     /// Runs the binary at this absolute path as a node's agent, until [`Lab::set_agent_program`].
@@ -97,6 +103,7 @@ impl Lab {
             runtime: Runtime::None,
             lossy_disks: false,
             api_vip: Vec::new(),
+            sites: false,
             agent_programs: BTreeMap::new(),
         }
     }
@@ -118,11 +125,11 @@ impl Lab {
     }
 
     async fn bring_up(builder: LabBuilder) -> Result<Self> {
-        let LabBuilder { options, runtime, lossy_disks, api_vip, agent_programs } = builder;
+        let LabBuilder { options, runtime, lossy_disks, api_vip, sites, agent_programs } = builder;
         let name: crate::ClusterName = options.name.parse().map_err(anyhow::Error::msg)?;
         let wanted = Wanted {
             private_registry: None,
-            topology: Topology::new(name.clone(), options.layout),
+            topology: Topology::new(name.clone(), options.layout).in_sites(sites),
             program: options.program,
             kubeconfig_copy: None,
             suite: options.suite,

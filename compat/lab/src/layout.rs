@@ -25,7 +25,7 @@ const NODES: u8 = 3;
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields, default)]
 pub struct Layout {
-    /// The number of API servers: 1, 3 or 5, or 2 with a witness. Each has a public address.
+    /// The number of API servers: 1, 3 or 5, or 2 with a witness. Each has a public address, except in the topology `sites`.
     pub servers: u8,
     /// Whether there is a witness, on a machine of its own, that votes with two servers.
     #[serde(deserialize_with = "yaml::null_as_default")]
@@ -188,6 +188,7 @@ impl fmt::Display for Layout {
 pub(crate) enum Choice {
     Lan,
     Homes,
+    Sites,
     File(PathBuf),
 }
 
@@ -198,6 +199,7 @@ impl FromStr for Choice {
         Ok(match text {
             "lan" => Self::Lan,
             "homes" => Self::Homes,
+            "sites" => Self::Sites,
             file => Self::File(file.into()),
         })
     }
@@ -209,9 +211,10 @@ impl Choice {
         let mut layout = match self {
             Self::Lan => Layout::lan(nodes.unwrap_or(NODES)),
             Self::Homes => Layout::homes(),
+            Self::Sites => Layout { servers: 3, ..Layout::homes() },
             Self::File(path) => {
                 let text = text::read(path).with_context(|| {
-                    format!("--topology takes lan, homes or a file; read {}", path.display())
+                    format!("--topology takes lan, homes, sites or a file; read {}", path.display())
                 })?;
                 let layout: Option<Layout> =
                     yaml::parse(&text).with_context(|| path.display().to_string())?;

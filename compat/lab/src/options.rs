@@ -26,8 +26,9 @@ pub struct Options {
 pub(crate) enum Command {
     /// Start a cluster, or repair a running one
     Up {
-        /// lan (nodes with public addresses), homes (a server, and two nodes each behind a NAT), or a file
-        #[arg(long, value_name = "lan|homes|FILE", default_value = "lan")]
+        /// lan (nodes with public addresses), homes (a server, and two nodes each behind a NAT), sites (also a
+        /// server in each home), or a file
+        #[arg(long, value_name = "lan|homes|sites|FILE", default_value = "lan")]
         topology: Choice,
         /// Number of nodes, with --topology lan [default: 3]
         #[arg(long, value_parser = clap::value_parser!(u8).range(1..=i64::from(MOST_NODES)))]

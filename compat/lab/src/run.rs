@@ -49,7 +49,8 @@ async fn obey(options: Options, stop: CancellationToken) -> Result<()> {
                 agent_programs: BTreeMap::new(),
                 lossy_disks,
                 api_vip,
-                topology: Topology::new(cluster.name.clone(), topology.layout(nodes, servers, witness)?),
+                topology: Topology::new(cluster.name.clone(), topology.layout(nodes, servers, witness)?)
+                    .in_sites(topology == crate::layout::Choice::Sites),
                 program: program()?,
                 kubeconfig_copy: kubeconfig,
                 progress: Progress::new(),

@@ -89,10 +89,6 @@ pub(crate) fn start_server(
         "apiserver",
         "--data-dir",
         &text(directory.server_data(member)),
-        "--listen",
-        &SocketAddr::new(address, PORT).to_string(),
-        "--advertise-address",
-        &address.to_string(),
         "--node-name",
         &name,
         "--kubeconfig-server",
@@ -105,6 +101,13 @@ pub(crate) fn start_server(
         &wanted.suite.to_string(),
     ];
     let mut arguments = arguments.map(str::to_owned).to_vec();
+    let listen = if wanted.topology.has_sites() {
+        crate::topology::everywhere(address).addr()
+    } else {
+        arguments.extend(["--advertise-address".to_owned(), address.to_string()]);
+        address
+    };
+    arguments.extend(["--listen".to_owned(), SocketAddr::new(listen, PORT).to_string()]);
     if *member == Member::Server {
         arguments.extend(["--kubeconfig".to_owned(), text(directory.kubeconfig())]);
     }
@@ -113,7 +116,10 @@ pub(crate) fn start_server(
         arguments.extend(["--api-vip".to_owned(), addresses.join(",")]);
     }
     let token = |other: &Member| directory.server_data(other).join("server-token");
-    let mut others = wanted.topology.servers().filter(|other| other != member);
+    let mut others = wanted
+        .topology
+        .servers()
+        .filter(|other| other != member && wanted.topology.home_of_server(other).is_none());
     // After its machine has lost all data, the first server joins the others as well.
     if let Some(other) = others.find(|other| token(other).exists()) {
         let url = url(wanted, &other);
@@ -255,10 +261,12 @@ pub(crate) fn start_agent(
     if state.process(Role::Agent, &name).is_some_and(Process::alive) {
         return Ok(());
     }
+    // Only a server itself knows its machine behind a NAT, and gives the Node its name.
+    let server = if wanted.topology.home_of_server(node).is_some() { node } else { &Member::Server };
     let agent = [
         "agent",
         "--join",
-        &url(wanted, &Member::Server),
+        &url(wanted, server),
         "--token-file",
         &agent_token(directory, state)?.display().to_string(),
         "--node-name",

@@ -50,6 +50,9 @@ pub(crate) struct State {
     /// The servers' `--api-vip`.
     #[serde(default)]
     pub(crate) api_vip: Vec<std::net::IpAddr>,
+    /// Whether the servers after the first are in homes.
+    #[serde(default)]
+    pub(crate) sites: bool,
     /// The members without power.
     #[serde(default)]
     pub(crate) off: BTreeSet<String>,
@@ -77,7 +80,7 @@ fn no_runtime() -> Runtime {
 
 impl State {
     pub(crate) fn topology(&self) -> Topology {
-        Topology::new(self.name.clone(), self.layout.clone())
+        Topology::new(self.name.clone(), self.layout.clone()).in_sites(self.sites)
     }
 
     /// The process with a role in a member, dead or alive.
@@ -273,6 +276,7 @@ mod tests {
             private_registry: None,
             lossy_disks: false,
             api_vip: Vec::new(),
+            sites: false,
             off: BTreeSet::new(),
             agent_programs: BTreeMap::new(),
             proxy: None,

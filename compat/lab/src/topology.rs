@@ -64,12 +64,28 @@ pub struct Route {
 pub struct Topology {
     name: ClusterName,
     layout: Layout,
+    sites: bool,
 }
 
 impl Topology {
     /// The network of a cluster with this layout.
     pub fn new(name: ClusterName, layout: Layout) -> Self {
-        Self { name, layout }
+        Self { name, layout, sites: false }
+    }
+
+    /// With `sites`, each home gets one of the servers after the first. Their addresses all end in 250.
+    pub(crate) fn in_sites(self, sites: bool) -> Self {
+        Self { sites, ..self }
+    }
+
+    pub(crate) fn has_sites(&self) -> bool {
+        self.sites
+    }
+
+    /// The number of the home that a server is in.
+    pub fn home_of_server(&self, server: &Member) -> Option<u8> {
+        let Member::Peer(number) = server else { return None };
+        number.checked_sub(1).filter(|home| self.sites && self.home(*home).is_some())
     }
 
     /// The cluster's machines.
@@ -151,7 +167,8 @@ impl Topology {
     fn segment(&self, member: &Member) -> Option<Segment> {
         let home = match member {
             Member::Lan | Member::Pod(_) => return None,
-            Member::Outside | Member::Server | Member::Peer(_) | Member::Witness => None,
+            Member::Outside | Member::Server | Member::Witness => None,
+            Member::Peer(_) => self.home_of_server(member),
             Member::Node(number) => self.home_of(*number).map(|(home, _)| home),
             Member::Home(number) => self.home(*number).and_then(|home| home.behind),
         };
@@ -200,7 +217,12 @@ impl Topology {
     /// The address at which a server or the witness listens.
     pub(crate) fn server_address(&self, member: &Member) -> IpAddr {
         let number = server_number(member);
-        if self.layout.ipv6_only { lan_v6(number).into() } else { lan(number).into() }
+        match (self.home_of_server(member), self.layout.ipv6_only) {
+            (Some(home), true) => inside_v6(home, FIRST_SERVER).into(),
+            (Some(home), false) => self.inside(home, FIRST_SERVER).into(),
+            (None, true) => lan_v6(number).into(),
+            (None, false) => lan(number).into(),
+        }
     }
 
     /// The initial addresses of a member.
@@ -211,7 +233,10 @@ impl Topology {
         };
         let mut addresses = match member {
             Member::Lan | Member::Pod(_) => Vec::new(),
-            Member::Server | Member::Peer(_) | Member::Witness => on_lan(server_number(member)),
+            Member::Server | Member::Peer(_) | Member::Witness => match self.home_of_server(member) {
+                Some(home) => at_home("eth0", home, FIRST_SERVER),
+                None => on_lan(server_number(member)),
+            },
             Member::Outside => vec![
                 interface("eth0", ROUTER_LAN, PREFIX),
                 interface("eth1", ROUTER_PUBLIC, PREFIX),
@@ -276,7 +301,12 @@ impl Topology {
                 vec![to_all(self.inside(home, 1).into()), to_all(inside_v6(home, 1).into())]
             }
             (_, Some(Segment::Lan | Segment::Public)) => {
-                vec![to_all(ROUTER_LAN.into()), to_all(lan_v6(ROUTER).into())]
+                let mut routes = vec![to_all(ROUTER_LAN.into()), to_all(lan_v6(ROUTER).into())];
+                // All packets between sites pass the default router, which can delay them.
+                let homes =
+                    self.homes().filter(|_| self.sites).filter_map(|(router, ..)| self.leases(&router));
+                routes.extend(homes.flatten().map(|to| Route { to, ..to_all(ROUTER_LAN.into()) }));
+                routes
             }
         };
         routes.retain(|route| self.has_family(member, route.to.addr()));

@@ -115,7 +115,7 @@ fn reusable(wanted: &Wanted, directory: &Directory) -> Result<Option<State>> {
     if state.phase != Phase::Up {
         return Ok(None);
     }
-    if state.layout != *wanted.topology.layout() {
+    if state.topology() != wanted.topology {
         bail!("cluster {name} runs with {}: `litek8s dev down --name {name}` first", state.layout);
     }
     // `auto` accepts whatever the cluster has.
@@ -150,6 +150,7 @@ async fn fresh(wanted: &Wanted, directory: &Directory) -> Result<State> {
         private_registry: None,
         lossy_disks: wanted.lossy_disks,
         api_vip: wanted.api_vip.clone(),
+        sites: wanted.topology.has_sites(),
         off: BTreeSet::new(),
         agent_programs: wanted.agent_programs.clone(),
         proxy: None,

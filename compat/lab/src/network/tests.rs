@@ -135,6 +135,7 @@ fn down_removes_the_copied_kubeconfig_only_while_it_is_ours() {
             private_registry: None,
             agent_programs: Default::default(),
             lossy_disks: false,
+            sites: false,
             off: Default::default(),
             proxy: None,
             publisher: None,

@@ -42,7 +42,11 @@ impl Topology {
         let node = match node {
             Some(node) if inside(node) => node.clone(),
             Some(node) => bail!("{node} is not in {home}"),
-            None => self.nodes().find(inside).with_context(|| format!("no node is in {home}"))?,
+            None => self
+                .nodes()
+                .chain(self.servers())
+                .find(inside)
+                .with_context(|| format!("no node is in {home}"))?,
         };
         let four = |address: IpAddr| if let IpAddr::V4(four) = address { Some(four) } else { None };
         self.reached_at(&node)
@@ -59,7 +63,11 @@ impl Topology {
         {
             addresses.retain(|address| home.translates(*address));
             let inside = |node: &Member| self.segment(node) == Some(Segment::Home(*number));
-            let inside = self.nodes().filter(inside).flat_map(|node| self.ever_reached_at(&node));
+            let inside = self
+                .nodes()
+                .chain(self.servers())
+                .filter(inside)
+                .flat_map(|node| self.ever_reached_at(&node));
             addresses.extend(inside.filter(|address| !home.translates(*address)));
         }
         addresses
