@@ -4,6 +4,7 @@
 mod clock;
 mod state;
 
+use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError, RwLock};
 use std::time::SystemTime;
@@ -28,8 +29,10 @@ pub(crate) struct Pki {
     current: RwLock<Arc<Trust>>,
     /// The trusted CAs, for all TLS of this server.
     pub(crate) roots: Arc<Roots>,
-    /// Raised when there is a new [`Trust`].
+    /// Raised when there is a new [`Trust`] or mesh address.
     pub(crate) changed: Signal,
+    /// The address in the mesh that the serving certificate has to name.
+    mesh_address: Mutex<Option<IpAddr>>,
 
     /// What the clocks of the other live servers showed last.
     other_clocks: Mutex<Vec<jiff::Timestamp>>,
@@ -108,6 +111,7 @@ impl Pki {
             roots: Arc::new(Roots::new(&pki::ders_of_pem(&trust.bundle)?)?),
             current: RwLock::new(Arc::new(trust)),
             changed: Signal::default(),
+            mesh_address: Mutex::default(),
 
             other_clocks: Mutex::default(),
         })
@@ -115,6 +119,17 @@ impl Pki {
 
     pub(crate) fn trust(&self) -> Arc<Trust> {
         self.current.read().unwrap_or_else(PoisonError::into_inner).clone()
+    }
+
+    pub(crate) fn mesh_address(&self) -> Option<IpAddr> {
+        *self.mesh_address.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub(crate) fn set_mesh_address(&self, address: IpAddr) {
+        if self.mesh_address.lock().unwrap_or_else(PoisonError::into_inner).replace(address) != Some(address)
+        {
+            self.changed.raise();
+        }
     }
 
     /// Gives the token in `path` the present pin, if a rotation was interrupted before that.

@@ -18,10 +18,13 @@ use std::time::Duration;
 
 use anyhow::{Context, bail};
 use futures::future::BoxFuture;
+use litek8s_cluster::introduction;
 use litek8s_cluster::joining::{Application, Joining};
 use litek8s_cluster::lease::is_essential;
 use litek8s_cluster::live::Live;
+use litek8s_cluster::metrics::observe_paths;
 use litek8s_cluster::outward::{NETWORK, outward_address};
+use litek8s_cluster::peers::Local;
 use litek8s_cluster::shared::Shared;
 use litek8s_cluster::snapshot;
 use litek8s_cluster::storage::store_failure;
@@ -301,7 +304,13 @@ impl Server {
                 stack.api.streams.ask_others(tls.api.clone());
                 let encryption =
                     stack.api.encryption.clone().context("the store was opened without its keys")?;
-                Some(port.serve(tls, stack.api.replica.clone(), encryption, raft_stop.clone())?)
+                let (api, listen) = (&stack.api, local_addresses(&listeners)?.first().copied());
+                let local = Local::new(options.data_dir.clone(), member.address.clone(), listen);
+                let (threads, serving, peers) =
+                    port.start(tls, &api.replica, encryption, local, raft_stop.clone())?;
+                observe_paths(&api.metrics.registry, api.replica.clone(), peers.clone());
+                api.servers.set_peers(peers);
+                Some((threads, serving))
             }
             None => None,
         };
@@ -384,8 +393,13 @@ async fn finish(
     application: &Application<'_>,
     api: &Api,
 ) -> anyhow::Result<std::convert::Infallible> {
-    if let Some(joining) = joining {
-        application.finish(&joining, &api.replica).await?;
+    if let Some((joining, peers)) = joining.zip(api.servers.peers()) {
+        let ca = api.pki.trust().bundle.clone();
+        tokio::select! {
+            finished = application.finish(&joining, &api.replica) => finished?,
+            never = introduction::run(peers, joining.server(), &ca) => match never {},
+        }
+        peers.follow(&api.replica);
     }
     std::future::pending().await
 }

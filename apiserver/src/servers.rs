@@ -10,12 +10,15 @@ mod admit;
 mod api_vip;
 mod converge;
 mod live;
+mod mesh;
+mod paths;
 mod publish;
 pub(crate) mod ranges;
 mod records;
 mod schedule;
 mod seek;
 
+use litek8s_cluster::live::mesh_addresses;
 use litek8s_cluster::succession::{self, former, member_id};
 use serde_json::{Value, json};
 
@@ -35,9 +38,12 @@ pub(crate) use seek::seek;
 use crate::api::Api;
 
 /// The answer of [`SERVERS_PATH`]: the names and URLs of all live servers, the address of this server's Raft port, the
-/// id of the cluster, those of former clusters that it replaced, and that of this member.
+/// id of the cluster, those of former clusters that it replaced, and that of this member. `meshUrls` lead to the servers
+/// behind NAT.
 pub(crate) fn document(api: &Api) -> Value {
     let servers = api.servers.now(&api.replica.view(), api.clock.now());
+    let in_mesh = mesh_addresses(&api.replica.view());
+    let mesh_urls: Vec<String> = in_mesh.values().map(|address| format!("https://{address}")).collect();
     let servers: Vec<Value> = servers
         .into_iter()
         .map(|server| json!({"name": server.name, "url": format!("https://{}", server.address)}))
@@ -47,6 +53,7 @@ pub(crate) fn document(api: &Api) -> Value {
     let former: Vec<String> = former.into_keys().map(succession::text).collect();
     json!({
         "servers": servers,
+        "meshUrls": mesh_urls,
         "raftAddress": api.servers.raft_address(),
         "cluster": succession::text(cluster),
         "former": former,

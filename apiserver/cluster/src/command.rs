@@ -70,7 +70,13 @@ pub fn list_as(list: List, format: Format) -> BoxFuture<'static, anyhow::Result<
     Box::pin(async move {
         let members = list.asking.ask(Method::GET, &format!("{SERVERS_PATH}/{MEMBERS}")).await?;
         match format {
-            Format::Text => print!("{}{}", table(&members), api_vips(&members)),
+            Format::Text => {
+                print!("{}{}", table(&members), api_vips(&members));
+                let warning = &members["warning"];
+                if let Some((message, fix)) = warning["message"].as_str().zip(warning["fix"].as_str()) {
+                    eprintln!("Warning: {message}; {fix}");
+                }
+            }
             Format::Json => print_json(&members)?,
         }
         Ok(())
@@ -177,9 +183,32 @@ fn table(members: &Value) -> String {
     let text = |row: &Value, field: &str| row[field].as_str().unwrap_or("-").to_owned();
     let rows = members["servers"].as_array().into_iter().flatten().map(|row| {
         let live = if row["live"] == true { "yes" } else { "no" };
-        [text(row, "name"), text(row, "role"), live.to_owned(), text(row, "raftAddress"), text(row, "url")]
+        let loss = match row["critical"].as_bool().filter(|_| row["live"] == true) {
+            Some(true) => "ends-quorum",
+            Some(false) => "tolerated",
+            None => "-",
+        };
+        [
+            text(row, "name"),
+            text(row, "role"),
+            live.to_owned(),
+            text(row, "raftAddress"),
+            text(row, "url"),
+            loss.to_owned(),
+            paths(row),
+        ]
     });
-    columns(["NAME", "ROLE", "LIVE", "RAFT", "URL"], rows)
+    columns(["NAME", "ROLE", "LIVE", "RAFT", "URL", "LOSS", "PATHS"], rows)
+}
+
+/// The paths of a server that are not direct.
+fn paths(row: &Value) -> String {
+    let Some(paths) = row["paths"].as_object() else { return "-".to_owned() };
+    let indirect = paths.iter().filter_map(|(peer, path)| {
+        Some(format!("{peer}: {}", path.as_str().filter(|path| *path != "direct")?))
+    });
+    let indirect: Vec<String> = indirect.collect();
+    if indirect.is_empty() { "direct".to_owned() } else { indirect.join(", ") }
 }
 
 #[cfg(test)]
@@ -191,13 +220,14 @@ mod tests {
     #[test]
     fn servers_stand_in_columns() {
         let members = json!({"servers": [
-            {"name": "a", "role": "leader", "live": true, "raftAddress": "192.0.2.1:6444", "url": "https://192.0.2.1:6443"},
+            {"name": "a", "role": "leader", "live": true, "raftAddress": "192.0.2.1:6444", "url": "https://192.0.2.1:6443",
+                "critical": true, "paths": {"b": "direct", "c": "via b"}},
             {"name": "long", "role": "joining", "live": false, "raftAddress": "192.0.2.22:6444", "url": null},
         ]});
         let expected = "\
-NAME   ROLE      LIVE   RAFT              URL
-a      leader    yes    192.0.2.1:6444    https://192.0.2.1:6443
-long   joining   no     192.0.2.22:6444   -
+NAME   ROLE      LIVE   RAFT              URL                      LOSS          PATHS
+a      leader    yes    192.0.2.1:6444    https://192.0.2.1:6443   ends-quorum   c: via b
+long   joining   no     192.0.2.22:6444   -                        -             -
 ";
         assert_eq!(table(&members), expected);
     }

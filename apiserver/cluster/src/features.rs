@@ -49,8 +49,12 @@ pub const CERTIFICATE_ROTATION: Feature = Feature { name: "certificate-rotation"
 /// depends on it, so it is used while no member lags.
 pub const NETWORK_POLICY: Feature = Feature::new("network-policy");
 
+/// A member cannot be dialled, so calls reach it over its own connections or through others.
+pub const SERVERS_BEHIND_NAT: Feature = Feature { name: "servers-behind-nat", witnesses: true };
+
 /// The features of this version. None is ever removed.
-const KNOWN: &[Feature] = &[CLUSTER_SETTINGS, JOIN_TOKENS, NODE_KEYS, CERTIFICATE_ROTATION, NETWORK_POLICY];
+const KNOWN: &[Feature] =
+    &[CLUSTER_SETTINGS, JOIN_TOKENS, NODE_KEYS, CERTIFICATE_ROTATION, NETWORK_POLICY, SERVERS_BEHIND_NAT];
 
 /// The features of this version, as the record and a request to join list them.
 pub(crate) fn known() -> String {

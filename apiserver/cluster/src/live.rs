@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
-use std::sync::{Mutex, PoisonError};
+use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 use std::time::Duration;
 
 use jiff::{SignedDuration, Timestamp};
@@ -15,7 +15,12 @@ use tokio::time::Instant;
 
 use crate::api_vip::Report;
 use crate::lease::{self, DURATION, Server};
+use crate::peers::Peers;
 use crate::protocol::Settings;
+use crate::record::Record;
+
+/// For each server behind NAT, by its name: the address and port of its API in the mesh.
+pub const MESH_ADDRESSES: Record = Record("litek8s-mesh-addresses");
 
 /// The timeout of a connection that checks whether a server listens.
 const KNOCK: Duration = Duration::from_secs(2);
@@ -32,6 +37,7 @@ pub struct Live {
     settings: Settings,
     api_vips: watch::Sender<Vec<Report>>,
     seen: Mutex<BTreeMap<String, Seen>>,
+    peers: OnceLock<Arc<Peers>>,
 }
 
 /// The `renewTime` of a Lease, and when this server first saw it; `None` if it was already too old then.
@@ -52,6 +58,7 @@ impl Live {
             settings: Settings::new(),
             api_vips: watch::Sender::default(),
             seen: Mutex::default(),
+            peers: OnceLock::new(),
         }
     }
 
@@ -73,6 +80,16 @@ impl Live {
     /// What this server observes of the API's VIPs.
     pub fn api_vips(&self) -> &watch::Sender<Vec<Report>> {
         &self.api_vips
+    }
+
+    /// Sets the connections to the other members, once.
+    pub fn set_peers(&self, peers: Arc<Peers>) {
+        self.peers.get_or_init(|| peers);
+    }
+
+    /// The connections to the other members; `None` without a Raft port.
+    pub fn peers(&self) -> Option<&Arc<Peers>> {
+        self.peers.get()
     }
 
     /// This server.
@@ -125,6 +142,15 @@ impl Live {
         *seen = next;
         live.into_values().collect()
     }
+}
+
+/// The content of [`MESH_ADDRESSES`].
+pub fn mesh_addresses(view: &View) -> BTreeMap<String, SocketAddr> {
+    MESH_ADDRESSES
+        .read(view)
+        .into_iter()
+        .filter_map(|(name, address)| Some((name, address.parse().ok()?)))
+        .collect()
 }
 
 fn is_fresh(renewed: Timestamp, wall: Timestamp) -> bool {

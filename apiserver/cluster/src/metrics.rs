@@ -1,6 +1,7 @@
 //! Metrics of the replica and the store, read at each scrape.
 
 use std::fmt;
+use std::sync::Arc;
 
 use litek8s_daemon::metrics::Metrics;
 use litek8s_raft::Replica;
@@ -8,6 +9,8 @@ use prometheus_client::collector::Collector;
 use prometheus_client::encoding::{DescriptorEncoder, EncodeMetric};
 use prometheus_client::metrics::counter::ConstCounter;
 use prometheus_client::metrics::gauge::ConstGauge;
+
+use crate::peers::Peers;
 
 /// Reads the replica at each scrape.
 struct StoreCollector(Replica);
@@ -82,6 +85,37 @@ impl Collector for StoreCollector {
         }
         Ok(())
     }
+}
+
+/// Reads the links at each scrape.
+struct PathCollector(Replica, Arc<Peers>);
+
+impl fmt::Debug for PathCollector {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("PathCollector")
+    }
+}
+
+impl Collector for PathCollector {
+    fn encode(&self, mut encoder: DescriptorEncoder) -> Result<(), fmt::Error> {
+        let (own, paths, one) = (self.0.status().node, self.1.paths(), ConstGauge::new(1_i64));
+        let help = "How each other member is reached: direct, mesh, relayed or none";
+        let mut family =
+            encoder.encode_descriptor("litek8s_raft_peer_path", help, None, one.metric_type())?;
+        for member in self.0.members().iter().filter(|member| member.id != own) {
+            let labels = [
+                ("peer", member.name.as_str()),
+                ("path", paths.get(&member.id).map_or("none", |path| path.name())),
+            ];
+            one.encode(family.encode_family(&labels)?)?;
+        }
+        Ok(())
+    }
+}
+
+/// Adds the paths to the other members to the registry.
+pub fn observe_paths(registry: &Metrics, replica: Replica, peers: Arc<Peers>) {
+    registry.register(|r| r.register_collector(Box::new(PathCollector(replica, peers))));
 }
 
 /// Adds the metrics of a replica to the registry.

@@ -4,7 +4,7 @@
 use std::future::Future;
 use std::io;
 use std::net::SocketAddr;
-use std::sync::{Arc, OnceLock};
+use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -18,8 +18,8 @@ use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
 
 use crate::encryption::{self, Encryption};
-use crate::links::Links;
-use crate::listener::{self, Answering};
+use crate::listener;
+use crate::peers::{Handler, Identity, Local, Peers};
 use crate::tls::PeerTls;
 
 /// Raft itself is a single task; the rest are connections.
@@ -54,16 +54,32 @@ impl Drop for Threads {
     }
 }
 
-/// The connections to the other servers; none can be made before the TLS keys are set.
+/// The connections to the other servers, once the port serves. They refer to the replica, which owns this.
 #[derive(Default)]
-pub(crate) struct Wires(OnceLock<Links>);
+pub(crate) struct Wires(OnceLock<Weak<Peers>>);
+
+impl Wires {
+    fn peers(&self) -> io::Result<Arc<Peers>> {
+        self.0.get().and_then(Weak::upgrade).ok_or_else(|| io::ErrorKind::NotConnected.into())
+    }
+}
 
 impl Transport for Wires {
     fn call(&self, to: &Peer, request: Bytes, timeout: Duration) -> BoxFuture<'static, io::Result<Bytes>> {
-        match self.0.get() {
-            Some(links) => links.ask(&to.address, request, timeout),
-            None => std::future::ready(Err(io::ErrorKind::NotConnected.into())).boxed(),
-        }
+        let (peers, to) = (self.peers(), to.clone());
+        Box::pin(async move { tokio::time::timeout(timeout, peers?.call(&to, request)).await? })
+    }
+
+    fn call_at_address(
+        &self,
+        to: &Peer,
+        request: Bytes,
+        timeout: Duration,
+    ) -> BoxFuture<'static, io::Result<Bytes>> {
+        let (peers, address) = (self.peers(), to.address.clone());
+        Box::pin(
+            async move { tokio::time::timeout(timeout, peers?.call_at_address(&address, request)).await? },
+        )
     }
 }
 
@@ -96,8 +112,7 @@ impl RaftPort {
         &self.threads
     }
 
-    /// Accepts calls from other servers and enables calls to them, until `stop`. The caller has to keep the returned
-    /// threads.
+    /// [`start`](Self::start) for a member that saves no addresses and serves no API.
     pub fn serve(
         self,
         tls: PeerTls,
@@ -105,24 +120,41 @@ impl RaftPort {
         encryption: Encryption,
         stop: CancellationToken,
     ) -> io::Result<(Threads, JoinHandle<()>)> {
+        let (threads, serving, _) = self.start(tls, &replica, encryption, Local::default(), stop)?;
+        Ok((threads, serving))
+    }
+
+    /// Accepts calls from other servers and enables calls to them, until `stop`. The caller has to keep the returned
+    /// threads, and to call [`Peers::follow`] as the members change.
+    pub fn start(
+        self,
+        tls: PeerTls,
+        replica: &Replica,
+        encryption: Encryption,
+        local: Local,
+        stop: CancellationToken,
+    ) -> io::Result<(Threads, JoinHandle<()>, Arc<Peers>)> {
         let Some(runtime) = self.threads.0.as_ref().map(|runtime| runtime.handle().clone()) else {
             return Err(io::Error::other("the threads have ended"));
         };
-        let answering: Answering = Arc::new(move |request| {
-            if let Some(report) = encryption::answer(&encryption, &replica, &request) {
+        let (status, receiver) = (replica.status(), replica.clone());
+        let handler: Handler = Arc::new(move |request| {
+            if let Some(report) = encryption::answer(&encryption, &receiver, &request) {
                 return std::future::ready(report).boxed();
             }
-            let replica = replica.clone();
+            let replica = receiver.clone();
             async move { replica.receive(request).await }.boxed()
         });
-        let listener = {
-            // The socket is registered with the runtime that is entered here.
-            let _entered = runtime.enter();
-            TcpListener::from_std(self.listener)?
-        };
+        // The socket and the links belong to the runtime that is entered here.
+        let _entered = runtime.enter();
+        let listener = TcpListener::from_std(self.listener)?;
+        let identity = Identity { cluster: status.cluster, member: status.node };
+        let local = Local { raft: Some(listener.local_addr()?), ..local };
+        let peers = Peers::new(identity, local, tls.clone(), handler, stop.clone());
         // The port is opened once, so the cell is still empty.
-        let _ = self.wires.0.set(Links::new(tls.clone(), runtime.clone()));
-        let serving = runtime.spawn(listener::serve(listener, tls, answering, stop));
-        Ok((self.threads, serving))
+        let _ = self.wires.0.set(Arc::downgrade(&peers));
+        peers.follow(replica);
+        let serving = runtime.spawn(listener::serve(listener, tls, peers.clone(), stop));
+        Ok((self.threads, serving, peers))
     }
 }

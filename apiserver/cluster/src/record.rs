@@ -30,7 +30,7 @@ struct ConfigMap {
 }
 
 impl Record {
-    fn key(self) -> ObjectKey {
+    pub(crate) fn key(self) -> ObjectKey {
         ObjectKey::new(config_maps(), "kube-system", self.0)
     }
 

@@ -2,8 +2,9 @@
 //! that, it reports which data may be lost.
 
 use std::fmt::Write;
-use std::net::SocketAddr;
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::path::PathBuf;
+use std::time::Duration;
 
 use anyhow::{Context, bail, ensure};
 use clap::Args;
@@ -12,11 +13,17 @@ use litek8s_daemon::lock::DirectoryLock;
 use litek8s_daemon::servers::{ServerUrl, ServersFile};
 use litek8s_raft::{Config, Peer, Remains};
 use litek8s_store::View;
+use rustls::server::Acceptor;
+use tokio::time::timeout;
+use tokio_rustls::LazyConfigAcceptor;
 
 use crate::encryption::Encryption;
 use crate::live::listens;
 use crate::snapshot::forget;
-use crate::{lease, succession};
+use crate::{features, lease, succession, tls};
+
+/// Longer than a member takes between two attempts to dial another.
+const LISTEN_TIME: Duration = Duration::from_secs(6);
 
 /// Flags of `litek8s server recover`.
 #[derive(Debug, Clone, Args)]
@@ -42,7 +49,10 @@ pub async fn recover(recover: Recover) -> anyhow::Result<()> {
     let others: Vec<Peer> = remains.members().into_iter().filter(|member| member.id != own.id).collect();
     ensure!(!others.is_empty(), "{} is the only server of its cluster: start it", own.name);
     print!("{}", report(&remains, &own, &others));
-    let running = running(&others, &ServersFile::of(directory).load()).await;
+    let mut running = running(&others, &ServersFile::of(directory).load()).await;
+    if running.is_empty() && features::is_active(&remains.view(), features::SERVERS_BEHIND_NAT) {
+        running.extend(caller(&own).await.map(|address| format!("a server behind {address}")));
+    }
     if !running.is_empty() {
         let names = running.join(", ");
         bail!(
@@ -107,6 +117,24 @@ fn report(remains: &Remains, own: &Peer, others: &[Peer]) -> String {
 fn last_heard(view: &View, own: &Peer) -> Option<Timestamp> {
     let others = lease::all(view).filter(|(server, _)| server.name != own.name);
     others.map(|(_, renewed)| renewed).max()
+}
+
+/// The address of a member that dials this server's Raft port, which is the only sign of life of one behind NAT.
+async fn caller(own: &Peer) -> Option<IpAddr> {
+    let address: SocketAddr = own.address.parse().ok()?;
+    let any: IpAddr =
+        if address.is_ipv4() { Ipv4Addr::UNSPECIFIED.into() } else { Ipv6Addr::UNSPECIFIED.into() };
+    let listener = litek8s_daemon::socket::bind(SocketAddr::new(any, address.port())).ok()?;
+    let listening = async {
+        loop {
+            let (stream, from) = listener.accept().await.ok()?;
+            let hello = timeout(LISTEN_TIME / 6, LazyConfigAcceptor::new(Acceptor::default(), stream)).await;
+            if matches!(hello, Ok(Ok(hello)) if hello.client_hello().server_name() == Some(tls::HOST)) {
+                return Some(from.ip());
+            }
+        }
+    };
+    timeout(LISTEN_TIME, listening).await.ok()?
 }
 
 /// Those servers that still accept connections, on their Raft port or on the API address they had when this server ran.

@@ -197,7 +197,9 @@ pub fn check_restored(directory: &Path) -> anyhow::Result<()> {
 /// cluster.
 pub(crate) fn forget(view: &litek8s_store::View) -> Vec<Command> {
     let leases = lease::keys(view);
-    let members = view.get(&membership::key()).map(|object| object.key.clone());
+    let members = [membership::key(), crate::live::MESH_ADDRESSES.key()]
+        .into_iter()
+        .filter(|key| view.get(key).is_some());
     let gone = leases.into_iter().chain(members);
     gone.map(|key| Command::Delete { key, precondition: Precondition::default() }).collect()
 }

@@ -23,9 +23,11 @@ use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 use crate::encryption::Encryption;
-use crate::metrics::observe;
+use crate::introduction;
+use crate::metrics::{observe, observe_paths};
 use crate::options::{Heartbeat, server_name};
 use crate::outward::{NETWORK, outward_address};
+use crate::peers::{Local, Peers};
 use crate::raft_port::RaftPort;
 use crate::tls::PeerTls;
 use pass::Pass;
@@ -129,9 +131,12 @@ async fn serve_votes(options: Options, shutdown: CancellationToken) -> anyhow::R
     let roots = Arc::new(Roots::new(&pass.authorities()?)?);
     let tls = PeerTls::new(roots.clone(), certificate.clone())?;
     let stop = CancellationToken::new();
-    let (threads, serving) = port.serve(tls, replica.clone(), encryption.clone(), stop.clone())?;
+    let local = Local::new(directory.clone(), address.clone(), None);
+    let (threads, serving, peers) = port.start(tls, &replica, encryption.clone(), local, stop.clone())?;
+    let (url, ca) = (options.server.as_ref().map(ToString::to_string), pass.ca().to_owned());
     let (metrics, ready) = (Metrics::default(), Readiness::new("no leader was heard of yet"));
     observe(&metrics, replica.clone());
+    observe_paths(&metrics, replica.clone(), peers.clone());
     if let Some(address) = options.metrics_listen {
         let listener = serve::listen(address).await.context("--metrics-listen")?;
         tokio::spawn(serve::serve(listener, metrics, ready.clone(), stop.clone()));
@@ -140,8 +145,9 @@ async fn serve_votes(options: Options, shutdown: CancellationToken) -> anyhow::R
     let ended = tokio::select! {
         () = shutdown.cancelled() => Ok(()),
         never = encryption.rotate(&replica) => match never {},
+        never = introduction::run(&peers, url.as_deref().unwrap_or_default(), &ca), if url.is_some() => match never {},
         error = crate::storage::store_failure(&replica) => Err(error),
-        Err(error) = vote(&mut pass, joining, &replica, (&certificate, &roots), &ready) => Err(error),
+        Err(error) = vote(&mut pass, joining, (&replica, &peers), (&certificate, &roots), &ready) => Err(error),
     };
     // First: what others ask of a replica that has ended is an error in its log.
     stop.cancel();
@@ -157,7 +163,7 @@ async fn serve_votes(options: Options, shutdown: CancellationToken) -> anyhow::R
 async fn vote(
     pass: &mut Pass,
     joining: Option<(ServerUrl, JoinToken)>,
-    replica: &Replica,
+    (replica, peers): (&Replica, &Arc<Peers>),
     (certificate, roots): (&ServingCertificate, &Roots),
     ready: &Readiness,
 ) -> anyhow::Result<std::convert::Infallible> {
@@ -182,6 +188,7 @@ async fn vote(
     }
     let mut checked = None;
     loop {
+        peers.follow(replica);
         if votes() && !pass.is_member() {
             pass.note_member()?;
         }

@@ -82,8 +82,11 @@ pub(super) fn api_service(api: &Api) -> Vec<Wanted> {
     let serving = api.servers.own().address;
     let live = api.servers.now(&api.replica.view(), api.clock.now());
     let alike = |other: &SocketAddr| other.is_ipv4() == serving.is_ipv4() && other.port() == serving.port();
-    let mut ips: Vec<IpAddr> =
-        live.iter().map(|server| server.address).filter(alike).map(|at| at.ip()).collect();
+    // The private address of a server behind NAT leads nowhere in other sites, or to another machine.
+    let in_mesh = litek8s_cluster::live::mesh_addresses(&api.replica.view());
+    let reachable =
+        live.iter().map(|server| in_mesh.get(&server.name).copied().filter(alike).unwrap_or(server.address));
+    let mut ips: Vec<IpAddr> = reachable.filter(alike).map(|at| at.ip()).collect();
     ips.sort_unstable();
     ips.dedup();
     let family = |address: IpAddr| if address.is_ipv4() { "IPv4" } else { "IPv6" };

@@ -1,9 +1,11 @@
 //! Which certificates the cluster uses. A member's is the one that its Raft port shows now, a node's the one that it
 //! last connected with.
 
+use std::net::{IpAddr, Ipv4Addr};
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
+use litek8s_cluster::peers::{Port, Stream};
 use litek8s_daemon::pki::{self, AnyCertificate};
 use litek8s_raft::Peer;
 use rustls_pki_types::ServerName;
@@ -115,8 +117,16 @@ async fn shown_by(api: &Api, member: &Peer) -> Option<Vec<u8>> {
         rustls::ClientConfig::builder_with_provider(provider).with_safe_default_protocol_versions().ok()?;
     let config = builder.dangerous().with_custom_certificate_verifier(any).with_no_client_auth();
     let handshake = async {
-        let stream = TcpStream::connect(&member.address).await?;
-        let name = ServerName::IpAddress(stream.peer_addr()?.ip().into());
+        // A member whose certificate has expired has no link.
+        let tunnel = match api.servers.peers().filter(|peers| peers.paths().contains_key(&member.id)) {
+            Some(peers) => Box::pin(peers.tunnel(member, Port::Raft)).await?,
+            None => None,
+        };
+        let stream: Stream = match tunnel {
+            Some(stream) => stream,
+            None => Box::new(TcpStream::connect(&member.address).await?),
+        };
+        let name = ServerName::from(IpAddr::from(Ipv4Addr::LOCALHOST));
         TlsConnector::from(Arc::new(config)).connect(name, stream).await
     };
     let stream = tokio::time::timeout(TIMEOUT, handshake).await.ok()?.ok()?;

@@ -86,7 +86,10 @@ impl Identities {
 
     /// The serving certificate of the API, and whether it was just issued.
     pub(super) fn server(&self, now: SystemTime) -> anyhow::Result<(Identity, bool)> {
-        Ok(self.pki.trust().authority().identity(&self.directory, "server", &self.server, now)?)
+        let mut leaf = self.server.clone();
+        leaf.addresses
+            .extend(self.pki.mesh_address().filter(|address| !self.server.addresses.contains(address)));
+        Ok(self.pki.trust().authority().identity(&self.directory, "server", &leaf, now)?)
     }
 
     /// The certificate for connections to other servers, and whether it was just issued.

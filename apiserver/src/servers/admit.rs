@@ -19,10 +19,12 @@ use litek8s_cluster::tls::WITNESSES;
 use litek8s_cluster::{encryption, features, lease, tls};
 use litek8s_daemon::pki::{Authority, PkiError};
 use litek8s_machinery::status::{Reason, Status};
+use litek8s_raft::Peer;
 use litek8s_store::{Command, Outcome, Precondition, Rejection};
 use serde_json::{Value, json};
 
 use super::live::living;
+use super::paths::Survey;
 use crate::api::Api;
 use crate::join::is_node_name;
 use crate::join::tokens::{self, TOKENS};
@@ -202,10 +204,10 @@ fn sign(authority: &Authority, request: &str, name: &str, now: Timestamp) -> Res
 
 /// Makes a server, whose Raft port already listens, a wanted member. It replaces any other server of the same name.
 async fn enter(api: &Api, ctx: &RequestContext, candidate: &Candidate) -> Result<Value, Failure> {
-    let id = candidate.id.clone().filter(|id| id.parse::<u64>().is_ok());
+    let id = candidate.id.as_ref().and_then(|id| id.parse::<u64>().ok());
     let id = id.ok_or_else(|| Status::bad_request("id: the number that the server was given is missing"))?;
     let entry = Entry {
-        id,
+        id: id.to_string(),
         address: candidate.address.clone(),
         witness: candidate.witness || ctx.user.in_group(WITNESSES),
     };
@@ -218,6 +220,10 @@ async fn enter(api: &Api, ctx: &RequestContext, candidate: &Candidate) -> Result
         // now.
         check(api, candidate).await?;
     }
+    if !api.replica.members().iter().any(|member| member.id == id) {
+        let (name, address) = (candidate.name.clone(), candidate.address.clone());
+        check_path(api, &Peer { id, name, address, witness: entry.witness }).await?;
+    }
     edit(api, |wanted| {
         // A server whose join was interrupted may come back under another name.
         wanted.0.retain(|_, other| other.id != entry.id);
@@ -226,7 +232,33 @@ async fn enter(api: &Api, ctx: &RequestContext, candidate: &Candidate) -> Result
     })
     .await?;
     features::record(&api.replica, api.clock.now(), &entry.id, &candidate.features).await?;
-    Ok(json!({"status": "joining", "features": candidate.features}))
+    Ok(json!({"status": "joining", "features": candidate.features, "reached": true}))
+}
+
+/// Returns a 422 error if a leader could not call the server.
+async fn check_path(api: &Api, candidate: &Peer) -> Result<(), Failure> {
+    let Some(peers) = api.servers.peers() else { return Ok(()) };
+    let Peer { name, address, .. } = candidate;
+    let why = match peers.reach_candidate(candidate).await {
+        Ok(true) => return Ok(()),
+        Ok(false) => {
+            match features::activate(&api.replica, api.clock.now(), features::SERVERS_BEHIND_NAT).await {
+                Err(status) if status.code == 409 => {
+                    format!("{name} cannot be dialled at {address}, so {}", status.message)
+                }
+                activated => return activated,
+            }
+        }
+        Err(error) => {
+            let port = api.servers.raft_address().rsplit(':').next().unwrap_or_default();
+            format!(
+                "{name} cannot be dialled at {address} ({error}), and has not connected to a Raft port either: open TCP \
+                 port {port} of {} to it, and give it the same version",
+                api.servers.own().name
+            )
+        }
+    };
+    Err(Status::new(422, Reason::Invalid, why))
 }
 
 /// Returns a 409 or 503 error if the server may not join now, and 422 if waiting does not help.
@@ -318,6 +350,7 @@ async fn edit(api: &Api, change: impl Fn(&mut Wanted) -> Result<(), Failure>) ->
 async fn members(api: &Api) -> Value {
     let members = api.replica.members();
     let (view, live) = (api.replica.view(), living(api, &members).await);
+    let survey = Survey::observe(api, &members, &live).await;
     let serving = api.servers.now(&view, api.clock.now());
     let wanted = Wanted::read(&view).ok().flatten().unwrap_or_else(|| Wanted::of(&members));
     let status = api.replica.status();
@@ -345,7 +378,10 @@ async fn members(api: &Api) -> Value {
     let row = |(name, (role, address)): (String, (&str, String))| {
         let server = serving.iter().find(|server| server.name == name);
         let url = server.map(|server| format!("https://{}", server.address));
-        json!({"name": name, "role": role, "raftAddress": address, "url": url, "live": live.contains(&name)})
+        json!({
+            "name": name, "role": role, "raftAddress": address, "url": url, "live": live.contains(&name),
+            "critical": survey.critical.contains(&name), "paths": survey.paths.get(&name),
+        })
     };
-    json!({"servers": rows.into_iter().map(row).collect::<Vec<_>>()})
+    json!({"servers": rows.into_iter().map(row).collect::<Vec<_>>(), "warning": survey.warning})
 }

@@ -5,7 +5,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use litek8s_cluster::lease::{self, RENEWAL};
-use litek8s_cluster::live::listens;
 use litek8s_cluster::membership::Wanted;
 use litek8s_cluster::succession::{self, former};
 use litek8s_daemon::servers::{ServerUrl, ServersFile, merged};
@@ -13,20 +12,25 @@ use litek8s_raft::{Peer, ProposeError, leads_home};
 use litek8s_store::{Command, Outcome, Precondition};
 use tokio_util::sync::CancellationToken;
 
+use super::mesh;
 use crate::api::Api;
 
 /// How long a stopping server tries to delete its Lease, and to transfer leadership.
 const LEAVING: Duration = Duration::from_secs(2);
+/// How long it may take to get a link to a witness.
+const WITNESS_TIMEOUT: Duration = Duration::from_secs(2);
 /// The largest number of other servers that are kept in the file.
 const KEPT: usize = 16;
 
-/// The names of the live members: servers by their Leases, and witnesses, which have none, by whether their port
-/// accepts a connection.
+/// The names of the live members: servers by their Leases, and witnesses, which have none, by whether there is a
+/// link to them.
 pub(super) async fn living(api: &Api, members: &[Peer]) -> BTreeSet<String> {
     let servers = api.servers.now(&api.replica.view(), api.clock.now());
     let mut living: BTreeSet<String> = servers.into_iter().map(|server| server.name).collect();
     for witness in members.iter().filter(|member| member.witness) {
-        if listens(witness.address.as_str()).await {
+        if let Some(peers) = api.servers.peers()
+            && tokio::time::timeout(WITNESS_TIMEOUT, peers.reaches(witness)).await == Ok(true)
+        {
             living.insert(witness.name.clone());
         }
     }
@@ -36,7 +40,7 @@ pub(super) async fn living(api: &Api, members: &[Peer]) -> BTreeSet<String> {
 /// Renews this server's Lease until `stop`. It also keeps the addresses of the other live servers in a file, so that
 /// this server can join them again if it loses its data.
 pub(crate) async fn keep(api: Arc<Api>, known: ServersFile, stop: CancellationToken) {
-    let mut kept = known.load();
+    let (mut kept, mut publisher) = (known.load(), mesh::Publisher::default());
     let mut pace = tokio::time::interval(RENEWAL);
     pace.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
     loop {
@@ -59,6 +63,16 @@ pub(crate) async fn keep(api: Arc<Api>, known: ServersFile, stop: CancellationTo
         if let Err(error) = announce(&api).await {
             tracing::debug!(error, "the other servers are not told of this one's address");
         }
+        // An older state has older addresses than the saved ones.
+        if api.replica.status().caught_up {
+            mesh::locate_others(&api);
+            if let Some(Err(status)) = stop.run_until_cancelled(publisher.pass(&api)).await {
+                tracing::debug!(
+                    error = status.message,
+                    "failed to publish this server's address in the mesh"
+                );
+            }
+        }
         let former = former(&api.replica.view(), api.replica.status().cluster);
         let left = former.keys().copied().map(succession::text).collect();
         api.replica.succeed(former);
@@ -68,8 +82,11 @@ pub(crate) async fn keep(api: Arc<Api>, known: ServersFile, stop: CancellationTo
             others.filter_map(|server| format!("https://{}", server.address).parse().ok()).collect();
         // Servers that were alive before stay in the list, because they may be back when the current ones are down.
         let mut others = merged(others.into_iter().chain(kept.iter().cloned()));
+        // A server in another home may have the address of this one.
+        let own = format!("https://{}", api.servers.own().address);
+        others.retain(|other| other.to_string() != own);
         others.truncate(KEPT);
-        if others != kept {
+        if others != kept && !others.is_empty() {
             kept.clone_from(&others);
             let known = known.clone();
             let saved = tokio::task::spawn_blocking(move || known.save(&others, &left)).await;

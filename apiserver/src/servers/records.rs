@@ -1,4 +1,4 @@
-//! The task that keeps a server and the cluster's records in step: settings, features and join tokens.
+//! The task that keeps a server and the cluster's records in step: links, settings, features and join tokens.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -41,6 +41,9 @@ pub(crate) async fn keep_records(api: Arc<Api>, pending: Arc<Mutex<Pending>>, st
         loop {
             let removed = "this server was removed from the cluster: stop it, or let it join with an empty data directory";
             warnings.report("membership", api.replica.status().sent_away.then(|| removed.to_owned()));
+            if let Some(peers) = api.servers.peers() {
+                peers.follow(&api.replica);
+            }
             // An older state would bring old settings and tokens back.
             let status = api.replica.status();
             if status.caught_up && status.in_touch {

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::Context;
+use litek8s_cluster::introduction::introduce;
 use litek8s_cluster::joining::told;
 use tokio_util::sync::CancellationToken;
 
@@ -16,13 +17,22 @@ const LOOK: Duration = Duration::from_secs(2);
 /// Until `stop`, whenever no leader is in contact, asks the server at `url` for its Raft address and connects to it
 /// there.
 pub(crate) async fn seek(api: Arc<Api>, url: String, stop: CancellationToken) {
-    let mut said = String::new();
+    let (mut said, mut is_introduced) = (String::new(), false);
     loop {
         tokio::select! {
             () = stop.cancelled() => return,
             () = tokio::time::sleep(LOOK) => {}
         }
-        if api.replica.status().in_touch {
+        let in_touch = api.replica.status().in_touch;
+        // Also with a leader: a server that has moved cannot tell those behind NAT.
+        if let Some(peers) = api.servers.peers()
+            && peers.paths().len() + 1 < api.replica.members().len()
+            && !(in_touch && is_introduced)
+        {
+            let introduced = stop.run_until_cancelled(introduce(peers, &url, &api.pki.trust().bundle)).await;
+            is_introduced = matches!(introduced, Some(Ok(())));
+        }
+        if in_touch || stop.is_cancelled() {
             continue;
         }
         let found = async {

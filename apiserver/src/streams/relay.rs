@@ -13,6 +13,7 @@ use http_body_util::BodyExt;
 use hyper::body::Incoming;
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
 use litek8s_cluster::lease::Server;
+use litek8s_cluster::peers::{Port, Stream};
 use litek8s_cluster::tls::SERVERS;
 use litek8s_daemon::socket::tune_peer;
 use litek8s_daemon::streams;
@@ -27,7 +28,7 @@ use crate::request::{RELAY_PREFIX, RequestBody, RequestContext};
 use crate::response::{self, Body, Failure};
 
 /// How long a server may take to say whether a node is connected to it.
-const FIND: Duration = Duration::from_secs(3);
+const FIND: Duration = Duration::from_secs(5);
 /// How long a server may take to begin a response: slightly longer than it waits for the agent.
 const PATIENCE: Duration = Duration::from_secs(35);
 /// The interval of HTTP/2 keep-alive pings, and the timeout for their answers.
@@ -93,7 +94,7 @@ pub(super) async fn ask(
     let uri = format!("https://{}{RELAY_PREFIX}{node}{below}", server.address);
     *relayed.uri_mut() = uri.parse().map_err(Status::internal)?;
     *relayed.headers_mut() = wrapped(&parts.headers);
-    let answered = tokio::time::timeout(PATIENCE, send(connector, &server, relayed)).await;
+    let answered = tokio::time::timeout(PATIENCE, send(api, connector, &server, relayed)).await;
     let broken = |why: String| {
         Status::service_unavailable(format!("node {node:?} by the server {}: {why}", server.name))
     };
@@ -115,7 +116,7 @@ pub(crate) async fn get_from_server(api: &Api, name: &str, path: &str) -> Result
     };
     let request = Request::get(format!("https://{}{path}", server.address));
     let request = request.body(response::empty()).map_err(Status::internal)?;
-    match send(connector, &server, request).await {
+    match send(api, connector, &server, request).await {
         Ok(answer) if answer.status() == StatusCode::OK => Ok(answer.into_body()),
         Ok(answer) => Err(Status::service_unavailable(format!("it answered {}", answer.status()))),
         Err(error) => Err(Status::service_unavailable(error.to_string())),
@@ -136,7 +137,7 @@ async fn find<'a>(api: &'a Api, node: &str) -> Result<(&'a TlsConnector, Server)
     let asked = others.into_iter().map(async |server| {
         let uri = format!("https://{}{RELAY_PREFIX}{node}", server.address);
         let request = Request::get(uri).body(response::empty()).ok()?;
-        let answer = tokio::time::timeout(FIND, send(connector, &server, request)).await;
+        let answer = tokio::time::timeout(FIND, send(api, connector, &server, request)).await;
         answer.ok()?.ok().filter(|answer| answer.status() == StatusCode::OK).map(|_| server)
     });
     // The first to say yes is taken: waiting for a dead server would use up the timeout of a webhook.
@@ -151,14 +152,27 @@ async fn find<'a>(api: &'a Api, node: &str) -> Result<(&'a TlsConnector, Server)
     )))
 }
 
+/// Connects to the API of a server, through its Raft port if it is behind NAT.
+async fn connect(api: &Api, server: &Server) -> io::Result<Stream> {
+    let member = api.replica.members().into_iter().find(|member| member.name == server.name);
+    if let Some((peers, member)) = api.servers.peers().zip(member)
+        && let Some(stream) = Box::pin(peers.tunnel(&member, Port::Api)).await?
+    {
+        return Ok(stream);
+    }
+    let stream = TcpStream::connect(server.address).await?;
+    tune_peer(&stream)?;
+    Ok(Box::new(stream))
+}
+
 /// Sends a request over a new connection, which is closed after the response.
 async fn send(
+    api: &Api,
     connector: &TlsConnector,
     server: &Server,
     request: Request<Body>,
 ) -> io::Result<Response<Incoming>> {
-    let stream = TcpStream::connect(server.address).await?;
-    tune_peer(&stream)?;
+    let stream = connect(api, server).await?;
     let name = ServerName::IpAddress(server.address.ip().into());
     let stream = connector.connect(name, stream).await?;
     let (mut sender, connection) = hyper::client::conn::http2::Builder::new(TokioExecutor::new())

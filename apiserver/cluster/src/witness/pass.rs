@@ -72,6 +72,10 @@ impl Pass {
         self.kept.heartbeat_ms
     }
 
+    pub(super) fn ca(&self) -> &str {
+        &self.kept.ca
+    }
+
     pub(super) fn is_member(&self) -> bool {
         self.kept.member
     }

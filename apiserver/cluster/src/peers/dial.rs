@@ -1,0 +1,124 @@
+//! Opens one connection to a member: by TCP, by asking it to dial back, or through a third member.
+
+use std::io;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use bytes::Bytes;
+use litek8s_daemon::socket::tune_peer;
+use tokio::io::BufStream;
+use tokio::net::TcpStream;
+use tokio::sync::oneshot;
+
+use super::link::{Stream, within};
+use super::message::{self, Call, Identity, Opening};
+use super::remote::Entry;
+use super::{Peers, lock};
+use crate::tls::{HOST, is_server};
+use crate::wire;
+
+/// The time limit for TCP, TLS and the greeting: three round trips.
+const DIAL_TIMEOUT: Duration = Duration::from_secs(3);
+/// The time limit for a connection that takes up to three of these.
+const INDIRECT_TIMEOUT: Duration = Duration::from_secs(6);
+
+/// An authenticated connection that is not used for anything yet.
+pub(super) struct Greeted {
+    pub(super) stream: Stream,
+    /// Who answered; `None` for an earlier version or another cluster. Calls are sent to those all the same: each names
+    /// its receiver, and their answers tell a server that its cluster was recovered without it.
+    pub(super) member: Option<u64>,
+}
+
+impl Greeted {
+    fn verify(self, member: u64) -> io::Result<Self> {
+        match self.member {
+            Some(other) if other != member => Err(io::Error::other("another server has that address here")),
+            Some(_) | None => Ok(self),
+        }
+    }
+}
+
+impl Peers {
+    /// Connects to whoever is at `address`.
+    pub(super) async fn dial_address(&self, address: &str) -> io::Result<Greeted> {
+        if address == self.local.advertised {
+            return Err(io::Error::other("the server that dials has the same address"));
+        }
+        within(DIAL_TIMEOUT, async {
+            let stream = TcpStream::connect(address).await?;
+            tune_peer(&stream)?;
+            self.greet(Box::new(stream)).await
+        })
+        .await
+    }
+
+    pub(super) async fn dial(&self, member: u64, address: &str) -> io::Result<Greeted> {
+        self.dial_address(address).await?.verify(member)
+    }
+
+    /// Connects through `relay`, which sees only the TLS records of the two ends.
+    pub(super) async fn dial_via(&self, member: u64, relay: u64) -> io::Result<Greeted> {
+        within(INDIRECT_TIMEOUT, async {
+            let mut stream = self.open_adjacent(relay).await?;
+            message::send(&mut stream, &Opening::Forward(member)).await?;
+            self.greet(stream).await?.verify(member)
+        })
+        .await
+    }
+
+    /// Opens a further connection on the path of a link.
+    pub(super) async fn open(&self, member: u64, like: &Entry) -> io::Result<Stream> {
+        match like.path.relay() {
+            Some(relay) => Ok(self.dial_via(member, relay).await?.stream),
+            None => self.open_adjacent(member).await,
+        }
+    }
+
+    /// Like [`open`](Self::open), but never through a third member, so that forwarding cannot loop.
+    pub(super) async fn open_adjacent(&self, member: u64) -> io::Result<Stream> {
+        let current = self.current(member)?;
+        if let Some(address) = &current.dialled {
+            return Ok(self.dial(member, address).await?.stream);
+        }
+        if current.path.relay().is_some() {
+            return Err(io::Error::other("it is reached only through another server"));
+        }
+        let (request, (sender, stream)) = (self.serial.fetch_add(1, Ordering::Relaxed), oneshot::channel());
+        lock(&self.callbacks).retain(|_, waiting| !waiting.is_closed());
+        lock(&self.callbacks).insert(request, sender);
+        let answer =
+            current.link.call(message::encode(&Call::DialBack { to: self.identity.member, request }));
+        within(INDIRECT_TIMEOUT, async {
+            let answer: Result<(), String> =
+                message::decode(&answer.await?).ok_or(io::ErrorKind::InvalidData)?;
+            answer.map_err(|why| io::Error::other(format!("it failed to dial back: {why}")))?;
+            stream.await.map_err(io::Error::other)
+        })
+        .await
+    }
+
+    /// Sends one call to `address`, on a connection of its own.
+    pub(crate) async fn call_at_address(&self, address: &str, request: Bytes) -> io::Result<Bytes> {
+        exchange(&mut self.dial_address(address).await?.stream, &request).await
+    }
+
+    async fn greet(&self, stream: Stream) -> io::Result<Greeted> {
+        let host = HOST.try_into().map_err(io::Error::other)?;
+        let stream = self.tls.connector.connect(host, stream).await?;
+        let chain = stream.get_ref().1.peer_certificates();
+        if !chain.and_then(|chain| chain.first()).is_some_and(|der| is_server(der)) {
+            return Err(io::Error::other("the other end is not a server of this cluster"));
+        }
+        let mut stream: Stream = Box::new(BufStream::new(stream));
+        let answer = exchange(&mut stream, &message::encode(&Opening::Hello)).await?;
+        let other =
+            message::decode::<Identity>(&answer).filter(|other| other.cluster == self.identity.cluster);
+        Ok(Greeted { stream, member: other.map(|other| other.member) })
+    }
+}
+
+async fn exchange(stream: &mut Stream, request: &[u8]) -> io::Result<Bytes> {
+    wire::write(stream, 0, request).await?;
+    Ok(wire::read(stream).await?.ok_or(io::ErrorKind::UnexpectedEof)?.1)
+}

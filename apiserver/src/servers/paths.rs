@@ -1,0 +1,98 @@
+//! How the members reach each other, as they report it now, and whose loss would therefore end the quorum.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use futures::future::join_all;
+use litek8s_cluster::peers::Path;
+use litek8s_cluster::quorum::{self, Edge};
+use litek8s_raft::Peer;
+use serde::Serialize;
+
+use super::mesh::MeshNode;
+use crate::api::Api;
+
+/// All by the names of members.
+#[derive(Default)]
+pub(super) struct Survey {
+    /// `direct`, `mesh`, `mesh via NODE` or `via MEMBER`, for each pair that is connected.
+    pub(super) paths: BTreeMap<String, BTreeMap<String, String>>,
+    pub(super) critical: BTreeSet<String>,
+    /// Present if a member is critical although there are enough voters, and all are up.
+    pub(super) warning: Option<Warning>,
+}
+
+#[derive(Serialize)]
+pub(super) struct Warning {
+    message: String,
+    fix: &'static str,
+}
+
+impl Survey {
+    pub(super) async fn observe(api: &Api, members: &[Peer], live: &BTreeSet<String>) -> Self {
+        let live: BTreeMap<u64, &String> = members
+            .iter()
+            .filter(|member| live.contains(&member.name))
+            .map(|member| (member.id, &member.name))
+            .collect();
+        let ids: BTreeSet<u64> = live.keys().copied().collect();
+        let links = links(api, &ids).await;
+        let (view, voters) = (api.replica.view(), api.replica.voters());
+        let (mut survey, mut edges, mut is_relayed) = (Self::default(), Vec::<Edge>::new(), false);
+        for ((a, b), path) in links {
+            let Some((&one, &other)) = live.get(&a).zip(live.get(&b)) else { continue };
+            let mesh_relay = (path == Path::Mesh).then(|| MeshNode::read(&view, one)?.relay(other)).flatten();
+            is_relayed |= path.relay().is_some() || mesh_relay.is_some();
+            let text = match (path.relay(), mesh_relay) {
+                (Some(relay), _) => {
+                    format!("via {}", live.get(&relay).map_or("another", |name| name.as_str()))
+                }
+                (None, Some((relay, has_standby))) => {
+                    let carrier = members.iter().find(|member| member.name == relay && !has_standby);
+                    edges.push((a, b, carrier.map(|member| member.id)));
+                    format!("mesh via {relay}")
+                }
+                (None, None) => {
+                    edges.push((a, b, None));
+                    path.name().to_owned()
+                }
+            };
+            for (from, to) in [(one, other), (other, one)] {
+                survey.paths.entry(from.clone()).or_default().insert(to.clone(), text.clone());
+            }
+        }
+        let critical = quorum::critical(&voters, &ids, &edges);
+        let critical: Vec<String> = critical.iter().filter_map(|id| live.get(id).copied().cloned()).collect();
+        if is_relayed && voters.len() > 2 && voters.is_subset(&ids) && !critical.is_empty() {
+            survey.warning = Some(Warning {
+                message: format!(
+                    "the loss of {} would end the quorum: other servers reach each other only through it",
+                    critical.join(" or ")
+                ),
+                fix: "make these servers nodes (--node-dir), and give them a direct path in the mesh: `litek8s tree` says \
+                      what prevents it",
+            });
+        }
+        survey.critical.extend(critical);
+        survey
+    }
+}
+
+/// The path of each pair that one of its ends reports, with the lower ID first.
+async fn links(api: &Api, live: &BTreeSet<u64>) -> BTreeMap<(u64, u64), Path> {
+    let Some(peers) = api.servers.peers() else { return BTreeMap::new() };
+    let own = api.replica.status().node;
+    let asked: Vec<_> = live.iter().map(|member| peers.paths_of(*member)).collect();
+    let answers = join_all(asked).await;
+    let mut reports: BTreeMap<_, _> =
+        live.iter().zip(answers).filter_map(|(id, answer)| Some((*id, answer.ok()?))).collect();
+    reports.insert(own, Some(peers.paths()));
+    // Members of an earlier version report nothing, and work only if they can dial each other.
+    let earlier = reports.iter().filter(|(_, report)| report.is_none());
+    let earlier: BTreeMap<u64, Path> = earlier.map(|(id, _)| (*id, Path::Direct)).collect();
+    let mut links = BTreeMap::new();
+    for (&from, report) in &reports {
+        let paths = report.as_ref().unwrap_or(&earlier).iter().filter(|(to, _)| **to != from);
+        links.extend(paths.map(|(&to, &path)| ((from.min(to), from.max(to)), path)));
+    }
+    links
+}
