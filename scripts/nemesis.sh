@@ -11,4 +11,4 @@ export LITEK8S_NEMESIS_MINUTES="$1" LITEK8S_NEMESIS_SERVERS="$2" LITEK8S_NEMESIS
 # Another order every time: a failure names its seed.
 export LITEK8S_NEMESIS_SEED="${LITEK8S_NEMESIS_SEED:-random}"
 say "$2 servers, $1 minutes, ${3:-0} writes"
-exec cargo test --quiet --locked --workspace --test e2e -- --nocapture nemesis::
+exec cargo test --quiet --locked --workspace --test e2e -- --nocapture nemesis:: --skip ::long::

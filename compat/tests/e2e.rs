@@ -132,6 +132,8 @@ mod services;
 mod shared_cluster;
 #[path = "e2e/sharing.rs"]
 mod sharing;
+#[path = "e2e/sites.rs"]
+mod sites;
 #[path = "e2e/soak.rs"]
 mod soak;
 #[path = "e2e/strangers.rs"]

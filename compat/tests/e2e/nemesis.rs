@@ -20,6 +20,8 @@ mod faults;
 mod jobs;
 #[path = "nemesis/ledger.rs"]
 mod ledger;
+#[path = "nemesis/long.rs"]
+mod long;
 #[path = "nemesis/replicas.rs"]
 mod replicas;
 #[path = "nemesis/services.rs"]
@@ -90,13 +92,13 @@ struct Arena {
 }
 
 impl Arena {
-    async fn open(plan: &Plan) -> Result<Self> {
-        let cluster = Cluster::with_servers("nemesis", plan.servers, DISK).await?;
+    async fn of(cluster: Cluster) -> Result<Self> {
         let (kubeconfig, inside) =
             (cluster.lab.kubeconfig(), Tasks::inside(&cluster.lab, &Member::Outside, 1)?);
         let mut servers = Vec::new();
         for member in cluster.lab.topology().servers() {
-            let addresses = cluster.lab.topology().addresses(&member);
+            let router = cluster.lab.topology().home_of_server(&member).map(Member::Home);
+            let addresses = cluster.lab.topology().addresses(router.as_ref().unwrap_or(&member));
             let address = addresses.first().context("a server without an address")?.address.addr();
             let url = format!("https://{address}:6443");
             servers.push(Endpoint::new(&member.to_string(), &kubeconfig, Some(&url)).await?);
@@ -105,7 +107,7 @@ impl Arena {
         Ok(Self { cluster, inside, servers, balanced })
     }
 
-    /// The leader, once all servers are live members.
+    /// The leader, once all servers are live members and any of them may be lost.
     async fn leader(&self) -> Result<Member> {
         let begun = Instant::now();
         loop {
@@ -113,7 +115,8 @@ impl Arena {
             let listed = listed.unwrap_or_else(|answer| json!(format!("{answer:?}")));
             let members: Vec<&Value> = listed["servers"].as_array().into_iter().flatten().collect();
             let whole = members.len() == self.servers.len()
-                && members.iter().all(|server| server["live"] == true && server["role"] != "joining");
+                && members.iter().all(|server| server["live"] == true && server["role"] != "joining")
+                && members.iter().all(|server| server["critical"] == false);
             let leader = members.iter().find(|server| server["role"] == "leader");
             if let Some(leader) = leader.filter(|_| whole) {
                 let name = leader["name"].as_str().unwrap_or_default();
@@ -391,7 +394,7 @@ fn shuffled(seed: u64) -> Vec<Fault> {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn what_clients_saw_while_everything_happened_to_the_leaders_was_possible() -> Result<()> {
     let plan = Plan::of_environment()?;
-    let arena = Arena::open(&plan).await?;
+    let arena = Arena::of(Cluster::with_servers("nemesis", plan.servers, DISK).await?).await?;
     let mut outages: BTreeMap<Fault, Vec<Duration>> = BTreeMap::new();
     let (begun, time) = (Instant::now(), Duration::from_secs(60 * plan.minutes));
     for number in 0.. {
@@ -419,7 +422,9 @@ async fn what_clients_saw_while_everything_happened_to_the_leaders_was_possible(
             outages.len()
         );
     }
-    ledger::check(&arena, plan.writes, plan.seed).await.with_context(|| format!("seed {}", plan.seed))?;
+    ledger::check(&arena, &Fault::OF_LEDGER, plan.writes, plan.seed)
+        .await
+        .with_context(|| format!("seed {}", plan.seed))?;
     age::check(&arena).await?;
     arena.cluster.passed()
 }

@@ -28,7 +28,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result};
 use litek8s_compat::{Cluster, eventually, litek8s, seed, within};
-use litek8s_lab::{Lab, LabOptions, Runtime};
+use litek8s_lab::{Lab, LabOptions, Member, Role, Runtime};
 
 use features::Deployed;
 use injector::Injector;
@@ -44,7 +44,7 @@ const SETTLE_TIMEOUT: Duration = Duration::from_secs(90);
 
 #[test]
 fn applications_answer_under_overlapping_faults() -> Result<()> {
-    run("faults", Sites { servers: 1 }, Duration::ZERO)
+    run("faults", Sites::in_cloud(1), Duration::ZERO)
 }
 
 fn run(name: &str, sites: Sites, duration: Duration) -> Result<()> {
@@ -60,7 +60,11 @@ fn run(name: &str, sites: Sites, duration: Duration) -> Result<()> {
         disks: None,
     };
     let lab = Lab::builder(options).runtime(Runtime::Auto).lossy_disks().api_vip(features::api_vip::ADDRESS);
+    let lab = if sites.home_servers { lab.sites() } else { lab };
     let cluster = runtime.block_on(Cluster::of(lab))?.load(&["busybox"])?;
+    if sites.home_servers {
+        remove_nodes_of_home_servers(&cluster)?;
+    }
     let _office = applications::office(&cluster)?;
     let laptop = runtime.block_on(cluster.lab.add_host("laptop", &super::HOME, 200))?;
     // On a busy machine the load balancer may give a server up, and end the requests to it.
@@ -87,6 +91,16 @@ fn run(name: &str, sites: Sites, duration: Duration) -> Result<()> {
         })
         .with_context(|| format!("LITEK8S_FAULTS_SEED={seed}\n{}", describe(&cluster, &monitor)))?;
     cluster.passed()
+}
+
+fn remove_nodes_of_home_servers(cluster: &Cluster) -> Result<()> {
+    for server in [2, 3].map(Member::Peer) {
+        cluster.lab.kill(Role::Agent, &server)?;
+        eventually("the API", || {
+            cluster.kubectl.ok(&["delete", "node", &server.to_string(), "--ignore-not-found"])
+        })?;
+    }
+    Ok(())
 }
 
 async fn take(
@@ -138,16 +152,21 @@ mod long {
 
     fn duration() -> Result<Duration> {
         let minutes: u64 = std::env::var("LITEK8S_FAULTS_MINUTES").map_or(Ok(60), |text| text.parse())?;
-        Ok(Duration::from_secs(minutes * 60 / 2))
+        Ok(Duration::from_secs(minutes * 60 / 3))
     }
 
     #[test]
     fn applications_answer_with_one_server() -> Result<()> {
-        run("faultsone", Sites { servers: 1 }, duration()?)
+        run("faultsone", Sites::in_cloud(1), duration()?)
+    }
+
+    #[test]
+    fn applications_answer_with_servers_behind_nat() -> Result<()> {
+        run("faultsites", Sites { servers: 1, home_servers: true }, duration()?)
     }
 
     #[test]
     fn applications_answer_with_three_servers_and_relays() -> Result<()> {
-        run("faultsthree", Sites { servers: 3 }, duration()?)
+        run("faultsthree", Sites::in_cloud(3), duration()?)
     }
 }

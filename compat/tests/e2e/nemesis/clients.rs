@@ -15,7 +15,7 @@ use kube::core::Status;
 use litek8s_checker::history::{Answer, List, Operation, Request, Time, Version};
 use serde_json::{Value, json};
 
-use super::connection::{Connection, Target};
+use super::connection::{Connection, SERVER_NAME, Target};
 
 /// The number of objects. It is small, so that the clients compete for them.
 const OBJECTS: u64 = 8;
@@ -48,6 +48,7 @@ impl Endpoint {
             cluster.server = server.map(str::to_owned).or(cluster.server.take());
         }
         let mut config = kube::Config::from_custom_kubeconfig(file, &KubeConfigOptions::default()).await?;
+        config.tls_server_name = Some(SERVER_NAME.to_owned());
         config.connect_timeout = Some(Duration::from_secs(2));
         config.read_timeout = Some(Duration::from_secs(60));
         // A repeated request would appear as a single operation in the history.

@@ -12,6 +12,8 @@ use rustls::pki_types::ServerName;
 use rustls::{ClientConfig, ClientConnection, StreamOwned};
 
 const CONNECT: Duration = Duration::from_secs(2);
+/// A name in every server's certificate. The address of a home's router is in none.
+pub(super) const SERVER_NAME: &str = "kubernetes";
 
 /// Where to connect, and with which credentials.
 #[derive(Clone)]
@@ -34,7 +36,7 @@ impl Target {
         socket.set_nodelay(true)?;
         socket.set_read_timeout(Some(timeout))?;
         socket.set_write_timeout(Some(timeout))?;
-        let name = ServerName::from(self.address.ip());
+        let name = ServerName::try_from(SERVER_NAME).map_err(io::Error::other)?;
         let tls = ClientConnection::new(self.tls.clone(), name).map_err(io::Error::other)?;
         Ok(Connection(BufReader::new(StreamOwned::new(tls, socket))))
     }

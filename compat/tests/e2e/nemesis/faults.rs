@@ -19,6 +19,8 @@ const LATE: Duration = Duration::from_millis(60);
 pub(crate) enum Fault {
     /// `kill -9`.
     Killed,
+    /// Its machine loses power, and closes no connection.
+    PoweredOff,
     /// SIGTERM; it is started again once it has ended.
     Restarted,
     /// SIGSTOP: its sockets stay open, but it does not answer.
@@ -82,6 +84,7 @@ impl Fault {
         let (lab, role) = (&cluster.lab, Role::Apiserver);
         match self {
             Self::Killed => lab.kill(role, victim)?,
+            Self::PoweredOff => dev(cluster, &["power-off", &victim.to_string()])?,
             Self::Restarted | Self::Upgraded => {
                 lab.signal(role, victim, Signal::SIGTERM)?;
                 eventually("the server to end", || {
@@ -134,9 +137,12 @@ impl Blow {
     pub(crate) fn end(mut self, cluster: &Cluster) -> Result<()> {
         let lab = &cluster.lab;
         match self.fault {
-            Fault::Killed | Fault::Restarted | Fault::Upgraded | Fault::Replaced | Fault::SegmentLost => {
-                dev(cluster, &["start", &self.victim.to_string()])
-            }
+            Fault::Killed
+            | Fault::PoweredOff
+            | Fault::Restarted
+            | Fault::Upgraded
+            | Fault::Replaced
+            | Fault::SegmentLost => dev(cluster, &["start", &self.victim.to_string()]),
             Fault::RolledBack => {
                 kill(cluster, &self.victim)?;
                 let (store, older) = (lab.data_dir(&self.victim).join("raft"), older(cluster, &self.victim));

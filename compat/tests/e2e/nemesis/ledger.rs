@@ -27,9 +27,9 @@ struct Progress {
     end: AtomicBool,
 }
 
-/// Writes while data directories lose files and are put back, and a clock is far ahead. With `writes` above zero, all faults are repeated until
+/// Writes during `faults`, such as data directories that lose files. With `writes` above zero, all faults are repeated until
 /// that many writes were acknowledged.
-pub(super) async fn check(arena: &Arena, writes: u64, seed: u64) -> Result<()> {
+pub(super) async fn check(arena: &Arena, faults: &[Fault], writes: u64, seed: u64) -> Result<()> {
     let objects = Objects { path: "/api/v1/namespaces/default/configmaps".to_owned(), clock: Instant::now() };
     let (count, pause) = if writes == 0 { (WRITERS.0, PAUSE) } else { (WRITERS.1, Duration::ZERO) };
     let progress = Arc::new(Progress::default());
@@ -42,10 +42,10 @@ pub(super) async fn check(arena: &Arena, writes: u64, seed: u64) -> Result<()> {
     }
     let acknowledged = || progress.acknowledged.load(Ordering::Relaxed);
     let tormented = async {
-        arena.torment(&Fault::OF_LEDGER, &objects, count).await?;
+        arena.torment(faults, &objects, count).await?;
         let mut round = seed;
         while acknowledged() < writes && !writers.iter().any(|writer| writer.is_finished()) {
-            arena.torment(&[&shuffled(round)[..], &Fault::OF_LEDGER].concat(), &objects, count).await?;
+            arena.torment(&[&shuffled(round)[..], faults].concat(), &objects, count).await?;
             let calm = Instant::now();
             while calm.elapsed() < CALM && acknowledged() < writes {
                 tokio::time::sleep(PAUSE).await;

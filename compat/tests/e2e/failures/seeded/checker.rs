@@ -130,7 +130,7 @@ pub(super) fn one_writer_at_a_time(file: &str) -> Result<()> {
 fn each_kind_of_violation_is_found() {
     let probes = [(Client::Internet, "shop"), (Client::Guest(CLOUD), "vault"), (Client::Pod(CLOUD), GATEWAY)]
         .map(|(client, app)| Probe { client, app, target: String::new() });
-    let mut checker = Checker::new(Sites { servers: 1 }, &probes);
+    let mut checker = Checker::new(Sites::in_cloud(1), &probes);
     for (index, body) in ["wiki-a", "vault-a", "192.0.2.101"].into_iter().enumerate() {
         assert!(checker.record(index, Ok(body.to_owned())).is_err(), "{body}");
     }

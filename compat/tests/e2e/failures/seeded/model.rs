@@ -15,12 +15,19 @@ const NODE_3: Member = Member::Node(3);
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Sites {
     pub(super) servers: u8,
+    /// Whether each home has a further server, which is no node and fails only with its line.
+    pub(super) home_servers: bool,
 }
 
 impl Sites {
+    pub(super) fn in_cloud(servers: u8) -> Self {
+        Self { servers, home_servers: false }
+    }
+
     pub(super) fn layout(self) -> Layout {
         let homes = [2, 1].map(|nodes| Home { nodes, nat: Nat::FullyRandom, ..Home::default() }).to_vec();
-        Layout { servers: self.servers, servers_are_nodes: true, homes, ..Layout::default() }
+        let servers = self.servers + 2 * u8::from(self.home_servers);
+        Layout { servers, servers_are_nodes: true, homes, ..Layout::default() }
     }
 
     pub(super) fn servers(self) -> Vec<Member> {
@@ -136,9 +143,11 @@ impl Model {
     }
 
     pub(super) fn has_quorum(&self) -> bool {
-        self.most_servers(|server| {
-            self.is_free(server, &[Fault::PowerOff, Fault::Starved, Fault::ServerDown])
-        })
+        let has_second_vote = !self.sites.home_servers || self.has_line(&NODE_1) || self.has_line(&NODE_3);
+        has_second_vote
+            && self.most_servers(|server| {
+                self.is_free(server, &[Fault::PowerOff, Fault::Starved, Fault::ServerDown])
+            })
     }
 
     pub(super) fn has_cloud_server(&self) -> bool {
@@ -185,7 +194,7 @@ impl Model {
 #[test]
 fn a_home_without_its_line_has_to_use_the_replicas_that_it_knew() {
     let [near, new, far] = [NODE_2, NODE_1, NODE_3].map(|node| Replica { node, name: "shop-a".to_owned() });
-    let mut model = Model::new(Sites { servers: 1 });
+    let mut model = Model::new(Sites::in_cloud(1));
     model.used(&NODE_1, &near);
     model.used(&NODE_1, &far);
     model.set(&Fault::ServerDown(CLOUD), true);
@@ -202,7 +211,7 @@ fn a_home_without_its_line_has_to_use_the_replicas_that_it_knew() {
 #[test]
 fn a_replica_that_died_in_sight_of_the_servers_is_not_known_at_its_return() {
     let replica = Replica { node: NODE_2, name: "shop-a".to_owned() };
-    let mut model = Model::new(Sites { servers: 1 });
+    let mut model = Model::new(Sites::in_cloud(1));
     model.used(&NODE_1, &replica);
     model.set(&Fault::PowerOff(NODE_2), true);
     model.set(&Fault::LineCut(HOME), true);

@@ -133,7 +133,7 @@ impl Schedule {
 
 #[test]
 fn a_seed_repeats_its_faults_and_all_of_them_end() {
-    let episode = |seed| Schedule::new(seed, Sites { servers: 3 }).episode();
+    let episode = |seed| Schedule::new(seed, Sites::in_cloud(3)).episode();
     for seed in 0..100 {
         let steps = episode(seed);
         assert_eq!(steps, episode(seed));
