@@ -27,6 +27,10 @@ enum Part {
     AddOns,
     /// The controllers beside it, with a thousand VIPs on a hundred nodes that are only in the API.
     Scale,
+    /// Servers in three sites, of which the leader's is lost (needs root).
+    Sites,
+    /// The same servers, left alone for half an hour (needs root).
+    QuietSites,
     /// Dev clusters: VIPs answered, programmed, announced, moved and repaired (needs root). Includes `failover`.
     Vip,
     /// Dev clusters whose nodes die, also with the leading controllers or API server (needs root).
@@ -50,6 +54,8 @@ impl Part {
             Self::RealObjects => ("real-objects", "the API server on real objects"),
             Self::AddOns => ("add-ons", "the API server with add-ons"),
             Self::Scale => ("scale", "the controllers in a large cluster"),
+            Self::Sites => ("sites", "servers in three sites"),
+            Self::QuietSites => ("quiet-sites", "idle servers in three sites"),
             Self::Vip => ("vip", "virtual IPs"),
             Self::Failover => ("failover", "the VIP of a node that dies"),
             Self::Bgp => ("bgp", "a VIP that is advertised by BGP"),
@@ -64,7 +70,7 @@ impl Part {
 #[derive(Debug, Parser)]
 struct Options {
     /// A part to measure; may be repeated. All of them unless given.
-    #[arg(long = "part", value_enum, default_values_t = [Part::Api, Part::RealObjects, Part::AddOns, Part::Scale, Part::Vip, Part::Bgp, Part::Ha, Part::ApiVip, Part::Mesh, Part::PolicyCompiler])]
+    #[arg(long = "part", value_enum, default_values_t = [Part::Api, Part::RealObjects, Part::AddOns, Part::Scale, Part::Sites, Part::QuietSites, Part::Vip, Part::Bgp, Part::Ha, Part::ApiVip, Part::Mesh, Part::PolicyCompiler])]
     parts: Vec<Part>,
     /// The litek8s binary to measure.
     #[arg(long, default_value = "target/release/litek8s")]
@@ -75,6 +81,9 @@ struct Options {
     /// Seconds each throughput figure is measured for.
     #[arg(long, default_value_t = 5)]
     seconds: u64,
+    /// The duration of the part `quiet-sites`.
+    #[arg(long, default_value_t = 30)]
+    quiet_minutes: u64,
     /// Objects in the list scenario.
     #[arg(long, default_value_t = 10_000)]
     objects: usize,
@@ -157,6 +166,8 @@ async fn main() -> anyhow::Result<()> {
             Part::RealObjects => scenario::real_objects(&mut report, &binary, &options).await?,
             Part::AddOns => scenario::add_ons(&mut report, &binary, &options).await?,
             Part::Scale => scenario::scale(&mut report, &binary).await?,
+            Part::Sites => scenario::sites(&mut report, &binary, options.rounds).await?,
+            Part::QuietSites => scenario::quiet_sites(&mut report, &binary, options.quiet_minutes).await?,
             Part::Vip => {
                 scenario::vip(&mut report, &binary).await?;
                 scenario::moves(&mut report, &binary).await?;
