@@ -223,7 +223,8 @@ def node_return(release: Release, node: str) -> None:
     def agrees() -> None:
         shown = cluster.nodes[node].shell("ip -oneline address show dev eth1")
         for address, vip in release.vips().items():
-            expect((f" {address}/" in shown) == (vip["spec"]["node"] == node), f"{address}: {shown}")
+            is_own = (vip["spec"]["node"], vip["spec"]["interface"]) == (node, "eth1")
+            expect((f" {address}/" in shown) == is_own, f"{address}: {shown}")
 
     eventually(f"{node} to have exactly its own VIPs", agrees)
 

@@ -204,7 +204,7 @@ async fn frr_follows_the_holder_also_without_a_server() -> Result<()> {
     let sample = SAMPLE
         .replace("4200000000", "4200000001")
         .replace("advertiseFrom: ReadyNodes", "localPreference: 200");
-    let (site, _router) = Site::start("bgpfrr", 2, routers::frr, &sample).await?;
+    let (site, router) = Site::start("bgpfrr", 2, routers::frr, &sample).await?;
     let Site { cluster, .. } = &site;
     let announcement = format!("arp saddr ip {0} arp daddr ip {0}", VIPS[0]);
     let arp = Counters::of_arp(cluster, &Member::Outside, &[("announced", announcement.as_str())])?;
@@ -218,7 +218,14 @@ async fn frr_follows_the_holder_also_without_a_server() -> Result<()> {
     site.await_served_by_holders()?;
     await_checkpoint(cluster, &others[0])?;
     cluster.lab.kill(Role::Apiserver, &Member::Server)?;
-    cluster.lab.reboot(&others[0]).await?;
+    // A power cut, after which the router has no routes to keep.
+    cluster.lab.power_off(&others[0]).await?;
+    drop(router);
+    cluster
+        .run(&Member::Outside, &["sh", "-ec", "ip -4 route flush proto bgp; ip -6 route flush proto bgp"])?;
+    site.await_served_by(&[])?;
+    cluster.lab.start(&others[0]).await?;
+    let _router = routers::frr(cluster)?;
     site.await_served_by(&others).context("after a boot without a server")?;
     ensure!(arp.read(cluster, "announced")? == 0, "the VIP was announced by ARP");
     cluster.passed()
