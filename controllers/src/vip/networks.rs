@@ -78,6 +78,15 @@ impl Network<'_> {
         if self.bgp.is_some() { self.cidr.max_prefix_len() } else { self.cidr.prefix_len() }
     }
 
+    /// Whether two nodes have the same router, so that each can probe the other's VIPs.
+    pub(crate) fn are_neighbours(&self, one: &str, other: &str) -> bool {
+        let router = |node: &str| {
+            let own = self.bgp.iter().flat_map(|bgp| &bgp.node_gateways).find(|own| own.node_name == node);
+            own.map_or(Some(self.gateway), |own| cidr::address(&own.gateway_ip))
+        };
+        router(one) == router(other)
+    }
+
     /// Whether the successors of a VIP advertise it too.
     pub(crate) fn is_anycast(&self, has_egress: bool) -> bool {
         self.bgp.as_ref().is_some_and(|bgp| bgp.is_anycast(has_egress))

@@ -141,6 +141,7 @@ fn choose_nodes<'a>(allocator: &'a Allocator<'a>, rules: &Rules, tables: &[Table
                     && totals.of(node) < rules.slots.capacity()
                     && by_service[vip.service].of(node) < rules.limit
                     && failover.capable.contains(*node)
+                    && (vip.is_anycast() || network.are_neighbours(node, &vip.object.spec.node))
                     && allocator.unfit(network, node).is_none()
             };
             let listed = || vip.listed.iter().map(|listed| listed.node.as_str()).filter(is_possible);

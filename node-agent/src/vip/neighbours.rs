@@ -100,9 +100,9 @@ impl Neighbours {
     pub(crate) fn network(&mut self, change: Change<VipNetwork>) {
         match change {
             Change::Reset(all) => {
-                self.networks = all.into_iter().map(|network| vips::network_on(network, &self.own)).collect();
+                self.networks = all.into_iter().map(|network| (network.name_any(), network.spec)).collect();
             }
-            Change::Apply(network) => self.networks.extend([vips::network_on(network, &self.own)]),
+            Change::Apply(network) => drop(self.networks.insert(network.name_any(), network.spec)),
             Change::Delete(network) => drop(self.networks.remove(&network.name_any())),
         }
     }
@@ -157,7 +157,7 @@ impl Neighbours {
                 continue;
             }
             let Some(spec) = self.networks.get(name) else { continue };
-            let Ok(router) = spec.gateway_ip.parse::<IpAddr>() else { continue };
+            let Ok(router) = spec.gateway_on(&self.own).parse::<IpAddr>() else { continue };
             self.routers.insert(name.clone(), (router, Record::default()));
             questions.push((spec.interface_on(&self.own).to_owned(), router));
         }
@@ -262,7 +262,7 @@ impl Neighbours {
         let used: BTreeSet<&String> =
             self.held.values().chain(self.asked.keys().map(|(_, name)| name)).collect();
         let routers = used.into_iter().filter_map(|name| {
-            let router = self.networks.get(name)?.gateway_ip.parse().ok()?;
+            let router = self.networks.get(name)?.gateway_on(&self.own).parse().ok()?;
             let record = self.routers.get(name).filter(|(before, _)| *before == router);
             Some((name.clone(), (router, record.map(|(_, record)| *record).unwrap_or_default())))
         });
@@ -347,7 +347,7 @@ impl Neighbours {
             });
             Some(Target {
                 interface: spec.interface_on(&self.own).to_owned(),
-                router: spec.gateway_ip.parse().ok()?,
+                router: spec.gateway_on(&self.own).parse().ok()?,
                 vip: place.address,
                 addresses: own.chain(further.take(FURTHER_VIPS).map(|other| other.address)).collect(),
             })
@@ -359,8 +359,12 @@ impl Neighbours {
     /// Whether this node is among the monitors of `node` on a network.
     fn watches(&self, network: &str, node: &str) -> bool {
         let Some(spec) = self.networks.get(network) else { return false };
-        let on =
-            |node: &Seen| spec.node_selector.as_ref().is_none_or(|selector| selector.matches(&node.labels));
+        // Probes do not reach the nodes behind another router.
+        let router = spec.gateway_on(node);
+        let on = |other: &Seen| {
+            spec.gateway_on(&other.name) == router
+                && spec.node_selector.as_ref().is_none_or(|selector| selector.matches(&other.labels))
+        };
         if !self.nodes.get(&self.own).is_some_and(on) {
             return false;
         }

@@ -298,3 +298,22 @@ fn three_nodes_of_the_network_watch_over_each_whoever_asks() {
         }
     }
 }
+
+#[test]
+fn the_advertisers_of_an_anycast_vip_are_probed_themselves_within_their_rack() {
+    let (mut neighbours, own) = (neighbours(), IpAddr::from([192, 0, 2, 2]));
+    neighbours.node(Change::Apply(Seen { addresses: [own].into(), ..node("b", "1") }));
+    let mut address = vip("y", "b", "203.0.113.11");
+    address.spec.virtual_cidr = format!("{Y}/32");
+    neighbours.placement(Change::Apply(Arc::new(VipPlacement::new(address, Vec::new()))));
+    for (bgp, probed) in [
+        (json!({"advertiseFrom": "ReadyNodes"}), vec![own, ROUTER]),
+        (json!({"advertiseFrom": "Holder"}), vec![Y, ROUTER]),
+        (json!({"nodeGateways": [{"nodeName": "b", "gatewayIP": "192.0.2.1"}]}), vec![ROUTER]),
+    ] {
+        let mut routed = network("public", &json!([]), &json!(null));
+        routed.spec.bgp = serde_json::from_value(bgp).unwrap();
+        neighbours.network(Change::Apply(routed));
+        assert_eq!(neighbours.tick(Instant::now())["eth1"], probed);
+    }
+}

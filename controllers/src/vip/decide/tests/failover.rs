@@ -214,3 +214,20 @@ fn a_silent_node_among_live_ones_keeps_a_vip_until_its_kernel_has_dropped_it() {
     assert_eq!(world.after(59), "a: .10#1 NodeSilent");
     assert_eq!(world.after(1), "b: .10#1 Ready");
 }
+
+#[test]
+fn a_node_of_another_rack_advertises_with_the_holder_but_cannot_succeed_it() {
+    for (from, expected) in [("ReadyNodes", "c"), ("Holder", "b")] {
+        let mut world = World::new("Cluster", &[10], &[("a", 2), ("c", 1)]);
+        let bgp = serde_json::json!({"advertiseFrom": from, "nodeGateways": [{"nodeName": "c", "gatewayIP": "192.0.2.1"}]});
+        world.details.bgp.insert("public".into(), serde_json::from_value(bgp).unwrap());
+        world.after(0);
+        assert_eq!(world.successors(), [expected]);
+        let lost =
+            |world: &World| decide_all(&world.facts, &world.details, &world.memory).1.lost_advertisers.len();
+        world.endpoints(&[("a", 2)]);
+        assert_eq!(lost(&world), 0, "a live node withdraws its route");
+        world.fail(&[expected], Outage::Dead);
+        assert_eq!(lost(&world), usize::from(from == "ReadyNodes"));
+    }
+}
