@@ -47,6 +47,10 @@ metadata:
     app.kubernetes.io/managed-by: Helm
     helm.sh/chart: litek8s-0.2.0
 ---
+# CustomResourceDefinition bgppeers.netwrangler.dev, kept at uninstall
+---
+# CustomResourceDefinition meshpeers.litek8s.dev, kept at uninstall
+---
 # CustomResourceDefinition vipaddresses.netwrangler.dev, kept at uninstall
 ---
 # CustomResourceDefinition vipconfigs.netwrangler.dev, kept at uninstall
@@ -73,7 +77,7 @@ metadata:
     helm.sh/chart: litek8s-0.2.0
 rules:
   - apiGroups: [netwrangler.dev]
-    resources: [vipaddresses, vipconfigs, vipgateways, vipguards, vipnetworks, viproutes]
+    resources: [bgppeers, vipaddresses, vipconfigs, vipgateways, vipguards, vipnetworks, viproutes]
     verbs: [list, watch]
   - apiGroups: [netwrangler.dev]
     resources: [vipaddresses/status]
@@ -102,6 +106,8 @@ rules:
   - apiGroups: [apiextensions.k8s.io]
     resources: [customresourcedefinitions]
     resourceNames:
+      - meshpeers.litek8s.dev
+      - bgppeers.netwrangler.dev
       - vipaddresses.netwrangler.dev
       - vipconfigs.netwrangler.dev
       - vipgateways.netwrangler.dev
@@ -129,13 +135,13 @@ rules:
     resources: [servicecidrs]
     verbs: [list]
   - apiGroups: [netwrangler.dev]
-    resources: [vipconfigs, vipnetworks]
+    resources: [bgppeers, vipconfigs, vipnetworks]
     verbs: [list, watch]
   - apiGroups: [netwrangler.dev]
     resources: [vipaddresses, vipguards]
     verbs: [list, watch, create, patch, delete]
   - apiGroups: [netwrangler.dev]
-    resources: [vipconfigs/status, vipnetworks/status, vipaddresses/status]
+    resources: [bgppeers/status, vipconfigs/status, vipnetworks/status, vipaddresses/status]
     verbs: [patch]
   - apiGroups: [""]
     resources: [services/status]
@@ -220,6 +226,11 @@ rules:
   - apiGroups: [coordination.k8s.io]
     resources: [leases]
     verbs: [create, patch]
+  # The passwords of BGP sessions.
+  - apiGroups: [""]
+    resources: [secrets]
+    resourceNames: [netwrangler-bgp]
+    verbs: [list, watch]
 ---
 # Source: litek8s/templates/controllers-rbac.yaml
 apiVersion: rbac.authorization.k8s.io/v1

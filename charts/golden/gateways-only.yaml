@@ -40,7 +40,7 @@ metadata:
     helm.sh/chart: litek8s-0.2.0
 rules:
   - apiGroups: [netwrangler.dev]
-    resources: [vipaddresses, vipconfigs, vipgateways, vipguards, vipnetworks, viproutes]
+    resources: [bgppeers, vipaddresses, vipconfigs, vipgateways, vipguards, vipnetworks, viproutes]
     verbs: [list, watch]
   - apiGroups: [netwrangler.dev]
     resources: [vipaddresses/status]
@@ -69,6 +69,8 @@ rules:
   - apiGroups: [apiextensions.k8s.io]
     resources: [customresourcedefinitions]
     resourceNames:
+      - meshpeers.litek8s.dev
+      - bgppeers.netwrangler.dev
       - vipaddresses.netwrangler.dev
       - vipconfigs.netwrangler.dev
       - vipgateways.netwrangler.dev
@@ -159,6 +161,11 @@ rules:
   - apiGroups: [coordination.k8s.io]
     resources: [leases]
     verbs: [create, patch]
+  # The passwords of BGP sessions.
+  - apiGroups: [""]
+    resources: [secrets]
+    resourceNames: [netwrangler-bgp]
+    verbs: [list, watch]
 ---
 # Source: litek8s/templates/controllers-rbac.yaml
 apiVersion: rbac.authorization.k8s.io/v1

@@ -61,7 +61,7 @@ metadata:
     helm.sh/chart: litek8s-0.2.0
 rules:
   - apiGroups: [netwrangler.dev]
-    resources: [vipaddresses, vipconfigs, vipgateways, vipguards, vipnetworks, viproutes]
+    resources: [bgppeers, vipaddresses, vipconfigs, vipgateways, vipguards, vipnetworks, viproutes]
     verbs: [list, watch]
   - apiGroups: [netwrangler.dev]
     resources: [vipaddresses/status]
@@ -94,6 +94,8 @@ rules:
   - apiGroups: [apiextensions.k8s.io]
     resources: [customresourcedefinitions]
     resourceNames:
+      - meshpeers.litek8s.dev
+      - bgppeers.netwrangler.dev
       - vipaddresses.netwrangler.dev
       - vipconfigs.netwrangler.dev
       - vipgateways.netwrangler.dev
@@ -121,13 +123,13 @@ rules:
     resources: [servicecidrs]
     verbs: [list]
   - apiGroups: [netwrangler.dev]
-    resources: [vipconfigs, vipnetworks]
+    resources: [bgppeers, vipconfigs, vipnetworks]
     verbs: [list, watch]
   - apiGroups: [netwrangler.dev]
     resources: [vipaddresses, vipguards]
     verbs: [list, watch, create, patch, delete]
   - apiGroups: [netwrangler.dev]
-    resources: [vipconfigs/status, vipnetworks/status, vipaddresses/status]
+    resources: [bgppeers/status, vipconfigs/status, vipnetworks/status, vipaddresses/status]
     verbs: [patch]
   - apiGroups: [""]
     resources: [services/status]
@@ -145,6 +147,12 @@ rules:
     verbs: [list, watch, patch]
   - apiGroups: [""]
     resources: [nodes/status]
+    verbs: [patch]
+  - apiGroups: [litek8s.dev]
+    resources: [meshpeers]
+    verbs: [list, watch]
+  - apiGroups: [litek8s.dev]
+    resources: [meshpeers/status]
     verbs: [patch]
   # Whether the node of a gateway's pod is dead or cut off.
   - apiGroups: [""]
@@ -219,6 +227,11 @@ rules:
   - apiGroups: [coordination.k8s.io]
     resources: [leases]
     verbs: [create, patch]
+  # The passwords of BGP sessions.
+  - apiGroups: [""]
+    resources: [secrets]
+    resourceNames: [netwrangler-bgp]
+    verbs: [list, watch]
 ---
 # Source: litek8s/templates/controllers-rbac.yaml
 apiVersion: rbac.authorization.k8s.io/v1
@@ -616,10 +629,10 @@ spec:
     - expression: >-
         request.resource.resource != "nodes"
         || (object.spec == oldObject.spec && variables.labels == variables.labelsBefore
-        && variables.annotations.all(name, name.matches("^litek8s[.]dev/wireguard-(public-key|endpoint|peers|punch)$")
+        && variables.annotations.all(name, name.matches("^litek8s[.]dev/wireguard-(public-key|endpoint|peers|punch|external-sessions)$")
         || (name in variables.annotationsBefore && variables.annotationsBefore[name] == variables.annotations[name]))
         && variables.annotationsBefore.all(name, name in variables.annotations
-        || name.matches("^litek8s[.]dev/wireguard-(public-key|endpoint|peers|punch)$")))
+        || name.matches("^litek8s[.]dev/wireguard-(public-key|endpoint|peers|punch|external-sessions)$")))
       message: of a Node an agent may only change the status and how others reach it
 ---
 # Source: litek8s/templates/agent-policy.yaml

@@ -47,6 +47,10 @@ metadata:
     app.kubernetes.io/managed-by: Helm
     helm.sh/chart: litek8s-0.2.0
 ---
+# CustomResourceDefinition bgppeers.netwrangler.dev, kept at uninstall
+---
+# CustomResourceDefinition meshpeers.litek8s.dev, kept at uninstall
+---
 # CustomResourceDefinition vipaddresses.netwrangler.dev, kept at uninstall
 ---
 # CustomResourceDefinition vipconfigs.netwrangler.dev, kept at uninstall
@@ -79,7 +83,7 @@ metadata:
     helm.sh/chart: litek8s-0.2.0
 rules:
   - apiGroups: [netwrangler.dev]
-    resources: [vipaddresses, vipconfigs, vipgateways, vipguards, vipnetworks, viproutes]
+    resources: [bgppeers, vipaddresses, vipconfigs, vipgateways, vipguards, vipnetworks, viproutes]
     verbs: [list, watch]
   - apiGroups: [netwrangler.dev]
     resources: [vipaddresses/status]
@@ -114,6 +118,8 @@ rules:
   - apiGroups: [apiextensions.k8s.io]
     resources: [customresourcedefinitions]
     resourceNames:
+      - meshpeers.litek8s.dev
+      - bgppeers.netwrangler.dev
       - vipaddresses.netwrangler.dev
       - vipconfigs.netwrangler.dev
       - vipgateways.netwrangler.dev
@@ -233,6 +239,11 @@ rules:
   - apiGroups: [coordination.k8s.io]
     resources: [leases]
     verbs: [create, patch]
+  # The passwords of BGP sessions.
+  - apiGroups: [""]
+    resources: [secrets]
+    resourceNames: [netwrangler-bgp]
+    verbs: [list, watch]
 ---
 # Source: litek8s/templates/controllers-rbac.yaml
 apiVersion: rbac.authorization.k8s.io/v1

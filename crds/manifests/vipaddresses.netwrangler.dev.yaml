@@ -259,6 +259,14 @@ spec:
                 maxLength: 17
                 nullable: true
                 type: string
+              lostAdvertisers:
+                description: |-
+                  How often a successor was removed that could not withdraw its BGP route. Each time the others lower their
+                  MULTI_EXIT_DISC, so that routers stop using that route. Written by the controller.
+                format: int64
+                maximum: 4294967295.0
+                minimum: 1.0
+                type: integer
               nextNode:
                 description: |-
                   The Node that gets the VIP next. The controller sets it just before deleting this VipAddress, so that the next
@@ -273,8 +281,8 @@ spec:
                 type: integer
               successors:
                 description: |-
-                  The nodes that take the VIP, in this order, if its node is absent while no API server answers. Written by the
-                  controller.
+                  The nodes that take the VIP, in this order, if its node is absent while no API server answers. With
+                  `bgp.advertiseFrom: ReadyNodes` they advertise it all the time. Written by the controller.
                 items:
                   description: A node that takes a VIP whose holder is absent while no API server answers.
                   properties:
@@ -320,7 +328,7 @@ spec:
                   - routeTable
                   - routingPriority
                   type: object
-                maxItems: 8
+                maxItems: 63
                 type: array
               wantedMove:
                 description: A pending rebalancing move, if any. Written by the controller.
