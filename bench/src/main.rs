@@ -41,6 +41,8 @@ enum Part {
     Ha,
     /// Dev clusters of nodes behind NATs: pods that talk, and paths that change (needs root); a thousand nodes on paper.
     Mesh,
+    /// The throughput of a Service whose pod sees its client's address, beside one with source NAT (needs root).
+    ClientAddress,
     /// The compiler of network policies, with 10,000 pods and 1,000 policies on paper.
     PolicyCompiler,
 }
@@ -61,6 +63,7 @@ impl Part {
             Self::Bgp => ("bgp", "a VIP that is advertised by BGP"),
             Self::Ha => ("ha", "several API servers"),
             Self::Mesh => ("mesh", "the mesh"),
+            Self::ClientAddress => ("client-address", "keeping the client's address"),
             Self::PolicyCompiler => ("policy-compiler", "the compiler of network policies"),
         }
     }
@@ -70,7 +73,7 @@ impl Part {
 #[derive(Debug, Parser)]
 struct Options {
     /// A part to measure; may be repeated. All of them unless given.
-    #[arg(long = "part", value_enum, default_values_t = [Part::Api, Part::RealObjects, Part::AddOns, Part::Scale, Part::Sites, Part::QuietSites, Part::Vip, Part::Bgp, Part::Ha, Part::ApiVip, Part::Mesh, Part::PolicyCompiler])]
+    #[arg(long = "part", value_enum, default_values_t = [Part::Api, Part::RealObjects, Part::AddOns, Part::Scale, Part::Sites, Part::QuietSites, Part::Vip, Part::Bgp, Part::Ha, Part::ApiVip, Part::Mesh, Part::ClientAddress, Part::PolicyCompiler])]
     parts: Vec<Part>,
     /// The litek8s binary to measure.
     #[arg(long, default_value = "target/release/litek8s")]
@@ -93,7 +96,7 @@ struct Options {
     /// A folder with CustomResourceDefinitions and their objects for the part `add-ons`; may be repeated.
     #[arg(long, default_values = ["crds", "docs/samples"])]
     manifests: Vec<PathBuf>,
-    /// Runs whose median is taken in the parts `real-objects` and `add-ons`.
+    /// Runs whose median is taken in the parts `real-objects`, `add-ons` and `client-address`.
     #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u32).range(1..))]
     runs: u32,
     /// Clusters whose median is taken in the mesh scenario.
@@ -176,6 +179,9 @@ async fn main() -> anyhow::Result<()> {
             Part::Bgp => scenario::bgp(&mut report, &binary, options.rounds).await?,
             Part::Ha => scenario::ha(&mut report, &binary).await?,
             Part::PolicyCompiler => scenario::policy_compiler(&mut report)?,
+            Part::ClientAddress => {
+                scenario::client_address(&mut report, &binary, options.seconds, options.runs).await?
+            }
             Part::Mesh => {
                 scenario::mesh_scale(&mut report)?;
                 scenario::mesh_throughput(&mut report, &binary, options.seconds).await?;

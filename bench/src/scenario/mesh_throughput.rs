@@ -88,8 +88,16 @@ fn carry(
 ) -> anyhow::Result<(f64, f64)> {
     let at = SocketAddr::new(address, PORT);
     let listener = lab.namespace(to)?.run(|| TcpListener::bind(at))??;
-    let mut sends = lab.namespace(from)?.run(|| TcpStream::connect_timeout(&at, HANG))??;
-    let (mut hears, _) = listener.accept()?;
+    let sends = lab.namespace(from)?.run(|| TcpStream::connect_timeout(&at, HANG))??;
+    transfer(sends, listener.accept()?.0, span)
+}
+
+/// Sends for `span`. Returns bytes per second, and the machine's CPU seconds per gigabyte.
+pub(super) fn transfer(
+    mut sends: TcpStream,
+    mut hears: TcpStream,
+    span: Duration,
+) -> anyhow::Result<(f64, f64)> {
     let (cost, begin) = (busy()?, Instant::now());
     let sender = std::thread::spawn(move || -> std::io::Result<()> {
         let block = vec![0; BLOCK];

@@ -5,6 +5,8 @@
 mod bgp;
 #[path = "failures/boot.rs"]
 mod boot;
+#[path = "failures/client_address.rs"]
+mod client_address;
 #[path = "failures/diagnosis.rs"]
 mod diagnosis;
 #[path = "failures/egress.rs"]

@@ -15,11 +15,12 @@ pub const MANUAL_FIX: &str = "With iptables, Docker or ufw, run `iptables -I INP
     /etc/ufw/before.rules; likewise for IPv6. With nftables, begin the input and forward chains in the firewall's \
     configuration (/etc/nftables.conf) with `iifname \"litek8s*\" accept; oifname \"litek8s*\" ct state \
     established,related accept; oifname \"litek8s*\" ct status dnat accept`. With firewalld, run `firewall-cmd \
-    --permanent --zone=trusted --add-interface=litek8s{0,-wg,-dns}; firewall-cmd --reload`";
+    --permanent --zone=trusted --add-interface=litek8s{0,-wg,-dns,-vx,-gw}; firewall-cmd --reload`";
 
 const BRIDGE: &str = "litek8s0";
-/// The pods' bridge, the mesh, and the link to the node's DNS server.
-pub(crate) const INTERFACES: [&str; 3] = [BRIDGE, "litek8s-wg", "litek8s-dns"];
+/// The pods' bridge, the mesh, the link to the node's DNS server, and the tunnels for the clients of Services and of
+/// gateways.
+pub(crate) const INTERFACES: [&str; 5] = [BRIDGE, "litek8s-wg", "litek8s-dns", "litek8s-vx", "litek8s-gw"];
 
 /// A port of the machine, written `6443/tcp`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -19,7 +19,7 @@ use rtnetlink::packet_route::rule::RuleMessage;
 use rtnetlink::packet_route::{AddressFamily, RouteNetlinkMessage as Message};
 
 use crate::links::{delete_link, link_named, list_links, switch_on};
-use crate::routing::{FoundAddress, Names, read_address};
+use crate::routing::{FoundAddress, Names, read_address, read_any_rule};
 use crate::rtnl::Rtnl;
 use crate::{KernelError, Netns};
 pub use model::{PolicyAction, PolicyRoute, PolicyRule, Routing, Vxlan};
@@ -110,6 +110,20 @@ impl PolicyRouting {
         addresses: &BTreeSet<IpAddr>,
     ) -> Result<BTreeMap<IpAddr, Result<NextHop, String>>, KernelError> {
         crate::resolve::resolve(&self.rtnl, addresses, 0, &BTreeSet::new()).await
+    }
+
+    /// The bits that are set in any mark that a rule of another protocol matches.
+    ///
+    /// # Errors
+    /// When the rules cannot be read.
+    pub async fn foreign_marks(&self) -> Result<u32, KernelError> {
+        let all = self.rtnl.dump(Message::GetRule(RuleMessage::default()), "rules").await?;
+        let rules = all
+            .iter()
+            .filter_map(|one| if let Message::NewRule(rule) = one { read_any_rule(rule) } else { None });
+        Ok(rules
+            .filter(|(_, protocol, _)| *protocol != self.protocol)
+            .fold(0, |bits, (rule, ..)| bits | rule.mark))
     }
 
     /// All rules, and the routes of our protocol.

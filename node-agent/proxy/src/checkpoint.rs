@@ -8,6 +8,7 @@ use std::sync::Arc;
 use k8s_openapi::api::core::v1::Service;
 use k8s_openapi::api::discovery::v1::EndpointSlice;
 use kube::Resource;
+use litek8s_crds::client_address::ANNOTATION_PRESERVE;
 use litek8s_daemon::checkpoint::Checkpoint;
 use litek8s_podspec::failover::ANNOTATION_CUT_OFF_ENDPOINTS;
 use serde::{Deserialize, Serialize, Serializer};
@@ -68,7 +69,7 @@ fn trimmed<K: Resource + Clone + Serialize, S: Serializer>(
         let metadata = object.meta_mut();
         metadata.owner_references = None;
         if let Some(annotations) = &mut metadata.annotations {
-            annotations.retain(|key, _| key == ANNOTATION_CUT_OFF_ENDPOINTS);
+            annotations.retain(|key, _| key == ANNOTATION_CUT_OFF_ENDPOINTS || key == ANNOTATION_PRESERVE);
         }
         object
     }))

@@ -68,6 +68,14 @@ pub(crate) struct Claim {
     pub(crate) service: Arc<ServiceKey>,
 }
 
+/// Which clients keep their addresses on the way to a pod on another node.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Preserved {
+    /// This node, at its own ports. With `externalTrafficPolicy: Local`, no client outside is sent there.
+    Node,
+    All,
+}
+
 /// One address and port of a Service.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Frontend {
@@ -81,6 +89,7 @@ pub(crate) struct Frontend {
     pub(crate) action: Option<Action>,
     /// Takes the place of `action` for clients that are neither this node nor its pods.
     pub(crate) outside: Option<Action>,
+    pub(crate) preserved: Option<Preserved>,
     /// For UDP, the endpoints with which existing flows may stay; sorted.
     pub(crate) serving: Arc<[SocketAddr]>,
     /// Whether an endpoint is known not to answer, so that connections may be waiting for it.
@@ -147,6 +156,8 @@ pub(crate) struct Compiled {
     pub(crate) skipped_ips: Vec<IpAddr>,
     /// The cluster IPs of a Service that another proxy implements. If this node has one, node ports keep off it.
     pub(crate) foreign_ips: Vec<IpAddr>,
+    /// Whether it needs the tunnel for clients' addresses.
+    pub(crate) needs_tunnel: bool,
     pub(crate) health_check: Option<HealthCheck>,
     /// Its pods on this node's own network.
     pub(crate) host_pods: BTreeSet<Target>,

@@ -24,7 +24,6 @@ use tokio::sync::{oneshot, watch};
 
 use crate::inputs::{HostPorts, PortOwners};
 use decide::{Claim, Decision, MachinePorts};
-pub(crate) use report::withdraw;
 
 /// How often the machine's sockets are read while a Service asks for a port. The kernel has no event for a new one.
 const INTERVAL: Duration = Duration::from_secs(2);

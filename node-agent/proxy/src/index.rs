@@ -11,7 +11,7 @@ use k8s_openapi::api::discovery::v1::EndpointSlice;
 use litek8s_client::Change;
 use litek8s_reachability::Reachability;
 
-use crate::compile::{NodeFacts, api_service, compile};
+use crate::compile::{NodeFacts, api_service, compile, preserved};
 use crate::frontend::Compiled;
 use crate::inputs::{HostPorts, OwnPods, ServiceKey};
 use crate::ranking::{Suspects, Target};
@@ -61,6 +61,8 @@ pub(crate) struct Index {
     /// The Service of each slice, by the slice's own namespace and name: its label may change.
     owners: BTreeMap<ServiceKey, ServiceKey>,
     suspects: BTreeMap<ServiceKey, Suspects>,
+    /// The Services that need the tunnel for clients' addresses.
+    tunnelled: BTreeSet<ServiceKey>,
     missing: BTreeSet<Input>,
     /// The inputs for which the checkpoint stands in.
     restored: BTreeSet<Input>,
@@ -75,6 +77,7 @@ impl Index {
             slices: BTreeMap::new(),
             owners: BTreeMap::new(),
             suspects: BTreeMap::new(),
+            tunnelled: BTreeSet::new(),
             missing: [Input::Services, Input::EndpointSlices, Input::Nodes, Input::HostPorts].into(),
             restored: BTreeSet::new(),
             dirty: BTreeSet::new(),
@@ -92,6 +95,10 @@ impl Index {
     /// The inputs that have not been heard of yet.
     pub(crate) fn missing(&self) -> &BTreeSet<Input> {
         &self.missing
+    }
+
+    pub(crate) fn needs_tunnel(&self) -> bool {
+        !self.tunnelled.is_empty()
     }
 
     pub(crate) fn is_dirty(&self) -> bool {
@@ -152,17 +159,24 @@ impl Index {
             Change::Listed(all) => {
                 self.missing.remove(&Input::Services);
                 self.restored.remove(&Input::Services);
+                self.tunnelled.clear();
                 self.dirty.extend(std::mem::take(&mut self.services).into_keys());
                 all.into_iter().for_each(|service| self.apply_service(Change::Applied(service)));
             }
             Change::Applied(service) => {
                 let key = ServiceKey::of(&service.metadata);
+                if preserved(&service, &self.node.topology).is_some() {
+                    self.tunnelled.insert(key.clone());
+                } else {
+                    self.tunnelled.remove(&key);
+                }
                 self.services.insert(key.clone(), service);
                 self.dirty.insert(key);
             }
             Change::Deleted(service) => {
                 let key = ServiceKey::of(&service.metadata);
                 self.services.remove(&key);
+                self.tunnelled.remove(&key);
                 self.dirty.insert(key);
             }
         }

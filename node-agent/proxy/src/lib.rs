@@ -25,8 +25,10 @@ mod dataplane;
 mod health;
 mod host_ports;
 mod metrics;
+mod node_annotation;
 mod probes;
 mod run;
+mod tunnel;
 
 #[cfg(test)]
 mod objects;

@@ -15,6 +15,8 @@ pub(crate) struct ProxyMetrics {
     pub(crate) sync_failures: Counter,
     pub(crate) repairs: Counter,
     pub(crate) stale_flows: Counter,
+    pub(crate) tunnel_ready: Gauge,
+    pub(crate) tunnel_failures: Counter,
 }
 
 impl ProxyMetrics {
@@ -28,6 +30,8 @@ impl ProxyMetrics {
             sync_failures: Counter::default(),
             repairs: Counter::default(),
             stale_flows: Counter::default(),
+            tunnel_ready: Gauge::default(),
+            tunnel_failures: Counter::default(),
         };
         metrics.register(|registry| {
             let registry = registry.sub_registry_with_prefix("litek8s_proxy");
@@ -51,6 +55,10 @@ impl ProxyMetrics {
                 "UDP flows and unanswered connections that were deleted from conntrack",
                 own.stale_flows.clone(),
             );
+            let help = "1 while a Service needs the tunnel for clients' addresses, and the node has it";
+            registry.register("tunnel_ready", help, own.tunnel_ready.clone());
+            let help = "Failed attempts to make or remove the tunnel for clients' addresses";
+            registry.register("tunnel_failures", help, own.tunnel_failures.clone());
         });
         own
     }

@@ -6,6 +6,7 @@
 
 mod entry;
 mod layout;
+mod preserved;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -176,7 +177,10 @@ impl Ruleset {
     fn skeleton(&self) -> Table {
         let families =
             Family::ALL.into_iter().filter(|family| self.counts.contains_key(&Entry::Family(*family)));
-        let mut table = layout::skeleton(families, &self.pod_networks, self.taken_revision);
+        let mut table = layout::skeleton(families.clone(), &self.pod_networks, self.taken_revision);
+        if self.counts.contains_key(&Entry::Tunnel) {
+            families.for_each(|family| preserved::add_to(&mut table, family));
+        }
         if let Some(bits) = self.mark {
             layout::mark_translated(&mut table, bits);
         }

@@ -11,6 +11,8 @@ use std::path::Path;
 use anyhow::Context;
 use futures::future::BoxFuture;
 use litek8s_client::Client;
+use litek8s_crds::client_address::ANNOTATION_TUNNEL;
+use litek8s_crds::names::ANNOTATION_SERVICE_PORTS;
 use litek8s_daemon::checkpoint::Checkpoint;
 use litek8s_daemon::metrics::Metrics;
 use litek8s_kernel::{Netns, TableWriter};
@@ -22,10 +24,11 @@ use tokio_util::sync::CancellationToken;
 use crate::checkpoint::{self, Saved};
 use crate::dataplane::Dataplane;
 use crate::metrics::ProxyMetrics;
+use crate::node_annotation::NodeAnnotation;
 use crate::probes::Probes;
 use crate::ruleset::TABLE;
 use crate::topology::Topology;
-use crate::{ProxyOptions, api_service, host_ports};
+use crate::{ProxyOptions, api_service, host_ports, tunnel};
 use events::NodeWatches;
 use saved_state::SavedState;
 use task::Task;
@@ -134,13 +137,15 @@ impl Proxy {
         checkpoint::file(state_dir).remove().context("failed to remove the saved Services")
     }
 
-    /// Removes the proxy's table. A missing one is no error.
+    /// Removes the proxy's table and tunnel. What is missing is no error.
     ///
     /// # Errors
     /// When the kernel refuses.
     pub async fn cleanup() -> anyhow::Result<()> {
         let netns = Netns::current()?;
-        Ok(spawn_blocking(move || TableWriter::open(&netns, TABLE)?.remove()).await??)
+        let removed = tunnel::remove().await;
+        spawn_blocking(move || TableWriter::open(&netns, TABLE)?.remove()).await??;
+        removed
     }
 }
 
@@ -155,7 +160,9 @@ async fn serve(proxy: Proxy, to_save: watch::Sender<Saved>) -> anyhow::Result<()
         if let Err(error) = Proxy::cleanup().await {
             tracing::warn!(%error, "failed to remove the rules of Services; they stay in force");
         }
-        host_ports::withdraw(&client).await;
+        for key in [ANNOTATION_SERVICE_PORTS, ANNOTATION_TUNNEL] {
+            NodeAnnotation::new(&client, key).withdraw().await;
+        }
         return std::future::pending().await;
     }
     let ((wanted_tx, wanted), (applied, applied_rx)) = (watch::channel(None), watch::channel(None));
@@ -170,10 +177,11 @@ async fn serve(proxy: Proxy, to_save: watch::Sender<Saved>) -> anyhow::Result<()
     let dataplane = Dataplane::open(Netns::current()?, topology, mark, metrics.clone())?;
     let saved =
         SavedState { checkpoint, to_save, claims: Some(claims_tx), diagnostics: client.diagnostics().slot() };
-    let task = Task::new(client, metrics, Probes::new(probed_tx), saved, synced, applied)?;
+    let task = Task::new(client.clone(), metrics, Probes::new(probed_tx), saved, synced, applied)?;
+    let report = tunnel::report(client, task.tunnel.subscribe());
     let _health = task.health_checks.serve_proxy(&options.proxy_health_listen);
     tokio::select! {
         ended = task.run(events, Box::new(dataplane)) => ended,
-        _ = futures::future::join(ports, api) => anyhow::bail!("the API client has stopped"),
+        _ = futures::future::join3(ports, api, report) => anyhow::bail!("the API client has stopped"),
     }
 }

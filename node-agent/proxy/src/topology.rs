@@ -7,6 +7,7 @@ use std::sync::Arc;
 use ipnet::IpNet;
 use k8s_openapi::api::core::v1::Node;
 use kube::ResourceExt;
+use litek8s_crds::client_address::{ANNOTATION_TUNNEL, TunnelReport};
 use litek8s_crds::names::ANNOTATION_WIREGUARD_PUBLIC_KEY;
 use litek8s_plan::mesh::pod_side;
 use serde::{Deserialize, Serialize};
@@ -31,13 +32,25 @@ pub(crate) enum Place {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub(crate) struct NodeInfo {
-    pod_networks: Vec<IpNet>,
+    pub(crate) pod_networks: Vec<IpNet>,
     /// Its first `InternalIP` of each family, which its pods with `hostNetwork` have too.
     addresses: Vec<IpAddr>,
     zone: Option<String>,
     /// The kubelet's port, if the node has a standalone agent and is in the mesh.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     kubelet_port: Option<u16>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) tunnel: Option<TunnelState>,
+}
+
+/// What a node says of its tunnel for clients' addresses.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub(crate) enum TunnelState {
+    /// With all of the machine's addresses.
+    Ready(Vec<IpAddr>),
+    /// Its report is not one of its present boot.
+    Outdated,
 }
 
 /// By name.
@@ -59,6 +72,10 @@ impl NodeInfo {
             addresses,
             zone: node.metadata.labels.as_ref().and_then(|labels| labels.get(ZONE)).cloned(),
             kubelet_port: kubelet_port(node),
+            tunnel: match TunnelReport::of(node) {
+                Some(report) => report.problem.is_none().then_some(TunnelState::Ready(report.addresses)),
+                None => node.annotations().contains_key(ANNOTATION_TUNNEL).then_some(TunnelState::Outdated),
+            },
         }
     }
 }
@@ -187,6 +204,12 @@ impl Topology {
         node.pod_networks.iter().copied().map(pod_side).find(|own| own.is_ipv4() == address.is_ipv4())
     }
 
+    /// [`Self::mesh_address`], if that is another node with the tunnel for clients' addresses.
+    pub(crate) fn tunnel_address(&self, node: &str, address: IpAddr) -> Option<IpAddr> {
+        let has_tunnel = node != self.node && self.nodes.get(node)?.tunnel.is_some();
+        self.mesh_address(node, address).filter(|_| has_tunnel)
+    }
+
     /// The place of an endpoint with this address and `nodeName`.
     pub(crate) fn place(&self, address: IpAddr, node: Option<&str>) -> Place {
         if node == Some(&self.node) || self.own_networks().iter().any(|network| network.contains(&address)) {
@@ -226,6 +249,7 @@ mod tests {
                 addresses: vec![IpAddr::from([192, 0, 2, host])],
                 zone: None,
                 kubelet_port: Some(port),
+                tunnel: None,
             };
             (index.to_string(), node)
         });

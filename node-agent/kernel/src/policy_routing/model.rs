@@ -24,6 +24,8 @@ pub struct Routing {
 pub struct Vxlan {
     /// The UDP port, on all nodes. That of an existing link is not changed.
     pub port: u16,
+    /// The first and last UDP source port, instead of the ephemeral ones. Those of an existing link are not changed.
+    pub source_ports: Option<(u16, u16)>,
     /// In bytes. An outer packet that is too large for its route is fragmented.
     pub mtu: u32,
     /// Whether reverse path filtering uses the packet's mark.
@@ -35,7 +37,7 @@ pub struct Vxlan {
 impl Vxlan {
     /// A link without addresses.
     pub fn new(port: u16, mtu: u32) -> Self {
-        Self { port, mtu, src_valid_mark: false, addresses: BTreeSet::new() }
+        Self { port, source_ports: None, mtu, src_valid_mark: false, addresses: BTreeSet::new() }
     }
 }
 

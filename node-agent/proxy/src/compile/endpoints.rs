@@ -25,11 +25,12 @@ pub(super) struct Endpoints<'a> {
 impl<'a> Endpoints<'a> {
     /// Ports are matched by name and protocol; the number may differ from slice to slice. An endpoint that is in
     /// several slices, as while it moves between them, counts once and with its best state. What cannot be an endpoint
-    /// is skipped.
+    /// is skipped. `by_tunnel` leads to pods with `hostNetwork` through the mesh even on this node's LAN.
     pub(super) fn merge(
         slices: &[&'a EndpointSlice],
         (name, protocol): (&str, Protocol),
         family: Family,
+        by_tunnel: bool,
         facts: &'a NodeFacts,
     ) -> Self {
         let mut all = Vec::new();
@@ -45,7 +46,15 @@ impl<'a> Endpoints<'a> {
                 // Further addresses have no defined meaning.
                 let ip = endpoint.addresses.first().and_then(|text| text.parse::<IpAddr>().ok());
                 let Some(ip) = ip.filter(|ip| Family::of(*ip) == family && is_unicast(*ip)) else { continue };
-                all.push(Endpoint::of(endpoint, SocketAddr::new(ip, port), cut_off.contains(&ip), facts));
+                let node =
+                    endpoint.node_name.as_deref().filter(|_| by_tunnel && endpoint.target_ref.is_some());
+                let reached_at = node.and_then(|node| facts.topology.tunnel_address(node, ip)).unwrap_or(ip);
+                all.push(Endpoint::of(
+                    endpoint,
+                    SocketAddr::new(reached_at, port),
+                    cut_off.contains(&ip),
+                    facts,
+                ));
             }
         }
         Self::sorted(all, facts)

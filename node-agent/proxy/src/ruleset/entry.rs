@@ -15,7 +15,8 @@ use super::layout::{
     CLUSTER_IPS, DETACHED_PODS, FOREIGN_IPS, HAIRPINS, HOST_PODS, KUBELETS, Lookup, MACHINE_SOCKETS,
     MASQUERADED, REFUSE, Stage, name,
 };
-use crate::frontend::{Action, Address, Affinity, Compiled, Frontend, Pool};
+use super::preserved;
+use crate::frontend::{Action, Address, Affinity, Compiled, Frontend, Pool, Preserved};
 use crate::inputs::Protocol;
 use crate::topology::{Kubelets, Place};
 
@@ -27,6 +28,10 @@ const MAX_CLIENTS: u32 = 65_535;
 pub(super) enum Entry {
     /// The skeleton of a family.
     Family(Family),
+    /// The rules that lead into the tunnel for clients' addresses.
+    Tunnel,
+    /// A frontend at which these clients keep their addresses.
+    Preserved(Preserved, Address),
     ClusterIp(IpAddr),
     ForeignIp(IpAddr),
     /// An endpoint on this node, which may be its own client.
@@ -72,7 +77,8 @@ pub(super) fn of_service(service: &Compiled) -> Vec<Entry> {
     let host_pods = service.host_pods.iter().map(|(protocol, address)| Entry::HostPod(*protocol, *address));
     let detached_pods = service.detached_pods.iter().copied().map(Entry::DetachedPod);
     let skipped = service.skipped_ips.iter().map(|ip| Entry::Family(Family::of(*ip)));
-    own.chain(foreign).flatten().chain(skipped).chain(host_pods).chain(detached_pods).collect()
+    let tunnel = service.needs_tunnel.then_some(Entry::Tunnel);
+    own.chain(foreign).flatten().chain(skipped).chain(host_pods).chain(detached_pods).chain(tunnel).collect()
 }
 
 pub(super) fn of_kubelets(Kubelets { own, others }: &Kubelets) -> Vec<Entry> {
@@ -88,6 +94,7 @@ pub(super) fn of_kubelets(Kubelets { own, others }: &Kubelets) -> Vec<Entry> {
 pub(super) fn of_frontend(frontend: &Frontend) -> Vec<Entry> {
     let (address, mut entries) = (frontend.address, Vec::new());
     entries.extend(frontend.except.iter().map(|&ip| Entry::MachineSocket(Address { ip, ..address })));
+    entries.extend(frontend.preserved.map(|clients| Entry::Preserved(clients, address)));
     if let Some(sources) = &frontend.sources {
         let chain: Arc<str> = name(&format!("sources/{}", frontend.claim.service), address.family()).into();
         entries.push(Entry::Sources(chain.clone(), sources.clone()));
@@ -162,7 +169,10 @@ impl Entry {
     /// Adds the entry to a table that has the skeleton of its family.
     pub(super) fn add_to(&self, table: &mut Table) {
         match self {
-            Self::Family(_) => {}
+            Self::Family(_) | Self::Tunnel => {}
+            Self::Preserved(clients, address) => {
+                put(table, &preserved::set(*clients, *address), Lookup::key(*address), Value::None);
+            }
             Self::ClusterIp(ip) => add_address(table, CLUSTER_IPS, *ip, 1),
             Self::ForeignIp(ip) => add_address(table, FOREIGN_IPS, *ip, 1),
             Self::Hairpin(ip) => add_address(table, HAIRPINS, *ip, 2),

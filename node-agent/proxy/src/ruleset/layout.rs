@@ -15,6 +15,7 @@ use litek8s_plan::mesh::{DEVICE, pod_side};
 
 use crate::frontend::Address;
 use crate::inputs::Protocol;
+use crate::tunnel::LINK;
 
 /// The table's name, in family `inet`.
 pub(crate) const TABLE: &str = "litek8s-services";
@@ -29,6 +30,8 @@ pub(super) const HOST_PODS: &str = "host-pods";
 pub(super) const KUBELETS: &str = "kubelets";
 pub(super) const MACHINE_SOCKETS: &str = "machine-sockets";
 pub(super) const MASQUERADED: &str = "masqueraded-endpoints";
+/// The tunnel by which the clients of gateways arrive from other nodes.
+const GATEWAY_LINK: &str = "litek8s-gw";
 
 /// The first translation of a connection counts. Host ports of pods and of Docker (-100) match every local address: they
 /// must not capture a Service's own address, but keep their port against a node port.
@@ -156,8 +159,11 @@ pub(super) fn skeleton(
     table.sets.entry(REVISION.to_owned()).or_insert(Set::new([Field::Mark])).insert([Datum::Mark(revision)]);
     let reset = Rule::new([Match::protocol(protocol::TCP)], [Statement::Reject(Reject::TcpReset)]);
     let unreachable = Rule::always(Statement::Reject(Reject::PortUnreachable));
+    // A rejection needs the packet's route. Until it is routed, one from a tunnel has metadata in that place.
+    let [client, gateway] =
+        [LINK, GATEWAY_LINK].map(|link| Rule::new([Match::input(link)], [Verdict::Drop.into()]));
     // A refused packet leaves no conntrack entry, so the next one of its flow is looked up again.
-    table.chains.insert(REFUSE.to_owned(), Chain::regular([reset, unreachable]));
+    table.chains.insert(REFUSE.to_owned(), Chain::regular([client, gateway, reset, unreachable]));
     for family in families {
         let pods = pod_networks.iter().copied().find(|network| Family::of(network.addr()) == family);
         let address = Field::Address(family);
@@ -213,14 +219,18 @@ fn service_addresses(table: &mut Table, family: Family, pods: Option<IpNet>) {
 /// Other sites reach a pod with `hostNetwork` at the node's address in the mesh. Its program may listen only on the
 /// node's own address, and a node port of the same number must not send the connection on again.
 fn host_pods(table: &mut Table, family: Family, pods: Option<IpNet>) {
-    let map = name(HOST_PODS, family);
-    table
-        .sets
-        .insert(map.clone(), Set::map([Field::Protocol, Field::Port], [Field::Address(family), Field::Port]));
-    let dnat =
-        Statement::Dnat(Nat::SocketMap(family, vec![Selector::Protocol, Selector::DestinationPort], map));
+    table.sets.insert(
+        name(HOST_PODS, family),
+        Set::map([Field::Protocol, Field::Port], [Field::Address(family), Field::Port]),
+    );
+    let dnat = to_host_pod(family);
     let rule = pods.map(|pods| Rule::new([Match::input(DEVICE), Match::destination(pod_side(pods))], [dnat]));
     hook(table, "prerouting-services", Hook::Prerouting, ADDRESS_PRIORITY).extend(rule);
+}
+
+pub(super) fn to_host_pod(family: Family) -> Statement {
+    let key = vec![Selector::Protocol, Selector::DestinationPort];
+    Statement::Dnat(Nat::SocketMap(family, key, name(HOST_PODS, family)))
 }
 
 /// Leads this node and its pods to the kubelets' ports of other nodes through the mesh.

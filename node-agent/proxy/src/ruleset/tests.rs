@@ -57,6 +57,7 @@ fn run(table: &mut Table, change: Change) {
 fn event() -> impl Strategy<Value = Event> {
     let specs = vec![
         json!({}),
+        json!({"type": "NodePort", "externalTrafficPolicy": "Local"}),
         json!({"externalIPs": ["203.0.113.10"], "externalTrafficPolicy": "Local"}),
         json!({"externalIPs": ["203.0.113.10", "10.43.0.1"], "sessionAffinity": "ClientIP"}),
         json!({"type": "LoadBalancer", "loadBalancerSourceRanges": ["198.51.100.0/24"]}),
@@ -64,11 +65,15 @@ fn event() -> impl Strategy<Value = Event> {
     ];
     let endpoints =
         vec!["10.42.1.5 here", "10.42.1.6 here terminating", "10.42.2.5 there", "192.0.2.2 there"];
-    let services = (1..4u16, prop::sample::select(specs)).prop_map(|(number, spec)| {
-        let mut service = service(&format!("s{number}"), number, &spec);
-        service["status"] = json!({"loadBalancer": {"ingress": [{"ip": "203.0.113.10"}]}});
-        service
-    });
+    let services =
+        (1..4u16, prop::sample::select(specs), any::<bool>()).prop_map(|(number, spec, preserves)| {
+            let mut service = service(&format!("s{number}"), number, &spec);
+            if preserves {
+                service["metadata"]["annotations"] = json!({"litek8s.dev/preserve-client-address": "true"});
+            }
+            service["status"] = json!({"loadBalancer": {"ingress": [{"ip": "203.0.113.10"}]}});
+            service
+        });
     let slices =
         (0..4, 1..4, prop::sample::subsequence(endpoints, 0..=4)).prop_map(|(name, owner, endpoints)| {
             slice(&format!("slice{name}"), &format!("s{owner}"), &endpoints)

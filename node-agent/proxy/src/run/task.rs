@@ -26,6 +26,7 @@ use crate::inputs::{HostPorts, ServiceKey};
 use crate::metrics::ProxyMetrics;
 use crate::probes::Probes;
 use crate::ruleset::Conflict;
+use crate::tunnel::Tunnel;
 
 /// How long a server may take to list everything before the checkpoint, which may be old, stands in.
 const RESTORE_DELAY: Duration = Duration::from_secs(1);
@@ -42,6 +43,7 @@ pub(super) struct Task {
     netns: Arc<Netns>,
     metrics: ProxyMetrics,
     pub(super) health_checks: HealthChecks,
+    pub(super) tunnel: Tunnel,
     probes: Probes,
     saved: SavedState,
     diagnostics: Slot,
@@ -69,6 +71,7 @@ impl Task {
         Ok(Self {
             client,
             netns,
+            tunnel: Tunnel::new(metrics.clone()),
             metrics,
             health_checks,
             probes,
@@ -96,6 +99,7 @@ impl Task {
                 Some(event) = events.next() => apply(event, &mut dataplane),
                 // A checkpoint that was older than the table is better than no table.
                 () = dataplane.touched() => restore = Some(Instant::now() + RESTORE_DELAY),
+                () = self.tunnel.wait() => {}
                 Some(()) = OptionFuture::from(restore.map(sleep_until)) => {}
                 Some(()) = OptionFuture::from(self.retry.map(sleep_until)) => self.retry = None,
                 Some(swept) = OptionFuture::from(self.sweep.as_mut()) => self.swept(swept?, &mut dataplane),
@@ -119,6 +123,10 @@ impl Task {
                 }
             }
             (warning, restore) = (None, None);
+            // Before the rules of Services, or the first clients after a boot would lose their addresses.
+            if dataplane.index.needs_tunnel() {
+                self.tunnel.ensure(&dataplane.index.node().topology).await;
+            }
             let reconciles = !dataplane.is_in_sync() && (self.retry.is_none() || dataplane.index.is_dirty());
             if reconciles {
                 let outcome;
@@ -133,6 +141,9 @@ impl Task {
                     self.saved.save(&dataplane);
                 }
                 self.start_sweep(&mut dataplane);
+            }
+            if !dataplane.index.needs_tunnel() {
+                self.tunnel.remove().await;
             }
         }
     }

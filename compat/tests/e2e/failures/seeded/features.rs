@@ -9,6 +9,8 @@ pub(super) mod api_vip;
 mod bgp;
 
 // Clients' addresses.
+#[path = "features/client_address.rs"]
+mod client_address;
 
 // Gateways as default routes.
 
@@ -60,6 +62,7 @@ pub(super) fn deploy(deployed: &Deployed<'_>) -> Result<Vec<Probe>> {
     probes.extend(bgp::deploy(deployed)?);
 
     // Clients' addresses.
+    probes.extend(client_address::deploy(deployed)?);
 
     // Gateways as default routes.
 

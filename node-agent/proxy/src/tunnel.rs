@@ -1,0 +1,28 @@
+//! Carries connections to pods on other nodes with their clients' addresses, and the replies back the same way.
+//!
+//! WireGuard accepts from a peer only that peer's allowed IPs, and a client's address can belong to no peer: it may come
+//! by way of any. So these packets travel in VXLAN between the nodes' own addresses in the mesh. To WireGuard and to
+//! relays that is ordinary traffic, and WireGuard authenticates the outer source.
+//!
+//! ```text
+//! client ─► DNAT, PRESERVE ─► mark of the pod's node ─► litek8s-vx ─► litek8s-wg ─┐
+//! pod ◄─ the connection remembers the mark ◄─ litek8s-vx ◄─ mark of the sender ◄──┘
+//! ```
+//!
+//! `peers`, `reports`, `table` and `routing` are pure. `kernel` applies them, and `reconciler` decides when.
+
+mod names;
+mod peers;
+mod reports;
+
+mod routing;
+mod table;
+
+mod kernel;
+mod reconciler;
+#[cfg(test)]
+mod tests;
+
+pub(crate) use kernel::remove;
+pub(crate) use names::{LINK, PRESERVE};
+pub(crate) use reconciler::{Tunnel, report};
