@@ -49,6 +49,16 @@ impl Device {
             .collect()
     }
 
+    /// Finds the Service `far` by its name.
+    fn resolves(&self, cluster: &Cluster) -> Result<()> {
+        let resolver = format!("@{}", self.addresses("DNS").first().context("no resolver")?);
+        for transport in ["+notcp", "+tcp"] {
+            let dig = ["dig", "+short", transport, &resolver, "far.default.svc.cluster.local"];
+            self.reaches(eventually("a name", || Ok(cluster.run(&self.member, &dig)?.trim().parse()?))?)?;
+        }
+        Ok(())
+    }
+
     /// Waits for a web server, which must see the device's own address.
     fn reaches(&self, server: IpAddr) -> Result<()> {
         let target = format!("{}/cgi-bin/client", SocketAddr::new(server, 80));
@@ -167,6 +177,8 @@ async fn a_peer_reaches_pods_and_services_and_nothing_else_until_it_is_deleted()
 }
 
 mod long {
+    use std::os::unix::fs::PermissionsExt;
+
     use super::*;
 
     #[tokio::test]
@@ -193,6 +205,53 @@ mod long {
             cluster.run(&RELAY, &["nft", "list chain inet litek8s-mesh from-peers"])
         })?;
         fixture.nothing_else_is_reached()?;
+        cluster.passed()
+    }
+
+    #[tokio::test]
+    async fn a_peer_passes_firewalls_and_a_second_relay_and_reaches_host_pods() -> Result<()> {
+        const FIREWALL: &str = "table inet host {
+            chain forward { type filter hook forward priority 0; policy drop; }
+            chain input { type filter hook input priority 0; policy drop
+                ct state established,related accept; iif lo accept; meta l4proto icmpv6 accept; udp dport 51820 accept
+            }
+        }";
+        let homes = [1, 0].map(|nodes| Home { nodes, ..Home::default() }).to_vec();
+        let layout = Layout { servers_are_nodes: true, nodes: 1, homes, ..Layout::default() };
+        let cluster = start("peerspaths", layout).await?;
+        cluster.kubectl.ok(&["label", "node", "node-1", "litek8s.dev/relay=true"])?;
+        let files = tempfile::tempdir()?;
+        let agent = files.path().join("agent");
+        std::fs::write(
+            &agent,
+            format!("#!/bin/sh\nexec {:?} \"$@\" --manage-firewall true\n", cluster.program()),
+        )?;
+        std::fs::set_permissions(&agent, std::fs::Permissions::from_mode(0o755))?;
+        for node in [RELAY, NODE_2] {
+            cluster.lab.kill(Role::Agent, &node)?;
+            cluster.lab.set_agent_program(&node, Some(&agent))?;
+        }
+        cluster.lab.revive().await?;
+        cluster.lab.lose(&RELAY, &Member::Home(1), None)?;
+        let mut servers = web_server(&cluster, "far", &NODE_2)?;
+        for node in [RELAY, NODE_2] {
+            let app = format!("host-{node}");
+            let mut template = web_template(&app);
+            template["spec"]["nodeName"] = json!(node.to_string());
+            template["spec"]["hostNetwork"] = json!(true);
+            crate::failures::workload(&cluster, "Deployment", &app, 1, template)?;
+            servers.push(service(&cluster, &app, &app, json!({}))?.parse()?);
+            cluster.run(&node, &["nft", FIREWALL])?;
+        }
+        let add = ["add", "phone", "--relay=node-1"];
+        let configuration = peer(&cluster, &add)?.success(&add)?;
+        let phone = Device::start(&cluster, cluster.lab.add_host("phone", &CAFE, 200).await?, configuration)?;
+        servers.into_iter().try_for_each(|server| phone.reaches(server))?;
+        phone.resolves(&cluster)?;
+        let routes = r"-ojsonpath={.metadata.annotations.litek8s\.dev/wireguard-routes}";
+        eventually("the route", || {
+            cluster.kubectl.ok(&["get", "node", "node-1", routes])?.find("via server").context("direct")
+        })?;
         cluster.passed()
     }
 }
@@ -247,14 +306,7 @@ impl Fixture {
 
     fn serves(&self, device: &Device) -> Result<()> {
         self.servers.iter().try_for_each(|server| device.reaches(*server))?;
-        let resolver = format!("@{}", device.addresses("DNS").first().context("no resolver")?);
-        for transport in ["+notcp", "+tcp"] {
-            let dig = ["dig", "+short", transport, &resolver, "far.default.svc.cluster.local"];
-            device.reaches(eventually("a name", || {
-                Ok(self.cluster.run(&device.member, &dig)?.trim().parse()?)
-            })?)?;
-        }
-        Ok(())
+        device.resolves(&self.cluster)
     }
 
     fn nothing_else_is_reached(&self) -> Result<()> {
@@ -294,6 +346,13 @@ impl Fixture {
             .iter()
             .filter(|server| server.is_ipv4())
             .try_for_each(|server| self.laptop.reaches(*server))?;
+        for (from, verdict) in [("meshpeer/phone", "denied"), ("meshpeer/laptop", "allowed")] {
+            let explained = litek8s(&self.cluster, &["policy", "explain", from, "far", "80"])?;
+            ensure!(
+                explained.stdout.lines().next().is_some_and(|line| line.contains(verdict)),
+                "{explained:?}"
+            );
+        }
         // The API's endpoint is outside the mesh.
         let api: SocketAddr = "10.43.0.1:443".parse()?;
         self.phone.network.run(|| TcpStream::connect_timeout(&api, PATIENCE))??;
@@ -324,7 +383,7 @@ impl Fixture {
             ensure!(metrics.sum("litek8s_mesh_peer_receive_bytes_total", &[r#"peer="phone""#]) > 0.0);
             Ok(())
         })?;
-        let doctor = litek8s(cluster, &["doctor"])?.stdout;
+        let doctor = litek8s(cluster, &["doctor", "--no-probes"])?.stdout;
         ensure!(doctor.contains("MeshPeer work-laptop: AddressUnavailable"), "{doctor}");
         ensure!(!cluster.kubectl.ok(&["get", "meshpeers,nodes,events", "-A", "-ojson"])?.contains(key));
         cluster.kubectl.ok(&["delete", "meshpeer", "work-laptop"]).map(drop)
