@@ -157,10 +157,11 @@ impl PolicyRouting {
     }
 
     async fn sync_addresses(&self, vxlan: Option<&Vxlan>, names: &Names) -> Result<(), KernelError> {
-        let Ok(index) = messages::index(self.link, names) else { return Ok(()) };
+        // The routes of a link go with its last address, so one that is about to be deleted keeps them.
+        let (Some(vxlan), Ok(index)) = (vxlan, messages::index(self.link, names)) else { return Ok(()) };
         let mut request = AddressMessage::default();
         request.header.index = index;
-        let mut missing = vxlan.map(|vxlan| vxlan.addresses.clone()).unwrap_or_default();
+        let mut missing = vxlan.addresses.clone();
         for message in self.rtnl.dump(Message::GetAddress(request), "addresses").await? {
             if let Message::NewAddress(message) = message
                 && let Some(FoundAddress::Foreign(link, found)) = read_address(&message, names)

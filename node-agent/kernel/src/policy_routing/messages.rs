@@ -26,8 +26,6 @@ use super::model::{PolicyAction, PolicyRoute, PolicyRule, Vxlan};
 use crate::KernelError;
 use crate::routing::{Names, ip_of, number_of, read_any_route, read_any_rule};
 
-/// Of the link on every node. A link without ARP sends to its own hardware address, which the remote then accepts.
-const MAC: [u8; 6] = [0x0a, 0x76, 0, 0, 0, 0x78];
 /// `1 << RTAX_MTU`
 const LOCK_MTU: u32 = 1 << 2;
 
@@ -36,6 +34,7 @@ pub(super) fn index(link: &str, names: &Names) -> Result<u32, KernelError> {
     found.map(|(index, _)| *index).ok_or_else(|| KernelError::NoLink(link.to_owned()))
 }
 
+/// With the Generic Protocol Extension the payload is an IP packet, so no node needs another's hardware address.
 pub(super) fn link(name: &str, vxlan: &Vxlan) -> LinkMessage {
     let mut message = LinkMessage::default();
     (message.header.flags, message.header.change_mask) = (LinkFlags::Noarp, LinkFlags::Noarp);
@@ -44,8 +43,10 @@ pub(super) fn link(name: &str, vxlan: &Vxlan) -> LinkMessage {
     data.extend(vxlan.source_ports.map(InfoVxlan::PortRange));
     message.attributes = vec![
         LinkAttribute::IfName(name.to_owned()),
-        LinkAttribute::Address(MAC.to_vec()),
-        LinkAttribute::LinkInfo(vec![LinkInfo::Kind(InfoKind::Vxlan), LinkInfo::Data(InfoData::Vxlan(data))]),
+        LinkAttribute::LinkInfo(vec![
+            LinkInfo::Kind(InfoKind::Vxlan),
+            LinkInfo::Data(InfoData::Vxlan([data, vec![InfoVxlan::Gpe]].concat())),
+        ]),
     ];
     message
 }

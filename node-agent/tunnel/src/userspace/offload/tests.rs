@@ -58,8 +58,8 @@ fn ip_packet(
 fn encapsulated(packets: Vec<Vec<u8>>, outer: Option<(bool, bool)>) -> Vec<Vec<u8>> {
     let Some((is_ipv6, has_checksum)) = outer else { return packets };
     let encapsulate = |(index, inner): (usize, Vec<u8>)| {
-        let udp = [512, 8475, length(30 + inner.len()), 0].map(u16::to_be_bytes).concat();
-        let body = [&udp[..], &[8, 0, 0, 0, 0, 0, 1, 0], &[2; 14], &inner].concat();
+        let udp = [512, 8475, length(16 + inner.len()), 0].map(u16::to_be_bytes).concat();
+        let body = [&udp[..], &[12, 0, 0, 1, 0, 0, 1, 0], &inner].concat();
         ip_packet(is_ipv6, index, 17, body, has_checksum.then_some(6))
     };
     packets.into_iter().enumerate().map(encapsulate).collect()

@@ -20,8 +20,8 @@ const UDP_DESTINATION: usize = 2;
 const UDP_LENGTH: usize = 4;
 const UDP_CHECKSUM: usize = 6;
 const UDP_HEADER_LEN: usize = 8;
-/// The headers of UDP, VXLAN (RFC 7348) and Ethernet.
-const VXLAN_HEADERS_LEN: usize = UDP_HEADER_LEN + 8 + 14;
+/// The headers of UDP and VXLAN-GPE, which carries no Ethernet header.
+const VXLAN_HEADERS_LEN: usize = UDP_HEADER_LEN + 8;
 /// Those of the agent's links: for the clients of gateways, and for those of Services.
 const VXLAN_PORTS: RangeInclusive<u16> = 8474..=8475;
 
