@@ -13,6 +13,7 @@ use litek8s_reachability::Reachability;
 use tokio::sync::{oneshot, watch};
 use tokio_util::sync::CancellationToken;
 
+use crate::clients::Clients;
 use crate::forward::Forwarder;
 use crate::link::{self, Role};
 use crate::metrics::Metrics;
@@ -47,6 +48,7 @@ pub struct Dns {
     name_servers: watch::Sender<Option<Vec<IpAddr>>>,
     reachability: watch::Receiver<Reachability>,
     own_pods: watch::Receiver<Option<OwnPods>>,
+    clients: watch::Receiver<Clients>,
 }
 
 impl Dns {
@@ -60,6 +62,7 @@ impl Dns {
             name_servers: watch::Sender::default(),
             reachability: watch::Sender::default().subscribe(),
             own_pods: watch::Sender::default().subscribe(),
+            clients: watch::Sender::default().subscribe(),
         }
     }
 
@@ -74,6 +77,12 @@ impl Dns {
     #[must_use]
     pub fn own_pods(self, own_pods: watch::Receiver<Option<BTreeMap<IpAddr, String>>>) -> Self {
         Self { own_pods, ..self }
+    }
+
+    /// Forwards the queries of gateways' clients through their gateway only.
+    #[must_use]
+    pub fn clients(self, clients: watch::Receiver<Clients>) -> Self {
+        Self { clients, ..self }
     }
 
     /// What to keep open so that queries wait while no agent runs.
@@ -110,6 +119,7 @@ impl Dns {
             name_servers,
             reachability,
             own_pods,
+            clients,
         } = self;
         let metrics = metrics.register(Metrics::new);
         let checkpoint = checkpoint::file(&state_dir);
@@ -130,7 +140,8 @@ impl Dns {
                 let zone =
                     Zone::new(domain).with_context(|| format!("{domain:?} is not a valid cluster domain"))?;
                 let forwarder = Forwarder::new(options.resolv_conf.clone(), metrics.clone());
-                let resolver = Resolver::new(zone, changes.clone(), forwarder, metrics.clone());
+                let resolver =
+                    Resolver::new(zone, changes.clone(), forwarder, metrics.clone()).clients(clients);
                 let link = DnsLink::open(&Netns::current()?, namespace, bridge)?;
                 let (file, view) = (checkpoint.clone(), changes.clone());
                 client.diagnostics().register(move || checkpoint::diagnose(&file, &view.borrow()));

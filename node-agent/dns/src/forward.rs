@@ -8,7 +8,7 @@ mod exchange;
 mod host;
 
 use std::collections::HashMap;
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -16,7 +16,7 @@ use std::time::Duration;
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
 use hickory_proto::op::Query;
-use hickory_proto::rr::Name;
+use hickory_proto::rr::{Name, RecordType};
 use tokio::sync::OnceCell;
 use tokio::time::{Instant, sleep, timeout};
 
@@ -48,6 +48,27 @@ pub(crate) struct Question {
     dnssec_ok: bool,
     checking_disabled: bool,
     servers: Servers,
+    /// The address to send from, which selects a gateway.
+    source: Option<IpAddr>,
+}
+
+impl Question {
+    /// The question for `name`, which is that of the request or the end of its aliases.
+    pub(crate) fn new(request: &Request, name: Name, servers: Servers, source: Option<IpAddr>) -> Self {
+        Self {
+            query: Query::query(name, request.query.query_type),
+            dnssec_ok: request.envelope.dnssec_ok(),
+            checking_disabled: request.envelope.checking_disabled(),
+            servers,
+            source,
+        }
+    }
+
+    /// Asks only whether the name is an alias. A server does not follow it then (RFC 1034, section 3.6.2).
+    pub(crate) fn for_alias(mut self) -> Self {
+        self.query.query_type = RecordType::CNAME;
+        self
+    }
 }
 
 #[derive(Debug, thiserror::Error)]
@@ -85,18 +106,13 @@ impl Forwarder {
         }
     }
 
-    /// The question for `name`, which is that of the request or the end of its aliases.
+    /// The question for the servers that are configured for `name`.
     pub(crate) fn question(&self, view: &View, request: &Request, name: Name) -> Question {
         let servers = match view.settings.forwarders_of(&name::text(&name), &view.custom) {
             Some(servers) => servers.clone(),
             None => lock(&self.host).servers(view.own_addresses(), Instant::now()),
         };
-        Question {
-            query: Query::query(name, request.query.query_type),
-            dnssec_ok: request.envelope.dnssec_ok(),
-            checking_disabled: request.envelope.checking_disabled(),
-            servers,
-        }
+        Question::new(request, name, servers, None)
     }
 
     pub(crate) fn cached(&self, question: &Question) -> Option<Answer> {

@@ -12,6 +12,7 @@
 
 mod dns;
 mod options;
+mod relay;
 
 mod checkpoint;
 mod follow;
@@ -21,6 +22,7 @@ mod observed;
 mod settings;
 mod view;
 
+mod clients;
 mod forward;
 mod message;
 mod name;
@@ -36,6 +38,8 @@ mod sockets;
 #[cfg(test)]
 mod fixtures;
 
+pub use clients::{Clients, Forwarding};
 pub use dns::{Config, Dns, cleanup};
 pub use options::DnsOptions;
+pub use relay::Relay;
 pub use settings::corefile::check_coredns_custom;

@@ -1,27 +1,35 @@
 //! Turns a query into its response: at once from the view or the cache, or later.
 
+use std::net::IpAddr;
 use std::time::Duration;
 
 use hickory_proto::op::ResponseCode;
-use hickory_proto::rr::Record;
+use hickory_proto::rr::{Name, RData, Record, RecordType};
 use tokio::sync::watch;
-use tokio::time::{Instant, timeout_at};
+use tokio::time::{Instant, timeout, timeout_at};
 
+use crate::clients::{Clients, Forwarding};
 use crate::forward::{Forwarder, Question};
 use crate::message::{self, Answer, Parsed, Request, Transport};
 use crate::metrics::{Metrics, Source};
+use crate::settings::Servers;
 use crate::view::{Origin, View};
-use crate::zone::{Resolution, Zone};
+use crate::zone::{MAX_ALIASES, Resolution, Zone};
 
 /// For this long after the start, a name is not denied before the API has confirmed that it does not exist: it may have
 /// been created while no agent ran. After that the servers count as away.
 const LIST_TIMEOUT: Duration = Duration::from_secs(3);
+/// How long a query for a name outside waits until its pod is identified.
+const CLIENT_TIMEOUT: Duration = Duration::from_secs(4);
 
 #[derive(Debug)]
 pub(crate) struct Resolver {
     zone: Zone,
     view: watch::Receiver<View>,
     forwarder: Forwarder,
+    clients: watch::Receiver<Clients>,
+    /// The servers of the cluster's zone, if the view does not have it.
+    relay_to: Option<Servers>,
     list_deadline: Instant,
     pub(crate) metrics: Metrics,
 }
@@ -39,6 +47,8 @@ pub(crate) enum Outcome {
 enum Step {
     Done(Source, Answer),
     AwaitList,
+    AwaitClient,
+    Relay(Servers),
     Forward(Vec<Record>, Question),
 }
 
@@ -49,36 +59,59 @@ impl Resolver {
         forwarder: Forwarder,
         metrics: Metrics,
     ) -> Self {
-        Self { zone, view, forwarder, list_deadline: Instant::now() + LIST_TIMEOUT, metrics }
+        let (clients, list_deadline) = (watch::Sender::default().subscribe(), Instant::now() + LIST_TIMEOUT);
+        Self { zone, view, forwarder, clients, relay_to: None, list_deadline, metrics }
+    }
+
+    pub(crate) fn clients(self, clients: watch::Receiver<Clients>) -> Self {
+        Self { clients, ..self }
+    }
+
+    pub(crate) fn relay_to(self, cluster: Servers) -> Self {
+        Self { relay_to: Some(cluster), ..self }
     }
 
     /// Never waits.
-    pub(crate) fn handle(&self, packet: &[u8], transport: Transport, response: &mut Vec<u8>) -> Outcome {
+    pub(crate) fn handle(
+        &self,
+        client: IpAddr,
+        packet: &[u8],
+        transport: Transport,
+        response: &mut Vec<u8>,
+    ) -> Outcome {
         match message::parse(packet, transport) {
             Parsed::Ignored => return Outcome::Ignored,
             Parsed::Refused(envelope, query, code) => {
                 self.metrics.responded(Source::Invalid, code);
                 envelope.respond(query, code.into(), response);
             }
-            Parsed::Request(request) => match self.step(&request) {
+            Parsed::Request(request) => match self.step(client, &request) {
                 Step::Done(source, answer) => self.respond(request, source, answer, response),
-                Step::AwaitList | Step::Forward(..) => return Outcome::Deferred(request),
+                Step::AwaitList | Step::AwaitClient | Step::Relay(_) | Step::Forward(..) => {
+                    return Outcome::Deferred(request);
+                }
             },
         }
         Outcome::Responded
     }
 
-    pub(crate) async fn finish(&self, request: Request, response: &mut Vec<u8>) {
+    pub(crate) async fn finish(&self, client: IpAddr, request: Request, response: &mut Vec<u8>) {
         let mut changes = self.view.clone();
         let (source, answer) = loop {
             changes.mark_unchanged();
-            match self.step(&request) {
+            match self.step(client, &request) {
                 Step::Done(source, answer) => break (source, answer),
                 Step::AwaitList => {
                     if let Ok(Err(_)) = timeout_at(self.list_deadline, changes.changed()).await {
                         break (Source::Cluster, ResponseCode::ServFail.into());
                     }
                 }
+                Step::AwaitClient => {
+                    if self.identify(client).await == Forwarding::Unknown {
+                        break (Source::Forward, ResponseCode::ServFail.into());
+                    }
+                }
+                Step::Relay(cluster) => break (Source::Forward, self.relay(client, &request, cluster).await),
                 Step::Forward(aliases, question) => match self.forwarder.ask(&question).await {
                     Some(answer) => break (Source::Forward, forwarded(&self.view.borrow(), aliases, answer)),
                     None => break (Source::Overload, ResponseCode::Refused.into()),
@@ -93,7 +126,16 @@ impl Resolver {
         self.respond(request, Source::Overload, ResponseCode::Refused.into(), response);
     }
 
-    fn step(&self, request: &Request) -> Step {
+    fn step(&self, client: IpAddr, request: &Request) -> Step {
+        let forwarding = self.clients.borrow().forwarding(client);
+        if matches!(forwarding, Forwarding::Gateway { .. })
+            && let Some(answer) = self.zone.gateway_answer(&request.query)
+        {
+            return Step::Done(Source::Cluster, answer);
+        }
+        if let Some(cluster) = &self.relay_to {
+            return Step::Relay(cluster.clone());
+        }
         let view = self.view.borrow();
         match self.zone.resolve(&view, &request.query) {
             Resolution::Answered(answer) | Resolution::Denied(answer, Origin::Listed) => {
@@ -106,12 +148,68 @@ impl Resolver {
                 Step::Done(Source::Cluster, ResponseCode::ServFail.into())
             }
             Resolution::Forward { aliases, name } => {
-                let question = self.forwarder.question(&view, request, name);
+                let question = match forwarding {
+                    Forwarding::Unrestricted => self.forwarder.question(&view, request, name),
+                    Forwarding::Gateway { servers, .. } if servers.is_empty() => {
+                        return Step::Done(Source::Cluster, ResponseCode::Refused.into());
+                    }
+                    Forwarding::Gateway { source, servers } => {
+                        Question::new(request, name, servers, Some(source))
+                    }
+                    Forwarding::Unknown => return Step::AwaitClient,
+                };
                 match self.forwarder.cached(&question) {
                     Some(answer) => Step::Done(Source::Cache, forwarded(&view, aliases, answer)),
                     None => Step::Forward(aliases, question),
                 }
             }
+        }
+    }
+
+    async fn identify(&self, client: IpAddr) -> Forwarding {
+        let mut clients = self.clients.clone();
+        let known =
+            async { drop(clients.wait_for(|all| all.forwarding(client) != Forwarding::Unknown).await) };
+        let _ = timeout(CLIENT_TIMEOUT, known).await;
+        self.clients.borrow().forwarding(client)
+    }
+
+    /// Follows aliases itself, because the `cluster`'s server would look up the target of an ExternalName Service.
+    async fn relay(&self, client: IpAddr, request: &Request, cluster: Servers) -> Answer {
+        let in_cluster = |name: Name| Question::new(request, name, cluster.clone(), None);
+        let (mut name, mut aliases) = (request.query.name.clone(), Vec::new());
+        let question = loop {
+            if !self.zone.contains(&name) {
+                break match self.identify(client).await {
+                    Forwarding::Unrestricted => in_cluster(name),
+                    Forwarding::Gateway { servers, .. } if servers.is_empty() => {
+                        return ResponseCode::Refused.into();
+                    }
+                    Forwarding::Gateway { source, servers } => {
+                        Question::new(request, name, servers, Some(source))
+                    }
+                    Forwarding::Unknown => return ResponseCode::ServFail.into(),
+                };
+            }
+            let found = self.lookup(&in_cluster(name.clone()).for_alias()).await;
+            if found.code != ResponseCode::NoError || request.query.query_type == RecordType::CNAME {
+                return found;
+            }
+            let Some(alias) = found.answers.into_iter().next() else { break in_cluster(name) };
+            let RData::CNAME(target) = &alias.data else { break in_cluster(name) };
+            if aliases.len() == MAX_ALIASES {
+                return ResponseCode::ServFail.into();
+            }
+            name = target.0.clone();
+            aliases.push(alias);
+        };
+        behind(aliases, self.lookup(&question).await)
+    }
+
+    async fn lookup(&self, question: &Question) -> Answer {
+        match self.forwarder.cached(question) {
+            Some(answer) => answer,
+            None => self.forwarder.ask(question).await.unwrap_or_else(|| ResponseCode::Refused.into()),
         }
     }
 
@@ -122,12 +220,16 @@ impl Resolver {
 }
 
 /// A forwarder's answer, behind the aliases that led to it.
-fn forwarded(view: &View, aliases: Vec<Record>, mut answer: Answer) -> Answer {
+fn forwarded(view: &View, aliases: Vec<Record>, answer: Answer) -> Answer {
     // It may be the name of a node, or the reverse name of a Service.
     if answer.code == ResponseCode::NXDomain && view.nodes.origin.min(view.services.origin) == Origin::Nothing
     {
         return ResponseCode::ServFail.into();
     }
+    behind(aliases, answer)
+}
+
+fn behind(aliases: Vec<Record>, mut answer: Answer) -> Answer {
     answer.authentic &= aliases.is_empty();
     answer.answers.splice(..0, aliases);
     answer

@@ -59,7 +59,7 @@ async fn serve_udp(socket: Arc<UdpSocket>, resolver: &Arc<Resolver>, tasks: &Tas
                 continue;
             }
         };
-        match resolver.handle(&packet[..length], Transport::Udp, &mut response) {
+        match resolver.handle(client.ip(), &packet[..length], Transport::Udp, &mut response) {
             Outcome::Responded => {}
             Outcome::Ignored => continue,
             Outcome::Deferred(request) => match deferred.acquire(client.ip()) {
@@ -68,7 +68,7 @@ async fn serve_udp(socket: Arc<UdpSocket>, resolver: &Arc<Resolver>, tasks: &Tas
                     let (socket, resolver) = (socket.clone(), resolver.clone());
                     tasks.spawn(async move {
                         let (_permit, mut response) = (permit, Vec::new());
-                        resolver.finish(request, &mut response).await;
+                        resolver.finish(client.ip(), request, &mut response).await;
                         let _ = socket.send_to(&response, client).await;
                     });
                     continue;
@@ -98,7 +98,7 @@ async fn serve_tcp(
         tasks.spawn(async move {
             let _permits = (permit, of_client);
             // However it ends, the client sees a closed connection.
-            let _ = serve_connection(stream, &resolver, &shutdown).await;
+            let _ = serve_connection(stream, from.ip(), &resolver, &shutdown).await;
         });
     };
     accept::each(listener, MAX_CONNECTIONS.0, &never, serve).await;
@@ -106,6 +106,7 @@ async fn serve_tcp(
 
 async fn serve_connection(
     mut stream: TcpStream,
+    client: IpAddr,
     resolver: &Resolver,
     shutdown: &CancellationToken,
 ) -> io::Result<()> {
@@ -118,10 +119,10 @@ async fn serve_connection(
             () = shutdown.cancelled() => return Ok(()),
         }
         let mut response = Vec::new();
-        match resolver.handle(&packet, Transport::Tcp, &mut response) {
+        match resolver.handle(client, &packet, Transport::Tcp, &mut response) {
             Outcome::Responded => {}
             Outcome::Ignored => return Ok(()),
-            Outcome::Deferred(request) => resolver.finish(request, &mut response).await,
+            Outcome::Deferred(request) => resolver.finish(client, request, &mut response).await,
         }
         timeout(TCP_TIMEOUT, write_frame(&mut stream, &response)).await??;
     }

@@ -24,7 +24,9 @@ const NEGATIVE_TTL: u32 = 1;
 /// The version of Kubernetes' DNS specification.
 const SCHEMA_VERSION: &str = "1.1.0";
 /// The longest chain of ExternalName Services.
-const MAX_ALIASES: usize = 8;
+pub(crate) const MAX_ALIASES: usize = 8;
+/// This name in the cluster's zone exists only for a pod whose default route is a gateway.
+const GATEWAY_LABEL: &str = "vipgateway";
 
 #[derive(Debug)]
 pub(crate) struct Zone {
@@ -84,6 +86,19 @@ impl Zone {
         );
         let soa = Record::from_rdata(name::join([domain.as_str()])?, NEGATIVE_TTL, RData::SOA(soa));
         Some(Self { domain, soa, name_server })
+    }
+
+    pub(crate) fn contains(&self, name: &Name) -> bool {
+        self.soa.name.zone_of(name)
+    }
+
+    /// The answer for a gateway's client, if the query is for the name that tells it that it is one.
+    pub(crate) fn gateway_answer(&self, query: &Query) -> Option<Answer> {
+        (name::relative(&name::text(&query.name), &self.domain)? == GATEWAY_LABEL).then(|| {
+            let record = Record::from_rdata(query.name.clone(), 0, IpAddr::from([127, 0, 0, 1]).into());
+            let answers = Vec::from_iter((query.query_type == RecordType::A).then_some(record));
+            Answer { authoritative: true, answers, ..Answer::default() }
+        })
     }
 
     pub(crate) fn resolve(&self, view: &View, query: &Query) -> Resolution {

@@ -124,7 +124,7 @@ mod tests {
 
     fn question(text: &str) -> Question {
         let query = Query::query(name(text), RecordType::A);
-        Question { query, dnssec_ok: false, checking_disabled: false, servers: Arc::default() }
+        Question { query, dnssec_ok: false, checking_disabled: false, servers: Arc::default(), source: None }
     }
 
     fn entry(answer: Option<u32>, soa: Option<u32>, now: Instant) -> Entry {

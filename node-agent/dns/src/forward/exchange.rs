@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use hickory_proto::op::{Header, Message, MessageType, Query, ResponseCode};
 use hickory_proto::serialize::binary::{BinDecodable, BinDecoder};
-use tokio::net::{TcpStream, UdpSocket};
+use tokio::net::{TcpSocket, UdpSocket};
 use tokio::time::{Instant, interval};
 
 use super::Question;
@@ -48,9 +48,14 @@ async fn attempt(server: SocketAddr, question: &Question, with_edns: bool) -> Re
     request.edns = with_edns.then(|| edns(question.dnssec_ok));
     let query = request.to_vec().map_err(io::Error::other)?;
 
-    let (mut packet, header) = over_udp(server, &request, &query).await?;
+    let any: IpAddr =
+        if server.is_ipv4() { Ipv4Addr::UNSPECIFIED.into() } else { Ipv6Addr::UNSPECIFIED.into() };
+    let local = SocketAddr::new(question.source.unwrap_or(any), 0);
+    let (mut packet, header) = over_udp(local, server, &request, &query).await?;
     if header.metadata.truncation || packet.len() == RECEIVE_BUFFER {
-        let mut stream = TcpStream::connect(server).await?;
+        let socket = if server.is_ipv4() { TcpSocket::new_v4() } else { TcpSocket::new_v6() }?;
+        socket.bind(local)?;
+        let mut stream = socket.connect(server).await?;
         write_frame(&mut stream, &query).await?;
         read_frame(&mut stream, &mut packet, u16::MAX).await?;
         header_of_response(&request, &packet).ok_or(ExchangeError::Malformed)?;
@@ -62,10 +67,13 @@ async fn attempt(server: SocketAddr, question: &Question, with_edns: bool) -> Re
     Ok(Entry::new(&packet, &response, Instant::now()))
 }
 
-async fn over_udp(server: SocketAddr, request: &Message, query: &[u8]) -> io::Result<(Vec<u8>, Header)> {
-    let any: IpAddr =
-        if server.is_ipv4() { Ipv4Addr::UNSPECIFIED.into() } else { Ipv6Addr::UNSPECIFIED.into() };
-    let socket = UdpSocket::bind((any, 0)).await?;
+async fn over_udp(
+    local: SocketAddr,
+    server: SocketAddr,
+    request: &Message,
+    query: &[u8],
+) -> io::Result<(Vec<u8>, Header)> {
+    let socket = UdpSocket::bind(local).await?;
     // From now on the kernel drops the datagrams of all other senders.
     socket.connect(server).await?;
     socket.send(query).await?;

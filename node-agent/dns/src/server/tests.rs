@@ -9,12 +9,15 @@ use proptest::prelude::*;
 use tokio::sync::watch;
 
 use super::*;
+use crate::clients::{Clients, Forwarding};
 use crate::fixtures::{name, seeded, view};
 use crate::forward::Forwarder;
 use crate::metrics::Metrics;
 use crate::settings::Settings;
 use crate::view::View;
 use crate::zone::Zone;
+
+const CLIENT: IpAddr = IpAddr::V4(std::net::Ipv4Addr::LOCALHOST);
 
 fn resolver(view: &watch::Sender<View>) -> Resolver {
     let metrics = Metrics::new(&mut Registry::default());
@@ -24,9 +27,13 @@ fn resolver(view: &watch::Sender<View>) -> Resolver {
 
 /// Returns the addresses of UDP and TCP.
 async fn start(view: &watch::Sender<View>) -> (SocketAddr, SocketAddr) {
+    listen(resolver(view)).await
+}
+
+async fn listen(resolver: Resolver) -> (SocketAddr, SocketAddr) {
     let udp = UdpSocket::bind("127.0.0.1:0").await.unwrap();
     let tcp = TcpListener::bind("127.0.0.1:0").await.unwrap();
-    let (addresses, resolver) = ((udp.local_addr().unwrap(), tcp.local_addr().unwrap()), resolver(view));
+    let addresses = (udp.local_addr().unwrap(), tcp.local_addr().unwrap());
     tokio::spawn(async move { serve(udp, tcp, resolver, &CancellationToken::new()).await });
     addresses
 }
@@ -74,6 +81,32 @@ async fn dig_gets_answers_and_refusals() {
     dig(udp, "version.bind CH TXT", "REFUSED").await;
     // There is no resolver.
     dig(udp, "a.example", "SERVFAIL").await;
+}
+
+#[tokio::test]
+async fn a_gateways_client_never_reaches_the_clusters_forwarder() {
+    let (view, forbidden) = (watch::Sender::new(view()), UdpSocket::bind("127.0.0.1:0").await.unwrap());
+    let data = [("forwarders".to_owned(), format!("example {}", forbidden.local_addr().unwrap()))].into();
+    view.send_modify(|view| view.settings = Settings::parse(&data, "cluster.local", &[]).unwrap());
+    let (cluster, _) = start(&view).await;
+    dig(cluster, "vipgateway.cluster.local", "NXDOMAIN").await;
+    for resolver in [resolver(&view), resolver(&view).relay_to([cluster].into())] {
+        let clients = watch::Sender::new(Clients::new([].into(), Forwarding::Unknown));
+        let through = |servers: &[SocketAddr]| {
+            let forwarding = Forwarding::Gateway { source: CLIENT, servers: servers.into() };
+            clients.send_replace(Clients::new([(CLIENT, forwarding)].into(), Forwarding::Unrestricted));
+        };
+        let (udp, tcp) = listen(resolver.clients(clients.subscribe())).await;
+        dig(udp, "+short web.ns.svc.cluster.local", "10.43.0.5").await;
+        dig(udp, "a.example", "SERVFAIL").await;
+        through(&[mock_forwarder().await]);
+        dig(udp, "+short out.ns.svc.cluster.local", "a.example. 192.0.2.9").await;
+        dig(tcp, "+tcp +short b.example", "192.0.2.9").await;
+        dig(udp, "+short vipgateway.cluster.local", "127.0.0.1").await;
+        through(&[]);
+        dig(udp, "a.example", "REFUSED").await;
+    }
+    assert!(forbidden.try_recv(&mut [0; 512]).is_err());
 }
 
 #[tokio::test]
@@ -140,7 +173,7 @@ async fn a_connection_ends_when_its_query_is_slow_or_too_long() {
         let (stream, _) = listener.accept().await.unwrap();
         // The clock jumps as soon as the server waits.
         stream.readable().await.unwrap();
-        let ended = serve_connection(stream, &resolver, &CancellationToken::new()).await;
+        let ended = serve_connection(stream, CLIENT, &resolver, &CancellationToken::new()).await;
         assert_eq!(ended.unwrap_err().kind(), expected);
     }
 }
@@ -149,7 +182,7 @@ async fn a_connection_ends_when_its_query_is_slow_or_too_long() {
 fn the_first_address_varies() {
     let (resolver, mut response) = (resolver(&watch::Sender::new(view())), Vec::new());
     let mut first = || {
-        resolver.handle(&query("big.ns.svc.cluster.local"), Transport::Udp, &mut response);
+        resolver.handle(CLIENT, &query("big.ns.svc.cluster.local"), Transport::Udp, &mut response);
         Message::from_vec(&response).unwrap().answers[0].data.clone()
     };
     let once = first();
@@ -171,7 +204,7 @@ proptest! {
         let (mut packet, mut response) = (query.to_vec()?, Vec::new());
         damage.into_iter().for_each(|(at, byte)| packet[at] = byte);
         packet.resize(length, 0);
-        if let Outcome::Responded = RESOLVER.with(|resolver| resolver.handle(&packet, Transport::Udp, &mut response)) {
+        if let Outcome::Responded = RESOLVER.with(|resolver| resolver.handle(CLIENT, &packet, Transport::Udp, &mut response)) {
             prop_assert!(response.len() <= usize::from(MAX_DATAGRAM) && response[..2] == packet[..2]);
             Message::from_vec(&response)?;
         }
