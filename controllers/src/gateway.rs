@@ -8,6 +8,7 @@ mod facts;
 mod failover;
 mod names;
 
+mod clients;
 mod decide;
 mod verdict;
 

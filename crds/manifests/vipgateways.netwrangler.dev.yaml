@@ -39,14 +39,93 @@ spec:
     - jsonPath: .metadata.creationTimestamp
       name: Age
       type: date
+    - jsonPath: .status.conditions[?(@.type=="Enforced")].reason
+      name: Enforced
+      priority: 1
+      type: string
     name: v1
     schema:
       openAPIV3Schema:
-        description: A destination that every node reaches through the selected pods only.
+        description: >-
+          A destination that every node, or chosen pods, reach through the selected pods
+          only.
         properties:
           spec:
-            description: A destination that every node reaches through the selected pods only.
+            description: >-
+              A destination that every node, or chosen pods, reach through the selected pods
+              only.
             properties:
+              clients:
+                description: |-
+                  The only pods that use the gateway. With them `destinationCIDR` may be `0.0.0.0/0` or `::/0`: they then reach
+                  nothing outside the cluster another way, in either family.
+                nullable: true
+                properties:
+                  nameServers:
+                    description: |-
+                      For a default route: the DNS servers that are asked for names outside the cluster, through the gateway. Without
+                      any, such names do not resolve.
+                    items:
+                      maxLength: 45
+                      minLength: 1
+                      type: string
+                      x-kubernetes-validations:
+                      - message: must be an IPv4 or IPv6 address such as 203.0.113.254, without leading zeros
+                        rule: isIP(self)
+                    maxItems: 3
+                    type: array
+                  namespaces:
+                    description: Their namespaces.
+                    items:
+                      maxLength: 63
+                      minLength: 1
+                      type: string
+                    maxItems: 256
+                    minItems: 1
+                    type: array
+                  podSelector:
+                    default: {}
+                    description: Selects among the pods of these namespaces; empty for all of them.
+                    properties:
+                      matchExpressions:
+                        description: Further requirements on labels.
+                        items:
+                          description: One requirement on a label.
+                          properties:
+                            key:
+                              description: The label's key.
+                              maxLength: 317
+                              minLength: 1
+                              type: string
+                            operator:
+                              description: How the label is compared with `values`.
+                              enum:
+                              - In
+                              - NotIn
+                              - Exists
+                              - DoesNotExist
+                              type: string
+                            values:
+                              description: The values; none for `Exists` and `DoesNotExist`.
+                              items:
+                                type: string
+                              maxItems: 64
+                              type: array
+                          required:
+                          - key
+                          - operator
+                          type: object
+                        maxItems: 64
+                        type: array
+                      matchLabels:
+                        additionalProperties:
+                          type: string
+                        description: Labels that must be present with exactly these values.
+                        type: object
+                    type: object
+                required:
+                - namespaces
+                type: object
               destinationCIDR:
                 description: The destination network, IPv4 or IPv6, no host bits.
                 maxLength: 49
@@ -58,8 +137,14 @@ spec:
                 - message: has bits set after the prefix length
                   messageExpression: "'has bits set after the prefix length; did you mean %s?'.format([string(cidr(self).masked())])"
                   rule: "!isCIDR(self) || cidr(self) == cidr(self).masked()"
-                - message: "a gateway cannot be a default route: the prefix length must be greater than 0"
-                  rule: "!isCIDR(self) || cidr(self).prefixLength() > 0"
+              podNamespace:
+                description: >-
+                  The namespace of the pods that `podSelector` selects. Without it, a pod of any
+                  namespace can have those labels.
+                maxLength: 63
+                minLength: 1
+                nullable: true
+                type: string
               podSelector:
                 description: |-
                   Selects the pods that forward traffic to the destination. They also need the label `netwrangler.dev/gateway:
@@ -95,6 +180,20 @@ spec:
             - routeTable
             - routingPriority
             type: object
+            x-kubernetes-validations:
+            - fieldPath: .destinationCIDR
+              message: "a gateway cannot be a default route: the prefix length must be greater than 0, unless spec.clients selects the pods that use it"
+              rule: has(self.clients) || !self.destinationCIDR.endsWith('/0')
+            - message: clients need podNamespace, or a pod of any namespace could receive their traffic
+              rule: "!has(self.clients) || has(self.podNamespace)"
+            - message: >-
+                with clients, routeTable is also a VXLAN network identifier and must be below
+                16777216
+              rule: "!has(self.clients) || self.routeTable < 16777216"
+            - message: >-
+                clients.nameServers need the destinationCIDR 0.0.0.0/0 for IPv4 servers, or
+                ::/0 for IPv6 servers
+              rule: "!has(self.clients) || !has(self.clients.nameServers) || self.clients.nameServers.all(s, self.destinationCIDR == (s.contains(':') ? '::/0' : '0.0.0.0/0'))"
           status:
             description: The observed state of a VipGateway.
             nullable: true

@@ -4,7 +4,7 @@ use k8s_openapi::apiextensions_apiserver::pkg::apis::apiextensions::v1::CustomRe
 use kube::CustomResourceExt;
 
 use crate::names;
-use crate::{VipConfig, VipGateway, VipGuard, VipPlacement, VipRoute};
+use crate::{VipConfig, VipGuard, VipPlacement, VipRoute};
 
 /// Every definition of this crate.
 pub fn definitions() -> Vec<CustomResourceDefinition> {
@@ -12,7 +12,7 @@ pub fn definitions() -> Vec<CustomResourceDefinition> {
         VipConfig::crd(),
         crate::extended::VipNetwork::crd(),
         crate::BgpPeer::crd(),
-        VipGateway::crd(),
+        crate::extended::VipGateway::crd(),
         VipRoute::crd(),
         VipPlacement::crd(),
         VipGuard::crd(),

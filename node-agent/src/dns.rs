@@ -8,7 +8,7 @@ use std::path::PathBuf;
 
 use anyhow::Context as _;
 use futures::future::BoxFuture;
-use litek8s_dns::{Config, Dns};
+use litek8s_dns::{Clients, Config, Dns};
 use litek8s_kubelet::{ClusterDns, fd_store};
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
@@ -29,6 +29,7 @@ impl NodeDns {
     pub(crate) fn open(
         context: &Context<'_>,
         own_pods: watch::Receiver<Option<BTreeMap<IpAddr, String>>>,
+        clients: watch::Receiver<Clients>,
     ) -> anyhow::Result<(Self, ClusterDns)> {
         let (options, state_dir) = (&context.components.dns, &context.options.state_dir);
         let dns = Dns::new(Config {
@@ -40,7 +41,8 @@ impl NodeDns {
             inherited: fd_store::fetch(state_dir),
         })
         .reachability(context.reachability.clone())
-        .own_pods(own_pods);
+        .own_pods(own_pods)
+        .clients(clients);
         let for_pods = ClusterDns {
             domain: options.cluster_domain.clone(),
             name_servers: dns.name_servers(),

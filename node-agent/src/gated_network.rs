@@ -1,26 +1,28 @@
-//! The pod network as the kubelet gets it: a pod counts as connected only once the VIPs' egress gate and network
-//! policy have admitted it. After a boot it also waits briefly for the Services.
+//! The pod network as the kubelet gets it: a pod counts as connected only once the gates of VIPs, gateways and
+//! network policy have admitted it. After a boot it also waits briefly for the Services.
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;
 use std::path::Path;
 use std::time::Duration;
 
-use futures::future::{BoxFuture, join};
+use futures::future::{BoxFuture, join3};
 use k8s_openapi::api::core::v1::Pod;
 use litek8s_kubelet::PodNetwork;
 use tokio::time::{Instant, timeout_at};
 use tokio_util::sync::CancellationToken;
 
+use crate::client_gateways::ClientGate;
 use crate::vip::EgressGate;
 
 /// How long after the agent's start pods wait for the Services. Without them a pod fails requests, but opens nothing.
 const SERVICES_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// A pod network behind both gates.
+/// A pod network behind the gates.
 pub(crate) struct GatedNetwork<N> {
     network: N,
     egress: EgressGate,
+    clients: ClientGate,
     policy: litek8s_policy::Gate,
     /// Cancelled once the kernel has the Services.
     services: CancellationToken,
@@ -31,10 +33,18 @@ impl<N> GatedNetwork<N> {
     pub(crate) fn new(
         network: N,
         egress: EgressGate,
+        clients: ClientGate,
         policy: litek8s_policy::Gate,
         services: CancellationToken,
     ) -> Self {
-        Self { network, egress, policy, services, services_deadline: Instant::now() + SERVICES_TIMEOUT }
+        Self {
+            network,
+            egress,
+            clients,
+            policy,
+            services,
+            services_deadline: Instant::now() + SERVICES_TIMEOUT,
+        }
     }
 
     async fn wait_for_services(&self) {
@@ -45,11 +55,13 @@ impl<N> GatedNetwork<N> {
 impl<N: PodNetwork> PodNetwork for GatedNetwork<N> {
     fn set_up<'a>(&'a self, pod: &'a Pod, netns: &'a Path) -> BoxFuture<'a, Result<Vec<IpAddr>, String>> {
         Box::pin(async move {
-            let (addresses, caught_up) =
-                join(self.network.set_up(pod, netns), self.egress.catch_up(pod)).await;
+            let (addresses, services, gateways) =
+                join3(self.network.set_up(pod, netns), self.egress.catch_up(pod), self.clients.catch_up(pod))
+                    .await;
             let addresses = addresses?;
-            caught_up?;
+            services.and(gateways)?;
             self.egress.admit(pod, &addresses).await?;
+            self.clients.admit(pod).await?;
             self.wait_for_services().await;
             // Last, because it may publish the addresses.
             self.policy.admit(Some(pod), &addresses).await?;

@@ -10,6 +10,7 @@ mod run;
 
 mod dns;
 mod forwarding;
+mod gateway_clients;
 mod kubelet;
 mod mesh;
 mod pods;
@@ -23,6 +24,7 @@ mod vip;
 mod addresses;
 mod boot;
 mod change;
+mod client_gateways;
 mod departure;
 mod gated_network;
 mod lock;

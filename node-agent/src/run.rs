@@ -24,6 +24,7 @@ use crate::component::{self, Component, Components, Context, Mode, NEEDS_CAPABIL
 use crate::dns::NodeDns;
 use crate::forwarding::Forwarding;
 use crate::gated_network::GatedNetwork;
+use crate::gateway_clients::GatewayClients;
 use crate::mesh::Mesh;
 use crate::pods::{Cni, KubeletNetwork};
 use crate::probe_results::ProbeResults;
@@ -45,16 +46,19 @@ fn components(context: &Context<'_>) -> anyhow::Result<Components> {
         enforcer.upgrade_checkpoint();
     }
     all.push(Box::new(enforcer));
+    let (mut clients, client_gate) = GatewayClients::new(context, mesh.is_some(), vips.client_gateways());
     match context.mode {
         Mode::Standalone => {
             let own_pods = watch::Sender::new(None);
-            let network = KubeletNetwork::new(own_pods.clone());
+            let network = KubeletNetwork::new(own_pods.clone(), client_gate.clone());
             let egress = vips.egress_gate(context);
             let proxy = proxy::new(context, mesh.is_some(), own_pods.subscribe());
-            let gated = GatedNetwork::new(network.clone(), egress, policy_gate.clone(), proxy.synced());
+            let gated =
+                GatedNetwork::new(network.clone(), egress, client_gate, policy_gate.clone(), proxy.synced());
             let networks = pods::saved_networks(&context.options.state_dir);
             all.push(Box::new(Forwarding::open(context, networks).context(NEEDS_CAPABILITIES)?));
-            let (dns, cluster_dns) = NodeDns::open(context, own_pods.subscribe())?;
+            let (dns, cluster_dns) =
+                NodeDns::open(context, own_pods.subscribe(), clients.follow(own_pods.subscribe()))?;
             let kubelet = kubelet::new(context, Arc::new(gated), cluster_dns);
             all.push(Box::new(dns));
             all.push(Box::new(Cni::service(context, network.clone(), policy_gate)));
@@ -74,6 +78,7 @@ fn components(context: &Context<'_>) -> anyhow::Result<Components> {
             }
         }
     }
+    all.push(Box::new(clients));
     all.push(Box::new(vips));
     if let Some(mesh) = mesh {
         all.push(Box::new(mesh));
@@ -99,6 +104,7 @@ async fn remove_all(options: &Options) -> anyhow::Result<()> {
     NodeDns::cleanup(options).await?;
     <Proxy as Component>::cleanup(options).await?;
     Cni::cleanup(options).await?;
+    GatewayClients::cleanup(options).await?;
     Enforcer::cleanup(&options.state_dir).await?;
     Forwarding::cleanup(options).await?;
     FailureDetector::cleanup(options).await?;

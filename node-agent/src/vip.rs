@@ -56,6 +56,7 @@ use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 
 use crate::Options;
+use crate::client_gateways::{ClientGateways, Reports};
 use crate::component::{Component, Context, Drain, Mode, NEEDS_CAPABILITIES, Startup};
 pub use diff::{diff, diff_as};
 pub(crate) use egress::EgressGate;
@@ -108,10 +109,14 @@ impl Vips {
                 index.restore_starting(known.saved.guards.starting.clone());
             }
         }
+        let mut client_gateways = known.as_ref().map(|known| known.saved.client_gateways.clone());
         // Another pod network gives out new addresses at a boot, so the saved ones may be those of other pods.
         let last = known
             .filter(|known| !known.rebooted || context.mode == Mode::Standalone)
             .map(|known| known.saved);
+        if let (Some(saved), None) = (&mut client_gateways, &last) {
+            saved.gateways.iter_mut().for_each(|gateway| gateway.pods.clear());
+        }
         let filters = last.as_ref().map(|last| last.guards.filters.clone()).unwrap_or_default();
 
         let (metrics, synced) = (AgentMetrics::new(&context.metrics), CancellationToken::new());
@@ -152,6 +157,7 @@ impl Vips {
             outgoing: patches_tx,
             says: lease_tx,
             over_mesh,
+            client_gateways: watch::Sender::new(client_gateways),
             questions: questions_tx,
             ours: ours_tx,
             rounds: rounds_tx,
@@ -167,6 +173,15 @@ impl Vips {
             memory: Memory::default(),
         };
         Ok(Self { owner, monitor, events, events_tx, inputs })
+    }
+
+    /// The gateways that select their clients, and where their component reports on them.
+    pub(crate) fn client_gateways(
+        &mut self,
+    ) -> (watch::Receiver<Option<ClientGateways>>, watch::Sender<Reports>) {
+        let (reports_tx, reports) = watch::channel(Reports::new());
+        self.inputs.push(forward(reports, Event::ClientReports, self.events_tx.clone()).boxed());
+        (self.owner.client_gateways.subscribe(), reports_tx)
     }
 
     /// The gate for the pods that this agent starts.

@@ -115,6 +115,13 @@ rules:
     annotations:
       summary: "VipGateway {{ $labels.gateway }} has no usable pod"
       description: "Traffic to its destination is refused on every node."
+  - alert: GatewayNotEnforced
+    expr: litek8s_gateway_enforced == 0
+    for: 5m
+    labels: {severity: warning}
+    annotations:
+      summary: "Clients of VipGateway {{ $labels.gateway }} may bypass it"
+      description: "kubectl describe vipgateway {{ $labels.gateway }} names the nodes and says why."
   - alert: GatewayRefused
     expr: litek8s_gateway_applied_nodes < litek8s_gateway_nodes
     for: 5m

@@ -30,6 +30,12 @@ rules:
   - apiGroups: [""]
     resources: [events]
     verbs: [create]
+  {{- if .Values.gateways.enabled }}
+  # Only while a VipGateway selects clients: the node's own pods, and the Services of the API and of DNS.
+  - apiGroups: [""]
+    resources: [pods, services]
+    verbs: [list, watch]
+  {{- end }}
   {{- if include "litek8s.enforcesPolicy" . }}
   - apiGroups: [litek8s.dev]
     resources: [nodepolicies]

@@ -66,6 +66,8 @@ async fn agents_and_controllers_may_do_what_they_need_and_nothing_else() -> Resu
         "list,watch netwrangler.dev/viproutes",
         "patch netwrangler.dev/vipaddresses/status",
         "get,list,watch /nodes",
+        "list,watch /pods",
+        "list,watch /services",
         "create /events",
         "create,patch coordination.k8s.io/leases",
     ]);

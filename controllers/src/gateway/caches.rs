@@ -5,7 +5,8 @@ use k8s_openapi::api::coordination::v1::Lease;
 use k8s_openapi::api::core::v1::{Node, Pod};
 use kube::ResourceExt;
 use litek8s_client::Selector;
-use litek8s_crds::{VipGateway, VipRoute, names};
+use litek8s_crds::extended::VipGateway;
+use litek8s_crds::{VipRoute, names};
 
 use super::gather::Objects;
 use crate::runtime::outage::{Outage, judge};
@@ -32,7 +33,7 @@ impl Caches {
             pods: watches.subscribe(labelled, trigger.on_change()),
             nodes: watches.subscribe::<Node>(Selector::all(), move |change| match change {
                 Change::Relisting => {}
-                Change::Applied { old, new } if old.and_then(Outage::of_node) == Outage::of_node(new) => {}
+                Change::Applied { old, new } if old.map(Outage::of_node) == Some(Outage::of_node(new)) => {}
                 Change::Applied { .. } | Change::Deleted(_) | Change::Listed => for_nodes.fire(),
             }),
             routes: watches.subscribe(Selector::all(), trigger.on_change()),
@@ -67,6 +68,7 @@ impl Caches {
             pods: self.pods.all(),
             routes: self.routes.all(),
             says: self.agents.cache.all().iter().filter_map(|lease| report(lease)).collect(),
+            nodes: self.nodes.all().iter().map(|node| node.name_any()).collect(),
             leases,
             outages,
         };

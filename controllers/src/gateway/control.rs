@@ -54,12 +54,17 @@ impl Controller for GatewayController {
         let now = Timestamp::now();
         let (objects, silence) = self.caches.objects(now);
         self.failover = self.failover.next(objects.outages.clone(), &objects.leases, now);
-        let decision =
-            decide_with(&gather::facts(&objects, &self.executor.manager), &self.failover, &self.said);
-        self.metrics.decided(&decision);
+        let details = gather::details(&objects);
+        let decision = decide_with(
+            &gather::facts(&objects, &self.executor.manager),
+            &details,
+            &self.failover,
+            &self.said,
+        );
+        self.metrics.decided(&decision, &details);
         tracing::debug!("{decision}");
         self.said.clone_from(&decision.said);
-        let failed = self.executor.execute(&decision, &objects, now).await;
+        let failed = self.executor.execute(&decision, &details, &objects, now).await;
         self.metrics.failed(failed);
         if failed > 0 {
             return Outcome::Failed;

@@ -8,6 +8,7 @@ use ipnet::IpNet;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{ObjectMeta, OwnerReference};
 use litek8s_crds::{VipRoute, VipRoutePod, VipRouteSpec, names};
 
+use super::clients::Details;
 use super::facts::{AgentFact, Facts, GatewayFact, PodFact};
 use super::failover::Failover;
 use super::names as route_names;
@@ -32,27 +33,36 @@ struct Terms {
     destination: IpNet,
     table: u32,
     priority: u32,
+    has_clients: bool,
 }
 
 /// Makes the decision. `said` is [`Decision::said`] of the previous decision.
 pub fn decide(facts: &Facts, said: &BTreeMap<String, String>) -> Decision {
-    decide_with(facts, &Failover::default(), said)
+    decide_with(facts, &Details::default(), &Failover::default(), said)
 }
 
-/// [`decide`], with what is known about failed nodes.
-pub(super) fn decide_with(facts: &Facts, failover: &Failover, said: &BTreeMap<String, String>) -> Decision {
+/// [`decide`], with what is known about clients and failed nodes.
+pub(super) fn decide_with(
+    facts: &Facts,
+    details: &Details,
+    failover: &Failover,
+    said: &BTreeMap<String, String>,
+) -> Decision {
     let there: BTreeSet<&str> = facts.routes.iter().map(|route| route.name.as_str()).collect();
     let mut decision = Decision::default();
     let mut wanted: BTreeMap<String, VipRoute> = BTreeMap::new();
-    let terms: BTreeMap<&str, Terms> =
-        facts.gateways.iter().filter_map(|gateway| Some((&*gateway.name, terms(gateway).ok()?))).collect();
+    let terms: BTreeMap<&str, Terms> = facts
+        .gateways
+        .iter()
+        .filter_map(|gateway| Some((&*gateway.name, terms(gateway, details).ok()?)))
+        .collect();
     let mut gateways: Vec<&GatewayFact> = facts.gateways.iter().collect();
     gateways.sort_by_key(|gateway| &gateway.name);
     for gateway in gateways {
-        let judged = judge(gateway, &terms);
+        let judged = judge(gateway, details, &terms);
         let mut pods = Pods::default();
         if let Ok(terms) = &judged {
-            pods = leading(gateway, terms, facts, failover);
+            pods = leading(gateway, terms, facts, details, failover);
             let route = |pod: &Leading<'_>| route(facts, gateway, terms, pod);
             let exists =
                 |route: &VipRoute| route.metadata.name.as_deref().is_some_and(|name| there.contains(name));
@@ -61,7 +71,10 @@ pub(super) fn decide_with(facts: &Facts, failover: &Failover, said: &BTreeMap<St
                 wanted.insert(route.metadata.name.clone().unwrap_or_default(), route);
             }
         }
-        let report = report(facts, failover, gateway, &judged, &terms, &pods);
+        let mut report = report(facts, failover, gateway, &judged, &terms, &pods);
+        if let Some(degraded) = details.degraded(facts, gateway).filter(|_| !report.degraded.good) {
+            report.degraded = degraded;
+        }
         let before = said.get(&gateway.uid).or(gateway.said.as_ref()).filter(|reason| *reason != PENDING);
         if report.ready.reason == PENDING {
             // `Pending` soon ends and causes no Event. The reason that was reported before it is kept.
@@ -104,12 +117,12 @@ pub(super) fn decide_with(facts: &Facts, failover: &Failover, said: &BTreeMap<St
     decision
 }
 
-fn terms(gateway: &GatewayFact) -> Result<Terms, Verdict> {
-    let spec = &gateway.spec;
+fn terms(gateway: &GatewayFact, details: &Details) -> Result<Terms, Verdict> {
+    let (spec, has_clients) = (&gateway.spec, details.has_clients(&gateway.name));
     let refuse = |reason: &str, message: String| Verdict::new(false, reason, message);
     let destination = cidr::network(&spec.destination_cidr)
         .map(|network| network.trunc())
-        .filter(|network| network.prefix_len() > 0)
+        .filter(|network| network.prefix_len() > 0 || has_clients)
         .ok_or_else(|| {
             refuse(
                 "InvalidDestination",
@@ -126,12 +139,12 @@ fn terms(gateway: &GatewayFact) -> Result<Terms, Verdict> {
             format!("rule priority {} is not between 1 and {}", spec.routing_priority, MAIN_RULE - 1),
         )
     });
-    Ok(Terms { destination, table: table?, priority: priority? })
+    Ok(Terms { destination, table: table?, priority: priority?, has_clients })
 }
 
 /// The terms of a gateway that at least some node can apply, or why none can.
-fn judge(gateway: &GatewayFact, all: &BTreeMap<&str, Terms>) -> Result<Terms, Verdict> {
-    let own = terms(gateway)?;
+fn judge(gateway: &GatewayFact, details: &Details, all: &BTreeMap<&str, Terms>) -> Result<Terms, Verdict> {
+    let own = terms(gateway, details)?;
     let same = |other: &Terms| (other.destination, other.table) == (own.destination, own.table);
     let twin = all.iter().find(|(name, other)| **name != gateway.name && same(other));
     match twin {
@@ -157,7 +170,13 @@ struct Pods<'a> {
 
 /// The pods that carry a gateway's traffic. A pod that is terminating or not ready, or whose node's agent is silent, is
 /// used only while there is no better one.
-fn leading<'a>(gateway: &GatewayFact, terms: &Terms, facts: &'a Facts, failover: &Failover) -> Pods<'a> {
+fn leading<'a>(
+    gateway: &GatewayFact,
+    terms: &Terms,
+    facts: &'a Facts,
+    details: &Details,
+    failover: &Failover,
+) -> Pods<'a> {
     let destination = terms.destination.to_string();
     let applied = |agent: &&AgentFact| {
         agent.says.get(&gateway.name).is_some_and(|says| says.applied.as_ref() == Some(&destination))
@@ -167,6 +186,7 @@ fn leading<'a>(gateway: &GatewayFact, terms: &Terms, facts: &'a Facts, failover:
     let wanted = &gateway.spec.pod_selector.match_labels;
     let selected = |pod: &&PodFact| {
         pod.running
+            && details.admits_namespace(&gateway.name, &pod.namespace)
             && !wanted.is_empty()
             && wanted.iter().all(|(key, value)| pod.labels.get(key) == Some(value))
     };
@@ -325,7 +345,9 @@ fn no_pod(waiting: &[Leading<'_>]) -> String {
 /// prefix length.
 fn shadow(gateway: &GatewayFact, own: &Terms, all: &BTreeMap<&str, Terms>) -> Option<String> {
     let before = |other: &Terms| {
-        other.destination.contains(&own.destination)
+        !own.has_clients
+            && !other.has_clients
+            && other.destination.contains(&own.destination)
             && other.table != own.table
             && (other.priority, other.destination != own.destination) <= (own.priority, true)
     };

@@ -10,9 +10,11 @@ use futures::{FutureExt, StreamExt, stream};
 use jiff::Timestamp;
 use kube::api::{DeleteParams, Patch, PatchParams, PostParams, Preconditions};
 use kube::{Api, Client, ResourceExt};
-use litek8s_crds::{VipGateway, VipRoute, names};
+use litek8s_crds::extended::VipGateway;
+use litek8s_crds::{VipRoute, names};
 use serde_json::json;
 
+use super::clients::Details;
 use super::gather::Objects;
 use super::status;
 use super::verdict::{Action, Decision};
@@ -34,13 +36,19 @@ impl Executor {
     }
 
     /// Carries out the whole decision and returns how many writes failed.
-    pub(crate) async fn execute(&self, decision: &Decision, objects: &Objects, now: Timestamp) -> usize {
+    pub(super) async fn execute(
+        &self,
+        decision: &Decision,
+        details: &Details,
+        objects: &Objects,
+        now: Timestamp,
+    ) -> usize {
         let (made, deleted): (Vec<&Action>, Vec<&Action>) =
             decision.actions.iter().partition(|action| matches!(action, Action::Create(_)));
         let missing = self.all(made).await;
         let deleted = replaced(deleted, &missing, &objects.routes);
         let mut failed = missing.len() + self.all(deleted).await.len();
-        failed += self.statuses(decision, objects, now).await;
+        failed += self.statuses(decision, details, objects, now).await;
         for note in &decision.notes {
             self.recorder.record(note.report(), now);
         }
@@ -87,14 +95,21 @@ impl Executor {
         result.is_ok()
     }
 
-    async fn statuses(&self, decision: &Decision, objects: &Objects, now: Timestamp) -> usize {
+    async fn statuses(
+        &self,
+        decision: &Decision,
+        details: &Details,
+        objects: &Objects,
+        now: Timestamp,
+    ) -> usize {
         let mut failed = 0;
         for report in &decision.reports {
             let Some(gateway) = objects.gateways.iter().find(|found| found.name_any() == report.name) else {
                 continue;
             };
             let before = gateway.status.clone().unwrap_or_default();
-            let wanted = status::gateway(report, &before, now);
+            let enforced = details.enforced(&report.name, report.generation);
+            let wanted = status::gateway(report, enforced.as_ref(), &before, now);
             if wanted == before {
                 continue;
             }

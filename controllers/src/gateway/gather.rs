@@ -5,8 +5,10 @@ use std::sync::Arc;
 
 use k8s_openapi::api::core::v1::Pod;
 use kube::ResourceExt;
-use litek8s_crds::{VipGateway, VipRoute, names};
+use litek8s_crds::extended::VipGateway;
+use litek8s_crds::{VipRoute, names};
 
+use super::clients::Details;
 use super::facts::{AgentFact, Facts, GatewayFact, PodFact, RouteFact};
 use crate::cidr;
 use crate::runtime::liveness::LeaseFact;
@@ -19,6 +21,7 @@ pub(crate) struct Objects {
     pub(crate) pods: Vec<Arc<Pod>>,
     pub(crate) routes: Vec<Arc<VipRoute>>,
     pub(crate) says: BTreeMap<String, String>,
+    pub(crate) nodes: Vec<String>,
     pub(crate) leases: Vec<LeaseFact>,
     pub(crate) outages: Outages,
 }
@@ -49,6 +52,14 @@ pub(crate) fn facts(objects: &Objects, manager: &str) -> Facts {
     }
 }
 
+pub(super) fn details(objects: &Objects) -> Details {
+    let report = |node: &String| serde_json::from_str(objects.says.get(node)?).ok();
+    Details {
+        specs: objects.gateways.iter().map(|gateway| (gateway.name_any(), gateway.spec.clone())).collect(),
+        reports: objects.nodes.iter().map(|node| (node.clone(), report(node).unwrap_or_default())).collect(),
+    }
+}
+
 fn gateway(gateway: &VipGateway) -> GatewayFact {
     let conditions = gateway.status.as_ref().map(|status| status.conditions.as_slice()).unwrap_or_default();
     let found = |kind: &str| conditions.iter().find(|condition| condition.type_ == kind);
@@ -57,7 +68,7 @@ fn gateway(gateway: &VipGateway) -> GatewayFact {
         name: gateway.name_any(),
         uid: gateway.uid().unwrap_or_default(),
         generation: gateway.metadata.generation.unwrap_or_default(),
-        spec: gateway.spec.clone(),
+        spec: gateway.spec.route.clone(),
         said: found(names::CONDITION_READY).map(|condition| condition.reason.clone()),
         said_degraded: degraded.map(|condition| condition.reason.clone()),
     }

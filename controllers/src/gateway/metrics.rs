@@ -3,6 +3,7 @@
 use litek8s_daemon::metrics::{GaugeFamily, Gauges, Metrics};
 use prometheus_client::metrics::counter::Counter;
 
+use super::clients::Details;
 use super::verdict::{Decision, GatewayReport};
 use crate::metrics::counter;
 
@@ -24,7 +25,7 @@ impl GatewayMetrics {
     }
 
     /// Updates the gauges that describe the latest decision.
-    pub(crate) fn decided(&self, decision: &Decision) {
+    pub(super) fn decided(&self, decision: &Decision, details: &Details) {
         let by_gateway = |name, help, value: fn(&GatewayReport) -> usize| GaugeFamily {
             name,
             help,
@@ -35,7 +36,17 @@ impl GatewayMetrics {
                 .map(|found| (vec![found.name.clone()], i64::try_from(value(found)).unwrap_or(i64::MAX)))
                 .collect(),
         };
+        let (mut clients, mut enforced) = (Vec::new(), Vec::new());
+        for GatewayReport { name, generation, .. } in &decision.reports {
+            if let Some(verdict) = details.enforced(name, *generation) {
+                clients.push((vec![name.clone()], i64::try_from(details.count(name)).unwrap_or(i64::MAX)));
+                enforced.push((vec![name.clone()], i64::from(verdict.good)));
+            }
+        }
+        let family = |name, help, series| GaugeFamily { name, help, labels: &["gateway"], series };
         self.state.set(vec![
+            family("litek8s_gateway_clients", "Pods that the VipGateway selects as its clients", clients),
+            family("litek8s_gateway_enforced", "Whether all nodes confine those pods to it", enforced),
             by_gateway(
                 "litek8s_gateway_ready",
                 "Whether a pod leads to the VipGateway's destination",

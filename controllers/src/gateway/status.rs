@@ -4,20 +4,28 @@ use jiff::Timestamp;
 use litek8s_crds::{VipGatewayStatus, names};
 
 use super::verdict::GatewayReport;
-use crate::runtime::condition;
+use crate::runtime::{Verdict, condition};
 
 /// The status of a VipGateway.
-pub(crate) fn gateway(report: &GatewayReport, before: &VipGatewayStatus, now: Timestamp) -> VipGatewayStatus {
+pub(crate) fn gateway(
+    report: &GatewayReport,
+    enforced: Option<&Verdict>,
+    before: &VipGatewayStatus,
+    now: Timestamp,
+) -> VipGatewayStatus {
     let generation = Some(report.generation);
     let condition = |kind, verdict| condition(kind, verdict, generation, &before.conditions, now);
     let (applied, all) = report.nodes;
     VipGatewayStatus {
         observed_generation: generation,
-        conditions: vec![
+        conditions: [
             condition(names::CONDITION_ACCEPTED, &report.accepted),
             condition(names::CONDITION_READY, &report.ready),
             condition(names::CONDITION_DEGRADED, &report.degraded),
-        ],
+        ]
+        .into_iter()
+        .chain(enforced.map(|verdict| condition(names::CONDITION_ENFORCED, verdict)))
+        .collect(),
         pods: report.pods,
         nodes: Some(format!("{applied}/{all}")),
     }

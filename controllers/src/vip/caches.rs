@@ -7,8 +7,8 @@ use k8s_openapi::api::core::v1::{Namespace, Node, Service};
 use k8s_openapi::api::discovery::v1::EndpointSlice;
 use kube::ResourceExt;
 use litek8s_client::Selector;
-use litek8s_crds::extended::VipNetwork;
-use litek8s_crds::{VipConfig, VipGateway, VipGuard, VipPlacement};
+use litek8s_crds::extended::{VipGateway, VipNetwork};
+use litek8s_crds::{VipConfig, VipGuard, VipPlacement};
 
 use super::gather::{self, Objects};
 use super::guard;

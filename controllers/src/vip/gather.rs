@@ -11,8 +11,8 @@ use k8s_openapi::api::core::v1::{Namespace, Node, Service, ServiceSpec, Taint};
 use k8s_openapi::api::discovery::v1::{Endpoint, EndpointSlice};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Condition;
 use kube::ResourceExt;
-use litek8s_crds::extended::VipNetwork;
-use litek8s_crds::{VipAddress, VipConfig, VipGateway, VipGuard, VipPlacement, VipService, names};
+use litek8s_crds::extended::{VipGateway, VipNetwork};
+use litek8s_crds::{VipAddress, VipConfig, VipGuard, VipPlacement, VipService, names};
 use litek8s_podspec::failover::ANNOTATION_CUT_OFF_ENDPOINTS;
 use serde_json::json;
 

@@ -33,6 +33,7 @@ use super::cables::Cables;
 use super::host_ports::{self, HostPort};
 use super::protocol::{Answer, Attachment, Failure, Key};
 use crate::boot;
+use crate::client_gateways::ClientGate;
 pub(crate) use kubelet::KubeletNetwork;
 use stored::{StateFile, Stored};
 pub(crate) use stored::{is_saved_by_earlier_release, saved_networks};
@@ -53,6 +54,7 @@ struct Pods {
     /// Whether pods are connected and the file that had them is lost. Nothing is changed until the API has named them.
     has_unknown_pods: bool,
     policy: Gate,
+    clients: ClientGate,
     own_pods: watch::Sender<OwnPods>,
     diagnostics: Slot,
 }
@@ -76,6 +78,7 @@ pub(crate) async fn serve(
             stored: Stored::default(),
             has_unknown_pods: false,
             policy: policy.clone(),
+            clients: kubelet.clients.clone(),
             own_pods: kubelet.own_pods.clone(),
             diagnostics: client.diagnostics().slot(),
         };

@@ -6,10 +6,13 @@ use std::net::IpAddr;
 
 use ipnet::IpNet;
 use kube::ResourceExt;
-use litek8s_crds::{GatewayOnNode, VipGateway, VipRoute};
+use litek8s_crds::extended::{VipGateway, VipGatewaySpec};
+use litek8s_crds::{GatewayOnNode, VipRoute};
 use litek8s_plan::mesh::DEVICE;
 use litek8s_plan::{Facts, Gateway, GatewayPod, NextHop, Observed, Op, Plan, Route, free_mark};
 use litek8s_reachability::{PeerState, Reachability};
+
+use crate::client_gateways::Reports;
 
 /// How many unusable pods are named for each gateway, and the length of each reason in characters: all of it goes into
 /// one annotation.
@@ -21,14 +24,14 @@ const MOST_REASONS: usize = 64 << 10;
 /// Replaces the reason of a refused gateway when the space is used up.
 const UNSAID: &str = "see the log of the node's agent";
 
-/// The gateways that can be read, and the errors of the others by name.
+/// The gateways without a selection of clients that can be read, and the errors of the others by name.
 pub(crate) fn read<'a>(
     gateways: impl Iterator<Item = &'a VipGateway>,
     routes: &BTreeMap<String, VipRoute>,
     node: &str,
 ) -> (Vec<Gateway>, BTreeMap<String, String>) {
     let (mut read, mut unreadable) = (Vec::new(), BTreeMap::new());
-    for gateway in gateways {
+    for gateway in gateways.filter(|gateway| gateway.spec.clients.is_none()) {
         match one(gateway, routes, node) {
             Ok(gateway) => read.push(gateway),
             Err(why) => {
@@ -50,16 +53,9 @@ fn one(gateway: &VipGateway, routes: &BTreeMap<String, VipRoute>, node: &str) ->
     };
     let table = number("routeTable", spec.route_table)?;
     let name = gateway.name_any();
-    let leads = |route: &&VipRoute| {
-        let wanted = &route.spec;
-        // The cheap comparisons come first, because every gateway examines all routes.
-        wanted.gateway == name
-            && wanted.route_table == table
-            && wanted.destination_cidr.parse().is_ok_and(|found: IpNet| found.trunc() == destination.trunc())
-    };
     let mut pods: Vec<GatewayPod> = routes
         .values()
-        .filter(leads)
+        .filter(|route| is_route_of(route, &name, spec))
         .filter_map(|route| {
             let spec = &route.spec;
             Some(GatewayPod {
@@ -74,6 +70,17 @@ fn one(gateway: &VipGateway, routes: &BTreeMap<String, VipRoute>, node: &str) ->
     pods.dedup_by_key(|pod| pod.address);
     let priority = number("routingPriority", spec.routing_priority)?;
     Ok(Gateway { name, destination, table, priority, pods })
+}
+
+/// Whether a route belongs to the gateway as it is specified now. A controller of an earlier release ignores
+/// `podNamespace`.
+pub(super) fn is_route_of(route: &VipRoute, gateway: &str, spec: &VipGatewaySpec) -> bool {
+    let network = |text: &str| text.parse().ok().as_ref().map(IpNet::trunc);
+    // The cheap comparisons come first, because every gateway examines all routes.
+    route.spec.gateway == gateway
+        && i64::from(route.spec.route_table) == spec.route_table
+        && spec.admits_namespace(&route.spec.pod.namespace)
+        && network(&route.spec.destination_cidr) == network(&spec.destination_cidr)
 }
 
 /// The destinations that are reached over the mesh, each with one pod: WireGuard sends a network to a single peer.
@@ -151,7 +158,12 @@ pub(crate) fn news(before: &Ways, now: &Ways) -> Option<String> {
 }
 
 /// The text of the annotation: the state of every gateway, with reasons as far as there is space.
-pub(crate) fn said(gateways: &[Gateway], plan: &Plan, unreadable: &BTreeMap<String, String>) -> String {
+pub(crate) fn said(
+    gateways: &[Gateway],
+    plan: &Plan,
+    unreadable: &BTreeMap<String, String>,
+    with_clients: &Reports,
+) -> String {
     let mut said: BTreeMap<&str, GatewayOnNode> = BTreeMap::new();
     let mut room = MOST_REASONS;
     let mut reason = |why: &str| {
@@ -176,7 +188,11 @@ pub(crate) fn said(gateways: &[Gateway], plan: &Plan, unreadable: &BTreeMap<Stri
         let refused = reason(why).or_else(|| Some(UNSAID.to_owned()));
         said.insert(name, GatewayOnNode { refused, ..GatewayOnNode::default() });
     }
-    serde_json::to_string(&said).unwrap_or_default()
+    let mut all = with_clients.clone();
+    for (name, route) in said {
+        all.entry(name.to_owned()).or_default().route = route;
+    }
+    serde_json::to_string(&all).unwrap_or_default()
 }
 
 fn short(text: &str) -> String {

@@ -1,5 +1,7 @@
 //! A local copy of the API objects that concern this node, and their conversion into the facts of a plan. Pure.
 
+mod client_gateways;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -7,10 +9,8 @@ use std::sync::Arc;
 use ipnet::IpNet;
 use k8s_openapi::api::core::v1::Node;
 use kube::ResourceExt;
-use litek8s_crds::extended::{VipNetwork, VipNetworkSpec};
-use litek8s_crds::{
-    Selector, VipAddress, VipConfig, VipConfigSpec, VipGateway, VipGuard, VipPlacement, VipRoute, names,
-};
+use litek8s_crds::extended::{VipGateway, VipNetwork, VipNetworkSpec};
+use litek8s_crds::{Selector, VipAddress, VipConfig, VipConfigSpec, VipGuard, VipPlacement, VipRoute, names};
 use litek8s_plan::{Facts, Filters, Gateway, Vip, merged};
 
 use crate::change::Change;

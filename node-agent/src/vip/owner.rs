@@ -22,8 +22,8 @@ use std::time::{Duration, SystemTime};
 use ipnet::IpNet;
 use litek8s_client::Client;
 use litek8s_client::diagnostics::Slot;
-use litek8s_crds::extended::VipNetwork;
-use litek8s_crds::{VipAddress, VipConfig, VipGateway, VipGuard, VipPlacement, VipRoute};
+use litek8s_crds::extended::{VipGateway, VipNetwork};
+use litek8s_crds::{VipAddress, VipConfig, VipGuard, VipPlacement, VipRoute};
 use litek8s_daemon::backoff::{Backoff, Exponential};
 use litek8s_kernel::{Kernel, Monitor, Notice};
 use litek8s_plan::{Desired, Mac, Overlap, Tunnel, parting};
@@ -34,6 +34,7 @@ use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 use crate::change::Change;
+use crate::client_gateways::{ClientGateways, Reports};
 use crate::vip::bgp::Bgp;
 use crate::vip::connectivity::Round;
 use crate::vip::contest::{Contests, Place};
@@ -95,6 +96,8 @@ pub(crate) enum Event {
     Node(Change<Seen>),
     Gateway(Change<VipGateway>),
     Route(Change<VipRoute>),
+    /// The state of the gateways that select their clients.
+    ClientReports(Reports),
     Guard(Change<VipGuard>),
     /// A change of the pods that are guarded ahead of the VipGuard, and who waits until the kernel has it.
     Egress(egress::Update, Option<oneshot::Sender<()>>),
@@ -140,6 +143,8 @@ pub(crate) struct Owner {
     pub(crate) says: watch::Sender<Says>,
     /// The destinations of gateways that are reached over the mesh, each with its pod.
     pub(crate) over_mesh: watch::Sender<Option<BTreeMap<IpNet, IpAddr>>>,
+    /// The gateways that select their clients; `None` while they are neither saved nor listed.
+    pub(crate) client_gateways: watch::Sender<Option<ClientGateways>>,
     /// Requests questions to the network about addresses.
     pub(crate) questions: mpsc::Sender<Questions>,
     /// The addresses for which claims of other hosts are reported.
@@ -184,6 +189,7 @@ pub(crate) struct Memory {
     closed: BTreeMap<String, (String, Instant)>,
     /// The last known next hops of the gateway pods.
     hops: Ways,
+    client_reports: Reports,
     /// The parameters of the last route lookup; `None` when its result may be outdated.
     asked: Option<Question>,
     /// The last known complete state of the WireGuard interfaces that gateways depend on.
@@ -397,6 +403,7 @@ impl Owner {
             Event::Node(change) => self.index.node(change),
             Event::Gateway(change) => self.index.gateway(change),
             Event::Route(change) => self.index.route(change),
+            Event::ClientReports(reports) => self.memory.client_reports = reports,
             Event::Guard(change) => {
                 self.index.guard(change);
                 // The pod may already be sending.

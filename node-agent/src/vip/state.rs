@@ -19,6 +19,7 @@ use super::bgp::Peers;
 use super::candidates::Candidate;
 use super::egress::StartingPods;
 use crate::boot;
+use crate::client_gateways::ClientGateways;
 
 const FILE: &str = "last-known.json";
 /// The version of the file format. Files of another version are ignored, so added fields have defaults instead.
@@ -43,6 +44,8 @@ pub(crate) struct Saved {
     pub(crate) guards: Guards,
     #[serde(default)]
     pub(crate) candidates: Vec<Candidate>,
+    #[serde(default)]
+    pub(crate) client_gateways: ClientGateways,
     /// With their passwords.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub(crate) bgp_peers: Peers,

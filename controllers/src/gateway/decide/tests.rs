@@ -340,7 +340,7 @@ fn a_cut_off_node_keeps_its_route_if_the_others_can_avoid_it() {
         });
         let outages = outage.map(|outage| ("node-1".to_owned(), outage)).into_iter().collect();
         failover = failover.next(outages, &leases, at(second));
-        let decision = decide_with(facts, &failover, &BTreeMap::new());
+        let decision = decide_with(facts, &Details::default(), &failover, &BTreeMap::new());
         let created = made(&decision).len();
         format!("{} +{created} -{}", decision.reports[0].ready.reason, decision.actions.len() - created)
     };

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use jiff::Timestamp;
 use k8s_openapi::api::coordination::v1::Lease;
 use kube::ResourceExt;
-use litek8s_crds::{Finding, VipGateway, VipService, extended, names};
+use litek8s_crds::{Finding, VipService, names};
 
 use super::{Definitions, Snapshot};
 use crate::inspect::doctor::Reported;
@@ -54,7 +54,7 @@ impl VipSnapshot {
             namespaces: snapshot.namespaces.complete()?.to_vec(),
             configs: snapshot.configs.complete()?.to_vec(),
             networks: snapshot.networks.complete()?.to_vec(),
-            gateways: snapshot.gateways.complete()?.iter().map(|gateway| without_clients(gateway)).collect(),
+            gateways: snapshot.gateways.complete()?.to_vec(),
             addresses: snapshot.addresses.complete()?.to_vec(),
             guards: snapshot.guards.complete()?.to_vec(),
             // Pods only matter to VipGuards, which none of these commands asks about.
@@ -114,11 +114,6 @@ impl VipSnapshot {
     pub(crate) fn decide(&self) -> Decision {
         decide_with(&self.facts, &Details::of(&self.objects, self.facts.now), &Memory::recall(&self.facts))
     }
-}
-
-fn without_clients(gateway: &extended::VipGateway) -> Arc<VipGateway> {
-    let extended::VipGateway { metadata, spec, status } = gateway.clone();
-    Arc::new(VipGateway { metadata, spec: spec.route, status })
 }
 
 /// The manager whose VipAddresses are looked at: that of the first labelled VipAddress, else the default one.

@@ -14,9 +14,10 @@ use crate::{KernelError, Netns};
 const STATUS: u16 = 3;
 const MARK: u16 = 8;
 const MARK_MASK: u16 = 21;
-/// `IPS_EXPECTED`, `IPS_SEEN_REPLY`
+/// `IPS_EXPECTED`, `IPS_SEEN_REPLY`, `IPS_SRC_NAT`
 const EXPECTED: u32 = 1;
 const SEEN_REPLY: u32 = 2;
+const SOURCE_NAT: u32 = 0x10;
 
 /// A tracked connection between its real ends: before source NAT, and after destination NAT.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -38,6 +39,8 @@ pub struct Connection {
     pub answered: bool,
     /// Whether a conntrack helper expected it as part of another connection.
     pub related: bool,
+    /// Whether the server sees another source than the client's.
+    pub source_translated: bool,
     /// `ct mark`
     pub mark: u32,
 }
@@ -150,6 +153,7 @@ fn read(connection: Attributes<'_>, is_local: impl Fn(IpAddr) -> bool) -> Option
         to_node: is_local(tuple.original_destination),
         answered: status & SEEN_REPLY != 0,
         related: status & EXPECTED != 0,
+        source_translated: status & SOURCE_NAT != 0,
         mark: connection.be32(MARK).unwrap_or_default(),
     })
 }

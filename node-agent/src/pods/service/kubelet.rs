@@ -15,6 +15,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::probe::{self, ProbePod};
 use super::{OwnPods, Pods};
+use crate::client_gateways::ClientGate;
 use crate::pods::book::Book;
 use crate::pods::host_ports::HostPort;
 use crate::pods::protocol::{Attachment, Failure, Key};
@@ -30,6 +31,8 @@ type Opened = Option<Result<Arc<Mutex<Pods>>, String>>;
 pub(crate) struct KubeletNetwork {
     opened: watch::Sender<Opened>,
     pub(super) own_pods: watch::Sender<OwnPods>,
+    /// For the pods of CNI plugins.
+    pub(super) clients: ClientGate,
     /// Cancelled once the book has been compared with the API. Until then an address that it has as free may be in use
     /// for all that other nodes know.
     pub(super) listed: CancellationToken,
@@ -37,8 +40,8 @@ pub(crate) struct KubeletNetwork {
 
 impl KubeletNetwork {
     /// The service will keep `own_pods` current.
-    pub(crate) fn new(own_pods: watch::Sender<OwnPods>) -> Self {
-        Self { opened: watch::Sender::default(), own_pods, listed: CancellationToken::new() }
+    pub(crate) fn new(own_pods: watch::Sender<OwnPods>, clients: ClientGate) -> Self {
+        Self { opened: watch::Sender::default(), own_pods, clients, listed: CancellationToken::new() }
     }
 
     pub(super) fn open(&self, pods: Result<Arc<Mutex<Pods>>, String>) {

@@ -44,7 +44,15 @@ pub(super) async fn add(pods: &Mutex<Pods>, attachment: Attachment) -> Answer {
     };
     let given = connected.iter().flat_map(|pod| &pod.addresses);
     let addresses: Vec<IpAddr> = given.map(|given| given.address.addr()).collect();
-    if let Err(why) = gate.admit(pod.as_ref(), &addresses).await {
+    let clients = pods.lock().await.clients.clone();
+    let admitted = async {
+        if let Some(pod) = &pod {
+            clients.catch_up(pod).await?;
+            clients.admit(pod).await?;
+        }
+        gate.admit(pod.as_ref(), &addresses).await
+    };
+    if let Err(why) = admitted.await {
         pods.lock().await.remove(&key).await?;
         return Err(later(why));
     }

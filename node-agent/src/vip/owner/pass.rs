@@ -32,7 +32,8 @@ impl Owner {
     pub(super) async fn pass(&mut self) -> anyhow::Result<()> {
         let now = Instant::now();
         self.wake(now);
-        let Some((known, mut unusable)) = self.in_force() else { return Ok(()) };
+        let Some((mut known, mut unusable)) = self.in_force() else { return Ok(()) };
+        self.publish_client_gateways(&mut known);
         let mut facts = known.facts.clone();
         self.memory.excluded.retain(|_, (_, until)| *until > now);
         self.memory.closed.retain(|_, (_, until)| *until > now);
@@ -287,6 +288,16 @@ impl Owner {
         Some((last, BTreeMap::new()))
     }
 
+    /// Passes the gateways that select their clients to their component, and adds them to what is saved.
+    fn publish_client_gateways(&self, known: &mut Saved) {
+        if self.index.synced() {
+            self.client_gateways.send_if_modified(|before| {
+                known.client_gateways = self.index.client_gateways(&known.facts, before.as_ref());
+                before.replace(known.client_gateways.clone()) != *before
+            });
+        }
+    }
+
     /// Determines the next hops of gateway pods, and logs changes. The kernel is asked only when its answer may have
     /// changed. Returns whether the previous answer was used.
     async fn find_pods(&mut self, facts: &mut Facts, observed: &Observed) -> anyhow::Result<bool> {
@@ -317,7 +328,8 @@ impl Owner {
             undone: self.memory.undone >= UNDONE,
         };
         let mut says = fitness::says(&node);
-        let said = gateways::said(&facts.gateways, plan, &self.index.gateways().1);
+        let said =
+            gateways::said(&facts.gateways, plan, &self.index.gateways().1, &self.memory.client_reports);
         says.insert(names::ANNOTATION_GATEWAYS, said);
         says.insert(names::ANNOTATION_BGP_SESSIONS, self.bgp.sessions.annotation());
         says.insert(names::ANNOTATION_AGENT_READY, "true".to_owned());

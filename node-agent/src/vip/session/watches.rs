@@ -6,8 +6,8 @@ use futures::FutureExt;
 use futures::future::{BoxFuture, select_all};
 use k8s_openapi::api::core::v1::Node;
 use litek8s_client::{Client, Object, Selector, Subscription};
-use litek8s_crds::extended::VipNetwork;
-use litek8s_crds::{VipAddress, VipConfig, VipGateway, VipGuard, VipPlacement, VipRoute};
+use litek8s_crds::extended::{VipGateway, VipNetwork};
+use litek8s_crds::{VipAddress, VipConfig, VipGuard, VipPlacement, VipRoute};
 use tokio::sync::mpsc;
 
 use crate::change::{Change, NodeProjection};

@@ -1,0 +1,68 @@
+//! What the node tells the controller about each gateway: what is in force, and what is not. Pure.
+
+use litek8s_crds::extended::{ClientsOnNode, GatewayOnNode};
+
+use super::local::LocalPod;
+use super::plan::{Exit, Failures, Placed, Plan, contains};
+use crate::client_gateways::Reports;
+
+pub(super) fn reports(plan: &Plan<'_>, failures: &Failures) -> Reports {
+    plan.gateways.iter().map(|placed| (placed.gateway.name.clone(), report(plan, placed, failures))).collect()
+}
+
+fn report(plan: &Plan<'_>, placed: &Placed<'_>, failures: &Failures) -> GatewayOnNode {
+    let gateway = placed.gateway;
+    let pods: Vec<_> =
+        plan.local.pods.values().filter(|pod| gateway.spec.is_client(&pod.namespace, &pod.labels)).collect();
+    let mut clients = ClientsOnNode::default();
+    clients.generation = gateway.generation;
+    clients.count = pods.len();
+    clients.beside_kubelet = plan.host.beside_kubelet;
+    clients.bypass = failures.ruleset.clone().or_else(|| bypass(plan, placed, &pods));
+    clients.impaired = failures.other.clone().or_else(|| impairment(plan, placed));
+
+    let mut report = GatewayOnNode::default();
+    report.clients = Some(clients);
+    report.route.refused = gateway.refused.clone().or_else(|| failures.ruleset.clone());
+    report.route.applied = report.route.refused.is_none().then(|| gateway.destination.to_string());
+    if let Exit::Closed(Some(why)) = &placed.exit {
+        report.route.unusable.push(why.clone());
+    }
+    report
+}
+
+fn bypass(plan: &Plan<'_>, placed: &Placed<'_>, clients: &[&LocalPod]) -> Option<String> {
+    if let Some(LocalPod { namespace, name, .. }) = clients.iter().find(|pod| pod.host_network) {
+        return Some(format!("pod {namespace}/{name} uses the node's routes; remove its hostNetwork"));
+    }
+    if let Some(network) = plan.cluster.iter().find(|network| network.contains(&placed.gateway.destination)) {
+        return Some(format!(
+            "the destination lies in the cluster's network {network}, which is reached directly"
+        ));
+    }
+    if plan.observed.has_cilium {
+        return Some("Cilium can forward packets and DNS queries past nftables and routing rules".to_owned());
+    }
+    let is_covered =
+        !plan.unidentified.is_empty() && plan.identified.iter().all(|pod| contains(&plan.unidentified, *pod));
+    (plan.host.beside_kubelet && !is_covered).then(|| {
+        "new pods are not held back, because their network is unknown; add it to the VipConfig's clusterCIDRs".to_owned()
+    })
+}
+
+fn impairment(plan: &Plan<'_>, placed: &Placed<'_>) -> Option<String> {
+    let spec = &placed.gateway.spec;
+    let is_involved = !placed.clients.is_empty() || matches!(placed.exit, Exit::Pod(_));
+    let named = spec.clients.as_ref().map_or(0, |clients| clients.name_servers.len());
+    let why = if is_involved && plan.observed.is_rp_filter_strict {
+        "rp_filter is 1, which drops replies for other nodes' clients and connections to clients; set \
+         net.ipv4.conf.all.rp_filter to 2"
+    } else if plan.name_servers(placed.gateway).len() < named {
+        "a name server inside the cluster is not asked; name one behind the gateway"
+    } else if plan.host.beside_kubelet && spec.is_default_route() && plan.local.foreign_dns.is_empty() {
+        "clients have no cluster DNS; label its Service in kube-system with k8s-app=kube-dns"
+    } else {
+        return None;
+    };
+    Some(why.to_owned())
+}
