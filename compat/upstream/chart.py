@@ -16,6 +16,7 @@ from typing import Concatenate, ParamSpec, TypeVar
 
 import bgp
 import checks
+import gateway_clients
 import mesh_peers
 from release import CHART, Release, build_image, package
 from sharing import shared_address
@@ -39,6 +40,7 @@ def beside_a_pod_network(release: Release) -> None:
     for check in (checks.controllers_apart, checks.pod_network, checks.ingress, checks.egress, checks.gateway):
         step(check, release)
     step(bgp.advertised, release)
+    step(gateway_clients.default_route, release)
     step(checks.controllers_restart, release)
     step(shared_address, release)
     step(checks.upgrade, release, "policy.enabled=true")

@@ -27,6 +27,8 @@ mod services;
 mod takeover;
 #[path = "failures/vip_placement.rs"]
 mod vip_placement;
+#[path = "failures/vpn.rs"]
+mod vpn;
 
 use std::collections::BTreeSet;
 use std::io::{Read, Write};

@@ -13,6 +13,8 @@ mod bgp;
 mod client_address;
 
 // Gateways as default routes.
+#[path = "features/default_route.rs"]
+mod default_route;
 
 // Peers.
 #[path = "features/peers.rs"]
@@ -65,6 +67,7 @@ pub(super) fn deploy(deployed: &Deployed<'_>) -> Result<Vec<Probe>> {
     probes.extend(client_address::deploy(deployed)?);
 
     // Gateways as default routes.
+    probes.extend(default_route::deploy(deployed)?);
 
     // Peers.
     probes.extend(peers::deploy(deployed)?);

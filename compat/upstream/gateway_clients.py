@@ -1,0 +1,115 @@
+"""A gateway as the default route of chosen pods, beside a kubelet, kube-proxy and another program's cluster DNS."""
+
+import contextlib
+import socket
+import socketserver
+import threading
+from collections.abc import Iterator
+from functools import partial
+from pathlib import Path
+
+from hosts import inside
+from release import VIPS, Pod, Release
+from traffic import MIRROR_PORT, await_answer, expect_closed, mirror
+from upstream_cluster import CLIENT, address_of, condition, eventually, expect
+
+# Both the gateway's pod and a machine behind the nodes' default route have this address.
+FAR = "172.31.0.1"
+CLUSTER_DNS = "10.96.0.10"
+COUNTER = f"table ip leaks {{ chain seen {{ type filter hook prerouting priority 0; ip daddr {FAR} counter; }}; }}"
+GATEWAY = {
+    "destinationCIDR": "0.0.0.0/0",
+    "routeTable": 300,
+    "routingPriority": 100,
+    "podNamespace": "default",
+    "podSelector": {"matchLabels": {"app": "exit"}},
+    "clients": {"namespaces": ["default"], "podSelector": {"matchLabels": {"app": "confined"}}, "nameServers": [FAR]},
+}
+TYPE_A = bytes.fromhex("0001 0001")
+
+
+@contextlib.contextmanager
+def name_server(network: Path, address: str) -> Iterator[set[bytes]]:
+    """Says that every name has its own address. Yields the first labels of the names that it was asked for."""
+    seen: set[bytes] = set()
+
+    class Handler(socketserver.DatagramRequestHandler):
+        def handle(self) -> None:
+            query = self.rfile.read()
+            question = query[12 : query.index(0, 12) + 5]
+            seen.add(question[1 : 1 + question[0]])
+            count = int(question.endswith(TYPE_A))
+            record = bytes.fromhex("c00c 0001 0001 00000000 0004") + socket.inet_aton(address)
+            self.wfile.write(query[:2] + bytes.fromhex(f"8180 0001 000{count} 0000 0000") + question + record * count)
+
+    with inside(network):
+        server = socketserver.UDPServer((address, 53), Handler)
+    with server:
+        threading.Thread(target=server.serve_forever, args=(0.05,), daemon=True).start()
+        try:
+            yield seen
+        finally:
+            server.shutdown()
+
+
+def await_name(pod: Pod, name: str, address: str) -> None:
+    labels = b"".join(bytes([len(label)]) + label.encode() for label in f"{name}.".split("."))
+
+    def ask() -> None:
+        with inside(pod.network), socket.socket(type=socket.SOCK_DGRAM) as client:
+            client.settimeout(2)
+            client.sendto(bytes.fromhex("0001 0100 0001 0000 0000 0000") + labels + TYPE_A, (CLUSTER_DNS, 53))
+            expect((answer := client.recv(512)).endswith(socket.inet_aton(address)), answer)
+
+    eventually(f"{name} to be {address} for {pod.name}", ask)
+
+
+def default_route(release: Release) -> None:
+    """Clients that send from their first moment reach the outside, and its names, through the gateway only."""
+    cluster, web, path = release.cluster, release.await_pod("web-node-1"), f"{VIPS}/vipgateways/exit"
+    cluster.client.shell(f"ip address add {FAR}/32 dev lo; nft '{COUNTER}'")
+    cluster.route(FAR, CLIENT)
+    release.create_pod("dns", "node-1", {"app": "dns"}, namespace="kube-system")
+    service = {"type": "ClusterIP", "clusterIP": CLUSTER_DNS, "ports": [{"port": 53, "protocol": "UDP"}]}
+    release.expose("kube-dns", "dns", service, namespace="kube-system")
+    release.create_pod(
+        "exit",
+        "node-1",
+        {"app": "exit", "netwrangler.dev/gateway": "enabled"},
+        before=f"ip address add {FAR}/32 dev lo",
+        securityContext={"capabilities": {"add": ["NET_ADMIN"]}},
+    )
+    cluster.apply("netwrangler.dev/v1/VipGateway", "exit", GATEWAY)
+    dns, gateway = release.await_pod("dns", "kube-system"), release.await_pod("exit")
+
+    def has_reason(kind: str, reason: str) -> None:
+        expect((found := condition(cluster.get(path), kind)).get("reason") == reason, found)
+
+    eventually("all nodes to enforce it", partial(has_reason, "Enforced", "AfterAgentStart"))
+    with name_server(dns.network, dns.address) as forwarded, name_server(gateway.network, FAR):
+        await_name(web, "public.example", dns.address)
+        chatter = f"ping -q -i 0.05 {FAR} & nslookup -type=a secret.example {CLUSTER_DNS} &"
+        for node in cluster.nodes:
+            release.create_pod(f"confined-{node}", node, {"app": "confined"}, before=chatter)
+        clients = [release.await_pod(f"confined-{node}") for node in cluster.nodes]
+        for pod in clients:
+            await_answer(pod.network, FAR, "exit")
+            await_answer(pod.network, web.address, web.name)
+            await_name(pod, "secret.example", FAR)
+            await_name(pod, "web.default.svc.cluster.local", dns.address)
+            await_name(pod, "vipgateway.cluster.local", "127.0.0.1")
+        expect(b"secret" not in forwarded, forwarded)
+    ports = [{"port": 80, "nodePort": 30053}]
+    release.expose("confined", "confined", {"type": "NodePort", "externalTrafficPolicy": "Local", "ports": ports})
+    cluster.delete("/api/v1/namespaces/default/pods/exit")
+    eventually("the gateway to close", partial(has_reason, "Ready", "NoPod"))
+    with mirror(cluster.client.network):
+        for pod in clients:
+            expect_closed(pod.network, FAR, MIRROR_PORT)
+            await_answer(cluster.client.network, address_of(pod.node), CLIENT, port=30053, path="/cgi-bin/client")
+        expect("packets 0 " in (seen := cluster.client.shell("nft list table ip leaks")), seen)
+        await_answer(web.network, FAR, address_of(web.node), port=MIRROR_PORT)
+    for name in ["services/confined", *(f"pods/{pod.name}" for pod in clients)]:
+        cluster.delete(f"/api/v1/namespaces/default/{name}")
+    cluster.delete("/api/v1/namespaces/kube-system/services/kube-dns")
+    cluster.delete(path)
