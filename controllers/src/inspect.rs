@@ -28,7 +28,6 @@ use futures::future::BoxFuture;
 use litek8s_crds::names;
 use serde::Serialize;
 
-use crate::vip::Details;
 pub use doctor::{MeshDiagnosis, Reported, VipDiagnosis, diagnose_mesh, diagnose_vips};
 pub use embed::{client, policy_reason, vip_explanation};
 pub use finding::{Area, Finding, Severity, printable};
@@ -135,9 +134,8 @@ async fn print_drain(options: Drain) -> anyhow::Result<()> {
         names::ANNOTATION_DRAIN
     );
     let snapshot = read(&options.asking).await?;
-    let answer =
-        drain::drain(&snapshot.facts, &Details::of(&snapshot.objects, snapshot.facts.now), &options.node)
-            .with_context(|| format!("there is no Node {}", options.node))?;
+    let answer = drain::drain(&snapshot.facts, &snapshot.details(), &options.node)
+        .with_context(|| format!("there is no Node {}", options.node))?;
     print(options.asking.output, &answer)
 }
 

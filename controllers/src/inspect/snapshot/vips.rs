@@ -110,9 +110,15 @@ impl VipSnapshot {
         endpoints.find_map(|endpoint| self.states.failed(endpoint.node_name.as_deref()?))
     }
 
+    pub(crate) fn details(&self) -> Details {
+        let mut details = Details::of(&self.objects, self.facts.now);
+        details.api_vips = self.api_vips.iter().filter_map(|vip| crate::cidr::address(&vip.name)).collect();
+        details
+    }
+
     /// What a controller that started now would decide.
     pub(crate) fn decide(&self) -> Decision {
-        decide_with(&self.facts, &Details::of(&self.objects, self.facts.now), &Memory::recall(&self.facts))
+        decide_with(&self.facts, &self.details(), &Memory::recall(&self.facts))
     }
 }
 
