@@ -1,5 +1,6 @@
 //! `litek8s vip drain --dry-run`: runs the decision as if the node were drained and lists the VIPs that move. Pure.
 
+use std::collections::BTreeSet;
 use std::fmt;
 
 use litek8s_crds::VipService;
@@ -59,7 +60,7 @@ pub(super) fn drain(facts: &Facts, details: &Details, node: &str) -> Option<Move
 
 impl fmt::Display for Moves {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self.moves.len() {
+        match BTreeSet::from_iter(self.moves.iter().map(|step| &step.address)).len() {
             0 => return writeln!(formatter, "Node {} holds no VIP: nothing would move", self.node),
             1 => writeln!(formatter, "1 VIP would leave Node {}:", self.node)?,
             count => writeln!(formatter, "{count} VIPs would leave Node {}:", self.node)?,

@@ -25,7 +25,7 @@ pub struct Members {
 pub(super) struct Server {
     pub(super) name: String,
     pub(super) role: String,
-    pub(super) live: bool,
+    live: bool,
     raft_address: String,
     /// Whether its loss ends the quorum; `None` from an earlier release.
     pub(super) critical: Option<bool>,

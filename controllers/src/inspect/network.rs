@@ -15,7 +15,7 @@ use serde::Serialize;
 use super::doctor::Reported;
 use super::finding::{Finding, Severity, printable};
 use super::members::Server;
-use super::objects::{is_client, key, pod_state};
+use super::objects::{is_client, key, pod_state, users};
 use super::snapshot::Snapshot;
 pub(crate) use bgp::{Session, entry_nodes, sessions};
 
@@ -139,8 +139,7 @@ fn vip_network(snapshot: &Snapshot, network: &VipNetwork) -> Item {
         network.status.as_ref().and_then(|status| status.free_addresses).map(|free| format!("{free} free")),
     );
     let vip = |address: &VipPlacement| {
-        let services =
-            Vec::from_iter(address.services().iter().map(|one| format!("{}/{}", one.namespace, one.name)));
+        let services = users(address);
         let verb = if services.len() > 1 { "shared by" } else { "of" };
         let status = format!(
             "on {}, {verb} {}",
@@ -171,14 +170,14 @@ fn gateway(snapshot: &Snapshot, gateway: &VipGateway) -> Item {
             .failing(Severity::Warning, snapshot.states.failed_host(pod).map(ToString::to_string))
     };
     let clients = Vec::from_iter(snapshot.pods.iter().filter(|pod| is_client(gateway, pod)));
-    let users = match (&gateway.spec.clients, clients.len()) {
+    let served = match (&gateway.spec.clients, clients.len()) {
         (None, _) => "all pods and nodes".to_owned(),
         (Some(chosen), 1) => format!("1 client in {}", chosen.namespaces.join(", ")),
         (Some(chosen), count) => format!("{count} clients in {}", chosen.namespaces.join(", ")),
     };
     let pods = snapshot.gateway_pods(gateway).into_iter().map(|pod| item("gateway", pod));
-    Item::new("VipGateway", gateway.name_any(), format!("to {} for {users}", gateway.spec.destination_cidr))
-        .judged(gateway.findings())
+    Item::new("VipGateway", gateway.name_any(), format!("to {} for {served}", gateway.spec.destination_cidr))
+        .judged(gateway.findings().into_iter().chain(snapshot.unready_gateway(gateway)))
         .owning(pods.chain(clients.into_iter().take(MAX_CLIENTS).map(|pod| item("client", pod))))
 }
 

@@ -5,6 +5,7 @@ use k8s_openapi::api::discovery::v1::{Endpoint, EndpointSlice};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::OwnerReference;
 use kube::api::ObjectMeta;
 use kube::{Resource, ResourceExt};
+use litek8s_crds::VipPlacement;
 use litek8s_crds::extended::VipGateway;
 
 /// `namespace/name`
@@ -16,6 +17,16 @@ pub fn key<K: ResourceExt>(object: &K) -> String {
 pub fn title<K: Resource<DynamicType = ()>>(object: &K) -> String {
     let name = if object.meta().namespace.is_some() { key(object) } else { object.name_any() };
     format!("{} {name}", K::kind(&()))
+}
+
+/// A VipAddress as findings name it, with its node.
+pub fn placed_title(address: &VipPlacement) -> String {
+    format!("{} on {}", title(address), address.spec.node)
+}
+
+/// The Services that use a VIP, each as `namespace/name`.
+pub fn users(address: &VipPlacement) -> Vec<String> {
+    address.services().iter().map(|service| format!("{}/{}", service.namespace, service.name)).collect()
 }
 
 /// The owner that controls an object.

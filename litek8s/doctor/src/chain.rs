@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use anyhow::{Context, bail};
 use kube::ResourceExt;
-use litek8s_controllers::inspect::objects::{controller, is_client, title};
+use litek8s_controllers::inspect::objects::{controller, is_client, placed_title, title, users};
 
 use crate::{Snapshot, claims, ingresses, policies, services, workloads};
 
@@ -43,9 +43,9 @@ impl Graph {
         let node = |name: &String| format!("Node {name}");
         cluster.ingresses.iter().for_each(|ingress| graph.add(title(ingress), ingresses::services(ingress)));
         for address in cluster.addresses.iter() {
-            let (spec, own) = (&address.spec, format!("{} on {}", title(address), address.spec.node));
-            for service in address.services() {
-                graph.add(format!("Service {}/{}", service.namespace, service.name), [own.clone()]);
+            let (spec, own) = (&address.spec, placed_title(address));
+            for service in users(address) {
+                graph.add(format!("Service {service}"), [own.clone()]);
             }
             graph.add(own, [format!("VipNetwork {}", spec.network), node(&spec.node)]);
         }

@@ -2,11 +2,12 @@
 
 use jiff::SignedDuration;
 use kube::ResourceExt;
-use litek8s_controllers::inspect::objects::{is_client, title};
+use litek8s_controllers::inspect::objects::{is_client, placed_title, title, users};
 use litek8s_controllers::inspect::request::Failure;
 use litek8s_controllers::inspect::{MeshDiagnosis, Reported, VipDiagnosis};
 use litek8s_crds::MeshPeer;
 
+use crate::services::served;
 use crate::{Area, Finding, Report, Severity, Snapshot};
 
 /// The Lease of the suite's leading controller.
@@ -70,6 +71,7 @@ pub(crate) fn check_vips(
         let causes = causes(cluster, &finding);
         report.add(finding.following(causes));
     }
+    report.findings.extend(cluster.gateways.iter().filter_map(|gateway| cluster.unready_gateway(gateway)));
     if in_use && !built_in {
         check_controller(cluster, report);
     }
@@ -80,28 +82,22 @@ fn causes(cluster: &Snapshot, finding: &Finding) -> Vec<String> {
     let name = finding.object.split_once(' ').map_or("", |(_, name)| name);
     match finding.reason.as_str() {
         // The check of the Services has said why.
-        "NoReadyEndpoint" => vec![finding.object.clone()],
-        "NoPod" => {
-            let pods = cluster
-                .gateways
-                .named("", name)
-                .into_iter()
-                .flat_map(|gateway| cluster.gateway_pods(gateway));
-            pods.map(title).collect()
+        "NoReadyEndpoint" if !served(&cluster.slices).contains(name) => vec![finding.object.clone()],
+        "NoPod" => cluster
+            .gateways
+            .named("", name)
+            .into_iter()
+            .flat_map(|gateway| cluster.gateway_pods(gateway))
+            .map(title)
+            .collect(),
+        "Pending" => {
+            let own =
+                cluster.addresses.iter().filter(|address| users(address).iter().any(|user| user == name));
+            own.map(placed_title).collect()
         }
-        "NodesCannotServe" if finding.message.contains("NoBgpSession") => {
-            let bgp = cluster.networks.named("", name).and_then(|network| network.spec.bgp.as_ref());
-            cluster
-                .bgp_peers
-                .iter()
-                .filter(|peer| bgp.is_some_and(|bgp| bgp.selects(&peer.name_any())))
-                .map(title)
-                .collect()
-        }
-        "NoNodeForNetwork" | "NetworkDisabled" => {
-            let is_named =
-                |name: &String| finding.message.split([' ', ':', ',', ';']).any(|word| word == name.as_str());
-            cluster.networks.iter().filter(|network| is_named(&network.name_any())).map(title).collect()
+        "NoBgpSession" | "NodesCannotServe" | "NotPlaced" => {
+            let peers = cluster.bgp_peers.iter().map(title);
+            peers.filter(|peer| finding.message.contains(&format!("{peer}:"))).collect()
         }
         _ => Vec::new(),
     }

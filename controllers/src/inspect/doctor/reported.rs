@@ -7,7 +7,8 @@ use litek8s_crds::{BgpPeer, MeshPeer, VipPlacement, client_address, names};
 
 use super::cures::cure;
 use crate::inspect::finding::{Area, Finding, Severity};
-use crate::inspect::objects::title;
+use crate::inspect::objects::{is_pod_ready, placed_title, title};
+use crate::inspect::snapshot::Snapshot;
 
 /// An object whose status says what is wrong with it.
 pub trait Reported {
@@ -22,6 +23,7 @@ fn of_conditions<'a>(
 ) -> Vec<Finding> {
     let finding = |Condition { type_, status, reason, message, .. }: &Condition| {
         let severity = match (type_.as_str(), status == "True", reason.as_str()) {
+            (names::CONDITION_DEGRADED, true, "NodesCannotServe") => Severity::Error,
             (names::CONDITION_ENFORCED, false, "Pending")
             | (names::CONDITION_READY, false, "Unused")
             | (names::CONDITION_DEGRADED, true, _)
@@ -52,7 +54,7 @@ impl Reported for VipNetwork {
 
 impl Reported for VipPlacement {
     fn findings(&self) -> Vec<Finding> {
-        let object = format!("{} on {}", title(self), self.spec.node);
+        let object = placed_title(self);
         of_conditions(Area::Vips, &object, self.status.iter().flat_map(|status| &status.conditions))
     }
 }
@@ -63,6 +65,20 @@ impl Reported for VipGateway {
             Some(status) => of_conditions(Area::Vips, &title(self), status.conditions.iter()),
             None => vec![unjudged(Area::Vips, &title(self), "gateways")],
         }
+    }
+}
+
+impl Snapshot {
+    /// A gateway without a ready pod uses the others, and its conditions do not show that.
+    pub fn unready_gateway(&self, gateway: &VipGateway) -> Option<Finding> {
+        let pods = self.gateway_pods(gateway);
+        if gateway.status.as_ref()?.pods == 0 || pods.is_empty() || pods.iter().copied().any(is_pod_ready) {
+            return None;
+        }
+        let message =
+            format!("none of its pods is ready, so {} may be out of reach", gateway.spec.destination_cidr);
+        let finding = Finding::new(Severity::Warning, Area::Vips, title(gateway), "NoReadyPod", message);
+        Some(finding.following(pods.into_iter().map(title)))
     }
 }
 

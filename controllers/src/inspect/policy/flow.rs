@@ -11,7 +11,7 @@ use litek8s_policy_compiler::{node_addresses, pod_addresses};
 
 use crate::cidr;
 use crate::inspect::doctor::Reported;
-use crate::inspect::objects::{is_client, key};
+use crate::inspect::objects::{is_client, is_pod_ready, key};
 use crate::inspect::snapshot::Snapshot;
 
 /// Who has an address.
@@ -168,6 +168,8 @@ impl Flow {
         };
         let mut pods = snapshot.gateway_pods(gateway);
         pods.retain(|pod| of_family(&pod_addresses(pod), destination).is_some());
+        let any_ready = pods.iter().copied().any(is_pod_ready);
+        pods.retain(|pod| is_pod_ready(pod) == any_ready);
         let is_near = |pod: &&Pod| Party::Pod(pod).node() == client.node();
         if pods.iter().any(is_near) {
             pods.retain(is_near);
@@ -176,7 +178,8 @@ impl Flow {
             return Err(format!("VipGateway {} has no pod, and there is no other route", gateway.name_any()));
         }
         let pods = Vec::from_iter(pods.into_iter().map(key)).join(" or ");
-        self.gateway = Some(format!("VipGateway {}, through pod {pods}", gateway.name_any()));
+        let doubt = if any_ready { "" } else { ", which is not ready" };
+        self.gateway = Some(format!("VipGateway {}, through pod {pods}{doubt}", gateway.name_any()));
         Ok(())
     }
 }

@@ -14,7 +14,7 @@ use super::flow::{Flow, Party, of_family};
 use super::port::WantedPort;
 use crate::cidr;
 use crate::inspect::network::entry_nodes;
-use crate::inspect::objects::{is_endpoint_ready, key, service_of};
+use crate::inspect::objects::{is_endpoint_ready, key, service_of, users};
 use crate::inspect::snapshot::Snapshot;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -168,10 +168,7 @@ impl<'a> Frontend<'a> {
         let mut holders = Vec::new();
         for vip in snapshot.addresses.iter().filter(|vip| !vip.is_withdrawn()) {
             let ip = vip.spec.virtual_cidr.split('/').next().and_then(cidr::address);
-            let is_its = vip
-                .services()
-                .iter()
-                .any(|user| format!("{}/{}", user.namespace, user.name) == key(self.service));
+            let is_its = users(vip).contains(&key(self.service));
             if ip.is_some_and(|ip| self.addresses.contains(&ip)) || (self.kind == Kind::Name && is_its) {
                 holders.extend(entry_nodes(vip, snapshot.networks.named("", &vip.spec.network)));
             }
