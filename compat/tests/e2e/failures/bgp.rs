@@ -211,7 +211,19 @@ async fn frr_follows_the_holder_also_without_a_server() -> Result<()> {
     site.await_served_by_holders()?;
     site.no_route_is_learned()?;
     let (holder, others) = site.holder_and_others()?;
+    // With the default policy, half of the requests go on through the mesh.
+    patch(cluster, "service/web", &json!({"externalTrafficPolicy": "Cluster"}))?;
+    let client = cluster.lab.namespace(&Member::Outside)?;
+    for target in TARGETS {
+        within(START_TIMEOUT, "the pods of both nodes", || {
+            let answers = (0..16).map(|_| get(&client, target)).collect::<Result<BTreeSet<_>>>()?;
+            ensure!(answers.len() == 2, "{answers:?}");
+            Ok(())
+        })?;
+    }
     site.restart_loses_nothing(&holder).await?;
+    patch(cluster, "service/web", &json!({"externalTrafficPolicy": "Local"}))?;
+    site.await_served_by_holders()?;
 
     site.die_during_restart(&holder).await?;
     site.await_served_by(&others)?;
