@@ -72,6 +72,10 @@ rules:
   - apiGroups: [""]
     resources: [events]
     verbs: [create]
+  # Only while a VipGateway selects clients: the node's own pods, and the Services of the API and of DNS.
+  - apiGroups: [""]
+    resources: [pods, services]
+    verbs: [list, watch]
 ---
 # Source: litek8s/templates/controllers-rbac.yaml
 apiVersion: rbac.authorization.k8s.io/v1

@@ -709,6 +709,10 @@ rules:
   - apiGroups: [""]
     resources: [events]
     verbs: [create]
+  # Only while a VipGateway selects clients: the node's own pods, and the Services of the API and of DNS.
+  - apiGroups: [""]
+    resources: [pods, services]
+    verbs: [list, watch]
 ---
 # Source: litek8s/templates/controllers-rbac.yaml
 apiVersion: rbac.authorization.k8s.io/v1
@@ -1405,6 +1409,16 @@ spec:
             description: Traffic to its destination is refused on every node.
             summary: VipGateway {{ $labels.gateway }} has no usable pod
           expr: litek8s_gateway_ready == 0
+          for: 5m
+          labels:
+            severity: warning
+        -
+          alert: GatewayNotEnforced
+          annotations:
+            description: kubectl describe vipgateway {{ $labels.gateway }} names the nodes and
+              says why.
+            summary: Clients of VipGateway {{ $labels.gateway }} may bypass it
+          expr: litek8s_gateway_enforced == 0
           for: 5m
           labels:
             severity: warning

@@ -72,6 +72,10 @@ rules:
   - apiGroups: [""]
     resources: [events]
     verbs: [create]
+  # Only while a VipGateway selects clients: the node's own pods, and the Services of the API and of DNS.
+  - apiGroups: [""]
+    resources: [pods, services]
+    verbs: [list, watch]
   # How others reach the node, in annotations and conditions.
   - apiGroups: [""]
     resources: [nodes, nodes/status]
