@@ -76,6 +76,17 @@ impl VipPlacement {
         Self { address, successors, lost_advertisers: None }
     }
 
+    /// A number that rises whenever the VIP's BGP routes have to win over earlier ones: the time of its placement in Unix
+    /// seconds, plus the advertisers lost since.
+    pub fn route_epoch(&self) -> u32 {
+        let metadata = &self.address.metadata;
+        let inherited =
+            metadata.annotations.as_ref().and_then(|all| all.get(crate::names::ANNOTATION_ROUTE_EPOCH));
+        let created = || u32::try_from(metadata.creation_timestamp.as_ref()?.0.as_second()).ok();
+        let placed = inherited.and_then(|text| text.parse::<u32>().ok()).or_else(created).unwrap_or(0);
+        placed.saturating_add(self.lost_advertisers.unwrap_or(0))
+    }
+
     /// The VipAddress as `node` configures it after a takeover; `None` unless that node is a successor.
     pub fn on_successor(&self, node: &str) -> Option<VipAddress> {
         let successor = self.successors.iter().find(|successor| successor.node == node)?.clone();

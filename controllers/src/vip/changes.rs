@@ -38,6 +38,7 @@ pub(crate) fn compare<'a>(
     details: &Details,
     tables: &[Table<'a>],
     gone: &BTreeSet<&str>,
+    memory: &Memory,
     next: &mut Memory,
 ) -> Changes<'a> {
     let mut changes = Changes::default();
@@ -110,6 +111,7 @@ pub(crate) fn compare<'a>(
             replaces: claim.object.map(|object| object.uid.clone()),
             moved: place.why.moved(),
             reason: place.reason.clone(),
+            route_epoch: route_epoch(details, memory, table, &claim, place),
         };
         if let Some(network) = claim.network {
             let address = object(facts, details, table, network, &claim, &intent);
@@ -122,6 +124,32 @@ pub(crate) fn compare<'a>(
     }
     changes.actions.extend(creates);
     changes
+}
+
+/// The epoch that a shared anycast VIP keeps while it stays on its node. Its advertisers would not get a new one at the
+/// same moment, and routers would move all connections to the first that has it.
+fn route_epoch(
+    details: &Details,
+    memory: &Memory,
+    table: &Table<'_>,
+    claim: &Claim<'_>,
+    place: &Place,
+) -> Option<u32> {
+    claim.network.filter(|network| table.is_shareable && network.is_anycast(table.fact.egress))?;
+    let Some(object) = claim.object else {
+        return memory.intents.get(&table.key(claim)).filter(|intent| intent.node == place.node)?.route_epoch;
+    };
+    let failover = &details.failover;
+    let has_lost_one = failover
+        .successors_of(object)
+        .iter()
+        .any(|one| failover.overdue.contains(&one.node) || failover.is_dead(&one.node));
+    details
+        .sharing
+        .annotated
+        .get(&object.uid)
+        .copied()
+        .filter(|_| object.spec.node == place.node && !has_lost_one)
 }
 
 /// How an existing VipAddress differs from its decided place; `None` when it does not.
@@ -301,6 +329,7 @@ fn object(
         true => annotations::shared(details, &table.sharers()),
         false => annotations::wanted(details, &service.uid),
     };
+    notes.insert(labels::ANNOTATION_ROUTE_EPOCH, intent.route_epoch.map(|epoch| epoch.to_string()));
     notes.insert(labels::ANNOTATION_PLACEMENT, intent.reason.clone());
     let mut full: BTreeMap<String, String> =
         notes.into_iter().filter_map(|(key, value)| Some((key.to_owned(), value?))).collect();

@@ -90,7 +90,7 @@ pub(super) fn decide_all(facts: &Facts, details: &Details, memory: &Memory) -> (
     let Allocator { mut next, wake, .. } = allocator;
     next.given = pool::given(facts);
     let releases = release::decide(facts, memory, &mut next);
-    let changes = changes::compare(facts, details, &tables, &releases.gone, &mut next);
+    let changes = changes::compare(facts, details, &tables, &releases.gone, memory, &mut next);
     let Changes { actions: changed, stay } = changes;
     let mut actions = guard::changes(facts, &details.guards);
     actions.extend(releases.actions);

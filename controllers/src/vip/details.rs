@@ -130,7 +130,7 @@ fn sharing(objects: &Objects) -> Sharing {
     Sharing {
         terms: terms.collect(),
         across_namespaces: open.map(|network| network.name_any()).collect(),
-        annotated: annotated.filter_map(|address| address.uid()).collect(),
+        annotated: annotated.filter_map(|address| Some((address.uid()?, address.route_epoch()))).collect(),
         deleted: deleted.filter_map(|address| address.uid()).collect(),
     }
 }

@@ -211,7 +211,7 @@ impl Executor {
         uid: &str,
         finalizers: Option<&[String]>,
     ) -> Result<Written<'static>, kube::Error> {
-        if self.details.sharing.annotated.contains(uid) && !self.sharers.contains_key(uid) {
+        if self.details.sharing.annotated.contains_key(uid) && !self.sharers.contains_key(uid) {
             // With the annotation, its node would keep the VIP and wait for a replacement.
             let metadata = json!({ "uid": uid, "annotations": { (names::ANNOTATION_SHARED_BY): null } });
             self.patch_metadata(namespace, name, metadata).await?;

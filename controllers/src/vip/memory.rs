@@ -41,6 +41,8 @@ pub(crate) struct Intent {
     pub(crate) moved: Option<(String, String)>,
     /// Why the VIP came to this node, if that is known.
     pub(crate) reason: Option<String>,
+    /// The route epoch that the VipAddress takes over from the one that it replaces.
+    pub(crate) route_epoch: Option<u32>,
 }
 
 /// The controller's memory between two decisions.

@@ -85,8 +85,8 @@ pub(crate) struct Sharing {
     pub(super) terms: BTreeMap<String, Terms>,
     /// The VipNetworks with `shareAcrossNamespaces`.
     pub(super) across_namespaces: BTreeSet<String>,
-    /// The UIDs of the VipAddresses that are annotated as shared.
-    pub(super) annotated: BTreeSet<String>,
+    /// The VipAddresses that are annotated as shared, by UID, each with its route epoch.
+    pub(super) annotated: BTreeMap<String, u32>,
     /// Those of them that somebody else has deleted. They are in force until they are replaced.
     pub(super) deleted: BTreeSet<String>,
 }

@@ -24,11 +24,9 @@ impl Advertisement {
     /// `rank` is this node's place among the successors, or 0 for the VIP's own node.
     pub(crate) fn new(placement: &VipPlacement, settings: &BgpAdvertisement, rank: usize) -> Self {
         let is_anycast = settings.is_anycast(placement.spec.egress_enabled);
-        let created = placement.metadata.creation_timestamp.as_ref().map_or(0, |time| time.0.as_second());
         // Each of these steps takes a second at least, so the next VipAddress is not behind them.
         let takeovers = if is_anycast { 0 } else { u32::try_from(rank).unwrap_or_default() };
-        let steps =
-            [u32::try_from(created).unwrap_or_default(), placement.lost_advertisers.unwrap_or(0), takeovers];
+        let steps = [placement.route_epoch(), takeovers];
         Self {
             network: placement.spec.network.clone(),
             is_anycast,

@@ -111,11 +111,7 @@ impl Election {
     ) {
         let mut before = std::mem::take(&mut self.entries);
         let candidates: BTreeMap<_, _> = candidates.into_iter().map(|one| (one.vip.address(), one)).collect();
-        for (address, mut candidate) in candidates {
-            // A VIP that waits for the replacement of its VipAddress keeps its route.
-            if let Some(old) = before.get(&address).filter(|_| candidate.uid.is_empty()) {
-                candidate.advertisement.clone_from(&old.candidate.advertisement);
-            }
+        for (address, candidate) in candidates {
             let is_own = candidate.assigned_node().is_none();
             // The states of earlier releases have no UIDs.
             let is_same = |old: &Candidate| {

@@ -6,6 +6,8 @@
 mod mistakes;
 #[path = "bgp/routers.rs"]
 pub(super) mod routers;
+#[path = "bgp/sharing.rs"]
+mod sharing;
 
 use std::collections::BTreeSet;
 
