@@ -26,6 +26,20 @@ const VIP: &str = "10.99.0.50";
 const ROUTER: &str = "192.0.2.254";
 const FAR_CLIENT: &str = "198.51.100.1";
 const LAPTOP: &str = "10.99.0.200";
+/// A host's firewall with the rules of `docs/firewall.md`, and the reverse path filter of firewalld.
+const FIREWALL: &str = r#"table inet host {
+    chain forward {
+        type filter hook forward priority 10; policy drop
+        iifname "litek8s*" accept
+        oifname "litek8s*" ct state established,related accept
+        oifname "litek8s*" ct status dnat accept
+    }
+    chain prerouting {
+        type filter hook prerouting priority 10
+        icmpv6 type { nd-router-advert, nd-neighbor-solicit } accept
+        meta nfproto ipv6 fib saddr . mark . iif oif missing drop
+    }
+}"#;
 
 #[tokio::test]
 async fn a_pod_sees_its_clients_by_way_of_any_node() -> Result<()> {
@@ -36,6 +50,7 @@ async fn a_pod_sees_its_clients_by_way_of_any_node() -> Result<()> {
         (lab.namespace(&Member::Outside)?, lab.namespace(&lab.add_host("laptop", &HOME, 200).await?)?);
     for node in &NODES {
         lab.namespace(node)?.write_sysctl("net/ipv4/conf/all/rp_filter", "1")?;
+        cluster.run(node, &["nft", FIREWALL])?;
     }
     web(&cluster, "web", &[NODE_3])?;
     await_no_tunnel(&cluster)?;
@@ -166,7 +181,7 @@ async fn streams_and_datagrams_return_by_their_entry(
     open.iter().try_for_each(exchange)?;
     cluster.run(&Member::Outside, &["nft", "delete table inet test"])?;
     for (from, entry) in ways {
-        for size in [1, 1360, 4000] {
+        for size in [1, 1380, 4000] {
             within(START_TIMEOUT, &format!("{size} bytes by way of {entry}"), || {
                 server.echo(from, entry, size)
             })?;
@@ -220,6 +235,10 @@ fn pods_on_the_hosts_network_and_nodes_as_clients(
     preserving_service(cluster, "host", "host", spec)?;
     await_client(outside, "192.0.2.250:30001", ROUTER)?;
     await_client(laptop, "10.99.0.2:30001", LAPTOP)?;
+    // This connection ends on the node that it has reached, so its replies stay out of the tunnel.
+    let pod = cluster.kubectl.ok(&["get", "pod", POD, "-ojsonpath={.status.podIP}"])?;
+    let target = format!("{}:30001", mesh_address(cluster, &NODE_2)?);
+    await_client(&cluster.lab.pod_network(&NODE_3, POD)?, &target, &pod)?;
 
     let spec = json!({"type": "NodePort", "externalTrafficPolicy": "Local", "ports": [{"port": 80, "nodePort": 30002}]});
     service(cluster, "local", "web", spec)?;

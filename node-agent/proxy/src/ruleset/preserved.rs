@@ -1,8 +1,8 @@
 //! What the table has besides its skeleton while a Service needs the [tunnel](crate::tunnel).
 
-use litek8s_nft::{Family, Field, Match, Rule, Selector, Set, Statement, Table, Test};
+use litek8s_nft::{Chain, Family, Field, Hook, Match, Rule, Selector, Set, Statement, Table, Test};
 
-use super::layout::{name, to_host_pod};
+use super::layout::{SNAT_PRIORITY, name, to_host_pod};
 use crate::frontend::{Address, Preserved};
 use crate::tunnel::{LINK, PRESERVE};
 
@@ -48,6 +48,9 @@ pub(super) fn add_to(skeleton: &mut Table, family: Family) {
         ("output-node-ports", to_port(OWN_NODE_PORTS)),
         ("postrouting", Rule::new([Test::Family(family).into(), !Match::output(LINK)], mark(0))),
     ];
+    skeleton
+        .chains
+        .insert("input".to_owned(), Chain::nat(Hook::Input, SNAT_PRIORITY, [Rule::new([], mark(0))]));
     for (chain, rule) in rules {
         skeleton.chains.entry(chain.to_owned()).or_default().rules.insert(0, rule);
     }

@@ -2,10 +2,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::ErrorKind;
-use std::net::{IpAddr, Ipv4Addr, UdpSocket};
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, UdpSocket};
 use std::sync::{Arc, Mutex, PoisonError};
 
 use anyhow::{Context, bail};
+use ipnet::IpNet;
 use litek8s_kernel::{
     HostAddresses, KernelError, Links, Monitor, Netns, Notice, Overlay, PolicyRouting, Review, Routing,
     TableWatch, TableWriter, review_connections,
@@ -14,7 +15,7 @@ use litek8s_nft::protocol;
 use litek8s_plan::mesh::{DEVICE, LEAST_MTU};
 use tokio::task::spawn_blocking;
 
-use super::names::{ENTRY_NODE, LINK, PORT, PRESERVE, PROTOCOL, REMOTE_NODE, TABLE};
+use super::names::{LINK, PORT, PRESERVE, PROTOCOL, REMOTE_NODE, TABLE};
 use super::peers::Peers;
 use super::reports::Reports;
 use super::routing::{MeshMtu, routing};
@@ -103,9 +104,14 @@ impl Kernel {
                  firewallMarkMask out of {REMOTE_NODE:#x}"
             )));
         }
-        let is_taken = matches!(self.links.get(LINK).await, Err(KernelError::NoLink(_)))
-            && UdpSocket::bind((Ipv4Addr::UNSPECIFIED, PORT))
-                .is_err_and(|error| error.kind() == ErrorKind::AddrInUse);
+        let is_bound =
+            |ip: IpAddr| UdpSocket::bind((ip, PORT)).is_err_and(|error| error.kind() == ErrorKind::AddrInUse);
+        let is_up = match self.links.get(LINK).await {
+            Err(KernelError::NoLink(_)) => false,
+            found => found?.up,
+        };
+        let is_taken =
+            !is_up && (is_bound(Ipv4Addr::UNSPECIFIED.into()) || is_bound(Ipv6Addr::UNSPECIFIED.into()));
         Ok(is_taken.then(|| format!("another program has the UDP port {PORT}; give it another")))
     }
 
@@ -127,7 +133,7 @@ impl Kernel {
         self.routing.sync(&Routing::default()).await?;
         self.write(|writer| if writer.read()?.is_some() { writer.remove() } else { Ok(()) }).await?;
         if had_link {
-            spawn_blocking(forget_flows).await??;
+            forget_flows(Vec::new()).await?;
         }
         Ok(())
     }
@@ -151,10 +157,16 @@ pub(crate) async fn remove() -> anyhow::Result<()> {
     removed
 }
 
-/// Without the tunnel its flows lead nowhere, and one of UDP would stay as long as its client sends.
-fn forget_flows() -> Result<usize, KernelError> {
-    review_connections(&Netns::current()?, |flow| {
-        let is_stale = flow.protocol == protocol::UDP && flow.mark & (PRESERVE | ENTRY_NODE) != 0;
-        if is_stale { Review::Delete } else { Review::Keep }
-    })
+/// A UDP flow into a tunnel that is gone would stay as long as its client sends. Its next packet now finds a new way,
+/// unless its pod is in one of the `kept` networks.
+pub(super) async fn forget_flows(kept: Vec<IpNet>) -> anyhow::Result<()> {
+    let review = move || {
+        review_connections(&Netns::current()?, |flow| {
+            let is_stale = flow.protocol == protocol::UDP
+                && flow.mark & PRESERVE != 0
+                && !kept.iter().any(|network| network.contains(&flow.server.ip()));
+            if is_stale { Review::Delete } else { Review::Keep }
+        })
+    };
+    Ok(spawn_blocking(review).await?.map(drop)?)
 }

@@ -85,7 +85,6 @@ impl Tunnel {
         {
             return;
         }
-        self.reports.update(topology.nodes(), Instant::now());
         let synced = self.sync(topology).await.map_err(|error| format!("{error:#}"));
         self.retry_if(synced.is_err());
         if self.publish(State::Needed(synced.clone()))
@@ -96,8 +95,15 @@ impl Tunnel {
     }
 
     async fn sync(&mut self, topology: &Topology) -> anyhow::Result<Vec<IpAddr>> {
+        let has_lost_node = self.reports.update(topology.nodes(), Instant::now());
         let kernel = self.kernel.take().map_or_else(Kernel::open, Ok)?;
-        self.kernel.insert(kernel).sync(topology, &self.reports).await
+        let addresses = self.kernel.insert(kernel).sync(topology, &self.reports).await?;
+        if has_lost_node {
+            let ready = topology.nodes().iter().filter(|(name, _)| self.reports.addresses(name).is_some());
+            let kept = ready.flat_map(|(_, node)| &node.pod_networks).copied().collect();
+            kernel::forget_flows(kept).await?;
+        }
+        Ok(addresses)
     }
 
     /// Removes the tunnel, unless that was done.

@@ -19,12 +19,13 @@ pub(super) const RENEWAL_TIMEOUT: Duration = Duration::from_secs(30);
 pub(super) struct Reports(BTreeMap<String, (Vec<IpAddr>, Option<Instant>)>);
 
 impl Reports {
-    pub(super) fn update(&mut self, nodes: &Nodes, now: Instant) {
-        let mut before = std::mem::take(&mut self.0);
+    /// Returns whether a node has lost its tunnel.
+    pub(super) fn update(&mut self, nodes: &Nodes, now: Instant) -> bool {
+        let before = std::mem::take(&mut self.0);
         for (name, node) in nodes.iter() {
             let report = match &node.tunnel {
                 Some(TunnelState::Ready(addresses)) => Some((addresses.clone(), None)),
-                Some(TunnelState::Outdated) => before.remove(name).and_then(|(addresses, expiry)| {
+                Some(TunnelState::Outdated) => before.get(name).cloned().and_then(|(addresses, expiry)| {
                     let expiry = expiry.unwrap_or(now + RENEWAL_TIMEOUT);
                     (now < expiry).then_some((addresses, Some(expiry)))
                 }),
@@ -32,6 +33,7 @@ impl Reports {
             };
             self.0.extend(report.map(|report| (name.clone(), report)));
         }
+        before.keys().any(|name| !self.0.contains_key(name))
     }
 
     pub(super) fn next_expiry(&self) -> Option<Instant> {

@@ -36,11 +36,11 @@ pub(super) struct MeshMtu {
 }
 
 impl MeshMtu {
-    /// What is left beside the outer headers of IP, UDP, VXLAN and Ethernet. IPv6 gets its minimum, by fragmentation of
+    /// What is left beside the outer headers of IP, UDP and VXLAN-GPE. IPv6 gets its minimum, by fragmentation of
     /// the outer packet.
     fn inside(&self, peer: &Peer<'_>, family: Family) -> u32 {
         let path = peer.node.pod_networks.iter().filter_map(|network| self.paths.get(network)).min();
-        let left = path.unwrap_or(&self.device).saturating_sub(if peer.remote.is_ipv4() { 50 } else { 70 });
+        let left = path.unwrap_or(&self.device).saturating_sub(if peer.remote.is_ipv4() { 36 } else { 56 });
         if family == Family::V6 { left.max(LEAST_MTU) } else { left }
     }
 }

@@ -60,7 +60,7 @@ fn a_report_outlasts_its_boot_for_a_while() {
         [("now", start, true, None), ("before", start, true, Some(end)), ("before", end, false, None)]
     {
         let nodes = [node("there", &[], &json!({"bootID": boot}).to_string())];
-        reports.update(topology().among(&nodes).nodes(), now);
+        assert_eq!(reports.update(topology().among(&nodes).nodes(), now), !is_ready);
         assert_eq!((reports.addresses("there").is_some(), reports.next_expiry()), (is_ready, expiry));
     }
 }
@@ -75,7 +75,7 @@ fn routes_leave_room_for_the_outer_headers() {
         let mtu = |route: PolicyRoute| if let PolicyRoute::Tunnel { mtu, .. } = route { mtu } else { None };
         routing.routes.into_values().filter_map(mtu).collect()
     };
-    assert_eq!(mtus(&["fd42:2::/64", "10.42.2.0/24"], None), [1370, 1370]);
-    assert_eq!(mtus(&["fd42:2::/64"], None), [1350, 1350]);
-    assert_eq!(mtus(&["10.42.2.0/24"], Some(1280)), [1230, 1280]);
+    assert_eq!(mtus(&["fd42:2::/64", "10.42.2.0/24"], None), [1384, 1384]);
+    assert_eq!(mtus(&["fd42:2::/64"], None), [1364, 1364]);
+    assert_eq!(mtus(&["10.42.2.0/24"], Some(1280)), [1244, 1280]);
 }

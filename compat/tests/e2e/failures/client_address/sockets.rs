@@ -74,8 +74,7 @@ impl Server {
         ip.extend([client.octets(), pod.octets()].concat());
         let sum: u32 = ip.chunks(2).map(|word| u32::from(u16::from_be_bytes([word[0], word[1]]))).sum();
         ip[10..12].copy_from_slice(&(!u16::try_from(sum % 0xffff)?).to_be_bytes());
-        let mac = [0x0a, 0x76, 0, 0, 0, 0x78];
-        Ok([&[8, 0, 0, 0, 0, 0, 1, 0][..], &mac, &mac, &[8, 0], &ip, &udp, text.as_bytes()].concat())
+        Ok([&[0x0c, 0, 0, 1, 0, 0, 1, 0][..], &ip, &udp, text.as_bytes()].concat())
     }
 }
 
