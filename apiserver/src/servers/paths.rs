@@ -62,7 +62,9 @@ impl Survey {
         }
         let critical = quorum::critical(&voters, &ids, &edges);
         let critical: Vec<String> = critical.iter().filter_map(|id| live.get(id).copied().cloned()).collect();
-        if is_relayed && voters.len() > 2 && voters.is_subset(&ids) && !critical.is_empty() {
+        let all_answer =
+            voters.iter().all(|id| live.get(id).is_some_and(|name| survey.paths.contains_key(*name)));
+        if is_relayed && voters.len() > 2 && all_answer && !critical.is_empty() {
             survey.warning = Some(Warning {
                 message: format!(
                     "the loss of {} would end the quorum: other servers reach each other only through it",
@@ -77,7 +79,8 @@ impl Survey {
     }
 }
 
-/// The path of each pair that one of its ends reports, with the lower ID first.
+/// The path of each pair that both ends report, with the lower ID first. One end alone keeps a link for seconds after
+/// the other has lost its power.
 async fn links(api: &Api, live: &BTreeSet<u64>) -> BTreeMap<(u64, u64), Path> {
     let Some(peers) = api.servers.peers() else { return BTreeMap::new() };
     let own = api.replica.status().node;
@@ -89,10 +92,17 @@ async fn links(api: &Api, live: &BTreeSet<u64>) -> BTreeMap<(u64, u64), Path> {
     // Members of an earlier version report nothing, and work only if they can dial each other.
     let earlier = reports.iter().filter(|(_, report)| report.is_none());
     let earlier: BTreeMap<u64, Path> = earlier.map(|(id, _)| (*id, Path::Direct)).collect();
+    let confirms = |end: u64, other: u64| {
+        reports.get(&end).is_some_and(|report| report.as_ref().is_none_or(|paths| paths.contains_key(&other)))
+    };
     let mut links = BTreeMap::new();
     for (&from, report) in &reports {
-        let paths = report.as_ref().unwrap_or(&earlier).iter().filter(|(to, _)| **to != from);
-        links.extend(paths.map(|(&to, &path)| ((from.min(to), from.max(to)), path)));
+        for (&to, &path) in report.as_ref().unwrap_or(&earlier) {
+            if to != from && confirms(to, from) {
+                let worst = links.entry((from.min(to), from.max(to))).or_insert(path);
+                *worst = path.max(*worst);
+            }
+        }
     }
     links
 }

@@ -100,6 +100,7 @@ async fn the_homes_go_on_without_the_public_server() -> Result<()> {
     let lab = &sites.0.lab;
     within(TIMEOUT, "the pod", || sites.0.kubectl.apply(POD))?;
     sites.await_redundancy()?;
+    sites.prints(&ONE, "litek8s doctor --no-probes", "any one may fail", 1)?;
     sites.await_mesh_urls()?;
     sites.prints(&CLOUD, "kubectl get endpointslice kubernetes", "10.42.", 2)?;
 
@@ -126,6 +127,7 @@ async fn without_a_mesh_the_public_server_relays_and_is_named() -> Result<()> {
     let (lab, spare) = (&sites.0.lab, Member::Node(1));
     sites.prints(&CLOUD, "litek8s server list", ": via server", 2)?;
     sites.prints(&ONE, "litek8s server list", "the loss of server would end the quorum", 1)?;
+    sites.prints(&ONE, "litek8s doctor --no-probes", "SinglePointOfFailure", 1)?;
     sites.prints(
         &ONE,
         "kubectl get --raw /metrics",
@@ -174,6 +176,20 @@ async fn without_a_mesh_the_public_server_relays_and_is_named() -> Result<()> {
 
 mod long {
     use super::*;
+
+    #[tokio::test]
+    async fn homes_behind_ipv6_firewalls_go_on_alone() -> Result<()> {
+        let homes = vec![Home { ipv6: true, ..Home::default() }; 2];
+        let layout =
+            Layout { servers: 3, servers_are_nodes: true, ipv6_only: true, homes, ..Layout::default() };
+        let sites = Sites::up("sitessix", layout, Runtime::None).await?;
+        sites.await_redundancy()?;
+        sites.prints(&CLOUD, "kubectl get --raw /v1-litek8s/servers", "[fd42:", 2)?;
+        sites.reaches_agents(&CLOUD, &[ONE, OTHER])?;
+        sites.0.lab.power_off(&CLOUD).await?;
+        sites.write_on(&[ONE, OTHER])?;
+        sites.0.passed()
+    }
 
     #[tokio::test]
     async fn the_homes_boot_alone_and_find_each_other_after_a_new_address() -> Result<()> {
