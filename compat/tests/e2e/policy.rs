@@ -64,13 +64,14 @@ async fn policies_hold_on_every_path() -> Result<()> {
         "policypaths",
         &[
             ("Services", paths::a_service_is_judged_by_its_backend),
+            // Before the next one makes VIPs the default for load balancers.
+            ("explained sources", explain::the_source_is_the_one_that_the_pod_sees),
             ("LoadBalancer ports and VIPs", paths::outside_clients_are_judged_by_their_own_address),
             ("egress", paths::egress_covers_the_outside_and_the_node),
             ("DNS", paths::the_usual_rule_allows_dns),
             ("probes", paths::probes_pass_and_other_nodes_do_not),
             ("gateways", paths::egress_through_a_gateway_is_judged_by_its_destination),
             ("explain", explain::the_answer_is_what_packets_do),
-            ("explained sources", explain::the_source_is_the_one_that_the_pod_sees),
             ("relays", paths::a_relay_changes_no_verdict),
         ],
     )

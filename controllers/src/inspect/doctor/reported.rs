@@ -69,6 +69,17 @@ impl Reported for VipGateway {
 }
 
 impl Snapshot {
+    /// No controller watches BgpPeers until a VipNetwork uses BGP, so their status says nothing before that.
+    pub(crate) fn bgp_findings(&self, peer: &BgpPeer) -> Vec<Finding> {
+        if self.networks.complete().is_err() || self.networks.iter().any(|network| network.spec.bgp.is_some())
+        {
+            return peer.findings();
+        }
+        let finding =
+            Finding::new(Severity::Warning, Area::Vips, title(peer), "Unused", "no node connects to it");
+        vec![finding.with_cure("give a VipNetwork the field bgp")]
+    }
+
     /// A gateway without a ready pod uses the others, and its conditions do not show that.
     pub fn unready_gateway(&self, gateway: &VipGateway) -> Option<Finding> {
         let pods = self.gateway_pods(gateway);

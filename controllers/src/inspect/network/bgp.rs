@@ -7,7 +7,6 @@ use litek8s_crds::extended::VipNetwork;
 use litek8s_crds::{BgpPeer, BgpSession, VipPlacement, names};
 
 use super::Item;
-use crate::inspect::doctor::Reported;
 use crate::inspect::finding::Severity;
 use crate::inspect::snapshot::Snapshot;
 use crate::inspect::snapshot::vips::newest;
@@ -67,7 +66,7 @@ pub(super) fn peers(snapshot: &Snapshot) -> Vec<Item> {
                 &name,
                 format!("{} in AS {}, from AS {}", spec.address, spec.peer_asn, spec.local_asn),
             )
-            .judged(peer.findings())
+            .judged(snapshot.bgp_findings(peer))
             .owning(own.map(|one| {
                 Item::new("Session", &one.node, one.state).failing(one.severity, one.problem.clone())
             }))

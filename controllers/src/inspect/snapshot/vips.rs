@@ -70,7 +70,7 @@ impl VipSnapshot {
                 .gateways
                 .iter()
                 .flat_map(Reported::findings)
-                .chain(snapshot.bgp_peers.iter().flat_map(Reported::findings))
+                .chain(snapshot.bgp_peers.iter().flat_map(|peer| snapshot.bgp_findings(peer)))
                 .collect(),
             api_vips: network::api_vips(snapshot),
             sessions: network::sessions(snapshot),
