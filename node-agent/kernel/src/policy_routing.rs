@@ -10,7 +10,7 @@ mod model;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
-use litek8s_plan::NextHop;
+use litek8s_plan::{Mac, NextHop};
 use rtnetlink::LinkUnspec;
 use rtnetlink::packet_core::{NLM_F_CREATE, NLM_F_EXCL, NLM_F_REPLACE};
 use rtnetlink::packet_route::address::AddressMessage;
@@ -110,6 +110,17 @@ impl PolicyRouting {
         addresses: &BTreeSet<IpAddr>,
     ) -> Result<BTreeMap<IpAddr, Result<NextHop, String>>, KernelError> {
         crate::resolve::resolve(&self.rtnl, addresses, 0, &BTreeSet::new()).await
+    }
+
+    /// As [`Kernel::hardware_addresses`](crate::Kernel::hardware_addresses).
+    ///
+    /// # Errors
+    /// When the kernel cannot be asked.
+    pub async fn hardware_addresses(
+        &self,
+        neighbours: &BTreeMap<IpAddr, String>,
+    ) -> Result<BTreeMap<IpAddr, Mac>, KernelError> {
+        crate::neighbour::hardware_addresses(&self.rtnl, neighbours).await
     }
 
     /// The bits that are set in any mark that a rule of another protocol matches.

@@ -64,9 +64,12 @@ impl Dataplane {
         let pods = known.gateways.iter().flat_map(|gateway| &gateway.pods);
         let own = pods.filter(|(at, _)| at == node).map(|(_, address)| *address).collect();
         let hops = self.routing.next_hops(&own).await?;
+        let neighbours = hops.values().flatten().map(|hop| (hop.gateway, hop.interface.clone())).collect();
+        let hardware = self.routing.hardware_addresses(&neighbours).await?;
         let of = |link| rp_filter(&self.namespace, link);
         Ok(Observed {
             hops,
+            hardware,
             is_rp_filter_strict: of("all").max(of("default")) == Some(1),
             has_cilium: of("cilium_host").is_some(),
         })

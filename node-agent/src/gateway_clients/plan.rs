@@ -6,7 +6,7 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use ipnet::IpNet;
 use litek8s_dns::{Clients, Forwarding};
 use litek8s_plan::mesh::pod_side;
-use litek8s_plan::{Family, NextHop, merged};
+use litek8s_plan::{Family, Mac, NextHop, merged};
 use litek8s_reachability::Reachability;
 
 use super::local::{Attachments, Local, LocalPod};
@@ -34,6 +34,8 @@ pub(super) struct Host {
 pub(super) struct Observed {
     /// To the gateway pods of this node.
     pub(super) hops: BTreeMap<IpAddr, Result<NextHop, String>>,
+    /// Of those next hops that have answered.
+    pub(super) hardware: BTreeMap<IpAddr, Mac>,
     pub(super) is_rp_filter_strict: bool,
     pub(super) has_cilium: bool,
 }

@@ -54,6 +54,7 @@ pub(super) fn table(plan: &Plan<'_>) -> Table {
         let mut part = Part { plan, family, table: &mut table };
         part.sets();
         part.tunnel();
+        part.gateway_pods();
         part.classify();
         part.dns();
         part.guard();
@@ -108,6 +109,19 @@ impl Part<'_> {
             self.add("arrived", [unwanted], [DROP]);
         }
         self.add("arrived", [], [SET_THROUGH]);
+    }
+
+    /// Only replies may come from behind a gateway. Anything else, such as a reply whose conntrack entry has expired,
+    /// would begin an inbound connection, which the client would answer past the gateway.
+    fn gateway_pods(&mut self) {
+        let observed = self.plan.observed;
+        for hop in observed.hops.values().flatten() {
+            let mac = observed.hardware.get(&hop.gateway);
+            let mut matches = vec![Match::input(&hop.interface), !is_through()];
+            matches.extend(mac.map(|mac| Match::is(Selector::HardwareSource, Datum::Hardware(*mac))));
+            matches.extend(["cluster", "identified", "open"].map(|set| !self.source(set)));
+            self.add("prerouting", matches, [Statement::Counter, DROP]);
+        }
     }
 
     /// Sets the marks.

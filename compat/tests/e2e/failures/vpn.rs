@@ -57,6 +57,7 @@ async fn selected_pods_use_their_vpn_or_nothing() -> Result<()> {
     let _provider = provider::start(&cluster, &[("red", NODE_2), ("blue", Member::Node(3))])?;
     check("two gateways", two_gateways(&cluster))?;
     check("the cluster", the_cluster_stays_reachable(&cluster))?;
+    check("unsolicited packets", nothing_begins_behind_the_gateway(&cluster))?;
     check("IPv6", a_second_gateway_opens_ipv6(&cluster))?;
     check("mistakes", mistakes_are_named(&cluster))?;
     check("without the agent", without_agent_and_server(&cluster).await)?;
@@ -124,7 +125,27 @@ fn the_cluster_stays_reachable(cluster: &Cluster) -> Result<()> {
     let outside = cluster.lab.namespace(&Member::Outside)?;
     await_source(&outside, "192.0.2.1:30080/cgi-bin/client", "192.0.2.254")?;
     await_source(&outside, "203.0.113.10/cgi-bin/client", "203.0.113.254")?;
+    service(
+        cluster,
+        "red-2",
+        "red-2",
+        json!({"type": "NodePort", "ports": [{"port": 80, "nodePort": 30081}]}),
+    )?;
+    cluster.kubectl.ok(&["annotate", "service", "red-2", "litek8s.dev/preserve-client-address=true"])?;
+    await_source(&outside, "192.0.2.3:30081/cgi-bin/client", "192.0.2.254")?;
     await_source(&network_of(cluster, &NODE_1, "red-1")?, FAR, RED)
+}
+
+/// The client would answer as it does to an inbound connection.
+fn nothing_begins_behind_the_gateway(cluster: &Cluster) -> Result<()> {
+    let client = cluster.pod("red-2").get("{.status.podIP}")?;
+    let script = format!(
+        "ip address add 10.64.0.99/32 dev lo; ping -c 1 -W 1 -I 10.64.0.99 {client} | grep '1 packets transmitted'"
+    );
+    cluster
+        .kubectl
+        .ok(&["exec", "--namespace=red", "deployment/wireguard", "--", "sh", "-c", &script])
+        .map(drop)
 }
 
 fn a_second_gateway_opens_ipv6(cluster: &Cluster) -> Result<()> {

@@ -38,15 +38,16 @@ pub(super) fn index(link: &str, names: &Names) -> Result<u32, KernelError> {
 pub(super) fn link(name: &str, vxlan: &Vxlan) -> LinkMessage {
     let mut message = LinkMessage::default();
     (message.header.flags, message.header.change_mask) = (LinkFlags::Noarp, LinkFlags::Noarp);
-    let mut data =
-        vec![InfoVxlan::CollectMetadata(true), InfoVxlan::Learning(false), InfoVxlan::Port(vxlan.port)];
+    let mut data = vec![
+        InfoVxlan::CollectMetadata(true),
+        InfoVxlan::Gpe,
+        InfoVxlan::Learning(false),
+        InfoVxlan::Port(vxlan.port),
+    ];
     data.extend(vxlan.source_ports.map(InfoVxlan::PortRange));
     message.attributes = vec![
         LinkAttribute::IfName(name.to_owned()),
-        LinkAttribute::LinkInfo(vec![
-            LinkInfo::Kind(InfoKind::Vxlan),
-            LinkInfo::Data(InfoData::Vxlan([data, vec![InfoVxlan::Gpe]].concat())),
-        ]),
+        LinkAttribute::LinkInfo(vec![LinkInfo::Kind(InfoKind::Vxlan), LinkInfo::Data(InfoData::Vxlan(data))]),
     ];
     message
 }
