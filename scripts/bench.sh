@@ -37,5 +37,5 @@ if [ ${#parts[@]} != 0 ] || [ ${#own[@]} = 0 ]; then
     [ ${#parts[@]} != 0 ] || own=("${!programs[@]}")
 fi
 for part in "${own[@]}"; do
-    PYTHONPATH=bench/pods:bench/outages:compat/upstream python3 "${programs[$part]}" "$built/litek8s"
+    PYTHONPATH=bench/pods:compat:compat/upstream python3 "${programs[$part]}" "$built/litek8s"
 done

@@ -12,4 +12,4 @@ scripts/build.sh
 say "the model and the compiler"
 cargo test --quiet --locked --workspace --test vectors -- --nocapture
 say "packets"
-exec python3 compat/policy/vectors.py "${LITEK8S_BIN:-$(scripts/target-dir.sh)/debug/litek8s}" "$LITEK8S_POLICY_VECTORS" "$@"
+PYTHONPATH=compat exec python3 compat/policy/vectors.py "${LITEK8S_BIN:-$(scripts/target-dir.sh)/debug/litek8s}" "$LITEK8S_POLICY_VECTORS" "$@"

@@ -7,7 +7,7 @@
 set -euo pipefail
 cd "$(dirname "$0")/.."
 . scripts/say.sh
-export PATH="$PWD/.tools/bin:$PATH:/usr/sbin:/sbin" PYTHONDONTWRITEBYTECODE=1
+export PATH="$PWD/.tools/bin:$PATH:/usr/sbin:/sbin" PYTHONPATH="$PWD/compat" PYTHONDONTWRITEBYTECODE=1
 part=${1:-all}
 [[ $part =~ ^(all|api|chart|node|oidc)$ ]] || die "usage: upstream.sh [api|chart|node|oidc [ARGUMENT...]]"
 [ $# = 0 ] || shift

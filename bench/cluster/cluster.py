@@ -16,8 +16,11 @@ from collections.abc import AsyncIterator, Awaitable, Callable
 from pathlib import Path
 from typing import Any
 
-from cluster_api import UNREACHABLE, ApiError, Client, Server
 from cluster_node import RENEWAL, Node
+from cluster_server import Server
+from harness.async_client import AsyncClient
+from harness.client import Client
+from harness.waiting import wait_for
 
 APPS = "/apis/apps/v1/namespaces/default"
 OLD, NEW = "registry.example/app:1", "registry.example/app:2"
@@ -47,12 +50,12 @@ def workload(name: str, **spec: Any) -> Any:
     return {"metadata": {"name": name}, "spec": {"selector": {"matchLabels": labels}, "template": template, **spec}}
 
 
-class Cluster:
+class Simulation:
     def __init__(self, server: Server, size: int) -> None:
         self.server, self.size = server, size
         self.figures: Figures = {}
-        tls = server.tls()
-        self.admin, *self.pools = (Client(server.port, tls, connections) for connections in (8, 32, 8))
+        tls = Client(server.kubeconfig).tls
+        self.admin, *self.pools = (AsyncClient(server.port, tls, connections) for connections in (8, 32, 8))
         self.running = collections.Counter[str]()
         self.nodes = [Node(number, self.pools[0], self.pools[1], self.running) for number in range(size)]
         self.replicas = {"large": LARGE * size} | {f"small-{number}": SMALL for number in range(size)}
@@ -150,23 +153,13 @@ async def until(server: Server, what: str, holds: Callable[[], Awaitable[bool]])
         await asyncio.sleep(0.02)
 
 
-async def is_ready(server: Server) -> bool:
-    with (
-        contextlib.suppress(ApiError, *UNREACHABLE),
-        contextlib.closing(Client(server.port, server.tls(), 1)) as client,
-    ):
-        await client.send("GET", "/readyz")
-        return True
-    return False
-
-
 async def measure(binary: Path, size: int) -> Figures:
     flags = [f"--node-monitor-grace-period={4 * RENEWAL:.0f}s"]
     with tempfile.TemporaryDirectory() as directory, contextlib.ExitStack() as cleanup:
         server = Server(binary, Path(directory), flags)
         cleanup.callback(server.stop)
-        await until(server, "the server is ready", lambda: is_ready(server))
-        started, cluster = time.monotonic(), Cluster(server, size)
+        wait_for("the server", server.is_ready, interval=0.02)
+        started, cluster = time.monotonic(), Simulation(server, size)
         for client in (cluster.admin, *cluster.pools):
             cleanup.callback(client.close)
         await asyncio.gather(*(node.register() for node in cluster.nodes))

@@ -5,7 +5,8 @@ import collections
 import datetime
 from typing import Any
 
-from cluster_api import UNREACHABLE, ApiError, Client
+from harness.async_client import UNREACHABLE, AsyncClient
+from harness.client import ApiError
 
 LEASES = "/apis/coordination.k8s.io/v1/namespaces/kube-node-lease/leases"
 PODS = "/api/v1/namespaces/default/pods"
@@ -17,7 +18,7 @@ def now(pattern: str = "%Y-%m-%dT%H:%M:%SZ") -> str:
     return datetime.datetime.now(datetime.UTC).strftime(pattern)
 
 
-async def persist(client: Client, method: str, path: str, body: Any) -> None:
+async def persist(client: AsyncClient, method: str, path: str, body: Any) -> None:
     """Repeats a write while the server is away. The object may be gone."""
     while True:
         try:
@@ -34,7 +35,9 @@ async def persist(client: Client, method: str, path: str, body: Any) -> None:
 
 
 class Node:
-    def __init__(self, number: int, client: Client, heartbeats: Client, running: collections.Counter[str]) -> None:
+    def __init__(
+        self, number: int, client: AsyncClient, heartbeats: AsyncClient, running: collections.Counter[str]
+    ) -> None:
         """`running` counts the pods of all nodes by their image."""
         self.name, self.watches = f"node-{number:03}", 0
         self._number, self._client, self._heartbeats, self._running = number, client, heartbeats, running

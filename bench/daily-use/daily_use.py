@@ -11,16 +11,17 @@ from collections.abc import Iterator
 from pathlib import Path
 from statistics import median
 
-from client import Json
 from delay_line import delayed
-from hosts import run
-from outage_clusters import Cluster, Litek8s, Upstream
+from harness.client import Json
+from harness.cluster import Cluster, DevCluster
+from harness.programs import run
+from harness.upstream_cluster import SERVER, upstream_with_defaults
+from harness.waiting import eventually, expect
 from pod_api import IMAGE
 from pod_node import CONTAINERD, KUBELET
 from pod_report import HEADER, main, row
 from pull_cases import ARCHITECTURE, BASE, OCI, document, gzipped
 from registry import Listener, Repositories, Request, digest, put, serving
-from upstream_cluster import SERVER, eventually, expect
 
 ROUNDS = int(os.environ.get("ROUNDS", 5))
 # Of pulls and probes, which take longer.
@@ -53,8 +54,8 @@ def start(cluster: Cluster, names: list[str], script: str, **fields: Json) -> No
     """Returns when the pods are ready. `fields` are those of their container."""
     spec = {"containers": [{"name": "c", "image": IMAGE, "command": ["/bin/sh", "-c", script], **fields}]}
     pods = [{"apiVersion": "v1", "kind": "Pod", "metadata": {"name": name}, "spec": spec} for name in names]
-    cluster.kubectl("create --validate=false --filename=-", "\n".join(map(json.dumps, pods)))
-    cluster.kubectl(f"wait --for=condition=Ready --timeout=120s pod {' '.join(names)}")
+    cluster.kubectl("create", "--validate=false", "--filename=-", stdin="\n".join(map(json.dumps, pods)))
+    cluster.kubectl("wait", "--for=condition=Ready", "--timeout=120s", "pod", *names)
 
 
 def timed(script: str, output: object) -> float:
@@ -76,7 +77,7 @@ def pulls(cluster: Cluster, images: Repositories) -> Samples:
 @contextlib.contextmanager
 def forwarded(cluster: Cluster) -> Iterator[str]:
     """The local address of the pod's web server."""
-    command = [*cluster.kubectl_command(), "port-forward", "files", ":80"]
+    command = [*cluster.kubectl_command, "port-forward", "files", ":80"]
     with subprocess.Popen(command, stdout=subprocess.PIPE, text=True) as kubectl:
         try:
             assert kubectl.stdout
@@ -86,7 +87,7 @@ def forwarded(cluster: Cluster) -> Iterator[str]:
 
 
 def streams(cluster: Cluster, suffix: str = "") -> Samples:
-    kubectl = shlex.join(cluster.kubectl_command())
+    kubectl = shlex.join(cluster.kubectl_command)
     with forwarded(cluster) as address:
         scripts = {
             "out by exec": f"{kubectl} exec files -- cat /tmp/big | wc -c",
@@ -98,7 +99,7 @@ def streams(cluster: Cluster, suffix: str = "") -> Samples:
 
 
 def delayed_streams(cluster: Cluster) -> Samples:
-    node = (cluster.network("node-1"), cluster.get("pod files")["status"]["hostIP"])
+    node = (cluster.network("node-1"), cluster.kubectl_get("pod", "files")["status"]["hostIP"])
     with delayed((cluster.network("server"), SERVER), node, ROUND_TRIP_MS / 1000):
         time.sleep(ADAPT)
         yield from streams(cluster, f", {ROUND_TRIP_MS} ms away")
@@ -106,7 +107,7 @@ def delayed_streams(cluster: Cluster) -> Samples:
 
 def logs(cluster: Cluster) -> Samples:
     script = 'yes "GET /index.html 200 a line of ordinary length in a log" | head -n 1000000 >/proc/1/fd/1'
-    command = shlex.join([*cluster.kubectl_command(), "exec", "files", "--", "sh", "-c", script])
+    command = shlex.join([*cluster.kubectl_command, "exec", "files", "--", "sh", "-c", script])
     for _ in range(ROUNDS):
         yield "a million log lines", timed(command, "")
 
@@ -136,7 +137,7 @@ def probes(cluster: Cluster) -> Samples:
 
 def start_file_server(cluster: Cluster) -> None:
     start(cluster, ["files"], f"head -c {SIZE} /dev/zero >/tmp/big; httpd -h /tmp; sleep 100000")
-    eventually("the web server", lambda: cluster.kubectl("exec files -- pidof httpd"))
+    eventually("the web server", lambda: cluster.kubectl("exec", "files", "--", "pidof", "httpd"))
     os.sync()
 
 
@@ -144,7 +145,7 @@ def measure(binary: Path | None, images: Repositories) -> dict[str, float]:
     """The medians; upstream's without a binary."""
     rows: dict[str, list[float]] = {}
     with contextlib.ExitStack() as cleanup:
-        cluster = Litek8s(binary, "{nodes: 1}", cleanup, lossy_disks=False) if binary else Upstream(cleanup, nodes=1)
+        cluster = DevCluster(binary, cleanup).up("{nodes: 1}") if binary else upstream_with_defaults(cleanup, nodes=1)
         start_file_server(cluster)
         for part in (
             streams(cluster),

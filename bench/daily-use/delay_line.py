@@ -14,7 +14,8 @@ from collections import deque
 from collections.abc import Iterator
 from pathlib import Path
 
-from hosts import inside, run
+from harness.hosts import inside
+from harness.programs import run
 
 # From linux/if_tun.h. With segmentation offload a packet has up to 64 KiB, so the line needs little processor time.
 TUNSETIFF, TUNSETOFFLOAD = 0x400454CA, 0x400454D0

@@ -11,9 +11,12 @@ from concurrent.futures import ProcessPoolExecutor
 from pathlib import Path
 
 import pod_report
+from harness.client import condition
+from harness.cluster import Cluster, DevCluster
+from harness.programs import TRAEFIK
+from harness.upstream_cluster import upstream_with_defaults
+from harness.waiting import eventually, expect
 from outage_client import Target, asking
-from outage_clusters import TRAEFIK, Cluster, Litek8s, Upstream
-from upstream_cluster import condition, eventually, expect
 
 ROUNDS = int(os.environ.get("ROUNDS", 20))
 UPSTREAM_ROUNDS = min(ROUNDS, 3)
@@ -24,12 +27,28 @@ Round = dict[str, float]
 Scenario = Callable[[Path, contextlib.ExitStack], Iterator[Round]]
 
 
+def apply(cluster: Cluster, manifest: str, **variables: str) -> None:
+    text = Path(__file__).with_name(manifest).read_text()
+    for name, value in (variables | {"CLUSTER": cluster.directory.name}).items():
+        text = text.replace(f"${name}", value)
+    cluster.kubectl("apply", "--filename=-", stdin=text)
+
+
+def client_network(cluster: Cluster) -> Path:
+    """That of the pod `client`, whose environment names this cluster."""
+    for process in Path("/proc").glob("[0-9]*"):
+        with contextlib.suppress(OSError):
+            if f"CLIENT_OF={cluster.directory.name}".encode() in (process / "environ").read_bytes().split(b"\0"):
+                return process / "ns/net"
+    raise ProcessLookupError("the pod client does not run")
+
+
 def await_pods(cluster: Cluster, app: str, count: int) -> list[str]:
     """Waits until the application has so many pods, all ready. Returns their nodes."""
 
     def attempt() -> list[str]:
         time.sleep(0.8)
-        pods = cluster.get(f"pods --selector=app={app}")["items"]
+        pods = cluster.kubectl_get("pods", f"--selector=app={app}")["items"]
         ready = [pod for pod in pods if condition(pod, "Ready").get("status") == "True"]
         ready = [pod for pod in ready if "deletionTimestamp" not in pod["metadata"]]
         expect(len(ready) == len(pods) == count, f"{len(ready)} of {len(pods)} are ready")
@@ -40,58 +59,58 @@ def await_pods(cluster: Cluster, app: str, count: int) -> list[str]:
 
 def deploy(cluster: Cluster, client_node: str) -> Target:
     """Starts `web` on every node. Returns its cluster IP, as the pod `client` asks it."""
-    cluster.apply("web.yaml", NODE=client_node)
+    apply(cluster, "web.yaml", NODE=client_node)
     await_pods(cluster, "web", 3)
     await_pods(cluster, "client", 1)
-    return Target(cluster.client_network(), cluster.get("service web")["spec"]["clusterIP"])
+    return Target(client_network(cluster), cluster.kubectl_get("service", "web")["spec"]["clusterIP"])
 
 
 def deaths(cluster: Cluster, rounds: int, vip: dict[str, Target]) -> Iterator[Round]:
     """The node that dies has a replica of `web`, the only one of `single`, and the VIP."""
     cluster_ip = deploy(cluster, "node-3")
-    cluster.apply("single.yaml")
-    cluster.apply("traefik.yaml", TRAEFIK=str(TRAEFIK))
-    node_ip = cluster.get("pod client")["status"]["hostIP"]
-    services = vip | {"cluster IP": cluster_ip, "node port": Target(cluster.outside, node_ip, WEB_PORT)}
+    apply(cluster, "single.yaml")
+    apply(cluster, "traefik.yaml", TRAEFIK=str(TRAEFIK))
+    node_ip = cluster.kubectl_get("pod", "client")["status"]["hostIP"]
+    services = vip | {"cluster IP": cluster_ip, "node port": Target(cluster.network("outside"), node_ip, WEB_PORT)}
     targets = services | {
-        "Traefik": Target(cluster.outside, node_ip, TRAEFIK_PORT),
+        "Traefik": Target(cluster.network("outside"), node_ip, TRAEFIK_PORT),
         "single": Target(
-            cluster_ip.network, cluster.get("service single")["spec"]["clusterIP"], app="single", replicas=1
+            cluster_ip.network, cluster.kubectl_get("service", "single")["spec"]["clusterIP"], app="single", replicas=1
         ),
     }
     for _ in range(rounds):
         await_pods(cluster, "web", 3)
         [victim] = await_pods(cluster, "single", 1)
-        if vip and cluster.get("vipaddresses")["items"][0]["spec"]["node"] != victim:
-            cluster.kubectl(f"cordon {victim}")
-            cluster.kubectl("delete pods --selector=app=single")
+        if vip and cluster.kubectl_get("vipaddresses")["items"][0]["spec"]["node"] != victim:
+            cluster.kubectl("cordon", victim)
+            cluster.kubectl("delete", "pods", "--selector=app=single")
             other, [victim] = victim, await_pods(cluster, "single", 1)
-            cluster.kubectl(f"uncordon {other}")
+            cluster.kubectl("uncordon", other)
         with asking(targets) as requests:
             requests.await_all_replicas()
             # The random part spreads the deaths over the periods of probes and Leases.
             requests.await_served(5 + random.uniform(0, 2))
             died = time.monotonic()
-            cluster.power_off(victim)
+            cluster.set_power(victim, on=False)
             requests.await_served(5)
         last = {name: requests.last_failure(name, died) for name in targets}
         yield last | {"any": max(last[name] for name in services)}
-        cluster.power_on(victim)
+        cluster.set_power(victim, on=True)
 
 
 def node_dies(binary: Path, cleanup: contextlib.ExitStack) -> Iterator[Round]:
-    cluster = Litek8s(binary, "{nodes: 3}", cleanup)
-    cluster.apply("vip.yaml", INTERFACE="eth1", PREFIX="203.0.113", ROUTER="254")
-    return deaths(cluster, ROUNDS, {"VIP": Target(cluster.outside, "203.0.113.50")})
+    cluster = DevCluster(binary, cleanup).up("{nodes: 3}", "--lossy-disks")
+    apply(cluster, "vip.yaml", INTERFACE="eth1", PREFIX="203.0.113", ROUTER="254")
+    return deaths(cluster, ROUNDS, {"VIP": Target(cluster.network("outside"), "203.0.113.50")})
 
 
 def upstream_node_dies(_: Path, cleanup: contextlib.ExitStack) -> Iterator[Round]:
-    return deaths(Upstream(cleanup), UPSTREAM_ROUNDS, {})
+    return deaths(upstream_with_defaults(cleanup), UPSTREAM_ROUNDS, {})
 
 
-def home(binary: Path, cleanup: contextlib.ExitStack) -> tuple[Litek8s, dict[str, Target]]:
-    cluster = Litek8s(binary, HOME, cleanup)
-    cluster.apply("vip.yaml", INTERFACE="eth0", PREFIX="10.99.0", ROUTER="1")
+def home(binary: Path, cleanup: contextlib.ExitStack) -> tuple[DevCluster, dict[str, Target]]:
+    cluster = DevCluster(binary, cleanup).up(HOME, "--lossy-disks")
+    apply(cluster, "vip.yaml", INTERFACE="eth0", PREFIX="10.99.0", ROUTER="1")
     return cluster, {"cluster IP": deploy(cluster, "node-2"), "VIP": Target(cluster.add_laptop(), "10.99.0.50")}
 
 
@@ -121,10 +140,10 @@ def home_boots(binary: Path, cleanup: contextlib.ExitStack) -> Iterator[Round]:
             requests.await_served(5)
             cluster.dev("disconnect", "home-1")
             for node in ("node-1", "node-2"):
-                cluster.power_off(node)
+                cluster.set_power(node, on=False)
             booted = time.monotonic()
             for node in ("node-1", "node-2"):
-                cluster.power_on(node)
+                cluster.set_power(node, on=True)
             requests.await_served(5)
         yield {"boot": requests.last_failure("VIP", booted)}
         cluster.dev("reconnect", "home-1")

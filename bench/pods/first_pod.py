@@ -2,44 +2,32 @@
 
 import statistics
 import time
-from collections.abc import Callable
 from functools import partial
 from pathlib import Path
-from typing import TypeVar
 
+from harness.programs import BUSYBOX, run
+from harness.waiting import eventually, wait_for
 from pod_api import PodApi
-from pod_node import BUSYBOX, output, running
+from pod_node import running
 from pod_report import main, number
 from service_probe import threads_in
 
-T = TypeVar("T")
-ROUNDS, TARGET, TIMEOUT = 5, 2.0, 60
+ROUNDS, TARGET, TIMEOUT, INTERVAL = 5, 2.0, 60, 0.01
 
 METHOD = f"""## Method
 
-`make bench BENCH_ARGS="--part first-pod"`, or `python3 bench/pods/first_pod.py BINARY`. Each of {ROUNDS} rounds starts
+`make bench BENCH_ARGS="--part first-pod"`. Each of {ROUNDS} rounds starts
 `litek8s apiserver --node-dir` in new namespaces, with an empty data directory and a node's directory that has only the
 image. The time includes making the keys, joining, and the runtime's test container. A client creates one pod as soon as
 the server accepts it, and the clock stops when its watch shows the phase `Running`.
 """
 
 
-def retry(attempt: Callable[[], T]) -> T:
-    deadline = time.monotonic() + TIMEOUT
-    while True:
-        try:
-            return attempt()
-        except (ConnectionError, FileNotFoundError, RuntimeError):
-            if time.monotonic() > deadline:
-                raise
-            time.sleep(0.01)
-
-
 def first_pod(kubeconfig: Path) -> float:
     """When the pod runs."""
-    retry(kubeconfig.stat)
-    api = retry(partial(PodApi, kubeconfig))
-    retry(partial(api.start, ["first"]))
+    wait_for("the kubeconfig", kubeconfig.exists, TIMEOUT, INTERVAL)
+    api = eventually("the server", partial(PodApi, kubeconfig), TIMEOUT, INTERVAL)
+    eventually("the pod", partial(api.start, ["first"]), TIMEOUT, INTERVAL)
     return api.when("first", "Running")
 
 
@@ -47,7 +35,7 @@ def measure(binary: Path) -> float:
     with running(binary) as node, threads_in(node.netns) as inside:
         node.remove_agent()
         data, state = node.directory / "server", node.directory / "node"
-        output(binary, "image", "import", "--state-dir", state, BUSYBOX)
+        run(binary, "image", "import", "--state-dir", state, BUSYBOX)
         began = time.monotonic()
         node.spawn(binary, "apiserver", "--listen", "0.0.0.0:6443", "--data-dir", data, "--node-dir", state)
         return inside.submit(first_pod, data / "admin.kubeconfig").result() - began

@@ -2,21 +2,18 @@
 
 import base64
 import json
-import os
 import subprocess
 import sys
-import tempfile
-import time
 from collections.abc import Iterator
-from contextlib import contextmanager, suppress
+from contextlib import ExitStack, contextmanager, suppress
 from pathlib import Path
 
-from pod_api import TIMEOUT, read_kubeconfig
+from harness.client import condition, read_kubeconfig
+from harness.cluster import DevCluster
+from harness.programs import HARNESS, TOOLS
+from harness.waiting import wait_for
+from pod_api import TIMEOUT
 
-HERE = Path(__file__).absolute().parent
-TOOLS = HERE.parent.parent / ".tools"
-UPSTREAM = HERE.parent.parent / "compat/upstream"
-BUSYBOX = TOOLS / "images/busybox.tar"
 KUBELET = TOOLS / "kubelet/bin/kubelet"
 CONTAINERD = TOOLS / "containerd/usr/bin/containerd"
 PAUSE = TOOLS / "containerd/usr/bin/catatonit"
@@ -24,37 +21,22 @@ PAUSE = TOOLS / "containerd/usr/bin/catatonit"
 SERVER = "https://192.0.2.250:6443"
 
 
-def output(*command: str | Path) -> str:
-    done = subprocess.run(command, capture_output=True, text=True, check=False)
-    if done.returncode != 0:
-        raise RuntimeError(f"{' '.join(map(str, command))} failed:\n{done.stderr}")
-    return done.stdout.strip()
-
-
-class Node:
+class Node(DevCluster):
     """`node-1` of a dev cluster. All of its processes are below one cgroup; the API server is not."""
 
-    def __init__(self, binary: Path, directory: Path, prefix: str = "bench") -> None:
-        self.binary, self.directory, self.cluster = binary, directory, f"{prefix}{os.getpid()}"
-        self.kubeconfig = directory / "admin.conf"
+    def __init__(self, binary: Path, cleanup: ExitStack, prefix: str) -> None:
+        super().__init__(binary, cleanup, prefix)
         self._children: list[subprocess.Popen[bytes]] = []
         self._cgroup, self.netns = Path(), Path()
 
-    def dev(self, verb: str, *arguments: str | Path) -> list[str | Path]:
-        return [self.binary, "dev", verb, "--name", self.cluster, *arguments]
-
     def spawn(self, *command: str | Path) -> subprocess.Popen[bytes]:
         with open(self.directory / "node.log", "ab") as log:
-            line = self.dev("exec", "node-1", "--", *command)
+            line = (self.binary, "dev", "exec", "--name", self.name, "node-1", "--", *command)
             self._children.append(subprocess.Popen(line, stdin=subprocess.DEVNULL, stdout=log, stderr=log))
         return self._children[-1]
 
-    def kubectl(self, *arguments: str) -> str:
-        return output("kubectl", f"--kubeconfig={self.kubeconfig}", f"--cache-dir={self.directory}/cache", *arguments)
-
-    def up(self, nodes: int = 1) -> None:
-        output(*self.dev("up", f"--nodes={nodes}", "--kubeconfig", self.kubeconfig))
-        output(*self.dev("load", BUSYBOX))
+    def start(self, nodes: int) -> None:
+        self.up(f"nodes: {nodes}")
         # The node's cgroups are read through the mounts of one of its processes.
         process = Path(f"/proc/{self.spawn('sleep', 'infinity').pid}")
         root, self.netns = process / "root/sys/fs/cgroup", process / "ns/net"
@@ -62,15 +44,15 @@ class Node:
         self._await_runtime("node-1")
 
     def down(self) -> None:
-        output(*self.dev("down"))
+        super().down()
         for child in self._children:
             child.wait(TIMEOUT)
 
     def remove_agent(self) -> None:
-        output(*self.dev("kill", "node-1"))
+        self.dev("kill", "node-1")
         # A new boot would start the agent again, so its helpers are ended by its own cleanup.
-        state = f"/var/lib/litek8s-dev/{self.cluster}/node-1/agent"
-        output(*self.dev("exec", "node-1", "--", self.binary, "agent", "--cleanup", "--state-dir", state))
+        state = f"/var/lib/litek8s-dev/{self.name}/node-1/agent"
+        self.dev("exec", "node-1", "--", self.binary, "agent", "--cleanup", "--state-dir", state)
         self.kubectl("delete", "node", "node-1")
 
     def replace_agent_by_kubelet(self) -> None:
@@ -80,28 +62,28 @@ class Node:
         (self.directory / "kubelet.conf").touch(mode=0o600)
         (self.directory / "kubelet.conf").write_text(json.dumps(config))
         (self.directory / "cni").mkdir()
-        network = (UPSTREAM / "bridge.conflist").read_text().replace("POD_CIDR", "10.244.0.0/24")
+        network = (HARNESS / "bridge.conflist").read_text().replace("POD_CIDR", "10.244.0.0/24")
         (self.directory / "cni/10-pods.conflist").write_text(network)
         unshare = ["unshare", "--mount", "--pid", "--fork", "--mount-proc"]
         authority = base64.b64decode(config["clusters"][0]["cluster"]["certificate-authority-data"])
         (self.directory / "ca.crt").write_bytes(authority)
         flags = ["--hostname-override=upstream", "--node-ip=192.0.2.1", "--client-ca-file=ca.crt"]
-        self.spawn(*unshare, PAUSE, "--", UPSTREAM / "kubelet.sh", TOOLS, self.directory, *flags)
+        self.spawn(*unshare, PAUSE, "--", HARNESS / "kubelet.sh", TOOLS, self.directory, *flags)
         self._await_runtime("upstream")
 
     def _await_runtime(self, name: str) -> None:
         """Waits until pods can be scheduled to the Node."""
-        deadline = time.monotonic() + 60
-        while time.monotonic() < deadline and all(child.poll() is None for child in self._children):
-            for node in json.loads(self.kubectl("get", "nodes", "--output=json"))["items"]:
-                status = node["status"]
-                if node["metadata"]["name"] == name and "pods" in status.get("allocatable", {}):
-                    ready = any(one["type"] == "Ready" and one["status"] == "True" for one in status["conditions"])
-                    if ready and not node["spec"].get("taints"):
-                        self.runtime: str = status["nodeInfo"]["containerRuntimeVersion"].replace("://", " ")
-                        return
-            time.sleep(0.5)
-        raise RuntimeError(f"node {name} takes no pods:\n{self.kubectl('describe', 'nodes')}")
+
+        def runtime() -> str | None:
+            if any(child.poll() is not None for child in self._children):
+                raise ChildProcessError(f"a program of node {name} has ended")
+            for node in self.kubectl_get("nodes", f"--field-selector=metadata.name={name}")["items"]:
+                status, is_ready = node["status"], condition(node, "Ready").get("status") == "True"
+                if is_ready and "pods" in status.get("allocatable", {}) and not node["spec"].get("taints"):
+                    return str(status["nodeInfo"]["containerRuntimeVersion"])
+            return None
+
+        self.runtime = wait_for(f"node {name} to take pods", runtime, interval=0.5).replace("://", " ")
 
     def log_end(self) -> str:
         """The last lines of the spawned programs."""
@@ -124,7 +106,7 @@ class Node:
         for process in Path("/proc").glob("[0-9]*"):
             with suppress(OSError):
                 line = (process / "cmdline").read_text(errors="replace")
-                if "\0apiserver\0" in line and f"/{self.cluster}/" in line:
+                if "\0apiserver\0" in line and f"/{self.name}/" in line:
                     return proportional_kib(process.name) / 1024
         raise RuntimeError("the API server does not run")
 
@@ -140,15 +122,11 @@ def proportional_kib(pid: str, field: str = "Pss") -> int:
 
 @contextmanager
 def running(binary: Path, prefix: str = "bench", nodes: int = 1) -> Iterator[Node]:
-    """Clusters that run at the same time need different prefixes for their names."""
-    # /tmp may be a tmpfs, and both nodes are to write to a disk.
-    with tempfile.TemporaryDirectory(prefix="litek8s-bench-", dir="/var/tmp") as directory:
-        node = Node(binary, Path(directory), prefix)
+    with ExitStack() as cleanup:
+        node = Node(binary, cleanup, prefix)
         try:
-            node.up(nodes)
+            node.start(nodes)
             yield node
         except Exception:
             print(node.log_end(), file=sys.stderr)
             raise
-        finally:
-            node.down()

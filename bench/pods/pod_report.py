@@ -8,7 +8,8 @@ import sys
 from collections.abc import Callable
 from pathlib import Path
 
-from pod_node import BUSYBOX, CONTAINERD, HERE, KUBELET, PAUSE, TOOLS
+from harness.programs import BUSYBOX, ROOT, TOOLS
+from pod_node import CONTAINERD, KUBELET, PAUSE
 
 HEADER = ["| what | litek8s | upstream | ratio | target | met |", "| --- | --- | --- | --- | --- | --- |"]
 RATIO_HEADER = ["| what | litek8s | against | ratio | target | met |", HEADER[1]]
@@ -53,7 +54,7 @@ def main(name: str, compare: Callable[[Path], list[str]], tools: tuple[Path, ...
     """Writes NAME.md. `compare` measures a binary and returns the lines that follow the description of the machine."""
     parser = argparse.ArgumentParser(description=f"Measures {name} beside upstream's programs.")
     parser.add_argument("binary", type=Path, help="the litek8s binary to measure")
-    parser.add_argument("--results", type=Path, default=HERE.parent / "results", help=f"where {name}.md is written")
+    parser.add_argument("--results", type=Path, default=ROOT / "bench/results", help=f"where {name}.md is written")
     options = parser.parse_args()
     if os.geteuid() != 0:
         sys.exit("the nodes need root")
@@ -68,7 +69,7 @@ def main(name: str, compare: Callable[[Path], list[str]], tools: tuple[Path, ...
 
     try:
         text = "\n".join([f"# Measured figures: {name}", "", machine(), *compare(options.binary.resolve())])
-    except (RuntimeError, TimeoutError) as error:
+    except (ChildProcessError, RuntimeError, TimeoutError) as error:
         sys.exit(str(error))
     options.results.mkdir(parents=True, exist_ok=True)
     (options.results / f"{name}.md").write_text(text)

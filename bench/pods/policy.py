@@ -3,19 +3,18 @@
 Usage: policy.py BINARY [--results DIRECTORY]. POLICY_SAMPLES=N makes a shorter run.
 """
 
-import json
 import os
 import select
 import socket
 import statistics
-import tempfile
 import time
-from contextlib import suppress
+from contextlib import ExitStack, suppress
 from pathlib import Path
 from typing import Any
 
-from pod_api import PodApi, send
-from pod_node import BUSYBOX, Node, output
+from harness.client import Json
+from harness.cluster import DevCluster
+from pod_api import PodApi
 from pod_report import main, number
 from service_probe import threads_in
 
@@ -26,14 +25,12 @@ OTHER_POLICIES, OTHER_PODS = 50, 10
 TIMEOUT = 30
 
 
-def policy(name: str, app: str, peer: str, port: int) -> str:
+def policy(name: str, app: str, peer: str, port: int) -> Json:
     """Pods of `app` accept those of `peer` on one UDP port."""
     rule = {"from": [{"podSelector": {"matchLabels": {"app": peer}}}], "ports": [{"protocol": "UDP", "port": port}]}
     spec = {"podSelector": {"matchLabels": {"app": app}}, "ingress": [rule]}
     metadata = {"name": name}
-    return json.dumps(
-        {"apiVersion": "networking.k8s.io/v1", "kind": "NetworkPolicy", "metadata": metadata, "spec": spec}
-    )
+    return {"apiVersion": "networking.k8s.io/v1", "kind": "NetworkPolicy", "metadata": metadata, "spec": spec}
 
 
 def udp_socket(pod: Any) -> socket.socket:
@@ -47,7 +44,7 @@ def udp_socket(pod: Any) -> socket.socket:
     raise RuntimeError(f"pod {pod['metadata']['name']} has no process")
 
 
-def await_enforced(node: Node, name: str) -> None:
+def await_enforced(node: DevCluster, name: str) -> None:
     node.kubectl("wait", "--for=create", "--for=condition=Enforced", f"netpolstatus/{name}", f"--timeout={TIMEOUT}s")
 
 
@@ -59,17 +56,17 @@ def start_times(api: PodApi, prefix: str, count: int) -> list[float]:
     return times
 
 
-def starts(node: Node, api: PodApi) -> list[str]:
+def starts(node: DevCluster, api: PodApi) -> list[str]:
     """The three cases take turns, so that a slow phase of the machine meets all of them."""
     cases = {"no policy": None, "isolated": ("new", "client"), "allowed by a pod of the other node": ("server", "new")}
     times: dict[str, list[float]] = {case: [] for case in cases}
     for turn in range(3):
         for index, (case, apps) in enumerate(cases.items()):
             if apps:
-                send(api.connect(), "POST", POLICIES, policy(f"start-{turn}-{index}", *apps, 9))
+                api.connect().send("POST", POLICIES, policy(f"start-{turn}-{index}", *apps, 9))
                 await_enforced(node, f"start-{turn}-{index}")
             times[case] += start_times(api, f"new-{turn}-{index}", max(SAMPLES // 30, 1))
-            send(api.connect(), "DELETE", POLICIES, None)
+            api.connect().send("DELETE", POLICIES)
     plain = statistics.median(times.pop("no policy"))
     lines = [f"| a pod's start without policies, median | {number(plain)} ms | – | |"]
     for case, samples in times.items():
@@ -78,14 +75,14 @@ def starts(node: Node, api: PodApi) -> list[str]:
     return lines
 
 
-def changes(node: Node, api: PodApi) -> list[str]:
+def changes(node: DevCluster, api: PodApi) -> list[str]:
     """Each change allows another port, to which a pod of the other node sends a datagram every millisecond."""
-    server, client = (json.loads(node.kubectl("get", "pod", name, "--output=json")) for name in ("server", "client"))
+    server, client = (node.kubectl_get("pod", name) for name in ("server", "client"))
     api.start([f"other-{index}" for index in range(OTHER_PODS)], app="other")
     connection = api.connect()
     for index in range(OTHER_POLICIES):
-        send(connection, "POST", POLICIES, policy(f"other-{index}", "server", "other", 1000 + index))
-    send(connection, "POST", POLICIES, policy("changing", "server", "client", 9))
+        connection.send("POST", POLICIES, policy(f"other-{index}", "server", "other", 1000 + index))
+    connection.send("POST", POLICIES, policy("changing", "server", "client", 9))
     await_enforced(node, "changing")
     times = []
     with udp_socket(client) as sender:
@@ -97,7 +94,7 @@ def changes(node: Node, api: PodApi) -> list[str]:
                 if select.select([receiver], [], [], 0.05)[0]:
                     raise RuntimeError(f"port {port} was open before a policy allowed it")
                 began = time.monotonic()
-                send(connection, "PUT", f"{POLICIES}/changing", policy("changing", "server", "client", port))
+                connection.send("PUT", f"{POLICIES}/changing", policy("changing", "server", "client", port))
                 while sender.sendto(b"probe", target) and not select.select([receiver], [], [], 0.001)[0]:
                     if time.monotonic() > began + TIMEOUT:
                         raise TimeoutError(f"port {port} is not open after {TIMEOUT} s")
@@ -110,21 +107,16 @@ def changes(node: Node, api: PodApi) -> list[str]:
 
 
 def measure(binary: Path) -> list[str]:
-    with tempfile.TemporaryDirectory(prefix="litek8s-bench-", dir="/var/tmp") as directory:
-        node = Node(binary, Path(directory))
-        try:
-            output(*node.dev("up", "--nodes=2", "--kubeconfig", node.kubeconfig))
-            output(*node.dev("load", BUSYBOX))
-            api = PodApi(node.kubeconfig)
-            # The server runs on node-1, and all other pods on node-2.
-            node.kubectl("cordon", "node-2")
-            api.start(["server"], app="server")
-            node.kubectl("cordon", "node-1")
-            node.kubectl("uncordon", "node-2")
-            api.start(["client"], app="client")
-            rows = starts(node, api) + changes(node, api)
-        finally:
-            node.down()
+    with ExitStack() as cleanup:
+        node = DevCluster(binary, cleanup).up("nodes: 2")
+        api = PodApi(node.kubeconfig)
+        # The server runs on node-1, and all other pods on node-2.
+        node.kubectl("cordon", "node-2")
+        api.start(["server"], app="server")
+        node.kubectl("cordon", "node-1")
+        node.kubectl("uncordon", "node-2")
+        api.start(["client"], app="client")
+        rows = starts(node, api) + changes(node, api)
     return [
         "",
         "A server and two nodes on this machine. A change is timed from its request until a datagram from "

@@ -1,6 +1,5 @@
 """Measures a new connection to pods with few and with many allowed peers and ports. Asserts no speed."""
 
-import json
 import os
 import re
 import statistics
@@ -9,8 +8,9 @@ from dataclasses import dataclass
 from functools import partial
 from pathlib import Path
 
-from pod_api import IMAGE, PODS, PodApi, send
-from pod_node import Node, output, running
+from harness.programs import run
+from pod_api import IMAGE, PODS, PodApi
+from pod_node import Node, running
 from pod_report import main, number
 from service_probe import Backend, connects, threads_in, when
 
@@ -21,7 +21,7 @@ PORT, CLOSED_PORT, PEERS, PORTS, ROUNDS, BATCH = 8080, 8081, 300, 100, 100, 100
 
 METHOD = f"""## Method
 
-`make bench BENCH_ARGS="--part policy-connections"`, or `python3 bench/pods/policy_connections.py BINARY`. A client pod
+`make bench BENCH_ARGS="--part policy-connections"`. A client pod
 connects to server pods on its node, each with policies of its own, in turns of {BATCH} connections. A figure is the
 median of {ROUNDS * BATCH} TCP handshakes, with Python's own time for them. The client is allowed by the same kind of
 peer as all others. Before the measurement, each isolated server is seen to drop connections to another port.
@@ -82,22 +82,22 @@ def remote_address(index: int) -> str:
 
 
 def has_remote_clients(node: Node) -> bool:
-    rules = output("nsenter", f"--net={node.netns}", "nft", "list", "table", "inet", "litek8s-policy")
+    rules = run("nsenter", f"--net={node.netns}", "nft", "list", "table", "inet", "litek8s-policy")
     return len(set(re.findall(r"198\.19\.\d+\.\d+", rules))) == PEERS - 1
 
 
 def add_remote_clients(api: PodApi) -> None:
     """Pods with addresses on a node that has no agent."""
     client = api.connect()
-    send(client, "POST", "/api/v1/nodes", json.dumps({"apiVersion": "v1", "kind": "Node", "metadata": {"name": "far"}}))
+    client.send("POST", "/api/v1/nodes", {"apiVersion": "v1", "kind": "Node", "metadata": {"name": "far"}})
     for index in range(PEERS - 1):
         spec = {"nodeName": "far", "containers": [{"name": "c", "image": IMAGE}]}
         metadata = {"name": f"far-{index}", "labels": {"app": "client"}}
         pod = {"apiVersion": "v1", "kind": "Pod", "metadata": metadata, "spec": spec}
-        send(client, "POST", PODS, json.dumps(pod))
+        client.send("POST", PODS, pod)
         address = remote_address(index)
         status = {"phase": "Running", "podIP": address, "podIPs": [{"ip": address}]}
-        send(client, "PUT", f"{PODS}/far-{index}/status", json.dumps({**pod, "status": status}))
+        client.send("PUT", f"{PODS}/far-{index}/status", {**pod, "status": status})
 
 
 def add_policies(api: PodApi, server: Server) -> None:
@@ -105,9 +105,7 @@ def add_policies(api: PodApi, server: Server) -> None:
     for index, ingress in enumerate(server.rules):
         head = {"apiVersion": "networking.k8s.io/v1", "kind": "NetworkPolicy"}
         spec = {"podSelector": {"matchLabels": {"app": server.name}}, "ingress": [ingress]}
-        send(
-            client, "POST", POLICIES, json.dumps({**head, "metadata": {"name": f"{server.name}-{index}"}, "spec": spec})
-        )
+        client.send("POST", POLICIES, {**head, "metadata": {"name": f"{server.name}-{index}"}, "spec": spec})
 
 
 def is_isolated(backend: Backend, address: str) -> bool:

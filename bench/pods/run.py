@@ -8,8 +8,9 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from statistics import median, quantiles
 
+from harness.programs import run
 from pod_api import PodApi
-from pod_node import KUBELET, Node, output, running
+from pod_node import KUBELET, Node, running
 from pod_report import HEADER, main, row
 
 # Seconds after a change until the node counts as idle, and after Running until a start has done all its work.
@@ -28,7 +29,7 @@ TURNS = 5
 
 METHOD = f"""## Method
 
-`make bench BENCH_ARGS="--part pods"`, or `python3 bench/pods/run.py BINARY`. Each node is in a dev cluster of its
+`make bench BENCH_ARGS="--part pods"`. Each node is in a dev cluster of its
 own, whose API server and scheduler are litek8s'. Ours runs all its components. Upstream's has the bridge plugin, and
 neither kube-proxy nor DNS.
 
@@ -233,7 +234,7 @@ def compare(binary: Path) -> list[str]:
     with running(binary) as node:
         node.replace_agent_by_kubelet()
         theirs = measure(node, rounds=1)
-    kubelet, runc = output(KUBELET, "--version").split()[-1], output("runc", "--version").split()[2]
+    kubelet, runc = run(KUBELET, "--version").split()[-1], run("runc", "--version").split()[2]
     programs = f"litek8s runs {ours.runtime}. Upstream is kubelet {kubelet} with {theirs.runtime} and runc {runc}."
     return [programs, "", *table(turns, [ours, theirs]), "", METHOD]
 

@@ -10,10 +10,11 @@ from dataclasses import dataclass
 from pathlib import Path
 from statistics import median
 
-from client import Client
-from hosts import inside
+from harness.client import Client
+from harness.hosts import inside
+from harness.programs import run
 from pod_api import TIMEOUT, PodApi
-from pod_node import KUBELET, Node, output, running
+from pod_node import KUBELET, Node, running
 from pod_report import HEADER, main, row
 
 PODS, ROUNDS = 110, int(os.environ.get("ROUNDS", 15))
@@ -74,7 +75,7 @@ def compare(binary: Path) -> list[str]:
         theirs = measure(node)
     cpu = {name: [median(x.cpu for x in side[key]) for side in (ours, theirs)] for key, name in ENCODINGS.items()}
     return [
-        f"Upstream is kubelet {output(KUBELET, '--version').split()[-1]} with {node.runtime}.",
+        f"Upstream is kubelet {run(KUBELET, '--version').split()[-1]} with {node.runtime}.",
         '`make bench BENCH_ARGS="--part scrape"` follows [this method](../README.md#scrapes).',
         *("", *HEADER),
         *(row(f"{PODS} pods: CPU of one scrape, {name}", " ms", pair, factor=5) for name, pair in cpu.items()),

@@ -1,7 +1,5 @@
 """Connections through Services, made in the network namespace of a node."""
 
-import ctypes
-import os
 import socket
 import struct
 import time
@@ -9,24 +7,18 @@ from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
+from harness.hosts import enter
 from pod_api import TIMEOUT
 
 Address = tuple[str, int]
 
-CLONE_NEWNET = 0x40000000
 # A SYN to a Service that is not there yet gets no answer. This is also the resolution of the times.
 PROBE_INTERVAL = 0.002
 
 
 def threads_in(netns: Path) -> ThreadPoolExecutor:
     """A thread whose sockets are in that namespace."""
-
-    def enter() -> None:
-        with open(netns) as namespace:
-            if ctypes.CDLL(None, use_errno=True).setns(namespace.fileno(), CLONE_NEWNET) != 0:
-                raise OSError(ctypes.get_errno(), os.strerror(ctypes.get_errno()))
-
-    return ThreadPoolExecutor(1, initializer=enter)
+    return ThreadPoolExecutor(1, initializer=enter, initargs=(netns,))
 
 
 def connects(address: Address, timeout: float = PROBE_INTERVAL) -> bool:

@@ -9,12 +9,13 @@ import time
 from concurrent.futures import Executor
 from dataclasses import dataclass
 from functools import partial
-from http.client import HTTPSConnection
 from pathlib import Path
 from typing import Protocol
 
-from pod_api import TIMEOUT, PodApi, send
-from pod_node import KUBELET, Node, output, running
+from harness.client import Client, Json
+from harness.programs import run
+from pod_api import TIMEOUT, PodApi
+from pod_node import KUBELET, Node, running
 from pod_report import HEADER, main, row
 from service_probe import Address, Backend, connects, threads_in, when
 
@@ -29,7 +30,7 @@ PAUSE = 1.5
 
 METHOD = f"""## Method
 
-`make bench BENCH_ARGS="--part services"`, or `python3 bench/pods/services.py BINARY`. The nodes are those of
+`make bench BENCH_ARGS="--part services"`. The nodes are those of
 [the pods' benchmark](pods.md); upstream's also runs kube-proxy in nftables mode with its default timers, and later
 CoreDNS with the plugins `errors`, `kubernetes` and `cache`. API server and controllers are litek8s' for both. Clients
 are in the node's network namespace and try to connect every 2 ms.
@@ -68,10 +69,10 @@ class Agent:
         self._node = node
 
     def start(self) -> None:
-        output(*self._node.dev("up", "--nodes=1", "--kubeconfig", self._node.kubeconfig))
+        self._node.dev("up", "--nodes=1", "--kubeconfig", self._node.kubeconfig)
 
     def stop(self) -> None:
-        output(*self._node.dev("kill", "node-1"))
+        self._node.dev("kill", "node-1")
 
     def start_dns(self) -> str:
         return "10.43.0.10"
@@ -117,17 +118,17 @@ class Figures:
     dns: float
 
 
-def create_service(client: HTTPSConnection, name: str, selector: dict[str, str] | None = None) -> Address:
+def create_service(client: Client, name: str, selector: dict[str, str] | None = None) -> Address:
     spec = {"ports": [{"name": "http", "port": 80, "targetPort": PORTS[0]}], "selector": selector}
     service = {"apiVersion": "v1", "kind": "Service", "metadata": {"name": name}, "spec": spec}
-    return json.loads(send(client, "POST", SERVICES, json.dumps(service)))["spec"]["clusterIP"], 80
+    return json.loads(client.send("POST", SERVICES, service))["spec"]["clusterIP"], 80
 
 
-def endpoint_slice(name: str, port: int) -> str:
+def endpoint_slice(name: str, port: int) -> Json:
     head = {"apiVersion": "discovery.k8s.io/v1", "kind": "EndpointSlice", "addressType": "IPv4"}
     metadata = {"name": name, "labels": {"kubernetes.io/service-name": name}}
     ports, endpoints = [{"name": "http", "port": port}], [{"addresses": [NODE_IP]}]
-    return json.dumps({**head, "metadata": metadata, "ports": ports, "endpoints": endpoints})
+    return {**head, "metadata": metadata, "ports": ports, "endpoints": endpoints}
 
 
 def ready_to_answer(api: PodApi, inside: Executor, pods: int) -> list[float]:
@@ -191,7 +192,7 @@ def measure(node: Node, proxy: Proxy, inside: Executor) -> Figures:
         print(f"{proxy.table}: {count} Services", file=sys.stderr)
         for number in range(len(services), count):
             services.append(create_service(client, f"s{number}"))
-            send(client, "POST", SLICES, endpoint_slice(f"s{number}", PORTS[0]))
+            client.send("POST", SLICES, endpoint_slice(f"s{number}", PORTS[0]))
         inside.submit(answers, backends[0], services[-1]).result()
         time.sleep(2 * PAUSE)
         # Early probes of the last Service have left entries without DNAT in conntrack, which a reused port would meet.
@@ -202,12 +203,12 @@ def measure(node: Node, proxy: Proxy, inside: Executor) -> Figures:
         time.sleep(PAUSE)
         began = time.monotonic()
         moved = inside.submit(answers, backends[1], services[number])
-        send(client, "PUT", f"{SLICES}/s{number}", endpoint_slice(f"s{number}", PORTS[1]))
+        client.send("PUT", f"{SLICES}/s{number}", endpoint_slice(f"s{number}", PORTS[1]))
         changes.append(moved.result() - began)
         backends[0].accepted()
 
     proxy.stop()
-    output("nsenter", f"--net={node.netns}", "nft", "delete", "table", *proxy.table.split())
+    run("nsenter", f"--net={node.netns}", "nft", "delete", "table", *proxy.table.split())
     began = time.monotonic()
     synced = inside.submit(answers, backends[0], services[0], services[MANY // 2], services[-1])
     proxy.start()
@@ -253,7 +254,7 @@ def compare(binary: Path) -> list[str]:
     with running(binary) as node, threads_in(node.netns) as inside:
         node.replace_agent_by_kubelet()
         theirs = measure(node, KubeProxy(node), inside)
-    versions = (output(KUBE_PROXY, "--version").split()[-1], output(COREDNS, "--version").split()[0])
+    versions = (run(KUBE_PROXY, "--version").split()[-1], run(COREDNS, "--version").split()[0])
     return ["Upstream is kube-proxy {} and {}.".format(*versions), "", *table([ours, theirs]), "", METHOD]
 
 

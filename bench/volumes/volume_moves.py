@@ -58,7 +58,7 @@ class TwoNodes:
         for process in Path("/proc").glob("[0-9]*"):
             with suppress(OSError):
                 line = (process / "cmdline").read_text(errors="replace")
-                if line.split("\0")[1:2] in (["agent"], ["apiserver"]) and f"/{node.cluster}/" in line:
+                if line.split("\0")[1:2] in (["agent"], ["apiserver"]) and f"/{node.name}/" in line:
                     self._daemons.append(int(process.name))
         if len(self._daemons) != 3:
             raise RuntimeError(f"expected a server and two agents, and found the processes {self._daemons}")

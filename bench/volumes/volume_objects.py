@@ -1,10 +1,9 @@
 """The claims and pods of the benchmark."""
 
-import json
-import time
 from typing import Any
 
-from pod_api import COMMAND, IMAGE, TIMEOUT, PodApi, send
+from harness.waiting import wait_for
+from pod_api import COMMAND, IMAGE, TIMEOUT, PodApi
 
 CLAIMS = "/api/v1/namespaces/default/persistentvolumeclaims"
 
@@ -14,7 +13,7 @@ def create_claims(api: PodApi, names: list[str], storage_class: str, size: str) 
     spec = {"storageClassName": storage_class, "accessModes": ["ReadWriteOnce"], "resources": resources}
     for name in names:
         claim = {"apiVersion": "v1", "kind": "PersistentVolumeClaim", "metadata": {"name": name}, "spec": spec}
-        send(connection, "POST", CLAIMS, json.dumps(claim))
+        connection.send("POST", CLAIMS, claim)
 
 
 def pod_spec(claims: list[str]) -> dict[str, Any]:
@@ -28,8 +27,5 @@ def pod_spec(claims: list[str]) -> dict[str, Any]:
 
 def await_absence(api: PodApi, collection: str, text: str) -> None:
     """Waits until no object of a collection contains this text."""
-    connection, deadline = api.connect(), time.monotonic() + TIMEOUT
-    while text in send(connection, "GET", collection, None):
-        if time.monotonic() > deadline:
-            raise TimeoutError(f"{collection} still has {text} after {TIMEOUT} s")
-        time.sleep(0.2)
+    client = api.connect()
+    wait_for(f"{text} to leave {collection}", lambda: text not in client.send("GET", collection), TIMEOUT, 0.2)

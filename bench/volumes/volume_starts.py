@@ -7,8 +7,9 @@ from itertools import count
 from pathlib import Path
 from statistics import median
 
+from harness.programs import ROOT, TOOLS, run
 from pod_api import PodApi
-from pod_node import TOOLS, UPSTREAM, Node, output, running
+from pod_node import Node, running
 from pod_report import HEADER, RATIO_HEADER, ratio_row, row
 from volume_objects import CLAIMS, await_absence, create_claims, pod_spec
 
@@ -36,7 +37,7 @@ class NodeWithDriver:
     def __init__(self, node: Node, name: str) -> None:
         self._node, self._api, self._numbers = node, PodApi(node.kubeconfig), count()
         self._storage = node.directory / "storage"
-        output("env", f"KUBECONFIG={node.kubeconfig}", UPSTREAM.parent / "csi/install.sh", self._storage, name)
+        run("env", f"KUBECONFIG={node.kubeconfig}", ROOT / "compat/csi/install.sh", self._storage, name)
         create_claims(self._api, NAMES, "ext4", "8Mi")
         await_absence(self._api, CLAIMS, '"Pending"')
         self.start([NAMES[:1]])
@@ -86,7 +87,7 @@ def table(binary: Path) -> list[str]:
         node.replace_agent_by_kubelet()
         theirs = NodeWithDriver(node, "upstream").single_start()
     with running(binary) as node:
-        output(*node.dev("load", DRIVER_IMAGE))
+        node.dev("load", DRIVER_IMAGE)
         ours = NodeWithDriver(node, "node-1")
         single = row("one pod with a volume: create to Running, p50", " ms", [ours.single_start(), theirs], factor=3)
         return [*HEADER, single, "", *RATIO_HEADER, *ours.scale(one_pod=True), *ours.scale(one_pod=False)]

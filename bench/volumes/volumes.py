@@ -4,12 +4,13 @@ from pathlib import Path
 
 import volume_moves
 import volume_starts
-from pod_node import KUBELET, output
+from harness.programs import run
+from pod_node import KUBELET
 from pod_report import main
 
 
 def compare(binary: Path) -> list[str]:
-    kubelet, tar = output(KUBELET, "--version").split()[-1], output("/usr/bin/tar", "--version").splitlines()[0]
+    kubelet, tar = run(KUBELET, "--version").split()[-1], run("/usr/bin/tar", "--version").splitlines()[0]
     return [
         f"The peers are kubelet {kubelet} with containerd, and {tar}.",
         '`make bench BENCH_ARGS="--part volumes"` follows [this method](../README.md#volumes).',

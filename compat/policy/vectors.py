@@ -7,26 +7,21 @@ policy can stop it. Needs root, and kubectl and the busybox image from `make too
 import argparse
 import copy
 import gzip
-import http.client
 import ipaddress
 import json
-import os
 import resource
-import socket
-import subprocess
 import sys
-import tempfile
 import time
-from collections.abc import Callable, Iterator
-from contextlib import contextmanager, suppress
+from contextlib import ExitStack, suppress
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import Any
 
+from harness.client import Client
+from harness.cluster import DevCluster
+from harness.waiting import eventually, wait_for
 from packets import PORTS, Flow, Host, probe
 
-T = TypeVar("T")
 Json = dict[str, Any]
-TOOLS = Path(__file__).absolute().parent.parent.parent / ".tools"
 POD_NETWORK = ipaddress.IPv4Network("10.42.0.0/16")
 NODES = ("node-1", "node-2")
 # Pods that no case selects, one on each node.
@@ -37,37 +32,6 @@ SERVICE = "litek8s.dev/vector"
 TIMEOUT = 60
 # How often a step is probed before it counts as wrong.
 ATTEMPTS = 5
-
-
-def eventually(what: str, condition: Callable[[], T | None]) -> T:
-    deadline = time.monotonic() + TIMEOUT
-    while not (result := condition()):
-        if time.monotonic() > deadline:
-            raise TimeoutError(f"waited {TIMEOUT} s for {what}")
-        time.sleep(0.02)
-    return result
-
-
-class Api(http.client.HTTPConnection):
-    """The API behind the socket of `kubectl proxy`."""
-
-    def __init__(self, path: Path) -> None:
-        super().__init__("localhost")
-        self.path = path
-
-    def connect(self) -> None:
-        self.sock = socket.socket(socket.AF_UNIX)
-        self.sock.settimeout(TIMEOUT)
-        self.sock.connect(str(self.path))
-
-    def call(self, verb: str, path: str, body: object = None, tolerated: int = 0) -> Json:
-        kind = "application/json-patch+json" if verb == "PATCH" else "application/json"
-        self.request(verb, path, None if body is None else json.dumps(body), {"Content-Type": kind})
-        response = self.getresponse()
-        answer: Json = json.loads(response.read())
-        if response.status >= 400 and response.status != tolerated:
-            raise RuntimeError(f"{verb} {path}: {answer.get('message')}")
-        return answer if response.status < 400 else {}
 
 
 def path_of(kind: str, name: str, group: str = "api/v1") -> str:
@@ -92,10 +56,10 @@ def network_namespace(uid: str) -> str | None:
     return None
 
 
-class Cluster:
+class Steps:
     """Makes the cluster what a step says, and probes it."""
 
-    def __init__(self, api: Api) -> None:
+    def __init__(self, api: Client) -> None:
         self.api = api
         self.namespaces: dict[str, Json] = {}
         self.pods: dict[str, Json] = {}
@@ -107,17 +71,17 @@ class Cluster:
 
     def become(self, namespaces: dict[str, Json], pods: dict[str, Json], policies: dict[str, Json]) -> None:
         for name in self.policies.keys() - policies.keys():
-            self.api.call("DELETE", policy_path(name))
+            self._call("DELETE", policy_path(name))
             del self.generations[name]
         for name in self.pods.keys() - pods.keys():
             self.hosts.pop(name).close()
-            self.api.call("DELETE", path_of("pods", name))
-            self.api.call("DELETE", path_of("services", name))
+            self._call("DELETE", path_of("pods", name))
+            self._call("DELETE", path_of("services", name))
         for name in self.namespaces.keys() - namespaces.keys():
-            self.api.call("DELETE", f"/api/v1/namespaces/{name}")
+            self._call("DELETE", f"/api/v1/namespaces/{name}")
         for name, labels in namespaces.items():
             if name not in self.namespaces:
-                self.api.call("POST", "/api/v1/namespaces", {"metadata": {"name": name, "labels": labels}})
+                self._call("POST", "/api/v1/namespaces", {"metadata": {"name": name, "labels": labels}})
             elif labels != self.namespaces[name]:
                 self._replace(f"/api/v1/namespaces/{name}", "/metadata/labels", labels)
         for index, (name, labels) in enumerate(pods.items()):
@@ -127,15 +91,19 @@ class Cluster:
                 self._replace(path_of("pods", name), "/metadata/labels", {**labels, SERVICE: name.split("/")[1]})
         for name, policy in policies.items():
             if name not in self.policies:
-                meta = self.api.call("POST", policy_path(name.split("/")[0]), policy)["metadata"]
+                meta = self._call("POST", policy_path(name.split("/")[0]), policy)["metadata"]
             else:
                 meta = self._replace(policy_path(name), "/spec", policy["spec"])["metadata"]
             self.generations[name] = (meta["uid"], meta["generation"])
         self.namespaces, self.pods, self.policies = dict(namespaces), dict(pods), policies
-        eventually("the policies to be in force", self._is_settled)
+        wait_for("the policies to be in force", self._is_settled, TIMEOUT, interval=0.02)
+
+    def _call(self, method: str, path: str, body: object = None) -> Json:
+        media = "application/json-patch+json" if method == "PATCH" else "application/json"
+        return dict(json.loads(self.api.send(method, path, body, media)))
 
     def _replace(self, path: str, field: str, value: Json) -> Json:
-        return self.api.call("PATCH", path, [{"op": "replace", "path": field, "value": value}])
+        return self._call("PATCH", path, [{"op": "replace", "path": field, "value": value}])
 
     def _create_pod(self, name: str, labels: Json, node: str) -> None:
         namespace, short = name.split("/")
@@ -152,23 +120,23 @@ class Cluster:
         }
         ports = [{"name": text, "protocol": kind, "port": port} for text, kind, port in served]
         service = {"metadata": {"name": short}, "spec": {"selector": {SERVICE: short}, "ports": ports}}
-        frontend = self.api.call("POST", path_of("services", namespace), service)["spec"]["clusterIP"]
+        frontend = self._call("POST", path_of("services", namespace), service)["spec"]["clusterIP"]
         # It is forbidden until the namespace has its ServiceAccount.
-        created = eventually(name, lambda: self.api.call("POST", path_of("pods", namespace), pod, tolerated=403))
-        self.hosts[name] = Host(eventually(f"{name} to run", lambda: network_namespace(created["metadata"]["uid"])))
-        own = eventually(name, lambda: self.api.call("GET", path_of("pods", name))["status"].get("podIP"))
+        created = eventually(name, lambda: self._call("POST", path_of("pods", namespace), pod))
+        self.hosts[name] = Host(wait_for(f"{name} to run", lambda: network_namespace(created["metadata"]["uid"])))
+        own = wait_for(name, lambda: self._call("GET", path_of("pods", name))["status"].get("podIP"))
         self.addresses[name] = (own, frontend)
 
     def _is_settled(self) -> bool:
         """Whether each policy is in force as it is now, no other is left, and all nodes have loaded their objects."""
         in_force = set()
-        for status in self.api.call("GET", "/apis/litek8s.dev/v1/networkpolicystatuses")["items"]:
+        for status in self._call("GET", "/apis/litek8s.dev/v1/networkpolicystatuses")["items"]:
             loaded, _, nodes = status.get("status", {}).get("nodes", "?").partition("/")
             if loaded == nodes:
                 in_force.add((status["metadata"]["ownerReferences"][0]["uid"], status["spec"]["policyGeneration"]))
         if not in_force.issuperset(self.generations.values()):
             return False
-        parts = self.api.call("GET", "/apis/litek8s.dev/v1/nodepolicies")["items"]
+        parts = self._call("GET", "/apis/litek8s.dev/v1/nodepolicies")["items"]
         for node in NODES:
             own = [part for part in parts if part["spec"]["node"] == node]
             last = max((part["spec"]["serial"] for part in own), default=None)
@@ -234,14 +202,14 @@ def act(action: Json, namespaces: dict[str, Json], pods: dict[str, Json]) -> Non
             raise ValueError(f"unknown action {verb}")
 
 
-def run(cluster: Cluster, vectors: Json, only: list[int]) -> bool:
+def run(steps: Steps, vectors: Json, only: list[int]) -> bool:
     addresses = [ipaddress.IPv4Address(pod["ip"]) for pod in vectors["pods"].values()]
     cases = [case for case in vectors["cases"] if not only or case["n"] in only]
     start = {**{name: {} for name in BARRIER}, **{name: pod["labels"] for name, pod in vectors["pods"].items()}}
-    cluster.become({"barrier": {}, **vectors["namespaces"]}, start, {})
+    steps.become({"barrier": {}, **vectors["namespaces"]}, start, {})
     everything = [{**cell, "Ok": "."} for cell in vectors["cases"][0]["steps"][0]["expected"]]
     deadline = time.monotonic() + TIMEOUT
-    while wrong := cluster.compare(everything)[1]:
+    while wrong := steps.compare(everything)[1]:
         print(f"without policies: {len(wrong)} wrong", *wrong[:4], sep="\n  ", flush=True)
         if time.monotonic() > deadline:
             return False
@@ -253,9 +221,9 @@ def run(cluster: Cluster, vectors: Json, only: list[int]) -> bool:
             for action in step["actions"] or []:
                 act(action, namespaces, pods)
             policies = {name_of(one["metadata"]): translate(one, addresses) for one in step["policies"] or []}
-            cluster.become(namespaces, pods, policies)
+            steps.become(namespaces, pods, policies)
             for attempt in range(1, ATTEMPTS + 1):
-                tried, wrong = cluster.compare(step["expected"])
+                tried, wrong = steps.compare(step["expected"])
                 if not wrong:
                     break
                 where = f"case {case['n']} ({case['description']}), step {number}, attempt {attempt}"
@@ -267,38 +235,17 @@ def run(cluster: Cluster, vectors: Json, only: list[int]) -> bool:
     return bool(cases) and not failed
 
 
-@contextmanager
-def dev_cluster(binary: Path, name: str) -> Iterator[Api]:
-    def dev(verb: str, *arguments: str | Path) -> None:
-        subprocess.run([binary, "dev", verb, "--name", name, *arguments], check=True, stdout=subprocess.DEVNULL)
-
-    with tempfile.TemporaryDirectory(prefix="litek8s-vectors-") as directory:
-        kubeconfig, path = Path(directory, "admin.conf"), Path(directory, "api")
-        try:
-            dev("up", f"--nodes={len(NODES)}", "--kubeconfig", kubeconfig)
-            dev("load", TOOLS / "images/busybox.tar")
-            line = [str(TOOLS / "bin/kubectl"), f"--kubeconfig={kubeconfig}", "proxy", f"--unix-socket={path}"]
-            with subprocess.Popen(line, stdout=subprocess.DEVNULL) as proxy:
-                try:
-                    eventually("kubectl proxy", path.exists)
-                    yield Api(path)
-                finally:
-                    proxy.kill()
-        finally:
-            dev("down")
-
-
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("binary", type=Path)
     parser.add_argument("file", type=Path)
     parser.add_argument("--case", type=int, action="append", default=[], help="only this case; may be repeated")
-    parser.add_argument("--name", default=f"vectors{os.getpid()}", help="of the dev cluster")
     options = parser.parse_args()
     vectors = json.loads(gzip.decompress(options.file.read_bytes()))
     resource.setrlimit(resource.RLIMIT_NOFILE, (resource.getrlimit(resource.RLIMIT_NOFILE)[1],) * 2)
-    with dev_cluster(options.binary.absolute(), options.name) as api:
-        agrees = run(Cluster(api), vectors, options.case)
+    with ExitStack() as cleanup:
+        cluster = DevCluster(options.binary.absolute(), cleanup, "vectors").up(f"nodes: {len(NODES)}")
+        agrees = run(Steps(Client(cluster.kubeconfig)), vectors, options.case)
     sys.exit(0 if agrees else 1)
 
 

@@ -18,9 +18,10 @@ import bgp
 import checks
 import gateway_clients
 import mesh_peers
+from harness.upstream_cluster import Settings, UpstreamCluster
+from harness.waiting import eventually, expect
 from release import CHART, Release, build_image, package
 from sharing import shared_address
-from upstream_cluster import Cluster, Settings, eventually, expect
 
 P = ParamSpec("P")
 T = TypeVar("T")
@@ -123,7 +124,7 @@ def play(scenario: Scenario, settings: Settings, image: Path, chart: Path) -> No
     print(f"{scenario.__name__}: {scenario.__doc__}", flush=True)
     started = time.monotonic()
     with tempfile.TemporaryDirectory(dir=image.parent) as directory, contextlib.ExitStack() as cleanup:
-        cluster = Cluster(settings, image, Path(directory), cleanup)
+        cluster = UpstreamCluster(settings, image, Path(directory), cleanup)
         try:
             scenario(Release(cluster, chart))
         except Exception:

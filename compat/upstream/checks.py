@@ -2,9 +2,11 @@
 
 from functools import partial
 
+from harness.client import condition
+from harness.upstream_cluster import CLIENT, address_of
+from harness.waiting import eventually, expect
 from release import VIPS, Pod, Release
 from traffic import MIRROR_PORT, await_answer, connect, expect_closed, mirror, uninterrupted
-from upstream_cluster import CLIENT, address_of, condition, eventually, expect
 
 KUBELET_PORT, PROXY_PORT = 10250, 10256
 CLUSTER_POLICIES = "/apis/policy.networking.k8s.io/v1alpha2/clusternetworkpolicies"

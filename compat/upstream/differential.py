@@ -14,9 +14,11 @@ from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
-from client import Answer, Client, Json, kubectl
+from harness import programs
+from harness.client import Answer, Client, Json
+from harness.servers import running
+from harness.waiting import wait_for
 from mutations import FieldPath, Mutation, changes, dotted, mistakes
-from servers import running, wait_for
 
 HERE = Path(__file__).parent
 QUERY = "?fieldValidation=Strict&fieldManager=differential"
@@ -30,7 +32,9 @@ COMMON = re.compile(r"^metadata\.(labels|annotations)|^(spec\.jobTemplate\.)?(sp
 
 
 def read(file: Path) -> Iterator[Json]:
-    text = kubectl("patch", "--local", f"--filename={file}", "--type=merge", "--patch={}", "-ojson").lstrip()
+    text = programs.run(
+        "kubectl", "patch", "--local", f"--filename={file}", "--type=merge", "--patch={}", "-ojson"
+    ).lstrip()
     while text:
         manifest, end = json.JSONDecoder().raw_decode(text)
         text = text[end:].lstrip()

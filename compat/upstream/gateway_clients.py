@@ -8,10 +8,12 @@ from collections.abc import Iterator
 from functools import partial
 from pathlib import Path
 
-from hosts import inside
+from harness.client import condition
+from harness.hosts import inside
+from harness.upstream_cluster import CLIENT, address_of
+from harness.waiting import eventually, expect
 from release import VIPS, Pod, Release
 from traffic import MIRROR_PORT, await_answer, expect_closed, mirror
-from upstream_cluster import CLIENT, address_of, condition, eventually, expect
 
 # Both the gateway's pod and a machine behind the nodes' default route have this address.
 FAR = "172.31.0.1"

@@ -1,10 +1,11 @@
 """A laptop in the chart's mesh, beside kube-proxy and the pod networks of kube-controller-manager."""
 
 from checks import KUBELET_PORT, web_pods
-from hosts import run
-from release import ROOT, Release
+from harness.programs import ROOT, run
+from harness.upstream_cluster import PODS
+from harness.waiting import eventually, expect
+from release import Release
 from traffic import await_answer, expect_closed
-from upstream_cluster import PODS, eventually, expect
 
 
 def laptop(release: Release) -> None:

@@ -4,7 +4,7 @@ import copy
 from collections.abc import Iterator
 from dataclasses import dataclass
 
-from client import Json
+from harness.client import Json
 
 FieldPath = tuple[str | int, ...]
 

@@ -5,7 +5,6 @@ import argparse
 import contextlib
 import functools
 import json
-import os
 import re
 import signal
 import sys
@@ -14,17 +13,15 @@ from collections.abc import Callable
 from pathlib import Path
 
 import pulls
-from client import Json
-from hosts import leave_network, run
+from harness.client import Json, condition
+from harness.cluster import Cluster, DevCluster
+from harness.hosts import leave_network
+from harness.upstream_cluster import Settings, UpstreamCluster
+from harness.waiting import eventually, expect
 from node_cases import FILES, PODS, write_images
-from upstream_cluster import Cluster, Settings, condition, eventually, expect
 
 # Values by `POD KEY`.
 Observations = dict[str, str]
-
-
-def kubectl(kubeconfig: Path, *words: str, stdin: str = "") -> str:
-    return run("kubectl", f"--kubeconfig={kubeconfig}", f"--cache-dir={kubeconfig.parent}/cache", *words, stdin=stdin)
 
 
 def final_status(pod: Json) -> Observations:
@@ -42,9 +39,9 @@ def final_status(pod: Json) -> Observations:
     return {key: json.dumps(value) for key, value in fields.items()}
 
 
-def observe(kubeconfig: Path, network: Path, log: Callable[[str], str]) -> Observations:
+def observe(cluster: Cluster, directory: Path, log: Callable[[str], str]) -> Observations:
     def statuses() -> dict[str, Observations]:
-        pods = json.loads(kubectl(kubeconfig, "get", "--raw=/api/v1/namespaces/default/pods"))["items"]
+        pods = json.loads(cluster.kubectl("get", "--raw=/api/v1/namespaces/default/pods"))["items"]
         return {pod["metadata"]["name"]: final_status(pod) for pod in pods}
 
     def printed(name: str) -> Observations:
@@ -55,27 +52,22 @@ def observe(kubeconfig: Path, network: Path, log: Callable[[str], str]) -> Obser
     pods = [
         {"apiVersion": "v1", "kind": "Pod", "metadata": {"name": name}, "spec": spec} for name, spec in PODS.items()
     ]
-    kubectl(kubeconfig, "create", "--validate=false", "--filename=-", stdin="\n".join(map(json.dumps, pods)))
+    cluster.kubectl("create", "--validate=false", "--filename=-", stdin="\n".join(map(json.dumps, pods)))
     observations: Observations = {}
     for name, status in eventually("the pods' results", statuses).items():
         if status["phase"] == '"Succeeded"':
             status |= eventually(f"the log of {name}", functools.partial(printed, name))
         observations |= {f"{name} {key}": value for key, value in status.items()}
     expect("image-plain complete" in observations, observations)
-    return observations | pulls.observe(functools.partial(kubectl, kubeconfig), network, kubeconfig.parent)
+    return observations | pulls.observe(cluster.kubectl, cluster.network("node-1"), directory)
 
 
 def on_litek8s(binary: Path, images: Path) -> Observations:
     leave_network()
-    name, kubeconfig = f"--name=node{os.getpid()}", images.parent / "litek8s.conf"
-    try:
+    with contextlib.ExitStack() as cleanup:
         registries = f"--private-registry={pulls.write_registries_yaml(images.parent)}"
-        run(binary, "dev", "up", name, "--nodes=1", f"--kubeconfig={kubeconfig}", registries)
-        run(binary, "dev", "load", name, images)
-        network = Path(f"/run/netns/litek8s-node{os.getpid()}-node-1")
-        return observe(kubeconfig, network, lambda pod: kubectl(kubeconfig, "logs", pod, "--container=c"))
-    finally:
-        run(binary, "dev", "down", name)
+        cluster = DevCluster(binary, cleanup, "node").up("nodes: 1", registries, image=images)
+        return observe(cluster, images.parent, lambda pod: cluster.kubectl("logs", pod, "--container=c"))
 
 
 def on_upstream(images: Path) -> Observations:
@@ -86,12 +78,12 @@ def on_upstream(images: Path) -> Observations:
 
     with contextlib.ExitStack() as cleanup:
         settings = Settings(kubelet_flags=("--cluster-domain=cluster.local", "--registry-qps=0"))
-        cluster = Cluster(settings, images, images.parent, cleanup)
+        cluster = UpstreamCluster(settings, images, images.parent, cleanup)
         try:
             cluster.add_nodes(1)
             [node] = cluster.nodes.values()
             pulls.write_hosts_toml(images.parent, node.directory)
-            return observe(cluster.kubeconfig, node.network, log)
+            return observe(cluster, images.parent, log)
         except Exception:
             cluster.describe()
             raise

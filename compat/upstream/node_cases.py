@@ -6,9 +6,9 @@ import platform
 import tarfile
 from pathlib import Path
 
-from client import Json
-from hosts import run
-from pause_image import tar
+from harness.client import Json
+from harness.image import tar
+from harness.programs import run
 
 FILES = Path(__file__).absolute().parent / "node"
 END = bytes(1024)

@@ -11,8 +11,9 @@ import tempfile
 import time
 from pathlib import Path
 
-from client import Client, Json
-from servers import Servers, free_ports, wait_for
+from harness.client import Client, Json
+from harness.servers import Servers, free_ports
+from harness.waiting import wait_for
 
 PROVIDER = str(Path(__file__).absolute().parent.parent / "oidc/provider.mjs")
 REVIEWS = "/apis/authentication.k8s.io/v1/tokenreviews"

@@ -10,7 +10,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from urllib.parse import unquote
 
-from client import Json
+from harness.client import Json
 from node_cases import END, SPARSE, entry, folder, symlink
 from registry import CONTENT, Behaviour, Listener, Request, digest, put
 

@@ -4,10 +4,10 @@ import json
 from collections.abc import Callable
 from pathlib import Path
 
-from client import Json
+from harness.client import Json
+from harness.waiting import eventually, expect
 from pull_cases import CASES, HTTPS, INVALID, LOGIN
 from registry import ADDRESS, serving
-from upstream_cluster import eventually, expect
 
 LISTENERS = {case.listener for case in CASES.values()}
 LISTED = [listener for listener in LISTENERS if listener.address == ADDRESS]

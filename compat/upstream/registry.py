@@ -11,8 +11,9 @@ from http.server import BaseHTTPRequestHandler
 from pathlib import Path
 from socketserver import ThreadingTCPServer
 
-from client import Json
-from hosts import inside, run
+from harness.client import Json
+from harness.hosts import inside
+from harness.programs import run
 
 # Runtimes are lenient with loopback, so the node gets a further address.
 ADDRESS = "198.18.255.1"

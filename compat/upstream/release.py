@@ -5,11 +5,11 @@ import sys
 from dataclasses import dataclass
 from pathlib import Path
 
-from client import Json
-from hosts import run
-from upstream_cluster import HERE, PODS, SERVICES, TIMEOUT, Cluster, condition, eventually, expect
+from harness.client import Json, condition
+from harness.programs import ROOT, run
+from harness.upstream_cluster import PODS, SERVICES, UpstreamCluster
+from harness.waiting import TIMEOUT, eventually, expect
 
-ROOT = HERE.parent.parent
 CHART = ROOT / "charts/litek8s"
 IMAGE = "localhost/litek8s:test"
 VIPS = "/apis/netwrangler.dev/v1"
@@ -49,7 +49,7 @@ class Pod:
 class Release:
     """The release `suite` in the namespace `vips`."""
 
-    def __init__(self, cluster: Cluster, chart: Path = CHART) -> None:
+    def __init__(self, cluster: UpstreamCluster, chart: Path = CHART) -> None:
         self.cluster, self.chart, self.upgrades = cluster, chart, 0
 
     def _environment(self) -> list[str]:

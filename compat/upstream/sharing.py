@@ -1,9 +1,10 @@
 """One address for two Services, under kube-proxy and upstream's garbage collector."""
 
 from checks import web_pods
+from harness.client import condition
+from harness.waiting import eventually, expect
 from release import Release
 from traffic import await_answer, uninterrupted
-from upstream_cluster import condition, eventually, expect
 
 ADDRESS = "203.0.113.53"
 SERVICES = "/api/v1/namespaces/default/services"

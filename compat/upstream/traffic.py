@@ -7,8 +7,8 @@ import threading
 from collections.abc import Iterator
 from pathlib import Path
 
-from hosts import inside
-from upstream_cluster import eventually, expect
+from harness.hosts import inside
+from harness.waiting import eventually, expect
 
 MIRROR_PORT = 8080
 

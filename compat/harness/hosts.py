@@ -8,21 +8,13 @@ from collections.abc import Iterator
 from dataclasses import dataclass
 from pathlib import Path
 
-from servers import wait_for
+from harness.programs import TOOLS, Word, run
+from harness.waiting import wait_for
 
-TOOLS = (Path(__file__).absolute().parent.parent.parent / ".tools").resolve()
 INIT = TOOLS / "containerd/usr/bin/catatonit"
 NAMESPACES = ["--net", "--mount", "--uts", "--ipc", "--pid", "--cgroup"]
 CGROUPS = Path("/sys/fs/cgroup")
 CLONE_NEWNET = 0x40000000
-Word = str | Path
-
-
-def run(*command: Word, stdin: str = "") -> str:
-    done = subprocess.run(command, input=stdin, capture_output=True, text=True, check=False)
-    if done.returncode != 0:
-        raise ChildProcessError(f"{' '.join(map(str, command))} failed:\n{done.stdout}{done.stderr}")
-    return done.stdout
 
 
 def checked(result: int) -> None:
@@ -36,16 +28,20 @@ def leave_network() -> None:
     run("ip", "link", "set", "lo", "up")
 
 
+def enter(network: Path) -> None:
+    with network.open("rb") as target:
+        checked(ctypes.CDLL(None, use_errno=True).setns(target.fileno(), CLONE_NEWNET))
+
+
 @contextlib.contextmanager
 def inside(network: Path) -> Iterator[None]:
     """Sockets that the calling thread makes meanwhile belong to this network namespace."""
-    setns = ctypes.CDLL(None, use_errno=True).setns
-    with open("/proc/thread-self/ns/net", "rb") as before, network.open("rb") as target:
-        checked(setns(target.fileno(), CLONE_NEWNET))
+    with open("/proc/thread-self/ns/net", "rb") as before:
+        enter(network)
         try:
             yield
         finally:
-            checked(setns(before.fileno(), CLONE_NEWNET))
+            enter(Path(f"/proc/self/fd/{before.fileno()}"))
 
 
 @dataclass(frozen=True)

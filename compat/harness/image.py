@@ -1,4 +1,4 @@
-"""pause_image.py CATATONIT: writes the image of containerd's sandboxes to the standard output."""
+"""Makes images of files. `image.py CATATONIT` writes that of containerd's sandboxes to the standard output."""
 
 import hashlib
 import io
@@ -19,19 +19,19 @@ def tar(files: dict[str, bytes]) -> bytes:
     return packed.getvalue()
 
 
-def pause_image(program: Path) -> bytes:
-    """containerd's sandbox image, as `docker save` writes one."""
-    layer = tar({"pause": program.read_bytes()})
+def image(tag: str, entrypoint: list[str], files: dict[str, Path]) -> bytes:
+    """As `docker save` writes one."""
+    layer = tar({name: file.read_bytes() for name, file in files.items()})
     config = {
         "architecture": {"x86_64": "amd64", "aarch64": "arm64"}[platform.machine()],
         "os": "linux",
-        "config": {"Entrypoint": ["/pause", "-P"]},
+        "config": {"Entrypoint": entrypoint},
         "rootfs": {"type": "layers", "diff_ids": [f"sha256:{hashlib.sha256(layer).hexdigest()}"]},
     }
-    manifest = [{"Config": "config.json", "RepoTags": ["localhost/pause:1"], "Layers": ["layer.tar"]}]
+    manifest = [{"Config": "config.json", "RepoTags": [tag], "Layers": ["layer.tar"]}]
     texts = {"manifest.json": json.dumps(manifest).encode(), "config.json": json.dumps(config).encode()}
     return tar({**texts, "layer.tar": layer})
 
 
 if __name__ == "__main__":
-    sys.stdout.buffer.write(pause_image(Path(sys.argv[1])))
+    sys.stdout.buffer.write(image("localhost/pause:1", ["/pause", "-P"], {"pause": Path(sys.argv[1])}))

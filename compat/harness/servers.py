@@ -1,26 +1,16 @@
 """Starts litek8s and kube-apiserver with etcd on loopback, each with empty data, and stops them again."""
 
 import contextlib
-import json
 import secrets
 import socket
 import subprocess
-import time
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from pathlib import Path
 
-from client import Client
+from harness.client import Client, write_kubeconfig
+from harness.waiting import wait_for
 
 SERVICE_RANGE = "10.43.0.0/16"
-TIMEOUT = 120
-
-
-def wait_for(what: str, holds: Callable[[], object]) -> None:
-    deadline = time.monotonic() + TIMEOUT
-    while not holds():
-        if time.monotonic() > deadline:
-            raise TimeoutError(f"waited {TIMEOUT} s for {what}")
-        time.sleep(0.1)
 
 
 def free_ports(count: int) -> list[int]:
@@ -84,19 +74,8 @@ class Servers:
             *("--service-account-issuer=https://kubernetes.default.svc", f"--service-cluster-ip-range={SERVICE_RANGE}"),
             *self.flags,
         )
-        config = {
-            "apiVersion": "v1",
-            "kind": "Config",
-            "current-context": "a",
-            "contexts": [{"name": "a", "context": {"cluster": "a", "user": "a"}}],
-            "clusters": [
-                {"name": "a", "cluster": {"server": f"https://127.0.0.1:{port}", "insecure-skip-tls-verify": True}}
-            ],
-            "users": [{"name": "a", "user": {"token": token}}],
-        }
-        kubeconfig = self.directory / "upstream.kubeconfig"
-        kubeconfig.write_text(json.dumps(config))
-        return kubeconfig
+        server = {"server": f"https://127.0.0.1:{port}", "insecure-skip-tls-verify": True}
+        return write_kubeconfig(self.directory / "upstream.kubeconfig", server, token)
 
 
 @contextlib.contextmanager

@@ -1,18 +1,26 @@
 """A small client of one API server, with one connection that it keeps."""
 
 import base64
+import copy
 import http.client
 import json
 import ssl
-import subprocess
 import tempfile
 import urllib.parse
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
+from harness.programs import KUBECTL, run
+
 Json = Any
-TIMEOUT = 60
+JSON = "application/json"
+
+
+class ApiError(RuntimeError):
+    def __init__(self, code: int, text: str) -> None:
+        super().__init__(f"{code} {text}")
+        self.code = code
 
 
 @dataclass(frozen=True)
@@ -34,13 +42,26 @@ class Answer:
         return str(self.code) if self.ok else f"{self.code} {' '.join(self.body.get('message', '').split()):.400}"
 
 
-def kubectl(*arguments: str) -> str:
-    return subprocess.run(["kubectl", *arguments], check=True, stdout=subprocess.PIPE, text=True).stdout
+def condition(of: Json, kind: str) -> Json:
+    """An object's condition of this type; empty if it has none."""
+    return next((one for one in of.get("status", {}).get("conditions", []) if one["type"] == kind), {})
+
+
+def read_kubeconfig(path: Path) -> Json:
+    return json.loads(run(KUBECTL, "config", "view", f"--kubeconfig={path}", "--minify", "--flatten", "-ojson"))
+
+
+def write_kubeconfig(path: Path, cluster: Json, token: str) -> Path:
+    entries = {"context": {"cluster": "a", "user": "a"}, "cluster": cluster, "user": {"token": token}}
+    lists = {f"{kind}s": [{"name": "a", kind: entry}] for kind, entry in entries.items()}
+    path.touch(mode=0o600)
+    path.write_text(json.dumps({"apiVersion": "v1", "kind": "Config", "current-context": "a", **lists}))
+    return path
 
 
 class Client:
-    def __init__(self, kubeconfig: Path) -> None:
-        config = json.loads(kubectl("config", "view", f"--kubeconfig={kubeconfig}", "--minify", "--flatten", "-ojson"))
+    def __init__(self, kubeconfig: Path, timeout: int = 60) -> None:
+        config = read_kubeconfig(kubeconfig)
         cluster, user = config["clusters"][0]["cluster"], config["users"][0]["user"]
         self.tls = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
         if cluster.get("insecure-skip-tls-verify"):
@@ -54,14 +75,33 @@ class Client:
                 self.tls.load_cert_chain(file.name)
         self.headers = {"Authorization": f"Bearer {user['token']}"} if "token" in user else {}
         address = urllib.parse.urlparse(cluster["server"]).netloc
-        self.connection = http.client.HTTPSConnection(address, context=self.tls, timeout=TIMEOUT)
+        self.connection = http.client.HTTPSConnection(address, context=self.tls, timeout=timeout)
         self.resources: dict[tuple[str, str], Json] = {}
 
-    def call(self, method: str, path: str, body: Json = None, media: str = "application/json") -> Answer:
+    def connect(self) -> "Client":
+        """A client with a connection of its own, which is open already: no timed request pays for the handshake."""
+        other, own = copy.copy(self), self.connection
+        other.connection = http.client.HTTPSConnection(own.host, own.port, context=self.tls, timeout=own.timeout)
+        other.connection.connect()
+        return other
+
+    def request(self, method: str, path: str, body: Json = None, media: str = JSON) -> http.client.HTTPResponse:
         data = None if body is None else json.dumps(body).encode()
+        self.connection.request(method, path, data, {"Content-Type": media, **self.headers})
+        return self.connection.getresponse()
+
+    def send(self, method: str, path: str, body: Json = None, media: str = JSON) -> str:
+        """For a request that must succeed. The response is not parsed."""
+        response = self.request(method, path, body, media)
+        text = response.read().decode()
+        if response.status >= 300:
+            raise ApiError(response.status, f"{method} {path}: {text}")
+        return text
+
+    def call(self, method: str, path: str, body: Json = None, media: str = JSON) -> Answer:
+        """For a request that may fail. Without a response the code is 0."""
         try:
-            self.connection.request(method, path, data, {"Content-Type": media, **self.headers})
-            response = self.connection.getresponse()
+            response = self.request(method, path, body, media)
             text = response.read()
         except (OSError, http.client.HTTPException) as error:
             self.connection.close()

@@ -12,7 +12,7 @@ export PATH=$tools/containerd/usr/bin:$PATH:/usr/sbin:/sbin
 unset HTTP_PROXY HTTPS_PROXY http_proxy https_proxy
 
 mkdir -p lib log etc/cni/net.d etc-work cni images sysctl
-python3 "$here/pause_image.py" "$tools/containerd/usr/bin/catatonit" >images/pause.tar
+python3 "$here/image.py" "$tools/containerd/usr/bin/catatonit" >images/pause.tar
 # Every default path works, and none is the machine's.
 mount -t tmpfs tmpfs /run
 mount --bind lib /var/lib

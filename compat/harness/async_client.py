@@ -1,83 +1,21 @@
-"""An API server on loopback, and an asynchronous HTTP/1.1 client that costs little processor time."""
+"""An asynchronous HTTP/1.1 client of a server on loopback, which costs little processor time."""
 
 import asyncio
-import base64
 import contextlib
 import json
 import re
-import socket
 import ssl
-import subprocess
-import time
 from collections.abc import AsyncIterator
-from pathlib import Path
 from typing import Any
+
+from harness.client import ApiError
 
 # What a request raises when the server is away.
 UNREACHABLE = (OSError, asyncio.IncompleteReadError)
 Connection = tuple[asyncio.StreamReader, asyncio.StreamWriter]
 
 
-class ApiError(RuntimeError):
-    def __init__(self, code: int, text: str) -> None:
-        super().__init__(f"{code} {text}")
-        self.code = code
-
-
-def free_port() -> int:
-    with socket.create_server(("127.0.0.1", 0)) as listener:
-        return int(listener.getsockname()[1])
-
-
-class Server:
-    """`litek8s apiserver` with its controllers and its scheduler."""
-
-    def __init__(self, binary: Path, directory: Path, flags: list[str]) -> None:
-        self.port, self.directory = free_port(), directory
-        self._command = [str(binary), "apiserver", f"--data-dir={directory}/data", f"--listen=127.0.0.1:{self.port}"]
-        self._command += ["--advertise-address=127.0.0.1", f"--raft-port={free_port()}", *flags]
-        self._earlier_cpu = 0.0
-        self._process = self._spawn()
-
-    def _spawn(self) -> subprocess.Popen[bytes]:
-        with (self.directory / "log").open("ab") as log:
-            return subprocess.Popen(self._command, stdin=subprocess.DEVNULL, stdout=log, stderr=log)
-
-    def stop(self) -> None:
-        self._process.kill()
-        self._process.wait()
-
-    def crash_and_start(self) -> None:
-        self._earlier_cpu = self.cpu_seconds()
-        self.stop()
-        self._process = self._spawn()
-
-    def check(self) -> None:
-        if self._process.poll() is not None:
-            raise RuntimeError(f"the server has ended:\n{(self.directory / 'log').read_text()[-2000:]}")
-
-    def cpu_seconds(self) -> float:
-        # The ID of another process's clock, as clock_getcpuclockid(3) computes it.
-        return self._earlier_cpu + time.clock_gettime((~self._process.pid << 3) | 2)
-
-    def peak_mib(self) -> float:
-        """The largest resident set of the present process."""
-        status = Path(f"/proc/{self._process.pid}/status").read_text()
-        return int(status.split("VmHWM:")[1].split()[0]) / 1024
-
-    def tls(self) -> ssl.SSLContext:
-        """The administrator's credentials. Raises `OSError` until the server has written them."""
-        kubeconfig = (self.directory / "data/admin.kubeconfig").read_text()
-        data = {name: base64.b64decode(text) for name, text in re.findall(r'([\w-]+)-data"?: "?([\w+/=]+)', kubeconfig)}
-        context = ssl.create_default_context(cadata=data["certificate-authority"].decode())
-        identity = self.directory / "identity.pem"
-        identity.touch(mode=0o600)
-        identity.write_bytes(data["client-certificate"] + b"\n" + data["client-key"])
-        context.load_cert_chain(identity)
-        return context
-
-
-class Client:
+class AsyncClient:
     """Sends at most `connections` requests at a time. A watch has a connection of its own."""
 
     def __init__(self, port: int, tls: ssl.SSLContext, connections: int) -> None:

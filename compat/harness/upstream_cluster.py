@@ -7,48 +7,21 @@ The router is a new network namespace of the test's own process, and the control
 """
 
 import contextlib
-import json
 import secrets
 import sys
-import time
-from collections.abc import Callable
 from dataclasses import dataclass
 from pathlib import Path
-from typing import TypeVar
 
-from client import Answer, Client, Json
-from hosts import TOOLS, Host, leave_network, run
-from servers import Servers, wait_for
+from harness.client import Answer, Client, Json, condition, write_kubeconfig
+from harness.cluster import Cluster, scratch_directory
+from harness.hosts import Host, leave_network
+from harness.programs import BUSYBOX, HARNESS, TOOLS, run
+from harness.servers import Servers
+from harness.waiting import eventually, expect, wait_for
 
-HERE = Path(__file__).absolute().parent
 SERVER, CLIENT = "192.0.2.250", "198.51.100.2"
 PODS, SERVICES = "10.244.0.0/16", "10.96.0.0/16"
 MAX_NODES = 3
-# A hang guard, for a machine that is busy with other things too.
-TIMEOUT = 240
-T = TypeVar("T")
-
-
-def expect(holds: object, otherwise: object) -> None:
-    if not holds:
-        raise AssertionError(otherwise)
-
-
-def eventually(what: str, attempt: Callable[[], T], timeout: int = TIMEOUT, interval: float = 0.2) -> T:
-    """Repeats `attempt` until it raises nothing."""
-    deadline = time.monotonic() + timeout
-    while True:
-        try:
-            return attempt()
-        except (AssertionError, LookupError, OSError) as error:
-            if time.monotonic() > deadline:
-                raise AssertionError(f"waited {timeout} s for {what}: {error!r}") from error
-        time.sleep(interval)
-
-
-def condition(of: Json, kind: str) -> Json:
-    """An object's condition of this type; empty if it has none."""
-    return next((one for one in of.get("status", {}).get("conditions", []) if one["type"] == kind), {})
 
 
 @dataclass(frozen=True)
@@ -61,11 +34,12 @@ class Settings:
     kubelet_flags: tuple[str, ...] = ()
 
 
-class Cluster:
+class UpstreamCluster(Cluster):
     """Has no node at first. `cleanup` ends all of it."""
 
     def __init__(self, settings: Settings, image: Path, directory: Path, cleanup: contextlib.ExitStack) -> None:
-        self.settings, self.image, self.directory, self.cleanup = settings, image, directory, cleanup
+        super().__init__(directory)
+        self.settings, self.image, self.cleanup = settings, image, cleanup
         self.nodes: dict[str, Host] = {}
         leave_network()
         run("sysctl", "-qew", "net.ipv4.ip_forward=1", "net.bridge.bridge-nf-call-iptables=0")
@@ -90,17 +64,7 @@ class Cluster:
 
     def _write_kubeconfig(self, user: str, path: Path) -> Path:
         server = {"server": f"https://{SERVER}:6443", "certificate-authority": str(self.authority)}
-        config = {
-            "apiVersion": "v1",
-            "kind": "Config",
-            "current-context": "a",
-            "contexts": [{"name": "a", "context": {"cluster": "a", "user": "a"}}],
-            "clusters": [{"name": "a", "cluster": server}],
-            "users": [{"name": "a", "user": {"token": self.tokens[user]}}],
-        }
-        path.touch(mode=0o600)
-        path.write_text(json.dumps(config))
-        return path
+        return write_kubeconfig(path, server, self.tokens[user])
 
     def _start_control_plane(self) -> None:
         servers, programs, files = Servers(self.directory), TOOLS / "upstream/bin", self.directory
@@ -124,7 +88,7 @@ class Cluster:
         )
         # The server's own certificate comes with the CA that it made for it.
         self.authority = files / "certs/apiserver.crt"
-        self.kubeconfig = self._write_kubeconfig("admin", files / "admin.conf")
+        self._write_kubeconfig("admin", self.kubeconfig)
         wait_for("its certificate", (files / "certs/apiserver.key").exists)
         wait_for("kube-apiserver", lambda: servers.is_ready(self.kubeconfig))
         own_flags = {
@@ -160,7 +124,7 @@ class Cluster:
         (node.directory / "images").mkdir()
         (node.directory / "images/litek8s.tar").symlink_to(self.image)
         flags = [f"--node-ip={address_of(node.name)}", *self.settings.kubelet_flags]
-        node.start("kubelet", HERE / "kubelet.sh", TOOLS, node.directory, *flags)
+        node.start("kubelet", HARNESS / "kubelet.sh", TOOLS, node.directory, *flags)
         return node
 
     def _await_registration(self, node: Host) -> None:
@@ -178,13 +142,21 @@ class Cluster:
                 if other is not node:
                     other.shell(f"ip route add {pods} via {address_of(node.name)}")
             node.shell(f"iptables -t nat -A POSTROUTING -s {PODS} ! -d {PODS} -j MASQUERADE")
-            network = (HERE / "bridge.conflist").read_text().replace("POD_CIDR", pods)
+            network = (HARNESS / "bridge.conflist").read_text().replace("POD_CIDR", pods)
             (node.directory / "cni/10-pods.conflist").write_text(network)
 
     def expect_nodes_ready(self) -> None:
         for node in self.items("/api/v1/nodes"):
             expect(condition(node, "Ready").get("status") == "True", condition(node, "Ready"))
             expect(not node["spec"].get("taints"), node["spec"])
+
+    def network(self, member: str) -> Path:
+        hosts = self.nodes | {"outside": self.client}
+        return Path("/proc/thread-self/ns/net") if member == "server" else hosts[member].network
+
+    def set_power(self, node: str, on: bool) -> None:
+        """A node cannot boot again, so it loses its links, which to all others is the same."""
+        self.set_links(node, "up" if on else "down")
 
     def set_links(self, node: str, state: str) -> None:
         """Takes the switch ports of a node `down` or `up`."""
@@ -237,15 +209,24 @@ class Cluster:
 
     def describe(self) -> None:
         """Prints what helps to understand a failure."""
-        kubectl = ["kubectl", f"--kubeconfig={self.kubeconfig}", f"--cache-dir={self.directory}/cache", "get", "-A"]
         texts = {}
         for kind in ("nodes", "pods", "services", "vipaddresses", "events"):
             with contextlib.suppress(ChildProcessError):
-                texts[kind] = run(*kubectl, kind, "--output=wide", "--request-timeout=30s")
+                texts[kind] = self.kubectl("get", "-A", kind, "--output=wide", "--request-timeout=30s")
         for file in sorted(self.directory.glob("node-*/*.log")):
             texts[str(file.relative_to(self.directory))] = file.read_text(errors="replace")
         for name, text in (texts | self.container_logs("vips_*")).items():
             print(f"--- {name}", *(line[:300] for line in text.splitlines()[-30:]), sep="\n", file=sys.stderr)
+
+
+def upstream_with_defaults(cleanup: contextlib.ExitStack, nodes: int = 3) -> UpstreamCluster:
+    """The peer of benchmarks."""
+    # Its API server has no certificate for kubelets.
+    flags = ("--anonymous-auth", "--authorization-mode=AlwaysAllow")
+    defaults = Settings(proxy_mode="iptables", node_grace_period="50s", kubelet_flags=flags)
+    cluster = UpstreamCluster(defaults, BUSYBOX, scratch_directory(cleanup), cleanup)
+    cluster.add_nodes(nodes)
+    return cluster
 
 
 def address_of(node: str) -> str:

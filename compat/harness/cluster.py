@@ -1,0 +1,72 @@
+"""What all clusters have in common, and the cluster of `litek8s dev`."""
+
+import contextlib
+import json
+import os
+import tempfile
+from abc import ABC, abstractmethod
+from pathlib import Path
+from typing import Self
+
+from harness.client import Json
+from harness.programs import BUSYBOX, KUBECTL, Word, run
+
+
+def scratch_directory(cleanup: contextlib.ExitStack) -> Path:
+    # /tmp may be a tmpfs, and nodes are to write to a disk.
+    return Path(cleanup.enter_context(tempfile.TemporaryDirectory(prefix="litek8s-", dir="/var/tmp")))
+
+
+class Cluster(ABC):
+    def __init__(self, directory: Path) -> None:
+        self.directory, self.kubeconfig = directory, directory / "admin.conf"
+        self.kubectl_command = [str(KUBECTL), f"--kubeconfig={self.kubeconfig}", f"--cache-dir={directory}/cache"]
+
+    @abstractmethod
+    def set_power(self, node: str, on: bool) -> None: ...
+
+    @abstractmethod
+    def network(self, member: str) -> Path:
+        """The network namespace of `node-N`, `server`, or the client `outside`."""
+
+    def kubectl(self, *arguments: str, stdin: str = "") -> str:
+        return run(*self.kubectl_command, *arguments, stdin=stdin)
+
+    def kubectl_get(self, *arguments: str) -> Json:
+        return json.loads(self.kubectl("get", "--output=json", *arguments))
+
+
+class DevCluster(Cluster):
+    """Runs from `up` until `cleanup` ends. Those that one process runs at the same time need different prefixes."""
+
+    def __init__(self, binary: Path, cleanup: contextlib.ExitStack, prefix: str = "bench") -> None:
+        super().__init__(scratch_directory(cleanup))
+        self.binary, self.name = binary, f"{prefix}{os.getpid()}"
+        cleanup.callback(self.down)
+
+    def up(self, topology: str, *flags: str, image: Path = BUSYBOX) -> Self:
+        (self.directory / "topology.yaml").write_text(topology)
+        self.dev("up", f"--topology={self.directory}/topology.yaml", "--kubeconfig", self.kubeconfig, *flags)
+        self.dev("load", image)
+        return self
+
+    def down(self) -> None:
+        self.dev("down")
+
+    def dev(self, verb: str, *arguments: Word) -> str:
+        return run(self.binary, "dev", verb, "--name", self.name, *arguments)
+
+    def set_power(self, node: str, on: bool) -> None:
+        self.dev("reboot" if on else "power-off", node)
+
+    def network(self, member: str) -> Path:
+        return Path(f"/run/netns/litek8s-{self.name}-{member}")
+
+    def add_laptop(self) -> Path:
+        """A machine in the first home. `dev down` removes it."""
+        laptop = self.network("pod-laptop")
+        run("ip", "netns", "add", laptop.name)
+        plug = f"link add to-laptop master br-home-1 up type veth peer name eth0 netns {laptop.name}"
+        run("ip", "-netns", self.network("lan").name, *plug.split())
+        run("ip", "-netns", laptop.name, "-batch", "-", stdin="address add 10.99.0.200/24 dev eth0\nlink set eth0 up\n")
+        return laptop
