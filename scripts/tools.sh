@@ -7,6 +7,7 @@
 # `tools.sh dist` also brings a C compiler and an emulator for the other architecture.
 # `tools.sh install` also brings a root file system with systemd, and the image of nginx.
 # `tools.sh hosts` also brings what makes root file systems, and emulators for x86-64 and arm64.
+# `tools.sh tutorial` also brings Traefik, pebble, and the images of BusyBox and Redis.
 # `tools.sh build` brings only what cargo needs, so that it can start at once.
 # `tools.sh up` also brings a container runtime, unless there is one, and the image of nginx.
 # Idempotent: the second run only looks. Every program from a registry is a wheel with its hash in scripts/tools.lock.
@@ -103,6 +104,13 @@ debian_packages() {
 		setpriv util-linux
 		strip binutils
 		sysctl procps
+	END
+    [ "$1" != tutorial ] || while read -r program package; do
+        have "$program" || missing+=("$package")
+    done <<-'END'
+		crun crun
+		mkfs.ext4 e2fsprogs
+		openssl openssl
 	END
     [ "$1" != hosts ] || have qemu-system-aarch64 || missing+=(qemu-system-arm)
     [[ $1 != install && $1 != hosts ]] || while read -r program package; do
@@ -356,15 +364,24 @@ reference_server() {
         "kubernetes-server=$apiserver_version" "etcd=$etcd_version"
 }
 
-# The ingress controller through which outages are measured.
+# The ingress controller of the tutorial, through which outages are measured too.
 traefik() {
     [ ! -x .tools/traefik/bin/traefik ] || return 0
     if ! have micromamba; then
-        say "no micromamba: to measure outages, put traefik into .tools/traefik/bin"
+        say "no micromamba: put traefik into .tools/traefik/bin"
         return 0
     fi
     say "downloading Traefik $traefik_version"
     micromamba create -q -y -p "$PWD/.tools/traefik" --override-channels -c conda-forge "traefik=$traefik_version"
+}
+
+# The tutorial's certificate authority, and the DNS server that it asks.
+pebble() {
+    [ -x .tools/bin/pebble ] && return 0
+    say "downloading pebble"
+    (cd "$scratch" && apt-get download -qq -o APT::Sandbox::User=root pebble)
+    dpkg-deb -x "$scratch"/pebble_*.deb "$scratch/pebble"
+    install -t .tools/bin "$scratch"/pebble/usr/bin/pebble{-challtestsrv,}
 }
 
 # What scrapes the nodes from a pod. Debian's build cannot discover them.
@@ -422,6 +439,11 @@ if [ "${1:-}" = test ]; then
 fi
 case "${1:-}" in
 up) python3 scripts/images.py nginx ;;
+tutorial)
+    python3 scripts/images.py busybox redis
+    traefik
+    pebble
+    ;;
 install)
     scripts/vm-root.sh
     python3 scripts/images.py nginx

@@ -1,0 +1,165 @@
+"""Runs the commands and manifests of docs/tutorial.md, as root: test_tutorial.py BINARY.
+
+What stands in for the reader's world:
+
+- A dev cluster with a home behind NAT, for the machines and the installer. `make test-install` runs the installer's
+  commands from docs/cluster.md; here they only have to be the same.
+- Images of Debian's BusyBox and Redis and of conda-forge's Traefik, under the names of Docker Hub's.
+- pebble, for Let's Encrypt. It fetches the HTTP challenge from the VM, and curl trusts only pebble's root.
+- The names and addresses of `VALUES`, and curl's `resolve` for the DNS record.
+"""
+
+import contextlib
+import json
+import os
+import re
+import signal
+import sys
+from pathlib import Path
+
+from harness.cluster import DevCluster
+from harness.hosts import inside, leave_network
+from harness.image import image
+from harness.programs import BUSYBOX, ROOT, TOOLS, TRAEFIK, run
+from harness.servers import Servers
+from harness.waiting import eventually, wait_for
+
+NAME, VM, AUTHORITY = "counter.example.org", "192.0.2.250", "198.51.100.1"
+VALUES = {
+    "cloud-vm": "server",
+    "home-a": "node-1",
+    "home-b": "node-2",
+    "192.168.1.": "10.99.0.",
+    "acme-v02.api.letsencrypt.org/directory": f"{AUTHORITY}:14000/dir",
+    "/etc/litek8s/kubeconfig.yaml": "admin.conf",
+}
+CLIENTS = {"the internet": "outside", "a laptop at home": "pod-laptop"}
+
+
+def with_values(path):
+    text = path.read_text()
+    for example, value in VALUES.items():
+        text = text.replace(example, value)
+    return text
+
+
+def steps():
+    """The blocks of each section that has any. The first line of a block says where it runs."""
+    sections = with_values(ROOT / "docs/tutorial.md").split("\n## ")
+    blocks = (re.findall(r"^```sh\n(.*?)\n(.*?)^```", section, re.DOTALL | re.MULTILINE) for section in sections)
+    return [[(place.removeprefix("# on "), script) for place, script in step] for step in blocks if step]
+
+
+def start_authority(cluster, cleanup):
+    """Returns the certificate of pebble's own port. The root of those that it issues goes to root.pem."""
+    files, servers = cluster.directory, Servers(cluster.directory)
+    cleanup.callback(servers.stop)
+    certificate = files / "pebble.pem"
+    request = f"req -x509 -newkey rsa:2048 -nodes -subj /CN=pebble -addext subjectAltName=IP:{AUTHORITY}"
+    run("openssl", *request.split(), "-keyout", files / "pebble.key", "-out", certificate)
+    config = {"listenAddress": f"{AUTHORITY}:14000", "managementListenAddress": f"{AUTHORITY}:15000"}
+    config |= {"certificate": "pebble.pem", "privateKey": "pebble.key", "httpPort": 80, "tlsPort": 443}
+    (files / "pebble.json").write_text(json.dumps({"pebble": config}))
+    # By default it delays and refuses requests at random.
+    os.environ.update(PEBBLE_VA_NOSLEEP="1", PEBBLE_WFE_NONCEREJECT="0")
+    with inside(cluster.network("outside")):
+        only_dns = f"-defaultIPv4={VM} -defaultIPv6= -dns01=127.0.0.1:8053 -http01= -https01= -tlsalpn01="
+        servers.start(TOOLS / "bin/pebble-challtestsrv", *only_dns.split())
+        servers.start(TOOLS / "bin/pebble", "-config=pebble.json", "-dnsserver=127.0.0.1:8053")
+        fetch = ["curl", "-fsS", "--noproxy", "*", "--cacert", certificate, f"https://{AUTHORITY}:15000/roots/0"]
+        (files / "root.pem").write_text(eventually("pebble", lambda: run(*fetch)))
+    return certificate
+
+
+def load_images(cluster, trusted):
+    [loader] = re.findall(r"interpreter: /(.*)]", run("readelf", "--program-headers", TRAEFIK))
+    files = {"traefik": TRAEFIK, loader: Path("/", loader), "etc/ssl/certs/ca-certificates.crt": trusted}
+    traefik = cluster.directory / "traefik.tar"
+    traefik.write_bytes(image("traefik:v3.7", ["/traefik"], files))
+    cluster.dev("load", "--tag=busybox:stable", BUSYBOX)
+    cluster.dev("load", "--tag=redis:7", TOOLS / "images/redis.tar")
+    # It is large, so only the VM gets it.
+    run(cluster.binary, "image", "import", f"--data-dir=/var/lib/litek8s-dev/{cluster.name}/server/agent", traefik)
+    traefik.unlink()
+
+
+class Reader:
+    """Types the commands, and checks that the count only ever rises."""
+
+    def __init__(self, cluster):
+        self.cluster, self.visits = cluster, 0
+        for manifest in (ROOT / "docs/samples/tutorial").iterdir():
+            (cluster.directory / manifest.name).write_text(with_values(manifest))
+        (cluster.directory / "litek8s").symlink_to(cluster.binary)
+
+    def type(self, place, script):
+        print(f"# on {place}\n{script}", flush=True)
+        files = self.cluster.directory
+        # At home the name does not resolve, so only the VIP can answer.
+        record = f"resolve {NAME}:443:{VM}" if place == "the internet" else ""
+        (files / ".curlrc").write_text(f"cacert root.pem\n{record}\n")
+        variables = [f"HOME={files}", f"PATH={files}:{TOOLS}/bin:{os.environ['PATH']}", "KUBECONFIG=admin.conf"]
+        with contextlib.nullcontext() if place == "the VM" else inside(self.cluster.network(CLIENTS[place])):
+            output = run("env", "-i", f"--chdir={files}", *variables, "timeout", "300", "bash", "-ec", script)
+        print(output, flush=True)
+        return output
+
+    def follow(self, blocks):
+        """Returns the nodes that served the requests."""
+        nodes = set()
+        for place, script in blocks:
+            if "install.sh" in script:
+                assert script in (ROOT / "docs/cluster.md").read_text(), f"docs/cluster.md lacks {script}"
+                continue
+            output = self.type(place, script)
+            if place in CLIENTS:
+                count, node = re.fullmatch(r"visit (\d+), served by (\S+)\n", output).groups()
+                if int(count) <= self.visits:
+                    sys.exit(f"data was lost: visit {count} follows visit {self.visits}")
+                self.visits = int(count)
+                nodes.add(node)
+        return nodes
+
+
+def test(cluster):
+    reader = Reader(cluster)
+    *setup, unplugged, plugged_in = steps()
+    for step in setup:
+        reader.follow(step)
+
+    [vip] = cluster.kubectl_get("vipaddresses")["items"]
+    holder = vip["spec"]["node"]
+    cluster.set_power(holder, on=False)
+    assert reader.follow(unplugged) == {"node-1", "node-2"} - {holder}
+    # A real machine is away for long enough to lose its pod.
+    cluster.kubectl("wait", f"node/{holder}", "--for=condition=Ready=Unknown", "--timeout=4m")
+
+    cluster.set_power(holder, on=True)
+    reader.follow(plugged_in)
+    requests = [block for block in unplugged if block[0] in CLIENTS]
+    wait_for(f"{holder} to serve again", lambda: holder in reader.follow(requests), interval=1)
+    eventually("nothing to be wrong", lambda: reader.type("the VM", "litek8s doctor ingress/counter"), 60, interval=2)
+
+    # The last section's claim about the VM's power. Its disk loses what was not synced.
+    reader.follow(requests)
+    cluster.dev("reboot", "server")
+    eventually("the VM to serve again", lambda: reader.follow(requests))
+
+
+def main():
+    signal.signal(signal.SIGTERM, lambda *_: sys.exit("terminated"))
+    os.environ["PATH"] += ":/usr/sbin:/sbin"
+    leave_network()
+    with contextlib.ExitStack() as cleanup:
+        cluster = DevCluster(Path(sys.argv[1]).resolve(), cleanup, "tutorial")
+        cluster.up("{serversAreNodes: true, homes: [{nodes: 2}]}", "--lossy-disks").add_laptop()
+        load_images(cluster, trusted=start_authority(cluster, cleanup))
+        try:
+            test(cluster)
+        except Exception:
+            print((cluster.directory / "pebble.log").read_text(), cluster.kubectl("get", "pods,events", "-owide"))
+            print(cluster.kubectl("logs", "--selector=app", "--prefix", "--ignore-errors"))
+            raise
+
+
+main()
