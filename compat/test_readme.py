@@ -1,4 +1,4 @@
-"""Runs the commands of README.md as they stand there, as root.
+"""Runs the `sh` blocks of README.md as they stand there, as root. The `bash` block needs the reader's own values.
 
 `make test-install` runs those that install, from docs/cluster.md. Here they only have to be the same.
 """
