@@ -9,6 +9,7 @@ ARROWS = {
     "litek8s": {"apiserver", "api-vip", "runtime", "controllers", "node-agent", "lab", "lb", "daemon"}
     | {"doctor", "install", "kubeconfig", "machinery", "manifests", "migrate", "monitoring", "peer", "storage", "web"},
     "migrate": {"apiserver", "manifests", "kubelet", "runtime", "dns", "install", "podspec", "client", "crds", "daemon"},
+    "cli": {"client"},
     "kubeconfig": {"daemon"},
     "manifests": {"machinery", "daemon"},
     "doctor": {"podspec", "client", "controllers", "policy-compiler", "crds", "daemon"},
@@ -68,6 +69,9 @@ ARROWS = {
     "compat": {"lab", "checker", "crds"},
     "bench": {"lab", "crds", "controllers", "policy-compiler"},
 }
+# The crates that have client commands.
+for crate in ("litek8s", "cluster", "controllers", "doctor", "migrate", "monitoring", "node-agent", "peer", "storage", "web"):
+    ARROWS[crate].add("cli")
 # What would bring a clock, a file, a socket or an executor into code that only decides.
 PURE = {"store", "machinery", "nft", "plan", "checker", "podspec", "quantity", "scheduler", "pod-worker"}
 PURE |= {"attach", "workloads", "policy-compiler", "promql", "reachability", "reconcile"}

@@ -26,7 +26,7 @@ OTHER_WORDS = """
 Class Completed CronJob DaemonSet Deployment Error Exact Insufficient Job PersistentVolumeClaim PodSecurity Prefix
 BgpPeers CronJobs DaemonSets Deployments Ingresses IngressClasses Jobs MeshPeers ReplicaSets StatefulSet StatefulSets
 ClusterNetworkPolicy Complete ContainerCreating Egress Hostname Ingress InvalidImageName Lease Linux NetworkPolicy
-Node Normal Pod PodInitializing Service Services Suspended VipAddress VipConfig VipGateway VipNetwork Warning
+Node Normal Pod PodInitializing ReplicaSet Service Services Suspended VipAddress VipConfig VipGateway VipNetwork Warning
 """.split()
 
 

@@ -39,8 +39,6 @@ pub use policy::{ExplainPolicy, explain_policy};
 use snapshot::vips::VipSnapshot;
 pub use snapshot::{Listed, Scope, Snapshot};
 
-const READ_FAILED: &str = "failed to list the cluster's objects";
-
 /// How an answer is printed.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, ValueEnum)]
 pub enum Format {
@@ -54,8 +52,8 @@ pub enum Format {
 /// Flags of every question.
 #[derive(Debug, Clone, Args)]
 pub struct Asking {
-    /// The kubeconfig to use; KUBECONFIG, ~/.kube/config or the pod's ServiceAccount by default
-    #[arg(long, value_name = "FILE")]
+    /// The kubeconfig to use.
+    #[arg(long, value_name = "FILE", help = litek8s_cli::KUBECONFIG_HELP)]
     pub kubeconfig: Option<PathBuf>,
     /// The namespace of the agents' Leases; by default all namespaces are searched
     #[arg(long, value_name = "NAME")]
@@ -68,7 +66,7 @@ pub struct Asking {
 /// Flags of `litek8s vip explain`.
 #[derive(Debug, Clone, Args)]
 pub struct Explain {
-    /// The Service, as NAME, NAMESPACE/NAME or one of its addresses; by default all Services with virtual IPs
+    /// The Service, as NAME, svc/NAME, NAMESPACE/NAME or one of its addresses; by default all Services with virtual IPs
     pub service: Option<String>,
     /// Its namespace
     #[arg(long, short, value_name = "NAME", default_value = "default")]
@@ -82,6 +80,7 @@ pub struct Explain {
 #[derive(Debug, Clone, Args)]
 pub struct Drain {
     /// The node
+    #[arg(value_parser = litek8s_cli::name_of("Node"))]
     pub node: String,
     /// Show what would move. To drain the node: `kubectl annotate node NODE netwrangler.dev/drain=true`
     #[arg(long)]
@@ -135,7 +134,7 @@ async fn print_drain(options: Drain) -> anyhow::Result<()> {
     );
     let snapshot = read(&options.asking).await?;
     let answer = drain::drain(&snapshot.facts, &snapshot.details(), &options.node)
-        .with_context(|| format!("there is no Node {}", options.node))?;
+        .with_context(|| format!("there is no Node {}: see `kubectl get nodes`", options.node))?;
     print(options.asking.output, &answer)
 }
 
@@ -161,8 +160,8 @@ async fn print_findings(options: Doctor) -> anyhow::Result<()> {
 /// Flags of `litek8s tree`.
 #[derive(Debug, Clone, Args)]
 pub struct Tree {
-    /// The kubeconfig to use; KUBECONFIG, ~/.kube/config or the pod's ServiceAccount by default
-    #[arg(long, value_name = "FILE")]
+    /// The kubeconfig to use.
+    #[arg(long, value_name = "FILE", help = litek8s_cli::KUBECONFIG_HELP)]
     pub kubeconfig: Option<PathBuf>,
     /// Output format
     #[arg(long, short, value_name = "FORMAT", default_value = "text")]
@@ -179,13 +178,25 @@ pub fn tree(options: Tree) -> BoxFuture<'static, anyhow::Result<()>> {
 
 async fn print_tree(options: Tree) -> anyhow::Result<()> {
     let snapshot = Snapshot::read(&client(options.kubeconfig).await?, Scope::Workloads, None).await;
-    print(options.output, &tree::tree(&snapshot).context(READ_FAILED)?)
+    let mut tree = tree::tree(&snapshot).map_err(read_failed)?;
+    if let Some(namespace) = litek8s_cli::Overrides::get().namespace {
+        ensure!(
+            snapshot.namespaces.complete().is_err() || snapshot.namespaces.named("", &namespace).is_some(),
+            "there is no namespace {namespace:?}: see `kubectl get namespaces`"
+        );
+        tree.narrow(&namespace);
+    }
+    print(options.output, &tree)
 }
 
 async fn read(asking: &Asking) -> anyhow::Result<VipSnapshot> {
     let client = client(asking.kubeconfig.clone()).await?;
     VipSnapshot::of(&Snapshot::read(&client, Scope::Network, asking.agent_namespace.as_deref()).await)
-        .context(READ_FAILED)
+        .map_err(read_failed)
+}
+
+fn read_failed(request::Failure { code, message }: request::Failure) -> anyhow::Error {
+    litek8s_cli::failure(code, format!("failed to list the cluster's objects: {message}"))
 }
 
 fn print<T: Serialize + std::fmt::Display>(format: Format, answer: &T) -> anyhow::Result<()> {

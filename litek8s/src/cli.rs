@@ -1,11 +1,11 @@
 //! The command line. Each subcommand belongs to one library.
 
-use clap::{Parser, Subcommand};
+use clap::{CommandFactory, Parser, Subcommand};
 use litek8s_daemon::logging::LogFormat;
 use litek8s_daemon::output::Output;
 
 use crate::parse::with_output;
-use crate::{apiserver, config};
+use crate::{apiserver, client_flags, config, help};
 
 pub(crate) const DEFAULT_LOG: &str =
     "info,openraft=error,kube_client::client::tls=error,kube_client::client::builder=off";
@@ -44,6 +44,11 @@ pub(crate) struct Cli {
     pub(crate) warning: Option<String>,
 }
 
+/// The command line with what is added to many commands alike.
+pub(crate) fn command() -> clap::Command {
+    help::add(client_flags::add(Cli::command()))
+}
+
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {
     /// Run an API server, with the controllers in it
@@ -67,6 +72,7 @@ pub(crate) enum Command {
     /// Import, list and remove the container images of this machine
     Image(litek8s_node_agent::ImageCommand),
     /// List, restore and import the local-path volumes of all nodes
+    #[command(arg = client_flags::namespace("The namespace of claims; by default that of the context, and all for `list`"))]
     Volume(litek8s_storage::Command),
     /// Let laptops and phones reach pods and Services with the WireGuard app
     Peer(litek8s_peer::Command),
@@ -119,6 +125,7 @@ pub(crate) enum Command {
     /// Check servers, nodes, pods, the mesh, Services, DNS and VIPs, and show the cause and the fix of each problem
     Doctor(litek8s_doctor::Options),
     /// Show the nodes, why some do not reach each other directly, and the workloads with their pods
+    #[command(arg = client_flags::namespace("Show only the workloads and pods of this namespace"))]
     Tree(litek8s_controllers::inspect::Tree),
     /// Open a live, read-only page of the cluster in the browser
     Ui(litek8s_web::Options),
@@ -180,13 +187,22 @@ pub(crate) enum Policy {
 
 #[cfg(test)]
 mod tests {
-    use clap::CommandFactory;
-
     use super::*;
 
     #[test]
     fn the_command_line_is_consistent() {
-        Cli::command().debug_assert();
+        command().debug_assert();
+    }
+
+    #[test]
+    fn the_help_has_every_command_and_its_examples_are_understood() {
+        let help = command().render_help().to_string();
+        for inner in command().get_subcommands().filter(|inner| !inner.is_hide_set()) {
+            assert!(help.contains(&format!("\n  {} ", inner.get_name())), "{inner} is in no group");
+        }
+        for line in help::EXAMPLES.lines() {
+            command().no_binary_name(true).try_get_matches_from(line.split(' ')).expect(line);
+        }
     }
 
     #[test]

@@ -2,7 +2,9 @@
 
 mod apiserver;
 mod cli;
+mod client_flags;
 mod config;
+mod help;
 mod in_cluster_port;
 mod memory;
 mod monitoring;

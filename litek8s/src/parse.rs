@@ -2,24 +2,36 @@
 
 use std::ffi::OsString;
 
+use clap::error::ErrorKind;
 use clap::{Arg, ArgMatches, Args, Command, CommandFactory, FromArgMatches};
 use litek8s_daemon::output::Output;
 use litek8s_migrate::{Finding, Verdict};
 
 use crate::cli::Cli;
 use crate::config::{self, Effect, Resolved};
+use crate::{client_flags, help};
 
 /// Parses `arguments`. Like clap, it ends the process after a usage error or `--help`.
 pub(crate) fn cli(arguments: Vec<OsString>) -> anyhow::Result<Cli> {
-    let Resolved { arguments, file, remarks } = config::resolve(Cli::command(), arguments)?;
+    let Resolved { mut arguments, file, remarks } = config::resolve(Cli::command(), arguments)?;
     let warning = remarks.check()?;
-    let matches = list_aliases(Cli::command()).try_get_matches_from(arguments).unwrap_or_else(|error| {
+    let command = list_aliases(crate::cli::command());
+    client_flags::reorder(&command, &mut arguments);
+    let matches = command.try_get_matches_from(&arguments).unwrap_or_else(|error| {
+        if let Some(pointer) = help::pointer(&arguments).filter(|_| error.use_stderr()) {
+            if error.kind() == ErrorKind::DisplayHelpOnMissingArgumentOrSubcommand {
+                eprintln!("{error}");
+            }
+            eprintln!("litek8s: no such command: {pointer}");
+            std::process::exit(error.exit_code());
+        }
         if let Some(file) = file.filter(|_| error.use_stderr()) {
             eprintln!("litek8s: with the flags of {}:", file.display());
         }
         error.exit()
     });
     let cli = Cli::from_arg_matches(&matches).unwrap_or_else(|error| error.exit());
+    client_flags::apply(&matches)?;
     Ok(Cli { output: output(&matches), warning, ..cli })
 }
 
@@ -72,7 +84,7 @@ fn list_aliases(command: Command) -> Command {
     if section.is_empty() {
         return command;
     }
-    command.mut_args(hide).after_help(format!("Earlier names, which still work:{section}"))
+    help::with_section(command.mut_args(hide), "Earlier names, which still work", &section)
 }
 
 /// Gives `-o` to a subcommand whose type has no field for it. Its value is in [`Cli::output`].

@@ -138,6 +138,7 @@ impl ComponentOptions {
 #[command(group(clap::ArgGroup::new("server").args(["join", "kubeconfig"])))]
 pub struct DiffOptions {
     /// The name of this machine's Node
+    #[arg(value_parser = litek8s_cli::name_of("Node"))]
     pub node: String,
     /// The API server; by default the one that the agent of this machine uses, else that of KUBECONFIG, ~/.kube/config
     /// or the pod's ServiceAccount

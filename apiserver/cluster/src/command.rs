@@ -1,15 +1,14 @@
 //! `litek8s server list` and `litek8s server remove`: requests to any server, authenticated by a kubeconfig or by the
 //! token with which servers join.
 
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::time::Duration;
 
 use anyhow::{Context, bail};
 use clap::Args;
 use futures::future::BoxFuture;
 use http::Method;
-use kube::config::{KubeConfigOptions, Kubeconfig};
-use kube::{Client, Config};
+use kube::Client;
 use litek8s_daemon::join_token::TokenSource;
 pub use litek8s_daemon::output::columns;
 use litek8s_daemon::output::{Format, print_json};
@@ -21,9 +20,6 @@ use crate::api_vip::Summary;
 use crate::joining::{config, fetch_ca, unanswered};
 use crate::protocol::{MEMBERS, SERVERS_PATH};
 
-/// The administrator's kubeconfig of a server with the default data directory.
-const ADMIN_KUBECONFIG: &str = "/var/lib/litek8s/admin.kubeconfig";
-
 /// How long a request is repeated that had no effect, as during an election, and the pause in between.
 const REFUSED: (Duration, Duration) = (Duration::from_secs(30), Duration::from_secs(1));
 
@@ -31,8 +27,8 @@ const REFUSED: (Duration, Duration) = (Duration::from_secs(30), Duration::from_s
 #[derive(Debug, Clone, Args)]
 #[command(group(clap::ArgGroup::new("proof").args(TokenSource::FLAGS).requires("server")))]
 pub struct Asking {
-    /// The kubeconfig to use; by default KUBECONFIG, ~/.kube/config or /var/lib/litek8s/admin.kubeconfig.
-    #[arg(long, value_name = "FILE", conflicts_with = "server")]
+    /// The kubeconfig to use.
+    #[arg(long, value_name = "FILE", conflicts_with = "server", help = litek8s_cli::KUBECONFIG_HELP)]
     pub kubeconfig: Option<PathBuf>,
     /// A server to ask with the token from its DIR/server-token, instead of a kubeconfig.
     #[arg(long, value_name = "URL")]
@@ -127,7 +123,7 @@ impl Asking {
                 request = request.header(http::header::AUTHORIZATION, format!("Bearer {}", token.reveal()));
                 config
             }
-            None => self.kubeconfig().await?,
+            None => litek8s_cli::config(self.kubeconfig.as_deref()).await?,
         };
         let server = config.cluster_url.to_string().trim_end_matches('/').to_owned();
         let request = request.header(http::header::CONTENT_TYPE, "application/json");
@@ -149,26 +145,6 @@ impl Asking {
             Err(error) => return Err(error).with_context(|| unanswered(&server)),
         };
         serde_json::from_str(&answer).with_context(|| format!("the answer of {server}"))
-    }
-
-    async fn kubeconfig(&self) -> anyhow::Result<Config> {
-        let options = KubeConfigOptions::default();
-        let named = std::env::var_os("KUBECONFIG").is_some_and(|paths| !paths.is_empty());
-        let usual = named || std::env::home_dir().is_some_and(|home| home.join(".kube/config").exists());
-        let admin = Some(Path::new(ADMIN_KUBECONFIG)).filter(|admin| !usual && admin.exists());
-        let config = match self.kubeconfig.as_deref().or(admin) {
-            Some(path) => {
-                let read = Kubeconfig::read_from(path).with_context(|| format!("read {}", path.display()))?;
-                Config::from_custom_kubeconfig(read, &options).await
-            }
-            None => Config::from_kubeconfig(&options).await,
-        };
-        config.map_err(|error| {
-            anyhow::anyhow!(
-                "no usable kubeconfig ({error}): give --kubeconfig FILE (on a server, as root: {ADMIN_KUBECONFIG}), or \
-                 --server URL and --token-file FILE"
-            )
-        })
     }
 }
 

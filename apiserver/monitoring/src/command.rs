@@ -4,6 +4,7 @@ mod client;
 mod plot;
 mod result;
 mod table;
+mod unit;
 
 use std::io::{IsTerminal, Write};
 use std::path::PathBuf;
@@ -17,6 +18,7 @@ use crate::collector::INTERVAL;
 use client::Client;
 use plot::Terminal;
 use result::QueryResult;
+use unit::Unit;
 
 /// The most steps of a range without `--step`.
 const DEFAULT_STEPS: i64 = 240;
@@ -36,8 +38,7 @@ pub struct QueryCommand {
     /// The moment, or the end of the range, as Unix time or RFC 3339; now by default
     #[arg(long, value_name = "TIME")]
     time: Option<String>,
-    /// The kubeconfig to use; by default KUBECONFIG, ~/.kube/config or /var/lib/litek8s/admin.kubeconfig
-    #[arg(long, value_name = "FILE")]
+    #[arg(long, value_name = "FILE", help = litek8s_cli::KUBECONFIG_HELP)]
     kubeconfig: Option<PathBuf>,
     #[command(flatten)]
     output: Output,
@@ -61,12 +62,13 @@ impl QueryCommand {
             for warning in answer["warnings"].as_array().into_iter().flatten() {
                 eprintln!("warning: {}", printable(warning.as_str().unwrap_or_default()));
             }
+            let terminal = terminal(&self.query);
             let text = match QueryResult::of(&answer)? {
                 QueryResult::Scalar(value) | QueryResult::String(value) => {
                     format!("{}\n", printable(&value.1))
                 }
-                QueryResult::Vector(all) if !all.is_empty() => table::vector(&all),
-                QueryResult::Matrix(all) if !all.is_empty() => plot::render(&all, terminal()),
+                QueryResult::Vector(all) if !all.is_empty() => table::vector(&all, terminal.unit),
+                QueryResult::Matrix(all) if !all.is_empty() => plot::render(&all, terminal),
                 QueryResult::Vector(_) | QueryResult::Matrix(_) => {
                     eprintln!(
                         "No series match. `litek8s query 'count by (__name__) ({{job!=\"\"}})'` lists all metrics."
@@ -101,11 +103,13 @@ impl QueryCommand {
     }
 }
 
-fn terminal() -> Terminal {
+fn terminal(query: &str) -> Terminal {
     let stdout = std::io::stdout();
     let columns = rustix::termios::tcgetwinsize(&stdout).map_or(0, |size| usize::from(size.ws_col));
     Terminal {
         columns: if columns == 0 { 100 } else { columns.clamp(40, 200) },
+        // Scripts get plain numbers.
+        unit: Unit::of(query).filter(|_| stdout.is_terminal()),
         colour: stdout.is_terminal() && std::env::var_os("NO_COLOR").is_none_or(|value| value.is_empty()),
     }
 }

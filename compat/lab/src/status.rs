@@ -1,8 +1,7 @@
 //! The current state of a cluster: members, addresses, processes and the API.
 
-use std::fmt::Write as _;
-
 use anyhow::{Context, Result};
+use litek8s_daemon::output::columns;
 use litek8s_kernel::{Links, Netns};
 use serde::Serialize;
 
@@ -121,9 +120,7 @@ async fn addresses(topology: &Topology, member: &Member) -> Option<Vec<String>> 
 /// The status as a table.
 pub(crate) fn table(status: &Status) -> String {
     let api = if status.api_ready { "ready" } else { "not ready" };
-    let mut rows =
-        vec![["MEMBER", "PROCESS", "PID", "STATE", "SERVER", "ADDRESSES"].map(str::to_owned).to_vec()];
-    for member in &status.members {
+    let rows = status.members.iter().map(|member| {
         let (role, pid, state) = match &member.process {
             _ if !member.present => ("-", "-".to_owned(), "no namespace"),
             _ if member.powered_off => ("-", "-".to_owned(), "off"),
@@ -140,30 +137,20 @@ pub(crate) fn table(status: &Status) -> String {
         };
         let addresses = member.addresses.join(", ");
         let server = member.server.clone().unwrap_or_else(|| "-".to_owned());
-        rows.push(vec![member.name.clone(), role.to_owned(), pid, state.to_owned(), server, addresses]);
-    }
+        [member.name.clone(), role.to_owned(), pid, state.to_owned(), server, addresses]
+    });
     let mut text = format!(
         "cluster {}: API {api} on {}, kubeconfig {}\n",
         status.name, status.server, status.kubeconfig
     );
-    write_rows(&mut text, &rows);
+    text += &columns(["MEMBER", "PROCESS", "PID", "STATE", "SERVER", "ADDRESSES"], rows);
     if !status.published.is_empty() {
-        let mut rows = vec![["SERVICE", "PORT", "PUBLISHED AT"].map(str::to_owned).to_vec()];
-        rows.extend(status.published.iter().map(|published| {
-            vec![published.service.clone(), published.port.to_string(), published.address.to_string()]
-        }));
+        let rows = status
+            .published
+            .iter()
+            .map(|it| [it.service.clone(), it.port.to_string(), it.address.to_string()]);
         text.push('\n');
-        write_rows(&mut text, &rows);
+        text += &columns(["SERVICE", "PORT", "PUBLISHED AT"], rows);
     }
     text
-}
-
-fn write_rows(text: &mut String, rows: &[Vec<String>]) {
-    let width = |column: usize| rows.iter().map(|row| row[column].len()).max().unwrap_or(0);
-    let widths: Vec<usize> = (0..rows[0].len()).map(width).collect();
-    for row in rows {
-        let cells: Vec<String> =
-            row.iter().zip(&widths).map(|(cell, width)| format!("{cell:<width$}")).collect();
-        let _ = writeln!(text, "{}", cells.join("  ").trim_end());
-    }
 }

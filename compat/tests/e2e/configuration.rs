@@ -1,6 +1,9 @@
 //! What a user of k3s expects around a server: a configuration file, a folder of manifests, a merged context, reports
 //! as JSON and shell completion.
 
+#[path = "configuration/commands.rs"]
+mod commands;
+
 use std::fs;
 use std::process::Command;
 

@@ -9,15 +9,15 @@ use litek8s_policy_compiler::model::Side;
 use super::snapshot::vips::VipSnapshot;
 use super::snapshot::{Scope, Snapshot};
 use super::{explain, policy};
-use crate::connect;
-use crate::requests::Requests;
 
-/// A client for this kubeconfig; without one, for `KUBECONFIG`, `~/.kube/config` or the pod's ServiceAccount.
+/// A client for this kubeconfig; without one, for the one that [`litek8s_cli::config`] finds.
 ///
 /// # Errors
 /// When there is no usable kubeconfig.
 pub fn client(kubeconfig: Option<PathBuf>) -> BoxFuture<'static, anyhow::Result<Client>> {
-    Box::pin(async move { connect::from_kubeconfig(kubeconfig.as_deref(), &Requests::default()).await })
+    Box::pin(
+        async move { litek8s_client::transport::client(litek8s_cli::config(kubeconfig.as_deref()).await?) },
+    )
 }
 
 /// What `litek8s vip explain -o json` prints for all Services.

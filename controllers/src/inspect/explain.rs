@@ -80,6 +80,12 @@ impl Explanation {
             return found
                 .with_context(|| format!("no Service has {ip} as a VIP; `litek8s vip explain` lists all"));
         }
+        let is_namespace =
+            asked.split_once('/').is_some_and(|(word, _)| snapshot.facts.namespaces.contains_key(word));
+        let asked = match litek8s_cli::split_kind(asked) {
+            Some(("Service", rest)) if !is_namespace => rest,
+            Some(_) | None => asked,
+        };
         let (namespace, name) = asked.split_once('/').unwrap_or((namespace, asked));
         if let Some(service) = self.services.iter().find(|one| one.namespace == namespace && one.name == name)
         {
@@ -93,7 +99,8 @@ impl Explanation {
                  externalIPs, or type LoadBalancer and the loadBalancerClass netwrangler.dev/vip"
             );
         }
-        let hint = homes.first().map(|home| format!("; did you mean {home}/{name}?")).unwrap_or_default();
+        let hint = homes.first().map(|home| format!("; did you mean {home}/{name}?"));
+        let hint = hint.as_deref().unwrap_or(": see `kubectl get services -A`");
         if !snapshot.facts.namespaces.contains_key(namespace) {
             bail!("there is no Namespace {namespace}{hint}");
         }

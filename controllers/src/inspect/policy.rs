@@ -13,7 +13,6 @@ pub(super) mod tests;
 use std::net::IpAddr;
 use std::path::PathBuf;
 
-use anyhow::Context;
 use clap::Args;
 use futures::future::BoxFuture;
 use k8s_openapi::api::core::v1::Service;
@@ -23,13 +22,13 @@ use litek8s_policy_compiler::{Cluster, dns_addresses};
 
 use super::request::Failure;
 use super::snapshot::{Listed, Scope, Snapshot};
-use super::{Format, READ_FAILED, client, print};
+use super::{Format, client, print, read_failed};
 
 /// Flags of `litek8s policy explain`.
 #[derive(Debug, Clone, Args)]
 #[non_exhaustive]
 pub struct ExplainPolicy {
-    /// The client: a pod as [NAMESPACE/]NAME, node/NAME, meshpeer/NAME, or an address
+    /// The client: a pod as [NAMESPACE/]NAME, a workload such as deploy/NAME, node/NAME, meshpeer/NAME, or an address
     pub from: String,
     /// The server: the same, or a Service as svc/[NAMESPACE/]NAME
     pub to: String,
@@ -38,8 +37,8 @@ pub struct ExplainPolicy {
     /// The namespace of names without one; that of the kubeconfig by default
     #[arg(long, short, value_name = "NAME")]
     pub namespace: Option<String>,
-    /// The kubeconfig to use; KUBECONFIG, ~/.kube/config or the pod's ServiceAccount by default
-    #[arg(long, value_name = "FILE")]
+    /// The kubeconfig to use.
+    #[arg(long, value_name = "FILE", help = litek8s_cli::KUBECONFIG_HELP)]
     pub kubeconfig: Option<PathBuf>,
     /// Output format
     #[arg(long, short, value_name = "FORMAT", default_value = "text")]
@@ -55,7 +54,7 @@ pub fn explain_policy(options: ExplainPolicy) -> BoxFuture<'static, anyhow::Resu
         let port = options.port.parse()?;
         let client = client(options.kubeconfig).await?;
         let snapshot = Snapshot::read(&client, Scope::Workloads, None).await;
-        let cluster = snapshot.policy_input().context(READ_FAILED)?;
+        let cluster = snapshot.policy_input().map_err(read_failed)?;
         let (model, namespace) =
             (Model::new(&cluster), options.namespace.as_deref().unwrap_or(client.default_namespace()));
         let flows = resolve::flows(&snapshot, &model, namespace, [&options.from, &options.to], &port)?;

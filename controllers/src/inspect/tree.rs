@@ -36,6 +36,16 @@ pub(super) struct Tree {
     forbidden: Vec<String>,
 }
 
+impl Tree {
+    /// Leaves out the workloads and pods of other namespaces.
+    pub(super) fn narrow(&mut self, namespace: &str) {
+        self.namespaces.retain(|name, _| name == namespace);
+        for node in &mut self.nodes {
+            node.pods.retain(|pod| pod.name.split('/').next() == Some(namespace));
+        }
+    }
+}
+
 /// One node.
 #[derive(Debug, Serialize)]
 #[serde(rename_all = "camelCase")]

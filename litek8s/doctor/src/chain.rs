@@ -7,27 +7,10 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use anyhow::{Context, bail};
 use kube::ResourceExt;
+use litek8s_cli::{KINDS, split_kind};
 use litek8s_controllers::inspect::objects::{controller, is_client, placed_title, title, users};
 
 use crate::{Snapshot, claims, ingresses, policies, services, workloads};
-
-/// The kinds at which a chain can begin, each with kubectl's short name.
-const KINDS: [(&str, &str); 14] = [
-    ("Ingress", "ing"),
-    ("Service", "svc"),
-    ("Deployment", "deploy"),
-    ("StatefulSet", "sts"),
-    ("DaemonSet", "ds"),
-    ("CronJob", "cj"),
-    ("Job", "job"),
-    ("Pod", "po"),
-    ("PersistentVolumeClaim", "pvc"),
-    ("Node", "no"),
-    ("VipNetwork", "vipnet"),
-    ("VipGateway", "vipgw"),
-    ("BgpPeer", "vipbgp"),
-    ("MeshPeer", "peer"),
-];
 
 /// For each object, those that it depends on directly.
 #[derive(Default)]
@@ -101,18 +84,12 @@ impl Graph {
     }
 
     fn find(&self, namespace: &str, target: &str) -> anyhow::Result<String> {
-        let (word, name) = target
+        let (word, _) = target
             .split_once('/')
             .with_context(|| format!("give KIND/NAME or a URL, such as svc/{target} or http://{target}"))?;
-        let word = word.split('.').next().unwrap_or_default().to_lowercase();
-        let is_meant = |(kind, short): &(&str, &str)| {
-            word == *short || matches!(word.strip_prefix(kind.to_lowercase().as_str()), Some("" | "s" | "es"))
-        };
-        let Some((kind, _)) = KINDS.into_iter().find(is_meant) else {
-            bail!(
-                "doctor does not follow {word:?}: give one of {}",
-                KINDS.map(|(_, short)| short).join(", ")
-            );
+        let Some((kind, name)) = split_kind(target) else {
+            let known: Vec<&str> = KINDS.iter().map(|(_, short)| *short).collect();
+            bail!("doctor does not follow {word:?}: give one of {}", known.join(", "));
         };
         let titles = [format!("{kind} {name}"), format!("{kind} {namespace}/{name}")];
         titles.into_iter().find(|title| self.0.contains_key(title)).with_context(|| {

@@ -25,8 +25,8 @@ pub struct Options {
     /// The target's namespace; that of the kubeconfig by default
     #[arg(long, short, value_name = "NAME", requires = "target")]
     pub namespace: Option<String>,
-    /// The kubeconfig to use; KUBECONFIG, ~/.kube/config or the pod's ServiceAccount by default
-    #[arg(long, value_name = "FILE")]
+    /// The kubeconfig to use.
+    #[arg(long, value_name = "FILE", help = litek8s_cli::KUBECONFIG_HELP)]
     pub kubeconfig: Option<PathBuf>,
     /// The namespace of the agents' Leases; by default all namespaces are searched
     #[arg(long, value_name = "NAME")]
@@ -75,11 +75,12 @@ async fn diagnose(options: &Options) -> anyhow::Result<Report> {
     if options.local {
         return Ok(of_agent(local::ask().await));
     }
+    let names_cluster = options.kubeconfig.is_some() || litek8s_cli::Overrides::get().context.is_some();
     let client = match litek8s_controllers::inspect::client(options.kubeconfig.clone()).await {
         Ok(client) => client,
-        Err(error) if options.kubeconfig.is_some() || options.target.is_some() => return Err(error),
+        Err(error) if names_cluster || options.target.is_some() => return Err(error),
         Err(error) => match local::ask().await {
-            Ok(None) => bail!("{}, and there is {error:#}", local::NO_AGENT),
+            Ok(None) => bail!("{}, and {error:#}", local::NO_AGENT),
             asked => return Ok(of_agent(asked)),
         },
     };

@@ -45,12 +45,7 @@ pub(crate) async fn resources(client: &Client, api_version: &str) -> kube::Resul
 
 /// Each object in the first version that serves it. What cannot be listed is reported as not checked.
 pub(crate) async fn objects(kubeconfig: Option<&Path>, report: &mut Report) -> anyhow::Result<Vec<Object>> {
-    let mut config = match kubeconfig {
-        Some(file) => transport::read_kubeconfig(file).await?,
-        None => transport::infer_config()
-            .await
-            .context("no usable kubeconfig: give --kubeconfig FILE or -f PATH")?,
-    };
+    let mut config = litek8s_cli::config(kubeconfig).await?;
     // An aggregated API that is down would be retried for minutes.
     (config.default_retry, config.read_timeout) = (false, Some(REQUEST_TIMEOUT));
     let source = format!("the cluster at {}", config.cluster_url);

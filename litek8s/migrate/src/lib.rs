@@ -75,8 +75,9 @@ impl Command {
 impl Check {
     async fn run(mut self, parser: Parser, interrupt: CancellationToken) -> anyhow::Result<()> {
         let mut report = Report::default();
+        let names_cluster = self.kubeconfig.is_some() || litek8s_cli::Overrides::get().context.is_some();
         let is_bare = self.filename.is_empty()
-            && self.kubeconfig.is_none()
+            && !names_cluster
             && self.k3s_config.is_none()
             && self.k3s_unit.is_none();
         if is_bare {
@@ -90,12 +91,12 @@ impl Check {
         for path in &self.filename {
             items.extend(objects::of_files(path, &mut report)?);
         }
-        if is_bare || self.kubeconfig.is_some() {
+        if is_bare || names_cluster {
             let listing = cluster::objects(self.kubeconfig.as_deref(), &mut report);
             let listed = interrupt.run_until_cancelled(listing).await.context("interrupted")?;
-            match listed {
+            match listed.map_err(litek8s_cli::advise) {
                 // An agent's machine has settings, and no kubeconfig.
-                Err(error) if self.kubeconfig.is_none() && !report.sources.is_empty() => {
+                Err(error) if is_bare && self.kubeconfig.is_none() && !report.sources.is_empty() => {
                     report.add(Finding::new(Verdict::Unchecked, "the cluster", format!("{error:#}")));
                 }
                 listed => items.extend(listed?.into_iter().map(|object| (object, None))),

@@ -27,7 +27,7 @@ pub(crate) struct Add {
     #[arg(long, value_name = "KEY", conflicts_with = "qr")]
     public_key: Option<String>,
     /// The relay to connect to; by default one with a public address
-    #[arg(long, value_name = "NODE")]
+    #[arg(long, value_name = "NODE", value_parser = litek8s_cli::name_of("Node"))]
     relay: Option<String>,
     /// Where the device reaches the relay, if not at the address that its Node publishes
     #[arg(long, value_name = "HOST:PORT")]
@@ -89,7 +89,6 @@ impl Add {
             Err(kube::Error::Api(status)) if status.code == 404 => {
                 bail!("the cluster has no kind MeshPeer: upgrade its servers, or the chart")
             }
-            Err(kube::Error::Api(status)) => bail!("{}", status.message),
             created => created.with_context(|| format!("failed to create MeshPeer {name}")),
         }
     }

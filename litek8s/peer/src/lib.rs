@@ -21,8 +21,7 @@ use tokio_util::sync::CancellationToken;
 /// The arguments of `litek8s peer`.
 #[derive(Debug, clap::Args)]
 pub struct Command {
-    /// The kubeconfig to use; KUBECONFIG, ~/.kube/config or the pod's ServiceAccount by default
-    #[arg(long, value_name = "FILE", global = true)]
+    #[arg(long, value_name = "FILE", global = true, help = litek8s_cli::KUBECONFIG_HELP)]
     kubeconfig: Option<PathBuf>,
     #[command(subcommand)]
     action: Action,
@@ -47,19 +46,13 @@ impl Command {
     /// When a request fails, the peer is refused, its relay does not confirm in time, or after `shutdown`.
     pub fn run(self, shutdown: CancellationToken) -> BoxFuture<'static, anyhow::Result<()>> {
         Box::pin(async move {
-            let config = match &self.kubeconfig {
-                Some(file) => transport::read_kubeconfig(file).await?,
-                None => transport::infer_config()
-                    .await
-                    .context("no usable kubeconfig: give --kubeconfig FILE or set KUBECONFIG")?,
-            };
-            let client = transport::client(config)?;
+            let client = transport::client(litek8s_cli::config(self.kubeconfig.as_deref()).await?)?;
             let finished = match self.action {
                 Action::Add(add) => Some(add.run(&client, &shutdown).await),
                 Action::List(output) => shutdown.run_until_cancelled(list(&client, output.format)).await,
                 Action::Remove(remove) => shutdown.run_until_cancelled(remove.run(&client)).await,
             };
-            finished.context("interrupted")?
+            finished.context("interrupted")?.map_err(litek8s_cli::advise)
         })
     }
 }

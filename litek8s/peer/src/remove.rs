@@ -16,6 +16,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(100);
 #[derive(Debug, clap::Args)]
 pub(crate) struct Remove {
     /// The name of the device
+    #[arg(value_parser = litek8s_cli::name_of("MeshPeer"))]
     name: String,
     /// How long to wait for the relay
     #[arg(long, value_name = "SECONDS", default_value_t = 30)]
@@ -27,7 +28,8 @@ impl Remove {
         let (api, name) = (Api::<MeshPeer>::all(client.clone()), &self.name);
         let peers = api.list(&ListParams::default()).await.context("failed to list MeshPeers")?.items;
         let (named, others): (Vec<_>, Vec<_>) = peers.into_iter().partition(|peer| peer.name_any() == *name);
-        let peer = named.first().with_context(|| format!("there is no MeshPeer {name}"))?;
+        let peer =
+            named.first().with_context(|| format!("there is no MeshPeer {name}: see `litek8s peer list`"))?;
         api.delete(name, &DeleteParams::default())
             .await
             .with_context(|| format!("failed to delete MeshPeer {name}"))?;

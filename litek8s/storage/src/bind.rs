@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use anyhow::{Context, Result, bail, ensure};
-use k8s_openapi::api::core::v1::{Node, PersistentVolume, PersistentVolumeClaim};
+use k8s_openapi::api::core::v1::{Namespace, Node, PersistentVolume, PersistentVolumeClaim};
 use kube::api::{Patch, PatchParams, PostParams};
 use kube::{Api, Client, ResourceExt};
 use litek8s_client::local_volumes::UNMEASURED_PATH;
@@ -23,13 +23,13 @@ const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct Restore {
-    /// A volume of `litek8s volume list`, or NAMESPACE/NAME of its last claim
+    /// A volume of `litek8s volume list`, or its last claim as pvc/NAME or NAMESPACE/NAME
     volume: String,
     /// The claim that gets it, instead of its last one
-    #[arg(long, value_name = "NAMESPACE/NAME", value_parser = Claim::parse)]
+    #[arg(long, value_name = "[NAMESPACE/]NAME", value_parser = Claim::parse)]
     claim: Option<Claim>,
     /// Its node, if several have it
-    #[arg(long, value_name = "NAME")]
+    #[arg(long, value_name = "NAME", value_parser = litek8s_cli::name_of("Node"))]
     node: Option<String>,
 }
 
@@ -38,10 +38,10 @@ pub(crate) struct Import {
     /// The absolute path of the directory on its node
     directory: PathBuf,
     /// The node that has the directory
-    #[arg(long, value_name = "NAME")]
+    #[arg(long, value_name = "NAME", value_parser = litek8s_cli::name_of("Node"))]
     node: String,
     /// The claim that gets it
-    #[arg(long, value_name = "NAMESPACE/NAME", value_parser = Claim::parse)]
+    #[arg(long, value_name = "[NAMESPACE/]NAME", value_parser = Claim::parse)]
     claim: Claim,
 }
 
@@ -58,7 +58,15 @@ impl std::fmt::Display for Claim {
 }
 
 impl Restore {
-    pub(crate) async fn run(self, client: &Client) -> Result<()> {
+    pub(crate) async fn run(mut self, client: &Client) -> Result<()> {
+        if self.volume.contains('/')
+            && let Ok(claim) = Claim::parse(&self.volume)
+        {
+            self.volume = claim.resolve(client).await?.to_string();
+        }
+        if let Some(claim) = &mut self.claim {
+            *claim = claim.resolve(client).await?;
+        }
         let all = inventory::read(client, UNMEASURED_PATH).await?;
         let volume = self.choose(&all)?;
         let last = || Claim::parse(volume.claim.as_deref()?).ok();
@@ -113,6 +121,7 @@ impl Import {
             directory.to_str().is_some_and(local_path::is_absolute) && directory.parent().is_some(),
             "{directory:?} must be an absolute path below /, without .."
         );
+        let claim = claim.resolve(client).await?;
         let all = inventory::read(client, UNMEASURED_PATH).await?;
         let overlaps = |volume: &&Volume| {
             volume
@@ -146,8 +155,23 @@ impl Claim {
             Some((namespace, name)) if is_name(namespace) && is_name(name) => {
                 Ok(Self { namespace: namespace.to_owned(), name: name.to_owned() })
             }
-            Some(_) | None => Err("expected NAMESPACE/NAME, as in default/data".to_owned()),
+            None if is_name(text) => Ok(Self { namespace: String::new(), name: text.to_owned() }),
+            Some(_) | None => Err("expected NAME, pvc/NAME or NAMESPACE/NAME, as in default/data".to_owned()),
         }
+    }
+
+    /// Gives `NAME` and `pvc/NAME` the client's namespace, unless there is a namespace `pvc`.
+    pub(crate) async fn resolve(&self, client: &Client) -> Result<Self> {
+        let is_kind =
+            matches!(litek8s_cli::split_kind(&self.to_string()), Some(("PersistentVolumeClaim", _)))
+                && Api::<Namespace>::all(client.clone()).get_opt(&self.namespace).await?.is_none();
+        let namespace = if is_kind || self.namespace.is_empty() {
+            client.default_namespace()
+        } else {
+            self.namespace.as_str()
+        };
+        ensure!(is_name(namespace), "there is no namespace {namespace:?}: see `kubectl get namespaces`");
+        Ok(Self { namespace: namespace.to_owned(), name: self.name.clone() })
     }
 
     /// Fails if the claim has, or is going to get, another volume than `own`.

@@ -9,7 +9,6 @@ mod transfer;
 
 use std::path::PathBuf;
 
-use anyhow::Context;
 use futures::future::BoxFuture;
 use litek8s_client::transport;
 use litek8s_daemon::output::Output;
@@ -17,8 +16,7 @@ use litek8s_daemon::output::Output;
 /// The arguments of `litek8s volume`.
 #[derive(Debug, clap::Args)]
 pub struct Command {
-    /// The kubeconfig to use; KUBECONFIG, ~/.kube/config or the pod's ServiceAccount by default
-    #[arg(long, value_name = "FILE", global = true)]
+    #[arg(long, value_name = "FILE", global = true, help = litek8s_cli::KUBECONFIG_HELP)]
     kubeconfig: Option<PathBuf>,
     #[command(subcommand)]
     action: Action,
@@ -44,21 +42,17 @@ impl Command {
     /// When a request fails, or the volume or the claim is in use.
     pub fn run(self) -> BoxFuture<'static, anyhow::Result<()>> {
         Box::pin(async move {
-            let mut config = match &self.kubeconfig {
-                Some(file) => transport::read_kubeconfig(file).await?,
-                None => transport::infer_config()
-                    .await
-                    .context("no usable kubeconfig: give --kubeconfig FILE or set KUBECONFIG")?,
-            };
+            let mut config = litek8s_cli::config(self.kubeconfig.as_deref()).await?;
             // It would repeat for minutes what a stopped agent or a disruption budget refuses.
             config.default_retry = false;
             let client = transport::client(config)?;
-            match self.action {
+            let finished = match self.action {
                 Action::List(output) => list::print(&client, output.format).await,
                 Action::Restore(restore) => restore.run(&client).await,
                 Action::Import(import) => import.run(&client).await,
                 Action::Move(transfer) => transfer.run(&client).await,
-            }
+            };
+            finished.map_err(litek8s_cli::advise)
         })
     }
 }

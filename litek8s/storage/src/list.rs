@@ -18,8 +18,14 @@ enum Row {
 
 pub(crate) async fn print(client: &Client, format: Format) -> anyhow::Result<()> {
     let (own, others) = tokio::try_join!(inventory::read(client, local_volumes::PATH), other::read(client))?;
-    let volumes: Vec<Row> =
+    let mut volumes: Vec<Row> =
         own.into_iter().map(Row::LocalPath).chain(others.into_iter().map(Row::Other)).collect();
+    if let Some(namespace) = litek8s_cli::Overrides::get().namespace {
+        volumes.retain(|row| {
+            let (Row::LocalPath(Volume { claim, .. }) | Row::Other(Other { claim, .. })) = row;
+            claim.as_ref().is_some_and(|claim| claim.starts_with(&format!("{namespace}/")))
+        });
+    }
     let head = ["CLAIM", "NODE", "STATUS", "DATA", "USED", "FREE", "VOLUME", "FOLDER"];
     let printed = match format {
         Format::Json => print_json(&volumes),

@@ -29,10 +29,10 @@ const CLEANUP_INTERVAL: Duration = Duration::from_millis(50);
 #[derive(Debug, clap::Args)]
 pub(crate) struct Move {
     /// The claim whose volume moves
-    #[arg(value_name = "NAMESPACE/NAME", value_parser = Claim::parse)]
+    #[arg(value_name = "[NAMESPACE/]NAME", value_parser = Claim::parse)]
     claim: Claim,
     /// The node that gets it
-    #[arg(long, value_name = "NODE", required_unless_present = "cancel")]
+    #[arg(long, value_name = "NODE", value_parser = litek8s_cli::name_of("Node"), required_unless_present = "cancel")]
     to: Option<String>,
     /// The folder on that node, instead of the one that a new volume would get
     #[arg(long, value_name = "DIR")]
@@ -46,7 +46,8 @@ pub(crate) struct Move {
 }
 
 impl Move {
-    pub(crate) async fn run(self, client: &Client) -> Result<()> {
+    pub(crate) async fn run(mut self, client: &Client) -> Result<()> {
+        self.claim = self.claim.resolve(client).await?;
         let (claim, mut volume) = (&self.claim, Volume::of_claim(client, &self.claim).await?);
         match (self.to.as_deref().filter(|_| !self.cancel), volume.target()) {
             (None, None) => {}

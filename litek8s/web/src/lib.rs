@@ -35,8 +35,8 @@ use guard::Secret;
 #[derive(Debug, Clone, Args)]
 #[non_exhaustive]
 pub struct Options {
-    /// The kubeconfig to use; KUBECONFIG or ~/.kube/config by default
-    #[arg(long, value_name = "FILE")]
+    /// The kubeconfig to use.
+    #[arg(long, value_name = "FILE", help = litek8s_cli::KUBECONFIG_HELP)]
     pub kubeconfig: Option<PathBuf>,
     /// The context of the kubeconfig; its current one by default
     #[arg(long, value_name = "NAME")]

@@ -1,5 +1,6 @@
 //! `litek8s vip diff`: prints what an agent would change on this machine now. It changes nothing.
 
+use std::collections::BTreeSet;
 use std::net::IpAddr;
 use std::sync::Arc;
 
@@ -7,7 +8,7 @@ use anyhow::{Context, bail, ensure};
 use futures::future::BoxFuture;
 use k8s_openapi::api::core::v1::Node;
 use kube::Client;
-use litek8s_client::{Object, Selector};
+use litek8s_client::{Object, Selector, Source, transport};
 use litek8s_crds::VipPlacement;
 use litek8s_daemon::output::{Format, print_json};
 use litek8s_kernel::{Kernel, Netns, TableWriter};
@@ -35,7 +36,7 @@ pub fn diff(options: DiffOptions) -> BoxFuture<'static, anyhow::Result<()>> {
 /// As [`diff`].
 pub fn diff_as(options: DiffOptions, format: Format) -> BoxFuture<'static, anyhow::Result<()>> {
     Box::pin(async move {
-        let report = compare(options).await?;
+        let report = compare(options).await.map_err(litek8s_cli::advise)?;
         match format {
             Format::Text => report.print(),
             Format::Json => print_json(&report)?,
@@ -87,8 +88,20 @@ impl Report {
     }
 }
 
+/// A client, and the addresses of the servers.
+async fn connect(options: &DiffOptions) -> anyhow::Result<(Client, BTreeSet<IpAddr>)> {
+    let source = options.source()?;
+    if matches!(source, Source::Joined(_)) && litek8s_cli::Overrides::get().context.is_none() {
+        return source.client().await;
+    }
+    let config = litek8s_cli::config(options.kubeconfig.as_deref()).await?;
+    let host = config.cluster_url.host().unwrap_or_default().trim_matches(['[', ']']).to_owned();
+    let found = tokio::net::lookup_host((host, 0)).await.into_iter().flatten();
+    Ok((transport::client(config)?, found.map(|server| server.ip()).collect()))
+}
+
 async fn compare(options: DiffOptions) -> anyhow::Result<Report> {
-    let (client, servers) = options.source()?.client().await?;
+    let (client, servers) = connect(&options).await?;
     let kernel = Kernel::open(Netns::current()?).context("the kernel cannot be used (root is needed)")?;
     let mut observed = kernel.observe().await.context("read the kernel")?;
     Ledger::open(&options.state_dir).sort_out(&mut observed);
@@ -123,7 +136,9 @@ async fn compare(options: DiffOptions) -> anyhow::Result<Report> {
 /// Reads the node's objects, after checking that this machine is that node.
 async fn read(client: &Client, name: &str, observed: &Observed) -> anyhow::Result<Index> {
     let nodes: Vec<Seen> = all::<Node>(client).await?.iter().map(Seen::of).collect();
-    let Some(node) = nodes.iter().find(|node| node.name == name) else { bail!("there is no Node {name}") };
+    let Some(node) = nodes.iter().find(|node| node.name == name) else {
+        bail!("there is no Node {name}: see `kubectl get nodes`")
+    };
     let own = &node.addresses;
     let here = |address: &IpAddr| {
         let mut all = observed.interfaces.values().flat_map(|interface| &interface.foreign);

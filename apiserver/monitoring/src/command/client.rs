@@ -3,17 +3,16 @@
 use std::path::Path;
 use std::time::Duration;
 
-use anyhow::{Context, anyhow, bail};
+use anyhow::{Context, bail};
 use http::{Request, StatusCode};
 use kube::client::Body;
+use litek8s_cli::{advise, failure};
 use litek8s_client::transport;
 use serde_json::Value;
 
 use super::printable;
 use crate::API_PATH;
 
-/// The administrator's kubeconfig of a server with the default data directory.
-const ADMIN_KUBECONFIG: &str = "/var/lib/litek8s/admin.kubeconfig";
 /// Longer than a server works on a query.
 const TIMEOUT: Duration = Duration::from_secs(60);
 
@@ -24,15 +23,7 @@ pub(super) struct Client {
 
 impl Client {
     pub(super) async fn new(kubeconfig: Option<&Path>) -> anyhow::Result<Self> {
-        let named = std::env::var_os("KUBECONFIG").is_some_and(|paths| !paths.is_empty());
-        let usual = named || std::env::home_dir().is_some_and(|home| home.join(".kube/config").exists());
-        let admin = Some(Path::new(ADMIN_KUBECONFIG)).filter(|admin| !usual && admin.exists());
-        let mut config = match kubeconfig.or(admin) {
-            Some(file) => transport::read_kubeconfig(file).await?,
-            None => transport::infer_config().await.map_err(|error| {
-                anyhow!("no usable kubeconfig: give --kubeconfig FILE or set KUBECONFIG ({error})")
-            })?,
-        };
+        let mut config = litek8s_cli::config(kubeconfig).await?;
         // A query that took too long would take too long again.
         config.default_retry = false;
         config.read_timeout = Some(TIMEOUT);
@@ -50,9 +41,11 @@ impl Client {
             Ok::<_, kube::Error>((head.status, body.collect_bytes().await?))
         };
         let answer = tokio::time::timeout(TIMEOUT, exchange).await;
-        let answer =
-            answer.map_err(|_| anyhow!("{} did not answer within {} s", self.server, TIMEOUT.as_secs()))?;
-        let (code, body) = answer.with_context(|| format!("failed to reach {}", self.server))?;
+        let answer = answer.map_err(|_| {
+            failure(None, format!("{} did not answer within {} s", self.server, TIMEOUT.as_secs()))
+        })?;
+        let (code, body) =
+            answer.with_context(|| format!("failed to reach {}", self.server)).map_err(advise)?;
         interpret(code, serde_json::from_slice(&body).unwrap_or_default(), &self.server)
     }
 }
@@ -70,7 +63,7 @@ fn interpret(code: StatusCode, answer: Value, server: &str) -> anyhow::Result<Va
         }
         404 if message.contains("--monitoring") => bail!("{message}"),
         404 => bail!("{server} has no query API: it is not a litek8s server, or one of an earlier release"),
-        _ => bail!("{server} answered {code}: {message}"),
+        other => Err(failure(Some(other), format!("{server} answered {code}: {message}"))),
     }
 }
 

@@ -2,6 +2,7 @@
 
 use super::result::{Point, Series};
 use super::table::{self, number};
+use super::unit::Unit;
 
 const ROWS: usize = 13;
 /// The colour of each line that is drawn, and its mark where there are no colours.
@@ -13,6 +14,7 @@ const DOTS: [[u8; 4]; 2] = [[0x01, 0x02, 0x04, 0x40], [0x08, 0x10, 0x20, 0x80]];
 pub(super) struct Terminal {
     pub(super) columns: usize,
     pub(super) colour: bool,
+    pub(super) unit: Option<Unit>,
 }
 
 /// The least and the greatest of some numbers; NaN if there are none.
@@ -90,10 +92,10 @@ pub(super) fn render(all: &[Series], terminal: Terminal) -> String {
         (false, _) if drawn.len() == 1 => dots.to_string(),
         (false, (_, mark)) => mark.to_string(),
     };
-    let mut text = chart(drawn, terminal.columns, &paint);
+    let mut text = chart(drawn, terminal, &paint);
     let rows = table::rows(&ranked, &["MIN", "MAX", "LAST"], |series| {
         let last = series.values.last().map_or(f64::NAN, Point::value);
-        [extent(series).0, extent(series).1, last].map(number).into()
+        [extent(series).0, extent(series).1, last].map(|value| number(value, terminal.unit)).into()
     });
     for (at, row) in rows.iter().enumerate() {
         let mark = if (1..=drawn.len()).contains(&at) { paint(at - 1, '●') } else { " ".to_owned() };
@@ -106,7 +108,11 @@ pub(super) fn render(all: &[Series], terminal: Terminal) -> String {
 }
 
 /// The lines with their axes; nothing if no value is finite.
-fn chart(drawn: &[&Series], columns: usize, paint: &dyn Fn(usize, char) -> String) -> String {
+fn chart(
+    drawn: &[&Series],
+    Terminal { columns, unit, .. }: Terminal,
+    paint: &dyn Fn(usize, char) -> String,
+) -> String {
     let points = || drawn.iter().flat_map(|series| &series.values);
     let times = Extent::of(points().map(|point| point.0));
     let values = match Extent::of(points().map(Point::value).filter(|value| value.is_finite())) {
@@ -115,7 +121,7 @@ fn chart(drawn: &[&Series], columns: usize, paint: &dyn Fn(usize, char) -> Strin
         Extent(0.0, _) => Extent(0.0, 1.0),
         Extent(only, _) => Extent(only.min(0.0), only.max(0.0)),
     };
-    let tick = |row: usize| number(values.at(1.0 - row as f64 / (ROWS - 1) as f64));
+    let tick = |row: usize| number(values.at(1.0 - row as f64 / (ROWS - 1) as f64), unit);
     let ticks: Vec<String> =
         (0..ROWS).map(|row| if row.is_multiple_of(3) { tick(row) } else { String::new() }).collect();
     let margin = ticks.iter().map(String::len).max().unwrap_or_default();
@@ -149,7 +155,7 @@ fn clock(seconds: f64) -> String {
 mod tests {
     use super::*;
 
-    const PLAIN: Terminal = Terminal { columns: 40, colour: false };
+    const PLAIN: Terminal = Terminal { columns: 40, colour: false, unit: None };
 
     fn series(pod: &str, points: impl IntoIterator<Item = (u32, f64)>) -> Series {
         let values = points.into_iter().map(|(time, value)| Point(time.into(), value.to_string())).collect();

@@ -6,10 +6,12 @@ use litek8s_promql::{NAME, format_value};
 
 use super::printable;
 use super::result::Series;
+use super::unit::Unit;
 
 /// The table of an instant vector.
-pub(super) fn vector(all: &[Series]) -> String {
-    let value = |series: &Series| vec![number(series.value.as_ref().map_or(f64::NAN, |point| point.value()))];
+pub(super) fn vector(all: &[Series], unit: Option<Unit>) -> String {
+    let value =
+        |series: &Series| vec![number(series.value.as_ref().map_or(f64::NAN, |point| point.value()), unit)];
     rows(&all.iter().collect::<Vec<_>>(), &["VALUE"], value).into_iter().map(|row| row + "\n").collect()
 }
 
@@ -43,8 +45,11 @@ pub(super) fn rows(
     cells.iter().map(|row| row.iter().enumerate().map(padded).collect::<Vec<_>>().join("   ")).collect()
 }
 
-/// A value with six significant digits, and with all that are before the point.
-pub(super) fn number(value: f64) -> String {
+/// A value in its unit, or else with six significant digits, and with all that are before the point.
+pub(super) fn number(value: f64, unit: Option<Unit>) -> String {
+    if let Some(unit) = unit.filter(|_| value.is_finite()) {
+        return unit.describe(value);
+    }
     let rounded =
         if value.abs() >= 1e5 { value.round() } else { format!("{value:.5e}").parse().unwrap_or(value) };
     let is_extreme = rounded.is_finite() && rounded != 0.0 && !(1e-6..1e16).contains(&rounded.abs());
@@ -69,12 +74,15 @@ mod tests {
             "x        n1     a\\u{1b}[2J\\n   0.123457",
             "x        n2     -                  +Inf",
         ];
-        assert_eq!(vector(&all).lines().collect::<Vec<_>>(), expected);
+        assert_eq!(vector(&all, None).lines().collect::<Vec<_>>(), expected);
     }
 
     #[test]
     fn numbers_are_short() {
         let all = [0.0, 0.1 + 0.2, -1234.56789, 123_456_789.4, 1e-9, 1e300, f64::NAN];
-        assert_eq!(all.map(number), ["0", "0.3", "-1234.57", "123456789", "1.000e-9", "1.000e300", "NaN"]);
+        assert_eq!(
+            all.map(|value| number(value, None)),
+            ["0", "0.3", "-1234.57", "123456789", "1.000e-9", "1.000e300", "NaN"]
+        );
     }
 }

@@ -11,7 +11,7 @@ use litek8s_policy_compiler::{named_ports, node_addresses, pod_addresses};
 use super::flow::{Flow, of_family};
 use super::frontend::Frontend;
 use super::port::WantedPort;
-use crate::inspect::objects::key;
+use crate::inspect::objects::{controller, is_pod_ready, key};
 use crate::inspect::snapshot::Snapshot;
 
 enum Target<'a> {
@@ -57,43 +57,73 @@ fn target<'a>(snapshot: &'a Snapshot, default_namespace: &str, text: &str) -> Re
     if let Ok(address) = text.parse::<IpAddr>() {
         return Ok(Target::Addresses(vec![address.to_canonical()]));
     }
-    let (kind, rest) = match text.split_once('/') {
-        Some((kind @ ("pod" | "svc" | "service" | "node" | "meshpeer"), rest)) => (kind, rest),
-        _ => ("pod", text),
-    };
-    if kind == "meshpeer" {
+    // `jobs/web` is a pod if the namespace `jobs` has it.
+    let is_pod = text.split_once('/').is_some_and(|(word, name)| {
+        !matches!(word, "pod" | "svc" | "service" | "node") && snapshot.pods.named(word, name).is_some()
+    });
+    let (kind, rest) = litek8s_cli::split_kind(text).filter(|_| !is_pod).unwrap_or(("Pod", text));
+    if kind == "MeshPeer" {
         snapshot.mesh_peers.complete()?;
-        let peer =
-            snapshot.mesh_peers.named("", rest).with_context(|| format!("there is no MeshPeer {rest:?}"))?;
+        let peer = snapshot
+            .mesh_peers
+            .named("", rest)
+            .with_context(|| format!("there is no MeshPeer {rest:?}: see `litek8s peer list`"))?;
         ensure!(
             peer.addresses().next().is_some(),
             "MeshPeer {rest} has no address; `litek8s doctor` says why"
         );
         return Ok(Target::Addresses(peer.addresses().collect()));
     }
-    if kind == "node" {
+    if kind == "Node" {
         let node = snapshot.nodes.named("", rest);
         return Ok(Target::Addresses(node_addresses(
-            node.with_context(|| format!("there is no Node {rest:?}"))?,
+            node.with_context(|| format!("there is no Node {rest:?}: see `kubectl get nodes`"))?,
         )));
     }
     let (namespace, short) = rest.split_once('/').unwrap_or((default_namespace, rest));
     let exists = snapshot.namespaces.named("", namespace).is_some();
-    ensure!(exists, "there is no namespace {namespace:?}, so no {text:?}");
+    ensure!(exists, "there is no namespace {namespace:?}, so no {text:?}: see `kubectl get namespaces`");
     let full = format!("{namespace}/{short}");
     let service = snapshot.services.named(namespace, short);
-    if kind != "pod" {
-        return service.map(Target::Service).with_context(|| format!("there is no Service {full}"));
+    if kind == "Service" {
+        return service
+            .map(Target::Service)
+            .with_context(|| format!("there is no Service {full}: see `kubectl get services -A`"));
+    }
+    if kind != "Pod" {
+        let pod = pod_of(snapshot, namespace, kind, short).with_context(|| {
+            format!("no running pod belongs to a {kind} {full}: see `litek8s tree -n {namespace}`")
+        })?;
+        return Ok(Target::Pod(pod, pod_addresses(pod)));
     }
     let Some(pod) = snapshot.pods.named(namespace, short) else {
-        let hint =
-            if service.is_some() { format!("; for the Service write svc/{full}") } else { String::new() };
+        let hint = if service.is_some() {
+            format!("; for the Service write svc/{full}")
+        } else {
+            ": see `kubectl get pods -A`".to_owned()
+        };
         bail!("there is no pod {full}{hint}")
     };
     ensure!(!litek8s_podspec::is_terminal(pod), "pod {full} has finished, and has no address any more");
     let addresses = pod_addresses(pod);
     ensure!(!addresses.is_empty(), "pod {full} has no address yet");
     Ok(Target::Pod(pod, addresses))
+}
+
+/// One pod that stands for a workload, as with `kubectl exec`: a ready one if there is any.
+fn pod_of<'a>(snapshot: &'a Snapshot, namespace: &str, kind: &str, name: &str) -> Option<&'a Pod> {
+    let belongs = |pod: &&Pod| {
+        let owner = controller(&pod.metadata);
+        let next = owner.and_then(|owner| match owner.kind.as_str() {
+            "ReplicaSet" => controller(&snapshot.replica_sets.named(namespace, &owner.name)?.metadata),
+            "Job" => controller(&snapshot.jobs.named(namespace, &owner.name)?.metadata),
+            _ => None,
+        });
+        owner.into_iter().chain(next).any(|owner| owner.kind == kind && owner.name == name)
+    };
+    let pods = snapshot.pods.in_namespace(namespace).filter(belongs);
+    pods.filter(|pod| !litek8s_podspec::is_terminal(pod) && !pod_addresses(pod).is_empty())
+        .min_by_key(|pod| (pod.metadata.deletion_timestamp.is_some(), !is_pod_ready(pod)))
 }
 
 fn port_of(pod: Option<&Pod>, wanted: &WantedPort) -> Result<Option<Port>> {

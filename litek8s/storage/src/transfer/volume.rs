@@ -23,7 +23,10 @@ pub(super) struct Volume {
 impl Volume {
     pub(super) async fn of_claim(client: &Client, key: &Claim) -> Result<Self> {
         let claims = Api::<PersistentVolumeClaim>::namespaced(client.clone(), &key.namespace);
-        let claim = claims.get_opt(&key.name).await?.with_context(|| format!("there is no claim {key}"))?;
+        let claim = claims
+            .get_opt(&key.name)
+            .await?
+            .with_context(|| format!("there is no claim {key}: see `litek8s volume list`"))?;
         ensure!(
             claim.owner_references().iter().all(|owner| owner.kind != "Pod"),
             "{key} is deleted with its pod"

@@ -9,7 +9,7 @@ use std::time::{Duration, Instant, SystemTime};
 
 use anyhow::{Context, bail};
 use k8s_openapi::jiff::Timestamp;
-use litek8s_daemon::output::describe_size;
+use litek8s_daemon::output::{columns, describe_size};
 use litek8s_image::{ImageSummary, ImportOptions, Limits, Progress, Reference, Removal, Store, StoreError};
 use serde::Serialize;
 use tokio_util::sync::CancellationToken;
@@ -208,12 +208,7 @@ fn table(images: &[ImageSummary]) -> String {
         rows.extend(names.into_iter().map(|name| [name, id, &size, source, &used].map(str::to_owned)));
     }
     rows.sort();
-    rows.insert(0, ["NAME", "ID", "SIZE", "SOURCE", "LAST USED"].map(str::to_owned));
-    let width = rows.iter().map(|[name, ..]| name.len()).max().unwrap_or(0);
-    let line = |[name, id, size, source, used]: [String; 5]| {
-        format!("{name:width$}   {id:ID_DIGITS$}   {size:>10}   {source:8}   {used}\n")
-    };
-    rows.into_iter().map(line).collect()
+    columns(["NAME", "ID", "SIZE", "SOURCE", "LAST USED"], rows.into_iter())
 }
 
 fn json(images: &[ImageSummary]) -> serde_json::Result<String> {

@@ -1,0 +1,77 @@
+//! All client commands choose a cluster and name objects as kubectl does, and fail with one line that says what to do.
+
+use std::path::Path;
+use std::process::Command;
+
+use anyhow::{Context, Result, ensure};
+use litek8s_compat::{Cluster, Kubectl, eventually, litek8s};
+
+/// Per line: the context, the command or `*` for all of [`COMMANDS`], `ok`, `error` or `report`, and a part of the
+/// output; ` or ` separates alternatives, and `!` negates.
+const CASES: &str = include_str!("commands.txt");
+const COMMANDS: &str = "tree, query up, policy explain a b 80, vip explain, vip doctor, vip drain a --dry-run, vip diff a, \
+    server list, server remove a, token list, token create, token delete abcdef, token rotate, certificate check, \
+    certificate rotate, certificate revoke a, certificate rotate-ca, secrets-encrypt status, secrets-encrypt enable, \
+    secrets-encrypt rotate, volume list, volume restore a, volume import /a --node a --claim a, volume move a --to a, \
+    peer list, peer add a, peer remove a";
+
+fn check(kubeconfig: &Path, [context, line, outcome, wanted]: [&str; 4]) -> Result<()> {
+    let mut command = Command::new(litek8s()?);
+    command.args(line.split(' ')).env("KUBECONFIG", kubeconfig).env_remove("KUBERNETES_SERVICE_HOST");
+    let output = command.args((context != "-").then(|| format!("--context={context}"))).output()?;
+    let text = String::from_utf8(output.stdout)? + &String::from_utf8(output.stderr)?;
+    let holds = |part: &str| part.strip_prefix('!').map_or(text.contains(part), |part| !text.contains(part));
+    ensure!(
+        output.status.success() == (outcome == "ok")
+            && (outcome != "error" || text.lines().count() == 1)
+            && wanted.split(" or ").any(holds),
+        "{line}, in the context {context}: {text}"
+    );
+    Ok(())
+}
+
+#[tokio::test]
+async fn every_command_takes_a_context_and_says_what_to_do() -> Result<()> {
+    let cluster = Cluster::up("commands", 1).await?;
+    let kubeconfig = cluster.lab.kubeconfig().with_file_name("contexts.yaml");
+    std::fs::copy(cluster.lab.kubeconfig(), &kubeconfig)?;
+    let kubectl = Kubectl::new(&kubeconfig)?;
+    let run = |line: &str| kubectl.ok(&line.split_whitespace().collect::<Vec<_>>());
+    run("create namespace shop")?;
+    run("create serviceaccount guest")?;
+    run("create deployment web -n shop --image=none")?;
+    run("expose deployment web -n shop --port=80")?;
+    let pod = eventually("a pod", || run("get pods -n shop -o jsonpath={.items[0].metadata.name}"))?;
+    let status = r#"{"status":{"podIP":"10.42.0.9","podIPs":[{"ip":"10.42.0.9"}]}}"#;
+    run(&format!("patch pod {pod} -n shop --subresource=status -p {status}"))?;
+
+    // Bound and not listening, so connections are refused.
+    let closed = tokio::net::TcpSocket::new_v4()?;
+    closed.bind("127.0.0.1:0".parse()?)?;
+    let name = run("config view -o jsonpath={.clusters[0].name}")?;
+    for edit in [
+        format!("set-credentials guest --token={}", run("create token guest")?),
+        "set-credentials refused --token=wrong".to_owned(),
+        format!("set-cluster down --insecure-skip-tls-verify --server=https://{}", closed.local_addr()?),
+        format!("set-context guest --user=guest --cluster={name}"),
+        format!("set-context refused --user=refused --cluster={name}"),
+        "set-context down --user=refused --cluster=down".to_owned(),
+        format!("rename-context {} admin", run("config current-context")?),
+        "unset current-context".to_owned(),
+    ] {
+        run(&format!("config {edit}"))?;
+    }
+
+    let mut failures = Vec::new();
+    for case in CASES.lines().filter(|line| !line.is_empty()) {
+        let fields: Vec<&str> = case.split(" | ").collect();
+        let [context, lines, outcome, wanted] = <[&str; 4]>::try_from(fields).ok().context(case)?;
+        for line in lines.replace('*', COMMANDS).split(", ") {
+            failures.extend(
+                check(&kubeconfig, [context, line, outcome, wanted]).err().map(|error| error.to_string()),
+            );
+        }
+    }
+    ensure!(failures.is_empty(), "{}", failures.join("\n"));
+    cluster.passed()
+}

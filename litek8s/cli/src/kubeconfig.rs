@@ -1,0 +1,141 @@
+//! Chooses the kubeconfig, its context and the namespace.
+
+use std::path::{Path, PathBuf};
+use std::sync::OnceLock;
+
+use anyhow::{Context, Result, anyhow, bail};
+use kube::Config;
+use kube::config::{Kubeconfig, KubeconfigError};
+use litek8s_client::transport;
+
+/// The help of `--kubeconfig`.
+pub const KUBECONFIG_HELP: &str = "The kubeconfig; by default KUBECONFIG, ~/.kube/config, that of this machine's server, or the pod's ServiceAccount";
+/// The administrator's kubeconfig after `litek8s install`, and that of a server with the default data directory.
+const OF_SERVER: [&str; 2] = ["/etc/litek8s/kubeconfig.yaml", "/var/lib/litek8s/admin.kubeconfig"];
+
+static OVERRIDES: OnceLock<Overrides> = OnceLock::new();
+
+/// `--context` and `--namespace`. Like `KUBECONFIG` they hold for the whole process, so no part of a command can ask
+/// another cluster than the rest.
+#[derive(Debug, Clone, Default)]
+#[non_exhaustive]
+pub struct Overrides {
+    /// Instead of the current context.
+    pub context: Option<String>,
+    /// Instead of the context's namespace.
+    pub namespace: Option<String>,
+}
+
+impl Overrides {
+    /// Those of this process.
+    pub fn get() -> Self {
+        OVERRIDES.get().cloned().unwrap_or_default()
+    }
+
+    /// Sets them for this process.
+    ///
+    /// # Errors
+    /// When they were set before.
+    pub fn set(context: Option<String>, namespace: Option<String>) -> Result<()> {
+        OVERRIDES.set(Self { context, namespace }).ok().context("a context was chosen before")
+    }
+}
+
+/// How to reach the cluster of `file`, or else that of the first place in [`KUBECONFIG_HELP`].
+///
+/// # Errors
+/// When there is no usable kubeconfig, or it lacks the context.
+pub async fn config(file: Option<&Path>) -> Result<Config> {
+    Ok(named_config(file, None).await?.1)
+}
+
+/// Like [`config`], with the name of the context. A given `context` precedes the [`Overrides`].
+///
+/// # Errors
+/// As [`config`].
+pub async fn named_config(file: Option<&Path>, context: Option<&str>) -> Result<(String, Config)> {
+    let overrides = Overrides::get();
+    let context = context.or(overrides.context.as_deref());
+    let mut found = file.map_or_else(find, read)?;
+    let (name, mut config) = if file.is_none() && found.contexts.is_empty() {
+        let of_pod = if context.is_none() { Config::incluster().ok() } else { None };
+        let Some(config) = of_pod else {
+            bail!(
+                "there is no usable kubeconfig: give --kubeconfig FILE or set KUBECONFIG; a server has {}, for root",
+                OF_SERVER[0]
+            )
+        };
+        ("in-cluster".to_owned(), config)
+    } else {
+        let name = choose_context(&found, context)?;
+        found.current_context = Some(name.clone());
+        let config = transport::from_kubeconfig(found).await.map_err(|error| {
+            anyhow!("the context {name:?} is unusable ({error}): see `kubectl config view`")
+        })?;
+        (name, config)
+    };
+    if let Some(namespace) = overrides.namespace {
+        config.default_namespace = namespace;
+    }
+    Ok((name, config))
+}
+
+/// Empty if there is none. Whoever sets `KUBECONFIG` means that cluster, and never gets this machine's instead.
+fn find() -> Result<Kubeconfig> {
+    let may_exist = |path: &PathBuf| path.try_exists().unwrap_or(true);
+    if let Some(paths) = std::env::var_os("KUBECONFIG").filter(|paths| !paths.is_empty()) {
+        return std::env::split_paths(&paths)
+            .filter(may_exist)
+            .try_fold(Kubeconfig::default(), |all, path| {
+                all.merge(read(&path)?).context("the files of KUBECONFIG do not merge")
+            });
+    }
+    let own = std::env::home_dir().map(|home| home.join(".kube/config"));
+    for path in
+        own.into_iter().chain(OF_SERVER.map(PathBuf::from)).filter(|path| path.symlink_metadata().is_ok())
+    {
+        let file = read(&path)?;
+        if !file.contexts.is_empty() {
+            return Ok(file);
+        }
+    }
+    Ok(Kubeconfig::default())
+}
+
+fn read(path: &Path) -> Result<Kubeconfig> {
+    Kubeconfig::read_from(path).map_err(|error| {
+        let path = path.display();
+        let KubeconfigError::ReadConfig(cause, _) = error else {
+            // The parser's message quotes the file, which has keys.
+            return anyhow!("{path} is no valid kubeconfig: see `kubectl config view --kubeconfig {path}`");
+        };
+        let sudo = if cause.kind() == std::io::ErrorKind::PermissionDenied { "use sudo, or " } else { "" };
+        anyhow!("{path} cannot be read: {cause}; {sudo}give another --kubeconfig")
+    })
+}
+
+fn choose_context(file: &Kubeconfig, wanted: Option<&str>) -> Result<String> {
+    let names: Vec<&str> = file.contexts.iter().map(|context| context.name.as_str()).collect();
+    match wanted.or(file.current_context.as_deref()).filter(|name| !name.is_empty()) {
+        Some(name) if names.contains(&name) => Ok(name.to_owned()),
+        _ if names.is_empty() => bail!("the kubeconfig has no contexts; give another --kubeconfig"),
+        Some(name) => bail!("the kubeconfig has no context {name:?}; give --context with one of {names:?}"),
+        None => bail!("the kubeconfig has no current context; give --context with one of {names:?}"),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_context_that_does_not_exist_is_refused_with_those_that_do() {
+        let mut file = Kubeconfig::from_yaml("current-context: a\ncontexts: [{name: a}, {name: b}]").unwrap();
+        assert_eq!(choose_context(&file, None).unwrap(), "a");
+        assert_eq!(choose_context(&file, Some("b")).unwrap(), "b");
+        let error = choose_context(&file, Some("c")).unwrap_err().to_string();
+        assert_eq!(error, r#"the kubeconfig has no context "c"; give --context with one of ["a", "b"]"#);
+        file.current_context = None;
+        assert!(choose_context(&file, None).unwrap_err().to_string().contains("no current context"));
+    }
+}

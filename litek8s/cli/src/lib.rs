@@ -1,0 +1,9 @@
+//! What all client commands share: the choice of a cluster, kubectl's `KIND/NAME`, and advice after a failed request.
+
+mod advice;
+mod kinds;
+mod kubeconfig;
+
+pub use advice::{advise, failure};
+pub use kinds::{KINDS, name_of, split_kind};
+pub use kubeconfig::{KUBECONFIG_HELP, Overrides, config, named_config};
