@@ -161,7 +161,11 @@ impl VipDiagnosis {
     fn objects(&mut self, snapshot: &VipSnapshot) {
         let decision = snapshot.decide();
         let config = "VipConfig default";
+        let only_gateways = !snapshot.objects.gateways.is_empty()
+            && snapshot.objects.networks.is_empty()
+            && snapshot.facts.services.is_empty();
         match &decision.config {
+            None if only_gateways => {}
             None => self.find(true, config, "NoConfig", "there is none, so no VIP is placed: create it"),
             Some(report) if !report.verdict.good => {
                 self.find(true, config, &report.verdict.reason, &report.verdict.message);

@@ -226,18 +226,15 @@ impl<'a> Frontend<'a> {
             );
         }
         if flow.dropped.is_none() && server.node().as_ref() != Some(&name) {
-            let has_tunnel = |node: Option<&Node>| {
-                let report = node.and_then(TunnelReport::of);
-                report.is_some_and(|report| {
-                    report.problem.is_none() && !report.addresses.contains(&flow.received.source)
-                })
-            };
+            let tunnel = |node: &Node| TunnelReport::of(node).filter(|report| report.problem.is_none());
             let why = if !client_address::is_requested(self.service) && !self.keeps_own_node() {
                 Some(format!(
                     "to keep the client's, annotate the Service {ANNOTATION_PRESERVE}=true or set externalTrafficPolicy: Local"
                 ))
             } else {
-                let is_kept = has_tunnel(Some(entry)) && has_tunnel(node_of(server));
+                let is_kept = tunnel(entry)
+                    .and(node_of(server).and_then(tunnel))
+                    .is_some_and(|far| !far.addresses.contains(&flow.received.source));
                 (!is_kept).then(|| "no tunnel carries this client's address there".to_owned())
             };
             if let Some(why) = why {
