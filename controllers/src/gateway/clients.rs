@@ -62,7 +62,7 @@ impl Details {
         } else if self.on_nodes(gateway).any(|(_, clients)| clients.beside_kubelet) {
             let message = format!(
                 "{holds}, from their first packet. On a new or rebooted node, a kubelet can start a pod before the \
-                 agent, unless an init container waits for the DNS name vipgateway"
+                 agent knows its address, unless an init container waits for the DNS name vipgateway"
             );
             Verdict::new(true, "AfterAgentStart", message)
         } else {

@@ -94,25 +94,29 @@ impl Dataplane {
         failures
     }
 
-    /// A new client's translated UDP flows are refused, and would be for as long as it sends. Other entries stay: the
-    /// next packet from outside would begin a connection to which the client may reply.
+    /// The translated UDP flows of a new or former client are refused, and would be for as long as it sends. Other entries
+    /// stay: the next packet from outside would begin a connection to which the client may reply.
     async fn delete_older_flows(&mut self, plan: &Plan<'_>) -> anyhow::Result<()> {
         let mut all = BTreeSet::new();
         for placed in &plan.gateways {
             all.extend(placed.clients.iter().map(|client| (*client, placed.gateway.destination)));
         }
         let new: Vec<(IpAddr, IpNet)> = all.difference(&self.reviewed).copied().collect();
-        if !new.is_empty() {
+        let former: Vec<(IpAddr, IpNet)> = self.reviewed.difference(&all).copied().collect();
+        if all != self.reviewed {
             let (conntrack, cluster, namespace) =
                 (self.conntrack.clone(), plan.cluster.clone(), Netns::current()?);
             let review = move |flow: &Connection| {
                 let server = flow.server.ip();
-                let is_refused = match contains(&cluster, server) {
-                    true => flow.destination.port() == DNS_PORT,
-                    false => flow.source_translated && flow.mark & ruleset::THROUGH == 0,
-                };
-                let is_new = || new.iter().any(|(client, to)| *client == flow.client && to.contains(&server));
-                if flow.protocol != TCP && is_refused && is_new() { Review::Delete } else { Review::Keep }
+                let (is_refused, clients) =
+                    match (flow.mark & ruleset::THROUGH != 0, contains(&cluster, server)) {
+                        (true, _) => (true, &former),
+                        (false, true) => (flow.destination.port() == DNS_PORT, &new),
+                        (false, false) => (flow.source_translated, &new),
+                    };
+                let is_theirs =
+                    || clients.iter().any(|(client, to)| *client == flow.client && to.contains(&server));
+                if flow.protocol != TCP && is_refused && is_theirs() { Review::Delete } else { Review::Keep }
             };
             spawn_blocking(move || conntrack.review(&namespace, review)).await??;
         }
@@ -159,7 +163,18 @@ pub(super) fn exists() -> bool {
 
 /// The table goes last, because it filters the link's port.
 pub(super) async fn remove() -> anyhow::Result<()> {
-    let namespace = Netns::current()?;
+    let (namespace, was_used) = (Netns::current()?, exists());
     PolicyRouting::open(&namespace, PROTOCOL, LINK)?.sync(&Routing::default()).await?;
-    Ok(spawn_blocking(move || TableWriter::open(&namespace, ruleset::TABLE)?.remove()).await??)
+    spawn_blocking(move || {
+        TableWriter::open(&namespace, ruleset::TABLE)?.remove()?;
+        if was_used {
+            // These would keep their translations, and never be answered.
+            Conntrack::default().review(&namespace, |flow| {
+                let is_relayed = flow.server == relay_address(Family::of(flow.client));
+                if is_relayed || flow.mark & ruleset::THROUGH != 0 { Review::Delete } else { Review::Keep }
+            })?;
+        }
+        anyhow::Ok(())
+    })
+    .await?
 }

@@ -15,6 +15,8 @@ use crate::client_gateways::{ClientGateway, ClientGateways};
 /// The VXLAN link, and its UDP port.
 pub(super) const LINK: &str = "litek8s-gw";
 pub(super) const PORT: u16 = 8474;
+/// No unprivileged process can send from these, and NAT never chooses them.
+pub(super) const SOURCE_PORTS: (u16, u16) = (512, 599);
 pub(super) const DNS_PORT: u16 = 53;
 /// The bit of a packet's mark that keeps it away from the gateways, as a reply has to be.
 pub(super) const EXEMPT: u32 = 0x1000;
@@ -83,6 +85,8 @@ pub(super) struct Plan<'a> {
     /// An address in these networks may be a client's, unless it is `identified`.
     pub(super) unidentified: Vec<IpNet>,
     pub(super) identified: BTreeSet<IpAddr>,
+    /// Whether the network plugin ignores `podCIDRs`. The pods of other nodes are unidentified then.
+    pub(super) has_own_pools: bool,
 }
 
 /// An address of this node that stands for a route table, from the reserved 240.0.0.0/4 or the retired fec0::/10. No
@@ -137,8 +141,17 @@ impl<'a> Plan<'a> {
             known.cluster_networks.iter().copied().filter(|_| host.beside_kubelet && !host.in_mesh);
         let (cluster, identified) =
             (merged(of_nodes.chain(configured)), pods.iter().map(|pod| pod.0).collect());
-        let mut plan =
-            Self { host, known, local, observed, gateways: Vec::new(), cluster, unidentified, identified };
+        let mut plan = Self {
+            host,
+            known,
+            local,
+            observed,
+            gateways: Vec::new(),
+            cluster,
+            unidentified,
+            identified,
+            has_own_pools,
+        };
         for gateway in &known.gateways {
             let selected = pods.iter().filter(|(_, pod)| gateway.spec.is_client(&pod.namespace, &pod.labels));
             let mut clients: BTreeSet<IpAddr> = selected.map(|(address, _)| *address).collect();

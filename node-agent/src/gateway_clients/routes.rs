@@ -16,7 +16,7 @@ use ipnet::IpNet;
 use litek8s_kernel::{PolicyAction, PolicyRoute, PolicyRule, Routing, Vxlan};
 use litek8s_plan::{FALLBACK_METRIC, Family, RouteKey};
 
-use super::plan::{EXEMPT, Exit, LINK, NO_GATEWAY, PORT, Plan, own_address};
+use super::plan::{EXEMPT, Exit, LINK, NO_GATEWAY, PORT, Plan, SOURCE_PORTS, own_address};
 
 const CLOSED_TABLE: u32 = 0x4c39_0000;
 const REPLIES_TABLE: u32 = 0x4c39_0001;
@@ -36,6 +36,7 @@ pub(super) fn routing(plan: &Plan<'_>) -> Routing {
     // A node without IPv6 takes no such route.
     let families: BTreeSet<Family> = addresses.map(Family::of).collect();
     let mut vxlan = Vxlan::new(PORT, MTU);
+    vxlan.source_ports = Some(SOURCE_PORTS);
     for &family in &families {
         vxlan.addresses.insert(own_address(family, NO_GATEWAY));
         add_table(&mut routing, plan, CLOSED_TABLE, family.everywhere(), PolicyRoute::Discard);

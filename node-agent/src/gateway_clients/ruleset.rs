@@ -1,6 +1,7 @@
 //! The nftables table of a plan. It tells a client's replies from the connections that it opens, and refuses each
 //! packet of those that would leave by another interface than its gateway's. Pure.
 
+mod dns;
 mod part;
 
 use std::net::Ipv6Addr;
@@ -14,7 +15,7 @@ use litek8s_nft::{
 };
 use litek8s_plan::mesh;
 
-use super::plan::{DNS_PORT, EXEMPT, Exit, LINK, PORT, Plan, relay_address};
+use super::plan::{EXEMPT, Exit, LINK, PORT, Plan, SOURCE_PORTS};
 use part::{Part, named};
 
 pub(super) const TABLE: &str = "litek8s-gateways";
@@ -91,6 +92,8 @@ impl Part<'_> {
     fn tunnel(&mut self) {
         let vxlan = |more: &[Match]| [&[Match::protocol(UDP), Match::destination_port(PORT)], more].concat();
         self.add("input", vxlan(&[!self.source("nodes")]), [DROP]);
+        let is_from_link = Match::is(Selector::SourcePort, Datum::Ports(SOURCE_PORTS.0, SOURCE_PORTS.1));
+        self.add("input", vxlan(&[!is_from_link]), [DROP]);
         self.add("forward", vxlan(&[self.destination("nodes"), !self.source("nodes")]), [DROP]);
         for chain in ["input", "forward", "output"] {
             self.add(chain, vxlan(&[self.destination("nodes"), is_translated()]), [DROP]);
@@ -150,38 +153,6 @@ impl Part<'_> {
         // A translation to the same address keeps the pod network from masquerading.
         let to = Nat::AddressMap(family, vec![Selector::Source(family)], named("sources", family));
         self.add("snat", [is_through()], [Statement::Snat { to, fully_random: false }]);
-    }
-
-    /// Any other DNS server in the cluster, or on a node, would forward past the gateway.
-    fn dns(&mut self) {
-        let (family, relay) = (self.family, relay_address(self.family));
-        for protocol in [UDP, TCP] {
-            let query = |more: &[Match]| {
-                [&[Match::protocol(protocol), Match::destination_port(DNS_PORT)], more].concat()
-            };
-            for service in self.plan.relayed().into_iter().filter(|service| Family::of(*service) == family) {
-                self.add("dnat", query(&[Match::destination(service)]), [self.goto("relay")]);
-            }
-            self.add("input", query(&[self.source("confined")]), [self.goto("refuse")]);
-            let inside = [self.source("confined"), self.destination("cluster"), !Match::output(DNS_DEVICE)];
-            self.add("guard", query(&inside), [self.goto("refuse")]);
-            // A Service may lead to another port.
-            let translated = Match::is(Selector::OriginalDestinationPort, Datum::port(DNS_PORT));
-            let opened = self.member(Selector::OriginalSource(family), "confined");
-            self.add(
-                "guard",
-                [Match::protocol(protocol), translated, opened].into_iter().chain(inside),
-                [self.goto("refuse")],
-            );
-            for senders in [vec![self.source("confined")], self.is_unidentified()] {
-                self.add(
-                    "relay",
-                    [Match::protocol(protocol)].into_iter().chain(senders),
-                    [Statement::Dnat(Nat::Socket(relay))],
-                );
-            }
-        }
-        self.add("input", [Match::destination(relay.ip()), !is_translated()], [DROP]);
     }
 
     fn guard(&mut self) {

@@ -70,7 +70,7 @@ async fn selected_pods_use_their_vpn_or_nothing() -> Result<()> {
     older_connections_end(&cluster, &other).context("a pod that is selected later")?;
 
     cluster.kubectl.ok(&["delete", "vipgateways", "--all"])?;
-    await_source(&other, FAR, "192.0.2.1")?;
+    await_source(&network_of(&cluster, &NODE_1, "blue-1")?, FAR, "192.0.2.1")?;
     within(START_TIMEOUT, "everything to be removed", || {
         let all = cluster.run(
             &NODE_1,
@@ -251,13 +251,20 @@ fn older_connections_end(cluster: &Cluster, pod: &Netns) -> Result<()> {
     far_udp.set_read_timeout(Some(Duration::from_secs(1)))?;
     udp.set_read_timeout(Some(Duration::from_secs(1)))?;
     udp.recv(&mut [0])?;
-    within(START_TIMEOUT, "the UDP flow to continue through the gateway", || {
-        udp.send_to(b"4", SERVER)?;
-        let (_, source) = far_udp.recv_from(&mut [0])?;
-        assert_eq!(source.ip().to_string(), BLUE);
-        far_udp.send_to(b"5", source)?;
-        Ok(udp.recv(&mut [0]).map(drop)?)
-    })
+    let await_flow = |allowed: &[&str]| {
+        within(START_TIMEOUT, "the UDP flow to continue", || {
+            udp.send_to(b"4", SERVER)?;
+            let (_, peer) = far_udp.recv_from(&mut [0])?;
+            let source = peer.ip().to_string();
+            assert!(allowed.contains(&source.as_str()), "a datagram from {source}");
+            ensure!(source == allowed[0], "it is still from {source}");
+            far_udp.send_to(b"5", peer)?;
+            Ok(udp.recv(&mut [0]).map(drop)?)
+        })
+    };
+    await_flow(&[BLUE])?;
+    cluster.kubectl.ok(&["label", "pod", "web-node-1", "egress-"])?;
+    await_flow(&["192.0.2.1", BLUE]).context("after its release")
 }
 
 fn expect_output(cluster: &Cluster, arguments: &str, wanted: &str) -> Result<()> {
