@@ -14,7 +14,6 @@ use std::time::SystemTime;
 use jiff::Timestamp;
 use litek8s_cluster::features::{self, NODE_KEYS};
 use litek8s_cluster::live::{Live, mesh_addresses};
-use litek8s_cluster::peers::Path;
 use litek8s_machinery::status::Status;
 use litek8s_raft::Replica;
 use litek8s_store::{GroupResource, Object, Outcome, Rejection, View};
@@ -176,9 +175,8 @@ pub(crate) fn is_of_other_server(
     let is_its_own =
         served.chain(member.address.parse()).any(|address| address.ip().to_canonical() == source);
     // The private address of a server in another site belongs to another machine in this one.
-    let path = servers.peers().and_then(|peers| peers.paths().remove(&member.id));
-    let is_elsewhere = match path {
-        Some(path) => path != Path::Direct,
+    let is_elsewhere = match servers.peers().and_then(|peers| peers.dials(member.id)) {
+        Some(dials) => !dials,
         None => name != servers.own().name && mesh_addresses(&replica.view()).contains_key(name),
     };
     !((is_its_own && !is_elsewhere) || (name == servers.own().name && is_local(source)))
