@@ -40,7 +40,7 @@ const NODE_PORT_PRIORITY: i32 = -90;
 /// The priorities of the chains in which Services translate destinations, at the hooks prerouting and output.
 pub const DNAT_PRIORITIES: [i32; 2] = [ADDRESS_PRIORITY, NODE_PORT_PRIORITY];
 /// After the SNAT to a VIP (90), before the masquerading of pods that leave the cluster (110).
-pub(super) const SNAT_PRIORITY: i32 = 100;
+const SNAT_PRIORITY: i32 = 100;
 
 /// The lookups that a new connection meets, in order.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]

@@ -2,13 +2,15 @@
 
 use litek8s_nft::{Chain, Family, Field, Hook, Match, Rule, Selector, Set, Statement, Table, Test};
 
-use super::layout::{SNAT_PRIORITY, name, to_host_pod};
+use super::layout::{name, to_host_pod};
 use crate::frontend::{Address, Preserved};
 use crate::tunnel::{LINK, PRESERVE};
 
 const ADDRESSES: &str = "preserved-services";
 const NODE_PORTS: &str = "preserved-node-ports";
 const OWN_NODE_PORTS: &str = "preserved-own-node-ports";
+/// Before all source NAT, after which no further chain of type `nat` runs.
+const UNMARK_PRIORITY: i32 = 70;
 
 /// The name of the set that has a frontend.
 pub(super) fn set(clients: Preserved, address: Address) -> String {
@@ -46,11 +48,12 @@ pub(super) fn add_to(skeleton: &mut Table, family: Family) {
         ("prerouting-node-ports", to_port(NODE_PORTS)),
         ("output-node-ports", to_port(NODE_PORTS)),
         ("output-node-ports", to_port(OWN_NODE_PORTS)),
-        ("postrouting", Rule::new([Test::Family(family).into(), !Match::output(LINK)], mark(0))),
     ];
-    skeleton
-        .chains
-        .insert("input".to_owned(), Chain::nat(Hook::Input, SNAT_PRIORITY, [Rule::new([], mark(0))]));
+    let elsewhere = Rule::new([!Match::output(LINK)], mark(0));
+    skeleton.chains.extend([
+        ("preserved-input".to_owned(), Chain::nat(Hook::Input, UNMARK_PRIORITY, [Rule::new([], mark(0))])),
+        ("preserved-postrouting".to_owned(), Chain::nat(Hook::Postrouting, UNMARK_PRIORITY, [elsewhere])),
+    ]);
     for (chain, rule) in rules {
         skeleton.chains.entry(chain.to_owned()).or_default().rules.insert(0, rule);
     }
