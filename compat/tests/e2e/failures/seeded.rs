@@ -41,6 +41,8 @@ const SEED: u64 = 1598;
 const MIN_EPISODES: usize = 2;
 /// The time limit for clients to be served. `bench/` measures how long it takes.
 const SETTLE_TIMEOUT: Duration = Duration::from_secs(90);
+/// After this time, the log names the clients that were served last.
+const SLOW: Duration = Duration::from_secs(10);
 
 #[test]
 fn applications_answer_under_overlapping_faults() -> Result<()> {
@@ -123,12 +125,15 @@ async fn take(
         Step::ReplaceWriters(node) => injector.replace_writers(node)?,
         Step::Pause(duration) => tokio::time::sleep(*duration).await,
         Step::Settle => {
-            let begun = Instant::now();
+            let (begun, mut slowest) = (Instant::now(), String::new());
             let served = within(SETTLE_TIMEOUT, "the clients", || match monitor.no_violation() {
-                Ok(()) => monitor.checker().settle().map(Ok),
+                Ok(()) => monitor.checker().settle().map(Ok).inspect_err(|error| slowest = error.to_string()),
                 Err(violation) => Ok(Err(violation)),
             })??;
             println!("{now:.3} {served} clients have to be served, and are after {:.1?}", begun.elapsed());
+            if begun.elapsed() > SLOW {
+                println!("until then {slowest}");
+            }
             // The model expects these nodes to remember the endpoints that they have just used.
             let online = monitor.checker().model.nodes_with_api();
             online.iter().try_for_each(|node| super::await_checkpoint(cluster, node))?;
