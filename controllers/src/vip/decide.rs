@@ -137,7 +137,7 @@ fn outages(
 /// Assigns the lowest free index of its Service to each new place. The index is part of the VipAddress's name.
 fn number(facts: &Facts, tables: &mut [Table<'_>]) {
     let foreign = changes::foreign_names(facts);
-    let mut by_service: BTreeMap<&VipService, (BTreeSet<u32>, Vec<(bool, &mut Place)>)> = BTreeMap::new();
+    let mut by_service: BTreeMap<&VipService, (BTreeSet<u32>, Vec<_>)> = BTreeMap::new();
     for table in tables {
         let service = &table.fact.key;
         for seat in &mut table.seats {

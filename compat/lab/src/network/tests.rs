@@ -136,6 +136,7 @@ fn down_removes_the_copied_kubeconfig_only_while_it_is_ours() {
             agent_programs: Default::default(),
             lossy_disks: false,
             sites: false,
+            api_vip: Default::default(),
             off: Default::default(),
             proxy: None,
             publisher: None,

@@ -72,12 +72,7 @@ fn run(name: &str, sites: Sites, duration: Duration) -> Result<()> {
     // On a busy machine the load balancer may give a server up, and end the requests to it.
     let deploy = || applications::deploy(&cluster, sites, &laptop, shared.path());
     let mut probes = within(SETTLE_TIMEOUT * 3, "the applications", deploy)?;
-    probes.extend(features::deploy(&Deployed {
-        cluster: &cluster,
-        sites,
-        laptop: &laptop,
-        runtime: &runtime,
-    })?);
+    probes.extend(features::deploy(&Deployed { cluster: &cluster, laptop: &laptop, runtime: &runtime })?);
     for app in applications::WRITERS {
         eventually("the first write", || Ok(shared.path().join(app).metadata()?))?;
     }

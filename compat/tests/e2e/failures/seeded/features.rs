@@ -1,26 +1,15 @@
 //! The optional features that run beside the applications. Each starts its objects and counterparts, and adds clients.
 
-// The API's VIP.
 #[path = "features/api_vip.rs"]
 pub(super) mod api_vip;
-
-// BGP.
 #[path = "features/bgp.rs"]
 mod bgp;
-
-// Clients' addresses.
 #[path = "features/client_address.rs"]
 mod client_address;
-
-// Gateways as default routes.
 #[path = "features/default_route.rs"]
 mod default_route;
-
-// Peers.
 #[path = "features/peers.rs"]
 mod peers;
-
-// Shared addresses.
 #[path = "features/sharing.rs"]
 mod sharing;
 
@@ -29,7 +18,7 @@ use litek8s_compat::Cluster;
 use litek8s_lab::Member;
 
 use super::applications::Probe;
-use super::model::{Model, Replica, Sites};
+use super::model::{Model, Replica};
 use super::monitor::Monitor;
 
 /// A client with its own way to an application. It owns the processes that it needs, and never uses the API to find
@@ -48,7 +37,6 @@ pub(super) trait FeatureClient: std::fmt::Debug + Sync {
 /// A cluster whose applications run.
 pub(super) struct Deployed<'a> {
     pub(super) cluster: &'a Cluster,
-    pub(super) sites: Sites,
     /// A machine in the first home.
     pub(super) laptop: &'a Member,
     pub(super) runtime: &'a tokio::runtime::Runtime,
@@ -57,23 +45,11 @@ pub(super) struct Deployed<'a> {
 /// Starts all features, before the first fault.
 pub(super) fn deploy(deployed: &Deployed<'_>) -> Result<Vec<Probe>> {
     let mut probes = Vec::new();
-    // The API's VIP.
     probes.extend(api_vip::deploy(deployed)?);
-
-    // BGP.
     probes.extend(bgp::deploy(deployed)?);
-
-    // Clients' addresses.
     probes.extend(client_address::deploy(deployed)?);
-
-    // Gateways as default routes.
     probes.extend(default_route::deploy(deployed)?);
-
-    // Peers.
     probes.extend(peers::deploy(deployed)?);
-
-    // Shared addresses.
     probes.extend(sharing::deploy(deployed)?);
-
     Ok(probes)
 }
