@@ -8,7 +8,7 @@ use litek8s_crds::{VipService, WantedMove};
 
 use super::address_status::StatusChanges;
 use super::allocate::{Allocator, later};
-use super::board::{Place, Table, Totals, Why};
+use super::board::{Table, Totals, Why};
 use super::changes::{self, Changes};
 use super::claims::Claims;
 use super::config;

@@ -83,7 +83,7 @@ pub(crate) fn give<'a>(facts: &'a Facts, details: &Details, memory: &Memory) -> 
                 let holders = holders.get(ip).map(Vec::as_slice).unwrap_or_default();
                 let is_own = !kept.contains(ip) && (holders.is_empty() || holders.contains(&&service.key));
                 cidr::family(*ip) == family
-                    && (is_own || users.let_stay(service, *ip, holders))
+                    && (is_own || users.let_stay(service, *ip, &networks, holders))
                     && is_of(facts, details, &networks, service, *ip)
             };
             if let Some(ip) = before.iter().copied().find(stays) {
@@ -102,7 +102,8 @@ pub(crate) fn give<'a>(facts: &'a Facts, details: &Details, memory: &Memory) -> 
             let found = match had.iter().find(|ip| cidr::family(**ip) == family) {
                 Some(ip) => Ok(*ip),
                 None => pools(facts, details, &networks, service, family).and_then(|pools| {
-                    let ip = users.shareable(service, &pools).map_or_else(|| taken.next(&pools), Ok)?;
+                    let ip =
+                        users.shareable(service, &pools, &holders).map_or_else(|| taken.next(&pools), Ok)?;
                     users.add(ip, service);
                     Ok(ip)
                 }),

@@ -240,7 +240,8 @@ fn service(table: &Table<'_>, groups: &[&Table<'_>], allocator: &Allocator<'_>) 
     let details = allocator.details.services.get(&table.fact.uid);
     // Addresses from a pool stay in the status even when they are not placed: the next controller reads from there that
     // the Service has them. So does one that moves, because proxies forward only the addresses in the status.
-    let given = table.fact.unnamed.is_some();
+    // An annotation is ignored only while the status has the address from before it was read.
+    let given = table.fact.unnamed.is_some() || details.is_some_and(|details| details.ignored.is_some());
     let placed: Vec<IpAddr> = seats()
         .filter(|seat| !matches!(seat.outcome, Err(Refusal::HeldByService(_))))
         .filter(|seat| given || (seat.node().is_some() && seat.before.is_some()))

@@ -9,7 +9,7 @@ use litek8s_crds::VipService;
 use crate::vip::claims::eligible;
 use crate::vip::facts::{Facts, ServiceFact};
 use crate::vip::networks::{Network, Networks};
-use crate::vip::sharing::Sharing;
+use crate::vip::sharing::{Conflict, Sharing};
 
 pub(super) struct Users<'a> {
     sharing: &'a Sharing,
@@ -43,23 +43,53 @@ impl<'a> Users<'a> {
         key.is_some() && self.of(ip).any(|user| self.sharing.key(user) == key)
     }
 
-    /// Whether a Service keeps an address that others have too: while they have its key. `holders` are the Services that
-    /// its VipAddresses name. One that merely asks for the address has no say.
-    pub(super) fn let_stay(&self, service: &ServiceFact, ip: IpAddr, holders: &[&VipService]) -> bool {
-        let key = self.sharing.key(service);
+    /// Whether a Service keeps an address that others have too: while key and namespace allow it. `holders` are the
+    /// Services that its VipAddresses name. One that merely asks for the address has no say.
+    pub(super) fn let_stay(
+        &self,
+        service: &ServiceFact,
+        ip: IpAddr,
+        networks: &Networks<'_>,
+        holders: &[&VipService],
+    ) -> bool {
+        let network = networks.name_of(ip).unwrap_or_default();
         let present = self.of(ip).filter(|user| user.unnamed.is_some() || holders.contains(&&user.key));
         let to_come = holders.iter().filter_map(|holder| self.unnamed.get(*holder).copied());
-        key.is_some() && present.chain(to_come).all(|user| self.sharing.key(user) == key)
+        self.sharing.key(service).is_some()
+            && present.chain(to_come).all(|user| {
+                !matches!(
+                    self.sharing.conflict(service, user, network),
+                    Some(Conflict::Key | Conflict::Namespace)
+                )
+            })
     }
 
-    /// The lowest address of these pools that a Service can share with all of its users.
-    pub(super) fn shareable(&self, service: &ServiceFact, pools: &[&Network<'_>]) -> Option<IpAddr> {
+    /// The lowest address of these pools that a Service can share with all who have it. While nobody has it, those who
+    /// ask for it count, and must be of its namespace: the Service would come before them.
+    pub(super) fn shareable(
+        &self,
+        service: &ServiceFact,
+        pools: &[&Network<'_>],
+        holders: &BTreeMap<IpAddr, Vec<&VipService>>,
+    ) -> Option<IpAddr> {
         self.sharing.key(service)?;
         pools.iter().find_map(|network| {
             let mut used = network.pool.iter().flat_map(|&(first, last)| self.by_address.range(first..=last));
             let fits =
                 |user: &&ServiceFact| self.sharing.conflict(service, user, &network.fact.name).is_none();
-            used.find(|(_, users)| users.iter().all(fits)).map(|(ip, _)| *ip)
+            used.find_map(|(&ip, users)| {
+                let has_it = |user: &&ServiceFact| {
+                    user.unnamed.is_some()
+                        || self.sharing.is_incumbent(user, ip)
+                        || holders.get(&ip).is_some_and(|holders| holders.contains(&&user.key))
+                };
+                let is_shareable = if users.iter().any(has_it) {
+                    users.iter().all(|user| !has_it(user) || fits(user))
+                } else {
+                    users.iter().all(|user| fits(user) && user.key.namespace == service.key.namespace)
+                };
+                is_shareable.then_some(ip)
+            })
         })
     }
 }

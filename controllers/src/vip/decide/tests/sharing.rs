@@ -305,3 +305,41 @@ fn the_annotations_of_a_service_with_another_load_balancer_are_not_read() {
     let address = &world.objects.addresses[0];
     assert!(address.spec.virtual_cidr == "203.0.113.20/24" && !address.is_shareable());
 }
+
+#[test]
+fn a_stranger_who_asks_for_an_address_keeps_no_sharer_from_it() {
+    let mut world = World::new();
+    world.add("udp", json!({KEY: "secret"}), port(53), &["a"]).settle();
+    world.add("stranger", json!({IPS: "203.0.113.100"}), port(80), &["a"]).settle();
+    world.add("tcp", json!({KEY: "secret"}), port(54), &["a"]);
+    assert_eq!(world.settle(), "udp=.100 stranger= tcp=.100 udp-1@a");
+}
+
+#[test]
+fn a_stranger_shares_only_a_held_address_and_only_while_the_network_allows_it() {
+    for (pods, shared) in [(&["a"][..], "stranger=.100"), (&[], "stranger=.101")] {
+        let mut world = World::new();
+        Arc::make_mut(&mut world.objects.networks[0]).spec.share_across_namespaces = true;
+        world.add("web", json!({KEY: "secret", IPS: "203.0.113.100"}), port(80), pods).settle();
+        let placed = world.add("stranger", json!({KEY: "secret"}), port(81), &["a"]).settle();
+        assert!(placed.contains(shared), "{placed}");
+        Arc::make_mut(&mut world.objects.networks[0]).spec.share_across_namespaces = false;
+        let placed = world.settle();
+        assert!(placed.contains("stranger=.101"), "{placed}");
+    }
+}
+
+#[test]
+fn an_address_from_before_an_upgrade_outlasts_a_time_without_pods() {
+    let mut world = World::new();
+    let spec = json!({"ports": [{"port": 80}], "loadBalancerIP": "203.0.113.20"});
+    let before = world.add("web", json!({}), spec.clone(), &["a"]).settle();
+    let balancer = serde_json::from_value(json!({"ingress": [{"ip": "203.0.113.20"}]})).unwrap();
+    world.service("web").status.as_mut().unwrap().load_balancer = balancer;
+    world.edit("web", named(), spec).settle();
+    let slices = std::mem::take(&mut world.objects.slices);
+    (world.objects.addresses, world.memory) = Default::default();
+    world.settle();
+    world.objects.slices = slices;
+    assert_eq!(world.settle(), before);
+}
