@@ -2,7 +2,6 @@
 
 use std::time::{Duration, Instant};
 
-use ipnet::IpNet;
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Node;
 use litek8s_client::Selector;
@@ -61,7 +60,7 @@ impl Controller for MeshController {
         let facts = gather::facts(&nodes);
         let started = Instant::now();
         let peers = self.peers.all();
-        let reserved: Vec<IpNet> = peers.iter().flat_map(|peer| peer.addresses()).map(IpNet::from).collect();
+        let reserved = peers::reserved(&peers, &nodes);
         let (allocation, decision) =
             (self.allocator.allocate(&nodes, &self.pod_networks, &reserved), decide(&facts));
         self.metrics.decided(&decision, allocation.lacking, started.elapsed());

@@ -9,6 +9,7 @@ mod relays;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use ipnet::IpNet;
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Node;
 use kube::ResourceExt;
@@ -25,6 +26,16 @@ pub(super) struct Admission {
     /// The peers of each relay that has any.
     pub(super) by_relay: BTreeMap<String, ExternalPeers>,
     pub(super) statuses: Vec<(Arc<MeshPeer>, MeshPeerStatus)>,
+}
+
+/// The addresses that no Node may get. The relays know them before the MeshPeers are listed.
+pub(super) fn reserved(peers: &[Arc<MeshPeer>], nodes: &[Arc<Node>]) -> Vec<IpNet> {
+    let lists = nodes.iter().filter_map(|node| {
+        node.annotations().get(names::ANNOTATION_WIREGUARD_EXTERNAL_PEERS)?.parse::<ExternalPeers>().ok()
+    });
+    let listed = lists.flat_map(|list| list.by_name.into_values()).flat_map(|peer| peer.addresses);
+    let assigned = peers.iter().flat_map(|peer| peer.addresses());
+    assigned.chain(listed.map(|address| address.addr())).map(IpNet::from).collect()
 }
 
 /// A peer that is being deleted is left out, whatever finalizer holds it.
