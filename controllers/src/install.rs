@@ -8,7 +8,7 @@ use kube::api::{Patch, PatchParams};
 use kube::runtime::wait::{await_condition, conditions};
 use kube::{Api, Client, ResourceExt};
 
-use crate::definitions::lack;
+use crate::definitions::{is_optional, lack};
 use crate::options::Settings;
 
 /// How long to wait for a definition to be established.
@@ -18,10 +18,7 @@ const RETRY: Duration = Duration::from_millis(500);
 
 /// Installs the definitions of VIPs and gateways.
 pub(crate) async fn definitions(client: &Client, settings: &Settings) -> anyhow::Result<()> {
-    // Without the mesh, a cluster whose definitions are applied by hand need not have that of its peers.
-    let is_needed = |kind: &str| settings.definitions || settings.mesh || kind != "MeshPeer";
-    for wanted in litek8s_crds::definitions().into_iter().filter(|wanted| is_needed(&wanted.spec.names.kind))
-    {
+    for wanted in litek8s_crds::definitions() {
         definition(client, settings, &wanted, "crds/manifests").await?;
     }
     Ok(())
@@ -37,9 +34,10 @@ pub(crate) async fn definition(
 ) -> anyhow::Result<()> {
     let api: Api<CustomResourceDefinition> = Api::all(client.clone());
     let name = wanted.name_any();
+    let mut is_applied = false;
     if settings.definitions {
         match apply(&api, &settings.manager, wanted).await {
-            Ok(_) => {}
+            Ok(_) => is_applied = true,
             Err(kube::Error::Api(status)) if status.is_forbidden() => {
                 tracing::warn!(
                     definition = name,
@@ -48,6 +46,9 @@ pub(crate) async fn definition(
             }
             Err(error) => return Err(error).with_context(|| format!("applying {name}")),
         }
+    }
+    if !is_applied && is_optional(wanted) {
+        return Ok(());
     }
     let served = await_condition(api, &name, conditions::is_crd_established());
     let served = match tokio::time::timeout(PATIENCE, served).await {

@@ -217,7 +217,16 @@ fn the_definitions_of_this_project_are_accepted_and_served() {
     kinds.sort();
     assert_eq!(
         kinds,
-        ["BgpPeer", "VipAddress", "VipConfig", "VipGateway", "VipGuard", "VipNetwork", "VipRoute"]
+        [
+            "BgpPeer",
+            "MeshPeer",
+            "VipAddress",
+            "VipConfig",
+            "VipGateway",
+            "VipGuard",
+            "VipNetwork",
+            "VipRoute"
+        ]
     );
 }
 

@@ -24,11 +24,11 @@ true
 {{- end -}}
 {{- end }}
 
-{{/* The same for MeshPeer, which is newer: built-in controllers may have applied it beside the release's definitions. */}}
-{{- define "litek8s.installsMeshPeerCrd" -}}
-{{- $crd := lookup "apiextensions.k8s.io/v1" "CustomResourceDefinition" "" "meshpeers.litek8s.dev" -}}
-{{- if or (not $crd) (eq (dig "metadata" "annotations" "meta.helm.sh/release-name" "" $crd) .Release.Name) -}}
-{{- include "litek8s.installsCrds" . -}}
+{{/* The same for the newer definition `name`: built-in controllers may have applied it beside the release's definitions. */}}
+{{- define "litek8s.installsNewerCrd" -}}
+{{- $crd := lookup "apiextensions.k8s.io/v1" "CustomResourceDefinition" "" .name -}}
+{{- if or (not $crd) (eq (dig "metadata" "annotations" "meta.helm.sh/release-name" "" $crd) .root.Release.Name) -}}
+{{- include "litek8s.installsCrds" .root -}}
 {{- end -}}
 {{- end }}
 

@@ -16,7 +16,7 @@ pub(super) const SAMPLES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/s
 const METRICS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/metrics.md");
 pub(super) const NAMESPACE: &str = "vips";
 pub(super) const ADDRESSES: [&str; 4] = ["203.0.113.10", "203.0.113.11", "203.0.113.12", "203.0.113.13"];
-const DEFINITIONS: usize = 7;
+const DEFINITIONS: usize = 8;
 
 /// A cluster with the chart installed, and Helm for it.
 pub(super) async fn installed(name: &str, machines: u8, chart: &str) -> Result<(Cluster, Kubectl)> {

@@ -146,7 +146,9 @@ impl VipDiagnosis {
             let object = format!("CustomResourceDefinition {name}");
             match snapshot.definitions.get(&name) {
                 None => {}
-                Some(None) => self.find(true, object, "DefinitionMissing", APPLY),
+                Some(None) => {
+                    self.find(!definitions::is_optional(&wanted), object, "DefinitionMissing", APPLY)
+                }
                 Some(Some(served)) => {
                     if let Some(lack) = definitions::lack(served, &wanted) {
                         let message = format!("it is of another release, it differs in {lack}: {APPLY}");

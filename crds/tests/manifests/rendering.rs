@@ -23,9 +23,11 @@ fn template(definition: &CustomResourceDefinition) -> Rendered {
     }
     let (head, tail) = text.split_once("\nmetadata:\n").ok_or("a definition without metadata")?;
     let annotations = "  {{- include \"litek8s.crdAnnotations\" . | nindent 2 }}\n";
-    let condition =
-        if definition.spec.names.kind == "MeshPeer" { "installsMeshPeerCrd" } else { "installsCrds" };
-    Ok(format!(
-        "{{{{- if include \"litek8s.{condition}\" . }}}}\n{head}\nmetadata:\n{annotations}{tail}{{{{- end }}}}\n"
-    ))
+    let condition = match (definition.spec.names.kind.as_str(), &definition.metadata.name) {
+        ("BgpPeer" | "MeshPeer", Some(name)) => {
+            format!(r#""litek8s.installsNewerCrd" (dict "root" . "name" "{name}")"#)
+        }
+        _ => r#""litek8s.installsCrds" ."#.to_owned(),
+    };
+    Ok(format!("{{{{- if include {condition} }}}}\n{head}\nmetadata:\n{annotations}{tail}{{{{- end }}}}\n"))
 }

@@ -1,4 +1,4 @@
-{{- if include "litek8s.installsCrds" . }}
+{{- if include "litek8s.installsNewerCrd" (dict "root" . "name" "bgppeers.netwrangler.dev") }}
 apiVersion: apiextensions.k8s.io/v1
 kind: CustomResourceDefinition
 metadata:

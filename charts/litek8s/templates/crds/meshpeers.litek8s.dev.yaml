@@ -1,4 +1,4 @@
-{{- if include "litek8s.installsMeshPeerCrd" . }}
+{{- if include "litek8s.installsNewerCrd" (dict "root" . "name" "meshpeers.litek8s.dev") }}
 apiVersion: apiextensions.k8s.io/v1
 kind: CustomResourceDefinition
 metadata:
