@@ -1,11 +1,11 @@
-//! Servers on different continents, without any faults except for the latency.
+//! Servers far apart, with the default timers.
 
 use std::time::Duration;
 
 use litek8s_raft::Timers;
 use tokio::time::Instant;
 
-use crate::client::Client;
+use crate::client::{Client, write_at_last};
 use crate::cluster::Cluster;
 use crate::history::{Answer, Fact, History};
 use crate::network::Weather;
@@ -44,4 +44,36 @@ fn servers_a_fifth_of_a_second_apart_write_under_one_leader() {
         (answered(|a| matches!(a, Answer::Written { .. })), answered(|a| matches!(a, Answer::Found { .. })));
     assert!(written > 50 && read > 100, "{written} writes, {read} reads");
     assert_eq!((terms, lost), (1, 0), "nobody was taken for dead");
+}
+
+/// Latency makes split votes likely, and each costs another election timeout.
+#[test]
+fn writes_resume_within_three_seconds_of_the_loss_of_the_leaders_site() {
+    let pause = |seed| {
+        let runtime =
+            tokio::runtime::Builder::new_current_thread().enable_time().start_paused(true).build().unwrap();
+        runtime.block_on(pause_after_loss(seed))
+    };
+    let mut pauses: Vec<Duration> = (1..=100).map(pause).collect();
+    pauses.sort();
+    println!("median {:?}, longest {:?}", pauses[50], pauses[99]);
+    assert!(pauses[99] <= Duration::from_secs(3), "{pauses:?}");
+}
+
+/// The virtual time until each of the other servers has answered a write, with round trips of 40 ms.
+async fn pause_after_loss(seed: u64) -> Duration {
+    let (random, history) = (Random::new(seed), History::new());
+    let cluster = Cluster::begin(random.fork(), history.clone(), Some(Timers::default())).await;
+    cluster.network.turn(Weather { delay: (19, 21), loss: 0 });
+    tokio::time::sleep(random.millis(1000..1100)).await;
+    let (leader, begun) = (cluster.leader().unwrap().server, Instant::now());
+    let others: Vec<_> =
+        cluster.network.running().into_iter().filter(|other| other.server != leader).collect();
+    for other in &others {
+        cluster.network.cut(leader, other.server);
+        cluster.network.cut(other.server, leader);
+    }
+    let writes = others.iter().filter(|other| !other.witness).map(|other| write_at_last(other, &history));
+    assert!(!futures::future::join_all(writes).await.contains(&false), "seed {seed}");
+    begun.elapsed()
 }
