@@ -16,9 +16,7 @@ use kube::ResourceExt;
 use litek8s_crds::{client_address, names};
 use litek8s_nft::Family;
 
-use crate::frontend::{
-    Action, Address, Affinity, Claim, Compiled, Frontend, HealthCheck, Kind, Pool, Preserved,
-};
+use crate::frontend::{Action, Address, Affinity, Claim, Compiled, Frontend, HealthCheck, Kind, Pool};
 use crate::inputs::{HostPorts, Protocol, ServiceKey};
 use crate::ranking::{Observations, Suspects};
 use crate::topology::Topology;
@@ -47,21 +45,13 @@ pub(crate) fn api_service() -> ServiceKey {
     ServiceKey::new("default", "kubernetes")
 }
 
-/// The clients for which a Service needs the tunnel.
-pub(crate) fn preserved(service: &Service, topology: &Topology) -> Option<Preserved> {
-    let spec = service.spec.as_ref()?;
-    let mut addresses = spec.cluster_ips.iter().flatten().chain(&spec.cluster_ip);
-    if service.labels().contains_key(PROXY_NAME) || !addresses.any(|text| text.parse::<IpAddr>().is_ok()) {
-        return None;
-    }
-    if client_address::is_requested(service) {
-        return Some(Preserved::All);
-    }
-    let has_node_ports = matches!(spec.type_.as_deref(), Some("NodePort" | "LoadBalancer"));
-    let is_local = has_node_ports && spec.external_traffic_policy.as_deref() == LOCAL;
-    let declines =
-        service.annotations().get(client_address::ANNOTATION_PRESERVE).is_some_and(|value| value == "false");
-    (is_local && !declines && topology.mesh).then_some(Preserved::Node)
+/// Whether a Service that this proxy serves asks for its clients' addresses.
+pub(crate) fn needs_tunnel(service: &Service) -> bool {
+    let mut addresses =
+        service.spec.iter().flat_map(|spec| spec.cluster_ips.iter().flatten().chain(&spec.cluster_ip));
+    client_address::is_requested(service)
+        && !service.labels().contains_key(PROXY_NAME)
+        && addresses.any(|text| text.parse::<IpAddr>().is_ok())
 }
 
 /// What a Service amounts to on this node. A field that makes no sense is skipped, and the rest is served.
@@ -94,8 +84,7 @@ pub(crate) fn compile(
         slices,
         suspects,
         node,
-        preserved: preserved(service, &node.topology),
-        compiled,
+        compiled: Compiled { needs_tunnel: needs_tunnel(service), ..compiled },
         frontends: BTreeMap::new(),
         ready_here: BTreeSet::new(),
     };
@@ -112,8 +101,7 @@ pub(crate) fn compile(
     let frontends = compiler.frontends.into_values().map(Arc::new).collect();
     let (skipped_ips, cluster_ips) =
         cluster_ips.into_iter().partition(|ip| node.addresses_in_use.contains(ip));
-    let needs_tunnel = compiler.preserved.is_some();
-    Compiled { frontends, cluster_ips, needs_tunnel, skipped_ips, health_check, ..compiler.compiled }
+    Compiled { frontends, cluster_ips, skipped_ips, health_check, ..compiler.compiled }
 }
 
 fn revision(service: &Service, slices: &[&EndpointSlice]) -> u32 {
@@ -131,7 +119,6 @@ struct Compiler<'a> {
     /// Those of the previous compilation that have not passed a probe since.
     suspects: &'a Suspects,
     node: &'a NodeFacts,
-    preserved: Option<Preserved>,
     compiled: Compiled,
     frontends: BTreeMap<Address, Frontend>,
     ready_here: BTreeSet<IpAddr>,
@@ -183,10 +170,7 @@ impl<'a> Compiler<'a> {
                 sources: sources.clone().filter(|_| kind == Kind::LoadBalancer),
                 action: action.cloned(),
                 outside: outside.cloned(),
-                preserved: self.preserved.filter(|clients| match clients {
-                    Preserved::Node => address.is_of_node(),
-                    Preserved::All => kind != Kind::ClusterIp,
-                }),
+                preserves_clients: self.compiled.needs_tunnel && kind != Kind::ClusterIp,
                 serving: serving.clone(),
                 is_degraded: endpoints.is_degraded(),
             });
@@ -204,7 +188,7 @@ impl<'a> Compiler<'a> {
             return Endpoints::given(servers, self.node);
         }
         let name = port.name.as_deref().unwrap_or_default();
-        let by_tunnel = self.preserved == Some(Preserved::All);
+        let by_tunnel = self.compiled.needs_tunnel;
         Endpoints::merge(self.slices, (name, internal.protocol), internal.family(), by_tunnel, self.node)
     }
 

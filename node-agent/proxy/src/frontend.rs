@@ -68,14 +68,6 @@ pub(crate) struct Claim {
     pub(crate) service: Arc<ServiceKey>,
 }
 
-/// Which clients keep their addresses on the way to a pod on another node.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum Preserved {
-    /// This node, at its own ports. With `externalTrafficPolicy: Local`, no client outside is sent there.
-    Node,
-    All,
-}
-
 /// One address and port of a Service.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Frontend {
@@ -89,7 +81,8 @@ pub(crate) struct Frontend {
     pub(crate) action: Option<Action>,
     /// Takes the place of `action` for clients that are neither this node nor its pods.
     pub(crate) outside: Option<Action>,
-    pub(crate) preserved: Option<Preserved>,
+    /// Whether clients keep their addresses on the way to a pod on another node.
+    pub(crate) preserves_clients: bool,
     /// For UDP, the endpoints with which existing flows may stay; sorted.
     pub(crate) serving: Arc<[SocketAddr]>,
     /// Whether an endpoint is known not to answer, so that connections may be waiting for it.

@@ -11,7 +11,7 @@ use k8s_openapi::api::discovery::v1::EndpointSlice;
 use litek8s_client::Change;
 use litek8s_reachability::Reachability;
 
-use crate::compile::{NodeFacts, api_service, compile, preserved};
+use crate::compile::{NodeFacts, api_service, compile, needs_tunnel};
 use crate::frontend::Compiled;
 use crate::inputs::{HostPorts, OwnPods, ServiceKey};
 use crate::ranking::{Suspects, Target};
@@ -165,7 +165,7 @@ impl Index {
             }
             Change::Applied(service) => {
                 let key = ServiceKey::of(&service.metadata);
-                if preserved(&service, &self.node.topology).is_some() {
+                if needs_tunnel(&service) {
                     self.tunnelled.insert(key.clone());
                 } else {
                     self.tunnelled.remove(&key);

@@ -61,8 +61,8 @@ async fn a_pod_sees_its_clients_by_way_of_any_node() -> Result<()> {
     pods_on_the_hosts_network_and_nodes_as_clients(&cluster, &outside, &laptop)?;
     a_boot_needs_no_server(&cluster, &outside).await?;
 
-    cluster.kubectl.ok(&["delete", "service", "echo", "host", "local", "vip"])?;
-    cluster.kubectl.ok(&["annotate", "service", "web", "litek8s.dev/preserve-client-address-"])?;
+    cluster.kubectl.ok(&["delete", "service", "echo", "host", "vip"])?;
+    cluster.kubectl.ok(&["annotate", "service", "web", "local", "litek8s.dev/preserve-client-address-"])?;
     await_no_tunnel(&cluster)?;
     await_client(&outside, PUBLIC, &mesh_address(&cluster, &CLOUD)?)?;
     cluster.passed()
@@ -241,7 +241,7 @@ fn pods_on_the_hosts_network_and_nodes_as_clients(
     await_client(&cluster.lab.pod_network(&NODE_3, POD)?, &target, &pod)?;
 
     let spec = json!({"type": "NodePort", "externalTrafficPolicy": "Local", "ports": [{"port": 80, "nodePort": 30002}]});
-    service(cluster, "local", "web", spec)?;
+    preserving_service(cluster, "local", "web", spec)?;
     await_client(&cluster.lab.namespace(&NODE_2)?, "10.99.0.3:30002", "10.99.0.3")?;
     // The pod's node has this client's address itself.
     await_client(&cluster.lab.namespace(&NODE_1)?, "10.99.0.3", &mesh_address(cluster, &NODE_2)?)

@@ -16,7 +16,7 @@ use super::layout::{
     MASQUERADED, REFUSE, Stage, name,
 };
 use super::preserved;
-use crate::frontend::{Action, Address, Affinity, Compiled, Frontend, Pool, Preserved};
+use crate::frontend::{Action, Address, Affinity, Compiled, Frontend, Pool};
 use crate::inputs::Protocol;
 use crate::topology::{Kubelets, Place};
 
@@ -30,8 +30,8 @@ pub(super) enum Entry {
     Family(Family),
     /// The rules that lead into the tunnel for clients' addresses.
     Tunnel,
-    /// A frontend at which these clients keep their addresses.
-    Preserved(Preserved, Address),
+    /// A frontend at which clients keep their addresses.
+    Preserved(Address),
     ClusterIp(IpAddr),
     ForeignIp(IpAddr),
     /// An endpoint on this node, which may be its own client.
@@ -94,7 +94,7 @@ pub(super) fn of_kubelets(Kubelets { own, others }: &Kubelets) -> Vec<Entry> {
 pub(super) fn of_frontend(frontend: &Frontend) -> Vec<Entry> {
     let (address, mut entries) = (frontend.address, Vec::new());
     entries.extend(frontend.except.iter().map(|&ip| Entry::MachineSocket(Address { ip, ..address })));
-    entries.extend(frontend.preserved.map(|clients| Entry::Preserved(clients, address)));
+    entries.extend(frontend.preserves_clients.then_some(Entry::Preserved(address)));
     if let Some(sources) = &frontend.sources {
         let chain: Arc<str> = name(&format!("sources/{}", frontend.claim.service), address.family()).into();
         entries.push(Entry::Sources(chain.clone(), sources.clone()));
@@ -170,8 +170,8 @@ impl Entry {
     pub(super) fn add_to(&self, table: &mut Table) {
         match self {
             Self::Family(_) | Self::Tunnel => {}
-            Self::Preserved(clients, address) => {
-                put(table, &preserved::set(*clients, *address), Lookup::key(*address), Value::None);
+            Self::Preserved(address) => {
+                put(table, &preserved::set(*address), Lookup::key(*address), Value::None);
             }
             Self::ClusterIp(ip) => add_address(table, CLUSTER_IPS, *ip, 1),
             Self::ForeignIp(ip) => add_address(table, FOREIGN_IPS, *ip, 1),
