@@ -186,9 +186,7 @@ impl<'a> Frontend<'a> {
 
     /// Whether a node that connects to its own port is to keep its address.
     fn keeps_own_node(&self) -> bool {
-        let is_local = self.spec.external_traffic_policy.as_deref() == Some("Local");
-        self.on_node.is_some()
-            && self.service.annotations().get(ANNOTATION_PRESERVE).map_or(is_local, |value| value == "true")
+        self.on_node.is_some() && client_address::is_requested(self.service)
     }
 
     fn refusal(&self, client: Party<'_>, source: IpAddr) -> Option<String> {
@@ -227,7 +225,7 @@ impl<'a> Frontend<'a> {
         }
         if flow.dropped.is_none() && server.node().as_ref() != Some(&name) {
             let tunnel = |node: &Node| TunnelReport::of(node).filter(|report| report.problem.is_none());
-            let why = if !client_address::is_requested(self.service) && !self.keeps_own_node() {
+            let why = if !client_address::is_requested(self.service) {
                 Some(format!(
                     "to keep the client's, annotate the Service {ANNOTATION_PRESERVE}=true or set externalTrafficPolicy: Local"
                 ))
