@@ -275,7 +275,11 @@ async fn the_second_of_two_controllers_takes_over() -> Result<()> {
 }
 
 /// Metrics of API servers, of the load balancer, the mesh and policy: the chart's default installation exposes none of them.
-const ELSEWHERE: [&str; 10] = [
+const ELSEWHERE: [&str; 14] = [
+    "api_vip_",
+    "agent_bgp_",
+    "gateway_clients",
+    "gateway_enforced",
     "apiserver_",
     "raft_",
     "store_",
