@@ -8,6 +8,8 @@ interface Routes {
   placements: { services: { addresses: { address: string; node: string | null; explanation: string }[] }[] };
   findings: { areas: { area: string; summary: string; severity?: Finding["severity"] }[]; findings: Finding[] };
   network: { servers: Item[]; network: Item[]; unread?: string[] };
+  inventory: { entrances: Entrance[]; claims: Claim[]; notices: Notice[] };
+  chain: { findings: Finding[]; chain?: ChainLink[] };
   logs: string;
   servers: { servers: Server[] };
   query: { data: { result: { metric: Labels; value: [number, string] }[] } };
@@ -109,6 +111,42 @@ interface Pod {
   restarts: number;
   created: number | null;
   containers: { name: string; image: string }[];
+  crashes: Crash[];
+}
+
+interface Crash {
+  container: string;
+  exitCode: number;
+  reason: string | null;
+  finished: number | null;
+  previous: boolean;
+  recovered: boolean;
+}
+
+/** An object with its worst finding. */
+interface Row {
+  kind: string;
+  namespace: string;
+  name: string;
+  severity: Finding["severity"] | null;
+  reason: string | null;
+}
+
+interface Entrance extends Row {
+  addresses: string[];
+  ports: string[];
+}
+
+interface Claim extends Row {
+  phase: string | null;
+  class: string | null;
+  capacity: string | null;
+  volume: string | null;
+}
+
+interface ChainLink {
+  object: string;
+  severity?: Finding["severity"];
 }
 
 interface Details {

@@ -1,5 +1,7 @@
 //! `litek8s ui` in Chromium, while things happen to a cluster.
 
+#[path = "ui/application.rs"]
+mod application;
 #[path = "ui/chromium.rs"]
 mod chromium;
 
@@ -67,7 +69,7 @@ fn objects() -> [Value; 5] {
     ]
 }
 
-/// Writes a kubeconfig with two contexts: the administrator's, called [`MARKUP`], and `viewer`.
+/// Writes a kubeconfig with the administrator's contexts [`MARKUP`] and `home`, and with `viewer`.
 fn write_kubeconfig(admin: &Kubectl, path: &Path) -> Result<()> {
     let mut config: Value =
         serde_json::from_str(&admin.ok(&["config", "view", "--flatten", "-o", "json"])?)?;
@@ -75,6 +77,7 @@ fn write_kubeconfig(admin: &Kubectl, path: &Path) -> Result<()> {
     let (cluster, user) = (config["clusters"][0]["name"].clone(), config["users"][0].clone());
     config["contexts"] = json!([
         {"name": MARKUP, "context": {"cluster": cluster, "user": user["name"]}},
+        {"name": "home", "context": {"cluster": cluster, "user": user["name"]}},
         {"name": "viewer", "context": {"cluster": cluster, "user": "viewer"}},
     ]);
     config["users"] = json!([user, {"name": "viewer", "user": {"token": token.trim()}}]);
@@ -93,19 +96,25 @@ async fn the_page_follows_the_cluster_in_chromium() -> Result<()> {
     write_kubeconfig(&cluster.kubectl, &kubeconfig)?;
     let (admin, viewer) =
         (Page::start(&cluster, &kubeconfig, MARKUP)?, Page::start(&cluster, &kubeconfig, "viewer")?);
+    let home = Page::start(&cluster, &kubeconfig, "home")?;
     let mut browser = Chromium::start()?;
 
     only_the_page_with_its_secret_is_answered(&admin, &viewer)?;
     what_a_user_may_not_read_is_said(&mut browser, &viewer)?;
     browser.open(&admin.url)?;
     markup_stays_text(&mut browser)?;
-    a_cut_shows_the_relay(&mut browser, &cluster)?;
+    application::install(&cluster)?;
+    browser.open(&home.url)?;
     a_policy_shows_in_the_matrix(&mut browser, &cluster)?;
     servers_findings_and_metrics_are_shown(&mut browser)?;
+    application::a_host_name_leads_to_the_crash(&mut browser)?;
+    application::fill_and_drops_are_shown(&mut browser)?;
+    a_cut_shows_the_relay(&mut browser, &cluster)?;
+    application::remove(&cluster)?;
     findings_lead_and_the_network_is_shown(&mut browser, &cluster)?;
     a_dead_nodes_vip_moves(&mut browser, &cluster).await?;
 
-    admin.process.terminate()?;
+    home.process.terminate()?;
     browser.sees(".live", "Disconnected")?;
     ensure!(browser.errors.is_empty(), "{:?}", browser.errors);
     cluster.passed()
@@ -146,6 +155,8 @@ fn what_a_user_may_not_read_is_said(browser: &mut Chromium, viewer: &Page) -> Re
     browser.sees(".banner", "You may not list Node, VipAddress, Service, Event")?;
     browser.sees(".banner", "You may list Pod only in namespace default")?;
     ensure!(browser.evaluate("location.hash + document.cookie")? == "");
+    browser.click("nav a", "Volumes")?;
+    browser.sees(".banner", "You may not list PersistentVolumeClaim")?;
     browser.click("nav a", "Workloads")?;
     browser.click("a.name", "default/shout")?;
     browser.sees("aside .banner", "You may not read this")
@@ -169,6 +180,7 @@ fn a_cut_shows_the_relay(browser: &mut Chromium, cluster: &Cluster) -> Result<()
     cluster.lab.lose(&one, &other, None)?;
     browser.sees(&format!(".link.relayed{pair}[data-via='node-3']"), "")?;
     browser.sees(".figure", "via node-3")?;
+    browser.screenshot("overview")?;
     cluster.lab.pass(&one, &other)?;
     browser.sees(&format!(".link.direct{pair}"), "")
 }

@@ -10,6 +10,7 @@
 mod chain;
 mod claims;
 mod command;
+mod diagnosis;
 mod dns;
 mod events;
 mod ingresses;
@@ -32,6 +33,7 @@ use futures::future::BoxFuture;
 use kube::Client;
 
 pub use command::{Options, run};
+pub use diagnosis::Diagnosis;
 pub use litek8s_controllers::inspect::{Area, Finding, Severity};
 use litek8s_controllers::inspect::{Scope, Snapshot, VipDiagnosis};
 pub use report::{AreaSummary, Report};

@@ -11,7 +11,10 @@ import { networkView } from "./views/network.js";
 import { nodesView } from "./views/nodes.js";
 import { policyView } from "./views/policy.js";
 import { queryView } from "./views/query.js";
+import { searchField, searchView } from "./views/search.js";
+import { servicesView } from "./views/services.js";
 import { vipsView } from "./views/vips.js";
+import { volumesView } from "./views/volumes.js";
 import { workloadsView } from "./views/workloads.js";
 
 /** @type {{ name: string, title: string, draw: (cluster: Cluster) => Child }[]} */
@@ -20,11 +23,15 @@ const VIEWS = [
   { name: "nodes", title: "Nodes", draw: nodesView },
   { name: "vips", title: "VIPs", draw: vipsView },
   { name: "network", title: "Network", draw: networkView },
+  { name: "services", title: "Services", draw: servicesView },
   { name: "workloads", title: "Workloads", draw: workloadsView },
+  { name: "volumes", title: "Volumes", draw: volumesView },
   { name: "policy", title: "Policies", draw: policyView },
   { name: "doctor", title: "Doctor", draw: doctorView },
   { name: "query", title: "Query", draw: queryView },
 ];
+/** It has a field in place of a tab. */
+const SEARCH = { name: "search", title: "Search", draw: searchView };
 
 function switchTheme() {
   const root = document.documentElement;
@@ -66,6 +73,7 @@ function bar(answer, current) {
       target && h("span.context", {}, target.context),
     ),
     h("nav", { "aria-label": "Views" }, tabs),
+    searchField(),
     h("span.live", { class: tone, role: "status" }, state),
     h("button.theme", { "aria-label": "Switch between light and dark", onclick: switchTheme }, halfDisc),
   );
@@ -73,7 +81,7 @@ function bar(answer, current) {
 
 function page() {
   const answer = use("cluster", 1);
-  const view = VIEWS.find(({ name }) => name === currentView()) ?? VIEWS[0];
+  const view = [...VIEWS, SEARCH].find(({ name }) => name === currentView()) ?? VIEWS[0];
   document.title = [view.title, answer.data?.target.context, "litek8s"].filter(Boolean).join(" · ");
   const content =
     answer.failure?.cause === "unauthenticated"

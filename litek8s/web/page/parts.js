@@ -67,12 +67,15 @@ export function facts(pairs) {
   );
 }
 
-/** A choice that is kept in a parameter. @param {string} label @param {string} name @param {string[][]} options */
-export function choice(label, name, options) {
+/**
+ * A choice that is kept in a parameter.
+ * @param {string} label @param {string} name @param {string[][]} options @param {string} chosen
+ */
+export function choice(label, name, options, chosen = parameter(name)) {
   const onchange = (/** @type {Event & { target: HTMLSelectElement }} */ event) =>
     change({ [name]: event.target.value });
   const option = (/** @type {string[]} */ [value, text = value]) =>
-    h("option", { key: value, value, selected: value === parameter(name) }, text);
+    h("option", { key: value, value, selected: value === chosen }, text);
   return h("select", { key: name, "aria-label": label, onchange }, options.map(option));
 }
 

@@ -36,3 +36,28 @@ export function change(changes) {
   history.replaceState(null, "", changed(changes));
   redraw();
 }
+
+/** The view that shows an object. @param {string} kind @param {string} key `namespace/name`, or only a name. */
+export function objectLink(kind, key) {
+  const [namespace, name] = key.split("/");
+  switch (kind) {
+    case "Node":
+      return to("mesh", { node: key });
+    case "Ingress":
+    case "Service":
+      return to("services", { object: `${kind}/${key}` });
+    case "PersistentVolumeClaim":
+      return to("volumes", { object: `${kind}/${key}` });
+    case "PersistentVolume":
+      return to("volumes");
+    case "NetworkPolicy":
+    case "ClusterNetworkPolicy":
+      return to("policy", { namespace: name && namespace });
+    case "VipAddress":
+      return to("vips");
+    case "Pod":
+      return to("workloads", { namespace, pod: name });
+    default:
+      return name ? to("workloads", { workload: `${kind}/${key}` }) : to("network");
+  }
+}

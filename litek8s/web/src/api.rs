@@ -1,13 +1,14 @@
 //! The routes below `/api/`. They are private to the page, and change with it.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
 use kube::Client;
 use litek8s_controllers::inspect::{Network, NodeState, Scope, Snapshot};
 use litek8s_daemon::servers::SERVERS_PATH;
-use litek8s_doctor::Mode;
+use litek8s_doctor::{Diagnosis, Mode};
 
 use crate::connect::Target;
 use crate::memo::Memo;
@@ -26,7 +27,7 @@ pub(crate) struct Api {
     client: Client,
     target: Target,
     objects: Shared,
-    findings: Memo,
+    diagnosis: Memo<Arc<Diagnosis>>,
     network: Memo,
     placements: Memo,
 }
@@ -37,7 +38,7 @@ impl Api {
             client,
             target,
             objects,
-            findings: Memo::new(MAX_AGE),
+            diagnosis: Memo::new(MAX_AGE),
             network: Memo::new(MAX_AGE),
             placements: Memo::new(MAX_AGE),
         }
@@ -55,7 +56,19 @@ impl Api {
             }
             "policy" => self.policy(&query).await,
             "placements" => self.placements().await,
-            "findings" => self.findings().await,
+            "findings" => json(&self.diagnosis().await?.report()),
+            "chain" => {
+                let report = self.diagnosis().await?.follow(query.get("namespace"), query.get("target"));
+                json(&report.map_err(|error| Failure::new(Cause::NotFound, error))?)
+            }
+            "inventory" => {
+                let diagnosis = self.diagnosis().await?;
+                let silent = || Failure::new(Cause::Unavailable, "the API does not answer; see Doctor");
+                json(&view::inventory::inventory(
+                    diagnosis.cluster().ok_or_else(silent)?,
+                    diagnosis.findings(),
+                ))
+            }
             "network" => self.network().await,
             "logs" => json(&String::from_utf8_lossy(&self.get(&log_path(&query)?).await?)),
             "servers" => self.get(&format!("{SERVERS_PATH}/:members")).await,
@@ -96,13 +109,13 @@ impl Api {
         self.network.get(version, Box::pin(describe)).await
     }
 
-    async fn findings(&self) -> Result<Bytes, Failure> {
+    async fn diagnosis(&self) -> Result<Arc<Diagnosis>, Failure> {
         let client = self.client.clone();
-        let diagnose = async move { json(&litek8s_doctor::diagnose(client, Mode::ReadOnly).await) };
+        let diagnose = async move { Ok(Arc::new(Diagnosis::read(client, Mode::ReadOnly).await)) };
         // A node that fails or returns is diagnosed at once.
         let failed =
             self.objects.lock().node_states().iter().filter(|node| node.state != NodeState::Ready).count();
-        self.findings.get(failed as u64, Box::pin(diagnose)).await
+        self.diagnosis.get(failed as u64, Box::pin(diagnose)).await
     }
 }
 

@@ -8,6 +8,7 @@ macro_rules! files {
 
 const FILES: &[(&str, &str)] = files![
     "api.js",
+    "chain.js",
     "chart.js",
     "dom.js",
     "findings.js",
@@ -29,13 +30,17 @@ const FILES: &[(&str, &str)] = files![
     "style/parts.css",
     "style/views.css",
     "views/doctor.js",
+    "views/drops.js",
     "views/logs.js",
     "views/mesh.js",
     "views/network.js",
     "views/nodes.js",
     "views/policy.js",
     "views/query.js",
+    "views/search.js",
+    "views/services.js",
     "views/vips.js",
+    "views/volumes.js",
     "views/workloads.js",
 ];
 

@@ -9,19 +9,19 @@ use tokio::time::Instant;
 
 use crate::reply::Failure;
 
-struct Entry {
+struct Entry<T> {
     version: u64,
     made: Instant,
-    answer: Result<Bytes, Failure>,
+    answer: Result<T, Failure>,
 }
 
 /// One answer, successful or not.
-pub(crate) struct Memo {
+pub(crate) struct Memo<T = Bytes> {
     max_age: Duration,
-    entry: Mutex<Option<Entry>>,
+    entry: Mutex<Option<Entry<T>>>,
 }
 
-impl Memo {
+impl<T: Clone> Memo<T> {
     pub(crate) fn new(max_age: Duration) -> Self {
         Self { max_age, entry: Mutex::new(None) }
     }
@@ -31,8 +31,8 @@ impl Memo {
     pub(crate) async fn get(
         &self,
         version: u64,
-        compute: BoxFuture<'_, Result<Bytes, Failure>>,
-    ) -> Result<Bytes, Failure> {
+        compute: BoxFuture<'_, Result<T, Failure>>,
+    ) -> Result<T, Failure> {
         let mut entry = self.entry.lock().await;
         if let Some(kept) =
             entry.as_ref().filter(|kept| kept.version == version && kept.made.elapsed() < self.max_age)
@@ -51,7 +51,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn an_answer_is_kept_until_it_is_old_or_its_inputs_change() {
-        let memo = Memo::new(Duration::from_secs(10));
+        let memo: Memo = Memo::new(Duration::from_secs(10));
         let ask =
             |version, fresh: &'static str| memo.get(version, Box::pin(async move { Ok(Bytes::from(fresh)) }));
         assert_eq!(ask(1, "a").await.unwrap(), "a");

@@ -2,6 +2,7 @@
 
 pub(crate) mod details;
 mod events;
+pub(crate) mod inventory;
 mod nodes;
 pub(crate) mod policy;
 mod vips;

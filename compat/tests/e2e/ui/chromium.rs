@@ -2,11 +2,13 @@
 
 use std::io::{BufRead, BufReader, Write};
 use std::os::unix::process::CommandExt;
+use std::path::Path;
 use std::process::{Child, ChildStdin, Command, Stdio};
 use std::sync::mpsc::{Receiver, channel};
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
+use base64::prelude::{BASE64_STANDARD, Engine};
 use litek8s_compat::within;
 use nix::sys::signal::{Signal, killpg};
 use nix::unistd::Pid;
@@ -132,6 +134,21 @@ impl Chromium {
 
     pub(super) fn click(&mut self, selector: &str, text: &str) -> Result<()> {
         self.with(selector, text, "dispatchEvent(new MouseEvent('click', {bubbles: true}))")
+    }
+
+    /// Replaces the text of an input.
+    pub(super) fn types(&mut self, selector: &str, text: &str) -> Result<()> {
+        self.with(selector, "", &format!("value = {}, one.dispatchEvent(new Event('input'))", json!(text)))
+    }
+
+    /// Writes `NAME.png` into the directory `$SCREENSHOTS`, if that is set.
+    pub(super) fn screenshot(&mut self, name: &str) -> Result<()> {
+        let Some(directory) = std::env::var_os("SCREENSHOTS") else { return Ok(()) };
+        let screen = json!({"width": 1280, "height": 800, "deviceScaleFactor": 1.5, "mobile": false});
+        self.call("Emulation.setDeviceMetricsOverride", &screen)?;
+        let picture = self.call("Page.captureScreenshot", &json!({}))?;
+        let bytes = BASE64_STANDARD.decode(picture["data"].as_str().context("no picture")?)?;
+        Ok(std::fs::write(Path::new(&directory).join(format!("{name}.png")), bytes)?)
     }
 
     /// Replaces the text of an input, and submits its form.

@@ -2,11 +2,16 @@
 
 import { use } from "../api.js";
 import { h } from "../dom.js";
-import { choice, empty, when } from "../parts.js";
+import { age } from "../format.js";
+import { banner, choice, empty, when } from "../parts.js";
 import { parameter } from "../route.js";
 
 /** The sequences that set colours on a terminal. */
 const COLOURS = /\x1b\[[0-9;]*m/g;
+const RUNS = [
+  ["false", "Current run"],
+  ["true", "Previous run"],
+];
 /** @type {WeakSet<Element>} */
 const scrolledUp = new WeakSet();
 
@@ -21,11 +26,19 @@ function follow(element) {
   if (!scrolledUp.has(element)) element.scrollTop = element.scrollHeight;
 }
 
-/** @param {string} namespace @param {Pod} pod */
+/** @param {Crash} crash */
+function crashBanner({ container, exitCode, reason, finished, recovered }) {
+  const text = `${container} ended with exit code ${exitCode}`;
+  return banner(recovered ? "idle" : "bad", text, reason && ` (${reason})`, finished ? `, ${age(finished)} ago` : "");
+}
+
+/** Unless the reader chooses another, it is the run that crashed. @param {string} namespace @param {Pod} pod */
 export function logs(namespace, pod) {
   const names = pod.containers.map(({ name }) => name);
-  const container = names.includes(parameter("container")) ? parameter("container") : names[0];
-  const previous = pod.restarts > 0 ? parameter("previous") : "";
+  const down = pod.crashes.filter((crash) => !crash.recovered);
+  const container = names.includes(parameter("container")) ? parameter("container") : (down[0]?.container ?? names[0]);
+  const crashedBefore = down.some((crash) => crash.container === container && crash.previous);
+  const previous = (pod.restarts > 0 && parameter("previous")) || String(crashedBefore);
   const answer = use("logs", 2, { namespace, pod: pod.name, container, previous });
   const props = {
     key: `${pod.name} ${container} ${previous}`,
@@ -46,13 +59,11 @@ export function logs(namespace, pod) {
           "Container",
           "container",
           names.map((name) => [name]),
+          container,
         ),
-      pod.restarts > 0 &&
-        choice("Run", "previous", [
-          ["", "Current run"],
-          ["true", "Previous run"],
-        ]),
+      pod.restarts > 0 && choice("Run", "previous", RUNS, previous),
     ),
+    pod.crashes.map(crashBanner),
     when(answer, (text) => (text ? h("pre.log", props, text.replace(COLOURS, "")) : empty("The log is empty."))),
   );
 }

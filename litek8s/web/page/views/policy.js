@@ -18,6 +18,7 @@ import {
   when,
 } from "../parts.js";
 import { changed, parameter } from "../route.js";
+import { drops } from "./drops.js";
 
 /** @typedef {{ tone: Tone, sign: string, text: string }} Summary */
 
@@ -63,7 +64,7 @@ export function policyView() {
       "div.split",
       {},
       card("Who may talk to whom", filters, when(answer, matrix)),
-      h("aside.selection", {}, answer.data && panel(answer.data)),
+      h("aside.selection", {}, answer.data && panel(answer.data), drops(namespace)),
     ),
   ];
 }

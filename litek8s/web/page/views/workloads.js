@@ -44,7 +44,11 @@ export function workloadsView(cluster) {
       (!node || workload.pods.some((pod) => pod.node === node)) &&
       [workload, ...workload.pods].some(({ name }) => name.includes(text));
     const shown = workloads.filter(matches);
-    const selected = workloads.find((workload) => id(workload) === parameter("workload"));
+    const [chosen, pod] = ["workload", "pod"].map(parameter);
+    // A link to a pod does not name its workload.
+    const selected = workloads.find((one) =>
+      chosen ? id(one) === chosen : one.namespace === namespace && one.pods.some(({ name }) => name === pod),
+    );
     const namespaces = [...new Set([namespace, ...workloads.map((workload) => workload.namespace)])].filter(Boolean);
     const filters = [
       choice("Namespace", "namespace", [["", "All namespaces"], ...namespaces.map((name) => [name])]),

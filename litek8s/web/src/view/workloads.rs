@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use k8s_openapi::api::core::v1::Pod;
+use k8s_openapi::api::core::v1::{ContainerStatus, Pod};
 use kube::ResourceExt;
 use kube::api::ObjectMeta;
 use litek8s_controllers::inspect::objects::{
@@ -60,6 +60,22 @@ struct PodView {
     created: Option<i64>,
     /// Init containers last.
     containers: Vec<ContainerView>,
+    crashes: Vec<Crash>,
+}
+
+/// The last run of a container that has ended, if it failed.
+#[derive(Debug, Serialize)]
+#[serde(rename_all = "camelCase")]
+struct Crash {
+    container: String,
+    exit_code: i32,
+    reason: Option<String>,
+    /// In Unix seconds.
+    finished: Option<i64>,
+    /// Whether its log is the one of `kubectl logs --previous`.
+    previous: bool,
+    /// Whether the container is ready again.
+    recovered: bool,
 }
 
 #[derive(Debug, Serialize)]
@@ -133,6 +149,19 @@ fn health(pod: &Pod) -> (Health, &str) {
     }
 }
 
+fn crash(status: &ContainerStatus) -> Option<Crash> {
+    let current = status.state.as_ref().and_then(|state| state.terminated.as_ref());
+    let ended = current.or_else(|| status.last_state.as_ref()?.terminated.as_ref())?;
+    (ended.exit_code != 0).then(|| Crash {
+        container: status.name.clone(),
+        exit_code: ended.exit_code,
+        reason: ended.reason.clone(),
+        finished: ended.finished_at.as_ref().map(|time| time.0.as_second()),
+        previous: current.is_none(),
+        recovered: status.ready,
+    })
+}
+
 fn view(pod: &Pod, states: &NodeStates) -> PodView {
     let (health, status) = match (states.failed_host(pod).map(|host| host.state), health(pod)) {
         (Some(state @ NodeState::Dead), _) => (Health::Failing, format!("node {state}")),
@@ -148,6 +177,7 @@ fn view(pod: &Pod, states: &NodeStates) -> PodView {
         status,
         restarts: container_statuses(pod).map(|status| status.restart_count).fold(0, i32::saturating_add),
         created: pod.metadata.creation_timestamp.as_ref().map(|time| time.0.as_second()),
+        crashes: container_statuses(pod).filter_map(crash).collect(),
         containers: containers(pod)
             .map(|one| ContainerView { name: one.name.clone(), image: one.image.clone().unwrap_or_default() })
             .collect(),

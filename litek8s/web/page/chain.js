@@ -1,0 +1,66 @@
+// A table of objects, and beside it what the selected one depends on, as `litek8s doctor KIND/NAME` follows it.
+
+import { use } from "./api.js";
+import { h } from "./dom.js";
+import { SEVERITY_TONES, findingList } from "./findings.js";
+import { block, card, closeLink, empty, field, missing, notices, pill, table, when } from "./parts.js";
+import { changed, objectLink, parameter } from "./route.js";
+
+const MAX_ROWS = 300;
+
+/**
+ * @template {Row} T
+ * @param {{ title: string, kinds: string[], columns: string[], note?: Child }} about
+ * @param {T[]} all @param {Notice[]} gaps @param {(row: T) => Child[]} cells
+ */
+export function chainTable({ title, kinds, columns, note }, all, gaps, cells) {
+  const id = (/** @type {Row} */ { kind, namespace, name }) => `${kind}/${namespace}/${name}`;
+  const shown = all.filter((one) => id(one).includes(parameter("filter")));
+  const selected = all.find((one) => id(one) === parameter("object"));
+  const row = (/** @type {T} */ one) => {
+    const link = { href: changed({ object: one === selected ? "" : id(one) }), "aria-current": one === selected && "true" };
+    const name = h("a.name", link, h("span.muted", {}, `${one.namespace}/`), one.name);
+    const finding = one.severity && pill(SEVERITY_TONES[one.severity], one.reason);
+    return h(
+      "tr",
+      { key: id(one), class: one === selected && "selected", "data-kind": one.kind },
+      [name, finding, ...cells(one)].map((cell) => h("td", {}, cell)),
+    );
+  };
+  const list = card(
+    title,
+    field("Filter", "filter", "oninput"),
+    shown.length
+      ? table(["Name", "Finding", ...columns], shown.slice(0, MAX_ROWS).map(row))
+      : empty(missing(gaps, kinds[0]) ?? "None."),
+    shown.length > MAX_ROWS && empty(`${shown.length - MAX_ROWS} more; use the filter.`),
+    note,
+  );
+  return [
+    notices(gaps.filter(({ kind }) => kinds.includes(kind))),
+    h("div.split", { class: !selected && "single" }, list, selected && h("aside.selection", {}, panel(selected))),
+  ];
+}
+
+/** @param {Row} row */
+function panel({ kind, namespace, name }) {
+  const target = `${kind.toLowerCase()}/${name}`;
+  return card(
+    name,
+    [h("span.muted", {}, `${kind} in ${namespace}`), closeLink({ object: "" })],
+    when(use("chain", 3, { namespace, target }), ({ findings, chain = [] }) => [
+      findingList(findings, 0),
+      block("Chain", h("ol.events.chain", {}, chain.slice(0, MAX_ROWS).map(link))),
+      chain.length > MAX_ROWS && empty(`${chain.length - MAX_ROWS} more.`),
+    ]),
+    h("p.block.muted", {}, "To probe it too: ", h("code", {}, `litek8s doctor -n ${namespace} ${target}`)),
+  );
+}
+
+/** @param {ChainLink} link */
+function link({ object, severity }) {
+  const [kind, key] = object.split(" ");
+  const tone = severity ? SEVERITY_TONES[severity] : "good";
+  const name = h("a.name.grow", { href: objectLink(kind, key), title: object }, h("span.muted", {}, `${kind} `), key);
+  return h("li", { key: object, class: tone }, h("div.line", {}, name, severity && pill(tone, severity)));
+}

@@ -1,0 +1,32 @@
+// Claims, with the fill that their nodes report.
+
+import { use } from "../api.js";
+import { chainTable } from "../chain.js";
+import { h } from "../dom.js";
+import { quantity } from "../format.js";
+import { NO_METRICS, instant } from "../metrics.js";
+import { empty, when } from "../parts.js";
+
+const ABOUT = { title: "Volumes", kinds: ["PersistentVolumeClaim"], columns: ["Status", "Class", "Size", "Fill"] };
+const NOTE = "The fill is that of the file system, which local volumes share. It is measured while a pod uses the claim.";
+
+export function volumesView() {
+  const [used, free] = ["used", "available"].map((figure) =>
+    instant(`kubelet_volume_stats_${figure}_bytes`, "namespace", "persistentvolumeclaim"),
+  );
+  const note = used.failure ? when({ failure: used.failure }, () => null, NO_METRICS) : empty(NOTE);
+  return when(use("inventory", 3), ({ claims, notices }) =>
+    chainTable({ ...ABOUT, note }, claims, notices, (claim) => {
+      const key = `${claim.namespace} ${claim.name}`;
+      return [claim.phase, claim.class, claim.capacity, fill(used.values.get(key), free.values.get(key))];
+    }),
+  );
+}
+
+/** As in `df`, reserved blocks do not count as free. */
+function fill(used = NaN, free = NaN) {
+  const percent = Math.ceil((100 * used) / (used + free));
+  if (Number.isNaN(percent)) return h("span.muted", {}, "not measured");
+  const bar = h("span.fill", { class: percent >= 90 ? "warn" : "accent", style: { "--fill": `${percent}%` } });
+  return h("div.line", {}, bar, `${percent}%`, h("span.muted", {}, `${quantity(free, "B")} free`));
+}
