@@ -18,7 +18,8 @@ export function chainTable({ title, kinds, columns, note }, all, gaps, cells) {
   const shown = all.filter((one) => id(one).includes(parameter("filter")));
   const selected = all.find((one) => id(one) === parameter("object"));
   const row = (/** @type {T} */ one) => {
-    const link = { href: changed({ object: one === selected ? "" : id(one) }), "aria-current": one === selected && "true" };
+    const href = changed({ object: one === selected ? "" : id(one) });
+    const link = { href, "aria-current": one === selected && "true" };
     const name = h("a.name", link, h("span.muted", {}, `${one.namespace}/`), one.name);
     const finding = one.severity && pill(SEVERITY_TONES[one.severity], one.reason);
     return h(
@@ -49,11 +50,11 @@ function panel({ kind, namespace, name }) {
     name,
     [h("span.muted", {}, `${kind} in ${namespace}`), closeLink({ object: "" })],
     when(use("chain", 3, { namespace, target }), ({ findings, chain = [] }) => [
-      findingList(findings, 0),
+      findingList(findings),
       block("Chain", h("ol.events.chain", {}, chain.slice(0, MAX_ROWS).map(link))),
       chain.length > MAX_ROWS && empty(`${chain.length - MAX_ROWS} more.`),
     ]),
-    h("p.block.muted", {}, "To probe it too: ", h("code", {}, `litek8s doctor -n ${namespace} ${target}`)),
+    h("p.block.muted", {}, "No port was probed. For that, run ", h("code", {}, `litek8s doctor -n ${namespace} ${target}`)),
   );
 }
 

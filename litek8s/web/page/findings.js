@@ -31,7 +31,7 @@ export function findingList(findings, maxEffects = 2) {
       h("div.line", {}, pill(SEVERITY_TONES[severity], severity), h("strong", {}, object), h("span.muted", {}, reason)),
       h("p", {}, withCode(message)),
       effects.slice(0, maxEffects).map((one) => h("p.effect", {}, h("strong", {}, one.object), `: ${one.message}`)),
-      effects.length > maxEffects && h("p.effect", {}, `and ${effects.length - maxEffects} more`),
+      maxEffects > 0 && effects.length > maxEffects && h("p.effect", {}, `and ${effects.length - maxEffects} more`),
       cure && h("p.cure", {}, withCode(cure)),
     );
   return findings.length > 0 && h("ul.items.findings", {}, findings.map(item));

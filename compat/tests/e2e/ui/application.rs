@@ -1,11 +1,11 @@
 //! A user finds out on the page why an application does not answer.
 
-use anyhow::{Result, ensure};
-use litek8s_compat::Cluster;
+use anyhow::{Context, Result, ensure};
+use litek8s_compat::{Cluster, within};
 use serde_json::{Value, json};
 
-use super::MARKUP;
 use super::chromium::Chromium;
+use super::{HANG_GUARD, MARKUP};
 use crate::manifests::list;
 
 fn pod(name: &str, containers: &[Value]) -> Value {
@@ -21,10 +21,13 @@ fn container(name: &str, script: &str, argument: &str) -> Value {
 
 /// The pod's first container keeps connecting to the pod `shout`, and its second one crashes.
 pub(super) fn install(cluster: &Cluster) -> Result<()> {
-    let shout = cluster.kubectl.ok(&["get", "pod", "shout", "-o", "jsonpath={.status.podIP}"])?;
-    let client =
-        container("client", "for i in $(seq 900); do nc -w 1 \"$0\" 80; sleep 1; done", shout.trim());
-    let path = json!({"path": "/", "pathType": "Prefix", "backend": {"service": {"name": "shop", "port": {"number": 80}}}});
+    let shout = within(HANG_GUARD, "the address of the pod shout", || {
+        let pod = cluster.kubectl.json(&["get", "pod", "shout"])?;
+        Ok(pod["status"]["podIP"].as_str().context("no address")?.to_owned())
+    })?;
+    let client = container("client", "for i in $(seq 900); do nc -w 1 \"$0\" 80; sleep 1; done", &shout);
+    let path = json!({"path": "/", "pathType": "Prefix",
+        "backend": {"service": {"name": "shop", "port": {"number": 80}}}});
     cluster.kubectl.apply(&list(&[
         json!({"apiVersion": "v1", "kind": "PersistentVolumeClaim", "metadata": {"name": "orders"},
             "spec": {"accessModes": ["ReadWriteOnce"], "resources": {"requests": {"storage": "1Mi"}}}}),

@@ -139,7 +139,7 @@ function matrix({ endpoints, verdicts, omitted, notices }) {
 function panel({ endpoints, verdicts, reasons, policies }) {
   const [row, column] = ["from", "to"].map((end) => endpoints.findIndex((endpoint) => id(endpoint) === parameter(end)));
   if (row < 0 || column < 0) {
-    const about = `This is what ${counted(policies, "policy", "policies")} mean for one pod of each workload, on the ports that the destination declares. No packet is sent.`;
+    const about = `This is what ${counted(policies, "policy means", "policies mean")} for one pod of each workload, on the ports that the destination declares. No packet is sent.`;
     return (
       endpoints.length > 0 &&
       card("Rules", null, empty("Choose a cell to see the rule that decides at each end."), empty(about))

@@ -24,8 +24,9 @@ function entry(kind, key, ...facts) {
 
 /** @param {Workload} workload */
 function workloadEntries({ kind, namespace, name, pods }) {
+  const images = (/** @type {Pod} */ pod) => pod.containers.map(({ image }) => image);
   const all = pods.map((pod) =>
-    entry("Pod", `${namespace}/${pod.name}`, pod.status, pod.node, pod.address, ...pod.containers.map(({ image }) => image)),
+    entry("Pod", `${namespace}/${pod.name}`, pod.status, pod.node, pod.address, ...images(pod)),
   );
   return kind === "Pod" ? all : [entry(kind, `${namespace}/${name}`), ...all];
 }
@@ -35,12 +36,13 @@ export function searchView(cluster) {
   const [inventory, workloads, network] = [use("inventory", 3), use("workloads", 3), use("network", 3)];
   const { entrances = [], claims = [] } = inventory.data ?? {};
   const others = network.data?.network.filter(({ kind }) => kind !== "Service") ?? [];
+  const key = (/** @type {Row} */ { namespace, name }) => `${namespace}/${name}`;
   const words = parameter("text").toLowerCase().split(/\s+/);
   const found = [
     ...cluster.nodes.map((node) => entry("Node", node.name, node.state, ...node.addresses)),
     ...cluster.vips.map((vip) => entry("VipAddress", vip.address, vip.node, ...vip.services)),
-    ...entrances.map((one) => entry(one.kind, `${one.namespace}/${one.name}`, one.reason, ...one.addresses, ...one.ports)),
-    ...claims.map((one) => entry(one.kind, `${one.namespace}/${one.name}`, one.reason, one.phase, one.class, one.volume)),
+    ...entrances.map((one) => entry(one.kind, key(one), one.reason, ...one.addresses, ...one.ports)),
+    ...claims.map((one) => entry(one.kind, key(one), one.reason, one.phase, one.class, one.volume)),
     ...others.map((one) => entry(one.kind, one.name, one.status)),
     ...(workloads.data?.workloads.flatMap(workloadEntries) ?? []),
   ].filter(({ kind, key, facts }) => words.every((word) => `${kind} ${key} ${facts}`.toLowerCase().includes(word)));

@@ -7,8 +7,8 @@ import { quantity } from "../format.js";
 import { NO_METRICS, instant } from "../metrics.js";
 import { empty, when } from "../parts.js";
 
-const ABOUT = { title: "Volumes", kinds: ["PersistentVolumeClaim"], columns: ["Status", "Class", "Size", "Fill"] };
-const NOTE = "The fill is that of the file system, which local volumes share. It is measured while a pod uses the claim.";
+const ABOUT = { title: "Volumes", kinds: ["PersistentVolumeClaim"], columns: ["Status", "Class", "Size", "File system"] };
+const NOTE = "Local volumes share their node's file system. A claim is measured while a pod uses it.";
 
 export function volumesView() {
   const [used, free] = ["used", "available"].map((figure) =>
