@@ -37,7 +37,7 @@ export function change(changes) {
   redraw();
 }
 
-/** The view that shows an object. @param {string} kind @param {string} key `namespace/name`, or only a name. */
+/** The view of an object, if any. @param {string} kind @param {string} key `namespace/name`, or only a name. */
 export function objectLink(kind, key) {
   const [namespace, name] = key.split("/");
   switch (kind) {
@@ -53,6 +53,8 @@ export function objectLink(kind, key) {
     case "NetworkPolicy":
     case "ClusterNetworkPolicy":
       return to("policy", { namespace: name && namespace });
+    case "Secret":
+      return undefined;
     case "VipAddress":
       return to("vips");
     case "Pod":
