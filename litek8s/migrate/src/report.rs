@@ -99,6 +99,27 @@ impl fmt::Display for Report {
         if self.not_needed > 0 {
             writeln!(f, "Not needed, being part of k3s or made by Kubernetes: {}.", self.not_needed)?;
         }
-        if self.is_clear() { writeln!(f, "\nNothing that was checked needs an edit.") } else { Ok(()) }
+        match self.findings.iter().filter(|finding| finding.verdict == Verdict::Unchecked).count() {
+            0 if self.is_clear() => writeln!(f, "\nNothing that was checked needs an edit."),
+            0 => Ok(()),
+            count => writeln!(
+                f,
+                "\nThe check is incomplete: resolve the {count} under \"Not checked\", and run it again."
+            ),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_incomplete_check_does_not_end_like_a_passed_one() {
+        let mut report = Report::default();
+        assert!(report.to_string().ends_with("needs an edit.\n"));
+        report.add(Finding::new(Verdict::Unchecked, "pods", "forbidden"));
+        let text = report.to_string();
+        assert!(text.contains("The check is incomplete") && !text.contains("needs an edit"), "{text}");
     }
 }
