@@ -11,6 +11,7 @@ shift
 declare -A programs=(
     [cluster]=bench/cluster/cluster.py
     [daily-use]=bench/daily-use/daily_use.py
+    [doctor]=bench/cluster/doctor.py
     [first-pod]=bench/pods/first_pod.py
     [outages]=bench/outages/outages.py
     [pods]=bench/pods/run.py

@@ -141,6 +141,7 @@ debian_packages() {
 		dnsperf dnsperf
 		iptables iptables
 		runc runc
+		/usr/bin/time time
 	END
     [ -e /usr/include/stdio.h ] || missing+=(libc6-dev)
     [ "$1" = build ] || python3 -m pip --version >/dev/null 2>&1 || missing+=(python3-pip)
@@ -461,7 +462,7 @@ bench | upstream)
     reference_server
     reference_tunnel
     [ "$1" != upstream ] || npm_packages "an OpenID provider" compat/oidc oidc
-    [ "$1" != bench ] || { reference_keepalived; traefik; python3 scripts/images.py csi; }
+    [ "$1" != bench ] || { reference_keepalived; traefik; python3 scripts/images.py csi nginx; }
     ;;
 esac
 say "tools: kubectl $kubectl_version, helm $helm_version, cargo-nextest $nextest_version, cargo-deny $deny_version"

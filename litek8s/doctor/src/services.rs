@@ -77,8 +77,12 @@ fn port_conflicts(service: &Service) -> impl Iterator<Item = Finding> {
 
 /// The unfinished pods that a Service selects.
 pub(crate) fn selected<'a>(service: &Service, pods: &'a Listed<Pod>) -> Vec<&'a Pod> {
-    let beside = pods.in_namespace(&service.namespace().unwrap_or_default());
-    beside.filter(|pod| !is_terminal(pod) && selects(service, pod.labels())).collect()
+    let Some(selector) = service.spec.as_ref().and_then(|spec| spec.selector.as_ref()) else {
+        return Vec::new();
+    };
+    let mut selected = pods.with_labels(&service.namespace().unwrap_or_default(), selector);
+    selected.retain(|pod| !is_terminal(pod));
+    selected
 }
 
 /// What keeps the pods that a Service selects from serving it. The endpoints of one without a selector are its owner's.

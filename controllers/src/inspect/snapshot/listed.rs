@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::ops::Deref;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use kube::ResourceExt;
 
@@ -14,6 +14,8 @@ pub struct Listed<K> {
     items: Vec<Arc<K>>,
     /// The positions in `items`, by namespace and name.
     index: BTreeMap<String, BTreeMap<String, usize>>,
+    /// The same by namespace, label and value, from the first selection on.
+    by_label: OnceLock<BTreeMap<[String; 3], Vec<usize>>>,
     pub(super) failure: Option<Failure>,
 }
 
@@ -51,9 +53,36 @@ impl<K> Listed<K> {
     }
 }
 
+impl<K: ResourceExt> Listed<K> {
+    /// The objects of a namespace that have all these labels; none for no labels. Only those with the rarest label are
+    /// looked at, so that a selection for each Service does not take quadratic time.
+    pub fn with_labels(&self, namespace: &str, labels: &BTreeMap<String, String>) -> Vec<&K> {
+        let index = self.by_label.get_or_init(|| self.index_labels());
+        let positions = labels
+            .iter()
+            .map(|(label, value)| index.get(&[namespace.to_owned(), label.clone(), value.clone()]));
+        let rarest = positions.min_by_key(|found| found.map(Vec::len)).flatten();
+        let candidates = rarest.into_iter().flatten().map(|position| &*self.items[*position]);
+        candidates
+            .filter(|one| labels.iter().all(|(label, value)| one.labels().get(label) == Some(value)))
+            .collect()
+    }
+
+    fn index_labels(&self) -> BTreeMap<[String; 3], Vec<usize>> {
+        let mut index = BTreeMap::<[String; 3], Vec<usize>>::new();
+        for (position, object) in self.iter().enumerate() {
+            for (label, value) in object.labels() {
+                let key = [object.namespace().unwrap_or_default(), label.clone(), value.clone()];
+                index.entry(key).or_default().push(position);
+            }
+        }
+        index
+    }
+}
+
 impl<K> Default for Listed<K> {
     fn default() -> Self {
-        Self { items: Vec::new(), index: BTreeMap::new(), failure: None }
+        Self { items: Vec::new(), index: BTreeMap::new(), by_label: OnceLock::new(), failure: None }
     }
 }
 

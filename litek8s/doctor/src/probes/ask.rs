@@ -14,7 +14,7 @@ use crate::servers::is_litek8s;
 /// How many nodes are asked at a time.
 const CONCURRENCY: usize = 32;
 /// How often the nodes' states are read while an answer is outstanding.
-const RECHECK_INTERVAL: Duration = Duration::from_secs(2);
+const RECHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// What a node has answered, by its name.
 pub(crate) type Answer = (String, Result<Vec<Probe>, Failure>);
