@@ -4,6 +4,7 @@
 #[path = "doctor/mistakes.rs"]
 mod mistakes;
 
+use std::net::UdpSocket;
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -66,6 +67,32 @@ fn forwarders(text: &str) -> String {
     let metadata = json!({"name": "litek8s-dns", "namespace": "kube-system"});
     json!({"apiVersion": "v1", "kind": "ConfigMap", "metadata": metadata, "data": {"forwarders": text}})
         .to_string()
+}
+
+/// Requires that neither the objects nor the nodes' probes give a finding. The lab has no way to a name server, so the
+/// nodes get one on its router first.
+pub(crate) fn finds_nothing(cluster: &Cluster) -> Result<()> {
+    const NONE: &str = r#""findings": []"#;
+    let admin = Operator::new(cluster, SERVER, None)?;
+    let socket = cluster.lab.namespace(&Member::Outside)?.run(|| UdpSocket::bind("192.0.2.254:53"))??;
+    socket.set_read_timeout(Some(Duration::from_millis(100)))?;
+    cluster.kubectl.apply(&forwarders(". nonsense"))?;
+    let refused = r#"--for=jsonpath={.status.conditions[?(@.type=="DNSReady")].reason}=InvalidConfiguration"#;
+    cluster.kubectl.ok(&["wait", "nodes", "--all", refused, "--timeout=90s"])?;
+    cluster.kubectl.apply(&forwarders(". 192.0.2.254"))?;
+    admin.reads("doctor --no-probes -o json", true, &[NONE])?;
+    std::thread::scope(|scope| {
+        let doctor = scope.spawn(|| admin.reads("doctor -o json", true, &[NONE, "target ports open"]));
+        let mut message = [0_u8; 512];
+        while !doctor.is_finished() {
+            if let Ok((length, client)) = socket.recv_from(&mut message) {
+                // With the bit QR, a query is its own empty response.
+                message[2] |= 0x80;
+                socket.send_to(&message[..length], client)?;
+            }
+        }
+        doctor.join().ok().context("the doctor's thread has panicked")?.map(drop)
+    })
 }
 
 fn network_with(field: &str, value: &str) -> String {

@@ -45,8 +45,9 @@ async fn sample_on(name: &str, runtime: Runtime) -> Result<()> {
     for sample in ["1-vipconfig.yaml", "2-vipnetwork.yaml", "pods"] {
         cluster.kubectl.ok(&["apply", "-f", &format!("{SAMPLES}/{sample}")])?;
     }
-    cluster.kubectl.apply(&[streams::MANIFEST, handlers::MANIFEST].join("\n---\n"))?;
     cluster.kubectl.ok(&["rollout", "status", "deployment/web", "--timeout=90s"])?;
+    crate::doctor::finds_nothing(&cluster)?;
+    cluster.kubectl.apply(&[streams::MANIFEST, handlers::MANIFEST].join("\n---\n"))?;
     let versions = cluster.kubectl.ok(&["get", "nodes", "-o", "jsonpath={..containerRuntimeVersion}"])?;
     ensure!(versions.matches(&format!("{runtime}://")).count() == 3, "{versions}");
     run_all(
