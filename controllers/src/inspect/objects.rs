@@ -2,6 +2,7 @@
 
 use k8s_openapi::api::core::v1::{Container, ContainerStatus, Node, NodeCondition, Pod, PodCondition};
 use k8s_openapi::api::discovery::v1::{Endpoint, EndpointSlice};
+use k8s_openapi::api::networking::v1::Ingress;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::OwnerReference;
 use kube::api::ObjectMeta;
 use kube::{Resource, ResourceExt};
@@ -27,6 +28,13 @@ pub fn placed_title(address: &VipPlacement) -> String {
 /// The Services that use a VIP, each as `namespace/name`.
 pub fn users(address: &VipPlacement) -> Vec<String> {
     address.services().iter().map(|service| format!("{}/{}", service.namespace, service.name)).collect()
+}
+
+/// The Secrets with an Ingress's certificates, each as `namespace/name`.
+pub fn tls_secrets(ingress: &Ingress) -> Vec<String> {
+    let entries = ingress.spec.iter().flat_map(|spec| spec.tls.iter().flatten());
+    let names = entries.filter_map(|entry| entry.secret_name.as_deref()).filter(|name| !name.is_empty());
+    names.map(|name| format!("{}/{name}", ingress.namespace().unwrap_or_default())).collect()
 }
 
 /// The owner that controls an object.

@@ -61,8 +61,23 @@ pub(super) async fn limited<T>(request: impl Future<Output = anyhow::Result<T>>)
 
 /// The body of a successful response. That of another one is the failure's message.
 pub async fn text(client: &Client, path: &str) -> Result<String, Failure> {
+    send(client, http::Request::get(path)).await
+}
+
+/// Whether there is an object at `path`. Only its row of a table is asked for: even its metadata may hold its content,
+/// in the annotation of `kubectl apply`.
+pub(super) async fn exists(client: &Client, path: &str) -> Result<bool, Failure> {
+    let request = http::Request::get(format!("{path}?includeObject=None"))
+        .header(http::header::ACCEPT, "application/json;as=Table;v=v1;g=meta.k8s.io");
+    match send(client, request).await {
+        Err(failure) if failure.code == Some(404) => Ok(false),
+        answer => answer.map(|_| true),
+    }
+}
+
+async fn send(client: &Client, request: http::request::Builder) -> Result<String, Failure> {
     let (status, body) = limited(async {
-        let response = client.send(http::Request::get(path).body(Body::empty())?).await?;
+        let response = client.send(request.body(Body::empty())?).await?;
         Ok((response.status(), response.into_body().collect_bytes().await?))
     })
     .await?;

@@ -2,6 +2,7 @@
 //! A list that fails is kept as such, so that no check takes it for an empty one.
 
 mod listed;
+mod secrets;
 pub(super) mod vips;
 
 use std::collections::BTreeMap;
@@ -64,6 +65,8 @@ macro_rules! snapshot {
             pub now: Timestamp,
             /// The servers, which only those of litek8s name. `None` if they were not asked.
             pub members: Option<Result<Members, Failure>>,
+            /// Whether each Secret that an Ingress names exists, by `namespace/name`.
+            pub tls_secrets: secrets::Existence,
             pub(super) definitions: Definitions,
         }
 
@@ -136,6 +139,7 @@ impl Snapshot {
                     request::json::<Members>(client, members::PATH)
                 );
                 (snapshot.definitions, snapshot.members) = (definitions, Some(members));
+                snapshot.tls_secrets = secrets::read(client, &snapshot.ingresses).await;
             }
             // Last, so that the failure of a node is known if its effects are.
             snapshot.now = Timestamp::now();

@@ -20,7 +20,7 @@ subjects: [{kind: ServiceAccount, name: traefik, namespace: default}]
 ---
 apiVersion: networking.k8s.io/v1
 kind: IngressClass
-metadata: {name: traefik}
+metadata: {name: traefik, labels: {app.kubernetes.io/name: traefik}}
 spec: {controller: traefik.io/ingress-controller}
 ---
 apiVersion: v1
@@ -37,7 +37,7 @@ spec:
   strategy: {type: Recreate}          # replicas cannot share acme.json
   selector: {matchLabels: {app: traefik}}
   template:
-    metadata: {labels: {app: traefik}}
+    metadata: {labels: {app: traefik, app.kubernetes.io/name: traefik}}
     spec:
       nodeSelector: {topology.kubernetes.io/zone: cloud}
       serviceAccountName: traefik

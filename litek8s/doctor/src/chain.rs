@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use anyhow::{Context, bail};
 use kube::ResourceExt;
 use litek8s_cli::{KINDS, split_kind};
-use litek8s_controllers::inspect::objects::{controller, is_client, placed_title, title, users};
+use litek8s_controllers::inspect::objects::{controller, is_client, placed_title, title, tls_secrets, users};
 
 use crate::{Snapshot, claims, ingresses, policies, services, workloads};
 
@@ -24,7 +24,14 @@ impl Graph {
     fn of(cluster: &Snapshot) -> Self {
         let (mut graph, workloads) = (Self::default(), workloads::all(cluster));
         let node = |name: &String| format!("Node {name}");
-        cluster.ingresses.iter().for_each(|ingress| graph.add(title(ingress), ingresses::services(ingress)));
+        let controllers = ingresses::Controllers::new(cluster, &workloads);
+        for ingress in cluster.ingresses.iter() {
+            let serving =
+                controllers.of(ingress).into_iter().flat_map(|one| one.services.iter().chain(&one.workloads));
+            let secrets = tls_secrets(ingress).into_iter().map(|key| format!("Secret {key}"));
+            graph.add(title(ingress), serving.cloned().chain(secrets).chain(ingresses::services(ingress)));
+        }
+        cluster.tls_secrets.keys().for_each(|key| graph.add(format!("Secret {key}"), None));
         for address in cluster.addresses.iter() {
             let (spec, own) = (&address.spec, placed_title(address));
             for service in users(address) {
@@ -110,7 +117,11 @@ pub(crate) fn follow(cluster: &Snapshot, namespace: &str, target: &str) -> anyho
     let mut graph = Graph::of(cluster);
     let start = if target.contains("://") {
         let (entry, backend) = url::entry(cluster, namespace, target)?;
-        graph.0.extend(backend.map(|backend| (entry.clone(), vec![backend])));
+        if let (Some(backend), Some(needs)) = (backend, graph.0.get_mut(&entry)) {
+            let ingress = cluster.ingresses.iter().filter(|ingress| title(*ingress) == entry);
+            let backends: BTreeSet<String> = ingress.flat_map(ingresses::services).collect();
+            needs.retain(|need| *need == backend || !backends.contains(need));
+        }
         entry
     } else {
         graph.find(namespace, target)?

@@ -1,12 +1,19 @@
-//! Ingresses that no controller serves, or that lead nowhere. Their Secrets are not read. Pure.
+//! Ingresses that no controller serves, that lack their certificate, or that lead nowhere. Pure.
+
+mod controllers;
 
 use k8s_openapi::api::networking::v1::{Ingress, IngressServiceBackend};
 use kube::ResourceExt;
 use litek8s_controllers::inspect::objects::title;
 
-use crate::{Area, Finding, Report, Severity, Snapshot};
+use crate::{Area, Finding, Report, Severity, Snapshot, workloads};
+pub(crate) use controllers::Controllers;
 
 const CLASS_ANNOTATION: &str = "kubernetes.io/ingress.class";
+
+fn class_name(ingress: &Ingress) -> Option<&String> {
+    ingress.spec.as_ref()?.ingress_class_name.as_ref().or(ingress.annotations().get(CLASS_ANNOTATION))
+}
 
 fn backends(ingress: &Ingress) -> impl Iterator<Item = &IngressServiceBackend> {
     let rules = ingress.spec.iter().flat_map(|spec| spec.rules.iter().flatten());
@@ -25,8 +32,13 @@ pub(crate) fn services(ingress: &Ingress) -> impl Iterator<Item = String> {
 pub(crate) fn check(cluster: &Snapshot, report: &mut Report) {
     let Some(ingresses) = report.need(&cluster.ingresses, Area::Services, "Ingresses") else { return };
     let knows_classes = report.need(&cluster.ingress_classes, Area::Services, "IngressClasses").is_some();
-    let failing = report.failing();
+    let (failing, controllers) = (report.failing(), Controllers::new(cluster, &workloads::all(cluster)));
+    check_secrets(cluster, report);
     for ingress in ingresses.iter() {
+        report
+            .findings
+            .extend(controller_down(&controllers, ingress).filter(|_| cluster.pods.complete().is_ok()));
+        report.unfollowed.extend(controllers.of(ingress).is_none().then(|| unrecognized_controller(ingress)));
         let effect = || {
             let service = services(ingress).find(|service| failing.contains(service))?;
             Some(finding(ingress, "BackendFails", format!("it leads to {service}")).following([service]))
@@ -38,6 +50,45 @@ pub(crate) fn check(cluster: &Snapshot, report: &mut Report) {
     }
 }
 
+fn check_secrets(cluster: &Snapshot, report: &mut Report) {
+    for (key, exists) in &cluster.tls_secrets {
+        let (severity, reason, message, cure) = match exists {
+            Ok(true) => continue,
+            Ok(false) => (
+                Severity::Warning,
+                "NoTLSSecret",
+                "an Ingress names it for TLS, and it does not exist",
+                "create it in the Ingress's namespace, or correct secretName; if cert-manager is to issue it, \
+                 `kubectl describe certificates -A`",
+            ),
+            Err(failure) => (
+                Severity::Unchecked,
+                "SecretNotChecked",
+                failure.message.as_str(),
+                "run this again with the right to get it",
+            ),
+        };
+        report.add(
+            Finding::new(severity, Area::Services, format!("Secret {key}"), reason, message).with_cure(cure),
+        );
+    }
+}
+
+fn controller_down(controllers: &Controllers, ingress: &Ingress) -> Option<Finding> {
+    let controller = controllers.of(ingress).filter(|controller| !controller.has_ready_pod)?;
+    let message = format!("its controller, {}, has no ready pod", controller.workloads.join(" and "));
+    let found =
+        finding(ingress, "ControllerNotReady", message).with_cure("scale it up, or wait for it to start");
+    Some(found.following(controller.workloads.iter().chain(&controller.services).cloned()))
+}
+
+/// No fault: a controller may run outside the cluster.
+fn unrecognized_controller(ingress: &Ingress) -> Finding {
+    let message = "no workload was recognized as its controller";
+    Finding::new(Severity::Unchecked, Area::Services, title(ingress), "ControllerNotChecked", message)
+        .with_cure("give its IngressClass and the controller's pods the same label app.kubernetes.io/name")
+}
+
 fn finding(ingress: &Ingress, reason: &str, message: String) -> Finding {
     Finding::new(Severity::Warning, Area::Services, title(ingress), reason, message)
 }
@@ -46,8 +97,7 @@ fn finding(ingress: &Ingress, reason: &str, message: String) -> Finding {
 fn unserved(cluster: &Snapshot, ingress: &Ingress) -> Option<Finding> {
     let addresses =
         ingress.status.as_ref().and_then(|status| status.load_balancer.as_ref()?.ingress.as_ref());
-    let class =
-        ingress.spec.as_ref()?.ingress_class_name.as_ref().or(ingress.annotations().get(CLASS_ANNOTATION));
+    let class = class_name(ingress);
     let classes = Vec::from_iter(cluster.ingress_classes.iter().map(ResourceExt::name_any));
     if addresses.is_some_and(|all| !all.is_empty()) || class.is_some_and(|class| classes.contains(class)) {
         return None;

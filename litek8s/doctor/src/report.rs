@@ -39,6 +39,9 @@ pub struct Report {
     /// In place of the areas, if one object was asked about: what it depends on.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     chain: Vec<chain::Link>,
+    /// Links that could not be followed. Only a chain shows them, so that it does not look complete.
+    #[serde(skip)]
+    pub(crate) unfollowed: Vec<Finding>,
 }
 
 /// What was seen of one area.
@@ -98,6 +101,7 @@ impl Report {
     /// In place of [`Self::finish`]: keeps only what concerns these objects.
     pub(crate) fn narrow(self, objects: Vec<String>) -> Self {
         let mut findings = Finding::group(self.findings);
+        findings.extend(self.unfollowed);
         Self { chain: chain::narrow(objects, &mut findings), findings, ..Self::default() }
     }
 

@@ -33,7 +33,7 @@ pub(crate) struct Workload<'a> {
     pub(crate) wanted: usize,
     /// Those that have not finished.
     pub(crate) pods: Vec<&'a Pod>,
-    template: Option<&'a PodTemplateSpec>,
+    pub(crate) template: Option<&'a PodTemplateSpec>,
     /// The message of its condition `ReplicaFailure`.
     refusal: Option<&'a str>,
 }

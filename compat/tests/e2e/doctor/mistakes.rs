@@ -17,6 +17,25 @@ const ABBREVIATIONS: [(&str, &str); 6] = [
     ("$SELECT", "selector: {app: web}"),
 ];
 
+/// Classes whose controllers are recognized by an argument and by labels, and a TLS Secret.
+const INGRESS_OBJECTS: &str = "
+apiVersion: networking.k8s.io/v1
+kind: IngressClass
+metadata: {name: stopped}
+spec: {controller: example.com/stopped}
+---
+apiVersion: networking.k8s.io/v1
+kind: IngressClass
+metadata: {name: proxy, labels: {app.kubernetes.io/name: proxy}}
+spec: {controller: example.com/proxy}
+---
+apiVersion: v1
+kind: Secret
+metadata: {namespace: well, name: web}
+type: kubernetes.io/tls
+stringData: {tls.crt: certificate, tls.key: key}
+";
+
 /// One paragraph of the file.
 struct Case {
     namespace: &'static str,
@@ -26,7 +45,7 @@ struct Case {
 }
 
 fn case(paragraph: &'static str) -> Result<Case> {
-    let mut lines = paragraph.lines();
+    let mut lines = paragraph.lines().filter(|line| !line.starts_with('#'));
     let mut words = lines.next().context("an empty paragraph")?.split(" | ");
     let namespace = words.next().unwrap_or_default();
     Ok(Case {
@@ -39,7 +58,9 @@ fn case(paragraph: &'static str) -> Result<Case> {
 fn manifest(namespace: &str, line: &str) -> String {
     let (kind, spec) = line.trim().split_once(' ').unwrap_or_default();
     let spec = ABBREVIATIONS.iter().fold(spec.to_owned(), |spec, (short, long)| spec.replace(*short, long));
-    let template = format!("template: {{metadata: {{labels: {{app: web}}}}, spec: {{{spec}}}}}");
+    let template = format!(
+        "template: {{metadata: {{labels: {{app: web, app.kubernetes.io/name: {namespace}}}}}, spec: {{{spec}}}}}"
+    );
     let selected = format!("selector: {{matchLabels: {{app: web}}}}, {template}");
     let (kind, replicas) = kind.split_once('*').unwrap_or((kind, "1"));
     let (version, spec) = match kind {
@@ -68,6 +89,7 @@ fn apply(cluster: &Cluster, cases: &[Case]) -> Result<()> {
         "pod-security.kubernetes.io/enforce=restricted",
     ])?;
     cluster.kubectl.apply("apiVersion: networking.k8s.io/v1\nkind: IngressClass\nmetadata: {name: ours}\nspec: {controller: example.com/ours}")?;
+    cluster.kubectl.apply(INGRESS_OBJECTS)?;
     let manifests = cases.iter().flat_map(|case| case.manifests.iter().cloned());
     let (quotas, rest): (Vec<String>, Vec<String>) =
         manifests.partition(|text| text.contains("ResourceQuota"));
@@ -120,6 +142,7 @@ async fn each_everyday_mistake_is_one_finding_with_its_cause() -> Result<()> {
     let chain = [
         "look   Ingress class/web\nlook   Service class/web\nlook   StatefulSet class/web\nlook   Pod class/web-0\n",
         "\n\nlook   PersistentVolumeClaim class/web: NoStorageClass",
+        "?      Ingress class/web: ControllerNotChecked",
     ];
     admin.reads("doctor --no-probes https://shop.example/cart", true, &chain)?;
     admin.reads(
@@ -132,6 +155,12 @@ async fn each_everyday_mistake_is_one_finding_with_its_cause() -> Result<()> {
         let text = admin.reads(&format!("doctor --no-probes {target}"), true, &parts)?;
         ensure!(text.lines().all(|line| line.starts_with("ok ")), "{text}");
     }
+    let served = "ok     Ingress well/web\nok     Service proxy/web\nok     Deployment proxy/web\nok     Secret well/web\n";
+    admin.reads("doctor --no-probes https://well.example", true, &[served, "ok     Pod proxy/web-"])?;
+    admin.reads("doctor --no-probes ing/web -n tls", true, &["\n\nlook   Secret tls/web: NoTLSSecret"])?;
+    cluster.kubectl.ok(&["create", "clusterrolebinding", "viewer", "--clusterrole=view", "--user=viewer"])?;
+    let viewer = Operator::new(&cluster, SERVER, Some("viewer"))?;
+    viewer.reads("doctor --no-probes ing/web -n tls", true, &["?      Secret tls/web: SecretNotChecked"])?;
     for unknown in ["deploy/web", "https://shop.example/cartoon"] {
         ensure!(
             admin.types(&format!("doctor --no-probes {unknown}"))? == (String::new(), false),
