@@ -27,10 +27,10 @@ if [ "${1:-}" = --containers ]; then
     modules+=(loop)
 elif [ "${1:-}" = --clusters ]; then
     shift
-    [ $# != 0 ] || set -- homes:: machines:: underlays:: mesh::nodes mesh_gateways:: containers::vm::
+    [ $# != 0 ] || set -- homes:: machines:: underlays:: mesh::nodes mesh_gateways:: client_address:: containers::vm::
     target=e2e memory=4096 processors=2 patience=3600
-    programs+=(awk cat conntrack env grep kill mkdir seq sleep ss touch tr xargs)
-    modules+=(nfnetlink_log nft_log nft_numgen nfsd nfsv4)
+    programs+=(awk cat conntrack env grep kill losetup mkdir mkfs.ext4 seq sleep ss touch tr umount xargs)
+    modules+=(nfnetlink_log nft_log nft_numgen nfsd nfsv4 loop vxlan)
 fi
 vm=.tools/vm
 release=$(basename "$vm"/lib/modules/*)
@@ -79,6 +79,8 @@ if [ "$target" = e2e ]; then
     done
     cp .tools/nfs/lib/* "$root/usr/lib"
     cp -r .tools/nfs/etc "$root"
+    mkdir -p "$root$(pwd -P)/compat"
+    cp -r --parents "$(pwd -P)/docs/samples" "$root"
 fi
 # A client of an API does not start without certificate authorities.
 install -D -m 644 {,"$root"}/etc/ssl/certs/ca-certificates.crt
