@@ -1,6 +1,6 @@
 """Runs the `sh` blocks of README.md as they stand there, as root. The `bash` block needs the reader's own values.
 
-`make test-install` runs those that install, from docs/cluster.md. Here they only have to be the same.
+`make test-install` runs those that install, from docs/how-to/install-cluster.md. Here they only have to be the same.
 """
 
 import os
@@ -29,8 +29,8 @@ def run(line, prefix=""):
 
 def main():
     install, make, tour = commands("README.md")
-    guide = [line for block in commands("docs/cluster.md") for line in block]
-    assert all(line in guide for line in install), f"docs/cluster.md lacks one of {install}"
+    guide = [line for block in commands("docs/how-to/install-cluster.md") for line in block]
+    assert all(line in guide for line in install), f"docs/how-to/install-cluster.md lacks one of {install}"
     assert make == ["make up", "make test"], make
     if os.path.exists("/run/litek8s/dev/default"):
         sys.exit("these commands would remove your dev cluster: run `litek8s dev down` first")

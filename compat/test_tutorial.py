@@ -3,7 +3,7 @@
 What stands in for the reader's world:
 
 - A dev cluster with a home behind NAT, for the machines and the installer. `make test-install` runs the installer's
-  commands from docs/cluster.md; here they only have to be the same.
+  commands from docs/how-to/install-cluster.md; here they only have to be the same.
 - Images of Debian's BusyBox and Redis and of conda-forge's Traefik, under the names of Docker Hub's.
 - pebble, for Let's Encrypt. It fetches the HTTP challenge from the VM, and curl trusts only pebble's root.
 - The names and addresses of `VALUES`, and curl's `resolve` for the DNS record.
@@ -109,7 +109,9 @@ class Reader:
         nodes = set()
         for place, script in blocks:
             if "install.sh" in script:
-                assert script in (ROOT / "docs/cluster.md").read_text(), f"docs/cluster.md lacks {script}"
+                assert script in (ROOT / "docs/how-to/install-cluster.md").read_text(), (
+                    f"docs/how-to/install-cluster.md lacks {script}"
+                )
                 continue
             output = self.type(place, script)
             if place in CLIENTS:

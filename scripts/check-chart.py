@@ -107,15 +107,15 @@ def problems(write):
         if refused.returncode == 0 or message not in refused.stderr:
             yield f"--set {setting} should be refused with {message!r}:\n{refused.stderr}"
     yield from readme_values(write)
-    documented = (ROOT / "docs/metrics.md").read_text()
+    documented = (ROOT / "docs/reference/metrics.md").read_text()
     for name in ("alerts.yaml", "dashboard.json"):
         text = (CHART / "files" / name).read_text()
         for metric in sorted(set(re.findall(r"\blitek8s_\w+", text))):
             if f"`{re.sub('_(bucket|sum|count)$', '', metric)}`" not in documented:
-                yield f"{name} names {metric}, which docs/metrics.md does not"
+                yield f"{name} names {metric}, which docs/reference/metrics.md does not"
         for alert in re.findall(r"alert: (\w+)", text):
             if f"`{alert}`" not in documented:
-                yield f"the alert {alert} is not in docs/metrics.md"
+                yield f"the alert {alert} is not in docs/reference/metrics.md"
 
 
 found = list(problems("--write" in sys.argv[1:]))

@@ -45,12 +45,12 @@ def used() -> Iterator[tuple[str, str]]:
 
 
 def main() -> None:
-    pages = "\n".join(page.read_text() for page in (ROOT / "docs").glob("*.md"))
+    pages = "\n".join(page.read_text() for page in (ROOT / "docs").rglob("*.md"))
     missing = {word: place for word, place in used() if not re.search(rf"`{re.escape(word)}[`:=]", pages)}
     for word, place in missing.items():
         print(f"{place}: no page of docs/ has `{word}`")
     if missing:
-        sys.exit("add them to docs/names.md or docs/reasons.md; what is no reason goes into OTHER_WORDS of this check")
+        sys.exit("add them to docs/reference/labels.md or reasons.md; what is no reason goes into OTHER_WORDS")
 
 
 if __name__ == "__main__":

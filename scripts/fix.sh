@@ -10,7 +10,7 @@ cargo build --quiet --workspace --example manifests
 "$(scripts/target-dir.sh)/debug/examples/manifests"
 say "command reference"
 cargo build --quiet --workspace --bins
-"$(scripts/target-dir.sh)/debug/litek8s" reference >docs/cli.md
+"$(scripts/target-dir.sh)/debug/litek8s" reference >docs/reference/cli.md
 say "chart"
 PATH="$PWD/.tools/bin:$PATH" python3 scripts/check-chart.py --write
 say "format"

@@ -3,7 +3,7 @@
 # with packets between the pods of a dev cluster. Arguments go to compat/policy/vectors.py.
 set -euo pipefail
 . "$(dirname "$0")/say.sh"
-[ -f "${LITEK8S_POLICY_VECTORS:-}" ] || die "set LITEK8S_POLICY_VECTORS to the file of the cases (docs/explain.md)"
+[ -f "${LITEK8S_POLICY_VECTORS:-}" ] || die "set LITEK8S_POLICY_VECTORS to the file of the cases (docs/internals/testing.md)"
 [ "$(id -u)" = 0 ] || die "the pods get network namespaces: run as root"
 LITEK8S_POLICY_VECTORS=$(realpath "$LITEK8S_POLICY_VECTORS")
 cd "$(dirname "$0")/.."

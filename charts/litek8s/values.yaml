@@ -45,7 +45,7 @@ mesh:
   # The CNI configuration directory of the nodes' container runtime.
   cniConfigDir: /etc/cni/net.d
 policy:
-  # Enforce NetworkPolicies and ClusterNetworkPolicies (docs/policy.md). Do not enable it if another program enforces them.
+  # Enforce NetworkPolicies and ClusterNetworkPolicies (docs/how-to/network-policy.md). Do not enable it if another program enforces them.
   enabled: false
   # Install the ClusterNetworkPolicy CRD unless it exists. With false, the cluster must already have it.
   clusterNetworkPolicyCrd: true
@@ -129,7 +129,7 @@ metrics:
   prometheusRule:
     enabled: false
     labels: {}
-    # Names of alerts to leave out, as in docs/metrics.md.
+    # Names of alerts to leave out, as in docs/reference/metrics.md.
     disabled: []
     # Additional rule groups, as in a PrometheusRule.
     extraGroups: []

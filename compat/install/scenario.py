@@ -1,4 +1,4 @@
-"""The life of an installation on two machines: by the commands of docs/cluster.md, then from units written by hand."""
+"""An installation's life on two machines: by docs/how-to/install-cluster.md, then from units written by hand."""
 
 import base64
 import shlex

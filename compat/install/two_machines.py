@@ -78,7 +78,7 @@ def main() -> None:
         directory = Path(name)
         files = package(Path(sys.argv[1]), directory)
         machines = server, agent = Machine(directory, SERVER), Machine(directory, AGENT)
-        scenario = Scenario(server, agent, Manual(ROOT / "docs/cluster.md"), first_manual(directory))
+        scenario = Scenario(server, agent, Manual(ROOT / "docs/how-to/install-cluster.md"), first_manual(directory))
         try:
             boot(server, agent, directory)
             for machine in machines:

@@ -3,12 +3,8 @@
 //! A released struct has only public fields, so it cannot grow. The definition of such a kind comes from its successor
 //! here. The type at the crate's root reads the same objects, and does not see the added fields.
 
-// Addresses.
-
-// Gateways.
 mod vip_gateway;
 pub use vip_gateway::{ClientsOnNode, GatewayClients, GatewayOnNode, VipGateway, VipGatewaySpec};
 
-// Networks.
 mod vip_network;
 pub use vip_network::{AdvertiseFrom, BgpAdvertisement, NodeGateway, VipNetwork, VipNetworkSpec};

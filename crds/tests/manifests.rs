@@ -37,7 +37,7 @@ fn the_page_about_the_fields_is_generated_too() {
     let expected = reference::page(&litek8s_crds::definitions()).unwrap();
     assert!(
         text == expected,
-        "docs/resources.md is out of date: cargo run -p litek8s-crds --example manifests"
+        "docs/reference/resources.md is out of date: cargo run -p litek8s-crds --example manifests"
     );
 }
 

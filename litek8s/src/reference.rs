@@ -1,4 +1,4 @@
-//! What is generated from the command line's definition: shell completions and `docs/cli.md`.
+//! What is generated from the command line's definition: shell completions and `docs/reference/cli.md`.
 
 use std::io::{self, Write};
 
@@ -21,7 +21,7 @@ pub(crate) fn print_completion(shell: Shell) -> anyhow::Result<()> {
     print(&script)
 }
 
-/// Prints `docs/cli.md`.
+/// Prints `docs/reference/cli.md`.
 pub(crate) fn print_markdown() -> anyhow::Result<()> {
     print(markdown().as_bytes())
 }
@@ -111,7 +111,8 @@ mod tests {
     #[test]
     fn the_reference_is_that_of_this_program() {
         let written =
-            std::fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/cli.md")).unwrap();
-        assert!(written == super::markdown(), "docs/cli.md is outdated: run `make fix`");
+            std::fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/reference/cli.md"))
+                .unwrap();
+        assert!(written == super::markdown(), "docs/reference/cli.md is outdated: run `make fix`");
     }
 }

@@ -1,4 +1,4 @@
-# The alerts of the PrometheusRule, as it holds them. docs/metrics.md names each.
+# The alerts of the PrometheusRule, as it holds them. docs/reference/metrics.md names each.
 rules:
   - alert: VipUnplaced
     expr: sum by (reason) (litek8s_vip_unplaced_addresses) > 0
@@ -20,7 +20,7 @@ rules:
     labels: {severity: warning}
     annotations:
       summary: "{{ $value }} virtual IPs on {{ $labels.node }}: {{ $labels.reason }}"
-      description: "AddressConflict: another machine has the address. docs/troubleshooting.md lists the reasons."
+      description: "AddressConflict: another machine has the address. docs/how-to/troubleshooting.md lists the reasons."
   - alert: VipNetworkDisabled
     expr: litek8s_vip_network_ready == 0
     for: 5m
@@ -100,7 +100,7 @@ rules:
     labels: {severity: warning}
     annotations:
       summary: "Something on {{ $labels.node }} keeps undoing the agent's configuration"
-      description: "Often a network manager or a firewall's reload: docs/troubleshooting.md."
+      description: "Often a network manager or a firewall's reload: docs/how-to/troubleshooting.md."
   - alert: VipMarkConflict
     expr: litek8s_agent_mark_conflicts > 0
     for: 5m

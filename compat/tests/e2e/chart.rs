@@ -13,7 +13,7 @@ use super::gateways::{Place, gateway};
 
 pub(super) const CHART: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../charts/litek8s");
 pub(super) const SAMPLES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/samples");
-const METRICS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/metrics.md");
+const METRICS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/reference/metrics.md");
 pub(super) const NAMESPACE: &str = "vips";
 pub(super) const ADDRESSES: [&str; 4] = ["203.0.113.10", "203.0.113.11", "203.0.113.12", "203.0.113.13"];
 const DEFINITIONS: usize = 8;
@@ -292,8 +292,8 @@ const ELSEWHERE: [&str; 14] = [
     "listener_dropped_",
 ];
 
-/// Checks that the exposed metrics are those that docs/metrics.md documents. Gauges of objects that this cluster does
-/// not have are not exposed.
+/// Checks that the exposed metrics are those that docs/reference/metrics.md documents. Gauges of objects that this
+/// cluster does not have are not exposed.
 fn documented_metrics(cluster: &Cluster, suite: &Suite) -> Result<()> {
     let mut told = String::new();
     for (kind, name, pods) in [
@@ -315,7 +315,7 @@ fn documented_metrics(cluster: &Cluster, suite: &Suite) -> Result<()> {
             let name = if kind == "counter" { format!("{name}_total") } else { name.to_owned() };
             ensure!(
                 documented.contains(&format!("| `{name}` | {kind} |")),
-                "docs/metrics.md lacks the {kind} {name}"
+                "docs/reference/metrics.md lacks the {kind} {name}"
             );
             counters += 1;
         }

@@ -1,16 +1,16 @@
-//! Generates `docs/resources.md`, the reference of every field of every kind, from the definitions.
+//! Generates `docs/reference/resources.md`, the reference of every field of every kind, from the definitions.
 
 use k8s_openapi::apiextensions_apiserver::pkg::apis::apiextensions::v1::CustomResourceDefinition;
 use serde_json::Value;
 
 /// The path of the page, relative to this crate.
-pub(crate) const PAGE: &str = "../docs/resources.md";
+pub(crate) const PAGE: &str = "../docs/reference/resources.md";
 
 const HEAD: &str = "\
 # VIP resource reference
 
-Generated from the CustomResourceDefinitions; `kubectl explain vipnetwork.spec` shows the same text. [vip.md](vip.md) explains
-the kinds, and [samples](samples) has the objects for a first Service. An invalid value is refused, and the error names the field.
+Generated from the CustomResourceDefinitions; `kubectl explain vipnetwork.spec` shows the same text. [virtual-ips.md](../how-to/virtual-ips.md) explains
+the kinds, and [samples](../samples) has the objects for a first Service. An invalid value is refused, and the error names the field.
 ";
 
 /// Who writes the objects of a kind.

@@ -1,4 +1,4 @@
-# A device that has made its own key, and a policy that admits it alone to the wiki. See docs/peers.md.
+# A device that has made its own key, and a policy that admits it alone to the wiki. See docs/how-to/laptops-and-phones.md.
 apiVersion: litek8s.dev/v1
 kind: MeshPeer
 metadata:

@@ -110,7 +110,7 @@ impl Check {
             checked.context("interrupted")??;
         }
         report.print(self.output.format)?;
-        ensure!(report.is_clear(), "not everything can move as it is: see docs/migration.md");
+        ensure!(report.is_clear(), "not everything can move as it is: see docs/how-to/migration.md");
         Ok(())
     }
 }

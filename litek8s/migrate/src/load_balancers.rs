@@ -64,7 +64,7 @@ pub(crate) fn of_metallb(kind: &str) -> Option<Judgement> {
         "BFDProfile" => "there is no BFD: shorten the BgpPeer's hold time",
         _ => return None,
     };
-    Some((Verdict::Note, format!("without MetalLB, {instead} (docs/migration.md)")))
+    Some((Verdict::Note, format!("without MetalLB, {instead} (docs/how-to/migration.md)")))
 }
 
 /// The counterparts of what a container of kube-vip has enabled.

@@ -10,7 +10,7 @@ use crate::report::{Judgement, Verdict};
 
 /// k3s' uninstall script deletes it.
 const K3S_STORAGE: &str = "/var/lib/rancher/k3s/storage";
-/// Where docs/migration.md moves it to.
+/// Where docs/how-to/migration.md moves it to.
 const KEPT_STORAGE: &str = "/var/lib/k3s-volumes";
 
 /// The pod that an object is, or makes.
@@ -57,7 +57,7 @@ fn config_map(map: &ConfigMap) -> Option<Judgement> {
     let skipped = litek8s_dns::check_coredns_custom(data)?;
     Some((
         Verdict::Edit,
-        format!("{skipped}. Use `forward` and `hosts`, or a DNS server of your own (docs/dns.md)"),
+        format!("{skipped}. Use `forward` and `hosts`, or a DNS server of your own (docs/reference/dns.md)"),
     ))
 }
 

@@ -77,7 +77,7 @@ pub(super) const DISABLE: Table = &[
     ("servicelb", Renamed("disable-loadbalancer-ports")),
     ("local-storage", Renamed("disable-local-storage")),
     ("traefik* ccm", Holds),
-    ("coredns", Ignored("DNS is built in, until the Service kube-dns leads to a server of your own (docs/dns.md)")),
+    ("coredns", Ignored("DNS is built in, until the Service kube-dns leads to a server of your own (docs/reference/dns.md)")),
     ("metrics-server", Ignored("its API is built in, until you install a metrics-server")),
     ("runtimes", Ignored("a RuntimeClass affects only the pods that name it")),
     ("network-policy kube-proxy helm-controller cloud-controller flannel", Ignored("k3s has no such manifest either: remove it")),
@@ -129,7 +129,7 @@ const PROXY: Table =
 #[rustfmt::skip]
 pub(super) const ANY_COMPONENT: Table = &[
     ("profiling=false tls-min-version=VersionTLS12", Holds),
-    ("bind-address address secure-port metrics-bind-address healthz-bind-address", Ignored("it is no process of its own: see docs/metrics.md for the ports")),
+    ("bind-address address secure-port metrics-bind-address healthz-bind-address", Ignored("it is no process of its own: see docs/reference/metrics.md for the ports")),
     ("feature-gates runtime-config", Ignored("features cannot be switched; `litek8s migrate check` finds the objects that need a missing one")),
     ("v vmodule", Ignored("`log` sets the level")),
     ("tls-cipher-suites kube-api-* leader-elect*", FIXED),

@@ -8,7 +8,7 @@
 //!                          └─► table bridge litek8s-policy
 //! ```
 //!
-//! The tables stay in force while no agent runs. `docs/dataplane.md` describes them.
+//! The tables stay in force while no agent runs. `docs/internals/dataplane.md` describes them.
 
 mod attachment;
 mod compile;

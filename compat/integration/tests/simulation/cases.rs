@@ -1,4 +1,4 @@
-//! Small worlds that test one property each; the numbers are the rows of docs/mesh.md.
+//! Small worlds that test one property each; the numbers are the rows of docs/reference/mesh.md.
 
 use std::net::Ipv4Addr;
 

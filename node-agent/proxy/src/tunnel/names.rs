@@ -1,4 +1,4 @@
-//! The names and numbers that the tunnel has in the kernel. `docs/dataplane.md` lists them.
+//! The names and numbers that the tunnel has in the kernel. `docs/internals/dataplane.md` lists them.
 
 pub(crate) const LINK: &str = "litek8s-vx";
 /// In family `inet`.

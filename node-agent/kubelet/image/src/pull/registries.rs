@@ -98,8 +98,9 @@ impl Registries {
 
     fn parse(text: &str, path: &Path) -> Result<Self, String> {
         // The parser's own message quotes the file, which holds passwords, and this one goes into a pod's events.
-        let parsed: Option<Self> = litek8s_daemon::yaml::parse(text)
-            .map_err(|error| format!("{}: {}; see docs/images.md", path.display(), error.redacted()))?;
+        let parsed: Option<Self> = litek8s_daemon::yaml::parse(text).map_err(|error| {
+            format!("{}: {}; see docs/how-to/images.md", path.display(), error.redacted())
+        })?;
         Ok(Self { path: path.to_owned(), ..parsed.unwrap_or_default() })
     }
 

@@ -1,4 +1,4 @@
-//! The desired state of a node's mesh; the numbers are the rows of docs/mesh.md.
+//! The desired state of a node's mesh; the numbers are the rows of docs/reference/mesh.md.
 
 use super::*;
 use crate::PeerKey;
