@@ -86,7 +86,9 @@ fn the_destination_is_given_to_the_pods_peer_for_as_long_as_the_gateway_is_there
         let server = api.serve(end.clone()).await;
         let agent = place.agent(server);
         eventually("the pod's peer has the destination", || tunnel.given() == [true, false]).await;
-        eventually("and its route", || place.sh("ip route show table 200").contains("dev wg0")).await;
+        // `ip` fails for a table that has had no route yet.
+        let is_route = |line: &str| line.contains("dev wg0") && line.contains("table 200 ");
+        eventually("and its route", || place.sh("ip route show table all").lines().any(is_route)).await;
 
         // The kernel sends no notification about these changes. Without polling, each move after the first would wait
         // for the next full pass. A single move proves nothing: it is slow while the kernel loads modules.
