@@ -30,7 +30,7 @@ elif [ "${1:-}" = --clusters ]; then
     [ $# != 0 ] || set -- homes:: machines:: underlays:: mesh::nodes mesh_gateways:: client_address:: containers::vm::
     target=e2e memory=4096 processors=2 patience=3600
     programs+=(awk cat conntrack env grep kill losetup mkdir mkfs.ext4 seq sleep ss touch tr umount xargs)
-    modules+=(nfnetlink_log nft_log nft_numgen nfsd nfsv4 loop vxlan)
+    modules+=(nfnetlink_log nft_log nft_numgen nfsd nfsv4 loop vxlan nft_limit nf_log_syslog)
 fi
 vm=.tools/vm
 release=$(basename "$vm"/lib/modules/*)
