@@ -1,5 +1,7 @@
 //! The task that owns the node's view of the mesh. It passes events to the [`Navigator`] and carries out what that
 //! decides.
+//!
+//! It is one file because it is one event loop: the methods are its steps, and share its state without locks.
 
 use std::collections::BTreeSet;
 use std::net::{IpAddr, SocketAddr};
