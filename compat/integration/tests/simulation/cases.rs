@@ -1,4 +1,4 @@
-//! Small worlds that test one property each; the numbers are the rows of docs/reference/mesh.md.
+//! Small worlds that test one property each.
 
 use std::net::Ipv4Addr;
 
@@ -29,7 +29,6 @@ fn last(world: &World) -> (u64, String) {
     world.changes[&(1, 2)].last().unwrap().clone()
 }
 
-/// M28, M29
 #[test]
 fn two_homes_become_direct_within_ten_seconds_whatever_their_routers_do() {
     let all = [EASY, EASY_ACCEPTS, FIREWALL];
@@ -56,7 +55,7 @@ fn a_hard_and_an_easy_home_become_direct() {
     }
 }
 
-/// M5: the pauses between failed attempts grow, but start short again once one end moves to another network.
+/// The pauses between failed attempts grow, but start short again once one end moves to another network.
 #[test]
 fn a_home_that_moves_becomes_direct_at_once_however_long_nothing_helped() {
     for moves in [0, 1] {
@@ -95,7 +94,6 @@ fn the_first_packet_arrives_within_a_second_through_the_relay() {
     }
 }
 
-/// M2, M4
 #[test]
 fn two_nodes_of_one_lan_use_it() {
     for rules in [EASY, HARD, EASY_ACCEPTS] {
@@ -117,7 +115,7 @@ fn two_nodes_of_one_lan_use_it() {
     }
 }
 
-/// M7, M14: a cut path is replaced by a relay within three seconds, and the direct path is used again within five.
+/// A cut path is replaced by a relay within three seconds, and the direct path is used again within five.
 #[test]
 fn a_cut_is_relayed_within_three_seconds_and_mended_within_five() {
     for seed in 0..10 {
@@ -167,7 +165,6 @@ fn a_relay_that_ends_is_replaced_within_three_seconds_though_the_api_ends_with_i
     }
 }
 
-/// M8
 #[test]
 fn a_path_that_loses_payload_is_relayed() {
     let mut world = homes(3, &[EASY, EASY]);
@@ -249,7 +246,6 @@ fn an_agent_that_is_started_anew_moves_no_packet_however_old_its_memory_is() {
     }
 }
 
-/// M25
 #[test]
 fn a_cut_of_one_pair_is_not_noticed_by_any_other() {
     for seed in 0..10 {

@@ -1,4 +1,4 @@
-//! The desired state of a node's mesh; the numbers are the rows of docs/reference/mesh.md.
+//! The desired state of a node's mesh.
 
 use super::*;
 use crate::PeerKey;
@@ -88,7 +88,6 @@ fn the_destination_of_a_gateway_goes_where_its_pod_goes() {
     assert!(mesh.filter.gateways.contains(&"172.30.0.0/24".parse().unwrap()));
 }
 
-/// M19
 #[test]
 fn of_two_nodes_with_one_key_the_older_stays_whatever_their_order() {
     let mut facts = facts();
@@ -102,7 +101,7 @@ fn of_two_nodes_with_one_key_the_older_stays_whatever_their_order() {
     assert_eq!(compile(&facts).1, [], "it got a key of its own");
 }
 
-/// M19: WireGuard sends to the address that a key's latest packet came from, so a clone would take over the sessions.
+/// WireGuard sends to the address that a key's latest packet came from, so a clone would take over the sessions.
 #[test]
 fn a_clone_has_no_peers_whose_sessions_with_the_older_node_it_could_take() {
     let mut facts = facts();
@@ -124,7 +123,6 @@ fn no_younger_node_takes_this_ones_key_and_nobody_its_pods() {
     assert_eq!((names, rejected.len()), (vec!["node-4"], 2));
 }
 
-/// M1
 #[test]
 fn a_new_key_gets_all_that_the_old_one_had() {
     let mut facts = facts();
