@@ -19,35 +19,25 @@ pub mod request;
 mod snapshot;
 mod tree;
 
-use std::io::Write;
 use std::path::PathBuf;
 
 use anyhow::{Context, bail, ensure};
-use clap::{Args, ValueEnum};
+use clap::Args;
 use futures::future::BoxFuture;
 use litek8s_crds::names;
 use serde::Serialize;
 
 pub use doctor::{MeshDiagnosis, Reported, VipDiagnosis, diagnose_mesh, diagnose_vips};
 pub use embed::{client, policy_reason, vip_explanation};
-pub use finding::{Area, Finding, Severity, printable};
+pub use finding::{Area, Finding, Severity};
 pub use links::{MeshLink, mesh_links};
+pub use litek8s_daemon::output::{Format, printable};
 pub use members::Members;
 pub use network::Network;
 pub use node_state::{NodeHealth, NodeState, NodeStates, out_of_service_fix, stand_in_for};
 pub use policy::{ExplainPolicy, explain_policy};
 use snapshot::vips::VipSnapshot;
 pub use snapshot::{Listed, Scope, Snapshot};
-
-/// How an answer is printed.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, ValueEnum)]
-pub enum Format {
-    /// For people.
-    #[default]
-    Text,
-    /// For programs.
-    Json,
-}
 
 /// Flags of every question.
 #[derive(Debug, Clone, Args)]
@@ -200,13 +190,5 @@ fn read_failed(request::Failure { code, message }: request::Failure) -> anyhow::
 }
 
 fn print<T: Serialize + std::fmt::Display>(format: Format, answer: &T) -> anyhow::Result<()> {
-    let text = match format {
-        Format::Text => answer.to_string(),
-        Format::Json => format!("{}\n", serde_json::to_string_pretty(answer)?),
-    };
-    match std::io::stdout().write_all(text.as_bytes()) {
-        // The reader has left, as `head` does.
-        Err(error) if error.kind() == std::io::ErrorKind::BrokenPipe => Ok(()),
-        written => written.context("print the answer"),
-    }
+    Ok(format.print(answer, answer)?)
 }

@@ -17,7 +17,7 @@ use std::process::ExitCode;
 
 use cli::{Cli, Command, Policy, Server, Snapshot, Vip};
 use litek8s_apiserver::servers::{self, command, snapshot};
-use litek8s_daemon::output::{Format, print_json};
+use litek8s_daemon::output::Format;
 use litek8s_daemon::serve::Readiness;
 
 /// The fewest threads that serve requests, since one of them may be busy with a long list.
@@ -167,9 +167,6 @@ async fn exit_when_replaced() {
 
 fn print_version(format: Format) -> anyhow::Result<()> {
     let (version, kubernetes) = (env!("CARGO_PKG_VERSION"), litek8s_apiserver::version::git_version());
-    match format {
-        Format::Text => println!("litek8s {version} (Kubernetes {kubernetes})"),
-        Format::Json => print_json(&serde_json::json!({"version": version, "kubernetes": kubernetes}))?,
-    }
-    Ok(())
+    let json = serde_json::json!({"version": version, "kubernetes": kubernetes});
+    Ok(format.print(format!("litek8s {version} (Kubernetes {kubernetes})\n"), &json)?)
 }

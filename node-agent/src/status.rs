@@ -106,11 +106,7 @@ fn peer_entry(name: &str, peer: &Peer) -> Entry {
 
 /// An age and not a time, because a machine without its line may not know the time.
 fn age(since: Instant) -> String {
-    match since.elapsed().as_secs() {
-        seconds @ ..120 => format!("{seconds} s"),
-        seconds @ 120..7200 => format!("{} min", seconds / 60),
-        seconds => format!("{} h", seconds / 3600),
-    }
+    litek8s_daemon::output::describe_age(since.elapsed())
 }
 
 impl Component for StatusServer {

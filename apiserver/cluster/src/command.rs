@@ -10,8 +10,8 @@ use futures::future::BoxFuture;
 use http::Method;
 use kube::Client;
 use litek8s_daemon::join_token::TokenSource;
+use litek8s_daemon::output::Format;
 pub use litek8s_daemon::output::columns;
-use litek8s_daemon::output::{Format, print_json};
 use litek8s_daemon::pki;
 use serde_json::Value;
 use tokio::time::Instant;
@@ -65,15 +65,10 @@ pub fn list(list: List) -> BoxFuture<'static, anyhow::Result<()>> {
 pub fn list_as(list: List, format: Format) -> BoxFuture<'static, anyhow::Result<()>> {
     Box::pin(async move {
         let members = list.asking.ask(Method::GET, &format!("{SERVERS_PATH}/{MEMBERS}")).await?;
-        match format {
-            Format::Text => {
-                print!("{}{}", table(&members), api_vips(&members));
-                let warning = &members["warning"];
-                if let Some((message, fix)) = warning["message"].as_str().zip(warning["fix"].as_str()) {
-                    eprintln!("Warning: {message}; {fix}");
-                }
-            }
-            Format::Json => print_json(&members)?,
+        format.print(table(&members) + &api_vips(&members), &members)?;
+        let warning = members["warning"]["message"].as_str().zip(members["warning"]["fix"].as_str());
+        if let (Format::Text, Some((message, fix))) = (format, warning) {
+            eprintln!("Warning: {message}; {fix}");
         }
         Ok(())
     })

@@ -13,7 +13,7 @@ use http_body_util::BodyExt;
 use kube::Client;
 use litek8s_daemon::join_token::TokenSource;
 use litek8s_daemon::lock::DirectoryLock;
-use litek8s_daemon::output::{Format, print_json};
+use litek8s_daemon::output::{Format, print};
 use litek8s_daemon::{files, pki};
 use litek8s_raft::{Peer, Summary};
 use litek8s_store::{Command, Precondition};
@@ -118,8 +118,7 @@ async fn fetch(save: Save) -> anyhow::Result<()> {
         file.write_all(&piece).with_context(written)?;
     }
     let summary = file.finish(|backup| Ok(litek8s_raft::verify(|| backup.snapshot())?));
-    report(&save.file, summary.with_context(written)?);
-    Ok(())
+    Ok(print(report(&save.file, summary.with_context(written)?))?)
 }
 
 /// Verifies a snapshot by reading all of it, and prints a summary.
@@ -133,14 +132,8 @@ pub fn verify_as(verify: &Verify, format: Format) -> anyhow::Result<()> {
     let summary = litek8s_raft::verify(|| backup.snapshot());
     let file = verify.file.display().to_string();
     let summary = summary.with_context(|| file.clone())?;
-    match format {
-        Format::Text => report(&verify.file, summary),
-        Format::Json => {
-            let (objects, revision) = (summary.objects, summary.revision);
-            print_json(&serde_json::json!({"file": file, "objects": objects, "revision": revision}))?;
-        }
-    }
-    Ok(())
+    let json = serde_json::json!({"file": file, "objects": summary.objects, "revision": summary.revision});
+    Ok(format.print(report(&verify.file, summary), &json)?)
 }
 
 /// Creates a data directory from a snapshot: a new cluster of one server, with the objects and keys of the old one.
@@ -178,7 +171,7 @@ async fn unpack(restore: Restore) -> anyhow::Result<()> {
     std::fs::remove_file(&note)
         .and_then(|()| std::fs::File::open(directory)?.sync_all())
         .with_context(|| format!("remove {}", note.display()))?;
-    report(directory, summary);
+    print(report(directory, summary))?;
     println!(
         "start it: litek8s apiserver --data-dir {} --listen 0.0.0.0:6443 --cluster-init",
         directory.display()
@@ -204,6 +197,6 @@ pub(crate) fn forget(view: &litek8s_store::View) -> Vec<Command> {
     gone.map(|key| Command::Delete { key, precondition: Precondition::default() }).collect()
 }
 
-fn report(at: &Path, summary: Summary) {
-    println!("{}: {} objects at revision {}", at.display(), summary.objects, summary.revision);
+fn report(at: &Path, summary: Summary) -> String {
+    format!("{}: {} objects at revision {}\n", at.display(), summary.objects, summary.revision)
 }

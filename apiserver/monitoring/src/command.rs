@@ -6,12 +6,11 @@ mod result;
 mod table;
 mod unit;
 
-use std::io::{IsTerminal, Write};
+use std::io::IsTerminal;
 use std::path::PathBuf;
 
-use anyhow::Context;
 use futures::future::BoxFuture;
-use litek8s_daemon::output::{Format, Output, print_json};
+use litek8s_daemon::output::{Format, Output, print, print_json, printable};
 use litek8s_promql::parse_duration;
 
 use crate::collector::INTERVAL;
@@ -76,10 +75,7 @@ impl QueryCommand {
                     String::new()
                 }
             };
-            match std::io::stdout().write_all(text.as_bytes()) {
-                Err(error) if error.kind() == std::io::ErrorKind::BrokenPipe => Ok(()),
-                written => written.context("failed to write the result"),
-            }
+            Ok(print(text)?)
         })
     }
 
@@ -112,10 +108,4 @@ fn terminal(query: &str) -> Terminal {
         unit: Unit::of(query).filter(|_| stdout.is_terminal()),
         colour: stdout.is_terminal() && std::env::var_os("NO_COLOR").is_none_or(|value| value.is_empty()),
     }
-}
-
-/// Text from the cluster, with the characters escaped that a terminal would act on.
-fn printable(text: &str) -> String {
-    let escaped = |c: char| if "\"'\\".contains(c) { c.to_string() } else { c.escape_debug().to_string() };
-    text.chars().map(escaped).collect()
 }

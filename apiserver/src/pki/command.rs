@@ -9,7 +9,7 @@ use futures::future::BoxFuture;
 use http::Method;
 use litek8s_cluster::command::{Asking, columns};
 use litek8s_cluster::protocol::SERVERS_PATH;
-use litek8s_daemon::output::{Format, print_json};
+use litek8s_daemon::output::Format;
 use serde_json::{Value, json};
 use tokio::time::Instant;
 
@@ -142,10 +142,7 @@ async fn ask(asking: &Asking, change: Option<&Change>) -> anyhow::Result<Report>
 }
 
 fn check(report: &Report, format: Format) -> anyhow::Result<()> {
-    match format {
-        Format::Text => print_table(report),
-        Format::Json => print_json(&as_json(report))?,
-    }
+    format.print(table(report), &as_json(report))?;
     ensure!(
         !report.rows.iter().any(|row| row.expires_soon),
         "a certificate expires within 30 days: look at its holder's log, or for a CA use `litek8s certificate rotate-ca`"
@@ -164,7 +161,7 @@ fn as_json(report: &Report) -> Value {
     json!({"certificates": certificates, "revokedUsers": report.revoked, "rotatingCa": report.rotating})
 }
 
-fn print_table(report: &Report) {
+fn table(report: &Report) -> String {
     let line = |row: &Row| {
         let status = match row {
             Row { expires: None, .. } => "not seen",
@@ -174,11 +171,12 @@ fn print_table(report: &Report) {
         };
         [row.holder.name(), &row.name, row.expires.as_deref().unwrap_or("-"), status].map(str::to_owned)
     };
-    print!("{}", columns(["KIND", "NAME", "EXPIRES", "STATUS"], report.rows.iter().map(line)));
+    let mut text = columns(["KIND", "NAME", "EXPIRES", "STATUS"], report.rows.iter().map(line));
     if !report.revoked.is_empty() {
-        println!("earlier certificates are revoked of: {}", report.revoked.join(", "));
+        text += &format!("earlier certificates are revoked of: {}\n", report.revoked.join(", "));
     }
     if report.rotating {
-        println!("the CA is being rotated: finish with `litek8s certificate rotate-ca --finish`");
+        text += "the CA is being rotated: finish with `litek8s certificate rotate-ca --finish`\n";
     }
+    text
 }

@@ -4,7 +4,8 @@ use std::ffi::OsString;
 use std::net::IpAddr;
 use std::path::PathBuf;
 
-use clap::{Args, Subcommand, ValueEnum};
+use clap::{Args, Subcommand};
+use litek8s_daemon::output::Output;
 
 use crate::layout::{Choice, MOST_NODES, MOST_SERVERS, Part};
 use crate::{ClusterName, Member, Runtime};
@@ -190,9 +191,8 @@ pub(crate) enum Command {
     Status {
         #[command(flatten)]
         cluster: Cluster,
-        /// Output format
-        #[arg(short, long, value_enum, default_value_t = Format::Table)]
-        output: Format,
+        #[command(flatten)]
+        output: Output,
     },
     /// Stop a cluster and remove everything of it
     Down {
@@ -298,13 +298,6 @@ pub(crate) struct Cluster {
     /// The cluster's name
     #[arg(long, default_value = DEFAULT_NAME)]
     pub(crate) name: ClusterName,
-}
-
-#[derive(Debug, Clone, Copy, ValueEnum)]
-pub(crate) enum Format {
-    #[value(alias = "text")]
-    Table,
-    Json,
 }
 
 #[cfg(test)]

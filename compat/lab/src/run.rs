@@ -8,7 +8,7 @@ use futures::future::LocalBoxFuture;
 use tokio_util::sync::CancellationToken;
 
 use crate::machine::Machine;
-use crate::options::{Command, Format, Options, PodCommand};
+use crate::options::{Command, Options, PodCommand};
 use crate::progress::Progress;
 use crate::state::Directory;
 use crate::up::{self, Wanted};
@@ -137,11 +137,7 @@ async fn obey(options: Options, stop: CancellationToken) -> Result<()> {
         Command::Status { cluster, output } => {
             probe::root()?;
             let status = status::status(&cluster.name).await?;
-            match output {
-                Format::Table => print!("{}", status::table(&status)),
-                Format::Json => println!("{}", serde_json::to_string_pretty(&status)?),
-            }
-            Ok(())
+            Ok(output.format.print(status::table(&status), &status)?)
         }
         Command::Down { cluster } => {
             probe::root()?;

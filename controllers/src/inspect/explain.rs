@@ -6,9 +6,9 @@ use std::net::IpAddr;
 use anyhow::{Context, bail};
 use kube::ResourceExt;
 use litek8s_crds::{VipPlacement, VipService, names};
+use litek8s_daemon::output::printable;
 use serde::Serialize;
 
-use super::finding::printable;
 use super::network::{Item, entry_nodes};
 use super::objects::key;
 use super::snapshot::vips::VipSnapshot;

@@ -1,9 +1,9 @@
 //! What the doctors report: a cause and its cure, or a check that could not be made.
 
-use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::fmt;
 
+use litek8s_daemon::output::printable;
 use serde::Serialize;
 
 /// The most effects that are printed below one finding.
@@ -211,17 +211,6 @@ impl fmt::Display for Finding {
     }
 }
 
-/// `text` with its control characters escaped, so that what a node or a pod wrote cannot command a terminal or forge a
-/// line.
-pub fn printable(text: &str) -> Cow<'_, str> {
-    if !text.contains(char::is_control) {
-        return Cow::Borrowed(text);
-    }
-    let escape =
-        |one: char| if one.is_control() { one.escape_default().to_string() } else { one.to_string() };
-    Cow::Owned(text.chars().map(escape).collect())
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -246,8 +235,8 @@ mod tests {
 
     #[test]
     fn a_finding_is_printed_with_its_cure_and_without_control_characters() {
-        let finding =
-            Finding::new(Severity::Warning, Area::Nodes, "Node ä", "R", "a\n\u{1b}[2Jb").with_cure("c");
-        assert_eq!(finding.to_string(), "look   Node ä: R: a\\n\\u{1b}[2Jb\n       cure: c\n");
+        let finding = Finding::new(Severity::Warning, Area::Nodes, "Node ä", "R", "a\n\u{1b}[2Jb")
+            .with_cure("c\u{202e}");
+        assert_eq!(finding.to_string(), "look   Node ä: R: a\\n\\u{1b}[2Jb\n       cure: c\\u{202e}\n");
     }
 }

@@ -10,10 +10,11 @@ use k8s_openapi::api::core::v1::{Pod, Service};
 use kube::ResourceExt;
 use litek8s_crds::extended::{VipGateway, VipNetwork};
 use litek8s_crds::{MeshPeer, VipPlacement, client_address};
+use litek8s_daemon::output::printable;
 use serde::Serialize;
 
 use super::doctor::Reported;
-use super::finding::{Finding, Severity, printable};
+use super::finding::{Finding, Severity};
 use super::members::Server;
 use super::objects::{is_client, key, pod_state, users};
 use super::snapshot::Snapshot;

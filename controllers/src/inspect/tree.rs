@@ -9,9 +9,9 @@ use std::fmt;
 use k8s_openapi::api::core::v1::Pod;
 use litek8s_client::Object;
 use litek8s_crds::NatClass;
+use litek8s_daemon::output::printable;
 use serde::Serialize;
 
-use super::finding::printable;
 use super::network::{Item, Network};
 use super::node_state::NodeState;
 use super::objects::key;

@@ -1,6 +1,5 @@
 //! `litek8s doctor`: its flags, its output and its exit status.
 
-use std::io::{ErrorKind, Write};
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -8,7 +7,7 @@ use anyhow::bail;
 use clap::Args;
 use futures::future::BoxFuture;
 use litek8s_controllers::inspect::request;
-use litek8s_daemon::output::{Format, Output, print_json};
+use litek8s_daemon::output::Output;
 
 use crate::{Mode, Report, Severity, chain, examine, local};
 
@@ -53,11 +52,7 @@ pub struct Options {
 pub fn run(options: Options) -> BoxFuture<'static, anyhow::Result<()>> {
     Box::pin(async move {
         let report = diagnose(&options).await?;
-        let printed = match options.output.format {
-            Format::Text => write!(std::io::stdout(), "{report}"),
-            Format::Json => print_json(&report),
-        };
-        printed.or_else(|error| if error.kind() == ErrorKind::BrokenPipe { Ok(()) } else { Err(error) })?;
+        options.output.format.print(&report, &report)?;
         match report.count(Severity::Error) {
             0 => Ok(()),
             1 => bail!("one thing is wrong"),

@@ -6,7 +6,6 @@ mod policies;
 mod remove;
 mod services;
 
-use std::io::Write;
 use std::path::PathBuf;
 
 use anyhow::Context;
@@ -15,7 +14,7 @@ use kube::api::ListParams;
 use kube::{Api, Client, ResourceExt};
 use litek8s_client::transport;
 use litek8s_crds::MeshPeer;
-use litek8s_daemon::output::{Format, Output, columns, print_json};
+use litek8s_daemon::output::{Format, Output, columns};
 use tokio_util::sync::CancellationToken;
 
 /// The arguments of `litek8s peer`.
@@ -61,11 +60,7 @@ async fn list(client: &Client, format: Format) -> anyhow::Result<()> {
     let listed = Api::<MeshPeer>::all(client.clone()).list(&ListParams::default()).await;
     let peers = listed.context("failed to list MeshPeers")?.items;
     let head = ["NAME", "ADDRESSES", "RELAY", "ENDPOINT", "STATUS"];
-    match format {
-        Format::Json => print_json(&peers)?,
-        Format::Text => std::io::stdout().write_all(columns(head, peers.iter().map(row)).as_bytes())?,
-    }
-    Ok(())
+    Ok(format.print(columns(head, peers.iter().map(row)), &peers)?)
 }
 
 fn row(peer: &MeshPeer) -> [String; 5] {
@@ -77,5 +72,5 @@ fn row(peer: &MeshPeer) -> [String; 5] {
         (Some(_), _) => "Disconnected".to_owned(),
     };
     [peer.name_any(), status.addresses.join(","), status.relay, status.endpoint, state]
-        .map(|cell| if cell.is_empty() { "-".to_owned() } else { cell.replace(char::is_control, "?") })
+        .map(|cell| if cell.is_empty() { "-".to_owned() } else { cell })
 }

@@ -1,10 +1,8 @@
 //! `litek8s volume list`.
 
-use std::io::{ErrorKind, Write};
-
 use kube::Client;
 use litek8s_client::local_volumes;
-use litek8s_daemon::output::{Format, columns, describe_size, print_json};
+use litek8s_daemon::output::{Format, columns, describe_size};
 
 use crate::inventory::{self, Volume};
 use crate::other::{self, Other};
@@ -27,11 +25,7 @@ pub(crate) async fn print(client: &Client, format: Format) -> anyhow::Result<()>
         });
     }
     let head = ["CLAIM", "NODE", "STATUS", "DATA", "USED", "FREE", "VOLUME", "FOLDER"];
-    let printed = match format {
-        Format::Json => print_json(&volumes),
-        Format::Text => write!(std::io::stdout(), "{}", columns(head, volumes.iter().map(row))),
-    };
-    printed.or_else(|error| if error.kind() == ErrorKind::BrokenPipe { Ok(()) } else { Err(error.into()) })
+    Ok(format.print(columns(head, volumes.iter().map(row)), &volumes)?)
 }
 
 fn row(row: &Row) -> [String; 8] {
@@ -48,7 +42,7 @@ fn row(row: &Row) -> [String; 8] {
             other.source.clone(),
         ],
     };
-    cells.map(|cell| cell.as_deref().unwrap_or("-").replace(char::is_control, "?"))
+    cells.map(|cell| cell.unwrap_or_else(|| "-".to_owned()))
 }
 
 fn local_path_cells(volume: &Volume) -> [Option<String>; 8] {

@@ -1,6 +1,7 @@
 //! `litek8s vip diff`: prints what an agent would change on this machine now. It changes nothing.
 
 use std::collections::BTreeSet;
+use std::fmt;
 use std::net::IpAddr;
 use std::sync::Arc;
 
@@ -10,7 +11,7 @@ use k8s_openapi::api::core::v1::Node;
 use kube::Client;
 use litek8s_client::{Object, Selector, Source, transport};
 use litek8s_crds::VipPlacement;
-use litek8s_daemon::output::{Format, print_json};
+use litek8s_daemon::output::Format;
 use litek8s_kernel::{Kernel, Netns, TableWriter};
 use litek8s_plan::{Observed, PORTS_TABLE, compile_with};
 use serde::Serialize;
@@ -37,10 +38,7 @@ pub fn diff(options: DiffOptions) -> BoxFuture<'static, anyhow::Result<()>> {
 pub fn diff_as(options: DiffOptions, format: Format) -> BoxFuture<'static, anyhow::Result<()>> {
     Box::pin(async move {
         let report = compare(options).await.map_err(litek8s_cli::advise)?;
-        match format {
-            Format::Text => report.print(),
-            Format::Json => print_json(&report)?,
-        }
+        format.print(&report, &report)?;
         match report.changes.len() + usize::from(!report.port_filter_changes.is_empty()) {
             0 => Ok(()),
             1 => bail!("a change is due: see whether the agent runs, and its log"),
@@ -74,17 +72,18 @@ impl Problem {
     }
 }
 
-impl Report {
-    fn print(&self) {
+impl fmt::Display for Report {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         for Problem { vip, reason, message } in &self.problems {
-            println!("# {vip}: {reason}: {message}");
+            writeln!(f, "# {vip}: {reason}: {message}")?;
         }
         for change in self.changes.iter().chain(&self.port_filter_changes) {
-            println!("{change}");
+            writeln!(f, "{change}")?;
         }
         if self.changes.is_empty() && self.port_filter_changes.is_empty() {
-            println!("# {} VIPs; the kernel holds what it should", self.vips);
+            writeln!(f, "# {} VIPs; the kernel holds what it should", self.vips)?;
         }
+        Ok(())
     }
 }
 

@@ -7,7 +7,7 @@ use anyhow::{Context, bail};
 use clap::{Args, Subcommand};
 use futures::future::BoxFuture;
 use http::Method;
-use litek8s_daemon::output::{Format, print_json};
+use litek8s_daemon::output::{Format, align};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
@@ -64,7 +64,10 @@ impl SecretsEncrypt {
         Box::pin(async move {
             let running = async {
                 match self {
-                    Self::Status(asking) => print(&ask(&asking, Method::GET, "").await?, format),
+                    Self::Status(asking) => {
+                        let survey = ask(&asking, Method::GET, "").await?;
+                        Ok(format.print(format!("{}{}\n", table(&survey), summary(&survey)), &survey)?)
+                    }
                     Self::Enable(change) => change.run("/enable").await,
                     Self::Rotate(change) => change.run("/rotate").await,
                 }
@@ -81,7 +84,7 @@ impl Change {
         let mut survey = ask(&self.asking, Method::POST, action).await?;
         let mut shown = Vec::new();
         loop {
-            let lines = lines(&survey);
+            let lines: Vec<String> = table(&survey).lines().map(str::to_owned).collect();
             lines.iter().filter(|line| !shown.contains(*line)).for_each(|line| println!("{line}"));
             shown = lines;
             if survey.is_complete() {
@@ -108,18 +111,8 @@ async fn ask(asking: &Asking, method: Method, action: &str) -> anyhow::Result<Su
     serde_json::from_value(answer).context("the server's answer")
 }
 
-fn print(survey: &Survey, format: Format) -> anyhow::Result<()> {
-    match format {
-        Format::Text => println!("{}\n{}", lines(survey).join("\n"), summary(survey)),
-        Format::Json => print_json(survey)?,
-    }
-    Ok(())
-}
-
-fn lines(survey: &Survey) -> Vec<String> {
-    let width = survey.members.iter().map(|member| member.name.len()).max().unwrap_or(0);
-    let line = |member: &Member| format!("{:width$}   {}", member.name, state(member, survey.generation));
-    survey.members.iter().map(line).collect()
+fn table(survey: &Survey) -> String {
+    align(survey.members.iter().map(|member| [member.name.clone(), state(member, survey.generation)]), 0)
 }
 
 fn state(member: &Member, wanted: u64) -> String {

@@ -97,7 +97,7 @@ pub(super) fn render(all: &[Series], terminal: Terminal) -> String {
         let last = series.values.last().map_or(f64::NAN, Point::value);
         [extent(series).0, extent(series).1, last].map(|value| number(value, terminal.unit)).into()
     });
-    for (at, row) in rows.iter().enumerate() {
+    for (at, row) in rows.lines().enumerate() {
         let mark = if (1..=drawn.len()).contains(&at) { paint(at - 1, '●') } else { " ".to_owned() };
         text += &format!("{mark} {row}\n");
     }

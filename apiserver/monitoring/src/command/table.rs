@@ -2,9 +2,9 @@
 
 use std::collections::BTreeSet;
 
+use litek8s_daemon::output::align;
 use litek8s_promql::{NAME, format_value};
 
-use super::printable;
 use super::result::Series;
 use super::unit::Unit;
 
@@ -12,37 +12,25 @@ use super::unit::Unit;
 pub(super) fn vector(all: &[Series], unit: Option<Unit>) -> String {
     let value =
         |series: &Series| vec![number(series.value.as_ref().map_or(f64::NAN, |point| point.value()), unit)];
-    rows(&all.iter().collect::<Vec<_>>(), &["VALUE"], value).into_iter().map(|row| row + "\n").collect()
+    rows(&all.iter().collect::<Vec<_>>(), &["VALUE"], value)
 }
 
 /// The head and a row for each series: its labels, then its `numbers`, which are aligned to the right.
-pub(super) fn rows(
-    all: &[&Series],
-    titles: &[&str],
-    numbers: impl Fn(&Series) -> Vec<String>,
-) -> Vec<String> {
+pub(super) fn rows(all: &[&Series], titles: &[&str], numbers: impl Fn(&Series) -> Vec<String>) -> String {
     let mut names: BTreeSet<&str> =
         all.iter().flat_map(|series| series.metric.keys().map(String::as_str)).collect();
     // For the series of nodes the two are equal.
     if all.iter().all(|series| series.metric.get("instance") == series.metric.get("node")) {
         names.remove("instance");
     }
-    let title =
-        |name: &&str| if *name == NAME { "METRIC".to_owned() } else { printable(&name.to_uppercase()) };
+    let title = |name: &&str| if *name == NAME { "METRIC".to_owned() } else { name.to_uppercase() };
     let mut cells: Vec<Vec<String>> =
         vec![names.iter().map(title).chain(titles.iter().map(|t| (*t).to_owned())).collect()];
     for series in all {
-        let label =
-            |name: &&str| series.metric.get(*name).map_or_else(|| "-".to_owned(), |value| printable(value));
+        let label = |name: &&str| series.metric.get(*name).map_or("-", String::as_str).to_owned();
         cells.push(names.iter().map(label).chain(numbers(series)).collect());
     }
-    let width = |column: usize| cells.iter().map(|row| row[column].chars().count()).max().unwrap_or_default();
-    let widths: Vec<usize> = (0..names.len() + titles.len()).map(width).collect();
-    let padded = |(column, cell): (usize, &String)| {
-        let padding = " ".repeat(widths[column] - cell.chars().count());
-        if column < names.len() { format!("{cell}{padding}") } else { format!("{padding}{cell}") }
-    };
-    cells.iter().map(|row| row.iter().enumerate().map(padded).collect::<Vec<_>>().join("   ")).collect()
+    align(cells.into_iter(), titles.len())
 }
 
 /// A value in its unit, or else with six significant digits, and with all that are before the point.

@@ -10,7 +10,7 @@ use jiff::{Span, SpanRelativeTo};
 use litek8s_cluster::command::{Asking, columns};
 use litek8s_cluster::protocol::SERVERS_PATH;
 use litek8s_daemon::join_token::JoinToken;
-use litek8s_daemon::output::{Format, print_json};
+use litek8s_daemon::output::Format;
 use serde_json::json;
 
 use super::serve::{Creation, ROTATE, Rotation, TOKENS};
@@ -85,14 +85,12 @@ impl TokenCommand {
                 Self::List { asking } => {
                     let all: BTreeMap<String, Created> =
                         serde_json::from_value(asking.ask(Method::GET, &path).await?)?;
-                    if format == Format::Json {
-                        let item = |(id, token): (&String, &Created)| json!({"id": id, "expires": token.expires, "description": token.description});
-                        return Ok(print_json(&json!({"tokens": all.iter().map(item).collect::<Vec<_>>()}))?);
-                    }
+                    let item = |(id, token): (&String, &Created)| json!({"id": id, "expires": token.expires, "description": token.description});
+                    let json = json!({"tokens": all.iter().map(item).collect::<Vec<_>>()});
                     let rows = all.into_iter().map(|(id, Created { expires, description, .. })| {
                         [id, expires.unwrap_or_else(|| "never".to_owned()), description]
                     });
-                    print!("{}", columns(["ID", "EXPIRES", "DESCRIPTION"], rows));
+                    format.print(columns(["ID", "EXPIRES", "DESCRIPTION"], rows), &json)?;
                 }
                 Self::Delete { id, asking } => {
                     let id = id_in(&id)?;

@@ -5,11 +5,11 @@ use std::net::IpAddr;
 
 use kube::ResourceExt;
 use litek8s_crds::policy::{PolicyRef, Tier};
+use litek8s_daemon::output::printable;
 use litek8s_policy_compiler::model::{Model, Reason, RuleRef, Side};
 use serde::Serialize;
 
 use super::flow::{Flow, Party};
-use crate::inspect::finding::printable;
 use crate::inspect::paths::Mesh;
 use crate::inspect::snapshot::Snapshot;
 

@@ -1,15 +1,15 @@
 //! `litek8s image`. It works on the store itself, whether or not an agent runs; one that does sees the change at once.
 
 use std::fs::File;
-use std::io::{self, IsTerminal, Write};
+use std::io::{self, IsTerminal};
 use std::os::fd::AsFd;
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
-use std::time::{Duration, Instant, SystemTime};
+use std::time::{Duration, Instant};
 
 use anyhow::{Context, bail};
 use k8s_openapi::jiff::Timestamp;
-use litek8s_daemon::output::{columns, describe_size};
+use litek8s_daemon::output::{Output, columns, describe_age, describe_size, print};
 use litek8s_image::{ImageSummary, ImportOptions, Limits, Progress, Reference, Removal, Store, StoreError};
 use serde::Serialize;
 use tokio_util::sync::CancellationToken;
@@ -52,11 +52,7 @@ enum Action {
     },
     /// List the images of this node
     #[command(visible_alias = "ls")]
-    List {
-        /// The format
-        #[arg(long, short, value_enum, value_name = "FORMAT", default_value = "table")]
-        output: Format,
-    },
+    List(Output),
     /// Remove images that no pod of this node uses
     #[command(visible_alias = "rm")]
     Remove {
@@ -66,36 +62,24 @@ enum Action {
     },
 }
 
-#[derive(Clone, Copy, Debug, clap::ValueEnum)]
-enum Format {
-    #[value(alias = "text")]
-    Table,
-    Json,
-}
-
 impl ImageCommand {
     /// Runs the command to its end, or until `shutdown`.
     pub async fn run(self, shutdown: CancellationToken) -> anyhow::Result<()> {
         let (result_tx, result_rx) = tokio::sync::oneshot::channel();
         let cancel = shutdown.clone();
         // Not one of tokio's threads, which the process would wait for.
-        std::thread::spawn(move || result_tx.send(self.execute(&cancel, &mut io::stdout())));
+        std::thread::spawn(move || result_tx.send(self.execute(&cancel)));
         let interrupted = async {
             shutdown.cancelled().await;
             tokio::time::sleep(INTERRUPT_TIMEOUT).await;
         };
-        let result = tokio::select! {
+        tokio::select! {
             result = result_rx => result?,
             () = interrupted => bail!("interrupted"),
-        };
-        // As in `litek8s image list | head -1`.
-        let is_closed = |error: &anyhow::Error| {
-            error.downcast_ref().map(io::Error::kind) == Some(io::ErrorKind::BrokenPipe)
-        };
-        result.or_else(|error| if is_closed(&error) { Ok(()) } else { Err(error) })
+        }
     }
 
-    fn execute(self, cancel: &CancellationToken, out: &mut dyn Write) -> anyhow::Result<()> {
+    fn execute(self, cancel: &CancellationToken) -> anyhow::Result<()> {
         if !rustix::process::geteuid().is_root() {
             bail!("a node's images belong to root: run this with sudo");
         }
@@ -120,12 +104,14 @@ impl ImageCommand {
                     report += &imported.with_context(|| format!("failed to import {}", path.display()))?;
                     anyhow::Ok(())
                 });
-                let written = out.write_all(report.as_bytes());
+                let written = print(report);
                 result.and(written.map_err(Into::into))
             }
-            Action::List { output: Format::Table } => Ok(out.write_all(table(&store.list()?).as_bytes())?),
-            Action::List { output: Format::Json } => Ok(writeln!(out, "{}", json(&store.list()?)?)?),
-            Action::Remove { images } => remove(&store, &self.state_dir, &images, out),
+            Action::List(output) => {
+                let images = store.list()?;
+                Ok(output.format.print(table(&images), &json(&images))?)
+            }
+            Action::Remove { images } => remove(&store, &self.state_dir, &images),
         }
     }
 }
@@ -160,7 +146,7 @@ fn import(store: &Store, path: &Path, options: &ImportOptions) -> anyhow::Result
 }
 
 /// Goes on after an image that cannot be removed.
-fn remove(store: &Store, state_dir: &Path, images: &[String], out: &mut dyn Write) -> anyhow::Result<()> {
+fn remove(store: &Store, state_dir: &Path, images: &[String]) -> anyhow::Result<()> {
     // Containers outlive their agent, and without it nobody knows which images they use.
     let has_pods = state_dir.join("sandboxes").read_dir().is_ok_and(|mut entries| entries.next().is_some());
     let removal = if has_pods && !is_agent_running(store) { Removal::NamesOnly } else { Removal::Complete };
@@ -175,7 +161,7 @@ fn remove(store: &Store, state_dir: &Path, images: &[String], out: &mut dyn Writ
     if removal == Removal::NamesOnly && !report.is_empty() {
         report += "The agent is not running. When it is, it deletes the files that no pod uses.\n";
     }
-    let written = out.write_all(report.as_bytes());
+    let written = print(report);
     if !failures.is_empty() {
         bail!("{}", failures.iter().map(StoreError::to_string).collect::<Vec<_>>().join("; "));
     }
@@ -203,7 +189,8 @@ fn table(images: &[ImageSummary]) -> String {
             image.names.iter().map(String::as_str).partition(|it| it.contains('@'));
         let names = [tags, digests].into_iter().find(|names| !names.is_empty()).unwrap_or(vec!["<none>"]);
         let source = if image.imported { "imported" } else { "pulled" };
-        let used = if image.in_use { "in use".to_owned() } else { describe_age(image.last_used) };
+        let age = describe_age(image.last_used.elapsed().unwrap_or_default());
+        let used = if image.in_use { "in use".to_owned() } else { format!("{age} ago") };
         let (id, size) = (&image.id.hex()[..ID_DIGITS], describe_size(image.size));
         rows.extend(names.into_iter().map(|name| [name, id, &size, source, &used].map(str::to_owned)));
     }
@@ -211,7 +198,7 @@ fn table(images: &[ImageSummary]) -> String {
     columns(["NAME", "ID", "SIZE", "SOURCE", "LAST USED"], rows.into_iter())
 }
 
-fn json(images: &[ImageSummary]) -> serde_json::Result<String> {
+fn json(images: &[ImageSummary]) -> impl Serialize {
     #[derive(Serialize)]
     #[serde(rename_all = "camelCase")]
     struct Item<'a> {
@@ -230,7 +217,7 @@ fn json(images: &[ImageSummary]) -> serde_json::Result<String> {
         in_use: image.in_use,
         last_used: format!("{:.0}", Timestamp::try_from(image.last_used).unwrap_or_default()),
     });
-    serde_json::to_string_pretty(&items.collect::<Vec<_>>())
+    items.collect::<Vec<_>>()
 }
 
 pub(super) fn describe_progress(progress: Progress) -> String {
@@ -241,11 +228,4 @@ pub(super) fn describe_progress(progress: Progress) -> String {
     };
     let unpacking = (total_layers > 0).then(|| format!("{layers} of {total_layers} layers unpacked"));
     transfer.into_iter().chain(unpacking).collect::<Vec<_>>().join(", ")
-}
-
-fn describe_age(time: SystemTime) -> String {
-    let seconds = time.elapsed().unwrap_or_default().as_secs();
-    let units = [(86_400, "d"), (3_600, "h"), (60, "m")];
-    let (length, unit) = units.into_iter().find(|(length, _)| seconds >= 2 * length).unwrap_or((1, "s"));
-    format!("{}{unit} ago", seconds / length)
 }
