@@ -1,7 +1,9 @@
-//! Requests to the API, each with a time limit. All of them are `GET`s.
+//! Requests to the API, limited in time and size. All of them are `GET`s.
 
 use std::time::Duration;
 
+use http::StatusCode;
+use http_body_util::BodyExt;
 use kube::Client;
 use kube::client::Body;
 use litek8s_daemon::message::readable;
@@ -11,6 +13,7 @@ use super::finding::{Area, Finding, Severity};
 
 /// The time for one request, or for all pages of one list.
 const TIMEOUT: Duration = Duration::from_secs(30);
+const MAX_BODY_MIB: usize = 16;
 
 /// A request without the wanted answer.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -76,23 +79,50 @@ pub(super) async fn exists(client: &Client, path: &str) -> Result<bool, Failure>
 }
 
 async fn send(client: &Client, request: http::request::Builder) -> Result<String, Failure> {
-    let (status, body) = limited(async {
-        let response = client.send(request.body(Body::empty())?).await?;
-        Ok((response.status(), response.into_body().collect_bytes().await?))
+    limited(async {
+        let (head, mut body) = client.send(request.body(Body::empty())?).await?.into_parts();
+        let mut bytes = Vec::new();
+        while let Some(frame) = body.frame().await {
+            bytes.extend_from_slice(&frame?.into_data().unwrap_or_default());
+            if bytes.len() > MAX_BODY_MIB << 20 {
+                let message = format!("the answer is over {MAX_BODY_MIB} MiB; ask for less");
+                return Ok(Err(Failure::new(Some(413), message)));
+            }
+        }
+        let text = String::from_utf8_lossy(&bytes).into_owned();
+        Ok(if head.status.is_success() { Ok(text) } else { Err(refusal(head.status, text.trim())) })
     })
-    .await?;
-    let body = String::from_utf8_lossy(&body).into_owned();
-    if status.is_success() {
-        return Ok(body);
-    }
-    let document: serde_json::Value = serde_json::from_str(&body).unwrap_or_default();
-    let message = document["message"].as_str().unwrap_or(body.trim()).to_owned();
-    Err(Failure { code: Some(status.as_u16()), message })
+    .await?
 }
 
-/// The same, decoded.
+/// The words of a Kubernetes `Status`, of Prometheus or of a health check, but not a proxy's HTML.
+fn refusal(status: StatusCode, body: &str) -> Failure {
+    let document: serde_json::Value = serde_json::from_str(body).unwrap_or_default();
+    let plain = (!body.is_empty() && !body.starts_with('<')).then_some(body);
+    let message = document["message"].as_str().or(document["error"].as_str()).or(plain);
+    Failure::new(Some(status.as_u16()), message.map_or_else(|| status.to_string(), str::to_owned))
+}
+
+/// Like [`text`], decoded.
 pub async fn json<T: DeserializeOwned>(client: &Client, path: &str) -> Result<T, Failure> {
     let unreadable =
         |error| Failure { code: None, message: format!("the answer to {path} is unreadable: {error}") };
     serde_json::from_str(&text(client, path).await?).map_err(unreadable)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn errors_keep_the_words_of_the_server() {
+        for (body, message) in [
+            (r#"{"kind":"Status","message":"pods is forbidden"}"#, "pods is forbidden"),
+            (r#"{"status":"error","errorType":"bad_data","error":"unclosed ("}"#, "unclosed ("),
+            ("[-]disk failed", "[-]disk failed"),
+            ("<html>", "401 Unauthorized"),
+        ] {
+            assert_eq!(refusal(StatusCode::UNAUTHORIZED, body), Failure::new(Some(401), message));
+        }
+    }
 }

@@ -2,6 +2,8 @@
 
 use std::convert::Infallible;
 
+/// The longest DNS subdomain (RFC 1123).
+const MAX_NAME: usize = 253;
 /// The kinds that commands take, each with its short name.
 pub const KINDS: &[(&str, &str)] = &[
     ("Ingress", "ing"),
@@ -34,5 +36,26 @@ pub fn split_kind(text: &str) -> Option<(&'static str, &str)> {
 pub fn name_of(kind: &'static str) -> impl Fn(&str) -> Result<String, Infallible> + Clone {
     move |text: &str| {
         Ok(split_kind(text).filter(|(found, _)| *found == kind).map_or(text, |(_, name)| name).to_owned())
+    }
+}
+
+/// Whether `text` is a DNS subdomain, and so one segment of a path.
+pub fn is_name(text: &str) -> bool {
+    let alphanumeric = |c: char| c.is_ascii_lowercase() || c.is_ascii_digit();
+    text.len() <= MAX_NAME
+        && text.starts_with(alphanumeric)
+        && text.chars().all(|c| alphanumeric(c) || matches!(c, '-' | '.'))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_name_cannot_leave_its_segment() {
+        assert!(is_name("web-0") && is_name("a.b"));
+        for text in ["", ".", "..", "a/exec", "a?x", "a#", "a%2f", "A", "ü", "a".repeat(254).as_str()] {
+            assert!(!is_name(text), "{text}");
+        }
     }
 }

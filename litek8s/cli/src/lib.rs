@@ -5,5 +5,5 @@ mod kinds;
 mod kubeconfig;
 
 pub use advice::{advise, failure};
-pub use kinds::{KINDS, name_of, split_kind};
+pub use kinds::{KINDS, is_name, name_of, split_kind};
 pub use kubeconfig::{KUBECONFIG_HELP, Overrides, config, named_config};

@@ -10,6 +10,7 @@ use anyhow::{Context, Result, bail, ensure};
 use k8s_openapi::api::core::v1::{Namespace, Node, PersistentVolume, PersistentVolumeClaim};
 use kube::api::{Patch, PatchParams, PostParams};
 use kube::{Api, Client, ResourceExt};
+use litek8s_cli::is_name;
 use litek8s_client::local_volumes::UNMEASURED_PATH;
 use litek8s_podspec::local_path;
 use serde_json::{Value, json};
@@ -207,12 +208,6 @@ impl Claim {
             self.namespace, self.name
         );
     }
-}
-
-/// Whether it has only the characters of an object's name, and so can be part of a URL.
-fn is_name(text: &str) -> bool {
-    text.starts_with(char::is_alphanumeric)
-        && text.bytes().all(|byte| matches!(byte, b'a'..=b'z' | b'0'..=b'9' | b'-' | b'.'))
 }
 
 pub(crate) async fn node(client: &Client, name: &str) -> Result<Node> {

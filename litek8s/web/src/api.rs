@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use kube::Client;
-use litek8s_controllers::inspect::{Network, NodeState, Scope, Snapshot};
+use litek8s_controllers::inspect::{Network, NodeState, Scope, Snapshot, request};
 use litek8s_daemon::servers::SERVERS_PATH;
 use litek8s_doctor::{Diagnosis, Mode};
 
@@ -14,7 +14,6 @@ use crate::connect::Target;
 use crate::memo::Memo;
 use crate::objects::Shared;
 use crate::reply::{Cause, Failure, json};
-use crate::upstream;
 use crate::view::{self, policy};
 
 /// How long answers are kept that list several kinds.
@@ -70,7 +69,7 @@ impl Api {
                 ))
             }
             "network" => self.network().await,
-            "logs" => json(&String::from_utf8_lossy(&self.get(&log_path(&query)?).await?)),
+            "logs" => json(&request::text(&self.client, &log_path(&query)?).await?),
             "servers" => self.get(&format!("{SERVERS_PATH}/:members")).await,
             "query" => self.get(&format!("{PROMETHEUS}/query?{}", query.encode(&["query"]))).await,
             "query_range" => {
@@ -83,7 +82,7 @@ impl Api {
     }
 
     async fn get(&self, path: &str) -> Result<Bytes, Failure> {
-        upstream::get(&self.client, path).await
+        Ok(request::text(&self.client, path).await?.into())
     }
 
     async fn policy(&self, query: &Query) -> Result<Bytes, Failure> {
@@ -140,7 +139,7 @@ impl Query {
 
 fn log_path(query: &Query) -> Result<String, Failure> {
     let names = ["namespace", "pod", "container"].map(|parameter| query.get(parameter));
-    if let Some(bad) = names.iter().find(|name| !upstream::is_name(name)) {
+    if let Some(bad) = names.iter().find(|name| !litek8s_cli::is_name(name)) {
         return Err(Failure::new(
             Cause::Invalid,
             format!("{bad:?} is not the name of a namespace, pod or container"),

@@ -7,7 +7,6 @@ use litek8s_controllers::inspect::request;
 use serde::{Deserialize, Serialize};
 
 use crate::Options;
-use crate::upstream;
 
 /// What the page shows.
 #[derive(Debug, Clone, Default, Serialize)]
@@ -33,7 +32,7 @@ pub(crate) async fn connect(options: &Options) -> Result<(Client, Target)> {
     // The page repeats its requests itself, and shows a failure meanwhile.
     config.default_retry = false;
     let namespace = options.namespace.clone().unwrap_or_else(|| config.default_namespace.clone());
-    ensure!(upstream::is_name(&namespace), "{namespace:?} is not the name of a namespace");
+    ensure!(litek8s_cli::is_name(&namespace), "{namespace:?} is not the name of a namespace");
     let url = &config.cluster_url;
     let server = format!("{}:{}", url.host().unwrap_or_default(), url.port_u16().unwrap_or(443));
     let client = transport::client(config)?;

@@ -13,7 +13,6 @@ mod memo;
 mod objects;
 mod reply;
 mod server;
-mod upstream;
 mod view;
 mod watch;
 

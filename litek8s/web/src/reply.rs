@@ -5,6 +5,7 @@ use std::fmt::Display;
 use bytes::Bytes;
 use http::{HeaderValue, Response, StatusCode, header};
 use http_body_util::Full;
+use litek8s_controllers::inspect::request;
 use serde::Serialize;
 
 pub(crate) const JSON: &str = "application/json";
@@ -69,6 +70,18 @@ impl Failure {
     }
 }
 
+impl From<request::Failure> for Failure {
+    fn from(failure: request::Failure) -> Self {
+        let cause = match failure.code {
+            Some(403) => Cause::Forbidden,
+            Some(404) => Cause::NotFound,
+            Some(400 | 413 | 422) => Cause::Invalid,
+            _ => Cause::Unavailable,
+        };
+        Self::new(cause, failure)
+    }
+}
+
 pub(crate) fn json(value: &impl Serialize) -> Result<Bytes, Failure> {
     serde_json::to_vec(value).map(Bytes::from).map_err(Failure::unavailable)
 }
@@ -81,4 +94,17 @@ pub(crate) fn respond(content_type: &'static str, body: Bytes) -> Response<Full<
         headers.insert(name, HeaderValue::from_static(value));
     }
     response
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_status_of_the_cluster_gives_the_cause() {
+        // The cluster's 401 is not the page's: the secret is still good.
+        for (code, cause) in [(403, Cause::Forbidden), (400, Cause::Invalid), (401, Cause::Unavailable)] {
+            assert_eq!(Failure::from(request::Failure::new(Some(code), "m")), Failure::new(cause, "m"));
+        }
+    }
 }

@@ -31,9 +31,7 @@ pub(super) async fn read(client: &Client, ingresses: &Listed<Ingress>) -> Existe
 async fn exists(client: &Client, key: String) -> Result<bool, Failure> {
     let (namespace, name) = key.split_once('/').unwrap_or_default();
     // The secretName of an old Ingress may be any text, which must not become part of a path.
-    if !name.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-.".contains(&byte))
-        || name.starts_with('.')
-    {
+    if !litek8s_cli::is_name(name) {
         return Ok(false);
     }
     request::exists(client, &format!("/api/v1/namespaces/{namespace}/secrets/{name}")).await
