@@ -97,7 +97,8 @@ pub fn explain(options: Explain) -> BoxFuture<'static, anyhow::Result<()>> {
 }
 
 async fn print_explanation(options: Explain) -> anyhow::Result<()> {
-    let snapshot = read(&options.asking).await?;
+    let cluster = read(&options.asking, Scope::Network).await?;
+    let snapshot = VipSnapshot::of(&cluster).map_err(read_failed)?;
     let answer = explain::explain(&snapshot);
     let Some(asked) = &options.service else { return print(options.asking.output, &answer) };
     if let Some(vip) = answer.api_vips.iter().find(|vip| vip.name == *asked) {
@@ -122,7 +123,8 @@ async fn print_drain(options: Drain) -> anyhow::Result<()> {
         "add --dry-run to see what would move; to drain the node: kubectl annotate node {node} {}=true",
         names::ANNOTATION_DRAIN
     );
-    let snapshot = read(&options.asking).await?;
+    let cluster = read(&options.asking, Scope::Network).await?;
+    let snapshot = VipSnapshot::of(&cluster).map_err(read_failed)?;
     let answer = drain::drain(&snapshot.facts, &snapshot.details(), &options.node)
         .with_context(|| format!("there is no Node {}: see `kubectl get nodes`", options.node))?;
     print(options.asking.output, &answer)
@@ -137,8 +139,8 @@ pub fn doctor(options: Doctor) -> BoxFuture<'static, anyhow::Result<()>> {
 }
 
 async fn print_findings(options: Doctor) -> anyhow::Result<()> {
-    let snapshot = read(&options.asking).await?;
-    let answer = doctor::doctor(&snapshot);
+    let cluster = read(&options.asking, Scope::Workloads).await?;
+    let answer = doctor::doctor(&VipSnapshot::of(&cluster).map_err(read_failed)?);
     print(options.asking.output, &answer)?;
     match answer.errors() {
         0 => Ok(()),
@@ -179,10 +181,9 @@ async fn print_tree(options: Tree) -> anyhow::Result<()> {
     print(options.output, &tree)
 }
 
-async fn read(asking: &Asking) -> anyhow::Result<VipSnapshot> {
-    let client = client(asking.kubeconfig.clone()).await?;
-    VipSnapshot::of(&Snapshot::read(&client, Scope::Network, asking.agent_namespace.as_deref()).await)
-        .map_err(read_failed)
+async fn read(asking: &Asking, scope: Scope) -> anyhow::Result<Snapshot> {
+    Ok(Snapshot::read(&client(asking.kubeconfig.clone()).await?, scope, asking.agent_namespace.as_deref())
+        .await)
 }
 
 fn read_failed(request::Failure { code, message }: request::Failure) -> anyhow::Error {

@@ -27,12 +27,13 @@ use tokio_util::sync::CancellationToken;
 use crate::kind::Kinds;
 use crate::writes::Tenure;
 pub(crate) use built_in::{Share, follow};
+pub(crate) use record::is_shared;
 use record::{Seen, Step};
 pub(crate) use standby::Standby;
 pub(crate) use vacancy::await_vacant;
 
 /// The name of the Lease.
-const NAME: &str = "netwrangler-controllers";
+pub(crate) const NAME: &str = "netwrangler-controllers";
 /// How long the Lease is valid after its last renewal.
 const DURATION: Duration = Duration::from_secs(15);
 /// The holder stops its work when it could not renew for this long: well before another replica may take over.

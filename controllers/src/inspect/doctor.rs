@@ -11,25 +11,28 @@ use std::fmt;
 use std::net::IpAddr;
 
 use futures::future::BoxFuture;
+use jiff::SignedDuration;
 use k8s_openapi::api::core::v1::{Service, ServiceSpec};
 use kube::{Client, ResourceExt};
 use litek8s_crds::names;
 use serde::Serialize;
 
 use super::finding::{Area, Finding, Severity};
-use super::node_state::NodeState;
+use super::node_state::{NodeState, renewed};
+use super::objects::title;
 use super::request::Failure;
 use super::snapshot::vips::VipSnapshot;
 use super::snapshot::{Scope, Snapshot};
-use crate::cidr;
-use crate::definitions;
 use crate::vip::{AddressState, Verdict};
+use crate::{cidr, definitions, lease};
 use cures::cure;
 pub use mesh::{MeshDiagnosis, diagnose_mesh};
 pub use reported::Reported;
 
 /// How to mend a missing or outdated definition.
 const APPLY: &str = "apply crds/manifests, or upgrade the chart with crds.enabled=true";
+/// Many times the interval of the leader's renewals, because two machines' clocks are compared.
+const MAX_LEASE_AGE: SignedDuration = SignedDuration::from_secs(60);
 
 /// The state of VIPs, gateways and the agents.
 #[derive(Debug, Default)]
@@ -77,10 +80,8 @@ struct Found {
 
 /// The mesh is judged too, because it carries a VIP's traffic to pods on other nodes.
 pub(super) fn doctor(snapshot: &VipSnapshot) -> Diagnosis {
-    let findings = VipDiagnosis::of(snapshot)
-        .findings
-        .into_iter()
-        .chain(MeshDiagnosis::of(&snapshot.objects.nodes, &snapshot.states).findings);
+    let findings =
+        VipDiagnosis::of(snapshot).findings.into_iter().chain(snapshot.cluster.mesh.findings.clone());
     Diagnosis {
         nodes: snapshot.facts.nodes.len(),
         services: snapshot.facts.services.len(),
@@ -110,7 +111,7 @@ impl VipDiagnosis {
             objects.configs.len(),
             objects.networks.len(),
             objects.gateways.len(),
-            snapshot.reported.len(),
+            snapshot.cluster.bgp_peers.len(),
             snapshot.facts.services.len(),
         ];
         let mut diagnosis = Self { in_use: counts != [0; 5], ..Self::default() };
@@ -118,7 +119,8 @@ impl VipDiagnosis {
         diagnosis.objects(snapshot);
         diagnosis.findings.extend(specs::findings(snapshot));
         diagnosis.agents(snapshot);
-        diagnosis.statuses(snapshot);
+        diagnosis.statuses(snapshot.cluster);
+        diagnosis.controller(snapshot.cluster);
         diagnosis.mistaken(snapshot);
         diagnosis.overlooked(snapshot);
         diagnosis
@@ -144,7 +146,7 @@ impl VipDiagnosis {
         for wanted in litek8s_crds::definitions() {
             let name = wanted.name_any();
             let object = format!("CustomResourceDefinition {name}");
-            match snapshot.definitions.get(&name) {
+            match snapshot.cluster.definitions.get(&name) {
                 None => {}
                 Some(None) => {
                     self.find(!definitions::is_optional(&wanted), object, "DefinitionMissing", APPLY)
@@ -184,8 +186,8 @@ impl VipDiagnosis {
                 continue;
             }
             if network.degraded.good {
-                let unserved = snapshot.agents.iter().filter_map(|agent| agent.unserved.get(&network.name));
-                self.find_sum(&object, &network.degraded, unserved.map(|why| why.reason.as_str()));
+                let unserved = snapshot.unserved(&network.name);
+                self.find_sum(&object, &network.degraded, unserved.iter().map(|why| why.reason.as_str()));
             }
             for warning in &network.warnings {
                 self.find(false, object.as_str(), "SourceIgnored", warning);
@@ -199,11 +201,10 @@ impl VipDiagnosis {
                     states.push(address.state);
                     continue;
                 };
-                let (is_down, message) = match address.node {
-                    Some(_) => (node.state == NodeState::Dead, node.effect_on_vip()),
-                    None => (true, format!("it has no node, because {node}")),
+                let (severity, message) = match address.node {
+                    Some(_) => (node.severity_for_vip(), node.effect_on_vip()),
+                    None => (Severity::Error, format!("it has no node, because {node}")),
                 };
-                let severity = if is_down { Severity::Error } else { Severity::Unchecked };
                 let message = format!("{}: {message}", address.text);
                 let finding = Finding::new(severity, Area::Vips, &object, "VipOnFailedNode", message);
                 self.findings.push(finding.caused_by(&node.name));
@@ -227,21 +228,20 @@ impl VipDiagnosis {
 
     /// Reports the agents' own findings, and nodes whose agent is silent or missing.
     fn agents(&mut self, snapshot: &VipSnapshot) {
-        let nodes = snapshot.states.findings();
+        let (states, agents) = (&snapshot.cluster.states, &snapshot.objects.leases);
         // A Node that is only not ready may have nothing to do with VIPs.
         let is_about_agent = |finding: &Finding| {
             finding.reason != "NotReady"
-                || snapshot
-                    .agents
+                || agents
                     .iter()
-                    .any(|agent| finding.explains(&agent.node) && snapshot.states.of(&agent.node).is_lost())
+                    .any(|agent| finding.explains(&agent.node) && states.of(&agent.node).is_lost())
         };
-        self.findings.extend(nodes.into_iter().filter(is_about_agent));
+        self.findings.extend(states.findings().into_iter().filter(is_about_agent));
         let mut heard = BTreeSet::new();
-        for agent in &snapshot.agents {
+        for agent in agents {
             heard.insert(agent.node.as_str());
             let object = format!("Node {}", agent.node);
-            if snapshot.states.failed(&agent.node).is_some_and(|node| node.state != NodeState::NotReady) {
+            if states.failed(&agent.node).is_some_and(|node| node.state != NodeState::NotReady) {
                 // What it found last may no longer hold.
                 continue;
             }
@@ -266,9 +266,8 @@ impl VipDiagnosis {
     }
 
     /// Checks the objects' written statuses, and whether a controller keeps them up to date.
-    fn statuses(&mut self, snapshot: &VipSnapshot) {
-        for config in snapshot.objects.configs.iter().filter(|config| config.name_any() == names::CONFIG_NAME)
-        {
+    fn statuses(&mut self, cluster: &Snapshot) {
+        if let Some(config) = cluster.configs.named("", names::CONFIG_NAME) {
             let seen = config.status.as_ref().and_then(|status| status.observed_generation);
             if seen != config.metadata.generation {
                 let message = "no controller has judged its present specification: see whether one runs";
@@ -276,12 +275,30 @@ impl VipDiagnosis {
             }
         }
         // What a failed node does to an address is reported with its Service.
-        for address in
-            snapshot.objects.addresses.iter().filter(|one| snapshot.states.failed(&one.spec.node).is_none())
-        {
-            self.findings.extend(address.findings());
+        let reported = cluster.addresses.iter().filter(|one| cluster.states.failed(&one.spec.node).is_none());
+        self.findings.extend(reported.flat_map(Reported::findings));
+        self.findings.extend(cluster.gateways.iter().flat_map(Reported::findings));
+        self.findings.extend(cluster.gateways.iter().filter_map(|gateway| cluster.unready_gateway(gateway)));
+        self.findings.extend(cluster.bgp_peers.iter().flat_map(|peer| cluster.bgp_findings(peer)));
+    }
+
+    /// Statuses stay as they are when the last controller ends, so they cannot show that.
+    fn controller(&mut self, cluster: &Snapshot) {
+        let leases = cluster.leases.iter().filter(|one| one.name_any() == lease::NAME);
+        // The controllers in a litek8s server do not renew their Lease.
+        if !self.in_use || leases.clone().any(lease::is_shared) {
+            return;
         }
-        self.findings.extend_from_slice(&snapshot.reported);
+        let renewed = leases.filter_map(renewed).max();
+        if let Some(renewed) = renewed.filter(|renewed| cluster.now.duration_since(*renewed) > MAX_LEASE_AGE)
+        {
+            let message = format!("it was last renewed at {renewed:.0}: no VIP is placed or moved");
+            let object = format!("Lease {}", lease::NAME);
+            let finding = Finding::new(Severity::Error, Area::Vips, object, "NoController", message);
+            self.findings.push(finding.with_cure("see the pods and the log of the controllers' Deployment"));
+        } else if let (None, Err(failure)) = (renewed, cluster.leases.complete()) {
+            self.findings.push(failure.unchecked(Area::Vips, "the controllers"));
+        }
     }
 
     /// Finds VIPs that a kubelet or a network plugin registered as its node's own address: peers would then reach the
@@ -315,8 +332,7 @@ impl VipDiagnosis {
         let networks: Vec<_> =
             networks.iter().filter_map(|network| cidr::network(&network.spec.network_cidr)).collect();
         for service in &snapshot.objects.services {
-            let object =
-                || format!("Service {}/{}", service.namespace().unwrap_or_default(), service.name_any());
+            let object = || title(&**service);
             for (label, values) in [
                 (names::LABEL_INGRESS, &[names::ENABLED][..]),
                 (names::LABEL_EGRESS, &[names::ENABLED, names::REQUIRED]),

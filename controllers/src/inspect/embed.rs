@@ -26,8 +26,8 @@ pub fn client(kubeconfig: Option<PathBuf>) -> BoxFuture<'static, anyhow::Result<
 /// When the API does not answer, or refuses to list a kind.
 pub fn vip_explanation(client: Client) -> BoxFuture<'static, anyhow::Result<serde_json::Value>> {
     Box::pin(async move {
-        let snapshot = VipSnapshot::of(&Snapshot::read(&client, Scope::Network, None).await)?;
-        Ok(serde_json::to_value(explain::explain(&snapshot))?)
+        let snapshot = Snapshot::read(&client, Scope::Network, None).await;
+        Ok(serde_json::to_value(explain::explain(&VipSnapshot::of(&snapshot)?))?)
     })
 }
 

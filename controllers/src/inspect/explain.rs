@@ -5,11 +5,11 @@ use std::net::IpAddr;
 
 use anyhow::{Context, bail};
 use kube::ResourceExt;
-use litek8s_crds::{VipPlacement, VipService, names};
+use litek8s_crds::{VipPlacement, VipService};
 use litek8s_daemon::output::printable;
 use serde::Serialize;
 
-use super::network::{Item, entry_nodes};
+use super::network::{Item, Session, api_vips, entry_nodes, sessions};
 use super::objects::key;
 use super::snapshot::vips::VipSnapshot;
 use crate::vip::AddressReport;
@@ -50,9 +50,10 @@ struct Address {
 }
 
 pub(super) fn explain(snapshot: &VipSnapshot) -> Explanation {
-    let decision = snapshot.decide();
+    let (decision, sessions) = (snapshot.decide(), sessions(snapshot.cluster));
     let services = decision.services.into_iter().map(|report| {
-        let addresses = report.addresses.iter().map(|one| address(snapshot, &report.key, one)).collect();
+        let addresses =
+            report.addresses.iter().map(|one| address(snapshot, &sessions, &report.key, one)).collect();
         let failed = report.addresses.iter().find_map(|one| snapshot.failed_node(&report.key, one));
         let (ready, reason, message) = match failed.filter(|_| report.verdict.good) {
             Some(node) => (false, "VipOnFailedNode".to_owned(), node.effect_on_vip()),
@@ -60,7 +61,7 @@ pub(super) fn explain(snapshot: &VipSnapshot) -> Explanation {
         };
         Service { namespace: report.key.namespace, name: report.key.name, ready, reason, message, addresses }
     });
-    Explanation { services: services.collect(), api_vips: snapshot.api_vips.clone() }
+    Explanation { services: services.collect(), api_vips: api_vips(snapshot.cluster) }
 }
 
 impl Explanation {
@@ -108,7 +109,12 @@ impl Explanation {
     }
 }
 
-fn address(snapshot: &VipSnapshot, service: &VipService, report: &AddressReport) -> Address {
+fn address(
+    snapshot: &VipSnapshot,
+    sessions: &[Session],
+    service: &VipService,
+    report: &AddressReport,
+) -> Address {
     let ip = report.text.parse().ok();
     let facts =
         snapshot.facts.addresses.iter().filter(|fact| fact.managed && ip.is_some() && fact.ip() == ip);
@@ -116,12 +122,8 @@ fn address(snapshot: &VipSnapshot, service: &VipService, report: &AddressReport)
         snapshot.objects.addresses.iter().find(|one| one.metadata.uid.as_deref() == Some(&fact.uid))
     });
     let object = objects.find(|object| object.services().contains(service)).map(|object| &**object);
-    let conditions = object.and_then(|object| object.status.as_ref()).map(|status| &status.conditions);
-    let problems = conditions.into_iter().flatten().filter(|condition| {
-        let bad = [names::CONDITION_DEGRADED, names::CONDITION_ADDRESS_CONFLICT];
-        (condition.status == "True") == bad.contains(&condition.type_.as_str())
-    });
-    let holder = snapshot.agents.iter().filter(|agent| report.node.as_ref() == Some(&agent.node));
+    let problems = object.into_iter().flat_map(|object| snapshot.cluster.states.vip_problems(object));
+    let holder = snapshot.objects.leases.iter().filter(|agent| report.node.as_ref() == Some(&agent.node));
     let on_node = holder.flat_map(|agent| {
         agent
             .findings
@@ -133,31 +135,21 @@ fn address(snapshot: &VipSnapshot, service: &VipService, report: &AddressReport)
         node: report.node.clone(),
         explanation: report.explanation.clone(),
         vip_address: object.map(key),
-        bgp: object.map(|object| advertisements(snapshot, object)).unwrap_or_default(),
+        bgp: object.map(|object| advertisements(snapshot, sessions, object)).unwrap_or_default(),
         problems: match snapshot.failed_node(service, report) {
             // Its last reports are outdated.
             Some(node) if report.node.is_some() => vec![node.effect_on_vip(), node.evidence.clone()],
             Some(node) => vec![format!("{node}: {}", node.evidence)],
-            None => problems
-                .map(|condition| {
-                    format!(
-                        "{}={}, {}: {}",
-                        condition.type_, condition.status, condition.reason, condition.message
-                    )
-                })
-                .chain(on_node)
-                .collect(),
+            None => problems.map(|(_, problem)| problem).chain(on_node).collect(),
         },
     }
 }
 
-fn advertisements(snapshot: &VipSnapshot, address: &VipPlacement) -> Vec<String> {
-    let network = snapshot.objects.networks.iter().find(|network| network.name_any() == address.spec.network);
+fn advertisements(snapshot: &VipSnapshot, sessions: &[Session], address: &VipPlacement) -> Vec<String> {
+    let network = snapshot.cluster.networks.named("", &address.spec.network);
     let Some(bgp) = network.and_then(|network| network.spec.bgp.as_ref()) else { return Vec::new() };
-    let (nodes, is_ipv6) =
-        (entry_nodes(address, network.map(|network| &**network)), address.spec.virtual_cidr.contains(':'));
-    let sessions = snapshot
-        .sessions
+    let (nodes, is_ipv6) = (entry_nodes(address, network), address.spec.virtual_cidr.contains(':'));
+    let sessions = sessions
         .iter()
         .filter(|one| one.is_ipv6 == is_ipv6 && bgp.selects(&one.peer) && nodes.contains(&one.node));
     sessions
@@ -201,27 +193,25 @@ impl fmt::Display for Service {
 
 #[cfg(test)]
 mod tests {
-    use std::sync::Arc;
-
-    use serde_json::{from_value, json};
+    use litek8s_crds::names;
+    use serde_json::json;
 
     use super::*;
-    use crate::vip::Objects;
+    use crate::inspect::Snapshot;
+    use crate::inspect::policy::tests::typed;
 
     #[test]
     fn a_name_that_does_not_exist_is_not_given_advice() {
         let service = |name: &str, ingress: &str| {
-            let service = json!({"metadata": {"namespace": "shop", "name": name, "labels": {names::LABEL_INGRESS: ingress}},
-                "spec": {"externalIPs": ["203.0.113.10"]}});
-            Arc::new(from_value(service).unwrap())
+            json!({"metadata": {"namespace": "shop", "name": name, "labels": {names::LABEL_INGRESS: ingress}},
+                "spec": {"externalIPs": ["203.0.113.10"]}})
         };
-        let namespace = |name: &str| Arc::new(from_value(json!({"metadata": {"name": name}})).unwrap());
-        let objects = Objects {
-            services: vec![service("web", "enabled"), service("plain", "no")],
-            namespaces: vec![namespace("default"), namespace("shop")],
-            ..Objects::default()
+        let cluster = Snapshot {
+            services: typed(json!([service("web", "enabled"), service("plain", "no")])),
+            namespaces: typed(json!([{"metadata": {"name": "default"}}, {"metadata": {"name": "shop"}}])),
+            ..Snapshot::default()
         };
-        let snapshot = VipSnapshot::new(objects, &[], jiff::Timestamp::UNIX_EPOCH);
+        let snapshot = VipSnapshot::of(&cluster).unwrap();
         let explanation = explain(&snapshot);
         for (asked, answer) in [
             ("shop/web", "web"),

@@ -149,6 +149,11 @@ impl Finding {
         self.caused_by.as_deref()
     }
 
+    /// As a view shows it beside its object.
+    pub(super) fn brief(&self) -> (Severity, String) {
+        (self.severity, format!("{}: {}", self.reason, self.message))
+    }
+
     pub(super) fn explaining(self, nodes: impl IntoIterator<Item = String>) -> Self {
         Self { explains: nodes.into_iter().collect(), ..self }
     }

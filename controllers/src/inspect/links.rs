@@ -1,4 +1,4 @@
-//! The state of each pair of nodes in the mesh, for the web UI, in the words of `litek8s tree`. Pure.
+//! The one verdict on each pair of nodes in the mesh, which `doctor` counts and the web UI draws. Pure.
 
 use std::sync::Arc;
 
@@ -7,11 +7,12 @@ use litek8s_crds::PathState;
 use serde::Serialize;
 
 use super::node_state::NodeStates;
-use super::paths::{Member, Mesh};
+use super::paths::{Member, Mesh, NOT_PROVEN, Path};
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "camelCase")]
-enum State {
+pub(super) enum State {
+    Direct,
     Relayed,
     Broken,
     /// Nothing is known to fail, but not both nodes confirm the direct path.
@@ -32,32 +33,45 @@ pub struct MeshLink {
 
 /// All such pairs.
 pub fn mesh_links(nodes: &[Arc<Node>], states: &NodeStates) -> Vec<MeshLink> {
-    let mesh = Mesh::new(nodes, states);
-    let members: Vec<&Member<'_>> = mesh.members().filter(|member| member.fact.key.is_some()).collect();
-    let mut links = Vec::new();
-    for (index, a) in members.iter().enumerate() {
-        links.extend(members.iter().skip(index + 1).filter_map(|b| link(&mesh, a, b)));
-    }
-    links
+    pairs(&Mesh::new(nodes, states)).filter_map(link).collect()
 }
 
-fn link<'a>(mesh: &Mesh<'a>, a: &Member<'a>, b: &Member<'a>) -> Option<MeshLink> {
-    let paths: Vec<_> = [mesh.path(a, b), mesh.path(b, a)].into_iter().flatten().collect();
-    let mut via: Vec<String> = Vec::new();
-    let (state, why) = if let Some(broken) = paths.iter().find(|path| path.broken) {
-        (State::Broken, broken.why())
-    } else if let Some(relayed) = paths.first() {
-        via.extend(paths.iter().filter_map(|path| path.relay).map(str::to_owned));
-        via.dedup();
-        (State::Relayed, relayed.why())
-    } else if let Some(end) = [a, b].into_iter().find(|end| !end.is_ready()) {
-        (State::Unknown, end.to_string())
-    } else if [a.sees(b), b.sees(a)] == [PathState::Direct; 2] {
+fn link(Pair { ends, state, paths }: Pair<'_>) -> Option<MeshLink> {
+    if state == State::Direct {
         return None;
-    } else {
-        (State::Unknown, "the direct path is not proven yet".to_owned())
-    };
-    Some(MeshLink { a: a.name().to_owned(), b: b.name().to_owned(), state, via, why })
+    }
+    let relays = paths.iter().filter(|_| state == State::Relayed).filter_map(|path| path.relay);
+    let mut via = Vec::from_iter(relays.map(str::to_owned));
+    via.dedup();
+    let unready = || ends.iter().find(|end| !end.is_ready()).map(ToString::to_string);
+    let why = paths.first().map(Path::why).or_else(unready).unwrap_or_else(|| NOT_PROVEN.to_owned());
+    let [a, b] = ends.map(|end| end.name().to_owned());
+    Some(MeshLink { a, b, state, via, why })
+}
+
+pub(super) struct Pair<'a> {
+    pub(super) ends: [&'a Member<'a>; 2],
+    pub(super) state: State,
+    /// The directions that are not direct, a broken one first.
+    pub(super) paths: Vec<Path<'a>>,
+}
+
+/// All pairs of nodes that have a key.
+pub(super) fn pairs<'a>(mesh: &'a Mesh<'a>) -> impl Iterator<Item = Pair<'a>> {
+    let members = || mesh.members().filter(|member| member.fact.key.is_some());
+    let all = members().enumerate().flat_map(move |(at, a)| members().skip(at + 1).map(move |b| (a, b)));
+    all.map(|(a, b)| {
+        let mut paths = Vec::from_iter(mesh.path(a, b).into_iter().chain(mesh.path(b, a)));
+        paths.sort_by_key(|path| !path.broken);
+        let is_proven = a.is_ready() && b.is_ready() && [a.sees(b), b.sees(a)] == [PathState::Direct; 2];
+        let state = match paths.first() {
+            Some(path) if path.broken => State::Broken,
+            Some(_) => State::Relayed,
+            None if is_proven => State::Direct,
+            None => State::Unknown,
+        };
+        Pair { ends: [a, b], state, paths }
+    })
 }
 
 #[cfg(test)]
@@ -86,6 +100,10 @@ mod tests {
         let nodes: Vec<Arc<Node>> = serde_json::from_value(nodes).unwrap();
         let mut found = mesh_links(&nodes, &NodeStates::without_leases(&nodes));
         assert!(found.len() <= 1, "{found:?}");
+        let counted = crate::inspect::diagnose_mesh(&nodes);
+        let drawn = [Some(State::Relayed), Some(State::Broken), None]
+            .map(|state| usize::from(found.first().map(|link| link.state) == state));
+        assert_eq!([counted.relayed, counted.broken, counted.direct], drawn, "doctor agrees");
         found.pop()
     }
 
@@ -110,6 +128,7 @@ mod tests {
     fn a_pair_is_broken_without_a_route_or_on_a_failing_direct_one() {
         let dead = between((true, "unreachable", "unreachable"), (false, "via r", "direct")).unwrap();
         assert_eq!((dead.state, dead.via.len(), dead.why.as_str()), (State::Broken, 0, "b is silent"));
+        assert_eq!(between(GOOD, (true, "unreachable", "direct")).unwrap().state, State::Broken);
         assert_eq!(between((true, "direct", "unreachable"), GOOD).unwrap().state, State::Broken);
     }
 }

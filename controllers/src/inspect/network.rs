@@ -13,10 +13,10 @@ use litek8s_crds::{MeshPeer, VipPlacement, client_address};
 use litek8s_daemon::output::printable;
 use serde::Serialize;
 
-use super::doctor::Reported;
+use super::doctor::{Reported, VipDiagnosis};
 use super::finding::{Finding, Severity};
-use super::members::Server;
-use super::objects::{is_client, key, pod_state, users};
+use super::members::{ApiVip, Server};
+use super::objects::{is_client, key, pod_state, title, users};
 use super::snapshot::Snapshot;
 pub(crate) use bgp::{Session, entry_nodes, sessions};
 
@@ -70,8 +70,12 @@ impl Item {
     }
 
     fn judged(self, findings: impl IntoIterator<Item = Finding>) -> Self {
-        match findings.into_iter().min_by_key(|finding| finding.severity) {
-            Some(worst) => self.failing(worst.severity, Some(format!("{}: {}", worst.reason, worst.message))),
+        self.with_worst(findings.into_iter().map(|finding| finding.brief()))
+    }
+
+    fn with_worst(self, problems: impl IntoIterator<Item = (Severity, String)>) -> Self {
+        match problems.into_iter().min_by_key(|(severity, _)| *severity) {
+            Some((severity, problem)) => self.failing(severity, Some(problem)),
             None => self,
         }
     }
@@ -97,7 +101,9 @@ impl Network {
     /// Describes a snapshot that has the pods.
     pub fn of(snapshot: &Snapshot) -> Self {
         let members = snapshot.members.iter().flatten().flat_map(|members| &members.servers);
-        let mut network = Vec::from_iter(snapshot.networks.iter().map(|one| vip_network(snapshot, one)));
+        let found = VipDiagnosis::new(snapshot).unwrap_or_default().findings;
+        let mut network =
+            Vec::from_iter(snapshot.networks.iter().map(|one| vip_network(snapshot, one, &found)));
         network.extend(bgp::peers(snapshot));
         network.extend(snapshot.gateways.iter().map(|one| gateway(snapshot, one)));
         network.extend(snapshot.mesh_peers.iter().map(|one| mesh_peer(snapshot, one)));
@@ -125,14 +131,11 @@ fn server(server: &Server) -> Item {
 }
 
 pub(crate) fn api_vips(snapshot: &Snapshot) -> Vec<Item> {
-    let vips = snapshot.members.iter().flatten().flat_map(|members| &members.api_vips);
-    vips.map(|vip| {
-        Item::new("VIP", &vip.address, format!("of the API, {}", vip.place())).judged(vip.findings())
-    })
-    .collect()
+    let item = |vip: &ApiVip| Item::new("VIP", &vip.address, format!("of the API, {}", vip.place()));
+    snapshot.api_vips().map(|vip| item(vip).judged(vip.findings())).collect()
 }
 
-fn vip_network(snapshot: &Snapshot, network: &VipNetwork) -> Item {
+fn vip_network(snapshot: &Snapshot, network: &VipNetwork, found: &[Finding]) -> Item {
     let (name, spec) = (network.name_any(), &network.spec);
     let mut parts = vec![format!("{} on {}", spec.network_cidr, spec.interface)];
     parts.extend(spec.bgp.as_ref().map(|_| "by BGP".to_owned()));
@@ -147,21 +150,15 @@ fn vip_network(snapshot: &Snapshot, network: &VipNetwork) -> Item {
             entry_nodes(address, Some(network)).join(" and "),
             services.join(" and ")
         );
-        let is_unreported = address.status.as_ref().is_none_or(|status| status.conditions.is_empty());
         Item::new("VIP", address.spec.virtual_cidr.split('/').next().unwrap_or_default(), status)
-            .judged(address.findings())
-            .failing(
-                Severity::Unchecked,
-                is_unreported.then(|| "the node has not reported it yet".to_owned()),
-            )
-            .failing(
-                Severity::Warning,
-                snapshot.states.failed(&address.spec.node).map(|node| node.effect_on_vip()),
-            )
+            .with_worst(snapshot.states.vip_problems(address))
     };
     let own =
         snapshot.addresses.iter().filter(|address| address.spec.network == name && !address.is_withdrawn());
-    Item::new("VipNetwork", &name, parts.join(", ")).judged(network.findings()).owning(own.map(vip))
+    // Its status also serves a user who may not list all that the check needs.
+    let found =
+        found.iter().filter(|found| found.object == title(network)).cloned().chain(network.findings());
+    Item::new("VipNetwork", &name, parts.join(", ")).judged(found).owning(own.map(vip))
 }
 
 fn gateway(snapshot: &Snapshot, gateway: &VipGateway) -> Item {

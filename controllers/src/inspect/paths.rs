@@ -12,6 +12,8 @@ use super::node_state::{NodeState, NodeStates};
 use super::objects::node_condition;
 use crate::mesh::{NodeFact, gather};
 
+pub(super) const NOT_PROVEN: &str = "the direct path is not proven yet";
+
 /// All nodes, by name.
 pub(super) struct Mesh<'a>(BTreeMap<String, Member<'a>>);
 
@@ -221,7 +223,7 @@ fn indirect(from: &Member<'_>, to: &Member<'_>) -> (String, Option<&'static str>
         (true, true) => "probes get through in neither direction".to_owned(),
         (true, false) => format!("{} does not reach {}", from.name(), to.name()),
         (false, true) => format!("{} does not reach {}", to.name(), from.name()),
-        (false, false) => "the direct path is not proven yet".to_owned(),
+        (false, false) => NOT_PROVEN.to_owned(),
     };
     let ends = [(from.name(), from.nat()), (to.name(), to.nat())];
     if let Some((name, _)) = ends.iter().find(|(_, nat)| *nat == NatClass::UdpBlocked) {

@@ -26,7 +26,7 @@ use litek8s_crds::policy::{ClusterNetworkPolicy, NetworkPolicyStatus};
 use litek8s_crds::{BgpPeer, MeshPeer, VipConfig, VipGuard, VipPlacement, names};
 
 use super::doctor::MeshDiagnosis;
-use super::members::{self, Members};
+use super::members::{self, ApiVip, Members};
 use super::node_state::{NodeState, NodeStates};
 use super::request::{self, Failure};
 pub use listed::Listed;
@@ -159,6 +159,10 @@ impl Snapshot {
         let forwards =
             |pod: &&Pod| gateway.spec.is_gateway_pod(&pod.namespace().unwrap_or_default(), pod.labels());
         self.pods.iter().filter(|pod| !litek8s_podspec::is_terminal(pod)).filter(forwards).collect()
+    }
+
+    pub(super) fn api_vips(&self) -> impl Iterator<Item = &ApiVip> {
+        self.members.iter().flatten().flat_map(|members| &members.api_vips)
     }
 
     /// The nodes whose reports are current.

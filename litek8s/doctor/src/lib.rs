@@ -99,7 +99,7 @@ async fn examine(client: Client, mode: Mode, agent_namespace: Option<String>) ->
     services::check(&cluster, &mut report);
     policies::check(&cluster, &mut report);
     dns::check(&cluster, &mut report);
-    network::check_vips(VipDiagnosis::new(&cluster), &cluster, servers.is_litek8s(), &mut report);
+    network::check_vips(VipDiagnosis::new(&cluster), &cluster, &mut report);
     probes::run(&cluster, answers, mode, &mut report).await;
     ingresses::check(&cluster, &mut report);
     (report, Some(cluster))

@@ -1,6 +1,5 @@
-//! The mesh, its relays and the VIPs, which the controllers' own code judges; and whether a controller runs.
+//! The mesh, its relays and the VIPs, which the controllers' own code judges.
 
-use jiff::SignedDuration;
 use kube::ResourceExt;
 use litek8s_controllers::inspect::objects::{is_client, placed_title, title, users};
 use litek8s_controllers::inspect::request::Failure;
@@ -9,11 +8,6 @@ use litek8s_crds::MeshPeer;
 
 use crate::services::served;
 use crate::{Area, Finding, Report, Severity, Snapshot};
-
-/// The Lease of the suite's leading controller.
-const CONTROLLERS_LEASE: &str = "netwrangler-controllers";
-/// Many times the interval of its renewals, because two machines' clocks are compared.
-const MAX_LEASE_AGE: SignedDuration = SignedDuration::from_secs(60);
 
 pub(crate) fn check_mesh(cluster: &Snapshot, report: &mut Report) {
     let Some(nodes) = report.need(&cluster.nodes, Area::Mesh, "the mesh and its relays") else { return };
@@ -45,13 +39,7 @@ pub(crate) fn check_mesh(cluster: &Snapshot, report: &mut Report) {
     }
 }
 
-/// `built_in` says that the controllers run in the API servers.
-pub(crate) fn check_vips(
-    vips: Result<VipDiagnosis, Failure>,
-    cluster: &Snapshot,
-    built_in: bool,
-    report: &mut Report,
-) {
+pub(crate) fn check_vips(vips: Result<VipDiagnosis, Failure>, cluster: &Snapshot, report: &mut Report) {
     let VipDiagnosis { in_use, requested, ready, mut findings, .. } = match vips {
         Ok(vips) => vips,
         Err(failure) => return report.add(failure.unchecked(Area::Vips, "VIPs, gateways and agents")),
@@ -70,10 +58,6 @@ pub(crate) fn check_vips(
     for finding in findings {
         let causes = causes(cluster, &finding);
         report.add(finding.following(causes));
-    }
-    report.findings.extend(cluster.gateways.iter().filter_map(|gateway| cluster.unready_gateway(gateway)));
-    if in_use && !built_in {
-        check_controller(cluster, report);
     }
 }
 
@@ -121,32 +105,14 @@ fn summarize_uses(cluster: &Snapshot, report: &mut Report) {
     }
 }
 
-/// Statuses stay as they are when the last controller ends, so they cannot show that.
-fn check_controller(cluster: &Snapshot, report: &mut Report) {
-    let Some(leases) = report.need(&cluster.leases, Area::Vips, "the controllers") else { return };
-    let own = leases.iter().filter(|lease| lease.name_any() == CONTROLLERS_LEASE);
-    let renewed = own.filter_map(|lease| Some(lease.spec.as_ref()?.renew_time.as_ref()?.0)).max();
-    if let Some(renewed) = renewed.filter(|renewed| cluster.now.duration_since(*renewed) > MAX_LEASE_AGE) {
-        let message = format!("it was last renewed at {renewed:.0}: no VIP is placed or moved");
-        let object = format!("Lease {CONTROLLERS_LEASE}");
-        let finding = Finding::new(Severity::Error, Area::Vips, object, "NoController", message);
-        report.add(finding.with_cure("see the pods and the log of the controllers' Deployment"));
-    }
-}
-
 #[cfg(test)]
 mod tests {
-    use serde_json::json;
-
     use super::*;
-    use crate::fixture::{all, cluster, found};
+    use crate::fixture::{cluster, found};
 
     #[test]
     fn what_vips_need_is_missed_only_where_they_are_used() {
-        let mut cluster = cluster(&[]);
-        let lease = json!({"metadata": {"name": CONTROLLERS_LEASE}, "spec": {"renewTime": "2026-01-01T00:00:00.000000Z"}});
-        cluster.leases = all(json!([lease]));
-        let check = |in_use, built_in| {
+        let check = |in_use| {
             let mut vips = VipDiagnosis::default();
             vips.in_use = in_use;
             vips.findings.push(Finding::new(
@@ -156,10 +122,9 @@ mod tests {
                 "NoConfig",
                 "",
             ));
-            found(|report| check_vips(Ok(vips), &cluster, built_in, report))
+            found(|report| check_vips(Ok(vips), &cluster(&[]), report))
         };
-        assert_eq!(check(false, false), [""; 0]);
-        assert_eq!(check(true, true), ["WRONG VipConfig default: NoConfig"]);
-        assert_eq!(check(true, false)[1], "WRONG Lease netwrangler-controllers: NoController");
+        assert_eq!(check(false), [""; 0]);
+        assert_eq!(check(true), ["WRONG VipConfig default: NoConfig"]);
     }
 }

@@ -4,9 +4,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use k8s_openapi::api::core::v1::Node;
-use litek8s_crds::PathState;
 
 use crate::inspect::finding::{Area, Finding, Severity};
+use crate::inspect::links::{self, Pair, State};
 use crate::inspect::node_state::NodeStates;
 use crate::inspect::paths::{Member, Mesh, Path};
 use crate::runtime::few;
@@ -25,7 +25,7 @@ pub struct MeshDiagnosis {
     pub relayed: usize,
     /// The pairs whose packets do not arrive.
     pub broken: usize,
-    /// The pairs of which both nodes are lost, so that nobody reports on them.
+    /// The pairs that are not known to fail, but lack the report of a node that is not ready.
     pub unknown: usize,
     /// For each ready node, the ready nodes to which it has no path.
     pub unreachable: BTreeMap<String, BTreeSet<String>>,
@@ -50,32 +50,24 @@ impl MeshDiagnosis {
             ..Self::default()
         };
         let mut pairs = Pairs::default();
-        for (place, &from) in members.iter().enumerate() {
-            for &to in &members[place + 1..] {
-                let path = mesh.path(from, to);
-                let proven = [from.sees(to), to.sees(from)].contains(&PathState::Direct);
-                match &path {
-                    Some(path) if path.broken => diagnosis.broken += 1,
-                    Some(_) => diagnosis.relayed += 1,
-                    None if from.state.is_lost() && to.state.is_lost() => diagnosis.unknown += 1,
-                    None => diagnosis.direct += usize::from(proven),
+        let meshed = links::pairs(&mesh).filter(|pair| pair.ends.iter().all(|end| end.is_in_mesh()));
+        for Pair { ends: [from, to], state, paths } in meshed {
+            let are_ready = from.is_ready() && to.is_ready();
+            match state {
+                State::Direct => diagnosis.direct += 1,
+                State::Relayed => diagnosis.relayed += 1,
+                State::Broken => diagnosis.broken += 1,
+                State::Unknown if are_ready => {
+                    pairs.unproven.push(format!("{} and {}", from.name(), to.name()))
                 }
-                if from.is_ready() && to.is_ready() {
-                    if path.is_none() && !proven {
-                        pairs.unproven.push(format!("{} and {}", from.name(), to.name()));
-                    }
-                    if path.as_ref().is_some_and(|path| path.broken) {
-                        for (one, other) in [(from, to), (to, from)] {
-                            diagnosis
-                                .unreachable
-                                .entry(one.name().to_owned())
-                                .or_default()
-                                .insert(other.name().to_owned());
-                        }
-                    }
-                    pairs.note(&mesh, from, to, path);
-                }
+                State::Unknown => diagnosis.unknown += 1,
             }
+            let Some(path) = paths.first().filter(|_| are_ready) else { continue };
+            for (one, other) in [(from, to), (to, from)].into_iter().filter(|_| path.broken) {
+                let peers = diagnosis.unreachable.entry(one.name().to_owned()).or_default();
+                peers.insert(other.name().to_owned());
+            }
+            pairs.note(&mesh, from, to, path);
         }
         diagnosis.findings.extend(pairs.findings(&mesh));
         diagnosis
@@ -107,8 +99,7 @@ struct Pairs {
 }
 
 impl Pairs {
-    fn note<'a>(&mut self, mesh: &Mesh<'a>, from: &Member<'a>, to: &Member<'a>, path: Option<Path<'_>>) {
-        let Some(path) = path else { return };
+    fn note<'a>(&mut self, mesh: &Mesh<'a>, from: &Member<'a>, to: &Member<'a>, path: &Path<'_>) {
         let pair = format!("{} and {}", from.name(), to.name());
         if let Some(relay) = mesh.lost_relay(from, to) {
             return self.lost.entry(relay.name().to_owned()).or_default().push(pair);
@@ -160,7 +151,8 @@ impl Pairs {
             );
         }
         if !self.unproven.is_empty() {
-            let message = format!("no probe has been answered yet between {}", few(&self.unproven));
+            let message =
+                format!("probes have not yet been answered both ways between {}", few(&self.unproven));
             let finding = Finding::new(Severity::Unchecked, Area::Mesh, "the mesh", "NotProven", message);
             found.push(finding.with_cure("run this again in a few seconds"));
         }

@@ -3,10 +3,11 @@
 use k8s_openapi::api::core::v1::Service;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Condition;
 use litek8s_crds::extended::{VipGateway, VipNetwork};
-use litek8s_crds::{BgpPeer, MeshPeer, VipPlacement, client_address, names};
+use litek8s_crds::{BgpPeer, MeshPeer, VipAddress, VipPlacement, client_address, names};
 
 use super::cures::cure;
 use crate::inspect::finding::{Area, Finding, Severity};
+use crate::inspect::node_state::NodeStates;
 use crate::inspect::objects::{is_pod_ready, placed_title, title};
 use crate::inspect::snapshot::Snapshot;
 
@@ -56,6 +57,22 @@ impl Reported for VipPlacement {
     fn findings(&self) -> Vec<Finding> {
         let object = placed_title(self);
         of_conditions(Area::Vips, &object, self.status.iter().flat_map(|status| &status.conditions))
+    }
+}
+
+impl NodeStates {
+    /// What is wrong with a VIP on its node, the worst first. With only warnings it answers.
+    pub fn vip_problems(&self, address: &VipAddress) -> Vec<(Severity, String)> {
+        let conditions = address.status.iter().flat_map(|status| &status.conditions);
+        if let Some(node) = self.failed(&address.spec.node) {
+            vec![(node.severity_for_vip(), node.effect_on_vip())]
+        } else if address.is_withdrawn() {
+            vec![(Severity::Unchecked, "it is leaving the node".to_owned())]
+        } else if conditions.clone().all(|condition| condition.type_ != names::CONDITION_READY) {
+            vec![(Severity::Unchecked, "the node has not reported it yet".to_owned())]
+        } else {
+            of_conditions(Area::Vips, &title(address), conditions).iter().map(Finding::brief).collect()
+        }
     }
 }
 

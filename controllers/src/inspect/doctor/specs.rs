@@ -6,6 +6,7 @@ use litek8s_crds::{VipConfigSpec, VipNetworkSpec, names};
 
 use crate::cidr;
 use crate::inspect::finding::{Area, Finding, Severity};
+use crate::inspect::objects::title;
 use crate::inspect::snapshot::vips::VipSnapshot;
 use crate::mesh::gather;
 use crate::vip::named_pod_networks;
@@ -42,11 +43,9 @@ pub(super) fn findings(snapshot: &VipSnapshot) -> Vec<Finding> {
             if let Some(value) =
                 service.annotations().get(key).filter(|value| !values.contains(&value.as_str()))
             {
-                let object =
-                    format!("Service {}/{}", service.namespace().unwrap_or_default(), service.name_any());
                 let message = format!("the annotation {key} is {value:?}, which means nothing");
                 let cure = format!("set it to {}", values.join(" or "));
-                found.push(warning(object, "UnknownValue", message).with_cure(cure));
+                found.push(warning(title(&**service), "UnknownValue", message).with_cure(cure));
             }
         }
     }
@@ -128,13 +127,12 @@ fn network(name: &str, spec: &VipNetworkSpec, snapshot: &VipSnapshot) -> Vec<Fin
 
 #[cfg(test)]
 mod tests {
-    use std::sync::Arc;
-
     use k8s_openapi::api::core::v1::{Node, NodeSystemInfo};
     use serde_json::{Value, from_value, json};
 
     use super::*;
-    use crate::vip::Objects;
+    use crate::inspect::Snapshot;
+    use crate::inspect::policy::tests::typed;
 
     /// The reasons when these fields replace those of a VipConfig and a VipNetwork without a mistake.
     fn reasons(config: &Value, network: &Value) -> Vec<String> {
@@ -152,16 +150,14 @@ mod tests {
             "spec": {"service": {"namespace": "shop", "name": "web"}, "index": 1, "network": "default", "node": "a",
                 "interface": "eth1", "virtualCIDR": "203.0.113.10/24", "gatewayIP": "203.0.113.254",
                 "firewallMark": 1, "routeTable": 1, "routingPriority": 1, "egressEnabled": true}});
-        let objects = Objects {
-            configs: vec![Arc::new(
-                from_value(with(json!({"clusterCIDRs": ["10.42.0.0/16"]}), config)).unwrap(),
-            )],
-            networks: vec![Arc::new(from_value(with(plain, network)).unwrap())],
-            nodes: vec![Arc::new(node)],
-            addresses: vec![Arc::new(from_value(address).unwrap())],
-            ..Objects::default()
+        let cluster = Snapshot {
+            configs: typed(json!([with(json!({"clusterCIDRs": ["10.42.0.0/16"]}), config)])),
+            networks: typed(json!([with(plain, network)])),
+            nodes: vec![node].into(),
+            addresses: typed(json!([address])),
+            ..Snapshot::default()
         };
-        let snapshot = VipSnapshot::new(objects, &[], jiff::Timestamp::UNIX_EPOCH);
+        let snapshot = VipSnapshot::of(&cluster).unwrap();
         findings(&snapshot).into_iter().map(|finding| finding.reason).collect()
     }
 
@@ -170,8 +166,8 @@ mod tests {
         let annotations = json!({names::ANNOTATION_POD_NETWORKS: "10.42.0.0/16,10.43"});
         let config = json!({"metadata": {"name": "default", "annotations": annotations},
             "spec": {"clusterCIDRs": ["10.42.0.0/16"]}});
-        let objects = Objects { configs: vec![Arc::new(from_value(config).unwrap())], ..Objects::default() };
-        let found = findings(&VipSnapshot::new(objects, &[], jiff::Timestamp::UNIX_EPOCH));
+        let cluster = Snapshot { configs: typed(json!([config])), ..Snapshot::default() };
+        let found = findings(&VipSnapshot::of(&cluster).unwrap());
         assert!(found.len() == 1 && found[0].message.contains("\"10.43\""), "{found:?}");
     }
 

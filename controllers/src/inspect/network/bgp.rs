@@ -1,15 +1,13 @@
 //! The nodes' BGP sessions, from their agents' Leases. Pure.
 
-use std::collections::BTreeMap;
-
 use kube::ResourceExt;
 use litek8s_crds::extended::VipNetwork;
-use litek8s_crds::{BgpPeer, BgpSession, VipPlacement, names};
+use litek8s_crds::{BgpPeer, VipPlacement};
 
 use super::Item;
 use crate::inspect::finding::Severity;
 use crate::inspect::snapshot::Snapshot;
-use crate::inspect::snapshot::vips::newest;
+use crate::inspect::snapshot::vips::agents;
 
 /// The session of one node with one BgpPeer.
 #[derive(Debug)]
@@ -24,16 +22,10 @@ pub(crate) struct Session {
 
 pub(crate) fn sessions(snapshot: &Snapshot) -> Vec<Session> {
     let mut all = Vec::new();
-    for lease in newest(snapshot.leases.to_vec()) {
-        let name = lease.name_any();
-        let node = name.strip_prefix(names::AGENT_LEASE_PREFIX).unwrap_or_default();
-        let text = lease
-            .annotations()
-            .get(names::ANNOTATION_BGP_SESSIONS)
-            .filter(|_| snapshot.nodes.named("", node).is_some());
-        let reports: BTreeMap<String, BgpSession> =
-            text.and_then(|text| serde_json::from_str(text).ok()).unwrap_or_default();
-        for (peer, report) in reports {
+    for agent in agents(snapshot).into_iter().filter(|agent| snapshot.nodes.named("", &agent.node).is_some())
+    {
+        let node = agent.node.as_str();
+        for (peer, report) in agent.bgp_sessions.unwrap_or_default() {
             let Some(router) = snapshot.bgp_peers.named("", &peer) else { continue };
             let reason = report.problem.map(|problem| problem.reason);
             let (state, severity, problem) = match snapshot.states.failed(node) {

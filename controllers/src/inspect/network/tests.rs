@@ -62,6 +62,9 @@ fn each_kind_has_its_state_and_its_fault() {
     for line in ["WRONG  VipGateway vpn: Bypassed", "WRONG  BgpPeer router: WrongPeerAS"] {
         assert!(found.contains(line), "{found}");
     }
+    let nodes = typed(json!([{"metadata": {"name": "a"}, "spec": {"podCIDRs": ["203.0.113.0/25"]}}]));
+    let overlapping = Network::of(&Snapshot { nodes, networks: snapshot.networks, ..Snapshot::default() });
+    assert!(overlapping.network[0].line().contains("OverlapsPodNetwork"), "{overlapping:?}");
     let only_gateways =
         VipDiagnosis::new(&Snapshot { gateways: snapshot.gateways, ..Snapshot::default() }).unwrap();
     assert!(only_gateways.findings.iter().all(|finding| finding.reason != "NoConfig"));

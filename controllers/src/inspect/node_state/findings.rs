@@ -25,6 +25,11 @@ impl NodeStates {
 }
 
 impl NodeHealth {
+    /// Of a VIP on this failed node: only on a dead one it is known not to answer.
+    pub(crate) fn severity_for_vip(&self) -> Severity {
+        if self.state == NodeState::Dead { Severity::Error } else { Severity::Unchecked }
+    }
+
     fn is_cut_off_with(&self, other: &Self) -> bool {
         [self.state, other.state] == [NodeState::CutOff; 2]
             && self.zone == other.zone

@@ -3,50 +3,32 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use jiff::Timestamp;
 use k8s_openapi::api::coordination::v1::Lease;
 use kube::ResourceExt;
 use litek8s_crds::{Finding, VipService, names};
 
-use super::{Definitions, Snapshot};
-use crate::inspect::doctor::Reported;
-use crate::inspect::finding;
-use crate::inspect::network::{self, Item, Session};
-use crate::inspect::node_state::{NodeHealth, NodeStates, renewed};
+use super::Snapshot;
+use crate::inspect::node_state::{NodeHealth, renewed};
 use crate::inspect::request::Failure;
 use crate::runtime::liveness::LeaseFact;
 use crate::vip::{
     AddressReport, AddressState, Decision, Details, Facts, Memory, Objects, decide_with, facts,
 };
 
-/// What one agent reports in its Lease.
-#[derive(Debug, Clone)]
-pub(crate) struct Agent {
-    pub(crate) node: String,
-    pub(crate) findings: Vec<Finding>,
-    /// The VipNetworks that its node cannot serve, by name.
-    pub(crate) unserved: BTreeMap<String, Finding>,
-}
-
-/// The listed objects, and the facts that the controller derives from them.
+/// The controller's objects, and the facts that it derives from them.
 #[derive(Debug)]
-pub(crate) struct VipSnapshot {
+pub(crate) struct VipSnapshot<'a> {
+    pub(crate) cluster: &'a Snapshot,
     pub(crate) facts: Facts,
     pub(crate) objects: Objects,
-    pub(crate) agents: Vec<Agent>,
-    pub(crate) states: NodeStates,
-    pub(crate) definitions: Definitions,
-    /// What the conditions of gateways and BGP peers say.
-    pub(crate) reported: Vec<finding::Finding>,
-    pub(crate) api_vips: Vec<Item>,
-    pub(crate) sessions: Vec<Session>,
 }
 
-impl VipSnapshot {
-    pub(crate) fn of(snapshot: &Snapshot) -> Result<Self, Failure> {
+impl<'a> VipSnapshot<'a> {
+    pub(crate) fn of(snapshot: &'a Snapshot) -> Result<Self, Failure> {
         // The agents' Leases are enough.
-        let leases =
-            if snapshot.leases.is_empty() { snapshot.leases.complete()? } else { &snapshot.leases[..] };
+        if snapshot.leases.is_empty() {
+            snapshot.leases.complete()?;
+        }
         let objects = Objects {
             services: snapshot.services.complete()?.to_vec(),
             slices: snapshot.slices.complete()?.to_vec(),
@@ -59,45 +41,24 @@ impl VipSnapshot {
             guards: snapshot.guards.complete()?.to_vec(),
             // Pods only matter to VipGuards, which none of these commands asks about.
             pods: None,
-            leases: newest(leases.to_vec())
-                .iter()
-                .filter_map(|lease| LeaseFact::read(lease, renewed(lease)?))
-                .collect(),
+            leases: agents(snapshot),
         };
-        Ok(Self {
-            definitions: snapshot.definitions.clone(),
-            reported: snapshot
-                .gateways
-                .iter()
-                .flat_map(Reported::findings)
-                .chain(snapshot.bgp_peers.iter().flat_map(|peer| snapshot.bgp_findings(peer)))
-                .collect(),
-            api_vips: network::api_vips(snapshot),
-            sessions: network::sessions(snapshot),
-            ..Self::new(objects, leases, snapshot.now)
-        })
+        Ok(Self { cluster: snapshot, facts: facts(&objects, &manager(&objects), snapshot.now), objects })
     }
 
-    pub(crate) fn new(objects: Objects, leases: &[Arc<Lease>], now: Timestamp) -> Self {
-        let facts = facts(&objects, &manager(&objects), now);
-        let agents = newest(leases.to_vec()).iter().filter_map(|lease| agent(lease)).collect();
-        let states = NodeStates::new(&objects.nodes, leases, now);
-        Self {
-            facts,
-            objects,
-            agents,
-            states,
-            definitions: BTreeMap::new(),
-            reported: Vec::new(),
-            api_vips: Vec::new(),
-            sessions: Vec::new(),
-        }
+    /// Why nodes cannot serve a VipNetwork.
+    pub(crate) fn unserved(&self, network: &str) -> Vec<Finding> {
+        let of_node = |lease: &Arc<Lease>| {
+            let text = lease.annotations().get(names::ANNOTATION_NETWORKS)?;
+            serde_json::from_str::<BTreeMap<String, Finding>>(text).ok()?.remove(network)
+        };
+        newest(self.cluster.leases.to_vec()).iter().filter_map(of_node).collect()
     }
 
     /// The node that is not ready and has this address, or has the endpoints for lack of which it is not placed.
     pub(crate) fn failed_node(&self, service: &VipService, address: &AddressReport) -> Option<&NodeHealth> {
         if let Some(holder) = &address.node {
-            return self.states.failed(holder);
+            return self.cluster.states.failed(holder);
         }
         if !matches!(address.state, AddressState::Unplaced("NoReadyEndpoint" | "NoNodeForNetwork")) {
             return None;
@@ -107,12 +68,13 @@ impl VipSnapshot {
                 && slice.labels().get("kubernetes.io/service-name") == Some(&service.name)
         });
         let mut endpoints = slices.flat_map(|slice| slice.endpoints.iter().flatten());
-        endpoints.find_map(|endpoint| self.states.failed(endpoint.node_name.as_deref()?))
+        endpoints.find_map(|endpoint| self.cluster.states.failed(endpoint.node_name.as_deref()?))
     }
 
     pub(crate) fn details(&self) -> Details {
         let mut details = Details::of(&self.objects, self.facts.now);
-        details.api_vips = self.api_vips.iter().filter_map(|vip| crate::cidr::address(&vip.name)).collect();
+        details.api_vips =
+            self.cluster.api_vips().filter_map(|vip| crate::cidr::address(&vip.address)).collect();
         details
     }
 
@@ -130,7 +92,7 @@ fn manager(objects: &Objects) -> String {
 
 /// The agents' Leases, the most recently renewed one per node: an agent that moved to another namespace left its old
 /// Lease behind.
-pub(crate) fn newest(mut leases: Vec<Arc<Lease>>) -> Vec<Arc<Lease>> {
+fn newest(mut leases: Vec<Arc<Lease>>) -> Vec<Arc<Lease>> {
     leases.retain(|lease| lease.name_any().starts_with(names::AGENT_LEASE_PREFIX));
     leases.sort_by_key(|lease| renewed(lease));
     let by_name: BTreeMap<String, Arc<Lease>> =
@@ -138,13 +100,10 @@ pub(crate) fn newest(mut leases: Vec<Arc<Lease>>) -> Vec<Arc<Lease>> {
     by_name.into_values().collect()
 }
 
-fn agent(lease: &Lease) -> Option<Agent> {
-    let node = lease.name_any().strip_prefix(names::AGENT_LEASE_PREFIX)?.to_owned();
-    let findings = lease.annotations().get(names::ANNOTATION_FINDINGS);
-    let findings = findings.and_then(|text| serde_json::from_str(text).ok()).unwrap_or_default();
-    let unserved = lease.annotations().get(names::ANNOTATION_NETWORKS);
-    let unserved = unserved.and_then(|text| serde_json::from_str(text).ok()).unwrap_or_default();
-    Some(Agent { node, findings, unserved })
+/// What the agents report, as the controller reads it.
+pub(crate) fn agents(snapshot: &Snapshot) -> Vec<LeaseFact> {
+    let read = |lease: &Arc<Lease>| LeaseFact::read(lease, renewed(lease).unwrap_or_default());
+    newest(snapshot.leases.to_vec()).iter().filter_map(read).collect()
 }
 
 #[cfg(test)]

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 
 use kube::ResourceExt;
-use litek8s_controllers::inspect::{NodeHealth, NodeStates};
+use litek8s_controllers::inspect::{NodeStates, Severity};
 use litek8s_crds::{VipAddress, names};
 use serde::Serialize;
 
@@ -41,14 +41,8 @@ pub(super) fn vips(objects: &Objects, states: &NodeStates) -> Vec<Vip> {
 
 fn vip(object: &VipAddress, states: &NodeStates) -> Vip {
     let spec = &object.spec;
-    let mut conditions = object.status.iter().flat_map(|status| &status.conditions);
-    let problem = match conditions.find(|condition| condition.type_ == names::CONDITION_READY) {
-        _ if object.is_withdrawn() => Some("it is leaving the node".to_owned()),
-        Some(ready) if ready.status == "True" => None,
-        Some(ready) => Some(format!("{}: {}", ready.reason, ready.message)),
-        None => Some("the node has not reported it yet".to_owned()),
-    };
-    let problem = states.failed(&spec.node).map(NodeHealth::effect_on_vip).or(problem);
+    let mut problems = states.vip_problems(object).into_iter();
+    let problem = problems.find_map(|(severity, text)| (severity != Severity::Warning).then_some(text));
     Vip {
         address: spec.virtual_cidr.split('/').next().unwrap_or_default().to_owned(),
         services: object.services().iter().map(|one| format!("{}/{}", one.namespace, one.name)).collect(),
