@@ -58,8 +58,8 @@ pub struct Asking {
 pub struct Explain {
     /// The Service, as NAME, svc/NAME, NAMESPACE/NAME or one of its addresses; by default all Services with virtual IPs
     pub service: Option<String>,
-    /// Its namespace
-    #[arg(long, short, value_name = "NAME", default_value = "default")]
+    /// Its namespace; by default that of the context, and all without a Service
+    #[arg(long, short, value_name = "NAME", default_value = "", hide_default_value = true)]
     pub namespace: String,
     /// How to ask
     #[command(flatten)]
@@ -97,15 +97,22 @@ pub fn explain(options: Explain) -> BoxFuture<'static, anyhow::Result<()>> {
 }
 
 async fn print_explanation(options: Explain) -> anyhow::Result<()> {
-    let cluster = read(&options.asking, Scope::Network).await?;
+    let client = client(options.asking.kubeconfig).await?;
+    let cluster = Snapshot::read(&client, Scope::Network, options.asking.agent_namespace.as_deref()).await;
     let snapshot = VipSnapshot::of(&cluster).map_err(read_failed)?;
-    let answer = explain::explain(&snapshot);
-    let Some(asked) = &options.service else { return print(options.asking.output, &answer) };
+    let mut answer = explain::explain(&snapshot);
+    let Some(asked) = &options.service else {
+        answer
+            .services
+            .retain(|service| options.namespace.is_empty() || service.namespace == options.namespace);
+        return print(options.asking.output, &answer);
+    };
     if let Some(vip) = answer.api_vips.iter().find(|vip| vip.name == *asked) {
         return print(options.asking.output, vip);
     }
-    let service = answer.find(&snapshot, &options.namespace, asked)?;
-    print(options.asking.output, service)
+    let namespace =
+        if options.namespace.is_empty() { client.default_namespace() } else { &options.namespace };
+    print(options.asking.output, answer.find(&snapshot, namespace, asked)?)
 }
 
 /// `litek8s vip drain --dry-run`: what would move.
@@ -169,14 +176,22 @@ pub fn tree(options: Tree) -> BoxFuture<'static, anyhow::Result<()>> {
 }
 
 async fn print_tree(options: Tree) -> anyhow::Result<()> {
-    let snapshot = Snapshot::read(&client(options.kubeconfig).await?, Scope::Workloads, None).await;
-    let mut tree = tree::tree(&snapshot).map_err(read_failed)?;
-    if let Some(namespace) = litek8s_cli::Overrides::get().namespace {
+    let client = client(options.kubeconfig).await?;
+    let mut snapshot = Snapshot::read(&client, Scope::Workloads, None).await;
+    // First, because the pods of one namespace would pass for all clients of a gateway.
+    let network = Network::of(&snapshot);
+    let is_narrow = litek8s_cli::Overrides::get().namespace.is_some() || snapshot.pods.forbidden().is_some();
+    let namespace = client.default_namespace();
+    if is_narrow {
+        snapshot.relist_in(&client, namespace).await;
+    }
+    let mut tree = tree::tree(&snapshot, network).map_err(read_failed)?;
+    if is_narrow {
         ensure!(
-            snapshot.namespaces.complete().is_err() || snapshot.namespaces.named("", &namespace).is_some(),
+            snapshot.namespaces.complete().is_err() || snapshot.namespaces.named("", namespace).is_some(),
             "there is no namespace {namespace:?}: see `kubectl get namespaces`"
         );
-        tree.narrow(&namespace);
+        tree.narrow(namespace);
     }
     print(options.output, &tree)
 }

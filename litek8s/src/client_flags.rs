@@ -40,25 +40,29 @@ pub(crate) fn namespace(help: &'static str) -> Arg {
 
 /// Makes the flags of the innermost subcommand those of the process.
 pub(crate) fn apply(matches: &ArgMatches) -> anyhow::Result<()> {
-    let value = |id: &str| matches.try_get_one::<String>(id).ok().flatten().cloned();
+    // As with kubectl, an empty value is none.
+    let value =
+        |id: &str| matches.try_get_one::<String>(id).ok().flatten().filter(|it| !it.is_empty()).cloned();
     match matches.subcommand() {
         Some((_, inner)) => apply(inner),
         None => Overrides::set(value("context"), value("namespace")),
     }
 }
 
-/// kubectl also takes these flags before the command, which aliases rely on. This moves them behind its name.
+/// kubectl also takes these flags before a command or subcommand, which aliases rely on. This moves them behind the
+/// last name.
 pub(crate) fn reorder(cli: &Command, arguments: &mut [OsString]) {
-    let word = |at: usize| arguments.get(at).and_then(|word| word.to_str()).unwrap_or_default();
-    let mut start = 1;
-    while matches!(word(start).split('=').next(), Some("--kubeconfig" | "--context" | "--namespace" | "-n")) {
-        start += if word(start).contains('=') { 1 } else { 2 };
-    }
-    let (mut command, mut end) = (cli, start);
-    while let Some(inner) = command.find_subcommand(word(end)) {
-        (command, end) = (inner, end + 1);
-    }
-    if is_client(word(start)) {
-        arguments[1..end].rotate_left(start - 1);
+    let (mut command, mut start, mut at) = (cli, 1, 1);
+    while let Some(word) = arguments.get(at).and_then(|word| word.to_str()) {
+        let flag = if word.starts_with("-n") { "-n" } else { word.split('=').next().unwrap_or_default() };
+        if ["--kubeconfig", "--context", "--namespace", "-n"].contains(&flag) {
+            at += if word == flag { 2 } else { 1 };
+            continue;
+        }
+        let Some(inner) = command.find_subcommand(word).filter(|_| start > 1 || is_client(word)) else {
+            return;
+        };
+        arguments[start..=at].rotate_right(1);
+        (command, start, at) = (inner, start + 1, at + 1);
     }
 }

@@ -13,12 +13,16 @@ mod reference;
 
 use std::ffi::OsStr;
 use std::path::{Path, PathBuf};
+use std::pin::Pin;
 use std::process::ExitCode;
 
 use cli::{Cli, Command, Policy, Server, Snapshot, Vip};
 use litek8s_apiserver::servers::{self, command, snapshot};
+use litek8s_controllers::inspect;
 use litek8s_daemon::output::Format;
 use litek8s_daemon::serve::Readiness;
+
+type Running = Pin<Box<dyn Future<Output = anyhow::Result<()>> + Send>>;
 
 /// The fewest threads that serve requests, since one of them may be busy with a long list.
 const LEAST_THREADS: usize = 2;
@@ -92,6 +96,10 @@ fn start(cli: Cli) -> anyhow::Result<()> {
     }
     runtime.block_on(async {
         let shutdown = litek8s_daemon::shutdown::on_signals()?;
+        // For the commands that only send requests, and have nothing to tidy up.
+        let interruptible = async |command: Running| {
+            shutdown.run_until_cancelled(command).await.unwrap_or_else(|| anyhow::bail!("interrupted"))
+        };
         match cli.command {
             Command::Apiserver(arguments) => apiserver::run(*arguments, shutdown).await,
             Command::Agent { options, components } => {
@@ -108,10 +116,7 @@ fn start(cli: Cli) -> anyhow::Result<()> {
             Command::Uninstall(uninstall) => uninstall.run(&parse::program()),
             Command::Migrate(command) => command.run(parse::findings, shutdown).await,
             Command::Image(command) => command.run(shutdown).await,
-            Command::Volume(command) => shutdown
-                .run_until_cancelled(command.run())
-                .await
-                .unwrap_or_else(|| anyhow::bail!("interrupted")),
+            Command::Volume(command) => interruptible(command.run()).await,
             Command::Peer(command) => command.run(shutdown).await,
             Command::Cni => litek8s_node_agent::plugin(),
             Command::Tunnel(options) => litek8s_node_agent::tunnel::run(options, shutdown).await,
@@ -123,8 +128,10 @@ fn start(cli: Cli) -> anyhow::Result<()> {
             Command::Controllers { options, policy, election, cleanup: false } => {
                 litek8s_controllers::Builder::replica(options, election).policy(policy).run(shutdown).await
             }
-            Command::Server(Server::List(list)) => command::list_as(list, cli.output.format).await,
-            Command::Server(Server::Remove(remove)) => command::remove(remove).await,
+            Command::Server(Server::List(list)) => {
+                interruptible(command::list_as(list, cli.output.format)).await
+            }
+            Command::Server(Server::Remove(remove)) => interruptible(command::remove(remove)).await,
             Command::Server(Server::Recover(recover)) => servers::recover::recover(recover).await,
             Command::Server(Server::Snapshot(Snapshot::Save(save))) => snapshot::save(save).await,
             Command::Server(Server::Snapshot(Snapshot::Verify(verify))) => {
@@ -132,19 +139,21 @@ fn start(cli: Cli) -> anyhow::Result<()> {
             }
             Command::Server(Server::Snapshot(Snapshot::Restore(restore))) => snapshot::restore(restore).await,
             Command::SecretsEncrypt(command) => command.run_as(cli.output.format, shutdown).await,
-            Command::Certificate(command) => command.run_as(cli.output.format).await,
-            Command::Token(command) => command.run_as(cli.output.format).await,
+            Command::Certificate(command) => interruptible(command.run_as(cli.output.format)).await,
+            Command::Token(command) => interruptible(command.run_as(cli.output.format)).await,
             Command::Dev(options) => litek8s_lab::run(options, shutdown).await,
-            Command::Vip(Vip::Explain(options)) => litek8s_controllers::inspect::explain(options).await,
-            Command::Vip(Vip::Drain(options)) => litek8s_controllers::inspect::drain(options).await,
-            Command::Vip(Vip::Doctor(options)) => litek8s_controllers::inspect::doctor(options).await,
-            Command::Vip(Vip::Diff(options)) => litek8s_node_agent::diff_as(options, cli.output.format).await,
-            Command::Policy(Policy::Explain(options)) => {
-                litek8s_controllers::inspect::explain_policy(options).await
+            Command::Vip(Vip::Explain(options)) => interruptible(inspect::explain(options)).await,
+            Command::Vip(Vip::Drain(options)) => interruptible(inspect::drain(options)).await,
+            Command::Vip(Vip::Doctor(options)) => interruptible(inspect::doctor(options)).await,
+            Command::Vip(Vip::Diff(options)) => {
+                interruptible(litek8s_node_agent::diff_as(options, cli.output.format)).await
             }
-            Command::Query(command) => command.run().await,
-            Command::Doctor(options) => litek8s_doctor::run(options).await,
-            Command::Tree(options) => litek8s_controllers::inspect::tree(options).await,
+            Command::Policy(Policy::Explain(options)) => {
+                interruptible(inspect::explain_policy(options)).await
+            }
+            Command::Query(command) => interruptible(command.run()).await,
+            Command::Doctor(options) => interruptible(litek8s_doctor::run(options)).await,
+            Command::Tree(options) => interruptible(inspect::tree(options)).await,
             Command::Ui(options) => litek8s_web::run(options, shutdown).await,
             Command::Kubeconfig(command) => command.run(),
             Command::Completion { shell } => reference::print_completion(shell),

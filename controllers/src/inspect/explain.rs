@@ -85,6 +85,7 @@ impl Explanation {
             asked.split_once('/').is_some_and(|(word, _)| snapshot.facts.namespaces.contains_key(word));
         let asked = match litek8s_cli::split_kind(asked) {
             Some(("Service", rest)) if !is_namespace => rest,
+            Some((kind, _)) if !is_namespace => bail!("a {kind} has no VIP: give a Service, as svc/NAME"),
             Some(_) | None => asked,
         };
         let (namespace, name) = asked.split_once('/').unwrap_or((namespace, asked));

@@ -109,15 +109,18 @@ impl Network {
         network.extend(snapshot.mesh_peers.iter().map(|one| mesh_peer(snapshot, one)));
         network.extend(snapshot.services.iter().filter_map(preserving));
         let failures = [
-            snapshot.networks.complete().err(),
-            snapshot.addresses.complete().err(),
-            snapshot.bgp_peers.complete().err(),
-            snapshot.gateways.complete().err(),
-            snapshot.mesh_peers.complete().err(),
-            snapshot.services.complete().err(),
-            snapshot.pods.complete().err(),
+            (snapshot.networks.forbidden(), snapshot.networks.complete().err()),
+            (snapshot.addresses.forbidden(), snapshot.addresses.complete().err()),
+            (snapshot.bgp_peers.forbidden(), snapshot.bgp_peers.complete().err()),
+            (snapshot.gateways.forbidden(), snapshot.gateways.complete().err()),
+            (snapshot.mesh_peers.forbidden(), snapshot.mesh_peers.complete().err()),
+            (snapshot.services.forbidden(), snapshot.services.complete().err()),
+            (snapshot.pods.forbidden(), snapshot.pods.complete().err()),
         ];
-        let unread = failures.into_iter().flatten().map(|failure| failure.message).collect();
+        let forbidden = Vec::from_iter(failures.iter().filter_map(|(kind, _)| kind.as_deref())).join(", ");
+        let others = failures.into_iter().filter_map(|(kind, failure)| failure.filter(|_| kind.is_none()));
+        let mut unread = Vec::from_iter(others.map(|failure| failure.message));
+        unread.extend((!forbidden.is_empty()).then(|| format!("you may not list all {forbidden}")));
         Self { servers: members.map(server).chain(api_vips(snapshot)).collect(), network, unread }
     }
 }

@@ -5,6 +5,7 @@ mod listed;
 mod secrets;
 pub(super) mod vips;
 
+use std::any::TypeId;
 use std::collections::BTreeMap;
 
 use futures::future::{BoxFuture, join_all};
@@ -19,6 +20,7 @@ use k8s_openapi::api::discovery::v1::EndpointSlice;
 use k8s_openapi::api::networking::v1::{Ingress, IngressClass, NetworkPolicy};
 use k8s_openapi::api::storage::v1::{CSINode, StorageClass, VolumeAttachment};
 use k8s_openapi::apiextensions_apiserver::pkg::apis::apiextensions::v1::CustomResourceDefinition;
+use kube::core::NamespaceResourceScope;
 use kube::{Client, ResourceExt};
 use litek8s_client::{Object, Selector};
 use litek8s_crds::extended::{VipGateway, VipNetwork};
@@ -76,6 +78,16 @@ macro_rules! snapshot {
                 $(if scope >= Scope::$scope {
                     $(lists.push(list(client, Selector::all()$(.fields($fields))?, &mut self.$field));)*
                 })*
+                join_all(lists).await;
+            }
+
+            /// For a question about one namespace: lists there the kinds that the user may not list everywhere. They
+            /// then count as complete.
+            pub async fn relist_in(&mut self, client: &Client, namespace: &str) {
+                let mut lists = Vec::new();
+                $($(if self.$field.forbidden().is_some() && can_be_in::<$kind>(namespace) {
+                    lists.push(list(client, Selector::namespace(namespace)$(.fields($fields))?, &mut self.$field));
+                })*)*
                 join_all(lists).await;
             }
         }
@@ -169,6 +181,10 @@ impl Snapshot {
     pub fn ready_nodes(&self) -> Vec<&Node> {
         self.nodes.iter().filter(|node| self.states.of(&node.name_any()) == NodeState::Ready).collect()
     }
+}
+
+fn can_be_in<K: Object>(namespace: &str) -> bool {
+    TypeId::of::<K::Scope>() == TypeId::of::<NamespaceResourceScope>() && litek8s_cli::is_name(namespace)
 }
 
 fn list<'a, K: Object>(client: &'a Client, selector: Selector, into: &'a mut Listed<K>) -> BoxFuture<'a, ()> {

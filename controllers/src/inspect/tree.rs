@@ -94,10 +94,11 @@ struct Leaf {
     ip: Option<String>,
 }
 
-pub(super) fn tree(snapshot: &Snapshot) -> Result<Tree, Failure> {
-    let mesh = Mesh::new(snapshot.nodes.complete()?, &snapshot.states);
+pub(super) fn tree(snapshot: &Snapshot, network: Network) -> Result<Tree, Failure> {
+    let mesh = Mesh::new(&snapshot.nodes, &snapshot.states);
     snapshot.pods.complete()?;
     let forbidden = [
+        forbidden(&snapshot.nodes)?,
         forbidden(&snapshot.leases)?,
         forbidden(&snapshot.deployments)?,
         forbidden(&snapshot.stateful_sets)?,
@@ -109,7 +110,7 @@ pub(super) fn tree(snapshot: &Snapshot) -> Result<Tree, Failure> {
     let nodes = mesh.members().map(|member| branch(&mesh, member, snapshot)).collect();
     Ok(Tree {
         nodes,
-        network: Network::of(snapshot),
+        network,
         namespaces: by_namespace(snapshot),
         forbidden: forbidden.into_iter().flatten().collect(),
     })
@@ -117,10 +118,7 @@ pub(super) fn tree(snapshot: &Snapshot) -> Result<Tree, Failure> {
 
 /// The name of a kind, if the user may not list it.
 fn forbidden<K: Object>(listed: &Listed<K>) -> Result<Option<String>, Failure> {
-    match listed.complete() {
-        Err(failure) if failure.is_forbidden() => Ok(Some(K::plural(&()).into_owned())),
-        other => other.map(|_| None),
-    }
+    listed.forbidden().map_or_else(|| listed.complete().map(|_| None), |kind| Ok(Some(kind)))
 }
 
 fn branch<'a>(mesh: &Mesh<'a>, member: &Member<'a>, Snapshot { states, pods, .. }: &Snapshot) -> Branch {
@@ -239,7 +237,7 @@ impl fmt::Display for Tree {
         let nodes = Line("nodes".to_owned(), self.nodes.iter().map(Line::of_node).collect());
         let Network { servers, network, unread } = &self.network;
         let network = network.iter().map(Line::of_item).chain(unread.iter().cloned().map(Line::leaf));
-        let mut parts = vec![nodes];
+        let mut parts = Vec::from_iter(self.forbidden.iter().all(|kind| kind != "nodes").then_some(nodes));
         parts.extend(
             (servers.len() > 1)
                 .then(|| Line("servers".to_owned(), servers.iter().map(Line::of_item).collect())),
@@ -266,7 +264,8 @@ mod tests {
     fn tree(nodes: &[Arc<Node>], rest: Snapshot) -> Tree {
         let states = NodeStates::without_leases(nodes);
         let nodes = Vec::from_iter(nodes.iter().map(|node| Node::clone(node))).into();
-        super::tree(&Snapshot { nodes, states, ..rest }).unwrap()
+        let snapshot = Snapshot { nodes, states, ..rest };
+        super::tree(&snapshot, Network::of(&snapshot)).unwrap()
     }
 
     /// An object whose UID is its name.

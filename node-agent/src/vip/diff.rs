@@ -166,5 +166,7 @@ async fn read(client: &Client, name: &str, observed: &Observed) -> anyhow::Resul
 }
 
 async fn all<K: Object>(client: &Client) -> anyhow::Result<Vec<K>> {
-    litek8s_client::list(client, Selector::all()).await.with_context(|| format!("list {}", K::plural(&())))
+    litek8s_client::list(client, Selector::all())
+        .await
+        .with_context(|| format!("failed to list {}", K::plural(&())))
 }

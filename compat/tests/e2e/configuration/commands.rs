@@ -1,10 +1,12 @@
 //! All client commands choose a cluster and name objects as kubectl does, and fail with one line that says what to do.
 
 use std::path::Path;
-use std::process::Command;
+use std::process::{Command, Stdio};
+use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use litek8s_compat::{Cluster, Kubectl, eventually, litek8s};
+use tokio::net::TcpListener;
 
 /// Per line: the context, the command or `*` for all of [`COMMANDS`], `ok`, `error` or `report`, and a part of the
 /// output; ` or ` separates alternatives, and `!` negates.
@@ -15,10 +17,15 @@ const COMMANDS: &str = "tree, query up, policy explain a b 80, vip explain, vip 
     secrets-encrypt rotate, volume list, volume restore a, volume import /a --node a --claim a, volume move a --to a, \
     peer list, peer add a, peer remove a";
 
-fn check(kubeconfig: &Path, [context, line, outcome, wanted]: [&str; 4]) -> Result<()> {
+fn command(kubeconfig: &Path, context: &str, line: &str) -> Result<Command> {
     let mut command = Command::new(litek8s()?);
     command.args(line.split(' ')).env("KUBECONFIG", kubeconfig).env_remove("KUBERNETES_SERVICE_HOST");
-    let output = command.args((context != "-").then(|| format!("--context={context}"))).output()?;
+    command.args((context != "-").then(|| format!("--context={context}")));
+    Ok(command)
+}
+
+fn check(kubeconfig: &Path, [context, line, outcome, wanted]: [&str; 4]) -> Result<()> {
+    let output = command(kubeconfig, context, line)?.output()?;
     let text = String::from_utf8(output.stdout)? + &String::from_utf8(output.stderr)?;
     let holds = |part: &str| part.strip_prefix('!').map_or(text.contains(part), |part| !text.contains(part));
     ensure!(
@@ -27,6 +34,26 @@ fn check(kubeconfig: &Path, [context, line, outcome, wanted]: [&str; 4]) -> Resu
             && wanted.split(" or ").any(holds),
         "{line}, in the context {context}: {text}"
     );
+    Ok(())
+}
+
+/// As in `litek8s server list | head -0`.
+fn check_closed_pipe(kubeconfig: &Path) -> Result<()> {
+    for line in ["server list", "token list", "certificate check", "secrets-encrypt status", "peer list"] {
+        let (_, writer) = std::io::pipe()?;
+        let output = command(kubeconfig, "admin", line)?.stdout(writer).output()?;
+        ensure!(output.status.success(), "{line}: {output:?}");
+    }
+    Ok(())
+}
+
+/// One Ctrl-C ends the wait for a server that does not answer.
+async fn check_interrupt(kubeconfig: &Path, silent: TcpListener) -> Result<()> {
+    let child = command(kubeconfig, "down", "tree")?.stderr(Stdio::piped()).spawn()?;
+    let _connection = tokio::time::timeout(Duration::from_secs(60), silent.accept()).await??;
+    Command::new("sh").args(["-c", &format!("kill -INT {}", child.id())]).status()?;
+    let text = String::from_utf8(child.wait_with_output()?.stderr)?;
+    ensure!(text.ends_with("interrupted\n"), "{text}");
     Ok(())
 }
 
@@ -39,6 +66,7 @@ async fn every_command_takes_a_context_and_says_what_to_do() -> Result<()> {
     let run = |line: &str| kubectl.ok(&line.split_whitespace().collect::<Vec<_>>());
     run("create namespace shop")?;
     run("create serviceaccount guest")?;
+    run("create rolebinding guest -n shop --clusterrole=view --serviceaccount=default:guest")?;
     run("create deployment web -n shop --image=none")?;
     run("expose deployment web -n shop --port=80")?;
     let pod = eventually("a pod", || run("get pods -n shop -o jsonpath={.items[0].metadata.name}"))?;
@@ -49,11 +77,14 @@ async fn every_command_takes_a_context_and_says_what_to_do() -> Result<()> {
     let closed = tokio::net::TcpSocket::new_v4()?;
     closed.bind("127.0.0.1:0".parse()?)?;
     let name = run("config view -o jsonpath={.clusters[0].name}")?;
+    let admin = run("config view -o jsonpath={.users[0].name}")?;
     for edit in [
         format!("set-credentials guest --token={}", run("create token guest")?),
         "set-credentials refused --token=wrong".to_owned(),
         format!("set-cluster down --insecure-skip-tls-verify --server=https://{}", closed.local_addr()?),
         format!("set-context guest --user=guest --cluster={name}"),
+        format!("set-context tenant --user=guest --cluster={name} --namespace=shop"),
+        format!("set-context shop --user={admin} --cluster={name} --namespace=shop"),
         format!("set-context refused --user=refused --cluster={name}"),
         "set-context down --user=refused --cluster=down".to_owned(),
         format!("rename-context {} admin", run("config current-context")?),
@@ -73,5 +104,7 @@ async fn every_command_takes_a_context_and_says_what_to_do() -> Result<()> {
         }
     }
     ensure!(failures.is_empty(), "{}", failures.join("\n"));
+    check_closed_pipe(&kubeconfig)?;
+    check_interrupt(&kubeconfig, closed.listen(1024)?).await?;
     cluster.passed()
 }

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::ops::Deref;
 use std::sync::{Arc, OnceLock};
 
-use kube::ResourceExt;
+use kube::{Resource, ResourceExt};
 
 use crate::inspect::request::Failure;
 
@@ -77,6 +77,13 @@ impl<K: ResourceExt> Listed<K> {
             }
         }
         index
+    }
+}
+
+impl<K: Resource<DynamicType = ()>> Listed<K> {
+    /// The name of the kind, if the user may not list it.
+    pub(crate) fn forbidden(&self) -> Option<String> {
+        self.failure.as_ref().filter(|failure| failure.is_forbidden()).map(|_| K::plural(&()).into_owned())
     }
 }
 
