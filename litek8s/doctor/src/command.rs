@@ -80,19 +80,13 @@ async fn diagnose(options: &Options) -> anyhow::Result<Report> {
         },
     };
     let ready = tokio::time::timeout(READY_TIMEOUT, request::text(&client, "/readyz")).await;
-    let answers =
-        ready.as_ref().is_ok_and(|ready| ready.as_ref().err().is_none_or(request::Failure::is_forbidden));
+    let answers = ready.is_ok_and(|ready| ready.err().is_none_or(|failure| failure.is_forbidden()));
     let asked = if answers { None } else { Some(local::ask().await) };
     // A slow API is waited for, unless the agent has no server either.
     if let Some(Ok(Some(status))) = &asked
         && local::lacks_server(status)
     {
         return Ok(of_agent(Ok(Some(status.clone()))));
-    }
-    if let (Some(target), Ok(Err(failure))) = (&options.target, ready)
-        && matches!(failure.code, None | Some(401))
-    {
-        return Err(litek8s_cli::failure(failure.code, format!("failed to follow {target}: {failure}")));
     }
     let mode = match (options.no_probes, options.connect) {
         (true, _) => Mode::ReadOnly,
@@ -105,6 +99,9 @@ async fn diagnose(options: &Options) -> anyhow::Result<Report> {
         return Ok(report.narrow(chain::follow(cluster, &namespace, target)?));
     }
     let mut report = report.finish();
+    if let (Some(target), Some(why)) = (&options.target, report.findings.first()) {
+        bail!("failed to follow {target}: {}; {}", why.message, why.cure);
+    }
     if let Some(asked) =
         asked.filter(|_| report.findings.iter().any(|found| found.reason == "ApiUnreachable"))
     {
