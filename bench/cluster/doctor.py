@@ -3,9 +3,7 @@
 import asyncio
 import json
 import os
-import socketserver
 import subprocess
-import threading
 import time
 from contextlib import ExitStack
 from dataclasses import dataclass
@@ -16,7 +14,6 @@ from cluster import LIMIT, Simulation
 from cluster_server import Server
 from harness.client import Json
 from harness.cluster import DevCluster, scratch_directory
-from harness.hosts import inside
 from harness.programs import ROOT, TOOLS
 from harness.waiting import eventually, expect, wait_for
 from pod_report import RATIO_HEADER, main, ratio_row
@@ -24,7 +21,6 @@ from pod_report import RATIO_HEADER, main, ratio_row
 ROUNDS = int(os.environ.get("ROUNDS", 5))
 # Of the smaller simulated cluster. Each has thirty pods.
 NODES = int(os.environ.get("NODES", 30))
-ROUTER = "192.0.2.254"
 NGINX = TOOLS / "images/nginx.tar"
 
 
@@ -45,26 +41,6 @@ def doctor(binary: Path, kubeconfig: Path) -> Run:
     return Run(seconds, int(done.stderr.split()[-1]) / 1024, json.loads(done.stdout)["findings"])
 
 
-class EmptyResponse(socketserver.DatagramRequestHandler):
-    def handle(self) -> None:
-        message = bytearray(self.rfile.read())
-        message[2] |= 0x80
-        self.wfile.write(message)
-
-
-def add_name_server(cluster: DevCluster, cleanup: ExitStack) -> None:
-    """A dev cluster has no way to one. Returns when all nodes use it, which only the end of a mistake shows."""
-    with inside(cluster.network("outside")):
-        server = cleanup.enter_context(socketserver.UDPServer((ROUTER, 53), EmptyResponse))
-    threading.Thread(target=server.serve_forever, daemon=True).start()
-    cleanup.callback(server.shutdown)
-    config = {"apiVersion": "v1", "kind": "ConfigMap", "metadata": {"namespace": "kube-system", "name": "litek8s-dns"}}
-    for address, reason in (("nonsense", "InvalidConfiguration"), (ROUTER, "Listening")):
-        cluster.kubectl("apply", "--filename=-", stdin=json.dumps(config | {"data": {"forwarders": f". {address}"}}))
-        path = '{.status.conditions[?(@.type=="DNSReady")].reason}'
-        cluster.kubectl("wait", "nodes", "--all", f"--for=jsonpath={path}={reason}")
-
-
 def limit_row(what: str, seconds: float, limit: int) -> str:
     return f"| {what} | {seconds:.2f} s | – | – | ≤ {limit} s | {'yes' if seconds <= limit else 'no'} |"
 
@@ -72,7 +48,6 @@ def limit_row(what: str, seconds: float, limit: int) -> str:
 def on_real_nodes(binary: Path) -> list[str]:
     with ExitStack() as cleanup:
         cluster = DevCluster(binary, cleanup).up("nodes: 3", image=NGINX)
-        add_name_server(cluster, cleanup)
         samples = ROOT / "docs/samples"
         cluster.kubectl("apply", f"--filename={samples}/pods")
         cluster.kubectl("rollout", "status", "deployment/web", "--timeout=90s")

@@ -17,6 +17,9 @@ use crate::component::{Component, Context};
 use crate::pods::BRIDGE;
 use crate::{Options, RuntimeOption};
 
+/// See [`Dns::forwards`].
+pub(crate) type Forwards = Box<dyn Fn() -> bool + Send + Sync>;
+
 pub(crate) struct NodeDns {
     dns: Dns,
     state_dir: PathBuf,
@@ -52,6 +55,10 @@ impl NodeDns {
         let descriptors =
             runs_pods.then(|| dns.descriptors()).transpose().context("failed to copy the DNS sockets")?;
         Ok((Self { dns, state_dir: state_dir.clone(), descriptors }, for_pods))
+    }
+
+    pub(crate) fn forwards(&self) -> Forwards {
+        self.dns.forwards()
     }
 }
 

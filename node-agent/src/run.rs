@@ -60,10 +60,11 @@ fn components(context: &Context<'_>) -> anyhow::Result<Components> {
             let (dns, cluster_dns) =
                 NodeDns::open(context, own_pods.subscribe(), clients.follow(own_pods.subscribe()))?;
             let kubelet = kubelet::new(context, Arc::new(gated), cluster_dns);
+            let forwards = dns.forwards();
             all.push(Box::new(dns));
             all.push(Box::new(Cni::service(context, network.clone(), policy_gate)));
             let connect_pod = Box::new(move || network.clone().probe_pod().boxed());
-            all.push(Box::new(StreamServer::new(context, kubelet.containers(), connect_pod)));
+            all.push(Box::new(StreamServer::new(context, kubelet.containers(), connect_pod, forwards)));
             all.push(Box::new(kubelet));
             all.push(Box::new(proxy));
         }

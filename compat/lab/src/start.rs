@@ -310,6 +310,8 @@ fn start(
         Role::Apiserver => ServerClock::of(directory, member).environment()?,
         Role::Agent => {
             let mut environment = ServerClock::of_agent(directory, member).environment()?;
+            // A node has no way to the machine's name servers. The first release would refuse the flag.
+            environment.push(("LITEK8S_RESOLV_CONF", "/dev/null".into()));
             if state.runtime != Runtime::None {
                 environment.extend(proxy::environment(&wanted.topology, directory)?);
             }

@@ -37,7 +37,7 @@ async fn names_resolve_for_the_cluster_through_restarts_and_without_the_server()
     pod.wait("its name", || pod.shell(&format!("nslookup -type=a {POD} | grep -w {address}")))?;
     answers(&cluster, &format!("+tcp +short -x {address}"), POD)?;
 
-    outside_names_go_to_the_hosts_resolver(&cluster).context("forwarding")?;
+    outside_names_go_to_the_hosts_resolver(&cluster).await.context("forwarding")?;
     other_machines_have_no_way_to_it(&cluster).context("from outside")?;
     a_query_waits_for_the_next_agent(&cluster, &address).await.context("kill -9 of the agent")?;
     a_rebooted_node_answers_without_the_server(&cluster, &address).await.context("reboot")?;
@@ -66,11 +66,21 @@ fn answers(cluster: &Cluster, query: &str, expected: &str) -> Result<()> {
 }
 
 /// coredns/coredns#2087
-fn outside_names_go_to_the_hosts_resolver(cluster: &Cluster) -> Result<()> {
-    // The node has mounts of its own, and has not read the file yet.
-    let stub =
-        "echo nameserver 127.0.0.53 >/run/resolv.conf && mount --bind /run/resolv.conf /etc/resolv.conf";
-    on_node(cluster, stub)?;
+async fn outside_names_go_to_the_hosts_resolver(cluster: &Cluster) -> Result<()> {
+    // The node has mounts of its own. Its next agent reads the file, as that of a real machine does.
+    on_node(cluster, "touch /run/resolv.conf && mount --bind /run/resolv.conf /etc/resolv.conf")?;
+    let (script, program) = (cluster.lab.state_dir(&NODE).join("agent.sh"), cluster.program().display());
+    let lines = format!(r#"'#!/bin/sh' 'unset LITEK8S_RESOLV_CONF' 'exec {program} "$@"'"#);
+    on_node(cluster, &format!(r"printf '%s\n' {lines} >{0} && chmod +x {0}", script.display()))?;
+    let first = cluster.lab.process(Role::Agent, &NODE)?;
+    cluster.lab.kill(Role::Agent, &NODE)?;
+    eventually("the agent to end", || (!first.alive()).then_some(()).context("it runs"))?;
+    cluster.lab.set_agent_program(&NODE, Some(&script))?;
+    cluster.lab.revive().await?;
+    cluster.lab.set_agent_program(&NODE, None)?;
+    crate::doctor::warns(cluster, "Node node-1: ForwardedDNSFails")?;
+
+    on_node(cluster, "echo nameserver 127.0.0.53 >/run/resolv.conf")?;
     let _resolver = cluster.start(&NODE, &["python3", "-c", include_str!("dns_resolver.py")])?;
     let pod = cluster.pod("db-0");
     pod.wait("a name outside", || pod.shell("nslookup -type=a www.example | grep -w 192.0.2.9"))?;

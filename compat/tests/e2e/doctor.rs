@@ -4,7 +4,6 @@
 #[path = "doctor/mistakes.rs"]
 mod mistakes;
 
-use std::net::UdpSocket;
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -69,30 +68,14 @@ fn forwarders(text: &str) -> String {
         .to_string()
 }
 
-/// Requires that neither the objects nor the nodes' probes give a finding. The lab has no way to a name server, so the
-/// nodes get one on its router first.
+/// Requires that neither the objects nor the nodes' probes give a finding.
 pub(crate) fn finds_nothing(cluster: &Cluster) -> Result<()> {
-    const NONE: &str = r#""findings": []"#;
-    let admin = Operator::new(cluster, SERVER, None)?;
-    let socket = cluster.lab.namespace(&Member::Outside)?.run(|| UdpSocket::bind("192.0.2.254:53"))??;
-    socket.set_read_timeout(Some(Duration::from_millis(100)))?;
-    cluster.kubectl.apply(&forwarders(". nonsense"))?;
-    let refused = r#"--for=jsonpath={.status.conditions[?(@.type=="DNSReady")].reason}=InvalidConfiguration"#;
-    cluster.kubectl.ok(&["wait", "nodes", "--all", refused, "--timeout=90s"])?;
-    cluster.kubectl.apply(&forwarders(". 192.0.2.254"))?;
-    admin.reads("doctor --no-probes -o json", true, &[NONE])?;
-    std::thread::scope(|scope| {
-        let doctor = scope.spawn(|| admin.reads("doctor -o json", true, &[NONE, "target ports open"]));
-        let mut message = [0_u8; 512];
-        while !doctor.is_finished() {
-            if let Ok((length, client)) = socket.recv_from(&mut message) {
-                // With the bit QR, a query is its own empty response.
-                message[2] |= 0x80;
-                socket.send_to(&message[..length], client)?;
-            }
-        }
-        doctor.join().ok().context("the doctor's thread has panicked")?.map(drop)
-    })
+    let parts = [r#""findings": []"#, "target ports open"];
+    Operator::new(cluster, SERVER, None)?.reads("doctor -o json", true, &parts).map(drop)
+}
+
+pub(crate) fn warns(cluster: &Cluster, finding: &str) -> Result<()> {
+    Operator::new(cluster, SERVER, None)?.reads("doctor", true, &[finding]).map(drop)
 }
 
 fn network_with(field: &str, value: &str) -> String {
@@ -106,9 +89,14 @@ async fn each_mistake_is_named_until_it_is_cured() -> Result<()> {
     let cluster = Cluster::up("doctor", 1).await?;
     let (kubectl, admin) = (&cluster.kubectl, Operator::new(&cluster, SERVER, None)?);
 
-    // No probe is sent before the node forwards its DNS queries to a machine of the lab, where nobody answers them.
+    admin.reads(
+        "doctor -o json",
+        true,
+        &[r#""findings": []"#, "outside names not checked: no forwarder on 1 of 1"],
+    )?;
     kubectl.apply(&forwarders(". nonsense"))?;
     admin.reads("doctor --no-probes", true, &["look   Node node-1: InvalidConfiguration", "not in use"])?;
+    // A machine of the lab, where nobody answers.
     kubectl.apply(&forwarders(". 192.0.2.254"))?;
     admin.reads("doctor --no-probes", true, &["dns       ok     1 of 1 nodes listen; not probed"])?;
     let probed = [
@@ -205,12 +193,6 @@ mod long {
     async fn an_ipv6_vip_is_probed_by_its_node_and_from_outside() -> Result<()> {
         let cluster = Cluster::up("doctorsix", 1).await?;
         let (kubectl, admin) = (&cluster.kubectl, Operator::new(&cluster, SERVER, None)?);
-        // As above, no probe is sent before the node forwards its DNS queries to a machine of the lab.
-        kubectl.apply(&forwarders(". nonsense"))?;
-        admin.reads("doctor --no-probes", true, &["InvalidConfiguration"])?;
-        kubectl.apply(&forwarders(". 192.0.2.254"))?;
-        admin.reads("doctor --no-probes", true, &["dns       ok     1 of 1 nodes listen; not probed"])?;
-
         kubectl.apply(&list(&[
             dual_config(),
             long_network(),

@@ -72,6 +72,12 @@ fn check(answers: &[Answer], report: &mut Report) {
             report.summarize(area, "not probed by the nodes");
         }
     }
+    let count = |kind| all.clone().filter(|probe| probe.kind == kind).count();
+    let nodes = count(ProbeKind::ClusterDns);
+    if let without @ 1.. = nodes.saturating_sub(count(ProbeKind::ForwardedDns)) {
+        report
+            .summarize(Area::Dns, format!("outside names not checked: no forwarder on {without} of {nodes}"));
+    }
 }
 
 /// A Service whose endpoints are known to be unreachable needs no second finding.

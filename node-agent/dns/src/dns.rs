@@ -46,6 +46,7 @@ pub struct Dns {
     /// `None` if it is switched off.
     sockets: Option<anyhow::Result<Sockets>>,
     name_servers: watch::Sender<Option<Vec<IpAddr>>>,
+    view: watch::Sender<View>,
     reachability: watch::Receiver<Reachability>,
     own_pods: watch::Receiver<Option<OwnPods>>,
     clients: watch::Receiver<Clients>,
@@ -60,6 +61,7 @@ impl Dns {
             config,
             sockets,
             name_servers: watch::Sender::default(),
+            view: watch::Sender::default(),
             reachability: watch::Sender::default().subscribe(),
             own_pods: watch::Sender::default().subscribe(),
             clients: watch::Sender::default().subscribe(),
@@ -102,6 +104,17 @@ impl Dns {
         self.name_servers.subscribe()
     }
 
+    /// Tells at any time whether this node is meant to resolve all names outside the cluster. It is, unless
+    /// `--resolv-conf` is `/dev/null` and the zone `.` has no forwarder: a file without servers is a mistake.
+    pub fn forwards(&self) -> Box<dyn Fn() -> bool + Send + Sync> {
+        let has_file = self.config.options.resolv_conf != Path::new("/dev/null");
+        let view = self.view.subscribe();
+        Box::new(move || {
+            let view = view.borrow();
+            has_file || view.settings.forwarders_of("", &view.custom).is_some()
+        })
+    }
+
     /// Answers until `shutdown`.
     ///
     /// # Errors
@@ -117,6 +130,7 @@ impl Dns {
             config: Config { options, state_dir, client, metrics, bridge, .. },
             sockets,
             name_servers,
+            view,
             reachability,
             own_pods,
             clients,
@@ -130,7 +144,8 @@ impl Dns {
                 View { kube_dns: saved.kube_dns, knows_kube_dns: saved.knows_kube_dns, ..View::default() };
         }
         client.node_name().clone_into(&mut saved.observations.node);
-        let (view, changes) = watch::channel(saved);
+        view.send_replace(saved);
+        let changes = view.subscribe();
 
         let (role, thread) = match sockets {
             None => (Role::Disabled, None),

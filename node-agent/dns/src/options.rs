@@ -20,8 +20,9 @@ pub struct DnsOptions {
     /// The DNS zone of Services and pods; give the same on all nodes
     #[arg(long, value_name = "DOMAIN", default_value = DOMAIN, value_parser = domain)]
     pub cluster_domain: String,
-    /// The file with the name servers for names outside the cluster, and with the search domains that pods inherit
-    #[arg(long, value_name = "FILE", default_value = RESOLV_CONF)]
+    /// The file with the name servers for names outside the cluster, and with the search domains that pods inherit;
+    /// /dev/null for none
+    #[arg(long, env = "LITEK8S_RESOLV_CONF", value_name = "FILE", default_value = RESOLV_CONF)]
     pub resolv_conf: PathBuf,
 }
 

@@ -12,6 +12,7 @@ use super::probes::{ConnectPod, WithProbes};
 use super::{Containers, Services, follow};
 use crate::Options;
 use crate::component::{Component, Context};
+use crate::dns::Forwards;
 
 /// Keeps a connection to the API server in use, and answers its requests there. The kubelet's port serves
 /// some of the same paths.
@@ -26,8 +27,9 @@ impl StreamServer {
         context: &Context<'_>,
         containers: Arc<dyn Containers>,
         connect_pod: ConnectPod,
+        forwards: Forwards,
     ) -> Self {
-        let containers = Arc::new(WithProbes::new(context, containers, connect_pod));
+        let containers = Arc::new(WithProbes::new(context, containers, connect_pod, forwards));
         let services =
             Services { containers, metrics: context.metrics.clone(), ready: context.readiness.clone() };
         Self { client: context.client.clone(), services, options: context.components.pods.clone() }

@@ -32,6 +32,7 @@ use super::{
 };
 use crate::RuntimeOption;
 use crate::component::Context;
+use crate::dns::Forwards;
 
 /// The time for one probe. It is longer than the 4 s after which the node's DNS gives up on its forwarders.
 const TIMEOUT: Duration = Duration::from_secs(5);
@@ -50,6 +51,7 @@ pub(super) struct WithProbes {
     client: Client,
     /// The cluster's domain, if this node answers DNS.
     domain: Option<String>,
+    forwards: Forwards,
     service_proxy: bool,
     /// `None` on a node that runs no pods.
     connect_pod: Option<ConnectPod>,
@@ -63,12 +65,14 @@ impl WithProbes {
         context: &Context<'_>,
         containers: Arc<dyn Containers>,
         connect_pod: ConnectPod,
+        forwards: Forwards,
     ) -> Self {
         let dns = &context.components.dns;
         Self {
             containers,
             client: context.client.clone(),
             domain: dns.dns.then(|| dns.cluster_domain.clone()),
+            forwards,
             service_proxy: context.components.proxy.service_proxy,
             connect_pod: (context.components.pods.runtime != RuntimeOption::None).then_some(connect_pod),
             reachability: context.reachability.clone(),
@@ -115,6 +119,8 @@ impl WithProbes {
         }
         if self.domain.is_none() {
             all.retain(|probe| !matches!(probe.kind, ProbeKind::ClusterDns | ProbeKind::ForwardedDns));
+        } else if !(self.forwards)() {
+            all.retain(|probe| probe.kind != ProbeKind::ForwardedDns);
         }
         let mut sources = BTreeMap::new();
         for address in addresses {

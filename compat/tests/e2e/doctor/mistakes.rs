@@ -5,7 +5,7 @@ use litek8s_compat::{Cluster, within};
 use litek8s_lab::Runtime;
 use serde_json::Value;
 
-use super::{GUARD, Operator, SERVER, forwarders};
+use super::{GUARD, Operator, SERVER};
 
 /// What the abbreviations of the file stand for.
 const ABBREVIATIONS: [(&str, &str); 6] = [
@@ -120,10 +120,6 @@ fn mismatch(case: &Case, report: &Value) -> Option<String> {
 async fn each_everyday_mistake_is_one_finding_with_its_cause() -> Result<()> {
     let cluster = Cluster::with_pods("mistakes", 1, Runtime::Auto, &["busybox"]).await?;
     let admin = Operator::new(&cluster, SERVER, None)?;
-    // No probe is sent before the node forwards its DNS queries to a machine of the lab.
-    cluster.kubectl.apply(&forwarders(". nonsense"))?;
-    admin.reads("doctor --no-probes", true, &["InvalidConfiguration"])?;
-    cluster.kubectl.apply(&forwarders(". 192.0.2.254"))?;
     admin.reads("doctor --no-probes -o json", true, &[r#""findings": []"#])?;
 
     let cases: Vec<Case> =

@@ -33,18 +33,10 @@ fn reads(cluster: &Cluster, on: Option<&Member>, line: &str, parts: &[&str]) -> 
     Ok(text)
 }
 
-/// A home and a cloud whose nodes forward DNS queries to a machine of the lab, so that no probe leaves it.
+/// A home and a cloud whose nodes have found each other.
 async fn start(name: &str) -> Result<Cluster> {
     let cluster = home_and_cloud(name).await?;
-    for (forwarders, expected) in [
-        (". nonsense", &["server: InvalidConf", "node-1: InvalidConf", "node-2: InvalidConf"][..]),
-        (". 192.0.2.250", &["dns       ok     3 of 3", "3 direct"][..]),
-    ] {
-        let metadata = json!({"name": "litek8s-dns", "namespace": "kube-system"});
-        let map = json!({"apiVersion": "v1", "kind": "ConfigMap", "metadata": metadata, "data": {"forwarders": forwarders}});
-        cluster.kubectl.apply(&map.to_string())?;
-        reads(&cluster, None, "doctor --no-probes", expected)?;
-    }
+    reads(&cluster, None, "doctor --no-probes", &["dns       ok     3 of 3", "3 direct"])?;
     Ok(cluster)
 }
 
