@@ -64,12 +64,12 @@ test-vm: ## Test with WireGuard, cgroup v2 and NFS in a virtual machine: the dev
 test-install: ## Install, upgrade, reboot and uninstall two virtual machines with systemd, as docs/how-to/install-cluster.md says
 	@scripts/tools.sh install
 	@[ -n "$${LITEK8S_BIN:-}" ] || cargo build --release --locked -p litek8s
-	@python3 compat/install/two_machines.py "$${LITEK8S_BIN:-$$(scripts/target-dir.sh)/release/litek8s}"
+	@PYTHONPATH=compat python3 compat/install/two_machines.py "$${LITEK8S_BIN:-$$(scripts/target-dir.sh)/release/litek8s}"
 
 .PHONY: test-hosts
 test-hosts: ## Install, serve, lose power and uninstall on each host of docs/reference/installer.md (only HOST=arm64)
 	@scripts/tools.sh hosts
-	@python3 compat/install/each_host.py $(HOST)
+	@PYTHONPATH=compat python3 compat/install/each_host.py $(HOST)
 
 .PHONY: dist
 dist: tools ## Build for x86-64 and arm64, and write tarballs, Debian packages, image and chart into dist/

@@ -13,14 +13,14 @@ import contextlib
 import json
 import os
 import re
-import signal
 import sys
 from pathlib import Path
 
 from harness.cluster import DevCluster
 from harness.hosts import inside, leave_network
 from harness.image import image
-from harness.programs import BUSYBOX, ROOT, TOOLS, TRAEFIK, run
+from harness.manual import code_blocks, with_values
+from harness.programs import BUSYBOX, ROOT, TOOLS, TRAEFIK, prepare_process, run
 from harness.servers import Servers
 from harness.waiting import eventually, wait_for
 
@@ -36,24 +36,16 @@ VALUES = {
 CLIENTS = {"the internet": "outside", "a laptop at home": "pod-laptop"}
 
 
-def with_values(path):
-    text = path.read_text()
-    for example, value in VALUES.items():
-        text = text.replace(example, value)
-    return text
-
-
 def steps():
     """The blocks of each section that has any. The first line of a block says where it runs."""
-    sections = with_values(ROOT / "docs/tutorial.md").split("\n## ")
-    blocks = (re.findall(r"^```sh\n(.*?)\n(.*?)^```", section, re.DOTALL | re.MULTILINE) for section in sections)
+    sections = with_values((ROOT / "docs/tutorial.md").read_text(), VALUES).split("\n## ")
+    blocks = ([block.split("\n", 1) for block in code_blocks(section)] for section in sections)
     return [[(place.removeprefix("# on "), script) for place, script in step] for step in blocks if step]
 
 
 def start_authority(cluster, cleanup):
     """Returns the certificate of pebble's own port. The root of those that it issues goes to root.pem."""
-    files, servers = cluster.directory, Servers(cluster.directory)
-    cleanup.callback(servers.stop)
+    files, servers = cluster.directory, Servers(cluster.directory, cleanup)
     certificate = files / "pebble.pem"
     request = f"req -x509 -newkey rsa:2048 -nodes -subj /CN=pebble -addext subjectAltName=IP:{AUTHORITY}"
     run("openssl", *request.split(), "-keyout", files / "pebble.key", "-out", certificate)
@@ -89,7 +81,7 @@ class Reader:
     def __init__(self, cluster):
         self.cluster, self.visits = cluster, 0
         for manifest in (ROOT / "docs/samples/tutorial").iterdir():
-            (cluster.directory / manifest.name).write_text(with_values(manifest))
+            (cluster.directory / manifest.name).write_text(with_values(manifest.read_text(), VALUES))
         (cluster.directory / "litek8s").symlink_to(cluster.binary)
 
     def type(self, place, script):
@@ -98,7 +90,7 @@ class Reader:
         # At home the name does not resolve, so only the VIP can answer.
         record = f"resolve {NAME}:443:{VM}" if place == "the internet" else ""
         (files / ".curlrc").write_text(f"cacert root.pem\n{record}\n")
-        variables = [f"HOME={files}", f"PATH={files}:{TOOLS}/bin:{os.environ['PATH']}", "KUBECONFIG=admin.conf"]
+        variables = [f"HOME={files}", f"PATH={files}:{os.environ['PATH']}", "KUBECONFIG=admin.conf"]
         with contextlib.nullcontext() if place == "the VM" else inside(self.cluster.network(CLIENTS[place])):
             output = run("env", "-i", f"--chdir={files}", *variables, "timeout", "300", "bash", "-ec", script)
         print(output, flush=True)
@@ -149,8 +141,7 @@ def test(cluster):
 
 
 def main():
-    signal.signal(signal.SIGTERM, lambda *_: sys.exit("terminated"))
-    os.environ["PATH"] += ":/usr/sbin:/sbin"
+    prepare_process()
     leave_network()
     with contextlib.ExitStack() as cleanup:
         cluster = DevCluster(Path(sys.argv[1]).resolve(), cleanup, "tutorial")

@@ -4,10 +4,7 @@ import argparse
 import asyncio
 import collections
 import contextlib
-import os
-import platform
 import resource
-import signal
 import statistics
 import sys
 import tempfile
@@ -20,7 +17,7 @@ from cluster_node import RENEWAL, Node
 from cluster_server import Server
 from harness.async_client import AsyncClient
 from harness.client import Client
-from harness.waiting import wait_for
+from harness.report import cells, header, parse_options, write_result
 
 APPS = "/apis/apps/v1/namespaces/default"
 OLD, NEW = "registry.example/app:1", "registry.example/app:2"
@@ -59,6 +56,17 @@ class Simulation:
         self.running = collections.Counter[str]()
         self.nodes = [Node(number, self.pools[0], self.pools[1], self.running) for number in range(size)]
         self.replicas = {"large": LARGE * size} | {f"small-{number}": SMALL for number in range(size)}
+
+    @contextlib.asynccontextmanager
+    async def nodes_running(self, cleanup: contextlib.ExitStack) -> AsyncIterator[list[asyncio.Task[None]]]:
+        for client in (self.admin, *self.pools):
+            cleanup.callback(client.close)
+        await asyncio.gather(*(node.register() for node in self.nodes))
+        async with asyncio.TaskGroup() as group:
+            tasks = [group.create_task(node.run()) for node in self.nodes]
+            yield tasks
+            for task in tasks:
+                task.cancel()
 
     @contextlib.asynccontextmanager
     async def phase(self, name: str) -> AsyncIterator[None]:
@@ -154,17 +162,10 @@ async def until(server: Server, what: str, holds: Callable[[], Awaitable[bool]])
 
 
 async def measure(binary: Path, size: int) -> Figures:
-    flags = [f"--node-monitor-grace-period={4 * RENEWAL:.0f}s"]
     with tempfile.TemporaryDirectory() as directory, contextlib.ExitStack() as cleanup:
-        server = Server(binary, Path(directory), flags)
-        cleanup.callback(server.stop)
-        wait_for("the server", server.is_ready, interval=0.02)
+        server = Server(binary, Path(directory), cleanup, grace_period=4 * RENEWAL)
         started, cluster = time.monotonic(), Simulation(server, size)
-        for client in (cluster.admin, *cluster.pools):
-            cleanup.callback(client.close)
-        await asyncio.gather(*(node.register() for node in cluster.nodes))
-        async with asyncio.TaskGroup() as group:
-            tasks = [group.create_task(node.run()) for node in cluster.nodes]
+        async with cluster.nodes_running(cleanup) as tasks:
 
             async def are_watching() -> bool:
                 return all(node.watches for node in cluster.nodes)
@@ -175,8 +176,6 @@ async def measure(binary: Path, size: int) -> Figures:
             updated = await cluster.roll_out()
             await cluster.lose(tasks, updated)
             await cluster.restart(updated)
-            for task in tasks:
-                task.cancel()
         return cluster.figures
 
 
@@ -188,45 +187,31 @@ def compare(binary: Path, sizes: tuple[int, int]) -> tuple[Figures, Figures]:
     return {what: statistics.median(run[what] for run in runs) for what in large}, large
 
 
-def report(sizes: tuple[int, int], small: Figures, large: Figures) -> str:
+def report(sizes: tuple[int, int], small: Figures, large: Figures) -> list[str]:
     pods = 1 + LARGE + SMALL
-    columns = " | ".join(f"{size} nodes, {size * pods:,} pods" for size in sizes)
     lines = [
-        "# Measured figures: cluster",
-        "",
-        f"{len(os.sched_getaffinity(0))} cores, Linux {platform.release().split('-')[0]}. "
         "The simulated nodes run on the same machine; processor time and memory are the server's alone.",
         f"The small cluster's figures are medians of {2 * SMALL_RUNS} runs, half of them after the large one.",
         "",
-        f"| what | {columns} | ratio | target | met |",
-        "| --- | --- | --- | --- | --- | --- |",
+        *header("what", *(f"{size} nodes, {size * pods:,} pods" for size in sizes), "ratio"),
     ]
     for what in sorted(small, key=lambda what: "memory" in what):
         ratio = large[what] / small[what]
-        met = "yes" if ratio <= LIMIT else "no"
-        lines.append(f"| {what} | {small[what]:.2f} | {large[what]:.2f} | {ratio:.1f}× | ≤ {LIMIT}× | {met} |")
-    return "\n".join([*lines, ""])
+        figures = f"{small[what]:.2f}", f"{large[what]:.2f}", f"{ratio:.1f}×"
+        lines.append(cells(what, *figures, f"≤ {LIMIT}×", met=ratio <= LIMIT))
+    return [*lines, ""]
 
 
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("binary", type=Path, help="the litek8s binary to measure")
     parser.add_argument("--nodes", type=int, default=500, help="the size of the larger cluster, at least 20")
-    parser.add_argument("--results", type=Path, default=Path(__file__).parent.parent / "results", help="a directory")
-    options = parser.parse_args()
-    if not options.binary.is_file():
-        sys.exit(f"{options.binary} is no file: build it with `cargo build --release`")
+    options = parse_options(parser)
     if options.nodes < 20:
         sys.exit("--nodes must be at least 20: the smaller cluster loses a node")
     # One connection for each node.
     resource.setrlimit(resource.RLIMIT_NOFILE, (resource.getrlimit(resource.RLIMIT_NOFILE)[1],) * 2)
-    # The server is stopped then too.
-    signal.signal(signal.SIGTERM, signal.default_int_handler)
     sizes = (options.nodes // 10, options.nodes)
-    text = report(sizes, *compare(options.binary.resolve(), sizes))
-    options.results.mkdir(parents=True, exist_ok=True)
-    (options.results / "cluster.md").write_text(text)
-    print(text)
+    write_result("cluster", options, lambda binary: report(sizes, *compare(binary, sizes)))
 
 
 if __name__ == "__main__":

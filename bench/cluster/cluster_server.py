@@ -1,50 +1,35 @@
 """The measured API server, on loopback."""
 
-import subprocess
 import time
+from contextlib import ExitStack
 from pathlib import Path
 
-from harness.client import Client
-from harness.servers import free_ports
+from harness.processes import mebibytes
+from harness.servers import Servers, free_ports
+from harness.waiting import wait_for
 
 
-class Server:
+class Server(Servers):
     """`litek8s apiserver` with its controllers and its scheduler."""
 
-    def __init__(self, binary: Path, directory: Path, flags: list[str]) -> None:
+    def __init__(self, binary: Path, directory: Path, cleanup: ExitStack, grace_period: float) -> None:
+        super().__init__(directory, cleanup)
         self.port, raft = free_ports(2)
-        self.directory, self.kubeconfig = directory, directory / "data/admin.kubeconfig"
-        self._command = [str(binary), "apiserver", f"--data-dir={directory}/data", f"--listen=127.0.0.1:{self.port}"]
-        self._command += ["--advertise-address=127.0.0.1", f"--raft-port={raft}", *flags]
-        self._earlier_cpu = 0.0
-        self._process = self._spawn()
-
-    def _spawn(self) -> subprocess.Popen[bytes]:
-        with (self.directory / "log").open("ab") as log:
-            return subprocess.Popen(self._command, stdin=subprocess.DEVNULL, stdout=log, stderr=log)
-
-    def stop(self) -> None:
-        self._process.kill()
-        self._process.wait()
+        self.kubeconfig, self._binary, self._earlier_cpu = directory / "data/admin.kubeconfig", binary, 0.0
+        self.flags = [f"--data-dir={directory}/data", f"--listen=127.0.0.1:{self.port}", f"--raft-port={raft}"]
+        self.flags += ["--advertise-address=127.0.0.1", f"--node-monitor-grace-period={grace_period:.0f}s"]
+        self.start(binary, "apiserver", *self.flags)
+        wait_for("the server", lambda: self.is_ready(self.kubeconfig), interval=0.02)
 
     def crash_and_start(self) -> None:
         self._earlier_cpu = self.cpu_seconds()
         self.stop()
-        self._process = self._spawn()
-
-    def check(self) -> None:
-        if self._process.poll() is not None:
-            raise RuntimeError(f"the server has ended:\n{(self.directory / 'log').read_text()[-2000:]}")
+        self.start(self._binary, "apiserver", *self.flags)
 
     def cpu_seconds(self) -> float:
         # The ID of another process's clock, as clock_getcpuclockid(3) computes it.
-        return self._earlier_cpu + time.clock_gettime((~self._process.pid << 3) | 2)
+        return self._earlier_cpu + time.clock_gettime((~self.processes[self._binary.name].pid << 3) | 2)
 
     def peak_mib(self) -> float:
         """The largest resident set of the present process."""
-        status = Path(f"/proc/{self._process.pid}/status").read_text()
-        return int(status.split("VmHWM:")[1].split()[0]) / 1024
-
-    def is_ready(self) -> bool:
-        self.check()
-        return self.kubeconfig.exists() and Client(self.kubeconfig).call("GET", "/readyz").ok
+        return mebibytes(Path(f"/proc/{self.processes[self._binary.name].pid}/status"), "VmHWM")

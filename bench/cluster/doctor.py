@@ -15,8 +15,8 @@ from cluster_server import Server
 from harness.client import Json
 from harness.cluster import DevCluster, scratch_directory
 from harness.programs import ROOT, TOOLS
-from harness.waiting import eventually, expect, wait_for
-from pod_report import RATIO_HEADER, main, ratio_row
+from harness.report import RATIO_HEADER, cells, main, ratio_row
+from harness.waiting import eventually, expect
 
 ROUNDS = int(os.environ.get("ROUNDS", 5))
 # Of the smaller simulated cluster. Each has thirty pods.
@@ -42,7 +42,7 @@ def doctor(binary: Path, kubeconfig: Path) -> Run:
 
 
 def limit_row(what: str, seconds: float, limit: int) -> str:
-    return f"| {what} | {seconds:.2f} s | – | – | ≤ {limit} s | {'yes' if seconds <= limit else 'no'} |"
+    return cells(what, f"{seconds:.2f} s", "–", "–", f"≤ {limit} s", met=seconds <= limit)
 
 
 def on_real_nodes(binary: Path) -> list[str]:
@@ -68,19 +68,11 @@ def on_real_nodes(binary: Path) -> list[str]:
 async def on_simulated_nodes(binary: Path, size: int) -> tuple[float, float]:
     """The median seconds and MiB."""
     with ExitStack() as cleanup:
-        server = Server(binary, scratch_directory(cleanup), ["--node-monitor-grace-period=300s"])
-        cleanup.callback(server.stop)
-        wait_for("the server", server.is_ready)
+        server = Server(binary, scratch_directory(cleanup), cleanup, grace_period=300)
         cluster = Simulation(server, size)
-        for client in (cluster.admin, *cluster.pools):
-            cleanup.callback(client.close)
-        await asyncio.gather(*(node.register() for node in cluster.nodes))
-        async with asyncio.TaskGroup() as group:
-            tasks = [group.create_task(node.run()) for node in cluster.nodes]
+        async with cluster.nodes_running(cleanup):
             await cluster.deploy()
             runs = [await asyncio.to_thread(doctor, binary, server.kubeconfig) for _ in range(ROUNDS)]
-            for task in tasks:
-                task.cancel()
     unread = [one for run in runs for one in run.findings if one["reason"] in ("ApiUnreachable", "RequestFailed")]
     expect(not unread, unread)
     return median(run.seconds for run in runs), median(run.mebibytes for run in runs)

@@ -1,7 +1,6 @@
 """What a node does all day: pulls, streams, logs and probes. Writes daily-use.md; asserts no speed."""
 
 import contextlib
-import json
 import os
 import shlex
 import subprocess
@@ -14,14 +13,14 @@ from statistics import median
 from delay_line import delayed
 from harness.client import Json
 from harness.cluster import Cluster, DevCluster
-from harness.programs import run
+from harness.image import configuration
+from harness.objects import busybox, manifest
+from harness.programs import CONTAINERD, KUBELET, run
+from harness.report import HEADER, main, row
 from harness.upstream_cluster import SERVER, upstream_with_defaults
 from harness.waiting import eventually, expect
-from pod_api import IMAGE
-from pod_node import CONTAINERD, KUBELET
-from pod_report import HEADER, main, row
-from pull_cases import ARCHITECTURE, BASE, OCI, document, gzipped
-from registry import Listener, Repositories, Request, digest, put, serving
+from pull_cases import BASE, OCI, document, gzipped
+from registry import Listener, Repositories, Request, put, serving
 
 ROUNDS = int(os.environ.get("ROUNDS", 5))
 # Of pulls and probes, which take longer.
@@ -45,16 +44,13 @@ def push_image(name: str) -> str:
     """Returns the digest. Its files are in the folder `name`, so that it shares only BusyBox with other images."""
     tar = ["tar", "--create", "--directory=/usr", f"--transform=s,^,{name}/,S"]
     layers = [BASE, *(subprocess.check_output([*tar, *folders]) for folders in LAYERS)]
-    rootfs = {"type": "layers", "diff_ids": [digest(layer) for layer in layers]}
-    config = put(f"{OCI}config.v1+json", {"architecture": ARCHITECTURE, "os": "linux", "config": {}, "rootfs": rootfs})
+    config = put(f"{OCI}config.v1+json", configuration(layers, {}))
     return str(document("manifest", config=config, layers=[gzipped(layer) for layer in layers])["digest"])
 
 
 def start(cluster: Cluster, names: list[str], script: str, **fields: Json) -> None:
     """Returns when the pods are ready. `fields` are those of their container."""
-    spec = {"containers": [{"name": "c", "image": IMAGE, "command": ["/bin/sh", "-c", script], **fields}]}
-    pods = [{"apiVersion": "v1", "kind": "Pod", "metadata": {"name": name}, "spec": spec} for name in names]
-    cluster.kubectl("create", "--validate=false", "--filename=-", stdin="\n".join(map(json.dumps, pods)))
+    cluster.create(*(manifest("v1/Pod", name, busybox(["/bin/sh", "-c", script], **fields)) for name in names))
     cluster.kubectl("wait", "--for=condition=Ready", "--timeout=120s", "pod", *names)
 
 

@@ -8,7 +8,8 @@ from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass
 from pathlib import Path
 
-from traffic import fetch
+from harness.traffic import fetch
+from harness.waiting import eventually, expect
 
 INTERVAL = 0.1
 TIMEOUT = 1.0
@@ -65,11 +66,11 @@ class Requests:
         self._await("miss a replica", lambda name: len(self.replicas[name]) >= self.targets[name].replicas)
 
     def _await(self, otherwise: str, holds: Callable[[str], bool]) -> None:
-        deadline = time.monotonic() + MAX_WAIT
-        while waiting := [name for name in self.targets if not holds(name)]:
-            if time.monotonic() > deadline:
-                raise TimeoutError(f"requests by {', '.join(waiting)} {otherwise} after {MAX_WAIT} s")
-            time.sleep(INTERVAL)
+        def attempt() -> None:
+            waiting = [name for name in self.targets if not holds(name)]
+            expect(not waiting, f"those by {', '.join(waiting)} {otherwise}")
+
+        eventually("the requests", attempt, MAX_WAIT, INTERVAL)
 
 
 @contextlib.contextmanager

@@ -10,10 +10,10 @@ from collections.abc import Callable, Iterator
 from concurrent.futures import ProcessPoolExecutor
 from pathlib import Path
 
-import pod_report
 from harness.client import condition
 from harness.cluster import Cluster, DevCluster
 from harness.programs import TRAEFIK
+from harness.report import cells, header, main
 from harness.upstream_cluster import upstream_with_defaults
 from harness.waiting import eventually, expect
 from outage_client import Target, asking
@@ -29,18 +29,9 @@ Scenario = Callable[[Path, contextlib.ExitStack], Iterator[Round]]
 
 def apply(cluster: Cluster, manifest: str, **variables: str) -> None:
     text = Path(__file__).with_name(manifest).read_text()
-    for name, value in (variables | {"CLUSTER": cluster.directory.name}).items():
+    for name, value in variables.items():
         text = text.replace(f"${name}", value)
     cluster.kubectl("apply", "--filename=-", stdin=text)
-
-
-def client_network(cluster: Cluster) -> Path:
-    """That of the pod `client`, whose environment names this cluster."""
-    for process in Path("/proc").glob("[0-9]*"):
-        with contextlib.suppress(OSError):
-            if f"CLIENT_OF={cluster.directory.name}".encode() in (process / "environ").read_bytes().split(b"\0"):
-                return process / "ns/net"
-    raise ProcessLookupError("the pod client does not run")
 
 
 def await_pods(cluster: Cluster, app: str, count: int) -> list[str]:
@@ -62,7 +53,7 @@ def deploy(cluster: Cluster, client_node: str) -> Target:
     apply(cluster, "web.yaml", NODE=client_node)
     await_pods(cluster, "web", 3)
     await_pods(cluster, "client", 1)
-    return Target(client_network(cluster), cluster.kubectl_get("service", "web")["spec"]["clusterIP"])
+    return Target(cluster.find_pod("client")[1], cluster.kubectl_get("service", "web")["spec"]["clusterIP"])
 
 
 def deaths(cluster: Cluster, rounds: int, vip: dict[str, Target]) -> Iterator[Round]:
@@ -179,14 +170,12 @@ def compare(binary: Path) -> list[str]:
             peer, ratio = f"{upstream:.0f}{unit}", f"{upstream / median:.0f}×"
             targets |= {f"≥ {factor}×": upstream >= factor * median} if factor else {}
         figures = [f"{value:.1f}{unit}" if unit else f"{value:g}" for value in (median, max(ours[name]))]
-        met = "yes" if all(targets.values()) else "no"
-        return f"| {' | '.join([what, *figures, peer, ratio, ', '.join(targets), met])} |"
+        return cells(what, *figures, peer, ratio, ", ".join(targets), met=all(targets.values()))
 
     return [
         f"{ROUNDS} rounds of each event, and {UPSTREAM_ROUNDS} upstream. [The method](../README.md#outages).",
         "",
-        "| event | p50 | worst | upstream, p50 | ratio | target | met |",
-        "| --- | --- | --- | --- | --- | --- | --- |",
+        *header("event", "p50", "worst", "upstream, p50", "ratio"),
         row("a node dies: the last failed request", "any", 4, p50=2, factor=15),
         *(row(f"… by {way}", way, 4, p50=2) for way in ("cluster IP", "node port", "VIP")),
         row("the same through Traefik", "Traefik", 6),
@@ -199,4 +188,4 @@ def compare(binary: Path) -> list[str]:
 
 
 if __name__ == "__main__":
-    pod_report.main("outages", compare, (TRAEFIK,))
+    main("outages", compare, (TRAEFIK,))

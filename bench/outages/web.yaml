@@ -28,4 +28,4 @@ metadata: {name: client, labels: {app: client}}
 spec:
   nodeName: $NODE
   containers:
-  - {name: sleep, image: localhost/busybox:debian, args: [sleep, 1d], env: [{name: CLIENT_OF, value: $CLUSTER}]}
+  - {name: sleep, image: localhost/busybox:debian, args: [sleep, 1d]}

@@ -6,10 +6,10 @@ from functools import partial
 from pathlib import Path
 
 from harness.programs import BUSYBOX, run
+from harness.report import cells, header, main, number
 from harness.waiting import eventually, wait_for
 from pod_api import PodApi
 from pod_node import running
-from pod_report import main, number
 from service_probe import threads_in
 
 ROUNDS, TARGET, TIMEOUT, INTERVAL = 5, 2.0, 60, 0.01
@@ -44,9 +44,9 @@ def measure(binary: Path) -> float:
 def compare(binary: Path) -> list[str]:
     times = [measure(binary) for _ in range(ROUNDS)]
     median = statistics.median(times)
-    figures = f"{number(median)} s | {number(max(times))} s | ≤ {TARGET:g} s | {'yes' if median <= TARGET else 'no'}"
-    head = ["", "| what | median | slowest | target | met |", "| --- " * 5 + "|"]
-    return [*head, f"| from a server's first start to a running pod | {figures} |", "", METHOD]
+    figures = f"{number(median)} s", f"{number(max(times))} s", f"≤ {TARGET:g} s"
+    result = cells("from a server's first start to a running pod", *figures, met=median <= TARGET)
+    return ["", *header("what", "median", "slowest"), result, "", METHOD]
 
 
 if __name__ == "__main__":

@@ -8,11 +8,9 @@ from pathlib import Path
 from typing import Any
 
 from harness.client import Client
+from harness.objects import SLEEP, busybox, manifest
 
 PODS = "/api/v1/namespaces/default/pods"
-IMAGE = "localhost/busybox:debian"
-# The first process of a container ignores a signal that it has no handler for.
-COMMAND = ["sh", "-c", "trap 'exit 0' TERM; sleep 100000 & wait"]
 TIMEOUT = 300
 
 
@@ -26,18 +24,16 @@ class PodApi:
         watch = self.connect().request("GET", f"{PODS}?watch=1&resourceVersion=0")
         threading.Thread(target=self._follow, args=(watch,), daemon=True).start()
 
-    def start(self, names: list[str], command: list[str] = COMMAND, app: str = "sleep") -> float:
+    def start(self, names: list[str], command: list[str] = SLEEP, app: str = "sleep") -> float:
         """Creates pods with the label `app`. Returns the seconds from the first request until all are Running."""
-        spec = {"containers": [{"name": "c", "image": IMAGE, "command": command}]}
-        return self.start_specs(dict.fromkeys(names, spec), app)
+        return self.start_specs(dict.fromkeys(names, busybox(command)), app)
 
     def start_specs(self, specs: dict[str, Any], app: str = "sleep") -> float:
         """The same, with the spec of each pod by its name."""
         connection = self.connect()
         began = time.monotonic()
         for name, spec in specs.items():
-            pod = {"apiVersion": "v1", "kind": "Pod", "metadata": {"name": name, "labels": {"app": app}}, "spec": spec}
-            connection.send("POST", PODS, pod)
+            connection.send("POST", PODS, manifest("v1/Pod", name, spec, labels={"app": app}))
         return max(self.when(name, "Running") for name in specs) - began
 
     def delete(self, names: list[str]) -> None:

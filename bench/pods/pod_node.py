@@ -5,18 +5,16 @@ import json
 import subprocess
 import sys
 from collections.abc import Iterator
-from contextlib import ExitStack, contextmanager, suppress
+from contextlib import ExitStack, contextmanager
 from pathlib import Path
 
 from harness.client import condition, read_kubeconfig
 from harness.cluster import DevCluster
-from harness.programs import HARNESS, TOOLS
+from harness.processes import mebibytes, runs_busybox
+from harness.programs import HARNESS, INIT, TOOLS
 from harness.waiting import wait_for
 from pod_api import TIMEOUT
 
-KUBELET = TOOLS / "kubelet/bin/kubelet"
-CONTAINERD = TOOLS / "containerd/usr/bin/containerd"
-PAUSE = TOOLS / "containerd/usr/bin/catatonit"
 # The API server, as the nodes of a dev cluster reach it.
 SERVER = "https://192.0.2.250:6443"
 
@@ -68,7 +66,7 @@ class Node(DevCluster):
         authority = base64.b64decode(config["clusters"][0]["cluster"]["certificate-authority-data"])
         (self.directory / "ca.crt").write_bytes(authority)
         flags = ["--hostname-override=upstream", "--node-ip=192.0.2.1", "--client-ca-file=ca.crt"]
-        self.spawn(*unshare, PAUSE, "--", HARNESS / "kubelet.sh", TOOLS, self.directory, *flags)
+        self.spawn(*unshare, INIT, "--", HARNESS / "kubelet.sh", TOOLS, self.directory, *flags)
         self._await_runtime("upstream")
 
     def _await_runtime(self, name: str) -> None:
@@ -99,25 +97,13 @@ class Node(DevCluster):
     def memory(self, field: str = "Pss") -> float:
         """MiB of proportional set size of the node's processes, without the workload's own, or a `field` of it."""
         pids = {pid for procs in self._cgroup.rglob("cgroup.procs") for pid in procs.read_text().split()}
-        return sum(proportional_kib(pid, field) for pid in pids) / 1024
+        own = (process for pid in pids if not runs_busybox(process := Path("/proc", pid)))
+        return sum(mebibytes(process / "smaps_rollup", field) for process in own)
 
     def server_memory(self) -> float:
         """MiB of proportional set size of the cluster's API server."""
-        for process in Path("/proc").glob("[0-9]*"):
-            with suppress(OSError):
-                line = (process / "cmdline").read_text(errors="replace")
-                if "\0apiserver\0" in line and f"/{self.name}/" in line:
-                    return proportional_kib(process.name) / 1024
-        raise RuntimeError("the API server does not run")
-
-
-def proportional_kib(pid: str, field: str = "Pss") -> int:
-    try:
-        if Path(f"/proc/{pid}/exe").readlink().name == "busybox":
-            return 0
-        return int(Path(f"/proc/{pid}/smaps_rollup").read_text().split(f"\n{field}:")[1].split()[0])
-    except (FileNotFoundError, ProcessLookupError):
-        return 0
+        [server] = self.daemons("apiserver")
+        return mebibytes(server / "smaps_rollup", "Pss")
 
 
 @contextmanager

@@ -8,17 +8,16 @@ import select
 import socket
 import statistics
 import time
-from contextlib import ExitStack, suppress
+from contextlib import ExitStack
 from pathlib import Path
-from typing import Any
 
 from harness.client import Json
 from harness.cluster import DevCluster
+from harness.hosts import inside
+from harness.objects import POLICIES, ingress_policy
+from harness.report import cells, header, main, number
 from pod_api import PodApi
-from pod_report import main, number
-from service_probe import threads_in
 
-POLICIES = "/apis/networking.k8s.io/v1/namespaces/default/networkpolicies"
 SAMPLES = int(os.environ.get("POLICY_SAMPLES", "300"))
 # Policies that select the same pod beside the one that changes, and the pods that they allow.
 OTHER_POLICIES, OTHER_PODS = 50, 10
@@ -28,20 +27,12 @@ TIMEOUT = 30
 def policy(name: str, app: str, peer: str, port: int) -> Json:
     """Pods of `app` accept those of `peer` on one UDP port."""
     rule = {"from": [{"podSelector": {"matchLabels": {"app": peer}}}], "ports": [{"protocol": "UDP", "port": port}]}
-    spec = {"podSelector": {"matchLabels": {"app": app}}, "ingress": [rule]}
-    metadata = {"name": name}
-    return {"apiVersion": "networking.k8s.io/v1", "kind": "NetworkPolicy", "metadata": metadata, "spec": spec}
+    return ingress_policy(name, app, rule)
 
 
-def udp_socket(pod: Any) -> socket.socket:
-    """A socket in the network namespace of a pod's containers."""
-    for process in Path("/proc").glob("[0-9]*"):
-        with suppress(OSError):
-            is_container = (process / "cmdline").read_bytes().startswith(b"sh\0")
-            if is_container and pod["metadata"]["uid"] in (process / "cgroup").read_text():
-                with threads_in(process / "ns/net") as inside:
-                    return inside.submit(socket.socket, socket.AF_INET, socket.SOCK_DGRAM).result()
-    raise RuntimeError(f"pod {pod['metadata']['name']} has no process")
+def udp_socket(network: Path) -> socket.socket:
+    with inside(network):
+        return socket.socket(socket.AF_INET, socket.SOCK_DGRAM)
 
 
 def await_enforced(node: DevCluster, name: str) -> None:
@@ -68,16 +59,16 @@ def starts(node: DevCluster, api: PodApi) -> list[str]:
             times[case] += start_times(api, f"new-{turn}-{index}", max(SAMPLES // 30, 1))
             api.connect().send("DELETE", POLICIES)
     plain = statistics.median(times.pop("no policy"))
-    lines = [f"| a pod's start without policies, median | {number(plain)} ms | – | |"]
+    lines = [cells("a pod's start without policies, median", f"{number(plain)} ms", "–")]
     for case, samples in times.items():
         added = statistics.median(samples) - plain
-        lines.append(f"| added when it is {case} | {added:.1f} ms | ≤ 30 ms | {'yes' if added <= 30 else 'no'} |")
+        lines.append(cells(f"added when it is {case}", f"{added:.1f} ms", "≤ 30 ms", met=added <= 30))
     return lines
 
 
 def changes(node: DevCluster, api: PodApi) -> list[str]:
     """Each change allows another port, to which a pod of the other node sends a datagram every millisecond."""
-    server, client = (node.kubectl_get("pod", name) for name in ("server", "client"))
+    (address, server), (_, client) = node.find_pod("server"), node.find_pod("client")
     api.start([f"other-{index}" for index in range(OTHER_PODS)], app="other")
     connection = api.connect()
     for index in range(OTHER_POLICIES):
@@ -89,7 +80,7 @@ def changes(node: DevCluster, api: PodApi) -> list[str]:
         for port in range(10000, 10000 + SAMPLES):
             with udp_socket(server) as receiver:
                 receiver.bind(("", port))
-                target = (server["status"]["podIP"], port)
+                target = (address, port)
                 sender.sendto(b"early", target)
                 if select.select([receiver], [], [], 0.05)[0]:
                     raise RuntimeError(f"port {port} was open before a policy allowed it")
@@ -101,8 +92,8 @@ def changes(node: DevCluster, api: PodApi) -> list[str]:
                 times.append((time.monotonic() - began) * 1000)
     p99 = statistics.quantiles(times, n=100, method="inclusive")[98]
     return [
-        f"| policy written to in force, median | {number(statistics.median(times))} ms | – | |",
-        f"| policy written to in force, p99 | {number(p99)} ms | ≤ 100 ms | {'yes' if p99 <= 100 else 'no'} |",
+        cells("policy written to in force, median", f"{number(statistics.median(times))} ms", "–"),
+        cells("policy written to in force, p99", f"{number(p99)} ms", "≤ 100 ms", met=p99 <= 100),
     ]
 
 
@@ -123,8 +114,7 @@ def measure(binary: Path) -> list[str]:
         f"the other node arrives, {SAMPLES} times, beside {OTHER_POLICIES} other policies for the same pod. A start is "
         "timed from the request until a watch shows the pod Running.",
         "",
-        "| what | litek8s | target | met |",
-        "| --- | --- | --- | --- |",
+        *header("what", "litek8s"),
         *rows,
         "",
     ]

@@ -1,22 +1,20 @@
 """Measures a new connection to pods with few and with many allowed peers and ports. Asserts no speed."""
 
-import os
 import re
 import statistics
-from contextlib import ExitStack, suppress
+from contextlib import ExitStack
 from dataclasses import dataclass
 from functools import partial
 from pathlib import Path
 
+from harness.client import Json
+from harness.objects import POLICIES, busybox, ingress_policy, manifest
 from harness.programs import run
-from pod_api import IMAGE, PODS, PodApi
+from harness.report import cells, header, main, number
+from pod_api import PODS, PodApi
 from pod_node import Node, running
-from pod_report import main, number
 from service_probe import Backend, connects, threads_in, when
 
-Json = dict[str, object]
-
-POLICIES = "/apis/networking.k8s.io/v1/namespaces/default/networkpolicies"
 PORT, CLOSED_PORT, PEERS, PORTS, ROUNDS, BATCH = 8080, 8081, 300, 100, 100, 100
 
 METHOD = f"""## Method
@@ -64,18 +62,6 @@ def servers(client: str) -> list[Server]:
     ]
 
 
-def start(node: Node, api: PodApi, name: str) -> tuple[str, Path]:
-    """Returns the pod's address and its network namespace, which is found by a word in its command line."""
-    word = f"bench{os.getpid()}-pod-{name}"
-    api.start([name], ["sh", "-c", "trap 'exit 0' TERM; sleep 100000 & wait", word], name)
-    address = node.kubectl("get", "pod", name, "--output=jsonpath={.status.podIP}")
-    for process in Path("/proc").glob("[0-9]*"):
-        with suppress(OSError):
-            if (process / "cmdline").read_bytes().endswith(f"\0{word}\0".encode()):
-                return address, process / "ns/net"
-    raise RuntimeError(f"pod {name} has no process")
-
-
 def remote_address(index: int) -> str:
     """No two touch, so that none are merged into a range."""
     return f"198.19.{index // 100}.{2 * (index % 100) + 1}"
@@ -91,9 +77,7 @@ def add_remote_clients(api: PodApi) -> None:
     client = api.connect()
     client.send("POST", "/api/v1/nodes", {"apiVersion": "v1", "kind": "Node", "metadata": {"name": "far"}})
     for index in range(PEERS - 1):
-        spec = {"nodeName": "far", "containers": [{"name": "c", "image": IMAGE}]}
-        metadata = {"name": f"far-{index}", "labels": {"app": "client"}}
-        pod = {"apiVersion": "v1", "kind": "Pod", "metadata": metadata, "spec": spec}
+        pod = manifest("v1/Pod", f"far-{index}", busybox() | {"nodeName": "far"}, labels={"app": "client"})
         client.send("POST", PODS, pod)
         address = remote_address(index)
         status = {"phase": "Running", "podIP": address, "podIPs": [{"ip": address}]}
@@ -103,9 +87,7 @@ def add_remote_clients(api: PodApi) -> None:
 def add_policies(api: PodApi, server: Server) -> None:
     client = api.connect()
     for index, ingress in enumerate(server.rules):
-        head = {"apiVersion": "networking.k8s.io/v1", "kind": "NetworkPolicy"}
-        spec = {"podSelector": {"matchLabels": {"app": server.name}}, "ingress": [ingress]}
-        client.send("POST", POLICIES, {**head, "metadata": {"name": f"{server.name}-{index}"}, "spec": spec})
+        client.send("POST", POLICIES, ingress_policy(f"{server.name}-{index}", server.name, ingress))
 
 
 def is_isolated(backend: Backend, address: str) -> bool:
@@ -115,10 +97,12 @@ def is_isolated(backend: Backend, address: str) -> bool:
 def compare(binary: Path) -> list[str]:
     with running(binary) as node, ExitStack() as stack:
         api = PodApi(node.kubeconfig)
-        client_address, netns = start(node, api, "client")
+        api.start(["client"], app="client")
+        client_address, netns = node.find_pod("client")
         client, targets = stack.enter_context(threads_in(netns)), []
         for server in servers(client_address):
-            address, netns = start(node, api, server.name)
+            api.start([server.name], app=server.name)
+            address, netns = node.find_pod(server.name)
             inside = stack.enter_context(threads_in(netns))
             backend, closed = (inside.submit(Backend, port).result() for port in (PORT, CLOSED_PORT))
             targets.append((server, address, backend, closed, list[float]()))
@@ -132,12 +116,12 @@ def compare(binary: Path) -> list[str]:
             for _, address, backend, _, times in targets:
                 times += client.submit(backend.connect_time, (address, PORT), BATCH).result()
 
-    lines = ["", "| the server allows | a new connection | against 10 pairs | target | met |", "| --- " * 5 + "|"]
+    lines = ["", *header("the server allows", "a new connection", "against 10 pairs")]
     base = statistics.median(targets[0][4])
     for server, _, _, _, times in targets:
         median = statistics.median(times)
-        target = f"≤ 1.10× | {'yes' if median <= 1.1 * base else 'no'}" if "30,000" in server.what else "– | "
-        lines.append(f"| {server.what} | {number(1e6 * median)} µs | {number(median / base)}× | {target} |")
+        target, met = ("≤ 1.10×", median <= 1.1 * base) if "30,000" in server.what else ("–", None)
+        lines.append(cells(server.what, f"{number(1e6 * median)} µs", f"{number(median / base)}×", target, met=met))
     return [*lines, "", METHOD]
 
 

@@ -8,10 +8,10 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from statistics import median, quantiles
 
-from harness.programs import run
+from harness.programs import KUBELET, run
+from harness.report import HEADER, main, row
 from pod_api import PodApi
-from pod_node import KUBELET, Node, running
-from pod_report import HEADER, main, row
+from pod_node import Node, running
 
 # Seconds after a change until the node counts as idle, and after Running until a start has done all its work.
 SETTLE, AFTER_START = 3.0, 0.3

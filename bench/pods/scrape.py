@@ -12,10 +12,10 @@ from statistics import median
 
 from harness.client import Client
 from harness.hosts import inside
-from harness.programs import run
+from harness.programs import KUBELET, run
+from harness.report import HEADER, main, row
 from pod_api import TIMEOUT, PodApi
-from pod_node import KUBELET, Node, running
-from pod_report import HEADER, main, row
+from pod_node import Node, running
 
 PODS, ROUNDS = 110, int(os.environ.get("ROUNDS", 15))
 # What kube-prometheus-stack reads of a node.

@@ -13,10 +13,11 @@ from pathlib import Path
 from typing import Protocol
 
 from harness.client import Client, Json
-from harness.programs import run
+from harness.objects import manifest
+from harness.programs import KUBELET, run
+from harness.report import HEADER, main, row
 from pod_api import TIMEOUT, PodApi
-from pod_node import KUBELET, Node, running
-from pod_report import HEADER, main, row
+from pod_node import Node, running
 from service_probe import Address, Backend, connects, threads_in, when
 
 KUBE_PROXY, COREDNS = KUBELET.with_name("kube-proxy"), KUBELET.with_name("coredns")
@@ -120,8 +121,7 @@ class Figures:
 
 def create_service(client: Client, name: str, selector: dict[str, str] | None = None) -> Address:
     spec = {"ports": [{"name": "http", "port": 80, "targetPort": PORTS[0]}], "selector": selector}
-    service = {"apiVersion": "v1", "kind": "Service", "metadata": {"name": name}, "spec": spec}
-    return json.loads(client.send("POST", SERVICES, service))["spec"]["clusterIP"], 80
+    return json.loads(client.send("POST", SERVICES, manifest("v1/Service", name, spec)))["spec"]["clusterIP"], 80
 
 
 def endpoint_slice(name: str, port: int) -> Json:

@@ -3,14 +3,14 @@
 import os
 import subprocess
 import time
-from contextlib import suppress
 from dataclasses import dataclass, replace
 from pathlib import Path
 from statistics import median
 
+from harness.processes import mebibytes
+from harness.report import RATIO_HEADER, ratio_row
 from pod_api import PodApi
 from pod_node import Node, running
-from pod_report import RATIO_HEADER, ratio_row
 from volume_objects import create_claims, pod_spec
 
 ROUNDS = 3
@@ -54,12 +54,7 @@ class TwoNodes:
         self._node, self._api = node, PodApi(node.kubeconfig)
         self._start_pod("source", "node-1")
         self._start_pod("target", "node-2")
-        self._daemons = []
-        for process in Path("/proc").glob("[0-9]*"):
-            with suppress(OSError):
-                line = (process / "cmdline").read_text(errors="replace")
-                if line.split("\0")[1:2] in (["agent"], ["apiserver"]) and f"/{node.name}/" in line:
-                    self._daemons.append(int(process.name))
+        self._daemons = node.daemons("apiserver") + node.daemons("agent")
         if len(self._daemons) != 3:
             raise RuntimeError(f"expected a server and two agents, and found the processes {self._daemons}")
 
@@ -94,19 +89,13 @@ class TwoNodes:
             open(self._node.directory / "node.log", "ab") as log,
             subprocess.Popen(command, env=os.environ | files, stdout=log, stderr=log) as child,
         ):
-            peaks = dict.fromkeys([child.pid, *self._daemons], 0)
+            peaks = dict.fromkeys([Path(f"/proc/{child.pid}"), *self._daemons], 0.0)
             while child.poll() is None:
-                peaks = {pid: max(peak, anonymous_kib(pid)) for pid, peak in peaks.items()}
+                peaks = {one: max(peak, mebibytes(one / "status", "RssAnon")) for one, peak in peaks.items()}
                 time.sleep(SAMPLE_INTERVAL)
         if child.returncode != 0:
             raise RuntimeError(f"{' '.join(map(str, command))} failed")
-        return Usage(time.monotonic() - began, sum(peaks.values()) / 1024)
-
-
-def anonymous_kib(pid: int) -> int:
-    """Zero for a process that has just ended."""
-    _, found, rest = Path(f"/proc/{pid}/status").read_text().partition("RssAnon:")
-    return int(rest.split()[0]) if found else 0
+        return Usage(time.monotonic() - began, sum(peaks.values()))
 
 
 def table(binary: Path) -> list[str]:

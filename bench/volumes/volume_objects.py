@@ -2,8 +2,9 @@
 
 from typing import Any
 
+from harness.objects import busybox, manifest
 from harness.waiting import wait_for
-from pod_api import COMMAND, IMAGE, TIMEOUT, PodApi
+from pod_api import TIMEOUT, PodApi
 
 CLAIMS = "/api/v1/namespaces/default/persistentvolumeclaims"
 
@@ -12,17 +13,14 @@ def create_claims(api: PodApi, names: list[str], storage_class: str, size: str) 
     connection, resources = api.connect(), {"requests": {"storage": size}}
     spec = {"storageClassName": storage_class, "accessModes": ["ReadWriteOnce"], "resources": resources}
     for name in names:
-        claim = {"apiVersion": "v1", "kind": "PersistentVolumeClaim", "metadata": {"name": name}, "spec": spec}
-        connection.send("POST", CLAIMS, claim)
+        connection.send("POST", CLAIMS, manifest("v1/PersistentVolumeClaim", name, spec))
 
 
 def pod_spec(claims: list[str]) -> dict[str, Any]:
     """A pod that sleeps, with each claim at /CLAIM."""
     mounts = [{"name": claim, "mountPath": f"/{claim}"} for claim in claims]
-    return {
-        "containers": [{"name": "c", "image": IMAGE, "command": COMMAND, "volumeMounts": mounts}],
-        "volumes": [{"name": claim, "persistentVolumeClaim": {"claimName": claim}} for claim in claims],
-    }
+    volumes = [{"name": claim, "persistentVolumeClaim": {"claimName": claim}} for claim in claims]
+    return {**busybox(volumeMounts=mounts), "volumes": volumes}
 
 
 def await_absence(api: PodApi, collection: str, text: str) -> None:

@@ -8,9 +8,9 @@ from pathlib import Path
 from statistics import median
 
 from harness.programs import ROOT, TOOLS, run
+from harness.report import HEADER, RATIO_HEADER, ratio_row, row
 from pod_api import PodApi
 from pod_node import Node, running
-from pod_report import HEADER, RATIO_HEADER, ratio_row, row
 from volume_objects import CLAIMS, await_absence, create_claims, pod_spec
 
 DRIVER_IMAGE = TOOLS / "images/csi.tar"

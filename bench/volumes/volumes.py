@@ -4,9 +4,8 @@ from pathlib import Path
 
 import volume_moves
 import volume_starts
-from harness.programs import run
-from pod_node import KUBELET
-from pod_report import main
+from harness.programs import KUBELET, run
+from harness.report import main
 
 
 def compare(binary: Path) -> list[str]:

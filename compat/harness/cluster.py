@@ -3,12 +3,14 @@
 import contextlib
 import json
 import os
+import re
 import tempfile
 from abc import ABC, abstractmethod
 from pathlib import Path
 from typing import Self
 
 from harness.client import Json
+from harness.processes import pod_network, processes
 from harness.programs import BUSYBOX, KUBECTL, Word, run
 
 
@@ -34,6 +36,14 @@ class Cluster(ABC):
 
     def kubectl_get(self, *arguments: str) -> Json:
         return json.loads(self.kubectl("get", "--output=json", *arguments))
+
+    def create(self, *objects: Json) -> None:
+        self.kubectl("create", "--validate=false", "--filename=-", stdin="\n".join(map(json.dumps, objects)))
+
+    def find_pod(self, name: str) -> tuple[str, Path]:
+        """The address and the network namespace of a running pod."""
+        pod = self.kubectl_get("pod", name)
+        return pod["status"]["podIP"], pod_network(pod["metadata"]["uid"])
 
 
 class DevCluster(Cluster):
@@ -61,6 +71,11 @@ class DevCluster(Cluster):
 
     def network(self, member: str) -> Path:
         return Path(f"/run/netns/litek8s-{self.name}-{member}")
+
+    def daemons(self, role: str) -> list[Path]:
+        """The processes of `apiserver` or of `agent`."""
+        pattern = re.compile(f"[^\0]*\0{role}\0.*/{self.name}/".encode())
+        return list(processes(lambda process: pattern.match((process / "cmdline").read_bytes())))
 
     def add_laptop(self) -> Path:
         """A machine in the first home. `dev down` removes it."""

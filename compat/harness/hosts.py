@@ -8,10 +8,9 @@ from collections.abc import Iterator
 from dataclasses import dataclass
 from pathlib import Path
 
-from harness.programs import TOOLS, Word, run
+from harness.programs import INIT, Word, run
 from harness.waiting import wait_for
 
-INIT = TOOLS / "containerd/usr/bin/catatonit"
 NAMESPACES = ["--net", "--mount", "--uts", "--ipc", "--pid", "--cgroup"]
 CGROUPS = Path("/sys/fs/cgroup")
 CLONE_NEWNET = 0x40000000
@@ -132,15 +131,6 @@ class Host:
             self.daemons.append(
                 subprocess.Popen(self.command(*words), stdin=subprocess.DEVNULL, stdout=log, stderr=log)
             )
-
-    def pod_network(self, pod: str) -> Path:
-        """The network namespace of a running pod of this host."""
-        for process in Path(f"/proc/{self.pid}/root/proc").glob("[0-9]*"):
-            with contextlib.suppress(OSError):
-                is_first = (process / "status").read_text().split("NSpid:")[1].split("\n")[0].endswith("\t1")
-                if is_first and f"HOSTNAME={pod}".encode() in (process / "environ").read_bytes().split(b"\0"):
-                    return process / "ns/net"
-        raise ProcessLookupError(f"{self.name} runs no pod {pod}")
 
     def _end(self) -> None:
         self.daemons[0].kill()

@@ -4,10 +4,10 @@ import contextlib
 import secrets
 import socket
 import subprocess
-from collections.abc import Iterator
 from pathlib import Path
 
 from harness.client import Client, write_kubeconfig
+from harness.programs import run
 from harness.waiting import wait_for
 
 SERVICE_RANGE = "10.43.0.0/16"
@@ -20,9 +20,10 @@ def free_ports(count: int) -> list[int]:
 
 
 class Servers:
-    """The running programs. Their files are in `directory`."""
+    """The running programs. Their files are in `directory`, and `cleanup` ends them."""
 
-    def __init__(self, directory: Path) -> None:
+    def __init__(self, directory: Path, cleanup: contextlib.ExitStack) -> None:
+        cleanup.callback(self.stop)
         self.directory = directory
         # For both API servers.
         self.flags: list[str] = []
@@ -39,10 +40,13 @@ class Servers:
             process.kill()
             process.wait()
 
-    def is_ready(self, kubeconfig: Path) -> bool:
+    def check(self) -> None:
         for name, process in self.processes.items():
             if process.poll() is not None:
                 raise ChildProcessError(f"{name} ended:\n{(self.directory / f'{name}.log').read_text()[-2000:]}")
+
+    def is_ready(self, kubeconfig: Path) -> bool:
+        self.check()
         with contextlib.suppress(OSError):
             return kubeconfig.exists() and Client(kubeconfig).call("GET", "/readyz").ok
         return False
@@ -54,7 +58,8 @@ class Servers:
         self.start(binary, "apiserver", "--data-dir=data", "--disable-scheduler", "--disable-local-storage", *flags)
         return self.directory / "data/admin.kubeconfig"
 
-    def upstream(self, programs: Path, port: int, store: int, peer: int) -> Path:
+    def kube_apiserver(self, programs: Path, store: int, peer: int, *flags: str) -> None:
+        """With an etcd on these ports. Its users are those of tokens.csv."""
         clients, peers = f"http://127.0.0.1:{store}", f"http://127.0.0.1:{peer}"
         self.start(
             programs / "etcd",
@@ -62,30 +67,27 @@ class Servers:
             *(f"--listen-client-urls={clients}", f"--advertise-client-urls={clients}"),
             *(f"--listen-peer-urls={peers}", f"--initial-advertise-peer-urls={peers}"),
         )
-        token, key = secrets.token_hex(), str(self.directory / "accounts.key")
-        (self.directory / "tokens.csv").write_text(f"{token},admin,admin,system:masters\n")
-        subprocess.run(["openssl", "ecparam", "-genkey", "-name", "prime256v1", "-noout", "-out", key], check=True)
+        run("openssl", "ecparam", "-genkey", "-name", "prime256v1", "-noout", "-out", self.directory / "accounts.key")
         self.start(
             programs / "kube-apiserver",
-            *(f"--etcd-servers={clients}", "--bind-address=127.0.0.1", f"--secure-port={port}", "--cert-dir=certs"),
-            *("--advertise-address=192.0.2.1", "--endpoint-reconciler-type=none", "--allow-privileged"),
+            *(f"--etcd-servers={clients}", "--cert-dir=certs", "--allow-privileged"),
             *("--token-auth-file=tokens.csv", "--authorization-mode=Node,RBAC"),
-            *(f"--service-account-key-file={key}", f"--service-account-signing-key-file={key}"),
-            *("--service-account-issuer=https://kubernetes.default.svc", f"--service-cluster-ip-range={SERVICE_RANGE}"),
-            *self.flags,
+            *("--service-account-key-file=accounts.key", "--service-account-signing-key-file=accounts.key"),
+            *("--service-account-issuer=https://kubernetes.default.svc", *flags),
         )
+
+    def upstream(self, programs: Path, port: int, store: int, peer: int) -> Path:
+        token = secrets.token_hex()
+        (self.directory / "tokens.csv").write_text(f"{token},admin,admin,system:masters\n")
+        flags = ["--bind-address=127.0.0.1", f"--secure-port={port}", "--advertise-address=192.0.2.1"]
+        flags += ["--endpoint-reconciler-type=none", f"--service-cluster-ip-range={SERVICE_RANGE}"]
+        self.kube_apiserver(programs, store, peer, *flags, *self.flags)
         server = {"server": f"https://127.0.0.1:{port}", "insecure-skip-tls-verify": True}
         return write_kubeconfig(self.directory / "upstream.kubeconfig", server, token)
 
-
-@contextlib.contextmanager
-def running(binary: Path, programs: Path, directory: Path) -> Iterator[tuple[Path, Path]]:
-    """The kubeconfigs of kube-apiserver and of litek8s, once both are ready."""
-    servers, ports = Servers(directory), free_ports(5)
-    try:
-        theirs, ours = servers.upstream(programs, *ports[:3]), servers.litek8s(binary, *ports[3:])
-        wait_for("kube-apiserver", lambda: servers.is_ready(theirs))
-        wait_for("litek8s", lambda: servers.is_ready(ours))
-        yield theirs, ours
-    finally:
-        servers.stop()
+    def both(self, binary: Path, programs: Path) -> tuple[Path, Path]:
+        """The kubeconfigs of kube-apiserver and of litek8s, once both are ready."""
+        ports = free_ports(5)
+        kubeconfigs = self.upstream(programs, *ports[:3]), self.litek8s(binary, *ports[3:])
+        wait_for("both servers", lambda: all(map(self.is_ready, kubeconfigs)))
+        return kubeconfigs

@@ -15,6 +15,7 @@ from pathlib import Path
 from harness.client import Answer, Client, Json, condition, write_kubeconfig
 from harness.cluster import Cluster, scratch_directory
 from harness.hosts import Host, leave_network
+from harness.objects import manifest
 from harness.programs import BUSYBOX, HARNESS, TOOLS, run
 from harness.servers import Servers
 from harness.waiting import eventually, expect, wait_for
@@ -67,25 +68,16 @@ class UpstreamCluster(Cluster):
         return write_kubeconfig(path, server, self.tokens[user])
 
     def _start_control_plane(self) -> None:
-        servers, programs, files = Servers(self.directory), TOOLS / "upstream/bin", self.directory
-        self.cleanup.callback(servers.stop)
+        servers, programs, files = Servers(self.directory, self.cleanup), TOOLS / "upstream/bin", self.directory
         groups = {f"system:{name}": "" for name in ("kube-controller-manager", "kube-scheduler", "kube-proxy")}
         groups |= {f"system:node:node-{number + 1}": "system:nodes" for number in range(MAX_NODES)}
         groups["admin"] = "system:masters"
         self.tokens = {user: secrets.token_hex() for user in groups}
         lines = [f"{self.tokens[user]},{user},{user},{group}".rstrip(",") for user, group in groups.items()]
         (files / "tokens.csv").write_text("\n".join(lines))
-        run("openssl", "ecparam", "-genkey", "-name", "prime256v1", "-noout", "-out", files / "accounts.key")
-        servers.start(programs / "etcd", "--data-dir=etcd", "--unsafe-no-fsync")
-        servers.start(
-            programs / "kube-apiserver",
-            *("--etcd-servers=http://127.0.0.1:2379", f"--advertise-address={SERVER}", "--cert-dir=certs"),
-            *("--token-auth-file=tokens.csv", "--authorization-mode=Node,RBAC", "--allow-privileged"),
-            *("--enable-admission-plugins=NodeRestriction,OwnerReferencesPermissionEnforcement",),
-            *("--service-account-key-file=accounts.key", "--service-account-signing-key-file=accounts.key"),
-            *("--service-account-issuer=https://kubernetes.default.svc", f"--service-cluster-ip-range={SERVICES}"),
-            "--kubelet-preferred-address-types=InternalIP",
-        )
+        flags = [f"--advertise-address={SERVER}", f"--service-cluster-ip-range={SERVICES}"]
+        flags += ["--enable-admission-plugins=NodeRestriction,OwnerReferencesPermissionEnforcement"]
+        servers.kube_apiserver(programs, 2379, 2380, *flags, "--kubelet-preferred-address-types=InternalIP")
         # The server's own certificate comes with the CA that it made for it.
         self.authority = files / "certs/apiserver.crt"
         self._write_kubeconfig("admin", self.kubeconfig)
@@ -182,12 +174,11 @@ class UpstreamCluster(Cluster):
 
     def apply(self, kind: str, name: str, spec: Json, *, namespace: str = "default", **metadata: Json) -> None:
         """Creates or changes an object. `kind` is as in `apps/v1/Deployment`."""
-        version, _, kind = kind.rpartition("/")
-        manifest = {"apiVersion": version, "kind": kind, "metadata": {"name": name, **metadata}, "spec": spec}
+        wanted = manifest(kind, name, spec, **metadata)
 
         def send() -> None:
-            path = f"{self.api.collection(manifest, namespace)}/{name}?fieldManager=test&fieldValidation=Strict"
-            answer = self.call("PATCH", path, manifest, "application/apply-patch+yaml")
+            path = f"{self.api.collection(wanted, namespace)}/{name}?fieldManager=test&fieldValidation=Strict"
+            answer = self.call("PATCH", path, wanted, "application/apply-patch+yaml")
             expect(answer.ok, answer)
 
         # A new kind is not served at once, and a new namespace takes no pod at once.

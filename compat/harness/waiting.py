@@ -24,7 +24,7 @@ def eventually(what: str, attempt: Callable[[], T], timeout: int = TIMEOUT, inte
             return attempt()
         except (ApiError, AssertionError, LookupError, OSError) as error:
             if time.monotonic() > deadline:
-                raise AssertionError(f"waited {timeout} s for {what}: {error!r}") from error
+                raise AssertionError(f"waited {timeout} s for {what}: {type(error).__name__}: {error}") from error
         time.sleep(interval)
 
 

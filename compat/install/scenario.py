@@ -4,7 +4,7 @@ import base64
 import shlex
 from collections.abc import Callable
 
-from manual import Manual
+from harness.manual import Manual
 from virtual_machine import TIMEOUT, Machine
 
 KUBECONFIG = "/var/lib/litek8s/admin.kubeconfig"

@@ -4,20 +4,20 @@ Two releases are built, once. If a step fails, the machines' journals are in .to
 """
 
 import os
-import signal
 import subprocess
 import sys
 import tempfile
 import time
+from collections.abc import Callable, Sequence
 from contextlib import suppress
 from pathlib import Path
 
-from manual import Manual
+from harness.manual import Manual
+from harness.programs import ROOT, TOOLS, prepare_process
 from release_upgrade import RELEASE, ReleaseUpgrade
 from scenario import Scenario
-from virtual_machine import HERE, TOOLS, Host, Machine, unpack_root
+from virtual_machine import HERE, Host, Machine, unpack_root
 
-ROOT = HERE.parent.parent
 SERVER, AGENT = Host("cloud", "192.168.1.1"), Host("home-a", "192.168.1.11")
 # Its manual has units to write by hand.
 FIRST_RELEASE = "eb5fb55"
@@ -52,13 +52,15 @@ def package(binary: Path, directory: Path) -> dict[str, Path]:
     }
 
 
-def boot(server: Machine, agent: Machine, directory: Path) -> None:
+def boot(server: Machine, agent: Machine, directory: Path, files: dict[str, Path]) -> None:
     root = unpack_root("debian-12", directory)
     server.power_on(root, AGENT)
     agent.power_on(root, SERVER)
     for machine in (server, agent):
         machine.await_boot()
         machine.run("systemctl is-system-running --wait")
+    for machine in (server, agent):
+        machine.copy(files)
 
 
 def save_journal(machine: Machine) -> None:
@@ -67,36 +69,38 @@ def save_journal(machine: Machine) -> None:
         (TOOLS / f"install/{machine.name}.log").write_text(machine.run("journalctl --no-pager --lines=1000"))
 
 
+def play(name: str, machines: Sequence[Machine], start: Callable[[], None], steps: list[Callable[[], None]]) -> None:
+    """The machines are off afterwards."""
+    began = time.monotonic()
+    try:
+        start()
+        for step in steps:
+            print(f"[{time.monotonic() - began:4.0f}s] {name}: {step.__name__.replace('_', ' ')}", flush=True)
+            try:
+                step()
+            except (AssertionError, ChildProcessError, RuntimeError):
+                for machine in machines:
+                    save_journal(machine)
+                raise
+    except (AssertionError, ChildProcessError, RuntimeError, TimeoutError) as error:
+        sys.exit(f"{name} failed: {error}")
+    finally:
+        for machine in machines:
+            machine.power_off()
+    print(f"[{time.monotonic() - began:4.0f}s] {name}: every step passed", flush=True)
+
+
 def main() -> None:
     if len(sys.argv) != 2 or os.geteuid() != 0:
         sys.exit("usage, as root: two_machines.py BINARY")
-    os.environ["PATH"] += ":/usr/sbin:/sbin"
-    # The machines are stopped then too.
-    signal.signal(signal.SIGTERM, signal.default_int_handler)
-    began = time.monotonic()
+    prepare_process()
     with tempfile.TemporaryDirectory(prefix="litek8s-install-", dir="/var/tmp") as name:
         directory = Path(name)
         files = package(Path(sys.argv[1]), directory)
         machines = server, agent = Machine(directory, SERVER), Machine(directory, AGENT)
         scenario = Scenario(server, agent, Manual(ROOT / "docs/how-to/install-cluster.md"), first_manual(directory))
-        try:
-            boot(server, agent, directory)
-            for machine in machines:
-                machine.copy(files)
-            for step in scenario.steps() + ReleaseUpgrade(scenario).steps() + scenario.takeovers():
-                print(f"[{time.monotonic() - began:4.0f}s] {step.__name__.replace('_', ' ')}", flush=True)
-                try:
-                    step()
-                except RuntimeError:
-                    for machine in machines:
-                        save_journal(machine)
-                    raise
-        except (RuntimeError, TimeoutError) as error:
-            sys.exit(f"failed: {error}")
-        finally:
-            for machine in machines:
-                machine.power_off()
-    print(f"[{time.monotonic() - began:4.0f}s] every step passed")
+        steps = scenario.steps() + ReleaseUpgrade(scenario).steps() + scenario.takeovers()
+        play("two machines", machines, lambda: boot(server, agent, directory, files), steps)
 
 
 if __name__ == "__main__":

@@ -13,8 +13,10 @@ from contextlib import suppress
 from dataclasses import dataclass
 from pathlib import Path
 
+from harness.programs import TOOLS
+from harness.waiting import eventually
+
 HERE = Path(__file__).absolute().parent
-TOOLS = HERE.parent.parent / ".tools"
 # Seconds for anything that must happen. The machines are emulated.
 TIMEOUT = 900
 SHELL_UNIT = "[Service]\nExecStart=/bin/bash /usr/local/lib/test-shell.sh\n"
@@ -198,18 +200,12 @@ class Machine:
     def run(self, script: str) -> str:
         status, output = self.attempt(script)
         if status != 0:
-            raise RuntimeError(f"on {self.name}, exit status {status} of:\n{script}\n{output}")
+            raise ChildProcessError(f"on {self.name}, exit status {status} of:\n{script}\n{output}")
         return output
 
     def eventually(self, script: str) -> str:
         """Repeats a script until it succeeds."""
-        deadline = time.monotonic() + TIMEOUT
-        while time.monotonic() < deadline:
-            status, output = self.attempt(script)
-            if status == 0:
-                return output
-            time.sleep(3)
-        return self.run(script)
+        return eventually(f"a script on {self.name}", lambda: self.run(script), TIMEOUT, interval=3)
 
     def copy(self, files: dict[str, Path]) -> None:
         """Copies files and directories to these paths of the machine, through its second disk."""

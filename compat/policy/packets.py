@@ -1,23 +1,21 @@
 """Sends one packet for each of many flows between network namespaces, and reports which arrive."""
 
-import ctypes
 import itertools
-import os
 import select
 import socket
 import struct
 import time
-from collections.abc import Iterator
-from contextlib import ExitStack, contextmanager, suppress
+from contextlib import ExitStack, suppress
+from pathlib import Path
 from typing import NamedTuple
 
-CLONE_NEWNET, SCTP = 0x40000000, 132
+from harness.hosts import inside
+
+SCTP = 132
 KINDS = {"TCP": (socket.SOCK_STREAM, 0), "UDP": (socket.SOCK_DGRAM, 0), "SCTP": (socket.SOCK_RAW, SCTP)}
 PORTS = (80, 81)
 # Seconds without any arrival until an expected flow counts as lost. A busy tunnel is slow, but keeps delivering.
 TIMEOUT = 10.0
-LIBC = ctypes.CDLL(None, use_errno=True)
-HOME = os.open("/proc/self/ns/net", os.O_RDONLY)
 
 
 class Flow(NamedTuple):
@@ -26,11 +24,6 @@ class Flow(NamedTuple):
     protocol: str
     address: str
     port: int
-
-
-def enter(namespace: int) -> None:
-    if LIBC.setns(namespace, CLONE_NEWNET):
-        raise OSError(ctypes.get_errno(), "setns")
 
 
 def crc32c_entry(crc: int) -> int:
@@ -54,11 +47,11 @@ def sctp_init(source: int, port: int, token: bytes) -> bytes:
 class Host:
     """A network namespace that listens on all protocols and ports."""
 
-    def __init__(self, path: str) -> None:
-        self.namespace = os.open(path, os.O_RDONLY)
+    def __init__(self, network: Path) -> None:
+        self.network = network
         # A flow never has the source port of a recent one, so conntrack remembers nothing about it.
         self.source_ports = itertools.cycle(range(1024, 65536))
-        with self.entered():
+        with inside(network):
             self.servers = [socket.socket(socket.AF_INET, *KINDS["SCTP"])]
             for protocol, port in itertools.product(("TCP", "UDP"), PORTS):
                 self.servers.append(socket.socket(socket.AF_INET, *KINDS[protocol]))
@@ -68,18 +61,9 @@ class Host:
         for server in self.servers:
             server.setblocking(False)
 
-    @contextmanager
-    def entered(self) -> Iterator[None]:
-        enter(self.namespace)
-        try:
-            yield
-        finally:
-            enter(HOME)
-
     def close(self) -> None:
         for server in self.servers:
             server.close()
-        os.close(self.namespace)
 
 
 class Round:
@@ -96,7 +80,7 @@ class Round:
 
     def send(self, flows: list[Flow]) -> None:
         for name, some in itertools.groupby(sorted(flows), lambda flow: flow.client):
-            with self.hosts[name].entered():
+            with inside(self.hosts[name].network):
                 for flow in some:
                     self._send(flow, next(self.hosts[name].source_ports))
 

@@ -12,12 +12,14 @@ import json
 import resource
 import sys
 import time
-from contextlib import ExitStack, suppress
+from contextlib import ExitStack
 from pathlib import Path
 from typing import Any
 
 from harness.client import Client
 from harness.cluster import DevCluster
+from harness.objects import busybox, manifest
+from harness.processes import pod_network
 from harness.waiting import eventually, wait_for
 from packets import PORTS, Flow, Host, probe
 
@@ -46,14 +48,6 @@ def policy_path(name: str) -> str:
 
 def name_of(meta: Json) -> str:
     return f"{meta['namespace']}/{meta['name']}"
-
-
-def network_namespace(uid: str) -> str | None:
-    for process in Path("/proc").glob("[0-9]*"):
-        with suppress(OSError):
-            if (process / "cmdline").read_bytes().startswith(b"sleep\0") and uid in (process / "cgroup").read_text():
-                return str(process / "ns/net")
-    return None
 
 
 class Steps:
@@ -108,22 +102,15 @@ class Steps:
     def _create_pod(self, name: str, labels: Json, node: str) -> None:
         namespace, short = name.split("/")
         served = [(f"serve-{port}-{kind.lower()}", kind, port) for kind in ("TCP", "UDP", "SCTP") for port in PORTS]
-        container = {
-            "name": "main",
-            "image": "localhost/busybox:debian",
-            "command": ["sleep", "86400"],
-            "ports": [{"name": text, "protocol": kind, "containerPort": port} for text, kind, port in served],
-        }
-        pod = {
-            "metadata": {"name": short, "labels": {**labels, SERVICE: short}},
-            "spec": {"nodeName": node, "terminationGracePeriodSeconds": 0, "containers": [container]},
-        }
+        named = [{"name": text, "protocol": kind, "containerPort": port} for text, kind, port in served]
+        spec = busybox(["sleep", "86400"], ports=named) | {"nodeName": node, "terminationGracePeriodSeconds": 0}
+        pod = manifest("v1/Pod", short, spec, labels={**labels, SERVICE: short})
         ports = [{"name": text, "protocol": kind, "port": port} for text, kind, port in served]
         service = {"metadata": {"name": short}, "spec": {"selector": {SERVICE: short}, "ports": ports}}
         frontend = self._call("POST", path_of("services", namespace), service)["spec"]["clusterIP"]
         # It is forbidden until the namespace has its ServiceAccount.
         created = eventually(name, lambda: self._call("POST", path_of("pods", namespace), pod))
-        self.hosts[name] = Host(wait_for(f"{name} to run", lambda: network_namespace(created["metadata"]["uid"])))
+        self.hosts[name] = Host(eventually(f"{name} to run", lambda: pod_network(created["metadata"]["uid"])))
         own = wait_for(name, lambda: self._call("GET", path_of("pods", name))["status"].get("podIP"))
         self.addresses[name] = (own, frontend)
 

@@ -4,10 +4,10 @@ import subprocess
 
 from harness.client import condition
 from harness.programs import ROOT, run
+from harness.traffic import await_answer
 from harness.upstream_cluster import CLIENT, address_of
 from harness.waiting import eventually, expect
 from release import VIPS, Release
-from traffic import await_answer
 
 ROUTER, VIP, PASSWORD = "192.0.2.254", "198.19.0.10", "not-a-secret"
 NEIGHBOUR = """protocol bgp {{

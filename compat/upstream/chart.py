@@ -6,8 +6,6 @@ Needs root. The clusters are made of namespaces that have no way out; nothing of
 import argparse
 import contextlib
 import functools
-import signal
-import sys
 import tempfile
 import time
 from collections.abc import Callable
@@ -18,6 +16,7 @@ import bgp
 import checks
 import gateway_clients
 import mesh_peers
+from harness.programs import prepare_process
 from harness.upstream_cluster import Settings, UpstreamCluster
 from harness.waiting import eventually, expect
 from release import CHART, Release, build_image, package
@@ -140,7 +139,7 @@ def main() -> None:
     parser.add_argument("--long", action="store_true", help="also the scenarios that the gate has no time for")
     parser.add_argument("--only", choices=everything, help="one scenario")
     arguments = parser.parse_args()
-    signal.signal(signal.SIGTERM, lambda *_: sys.exit("terminated"))
+    prepare_process()
     usual = [scenario.__name__ for scenario in SCENARIOS]
     # /tmp may be a tmpfs, which is no place for images.
     with tempfile.TemporaryDirectory(prefix="litek8s-upstream-", dir="/var/tmp") as directory:

@@ -3,10 +3,10 @@
 from functools import partial
 
 from harness.client import condition
+from harness.traffic import MIRROR_PORT, await_answer, connect, expect_closed, mirror, uninterrupted
 from harness.upstream_cluster import CLIENT, address_of
 from harness.waiting import eventually, expect
 from release import VIPS, Pod, Release
-from traffic import MIRROR_PORT, await_answer, connect, expect_closed, mirror, uninterrupted
 
 KUBELET_PORT, PROXY_PORT = 10250, 10256
 CLUSTER_POLICIES = "/apis/policy.networking.k8s.io/v1alpha2/clusternetworkpolicies"

@@ -12,11 +12,12 @@ import tempfile
 from collections import Counter
 from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import ExitStack
 from pathlib import Path
 
 from harness import programs
 from harness.client import Answer, Client, Json
-from harness.servers import running
+from harness.servers import Servers
 from harness.waiting import wait_for
 from mutations import FieldPath, Mutation, changes, dotted, mistakes
 
@@ -180,10 +181,8 @@ def main() -> int:
     parser.add_argument("programs", type=Path, help="the directory of kube-apiserver and etcd")
     parser.add_argument("--only", default="", help="a regular expression for the kinds to compare")
     arguments = parser.parse_args()
-    with (
-        tempfile.TemporaryDirectory() as directory,
-        running(arguments.binary, arguments.programs, Path(directory)) as servers,
-    ):
+    with tempfile.TemporaryDirectory() as directory, ExitStack() as cleanup:
+        servers = Servers(Path(directory), cleanup).both(arguments.binary, arguments.programs)
         return run(*servers, only=arguments.only)
 
 

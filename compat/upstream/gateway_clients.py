@@ -1,19 +1,14 @@
 """A gateway as the default route of chosen pods, beside a kubelet, kube-proxy and another program's cluster DNS."""
 
-import contextlib
 import socket
-import socketserver
-import threading
-from collections.abc import Iterator
 from functools import partial
-from pathlib import Path
 
 from harness.client import condition
 from harness.hosts import inside
+from harness.traffic import MIRROR_PORT, TYPE_A, await_answer, expect_closed, mirror, name_server
 from harness.upstream_cluster import CLIENT, address_of
 from harness.waiting import eventually, expect
 from release import VIPS, Pod, Release
-from traffic import MIRROR_PORT, await_answer, expect_closed, mirror
 
 # Both the gateway's pod and a machine behind the nodes' default route have this address.
 FAR = "172.31.0.1"
@@ -27,31 +22,6 @@ GATEWAY = {
     "podSelector": {"matchLabels": {"app": "exit"}},
     "clients": {"namespaces": ["default"], "podSelector": {"matchLabels": {"app": "confined"}}, "nameServers": [FAR]},
 }
-TYPE_A = bytes.fromhex("0001 0001")
-
-
-@contextlib.contextmanager
-def name_server(network: Path, address: str) -> Iterator[set[bytes]]:
-    """Says that every name has its own address. Yields the first labels of the names that it was asked for."""
-    seen: set[bytes] = set()
-
-    class Handler(socketserver.DatagramRequestHandler):
-        def handle(self) -> None:
-            query = self.rfile.read()
-            question = query[12 : query.index(0, 12) + 5]
-            seen.add(question[1 : 1 + question[0]])
-            count = int(question.endswith(TYPE_A))
-            record = bytes.fromhex("c00c 0001 0001 00000000 0004") + socket.inet_aton(address)
-            self.wfile.write(query[:2] + bytes.fromhex(f"8180 0001 000{count} 0000 0000") + question + record * count)
-
-    with inside(network):
-        server = socketserver.UDPServer((address, 53), Handler)
-    with server:
-        threading.Thread(target=server.serve_forever, args=(0.05,), daemon=True).start()
-        try:
-            yield seen
-        finally:
-            server.shutdown()
 
 
 def await_name(pod: Pod, name: str, address: str) -> None:

@@ -2,10 +2,10 @@
 
 from checks import KUBELET_PORT, web_pods
 from harness.programs import ROOT, run
+from harness.traffic import await_answer, expect_closed
 from harness.upstream_cluster import PODS
 from harness.waiting import eventually, expect
 from release import Release
-from traffic import await_answer, expect_closed
 
 
 def laptop(release: Release) -> None:

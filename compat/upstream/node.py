@@ -6,7 +6,6 @@ import contextlib
 import functools
 import json
 import re
-import signal
 import sys
 import tempfile
 from collections.abc import Callable
@@ -16,6 +15,8 @@ import pulls
 from harness.client import Json, condition
 from harness.cluster import Cluster, DevCluster
 from harness.hosts import leave_network
+from harness.objects import manifest
+from harness.programs import prepare_process
 from harness.upstream_cluster import Settings, UpstreamCluster
 from harness.waiting import eventually, expect
 from node_cases import FILES, PODS, write_images
@@ -49,17 +50,14 @@ def observe(cluster: Cluster, directory: Path, log: Callable[[str], str]) -> Obs
         expect("complete" in found, found)
         return found
 
-    pods = [
-        {"apiVersion": "v1", "kind": "Pod", "metadata": {"name": name}, "spec": spec} for name, spec in PODS.items()
-    ]
-    cluster.kubectl("create", "--validate=false", "--filename=-", stdin="\n".join(map(json.dumps, pods)))
+    cluster.create(*(manifest("v1/Pod", name, spec) for name, spec in PODS.items()))
     observations: Observations = {}
     for name, status in eventually("the pods' results", statuses).items():
         if status["phase"] == '"Succeeded"':
             status |= eventually(f"the log of {name}", functools.partial(printed, name))
         observations |= {f"{name} {key}": value for key, value in status.items()}
     expect("image-plain complete" in observations, observations)
-    return observations | pulls.observe(cluster.kubectl, cluster.network("node-1"), directory)
+    return observations | pulls.observe(cluster, directory)
 
 
 def on_litek8s(binary: Path, images: Path) -> Observations:
@@ -93,7 +91,7 @@ def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("binary", type=Path, help="litek8s")
     binary = parser.parse_args().binary.resolve()
-    signal.signal(signal.SIGTERM, lambda *_: sys.exit("terminated"))
+    prepare_process()
     with tempfile.TemporaryDirectory(prefix="litek8s-node-", dir="/var/tmp") as directory:
         images = write_images(Path(directory))
         ours, theirs = on_litek8s(binary, images), on_upstream(images)

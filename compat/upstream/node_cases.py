@@ -1,13 +1,11 @@
 """The images and pods that node.py runs. Unless a pod has a command, it runs node/observe.sh."""
 
-import hashlib
 import json
-import platform
 import tarfile
 from pathlib import Path
 
 from harness.client import Json
-from harness.image import tar
+from harness.image import configuration, tar
 from harness.programs import run
 
 FILES = Path(__file__).absolute().parent / "node"
@@ -61,15 +59,9 @@ def write_images(directory: Path) -> Path:
     base += entry("etc/group", b"root:x:0:\napp:x:8:\nextra:x:9:app\n") + entry("data/lower", b"lower") + END
     files, manifest = {"base.tar": base}, []
     for name, (layer, parameters) in IMAGES.items():
-        config = {
-            "architecture": {"x86_64": "amd64", "aarch64": "arm64"}[platform.machine()],
-            "os": "linux",
-            "config": {"Entrypoint": ["/observe"], "Env": ["PATH=/bin", "A=image"], **parameters},
-            "rootfs": {
-                "type": "layers",
-                "diff_ids": [f"sha256:{hashlib.sha256(x).hexdigest()}" for x in (base, layer)],
-            },
-        }
+        config = configuration(
+            [base, layer], {"Entrypoint": ["/observe"], "Env": ["PATH=/bin", "A=image"], **parameters}
+        )
         files |= {f"{name}.json": json.dumps(config).encode(), f"{name}.tar": layer}
         layers = ["base.tar", f"{name}.tar"]
         manifest.append({"Config": f"{name}.json", "RepoTags": [f"localhost/{name}:1"], "Layers": layers})

@@ -9,6 +9,7 @@ import subprocess
 import sys
 import tempfile
 import time
+from contextlib import ExitStack
 from pathlib import Path
 
 from harness.client import Client, Json
@@ -131,8 +132,8 @@ def differences(theirs: Client, ours: Client, mode: str, cases: dict[str, str]) 
 
 
 def compare(servers: Servers, binary: Path, programs: Path) -> list[str]:
-    directory, ports = servers.directory, free_ports(6)
-    url, file = f"https://127.0.0.1:{ports[5]}", directory / "authentication.json"
+    directory, [port] = servers.directory, free_ports(1)
+    url, file = f"https://127.0.0.1:{port}", directory / "authentication.json"
 
     def await_log(program: str, text: str) -> None:
         wait_for(f"{text!r} from {program}", lambda: text in (directory / f"{program}.log").read_text())
@@ -150,10 +151,8 @@ def compare(servers: Servers, binary: Path, programs: Path) -> list[str]:
     await_log("node", "listening")
     configure(BY_CLAIMS)
     servers.flags = [f"--authentication-config={file}"]
-    kubeconfigs = servers.upstream(programs, *ports[:3]), servers.litek8s(binary, *ports[3:5])
+    theirs, ours = map(Client, servers.both(binary, programs))
     cases = tokens(directory, url)
-    wait_for("both servers", lambda: all(map(servers.is_ready, kubeconfigs)))
-    theirs, ours = map(Client, kubeconfigs)
     await_name("oidc:j@example.org")
     # An invalid file changes nothing.
     configure({})
@@ -165,12 +164,8 @@ def compare(servers: Servers, binary: Path, programs: Path) -> list[str]:
 
 
 def main() -> None:
-    with tempfile.TemporaryDirectory() as directory:
-        servers = Servers(Path(directory))
-        try:
-            found = compare(servers, Path(sys.argv[1]), Path(sys.argv[2]))
-        finally:
-            servers.stop()
+    with tempfile.TemporaryDirectory() as directory, ExitStack() as cleanup:
+        found = compare(Servers(Path(directory), cleanup), Path(sys.argv[1]), Path(sys.argv[2]))
     sys.exit("\n".join(found) or None)
 
 

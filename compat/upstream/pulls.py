@@ -1,10 +1,10 @@
 """The part of node.py that pulls: one pod has a container for each of pull_cases.py."""
 
 import json
-from collections.abc import Callable
 from pathlib import Path
 
 from harness.client import Json
+from harness.cluster import Cluster
 from harness.waiting import eventually, expect
 from pull_cases import CASES, HTTPS, INVALID, LOGIN
 from registry import ADDRESS, serving
@@ -41,11 +41,11 @@ def outcome(status: Json) -> tuple[str, str]:
     return {"Completed": "runs", "Error": "runs wrongly"}.get(reason, "fails"), details.get("message", "")
 
 
-def observe(kubectl: Callable[..., str], network: Path, directory: Path) -> dict[str, str]:
-    """The outcomes by `pull CASE`. `network` is the namespace of the cluster's only node."""
+def observe(cluster: Cluster, directory: Path) -> dict[str, str]:
+    """The outcomes by `pull CASE`. The cluster has one node."""
 
     def outcomes() -> dict[str, tuple[str, str]]:
-        pod = json.loads(kubectl("get", "--raw=/api/v1/namespaces/default/pods/pulls"))
+        pod = json.loads(cluster.kubectl("get", "--raw=/api/v1/namespaces/default/pods/pulls"))
         return {status["name"]: outcome(status) for status in pod["status"]["containerStatuses"]}
 
     repositories, containers, auths = {}, [], {}
@@ -60,9 +60,8 @@ def observe(kubectl: Callable[..., str], network: Path, directory: Path) -> dict
         {"kind": "Secret", "type": "kubernetes.io/dockercfg", "stringData": {".dockercfg": json.dumps(auths)}},
         {"kind": "Pod", "spec": {**spec, "automountServiceAccountToken": False}},
     ]
-    texts = [json.dumps({"apiVersion": "v1", "metadata": {"name": "pulls"}, **one}) for one in objects]
-    with serving(network, LISTENERS | {HTTPS}, repositories, directory):
-        kubectl("create", "--validate=false", "--filename=-", stdin="\n".join(texts))
+    with serving(cluster.network("node-1"), LISTENERS | {HTTPS}, repositories, directory):
+        cluster.create(*({"apiVersion": "v1", "metadata": {"name": "pulls"}, **one} for one in objects))
         # A kubelet pulls and starts them one after another, and reports only then.
         found = eventually("the pulls", outcomes, timeout=12 * len(CASES), interval=2)
     for name, (result, message) in found.items():

@@ -4,7 +4,6 @@ import contextlib
 import hashlib
 import json
 import ssl
-import threading
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass
 from http.server import BaseHTTPRequestHandler
@@ -14,6 +13,7 @@ from socketserver import ThreadingTCPServer
 from harness.client import Json
 from harness.hosts import inside
 from harness.programs import run
+from harness.traffic import in_background
 
 # Runtimes are lenient with loopback, so the node gets a further address.
 ADDRESS = "198.18.255.1"
@@ -146,8 +146,7 @@ def serving(network: Path, listeners: set[Listener], repositories: Repositories,
     with contextlib.ExitStack() as cleanup:
         with inside(network):
             run("ip", "address", "add", ADDRESS, "dev", "lo", "scope", "host")
-            servers = [cleanup.enter_context(Server(one, repositories, directory)) for one in listeners]
+            servers = [Server(one, repositories, directory) for one in listeners]
         for server in servers:
-            threading.Thread(target=server.serve_forever, args=(0.1,)).start()
-            cleanup.callback(server.shutdown)
+            cleanup.enter_context(in_background(server))
         yield

@@ -6,6 +6,8 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from harness.client import Json, condition
+from harness.objects import busybox
+from harness.processes import pod_network
 from harness.programs import ROOT, run
 from harness.upstream_cluster import PODS, SERVICES, UpstreamCluster
 from harness.waiting import TIMEOUT, eventually, expect
@@ -131,22 +133,16 @@ class Release:
         self, name: str, node: str, labels: dict[str, str], before: str = "", namespace: str = "default", **more: Json
     ) -> None:
         """A web server. It runs the shell command `before` first; `more` are fields of its container."""
-        container = {
-            "name": "c",
-            "image": "localhost/busybox:debian",
-            "command": ["sh", "-c", f"{before}\n{SERVER}"],
-            "readinessProbe": {"tcpSocket": {"port": 80}, "periodSeconds": 1, "failureThreshold": 60},
-            **more,
-        }
-        spec = {"nodeName": node, "terminationGracePeriodSeconds": 1, "containers": [container]}
+        probe = {"tcpSocket": {"port": 80}, "periodSeconds": 1, "failureThreshold": 60}
+        spec = busybox(["sh", "-c", f"{before}\n{SERVER}"], **{"readinessProbe": probe, **more})
+        spec |= {"nodeName": node, "terminationGracePeriodSeconds": 1}
         self.cluster.apply("v1/Pod", name, spec, namespace=namespace, labels=labels)
 
     def await_pod(self, name: str, namespace: str = "default") -> Pod:
         def running() -> Pod:
             pod = self.cluster.get(f"/api/v1/namespaces/{namespace}/pods/{name}")
             expect(condition(pod, "Ready").get("status") == "True", pod["status"])
-            node = pod["spec"]["nodeName"]
-            return Pod(name, node, pod["status"]["podIP"], self.cluster.nodes[node].pod_network(name))
+            return Pod(name, pod["spec"]["nodeName"], pod["status"]["podIP"], pod_network(pod["metadata"]["uid"]))
 
         return eventually(f"pod {name} to be ready", running)
 

@@ -2,9 +2,9 @@
 
 from checks import web_pods
 from harness.client import condition
+from harness.traffic import await_answer, uninterrupted
 from harness.waiting import eventually, expect
 from release import Release
-from traffic import await_answer, uninterrupted
 
 ADDRESS = "203.0.113.53"
 SERVICES = "/api/v1/namespaces/default/services"

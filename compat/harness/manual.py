@@ -4,6 +4,17 @@ import re
 from pathlib import Path
 
 
+def code_blocks(text: str, language: str = "sh") -> list[str]:
+    return re.findall(rf"^```{language}\n(.*?)^```", text, re.DOTALL | re.MULTILINE)
+
+
+def with_values(text: str, values: dict[str, str]) -> str:
+    """Puts the reader's own values in place of the examples."""
+    for example, value in values.items():
+        text = text.replace(example, value)
+    return text
+
+
 class Manual:
     """Hands out each block of shell commands once, in the order of its section."""
 

@@ -1,4 +1,4 @@
-"""HTTP between network namespaces: single requests, a stream of them, and a server that records its clients."""
+"""HTTP and DNS between network namespaces: single requests, a stream of them, and servers that record them."""
 
 import contextlib
 import socket
@@ -11,6 +11,7 @@ from harness.hosts import inside
 from harness.waiting import eventually, expect
 
 MIRROR_PORT = 8080
+TYPE_A = bytes.fromhex("0001 0001")
 
 
 def connect(network: Path, address: str, port: int, timeout: float) -> socket.socket:
@@ -82,9 +83,36 @@ def mirror(network: Path) -> Iterator[set[tuple[str, str]]]:
 
     with inside(network):
         server = Server(("", MIRROR_PORT), Handler)
+    with in_background(server):
+        yield seen
+
+
+@contextlib.contextmanager
+def name_server(network: Path, address: str, only: str = "") -> Iterator[set[bytes]]:
+    """Says that every name, or `only` one, has its own address. Yields the first labels of the names asked for."""
+    seen: set[bytes] = set()
+    known = b"".join(bytes([len(label)]) + label.encode() for label in f"{only}.".split(".")) + TYPE_A
+
+    class Handler(socketserver.DatagramRequestHandler):
+        def handle(self) -> None:
+            query = self.rfile.read()
+            question = query[12 : query.index(0, 12) + 5]
+            seen.add(question[1 : 1 + question[0]])
+            count = int(question.lower() == known if only else question.endswith(TYPE_A))
+            record = bytes.fromhex("c00c 0001 0001 00000000 0004") + socket.inet_aton(address)
+            self.wfile.write(query[:2] + bytes.fromhex(f"8180 0001 000{count} 0000 0000") + question + record * count)
+
+    with inside(network):
+        server = socketserver.UDPServer((address, 53), Handler)
+    with in_background(server):
+        yield seen
+
+
+@contextlib.contextmanager
+def in_background(server: socketserver.BaseServer) -> Iterator[None]:
     with server:
         threading.Thread(target=server.serve_forever, args=(0.05,), daemon=True).start()
         try:
-            yield seen
+            yield
         finally:
             server.shutdown()
