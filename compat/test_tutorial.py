@@ -19,7 +19,7 @@ from pathlib import Path
 from harness.cluster import DevCluster
 from harness.hosts import inside, leave_network
 from harness.image import image
-from harness.manual import code_blocks, with_values
+from harness.manual import code_blocks, expect_no_finding, with_values
 from harness.programs import BUSYBOX, ROOT, TOOLS, TRAEFIK, prepare_process, run
 from harness.servers import Servers
 from harness.waiting import eventually, wait_for
@@ -132,7 +132,8 @@ def test(cluster):
     reader.follow(plugged_in)
     requests = [block for block in unplugged if block[0] in CLIENTS]
     wait_for(f"{holder} to serve again", lambda: holder in reader.follow(requests), interval=1)
-    eventually("nothing to be wrong", lambda: reader.type("the VM", "litek8s doctor ingress/counter"), 60, interval=2)
+    doctor = "litek8s doctor ingress/counter"
+    eventually("no finding", lambda: expect_no_finding(reader.type("the VM", doctor)), 60, interval=2)
 
     # The last section's claim about the VM's power. Its disk loses what was not synced.
     reader.follow(requests)

@@ -1,7 +1,12 @@
 """The commands of a page of the manual, for a test that runs them."""
 
+import os
 import re
 from pathlib import Path
+
+from harness.cluster import Cluster
+from harness.programs import ROOT, run
+from harness.waiting import expect
 
 
 def code_blocks(text: str, language: str = "sh") -> list[str]:
@@ -13,6 +18,18 @@ def with_values(text: str, values: dict[str, str]) -> str:
     for example, value in values.items():
         text = text.replace(example, value)
     return text
+
+
+def expect_no_finding(report: str) -> None:
+    """A warning of `litek8s doctor` does not show in its exit status."""
+    expect(not re.search(r"^(WRONG|look|\?) ", report, re.MULTILINE), report)
+
+
+def run_readme(cluster: Cluster, values: dict[str, str]) -> None:
+    """The README's block that asks for VIPs, a gateway and a relay."""
+    [block] = code_blocks((ROOT / "README.md").read_text(), "bash")
+    variables = [f"PATH={os.environ['PATH']}", f"HOME={cluster.directory}", f"KUBECONFIG={cluster.kubeconfig}"]
+    print(run("env", "-i", f"--chdir={ROOT}", *variables, "bash", "-ec", with_values(block, values)), flush=True)
 
 
 class Manual:

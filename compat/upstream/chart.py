@@ -106,6 +106,13 @@ def packaged(release: Release) -> None:
         step(check, release)
 
 
+def readme(release: Release) -> None:
+    """The README's commands, with the image of `make dist`."""
+    release.cluster.add_nodes(1)
+    for check in (checks.pod_network, checks.readme, checks.doctor):
+        step(check, release)
+
+
 Scenario = Callable[[Release], None]
 SCENARIOS: dict[Scenario, Settings] = {
     beside_a_pod_network: Settings(),
@@ -116,6 +123,7 @@ LONG_SCENARIOS: dict[Scenario, Settings] = {
     three_nodes_in_a_mesh: Settings(pod_network=False, proxy_mode="iptables"),
     a_lost_node: Settings(node_grace_period="50s"),
     packaged: Settings(),
+    readme: Settings(),
 }
 
 
@@ -145,8 +153,9 @@ def main() -> None:
     with tempfile.TemporaryDirectory(prefix="litek8s-upstream-", dir="/var/tmp") as directory:
         binary = arguments.binary.resolve()
         image = functools.cache(lambda: build_image(binary, Path(directory)))
+        dist = functools.cache(lambda: package(binary, Path(directory, "dist")))
         for name in [arguments.only] if arguments.only else everything if arguments.long else usual:
-            files = package(binary, Path(directory, "dist")) if name == packaged.__name__ else (image(), CHART)
+            files = dist() if everything[name][0] in (packaged, readme) else (image(), CHART)
             play(*everything[name], *files)
 
 

@@ -1,10 +1,12 @@
 """What a user of the chart expects. Each check leaves its objects, so that the later ones meet a cluster in use."""
 
 from functools import partial
+from pathlib import Path
 
 from harness.client import condition
+from harness.manual import run_readme
 from harness.traffic import MIRROR_PORT, await_answer, connect, expect_closed, mirror, uninterrupted
-from harness.upstream_cluster import CLIENT, address_of
+from harness.upstream_cluster import CLIENT, PODS, SERVICES, address_of
 from harness.waiting import eventually, expect
 from release import VIPS, Pod, Release
 
@@ -127,6 +129,10 @@ def gateway(release: Release) -> None:
         )
         for network in clients:
             expect_closed(network, OFFICE, MIRROR_PORT)
+    through_vpn(release, clients)
+
+
+def through_vpn(release: Release, clients: list[Path]) -> None:
     release.create_pod(
         "vpn",
         "node-1",
@@ -136,6 +142,19 @@ def gateway(release: Release) -> None:
     )
     for network in clients:
         await_answer(network, OFFICE, "vpn")
+
+
+def readme(release: Release) -> None:
+    """Its commands install the chart, and give VIPs and a gateway. A relay needs the mesh: see test_readme.py."""
+    values = {"REGISTRY": "localhost", "cloud-vm": "node-1", "10.42.0.0/16": PODS, "10.43.0.0/16": SERVICES}
+    run_readme(release.cluster, values | {"192.168.1.1,": "192.0.2.254,", "192.168.1.": "192.0.2."})
+    release.await_rollout()
+    release.expose("web", "web")
+    [vip], [web] = release.await_vips("web"), web_pods(release)
+    expect(vip == "192.0.2.50", vip)
+    for client in ("server", "outside"):
+        await_answer(release.cluster.network(client), vip, web.name)
+    through_vpn(release, [web.network])
 
 
 def policy(release: Release) -> None:
