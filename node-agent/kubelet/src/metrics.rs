@@ -1,6 +1,6 @@
 //! Counts what the kubelet does, under upstream's names. A series appears with its first event.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
@@ -25,6 +25,31 @@ struct Series {
     terminations: BTreeMap<Labels, u64>,
     evictions: BTreeMap<Labels, u64>,
     probes: BTreeMap<Labels, Probe>,
+    pods: Attempts,
+    user_namespaced_pods: Attempts,
+    /// The UIDs of the pods in a user namespace whose latest attempt has not failed.
+    without_error: BTreeSet<String>,
+}
+
+/// The attempts to start pods. Each begins with a sandbox.
+#[derive(Default)]
+struct Attempts {
+    total: u64,
+    errors: u64,
+}
+
+impl Attempts {
+    fn count(&mut self, failed: bool) {
+        self.total += 1;
+        self.errors += u64::from(failed);
+    }
+
+    fn write(&self, stem: &str, out: &mut Exposition) {
+        if self.total > 0 {
+            out.single(&format!("{stem}_total"), &[], self.total);
+            out.single(&format!("{stem}_errors_total"), &[], self.errors);
+        }
+    }
 }
 
 /// One probe of a container.
@@ -44,6 +69,26 @@ impl KubeletMetrics {
     /// A pod has become `Running`, this long after the node first saw it.
     pub(crate) fn pod_started(&self, after: Duration) {
         self.series().pod_starts.observe(after);
+    }
+
+    pub(crate) fn sandbox_attempted(&self, pod: &Pod, failed: bool) {
+        let mut series = self.series();
+        series.pods.count(failed);
+        if pod_spec(pod).host_users == Some(false) {
+            series.user_namespaced_pods.count(failed);
+            if !failed {
+                series.without_error.insert(uid(pod).to_owned());
+            }
+        }
+    }
+
+    /// Most errors of a user namespace, such as a volume that cannot be idmapped, show only when a container starts.
+    /// They count once for each sandbox.
+    pub(crate) fn container_failed_to_start(&self, pod: &Pod) {
+        let mut series = self.series();
+        if series.without_error.remove(uid(pod)) {
+            series.user_namespaced_pods.errors += 1;
+        }
     }
 
     pub(crate) fn pod_synced(&self, duration: Duration) {
@@ -111,7 +156,9 @@ impl KubeletMetrics {
     }
 
     pub(crate) fn forget_pod(&self, uid: &str) {
-        self.series().probes.retain(|_, probe| probe.pod_uid != uid);
+        let mut series = self.series();
+        series.probes.retain(|_, probe| probe.pod_uid != uid);
+        series.without_error.remove(uid);
     }
 
     /// Its part of `/metrics`.
@@ -124,6 +171,8 @@ impl KubeletMetrics {
         out.family("kubelet_runtime_operations_errors_total", &series.operation_errors);
         out.histograms("kubelet_runtime_operations_duration_seconds", &series.operations);
         out.family("kubelet_terminated_containers_total", &series.terminations);
+        series.pods.write("kubelet_started_pods", out);
+        series.user_namespaced_pods.write("kubelet_started_user_namespaced_pods", out);
         // OpenMetrics has no counter of such a name.
         series.evictions.iter().for_each(|(labels, count)| out.line("kubelet_evictions", labels, count));
     }
@@ -146,6 +195,32 @@ impl KubeletMetrics {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn an_attempt_to_start_a_pod_fails_at_most_once() {
+        let metrics = KubeletMetrics::default();
+        for (uid, host_users) in [("plain", true), ("mapped", false)] {
+            let spec = serde_json::json!({"containers": [], "hostUsers": host_users});
+            let pod = serde_json::json!({"metadata": {"uid": uid}, "spec": spec});
+            let pod: Pod = serde_json::from_value(pod).unwrap();
+            for failed in [true, false, false] {
+                metrics.sandbox_attempted(&pod, failed);
+            }
+            metrics.container_failed_to_start(&pod);
+            metrics.container_failed_to_start(&pod);
+        }
+        let mut out = Exposition::default();
+        metrics.write(&mut out);
+        let text = out.finish();
+        let lines: Vec<_> = text.lines().filter_map(|line| line.strip_prefix("kubelet_started_")).collect();
+        let expected = [
+            "pods_total 6",
+            "pods_errors_total 2",
+            "user_namespaced_pods_total 3",
+            "user_namespaced_pods_errors_total 2",
+        ];
+        assert_eq!(lines, expected);
+    }
 
     #[test]
     fn the_series_of_probes_begin_and_end_with_their_pod() {

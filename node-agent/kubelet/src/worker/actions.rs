@@ -71,7 +71,9 @@ impl Worker {
                 })
             }),
             Action::CreateSandbox => self.spawn(None, async move {
-                Done::Sandbox(node.host.metrics.operation("run_podsandbox", node.create_sandbox()).await)
+                let created = node.host.metrics.operation("run_podsandbox", node.create_sandbox()).await;
+                node.host.metrics.sandbox_attempted(&node.pod, created.is_err());
+                Done::Sandbox(created)
             }),
             Action::PullImage { container } => {
                 let key = TaskKey::Pull(container.clone());

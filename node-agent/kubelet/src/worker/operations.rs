@@ -170,6 +170,9 @@ impl Operations {
         };
         let user = reported_user(&spec.spec.user);
         let started = self.host.metrics.operation("start_container", sandbox.start_container(spec)).await;
+        if started.is_err() {
+            self.host.metrics.container_failed_to_start(&self.pod);
+        }
         let now = Timestamp::now();
         match started {
             Ok(()) => {
