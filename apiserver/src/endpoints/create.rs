@@ -172,9 +172,10 @@ async fn prepare(writing: &Writing<'_>, view: &View, object: &mut Value, owned: 
 }
 
 /// Sets the object's namespace to that of the request. If the object names another one, the request is invalid.
+/// A cluster-scoped object only loses it, as upstream: many charts give one to every object.
 pub(crate) fn match_namespace(object: &mut Value, namespace: &str) -> Result<(), Failure> {
     let given = metadata::text(object, "namespace");
-    if !given.is_empty() && given != namespace {
+    if !given.is_empty() && !namespace.is_empty() && given != namespace {
         return Err(Status::bad_request(
             "the namespace of the provided object does not match the namespace sent on the request",
         ));

@@ -431,3 +431,24 @@ async fn what_is_of_the_cluster_is_in_no_namespace() {
         assert_eq!(asked.code, 404, "{}", asked.text);
     }
 }
+
+#[tokio::test]
+async fn a_cluster_scoped_object_loses_its_namespace_in_every_write() {
+    let server = Server::start().await;
+    let roles = "/apis/rbac.authorization.k8s.io/v1/clusterroles";
+    let role = json!({"apiVersion": "rbac.authorization.k8s.io/v1", "kind": "ClusterRole",
+        "metadata": {"name": "a", "namespace": "shop"}});
+    let path = format!("{roles}/a?fieldManager=one");
+    for written in [
+        server.post(roles, role.clone()).await,
+        server.put(&path, role.clone()).await,
+        server.patch(&path, "application/merge-patch+json", role.clone()).await,
+        server.patch(&path, "application/apply-patch+yaml", role).await,
+    ] {
+        assert!(
+            written.code < 300 && written.body["metadata"].get("namespace").is_none(),
+            "{}",
+            written.text
+        );
+    }
+}
