@@ -204,7 +204,11 @@ fn applied_to(
     };
     managers.owners.insert(owner.clone(), owned);
     let new = match to_prune {
-        Some(last) => prune::prune(schema, merged, &managers, &last.fields),
+        Some(last) => {
+            let mut pruned = prune::prune(schema, merged, &managers, &last.fields);
+            prune::restore_nulls(Some(schema), &mut pruned, applied, true);
+            pruned
+        }
         None => merged,
     };
     let comparison = compare::compare(schema, live, &new).filtered(writer);

@@ -1,5 +1,7 @@
 //! Removes the fields that an applier named before, names no longer, and nobody else owns.
 
+use std::collections::BTreeMap;
+
 use serde_json::{Map, Value};
 
 use super::compare::field_set;
@@ -36,6 +38,35 @@ pub(super) fn prune(schema: &Schema, merged: Value, managers: &Managers, last: &
     // Only fields that this applier had named may be removed. Other fields without an owner stay.
     let kept = named(&field_set(schema, &pruned));
     without(schema, &merged, &all.difference(&kept).intersection(&last))
+}
+
+/// Puts an applied `null` in place of a map or list that pruning has emptied. `{}` would mean something else: a selector
+/// of everything, or a second source of a volume.
+pub(super) fn restore_nulls(schema: Option<&Schema>, pruned: &mut Value, applied: &Value, is_root: bool) {
+    let is_empty =
+        pruned.as_object().is_some_and(Map::is_empty) || pruned.as_array().is_some_and(Vec::is_empty);
+    if applied.is_null() && is_empty {
+        *pruned = Value::Null;
+    }
+    match (shape(schema, Some(applied)), pruned, applied) {
+        (Shape::Map(schema), Value::Object(fields), Value::Object(applied)) => {
+            for (name, applied) in applied {
+                if let Some(value) = fields.get_mut(name) {
+                    restore_nulls(field(schema, name, is_root).0, value, applied, false);
+                }
+            }
+        }
+        (Shape::List(list), Value::Array(items), Value::Array(applied)) => {
+            let by_key: BTreeMap<PathElement, &Value> =
+                applied.iter().filter_map(|item| Some((element(list, item).ok()?, item))).collect();
+            for item in items {
+                if let Some(applied) = element(list, item).ok().and_then(|key| by_key.get(&key)) {
+                    restore_nulls(list.item(), item, applied, false);
+                }
+            }
+        }
+        _ => {}
+    }
 }
 
 fn without(schema: &Schema, object: &Value, items: &FieldSet) -> Value {

@@ -100,3 +100,19 @@ async fn a_null_is_an_empty_text_in_a_map_of_texts() {
     let again = server.patch(&path, APPLY, body).await;
     assert_eq!(again.body, created.body, "nothing changed");
 }
+
+#[tokio::test]
+async fn a_null_removes_a_struct_that_its_manager_had_filled() {
+    let server = Server::start().await;
+    let apply = async |strategy: Value, volume: Value| {
+        let body = json!({"apiVersion": "apps/v1", "kind": "Deployment", "metadata": {"name": "a"}, "spec": {
+            "strategy": strategy, "selector": {"matchLabels": {"a": "a"}}, "template": {"metadata": {"labels": {"a": "a"}},
+            "spec": {"volumes": [volume], "containers": [{"name": "a", "image": "a"}]}}}});
+        server.patch("/apis/apps/v1/namespaces/default/deployments/a?fieldManager=one", APPLY, body).await
+    };
+    let rolling = json!({"rollingUpdate": {"maxSurge": 1, "maxUnavailable": 1}});
+    assert_eq!(apply(rolling, json!({"name": "v", "emptyDir": {"medium": "Memory"}})).await.code, 201);
+    let volume = json!({"name": "v", "emptyDir": null, "hostPath": {"path": "/v"}});
+    let changed = apply(json!({"type": "Recreate", "rollingUpdate": null}), volume).await;
+    assert_eq!(changed.body["spec"]["strategy"], json!({"type": "Recreate"}), "{}", changed.text);
+}
