@@ -5,7 +5,7 @@ use std::collections::hash_map::Entry;
 use std::path::Path;
 use std::time::Duration;
 
-use anyhow::{Context, bail};
+use anyhow::{Context, bail, ensure};
 use kube::api::{ApiResource, DynamicObject, Patch, PatchParams};
 use kube::config::{KubeConfigOptions, Kubeconfig};
 use kube::core::GroupVersionKind;
@@ -13,6 +13,7 @@ use kube::discovery::{Scope, pinned_kind};
 use kube::{Api, Client, Config};
 
 use crate::Manifests;
+use crate::folder::MAX_DEPTH;
 use crate::objects::{self, Object};
 
 const FIELD_MANAGER: &str = "litek8s-manifests";
@@ -32,6 +33,7 @@ impl<'a> Applier<'a> {
 
     /// Returns the number of objects. A file that cannot be read applies none; a refused object stops no other.
     pub(crate) async fn apply(&mut self, path: &Path) -> anyhow::Result<usize> {
+        ensure!(!path.is_dir(), "only {MAX_DEPTH} levels of subfolders are read: move its files up");
         let path = path.to_owned();
         let objects = tokio::task::spawn_blocking(move || objects::read(&path)).await??;
         let client = self.client().await?;

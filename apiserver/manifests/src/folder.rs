@@ -6,7 +6,7 @@ use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
 /// How deep subfolders count.
-const MAX_DEPTH: usize = 4;
+pub(crate) const MAX_DEPTH: usize = 4;
 
 /// Differs when a file was written or replaced.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -24,6 +24,7 @@ impl Stamp {
 }
 
 /// The manifests in `directory` and below. Hidden ones and those with a `NAME.skip` beside them are left out.
+/// A folder that is too deep is listed itself, so that it gets a warning.
 pub(crate) fn scan(directory: &Path) -> io::Result<Vec<(PathBuf, Stamp)>> {
     scan_to(directory, MAX_DEPTH)
 }
@@ -55,8 +56,9 @@ fn scan_to(directory: &Path, max_depth: usize) -> io::Result<Vec<(PathBuf, Stamp
                 if path.metadata().is_ok_and(|folder| entered.insert((folder.dev(), folder.ino()))) {
                     pending.push((path, depth + 1));
                 }
-            } else if path.is_file()
-                && ["yaml", "yml", "json"].iter().any(|it| extension.eq_ignore_ascii_case(it))
+            } else if path.is_dir()
+                || (path.is_file()
+                    && ["yaml", "yml", "json"].iter().any(|it| extension.eq_ignore_ascii_case(it)))
             {
                 found.extend(Stamp::of(&path).map(|stamp| (path, stamp)));
             }
@@ -73,15 +75,26 @@ mod tests {
     fn only_manifests_that_are_not_hidden_or_skipped_are_listed() {
         let folder = tempfile::tempdir().unwrap();
         assert_eq!(scan(&folder.path().join("missing")).unwrap(), []);
-        for name in
-            ["a.yaml", "apps/b.YML", "c.json", "d.yaml", "d.yaml.skip", "a.yaml~", ".a.yaml", ".git/e.yaml"]
-        {
+        for name in [
+            "a.yaml",
+            "apps/b.YML",
+            "c.json",
+            "d.yaml",
+            "d.yaml.skip",
+            "a.yaml~",
+            ".a.yaml",
+            ".git/e.yaml",
+            "1/2/3/4/5/f.yaml",
+        ] {
             let path = folder.path().join(name);
             std::fs::create_dir_all(path.parent().unwrap()).unwrap();
             std::fs::write(path, "").unwrap();
         }
         let mut found: Vec<_> = scan(folder.path()).unwrap().into_iter().map(|(path, _)| path).collect();
         found.sort();
-        assert_eq!(found, ["a.yaml", "apps/b.YML", "c.json"].map(|name| folder.path().join(name)));
+        assert_eq!(
+            found,
+            ["1/2/3/4/5", "a.yaml", "apps/b.YML", "c.json"].map(|name| folder.path().join(name))
+        );
     }
 }
