@@ -49,7 +49,11 @@ pub(crate) fn program() -> litek8s_install::Program {
 pub(crate) fn findings(arguments: Vec<OsString>) -> anyhow::Result<Vec<Finding>> {
     let Resolved { arguments, remarks, .. } = config::resolve(Cli::command(), arguments)?;
     let remarks = remarks.0.into_iter().map(|remark| {
-        let verdict = if remark.effect == Effect::Refused { Verdict::Edit } else { Verdict::Note };
+        let verdict = if matches!(remark.effect, Effect::Refused | Effect::Obsolete) {
+            Verdict::Edit
+        } else {
+            Verdict::Note
+        };
         Finding::new(verdict, remark.subject, remark.advice)
     });
     let unreadable =

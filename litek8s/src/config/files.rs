@@ -69,14 +69,23 @@ pub(super) fn kubelet_arguments(path: &Path) -> anyhow::Result<Vec<String>> {
             (Some(map), _) => {
                 map.iter().map(|(key, item)| format!("{key}{separator}{}", plain(item))).collect()
             }
+            (_, Some(list)) if field == "registerWithTaints" => list.iter().map(taint).collect(),
             (_, Some(list)) => list.iter().map(plain).collect(),
             (None, None) => vec![plain(&value)],
         };
         format!("{}={}", kebab_case(field.trim_end_matches("Percent")), items.join(","))
     };
-    let fields =
-        fields.into_iter().flatten().filter(|(field, _)| !matches!(field.as_str(), "apiVersion" | "kind"));
+    let fields = fields
+        .into_iter()
+        .flatten()
+        .filter(|(field, value)| !value.is_null() && !matches!(field.as_str(), "apiVersion" | "kind"));
     Ok(fields.map(argument).collect())
+}
+
+fn taint(taint: &Value) -> String {
+    let [key, value, effect] =
+        ["key", "value", "effect"].map(|field| taint[field].as_str().unwrap_or_default());
+    format!("{key}={value}:{effect}")
 }
 
 /// `imageGCHigh` becomes `image-gc-high`.

@@ -35,18 +35,28 @@ pub(super) fn translate(
     let node = ComponentOptions::augment_args(Command::new("node"));
     let mut translation =
         Translation { command, server, node, written: &written, translated: Vec::new(), remarks };
-    written.iter().flat_map(items).for_each(|setting| translation.setting(&setting));
+    // The kubelet's flags override its file, wherever that is named.
+    let (files, flags): (Vec<_>, Vec<_>) = written.iter().partition(|setting| is_kubelet_file(setting));
+    files.into_iter().chain(flags).flat_map(items).for_each(|setting| translation.setting(&setting));
     translation.translated
 }
 
 /// Remarks on k3s' variables in the environment, which may be meant for a k3s on the same machine.
 pub(super) fn name_variables(remarks: &mut Remarks) {
-    for (variable, instead) in rules::VARIABLES {
+    for (variable, _) in rules::VARIABLES {
         if std::env::var_os(variable).is_some_and(|value| !value.is_empty()) {
-            let advice = format!("the variable is not read: use {instead}");
-            remarks.add(Effect::Ignored, &Setting::new(variable, None, None), advice);
+            remarks.add(Effect::Ignored, &Setting::new(variable, None, None), variable_advice(variable));
         }
     }
+}
+
+fn variable_advice(variable: &str) -> String {
+    let known = rules::VARIABLES.iter().find(|(name, _)| *name == variable);
+    format!("the variable is not read: use {}", known.map_or("its flag", |(_, instead)| instead))
+}
+
+fn is_kubelet_file(setting: &Setting) -> bool {
+    setting.name == "kubelet-arg" && setting.text().trim_start_matches('-').starts_with("config=")
 }
 
 /// A list may be one value with commas.
@@ -74,10 +84,7 @@ impl Translation<'_> {
 
     fn setting(&mut self, setting: &Setting) {
         let (text, is_on) = (setting.text(), setting.truth() == Some(true));
-        if let Some((_, advice)) = rules::DIFFERENCES.iter().find(|(names, _)| rules::matches(names, setting))
-        {
-            self.remarks.add(Effect::Differs, setting, *advice);
-        }
+        self.compare(setting);
         if self.is_server() && rules::matches(rules::PER_NODE, setting) {
             self.apply(setting, ONE_NODE);
         }
@@ -86,6 +93,13 @@ impl Translation<'_> {
                 label: format!("{}: {text}", setting.name),
                 ..setting.becomes(&text, "true")
             }),
+            name if name.starts_with("K3S_") => {
+                self.remarks.add(Effect::Refused, setting, variable_advice(name))
+            }
+            "node-label" if text.starts_with("svccontroller.k3s.cattle.io/") => {
+                self.apply(setting, rules::SERVICE_LB_LABEL);
+                self.emit(setting);
+            }
             "bind-address" | "https-listen-port" => self.listen(setting),
             "log" if text.starts_with('/') || text.ends_with(".log") => {
                 self.apply(setting, Rule::Ignored("the log goes to standard error, and so to the journal"));
@@ -106,15 +120,40 @@ impl Translation<'_> {
             {
                 self.apply(setting, Rule::Refused("snapshots are encrypted: add `snapshot-passphrase-file`"));
             }
-            "kubelet-arg" if text.trim_start_matches('-').starts_with("config=") => {
-                self.kubelet_file(setting, &text)
-            }
+            _ if is_kubelet_file(setting) => self.kubelet_file(setting, &text),
             name => match (rules::of_component(name), rules::find(rules::K3S, setting)) {
                 (Some(table), _) => self.component(setting, table, &text),
                 (None, Some(rule)) => self.apply(setting, rule),
                 (None, None) => self.emit(setting),
             },
         }
+    }
+
+    /// What is valid here, and would surprise somebody who comes from k3s.
+    fn compare(&mut self, setting: &Setting) {
+        let (name, text) = (setting.name.as_str(), setting.text());
+        let (effect, advice) = if let Some((_, advice)) =
+            rules::DIFFERENCES.iter().find(|(names, _)| rules::matches(names, setting))
+        {
+            (Effect::Differs, *advice)
+        } else if text.contains("/rancher/k3s") && !matches!(name, "config" | "write-kubeconfig") {
+            (
+                Effect::Obsolete,
+                "it names a path that k3s' uninstall script deletes: copy what is there, and name the copy",
+            )
+        } else if matches!(name, "token" | "agent-token") && text.starts_with("K10") && text.contains("::") {
+            (
+                Effect::Obsolete,
+                "it names the CA of k3s: keep only the part after its last colon, or use the new cluster's token",
+            )
+        } else if rules::matches("cluster-init=true", setting)
+            && self.last("snapshot-passphrase-file").is_none()
+        {
+            (Effect::Differs, "k3s takes snapshots by default; here they need `snapshot-passphrase-file`")
+        } else {
+            return;
+        };
+        self.remarks.add(effect, setting, advice);
     }
 
     fn disable(&mut self, component: &Setting) {
@@ -170,6 +209,13 @@ impl Translation<'_> {
         let name = name.trim().trim_start_matches('-').replace('_', "-");
         let inner = Setting { label: format!("{}: {name}", setting.name), ..setting.becomes(&name, value) };
         let rule = rules::find(table, &inner).or_else(|| rules::find(rules::ANY_COMPONENT, &inner));
+        if matches!(name.as_str(), "system-reserved" | "kube-reserved") {
+            // Our flag adds up the amounts of a resource, and the kubelet takes the last.
+            let resource = |item: &Setting| item.text().split('=').next().map(str::to_owned);
+            let replaced: Vec<_> = items(&inner).iter().map(resource).collect();
+            self.translated
+                .retain(|earlier| earlier.label != inner.label || !replaced.contains(&resource(earlier)));
+        }
         self.apply(
             &inner,
             rule.unwrap_or(Rule::Refused("litek8s has no such setting: remove it if you can do without")),

@@ -93,7 +93,8 @@ pub(super) const KUBELET: Table = &[
     ("register-with-taints", Renamed("node-taint")),
     ("hostname-override", Renamed("node-name")),
     ("fail-swap-on=false read-only-port=0 anonymous-auth=false authorization-mode=Webhook authentication-token-webhook=true \
-      serialize-image-pulls=false rotate-certificates=true", Holds),
+      serialize-image-pulls=false rotate-certificates=true rotate-server-certificates=true server-tls-bootstrap=true", Holds),
+    ("cloud-provider provider-id", Refused("nodes wait for no cloud controller: remove it, and set `node-external-ip` if they need one")),
     ("node-ip", Ignored("use the setting `node-ip`")),
     ("cluster-dns", Ignored("pods use the address of the Service kube-dns")),
     ("eviction-*", Ignored("pods are evicted only by `eviction-hard`")),
@@ -111,6 +112,7 @@ const API_SERVER: Table = &[
       default-unreachable-toleration-seconds advertise-address", Same),
     ("enable-admission-plugins=NodeRestriction authorization-mode=Node,RBAC allow-privileged=true service-account-lookup=true \
       service-node-port-range=30000-32767", Holds),
+    ("anonymous-auth=true", Ignored("the paths that need no credentials are fixed (docs/reference/security.md)")),
     ("admission-control-config-file", Refused("set the level of Pod Security by the labels of each namespace")),
     ("encryption-provider-config*", Ignored("Secrets are encrypted on disk: see `litek8s secrets-encrypt`")),
     ("audit-log-maxage", Ignored("`audit-log-maxbackup` limits the old logs")),
@@ -120,6 +122,7 @@ const API_SERVER: Table = &[
 #[rustfmt::skip]
 const CONTROLLER_MANAGER: Table = &[
     ("node-monitor-grace-period horizontal-pod-autoscaler-sync-period horizontal-pod-autoscaler-downscale-stabilization", Same),
+    ("allocate-node-cidrs=true node-cidr-mask-size=24 node-cidr-mask-size-ipv4=24 node-cidr-mask-size-ipv6=64", Holds),
     ("node-monitor-period pod-eviction-timeout terminated-pod-gc-threshold concurrent-* use-service-account-credentials", FIXED),
 ];
 
@@ -134,6 +137,10 @@ pub(super) const ANY_COMPONENT: Table = &[
     ("v vmodule", Ignored("`log` sets the level")),
     ("tls-cipher-suites kube-api-* leader-elect*", FIXED),
 ];
+
+pub(super) const SERVICE_LB_LABEL: Rule = Ignored(
+    "ServiceLB's labels are not read: all nodes open LoadBalancer ports, except those with `disable-loadbalancer-ports`",
+);
 
 const FIXED: Rule = Ignored("this cannot be tuned: remove it");
 

@@ -72,6 +72,8 @@ pub(crate) enum Effect {
     Ignored,
     /// A flag of ours means something else than k3s' flag of that name. Only `migrate check` says so.
     Differs,
+    /// Its value ends with the k3s cluster. Only `migrate check` says so.
+    Obsolete,
 }
 
 #[derive(Debug, PartialEq, Eq)]

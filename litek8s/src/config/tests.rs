@@ -188,3 +188,29 @@ fn every_rule_leads_to_a_flag_and_hides_none() {
         }
     }
 }
+
+#[test]
+fn a_kubelets_flags_override_its_file() {
+    let kubelet = "maxPods: 1\nclusterDomain:\nregisterWithTaints: [{key: a, effect: NoSchedule}]\nsystemReserved: {cpu: 1}";
+    let files = [
+        ("c.yaml", "kubelet-arg: [max-pods=2, system-reserved=cpu=2, config=DIR/k.yaml]"),
+        ("k.yaml", kubelet),
+    ];
+    let (flags, _) = resolved("agent --cleanup", &files, 0o644).unwrap();
+    assert_eq!(flags, "--node-taint=a=:NoSchedule --max-pods=2 --system-reserved=cpu=2 --cleanup");
+}
+
+#[test]
+fn what_counts_on_k3s_is_named() {
+    for (flag, effect, words) in [
+        ("--kube-apiserver-arg=audit-policy-file=/etc/rancher/k3s/audit.yaml", Effect::Obsolete, "uninstall"),
+        ("--token=K10abc::server:secret", Effect::Obsolete, "CA of k3s"),
+        ("--cluster-init", Effect::Differs, "snapshots"),
+        ("--node-label=svccontroller.k3s.cattle.io/enablelb=true", Effect::Ignored, "all nodes open"),
+        ("--K3S_DATASTORE_ENDPOINT", Effect::Refused, "--cluster-init"),
+    ] {
+        let line = ["litek8s", "apiserver", "--node-dir=/n", flag].map(OsString::from);
+        let remarks = resolve(Cli::command(), line.to_vec()).unwrap().remarks.0;
+        assert!(remarks.iter().any(|it| it.effect == effect && it.advice.contains(words)), "{remarks:?}");
+    }
+}
