@@ -102,7 +102,17 @@ async fn one_file_of_k3s_sets_up_servers_and_agents() -> Result<()> {
         .arg(litek8s()?)
         .args(["migrate", "check", "--kubeconfig"])
         .arg(machines.path("s1/admin.kubeconfig"));
-    finds(check, &[("blocked", "Deployment default/san", "the volume type fc"), ("data", "pvc-1", IMPORT)])?;
+    finds(
+        check,
+        &[
+            ("blocked", "Deployment default/san", "the volume type fc"),
+            ("data", "pvc-1", IMPORT),
+            ("note", "Node s1", "node s1 disk=ssd room=attic"),
+            ("note", "Node n2", "disk=ssd"),
+            ("note", "Node n3", "disk=ssd"),
+            ("note", "Node n2", "--node-taint only=media:NoSchedule"),
+        ],
+    )?;
 
     // If it were released, its provisioner would erase it.
     let volume = json!({"apiVersion": "v1", "kind": "PersistentVolume", "metadata": {"name": "exported"}, "spec": {

@@ -33,3 +33,4 @@ pub use installed::exec_start;
 pub use notify::report_readiness;
 pub use options::{Install, Uninstall};
 pub use program::Program;
+pub use unit::invocation::Invocation;

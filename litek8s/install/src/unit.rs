@@ -1,5 +1,6 @@
 //! The texts of the units.
 
+pub(crate) mod invocation;
 pub(crate) mod syntax;
 
 use std::path::Path;

@@ -20,7 +20,7 @@ pub(crate) const K3S_KUBECONFIG: &str = "/etc/rancher/k3s/k3s.yaml";
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(60);
 const PAGE_SIZE: u32 = 250;
 /// Secrets, and the resources of Kubernetes that only record the state of one cluster.
-const SKIPPED: &str = "secrets events leases nodes csinodes endpoints endpointslices ipaddresses servicecidrs volumeattachments \
+const SKIPPED: &str = "secrets events leases csinodes endpoints endpointslices ipaddresses servicecidrs volumeattachments \
                        csistoragecapacities certificatesigningrequests controllerrevisions resourceslices";
 
 #[derive(Deserialize)]

@@ -8,9 +8,9 @@ use litek8s_manifests::Object;
 use serde::Deserialize;
 use serde_json::Value;
 
-use crate::load_balancers;
 use crate::node::{pod_of, quoted};
 use crate::report::{Judgement, Verdict};
+use crate::{labels, load_balancers, network};
 
 /// The files in k3s' manifests folder whose work is built in.
 const PACKAGED: &str = "ccm coredns local-storage rolebindings runtimes aggregated-metrics-reader auth-delegator auth-reader \
@@ -23,12 +23,8 @@ const MARKS: [&str; 5] = [
     "svccontroller.k3s.cattle.io/svcname",
     "helmcharts.helm.cattle.io/chart",
 ];
-const NETWORK_CHARTS: [&str; 5] = ["cilium", "calico", "tigera-operator", "flannel", "kube-router"];
-const NETWORK_GROUPS: [&str; 4] =
-    ["cilium.io", "projectcalico.org", "crd.projectcalico.org", "operator.tigera.io"];
-const NETWORK: &str = "nodes run no other network plugin: leave it out. The mesh connects pods, NetworkPolicy and \
-                       ClusterNetworkPolicy are built in, and a VipNetwork announces addresses, by ARP or BGP";
-const CHAINED: &str = "it needs a chain of CNI plugins, which nodes do not run";
+const COREFILE: &str =
+    "the built-in DNS does not read it: move `forward` and `hosts` to the ConfigMap coredns-custom";
 const TRAEFIK: &str = "Traefik is not bundled. Install it, with the valuesContent of your HelmChartConfig as --values:\n\
                        helm upgrade --install traefik traefik --repo https://traefik.github.io/charts --namespace kube-system";
 
@@ -64,17 +60,13 @@ pub(crate) fn is_packaged(object: &Object) -> bool {
 /// What takes the place of an object that nothing here would act on.
 pub(crate) fn replacement(object: &Object) -> Option<Judgement> {
     let spec = &object.content["spec"];
-    // Of a HelmChart, Flux's HelmRelease and Argo CD's Application.
-    let chart = ["/chart", "/chart/spec/chart", "/chartRef/name", "/source/chart"]
-        .iter()
-        .find_map(|at| spec.pointer(at)?.as_str());
-    let is_network =
-        chart.and_then(|chart| chart.rsplit('/').next()).is_some_and(|name| NETWORK_CHARTS.contains(&name));
+    if let Some(judgement) = network::of_object(object) {
+        return Some(judgement);
+    }
     let advice = match (object.kind.group.as_str(), object.kind.kind.as_str()) {
-        (group, _) if is_network || NETWORK_GROUPS.contains(&group) => NETWORK.to_owned(),
         ("helm.cattle.io", _)
             if object.name.starts_with("traefik")
-                && chart.is_none_or(|url| url.contains("%{KUBERNETES_API}%")) =>
+                && spec["chart"].as_str().is_none_or(|url| url.contains("%{KUBERNETES_API}%")) =>
         {
             TRAEFIK.to_owned()
         }
@@ -89,8 +81,7 @@ pub(crate) fn replacement(object: &Object) -> Option<Judgement> {
         {
             "it upgrades k3s: leave it out, and upgrade with `litek8s install`".to_owned()
         }
-        ("metallb.io", kind) => return load_balancers::of_metallb(kind),
-        ("k8s.cni.cncf.io", _) => return Some((Verdict::Blocked, CHAINED.to_owned())),
+        ("metallb.io", kind) => return load_balancers::of_metallb(kind, spec),
         _ => return None,
     };
     Some((Verdict::Edit, advice))
@@ -117,7 +108,8 @@ fn helm_command(object: &Object, mut spec: HelmChart) -> String {
 pub(crate) fn dependencies(object: &Object) -> Vec<Judgement> {
     let spec = pod_of(&object.content).and_then(|pod| pod.spec);
     let mut found = spec.map(|spec| of_pod(&spec)).unwrap_or_default();
-    let class = &object.content["spec"]["ingressClassName"];
+    let annotated = &object.content["metadata"]["annotations"]["kubernetes.io/ingress.class"];
+    let class = object.content["spec"].get("ingressClassName").unwrap_or(annotated);
     if matches!(object.kind.group.as_str(), "traefik.io" | "traefik.containo.us")
         || (object.kind.kind == "Ingress" && (class.is_null() || class == "traefik"))
     {
@@ -125,6 +117,9 @@ pub(crate) fn dependencies(object: &Object) -> Vec<Judgement> {
     }
     match object.kind.kind.as_str() {
         "Service" => found.extend(load_balancers::of_service(&object.content)),
+        "ConfigMap" if object.name == "coredns" && object.namespace() == Some("kube-system") => {
+            found.push((Verdict::Note, COREFILE.to_owned()))
+        }
         "HorizontalPodAutoscaler" => found.extend(of_autoscaler(&object.content)),
         _ => {}
     }
@@ -142,13 +137,7 @@ fn of_pod(spec: &PodSpec) -> Vec<Judgement> {
     let paths: Vec<&str> =
         spec.volumes.iter().flatten().filter_map(|it| Some(it.host_path.as_ref()?.path.as_str())).collect();
     if paths.iter().any(|path| path.contains("/cni/net.d")) {
-        let mut images = spec.containers.iter().filter_map(|container| container.image.as_deref());
-        let is_network = images.any(|image| NETWORK_CHARTS.iter().any(|name| image.contains(name)));
-        return vec![if is_network {
-            (Verdict::Edit, NETWORK.to_owned())
-        } else {
-            (Verdict::Blocked, CHAINED.to_owned())
-        }];
+        return vec![network::of_installer(spec)];
     }
     let mut found: Vec<Judgement> = spec.containers.iter().filter_map(load_balancers::of_container).collect();
     for path in paths {
@@ -166,30 +155,7 @@ fn of_pod(spec: &PodSpec) -> Vec<Judgement> {
             ));
         }
     }
-    let affinity = spec.affinity.as_ref().and_then(|it| it.node_affinity.as_ref());
-    let required = affinity.and_then(|it| it.required_during_scheduling_ignored_during_execution.as_ref());
-    let expressions = required
-        .into_iter()
-        .flat_map(|it| &it.node_selector_terms)
-        .flat_map(|it| &it.match_expressions)
-        .flatten();
-    let control_plane = "node-role.kubernetes.io/control-plane";
-    let listed = expressions.clone().filter(|it| it.key == control_plane).flat_map(|it| &it.values).flatten();
-    let selected = spec.node_selector.as_ref().and_then(|all| all.get(control_plane));
-    if listed.chain(selected).any(|value| value == "true") {
-        let fix = format!("kubectl label nodes --overwrite -l {control_plane} {control_plane}=true");
-        found.push((Verdict::Edit, format!("it expects k3s' value of a label that is empty here:\n{fix}")));
-    }
-    for label in expressions.map(|it| &it.key).chain(spec.node_selector.iter().flat_map(|all| all.keys())) {
-        if matches!(label.as_str(), "node-role.kubernetes.io/master" | "node-role.kubernetes.io/etcd") {
-            found.push((
-                Verdict::Note,
-                format!(
-                    "it selects nodes by {label}: servers have only node-role.kubernetes.io/control-plane"
-                ),
-            ));
-        }
-    }
+    found.extend(labels::of_pod(spec));
     found.extend(
         spec.runtime_class_name
             .iter()

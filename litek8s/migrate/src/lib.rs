@@ -10,12 +10,17 @@
 
 mod cluster;
 mod k3s;
+mod labels;
 mod load_balancers;
+mod network;
 mod node;
 mod objects;
 mod report;
 mod server;
 mod settings;
+mod templates;
+#[cfg(test)]
+mod tests;
 
 use std::path::{Path, PathBuf};
 
@@ -82,6 +87,7 @@ impl Check {
             && self.k3s_unit.is_none();
         if is_bare {
             (self.k3s_config, self.k3s_unit) = settings::of_this_machine();
+            settings::check_files(Path::new(settings::AGENT_DIRECTORY), &mut report);
             let own = Path::new(cluster::K3S_KUBECONFIG);
             self.kubeconfig =
                 (std::env::var_os("KUBECONFIG").is_none() && own.exists()).then(|| own.to_owned());
@@ -109,7 +115,7 @@ impl Check {
             server.stop().await;
             checked.context("interrupted")??;
         }
-        report.print(self.output.format)?;
+        self.output.format.print(&report, &report)?;
         ensure!(report.is_clear(), "not everything can move as it is: see docs/how-to/migration.md");
         Ok(())
     }

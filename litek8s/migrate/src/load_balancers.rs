@@ -1,4 +1,4 @@
-//! What takes the place of MetalLB and kube-vip. Pure.
+//! What takes the place of MetalLB, kube-vip and the load balancers of k3s and Cilium. Pure.
 
 use k8s_openapi::api::core::v1::{Container, Service};
 use litek8s_crds::service_annotations::{
@@ -12,6 +12,17 @@ use crate::report::{Judgement, Verdict};
 const PREFIXES: [&str; 3] = ["metallb.io/", "metallb.universe.tf/", "kube-vip.io/"];
 /// The annotations that these programs write themselves, without their prefixes.
 const RECORDS: [&str; 2] = ["ip-allocated-from-pool", "vipHost"];
+/// Labels and annotations that are not read, and what to use.
+const UNREAD: [(&str, &str); 5] = [
+    ("lbipam.cilium.io/ips", "netwrangler.dev/addresses, with a VipNetwork"),
+    ("io.cilium/lb-ipam-ips", "netwrangler.dev/addresses, with a VipNetwork"),
+    ("lbipam.cilium.io/sharing-key", "netwrangler.dev/allow-shared-ip"),
+    ("io.cilium/lb-ipam-sharing-key", "netwrangler.dev/allow-shared-ip"),
+    (
+        "svccontroller.k3s.cattle.io/lbpool",
+        "a VipNetwork with a nodeSelector, or else all nodes open its ports",
+    ),
+];
 
 /// What a Service needs so that its annotations count, and which of them never do.
 pub(crate) fn of_service(service: &Value) -> Option<Judgement> {
@@ -43,10 +54,16 @@ pub(crate) fn of_service(service: &Value) -> Option<Judgement> {
             "sharing with another namespace needs shareAcrossNamespaces: true in the VipNetwork".to_owned(),
         );
     }
-    if let Some(class) =
-        spec.load_balancer_class.filter(|class| class.contains("metallb") || is_theirs(class))
+    if let Some(class) = spec
+        .load_balancer_class
+        .filter(|class| class.contains("metallb") || class.starts_with("io.cilium/") || is_theirs(class))
     {
         advice.push(format!("the loadBalancerClass {class} is not served: remove it"));
+    }
+    for (key, instead) in UNREAD {
+        if metadata.labels.iter().chain(&metadata.annotations).any(|all| all.contains_key(key)) {
+            advice.push(format!("{key} is not read: use {instead}"));
+        }
     }
     if !ignored.is_empty() {
         advice.push(format!("only MetalLB or kube-vip reads {}", ignored.join(", ")));
@@ -55,8 +72,11 @@ pub(crate) fn of_service(service: &Value) -> Option<Judgement> {
 }
 
 /// The counterpart of a kind of the group `metallb.io`.
-pub(crate) fn of_metallb(kind: &str) -> Option<Judgement> {
+pub(crate) fn of_metallb(kind: &str, spec: &Value) -> Option<Judgement> {
     let instead = match kind {
+        "IPAddressPool" if spec["autoAssign"] == false => {
+            "make a VipNetwork without a pool, and let each Service name its address"
+        }
         "IPAddressPool" => "make a VipNetwork of this name, with the addresses as its pool",
         "L2Advertisement" => "a VipNetwork announces its addresses, and has interface and nodeSelector",
         "BGPPeer" => "make a BgpPeer",
@@ -71,13 +91,25 @@ pub(crate) fn of_metallb(kind: &str) -> Option<Judgement> {
 pub(crate) fn of_container(container: &Container) -> Option<Judgement> {
     container.image.as_ref().filter(|image| image.contains("kube-vip"))?;
     let variable = |name: &str| container.env.iter().flatten().find(|it| it.name == name)?.value.as_deref();
-    let address = variable("address").or(variable("vip_address")).unwrap_or("ADDRESS");
+    let words: Vec<&str> =
+        container.command.iter().chain(&container.args).flatten().map(String::as_str).collect();
+    let flag = |name: &str| {
+        let mut parts = words.iter().flat_map(|word| word.splitn(2, '='));
+        parts.find(|part| *part == name).map(|_| parts.next().unwrap_or_default())
+    };
+    let address = variable("address")
+        .or(variable("vip_address"))
+        .or(flag("--address"))
+        .or(flag("--vip"))
+        .unwrap_or("ADDRESS");
     let counterparts = [
-        ("cp_enable", format!("give the servers --api-vip {address}")),
-        ("svc_enable", "make a VipNetwork for the Services".to_owned()),
-        ("bgp_enable", "make a BgpPeer, which gets only the addresses of Services".to_owned()),
+        ("cp_enable", "--controlplane", format!("give the servers --api-vip {address}")),
+        ("svc_enable", "--services", "make a VipNetwork for the Services".to_owned()),
+        ("bgp_enable", "--bgp", "make a BgpPeer, which gets only the addresses of Services".to_owned()),
     ];
-    let enabled = counterparts.into_iter().filter(|(name, _)| variable(name) == Some("true"));
-    let advice: Vec<String> = enabled.map(|(_, instead)| instead).collect();
+    let enabled = counterparts.into_iter().filter(|(name, switch, _)| {
+        variable(name) == Some("true") || flag(switch).is_some_and(|next| next != "false")
+    });
+    let advice: Vec<String> = enabled.map(|(_, _, instead)| instead).collect();
     (!advice.is_empty()).then(|| (Verdict::Note, format!("in place of kube-vip, {}", advice.join("; "))))
 }

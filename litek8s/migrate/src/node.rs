@@ -73,15 +73,21 @@ fn volume(volume: &PersistentVolume) -> Option<Judgement> {
     if let Some(why) = litek8s_kubelet::volumes::unsupported(volume) {
         return Some((Verdict::Blocked, format!("{why}: use a CSI driver")));
     }
-    // One that a person wrote is applied again as it is.
-    let provisioner = volume.annotations().get("pv.kubernetes.io/provisioned-by")?;
     let spec = volume.spec.as_ref()?;
+    let path = spec.local.as_ref().map(|it| &it.path).or(spec.host_path.as_ref().map(|it| &it.path));
+    let Some(provisioner) = volume.annotations().get("pv.kubernetes.io/provisioned-by") else {
+        // One that a person wrote is applied again as it is.
+        let path = path.filter(|path| path.contains("/rancher/k3s"))?;
+        return Some((
+            Verdict::Edit,
+            format!("k3s' uninstall script deletes {path}: move it first, and name the new path"),
+        ));
+    };
     let claim = spec
         .claim_ref
         .as_ref()
         .and_then(|it| Some(format!("{}/{}", it.namespace.as_ref()?, it.name.as_ref()?)));
     let claim = claim.unwrap_or_else(|| "NAMESPACE/NAME".to_owned());
-    let path = spec.local.as_ref().map(|it| &it.path).or(spec.host_path.as_ref().map(|it| &it.path));
     let Some(path) = path.filter(|_| provisioner == local_path::PROVISIONER) else {
         let advice = format!(
             "{provisioner} has the data of {claim}: use its backup, or apply this volume again with the policy Retain \

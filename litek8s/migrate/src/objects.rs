@@ -8,7 +8,8 @@ use litek8s_manifests::Object;
 
 use crate::report::{Finding, Judgement, Report, Verdict};
 use crate::server::{Response, STORED, Server};
-use crate::{k3s, node};
+use crate::templates::Templates;
+use crate::{k3s, labels, node};
 
 /// An object, and its file.
 pub(crate) type Item = (Object, Option<PathBuf>);
@@ -20,9 +21,12 @@ pub(crate) fn of_files(path: &Path, report: &mut Report) -> anyhow::Result<Vec<I
     let path = if is_stdin { Path::new("/dev/stdin") } else { path };
     let (name, mut items) = (path.display().to_string(), Vec::new());
     if path.is_dir() {
-        for file in litek8s_manifests::files(path).context(name.clone())? {
+        let files = litek8s_manifests::files(path).context(name.clone())?;
+        let templates = Templates::find(&files, report);
+        for file in files.into_iter().filter(|file| !templates.is_input(file)) {
             match litek8s_manifests::read(&file) {
                 Ok(objects) => items.extend(objects.into_iter().map(|object| (object, Some(file.clone())))),
+                Err(_) if templates.is_in_chart(&file) => {}
                 Err(error) => report.add(Finding::new(
                     Verdict::Unchecked,
                     file.display().to_string(),
@@ -37,7 +41,7 @@ pub(crate) fn of_files(path: &Path, report: &mut Report) -> anyhow::Result<Vec<I
     }
     ensure!(
         !items.is_empty(),
-        "{name} has no object that can be read; render a chart first, with `helm template`"
+        "{name} has no object that can be read; render it first, with `helm template` or `kubectl kustomize`"
     );
     report.sources.push(name);
     Ok(items)
@@ -72,6 +76,9 @@ pub(crate) async fn check(
 }
 
 async fn judge(object: &Object, server: &mut Server) -> anyhow::Result<Vec<Judgement>> {
+    if object.kind.group.is_empty() && object.kind.kind == "Node" {
+        return Ok(labels::of_node(&object.content));
+    }
     if let Some(judgement) = k3s::replacement(object) {
         return Ok(vec![judgement]);
     }

@@ -2,9 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::fmt;
-use std::io::{self, Write};
 
-use litek8s_daemon::output::{Format, print_json};
 use serde::Serialize;
 
 /// What a finding means for the move, the gravest first.
@@ -61,14 +59,6 @@ impl Report {
 
     pub(crate) fn is_clear(&self) -> bool {
         self.findings.iter().all(|finding| finding.verdict > Verdict::Edit)
-    }
-
-    pub(crate) fn print(&self, format: Format) -> io::Result<()> {
-        let printed = match format {
-            Format::Json => print_json(self),
-            Format::Text => write!(io::stdout(), "{self}"),
-        };
-        printed.or_else(|error| if error.kind() == io::ErrorKind::BrokenPipe { Ok(()) } else { Err(error) })
     }
 }
 

@@ -73,6 +73,10 @@ pub(crate) fn split(line: &str) -> anyhow::Result<Vec<String>> {
             }
             b'"' | b'\'' if open_quote.is_none() => open_quote = Some(byte),
             _ if open_quote == Some(byte) => open_quote = None,
+            // Only a letter or a digit makes a specifier: `nodefs.available<5%,…` has none.
+            b'%' if bytes.clone().next().is_none_or(|next| next != b'%' && !next.is_ascii_alphanumeric()) => {
+                word.push(byte)
+            }
             b'%' | b'$' if bytes.next() != Some(byte) => bail!("it has a variable or a specifier"),
             _ => word.push(byte),
         }

@@ -1,0 +1,72 @@
+//! What takes the place of another network plugin, and of its objects. Pure.
+
+use k8s_openapi::api::core::v1::PodSpec;
+use litek8s_manifests::Object;
+
+use crate::report::{Judgement, Verdict};
+
+const PLUGINS: [&str; 5] = ["cilium", "calico", "tigera-operator", "flannel", "kube-router"];
+const CHAINED_CHARTS: [&str; 4] = ["multus", "multus-cni", "rke2-multus", "linkerd2-cni"];
+const GROUPS: [&str; 4] = ["cilium.io", "projectcalico.org", "crd.projectcalico.org", "operator.tigera.io"];
+const PLUGIN: &str = "nodes run no other network plugin: leave it out. The mesh connects pods, NetworkPolicy and \
+                      ClusterNetworkPolicy are built in, and a VipNetwork announces addresses, by ARP or BGP";
+const CHAINED: &str = "it needs a chain of CNI plugins, which nodes do not run";
+
+/// `chart` is a name, or a path that ends in one.
+pub(crate) fn of_chart(chart: &str) -> Option<Judgement> {
+    let name = chart.rsplit('/').next()?;
+    if CHAINED_CHARTS.contains(&name) {
+        return Some((Verdict::Blocked, CHAINED.to_owned()));
+    }
+    PLUGINS.contains(&name).then(|| (Verdict::Edit, PLUGIN.to_owned()))
+}
+
+/// For a pod that writes a CNI configuration.
+pub(crate) fn of_installer(spec: &PodSpec) -> Judgement {
+    let mut images = spec.containers.iter().filter_map(|container| container.image.as_deref());
+    if images.any(|image| PLUGINS.iter().any(|name| image.contains(name))) {
+        (Verdict::Edit, PLUGIN.to_owned())
+    } else {
+        (Verdict::Blocked, CHAINED.to_owned())
+    }
+}
+
+pub(crate) fn of_object(object: &Object) -> Option<Judgement> {
+    let spec = &object.content["spec"];
+    let advice = match (object.kind.group.as_str(), object.kind.kind.as_str()) {
+        ("k8s.cni.cncf.io", _) => return Some((Verdict::Blocked, CHAINED.to_owned())),
+        (group, kind) if GROUPS.contains(&group) => counterpart(kind),
+        (_, "Gateway" | "Ingress")
+            if spec["gatewayClassName"] == "cilium" || spec["ingressClassName"] == "cilium" =>
+        {
+            "Cilium serves it, and does not run here: install another controller, and name its class"
+        }
+        _ => {
+            // Of a HelmChart, Flux's HelmRelease and Argo CD's Application.
+            let own = ["/chart", "/chart/spec/chart", "/chartRef/name", "/source/chart"];
+            let sources = spec["sources"].as_array().into_iter().flatten().map(|source| &source["chart"]);
+            let mut charts = own.into_iter().filter_map(|at| spec.pointer(at)).chain(sources);
+            return charts.find_map(|chart| of_chart(chart.as_str()?));
+        }
+    };
+    Some((Verdict::Edit, advice.to_owned()))
+}
+
+fn counterpart(kind: &str) -> &'static str {
+    match kind {
+        "CiliumLoadBalancerIPPool" => {
+            "make a VipNetwork, with its blocks as the pool (docs/how-to/virtual-ips.md)"
+        }
+        "CiliumL2AnnouncementPolicy" => {
+            "a VipNetwork announces its addresses, and has interface and nodeSelector"
+        }
+        "CiliumEgressGatewayPolicy" => "nothing here follows it: see docs/how-to/gateways.md",
+        _ if kind.contains("BGP") => {
+            "make a BgpPeer, and set bgp in a VipNetwork; only VIPs are advertised (docs/how-to/bgp.md)"
+        }
+        _ if kind.ends_with("NetworkPolicy") => {
+            "nothing here enforces it: write it as a NetworkPolicy or a ClusterNetworkPolicy (docs/how-to/network-policy.md)"
+        }
+        _ => PLUGIN,
+    }
+}

@@ -1,0 +1,139 @@
+//! The advice that needs no server.
+
+use serde_json::{Value, json};
+
+use super::*;
+
+fn advice(api_version: &str, kind: &str, mut content: Value) -> String {
+    (content["apiVersion"], content["kind"]) = (api_version.into(), kind.into());
+    if content["metadata"]["name"].is_null() {
+        content["metadata"]["name"] = "a".into();
+    }
+    let object = litek8s_manifests::object(content).unwrap();
+    let others = || [node::judge(&object.content), k3s::dependencies(&object)].concat();
+    format!("{:?}", k3s::replacement(&object).map_or_else(others, |one| vec![one]))
+}
+
+#[track_caller]
+fn has(text: &str, words: &str) {
+    assert!(text.contains(words), "{words}: {text}");
+}
+
+fn folder(files: &[(&str, &str)]) -> tempfile::TempDir {
+    let folder = tempfile::tempdir().unwrap();
+    for (name, text) in files {
+        let file = folder.path().join(name);
+        std::fs::create_dir_all(file.parent().unwrap()).unwrap();
+        std::fs::write(file, text).unwrap();
+    }
+    folder
+}
+
+#[test]
+fn the_objects_of_a_network_plugin_get_their_counterparts() {
+    has(&advice("cilium.io/v2", "CiliumNetworkPolicy", json!({})), "nothing here enforces it");
+    has(&advice("cilium.io/v2", "CiliumBGPClusterConfig", json!({})), "BgpPeer");
+    let sources = json!({"spec": {"sources": [{"ref": "values"}, {"chart": "multus"}]}});
+    has(&advice("argoproj.io/v1alpha1", "Application", sources), "Blocked");
+    let gateway = json!({"spec": {"gatewayClassName": "cilium"}});
+    has(&advice("gateway.networking.k8s.io/v1", "Gateway", gateway), "another controller");
+    let service = json!({"metadata": {"annotations": {"lbipam.cilium.io/ips": "192.0.2.1"}}, "spec": {"type": "LoadBalancer"}});
+    has(&advice("v1", "Service", service), "netwrangler.dev/addresses");
+}
+
+#[test]
+fn the_settings_of_load_balancers_count() {
+    let pod = |args: Value| {
+        advice(
+            "v1",
+            "Pod",
+            json!({"spec": {"containers": [{"name": "a", "image": "kube-vip", "args": args}]}}),
+        )
+    };
+    has(&pod(json!(["manager", "--controlplane", "--address=192.0.2.9"])), "--api-vip 192.0.2.9");
+    has(&pod(json!(["--vip", "192.0.2.9", "--controlplane=true"])), "--api-vip 192.0.2.9");
+    assert_eq!(pod(json!(["--controlplane=false"])), "[]");
+    has(
+        &advice("metallb.io/v1beta1", "IPAddressPool", json!({"spec": {"autoAssign": false}})),
+        "without a pool",
+    );
+    let ingress = json!({"metadata": {"annotations": {"kubernetes.io/ingress.class": "nginx"}}});
+    assert_eq!(advice("networking.k8s.io/v1", "Ingress", ingress), "[]");
+}
+
+#[test]
+fn what_is_accepted_and_then_lost_is_named() {
+    let volume = json!({"spec": {"hostPath": {"path": "/var/lib/rancher/k3s/storage/own"}}});
+    has(&advice("v1", "PersistentVolume", volume), "uninstall script deletes");
+    let corefile = json!({"metadata": {"name": "coredns", "namespace": "kube-system"}});
+    has(&advice("v1", "ConfigMap", corefile), "coredns-custom");
+    let node = json!({"metadata": {"name": "pi", "labels": {"kubernetes.io/os": "linux", "usb": "zigbee",
+        "node-role.kubernetes.io/master": "true", "svccontroller.k3s.cattle.io/enablelb": "true"}},
+        "spec": {"taints": [{"key": "a", "effect": "NoSchedule"}, {"key": "node.kubernetes.io/unreachable", "effect": "NoExecute"}]}});
+    let text = format!("{:?}", labels::of_node(&node));
+    for words in ["node pi usb=zigbee\"", "--node-taint a=:NoSchedule\"", "--disable-loadbalancer-ports"] {
+        has(&text, words);
+    }
+}
+
+#[test]
+fn the_old_label_of_servers_needs_an_edit_unless_the_new_one_is_an_alternative() {
+    let term = |role: &str| json!({"matchExpressions": [{"key": format!("node-role.kubernetes.io/{role}"), "operator": "Exists"}]});
+    let pod = |terms: &[Value]| {
+        let affinity =
+            json!({"requiredDuringSchedulingIgnoredDuringExecution": {"nodeSelectorTerms": terms}});
+        advice("v1", "Pod", json!({"spec": {"affinity": {"nodeAffinity": affinity}}}))
+    };
+    has(&pod(&[term("master")]), "master=true");
+    assert_eq!(pod(&[term("master"), term("control-plane")]), "[]");
+}
+
+#[test]
+fn patches_and_templates_are_no_objects() {
+    let object = "apiVersion: v1\nkind: Pod\nmetadata: {name: a}";
+    let folder = folder(&[
+        ("base/kustomization.yaml", "resources: [pod.yaml]"),
+        ("base/pod.yaml", object),
+        ("home/kustomization.yml", "patches: [{path: ../patch.yaml}]\nhelmCharts: [{name: cilium}]"),
+        ("patch.yaml", object),
+        ("chart/Chart.yaml", "name: a"),
+        ("chart/templates/a.yaml", "{{- if .Values.a }}"),
+    ]);
+    let mut report = Report::default();
+    assert_eq!(objects::of_files(folder.path(), &mut report).unwrap().len(), 1);
+    for words in ["kubectl kustomize", "helm template", "network plugin", "resolve the 2 "] {
+        has(&report.to_string(), words);
+    }
+}
+
+#[test]
+fn the_parser_gets_all_that_a_unit_gives_k3s() {
+    let echo: Parser =
+        |line| Ok(vec![Finding::new(Verdict::Note, "line", line.join(" ".as_ref()).into_string().unwrap())]);
+    for (unit, words) in [
+        ("ExecStart=k3s --data-dir /d server --docker", "--data-dir /d --docker"),
+        (
+            "Environment=K3S_URL=u K3S_TOKEN=secret\nExecStart=k3s agent",
+            "litek8s agent --server=https://server.invalid:6443 --server=u --K3S_TOKEN --K3S_URL",
+        ),
+        ("Environment=K3S_CONFIG_FILE=/c\nExecStart=k3s server", "--config=/c"),
+        ("Environment=https_proxy=secret\nExecStart=k3s server", "server.env"),
+        ("ExecStart=sh -c 'k3s server --docker'", "incomplete"),
+    ] {
+        let (folder, mut report) = (folder(&[("k3s.service", unit)]), Report::default());
+        settings::check(None, Some(&folder.path().join("k3s.service")), echo, &mut report).unwrap();
+        has(&report.to_string(), words);
+        assert!(!report.to_string().contains("secret"));
+    }
+}
+
+#[test]
+fn own_files_in_the_directory_of_k3s_are_named() {
+    let own = ["pod-manifests/a.yaml", "etc/containerd/config.toml.tmpl", "etc/kubelet.conf.d/50-swap.conf"];
+    let generated = ["etc/containerd/config.toml", "etc/kubelet.conf.d/00-k3s-defaults.conf"];
+    for name in own.into_iter().chain(generated) {
+        let mut report = Report::default();
+        settings::check_files(folder(&[(name, "")]).path(), &mut report);
+        assert_eq!(report.is_clear(), generated.contains(&name), "{name}");
+    }
+}
