@@ -6,14 +6,14 @@ export PATH := $(CURDIR)/.tools/bin:$(PATH):/usr/sbin:/sbin
 
 .PHONY: help
 help: ## List the targets
-	@sed -n 's/^\([a-z-]*\):.*## /\1\t/p' $(firstword $(MAKEFILE_LIST)) | awk -F '\t' '{ printf "  make %-12s %s\n", $$1, $$2 }'
+	@sed -n 's/^\([a-z0-9-]*\):.*## /\1\t/p' $(firstword $(MAKEFILE_LIST)) | awk -F '\t' '{ printf "  make %-12s %s\n", $$1, $$2 }'
 
 .PHONY: up
 up: ## Build, start a three-node cluster on this machine and show VIPs answering
 	@scripts/up.sh
 
 .PHONY: test
-test: ## Run every test (root: the tests make network namespaces)
+test: ## Run the unit and end-to-end tests (root: they make network namespaces)
 	@scripts/test.sh
 
 .PHONY: quick
@@ -34,7 +34,7 @@ test-upstream: ## Compare with kube-apiserver (only KIND=Service) and a kubelet,
 	@scripts/upstream.sh $(if $(KIND),api --only '$(KIND)',$(if $(SCENARIO),chart --only '$(SCENARIO)'))
 
 .PHONY: test-long
-test-long: ## Every test, then more seeds, more servers and the clusters in the virtual machine
+test-long: ## Those of `test`, then more seeds, more servers and the clusters in the virtual machine
 	@scripts/test.sh
 	@scripts/test.sh --profile long
 	@cargo test --quiet --locked --workspace --doc
