@@ -110,8 +110,14 @@ async fn print_explanation(options: Explain) -> anyhow::Result<()> {
     if let Some(vip) = answer.api_vips.iter().find(|vip| vip.name == *asked) {
         return print(options.asking.output, vip);
     }
-    let namespace =
-        if options.namespace.is_empty() { client.default_namespace() } else { &options.namespace };
+    let namespace = match options.namespace.as_str() {
+        // Scripts name a Service of `default` without `-n`, whatever their context.
+        "" => [client.default_namespace(), "default"]
+            .into_iter()
+            .find(|namespace| cluster.services.named(namespace, asked).is_some())
+            .unwrap_or(client.default_namespace()),
+        given => given,
+    };
     print(options.asking.output, answer.find(&snapshot, namespace, asked)?)
 }
 

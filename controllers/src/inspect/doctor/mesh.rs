@@ -58,7 +58,7 @@ impl MeshDiagnosis {
                 State::Relayed => diagnosis.relayed += 1,
                 State::Broken => diagnosis.broken += 1,
                 State::Unknown if are_ready => {
-                    pairs.unproven.push(format!("{} and {}", from.name(), to.name()))
+                    pairs.unproven.push(format!("{} and {}", from.name(), to.name()));
                 }
                 State::Unknown => diagnosis.unknown += 1,
             }
