@@ -2,7 +2,7 @@
 
 use std::process::Command;
 
-use anyhow::{Result, ensure};
+use anyhow::{Context, Result, ensure};
 use litek8s_compat::{Cluster, eventually};
 use litek8s_lab::{Member, RunningPod};
 
@@ -56,5 +56,14 @@ async fn a_node_forwards_by_itself_and_names_a_firewall_that_drops() -> Result<(
     cluster.run(&NODE, &["sh", "-ec", cure])?;
     answered()?;
     await_reason("NoDropsSeen")?;
+
+    // What the mesh drops itself must not count as dropped by the firewall.
+    let priority = |table: &str, chain: &str| -> Result<i64> {
+        let listed = cluster.run(&NODE, &["nft", "-j", "list", "chain", "inet", table, chain])?;
+        serde_json::from_str::<serde_json::Value>(&listed)?["nftables"][1]["chain"]["prio"]
+            .as_i64()
+            .context(listed)
+    };
+    ensure!(priority("litek8s-mesh", "forward")? < priority("litek8s-firewall-check", "before")?);
     cluster.passed()
 }

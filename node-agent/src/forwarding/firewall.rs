@@ -14,8 +14,8 @@ use crate::pods::BRIDGE;
 
 /// The table of counters, in family `inet`.
 pub(super) const TABLE: &str = "litek8s-firewall-check";
-/// Its chains and their priorities at the forward hook. iptables filters at 0, firewalld at 10.
-const BEFORE: (&str, i32) = ("before", -10);
+/// Its chains and their priorities at the forward hook. Our own filters end at -10; iptables is at 0, firewalld at 10.
+const BEFORE: (&str, i32) = ("before", -9);
 const AFTER: (&str, i32) = ("after", 1000);
 /// How long a drop is reported while no further packet comes.
 const EXPIRY: Duration = Duration::from_secs(120);
@@ -23,12 +23,12 @@ const MANAGE_FIX: &str =
     "Give the node --manage-firewall=true with litek8s install, or add rules of your own. ";
 
 /// Counts each packet from or to a pod or the mesh once in each chain. A firewall is right to drop what a neighbour
-/// routes straight to a pod, so that is left out.
+/// routes straight to a pod, and kube-proxy what fits no connection, so both are left out.
 pub(super) fn table() -> Table {
     let ours = [BRIDGE, DEVICE].into_iter().flat_map(|link| {
         let to = |test: Test| vec![Match::output(link), test.into()];
         [
-            vec![Match::input(link)],
+            vec![Match::input(link), !Match::from(Test::CtState(CtState::INVALID))],
             to(Test::CtState(CtState::ESTABLISHED)),
             to(Test::CtStatus(CtStatus::DNAT)),
         ]

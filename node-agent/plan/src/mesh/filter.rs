@@ -22,6 +22,8 @@ use super::DEVICE;
 
 /// The name of the nftables table, in family `inet`.
 pub const FILTER_TABLE: &str = "litek8s-mesh";
+/// After network policy (-20), and before the counters that take every later drop for one of the host's firewall.
+pub(super) const FORWARD_PRIORITY: i32 = -15;
 
 /// The inputs of a node's filter.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -53,7 +55,7 @@ pub struct OverlayChain {
 /// A netfilter hook with a priority.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum OverlayHook {
-    /// Forwarded packets, at the usual priority of filters.
+    /// Forwarded packets, before the host's firewall.
     Forward,
     /// Arriving packets, before connection tracking.
     Arrive,
@@ -86,7 +88,7 @@ impl OverlayFilter {
             let rules = rules.into_iter().map(OverlayRule::lower);
             let chain = match hook {
                 Some(OverlayHook::Forward) => {
-                    Chain::filter(Hook::Forward, 0, [translated()].into_iter().chain(rules))
+                    Chain::filter(Hook::Forward, FORWARD_PRIORITY, [translated()].into_iter().chain(rules))
                 }
                 Some(OverlayHook::Arrive) => Chain::filter(Hook::Prerouting, -300, rules),
                 Some(OverlayHook::Leave) => Chain::filter(Hook::Postrouting, 300, rules),
@@ -173,9 +175,11 @@ impl fmt::Display for OverlayFilter {
         for OverlayChain { name, hook, rules } in self.chains() {
             writeln!(f, "chain {name} {{")?;
             match hook {
-                Some(OverlayHook::Forward) => {
-                    writeln!(f, "  type filter hook forward priority 0;\n  {}", translated())?
-                }
+                Some(OverlayHook::Forward) => writeln!(
+                    f,
+                    "  type filter hook forward priority {FORWARD_PRIORITY};\n  {}",
+                    translated()
+                )?,
                 Some(OverlayHook::Arrive) => writeln!(f, "  type filter hook prerouting priority -300;")?,
                 Some(OverlayHook::Leave) => writeln!(f, "  type filter hook postrouting priority 300;")?,
                 None => {}
@@ -225,7 +229,7 @@ mod tests {
 
     const HOOK: &str = "\
 chain forward {
-  type filter hook forward priority 0;
+  type filter hook forward priority -15;
   ct status dnat accept
   iifname \"litek8s-wg\" oifname \"litek8s-wg\" goto relay
 }

@@ -14,7 +14,7 @@ use litek8s_nft::{
 
 use crate::PeerKey;
 use crate::mesh::DEVICE;
-use crate::mesh::filter::OverlayFilter;
+use crate::mesh::filter::{FORWARD_PRIORITY, OverlayFilter};
 
 const DESTINATIONS: &str = "from-peers";
 const SOURCE_NAT: &str = "peers-source";
@@ -64,7 +64,7 @@ impl ExternalFilter {
         let chains = [
             ("peers-prerouting", Chain::filter(Hook::Prerouting, RAW_PRIORITY, arriving)),
             ("peers-input", Chain::filter(Hook::Input, 0, input)),
-            ("peers-forward", Chain::filter(Hook::Forward, 0, forward)),
+            ("peers-forward", Chain::filter(Hook::Forward, FORWARD_PRIORITY, forward)),
             ("peers-postrouting", Chain::nat(Hook::Postrouting, SNAT_PRIORITY, leaving)),
             (DESTINATIONS, self.destinations()),
             (SOURCE_NAT, self.source_nat()),
