@@ -5,6 +5,7 @@
 
 mod matching;
 
+use std::collections::BTreeMap;
 use std::net::IpAddr;
 
 use k8s_openapi::api::core::v1::{Node, Pod};
@@ -107,7 +108,7 @@ struct Policy<Spec> {
 #[derive(Debug)]
 pub struct Model<'a> {
     cluster: &'a Cluster,
-    pods: Vec<(&'a Pod, Vec<IpAddr>)>,
+    pods: BTreeMap<IpAddr, Vec<&'a Pod>>,
     policies: Vec<Policy<NetworkPolicySpec>>,
     cluster_policies: Vec<Policy<&'a ClusterNetworkPolicySpec>>,
 }
@@ -115,8 +116,12 @@ pub struct Model<'a> {
 impl<'a> Model<'a> {
     /// Puts the policies into the order in which they are asked.
     pub fn new(cluster: &'a Cluster) -> Model<'a> {
-        let selectable = cluster.pods.iter().filter(|pod| objects::selectable_on(pod).is_some());
-        let pods = selectable.map(|pod| (pod, objects::pod_addresses(pod))).collect();
+        let mut pods = BTreeMap::<IpAddr, Vec<&Pod>>::new();
+        for pod in cluster.pods.iter().filter(|pod| objects::selectable_on(pod).is_some()) {
+            for address in objects::pod_addresses(pod) {
+                pods.entry(address).or_default().push(pod);
+            }
+        }
         let mut model = Model { cluster, pods, policies: Vec::new(), cluster_policies: Vec::new() };
         for policy in &cluster.policies {
             let (meta, spec) = (&policy.metadata, policy.spec.clone().unwrap_or_default());
@@ -137,8 +142,7 @@ impl<'a> Model<'a> {
 
     /// The pod that has this address now, if policies can select it.
     pub fn pod_at(&self, address: IpAddr) -> Option<&'a Pod> {
-        let claimants = self.pods.iter().filter(|(_, addresses)| addresses.contains(&address));
-        claimants.map(|(pod, _)| *pod).max_by_key(|pod| objects::claim(pod))
+        self.pods.get(&address)?.iter().copied().max_by_key(|pod| objects::claim(pod))
     }
 
     /// What becomes of a connection.
